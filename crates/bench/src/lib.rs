@@ -21,6 +21,7 @@ mod load;
 mod member;
 mod open_loop;
 mod options;
+mod paired;
 mod plot;
 mod profile;
 mod reference;

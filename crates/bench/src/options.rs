@@ -12,7 +12,8 @@ cargo xtask bench [options] [scenario …]     all scenarios unless some are nam
   --other PATH     the etcd to compare with (default: ETCD_GO, or else Go etcd 3.5.1 from PyPI)
   --name NAME      name of the other server in tables and plots (default: other)
   --alone          measure only Balsa
-  --rounds N       rounds per server (default: 2); slow scenarios have half as many
+  --rounds N       rounds per server (default: 2); slow scenarios have half as many.
+                   From 6 rounds on, ratios have a 95 % confidence interval
   --short          one round with a tenth of the operations
   --tls            encrypt all connections; clients and members authenticate with certificates
   --keys N         number of keys in scenarios with many keys (default: 1000000)

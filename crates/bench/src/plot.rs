@@ -2,7 +2,7 @@
 use std::path::Path;
 
 use crate::chart::{Marks, Row};
-use crate::report::{Better, Report, digits};
+use crate::report::{Report, digits};
 use crate::{Result, chart};
 
 /// Rows of the first plot: scenario, figure, label.
@@ -79,18 +79,10 @@ pub fn write(report: &Report, dir: &Path) -> Result<()> {
 }
 
 fn ratios(report: &Report) -> Result<String> {
-    let ratio_of = |scenario: &str, figure: &str| {
-        let (ours, other) = (report.median(scenario, 0, figure)?, report.median(scenario, 1, figure)?);
-        let ratio = match report.better(scenario, figure)? {
-            Better::More => ours / other,
-            _ => other / ours,
-        };
-        (ratio.is_finite() && ratio > 0.0).then_some(ratio)
-    };
     let rows: Vec<Row<'_>> = RATIO
         .iter()
         .filter_map(|(scenario, figure, label)| {
-            Some(Row { label, marks: Marks::Ratio(ratio_of(scenario, figure)?) })
+            Some(Row { label, marks: Marks::Ratio(report.ratio_of_medians(scenario, 1, figure)?) })
         })
         .collect();
     // The numbers of the axis are powers of ten.

@@ -4,6 +4,7 @@ use std::fmt::Write;
 use serde_json::{Value, json};
 
 use crate::Result;
+use crate::paired::PairedRatio;
 use crate::run_info::RunInfo;
 
 /// Whether a lower or a higher value is better.
@@ -70,17 +71,42 @@ impl Report {
                 let mut row = vec![if nth == 0 { scenario.to_owned() } else { String::new() }];
                 row.push(figure.name.to_owned());
                 row.extend(medians.iter().map(|median| median.map_or_else(|| "-".into(), digits)));
-                row.extend(medians[1..].iter().map(|other| ratio(figure.better, medians[0], *other)));
+                for other in 1..self.servers.len() {
+                    row.push(self.ratio_text(scenario, other, figure).unwrap_or_default());
+                }
                 rows.push(row);
             }
         }
         rows
     }
 
+    /// Formats how many times better the first server is than server `other`: with a confidence interval if there are
+    /// enough rounds, otherwise as the ratio of the medians.
+    fn ratio_text(&self, scenario: &str, other: usize, figure: &Figure) -> Option<String> {
+        let rounds = self.values(scenario, 0, figure.name).zip(self.values(scenario, other, figure.name));
+        // Leaving out rounds without a ratio, such as those with a value of zero, would bias the estimate.
+        let ratios: Option<Vec<f64>> =
+            rounds.map(|(ours, theirs)| figure.better.ratio(ours, theirs)).collect();
+        match ratios.as_deref().and_then(PairedRatio::of) {
+            Some(paired) => Some(paired.to_string()),
+            None => Some(format!("{}×", digits(self.ratio_of_medians(scenario, other, figure.name)?))),
+        }
+    }
+
+    /// Returns how many times better the median of the first server is than that of server `other`.
+    pub fn ratio_of_medians(&self, scenario: &str, other: usize, figure: &str) -> Option<f64> {
+        let (ours, theirs) = (self.median(scenario, 0, figure)?, self.median(scenario, other, figure)?);
+        self.better(scenario, figure)?.ratio(ours, theirs)
+    }
+
+    /// Returns the values of a figure in the order of the rounds.
+    fn values(&self, scenario: &str, server: usize, figure: &str) -> impl Iterator<Item = f64> {
+        let samples = self.samples.iter().filter(move |s| s.scenario == scenario && s.server == server);
+        samples.flat_map(|sample| &sample.figures).filter(move |f| f.name == figure).map(|f| f.value)
+    }
+
     pub fn median(&self, scenario: &str, server: usize, figure: &str) -> Option<f64> {
-        let of_it = self.samples.iter().filter(|s| s.scenario == scenario && s.server == server);
-        let figures = of_it.flat_map(|sample| &sample.figures).filter(|f| f.name == figure);
-        median(figures.map(|figure| figure.value).collect())
+        median(self.values(scenario, server, figure).collect())
     }
 
     pub fn head(&self) -> Vec<String> {
@@ -121,9 +147,9 @@ impl Report {
     }
 
     /// Returns whether a lower or a higher value of a figure is better.
-    pub fn better(&self, scenario: &str, figure: &str) -> Option<Better> {
-        let of_it = self.samples.iter().filter(|s| s.scenario == scenario);
-        Some(of_it.flat_map(|sample| &sample.figures).find(|f| f.name == figure)?.better)
+    fn better(&self, scenario: &str, figure: &str) -> Option<Better> {
+        let samples = self.samples.iter().filter(|s| s.scenario == scenario);
+        Some(samples.flat_map(|sample| &sample.figures).find(|f| f.name == figure)?.better)
     }
 
     /// Returns all results of all rounds.
@@ -166,6 +192,16 @@ impl Report {
 }
 
 impl Better {
+    /// Returns how many times better `ours` is than `theirs`, if that is a positive number.
+    fn ratio(self, ours: f64, theirs: f64) -> Option<f64> {
+        let ratio = match self {
+            Better::Less => theirs / ours,
+            Better::More => ours / theirs,
+            Better::Neither => return None,
+        };
+        (ratio.is_finite() && ratio > 0.0).then_some(ratio)
+    }
+
     fn word(self) -> &'static str {
         match self {
             Better::Less => "less",
@@ -192,17 +228,6 @@ pub fn median(mut values: Vec<f64>) -> Option<f64> {
         n if n % 2 == 1 => Some(values[middle]),
         _ => Some(f64::midpoint(values[middle - 1], values[middle])),
     }
-}
-
-/// Returns how many times better the first median is than the second.
-fn ratio(better: Better, ours: Option<f64>, other: Option<f64>) -> String {
-    let (Some(ours), Some(other)) = (ours, other) else { return String::new() };
-    let value = match better {
-        Better::Less => other / ours,
-        Better::More => ours / other,
-        Better::Neither => return String::new(),
-    };
-    if value.is_finite() && value > 0.0 { format!("{}×", digits(value)) } else { String::new() }
 }
 
 /// Formats a number with three significant digits, or without decimals if it has more.
@@ -263,6 +288,18 @@ put-many  CPU      10.0  80.0  8.00×
         assert_eq!(report.rows()[0][2..], ["10.0", "80.0", "5.00", "8.00×", "0.50×"]);
         report.servers.truncate(1);
         assert_eq!(report.rows()[0], ["put-many", "CPU", "10.0"]);
+    }
+
+    #[test]
+    fn many_rounds_show_a_small_difference_although_the_speed_of_the_machine_changes() {
+        let mut report = Report { samples: Vec::new(), ..report() };
+        for (round, slowdown) in [1.0, 2.0, 1.2, 3.0, 1.1, 1.7].into_iter().enumerate() {
+            for (server, cpu) in [10.0, 9.7].into_iter().enumerate() {
+                let figures = vec![Figure::less("CPU", cpu * slowdown)];
+                report.samples.push(Sample { scenario: "put-many", server, round, figures });
+            }
+        }
+        assert_eq!(report.rows()[0][4], "0.97× (0.97 to 0.97)");
     }
 
     #[test]

@@ -8,7 +8,7 @@ use crate::options::{Options, USAGE};
 use crate::report::{Report, Sample, digits};
 use crate::run_info::RunInfo;
 use crate::scenario::{Env, SCENARIOS, STAGES, Scenario, Stage};
-use crate::{Result, certificates, instructions, plot, profile, reference, report, scenario};
+use crate::{Result, certificates, instructions, paired, plot, profile, reference, report, scenario};
 
 /// Runs the program with its command line.
 pub fn main() -> ExitCode {
@@ -121,16 +121,15 @@ fn measure(
             continue;
         }
         for round in 0..stage.rounds(options.rounds) {
-            for (server, binary) in binaries.iter().enumerate() {
-                let samples = visit(options, binary, *stage, &chosen, failures, |scenario, figures| {
+            for server in paired::order(round, binaries.len()) {
+                run_stage(options, &binaries[server], *stage, &chosen, failures, |scenario, figures| {
                     if let Some(figure) = figures.first() {
                         let name = &report.servers[server];
                         let (figure, value) = (figure.name, digits(figure.value));
                         eprintln!("round {} {name} {scenario}: {figure}: {value}", round + 1);
                     }
                     report.samples.push(Sample { scenario, server, round, figures });
-                });
-                samples?;
+                })?;
             }
         }
     }
@@ -138,7 +137,7 @@ fn measure(
 }
 
 /// Runs the scenarios of a stage on a new server or cluster.
-fn visit(
+fn run_stage(
     options: &Options,
     binary: &Path,
     stage: Stage,

@@ -6,8 +6,8 @@ use super::job::Job;
 use super::recorder::{Measurement, Section};
 use super::servers;
 use super::summary::{latencies, percentile};
-use crate::Result;
 use crate::report::{Figure, Report, Sample, digits};
+use crate::{Result, paired};
 
 /// Results of a load on one server.
 pub struct Run {
@@ -24,8 +24,9 @@ pub fn run(load: fn(&Job<'_>) -> Result<Vec<Section>>, flags: &Flags, args: &[By
         jobs.push((name, Job { flags, args, targets }));
     }
     let mut runs = Vec::new();
-    for round in 1..=flags.uint("rounds").max(1) {
-        for (name, job) in &jobs {
+    for round in 1..=flags.uint("rounds").max(1) as usize {
+        for server in paired::order(round - 1, jobs.len()) {
+            let (name, job) = &jobs[server];
             let sections = load(job).map_err(|error| format!("{name}: {error}"))?;
             for Section { measurement, .. } in &sections {
                 let rate = digits(rate(measurement));
