@@ -66,6 +66,12 @@ impl Store {
     pub fn seed_members(&mut self, blob: &[u8]) -> Result<(), Error> {
         let mut seeded = v2::decode(blob).map_err(|what| Error::Damaged { bucket: "(v2 store)", what })?;
         seeded.cluster_version = seeded.cluster_version.or(self.members.cluster_version);
+        // The v2 store has no name for a member of the initial cluster that has never started.
+        for member in seeded.list.values_mut().filter(|member| member.name.is_empty()) {
+            if let Some(stored) = self.members.list.get(&member.id) {
+                member.name.clone_from(&stored.name);
+            }
+        }
         seeded.downgrade = self.members.downgrade.clone();
         self.members = Arc::new(seeded);
         self.is_seeded = true;

@@ -94,6 +94,17 @@ fn members_of_a_3_5_directory_come_from_the_v2_store() {
 }
 
 #[test]
+fn member_that_has_never_started_keeps_its_name() {
+    let mut machine = Machine::new(Options::default());
+    let member =
+        Member { id: 1, name: "m1".into(), peer_urls: vec!["http://a:1".into()], ..Member::default() };
+    machine.conf_change(&raftpb::ConfChange { context: Some(member.to_json().into()), ..add(1, "", false) });
+    let blob = machine.store().snapshot_data();
+    machine.store().seed_members(&blob).unwrap();
+    assert_eq!(machine.store().members().list[&1], member);
+}
+
+#[test]
 fn replayed_conf_changes_have_no_effect() {
     let mut machine = Machine::new(Options::default());
     machine.conf_change(&add(1, "http://a:1", false));
