@@ -13,6 +13,7 @@ fn assert_detected(mutation: Mutation) {
     for seed in 0..SEEDS_MAX {
         if let Err(failure) = Cluster::new(seed).with_mutation(mutation).execute() {
             assert!(!failure.timeline.is_empty(), "no timeline: {failure}");
+            assert!(Cluster::new(seed).execute().is_ok(), "seed {seed} also fails without the injected bug");
             return println!("{mutation:?}: seed {seed}, {:?}: {}", begun.elapsed(), failure.what);
         }
     }

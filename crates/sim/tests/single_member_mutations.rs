@@ -9,6 +9,10 @@ fn assert_detected(mutation: Mutation) -> String {
     for seed in 0..SEEDS_MAX {
         if let Err(failure) = Simulation::new(seed).with_mutation(mutation).execute() {
             assert!(!failure.timeline.is_empty(), "no timeline: {failure}");
+            assert!(
+                Simulation::new(seed).execute().is_ok(),
+                "seed {seed} also fails without the injected bug"
+            );
             println!("{mutation:?}: seed {seed}: {}", failure.what);
             return failure.what;
         }
