@@ -16,9 +16,9 @@ const DIR_PERMISSIONS: u32 = 0o700;
 
 /// Location and options of the database.
 pub struct Database {
-    disk: Arc<dyn Disk>,
+    pub(crate) disk: Arc<dyn Disk>,
     /// Directory of the database and the `.snap` files.
-    dir: PathBuf,
+    pub(crate) dir: PathBuf,
     options: backend::Options,
     mutation: Injected,
 }
@@ -62,16 +62,5 @@ impl Database {
     pub(crate) fn adopt_received(&self, index: Index) -> io::Result<()> {
         self.disk.rename(&self.received(index), &self.path())?;
         self.disk.sync_dir(&self.dir)
-    }
-
-    /// Completes the installation of the newest snapshot, if the previous process has ended before it replaced the
-    /// database. `applied` is the consistent index of the current file, `snapshot` the index of the newest snapshot in
-    /// the WAL. Returns whether the file was replaced, so that the caller must open it again.
-    pub fn complete_restore(&self, applied: Index, snapshot: Index) -> io::Result<bool> {
-        let is_behind = applied < snapshot;
-        if is_behind {
-            self.adopt_received(snapshot)?;
-        }
-        Ok(is_behind)
     }
 }

@@ -20,7 +20,7 @@
 //! | [`AutoCompaction`] | decides when to compact old revisions |
 //! | [`ReceivedDatabase`] | saves the database that a leader sends with a snapshot |
 //!
-//! [`LogFiles`] creates or reads the WAL when a member starts.
+//! [`DataDir`] creates or reads the files when a member starts.
 
 mod apply;
 mod compaction;
@@ -51,4 +51,4 @@ pub use mutation::Mutation;
 pub use reads::{ReadQueue, ReadRound};
 pub use received::ReceivedDatabase;
 pub use results::{ApplyJob, ApplyResponse, ApplyResults, EntryOutcome, Fatal, Observer};
-pub use start::{Log, LogFiles};
+pub use start::{DataDir, DataDirError, Ids, RestartOptions, StartEnv, StartEvent, Started};

@@ -1,15 +1,16 @@
-//! Starts a member from its disk, as `server/bootstrap` does, but without flags and requests to other members.
+//! The settings with which simulated members start, and checks of their files.
 
 use std::path::Path;
 use std::sync::Arc;
 
+use backend::Backend;
 use disk::{Disk, MemDisk, Open};
-use raft::{HardState, Index, Restored};
-use replica::{Database, LogFiles};
+use raft::{HardState, Index};
+use replica::{DataDir, Database, Ids, RestartOptions, StartEnv, Started};
 use store::Store;
-use wal::Wal;
 
 use crate::Mutation;
+use crate::rng::Rng;
 
 /// Directory of the WAL.
 pub(crate) const WAL_DIR: &str = "/data/member/wal";
@@ -29,23 +30,16 @@ pub(crate) struct Identity {
     pub no_fsync: bool,
 }
 
-/// State of a member after startup.
-pub(crate) struct Booted {
-    pub wal: Wal,
-    pub store: Store,
-    pub restored: Restored,
-}
-
-impl std::fmt::Display for Booted {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let (restored, store) = (&self.restored, &self.store);
-        let last = restored.entries.last().map_or(restored.snapshot_index, |entry| entry.index);
-        let HardState { term, vote, commit } = restored.hard_state;
-        let (index, revision) = (store.consistent_index(), store.revision());
-        let from = restored.snapshot_index;
-        write!(f, "log entries {from} to {last}, term {term}, vote {vote}, commit {commit}, ")?;
-        write!(f, "store at index {index}, revision {revision}")
-    }
+/// Describes the state of a member after its start.
+pub(crate) fn describe(Started { restored, store, .. }: &Started) -> String {
+    let first = restored.snapshot_index;
+    let last = restored.entries.last().map_or(first, |entry| entry.index);
+    let HardState { term, vote, commit } = restored.hard_state;
+    let (index, revision) = (store.consistent_index(), store.revision());
+    format!(
+        "log entries {first} to {last}, term {term}, vote {vote}, commit {commit}, \
+         store at index {index}, revision {revision}"
+    )
 }
 
 /// Reason for a failed startup.
@@ -75,47 +69,67 @@ pub(crate) fn database(disk: &MemDisk) -> Database {
     Database::new(Arc::new(disk.clone()), SNAP_DIR.into(), options)
 }
 
-/// Opens the store with the settings that all simulated members use.
-pub(crate) fn open_store(database: &Database, member: u64) -> Result<Store, BootError> {
-    let options = store::Options {
-        member_id: member,
+fn store_options(member_id: u64) -> store::Options {
+    store::Options {
+        member_id,
         cluster_id: CLUSTER,
         lease_checkpoint_persist: true,
         ..store::Options::default()
-    };
-    Ok(Store::open(database.open()?, options)?)
+    }
+}
+
+/// Opens a store with the settings that all simulated members use.
+pub(crate) fn open_store(database: &Database, member: u64) -> Result<Store, BootError> {
+    Ok(Store::open(database.open()?, store_options(member))?)
+}
+
+/// The environment of a simulated start.
+struct Env {
+    /// The server reads the log in parallel with the database, so both orders are possible.
+    reads_log_first: bool,
+}
+
+impl StartEnv for Env {
+    fn open_store(&self, backend: Backend, ids: Ids) -> Result<Store, store::Error> {
+        Store::open(backend, store_options(ids.member))
+    }
+
+    fn run_both<L: Send, S>(
+        &self,
+        read_log: impl Fn() -> L + Sync,
+        load_store: impl FnOnce() -> S,
+    ) -> (L, S) {
+        let log = self.reads_log_first.then(&read_log);
+        let store = load_store();
+        (log.unwrap_or_else(read_log), store)
+    }
 }
 
 /// Opens the member's files, or creates them.
 pub(crate) fn boot(
     disk: &MemDisk,
     identity: Identity,
+    rng: &mut Rng,
     mutation: Option<Mutation>,
-) -> Result<Booted, BootError> {
-    let mut files = LogFiles::new(Arc::new(disk.clone()), WAL_DIR.into(), WAL_OPTIONS);
-    files.inject(mutation);
+) -> Result<Started, BootError> {
     let mut database = database(disk);
     database.inject(mutation);
     database.create_dir()?;
-    wal::snap::remove_leftovers(disk, Path::new(SNAP_DIR))?;
-    let mut store = open_store(&database, identity.member)?;
-    let mut log = if Wal::exists(disk, Path::new(WAL_DIR)) {
-        let log = files.open()?;
-        check_snap_file(disk)?;
-        if database.complete_restore(Index(store.consistent_index()), log.snapshot().0)? {
-            store = open_store(&database, identity.member)?;
-        }
-        log
-    } else {
-        store.commit()?;
-        files.create(identity.member, CLUSTER)?
-    };
-    // A joining member starts with an empty log.
+    let mut dir = DataDir::new(database, WAL_DIR.into(), WAL_OPTIONS);
+    dir.inject(mutation);
+    let env = Env { reads_log_first: rng.once_in(2) };
+    let ids = Ids { member: identity.member, cluster: CLUSTER };
     let initial: Option<Vec<_>> = (identity.member <= identity.initial_members)
         .then(|| (1..=identity.initial_members).map(member_info).collect());
-    log.complete(&store, initial.as_deref())?;
-    let (wal, restored) = log.into_restored(&store);
-    Ok(Booted { wal, store, restored })
+    let started = match initial.as_deref() {
+        initial_members if dir.is_initialized() => {
+            dir.restart(&env, RestartOptions { initial_members, force_new_cluster: false })?
+        }
+        Some(members) => dir.create(&env, ids, members)?,
+        None => dir.join(&env, ids)?,
+    };
+    check_snap_file(disk)?;
+    Ok(started)
 }
 
 /// Checks that the newest snapshot recorded in the WAL has its `.snap` file. Etcd 3.5 starts from that file after a

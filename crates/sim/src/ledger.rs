@@ -310,13 +310,15 @@ fn finish_compaction(store: &mut Store) -> Result<(), String> {
     store.commit().map_err(|error| error.to_string())
 }
 
-/// Returns all records of all buckets as text.
+/// Returns the records of all buckets as text, except the storage version, which is not replicated.
 fn records(store: &Store) -> Result<Vec<String>, String> {
     let mut all = Vec::new();
     for bucket in backend::Bucket::ALL {
         for record in store.backend().range(bucket, b"", None) {
             let (key, value) = record.map_err(|error| error.to_string())?;
-            all.push(format!("{}/{} = {}", bucket.name(), key.escape_ascii(), value.escape_ascii()));
+            if key != backend::schema::meta::STORAGE_VERSION {
+                all.push(format!("{}/{} = {}", bucket.name(), key.escape_ascii(), value.escape_ascii()));
+            }
         }
     }
     Ok(all)

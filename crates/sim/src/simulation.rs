@@ -287,15 +287,15 @@ impl Run<'_> {
                 Halt::Violation(format!("does not start: {why}"))
             }
         };
-        let booted = boot::boot(&self.disk, self.identity, self.plan.mutation)
+        let started = boot::boot(&self.disk, self.identity, &mut self.rng, self.plan.mutation)
             .map_err(|error| wrong(self, error.0))?;
-        self.trace(|| booted.to_string());
-        self.ledger.check_single_member_start(&booted.restored, &booted.store).map_err(Halt::Violation)?;
-        self.log_model.check_start(&booted.restored).map_err(Halt::Violation)?;
-        self.log_model.reset(&booted.restored);
+        self.trace(|| boot::describe(&started));
+        self.ledger.check_single_member_start(&started.restored, &started.store).map_err(Halt::Violation)?;
+        self.log_model.check_start(&started.restored).map_err(Halt::Violation)?;
+        self.log_model.reset(&started.restored);
         let (seed, mutation) = (self.rng.next() >> 24, self.plan.mutation);
         let mut process =
-            Process::new(&self.disk, self.identity, booted, seed, 0, mutation).map_err(Halt::Violation)?;
+            Process::new(&self.disk, self.identity, started, seed, 0, mutation).map_err(Halt::Violation)?;
         self.watchers.disconnect_all(MEMBER);
         process.resume_watchers(&mut self.watchers).map_err(Halt::Violation)?;
         Ok(process)

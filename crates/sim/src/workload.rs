@@ -5,6 +5,7 @@ use prost::Message;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use proto::etcdserverpb::request_op::Request as Op;
+use proto::membershippb::ClusterVersionSetRequest;
 
 use crate::MEMBER;
 use crate::rng::Rng;
@@ -17,7 +18,7 @@ const LEASES: i64 = 4;
 pub(crate) fn request(rng: &mut Rng, id: u64, revision: i64, ttl_max: u64) -> Bytes {
     let header = Some(pb::RequestHeader { id, ..Default::default() });
     let mut r = pb::InternalRaftRequest { header, ..Default::default() };
-    match rng.below(40) {
+    match rng.below(41) {
         0..=15 => r.put = Some(put(rng, id)),
         16..=20 => r.delete_range = Some(delete(rng)),
         21..=27 => r.txn = Some(txn(rng, id)),
@@ -30,6 +31,11 @@ pub(crate) fn request(rng: &mut Rng, id: u64, revision: i64, ttl_max: u64) -> By
             // Not at revision 0: as in etcd, such a compaction may be lost in a restart before it is executed.
             let revision = (revision - 6 + rng.below(8) as i64).max(1);
             r.compaction = Some(pb::CompactionRequest { revision, physical: false });
+        }
+        38 => {
+            // The version determines the format of the database, and with it how a restart restores the members.
+            let ver = rng.pick(&["3.5.0", "3.6.0", "3.7.0"]).to_string();
+            r.cluster_version_set = Some(ClusterVersionSetRequest { ver });
         }
         _ => {
             // Disarm more often than activate: an active NOSPACE alarm blocks most requests.
@@ -127,6 +133,6 @@ pub(crate) fn describe(data: &bytes::Bytes) -> String {
         (_, _, Some(txn), ..) => cut(format!("txn {:?} {:?}", txn.compare, txn.success)),
         (_, _, _, Some(compaction), _) => format!("compact {}", compaction.revision),
         (.., Some(alarm)) => format!("alarm action {}", alarm.action),
-        _ => cut(format!("{:?} {:?}", r.lease_grant, r.lease_revoke)),
+        _ => cut(format!("{:?} {:?} {:?}", r.lease_grant, r.lease_revoke, r.cluster_version_set)),
     }
 }

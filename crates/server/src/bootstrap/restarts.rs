@@ -16,7 +16,7 @@ use store::Store;
 use wal::{SnapshotRecord, Wal, codec};
 
 use super::tests::fresh;
-use super::{RestoredMember, boot, open_backend};
+use super::{RestoredMember, boot, database};
 use crate::config::Config;
 use crate::peer::rpc_client::Cluster;
 
@@ -268,7 +268,7 @@ fn force_new_cluster_makes_a_learner_or_removed_member_the_only_voter() {
     for was_removed in [false, true] {
         let disk = with_keys(config);
         let shared: Arc<dyn Disk> = Arc::new(disk.clone());
-        let mut backend = open_backend(&shared, config).unwrap();
+        let mut backend = database(&shared, config).open().unwrap();
         let (key, own) = backend.range(Bucket::Members, b"", None).next().unwrap().unwrap();
         let own: store::Member = serde_json::from_slice(&own).unwrap();
         if was_removed {

@@ -153,21 +153,21 @@ impl World {
         let mutation = self.mutation;
         let Some(member) = self.members.get_mut(&id) else { return Ok(()) };
         let (disk, identity) = (member.disk.clone(), member.identity);
-        let booted = match boot::boot(&disk, identity, mutation) {
-            Ok(booted) => booted,
+        let started = match boot::boot(&disk, identity, &mut self.rng, mutation) {
+            Ok(started) => started,
             Err(error) => return self.handle_exit(id, Halt::Exited(format!("start: {}", error.0))),
         };
-        self.trace(id, || format!("starts with {booted}"));
+        self.trace(id, || format!("starts with {}", boot::describe(&started)));
         let member = self.members.get_mut(&id).ok_or("no such member")?;
         let of = |what| format!("member {id}: {what}");
-        self.ledger.check_start(&booted.restored, &booted.store).map_err(of)?;
-        member.log_model.check_start(&booted.restored).map_err(of)?;
-        member.log_model.reset(&booted.restored);
+        self.ledger.check_start(&started.restored, &started.store).map_err(of)?;
+        member.log_model.check_start(&started.restored).map_err(of)?;
+        member.log_model.reset(&started.restored);
         member.draw_weights(&mut self.rng);
         member.next_tick_ms = self.ledger.leases.now_ms + self.rng.below(TICK_MS);
         let seed = self.rng.next() >> 24;
         member.process = Some(
-            Process::new(&disk, identity, booted, seed, self.ledger.leases.now_ms, mutation).map_err(of)?,
+            Process::new(&disk, identity, started, seed, self.ledger.leases.now_ms, mutation).map_err(of)?,
         );
         Ok(())
     }

@@ -21,13 +21,13 @@ use raft::{ConfChange, Index, MemberId, Message, Role};
 use reads::{Read, Round};
 use replica::{
     Applier, ApplyJob, ApplyResults, AutoCompaction, BufferLimits, Consensus, EventQueue, FileJob, Inbox,
-    LogJob, LogWriter, ReadQueue, RetainedRevisions, Retention, SnapshotFiles,
+    LogJob, LogWriter, ReadQueue, RetainedRevisions, Retention, SnapshotFiles, Started,
 };
 use store::lease::{ClockOptions, LeaseClock};
 use store::{ApplyError, Response, Store};
 
 use crate::Mutation;
-use crate::boot::{self, Booted, Identity, SNAP_DIR, WAL_DIR};
+use crate::boot::{self, Identity, SNAP_DIR, WAL_DIR};
 use crate::lease_checker::LEASE_CLOCK_REQUEST;
 use crate::ledger::Ledger;
 use crate::log_model::LogModel;
@@ -57,6 +57,8 @@ const CHECKPOINT_MS: u64 = 1500;
 const RETAINED_MS: u64 = 5000;
 /// Average number of ticks between requests for a snapshot or a defragmentation.
 const MAINTENANCE_TICKS: u64 = 100;
+/// Average number of ticks between migrations of the database to the format of the cluster version.
+const MIGRATION_TICKS: u64 = 10;
 
 /// Reason why a process cannot continue.
 #[derive(Debug)]
@@ -215,12 +217,12 @@ impl Process {
     pub fn new(
         disk: &MemDisk,
         identity: Identity,
-        booted: Booted,
+        started: Started,
         seed: u64,
         now_ms: u64,
         mutation: Option<Mutation>,
     ) -> Result<Self, String> {
-        let Booted { wal, store, restored } = booted;
+        let Started { wal, store, restored, .. } = started;
         let mut config = Config::new(MemberId(identity.member), seed);
         config.election_ticks = ELECTION_TICKS;
         config.snapshot_index = restored.snapshot_index;
@@ -427,6 +429,12 @@ impl Process {
                 }
                 if env.rng.once_in(MAINTENANCE_TICKS) {
                     self.applier.store_mut().start_defragment();
+                }
+                if env.rng.once_in(MIGRATION_TICKS) {
+                    self.applier
+                        .store_mut()
+                        .migrate_storage(store::Version::V3_5)
+                        .map_err(exited("migrate"))?;
                 }
                 self.compact_automatically(env).map_err(Halt::Violation)?;
                 Ok("tick".into())

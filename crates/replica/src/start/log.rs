@@ -8,19 +8,20 @@ use raft::{Entry, HardState, Index, MemberId, Restored, Term};
 use store::Store;
 use wal::{SnapshotRecord, Wal, codec};
 
+use super::{DataDirError, Ids, Started};
 use crate::mutation::Injected;
 use crate::{Mutation, conf_state};
 
 /// Location and options of a member's WAL.
-pub struct LogFiles {
-    disk: Arc<dyn Disk>,
-    dir: PathBuf,
-    options: wal::Options,
-    mutation: Injected,
+pub(super) struct LogFiles {
+    pub disk: Arc<dyn Disk>,
+    pub dir: PathBuf,
+    pub options: wal::Options,
+    pub mutation: Injected,
 }
 
 /// An open WAL with the content that was read from it.
-pub struct Log {
+pub(super) struct Log {
     /// The WAL, open for appending.
     pub wal: Wal,
     /// Records of valid snapshots, oldest first.
@@ -33,19 +34,18 @@ pub struct Log {
 }
 
 impl LogFiles {
-    /// Describes the WAL in `dir`. Does not access the disk.
-    pub fn new(disk: Arc<dyn Disk>, dir: PathBuf, options: wal::Options) -> LogFiles {
-        LogFiles { disk, dir, options, mutation: Injected::default() }
-    }
-
-    /// Injects a bug. Has no effect without the feature `mutations`.
-    pub fn inject(&mut self, mutation: Option<Mutation>) {
-        self.mutation = Injected::new(mutation);
+    /// Reads the ids from the metadata of the WAL.
+    pub fn ids(&self) -> Result<Ids, DataDirError> {
+        let metadata = wal::metadata(self.disk.as_ref(), &self.dir)?;
+        let (MemberId(member), cluster) = codec::decode_metadata(&metadata).map_err(|error| {
+            DataDirError::Damaged(format!("failed to decode the metadata of the log: {error}"))
+        })?;
+        Ok(Ids { member, cluster })
     }
 
     /// Creates an empty WAL.
-    pub fn create(&self, member_id: u64, cluster_id: u64) -> Result<Log, wal::Error> {
-        let metadata = codec::encode_metadata(MemberId(member_id), cluster_id);
+    pub fn create(&self, ids: Ids) -> Result<Log, wal::Error> {
+        let metadata = codec::encode_metadata(MemberId(ids.member), ids.cluster);
         let wal = Wal::create(self.disk.clone(), &self.dir, &metadata, self.options)?;
         Ok(Log {
             wal,
@@ -76,39 +76,31 @@ impl Log {
     }
 
     /// Returns whether the WAL has neither a hard state nor a snapshot. Either the first start has not completed
-    /// [`Log::complete`], or the member has joined an existing cluster and has not received a message from its leader.
+    /// [`Log::seed`], or the member has joined an existing cluster and has not received a message from its leader.
     pub fn is_unseeded(&self) -> bool {
         self.hard_state == HardState::default() && self.snapshot().0 == Index(0)
     }
 
-    /// Completes the log once the store is open. `initial` are the members of a new cluster, `None` if this member
-    /// joins an existing one: then its leader sends all entries.
-    ///
-    /// The first entries of a new cluster add its members. They are the same on all members, so they are committed from
-    /// the start. The commit index is raised to the applied index, because a change of the commit index alone is not
-    /// synced.
-    pub fn complete(&mut self, store: &Store, initial: Option<&[store::Member]>) -> Result<(), wal::Error> {
-        if let Some(members) = initial.filter(|_| self.is_unseeded()) {
-            (self.hard_state, self.entries) = initial::seed(&mut self.wal, members, MemberId::NONE)?;
-        }
-        let applied = Index(store.consistent_index()).max(self.snapshot().0);
-        self.hard_state.commit = self.hard_state.commit.max(applied);
+    /// Writes the first entries of a new cluster, which add its members. They are the same on all members, so they are
+    /// committed from the start.
+    pub fn seed(&mut self, members: &[store::Member]) -> Result<(), wal::Error> {
+        (self.hard_state, self.entries) = initial::seed(&mut self.wal, members, MemberId::NONE)?;
         Ok(())
     }
 
-    /// Returns the WAL and the initial state of Raft.
-    pub fn into_restored(self, store: &Store) -> (Wal, Restored) {
+    /// Derives the initial state of Raft.
+    pub fn into_started(self, ids: Ids, store: Store) -> Started {
         let (snapshot_index, snapshot_term) = self.snapshot();
         let consistent = Index(store.consistent_index());
         let twice = self.mutation.is(Mutation::ConfChangeTwice);
         let restored = Restored {
             hard_state: self.hard_state,
-            conf_state: conf_state(store),
+            conf_state: conf_state(&store),
             snapshot_index,
             snapshot_term,
             entries: self.entries,
             applied: if twice { snapshot_index } else { snapshot_index.max(consistent) },
         };
-        (self.wal, restored)
+        Started { ids, wal: self.wal, store, restored }
     }
 }

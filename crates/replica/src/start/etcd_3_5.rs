@@ -1,33 +1,24 @@
-//! Support for data directories of etcd 3.5, which has its members in the v2 store and v2 requests in its log.
+//! Restores the members of a data directory in the format of etcd 3.5, which keeps them in the v2 store.
 
 use std::collections::BTreeSet;
 
-use ::raft::{ConfChangeKind, ConfState, Entry, EntryKind, Index, MemberId};
-use disk::Disk;
-use prost::Message as _;
-use proto::etcdserverpb as pb;
-use replica::{apply_conf_change, conf_state};
+use raft::{ConfChangeKind, ConfState, Entry, EntryKind, Index, MemberId};
 use store::{Members, Store, Version};
-use wal::{SnapshotRecord, codec};
+use wal::codec;
 
-use super::Error;
-use crate::config::Config;
+use super::{DataDirError, Log, Result};
+use crate::apply::apply_conf_change;
+use crate::{Database, conf_state};
 
-/// Restores the members of a data directory of etcd 3.5 from the v2 store in its newest `.snap` file, because the
-/// records in the database may be outdated. Returns whether this was done. Entries after the snapshot must then be
-/// applied again with [`roll_forward`].
-pub(super) fn seed_from_v2(
-    disk: &dyn Disk,
-    config: &Config,
-    store: &mut Store,
-    records: &[SnapshotRecord],
-    entries: &[Entry],
-) -> Result<bool, Error> {
+/// Restores the members from the v2 store in the newest `.snap` file and the entries after it, because etcd 3.5 does
+/// not always update their records in the database. Does nothing if the database has a newer format.
+pub(super) fn restore_members(database: &Database, store: &mut Store, log: &Log) -> Result<()> {
+    let Log { snapshots: records, entries, .. } = log;
     if store.reader().storage_version() != Some(Version::V3_5) || store.consistent_index() == 0 {
-        return Ok(false);
+        return Ok(());
     }
-    let newest = records.last().map_or(Index(0), |record| record.index);
-    let snapshot = wal::snap::load_newest(disk, &config.snap_path(), records)?;
+    let (newest, _) = log.snapshot();
+    let snapshot = wal::snap::load_newest(database.disk.as_ref(), &database.dir, records)?;
     let blob = match snapshot.filter(|snapshot| snapshot.index == newest && !snapshot.data.is_empty()) {
         Some(snapshot) => snapshot.data,
         // The log is complete, so it contains all configuration changes.
@@ -35,15 +26,16 @@ pub(super) fn seed_from_v2(
         // The file is missing. The database can be used if its members match the log.
         None => {
             let record = records.last().and_then(|record| record.conf_state.as_ref());
-            return check_members(store, record, entries).map(|()| false);
+            return check_members(store, record, entries);
         }
     };
     store.seed_members(&blob)?;
-    Ok(true)
+    roll_forward(store, entries);
+    Ok(())
 }
 
 /// Applies the entries up to the consistent index again. This only updates the members.
-pub(super) fn roll_forward(store: &mut Store, entries: &[Entry]) -> Result<(), Error> {
+fn roll_forward(store: &mut Store, entries: &[Entry]) {
     let consistent = store.consistent_index();
     for entry in entries.iter().take_while(|e| e.index.0 <= consistent) {
         match entry.kind {
@@ -58,22 +50,13 @@ pub(super) fn roll_forward(store: &mut Store, entries: &[Entry]) -> Result<(), E
             }
         }
     }
-    Ok(())
-}
-
-/// Whether an entry is a request to the v2 store, as etcd 3.5 writes them. Etcd 3.7 panics on such an entry.
-pub(super) fn is_v2_request(entry: &Entry) -> bool {
-    entry.kind == EntryKind::Normal
-        && !entry.data.is_empty()
-        && pb::InternalRaftRequest::decode(entry.data.clone())
-            .map_or(true, |request| request.header.is_none() && request.id == 0)
 }
 
 /// Compares the members in the database with those of the newest snapshot record and the configuration changes after
 /// it.
-fn check_members(store: &Store, record: Option<&ConfState>, entries: &[Entry]) -> Result<(), Error> {
+fn check_members(store: &Store, record: Option<&ConfState>, entries: &[Entry]) -> Result<()> {
     let refused = |why: &str| {
-        Err(Error::Damaged(format!(
+        Err(DataDirError::Damaged(format!(
             "the newest snapshot file (member/snap/*.snap) is missing or damaged, and {why}: restore the file from a \
              backup, or restore the member from a database snapshot"
         )))
@@ -121,13 +104,14 @@ fn check_members(store: &Store, record: Option<&ConfState>, entries: &[Entry]) -
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::bootstrap::tests::{fresh, start};
-    use crate::bootstrap::{RestoredMember, boot};
-    use ::raft::{HardState, Term};
     use backend::Bucket;
     use disk::MemDisk;
-    use std::sync::Arc;
+    use raft::{HardState, Term};
+    use wal::SnapshotRecord;
+
+    use super::*;
+    use crate::start::tests::{Env, data_dir, restart};
+    use crate::{Ids, Started};
 
     const LEARNER: u64 = 5;
 
@@ -141,8 +125,9 @@ mod tests {
     }
 
     /// Creates a directory in which entry 2 adds a learner and entry 3 promotes it.
-    fn promoted(disk: &MemDisk) -> RestoredMember {
-        let mut booted = start(disk);
+    fn promoted(disk: &MemDisk) -> Started {
+        let members = [store::Member { id: 1, ..Default::default() }];
+        let mut started = data_dir(disk).create(&Env, Ids { member: 1, cluster: 1 }, &members).unwrap();
         let added = store::ConfChangeContext { member: learner(), is_promote: false };
         let promoted = store::ConfChangeContext {
             member: store::Member { id: LEARNER, ..Default::default() },
@@ -152,42 +137,38 @@ mod tests {
             (ConfChangeKind::AddLearnerNode, added.to_json()),
             (ConfChangeKind::AddNode, promoted.to_json()),
         ];
-        let mut entries = booted.restored.entries.clone();
+        let mut entries = started.restored.entries.clone();
         for (kind, context) in changes {
             let index = Index(entries.len() as u64 + 1);
             let change =
-                ::raft::ConfChange { id: 0, kind, node_id: MemberId(LEARNER), context: context.into() };
+                raft::ConfChange { id: 0, kind, node_id: MemberId(LEARNER), context: context.into() };
             let data = codec::encode_conf_change(&change);
             entries.push(Entry { term: Term(1), index, kind: EntryKind::ConfChange, data });
         }
         let state = HardState { term: Term(1), vote: MemberId::NONE, commit: Index(3) };
-        booted.wal.append(Some(&state), &entries[1..]).unwrap();
-        booted.wal.sync().unwrap();
+        started.wal.append(Some(&state), &entries[1..]).unwrap();
+        started.wal.sync().unwrap();
         for entry in &entries {
-            apply_conf_change(&mut booted.store, entry).0.result.unwrap();
+            apply_conf_change(&mut started.store, entry).0.result.unwrap();
         }
-        booted.store.commit().unwrap();
-        booted
+        started.store.commit().unwrap();
+        started
     }
 
     /// Restores the record of the learner, because 3.5.1 does not update it after the promotion.
-    fn make_stale(booted: RestoredMember) {
-        let mut backend = booted.store.into_backend();
+    fn make_stale(started: Started) {
+        let mut backend = started.store.into_backend();
         backend.put(Bucket::Members, LEARNER.to_string().into(), learner().to_json().into());
         backend.commit().unwrap();
-    }
-
-    fn again(disk: &MemDisk) -> Result<RestoredMember, Error> {
-        boot(&(Arc::new(disk.clone()) as Arc<dyn Disk>), &fresh(), None)
     }
 
     #[test]
     fn members_of_3_5_without_a_snapshot_are_read_from_the_log() {
         let disk = MemDisk::new(0);
         make_stale(promoted(&disk));
-        let again = again(&disk).unwrap();
-        assert!(!again.store.members().list[&LEARNER].is_learner);
-        assert_eq!(again.restored.conf_state.voters.len(), 2);
+        let restarted = restart(&disk).unwrap();
+        assert!(!restarted.store.members().list[&LEARNER].is_learner);
+        assert_eq!(restarted.restored.conf_state.voters.len(), 2);
     }
 
     #[test]
@@ -195,21 +176,21 @@ mod tests {
         for at in [2, 3] {
             for stale in [false, true] {
                 let disk = MemDisk::new(0);
-                let mut booted = promoted(&disk);
-                let (own, learner) = (MemberId(booted.member_id), MemberId(LEARNER));
+                let mut started = promoted(&disk);
+                let (own, learner) = (MemberId(started.ids.member), MemberId(LEARNER));
                 let conf_state = match at {
                     2 => ConfState { voters: vec![own], learners: vec![learner], ..ConfState::default() },
                     _ => ConfState { voters: vec![own, learner], ..ConfState::default() },
                 };
                 let record = SnapshotRecord { index: Index(at), term: Term(1), conf_state: Some(conf_state) };
-                booted.wal.save_snapshot(&record).unwrap();
+                started.wal.save_snapshot(&record).unwrap();
                 if stale {
-                    make_stale(booted)
+                    make_stale(started)
                 } else {
-                    drop(booted)
+                    drop(started)
                 }
-                match again(&disk) {
-                    Ok(booted) => assert!(!stale && booted.restored.conf_state.voters.len() == 2),
+                match restart(&disk) {
+                    Ok(started) => assert!(!stale && started.restored.conf_state.voters.len() == 2),
                     Err(error) => assert!(stale && error.to_string().contains("snapshot file"), "{error}"),
                 }
             }

@@ -1,0 +1,310 @@
+//! Creates the files of a member at its first start, and restores its state from them at later starts.
+//!
+//! The simulator starts members with this code after power losses at any disk operation. It does not simulate an
+//! operator who moves or deletes files, or who uses `--force-new-cluster`. The tests in `server/src/bootstrap` cover
+//! these cases.
+
+mod etcd_3_5;
+mod force;
+mod log;
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use backend::{Backend, Bucket, schema};
+use raft::{Index, Restored};
+use store::{Member, Store};
+use thiserror::Error;
+use wal::Wal;
+
+use self::log::{Log, LogFiles};
+use crate::mutation::Injected;
+use crate::{Database, Mutation};
+
+/// The ids of a member and of its cluster.
+#[derive(Clone, Copy, Debug)]
+pub struct Ids {
+    /// Id of the member.
+    pub member: u64,
+    /// Id of the cluster.
+    pub cluster: u64,
+}
+
+/// The parts of a start that need the configuration, a clock or a thread.
+pub trait StartEnv {
+    /// Loads the store from the database.
+    fn open_store(&self, backend: Backend, ids: Ids) -> Result<Store, store::Error>;
+
+    /// Opens the database. May wait until another process has released its lock.
+    fn open_backend(&self, database: &Database) -> Result<Backend, backend::Error> {
+        database.open()
+    }
+
+    /// Calls both functions once, in any order or in parallel.
+    fn run_both<L: Send, S>(
+        &self,
+        read_log: impl Fn() -> L + Sync,
+        load_store: impl FnOnce() -> S,
+    ) -> (L, S) {
+        (read_log(), load_store())
+    }
+
+    /// Called before data is replaced or discarded.
+    fn report(&self, _event: StartEvent<'_>) {}
+}
+
+/// A change during a start that the operator should know about.
+#[derive(Clone, Copy, Debug)]
+#[allow(missing_docs, reason = "the fields are described with their variants")]
+pub enum StartEvent<'a> {
+    /// A joining member renames the database of an earlier member.
+    RenamingDatabase { from: &'a Path, to: &'a Path },
+    /// The database is at index `applied`. It is replaced by the one that was received with the newer `snapshot`.
+    AdoptingSnapshot { applied: Index, snapshot: Index },
+    /// `--force-new-cluster` discards `count` uncommitted entries.
+    DiscardingEntries { count: usize },
+}
+
+/// The reason why the files of a member cannot be created or used.
+#[derive(Debug, Error)]
+#[allow(missing_docs)]
+pub enum DataDirError {
+    #[error("{0}: {1}")]
+    Disk(String, io::Error),
+    #[error(transparent)]
+    Wal(#[from] wal::Error),
+    #[error(transparent)]
+    Backend(#[from] backend::Error),
+    #[error(transparent)]
+    Store(#[from] store::Error),
+    #[error("{0}")]
+    Damaged(String),
+    /// The first start was interrupted after the log was created and before the first entries were written.
+    #[error(
+        "the log of member {0:x} is empty and --initial-cluster does not name that member: \
+         start with the flags of the first start, or remove the data directory"
+    )]
+    Unseeded(u64),
+}
+
+type Result<T, E = DataDirError> = std::result::Result<T, E>;
+
+/// The state of a member after its start.
+pub struct Started {
+    /// The ids that are stored in the WAL.
+    pub ids: Ids,
+    /// The WAL, open for appending.
+    pub wal: Wal,
+    /// The applied state.
+    pub store: Store,
+    /// The initial state of Raft.
+    pub restored: Restored,
+}
+
+/// The flags that affect a restart.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RestartOptions<'a> {
+    /// The members of a new cluster, or `None` if this member has joined an existing one. Only used if the first start
+    /// was interrupted.
+    pub initial_members: Option<&'a [Member]>,
+    /// Whether to remove all other members.
+    pub force_new_cluster: bool,
+}
+
+/// The database and the WAL of a member that has not started yet. All methods that start the member block on disk I/O,
+/// and need the directory of [`Database::create_dir`].
+pub struct DataDir {
+    database: Database,
+    log: LogFiles,
+}
+
+impl DataDir {
+    /// Describes the files. Does not access the disk.
+    pub fn new(database: Database, wal_dir: PathBuf, options: wal::Options) -> DataDir {
+        let log =
+            LogFiles { disk: database.disk.clone(), dir: wal_dir, options, mutation: Injected::default() };
+        DataDir { database, log }
+    }
+
+    /// Injects a bug. Has no effect without the feature `mutations`.
+    pub fn inject(&mut self, mutation: Option<Mutation>) {
+        self.log.mutation = Injected::new(mutation);
+    }
+
+    /// Returns whether the WAL exists. If so, the member must start with [`DataDir::restart`].
+    pub fn is_initialized(&self) -> bool {
+        Wal::exists(self.log.disk.as_ref(), &self.log.dir)
+    }
+
+    /// Starts a member of a new cluster. The first entries of its log add `members`.
+    ///
+    /// A database may exist already, after a restore with another `--wal-dir`. Its keys are kept.
+    ///
+    /// # Errors
+    /// Fails if that database has applied more entries than the new log begins with. It then belongs to another log,
+    /// which may contain writes that are missing in the database.
+    pub fn create(&self, env: &impl StartEnv, ids: Ids, members: &[Member]) -> Result<Started> {
+        let mut backend = self.open_backend(env)?;
+        let applied = consistent_index(&backend)?;
+        if applied > Index(members.len() as u64) {
+            return Err(DataDirError::Damaged(format!(
+                "the database {} contains entries up to index {applied}, but there is no log in {}: start with the \
+                 --wal-dir that contains the log, or restore the database with 'etcdutl snapshot restore'",
+                self.database.path().display(),
+                self.log.dir.display()
+            )));
+        }
+        if applied > Index(0) {
+            reset_members_and_index(&mut backend)?;
+        }
+        let (store, mut log) = self.create_files(env, backend, ids)?;
+        log.seed(members)?;
+        Ok(log.into_started(ids, store))
+    }
+
+    /// Starts a member that joins a running cluster. Its log and database are empty, because the leader replicates all
+    /// data. The database of an earlier member is renamed and kept.
+    pub fn join(&self, env: &impl StartEnv, ids: Ids) -> Result<Started> {
+        let mut backend = self.open_backend(env)?;
+        if consistent_index(&backend)? > Index(0) || backend.range(Bucket::Key, b"", None).next().is_some() {
+            drop(backend);
+            self.rename_database(env)?;
+            backend = self.open_backend(env)?;
+        }
+        let (store, log) = self.create_files(env, backend, ids)?;
+        Ok(log.into_started(ids, store))
+    }
+
+    /// Starts a member from its existing files.
+    pub fn restart(&self, env: &impl StartEnv, options: RestartOptions<'_>) -> Result<Started> {
+        let ids = self.log.ids()?;
+        let load_store = |mut backend: Backend| -> Result<Store> {
+            if options.force_new_cluster {
+                force::readmit(&mut backend, ids.member)?;
+            }
+            Ok(env.open_store(backend, ids)?)
+        };
+        let backend = self.open_backend(env)?;
+        let applied = consistent_index(&backend)?;
+        let (log, store) = env.run_both(|| self.log.open(), || load_store(backend));
+        let mut log = log?;
+        let (snapshot, _) = log.snapshot();
+        let mut store = if applied >= snapshot {
+            store?
+        } else {
+            // The previous process has recorded a snapshot of the leader, but has not replaced its database. It does
+            // not matter whether the old database could be loaded.
+            drop(store);
+            env.report(StartEvent::AdoptingSnapshot { applied, snapshot });
+            self.adopt_received(snapshot)?;
+            load_store(self.open_backend(env)?)?
+        };
+        etcd_3_5::restore_members(&self.database, &mut store, &log)?;
+        if let Some(members) = options.initial_members.filter(|_| log.is_unseeded()) {
+            if !members.iter().any(|member| member.id == ids.member) {
+                return Err(DataDirError::Unseeded(ids.member));
+            }
+            log.seed(members)?;
+        }
+        // The commit index in the WAL may be outdated, because a change of it alone is not synced.
+        log.hard_state.commit = log.hard_state.commit.max(snapshot).max(Index(store.consistent_index()));
+        if options.force_new_cluster {
+            force::new_cluster(env, &mut log, &store, ids.member)?;
+        }
+        Ok(log.into_started(ids, store))
+    }
+
+    /// Opens the database, then removes temporary files. Until the database is locked, another process may still be
+    /// writing them.
+    fn open_backend(&self, env: &impl StartEnv) -> Result<Backend> {
+        let backend = env.open_backend(&self.database)?;
+        wal::snap::remove_leftovers(self.database.disk.as_ref(), &self.database.dir)?;
+        Ok(backend)
+    }
+
+    /// Writes the database, then creates the WAL, whose existence marks the member as initialized.
+    fn create_files(&self, env: &impl StartEnv, backend: Backend, ids: Ids) -> Result<(Store, Log)> {
+        let mut store = env.open_store(backend, ids)?;
+        store.commit()?;
+        Ok((store, self.log.create(ids)?))
+    }
+
+    fn rename_database(&self, env: &impl StartEnv) -> Result<()> {
+        let Database { disk, dir, .. } = &self.database;
+        let from = self.database.path();
+        let to = from.with_extension("replaced");
+        env.report(StartEvent::RenamingDatabase { from: &from, to: &to });
+        let renamed = disk.rename(&from, &to).and_then(|()| disk.sync_dir(dir));
+        renamed.map_err(|error| DataDirError::Disk(format!("cannot rename {}", from.display()), error))
+    }
+
+    fn adopt_received(&self, snapshot: Index) -> Result<()> {
+        self.database.adopt_received(snapshot).map_err(|error| match error.kind() {
+            io::ErrorKind::NotFound => DataDirError::Damaged(
+                "failed to recover v3 backend from snapshot: failed to find database snapshot file (snap: snapshot \
+                 file doesn't exist)"
+                    .into(),
+            ),
+            _ => DataDirError::Disk(format!("cannot replace {}", self.database.path().display()), error),
+        })
+    }
+}
+
+/// Returns the index of the last entry that is applied to the database.
+fn consistent_index(backend: &Backend) -> Result<Index> {
+    let stored = backend.get(Bucket::Meta, schema::meta::CONSISTENT_INDEX)?;
+    let index = stored.and_then(|v| <[u8; 8]>::try_from(&v[..]).ok()).map_or(0, u64::from_be_bytes);
+    Ok(Index(index))
+}
+
+/// Removes the members and the consistent index, because a new log starts at index 1 and adds the members again.
+fn reset_members_and_index(backend: &mut Backend) -> Result<()> {
+    for bucket in [Bucket::Members, Bucket::MembersRemoved] {
+        let keys: Vec<_> =
+            backend.range(bucket, b"", None).map(|record| Ok(record?.0)).collect::<Result<_>>()?;
+        keys.iter().for_each(|key| backend.delete(bucket, key));
+    }
+    backend.delete(Bucket::Meta, schema::meta::CONSISTENT_INDEX);
+    Ok(backend.commit()?)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use disk::{Disk, MemDisk, Open};
+
+    use super::*;
+
+    pub struct Env;
+
+    impl StartEnv for Env {
+        fn open_store(&self, backend: Backend, ids: Ids) -> Result<Store, store::Error> {
+            Store::open(backend, store::Options { member_id: ids.member, ..store::Options::default() })
+        }
+    }
+
+    pub fn data_dir(disk: &MemDisk) -> DataDir {
+        let options =
+            backend::Options { growth_bytes: 32 << 10, map_min_bytes: 256 << 10, ..Default::default() };
+        let database = Database::new(Arc::new(disk.clone()), "/snap".into(), options);
+        database.create_dir().unwrap();
+        DataDir::new(database, "/wal".into(), wal::Options { segment_bytes: 8 << 10 })
+    }
+
+    pub fn restart(disk: &MemDisk) -> Result<Started> {
+        data_dir(disk).restart(&Env, RestartOptions::default())
+    }
+
+    #[test]
+    fn second_process_does_not_remove_a_snapshot_that_the_first_is_receiving() {
+        let (disk, partial) = (MemDisk::new(0), Path::new("/snap/tmp1"));
+        let first = data_dir(&disk).join(&Env, Ids { member: 1, cluster: 1 }).unwrap();
+        disk.open(partial, Open::create_new(0o600)).unwrap();
+        assert!(matches!(restart(&disk), Err(DataDirError::Backend(backend::Error::Locked(_)))));
+        assert!(disk.exists(partial));
+        drop(first);
+        restart(&disk).unwrap();
+        assert!(!disk.exists(partial));
+    }
+}
