@@ -150,6 +150,18 @@ struct Loaded<T> {
     value: Result<T, Error>,
 }
 
+impl<T> Loaded<T> {
+    /// Returns whether one of the files, which now have the stamps `current`, is changing or has just changed.
+    fn is_being_replaced(&self, current: &[Option<Stamp>], now: SystemTime) -> bool {
+        // While ext4 truncates a file, the file is already empty but still has its old times.
+        let is_truncating = |(known, current): (&Option<Stamp>, &Option<Stamp>)| {
+            known.is_some_and(|known| known.size > 0 && *current == Some(Stamp { size: 0, ..known }))
+        };
+        current.iter().flatten().any(|stamp| stamp.age(now) < REPLACEMENT_TIME)
+            || (self.is_settled && self.stamps.iter().zip(current).any(is_truncating))
+    }
+}
+
 impl<T: Clone + Send + 'static> Watched<T> {
     /// Creates a value that is loaded by `load`. Ignores empty paths and PKCS #11 URIs. Does not read the files yet.
     pub(crate) fn new<'a>(
@@ -179,10 +191,14 @@ impl<T: Clone + Send + 'static> Watched<T> {
         value.unwrap_or_else(|_| Err(Error::new(format!("read {}: i/o timeout", self.paths.join(", ")))))
     }
 
+    fn stamps(&self) -> Vec<Option<Stamp>> {
+        self.paths.iter().map(|path| Stamp::of(path)).collect()
+    }
+
     /// Returns the value for the current files. If the files have just changed and are invalid, returns the previous
     /// value.
     pub(crate) fn get(&self) -> Result<T, Error> {
-        let stamps: Vec<_> = self.paths.iter().map(|path| Stamp::of(path)).collect();
+        let stamps = self.stamps();
         let mut loaded = self.loaded.lock();
         // Errors are not cached: a PKCS #11 token can become available again without a change of the files.
         let is_current =
@@ -195,11 +211,12 @@ impl<T: Clone + Send + 'static> Watched<T> {
             |stamp: &Stamp| now.duration_since(stamp.modified).is_ok_and(|age| age > STAMP_RESOLUTION);
         let is_settled = stamps.iter().flatten().all(is_old);
         let value = (self.load)();
-        let previous = loaded.as_ref().and_then(|known| known.value.as_ref().ok());
-        if let (Err(_), Some(previous)) = (&value, previous)
-            && stamps.iter().flatten().any(|stamp| stamp.age(now) < REPLACEMENT_TIME)
+        if value.is_err()
+            && let Some(known) = loaded.as_ref().filter(|known| known.value.is_ok())
+            // A replacement may have begun since the stamps were taken.
+            && known.is_being_replaced(&self.stamps(), now)
         {
-            return Ok(previous.clone());
+            return known.value.clone();
         }
         *loaded = Some(Loaded { stamps, is_settled, value: value.clone() });
         value
@@ -209,6 +226,35 @@ impl<T: Clone + Send + 'static> Watched<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn previous_value_is_used_if_a_replacement_begins_just_before_the_file_is_read() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("file").display().to_string();
+        let file = path.clone();
+        let watched = Watched::new([&path], move || match read(&file)?.as_slice() {
+            b"second" => {
+                std::fs::write(&file, "").unwrap();
+                Err(Error::new("truncated"))
+            }
+            valid => Ok(valid.to_vec()),
+        });
+        std::fs::write(&path, "first").unwrap();
+        watched.get().unwrap();
+        std::fs::write(&path, "second").unwrap();
+        std::thread::sleep(REPLACEMENT_TIME * 2);
+        assert_eq!(watched.get().unwrap(), b"first");
+    }
+
+    #[test]
+    fn empty_file_with_unchanged_times_is_being_replaced() {
+        let known = Stamp { modified: SystemTime::UNIX_EPOCH, changed: (0, 0), size: 900, inode: 1 };
+        let loaded = Loaded { stamps: vec![Some(known)], is_settled: true, value: Ok(()) };
+        let is_being_replaced = |current| loaded.is_being_replaced(&[Some(current)], SystemTime::now());
+        assert!(is_being_replaced(Stamp { size: 0, ..known }));
+        assert!(!is_being_replaced(Stamp { size: 0, changed: (1, 0), ..known }), "emptied long ago");
+        assert!(!is_being_replaced(known));
+    }
 
     #[test]
     fn previous_value_is_used_while_files_are_being_replaced() {
