@@ -326,6 +326,26 @@ async fn request_is_not_sent_to_a_tls_port_unencrypted() {
 }
 
 #[tokio::test]
+async fn write_is_sent_on_a_new_connection_if_the_first_is_closed_before_the_server_responds() {
+    let authority = Authority::new();
+    let acceptor = Acceptor::new(&authority.server(), &Protocols::default(), Role::Client).unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    tokio::spawn(async move {
+        for number in 0.. {
+            let (socket, remote) = listener.accept().await.unwrap();
+            let (mut session, _) = acceptor.accept(socket, Some(remote)).await.unwrap();
+            if number == 0 {
+                session.read_u8().await.unwrap();
+            } else {
+                tokio::spawn(respond(session));
+            }
+        }
+    });
+    put(&client(&[&address], Some(authority.client())).await).await.unwrap();
+}
+
+#[tokio::test]
 async fn other_endpoints_are_tried_before_a_fault_is_reported() {
     let (authority, other) = (Authority::new(), Authority::new());
     let good = serve(Some(authority.server())).await;
