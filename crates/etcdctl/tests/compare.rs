@@ -109,12 +109,13 @@ fn text(bytes: &[u8]) -> String {
     text
 }
 
-/// Replaces values that differ between runs: times, lease ids, and the unused share of the file.
+/// Replaces values that differ between runs: times, lease ids, and the sizes of the file, which depend on the timing of
+/// commits.
 fn normalize(text: &str) -> String {
     let mut columns: Vec<&str> = text.split(", ").collect();
-    for at in 1..columns.len() {
+    for at in 2..columns.len() {
         if columns[at].strip_suffix('%').is_some_and(|n| n.parse::<u32>().is_ok()) {
-            (columns[at - 1], columns[at]) = ("*", "*");
+            columns[at - 2..=at].fill("*");
         }
     }
     let text = &columns.join(", ");
