@@ -9,7 +9,7 @@
 
 use node::Input;
 use raft::{ConfChange, ConfState, Entry, Index, MemberId, Message, Role, Snapshot, SoftState, Term};
-use store::{ConfChangeOutcome, Store};
+use store::{ConfChangeOutcome, Decoded, Store};
 
 use crate::mutation::Injected;
 use crate::results::{ApplyJob, ApplyResponse, ApplyResults, EntryOutcome, Fatal, Observer};
@@ -137,16 +137,18 @@ impl Applier {
         results: &mut ApplyResults<O::Client>,
     ) -> Result<bool, Fatal> {
         match job {
-            ApplyJob::Entries(entries) => {
-                for entry in &entries {
+            ApplyJob::Entries(batch) => {
+                for (entry, decoded) in batch.iter() {
                     if entry.changes_members() {
                         self.change_members(entry, observer, results);
+                    } else if let Some(decoded) = decoded {
+                        self.apply(entry, decoded, observer, results)?;
                     } else {
-                        self.apply(entry, observer, results)?;
+                        self.apply(entry, &Decoded::new(&entry.data), observer, results)?;
                     }
                     (self.index, self.term) = (entry.index, entry.term);
                 }
-                self.unsealed += entries.len();
+                self.unsealed += batch.entries().len();
                 results.applied = Some((self.index, self.term));
             }
             ApplyJob::Leadership(state) => self.set_leadership(state, observer),
@@ -172,15 +174,17 @@ impl Applier {
     fn apply<O: Observer>(
         &mut self,
         entry: &Entry,
+        decoded: &Decoded,
         observer: &mut O,
         results: &mut ApplyResults<O::Client>,
     ) -> Result<(), Fatal> {
         let (index, term) = (entry.index.0, entry.term.0);
         let mut client = None;
-        let outcome = self.store.apply(store::Entry { index, term, data: &entry.data }, |id| {
-            client = observer.client(id);
-            client.is_some()
-        });
+        let outcome =
+            self.store.apply_decoded(store::Entry { index, term, data: &entry.data }, decoded, |id| {
+                client = observer.client(id);
+                client.is_some()
+            });
         if let Err(error) = &outcome.result
             && error.is_fatal()
         {
@@ -256,7 +260,7 @@ impl Applier {
     /// while the previous one is still being committed.
     pub fn may_block(&self, job: &ApplyJob) -> bool {
         match job {
-            ApplyJob::Entries(entries) => !self.has_space_for(entries),
+            ApplyJob::Entries(batch) => !self.has_space_for(batch.entries()),
             ApplyJob::Restore(_) | ApplyJob::SendSnapshot(_) => true,
             ApplyJob::Leadership(_)
             | ApplyJob::TakeSnapshot

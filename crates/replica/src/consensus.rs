@@ -1,15 +1,13 @@
 //! Steps the node and splits its output into work items, in the order in which the caller must process them.
 
 use node::{Input, Node, Output, ProposalError, ReadState, SuspiciousMessage};
-use raft::{Entry, EntryKind, Event, Index, Message, SoftState};
+use raft::{Event, Index, Message, SoftState};
 
 use crate::mutation::Injected;
-use crate::{ApplyJob, LogJob, Mutation};
+use crate::{ApplyJob, EntryBatch, LogJob, Mutation};
 
 /// Maximum number of entries that may be applied at once on the thread that steps the node.
 const ENTRIES_MAX: usize = 8;
-/// Maximum size of such an entry if the cluster has other members, because a long apply would delay heartbeats.
-const ENTRY_BYTES_MAX: usize = 64 << 10;
 
 /// Work item from an output of the node.
 #[derive(Debug)]
@@ -200,21 +198,26 @@ impl Consensus {
             // Once per process: the thread that steps the node and the apply thread both apply these entries.
             self.mutation = Injected::default();
             self.writes_in_line = true;
-            return Some((ApplyJob::Entries(output.apply.clone()), true));
+            return Some((ApplyJob::Entries(EntryBatch::new(output.apply.clone())), true));
         }
-        Some((ApplyJob::Entries(std::mem::take(&mut output.apply)), in_line))
+        Some((ApplyJob::Entries(EntryBatch::new(std::mem::take(&mut output.apply))), in_line))
     }
 
     /// Returns whether the thread that steps the node may execute this job. This is the case if it takes less time than
     /// waking the apply thread. `is_free` returns whether the apply thread sleeps and its queue is empty.
-    pub fn may_apply_in_line(&self, job: &ApplyJob, is_free: impl FnOnce() -> bool) -> bool {
-        let ApplyJob::Entries(entries) = job else { return false };
-        entries.len() <= ENTRIES_MAX
-            && (self.node.leads_single_member_cluster() || entries.iter().all(is_short))
-            && (is_free() || self.mutation.is(Mutation::AppliedOutOfOrder))
+    /// Entries that are decoded for this decision stay decoded in `job`.
+    pub fn may_apply_in_line(&self, job: &mut ApplyJob, is_free: impl FnOnce() -> bool) -> bool {
+        let ApplyJob::Entries(batch) = job else { return false };
+        if batch.entries().len() > ENTRIES_MAX
+            || !(is_free() || self.mutation.is(Mutation::AppliedOutOfOrder))
+        {
+            return false;
+        }
+        if self.node.leads_single_member_cluster() {
+            return true;
+        }
+        // A long apply would delay the heartbeats to other members.
+        batch.decode();
+        batch.is_brief()
     }
-}
-
-fn is_short(entry: &Entry) -> bool {
-    entry.kind == EntryKind::Normal && entry.data.len() <= ENTRY_BYTES_MAX && store::is_brief(&entry.data)
 }

@@ -13,6 +13,7 @@
 //! | [`Inbox`] | queue of a thread that sleeps while it has no work |
 //! | [`LogWriter`] | appends the writes of the node to the WAL, syncs them in groups, and records snapshots |
 //! | [`SnapshotFiles`] | writes `.snap` files; purges old ones and old WAL segments |
+//! | [`EntryBatch`] | decodes committed entries, without the store |
 //! | [`Applier`] | applies committed entries, seals write buffers, takes and restores snapshots |
 //! | [`EventQueue`] | passes events to the watch thread, or drops them if watchers can read them from the store |
 //! | [`ReadQueue`] | decides when linearizable reads may be served |
@@ -23,6 +24,7 @@
 //! [`DataDir`] creates or reads the files when a member starts.
 
 mod apply;
+mod batch;
 mod compaction;
 mod consensus;
 mod database;
@@ -38,6 +40,7 @@ mod results;
 mod start;
 
 pub use apply::{Applier, ApplyOutput, BufferLimits, Compaction, apply_conf_change, conf_state};
+pub use batch::EntryBatch;
 pub use compaction::{AutoCompaction, RetainedRevisions};
 pub use consensus::{Consensus, Work};
 pub use database::Database;

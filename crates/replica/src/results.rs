@@ -8,13 +8,13 @@ use node::Input;
 use raft::{Entry, Index, Message, Snapshot, SoftState, Term};
 use store::{ApplyError, ConfChangeOutcome, Member, Outcome, Response, TokenChange, Version};
 
-use crate::LeaseUpdate;
+use crate::{EntryBatch, LeaseUpdate};
 
 /// A job for the [`Applier`](crate::Applier).
 #[derive(Debug)]
 pub enum ApplyJob {
     /// Apply committed entries.
-    Entries(Vec<Entry>),
+    Entries(EntryBatch),
     /// Role, leader or term has changed.
     Leadership(SoftState),
     /// Replace the store with this snapshot from the leader. The snapshot record is already in the WAL.

@@ -52,7 +52,9 @@ impl Member {
                     Work::Persist { job: LogJob::Persist(persist), .. } => {
                         input = Some(Input::Persisted { seq: persist.seq });
                     }
-                    Work::Apply { job: ApplyJob::Entries(entries), .. } => committed.extend(entries),
+                    Work::Apply { job: ApplyJob::Entries(batch), .. } => {
+                        committed.extend_from_slice(batch.entries())
+                    }
                     _ => {}
                 }
             }

@@ -13,7 +13,7 @@ use proto::etcdserverpb as pb;
 
 use crate::permission::PermissionCheck;
 use crate::quota::{self, Quota};
-use crate::request::{Kind, Request};
+use crate::request::{Decoded, Kind, Request};
 use crate::{ApplyError, Entry, Outcome, Response, Store, nested};
 
 /// A request with the context of its execution.
@@ -32,12 +32,22 @@ impl Store {
     /// Every entry has the same result on all members, even if its data is malformed. Rejected requests also advance
     /// the consistent index. After a fatal error the process must stop.
     pub fn apply(&mut self, entry: Entry<'_>, needs_reply: impl FnOnce(u64) -> bool + Send) -> Outcome {
+        self.apply_decoded(entry, &Decoded::new(entry.data), needs_reply)
+    }
+
+    /// Like [`Store::apply`], for an entry whose data the caller has decoded.
+    pub fn apply_decoded(
+        &mut self,
+        entry: Entry<'_>,
+        decoded: &Decoded,
+        needs_reply: impl FnOnce(u64) -> bool + Send,
+    ) -> Outcome {
         let mut outcome = Outcome::new(0);
         outcome.is_replay = self.is_replay(entry.index);
         if entry.data.is_empty() {
             outcome.is_leader_start = true;
-        } else if let Some(request) = Request::decode(entry.data) {
-            self.execute_request(&request, entry.index, needs_reply, &mut outcome);
+        } else if let Some(request) = &decoded.0 {
+            self.execute_request(request, entry.index, needs_reply, &mut outcome);
         } else {
             nested::on_large_stack(entry.data.len(), || {
                 self.apply_leniently(entry, needs_reply, &mut outcome)

@@ -12,7 +12,35 @@ use crate::nested::{self, delimited};
 use crate::record::parse_hex_id;
 use crate::{Member, Members, Version, check};
 
-/// A decoded entry.
+/// The decoded data of a normal entry, for [`Store::apply_decoded`](crate::Store::apply_decoded).
+pub struct Decoded(
+    /// `None` if the data is empty or needs [`Request::decode_leniently`], which must run on a large stack.
+    pub(crate) Option<Request>,
+);
+
+impl Decoded {
+    /// Decodes the data of an entry. Malformed data is reported when the entry is applied.
+    #[must_use]
+    pub fn new(data: &Bytes) -> Decoded {
+        Decoded(Request::decode(data))
+    }
+
+    /// Returns whether the entry can be applied within a few microseconds without reading from disk: it changes a single
+    /// key or lease and reads no record. Returns false for malformed entries.
+    #[must_use]
+    pub fn is_brief(&self) -> bool {
+        self.0.as_ref().is_some_and(Request::is_brief)
+    }
+}
+
+/// Omits the request, which may contain a password.
+impl std::fmt::Debug for Decoded {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Decoded").finish_non_exhaustive()
+    }
+}
+
+/// The request in an entry.
 pub(crate) struct Request {
     /// Request id, which identifies the waiting client.
     pub id: u64,
@@ -151,13 +179,6 @@ pub(crate) fn check_forwarded(data: &Bytes, own: Version, members: &Members) -> 
     }
 }
 
-/// Returns whether an entry can be applied within a few microseconds without reading from disk: it changes a single key
-/// or lease and reads no record. Returns false for malformed entries.
-#[must_use]
-pub fn is_brief(data: &Bytes) -> bool {
-    Request::decode(data).is_some_and(|request| request.is_brief())
-}
-
 impl Kind {
     /// Rejects requests on which members running etcd would panic.
     fn check(&self, own: Version, members: &Members) -> Result<(), String> {
@@ -255,7 +276,7 @@ mod tests {
 
     #[test]
     fn single_key_changes_without_reads_are_brief() {
-        let brief = |r: pb::InternalRaftRequest| is_brief(&r.encode_to_vec().into());
+        let brief = |r: pb::InternalRaftRequest| Decoded::new(&r.encode_to_vec().into()).is_brief();
         let put = |put| brief(pb::InternalRaftRequest { put: Some(put), ..internal(7) });
         assert!(put(pb::PutRequest { key: "a".into(), lease: 3, ..Default::default() }));
         assert!(!put(pb::PutRequest { prev_kv: true, ..Default::default() }));
@@ -267,7 +288,7 @@ mod tests {
         assert!(!delete(pb::DeleteRangeRequest { prev_kv: true, ..Default::default() }));
         let txn = Some(pb::TxnRequest::default());
         assert!(!brief(pb::InternalRaftRequest { txn, ..internal(7) }));
-        assert!(!is_brief(&Bytes::from_static(b"\xff")));
+        assert!(!Decoded::new(&Bytes::from_static(b"\xff")).is_brief());
     }
 
     #[test]

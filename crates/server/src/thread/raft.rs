@@ -248,9 +248,9 @@ impl Raft {
 
     /// Executes a job of the applier on this thread if the apply thread has nothing to do, because waking it would take
     /// longer. Otherwise passes it to the apply thread.
-    fn apply(&mut self, job: ApplyJob, in_line: bool) {
+    fn apply(&mut self, mut job: ApplyJob, in_line: bool) {
         let is_free = || self.jobs.is_empty() && self.apply.is_idle();
-        let may_apply = || in_line && self.consensus.may_apply_in_line(&job, is_free);
+        let mut may_apply = || in_line && self.consensus.may_apply_in_line(&mut job, is_free);
         let job = match self.store.try_lock().filter(|_| may_apply()) {
             Some(mut store) => store.apply_on_caller(job, &self.apply),
             None => Some(job),
@@ -290,8 +290,8 @@ impl Raft {
                     self.leadership.publish(state);
                 }
                 Work::Apply { job, in_line } => {
-                    if let ApplyJob::Entries(entries) = &job
-                        && let Some(last) = entries.last()
+                    if let ApplyJob::Entries(batch) = &job
+                        && let Some(last) = batch.entries().last()
                     {
                         self.leadership.publish_commit_index(last.index.0);
                     }

@@ -59,6 +59,12 @@ impl Process {
     pub(super) fn apply(&mut self, env: &mut Env<'_>) -> ActionResult {
         let count = (1 + env.rng.below(5) as usize).min(self.to_apply.len());
         let jobs = self.to_apply.drain(..count).collect();
+        // The results must not depend on whether entries are decoded before the previous ones are applied.
+        if let Some(ApplyJob::Entries(batch)) = self.to_apply.back_mut()
+            && env.rng.once_in(2)
+        {
+            batch.decode();
+        }
         self.apply_jobs(jobs, env)
     }
 

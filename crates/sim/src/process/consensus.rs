@@ -166,11 +166,12 @@ impl Process {
         Ok(())
     }
 
-    fn apply_or_queue(&mut self, job: ApplyJob, in_line: bool, env: &mut Env<'_>) -> Result<(), Halt> {
-        if let ApplyJob::Entries(entries) = &job {
+    fn apply_or_queue(&mut self, mut job: ApplyJob, in_line: bool, env: &mut Env<'_>) -> Result<(), Halt> {
+        if let ApplyJob::Entries(batch) = &job {
             let committed = self.consensus.node().raft().committed();
             let holds = |entry: &raft::Entry| env.log_model.holds(entry.index, entry.term);
-            if let Some(entry) = entries.iter().find(|entry| entry.index > committed || !holds(entry)) {
+            if let Some(entry) = batch.entries().iter().find(|entry| entry.index > committed || !holds(entry))
+            {
                 let index = entry.index;
                 return Err(Halt::Violation(format!(
                     "entry {index} is applied but not persisted or committed (commit index {committed})"
@@ -178,7 +179,7 @@ impl Process {
             }
         }
         let is_free = self.to_node.is_empty() && self.to_apply.is_empty();
-        let in_line = in_line && self.consensus.may_apply_in_line(&job, || is_free);
+        let in_line = in_line && self.consensus.may_apply_in_line(&mut job, || is_free);
         if in_line && !self.applier.may_block(&job) {
             self.apply_jobs(vec![job], env)?;
         } else {
