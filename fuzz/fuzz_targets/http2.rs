@@ -215,14 +215,14 @@ fuzz_target!(|input: &[u8]| {
                 put_indexed(&mut block, 3);
                 put_indexed(&mut block, 6);
                 put_literal(&mut block, b":path", &[b'/', script.byte() % 4 + b'a']);
-                let how = script.byte();
-                if how & 2 != 0 {
+                let variant = script.byte();
+                if variant & 2 != 0 {
                     // Insert a field into the dynamic table, or refer to one.
-                    block.extend_from_slice(if how & 4 != 0 { b"\x40\x01x\x01y" } else { b"\xbe" });
+                    block.extend_from_slice(if variant & 4 != 0 { b"\x40\x01x\x01y" } else { b"\xbe" });
                 }
-                let (first, rest) = block.split_at(if how & 8 != 0 { 3 } else { block.len() });
+                let (first, rest) = block.split_at(if variant & 8 != 0 { 3 } else { block.len() });
                 let end_headers = if rest.is_empty() { 4 } else { 0 };
-                put_frame(&mut wire, HEADERS, how & 1 | end_headers, next_stream, first);
+                put_frame(&mut wire, HEADERS, variant & 1 | end_headers, next_stream, first);
                 if !rest.is_empty() {
                     put_frame(&mut wire, CONTINUATION, 4, next_stream, rest);
                 }

@@ -35,11 +35,11 @@ fn listener() -> &'static (Runtime, Acceptor, Vec<u8>) {
 async fn hello() -> Vec<u8> {
     let files = ClientFiles { skip_verify: true, ..ClientFiles::default() };
     let connector = Connector::new(&files, &Protocols::default(), &["h2"]).expect("no files are needed");
-    let (near, mut far) = tokio::io::duplex(64 * 1024);
+    let (client_io, mut server_io) = tokio::io::duplex(64 * 1024);
     let mut hello = Vec::new();
     tokio::select! {
-        _ = connector.connect(near, "localhost") => {}
-        _ = far.read_buf(&mut hello) => {}
+        _ = connector.connect(client_io, "localhost") => {}
+        _ = server_io.read_buf(&mut hello) => {}
     }
     hello
 }
@@ -55,13 +55,13 @@ fuzz_target!(|input: &[u8]| {
     }
     sent.extend_from_slice(records);
     runtime.block_on(async {
-        let (near, mut far) = tokio::io::duplex(64 * 1024);
+        let (server_io, mut client_io) = tokio::io::duplex(64 * 1024);
         let client = async {
-            let _ = far.write_all(&sent).await;
-            let _ = far.shutdown().await;
-            let _ = far.read_to_end(&mut Vec::new()).await;
+            let _ = client_io.write_all(&sent).await;
+            let _ = client_io.shutdown().await;
+            let _ = client_io.read_to_end(&mut Vec::new()).await;
         };
-        let (accepted, ()) = tokio::join!(acceptor.accept(near, None), client);
+        let (accepted, ()) = tokio::join!(acceptor.accept(server_io, None), client);
         assert!(accepted.is_err(), "the client has no certificate");
     });
 });

@@ -208,9 +208,9 @@ fn plain(out: &mut Vec<u8>, field: &str, value: &str) {
 fn text(out: &mut Vec<u8>, field: &str, value: &str) {
     name(out, field);
     let len = value.len().min(TEXT_BYTES_MAX);
-    let shown = (0..=len).rev().find(|end| value.is_char_boundary(*end)).unwrap_or(0);
+    let truncated_len = (0..=len).rev().find(|end| value.is_char_boundary(*end)).unwrap_or(0);
     // Writing a text to a vector does not fail.
-    let _ = serde_json::to_writer(&mut *out, &value[..shown]);
+    let _ = serde_json::to_writer(&mut *out, &value[..truncated_len]);
     length_if_truncated(out, field, value.len());
 }
 

@@ -51,7 +51,7 @@ impl Reader {
     /// # Errors
     /// Returns [`Error::Locked`], [`Error::NotBolt`], [`Error::Damaged`] or [`Error::Disk`].
     pub fn open(disk: &dyn Disk, path: &Path) -> Result<Reader, Error> {
-        Ok(Reader::of_file(bolt::open_read_only(disk, path, false)?))
+        Ok(Reader::from_file(bolt::open_read_only(disk, path, false)?))
     }
 
     /// Like [`Reader::open`], but also checks the order of all keys. Cheaper than a separate [`ReadTx::check`], which
@@ -60,10 +60,10 @@ impl Reader {
     /// # Errors
     /// See [`Reader::open`].
     pub fn open_checked(disk: &dyn Disk, path: &Path) -> Result<Reader, Error> {
-        Ok(Reader::of_file(bolt::open_read_only(disk, path, true)?))
+        Ok(Reader::from_file(bolt::open_read_only(disk, path, true)?))
     }
 
-    fn of_file(committed: Arc<Snapshot>) -> Reader {
+    fn from_file(committed: Arc<Snapshot>) -> Reader {
         let size = committed.size().into();
         let view = Arc::new(View { committed, sealed: None, active: Arc::default() });
         let current = Current {

@@ -69,9 +69,9 @@ fn exercise(image: &[u8]) -> Result<(), Error> {
         assert!(!valid || ascending == descending, "a valid file has the same records in both directions");
     }
     let _ = read.get(Bucket::Key, &key(7));
-    let (keys, mut shown): (Vec<_>, _) = ((0..500).map(key).collect(), 0);
-    let found = read.lookup(Bucket::Key).find_all(&keys, |_, _| shown += 1);
-    assert!(shown == keys.len() || found.is_err());
+    let (keys, mut visited): (Vec<_>, _) = ((0..500).map(key).collect(), 0);
+    let found = read.lookup(Bucket::Key).find_all(&keys, |_, _| visited += 1);
+    assert!(visited == keys.len() || found.is_err());
     for n in (0..500).step_by(3) {
         put(&mut backend, n, 30);
         backend.delete(Bucket::Key, &key(n + 1));

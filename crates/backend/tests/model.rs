@@ -196,10 +196,10 @@ impl Run {
         keys.sort();
         let copy = read.clone();
         let mut present = some();
-        let mut shown = 0;
+        let mut visited = 0;
         any.find_all(&keys, |nth, stored| {
-            assert_eq!(nth, shown);
-            shown += 1;
+            assert_eq!(nth, visited);
+            visited += 1;
             let Some(stored) = stored else { return };
             let (expected, value) = present.next().unwrap();
             assert_eq!((&keys[nth], &stored[..]), (expected, &value[..]), "{bucket:?}");
@@ -210,7 +210,7 @@ impl Run {
             assert_eq!(Bytes::from(again), value[..], "{bucket:?}");
         })
         .unwrap();
-        assert_eq!(shown, keys.len());
+        assert_eq!(visited, keys.len());
         assert!(present.next().is_none(), "{bucket:?}");
         let one = |lookup: &mut Lookup<'_>, key: &[u8]| {
             let mut value = None;

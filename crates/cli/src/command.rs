@@ -37,7 +37,7 @@ pub struct Command<R: 'static> {
 
 impl<R> Command<R> {
     /// Default values for struct updates.
-    pub const PLAIN: Command<R> = Command {
+    pub const DEFAULTS: Command<R> = Command {
         usage: "",
         group: "",
         about: "",
@@ -233,23 +233,23 @@ mod tests {
             flag("endpoints", Kind::List, "", ""),
         ],
         subcommands: &[
-            &Command { usage: "get [options] <key>", run: Some(()), ..Command::PLAIN },
-            &Command { usage: "put", run: Some(()), ..Command::PLAIN },
+            &Command { usage: "get [options] <key>", run: Some(()), ..Command::DEFAULTS },
+            &Command { usage: "put", run: Some(()), ..Command::DEFAULTS },
             &Command {
                 usage: "endpoint",
                 shared: &[flag("cluster", Kind::Bool, "false", "")],
-                subcommands: &[&Command { usage: "status", run: Some(()), ..Command::PLAIN }],
-                ..Command::PLAIN
+                subcommands: &[&Command { usage: "status", run: Some(()), ..Command::DEFAULTS }],
+                ..Command::DEFAULTS
             },
             &Command {
                 usage: "defrag",
                 flags: &[required(flag("data-dir", Kind::Text, "", "directory"))],
                 check: |args| if args.is_empty() { Ok(()) } else { Err("no arguments".to_owned()) },
                 run: Some(()),
-                ..Command::PLAIN
+                ..Command::DEFAULTS
             },
         ],
-        ..Command::PLAIN
+        ..Command::DEFAULTS
     };
 
     fn words(line: &str) -> Vec<Bytes> {

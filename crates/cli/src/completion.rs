@@ -100,8 +100,8 @@ fn complete<R>(root: &'static Command<R>, before: &[Bytes], last: &[u8]) -> Opti
     } else if command.subcommands.is_empty() {
         values(command.values)
     } else {
-        let shown = command.subcommands.iter().filter(|subcommand| !subcommand.hidden);
-        shown.map(|subcommand| (subcommand.name().to_owned(), subcommand.about)).collect()
+        let visible = command.subcommands.iter().filter(|subcommand| !subcommand.hidden);
+        visible.map(|subcommand| (subcommand.name().to_owned(), subcommand.about)).collect()
     };
     let or_files = flag.is_some() || words.is_empty();
     words.retain(|(word, _)| word.starts_with(start));
@@ -156,12 +156,12 @@ mod tests {
                 usage: "status <filename>",
                 flags: &[flag("data-dir", Kind::Text, "", "directory")],
                 run: Some(()),
-                ..Command::PLAIN
+                ..Command::DEFAULTS
             },
-            &Command { usage: USAGE, values: SHELLS, run: Some(()), ..Command::PLAIN },
-            &Command { usage: "help", run: Some(()), ..Command::PLAIN },
+            &Command { usage: USAGE, values: SHELLS, run: Some(()), ..Command::DEFAULTS },
+            &Command { usage: "help", run: Some(()), ..Command::DEFAULTS },
         ],
-        ..Command::PLAIN
+        ..Command::DEFAULTS
     };
 
     #[test]

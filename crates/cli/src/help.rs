@@ -47,17 +47,17 @@ pub fn usage<R>(path: &[&'static Command<R>]) -> String {
 }
 
 fn lists<R>(command: &Command<R>, text: &mut String) {
-    let mut shown: Vec<_> = command.subcommands.iter().filter(|subcommand| !subcommand.hidden).collect();
-    shown.sort_by_key(|subcommand| subcommand.name());
-    let width = shown.iter().map(|subcommand| subcommand.name().len()).max().unwrap_or(0).max(11);
+    let mut visible: Vec<_> = command.subcommands.iter().filter(|subcommand| !subcommand.hidden).collect();
+    visible.sort_by_key(|subcommand| subcommand.name());
+    let width = visible.iter().map(|subcommand| subcommand.name().len()).max().unwrap_or(0).max(11);
     let line = |subcommand: &&&Command<R>| format!("  {:width$} {}\n", subcommand.name(), subcommand.about);
     if command.headings.is_empty() {
         *text += "\nAvailable Commands:\n";
-        text.extend(shown.iter().map(line));
+        text.extend(visible.iter().map(line));
     }
     for heading in command.headings {
         *text += &format!("\n{heading}\n");
-        text.extend(shown.iter().filter(|subcommand| subcommand.group == *heading).map(line));
+        text.extend(visible.iter().filter(|subcommand| subcommand.group == *heading).map(line));
     }
 }
 

@@ -23,7 +23,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A CA, with a directory for its files.
 struct Authority {
-    folder: TempDir,
+    dir: TempDir,
     issuer: CertifiedIssuer<'static, KeyPair>,
 }
 
@@ -33,11 +33,11 @@ impl Authority {
         params.distinguished_name.push(DnType::CommonName, "test CA");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let issuer = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
-        Authority { folder: TempDir::new().unwrap(), issuer }
+        Authority { dir: TempDir::new().unwrap(), issuer }
     }
 
     fn write(&self, name: &str, text: &str) -> String {
-        let path = self.folder.path().join(name).display().to_string();
+        let path = self.dir.path().join(name).display().to_string();
         std::fs::write(&path, text).unwrap();
         path
     }
@@ -69,7 +69,7 @@ impl Authority {
     }
 
     /// Files of a server that requires client certificates.
-    fn strict_server(&self) -> Files {
+    fn mtls_server(&self) -> Files {
         Files { trusted_ca_file: self.ca(), ..self.server() }
     }
 
@@ -160,7 +160,7 @@ async fn requests_succeed_over_tls_with_and_without_client_certificate() {
     let (cert_file, key_file) = authority.issue("alice", |_| {});
     let with_certificate = ClientFiles { cert_file, key_file, ..authority.client() };
     for (server, files) in
-        [(authority.server(), authority.client()), (authority.strict_server(), with_certificate)]
+        [(authority.server(), authority.client()), (authority.mtls_server(), with_certificate)]
     {
         let address = serve(Some(server)).await;
         for endpoint in [address.clone(), format!("https://{address}")] {
@@ -179,7 +179,7 @@ async fn scheme_http_disables_tls_in_spite_of_tls_settings() {
 #[tokio::test]
 async fn unix_socket_uses_tls_and_its_file_name_is_verified() {
     let authority = Authority::new();
-    let path = authority.folder.path().join("x.sock");
+    let path = authority.dir.path().join("x.sock");
     let listener = UnixListener::bind(&path).unwrap();
     let name = "x.sock".to_owned().try_into().unwrap();
     let files =
@@ -227,7 +227,7 @@ async fn missing_client_certificate_is_reported_at_once() {
     let authority = Authority::new();
     for max_version in ["TLS1.2", "TLS1.3"] {
         let protocols = Protocols { max_version: max_version.into(), ..Protocols::default() };
-        let address = serve_with(Some(authority.strict_server()), protocols).await;
+        let address = serve_with(Some(authority.mtls_server()), protocols).await;
         let text = fault(&[&address], Some(authority.client())).await;
         assert!(text.contains("requires a client certificate; give one with --cert and --key"), "{text}");
     }
@@ -236,7 +236,7 @@ async fn missing_client_certificate_is_reported_at_once() {
 #[tokio::test]
 async fn refused_client_certificate_is_reported_at_once() {
     let (authority, other) = (Authority::new(), Authority::new());
-    let address = serve(Some(authority.strict_server())).await;
+    let address = serve(Some(authority.mtls_server())).await;
     let (cert_file, key_file) = other.issue("mallory", |_| {});
     let files = ClientFiles { cert_file, key_file, ..authority.client() };
     let text = fault(&[&address], Some(files)).await;
@@ -349,7 +349,7 @@ async fn write_is_sent_on_a_new_connection_if_the_first_is_closed_before_the_ser
 async fn other_endpoints_are_tried_before_a_fault_is_reported() {
     let (authority, other) = (Authority::new(), Authority::new());
     let good = serve(Some(authority.server())).await;
-    for files in [other.server(), authority.strict_server()] {
+    for files in [other.server(), authority.mtls_server()] {
         let bad = serve(Some(files)).await;
         let client = client(&[&bad, &good], Some(authority.client())).await;
         put(&client).await.unwrap();

@@ -14,18 +14,18 @@ pub fn missing(program: impl Display) {
 
 /// Reports that the current test is skipped because the system does not permit what it needs, such as mounting a file
 /// system.
-pub fn not_permitted(why: impl Display) {
-    report(why);
+pub fn not_permitted(reason: impl Display) {
+    report(reason);
 }
 
 /// Reports that the current test, or a part of it, is skipped because it does not apply to the installed programs.
-pub fn not_applicable(why: impl Display) {
-    report(why);
+pub fn not_applicable(reason: impl Display) {
+    report(reason);
 }
 
-fn report(why: impl Display) {
+fn report(reason: impl Display) {
     let thread = std::thread::current();
     let test = thread.name().unwrap_or("a test");
     // `eprintln` would only be shown if the test fails.
-    let _ = writeln!(std::io::stderr(), "skipped {test}: {why}");
+    let _ = writeln!(std::io::stderr(), "skipped {test}: {reason}");
 }

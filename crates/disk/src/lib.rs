@@ -21,8 +21,8 @@ pub use os::OsDisk;
 
 /// A file system, real or simulated.
 pub trait Disk: Send + Sync + 'static {
-    /// Opens a file for reading and, depending on `how`, for writing.
-    fn open(&self, path: &Path, how: Open) -> io::Result<Arc<dyn File>>;
+    /// Opens a file for reading and, depending on `options`, for writing.
+    fn open(&self, path: &Path, options: Open) -> io::Result<Arc<dyn File>>;
     /// Creates a directory and its missing parents. The umask is applied to `mode`.
     fn create_dir_all(&self, path: &Path, mode: u32) -> io::Result<()>;
     /// Renames a file or directory. An existing file with the new name is replaced atomically.

@@ -68,7 +68,7 @@ impl FileLen {
 
 impl Map {
     /// Maps `[0, len)` of a real file. The file may be shorter.
-    pub(crate) fn of_file(
+    pub(crate) fn from_file(
         file: &std::fs::File,
         len: usize,
         file_len: FileLen,
@@ -79,7 +79,7 @@ impl Map {
     }
 
     /// Maps the first `len` bytes of a simulated file.
-    pub(crate) fn of_region(region: Arc<Region>, len: usize, file_len: FileLen, _: StableBorrows) -> Map {
+    pub(crate) fn from_region(region: Arc<Region>, len: usize, file_len: FileLen, _: StableBorrows) -> Map {
         let len = len.min(region.memory.len());
         Map { memory: Arc::new(Memory::Simulated(region)), len, file_len }
     }

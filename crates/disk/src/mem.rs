@@ -97,9 +97,9 @@ impl MemDisk {
 }
 
 impl Disk for MemDisk {
-    fn open(&self, path: &Path, how: Open) -> io::Result<Arc<dyn File>> {
-        let (inode, handle) = self.state.lock().open(path, how)?;
-        Ok(Arc::new(MemFile { state: self.state.clone(), inode, handle, writable: how.write }))
+    fn open(&self, path: &Path, options: Open) -> io::Result<Arc<dyn File>> {
+        let (inode, handle) = self.state.lock().open(path, options)?;
+        Ok(Arc::new(MemFile { state: self.state.clone(), inode, handle, writable: options.write }))
     }
 
     fn create_dir_all(&self, path: &Path, _mode: u32) -> io::Result<()> {

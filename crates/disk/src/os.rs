@@ -30,7 +30,7 @@ pub struct OsDisk;
 
 struct OsFile {
     file: Arc<fs::File>,
-    /// Lower bound of the file length, for maps and direct I/O.
+    /// Lower bound of the file length, for memory maps and direct I/O.
     known_len: Arc<AtomicU64>,
     locked: AtomicBool,
     /// Direct I/O, for files that are written sequentially.
@@ -38,17 +38,17 @@ struct OsFile {
 }
 
 impl Disk for OsDisk {
-    fn open(&self, path: &Path, how: Open) -> io::Result<Arc<dyn File>> {
+    fn open(&self, path: &Path, options: Open) -> io::Result<Arc<dyn File>> {
         let file = fs::OpenOptions::new()
             .read(true)
-            .write(how.write)
-            .create(how.create)
-            .truncate(how.truncate)
-            .create_new(how.create_new)
-            .mode(how.mode)
+            .write(options.write)
+            .create(options.create)
+            .truncate(options.truncate)
+            .create_new(options.create_new)
+            .mode(options.mode)
             .open(path)?;
         let len = file.metadata()?.len();
-        let direct = if how.sequential { Direct::open(path) } else { None };
+        let direct = if options.sequential { Direct::open(path) } else { None };
         Ok(Arc::new(OsFile {
             file: Arc::new(file),
             known_len: Arc::new(AtomicU64::new(len)),
@@ -79,7 +79,7 @@ impl Disk for OsDisk {
         // The removal must be durable before the file is truncated, because a crash could restore the name.
         self.sync_dir(parent(path))?;
         // A file with another hard link, such as a backup, must keep its content.
-        let mut len = file.metadata().map_or(0, |data| if data.nlink() == 0 { data.len() } else { 0 });
+        let mut len = file.metadata().map_or(0, |meta| if meta.nlink() == 0 { meta.len() } else { 0 });
         while len > 0 {
             len = len.saturating_sub(FREE_STEP_BYTES);
             if file.set_len(len).is_err() {
@@ -118,7 +118,7 @@ impl Disk for OsDisk {
 }
 
 impl OsFile {
-    fn grew_to(&self, end: u64) {
+    fn raise_known_len(&self, end: u64) {
         self.known_len.fetch_max(end, Ordering::AcqRel);
     }
 
@@ -130,8 +130,9 @@ impl OsFile {
         }
     }
 
+    /// Tries to take an open file description lock. Falls back to `flock` if the kernel does not support these locks.
     fn ofd_lock(&self) -> io::Result<bool> {
-        match fcntl(&*self.file, FcntlArg::F_OFD_SETLK(&whole_file(libc::F_WRLCK))) {
+        match fcntl(&*self.file, FcntlArg::F_OFD_SETLK(&whole_file_lock(libc::F_WRLCK))) {
             Ok(_) => Ok(true),
             Err(nix::Error::EAGAIN | nix::Error::EACCES) => Ok(false),
             Err(nix::Error::EINVAL) => self.flock(FlockOperation::NonBlockingLockExclusive),
@@ -140,7 +141,7 @@ impl OsFile {
     }
 }
 
-fn whole_file(kind: libc::c_int) -> libc::flock {
+fn whole_file_lock(kind: libc::c_int) -> libc::flock {
     libc::flock {
         l_type: kind as libc::c_short,
         l_whence: libc::SEEK_SET as libc::c_short,
@@ -155,7 +156,7 @@ impl Drop for OsFile {
     fn drop(&mut self) {
         if self.locked.load(Ordering::Relaxed) {
             let _ = rustix::fs::flock(&*self.file, FlockOperation::NonBlockingUnlock);
-            let _ = fcntl(&*self.file, FcntlArg::F_OFD_SETLK(&whole_file(libc::F_UNLCK)));
+            let _ = fcntl(&*self.file, FcntlArg::F_OFD_SETLK(&whole_file_lock(libc::F_UNLCK)));
         }
     }
 }
@@ -178,7 +179,7 @@ impl File for OsFile {
             }
         }
         self.file.write_all_at(buf, offset)?;
-        self.grew_to(offset + buf.len() as u64);
+        self.raise_known_len(offset + buf.len() as u64);
         Ok(())
     }
 
@@ -189,7 +190,8 @@ impl File for OsFile {
         }
         let mut owned = bufs.to_vec();
         let mut rest = &mut owned[..];
-        IoSlice::advance_slices(&mut rest, 0); // removes empty slices, for which the loop would never end
+        // Skip leading empty slices: a write of only empty slices returns 0, which would be reported as `WriteZero`.
+        IoSlice::advance_slices(&mut rest, 0);
         while !rest.is_empty() {
             let n = match rustix::io::pwritev(&*self.file, &rest[..rest.len().min(SLICES_MAX)], offset) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
@@ -200,7 +202,7 @@ impl File for OsFile {
             offset += n as u64;
             IoSlice::advance_slices(&mut rest, n);
         }
-        self.grew_to(offset);
+        self.raise_known_len(offset);
         Ok(())
     }
 
@@ -216,6 +218,7 @@ impl File for OsFile {
         if let Some(direct) = &self.direct {
             direct.lock().invalidate();
         }
+        // Lower the bound before truncating, so that it never exceeds the length of the file.
         self.known_len.fetch_min(len, Ordering::AcqRel);
         self.file.set_len(len)?;
         self.known_len.store(len, Ordering::Release);
@@ -237,23 +240,23 @@ impl File for OsFile {
             }
             Err(error) => return Err(error.into()),
         }
-        self.grew_to(len);
+        self.raise_known_len(len);
         Ok(())
     }
 
     fn lock(&self, kind: Lock) -> io::Result<bool> {
-        let taken = match kind {
+        let acquired = match kind {
             Lock::Flock => self.flock(FlockOperation::NonBlockingLockExclusive)?,
             Lock::FlockShared => self.flock(FlockOperation::NonBlockingLockShared)?,
             Lock::Ofd => self.ofd_lock()?,
         };
-        self.locked.fetch_or(taken, Ordering::Relaxed);
-        Ok(taken)
+        self.locked.fetch_or(acquired, Ordering::Relaxed);
+        Ok(acquired)
     }
 
     fn map(&self, len: u64, promise: StableBorrows) -> io::Result<Map> {
         let len = usize::try_from(len).map_err(|_| io::ErrorKind::OutOfMemory)?;
         let file_len = FileLen { cached: self.known_len.clone(), file: Arc::downgrade(&self.file) };
-        Map::of_file(&self.file, len, file_len, promise)
+        Map::from_file(&self.file, len, file_len, promise)
     }
 }

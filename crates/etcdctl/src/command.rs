@@ -16,7 +16,7 @@ pub type Run = fn(Call) -> Pin<Box<dyn Future<Output = Result<(), Failure>>>>;
 pub type Command = cli::Command<Run>;
 
 /// Default values for struct updates.
-pub const PLAIN: Command = Command::PLAIN;
+pub const DEFAULTS: Command = Command::DEFAULTS;
 
 /// Runs the command line `args` (without the program's name).
 pub async fn run(args: Vec<Bytes>) -> Result<(), Failure> {

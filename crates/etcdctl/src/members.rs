@@ -100,9 +100,9 @@ fn alarms_of(status: &StatusResponse) -> Vec<AlarmMember> {
 /// Returns the size of the database as a share of its quota.
 #[allow(clippy::cast_precision_loss)] // sizes are far below 2^52
 pub fn quota_share(status: &StatusResponse, metrics: Option<&Metrics>) -> Option<f64> {
-    let shown = status.db_size_quota as f64;
+    let reported = status.db_size_quota as f64;
     // Members before version 3.6 only show the quota in their metrics.
-    let quota = if shown > 0.0 { Some(shown) } else { metrics?.sum("etcd_server_quota_backend_bytes") };
+    let quota = if reported > 0.0 { Some(reported) } else { metrics?.sum("etcd_server_quota_backend_bytes") };
     quota.filter(|quota| *quota > 0.0).map(|quota| status.db_size as f64 / quota)
 }
 

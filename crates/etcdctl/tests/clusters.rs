@@ -201,10 +201,10 @@ fn download_of_a_snapshot_shows_its_progress_in_a_terminal_only() {
     // `script` runs a command in a terminal.
     let mut script = process::command("script");
     script.args(["-qec", &format!("{} {line}", etcdctl().display()), "/dev/null"]).env("TERM", "xterm");
-    let shown = String::from_utf8(process::output(&mut script, "").unwrap().stdout).unwrap();
-    assert!(shown.contains("downloading [") && shown.contains("Snapshot saved"), "{shown}");
-    let shown = String::from_utf8(execute(&line).stderr).unwrap();
-    assert!(shown.contains("fetched snapshot") && !shown.contains("downloading ["), "{shown}");
+    let printed = String::from_utf8(process::output(&mut script, "").unwrap().stdout).unwrap();
+    assert!(printed.contains("downloading [") && printed.contains("Snapshot saved"), "{printed}");
+    let printed = String::from_utf8(execute(&line).stderr).unwrap();
+    assert!(printed.contains("fetched snapshot") && !printed.contains("downloading ["), "{printed}");
 }
 
 #[test]

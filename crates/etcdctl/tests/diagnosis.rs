@@ -65,9 +65,9 @@ fn stopped_member_is_part_of_the_report() {
     assert_eq!(first, "summary.txt");
     assert!(printed.starts_with(&files["summary.txt"]), "{printed}");
     let file = |member: &str, name: &str| {
-        let is_it =
+        let is_match =
             |path: &&String| path.starts_with(&format!("{member}-")) && path.ends_with(&format!("/{name}"));
-        files.keys().find(is_it).map_or("", |path| &files[path])
+        files.keys().find(is_match).map_or("", |path| &files[path])
     };
     assert!(file("m3", "error.txt").contains("connection refused"), "{files:?}");
     for member in ["m1", "m2"] {

@@ -40,7 +40,7 @@ fn endpoints_are_found_in_dns() {
     let port = cluster.endpoints().rsplit(':').next().unwrap().parse().unwrap();
     let (_server, namespace) = match serve(port, dir.path()) {
         Ok(served) => served,
-        Err(why) => return skip::not_permitted(format!("no name server for etcdctl: {why}")),
+        Err(reason) => return skip::not_permitted(format!("no name server for etcdctl: {reason}")),
     };
     let run_for = |timeout: &str, line: &str| {
         let mut command = namespace.enter(etcdctl);

@@ -9,9 +9,9 @@ use tls::{Acceptor, Protocols, Role};
 use tokio::net::TcpListener;
 
 /// Starts a TLS server with a self-signed certificate; returns its address and certificate file.
-async fn serve(folder: &tempfile::TempDir) -> (String, String) {
-    let made = tls::generate_self_signed(folder.path(), &["127.0.0.1".into()], 1).unwrap();
-    let acceptor = Arc::new(Acceptor::new(&made.files, &Protocols::default(), Role::Client).unwrap());
+async fn serve(dir: &tempfile::TempDir) -> (String, String) {
+    let generated = tls::generate_self_signed(dir.path(), &["127.0.0.1".into()], 1).unwrap();
+    let acceptor = Arc::new(Acceptor::new(&generated.files, &Protocols::default(), Role::Client).unwrap());
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     tokio::spawn(async move {
@@ -21,13 +21,13 @@ async fn serve(folder: &tempfile::TempDir) -> (String, String) {
             tokio::spawn(async move { acceptor.accept(socket, Some(remote)).await.map(drop) });
         }
     });
-    (address, made.files.cert_file)
+    (address, generated.files.cert_file)
 }
 
-async fn etcdctl(arguments: String, variables: Vec<(&'static str, String)>) -> Output {
+async fn etcdctl(arguments: String, env_vars: Vec<(&'static str, String)>) -> Output {
     let run = move || {
         let mut command = process::command(env!("CARGO_BIN_EXE_etcdctl"));
-        command.args(arguments.split(' ')).envs(variables);
+        command.args(arguments.split(' ')).envs(env_vars);
         process::output(&mut command, "").unwrap()
     };
     tokio::task::spawn_blocking(run).await.unwrap()
@@ -35,14 +35,14 @@ async fn etcdctl(arguments: String, variables: Vec<(&'static str, String)>) -> O
 
 #[tokio::test]
 async fn untrusted_server_is_reported_with_the_exit_code_of_the_command() {
-    let folder = tempfile::tempdir().unwrap();
-    let (address, _) = serve(&folder).await;
+    let dir = tempfile::tempdir().unwrap();
+    let (address, _) = serve(&dir).await;
     let cause = format!(
         "cannot connect to https://{address}: the server's certificate is not trusted: x509: certificate signed by \
          unknown authority; name the certificate of the CA that issued it with --cacert"
     );
-    let snapshot = format!("snapshot save {}", folder.path().join("db").display());
-    for (command, code, text) in [
+    let snapshot = format!("snapshot save {}", dir.path().join("db").display());
+    for (command, code, expected) in [
         ("get a", 1, format!("Error: {cause}\n")),
         ("put a b", 1, format!("Error: {cause}\n")),
         ("watch a", 1, format!("Error: {cause}\n")),
@@ -57,17 +57,17 @@ async fn untrusted_server_is_reported_with_the_exit_code_of_the_command() {
     ] {
         let output = etcdctl(format!("{command} --endpoints=https://{address}"), Vec::new()).await;
         let stderr = String::from_utf8(output.stderr).unwrap();
-        assert!(stderr.ends_with(&text), "{command}: {stderr}");
+        assert!(stderr.ends_with(&expected), "{command}: {stderr}");
         assert_eq!(output.status.code(), Some(code), "{command}");
     }
 }
 
 #[tokio::test]
 async fn tls_flags_and_variables_apply_to_endpoints_without_scheme() {
-    let folder = tempfile::tempdir().unwrap();
-    let (address, certificate) = serve(&folder).await;
+    let dir = tempfile::tempdir().unwrap();
+    let (address, certificate) = serve(&dir).await;
     let get = format!("get a --endpoints={address}");
-    for (flag, variables, text) in [
+    for (flag, env_vars, expected) in [
         ("", vec![], "requires TLS"),
         (" --insecure-transport=false", vec![], "is not trusted"),
         // The server accepts the session and closes it.
@@ -79,24 +79,25 @@ async fn tls_flags_and_variables_apply_to_endpoints_without_scheme() {
             "closes TLS connections after the handshake",
         ),
     ] {
-        let output = etcdctl(format!("{get}{flag}"), variables.clone()).await;
+        let output = etcdctl(format!("{get}{flag}"), env_vars.clone()).await;
         let stderr = String::from_utf8(output.stderr).unwrap();
-        assert!(stderr.contains(text), "{flag} {variables:?}: {stderr}");
+        assert!(stderr.contains(expected), "{flag} {env_vars:?}: {stderr}");
         assert_eq!(output.status.code(), Some(1));
     }
 }
 
 #[tokio::test]
 async fn debug_logs_which_endpoints_were_tried_and_why_they_failed() {
-    let folder = tempfile::tempdir().unwrap();
-    let (address, _) = serve(&folder).await;
-    let closed = format!("127.0.0.1:{}", cluster::free_port());
+    let dir = tempfile::tempdir().unwrap();
+    let (address, _) = serve(&dir).await;
+    let closed_address = format!("127.0.0.1:{}", cluster::free_port());
     let output =
-        etcdctl(format!("get a --debug --endpoints=https://{closed},https://{address}"), Vec::new()).await;
+        etcdctl(format!("get a --debug --endpoints=https://{closed_address},https://{address}"), Vec::new())
+            .await;
     let stderr = String::from_utf8(output.stderr).unwrap();
-    let setting = format!("ETCDCTL_ENDPOINTS=[https://{closed},https://{address}]\n");
+    let setting = format!("ETCDCTL_ENDPOINTS=[https://{closed_address},https://{address}]\n");
     assert!(stderr.contains(&setting), "{stderr}");
-    for (endpoint, reason) in [(closed, "connection refused"), (address, "is not trusted")] {
+    for (endpoint, reason) in [(closed_address, "connection refused"), (address, "is not trusted")] {
         let endpoint = format!("\"endpoint\":\"https://{endpoint}\"");
         let has_line = |message: &str, reason: &str| {
             stderr.lines().any(|line| [message, &endpoint, reason].iter().all(|part| line.contains(part)))

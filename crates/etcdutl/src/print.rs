@@ -27,7 +27,7 @@ impl Column {
     }
 
     /// Sets the text for tables.
-    pub fn shown_as(self, cell: String) -> Column {
+    pub fn display_as(self, cell: String) -> Column {
         Column { cell, ..self }
     }
 }

@@ -50,7 +50,7 @@ impl Url {
         let text = text.trim();
         let (before_fragment, _) = text.split_once('#').unwrap_or((text, ""));
         let (scheme, host, path) =
-            split(before_fragment).map_err(|why| format!("parse {}: {why}", quote(before_fragment)))?;
+            split(before_fragment).map_err(|reason| format!("parse {}: {reason}", quote(before_fragment)))?;
         let scheme = match scheme.to_ascii_lowercase().as_str() {
             "http" => Scheme::Http,
             "https" => Scheme::Https,
@@ -212,7 +212,7 @@ mod tests {
         let mut wrong = Vec::new();
         for row in include_str!("../testdata/urls.tsv").lines().filter(|row| !row.starts_with("# ")) {
             let Some((text, wanted)) = row.split_once('\t') else { panic!("{row}") };
-            let parsed = Url::parse(text).map_or_else(|why| why, |url| format!("= {url}"));
+            let parsed = Url::parse(text).map_or_else(|reason| reason, |url| format!("= {url}"));
             if parsed != wanted {
                 wrong.push(format!("{text}\n  etcd: {wanted}\n  ours: {parsed}"));
             }

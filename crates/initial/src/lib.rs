@@ -41,8 +41,8 @@ pub fn members(named: BTreeMap<&str, Vec<Url>>, token: &str) -> Result<Vec<Membe
     urls.sort_unstable();
     if urls.windows(2).any(|pair| pair[0] == pair[1]) {
         let pairs = members.iter().flat_map(|m| m.peer_urls.iter().map(|url| format!("{}={url}", m.name)));
-        let shown: Vec<String> = pairs.collect::<BTreeSet<_>>().into_iter().collect();
-        return Err(format!("initial cluster {} has duplicate url", shown.join(",")));
+        let sorted_pairs: Vec<String> = pairs.collect::<BTreeSet<_>>().into_iter().collect();
+        return Err(format!("initial cluster {} has duplicate url", sorted_pairs.join(",")));
     }
     members.sort_by_key(|m| m.id);
     Ok(members)

@@ -576,7 +576,7 @@ mod tests {
                         0 => random_range(&mut random),
                         _ => KeyRange::One(Bytes::copy_from_slice(&key)),
                     };
-                    let (mut deleted, mut shown) = (Vec::new(), Vec::new());
+                    let (mut deleted, mut visited) = (Vec::new(), Vec::new());
                     for (key, history) in model.iter_mut().filter(|(key, _)| within(&range, key)) {
                         if history.tombstone(Revision::new(main, deleted.len() as i64)) {
                             deleted.push(key.clone());
@@ -584,13 +584,13 @@ mod tests {
                     }
                     let mut rest = Some(range);
                     while let Some(range) = rest {
-                        let first = Revision::new(main, shown.len() as i64);
+                        let first = Revision::new(main, visited.len() as i64);
                         let last =
-                            index.delete(&range, 9, first, |a, b| shown.push([a, b].concat())).unwrap();
+                            index.delete(&range, 9, first, |a, b| visited.push([a, b].concat())).unwrap();
                         rest = last.and_then(|last| range.after(&last));
                         check_shape(&index);
                     }
-                    assert_eq!(shown, deleted);
+                    assert_eq!(visited, deleted);
                 }
                 if main % 40 == 0 {
                     let (mut kept, mut expected) = (Vec::new(), Vec::new());

@@ -20,7 +20,7 @@ pub struct SuspiciousMessage {
     /// Term of the message.
     pub term: Term,
     /// Description of the problem.
-    pub why: &'static str,
+    pub reason: &'static str,
 }
 
 #[derive(Debug)]
@@ -56,12 +56,12 @@ impl MessageFilter {
         let lost = message.kind == MessageKind::Heartbeat
             && message.term >= raft.soft_state().term
             && message.commit > raft.last_index();
-        if let Some(why) = problem.or(lost.then_some(LOST_LOG))
+        if let Some(reason) = problem.or(lost.then_some(LOST_LOG))
             && now >= self.next_report
         {
             self.next_report = now + self.election_ticks;
             let Message { from, kind, term, .. } = *message;
-            self.report = Some(SuspiciousMessage { from, kind, term, why });
+            self.report = Some(SuspiciousMessage { from, kind, term, reason });
         }
         problem.is_none()
     }

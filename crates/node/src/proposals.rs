@@ -55,13 +55,13 @@ impl Proposals {
         self.pending.len() >= PENDING_MAX
     }
 
-    pub(crate) fn fail(&mut self, id: u64, why: ProposalError) {
-        self.failed.push((id, why));
+    pub(crate) fn fail(&mut self, id: u64, reason: ProposalError) {
+        self.failed.push((id, reason));
     }
 
-    fn fail_if_local(&mut self, id: Option<u64>, why: ProposalError) {
+    fn fail_if_local(&mut self, id: Option<u64>, reason: ProposalError) {
         if let Some(id) = id {
-            self.fail(id, why);
+            self.fail(id, reason);
         }
     }
 
@@ -124,13 +124,13 @@ fn propose(
     batch: &mut Vec<Entry>,
     failed: &mut Vec<(u64, ProposalError)>,
 ) {
-    if let Err(why) = raft.propose(std::mem::take(batch)) {
-        let why = match why {
+    if let Err(reason) = raft.propose(std::mem::take(batch)) {
+        let reason = match reason {
             ProposeError::NoLeader => ProposalError::NoLeader,
             ProposeError::TooMuchUncommitted => ProposalError::TooManyRequests,
             ProposeError::Transferring | ProposeError::NotMember => ProposalError::Dropped,
         };
-        failed.extend(ids.drain(..).flatten().map(|id| (id, why)));
+        failed.extend(ids.drain(..).flatten().map(|id| (id, reason)));
     }
     ids.clear();
 }

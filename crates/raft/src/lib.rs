@@ -73,7 +73,7 @@ impl std::fmt::Display for Error {
                     "applied index {applied} is below the start of the log {start}: log entries are missing"
                 )
             }
-            Error::BadConfChange(why) => write!(f, "invalid conf change: {why}"),
+            Error::BadConfChange(reason) => write!(f, "invalid conf change: {reason}"),
         }
     }
 }

@@ -179,8 +179,8 @@ impl World {
     }
 
     fn propose(&mut self, id: u64, kind: EntryKind, data: Bytes) {
-        if let Err(why) = self.member(id).raft.propose(vec![Entry { kind, data, ..Entry::default() }]) {
-            let _ = writeln!(self.out, "rejected: {why:?}");
+        if let Err(reason) = self.member(id).raft.propose(vec![Entry { kind, data, ..Entry::default() }]) {
+            let _ = writeln!(self.out, "rejected: {reason:?}");
         }
     }
 
@@ -240,11 +240,11 @@ impl World {
     }
 
     fn state(&mut self, only: u64) {
-        let shown = |id: u64, member: &Member| {
+        let is_selected = |id: u64, member: &Member| {
             let involved = member.raft.last_index().0 > 0 || member.raft.conf_state().contains(MemberId(id));
             id == only || (only == 0 && involved)
         };
-        for (id, member) in self.members.iter().filter(|(id, member)| shown(**id, member)) {
+        for (id, member) in self.members.iter().filter(|(id, member)| is_selected(**id, member)) {
             let (soft, hard) = (member.raft.soft_state(), member.raft.hard_state());
             let conf = member.raft.conf_state();
             let _ = write!(

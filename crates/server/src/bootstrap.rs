@@ -168,16 +168,16 @@ fn prepare_dirs(disk: &Arc<dyn Disk>, config: &Config) -> Result<(), Error> {
     let own = [Path::new(&config.data_dir).to_owned(), config.member_dir(), config.snap_path()];
     own.iter().for_each(|dir| warn_if_exposed(disk, dir));
     for dir in own.into_iter().chain(wal_parent) {
-        let shown =
+        let access_error =
             |error| DataDirError::Disk(format!("cannot access data directory {}", dir.display()), error);
         let created = match dir == config.snap_path() {
             true => database.create_dir(),
             false => disk::create_dir_synced(disk, &dir, DIR_PERMISSIONS),
         };
-        created.map_err(shown)?;
+        created.map_err(access_error)?;
         let probe = dir.join(".touch");
-        disk.open(&probe, Open::truncate(0o600)).map_err(shown)?;
-        disk.remove(&probe).map_err(shown)?;
+        disk.open(&probe, Open::truncate(0o600)).map_err(access_error)?;
+        disk.remove(&probe).map_err(access_error)?;
     }
     Ok(())
 }
@@ -229,7 +229,7 @@ fn own_member<'a>(initial: &'a [store::Member], config: &Config) -> Result<&'a s
 pub fn initial_members(config: &Config) -> Result<Vec<store::Member>, Error> {
     let named = config
         .initial_members()
-        .map_err(|why| Error::Config(format!("error setting up initial cluster: {why}")))?;
+        .map_err(|reason| Error::Config(format!("error setting up initial cluster: {reason}")))?;
     initial::members(named, &config.initial_cluster_token).map_err(Error::Config)
 }
 

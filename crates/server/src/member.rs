@@ -191,7 +191,7 @@ impl Member {
                 }
                 Ok(result?)
             }
-            RequestResult::Refused(why) => Err(proposal_failed(why)),
+            RequestResult::Refused(reason) => Err(proposal_failed(reason)),
             _ => Err(status::TIMEOUT),
         }
     }
@@ -214,7 +214,7 @@ impl Member {
                 log_conf_change(self.id, kind, node);
                 Ok(members)
             }
-            RequestResult::Refused(why) => Err(proposal_failed(why)),
+            RequestResult::Refused(reason) => Err(proposal_failed(reason)),
             _ => Err(status::TIMEOUT),
         }
     }
@@ -564,9 +564,9 @@ impl Drop for Defragmenting {
 }
 
 /// Counts a failed proposal, and returns the error for the client.
-fn proposal_failed(why: ProposalError) -> Status {
+fn proposal_failed(reason: ProposalError) -> Status {
     crate::metrics::METRICS.etcd_server_proposals_failed_total.inc();
-    match why {
+    match reason {
         ProposalError::Dropped => status::PROPOSAL_DROPPED,
         ProposalError::NoLeader => status::DEADLINE,
         ProposalError::TooManyRequests => status::TOO_MANY_REQUESTS,

@@ -169,7 +169,7 @@ impl Running {
         if member.config.features.initial_corrupt_check {
             task::corruption::initial(member)
                 .await
-                .inspect_err(|why| log::error!("checkInitialHashKV failed", "error" = why.clone()))?;
+                .inspect_err(|reason| log::error!("checkInitialHashKV failed", "error" = reason.clone()))?;
         }
         for Bound { listener, security } in listeners.peers {
             log::info!("serving peer traffic", "address" = listener.address());

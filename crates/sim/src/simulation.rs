@@ -106,8 +106,8 @@ impl Simulation {
     /// # Errors
     /// Returns the first violation found, with the timeline of the run.
     pub fn execute(&self) -> Result<Report, Failure> {
-        let how = "BALSA_SEED={} cargo test -p balsa-sim --test single_member";
-        Failure::run_traced(self.seed, how, |traced| {
+        let replay_command = "BALSA_SEED={} cargo test -p balsa-sim --test single_member";
+        Failure::run_traced(self.seed, replay_command, |traced| {
             let plan = Simulation { traced, ..self.clone() };
             Run::new(&plan).and_then(|mut run| run.run_all_lifetimes())
         })
@@ -207,12 +207,12 @@ impl Run<'_> {
     fn handle_halt(&mut self, halt: Halt) -> Result<(), String> {
         match halt {
             Halt::Violation(what) => Err(what),
-            Halt::Exited(why) if self.disk.has_lost_power() => {
-                self.trace(|| format!("--- power loss: {why}"));
+            Halt::Exited(reason) if self.disk.has_lost_power() => {
+                self.trace(|| format!("--- power loss: {reason}"));
                 self.cut_power();
                 Ok(())
             }
-            Halt::Exited(why) => Err(format!("the process exited without a fault: {why}")),
+            Halt::Exited(reason) => Err(format!("the process exited without a fault: {reason}")),
         }
     }
 
@@ -240,18 +240,18 @@ impl Run<'_> {
         let weights = self.weights();
         for step in 0..steps {
             if step == arm_at
-                && let Err(why) = self.arm(fault)
+                && let Err(reason) = self.arm(fault)
             {
-                self.trace(|| why);
+                self.trace(|| reason);
             }
             self.report.steps += 1;
             let done = self.step(&mut process, &weights);
             self.report.snapshots += std::mem::take(&mut process.snapshots_saved);
-            if let Err(Halt::Exited(why)) = &done
+            if let Err(Halt::Exited(reason)) = &done
                 && !self.disk.has_lost_power()
                 && matches!(fault, Some(Fault::FailedSync | Fault::DiskFull))
             {
-                self.trace(|| format!("--- ends by {fault:?}: {why}"));
+                self.trace(|| format!("--- ends by {fault:?}: {reason}"));
                 return self.end_by(fault, process);
             }
             done?;
@@ -280,11 +280,11 @@ impl Run<'_> {
     }
 
     fn start(&mut self) -> Result<Process, Halt> {
-        let wrong = |this: &Self, why: String| {
+        let wrong = |this: &Self, reason: String| {
             if this.disk.has_lost_power() {
-                Halt::Exited(why)
+                Halt::Exited(reason)
             } else {
-                Halt::Violation(format!("does not start: {why}"))
+                Halt::Violation(format!("does not start: {reason}"))
             }
         };
         let started = boot::boot(&self.disk, self.identity, &mut self.rng, self.plan.mutation)

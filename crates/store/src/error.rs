@@ -170,14 +170,14 @@ pub enum Error {
     #[error("version \"{0}\" is not supported")]
     UnsupportedStorageVersion(crate::Version),
     /// The storage version cannot be changed yet.
-    #[error("cannot migrate storage from {from} to {to}: {why}")]
+    #[error("cannot migrate storage from {from} to {to}: {reason}")]
     Migrate {
         /// Current version.
         from: crate::Version,
         /// Requested version.
         to: crate::Version,
         /// Reason.
-        why: String,
+        reason: String,
     },
     /// This server is too old for the cluster.
     #[error("cluster version {cluster} is higher than server version {server}")]

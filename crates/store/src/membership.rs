@@ -106,12 +106,12 @@ impl Store {
     }
 
     /// Skips a malformed conf change and advances the consistent index.
-    pub fn refuse_conf_change(&mut self, index: u64, term: u64, why: String) -> ConfChangeOutcome {
+    pub fn refuse_conf_change(&mut self, index: u64, term: u64, reason: String) -> ConfChangeOutcome {
         let is_replay = self.is_replay(index);
         self.advance(index, term);
         ConfChangeOutcome {
             id: 0,
-            result: Err(ApplyError::InvalidEntry(why)),
+            result: Err(ApplyError::InvalidEntry(reason)),
             to_raft: false,
             change: None,
             removed_self: false,

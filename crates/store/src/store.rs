@@ -260,8 +260,8 @@ impl Store {
             return Ok(None);
         }
         if wanted < from && wal_version > wanted {
-            let why = format!("log entries need {wal_version}: take a snapshot first");
-            return Err(Error::Migrate { from, to: wanted, why });
+            let reason = format!("log entries need {wal_version}: take a snapshot first");
+            return Err(Error::Migrate { from, to: wanted, reason });
         }
         if wanted < Version::V3_6 {
             self.backend.delete(Bucket::Meta, meta::STORAGE_VERSION);

@@ -1,4 +1,6 @@
 //! The v2 store in `.snap` files. It contains the membership; etcd up to 3.6 loads it at startup.
+//!
+//! The store is a JSON tree. `/0` holds the cluster metadata, and `/1` the v2 keyspace, which is written empty.
 
 use std::collections::BTreeMap;
 
@@ -10,14 +12,14 @@ use crate::record::{hex_id, parse_hex_id};
 use crate::{Member, Members, Version};
 
 #[derive(Serialize, Deserialize)]
-struct Blob {
+struct V2Store {
     #[serde(rename = "Root")]
     root: Node,
     #[serde(rename = "CurrentVersion", default)]
     current_version: u64,
 }
 
-/// A node is a directory if it has children.
+/// A directory if `children` is `Some`, even if empty; otherwise a leaf with a value.
 #[derive(Serialize, Deserialize, Default)]
 struct Node {
     #[serde(rename = "Path", default)]
@@ -49,11 +51,11 @@ impl Node {
         Self { path: path.to_owned(), children: Some(BTreeMap::new()), ..Self::default() }
     }
 
-    fn value(path: String, value: String) -> Self {
+    fn leaf(path: String, value: String) -> Self {
         Self { path, value, children: None }
     }
 
-    fn child(&mut self, name: &str, node: Node) {
+    fn insert(&mut self, name: &str, node: Node) {
         self.children.get_or_insert_default().insert(name.to_owned(), node);
     }
 
@@ -71,42 +73,43 @@ impl Node {
 pub fn encode(members: &Members) -> Bytes {
     let mut list = Node::dir("/0/members");
     for member in members.list.values() {
-        list.child(&hex_id(member.id), member_node(member));
+        list.insert(&hex_id(member.id), member_node(member));
     }
     let mut removed = Node::dir("/0/removed_members");
     for &id in &members.removed {
         let name = hex_id(id);
-        removed.child(&name, Node::value(format!("/0/removed_members/{name}"), String::new()));
+        removed.insert(&name, Node::leaf(format!("/0/removed_members/{name}"), String::new()));
     }
     let mut cluster = Node::dir("/0");
-    cluster.child("members", list);
+    cluster.insert("members", list);
     if !members.removed.is_empty() {
-        cluster.child("removed_members", removed);
+        cluster.insert("removed_members", removed);
     }
     if let Some(version) = members.cluster_version {
-        cluster.child("version", Node::value("/0/version".to_owned(), version.to_string()));
+        cluster.insert("version", Node::leaf("/0/version".to_owned(), version.to_string()));
     }
     let mut root = Node::dir("/");
-    root.child("0", cluster);
-    root.child("1", Node::dir("/1"));
-    go_json(&Blob { root, current_version: 2 }).into()
+    root.insert("0", cluster);
+    root.insert("1", Node::dir("/1"));
+    go_json(&V2Store { root, current_version: 2 }).into()
 }
 
 fn member_node(member: &Member) -> Node {
     let path = format!("/0/members/{}", hex_id(member.id));
     let mut dir = Node::dir(&path);
     let raft = RaftAttributes { peer_urls: Some(member.peer_urls.clone()), is_learner: member.is_learner };
-    dir.child("raftAttributes", json_value(format!("{path}/raftAttributes"), &raft));
+    dir.insert("raftAttributes", json_leaf(format!("{path}/raftAttributes"), &raft));
     if !member.client_urls.is_empty() {
-        let own = Attributes { name: member.name.clone(), client_urls: Some(member.client_urls.clone()) };
-        dir.child("attributes", json_value(format!("{path}/attributes"), &own));
+        let attributes =
+            Attributes { name: member.name.clone(), client_urls: Some(member.client_urls.clone()) };
+        dir.insert("attributes", json_leaf(format!("{path}/attributes"), &attributes));
     }
     dir
 }
 
-fn json_value<T: Serialize>(path: String, value: &T) -> Node {
-    // The outer JSON escapes the backslashes of the inner JSON, so its escapes are preserved.
-    Node::value(path, String::from_utf8(go_json(value)).expect("JSON is UTF-8"))
+/// Returns a leaf whose value is a JSON document. As in etcd, the document is escaped again when the tree is encoded.
+fn json_leaf<T: Serialize>(path: String, value: &T) -> Node {
+    Node::leaf(path, String::from_utf8(go_json(value)).expect("JSON is UTF-8"))
 }
 
 /// Decodes a membership. The v2 store has no downgrade state.
@@ -114,7 +117,8 @@ fn json_value<T: Serialize>(path: String, value: &T) -> Node {
 /// # Errors
 /// Returns a description of the malformed part.
 pub fn decode(blob: &[u8]) -> Result<Members, String> {
-    let blob: Blob = serde_json::from_slice(blob).map_err(|e| format!("failed to decode v2 store: {e}"))?;
+    let blob: V2Store =
+        serde_json::from_slice(blob).map_err(|e| format!("failed to decode v2 store: {e}"))?;
     let mut members = Members::default();
     let Some(cluster) = blob.root.get("0") else { return Ok(members) };
     for (name, dir) in cluster.get("members").into_iter().flat_map(Node::entries) {
@@ -122,7 +126,7 @@ pub fn decode(blob: &[u8]) -> Result<Members, String> {
         members.list.insert(member.id, member);
     }
     for (name, _) in cluster.get("removed_members").into_iter().flat_map(Node::entries) {
-        members.removed.insert(id_of(name)?);
+        members.removed.insert(parse_member_id(name)?);
     }
     if let Some(version) = cluster.get("version") {
         let parsed = Version::parse(&version.value);
@@ -133,7 +137,7 @@ pub fn decode(blob: &[u8]) -> Result<Members, String> {
 }
 
 fn decode_member(name: &str, dir: &Node) -> Result<Member, String> {
-    let id = id_of(name)?;
+    let id = parse_member_id(name)?;
     let raft = dir.get("raftAttributes").ok_or_else(|| format!("v2 member {name} has no raftAttributes"))?;
     let raft: RaftAttributes =
         serde_json::from_str(&raft.value).map_err(|e| format!("v2 member {name}: {e}"))?;
@@ -144,15 +148,15 @@ fn decode_member(name: &str, dir: &Node) -> Result<Member, String> {
         ..Member::default()
     };
     if let Some(node) = dir.get("attributes") {
-        let own: Attributes =
+        let attributes: Attributes =
             serde_json::from_str(&node.value).map_err(|e| format!("v2 member {name}: {e}"))?;
-        member.name = own.name;
-        member.client_urls = own.client_urls.unwrap_or_default();
+        member.name = attributes.name;
+        member.client_urls = attributes.client_urls.unwrap_or_default();
     }
     Ok(member)
 }
 
-fn id_of(name: &str) -> Result<u64, String> {
+fn parse_member_id(name: &str) -> Result<u64, String> {
     parse_hex_id(name).ok_or_else(|| format!("v2 member name {name:?} is not an id"))
 }
 
@@ -186,10 +190,10 @@ mod tests {
 
     #[test]
     fn encoding_matches_etcd() {
-        let mut one = members();
-        one.list.retain(|id, _| *id == 5);
+        let mut learner_only = members();
+        learner_only.list.retain(|id, _| *id == 5);
         assert_eq!(
-            String::from_utf8(encode(&one).to_vec()).unwrap(),
+            String::from_utf8(encode(&learner_only).to_vec()).unwrap(),
             concat!(
                 r#"{"Root":{"Path":"/","Value":"","Children":{"0":{"Path":"/0","Value":"","Children":{"#,
                 r#""members":{"Path":"/0/members","Value":"","Children":{"5":{"Path":"/0/members/5","Value":"","#,

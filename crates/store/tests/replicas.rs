@@ -12,27 +12,28 @@ use prost::Message as _;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request as Op;
 use store::{ApplyError, Options, Response};
-use support::{Logged, Machine, cases, contents, generate, open, replay, visible};
+use support::{LogEntry, Machine, cases, contents, generate, open, replay, visible_state};
 
 fn options() -> Options {
-    // Without this option a restart loses checkpoints, as in etcd.
+    // Without `lease_checkpoint_persist` a restart loses lease checkpoints, as in etcd.
     Options { member_id: 1, quota_bytes: -1, lease_checkpoint_persist: true, ..Options::default() }
 }
 
-fn random_log(random: &mut Rng, len: u64) -> Vec<Logged> {
-    let mut log = generate::first_members();
+fn random_log(random: &mut Rng, len: u64) -> Vec<LogEntry> {
+    let mut log = generate::initial_members();
     log.extend((0..len).map(|_| generate::entry(random)));
     log
 }
 
-fn apply(machine: &mut Machine, logged: &Logged, needs_reply: bool) -> String {
-    match logged {
-        Logged::Normal(data) => {
+/// Applies an entry and formats the outcome for comparison.
+fn apply(machine: &mut Machine, entry: &LogEntry, needs_reply: bool) -> String {
+    match entry {
+        LogEntry::Normal(data) => {
             let outcome = machine.apply(data.clone(), needs_reply);
             assert!(!outcome.result.as_ref().is_err_and(ApplyError::is_fatal), "{:?}", outcome.result);
             format!("{:?} {:?}", outcome.result, outcome.events)
         }
-        Logged::Conf(change) => format!("{:?}", machine.conf_change(change)),
+        LogEntry::Conf(change) => format!("{:?}", machine.conf_change(change)),
     }
 }
 
@@ -44,21 +45,21 @@ fn finish_compactions(machine: &mut Machine) {
 #[cfg_attr(miri, ignore = "takes minutes")]
 fn state_does_not_depend_on_commits_restarts_or_skipped_reads() {
     let mut rejected = 0;
-    let mut done = 0;
+    let mut accepted = 0;
     for seed in 0..cases(40) {
         let mut random = Rng::with_seed(seed);
         let log = random_log(&mut random, 150);
-        let (mut plain, mut restarting) = (Machine::new(options()), Machine::new(options()));
-        for logged in &log {
-            let one = apply(&mut plain, logged, true);
-            if one.starts_with("Err") {
+        let (mut reference, mut restarting) = (Machine::new(options()), Machine::new(options()));
+        for entry in &log {
+            let expected = apply(&mut reference, entry, true);
+            if expected.starts_with("Err") {
                 rejected += 1
             } else {
-                done += 1
+                accepted += 1
             }
             let needs_reply = random.bool();
-            let other = apply(&mut restarting, logged, needs_reply);
-            assert!(!needs_reply || one == other, "seed {seed}:\n{one}\n{other}");
+            let actual = apply(&mut restarting, entry, needs_reply);
+            assert!(!needs_reply || expected == actual, "seed {seed}:\n{expected}\n{actual}");
             match random.u64(..12) {
                 0 => restarting.store().commit().unwrap(),
                 1 => drop(restarting.store().seal()),
@@ -67,20 +68,20 @@ fn state_does_not_depend_on_commits_restarts_or_skipped_reads() {
                 _ => {}
             }
         }
-        finish_compactions(&mut plain);
+        finish_compactions(&mut reference);
         finish_compactions(&mut restarting);
-        plain.store().commit().unwrap();
+        reference.store().commit().unwrap();
         restarting.store().commit().unwrap();
-        assert_eq!(contents(plain.store()), contents(restarting.store()), "seed {seed}");
-        assert_eq!(visible(plain.store()), visible(restarting.store()), "seed {seed}");
+        assert_eq!(contents(reference.store()), contents(restarting.store()), "seed {seed}");
+        assert_eq!(visible_state(reference.store()), visible_state(restarting.store()), "seed {seed}");
         let hash = |m: &mut Machine| m.store().reader().kv().hash().unwrap();
-        assert_eq!(hash(&mut plain), hash(&mut restarting), "seed {seed}");
-        let before = visible(restarting.store());
+        assert_eq!(hash(&mut reference), hash(&mut restarting), "seed {seed}");
+        let before = visible_state(restarting.store());
         restarting.reopen();
-        assert_eq!(before, visible(restarting.store()), "seed {seed}, after a clean restart");
+        assert_eq!(before, visible_state(restarting.store()), "seed {seed}, after a clean restart");
     }
-    // The test is only useful if the log contains many requests of both kinds.
-    assert!(done > rejected / 2 && rejected > done / 10, "{done} done, {rejected} rejected");
+    // The test is only useful if the log contains many accepted and many rejected requests.
+    assert!(accepted > rejected / 2 && rejected > accepted / 10, "{accepted} accepted, {rejected} rejected");
 }
 
 #[test]
@@ -91,15 +92,15 @@ fn replay_after_a_crash_restores_the_state() {
         let mut random = Rng::with_seed(1000 + seed);
         let log = random_log(&mut random, 60);
         let mut reference = Machine::new(options());
-        for logged in &log {
-            apply(&mut reference, logged, false);
+        for entry in &log {
+            apply(&mut reference, entry, false);
         }
         finish_compactions(&mut reference);
 
         let mut machine = Machine::new(options());
         machine.disk.crash_at_op(1 + random.u64(..60));
-        for logged in &log {
-            apply(&mut machine, logged, false);
+        for entry in &log {
+            apply(&mut machine, entry, false);
             if random.u64(..4) == 0 && machine.store().commit().is_err() {
                 crashes += 1;
                 break;
@@ -112,7 +113,7 @@ fn replay_after_a_crash_restores_the_state() {
         replay(&mut store, &log, machine.term);
         while store.maintain(1000).unwrap() {}
         assert_eq!(contents(reference.store()), contents(&store), "seed {seed}");
-        assert_eq!(visible(reference.store()), visible(&store), "seed {seed}");
+        assert_eq!(visible_state(reference.store()), visible_state(&store), "seed {seed}");
     }
     assert!(crashes > 0, "no run crashed");
 }
@@ -123,10 +124,10 @@ fn restore_replaces_the_state_for_existing_readers() {
     for seed in 0..cases(25) {
         let mut random = Rng::with_seed(2000 + seed);
         let log = random_log(&mut random, 120);
-        let (known, sent) = (random.usize(..100), 100);
+        let (follower_len, snapshot_len) = (random.usize(..100), 100);
         let (mut leader, mut follower) = (Machine::new(options()), Machine::new(options()));
-        log[..sent].iter().for_each(|logged| drop(apply(&mut leader, logged, false)));
-        log[..known].iter().for_each(|logged| drop(apply(&mut follower, logged, false)));
+        log[..snapshot_len].iter().for_each(|entry| drop(apply(&mut leader, entry, false)));
+        log[..follower_len].iter().for_each(|entry| drop(apply(&mut follower, entry, false)));
         follower.store().seal();
         let (reader, committer) = (follower.store().reader(), follower.store().committer());
 
@@ -136,7 +137,7 @@ fn restore_replaces_the_state_for_existing_readers() {
         let term = leader.term;
         follower.store().restore(backend, index, term).unwrap();
         assert_eq!(contents(leader.store()), contents(follower.store()), "seed {seed}");
-        assert_eq!(visible(leader.store()), visible(follower.store()), "seed {seed}");
+        assert_eq!(visible_state(leader.store()), visible_state(follower.store()), "seed {seed}");
         assert_eq!(reader.applied_index(), index);
         assert!(
             !committer.commit_sealed().unwrap(),
@@ -144,9 +145,9 @@ fn restore_replaces_the_state_for_existing_readers() {
         );
 
         follower.log = leader.log.clone();
-        for logged in &log[sent..] {
-            apply(&mut leader, logged, false);
-            apply(&mut follower, logged, false);
+        for entry in &log[snapshot_len..] {
+            apply(&mut leader, entry, false);
+            apply(&mut follower, entry, false);
         }
         finish_compactions(&mut leader);
         finish_compactions(&mut follower);
@@ -154,12 +155,16 @@ fn restore_replaces_the_state_for_existing_readers() {
         assert_eq!(contents(leader.store()), contents(follower.store()), "seed {seed}");
         leader.store().commit().unwrap();
         follower.store().commit().unwrap();
-        // Both keep the file locked.
+        // The reader and the committer keep the database file locked.
         drop((reader, committer));
         follower.reopen();
         finish_compactions(&mut follower);
         assert_eq!(contents(leader.store()), contents(follower.store()), "seed {seed}, after a restart");
-        assert_eq!(visible(leader.store()), visible(follower.store()), "seed {seed}, after a restart");
+        assert_eq!(
+            visible_state(leader.store()),
+            visible_state(follower.store()),
+            "seed {seed}, after a restart"
+        );
     }
 }
 
@@ -171,8 +176,8 @@ fn consistent_index_is_committed_with_its_data() {
     let log = random_log(&mut random, 150);
     let mut next = 0;
     while next < log.len() {
-        for logged in &log[next..(next + 1 + random.usize(..20)).min(log.len())] {
-            apply(&mut machine, logged, false);
+        for entry in &log[next..(next + 1 + random.usize(..20)).min(log.len())] {
+            apply(&mut machine, entry, false);
             match random.u64(..6) {
                 0 => machine.store().commit().unwrap(),
                 1 => drop(machine.store().seal()),
@@ -183,33 +188,33 @@ fn consistent_index_is_committed_with_its_data() {
         machine.disk = machine.disk.crash(random.u64(..));
         let store = open(&machine.disk, &machine.options).unwrap();
         next = store.consistent_index() as usize;
-        let mut upto = Machine::new(options());
-        log[..next].iter().for_each(|logged| drop(apply(&mut upto, logged, false)));
-        assert_eq!(contents(&store), contents(upto.store()), "at index {next}");
+        let mut reference = Machine::new(options());
+        log[..next].iter().for_each(|entry| drop(apply(&mut reference, entry, false)));
+        assert_eq!(contents(&store), contents(reference.store()), "at index {next}");
         machine.store = Some(store);
         machine.log.truncate(next);
-        // Otherwise the loop might never advance.
-        if let Some(logged) = log.get(next) {
-            apply(&mut machine, logged, false);
+        // Commit one more entry, so that the loop advances even if every crash loses the whole batch.
+        if let Some(entry) = log.get(next) {
+            apply(&mut machine, entry, false);
             machine.store().commit().unwrap();
             next += 1;
         }
     }
 }
 
-/// A log with random malformed entries. Most of them follow the first members.
-fn foreign_log(random: &mut Rng, len: u64) -> Vec<Logged> {
-    let mut log = generate::first_members();
+/// Returns a log that adds the initial members and continues with random entries, each mutated up to three times.
+fn mutated_log(random: &mut Rng, len: u64) -> Vec<LogEntry> {
+    let mut log = generate::initial_members();
     while log.len() < len as usize {
         let encoded = match generate::entry(random) {
-            Logged::Normal(data) => data,
-            Logged::Conf(change) => change.encode_to_vec().into(),
+            LogEntry::Normal(data) => data,
+            LogEntry::Conf(change) => change.encode_to_vec().into(),
         };
         let count = random.u64(..4);
         let data = mutate::mutated(&mut || random.u64(..), &encoded, count, mutate::Change::Encoding).into();
         log.push(match proto::lenient::decode(Bytes::clone(&data)) {
-            Ok(change) if random.u64(..20) == 0 => Logged::Conf(change),
-            _ => Logged::Normal(data),
+            Ok(change) if random.u64(..20) == 0 => LogEntry::Conf(change),
+            _ => LogEntry::Normal(data),
         });
     }
     log
@@ -218,20 +223,20 @@ fn foreign_log(random: &mut Rng, len: u64) -> Vec<Logged> {
 #[test]
 #[cfg_attr(miri, ignore = "takes minutes")]
 fn malformed_entries_have_the_same_result_on_all_members() {
-    let (mut done, mut invalid) = (0, 0);
+    let (mut accepted, mut invalid) = (0, 0);
     for seed in 0..cases(4) {
         let mut random = Rng::with_seed(3000 + seed);
-        let log = foreign_log(&mut random, 120);
-        let (mut plain, mut restarting) = (Machine::new(options()), Machine::new(options()));
-        for logged in &log {
-            let one = apply(&mut plain, logged, true);
-            if one.contains("InvalidEntry") {
+        let log = mutated_log(&mut random, 120);
+        let (mut reference, mut restarting) = (Machine::new(options()), Machine::new(options()));
+        for entry in &log {
+            let expected = apply(&mut reference, entry, true);
+            if expected.contains("InvalidEntry") {
                 invalid += 1
             } else {
-                done += 1
+                accepted += 1
             }
-            let other = apply(&mut restarting, logged, true);
-            assert_eq!(one, other, "seed {seed}: {logged:?}");
+            let actual = apply(&mut restarting, entry, true);
+            assert_eq!(expected, actual, "seed {seed}: {entry:?}");
             match random.u64(..12) {
                 0 => restarting.store().commit().unwrap(),
                 1 => drop(restarting.store().seal()),
@@ -240,23 +245,24 @@ fn malformed_entries_have_the_same_result_on_all_members() {
                 _ => {}
             }
         }
-        finish_compactions(&mut plain);
+        finish_compactions(&mut reference);
         finish_compactions(&mut restarting);
-        plain.store().commit().unwrap();
+        reference.store().commit().unwrap();
         restarting.store().commit().unwrap();
         restarting.reopen();
         finish_compactions(&mut restarting);
-        assert_eq!(contents(plain.store()), contents(restarting.store()), "seed {seed}");
-        assert_eq!(visible(plain.store()), visible(restarting.store()), "seed {seed}");
+        assert_eq!(contents(reference.store()), contents(restarting.store()), "seed {seed}");
+        assert_eq!(visible_state(reference.store()), visible_state(restarting.store()), "seed {seed}");
     }
-    assert!(invalid > 20 && done > invalid, "{done} executed, {invalid} invalid");
+    assert!(invalid > 20 && accepted > invalid, "{accepted} accepted, {invalid} invalid");
 }
 
-/// Returns an entry with a txn of `levels` levels.
-fn nested(levels: usize) -> Bytes {
+/// Returns an entry with a txn nested `levels` deep.
+fn nested_txn_entry(levels: usize) -> Bytes {
     let put = pb::PutRequest { key: "k".into(), ..Default::default() }.encode_to_vec();
     let header = pb::RequestHeader { id: 7, ..Default::default() }.encode_to_vec();
     let mut entry = Vec::new();
+    // In `InternalRaftRequest`, field 6 is `txn` and field 100 is `header`.
     mutate::put_bytes(&mut entry, 6, &mutate::nested_txn(levels, &put));
     mutate::put_bytes(&mut entry, 100, &header);
     entry.into()
@@ -267,14 +273,15 @@ fn nested(levels: usize) -> Bytes {
 fn nested_txns_are_applied_up_to_etcds_limit() {
     let mut machine = Machine::new(options());
     for levels in [1, 48, 49, 128, 256, 257, 4999] {
-        let outcome = machine.apply(nested(levels), true);
-        // The response of a txn that no client can have sent is omitted, because dropping it needs a large stack.
+        let outcome = machine.apply(nested_txn_entry(levels), true);
+        // Clients of this server cannot send more than 256 levels. The response of a deeper txn is omitted, because
+        // dropping it recursively needs a large stack.
         let is_omitted = outcome.result == Ok(Response::Nothing);
         assert_eq!((outcome.result.is_ok(), is_omitted), (true, levels > 256), "{levels}");
         assert_eq!(outcome.events.map(|events| events.len()), Some(1), "{levels}");
     }
     let revision = machine.store().revision();
-    let outcome = machine.apply(nested(5000), true);
+    let outcome = machine.apply(nested_txn_entry(5000), true);
     assert!(matches!(outcome.result, Err(ApplyError::InvalidEntry(_))), "{:?}", outcome.result);
     assert_eq!(machine.store().revision(), revision);
 }
@@ -324,7 +331,7 @@ fn compaction_at_revision_0_survives_a_restart() {
     assert_eq!(request(txn), Err(ApplyError::Compacted));
 }
 
-/// Each write to a lease requires write access to all keys of the lease.
+/// A put with a lease requires write permission on all keys attached to the lease. The check must not be quadratic.
 #[test]
 #[cfg_attr(miri, ignore = "takes minutes")]
 fn writes_to_a_lease_with_many_keys_are_checked_quickly() {
@@ -339,34 +346,34 @@ fn writes_to_a_lease_with_many_keys_are_checked_quickly() {
         let success = range.map(|n| pb::RequestOp { request: Some(Op::RequestPut(put(n))) }).collect();
         Some(pb::TxnRequest { success, ..Default::default() })
     };
-    let none = || pb::InternalRaftRequest { id: 1, ..Default::default() };
+    let base = || pb::InternalRaftRequest { id: 1, ..Default::default() };
     request(pb::InternalRaftRequest {
         lease_grant: Some(pb::LeaseGrantRequest { id: 7, ttl: 1000 }),
-        ..none()
+        ..base()
     });
-    request(pb::InternalRaftRequest { txn: puts(0..KEYS), ..none() });
+    request(pb::InternalRaftRequest { txn: puts(0..KEYS), ..base() });
     for name in ["root", "u"] {
         let user = pb::AuthUserAddRequest {
             name: name.into(),
             hashed_password: "Zm9v".into(),
             ..Default::default()
         };
-        request(pb::InternalRaftRequest { auth_user_add: Some(user), ..none() });
+        request(pb::InternalRaftRequest { auth_user_add: Some(user), ..base() });
         let role = pb::AuthRoleAddRequest { name: name.into() };
-        request(pb::InternalRaftRequest { auth_role_add: Some(role), ..none() });
+        request(pb::InternalRaftRequest { auth_role_add: Some(role), ..base() });
         let grant = pb::AuthUserGrantRoleRequest { user: name.into(), role: name.into() };
-        request(pb::InternalRaftRequest { auth_user_grant_role: Some(grant), ..none() });
+        request(pb::InternalRaftRequest { auth_user_grant_role: Some(grant), ..base() });
     }
     let perm = proto::authpb::Permission { perm_type: 2, key: "a".into(), range_end: "b".into() };
     let grant = pb::AuthRoleGrantPermissionRequest { name: "u".into(), perm: Some(perm) };
-    request(pb::InternalRaftRequest { auth_role_grant_permission: Some(grant), ..none() });
-    request(pb::InternalRaftRequest { auth_enable: Some(pb::AuthEnableRequest {}), ..none() });
+    request(pb::InternalRaftRequest { auth_role_grant_permission: Some(grant), ..base() });
+    request(pb::InternalRaftRequest { auth_enable: Some(pb::AuthEnableRequest {}), ..base() });
 
     let auth_revision = machine.store().reader().auth().revision;
     let header = pb::RequestHeader { id: 1, username: "u".into(), auth_revision };
     let start = std::time::Instant::now();
     let outcome =
-        machine.request(&pb::InternalRaftRequest { header: Some(header), txn: puts(0..KEYS / 6), ..none() });
+        machine.request(&pb::InternalRaftRequest { header: Some(header), txn: puts(0..KEYS / 6), ..base() });
     assert!(outcome.result.is_ok(), "{:?}", outcome.result);
     assert!(start.elapsed().as_secs() < 2, "{:?}", start.elapsed());
 }

@@ -8,7 +8,7 @@ use prost::Message;
 use proto::etcdserverpb as pb;
 use proto::raftpb;
 use store::{Entry, Error, Member, Options, Version, v2};
-use support::{Logged, Machine, contents, open, replay};
+use support::{LogEntry, Machine, contents, open, replay};
 
 fn add(id: u64, url: &str, is_learner: bool) -> raftpb::ConfChange {
     use raftpb::ConfChangeType as Type;
@@ -34,7 +34,7 @@ fn publish_v2(id: u64) -> bytes::Bytes {
 }
 
 /// A data directory of etcd 3.5.1: the bucket `members` contains each member as it was first inserted.
-fn stale_directory() -> (MemDisk, Vec<Logged>, bytes::Bytes) {
+fn stale_directory() -> (MemDisk, Vec<LogEntry>, bytes::Bytes) {
     let mut machine = Machine::new(Options::default());
     machine.conf_change(&add(1, "http://a:1", false));
     machine.apply(publish_v2(1), false);
@@ -72,8 +72,8 @@ fn members_of_a_3_5_directory_come_from_the_v2_store() {
     for (i, logged) in log.iter().enumerate().skip(3) {
         let (index, term) = (i as u64 + 1, 2);
         match logged {
-            Logged::Normal(data) => assert!(store.apply(Entry { index, term, data }, |_| false).is_replay),
-            Logged::Conf(change) => {
+            LogEntry::Normal(data) => assert!(store.apply(Entry { index, term, data }, |_| false).is_replay),
+            LogEntry::Conf(change) => {
                 let outcome = store.apply_conf_change(index, term, change);
                 assert!(outcome.is_replay && outcome.to_raft && outcome.result.is_ok());
             }

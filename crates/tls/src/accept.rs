@@ -30,9 +30,9 @@ pub type ServerStream<S> = tokio_rustls::server::TlsStream<S>;
 /// Purpose of a listener.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// Requests of clients, by gRPC and HTTP.
+    /// Client requests over gRPC and HTTP.
     Client,
-    /// Requests of clients, by gRPC only.
+    /// Client requests over gRPC only.
     GrpcOnly,
     /// Metrics and health checks.
     Metrics,
@@ -41,7 +41,7 @@ pub enum Role {
 }
 
 impl Role {
-    fn protocols(self) -> Vec<Vec<u8>> {
+    fn alpn_protocols(self) -> Vec<Vec<u8>> {
         match self {
             Role::Client | Role::Metrics => vec![b"h2".to_vec(), b"http/1.1".to_vec()],
             Role::GrpcOnly => vec![b"h2".to_vec()],
@@ -80,8 +80,8 @@ pub struct Rejected {
     pub dns_names: Option<Vec<String>>,
     /// The reason.
     pub error: String,
-    /// The client closed the connection without sending anything, like health checks of load balancers. This should
-    /// only be logged at debug level.
+    /// The client closed the connection before the handshake completed, as health checks of load balancers do. This
+    /// should only be logged at debug level.
     pub is_silent: bool,
 }
 
@@ -97,14 +97,15 @@ pub struct Acceptor {
     role: Role,
     files: Files,
     provider: Arc<CryptoProvider>,
-    quick_provider: Arc<CryptoProvider>,
+    /// `provider` without the slow P-384 group. Used whenever the client supports one of the remaining groups.
+    preferred_provider: Arc<CryptoProvider>,
     versions: &'static [&'static SupportedProtocolVersion],
-    session: Arc<Watched<Arc<Session>>>,
+    credentials: Arc<Watched<Arc<Credentials>>>,
     revoked: Arc<Watched<Arc<Revoked>>>,
 }
 
-/// Settings that were loaded from the files of an acceptor.
-struct Session {
+/// Key pair and trusted CAs of an acceptor, reloaded when their files change.
+struct Credentials {
     key: Arc<CertifiedKey>,
     /// Present if client certificates are required.
     trust: Option<Arc<Trust>>,
@@ -113,13 +114,13 @@ struct Session {
     tickets: Arc<dyn ProducesTickets>,
 }
 
-impl Session {
-    fn load(files: &Files, allowed: &AllowList, provider: &CryptoProvider) -> Result<Session, Error> {
+impl Credentials {
+    fn load(files: &Files, allowed: &AllowList, provider: &CryptoProvider) -> Result<Credentials, Error> {
         let key = pem::key_pair(&files.cert_file, &files.key_file)?;
         let trust = || Trust::new(&files.trusted_ca_file, allowed, provider).map(Arc::new);
         let trust = files.requires_client_certificate().then(trust).transpose()?;
         let tickets = Ticketer::new().map_err(|error| Error::new(tls_text(&error)))?;
-        Ok(Session { key, trust, tickets })
+        Ok(Credentials { key, trust, tickets })
     }
 }
 
@@ -140,24 +141,25 @@ impl Acceptor {
     pub fn new(files: &Files, protocols: &Protocols, role: Role) -> Result<Acceptor, Error> {
         let provider = protocols.provider()?;
         let allowed = AllowList::new(&files.allowed_cn, &files.allowed_hostname)?;
-        let session = {
+        let load = {
             let (files, provider) = (files.clone(), provider.clone());
-            move || Session::load(&files, &allowed, &provider).map(Arc::new)
+            move || Credentials::load(&files, &allowed, &provider).map(Arc::new)
         };
         let crl_file = files.crl_file.clone();
         let acceptor = Acceptor {
             role,
             files: files.clone(),
-            quick_provider: Protocols::without_p384(&provider),
+            preferred_provider: Protocols::without_p384(&provider),
             provider,
             versions: protocols.versions()?,
-            session: Watched::new([&files.cert_file, &files.key_file, &files.trusted_ca_file], session),
+            credentials: Watched::new([&files.cert_file, &files.key_file, &files.trusted_ca_file], load),
             revoked: Watched::new([&files.crl_file], move || Revoked::read(&crl_file).map(Arc::new)),
         };
-        acceptor.session.get()?;
+        acceptor.credentials.get()?;
         let (cert, key) = (&files.client_cert_file, &files.client_key_file);
         if cert.is_empty() != key.is_empty() {
             let key = without_pin(key);
+            // The text is etcd's, including the stray bracket.
             return Err(Error::new(format!(
                 "ClientKeyFile and ClientCertFile must both be present or both absent: key: {key}, cert: {cert}]"
             )));
@@ -181,7 +183,7 @@ impl Acceptor {
         remote: Option<SocketAddr>,
     ) -> Result<(ServerStream<S>, Option<ClientCertificate>), Rejected> {
         let mut rejected = Rejected::default();
-        // The future of the handshake is large. Boxing it frees this memory while the connection is open.
+        // The handshake future is large. Unboxed, it would occupy the caller's task for the life of the connection.
         let result = match Box::pin(self.handshake(socket, remote, &mut rejected)).await {
             Ok(stream) => {
                 let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
@@ -206,10 +208,10 @@ impl Acceptor {
         let start = Instant::now();
         let (hello_timeout, timeout) = self.role.timeouts();
         let hello = timeout_at(start + hello_timeout, read_client_hello(&mut socket)).await;
-        let (accepted, received) = hello.unwrap_or_else(|_| Err(timed_out(remote)))?;
+        let (accepted, received) = hello.unwrap_or_else(|_| Err(timeout_error(remote)))?;
         rejected.server_name = accepted.client_hello().server_name().unwrap_or_default().to_owned();
-        let session = match self.session.read().await {
-            Ok(session) => session,
+        let credentials = match self.credentials.read().await {
+            Ok(credentials) => credentials,
             Err(error) => {
                 let _ =
                     timeout_at(start + timeout, socket.write_all(&alert(AlertDescription::InternalError)))
@@ -217,14 +219,15 @@ impl Acceptor {
                 return Err(error.to_string());
             }
         };
-        let verifier = session.trust.clone().map(|trust| Arc::new(Verifier::new(trust, String::new())));
-        let provider = match has_common_group(&self.quick_provider, &accepted.client_hello()) {
-            true => &self.quick_provider,
+        let verifier = credentials.trust.clone().map(|trust| Arc::new(Verifier::new(trust, String::new())));
+        let provider = match has_common_group(&self.preferred_provider, &accepted.client_hello()) {
+            true => &self.preferred_provider,
             false => &self.provider,
         };
-        let config = self.config(provider, &session, verifier.clone()).map_err(|error| tls_text(&error))?;
+        let config =
+            self.config(provider, &credentials, verifier.clone()).map_err(|error| tls_text(&error))?;
         let handshake = StartHandshake::from_parts(accepted, socket).into_stream(config);
-        let result = timeout_at(start + timeout, handshake).await.map_err(|_| timed_out(remote))?;
+        let result = timeout_at(start + timeout, handshake).await.map_err(|_| timeout_error(remote))?;
         let stream = result.map_err(|error| {
             if let Some((text, names)) = verifier.and_then(|verifier| verifier.take_refusal()) {
                 names.iter().for_each(|names| rejected.set_names(names));
@@ -238,7 +241,8 @@ impl Acceptor {
         // since.
         let (_, connection) = stream.get_ref();
         if connection.handshake_kind() == Some(HandshakeKind::Resumed)
-            && let (Some(trust), Some([leaf, chain @ ..])) = (&session.trust, connection.peer_certificates())
+            && let (Some(trust), Some([leaf, chain @ ..])) =
+                (&credentials.trust, connection.peer_certificates())
         {
             let checked = trust.check(leaf, chain, None, Usage::Client, UnixTime::now());
             checked.map_err(|refusal| refusal.text)?;
@@ -246,7 +250,7 @@ impl Acceptor {
         Ok(stream)
     }
 
-    /// Checks the address of a peer and the revocation list, which the handshake does not.
+    /// Runs the checks that the handshake omits: a peer's address against its SANs, and the chain against the CRL.
     async fn check_certificate(
         &self,
         chain: &[CertificateDer<'_>],
@@ -275,7 +279,7 @@ impl Acceptor {
     fn config(
         &self,
         provider: &Arc<CryptoProvider>,
-        session: &Session,
+        credentials: &Credentials,
         verifier: Option<Arc<Verifier>>,
     ) -> Result<Arc<ServerConfig>, rustls::Error> {
         let builder = ServerConfig::builder_with_provider(provider.clone());
@@ -284,12 +288,12 @@ impl Acceptor {
             Some(verifier) => builder.with_client_cert_verifier(verifier),
             None => builder.with_no_client_auth(),
         };
-        let key = Arc::new(SingleCertAndKey::from(session.key.clone()));
+        let key = Arc::new(SingleCertAndKey::from(credentials.key.clone()));
         let mut config = builder.with_cert_resolver(key);
-        config.alpn_protocols = self.role.protocols();
+        config.alpn_protocols = self.role.alpn_protocols();
         config.ignore_client_order = true;
         config.session_storage = Arc::new(NoServerSessionStorage {});
-        config.ticketer = session.tickets.clone();
+        config.ticketer = credentials.tickets.clone();
         config.send_tls13_tickets = 1;
         Ok(Arc::new(config))
     }
@@ -301,13 +305,14 @@ fn has_common_group(provider: &CryptoProvider, client: &ClientHello<'_>) -> bool
     provider.kx_groups.iter().any(|group| groups.contains(&group.name()))
 }
 
-fn timed_out(remote: Option<SocketAddr>) -> String {
+fn timeout_error(remote: Option<SocketAddr>) -> String {
     let remote = remote.map(|remote| format!(" {remote}")).unwrap_or_default();
     format!("read tcp{remote}: i/o timeout")
 }
 
 /// Returns the unencrypted record of a fatal alert, for connections that are rejected before rustls handles them.
 fn alert(description: AlertDescription) -> [u8; 7] {
+    // Content type 21 (alert), version 3.1 (TLS 1.0), 16-bit length 2, level 2 (fatal), description.
     [21, 3, 1, 0, 2, 2, description.into()]
 }
 
@@ -326,7 +331,7 @@ async fn read_client_hello<S: AsyncRead + AsyncWrite + Unpin>(
         if socket.read_buf(&mut received).await.map_err(|error| error_text(&error))? == 0 {
             return Err("EOF".into());
         }
-        if !begins_like_tls(&received) {
+        if !looks_like_tls(&received) {
             return Err("tls: first record does not look like a TLS handshake".into());
         }
         let mut rest = &received[start..];
@@ -351,7 +356,7 @@ async fn read_client_hello<S: AsyncRead + AsyncWrite + Unpin>(
 }
 
 /// Returns whether the bytes can be the header of a TLS record: type (21 alert, 22 handshake), version, length.
-fn begins_like_tls(received: &[u8]) -> bool {
+fn looks_like_tls(received: &[u8]) -> bool {
     match received {
         [kind, major, _, _, _, ..] => matches!(kind, 21 | 22) && *major < 0x10,
         _ => true,

@@ -105,31 +105,31 @@ mod tests {
 
     #[test]
     fn generated_certificate_is_reused_if_its_files_exist_and_match() {
-        let folder = tempfile::tempdir().unwrap();
-        let dir = folder.path().join("fixtures/client");
-        let made = generate(&dir, 1).unwrap();
-        assert!(made.created_until.is_some());
-        assert!(Acceptor::new(&made.files, &Protocols::default(), Role::Client).is_ok());
-        let text = std::fs::read_to_string(&made.files.key_file).unwrap();
+        let temp_dir = tempfile::tempdir().unwrap();
+        let dir = temp_dir.path().join("fixtures/client");
+        let generated = generate(&dir, 1).unwrap();
+        assert!(generated.created_until.is_some());
+        assert!(Acceptor::new(&generated.files, &Protocols::default(), Role::Client).is_ok());
+        let text = std::fs::read_to_string(&generated.files.key_file).unwrap();
         assert!(text.starts_with("-----BEGIN EC PRIVATE KEY-----\n"));
-        assert_eq!(generate(&dir, 1).unwrap(), Generated { created_until: None, ..made.clone() });
-        std::fs::remove_file(&made.files.key_file).unwrap();
+        assert_eq!(generate(&dir, 1).unwrap(), Generated { created_until: None, ..generated.clone() });
+        std::fs::remove_file(&generated.files.key_file).unwrap();
         assert!(generate(&dir, 1).unwrap().created_until.is_some());
-        std::fs::write(&made.files.key_file, text).unwrap();
+        std::fs::write(&generated.files.key_file, text).unwrap();
         assert!(generate(&dir, 1).unwrap().created_until.is_some(), "the key belongs to another certificate");
     }
 
     #[test]
     fn expired_certificate_is_replaced() {
-        let folder = tempfile::tempdir().unwrap();
-        let made = generate(folder.path(), 1).unwrap();
+        let temp_dir = tempfile::tempdir().unwrap();
+        let generated = generate(temp_dir.path(), 1).unwrap();
         let mut params = CertificateParams::default();
         params.not_after = SystemTime::UNIX_EPOCH.into();
         let key = KeyPair::generate().unwrap();
         let expired = params.self_signed(&key).unwrap();
-        std::fs::write(&made.files.cert_file, expired.pem()).unwrap();
-        std::fs::write(&made.files.key_file, key.serialize_pem()).unwrap();
-        assert!(generate(folder.path(), 1).unwrap().created_until.is_some());
+        std::fs::write(&generated.files.cert_file, expired.pem()).unwrap();
+        std::fs::write(&generated.files.key_file, key.serialize_pem()).unwrap();
+        assert!(generate(temp_dir.path(), 1).unwrap().created_until.is_some());
     }
 
     #[test]

@@ -97,7 +97,8 @@ enum Pin {
 impl Uri {
     fn parse(text: &str) -> Result<Uri, Error> {
         // Errors do not contain the URI, because it may contain the PIN.
-        let wrong = |why: &str| Error::new(format!("the pkcs11: URI of the private key is wrong: {why}"));
+        let wrong =
+            |reason: &str| Error::new(format!("the pkcs11: URI of the private key is wrong: {reason}"));
         let mut uri = Uri::default();
         let attributes = text.strip_prefix(pem::PKCS11).unwrap_or_default().split([';', '?', '&']);
         for attribute in attributes.filter(|attribute| !attribute.is_empty()) {

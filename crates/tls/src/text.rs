@@ -17,12 +17,12 @@ pub fn error_text(error: &io::Error) -> String {
 pub fn without_pin(text: &str) -> String {
     const PIN: &str = "pin-value=";
     let mut parts = text.split(PIN);
-    let mut shown = parts.next().unwrap_or_default().to_owned();
+    let mut redacted = parts.next().unwrap_or_default().to_owned();
     for part in parts {
         let end = part.find([';', '&', '?']).unwrap_or(part.len());
-        shown.extend([PIN, "<value removed>", &part[end..]]);
+        redacted.extend([PIN, "<value removed>", &part[end..]]);
     }
-    shown
+    redacted
 }
 
 /// Returns the text of an I/O error as in Go, for example `no such file or directory`.
@@ -96,8 +96,8 @@ mod tests {
 
     #[test]
     fn pin_is_removed() {
-        let shown = without_pin("--key-file=pkcs11:token=a?pin-value=12 34&module-path=/m");
-        assert_eq!(shown, "--key-file=pkcs11:token=a?pin-value=<value removed>&module-path=/m");
+        let redacted = without_pin("--key-file=pkcs11:token=a?pin-value=12 34&module-path=/m");
+        assert_eq!(redacted, "--key-file=pkcs11:token=a?pin-value=<value removed>&module-path=/m");
         assert_eq!(without_pin("a.key"), "a.key");
     }
 }

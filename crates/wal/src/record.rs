@@ -1,7 +1,7 @@
 //! Record frames and their checksum chain (docs/formats/wal.md). A frame consists of a length field, the record and
 //! padding to a multiple of 8 bytes.
 //!
-//! Encoded by hand, because every write uses this code. Tests compare the result with the generated protobuf code.
+//! Records are encoded by hand for speed. Tests compare the result with the generated protobuf code.
 
 use raft::{Entry, HardState};
 
@@ -34,7 +34,19 @@ impl Kind {
 }
 
 /// Size of the length field before each record.
-pub(crate) const HEADER: u64 = 8;
+pub(crate) const HEADER_LEN: u64 = 8;
+
+// Protobuf tags (field number << 3 | wire type) of `walpb.Record`, `raftpb.HardState` and `raftpb.Entry`.
+const RECORD_TYPE: u8 = 0x08;
+const RECORD_CRC: u8 = 0x10;
+const RECORD_DATA: u8 = 0x1a;
+const STATE_TERM: u8 = 0x08;
+const STATE_VOTE: u8 = 0x10;
+const STATE_COMMIT: u8 = 0x18;
+const ENTRY_TYPE: u8 = 0x08;
+const ENTRY_TERM: u8 = 0x10;
+const ENTRY_INDEX: u8 = 0x18;
+const ENTRY_DATA: u8 = 0x22;
 
 /// A decoded record that borrows its data from the read buffer.
 #[derive(Debug, PartialEq, Eq)]
@@ -49,7 +61,8 @@ pub(crate) fn padding(len: u64) -> u64 {
     len.wrapping_neg() % 8
 }
 
-fn header(len: u64) -> u64 {
+/// Returns the length field: `len` in the low 56 bits and, if the record is padded, `0x80 | padding` in the top byte.
+fn encode_length(len: u64) -> u64 {
     match padding(len) {
         0 => len,
         pad => len | (0x80 | pad) << 56,
@@ -57,9 +70,9 @@ fn header(len: u64) -> u64 {
 }
 
 /// Returns the record length from a length field, or `None` if the field is invalid.
-pub(crate) fn length(field: u64) -> Option<u64> {
+pub(crate) fn decode_length(field: u64) -> Option<u64> {
     let len = field & 0x00ff_ffff_ffff_ffff;
-    (header(len) == field).then_some(len)
+    (encode_length(len) == field).then_some(len)
 }
 
 /// Appends frames to a buffer and updates the checksum chain.
@@ -76,7 +89,7 @@ impl Encoder {
 
     /// Writes the first record of a segment.
     pub(crate) fn put_crc(&mut self) {
-        self.frame(Kind::Crc, None);
+        self.put_frame(Kind::Crc, None);
     }
 
     pub(crate) fn put_metadata(&mut self, metadata: &[u8]) {
@@ -85,7 +98,9 @@ impl Encoder {
 
     pub(crate) fn put_state(&mut self, state: &HardState) {
         let mut fields = FieldBuffer::new();
-        for (tag, value) in [(0x08, state.term.0), (0x10, state.vote.0), (0x18, state.commit.0)] {
+        for (tag, value) in
+            [(STATE_TERM, state.term.0), (STATE_VOTE, state.vote.0), (STATE_COMMIT, state.commit.0)]
+        {
             fields.push(tag);
             fields.push_varint(value);
         }
@@ -100,25 +115,26 @@ impl Encoder {
         self.put(Kind::Snapshot, record, &[]);
     }
 
+    /// Appends a record whose data is `head` followed by `tail`. Taking two parts saves a copy of an entry's payload.
     fn put(&mut self, kind: Kind, head: &[u8], tail: &[u8]) {
         self.chain = crc32c::crc32c_append(crc32c::crc32c_append(self.chain, head), tail);
-        self.frame(kind, Some((head, tail)));
+        self.put_frame(kind, Some((head, tail)));
     }
 
-    fn frame(&mut self, kind: Kind, data: Option<(&[u8], &[u8])>) {
+    fn put_frame(&mut self, kind: Kind, data: Option<(&[u8], &[u8])>) {
         let mut fields = FieldBuffer::new();
-        fields.push(0x08);
+        fields.push(RECORD_TYPE);
         fields.push(kind as u8);
-        fields.push(0x10);
+        fields.push(RECORD_CRC);
         fields.push_varint(u64::from(self.chain));
         let (head, tail) = data.unwrap_or_default();
         if data.is_some() {
-            fields.push(0x1a);
+            fields.push(RECORD_DATA);
             fields.push_varint((head.len() + tail.len()) as u64);
         }
         let len = (fields.len + head.len() + tail.len()) as u64;
-        self.out.reserve((HEADER + len + 8) as usize);
-        self.out.extend_from_slice(&header(len).to_le_bytes());
+        self.out.reserve((HEADER_LEN + len + 8) as usize);
+        self.out.extend_from_slice(&encode_length(len).to_le_bytes());
         self.out.extend_from_slice(fields.bytes());
         self.out.extend_from_slice(head);
         self.out.extend_from_slice(tail);
@@ -126,15 +142,17 @@ impl Encoder {
     }
 }
 
-/// Encodes an entry as `raftpb.Entry` without its payload, which has to follow.
+/// Encodes an entry as `raftpb.Entry` up to its payload. The caller must append `entry.data`.
 pub fn entry_head(entry: &Entry) -> FieldBuffer {
     let mut fields = FieldBuffer::new();
-    for (tag, value) in [(0x08, entry.kind as u64), (0x10, entry.term.0), (0x18, entry.index.0)] {
+    for (tag, value) in
+        [(ENTRY_TYPE, entry.kind as u64), (ENTRY_TERM, entry.term.0), (ENTRY_INDEX, entry.index.0)]
+    {
         fields.push(tag);
         fields.push_varint(value);
     }
     if !entry.data.is_empty() {
-        fields.push(0x22);
+        fields.push(ENTRY_DATA);
         fields.push_varint(entry.data.len() as u64);
     }
     fields
@@ -197,13 +215,13 @@ fn take_fields(bytes: &mut &[u8]) -> Option<Fields> {
         *bytes = bytes.strip_prefix(&[tag])?;
         take_varint(bytes)
     };
-    let kind = take(0x08)?;
-    let crc = u32::try_from(take(0x10)?).ok()?;
+    let kind = take(RECORD_TYPE)?;
+    let crc = u32::try_from(take(RECORD_CRC)?).ok()?;
     let data_len = if bytes.is_empty() {
         None
     } else {
         Some({
-            *bytes = bytes.strip_prefix(&[0x1a])?;
+            *bytes = bytes.strip_prefix(&[RECORD_DATA])?;
             take_varint(bytes)?
         })
     };
@@ -222,13 +240,13 @@ pub(crate) fn parse(mut bytes: &[u8]) -> Result<Record<'_>, String> {
 }
 
 /// Returns whether `bytes` can be the beginning of a record of `len` bytes. Used if the file ends within a record.
-pub(crate) fn may_begin_record(mut bytes: &[u8], len: u64) -> bool {
-    const LONGEST_FIELDS: usize = 24;
-    let all = bytes.len();
+pub(crate) fn is_record_prefix(mut bytes: &[u8], len: u64) -> bool {
+    const FIELDS_BYTES_MAX: usize = 24;
+    let available = bytes.len();
     match take_fields(&mut bytes) {
-        Some(Fields { data_len: None, .. }) => true, // ends before the data
-        Some(fields) => (all - bytes.len()) as u64 + fields.data_len.unwrap_or(0) == len,
-        None => all < LONGEST_FIELDS,
+        Some(Fields { data_len: None, .. }) => true, // truncated before the data field
+        Some(fields) => (available - bytes.len()) as u64 + fields.data_len.unwrap_or(0) == len,
+        None => available < FIELDS_BYTES_MAX, // the fields themselves may be truncated
     }
 }
 
@@ -238,13 +256,13 @@ mod tests {
 
     #[test]
     fn length_fields_follow_the_padding_rule() {
-        assert_eq!(header(4).to_le_bytes(), [4, 0, 0, 0, 0, 0, 0, 0x84]);
-        assert_eq!(header(32).to_le_bytes(), [32, 0, 0, 0, 0, 0, 0, 0]);
-        assert_eq!(header(14).to_le_bytes(), [14, 0, 0, 0, 0, 0, 0, 0x82]);
+        assert_eq!(encode_length(4).to_le_bytes(), [4, 0, 0, 0, 0, 0, 0, 0x84]);
+        assert_eq!(encode_length(32).to_le_bytes(), [32, 0, 0, 0, 0, 0, 0, 0]);
+        assert_eq!(encode_length(14).to_le_bytes(), [14, 0, 0, 0, 0, 0, 0, 0x82]);
         for len in 1..100 {
-            assert_eq!(length(header(len)), Some(len));
+            assert_eq!(decode_length(encode_length(len)), Some(len));
             for bit in 56..64 {
-                assert_eq!(length(header(len) ^ (1 << bit)), None);
+                assert_eq!(decode_length(encode_length(len) ^ (1 << bit)), None);
             }
         }
     }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use disk::{Disk, File, Lock, Open};
 
 use crate::Error;
-use crate::record::{self, HEADER, Kind, Record};
+use crate::record::{self, HEADER_LEN, Kind, Record};
 
 /// The disk writes sectors atomically. A crash may lose some sectors of a write.
 const SECTOR: u64 = 512;
@@ -60,7 +60,8 @@ pub(crate) fn non_empty(disk: &dyn Disk, dir: &Path) -> Result<(Vec<Name>, Optio
 fn is_empty(disk: &dyn Disk, path: &Path) -> Result<bool, Error> {
     let file = disk.open(path, Open::read()).map_err(Error::io("open", path))?;
     let len = file.len().map_err(Error::io("read", path))?;
-    let empty = is_zeros(&*file, 0, len.min(HEADER)).and_then(|empty| Ok(empty && is_zeros(&*file, 0, len)?));
+    let empty =
+        is_zeros(&*file, 0, len.min(HEADER_LEN)).and_then(|empty| Ok(empty && is_zeros(&*file, 0, len)?));
     empty.map_err(Error::io("read", path))
 }
 
@@ -110,11 +111,11 @@ pub(crate) fn open_all(
     disk: &dyn Disk,
     dir: &Path,
     names: &[Name],
-    how: Open,
+    options: Open,
 ) -> Result<Vec<Segment>, Error> {
     let open = |name: &Name| {
         let path = dir.join(name.to_string());
-        let file = disk.open(&path, how).map_err(Error::io("open", &path))?;
+        let file = disk.open(&path, options).map_err(Error::io("open", &path))?;
         Ok(Segment { name: *name, path, file })
     };
     names.iter().map(open).collect()
@@ -250,30 +251,30 @@ impl<'a> Frames<'a> {
 
     fn next(&mut self) -> Result<Next<'_>, Error> {
         let left = self.len - self.at;
-        if left < HEADER {
+        if left < HEADER_LEN {
             let rest = self.load(self.at, self.len)?;
             let zeros = self.window[rest].iter().all(|b| *b == 0);
             return Ok(if zeros { Next::End } else { Next::Torn("file ends within a length field".into()) });
         }
-        let header = self.load(self.at, self.at + HEADER)?;
+        let header = self.load(self.at, self.at + HEADER_LEN)?;
         let field = self.window[header].iter().rev().fold(0, |field, b| field << 8 | u64::from(*b));
         if field == 0 {
             return self.end().map(|()| Next::End);
         }
-        let len = record::length(field).ok_or_else(|| self.damaged("invalid length field"))?;
+        let len = record::decode_length(field).ok_or_else(|| self.damaged("invalid length field"))?;
         let framed = len + record::padding(len);
-        if framed > left - HEADER {
+        if framed > left - HEADER_LEN {
             return self.incomplete_record(len);
         }
-        let body = self.load(self.at + HEADER, self.at + HEADER + framed)?;
+        let body = self.load(self.at + HEADER_LEN, self.at + HEADER_LEN + framed)?;
         match check(&self.window[body.clone()], len, self.chain) {
             Ok((range, kind, crc)) => {
-                self.at += HEADER + framed;
+                self.at += HEADER_LEN + framed;
                 self.chain = Some(crc);
                 let data = &self.window[body.start + range.start..body.start + range.end];
                 Ok(Next::Record(Record { kind, crc, data }))
             }
-            Err(what) if has_lost_sector(&self.window[body], self.at + HEADER) => Ok(Next::Torn(what)),
+            Err(what) if has_lost_sector(&self.window[body], self.at + HEADER_LEN) => Ok(Next::Torn(what)),
             Err(what) => Err(self.damaged(what)),
         }
     }
@@ -292,10 +293,10 @@ impl<'a> Frames<'a> {
     /// Handles a record that exceeds the file: either the crash prevented the growth of the file, or the length is
     /// wrong.
     fn incomplete_record(&mut self, len: u64) -> Result<Next<'_>, Error> {
-        let body = self.load(self.at + HEADER, self.len)?;
+        let body = self.load(self.at + HEADER_LEN, self.len)?;
         let body = &self.window[body];
         let what = format!("file ends within a record of {len} bytes");
-        if has_lost_sector(body, self.at + HEADER) || record::may_begin_record(body, len) {
+        if has_lost_sector(body, self.at + HEADER_LEN) || record::is_record_prefix(body, len) {
             Ok(Next::Torn(what))
         } else {
             Err(self.damaged(what))

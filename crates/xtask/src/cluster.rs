@@ -47,7 +47,7 @@ pub fn run(mut args: impl Iterator<Item = String>) -> Result<(), Error> {
             [] => {}
             words => match execute(&mut cluster, &etcdctl, words) {
                 Ok(()) => println!("ok"),
-                Err(why) => println!("{why}"),
+                Err(reason) => println!("{reason}"),
             },
         }
     }

@@ -76,7 +76,7 @@ impl<'a> Reader<'a> {
                 Event::MappingStart(..) => {
                     let number = rules.len() + 1;
                     let rule = self.rule(methods);
-                    rules.push(rule.map_err(|why| format!("rule {number}, {why}"))?);
+                    rules.push(rule.map_err(|reason| format!("rule {number}, {reason}"))?);
                 }
                 _ => return Err(self.at("a rule begins with `- level: metadata` or `- level: none`")),
             }

@@ -267,8 +267,8 @@ fn open_locked(disk: &dyn Disk, path: &Path, opts: &Options) -> Result<Arc<dyn F
     let exists = disk.exists(path);
     let new_path = path.with_file_name(NEW_FILE);
     let opened = if exists { path } else { &new_path };
-    let how = if exists { Open::write() } else { Open::create(FILE_MODE) };
-    let file = disk.open(opened, how).map_err(Error::disk("open the bolt file"))?;
+    let open_options = if exists { Open::write() } else { Open::create(FILE_MODE) };
+    let file = disk.open(opened, open_options).map_err(Error::disk("open the bolt file"))?;
     if !file.lock(Lock::Flock).map_err(Error::disk("lock the bolt file"))? {
         return Err(Error::Locked(PathBuf::from(path)));
     }

@@ -18,7 +18,7 @@ pub static COMMAND: Command = Command {
         print!("{}", page(&path));
         Ok(())
     })),
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };
 
 pub static COMPLETION: Command = Command {
@@ -30,5 +30,5 @@ pub static COMPLETION: Command = Command {
         completion::run(&ROOT, args);
         Ok(())
     })),
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };

@@ -14,7 +14,7 @@ pub static COMMAND: Command = Command {
     about: "Measures renewals of leases",
     flags: &[TOTAL],
     run: Some(Run::Load(run)),
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };
 
 /// Renews one lease per client, each time on a new stream.

@@ -118,7 +118,7 @@ static ROOT: Command = Command {
         &watch_get::COMMAND,
         &watch_latency::COMMAND,
     ],
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };
 
 /// Runs the program with its command line.

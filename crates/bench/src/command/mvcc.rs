@@ -22,7 +22,7 @@ pub static COMMAND: Command = Command {
         flag("batch-limit", Kind::Int, "10000", "maximum number of puts or transactions per commit"),
     ],
     subcommands: &[&PUT],
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };
 
 static PUT: Command = Command {
@@ -36,7 +36,7 @@ static PUT: Command = Command {
         flag("value-size", Kind::Int, "64", "length of a value in bytes"),
     ],
     run: Some(Run::Other(run)),
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };
 
 fn run(flags: &Flags, _: &[Bytes]) -> Result<()> {

@@ -150,8 +150,8 @@ mod tests {
     fn page_does_not_contain_the_password() {
         let args = |line: &str| line.split(' ').map(|word| word.to_owned().into()).collect::<Vec<Bytes>>();
         for line in ["put --user root:secret --total 5", "put --user=root:secret --total 5"] {
-            let shown = command_line(&args(line));
-            assert!(!shown.contains("secret") && shown.ends_with("--total 5"), "{shown}");
+            let redacted = command_line(&args(line));
+            assert!(!redacted.contains("secret") && redacted.ends_with("--total 5"), "{redacted}");
         }
     }
 }

@@ -33,7 +33,7 @@ pub static COMMAND: Command = Command {
         TOTAL,
     ],
     run: Some(Run::Load(run)),
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };
 
 fn run(job: &Job<'_>) -> Result<Vec<Section>> {

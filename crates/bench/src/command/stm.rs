@@ -55,7 +55,7 @@ pub static COMMAND: Command = Command {
         VAL_SIZE,
     ],
     run: Some(Run::Load(run)),
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };
 
 fn run(job: &Job<'_>) -> Result<Vec<Section>> {

@@ -14,7 +14,7 @@ pub static COMMAND: Command = Command {
     about: "Measures transactions of puts",
     flags: &[KEY_SIZE, KEY_SPACE_SIZE, RATE, TOTAL, TXN_OPS, VAL_SIZE],
     run: Some(Run::Load(run)),
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };
 
 fn run(job: &Job<'_>) -> Result<Vec<Section>> {

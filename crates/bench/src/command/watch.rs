@@ -31,7 +31,7 @@ pub static COMMAND: Command = Command {
         flag("watched-key-total", Kind::Int, "1", "number of watched keys"),
     ],
     run: Some(Run::Load(run)),
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };
 
 fn run(job: &Job<'_>) -> Result<Vec<Section>> {

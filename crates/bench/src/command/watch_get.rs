@@ -26,7 +26,7 @@ pub static COMMAND: Command = Command {
         flag("watchers", Kind::Int, "10000", "number of watchers"),
     ],
     run: Some(Run::Load(run)),
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };
 
 fn run(job: &Job<'_>) -> Result<Vec<Section>> {

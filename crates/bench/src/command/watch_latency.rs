@@ -26,7 +26,7 @@ pub static COMMAND: Command = Command {
         flag("watchers-per-stream", Kind::Int, "10", "number of watchers per stream"),
     ],
     run: Some(Run::Load(run)),
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };
 
 fn run(job: &Job<'_>) -> Result<Vec<Section>> {

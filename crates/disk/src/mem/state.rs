@@ -292,19 +292,19 @@ impl State {
         Ok(inode)
     }
 
-    pub(super) fn open(&mut self, path: &Path, how: Open) -> io::Result<(Inode, u64)> {
+    pub(super) fn open(&mut self, path: &Path, options: Open) -> io::Result<(Inode, u64)> {
         self.check_power()?;
         let (dir, name) = self.parent_and_name(path)?;
         let inode = match self.lookup(dir, &name)? {
-            Some(_) if how.create_new => return Err(io::ErrorKind::AlreadyExists.into()),
+            Some(_) if options.create_new => return Err(io::ErrorKind::AlreadyExists.into()),
             Some(inode) => {
                 self.file(inode)?;
-                if how.truncate {
+                if options.truncate {
                     self.set_len(inode, 0)?;
                 }
                 inode
             }
-            None if how.create || how.create_new => {
+            None if options.create || options.create_new => {
                 self.count()?;
                 let inode = self.add(dir, name, Node::File(Box::default()))?;
                 self.check_power()?;
@@ -500,7 +500,7 @@ impl State {
             }
         };
         let file_len = FileLen { cached: file.known_len.clone(), file: Weak::new() };
-        Ok(Map::of_region(region, len, file_len, promise))
+        Ok(Map::from_region(region, len, file_len, promise))
     }
 
     pub(super) fn close(&mut self, inode: Inode, handle: u64) {

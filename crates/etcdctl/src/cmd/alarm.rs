@@ -3,7 +3,7 @@ use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmRequest, AlarmResponse};
 
 use crate::call::Call;
-use crate::command::{Command, PLAIN};
+use crate::command::{Command, DEFAULTS};
 use crate::failure::Failure;
 use crate::help;
 use crate::print::Output;
@@ -13,14 +13,18 @@ pub static COMMAND: Command = Command {
     group: help::MAINTENANCE,
     about: "List or clear alarms",
     subcommands: &[&DISARM, &LIST],
-    ..PLAIN
+    ..DEFAULTS
 };
 
-static DISARM: Command =
-    Command { usage: "disarm", about: "Clear all alarms", run: Some(|call| Box::pin(disarm(call))), ..PLAIN };
+static DISARM: Command = Command {
+    usage: "disarm",
+    about: "Clear all alarms",
+    run: Some(|call| Box::pin(disarm(call))),
+    ..DEFAULTS
+};
 
 static LIST: Command =
-    Command { usage: "list", about: "List all alarms", run: Some(|call| Box::pin(list(call))), ..PLAIN };
+    Command { usage: "list", about: "List all alarms", run: Some(|call| Box::pin(list(call))), ..DEFAULTS };
 
 async fn disarm(mut call: Call) -> Result<(), Failure> {
     if !call.args.is_empty() {

@@ -3,7 +3,7 @@ use client::{Client, Error};
 use proto::etcdserverpb::*;
 
 use crate::call::Call;
-use crate::command::{Command, PLAIN};
+use crate::command::{Command, DEFAULTS};
 use crate::failure::Failure;
 use crate::help;
 use crate::print::Output;
@@ -13,28 +13,28 @@ pub static COMMAND: Command = Command {
     group: help::AUTHENTICATION,
     about: "Turn authentication on or off",
     subcommands: &[&DISABLE, &ENABLE, &STATUS],
-    ..PLAIN
+    ..DEFAULTS
 };
 
 static ENABLE: Command = Command {
     usage: "enable",
     about: "Turn authentication on",
     run: Some(|call| Box::pin(enable(call))),
-    ..PLAIN
+    ..DEFAULTS
 };
 
 static DISABLE: Command = Command {
     usage: "disable",
     about: "Turn authentication off",
     run: Some(|call| Box::pin(disable(call))),
-    ..PLAIN
+    ..DEFAULTS
 };
 
 static STATUS: Command = Command {
     usage: "status",
     about: "Show whether authentication is on",
     run: Some(|call| Box::pin(status(call))),
-    ..PLAIN
+    ..DEFAULTS
 };
 
 fn no_arguments(call: &Call, command: &str) -> Result<(), Failure> {

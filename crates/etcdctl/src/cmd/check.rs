@@ -11,7 +11,7 @@ use proto::etcdserverpb::{
 };
 
 use crate::call::{Call, Session};
-use crate::command::{Command, PLAIN};
+use crate::command::{Command, DEFAULTS};
 use crate::failure::{Failure, code};
 use crate::flag::{Flag, Kind, flag, values};
 use crate::help;
@@ -21,7 +21,7 @@ pub static COMMAND: Command = Command {
     group: help::UTILITY,
     about: "Measure the performance of the cluster",
     subcommands: &[&datascale::COMMAND, &PERF],
-    ..PLAIN
+    ..DEFAULTS
 };
 
 const AUTO_COMPACT: Flag = flag("auto-compact", Kind::Bool, "false", "compact the history afterwards");
@@ -42,7 +42,7 @@ static PERF: Command = Command {
         flag("prefix", Kind::Text, "/etcdctl-check-perf/", "prefix for the written keys; must be unused"),
     ],
     run: Some(|call| Box::pin(perf(call))),
-    ..PLAIN
+    ..DEFAULTS
 };
 
 const DURATION: Duration = Duration::from_secs(60);
@@ -123,10 +123,10 @@ async fn clean_up(call: &Call, session: &Session, prefix: &Bytes) -> Result<(), 
     }
     if call.flags.is_on("auto-defrag") {
         for endpoint in session.client.endpoints() {
-            let shown = golang::quote(endpoint.as_bytes());
-            println!("Defragmenting {shown}");
+            let quoted = golang::quote(endpoint.as_bytes());
+            println!("Defragmenting {quoted}");
             unlimited.at(endpoint).defragment(DefragmentRequest {}).await?;
-            println!("Defragmented {shown}");
+            println!("Defragmented {quoted}");
         }
     }
     Ok(())

@@ -2,7 +2,7 @@
 use proto::etcdserverpb::CompactionRequest;
 
 use crate::call::Call;
-use crate::command::{Command, PLAIN};
+use crate::command::{Command, DEFAULTS};
 use crate::failure::{Failure, code};
 use crate::flag::{Kind, flag};
 use crate::help;
@@ -13,7 +13,7 @@ pub static COMMAND: Command = Command {
     about: "Compact the history of all keys up to a revision",
     flags: &[flag("physical", Kind::Bool, "false", "wait until the old revisions are deleted")],
     run: Some(|call| Box::pin(compaction(call))),
-    ..PLAIN
+    ..DEFAULTS
 };
 
 async fn compaction(mut call: Call) -> Result<(), Failure> {

@@ -1,7 +1,7 @@
 //! `etcdctl completion`
 use cli::completion;
 
-use crate::command::{Command, PLAIN};
+use crate::command::{Command, DEFAULTS};
 use crate::help;
 
 pub static COMMAND: Command = Command {
@@ -21,5 +21,5 @@ pub static COMMAND: Command = Command {
             Ok(())
         })
     }),
-    ..PLAIN
+    ..DEFAULTS
 };

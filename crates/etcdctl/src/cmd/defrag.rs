@@ -6,7 +6,7 @@ use proto::etcdserverpb::DefragmentRequest;
 use super::endpoint::endpoints;
 use super::forward;
 use crate::call::Call;
-use crate::command::{Command, PLAIN};
+use crate::command::{Command, DEFAULTS};
 use crate::failure::{Failure, code};
 use crate::flag::{Kind, flag};
 use crate::help;
@@ -26,7 +26,7 @@ pub static COMMAND: Command = Command {
         etcdutl::TIMEOUT,
     ],
     run: Some(|call| Box::pin(defrag(call))),
-    ..PLAIN
+    ..DEFAULTS
 };
 
 async fn defrag(mut call: Call) -> Result<(), Failure> {

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use proto::etcdserverpb::DeleteRangeRequest;
 
 use crate::call::Call;
-use crate::command::{Command, PLAIN};
+use crate::command::{Command, DEFAULTS};
 use crate::failure::Failure;
 use crate::flag::{Flag, Flags, Kind, flag};
 use crate::help;
@@ -20,7 +20,7 @@ pub static COMMAND: Command = Command {
     about: "Delete a key or a range of keys [key, range_end)",
     flags: FLAGS,
     run: Some(|call| Box::pin(del(call))),
-    ..PLAIN
+    ..DEFAULTS
 };
 
 pub static FLAGS: &[Flag] = &[

@@ -3,7 +3,7 @@ use proto::etcdserverpb::DowngradeRequest;
 use proto::etcdserverpb::downgrade_request::DowngradeAction;
 
 use crate::call::Call;
-use crate::command::{Command, PLAIN};
+use crate::command::{Command, DEFAULTS};
 use crate::failure::Failure;
 use crate::help;
 use crate::print::Output;
@@ -13,28 +13,28 @@ pub static COMMAND: Command = Command {
     group: help::MAINTENANCE,
     about: "Manage a downgrade of the cluster",
     subcommands: &[&CANCEL, &ENABLE, &VALIDATE],
-    ..PLAIN
+    ..DEFAULTS
 };
 
 static VALIDATE: Command = Command {
     usage: "validate <TARGET_VERSION>",
     about: "Check whether a downgrade is possible",
     run: Some(|call| Box::pin(downgrade(call, DowngradeAction::Validate, "validate"))),
-    ..PLAIN
+    ..DEFAULTS
 };
 
 static ENABLE: Command = Command {
     usage: "enable <TARGET_VERSION>",
     about: "Start a downgrade",
     run: Some(|call| Box::pin(downgrade(call, DowngradeAction::Enable, "enable"))),
-    ..PLAIN
+    ..DEFAULTS
 };
 
 static CANCEL: Command = Command {
     usage: "cancel",
     about: "Cancel the running downgrade",
     run: Some(|call| Box::pin(downgrade(call, DowngradeAction::Cancel, "cancel"))),
-    ..PLAIN
+    ..DEFAULTS
 };
 
 async fn downgrade(mut call: Call, action: DowngradeAction, name: &str) -> Result<(), Failure> {

@@ -6,7 +6,7 @@ use proto::etcdserverpb::{RangeRequest, RangeResponse, WatchCreateRequest};
 
 use super::lock::{self, Claim, Signals};
 use crate::call::{self, Call};
-use crate::command::{Command, PLAIN};
+use crate::command::{Command, DEFAULTS};
 use crate::failure::Failure;
 use crate::flag::{Kind, flag, short};
 use crate::help;
@@ -21,7 +21,7 @@ pub static COMMAND: Command = Command {
     about: "Become leader of an election, or print its leaders",
     flags: &[short('l', flag("listen", Kind::Bool, "false", "only print the leaders"))],
     run: Some(|call| Box::pin(elect(call))),
-    ..PLAIN
+    ..DEFAULTS
 };
 
 async fn elect(mut call: Call) -> Result<(), Failure> {
@@ -63,7 +63,7 @@ async fn campaign(connected: &call::Session, name: &[u8], proposal: Bytes) -> Re
 async fn observe(connected: &call::Session, name: &[u8]) -> Result<(), Failure> {
     let client = connected.client.clone().with_timeout(None);
     let (key, range_end) = client::range::prefix(&[name, b"/"].concat());
-    let mut shown = None;
+    let mut last_leader = None;
     loop {
         let oldest = RangeRequest {
             key: key.clone(),
@@ -76,10 +76,10 @@ async fn observe(connected: &call::Session, name: &[u8]) -> Result<(), Failure> 
         let response = client.range(oldest).await?;
         let revision = response.header.unwrap_or_default().revision;
         let leader = response.kvs.first().map(|kv| (kv.key.clone(), kv.mod_revision));
-        if leader.is_some() && leader != shown {
+        if leader.is_some() && leader != last_leader {
             connected.show(&Output::Get(&RangeResponse { more: false, ..response }))?;
         }
-        shown = leader;
+        last_leader = leader;
         let request = WatchCreateRequest {
             key: key.clone(),
             range_end: range_end.clone(),

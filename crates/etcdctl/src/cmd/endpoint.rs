@@ -5,7 +5,7 @@ use client::{Client, Error};
 use proto::etcdserverpb::{AlarmRequest, HashKvRequest, MemberListRequest, StatusRequest};
 
 use crate::call::{Call, Session};
-use crate::command::{Command, PLAIN};
+use crate::command::{Command, DEFAULTS};
 use crate::failure::{Failure, code};
 use crate::flag::{Kind, flag};
 use crate::help;
@@ -17,14 +17,14 @@ pub static COMMAND: Command = Command {
     about: "Show the health, status or hash of each endpoint",
     shared: &[flag("cluster", Kind::Bool, "false", "ask all members of the cluster instead of --endpoints")],
     subcommands: &[&HASHKV, &HEALTH, &STATUS],
-    ..PLAIN
+    ..DEFAULTS
 };
 
 static HEALTH: Command = Command {
     usage: "health",
     about: "Check that each endpoint can commit a proposal and has no alarm",
     run: Some(|call| Box::pin(health(call))),
-    ..PLAIN
+    ..DEFAULTS
 };
 
 static STATUS: Command = Command {
@@ -34,7 +34,7 @@ static STATUS: Command = Command {
               db size, in use, percentage not in use, quota, is leader, is learner, raft term, raft index,\n\
               raft applied index, errors, downgrade target version, downgrade enabled.",
     run: Some(|call| Box::pin(status(call))),
-    ..PLAIN
+    ..DEFAULTS
 };
 
 static HASHKV: Command = Command {
@@ -42,7 +42,7 @@ static HASHKV: Command = Command {
     about: "Show the hash of each endpoint's key history",
     flags: &[flag("rev", Kind::Int, "0", "last revision to hash (0: the latest)")],
     run: Some(|call| Box::pin(hashkv(call))),
-    ..PLAIN
+    ..DEFAULTS
 };
 
 /// Returns `--endpoints`, or the client URLs of all members with `--cluster`.

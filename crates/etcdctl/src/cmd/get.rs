@@ -6,7 +6,7 @@ use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 
 use super::{CONSISTENCY, is_linearizable};
 use crate::call::Call;
-use crate::command::{Command, PLAIN};
+use crate::command::{Command, DEFAULTS};
 use crate::failure::{Failure, code};
 use crate::flag::{Flag, Flags, Kind, flag, values};
 use crate::help;
@@ -18,7 +18,7 @@ pub static COMMAND: Command = Command {
     about: "Read a key or a range of keys",
     flags: FLAGS,
     run: Some(|call| Box::pin(get(call))),
-    ..PLAIN
+    ..DEFAULTS
 };
 
 pub static FLAGS: &[Flag] = &[

@@ -1,5 +1,5 @@
 //! `etcdctl help`
-use crate::command::{Command, PLAIN};
+use crate::command::{Command, DEFAULTS};
 use crate::help;
 
 pub static COMMAND: Command = Command {
@@ -12,5 +12,5 @@ pub static COMMAND: Command = Command {
             Ok(())
         })
     }),
-    ..PLAIN
+    ..DEFAULTS
 };

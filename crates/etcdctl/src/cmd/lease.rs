@@ -6,7 +6,7 @@ use proto::etcdserverpb::{
 
 use super::lease_id;
 use crate::call::Call;
-use crate::command::{Command, PLAIN};
+use crate::command::{Command, DEFAULTS};
 use crate::failure::{Failure, code};
 use crate::flag::{Kind, flag};
 use crate::help;
@@ -17,21 +17,21 @@ pub static COMMAND: Command = Command {
     group: help::KEY_VALUE,
     about: "Create, renew and revoke leases",
     subcommands: &[&GRANT, &KEEP_ALIVE, &LIST, &REVOKE, &TIME_TO_LIVE],
-    ..PLAIN
+    ..DEFAULTS
 };
 
 static GRANT: Command = Command {
     usage: "grant <ttl>",
     about: "Create a lease that expires after <ttl> seconds",
     run: Some(|call| Box::pin(grant(call))),
-    ..PLAIN
+    ..DEFAULTS
 };
 
 static REVOKE: Command = Command {
     usage: "revoke <leaseID>",
     about: "Revoke a lease and delete its keys",
     run: Some(|call| Box::pin(revoke(call))),
-    ..PLAIN
+    ..DEFAULTS
 };
 
 static TIME_TO_LIVE: Command = Command {
@@ -39,18 +39,18 @@ static TIME_TO_LIVE: Command = Command {
     about: "Show the remaining time of a lease",
     flags: &[flag("keys", Kind::Bool, "false", "also list the keys attached to the lease")],
     run: Some(|call| Box::pin(time_to_live(call))),
-    ..PLAIN
+    ..DEFAULTS
 };
 
 static LIST: Command =
-    Command { usage: "list", about: "List all leases", run: Some(|call| Box::pin(list(call))), ..PLAIN };
+    Command { usage: "list", about: "List all leases", run: Some(|call| Box::pin(list(call))), ..DEFAULTS };
 
 static KEEP_ALIVE: Command = Command {
     usage: "keep-alive [options] <leaseID>",
     about: "Renew a lease until interrupted",
     flags: &[flag("once", Kind::Bool, "false", "renew once and exit")],
     run: Some(|call| Box::pin(keep_alive(call))),
-    ..PLAIN
+    ..DEFAULTS
 };
 
 /// Parses the only argument as a lease id. `missing` is the error message if there is no argument.

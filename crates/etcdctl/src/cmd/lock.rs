@@ -9,7 +9,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::watch::{child, exit_text, spawn_text};
 use crate::call::{self, Call};
-use crate::command::{Command, PLAIN};
+use crate::command::{Command, DEFAULTS};
 use crate::failure::{Failure, code};
 use crate::flag::{Kind, flag};
 use crate::print::Output;
@@ -26,7 +26,7 @@ pub static COMMAND: Command = Command {
     about: "Hold a named lock while a command runs, or until interrupted",
     flags: &[flag("ttl", Kind::Int, "10", "seconds until the lock of a crashed client is released")],
     run: Some(|call| Box::pin(lock(call))),
-    ..PLAIN
+    ..DEFAULTS
 };
 
 /// Receives SIGINT and SIGTERM, from its creation on.

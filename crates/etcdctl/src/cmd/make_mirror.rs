@@ -17,7 +17,7 @@ use proto::mvccpb::KeyValue;
 use proto::mvccpb::event::EventType;
 
 use crate::call::{Call, connect};
-use crate::command::{Command, PLAIN};
+use crate::command::{Command, DEFAULTS};
 use crate::failure::{Failure, code};
 use crate::flag::{Flags, Kind, flag};
 use crate::global::Global;
@@ -50,7 +50,7 @@ pub static COMMAND: Command = Command {
         flag("rev", Kind::Int, "0", "copy only changes from this revision on"),
     ],
     run: Some(|call| Box::pin(make_mirror(call))),
-    ..PLAIN
+    ..DEFAULTS
 };
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);

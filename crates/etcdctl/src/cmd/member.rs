@@ -6,7 +6,7 @@ use proto::etcdserverpb::{
 
 use super::{CONSISTENCY, is_linearizable};
 use crate::call::Call;
-use crate::command::{Command, PLAIN};
+use crate::command::{Command, DEFAULTS};
 use crate::failure::{Failure, code};
 use crate::flag::{Kind, flag};
 use crate::help;
@@ -17,7 +17,7 @@ pub static COMMAND: Command = Command {
     group: help::MAINTENANCE,
     about: "Manage the members of the cluster",
     subcommands: &[&ADD, &LIST, &PROMOTE, &REMOVE, &UPDATE],
-    ..PLAIN
+    ..DEFAULTS
 };
 
 static LIST: Command = Command {
@@ -26,7 +26,7 @@ static LIST: Command = Command {
     details: "List all members. The simple format has: ID, status, name, peer addresses, client addresses, is learner.",
     flags: &[CONSISTENCY],
     run: Some(|call| Box::pin(list(call))),
-    ..PLAIN
+    ..DEFAULTS
 };
 
 async fn list(mut call: Call) -> Result<(), Failure> {
@@ -45,14 +45,14 @@ static ADD: Command = Command {
         flag("peer-urls", Kind::Text, "", "peer URLs of the member, comma separated"),
     ],
     run: Some(|call| Box::pin(add(call))),
-    ..PLAIN
+    ..DEFAULTS
 };
 
 static REMOVE: Command = Command {
     usage: "remove <memberID>",
     about: "Remove a member",
     run: Some(|call| Box::pin(remove(call))),
-    ..PLAIN
+    ..DEFAULTS
 };
 
 static UPDATE: Command = Command {
@@ -60,14 +60,14 @@ static UPDATE: Command = Command {
     about: "Replace the peer URLs of a member",
     flags: &[flag("peer-urls", Kind::Text, "", "new peer URLs of the member, comma separated")],
     run: Some(|call| Box::pin(update(call))),
-    ..PLAIN
+    ..DEFAULTS
 };
 
 static PROMOTE: Command = Command {
     usage: "promote <memberID>",
     about: "Make a learner a voting member",
     run: Some(|call| Box::pin(promote(call))),
-    ..PLAIN
+    ..DEFAULTS
 };
 
 async fn add(mut call: Call) -> Result<(), Failure> {

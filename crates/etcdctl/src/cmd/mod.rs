@@ -28,7 +28,7 @@ mod version;
 mod watch;
 
 use crate::call::Call;
-use crate::command::{Command, PLAIN};
+use crate::command::{Command, DEFAULTS};
 use crate::failure::{Failure, code};
 use crate::flag::{Flag, Kind, flag, values};
 use crate::global;
@@ -68,7 +68,7 @@ pub static ROOT: Command = Command {
         &debug::COMMAND,
         &help::COMMAND,
     ],
-    ..PLAIN
+    ..DEFAULTS
 };
 
 /// Executes a command that has moved to `etcdutl`, as etcdctl 3.5 does. `name` is its new name.
@@ -83,13 +83,13 @@ const CONSISTENCY: Flag = values(
     flag("consistency", Kind::Text, "l", "l: linearizable, s: serializable (may be stale)"),
 );
 
-/// Parses `--consistency`. `shown` is the value in the error message.
-fn is_linearizable(letter: &str, shown: &str) -> Result<bool, Failure> {
+/// Parses `--consistency`. `display_value` is the value in the error message.
+fn is_linearizable(letter: &str, display_value: &str) -> Result<bool, Failure> {
     match letter {
         "l" => Ok(true),
         "s" => Ok(false),
         _ => {
-            let text = format!("unknown consistency flag {}", golang::quote(shown.as_bytes()));
+            let text = format!("unknown consistency flag {}", golang::quote(display_value.as_bytes()));
             Err(Failure::new(code::BAD_FEATURE, text))
         }
     }

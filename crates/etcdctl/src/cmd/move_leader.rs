@@ -2,7 +2,7 @@
 use proto::etcdserverpb::{MoveLeaderRequest, StatusRequest};
 
 use crate::call::Call;
-use crate::command::{Command, PLAIN};
+use crate::command::{Command, DEFAULTS};
 use crate::failure::Failure;
 use crate::help;
 use crate::print::Output;
@@ -12,7 +12,7 @@ pub static COMMAND: Command = Command {
     group: help::MAINTENANCE,
     about: "Make another member the leader",
     run: Some(|call| Box::pin(move_leader(call))),
-    ..PLAIN
+    ..DEFAULTS
 };
 
 async fn move_leader(mut call: Call) -> Result<(), Failure> {

@@ -1,5 +1,5 @@
 //! `etcdctl options`
-use crate::command::{Command, PLAIN};
+use crate::command::{Command, DEFAULTS};
 use crate::{global, help};
 
 pub static COMMAND: Command = Command {
@@ -13,5 +13,5 @@ pub static COMMAND: Command = Command {
             Ok(())
         })
     }),
-    ..PLAIN
+    ..DEFAULTS
 };

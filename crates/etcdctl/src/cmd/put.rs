@@ -6,7 +6,7 @@ use proto::etcdserverpb::PutRequest;
 
 use super::lease_id;
 use crate::call::Call;
-use crate::command::{Command, PLAIN};
+use crate::command::{Command, DEFAULTS};
 use crate::failure::Failure;
 use crate::flag::{Flag, Flags, Kind, flag};
 use crate::help;
@@ -21,7 +21,7 @@ pub static COMMAND: Command = Command {
               A <value> that begins with '-' looks like a flag: put '--' before it.",
     flags: FLAGS,
     run: Some(|call| Box::pin(put(call))),
-    ..PLAIN
+    ..DEFAULTS
 };
 
 pub static FLAGS: &[Flag] = &[

@@ -5,7 +5,7 @@ use proto::authpb::permission::Type;
 use proto::etcdserverpb::*;
 
 use crate::call::Call;
-use crate::command::{Command, PLAIN};
+use crate::command::{Command, DEFAULTS};
 use crate::failure::Failure;
 use crate::flag::{Flag, Kind, flag};
 use crate::help;
@@ -16,32 +16,32 @@ pub static COMMAND: Command = Command {
     group: help::AUTHENTICATION,
     about: "Manage roles and their permissions",
     subcommands: &[&ADD, &DELETE, &GET, &GRANT, &LIST, &REVOKE],
-    ..PLAIN
+    ..DEFAULTS
 };
 
 static ADD: Command = Command {
     usage: "add <role name>",
     about: "Create a role",
     run: Some(|call| Box::pin(add(call))),
-    ..PLAIN
+    ..DEFAULTS
 };
 
 static DELETE: Command = Command {
     usage: "delete <role name>",
     about: "Delete a role",
     run: Some(|call| Box::pin(delete(call))),
-    ..PLAIN
+    ..DEFAULTS
 };
 
 static GET: Command = Command {
     usage: "get <role name>",
     about: "Show the permissions of a role",
     run: Some(|call| Box::pin(get(call))),
-    ..PLAIN
+    ..DEFAULTS
 };
 
 static LIST: Command =
-    Command { usage: "list", about: "List all roles", run: Some(|call| Box::pin(list(call))), ..PLAIN };
+    Command { usage: "list", about: "List all roles", run: Some(|call| Box::pin(list(call))), ..DEFAULTS };
 
 static RANGE_FLAGS: &[Flag] = &[
     flag("from-key", Kind::Bool, "false", "all keys at or after <key>"),
@@ -53,7 +53,7 @@ static GRANT: Command = Command {
     about: "Allow a role to read, write or readwrite keys",
     flags: RANGE_FLAGS,
     run: Some(|call| Box::pin(grant(call))),
-    ..PLAIN
+    ..DEFAULTS
 };
 
 static REVOKE: Command = Command {
@@ -61,7 +61,7 @@ static REVOKE: Command = Command {
     about: "Remove a permission from a role",
     flags: RANGE_FLAGS,
     run: Some(|call| Box::pin(revoke(call))),
-    ..PLAIN
+    ..DEFAULTS
 };
 
 fn only_name(call: &Call, command: &str) -> Result<String, Failure> {

@@ -7,7 +7,7 @@ use etcdutl::{SnapshotHash, Writer};
 
 use super::forward;
 use crate::call::Call;
-use crate::command::{Command, PLAIN};
+use crate::command::{Command, DEFAULTS};
 use crate::failure::{Failure, code};
 use crate::new_file::NewFile;
 use crate::{help, log};
@@ -19,7 +19,7 @@ pub static COMMAND: Command = Command {
     group: help::MAINTENANCE,
     about: "Save snapshots of a member's data",
     subcommands: &[&RESTORE, &SAVE, &STATUS],
-    ..PLAIN
+    ..DEFAULTS
 };
 
 static SAVE: Command = Command {
@@ -29,7 +29,7 @@ static SAVE: Command = Command {
               The snapshot is written to <filename>.part, which is renamed once its checksum is verified.\n\
               etcdctl snapshot save --endpoints=127.0.0.1:2379 /backup/etcd.db",
     run: Some(|call| Box::pin(save(call))),
-    ..PLAIN
+    ..DEFAULTS
 };
 
 static RESTORE: Command = Command {
@@ -37,7 +37,7 @@ static RESTORE: Command = Command {
     about: "Deprecated: use `etcdutl snapshot restore`",
     flags: etcdutl::SNAPSHOT_RESTORE.flags,
     run: Some(|call| Box::pin(async { forward(call, &etcdutl::SNAPSHOT_RESTORE, "snapshot restore") })),
-    ..PLAIN
+    ..DEFAULTS
 };
 
 static STATUS: Command = Command {
@@ -45,7 +45,7 @@ static STATUS: Command = Command {
     about: "Deprecated: use `etcdutl snapshot status`",
     flags: &[etcdutl::TIMEOUT],
     run: Some(|call| Box::pin(async { forward(call, &etcdutl::SNAPSHOT_STATUS, "snapshot status") })),
-    ..PLAIN
+    ..DEFAULTS
 };
 
 async fn save(mut call: Call) -> Result<(), Failure> {

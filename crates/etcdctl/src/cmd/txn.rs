@@ -8,7 +8,7 @@ use proto::etcdserverpb::{Compare, RequestOp, TxnRequest};
 
 use super::{del, get, put};
 use crate::call::Call;
-use crate::command::{Command, PLAIN};
+use crate::command::{Command, DEFAULTS};
 use crate::failure::{Failure, code};
 use crate::flag::{Flags, HELP, Kind, flag, short};
 use crate::help;
@@ -25,7 +25,7 @@ pub static COMMAND: Command = Command {
               Targets are ver, create, mod, value and lease; operators are =, !=, < and >.",
     flags: &[short('i', flag("interactive", Kind::Bool, "false", "print a heading for each part"))],
     run: Some(|call| Box::pin(txn(call))),
-    ..PLAIN
+    ..DEFAULTS
 };
 
 async fn txn(mut call: Call) -> Result<(), Failure> {

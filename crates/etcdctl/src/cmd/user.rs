@@ -6,7 +6,7 @@ use proto::authpb::UserAddOptions;
 use proto::etcdserverpb::*;
 
 use crate::call::Call;
-use crate::command::{Command, PLAIN};
+use crate::command::{Command, DEFAULTS};
 use crate::failure::Failure;
 use crate::flag::{Kind, flag};
 use crate::help;
@@ -17,7 +17,7 @@ pub static COMMAND: Command = Command {
     group: help::AUTHENTICATION,
     about: "Manage users and their roles",
     subcommands: &[&ADD, &DELETE, &GET, &GRANT_ROLE, &LIST, &PASSWD, &REVOKE_ROLE],
-    ..PLAIN
+    ..DEFAULTS
 };
 
 static ADD: Command = Command {
@@ -29,14 +29,14 @@ static ADD: Command = Command {
         flag("no-password", Kind::Bool, "false", "the user can log in only with a certificate"),
     ],
     run: Some(|call| Box::pin(add(call))),
-    ..PLAIN
+    ..DEFAULTS
 };
 
 static DELETE: Command = Command {
     usage: "delete <user name>",
     about: "Delete a user",
     run: Some(|call| Box::pin(delete(call))),
-    ..PLAIN
+    ..DEFAULTS
 };
 
 static GET: Command = Command {
@@ -44,32 +44,32 @@ static GET: Command = Command {
     about: "Show the roles of a user",
     flags: &[flag("detail", Kind::Bool, "false", "also show the permissions of the roles")],
     run: Some(|call| Box::pin(get(call))),
-    ..PLAIN
+    ..DEFAULTS
 };
 
 static LIST: Command =
-    Command { usage: "list", about: "List all users", run: Some(|call| Box::pin(list(call))), ..PLAIN };
+    Command { usage: "list", about: "List all users", run: Some(|call| Box::pin(list(call))), ..DEFAULTS };
 
 static PASSWD: Command = Command {
     usage: "passwd <user name> [options]",
     about: "Change the password of a user",
     flags: &[flag("interactive", Kind::Bool, "true", "prompt for the password; =false reads standard input")],
     run: Some(|call| Box::pin(passwd(call))),
-    ..PLAIN
+    ..DEFAULTS
 };
 
 static GRANT_ROLE: Command = Command {
     usage: "grant-role <user name> <role name>",
     about: "Give a role to a user",
     run: Some(|call| Box::pin(grant_role(call))),
-    ..PLAIN
+    ..DEFAULTS
 };
 
 static REVOKE_ROLE: Command = Command {
     usage: "revoke-role <user name> <role name>",
     about: "Take a role from a user",
     run: Some(|call| Box::pin(revoke_role(call))),
-    ..PLAIN
+    ..DEFAULTS
 };
 
 fn only_name(call: &Call, command: &str) -> Result<String, Failure> {

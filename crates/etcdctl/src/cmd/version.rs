@@ -1,5 +1,5 @@
 //! `etcdctl version`
-use crate::command::{Command, PLAIN};
+use crate::command::{Command, DEFAULTS};
 use crate::help;
 
 /// The etcd version with which this tool is compatible.
@@ -16,5 +16,5 @@ pub static COMMAND: Command = Command {
             Ok(())
         })
     }),
-    ..PLAIN
+    ..DEFAULTS
 };

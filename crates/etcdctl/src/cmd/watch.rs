@@ -14,7 +14,7 @@ use proto::mvccpb::event::EventType;
 use tokio::process::Command as Process;
 
 use crate::call::{Call, Session};
-use crate::command::{Command, PLAIN};
+use crate::command::{Command, DEFAULTS};
 use crate::failure::{Failure, code};
 use crate::flag::{Flag, Flags, Kind, flag, short};
 use crate::help;
@@ -30,7 +30,7 @@ pub static COMMAND: Command = Command {
               environment. Without arguments the key is taken from ETCDCTL_WATCH_KEY and ETCDCTL_WATCH_RANGE_END.",
     flags: FLAGS,
     run: Some(|call| Box::pin(watch(call))),
-    ..PLAIN
+    ..DEFAULTS
 };
 
 static FLAGS: &[Flag] = &[

@@ -23,10 +23,10 @@ fn kv(key: &'static str, value: &'static str, create: i64, modified: i64, versio
 }
 
 /// `format`, or `format hex`.
-fn printed(how: &str, output: &Output<'_>) -> String {
-    let (format, hex) = match how.split_once(' ') {
+fn printed(format_spec: &str, output: &Output<'_>) -> String {
+    let (format, hex) = match format_spec.split_once(' ') {
         Some((format, _)) => (format, true),
-        None => (how, false),
+        None => (format_spec, false),
     };
     let style = Style { format: Format::parse(format).unwrap(), hex, value_only: false };
     let mut out = Vec::new();
@@ -37,8 +37,8 @@ fn printed(how: &str, output: &Output<'_>) -> String {
     }
 }
 
-fn check(how: &str, output: &Output<'_>, expected: &str) {
-    assert_eq!(printed(how, output), expected, "{how}");
+fn check(format_spec: &str, output: &Output<'_>, expected: &str) {
+    assert_eq!(printed(format_spec, output), expected, "{format_spec}");
 }
 
 const HEADER_FIELDS: &str = "\"ClusterID\" : 15875391935852295136\n\"MemberID\" : 7383792418829112008\n";

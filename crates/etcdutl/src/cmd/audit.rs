@@ -15,7 +15,7 @@ pub static COMMAND: Command = Command {
     usage: "audit <subcommand>",
     about: "Checks audit logs",
     subcommands: &[&VERIFY],
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };
 
 static VERIFY: Command = Command {
@@ -28,7 +28,7 @@ static VERIFY: Command = Command {
         "hash of a line that the files must contain, from the log of the member",
     )],
     run: Some(run),
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };
 
 /// Checks files in the order in which they were written.

@@ -22,7 +22,7 @@ pub static COMMAND: Command = Command {
     about: "Checks the files of a stopped member, or a snapshot",
     flags: &[flag("wal-dir", Kind::Text, "", "WAL directory (default: in the data directory)")],
     run: Some(run),
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };
 
 fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {

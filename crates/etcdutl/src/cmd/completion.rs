@@ -13,5 +13,5 @@ pub static COMMAND: Command = Command {
         completion::run(&super::ROOT, args);
         Ok(())
     }),
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };

@@ -23,7 +23,7 @@ pub static COMMAND: Command = Command {
             Failure::new(code::GENERAL, format!("Failed to defragment etcd data[{dir}] ({text})"))
         })
     }),
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };
 
 fn defragment(data_dir: &Path, flags: &Flags) -> Result<(), Failure> {

@@ -20,7 +20,7 @@ pub static COMMAND: Command = Command {
     usage: "dump <subcommand>",
     about: "Prints the records of a database, a log or a snapshot file",
     subcommands: &[&db::COMMAND, &snap::COMMAND, &wal::COMMAND],
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };
 
 /// Returns an error that lists the values of a flag if `given` is not one of them.

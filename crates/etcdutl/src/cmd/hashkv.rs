@@ -44,7 +44,7 @@ pub static COMMAND: Command = Command {
             ],
         )
     }),
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };
 
 #[derive(Serialize)]

@@ -11,5 +11,5 @@ pub static COMMAND: Command = Command {
         help::show(&super::ROOT, args, help::usage);
         Ok(())
     }),
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };

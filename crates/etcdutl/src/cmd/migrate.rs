@@ -24,7 +24,7 @@ pub static COMMAND: Command = Command {
         flag("force", Kind::Bool, "false", "set the storage version even if the migration fails"),
     ],
     run: Some(run),
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };
 
 fn run(flags: &Flags, _: &[Bytes]) -> Result<(), Failure> {
@@ -99,7 +99,7 @@ fn current(backend: &Backend) -> Result<Version, Failure> {
 /// Returns the versions on the way from `current` to `target`, one minor version per step. The log never contains
 /// anything that etcd 3.5 cannot read, so each step is possible in both directions.
 fn steps(current: Version, target: Version) -> Result<Vec<Version>, String> {
-    let failed = |why: String| format!("cannot create migration plan: {why}");
+    let failed = |reason: String| format!("cannot create migration plan: {reason}");
     if current.major != target.major {
         return Err(failed("changing major storage version is not supported".to_owned()));
     }

@@ -54,5 +54,5 @@ pub static ROOT: Command = Command {
         &snapshot::COMMAND,
         &version::COMMAND,
     ],
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };

@@ -72,7 +72,7 @@ pub static COMMAND: Command = Command {
         ),
     ],
     run: Some(run),
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };
 
 fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {

@@ -20,7 +20,7 @@ pub static COMMAND: Command = Command {
     usage: "snapshot <subcommand>",
     about: "Inspects and restores snapshots",
     subcommands: &[&super::restore::COMMAND, &STATUS],
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };
 
 /// `etcdutl snapshot status`
@@ -28,7 +28,7 @@ pub static STATUS: Command = Command {
     usage: "status <filename>",
     about: "Checks a snapshot and describes its content",
     run: Some(status),
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };
 
 #[derive(Serialize)]
@@ -51,10 +51,10 @@ fn status(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
         format,
         &status,
         &[
-            Column::new("HASH", "Hash", status.hash).shown_as(format!("{:x}", status.hash)),
+            Column::new("HASH", "Hash", status.hash).display_as(format!("{:x}", status.hash)),
             Column::new("REVISION", "Revision", status.revision),
             Column::new("TOTAL KEYS", "Keys", status.total_key),
-            Column::new("TOTAL SIZE", "Size", status.total_size).shown_as(golang::size(status.total_size)),
+            Column::new("TOTAL SIZE", "Size", status.total_size).display_as(golang::size(status.total_size)),
             Column::new("VERSION", "Version", &status.version),
         ],
     )

@@ -13,5 +13,5 @@ pub static COMMAND: Command = Command {
         println!("etcdutl version: {VERSION}\nAPI version: {API_VERSION}");
         Ok(())
     }),
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };

@@ -129,8 +129,8 @@ fn long_tasks_show_their_progress_in_a_terminal_only() {
         // `script` runs a command in a terminal.
         let mut script = process::command("script");
         script.args(["-qec", &format!("{} {line}", etcdutl().display()), "/dev/null"]);
-        let shown = process::output(script.current_dir(dir).env("TERM", "xterm"), "").unwrap();
-        assert!(String::from_utf8_lossy(&shown.stdout).contains(bar), "{line}: {shown:?}");
+        let printed = process::output(script.current_dir(dir).env("TERM", "xterm"), "").unwrap();
+        assert!(String::from_utf8_lossy(&printed.stdout).contains(bar), "{line}: {printed:?}");
         let (_, error, code) = try_run(etcdutl(), &line.split(' ').collect::<Vec<_>>(), dir);
         assert!(code == 0 && !error.contains(bar), "{line}: {error}");
     }

@@ -138,7 +138,7 @@ fn answer(line: &str, tool: &Path, dir: &Path, is_new: bool) -> String {
     let mut answer = stdout.to_owned();
     for line in before.lines().chain(last) {
         let columns: Vec<&str> = line.split('\t').collect();
-        let shown = match columns[..] {
+        let normalized = match columns[..] {
             // Details that only Go's etcdutl logs.
             [_, _, "bbolt", ..] | [_, _, _, "resolved URL Host", _] => continue,
             // Older versions log other fields.
@@ -147,7 +147,7 @@ fn answer(line: &str, tool: &Path, dir: &Path, is_new: bool) -> String {
             [_, level, _, message] => format!("{level} {message}"),
             _ => line.split(" (").next().unwrap_or_default().to_owned(),
         };
-        answer += &format!("stderr: {shown}\n");
+        answer += &format!("stderr: {normalized}\n");
     }
     answer + &format!("exit: {}\n", output.status.code().unwrap_or(-1))
 }

@@ -171,8 +171,8 @@ fn canceled_streams_do_not_accumulate_in_the_send_queue() {
     }
     client.send(&request(30_001));
     client.respond(30_001, "x");
-    let shown = format!("{:?}", client.server);
-    let line = shown.split("send_queue: [").nth(1).unwrap().split(']').next().unwrap();
+    let debug_text = format!("{:?}", client.server);
+    let line = debug_text.split("send_queue: [").nth(1).unwrap().split(']').next().unwrap();
     assert!(line.len() < 1000, "{line}");
     client.frames();
     client.send(&window_update(0, 1));

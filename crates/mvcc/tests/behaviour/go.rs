@@ -95,7 +95,7 @@ fn base64(text: &str) -> String {
 }
 
 /// Compares the hashes at every fourth revision, because each takes a process. `round` determines the first one.
-fn compare_hashes(etcd: &Etcd, store: &Store, round: i64, why: &str) {
+fn compare_hashes(etcd: &Etcd, store: &Store, round: i64, reason: &str) {
     let newest = store.kv.current_revision();
     let some = (round % 4..=newest + 1).step_by(4);
     for revision in some.chain([0, store.kv.compact_revision().max(0), newest]) {
@@ -103,7 +103,7 @@ fn compare_hashes(etcd: &Etcd, store: &Store, round: i64, why: &str) {
             1.. if !etcd.stores_hashes && revision <= store.kv.compact_revision() => None,
             _ => store.reader().hash_kv(revision).ok().map(|hash| (hash.hash, hash.compact_revision)),
         };
-        assert_eq!(ours, etcd.hash(revision), "{why}, revision {revision}");
+        assert_eq!(ours, etcd.hash(revision), "{reason}, revision {revision}");
     }
 }
 

@@ -81,13 +81,13 @@ fn records(store: &Store) -> Vec<(Bytes, Bytes)> {
     let all: Vec<_> = tx.range(Bucket::Key, b"", None).map(Result::unwrap).collect();
     let mut falling: Vec<_> = tx.range_rev(Bucket::Key, b"", None).map(Result::unwrap).collect();
     falling.reverse();
-    let mut shown = Vec::new();
+    let mut visited = Vec::new();
     tx.for_each(Bucket::Key, b"", None, |key, value| {
-        shown.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
+        visited.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
         Ok::<(), backend::Error>(())
     })
     .unwrap();
-    assert!(falling == all && shown == all);
+    assert!(falling == all && visited == all);
     all
 }
 
@@ -157,7 +157,11 @@ fn compare(size: Size) {
     assert!(all[1] == all[2], "by keys");
     let (events, _, now, history) = &all[0];
     assert_eq!(now.len(), events.len());
-    assert!(now.iter().zip(events).all(|(got, made)| (&got.key, &got.record) == (&made.key, &made.record)));
+    assert!(
+        now.iter()
+            .zip(events)
+            .all(|(got, expected)| (&got.key, &got.record) == (&expected.key, &expected.record))
+    );
     let deleted = size.key(size.at(50));
     assert!(now.iter().filter(|event| event.key == deleted).all(|event| event.prev_kv.is_some()));
     assert!(history.ends_with(now) && history.len() > now.len() + size.keys);

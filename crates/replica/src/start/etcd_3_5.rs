@@ -55,10 +55,10 @@ fn roll_forward(store: &mut Store, entries: &[Entry]) {
 /// Compares the members in the database with those of the newest snapshot record and the configuration changes after
 /// it.
 fn check_members(store: &Store, record: Option<&ConfState>, entries: &[Entry]) -> Result<()> {
-    let refused = |why: &str| {
+    let refused = |reason: &str| {
         Err(DataDirError::Damaged(format!(
-            "the newest snapshot file (member/snap/*.snap) is missing or damaged, and {why}: restore the file from a \
-             backup, or restore the member from a database snapshot"
+            "the newest snapshot file (member/snap/*.snap) is missing or damaged, and {reason}: restore the file from \
+             a backup, or restore the member from a database snapshot"
         )))
     };
     let Some(record) = record else { return refused("the log does not contain the list of members") };

@@ -89,11 +89,11 @@ impl AuditLog {
                 let text = std::fs::read_to_string(path).map_err(|error| error.to_string());
                 let methods: Vec<&str> = paths.iter().map(|path| short_name(path)).collect();
                 let policy = text.and_then(|text| Policy::parse(&text, &methods));
-                policy.map_err(|why| format!("audit log policy {path}: {why}"))?
+                policy.map_err(|reason| format!("audit log policy {path}: {reason}"))?
             }
         };
         let file =
-            writer::LogFile::open(config).map_err(|why| format!("audit log {}: {why}", config.path))?;
+            writer::LogFile::open(config).map_err(|reason| format!("audit log {}: {reason}", config.path))?;
         Ok(Some(OpenLog { paths, policy, mode: config.mode, file }))
     }
 
@@ -233,7 +233,7 @@ struct Refused<'a>(&'a Output);
 impl Drop for Refused<'_> {
     fn drop(&mut self) {
         METRICS.balsa_audit_refused_requests_total.inc();
-        self.0.records.count_dropped();
+        self.0.records.record_drop();
     }
 }
 

@@ -176,10 +176,10 @@ mod tests {
         let nested = pb::RequestOp { request: Some(Op::RequestTxn(inner)) };
         let txn = pb::TxnRequest { compare: vec![compare], success: vec![nested], failure: vec![put("b")] };
         let subject = txn.subject();
-        let shown: Vec<_> =
+        let actual: Vec<_> =
             subject.operations.iter().map(|o| (o.action, o.is_else, o.key.to_vec())).collect();
         let expected = [(Action::Compare, false, b"a"), (Action::Put, true, b"c"), (Action::Put, true, b"b")];
-        assert_eq!(shown, expected.map(|(action, is_else, key)| (action, is_else, key.to_vec())));
+        assert_eq!(actual, expected.map(|(action, is_else, key)| (action, is_else, key.to_vec())));
         assert!(!format!("{subject:?}").contains("115, 101, 99, 114, 101, 116"), "contains the value");
     }
 

@@ -31,7 +31,7 @@ pub async fn prepare(config: &Arc<Config>) -> Result<Arc<Config>, Error> {
         prepared.initial_cluster = own.join(",");
         prepared.initial_cluster_token.clone_from(&config.discovery.token);
     } else if !config.discovery_srv.is_empty() {
-        let refused = |why| Error::Config(format!("error setting up initial cluster: {why}"));
+        let refused = |reason| Error::Config(format!("error setting up initial cluster: {reason}"));
         let resolver = client::srv::resolver().map_err(refused)?;
         prepared.initial_cluster = dns::initial_cluster(config, &resolver).await.map_err(refused)?;
     } else {

@@ -22,7 +22,7 @@ pub(super) async fn initial_cluster(config: &Config, resolver: &TokioResolver) -
         log_lookup(config, scheme, &service, &members);
         match members {
             Ok(mut members) => found.append(&mut members),
-            Err(why) => failed.push(why),
+            Err(reason) => failed.push(reason),
         }
     }
     let failed = failed.join("\n");
@@ -51,8 +51,8 @@ fn log_lookup(config: &Config, scheme: &str, service: &str, members: &Result<Vec
         "discovery-srv" = &config.discovery_srv,
         "advertise-peer-urls" = &config.advertise_peer_urls,
         "found-cluster" = members.as_deref().unwrap_or_default());
-    if let Err(why) = members {
-        line.fields.push(("error".into(), why.into()));
+    if let Err(reason) = members {
+        line.fields.push(("error".into(), reason.into()));
     }
     if log::enabled(line.level) {
         log::write(&line);
@@ -67,7 +67,7 @@ async fn members(
     service: &str,
 ) -> Result<Vec<String>, String> {
     let own = own_addresses(config, resolver).await?;
-    let queried = |why: String| format!("error querying DNS SRV records for _{service} {why}");
+    let queried = |reason: String| format!("error querying DNS SRV records for _{service} {reason}");
     let name = format!("_{service}._tcp.{}", config.discovery_srv);
     let records = records(resolver, &name).await.map_err(queried)?;
     let (mut members, mut numbered, mut failure) = (Vec::new(), 0, String::new());
@@ -76,8 +76,8 @@ async fn members(
         let target = target.trim_end_matches('.');
         let target_addresses = match addresses(resolver, target, &record.port.to_string()).await {
             Ok(addresses) => addresses,
-            Err(why) => {
-                failure = why;
+            Err(reason) => {
+                failure = reason;
                 continue;
             }
         };
@@ -232,9 +232,9 @@ mod tests {
         assert_eq!(refused, r#"cannot find local etcd member "me" in SRV records"#);
         let one: Vec<Record> = zone().into_iter().take(4).collect();
         let refused = found("https://infra0.example.com:2380", one).await.unwrap_err();
-        let why = "bootstrap at http://infra0.example.com:2380 from DNS for etcd-server has scheme mismatch with \
+        let reason = "bootstrap at http://infra0.example.com:2380 from DNS for etcd-server has scheme mismatch with \
                    expected peer https://infra0.example.com:2380";
-        assert!(refused.ends_with(why), "{refused}");
+        assert!(refused.ends_with(reason), "{refused}");
     }
 
     #[tokio::test]

@@ -79,8 +79,9 @@ pub(super) async fn refuse_if_known(
 /// Returns this member with the id that it has in the cluster. Fails unless the members of the cluster are those of
 /// `--initial-cluster`.
 pub fn matched(local: &[Member], cluster: &Cluster, name: &str) -> Result<Member, Error> {
-    let refused =
-        |why: String| Err(Error::Config(format!("error validating peerURLs {}: {why}", shown(cluster))));
+    let refused = |reason: String| {
+        Err(Error::Config(format!("error validating peerURLs {}: {reason}", format_cluster(cluster))))
+    };
     if cluster.members.len() != local.len() {
         return refused("member count is unequal".into());
     }
@@ -109,7 +110,7 @@ fn is_expected(local: &[Member], cluster: &Cluster, name: &str) -> bool {
     matched(local, cluster, name).is_ok_and(|own| own.client_urls.is_empty())
 }
 
-fn shown(cluster: &Cluster) -> String {
+fn format_cluster(cluster: &Cluster) -> String {
     let member = |m: &Member| format!("{:x}={}", m.id, m.peer_urls.join(","));
     let members: Vec<String> = cluster.members.iter().map(member).collect();
     format!("{{ClusterID:{:x} Members:[{}]}}", cluster.id, members.join(" "))

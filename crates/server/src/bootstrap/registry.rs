@@ -293,8 +293,8 @@ impl Registry {
                 "memberKey" = key,
                 "memberInfo" = info
             ),
-            Err(why) => log::warning!(
-                why,
+            Err(reason) => log::warning!(
+                reason,
                 "discovery-token" = &self.keys.token,
                 "discovery-endpoints" = &self.keys.endpoints,
                 "memberKey" = key,

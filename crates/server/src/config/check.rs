@@ -195,12 +195,13 @@ fn check_urls(parsed: &mut Parsed, problems: &mut Vec<Problem>) {
         let all: Vec<_> = urls.iter().map(ToString::to_string).collect();
         Some((quote(all.join(",")), format!("unexpected empty host ({bad})")))
     };
-    if let Some((all, why)) = without_host(&c.advertise_peer_urls) {
-        problems.push(flags(format!("--initial-advertise-peer-urls {all} must be \"host:port\" ({why})")));
+    if let Some((all, reason)) = without_host(&c.advertise_peer_urls) {
+        problems.push(flags(format!("--initial-advertise-peer-urls {all} must be \"host:port\" ({reason})")));
     }
-    if let Some((all, why)) = without_host(&c.advertise_client_urls) {
+    if let Some((all, reason)) = without_host(&c.advertise_client_urls) {
         problems.push(flags(format!(
-            "--advertise-client-urls {all} must be in the format \"host:port\", \"unix:/path/to/socket\" or \"unixs:/path/to/socket\" ({why})"
+            "--advertise-client-urls {all} must be in the format \"host:port\", \"unix:/path/to/socket\" or \
+             \"unixs:/path/to/socket\" ({reason})"
         )));
     }
 }
@@ -263,9 +264,9 @@ fn check_timing(draft: &mut Draft, problems: &mut Vec<Problem>) {
 fn check_features(parsed: &mut Parsed, problems: &mut Vec<Problem>) {
     let c = &parsed.draft.config;
     if c.tracing.enabled && !(0..=1_000_000).contains(&c.tracing.sampling_rate) {
-        let why = if c.tracing.sampling_rate < 0 { "positive" } else { "less than 1000000" };
+        let reason = if c.tracing.sampling_rate < 0 { "positive" } else { "less than 1000000" };
         problems.push(flags(format!(
-            "distributed tracing configurition is not valid: (tracing sampling rate must be {why})"
+            "distributed tracing configurition is not valid: (tracing sampling rate must be {reason})"
         )));
     }
     if c.features.lease_checkpoint_persist && !c.features.lease_checkpoint {
@@ -277,8 +278,8 @@ fn check_features(parsed: &mut Parsed, problems: &mut Vec<Problem>) {
             "Detected that checkpointing is enabled without persistence. Consider enabling feature gate LeaseCheckpointPersist"));
     }
     if c.compact_hash_check_time.is_zero() {
-        let shown = duration(c.compact_hash_check_time);
-        problems.push(flags(format!("--compact-hash-check-time must be >0 (set to {shown})")));
+        let formatted = duration(c.compact_hash_check_time);
+        problems.push(flags(format!("--compact-hash-check-time must be >0 (set to {formatted})")));
     }
     if c.name == "default" {
         parsed.log_lines.push(log::line!(Warn, logger: "",
@@ -340,11 +341,11 @@ fn ignored_restrictions(side: &str, files: &tls::Files) -> Option<String> {
 /// Checks for errors that etcd detects only when it starts.
 fn check_start(c: &Config, problems: &mut Vec<Problem>) {
     let mut fail = |text: String| problems.push(Problem::Start(text));
-    if let Err(why) = c.auto_compaction() {
-        fail(format!("error parsing CompactionRetention: {why}"));
+    if let Err(reason) = c.auto_compaction() {
+        fail(format!("error parsing CompactionRetention: {reason}"));
     }
-    if let Err(why) = super::auth_token::check(&c.auth_token) {
-        fail(why);
+    if let Err(reason) = super::auth_token::check(&c.auth_token) {
+        fail(reason);
     }
     if c.max_learners < 0 {
         fail("membership: too many learner members in cluster".into());

@@ -171,14 +171,14 @@ fn list(node: &Node) -> Result<Vec<String>, Wrong> {
 
 /// Reads an integer. Floating-point numbers with an integer value, such as `1e3`, are accepted.
 fn number<T: TryFrom<i128>>(node: &Node) -> Result<T, Wrong> {
-    let (value, shown) = match node {
+    let (value, formatted) = match node {
         Node::Int(n) => (Some(*n), n.to_string()),
         #[allow(clippy::cast_possible_truncation)] // checked to be whole and within 2^53
         Node::Float(n) if n.fract() == 0.0 && n.abs() < 9e15 => (Some(*n as i128), n.to_string()),
         Node::Float(n) => (None, n.to_string()),
         other => return Err(Wrong::Type(kind(other).into(), None)),
     };
-    value.and_then(|n| T::try_from(n).ok()).ok_or_else(|| Wrong::Type(format!("number {shown}"), None))
+    value.and_then(|n| T::try_from(n).ok()).ok_or_else(|| Wrong::Type(format!("number {formatted}"), None))
 }
 
 /// Returns the JSON type of a value.

@@ -60,7 +60,7 @@ pub(super) fn flags() -> String {
     for group in Group::ALL.into_iter().filter(|g| *g != Group::Old) {
         let _ = writeln!(out, "\n{}:", group.title());
         for flag in FLAGS.iter().filter(|f| f.group == group) {
-            let _ = writeln!(out, "  --{}{}\n    {}", flag.name, shown_default(flag), flag.doc);
+            let _ = writeln!(out, "  --{}{}\n    {}", flag.name, format_default(flag), flag.doc);
             if let Some(note) = note(flag) {
                 let _ = writeln!(out, "    ({note})");
             }
@@ -84,7 +84,7 @@ fn gates() -> String {
     out
 }
 
-fn shown_default(flag: &Flag) -> String {
+fn format_default(flag: &Flag) -> String {
     match (default(flag), &flag.field) {
         (text, Field::Bool(_)) if text == "false" => String::new(),
         (text, _) => format!(" '{text}'"),
@@ -96,7 +96,7 @@ fn note(flag: &Flag) -> Option<String> {
         Status::Works | Status::Ignored => None,
         Status::Partly(but) => Some(format!("works, but {but}")),
         Status::Later(part) => Some(format!("accepted; takes effect with {part}")),
-        Status::Accepted(why) => Some(format!("accepted without effect: {why}")),
+        Status::Accepted(reason) => Some(format!("accepted without effect: {reason}")),
         Status::Old(now) => Some(format!("use {now}")),
         Status::Removed(advice) => Some(advice.into()),
     }

@@ -90,7 +90,8 @@ pub fn load(
             return Err(Exit { status: 2, stderr, ..Exit::default() });
         }
     }
-    let running = log::line!(Info, logger: "", "Running: ", "args" = shown_arguments("etcd".into(), &args));
+    let running =
+        log::line!(Info, logger: "", "Running: ", "args" = redacted_arguments("etcd".into(), &args));
     if let Some(stray) = &parsed.stray {
         let lines = vec![running, failed_to_verify(format!("{} is not a valid flag", quote(stray)))];
         return Err(Exit { status: 1, lines, ..Exit::default() });
@@ -112,25 +113,25 @@ pub fn load(
             "data-dir" = &config.data_dir));
     }
     parsed.draft.config = config;
-    let shown = shown_values(&mut parsed.draft);
-    Ok(Config { log_lines: parsed.log_lines, shown, ..parsed.draft.config })
+    let redacted_flags = redacted_values(&mut parsed.draft);
+    Ok(Config { log_lines: parsed.log_lines, redacted_flags, ..parsed.draft.config })
 }
 
 /// Returns the values of all flags that have an effect, without secrets.
-fn shown_values(draft: &mut Draft) -> BTreeMap<&'static str, String> {
+fn redacted_values(draft: &mut Draft) -> BTreeMap<&'static str, String> {
     let has_effect = |flag: &&Flag| matches!(flag.status, Status::Works | Status::Partly(_));
     let flags = FLAGS.iter().filter(has_effect).filter(|flag| flag.name != "version");
-    flags.map(|flag| (flag.name, source::shown_flag_value(flag, &flag.value(draft)))).collect()
+    flags.map(|flag| (flag.name, source::redacted_flag_value(flag, &flag.value(draft)))).collect()
 }
 
 /// Returns the command line of this process without secrets.
 pub fn command_line() -> Vec<String> {
     let mut args = std::env::args_os().map(source::text);
     let program = args.next().unwrap_or_default();
-    shown_arguments(program, &args.collect::<Vec<_>>())
+    redacted_arguments(program, &args.collect::<Vec<_>>())
 }
 
-fn shown_arguments(program: String, args: &[String]) -> Vec<String> {
+fn redacted_arguments(program: String, args: &[String]) -> Vec<String> {
     std::iter::once(program).chain(source::without_secrets(args)).collect()
 }
 

@@ -180,7 +180,7 @@ pub struct Config {
     /// Log lines about the configuration, to be written after the log was opened.
     pub log_lines: Vec<crate::log::Line>,
     /// Values of all flags without secrets, from whichever source they were read. Shown at `/debug/vars`.
-    pub shown: BTreeMap<&'static str, String>,
+    pub redacted_flags: BTreeMap<&'static str, String>,
 }
 
 /// Value of `--initial-cluster-state`.
@@ -483,7 +483,7 @@ impl Default for Config {
             force_new_cluster: false,
             unsafe_no_fsync: false,
             log_lines: Vec::new(),
-            shown: BTreeMap::new(),
+            redacted_flags: BTreeMap::new(),
         }
     }
 }

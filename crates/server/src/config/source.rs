@@ -67,11 +67,11 @@ impl Parsed {
                     None => return Args::Wrong(format!("flag needs an argument: -{name}")),
                 },
             };
-            if let Err(why) = assign(&mut self.draft, flag, value) {
+            if let Err(reason) = assign(&mut self.draft, flag, value) {
                 let value = quote(value);
                 return Args::Wrong(match flag.is_bool() {
-                    true => format!("invalid boolean value {value} for -{name}: {why}"),
-                    false => format!("invalid value {value} for flag -{name}: {why}"),
+                    true => format!("invalid boolean value {value} for -{name}: {reason}"),
+                    false => format!("invalid value {value} for flag -{name}: {reason}"),
                 });
             }
             self.given.insert(flag.name);
@@ -96,14 +96,14 @@ impl Parsed {
                 continue;
             }
             used.insert(name.clone());
-            if let Err(why) = assign(&mut self.draft, flag, value) {
-                self.errors.push(format!("invalid value {} for {name}: {why}", quote(value)));
+            if let Err(reason) = assign(&mut self.draft, flag, value) {
+                self.errors.push(format!("invalid value {} for {name}: {reason}", quote(value)));
                 continue;
             }
             self.given.insert(flag.name);
-            let shown = shown_value(&name, value);
+            let redacted = redacted_value(&name, value);
             self.log_lines.push(log::line!(Info, logger: "", "recognized and used environment variable",
-                "variable-name" = name, "variable-value" = shown));
+                "variable-name" = name, "variable-value" = redacted));
         }
         self.check_unused(env, &used, &by_argument)
     }
@@ -128,7 +128,7 @@ impl Parsed {
             }
             if name.starts_with("ETCD_") {
                 self.log_lines.push(log::line!(Warn, logger: "", "unrecognized environment variable",
-                    "environment-variable" = format!("{name}={}", shown_value(name, value))));
+                    "environment-variable" = format!("{name}={}", redacted_value(name, value))));
             }
         }
         Ok(())
@@ -168,7 +168,7 @@ const REMOVED: &str = "<value removed>";
 /// Returns the arguments without secrets. `args` does not contain the program name.
 pub(super) fn without_secrets(args: &[String]) -> Vec<String> {
     let mut is_secret = false;
-    let shown = args.iter().map(|arg| {
+    let redacted = args.iter().map(|arg| {
         if std::mem::take(&mut is_secret) {
             return REMOVED.to_owned();
         }
@@ -180,22 +180,22 @@ pub(super) fn without_secrets(args: &[String]) -> Vec<String> {
         }
         without_passwords(arg)
     });
-    shown.collect()
+    redacted.collect()
 }
 
 /// Returns the value of a variable without secrets. Some container images set variables of their own, such as
 /// `ETCD_ROOT_PASSWORD`.
-fn shown_value(name: &str, value: &str) -> String {
+fn redacted_value(name: &str, value: &str) -> String {
     const SECRET: [&str; 5] = ["PASS", "SECRET", "TOKEN", "CREDENTIAL", "PRIVATE"];
     match flags_list::sorted().iter().find(|flag| flag.env() == name) {
-        Some(flag) => shown_flag_value(flag, value),
+        Some(flag) => redacted_flag_value(flag, value),
         None if SECRET.iter().any(|part| name.contains(part)) => REMOVED.to_owned(),
         None => without_passwords(value),
     }
 }
 
 /// Returns the value of a flag without secrets.
-pub(super) fn shown_flag_value(flag: &Flag, value: &str) -> String {
+pub(super) fn redacted_flag_value(flag: &Flag, value: &str) -> String {
     if flag.is_secret() && !value.is_empty() { REMOVED.to_owned() } else { without_passwords(value) }
 }
 
@@ -203,18 +203,18 @@ pub(super) fn shown_flag_value(flag: &Flag, value: &str) -> String {
 fn without_passwords(text: &str) -> String {
     let text = tls::without_pin(text);
     let mut parts = text.split("://");
-    let mut shown = parts.next().unwrap_or_default().to_owned();
+    let mut redacted = parts.next().unwrap_or_default().to_owned();
     for part in parts {
-        shown.push_str("://");
+        redacted.push_str("://");
         let authority = part.split(['/', ',', '?', '#']).next().unwrap_or_default();
         match authority.rsplit_once('@').map(|(user, _)| (user.split_once(':'), user.len())) {
             Some((Some((name, _)), len)) => {
-                shown.push_str(&format!("{name}:{REMOVED}{}", &part[len..]));
+                redacted.push_str(&format!("{name}:{REMOVED}{}", &part[len..]));
             }
-            _ => shown.push_str(part),
+            _ => redacted.push_str(part),
         }
     }
-    shown
+    redacted
 }
 
 #[cfg(test)]
@@ -223,7 +223,7 @@ mod tests {
 
     #[test]
     fn passwords_in_urls_are_removed() {
-        for (text, shown) in [
+        for (text, redacted) in [
             ("--name=a:b@c", "--name=a:b@c"),
             ("http://a:1,http://b:2", "http://a:1,http://b:2"),
             (
@@ -236,15 +236,15 @@ mod tests {
                 "--key-file=pkcs11:token=a?pin-value=<value removed>",
             ),
         ] {
-            assert_eq!(without_passwords(text), shown);
+            assert_eq!(without_passwords(text), redacted);
         }
     }
 
     #[test]
     fn values_of_variables_with_secret_names_are_removed() {
-        assert_eq!(shown_value("ETCD_ROOT_PASSWORD", "s3cret"), REMOVED);
-        assert_eq!(shown_value("ETCD_DISCOVERY_PASSWORD", "s3cret"), REMOVED);
-        assert_eq!(shown_value("ETCD_AUTH_TOKEN", "simple"), "simple");
-        assert_eq!(shown_value("ETCD_FOO", "b"), "b");
+        assert_eq!(redacted_value("ETCD_ROOT_PASSWORD", "s3cret"), REMOVED);
+        assert_eq!(redacted_value("ETCD_DISCOVERY_PASSWORD", "s3cret"), REMOVED);
+        assert_eq!(redacted_value("ETCD_AUTH_TOKEN", "simple"), "simple");
+        assert_eq!(redacted_value("ETCD_FOO", "b"), "b");
     }
 }

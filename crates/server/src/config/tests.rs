@@ -80,7 +80,7 @@ fn defaults_are_those_of_etcd() {
         data_dir: config.data_dir.clone(),
         initial_cluster: config.initial_cluster.clone(),
         log_lines: config.log_lines.clone(),
-        shown: config.shown.clone(),
+        redacted_flags: config.redacted_flags.clone(),
         ..Config::default()
     };
     assert_eq!(config, same);
@@ -189,10 +189,10 @@ fn shown_configuration_has_the_values_of_all_sources_without_secrets() {
          {{password: s3cret}}}}}}\n"
     ))
     .unwrap();
-    assert!(by_file.shown["config-file"].starts_with('/'), "{:?}", by_file.shown);
-    by_file.shown.insert("config-file", String::new());
-    assert_eq!(by_variables.shown, by_flags.shown);
-    assert_eq!(by_file.shown, by_flags.shown);
+    assert!(by_file.redacted_flags["config-file"].starts_with('/'), "{:?}", by_file.redacted_flags);
+    by_file.redacted_flags.insert("config-file", String::new());
+    assert_eq!(by_variables.redacted_flags, by_flags.redacted_flags);
+    assert_eq!(by_file.redacted_flags, by_flags.redacted_flags);
     for (name, value) in [
         ("name", "a"),
         ("data-dir", "a.etcd"),
@@ -202,7 +202,7 @@ fn shown_configuration_has_the_values_of_all_sources_without_secrets() {
         ("discovery-endpoints", "http://u:<value removed>@r:1"),
         ("discovery-user", ""),
     ] {
-        assert_eq!(by_flags.shown[name], value, "{name}");
+        assert_eq!(by_flags.redacted_flags[name], value, "{name}");
     }
 }
 
@@ -272,9 +272,12 @@ fn auto_tls_is_refused_with_settings_that_it_would_ignore() {
         ("--peer-auto-tls", "--peer-cert-allowed-cn=a"),
         ("--peer-auto-tls", "--peer-cert-allowed-hostname=a"),
     ] {
-        let why = reason(&load_words(&[auto_tls, dropped], &[]).unwrap_err());
+        let error_text = reason(&load_words(&[auto_tls, dropped], &[]).unwrap_err());
         let name = dropped.split('=').next().unwrap();
-        assert!(why.starts_with("failed to verify flags") && why.contains(name), "{why}");
+        assert!(
+            error_text.starts_with("failed to verify flags") && error_text.contains(name),
+            "{error_text}"
+        );
         let cert = format!("{}=cert.pem", auto_tls.replace("auto-tls", "cert-file"));
         good(&[auto_tls, dropped, &cert]);
         let other_side = if auto_tls == "--auto-tls" { "--peer-auto-tls" } else { "--auto-tls" };
@@ -451,10 +454,11 @@ fn flags_accept_the_same_values_as_in_etcd() {
             let others = place.iter().filter(|(name, _)| *name != flag);
             let mut args: Vec<String> = others.map(|(name, value)| format!("--{name}={value}")).collect();
             args.push(format!("--{flag}={value}"));
-            let (got, why) = first_start(&args.iter().map(String::as_str).collect::<Vec<_>>());
+            let (got, error_text) = first_start(&args.iter().map(String::as_str).collect::<Vec<_>>());
             let wanted = text.replace("{flag}", flag);
-            if (got.as_str(), why.trim_end()) != (status, &wanted) {
-                wrong.push(format!("--{flag}={value}\n  etcd: {status} {wanted}\n  ours: {got} {why}"));
+            if (got.as_str(), error_text.trim_end()) != (status, &wanted) {
+                wrong
+                    .push(format!("--{flag}={value}\n  etcd: {status} {wanted}\n  ours: {got} {error_text}"));
             }
         }
     }
@@ -489,12 +493,12 @@ fn file_keys_accept_the_same_values_as_in_etcd() {
         let [value, status, text, keys] = cells[..] else { panic!("{row}") };
         for key in keys.split(' ') {
             std::fs::write(&path, file_with(key, value)).unwrap();
-            let (got, why) = first_start(&["--config-file", path.to_str().unwrap()]);
+            let (got, error_text) = first_start(&["--config-file", path.to_str().unwrap()]);
             // The struct names in the error texts are compared in `bad-files.tsv`.
-            let why = why.split(" into Go struct field").next().unwrap_or_default().trim_end();
+            let error_text = error_text.split(" into Go struct field").next().unwrap_or_default().trim_end();
             let wanted = text.replace("{key}", key);
-            if (got.as_str(), why) != (status, &wanted) {
-                wrong.push(format!("{key}: {value}\n  etcd: {status} {wanted}\n  ours: {got} {why}"));
+            if (got.as_str(), error_text) != (status, &wanted) {
+                wrong.push(format!("{key}: {value}\n  etcd: {status} {wanted}\n  ours: {got} {error_text}"));
             }
         }
     }
@@ -503,9 +507,9 @@ fn file_keys_accept_the_same_values_as_in_etcd() {
     {
         for value in ["", "x", "5s", "1.5", "[a]", "{a: b}"] {
             std::fs::write(&path, file_with(flag.key, value)).unwrap();
-            let (got, why) = first_start(&["--config-file", path.to_str().unwrap()]);
+            let (got, error_text) = first_start(&["--config-file", path.to_str().unwrap()]);
             if got != "runs" {
-                wrong.push(format!("{}: {value}\n  etcd: runs\n  ours: {got} {why}", flag.key));
+                wrong.push(format!("{}: {value}\n  etcd: runs\n  ours: {got} {error_text}", flag.key));
             }
         }
     }

@@ -141,8 +141,8 @@ async fn unhealthy(member: &Arc<Member>, parameters: &Parameters) -> Option<Stri
             AlarmType::None => ("", "ALARM UNKNOWN"),
         };
         if !parameters.excludes(name) {
-            let shown = format!("memberID:{} alarm:{name}", alarm.member_id);
-            log::warning!("serving /health false due to an alarm", "alarm" = shown);
+            let alarm_text = format!("memberID:{} alarm:{name}", alarm.member_id);
+            log::warning!("serving /health false due to an alarm", "alarm" = alarm_text);
             return Some(text.into());
         }
     }

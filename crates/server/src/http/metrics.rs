@@ -88,7 +88,7 @@ pub fn vars(member: &Arc<Member>) -> Response<Body> {
     };
     let body = serde_json::json!({
         "cmdline": crate::config::command_line(),
-        "config": member.config.shown,
+        "config": member.config.redacted_flags,
         "file_descriptor_limit": file_limit(),
         "memstats": {},
         "slow_requests": crate::stats::slow_requests(),

@@ -52,8 +52,8 @@ async fn handle(member: &Arc<Member>, request: Request<Incoming>, remote: Remote
 }
 
 /// Returns an error in Go's format.
-fn rejected(status: StatusCode, why: impl std::fmt::Display) -> Response<Body> {
-    text_response(status, format!("{why}\n"))
+fn rejected(status: StatusCode, reason: impl std::fmt::Display) -> Response<Body> {
+    text_response(status, format!("{reason}\n"))
 }
 
 fn no_content() -> Response<Body> {
@@ -68,8 +68,8 @@ async fn receive_message(member: &Arc<Member>, request: Request<Incoming>) -> Re
         return method_not_allowed("POST");
     }
     let peers = &member.peers;
-    if let Err(why) = peers.identity().check(request.headers()) {
-        return rejected(StatusCode::PRECONDITION_FAILED, why);
+    if let Err(reason) = peers.identity().check(request.headers()) {
+        return rejected(StatusCode::PRECONDITION_FAILED, reason);
     }
     peers.add_sender(request.headers());
     let length_max = usize::try_from(MESSAGE_BYTES_MAX).unwrap_or(usize::MAX);
@@ -100,17 +100,17 @@ async fn receive_snapshot(member: &Arc<Member>, request: Request<Incoming>) -> R
         return method_not_allowed("POST");
     }
     let peers = &member.peers;
-    if let Err(why) = peers.identity().check(request.headers()) {
-        return rejected(StatusCode::PRECONDITION_FAILED, why);
+    if let Err(reason) = peers.identity().check(request.headers()) {
+        return rejected(StatusCode::PRECONDITION_FAILED, reason);
     }
     peers.add_sender(request.headers());
     let from = peers.log_name(parse_id(header_str(request.headers(), identity::SERVER_FROM)));
     match peers.receive_snapshot(&from, request.into_body()).await {
         Ok(()) => no_content(),
-        Err(why @ (ReceiveError::Head(_) | ReceiveError::WrongType)) => {
-            rejected(StatusCode::BAD_REQUEST, why)
+        Err(reason @ (ReceiveError::Head(_) | ReceiveError::WrongType)) => {
+            rejected(StatusCode::BAD_REQUEST, reason)
         }
-        Err(why) => rejected(StatusCode::INTERNAL_SERVER_ERROR, why),
+        Err(reason) => rejected(StatusCode::INTERNAL_SERVER_ERROR, reason),
     }
 }
 
@@ -120,8 +120,8 @@ fn open_stream(member: &Arc<Member>, request: &Request<Incoming>, remote: Remote
         return method_not_allowed("GET");
     }
     let (peers, headers) = (&member.peers, request.headers());
-    if let Err(why) = peers.identity().check(headers) {
-        return rejected(StatusCode::PRECONDITION_FAILED, why);
+    if let Err(reason) = peers.identity().check(headers) {
+        return rejected(StatusCode::PRECONDITION_FAILED, reason);
     }
     let path = request.uri().path();
     let local = peers.identity().id.to_string();

@@ -34,12 +34,12 @@ impl Default for Options {
 /// Reads `--log-rotation-config-json`.
 pub fn rotation(json: &str) -> Result<Rotation, String> {
     let value: serde_json::Value = serde_json::from_str(json).map_err(|e| {
-        let why = if json.trim().is_empty() || e.is_eof() {
+        let reason = if json.trim().is_empty() || e.is_eof() {
             "unexpected end of JSON input".to_string()
         } else {
             e.to_string()
         };
-        format!("improperly formatted log rotation config: {why}")
+        format!("improperly formatted log rotation config: {reason}")
     })?;
     let number = |key: &str| {
         match value.get(key) {

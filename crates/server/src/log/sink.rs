@@ -44,8 +44,8 @@ fn open_one(name: &str, options: &Options) -> Result<Sink, String> {
         "default" | "stderr" => Output::Stderr,
         "stdout" => Output::Stdout,
         "systemd/journal" => Output::Journal(journal().map_err(|error| {
-            let why = golang::io_error(&error);
-            format!("can't find journal (dial unixgram {JOURNAL}: connect: {why})")
+            let reason = golang::io_error(&error);
+            format!("can't find journal (dial unixgram {JOURNAL}: connect: {reason})")
         })?),
         path if options.rotate => {
             let limits = super::rotation(&options.rotation_json)?;
@@ -66,8 +66,8 @@ fn journal() -> io::Result<UnixDatagram> {
 }
 
 fn sink_error(path: &str, error: &std::io::Error) -> String {
-    let why = golang::io_error(error);
-    format!("open sink {}: open {path}: {why}", golang::quote(path))
+    let reason = golang::io_error(error);
+    format!("open sink {}: open {path}: {reason}", golang::quote(path))
 }
 
 impl Sink {

@@ -103,8 +103,8 @@ fn metrics_are_those_of_etcd_3_7() {
             let cells: Vec<_> = row.split('\t').collect();
             let [name, kind, labels, buckets] = cells[..] else { panic!("{row}") };
             // A family has buckets on the page only if it has members. Here, only the durations of RPCs have any.
-            let shown = labels.is_empty() || name == "grpc_server_handling_seconds";
-            format!("{name}\t{kind}\t{}", if shown { bounds(buckets) } else { String::new() })
+            let has_buckets = labels.is_empty() || name == "grpc_server_handling_seconds";
+            format!("{name}\t{kind}\t{}", if has_buckets { bounds(buckets) } else { String::new() })
         })
         .collect();
     wanted.sort();

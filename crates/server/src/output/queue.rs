@@ -9,14 +9,13 @@ use parking_lot::{Condvar, Mutex};
 pub(crate) struct Queue<T> {
     state: Mutex<State<T>>,
     /// Wakes the writer when there are items or the queue is closed.
-    filled: Condvar,
+    not_empty: Condvar,
     /// Wakes [`Queue::flush`] when everything is written.
     drained: Condvar,
     /// Limit on the total size of the queued items.
     bytes_max: usize,
-    /// Time between the first item and the moment when the writer takes all items. Pushing is cheaper if the writer is
-    /// woken less often.
-    delay: Duration,
+    /// How long the writer lets a batch accumulate after its first item. Fewer wakeups make pushing cheaper.
+    batch_delay: Duration,
     is_full: AtomicBool,
 }
 
@@ -40,15 +39,15 @@ pub(crate) enum WhenFull {
 }
 
 impl<T> Queue<T> {
-    pub(crate) fn new(bytes_max: usize, delay: Duration) -> Queue<T> {
+    pub(crate) fn new(bytes_max: usize, batch_delay: Duration) -> Queue<T> {
         let state =
             State { items: VecDeque::new(), bytes: 0, dropped: 0, is_writing: false, is_closed: false };
         Queue {
             state: Mutex::new(state),
-            filled: Condvar::new(),
+            not_empty: Condvar::new(),
             drained: Condvar::new(),
             bytes_max,
-            delay,
+            batch_delay,
             is_full: AtomicBool::new(false),
         }
     }
@@ -66,25 +65,25 @@ impl<T> Queue<T> {
         state.bytes += bytes;
         state.items.push_back(item);
         drop(state);
-        self.filled.notify_one();
+        self.not_empty.notify_one();
         true
     }
 
     /// Counts an item that the producer has dropped itself.
-    pub(crate) fn count_dropped(&self) {
+    pub(crate) fn record_drop(&self) {
         self.state.lock().dropped += 1;
-        self.filled.notify_one();
+        self.not_empty.notify_one();
     }
 
-    /// Whether the limit was reached since the writer last took items.
+    /// Returns whether the limit was reached since the writer last took items.
     pub(crate) fn is_full(&self) -> bool {
         self.is_full.load(Ordering::Relaxed)
     }
 
-    /// Closes the queue. The writer ends after it has written all items.
+    /// Closes the queue. The writer exits after it has written all items.
     pub(crate) fn close(&self) {
         self.state.lock().is_closed = true;
-        self.filled.notify_one();
+        self.not_empty.notify_one();
     }
 
     pub(crate) fn is_closed(&self) -> bool {
@@ -102,8 +101,8 @@ impl<T> Queue<T> {
     }
 
     /// Waits for items and moves all of them into `items`, which must be empty. Called by the writer after it has
-    /// written the previous ones. Returns the number of items that were dropped after these, or `None` if the queue is
-    /// closed and empty.
+    /// written the previous batch. Returns the number of items dropped since the previous call, or `None` if the queue
+    /// is closed and empty.
     pub(crate) fn take(&self, items: &mut VecDeque<T>) -> Option<u64> {
         let mut state = self.state.lock();
         state.is_writing = false;
@@ -112,11 +111,11 @@ impl<T> Queue<T> {
             if state.is_closed {
                 return None;
             }
-            self.filled.wait(&mut state);
+            self.not_empty.wait(&mut state);
         }
-        if !self.delay.is_zero() && !state.is_closed {
+        if !self.batch_delay.is_zero() && !state.is_closed {
             drop(state);
-            std::thread::sleep(self.delay);
+            std::thread::sleep(self.batch_delay);
             state = self.state.lock();
         }
         state.is_writing = true;
@@ -132,13 +131,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn full_queue_drops_and_counts_items_unless_they_must_be_taken() {
+    fn full_queue_drops_or_enqueues_items_as_requested() {
         let queue = Queue::new(10, Duration::ZERO);
         let mut items = VecDeque::new();
         assert!(queue.push(1, 6, WhenFull::Drop) && !queue.is_full());
         assert!(!queue.push(2, 6, WhenFull::Drop) && queue.is_full());
         assert!(queue.push(3, 6, WhenFull::Enqueue));
-        queue.count_dropped();
+        queue.record_drop();
         assert_eq!((queue.take(&mut items), items.iter().copied().collect()), (Some(2), vec![1, 3]));
         assert!(!queue.is_full());
         items.clear();

@@ -210,12 +210,12 @@ impl Peers {
                         _ => Ok(()),
                     }),
             };
-            if let Err(why) = &checked {
+            if let Err(reason) = &checked {
                 log::warning!(
                     "dropped an invalid forwarded proposal",
                     "local-member-id" = self.identity().id.to_string(),
                     "remote-peer-id" = message.from.to_string(),
-                    "error" = why
+                    "error" = reason
                 );
             }
             checked.is_ok()

@@ -180,12 +180,12 @@ impl Peer {
     }
 
     /// Records that the member could not be reached.
-    pub(super) fn mark_inactive(&self, why: &dyn std::fmt::Display) {
+    pub(super) fn mark_inactive(&self, reason: &dyn std::fmt::Display) {
         if self.active.lock().take().is_some() {
             log::warning!(
                 "peer became inactive (message send to peer failed)",
                 "peer-id" = self.id.to_string(),
-                "error" = why.to_string()
+                "error" = reason.to_string()
             );
             let labels = [&*self.local.to_string(), &*self.id.to_string()];
             METRICS.etcd_network_active_peers.with(&labels).set(0.0);

@@ -43,9 +43,9 @@ async fn run(peers: Peers, peer: Arc<Peer>, waiting: Arc<Mutex<mpsc::Receiver<Me
         let url = peer.url();
         match post(&peers, &peer, &message, &url).await {
             Ok(()) => peer.mark_active(),
-            Err(why) => {
+            Err(reason) => {
                 peer.url_failed(&url);
-                peer.mark_inactive(&why);
+                peer.mark_inactive(&reason);
                 peers.unreachable(peer.id);
             }
         }

@@ -28,7 +28,7 @@ pub(super) async fn run(peers: Peers, peer: Arc<Peer>) {
             let start = Instant::now();
             let request = Request::get("/raft/probing").body(Bytes::new()).unwrap_or_default();
             let response = peers.dialer().request(url, request, RESPONSE_BYTES_MAX, INTERVAL).await;
-            let why = match response {
+            let reason = match response {
                 Ok(response) if response.status() == StatusCode::OK => {
                     round_trip = start.elapsed();
                     took.observe_time(round_trip);
@@ -44,7 +44,7 @@ pub(super) async fn run(peers: Peers, peer: Arc<Peer>) {
                     "round-tripper-name" = "ROUND_TRIPPER_RAFT_MESSAGE",
                     "remote-peer-id" = peer.id.to_string(),
                     "rtt" = round_trip,
-                    "error" = why
+                    "error" = reason
                 );
             }
         }

@@ -27,7 +27,7 @@ pub enum RequestError {
 impl std::fmt::Display for RequestError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            RequestError::Failed(why) => f.write_str(why),
+            RequestError::Failed(reason) => f.write_str(reason),
             RequestError::Refused(status, text) => write!(f, "{status}: {}", text.trim_end()),
         }
     }

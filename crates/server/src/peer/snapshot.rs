@@ -270,7 +270,7 @@ impl Peers {
         // This is a separate task because this future is dropped when the sender disconnects, and then the file must be
         // removed.
         let writing = self.0.deps.runtime.spawn(self.clone().install(message, announced, chunks));
-        let failed = |why: String| ReceiveError::Save(why);
+        let failed = |reason: String| ReceiveError::Save(reason);
         // If the writing task has failed, it returns the error below.
         let _ = to.send(Some(first)).await;
         loop {
@@ -469,7 +469,7 @@ pub enum ReceiveError {
 
 /// Reads the message that precedes the database. Also returns the part of the database that was received with it.
 async fn read_head(body: &mut Incoming) -> Result<(Message, Bytes), ReceiveError> {
-    let failed = |why: &dyn std::fmt::Display| ReceiveError::Head(why.to_string());
+    let failed = |reason: &dyn std::fmt::Display| ReceiveError::Head(reason.to_string());
     let mut begun = BytesMut::new();
     loop {
         if let Some(len) = begun.first_chunk().map(|len| u64::from_be_bytes(*len)) {

@@ -220,14 +220,14 @@ pub fn decode_unary<M: Message + Name + Default>(bytes: &[u8]) -> Result<M, Stat
 }
 
 /// Returns the error for a unary request that cannot be decoded.
-pub fn malformed(why: Malformed) -> Status {
-    Status::new(Code::Internal, format!("grpc: error unmarshalling request: {why}"))
+pub fn malformed(reason: Malformed) -> Status {
+    Status::new(Code::Internal, format!("grpc: error unmarshalling request: {reason}"))
 }
 
 /// Decodes a message of a streaming call. Copies the fields like [`decode_unary`].
 pub fn decode_streamed<M: Message + Name + Default>(bytes: &[u8]) -> Result<M, Status> {
-    lenient::decode_copied(bytes).map_err(|why| {
-        Status::new(Code::Internal, format!("grpc: failed to unmarshal the received message: {why}"))
+    lenient::decode_copied(bytes).map_err(|reason| {
+        Status::new(Code::Internal, format!("grpc: failed to unmarshal the received message: {reason}"))
     })
 }
 

@@ -243,9 +243,9 @@ async fn decode_txn(call: &Call, bytes: Bytes) -> Result<pb::TxnRequest, Status>
 /// Decodes and checks a Txn. If it is nested too deeply to be decoded, it also exceeds every reasonable
 /// `--max-txn-ops`.
 fn checked_txn(member: &Member, audited: &AuditedCall, bytes: &Bytes) -> Result<pb::TxnRequest, Status> {
-    let request = store::decode_txn(bytes).map_err(|why| match why {
+    let request = store::decode_txn(bytes).map_err(|reason| match reason {
         DecodeTxnError::TooDeep => store::ApplyError::TooManyOps.into(),
-        DecodeTxnError::Malformed(why) => frame::malformed(why),
+        DecodeTxnError::Malformed(reason) => frame::malformed(reason),
     })?;
     let max_ops = usize::try_from(member.config.max_txn_ops).unwrap_or(usize::MAX);
     let checked = store::check::check_txn(&request, max_ops);

@@ -196,10 +196,10 @@ fn encode(header: pb::ResponseHeader, output: WatchOutput, limit_bytes: usize, b
             return encode_shared(&header, ids, events.encoded(), batch);
         }
         Kind::Created => response.created = true,
-        Kind::Refused(why) => {
+        Kind::Refused(refusal) => {
             response.created = true;
             response.canceled = true;
-            response.cancel_reason = why.reason().to_owned();
+            response.cancel_reason = refusal.reason().to_owned();
         }
         Kind::Progress => {}
         Kind::Canceled => response.canceled = true,

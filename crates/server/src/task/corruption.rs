@@ -38,7 +38,7 @@ pub async fn initial(member: &Arc<Member>) -> Result<(), String> {
         "local-member-id" = local.clone(),
         "timeout" = member.request_timeout
     );
-    let own = hash(member, 0).await.map_err(|why| format!("{local} failed to fetch hash ({why})"))?;
+    let own = hash(member, 0).await.map_err(|reason| format!("{local} failed to fetch hash ({reason})"))?;
     let mut differ = false;
     for peer in peer_hashes(member, own.hash_revision).await {
         let Some(theirs) = peer.hash.filter(|theirs| theirs.hash != own.hash) else { continue };
@@ -103,9 +103,9 @@ async fn every(
             () = member.stopping() => return,
         }
         if member.leadership.is_leader()
-            && let Err(why) = check(member).await
+            && let Err(reason) = check(member).await
         {
-            log::warning!("failed to check hash KV", "error" = why);
+            log::warning!("failed to check hash KV", "error" = reason);
         }
     }
 }
@@ -115,9 +115,9 @@ async fn periodic_check(member: &Member) -> Result<(), String> {
     let peers = peer_hashes(member, before.hash_revision).await;
     member.linearize().await.map_err(|status| status.message.into_owned())?;
     let after = hash(member, 0).await?;
-    if let Some((id, why)) = differing(member.id, &before, &after, &peers) {
+    if let Some((id, reason)) = differing(member.id, &before, &after, &peers) {
         log::warning!(
-            why,
+            reason,
             "corrupted-member-id" = hex(id),
             "leader-revision" = after.revision,
             "leader-compact-revision" = after.compact_revision,
@@ -140,7 +140,7 @@ fn differing(own_id: u64, before: &HashKv, after: &HashKv, peers: &[Peer]) -> Op
     }
     peers.iter().find_map(|peer| {
         let theirs = peer.hash?;
-        let why = if theirs.revision() > after.revision {
+        let reason = if theirs.revision() > after.revision {
             "revision from follower must be less than or equal to leader's"
         } else if theirs.compact_revision > after.compact_revision {
             "compact revision from follower must be less than or equal to leader's"
@@ -149,7 +149,7 @@ fn differing(own_id: u64, before: &HashKv, after: &HashKv, peers: &[Peer]) -> Op
         } else {
             return None;
         };
-        Some((peer.id, why))
+        Some((peer.id, reason))
     })
 }
 

@@ -21,14 +21,14 @@ pub async fn run(member: Arc<Member>) {
             client_urls: urls.clone(),
         }),
     };
-    let shown = format!("{{Name:{} ClientURLs:[{}]}}", member.config.name, urls.join(" "));
+    let attributes_text = format!("{{Name:{} ClientURLs:[{}]}}", member.config.name, urls.join(" "));
     loop {
         match member.propose(&Default::default(), Field::ClusterMemberAttrSet, &request).await {
             Ok(_) => {
                 log::info!(
                     "published local member to cluster through raft",
                     "local-member-id" = format!("{:x}", member.id),
-                    "local-member-attributes" = shown,
+                    "local-member-attributes" = attributes_text,
                     "cluster-id" = format!("{:x}", member.cluster_id),
                     "publish-timeout" = member.request_timeout
                 );
@@ -38,7 +38,7 @@ pub async fn run(member: Arc<Member>) {
             Err(status) => log::warning!(
                 "failed to publish local member to cluster through raft",
                 "local-member-id" = format!("{:x}", member.id),
-                "local-member-attributes" = shown.clone(),
+                "local-member-attributes" = attributes_text.clone(),
                 "publish-timeout" = member.request_timeout,
                 "error" = status.message.as_ref()
             ),

@@ -131,8 +131,8 @@ async fn migrate(member: &Member) {
         Ok(Ok(Some(version))) => {
             log::info!(
                 "cluster version differs from storage version.",
-                "cluster-version" = shown(cluster),
-                "storage-version" = shown(storage)
+                "cluster-version" = format_version(cluster),
+                "storage-version" = format_version(storage)
             );
             log::info!("updated storage version", "new-storage-version" = version.to_string());
         }
@@ -141,7 +141,7 @@ async fn migrate(member: &Member) {
     }
 }
 
-fn shown(version: Option<Version>) -> String {
+fn format_version(version: Option<Version>) -> String {
     version.map_or_else(String::new, |version| version.to_string())
 }
 

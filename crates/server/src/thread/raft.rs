@@ -38,7 +38,7 @@ fn log_suspicious(local: MemberId, message: &node::SuspiciousMessage) {
         "from" = message.from.to_string(),
         "message-type" = format!("Msg{:?}", message.kind),
         "message-term" = message.term.0,
-        "reason" = message.why
+        "reason" = message.reason
     );
 }
 

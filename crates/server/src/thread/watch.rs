@@ -243,9 +243,9 @@ impl WatchSender {
         self.request(Job::Add(self.id, Box::new((caller, spec))));
     }
 
-    /// Refuses to create a watcher for the reason `why`. The response is sent on the stream.
-    pub fn refuse(&self, why: Refusal) {
-        self.request(Job::Refuse(self.id, why));
+    /// Refuses to create a watcher. The response is sent on the stream.
+    pub fn refuse(&self, refusal: Refusal) {
+        self.request(Job::Refuse(self.id, refusal));
     }
 
     /// Removes a watcher. The response is sent on the stream if the watcher exists.
@@ -344,8 +344,8 @@ impl WatchThread {
                 self.add(stream, caller, spec);
                 self.request_done(stream);
             }
-            Job::Refuse(stream, why) => {
-                self.hub.refuse(stream, why, self.reader.current_revision());
+            Job::Refuse(stream, refusal) => {
+                self.hub.refuse(stream, refusal, self.reader.current_revision());
                 self.request_done(stream);
             }
             Job::Cancel(stream, id) => {

@@ -66,7 +66,7 @@ impl Refusal {
     /// Logs the refusal. The texts are constant, so no part of the token is logged.
     pub fn log(&self) {
         match self {
-            Refusal::Invalid(why) => log::warning!("failed to parse a JWT token", "error" = *why),
+            Refusal::Invalid(reason) => log::warning!("failed to parse a JWT token", "error" = *reason),
             other => log::warning!(other.to_string()),
         }
     }
@@ -203,7 +203,7 @@ impl Settings {
             None => None,
             Some(key) => {
                 Some(Jwk::from_encoding_key(key, self.method).map_err(|error| match error.kind() {
-                    ErrorKind::InvalidRsaKey(why) if why == "TooSmall" => RSA_TOO_SHORT.into(),
+                    ErrorKind::InvalidRsaKey(reason) if reason == "TooSmall" => RSA_TOO_SHORT.into(),
                     _ => bad("private"),
                 })?)
             }

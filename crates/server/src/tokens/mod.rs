@@ -50,7 +50,7 @@ impl Tokens {
     /// The options are invalid or a key file cannot be used. The text is for the operator.
     pub fn new(config: &Config) -> Result<Tokens, String> {
         Tokens::read(config)
-            .inspect_err(|why| log::warning!("failed to create token provider", "error" = why))
+            .inspect_err(|reason| log::warning!("failed to create token provider", "error" = reason))
     }
 
     fn read(config: &Config) -> Result<Tokens, String> {

@@ -36,7 +36,7 @@ fn cluster_with_key(binary: &Path, flags: &[&str]) -> (Cluster, usize) {
     let cluster = Cluster::start(&[binary; 3], flags);
     cluster.ctl(0, &["put", KEY, "value"]);
     cluster.put_many(0, "k", 50);
-    cluster.wait_equal();
+    cluster.wait_converged();
     let follower = cluster.follower();
     (cluster, follower)
 }
@@ -57,7 +57,7 @@ fn member_with_corrupt_data_does_not_start() {
             cluster_with_key(&binary, &["--feature-gates=InitialCorruptCheck=true"]);
         alter_stopped(&mut cluster, follower);
         cluster.spawn(follower);
-        assert_eq!(cluster.ended(follower), Some(1), "{}", cluster.log(follower));
+        assert_eq!(cluster.wait_exit(follower), Some(1), "{}", cluster.log(follower));
         let log = cluster.log(follower);
         for line in [
             "found different hash values from remote peer",
@@ -69,7 +69,7 @@ fn member_with_corrupt_data_does_not_start() {
         cluster.put_many(cluster.leader(), "l", 50);
         alter(&cluster.nodes[follower].data_dir);
         cluster.restart(follower);
-        cluster.wait_equal();
+        cluster.wait_converged();
     }
 }
 
@@ -95,7 +95,7 @@ fn check_alarm(mut cluster: Cluster, at: usize) {
         cluster.ctl(at, &["put", "k", "x"]);
     }
     assert_eq!(cluster.ctl(at, &["alarm", "list"]), "");
-    cluster.wait_equal();
+    cluster.wait_converged();
 }
 
 #[test]
@@ -111,7 +111,7 @@ fn periodic_check_of_the_leader_detects_corrupt_data() {
 fn check_after_a_compaction_detects_corrupt_data() {
     let flags = ["--feature-gates=CompactHashCheck=true", "--compact-hash-check-time=1s"];
     let (mut cluster, follower) = cluster_with_key(&balsa(), &flags);
-    let revision = |cluster: &Cluster| cluster.wait_equal().to_string();
+    let revision = |cluster: &Cluster| cluster.wait_converged().to_string();
     cluster.ctl(0, &["compaction", &revision(&cluster)]);
     let checked = "successfully checked hash on whole cluster";
     eventually("it is compared", || cluster.log(cluster.leader()).contains(checked));

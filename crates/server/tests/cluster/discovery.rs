@@ -79,7 +79,7 @@ impl Registry {
 
     fn cluster(&self, binaries: &[&Path]) -> Cluster {
         let flags = self.flags();
-        Cluster::of(binaries, &flags.iter().map(String::as_str).collect::<Vec<_>>())
+        Cluster::unstarted(binaries, &flags.iter().map(String::as_str).collect::<Vec<_>>())
     }
 }
 
@@ -90,7 +90,7 @@ fn key(name: &str) -> String {
 /// Waits for the end of a member that must not start. Returns its log.
 fn refused(cluster: &mut Cluster, at: usize) -> String {
     cluster.spawn(at);
-    assert_eq!(cluster.ended(at), Some(1), "{}", cluster.log(at));
+    assert_eq!(cluster.wait_exit(at), Some(1), "{}", cluster.log(at));
     cluster.log(at)
 }
 
@@ -101,7 +101,7 @@ fn three_of_four(mut registry: Registry, binaries: &[&Path; 3]) {
     (0..3).for_each(|at| cluster.spawn(at));
     (0..3).for_each(|at| cluster.wait(at));
     cluster.ctl(0, &["put", "a", "1"]);
-    cluster.wait_equal();
+    cluster.wait_converged();
     assert_eq!(cluster.ctl(0, &["member", "list"]).lines().count(), 3);
     assert_eq!(registry.members().len(), 3);
     let log = cluster.log(2);
@@ -174,7 +174,7 @@ fn bootstrap_succeeds_after_restarts_of_a_member_and_of_the_discovery_service() 
     registry.up();
     (0..2).for_each(|at| cluster.wait(at));
     cluster.ctl(0, &["put", "a", "1"]);
-    cluster.wait_equal();
+    cluster.wait_converged();
     assert_eq!(registry.members().len(), 2);
 }
 
@@ -200,7 +200,7 @@ fn members_register_over_tls_and_show_certificates() {
             format!("--discovery-key={}", member.key),
         ]
     };
-    let mut cluster = Cluster::of(&[ours.as_path(); 2], &[]);
+    let mut cluster = Cluster::unstarted(&[ours.as_path(); 2], &[]);
     cluster.nodes[0].flags = flags("missing.pem");
     let log = refused(&mut cluster, 0);
     assert!(
@@ -219,7 +219,7 @@ fn members_register_over_tls_and_show_certificates() {
     (0..2).for_each(|at| cluster.spawn(at));
     (0..2).for_each(|at| cluster.wait(at));
     cluster.ctl(0, &["put", "a", "1"]);
-    cluster.wait_equal();
+    cluster.wait_converged();
     assert_eq!(registry.members().len(), 2);
 }
 
@@ -319,10 +319,10 @@ fn hosts(cluster: &Cluster) -> Vec<Record> {
 
 /// Members find each other by SRV records. Afterwards, these are no longer needed.
 fn found_in_dns(binaries: &[&Path], service: &str, flags: &[&str]) {
-    let mut cluster = Cluster::of(binaries, &[flags, &["--discovery-srv=example.com"]].concat());
+    let mut cluster = Cluster::unstarted(binaries, &[flags, &["--discovery-srv=example.com"]].concat());
     let dns = match Dns::of(&cluster, service) {
         Ok(dns) => dns,
-        Err(why) => return skip::not_permitted(format!("no name server for the members: {why}")),
+        Err(reason) => return skip::not_permitted(format!("no name server for the members: {reason}")),
     };
     for node in &mut cluster.nodes {
         node.namespace = Some(dns.namespace.clone());
@@ -333,7 +333,7 @@ fn found_in_dns(binaries: &[&Path], service: &str, flags: &[&str]) {
     let mut etcdctl = dns.namespace.enter(etcdctl());
     let put = etcdctl.args(["--discovery-srv=example.com", "put", "a", "1"]).output().expect("etcdctl runs");
     assert_eq!(String::from_utf8_lossy(&put.stdout), "OK\n", "{put:?}\n{}", cluster.logs());
-    cluster.wait_equal();
+    cluster.wait_converged();
     let list = cluster.ctl(0, &["member", "list"]);
     assert_eq!(list.lines().count(), binaries.len());
     for node in &cluster.nodes {

@@ -11,82 +11,86 @@ use crate::harness::small_disk::SmallDisk;
 #[test]
 fn leader_with_a_stalled_disk_transfers_leadership() {
     let binary = balsa();
-    let mut cluster = Cluster::of(&[binary.as_path(); 3], &["--slow-disk-handover=500ms"]);
+    let mut cluster = Cluster::unstarted(&[binary.as_path(); 3], &["--slow-disk-handover=500ms"]);
     match SmallDisk::freezable(&cluster.nodes[0].data_dir) {
         Ok(disk) => cluster.nodes[0].disk = Some(disk),
-        Err(why) => return skip::not_permitted(format!("no file system that can be frozen: {why}")),
+        Err(reason) => return skip::not_permitted(format!("no file system that can be frozen: {reason}")),
     }
-    (0..3).for_each(|at| cluster.spawn(at));
-    (0..3).for_each(|at| cluster.wait(at));
-    cluster.lead(0);
+    (0..3).for_each(|member| cluster.spawn(member));
+    (0..3).for_each(|member| cluster.wait(member));
+    cluster.move_leader(0);
     cluster.put_many(0, "before", 50);
 
     cluster.nodes[0].disk.as_ref().expect("a small disk").freeze();
-    let frozen = Instant::now();
+    let frozen_at = Instant::now();
     // The leader only notices the stalled disk when there are writes.
     let written = std::thread::scope(|scope| {
         let writer = scope.spawn(|| cluster.put_many(1, "frozen", 50));
         while cluster.leader() == 0 {
-            assert!(frozen.elapsed() < Duration::from_secs(10), "no leadership transfer\n{}", cluster.logs());
+            assert!(
+                frozen_at.elapsed() < Duration::from_secs(10),
+                "no leadership transfer\n{}",
+                cluster.logs()
+            );
             std::thread::sleep(Duration::from_millis(20));
         }
-        println!("leadership transferred {:.2} s after the disk stalled", frozen.elapsed().as_secs_f64());
+        println!("leadership transferred {:.2} s after the disk stalled", frozen_at.elapsed().as_secs_f64());
         writer.join()
     });
-    written.expect("no failed write");
+    written.expect("writes should succeed during the transfer");
     cluster.put_many(cluster.leader(), "after", 50);
     assert!(cluster.log(0).contains("WAL fsync stalled, transferring leadership"), "{}", cluster.log(0));
     cluster.nodes[0].disk.as_ref().expect("a small disk").thaw();
-    cluster.wait_equal();
+    cluster.wait_converged();
 }
 
-/// Puts long values until a put fails. Returns the number of successful puts.
-fn put_until_it_fails(cluster: &Cluster) -> i64 {
-    let long = "x".repeat(1 << 20);
+/// Puts large values until a put fails. Returns the number of successful puts.
+fn put_until_error(cluster: &Cluster) -> i64 {
+    let value = "x".repeat(1 << 20);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     runtime.block_on(async {
         let endpoint = cluster.nodes[0].ports.endpoint();
         let mut client = etcd_client::Client::connect([endpoint], None).await.expect("a client");
         let mut acknowledged = 0;
-        while client.put(format!("k/{acknowledged}"), long.as_str(), None).await.is_ok() {
+        while client.put(format!("k/{acknowledged}"), value.as_str(), None).await.is_ok() {
             acknowledged += 1;
-            assert!(acknowledged < 1000, "the disk is never full");
+            assert!(acknowledged < 1000, "the disk did not fill up");
         }
         acknowledged
     })
 }
 
-fn assert_ended_without_space(cluster: &mut Cluster, text: &str) {
-    assert_eq!(cluster.ended(0), Some(1), "{}", cluster.log(0));
+fn assert_exits_with_enospc(cluster: &mut Cluster, text: &str) {
+    assert_eq!(cluster.wait_exit(0), Some(1), "{}", cluster.log(0));
     let log = cluster.log(0);
     let last = log.lines().last().unwrap_or_default();
     assert!(last.contains(text) && last.contains("No space left on device"), "{log}");
 }
 
 #[test]
-fn member_without_space_for_its_log_ends_and_keeps_acknowledged_writes() {
+fn member_with_a_full_wal_disk_exits_and_keeps_acknowledged_writes() {
     let binary = balsa();
-    let mut cluster = Cluster::of(&[binary.as_path()], &[]);
-    let log_dir = cluster.dir.path().join("log");
-    match SmallDisk::in_memory(&log_dir) {
+    let mut cluster = Cluster::unstarted(&[binary.as_path()], &[]);
+    let wal_mount = cluster.dir.path().join("log");
+    match SmallDisk::in_memory(&wal_mount) {
         Ok(disk) => cluster.nodes[0].disk = Some(disk),
-        Err(why) => return skip::not_permitted(format!("no small file system: {why}")),
+        Err(reason) => return skip::not_permitted(format!("no small file system: {reason}")),
     }
-    cluster.nodes[0].flags.push(format!("--wal-dir={}/wal", log_dir.display()));
+    cluster.nodes[0].flags.push(format!("--wal-dir={}/wal", wal_mount.display()));
     cluster.restart(0);
     cluster.nodes[0].disk.as_ref().expect("a small disk").fill();
     // The space of the current segment is already allocated, but not that of the next one.
-    let acknowledged = put_until_it_fails(&cluster);
-    assert_ended_without_space(&mut cluster, "failed to save Raft hard state and entries");
+    let acknowledged = put_until_error(&cluster);
+    assert_exits_with_enospc(&mut cluster, "failed to save Raft hard state and entries");
     // The next start fails when it creates a backup of the segment with the incomplete record.
     cluster.spawn(0);
-    assert_ended_without_space(&mut cluster, ".wal.broken");
+    assert_exits_with_enospc(&mut cluster, ".wal.broken");
     cluster.nodes[0].disk.as_ref().expect("a small disk").free();
     cluster.restart(0);
-    let counted = cluster.ctl(0, &["get", "k/", "--prefix", "--count-only", "-w", "fields"]);
-    let counted = counted.lines().find_map(|line| line.strip_prefix("\"Count\" : ")?.parse::<i64>().ok());
-    println!("{acknowledged} long values acknowledged before the disk was full, {counted:?} found");
+    let output = cluster.ctl(0, &["get", "k/", "--prefix", "--count-only", "-w", "fields"]);
+    let count = output.lines().find_map(|line| line.strip_prefix("\"Count\" : ")?.parse::<i64>().ok());
+    println!("{acknowledged} large values acknowledged before the disk was full, {count:?} found");
     // The last write, which was not acknowledged, may have been applied.
-    assert!(counted.is_some_and(|counted| (acknowledged..=acknowledged + 1).contains(&counted)));
+    assert!(count.is_some_and(|count| (acknowledged..=acknowledged + 1).contains(&count)));
     cluster.ctl(0, &["put", "k", "x"]);
 }

@@ -53,8 +53,8 @@ fn wait_versions(cluster: &Cluster, of_cluster: &str, of_storage: &str, target: 
     }
 }
 
-fn assert_refused(answer: Result<String, String>, why: &str) {
-    assert!(answer.as_ref().is_err_and(|error| error.contains(why)), "{answer:?} instead of {why}");
+fn assert_refused(answer: Result<String, String>, reason: &str) {
+    assert!(answer.as_ref().is_err_and(|error| error.contains(reason)), "{answer:?} instead of {reason}");
 }
 
 /// Enables the downgrade, restarts all members with the older version, and waits until the leader has completed it.
@@ -94,6 +94,6 @@ fn cluster_is_downgraded_to_go_etcd_3_5_and_upgraded_again() {
     wait_versions(&cluster, "3.7.0", "3.7.0", "");
     equal_while_writing(&cluster);
     let done = load.finish();
-    cluster.wait_equal();
+    cluster.wait_converged();
     println!("{} writes acknowledged, {} reads: linearizable", done.acknowledged, done.reads);
 }

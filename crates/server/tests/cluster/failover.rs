@@ -48,7 +48,7 @@ fn failover(cluster: &mut Cluster) -> Duration {
         }
     });
     cluster.restart(leader);
-    cluster.wait_equal();
+    cluster.wait_converged();
     taken
 }
 

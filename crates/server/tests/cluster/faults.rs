@@ -94,7 +94,7 @@ const DISK_FAULTS: &[Fault] = &[
     (
         "leader's disk full",
         |c| {
-            c.lead(SMALL);
+            c.move_leader(SMALL);
             fill(c);
         },
         free,
@@ -102,7 +102,7 @@ const DISK_FAULTS: &[Fault] = &[
     (
         "follower's disk full",
         |c| {
-            c.lead(SMALL + 1);
+            c.move_leader(SMALL + 1);
             fill(c);
         },
         free,
@@ -120,7 +120,7 @@ fn fill(cluster: &mut Cluster) {
         // Fails if the leader has ended.
         cluster.ctl_of(&[SMALL + 1], &["put", "long", &long]);
     }
-    assert_eq!(cluster.ended(SMALL), Some(1), "{}", cluster.log(SMALL));
+    assert_eq!(cluster.wait_exit(SMALL), Some(1), "{}", cluster.log(SMALL));
     let log = cluster.log(SMALL);
     let last = log.lines().last().unwrap_or_default();
     assert!(last.contains("\"fatal\"") && last.contains("No space left on device"), "{log}");
@@ -191,7 +191,7 @@ fn cluster_is_linearizable_under_faults() {
     }
     println!("{:.0} s of faults\n{}", start.elapsed().as_secs_f64(), table(&gaps));
     let done = load.finish();
-    cluster.wait_equal();
+    cluster.wait_converged();
     println!("{} writes acknowledged, {} reads: linearizable", done.acknowledged, done.reads);
     assert!(done.acknowledged > 500 && done.reads > 500, "too few operations");
 }

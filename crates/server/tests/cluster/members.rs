@@ -51,14 +51,14 @@ fn change_members(initial_count: usize) {
     cluster.put_many(0, "k", 50);
     let (fourth, fifth) = (join(&mut cluster), join(&mut cluster));
     cluster.put_many(fifth, "l", 50);
-    cluster.wait_equal();
+    cluster.wait_converged();
     assert!(cluster.ctl(fourth, &["get", "l/7"]).contains("value"));
 
     // Removes the leader, which must end. The others continue.
     let leader = cluster.leader();
     let id = cluster.member_id(leader);
     eventually(&cluster, leader, &["member", "remove", &id]);
-    assert_eq!(cluster.ended(leader), Some(0), "{}", cluster.log(leader));
+    assert_eq!(cluster.wait_exit(leader), Some(0), "{}", cluster.log(leader));
     cluster.nodes[leader].left = true;
     let next = cluster.leader();
     cluster.put_many(next, "m", 50);
@@ -71,7 +71,7 @@ fn change_members(initial_count: usize) {
     cluster.nodes[dead].left = true;
     let sixth = join(&mut cluster);
     cluster.put_many(sixth, "n", 50);
-    cluster.wait_equal();
+    cluster.wait_converged();
 
     // Removes several members at the same time.
     let running: Vec<usize> =
@@ -79,11 +79,11 @@ fn change_members(initial_count: usize) {
     running.iter().for_each(|at| cluster.kill(*at));
     // The removed members must end, although the others are not running.
     cluster.spawn(leader);
-    assert_eq!(cluster.ended(leader), Some(0), "{}", cluster.log(leader));
+    assert_eq!(cluster.wait_exit(leader), Some(0), "{}", cluster.log(leader));
     running.iter().for_each(|at| cluster.spawn(*at));
     running.iter().for_each(|at| cluster.wait(*at));
     assert!(cluster.ctl(sixth, &["get", "n/49"]).contains("value"));
-    cluster.wait_equal();
+    cluster.wait_converged();
 }
 
 #[test]
@@ -128,7 +128,7 @@ fn leadership_transfer_does_not_cause_failed_writes() {
         (0..WRITERS).map(start).collect()
     });
     for to in [others[0], others[1], leader] {
-        cluster.lead(to);
+        cluster.move_leader(to);
     }
     // Only clients of the stopped member may notice a planned stop.
     stops[leader].store(true, Ordering::Relaxed);

@@ -14,7 +14,7 @@ fn members_of_a_go_cluster_are_replaced_by_balsa_and_back() {
     replace_all(&mut cluster, &load, &ours, &go.emulation());
     replace_all(&mut cluster, &load, &theirs, &[]);
     let done = load.finish();
-    cluster.wait_equal();
+    cluster.wait_converged();
     println!("{} writes acknowledged, {} reads: linearizable", done.acknowledged, done.reads);
     assert!(done.acknowledged > 500 && done.reads > 500, "too few operations");
 }

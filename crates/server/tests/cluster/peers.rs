@@ -151,7 +151,7 @@ fn forged_streams_do_not_divert_the_messages_of_a_follower() {
     let _older = target.dial_streams(&name);
     cluster.kill(follower);
     cluster.restart(follower);
-    cluster.lead(leader);
+    cluster.move_leader(leader);
     let reconnected = with_forged_streams(&target, &name, || time_puts(&cluster, leader, "reconnected"));
     println!("600 puts: {quiet:?}, with forged streams {attacked:?}, after a restart {reconnected:?}");
     let bound = quiet * 4 + Duration::from_secs(1);

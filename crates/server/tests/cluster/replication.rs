@@ -15,12 +15,12 @@ fn restarted_member_catches_up() {
     for at in 0..3 {
         cluster.ctl(at, &["put", &format!("by-{at}"), "x"]);
     }
-    let before = cluster.wait_equal();
+    let before = cluster.wait_converged();
     let follower = cluster.follower();
     cluster.kill(follower);
     cluster.put_many(cluster.leader(), "more", 200);
     cluster.restart(follower);
-    assert_eq!(cluster.wait_equal(), before + 200);
+    assert_eq!(cluster.wait_converged(), before + 200);
     assert!(
         cluster.ctl(follower, &["get", "more/7"]).contains("value"),
         "a linearizable read at the follower"
@@ -51,7 +51,7 @@ fn new_leader_is_elected_when_the_leader_is_killed() {
     assert_ne!(first, second);
     cluster.ctl(second, &["put", "a", "2"]);
     cluster.restart(first);
-    cluster.wait_equal();
+    cluster.wait_converged();
     assert!(cluster.ctl(first, &["get", "a"]).contains('2'));
     for at in 0..3 {
         assert_eq!(cluster.stop(at), None, "SIGTERM ends it by that signal");
@@ -71,15 +71,15 @@ fn member_that_is_far_behind_receives_a_snapshot() {
     cluster.put_many(leader, "k", 500);
     cluster.ctl(leader, &["compaction", "300"]);
     cluster.restart(follower);
-    cluster.wait_equal();
+    cluster.wait_converged();
     assert!(cluster.log(follower).contains("applied snapshot"), "{}", cluster.log(follower));
     assert!(cluster.log(leader).contains("sent database snapshot"));
     assert!(cluster.ctl(follower, &["get", "k/499"]).contains("value"));
     cluster.put_many(follower, "l", 200);
-    cluster.wait_equal();
+    cluster.wait_converged();
     cluster.kill(follower);
     cluster.restart(follower);
-    cluster.wait_equal();
+    cluster.wait_converged();
 }
 
 #[test]
@@ -96,7 +96,7 @@ fn member_killed_repeatedly_while_it_receives_a_snapshot_catches_up() {
         cluster.kill(follower);
     }
     cluster.restart(follower);
-    cluster.wait_equal();
+    cluster.wait_converged();
     assert!(cluster.log(follower).contains("receiving database snapshot"), "{}", cluster.log(follower));
 }
 
@@ -126,7 +126,7 @@ fn watch_receives_each_event_once_while_its_member_applies_a_snapshot() {
     let revisions = seen.join().expect("every event");
     assert!(revisions.windows(2).all(|pair| pair[1] == pair[0] + 1), "{revisions:?}");
     assert!(cluster.log(follower).contains("applied snapshot"), "{}", cluster.log(follower));
-    cluster.wait_equal();
+    cluster.wait_converged();
 }
 
 /// Returns the revisions of the next `count` events.
@@ -155,7 +155,7 @@ fn member_removed_while_it_was_stopped_ends_after_its_start() {
     let id = cluster.member_id(follower);
     cluster.ctl(cluster.leader(), &["member", "remove", &id]);
     cluster.spawn(follower);
-    assert_eq!(cluster.ended(follower), Some(0));
+    assert_eq!(cluster.wait_exit(follower), Some(0));
     assert!(cluster.log(follower).contains("server has been removed from the cluster"));
     cluster.ctl(cluster.leader(), &["put", "a", "2"]);
 }
@@ -164,7 +164,7 @@ fn member_removed_while_it_was_stopped_ends_after_its_start() {
 fn balsa_and_go_etcd_exchange_snapshots_and_entries() {
     let Some(reference) = reference_or_skip() else { return };
     let (ours, theirs) = (balsa(), reference.etcd.clone());
-    let mut cluster = Cluster::of(&[&theirs, &ours, &ours], &["--snapshot-count=100"]);
+    let mut cluster = Cluster::unstarted(&[&theirs, &ours, &ours], &["--snapshot-count=100"]);
     for node in &mut cluster.nodes[1..] {
         node.flags.push("--snapshot-catchup-entries=50".into());
         node.flags.extend(reference.emulation());
@@ -174,14 +174,14 @@ fn balsa_and_go_etcd_exchange_snapshots_and_entries() {
     for at in 0..3 {
         cluster.ctl(at, &["put", &format!("by-{at}"), "x"]);
     }
-    cluster.wait_equal();
+    cluster.wait_converged();
 
     // Balsa is the leader, and sends a snapshot to Go etcd.
     cluster.kill(0);
     let leader = cluster.leader();
     cluster.put_many(leader, "k", 500);
     cluster.restart(0);
-    cluster.wait_equal();
+    cluster.wait_converged();
     assert!(cluster.log(leader).contains("sent database snapshot"), "{}", cluster.log(leader));
     assert!(cluster.log(0).contains("applied snapshot"), "{}", cluster.log(0));
 
@@ -192,8 +192,8 @@ fn balsa_and_go_etcd_exchange_snapshots_and_entries() {
     cluster.kill(1);
     cluster.put_many(0, "l", 5500);
     cluster.restart(1);
-    cluster.wait_equal();
+    cluster.wait_converged();
     assert!(cluster.log(1).contains("applied snapshot"), "{}", cluster.log(1));
     cluster.put_many(1, "m", 100);
-    cluster.wait_equal();
+    cluster.wait_converged();
 }

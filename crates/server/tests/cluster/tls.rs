@@ -34,7 +34,7 @@ pub fn client_flags(authority: &Authority, member: &Identity, port: u16) -> Vec<
 
 /// Returns a cluster that has not been started, whose members have certificates.
 fn secured(binary: &Path) -> (Cluster, Authority, Identity) {
-    let mut cluster = Cluster::of(&[binary; 3], &[]);
+    let mut cluster = Cluster::unstarted(&[binary; 3], &[]);
     let authority = Authority::new(cluster.dir.path(), "authority");
     let member = authority.issue("member", Usage::Both);
     for node in &mut cluster.nodes {
@@ -81,7 +81,7 @@ fn members_of_a_go_cluster_with_tls_are_replaced_by_balsa_and_back() {
     replace_all(&mut cluster, &load, &ours, &go.emulation());
     replace_all(&mut cluster, &load, &theirs, &[]);
     let done = load.finish();
-    cluster.wait_equal();
+    cluster.wait_converged();
     assert!(done.acknowledged > 500 && done.reads > 500, "too few operations");
 }
 
@@ -107,7 +107,7 @@ fn plain_cluster_becomes_one_with_tls_member_by_member() {
         cluster.restart(at);
     }
     let done = load.finish();
-    cluster.wait_equal();
+    cluster.wait_converged();
     assert!(done.acknowledged > 100, "too few operations");
     let list = cluster.ctl(0, &["member", "list"]);
     assert_eq!(list.matches("https://").count(), 3, "{list}");
@@ -220,7 +220,7 @@ fn certificates_authority_and_revocations_are_renewed_under_load() {
     // Members connect again with the new certificates.
     cluster.kill(0);
     cluster.restart(0);
-    cluster.wait_equal();
+    cluster.wait_converged();
 }
 
 /// Replaces a file atomically.

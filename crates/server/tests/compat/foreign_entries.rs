@@ -279,13 +279,13 @@ fn members_survive_arbitrary_forwarded_proposals() {
         let more = (0..200).map(|_| proposal(&mut random)).collect();
         forward(&cluster, &ids, (follower, leader), more);
         cluster.ctl(follower, &["put", "after", "1"]);
-        cluster.wait_equal();
+        cluster.wait_converged();
         for at in 0..3 {
             assert!(cluster.runs(at), "round {round}: {}", cluster.logs());
         }
         cluster.kill(round % 3);
         cluster.restart(round % 3);
-        cluster.wait_equal();
+        cluster.wait_converged();
     }
     let logs: Vec<_> = (0..3).map(|at| cluster.log(at)).collect();
     assert!(

@@ -185,17 +185,17 @@ async fn compare_run(reference: &Reference, seed: u64, requests: usize) -> usize
         if !newest && method.ends_with("/RoleGrantPermission") {
             continue;
         }
-        let shown = || format!("seed {seed}, request {compared}: {method} {}", shorten(&bytes));
+        let describe = || format!("seed {seed}, request {compared}: {method} {}", shorten(&bytes));
         let answered = connection.try_bytes(method, &bytes).await;
-        let answered = answered.unwrap_or_else(|| panic!("{}: no answer\n{}", shown(), ours.log_tail()));
+        let answered = answered.unwrap_or_else(|| panic!("{}: no answer\n{}", describe(), ours.log_tail()));
         let Some(expected) = call(&go_connection, method, &bytes).await else {
             // Some requests end Go etcd.
-            println!("{}: Go etcd does not answer, Balsa {answered:?}", shown());
+            println!("{}: Go etcd does not answer, Balsa {answered:?}", describe());
             contents(&connection).await;
             return compared;
         };
         let same = |a: &Ended, b: &Ended| a.end.code == b.end.code && (a.end.text == b.end.text || !newest);
-        assert!(same(&answered, &expected), "{}\nBalsa: {answered:?}\nGo: {expected:?}", shown());
+        assert!(same(&answered, &expected), "{}\nBalsa: {answered:?}\nGo: {expected:?}", describe());
     }
     assert_eq!(contents(&connection).await, contents(&go_connection).await, "seed {seed}");
     requests
@@ -297,12 +297,12 @@ fn stay_equal(mut cluster: Cluster, rounds: usize, change: Change, skips: impl F
         });
         // As in etcd, the hash at a revision that was just compacted differs after a restart.
         cluster.ctl(0, &["put", "last", "1"]);
-        cluster.wait_equal();
+        cluster.wait_converged();
         let at = round % 3;
         cluster.kill(at);
         cluster.restart(at);
         cluster.ctl(0, &["put", "last", "2"]);
-        cluster.wait_equal();
+        cluster.wait_converged();
     }
 }
 
@@ -316,7 +316,7 @@ fn three_members_stay_consistent_with_random_requests() {
 fn member_in_a_go_cluster_stays_consistent_with_random_requests() {
     let Some(reference) = reference_or_skip() else { return };
     let (go, ours) = (reference.etcd.as_path(), balsa());
-    let mut cluster = Cluster::of(&[&ours, go, go], &["--bcrypt-cost=4"]);
+    let mut cluster = Cluster::unstarted(&[&ours, go, go], &["--bcrypt-cost=4"]);
     cluster.nodes[0].flags.extend(reference.emulation());
     (0..3).for_each(|at| cluster.spawn(at));
     (0..3).for_each(|at| cluster.wait(at));

@@ -47,7 +47,7 @@ pub struct Cluster {
 impl Cluster {
     /// Starts a member for each binary.
     pub fn start(binaries: &[&Path], flags: &[&str]) -> Cluster {
-        let mut cluster = Cluster::of(binaries, flags);
+        let mut cluster = Cluster::unstarted(binaries, flags);
         (0..binaries.len()).for_each(|at| cluster.spawn(at));
         (0..binaries.len()).for_each(|at| cluster.wait(at));
         cluster
@@ -60,7 +60,7 @@ impl Cluster {
     }
 
     /// Returns a cluster that has not been started.
-    pub fn of(binaries: &[&Path], flags: &[&str]) -> Cluster {
+    pub fn unstarted(binaries: &[&Path], flags: &[&str]) -> Cluster {
         let dir = tempfile::tempdir().expect("a directory");
         let node = |(at, binary): (usize, &&Path)| {
             let ports = Ports::free();
@@ -87,7 +87,7 @@ impl Cluster {
     /// Starts a cluster of Balsa with links that can be disconnected. If possible, the first member has a small disk.
     pub fn linked(count: usize, flags: &[&str]) -> Cluster {
         let binary = balsa();
-        let mut cluster = Cluster::of(&vec![binary.as_path(); count], flags);
+        let mut cluster = Cluster::unstarted(&vec![binary.as_path(); count], flags);
         let links = Links::new(count);
         for (at, node) in cluster.nodes.iter_mut().enumerate() {
             node.peer_port = free_port();
@@ -96,7 +96,7 @@ impl Cluster {
         }
         match SmallDisk::in_memory(&cluster.nodes[0].data_dir) {
             Ok(disk) => cluster.nodes[0].disk = Some(disk),
-            Err(why) => skip::not_permitted(format!("faults of a small disk: {why}")),
+            Err(reason) => skip::not_permitted(format!("faults of a small disk: {reason}")),
         }
         (0..count).for_each(|at| cluster.spawn(at));
         (0..count).for_each(|at| cluster.wait(at));
@@ -185,8 +185,8 @@ impl Cluster {
         self.nodes[at].member.as_mut().is_some_and(|member| matches!(member.child.try_wait(), Ok(None)))
     }
 
-    /// Waits until a member ends by itself. Returns its exit code.
-    pub fn ended(&mut self, at: usize) -> Option<i32> {
+    /// Waits until a member exits by itself. Returns its exit code.
+    pub fn wait_exit(&mut self, at: usize) -> Option<i32> {
         let mut member = self.nodes[at].member.take().expect("a running member");
         let start = Instant::now();
         loop {
@@ -221,7 +221,7 @@ impl Cluster {
     }
 
     /// Transfers leadership to a member.
-    pub fn lead(&self, at: usize) {
+    pub fn move_leader(&self, at: usize) {
         let start = Instant::now();
         loop {
             let leader = self.leader();
@@ -339,7 +339,7 @@ impl Cluster {
     }
 
     /// Waits until all running members have the same data, and returns its revision.
-    pub fn wait_equal(&self) -> i64 {
+    pub fn wait_converged(&self) -> i64 {
         let start = Instant::now();
         loop {
             let running = (0..self.nodes.len()).filter(|at| self.nodes[*at].member.is_some());

@@ -20,7 +20,7 @@ pub fn replace_all(cluster: &mut Cluster, load: &Load, by: &Path, flags: &[Strin
         cluster.nodes[at].binary = by.to_owned();
         cluster.nodes[at].flags = flags.to_vec();
         cluster.restart(at);
-        cluster.lead(at);
+        cluster.move_leader(at);
         std::thread::sleep(settle);
         let gap = load.longest_gap(from);
         let by = by.display();

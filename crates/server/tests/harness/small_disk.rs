@@ -62,8 +62,8 @@ impl SmallDisk {
         assert!(self.fsfreeze("--unfreeze"), "fsfreeze failed");
     }
 
-    fn fsfreeze(&self, how: &str) -> bool {
-        let done = self.namespace.enter("fsfreeze").arg(how).arg(&self.dir).stderr(Stdio::null()).status();
+    fn fsfreeze(&self, flag: &str) -> bool {
+        let done = self.namespace.enter("fsfreeze").arg(flag).arg(&self.dir).stderr(Stdio::null()).status();
         done.is_ok_and(|status| status.success())
     }
 }

@@ -42,14 +42,14 @@ async fn enable_auth(client: &Client) {
 }
 
 /// Returns some fields of a line as text.
-fn shown(line: &Value) -> String {
+fn summary(line: &Value) -> String {
     let fields = ["user", "event", "method", "stage", "key", "range_end", "target_user", "succeeded", "code"];
-    let shown = fields.iter().filter_map(|field| match &line[field] {
+    let summary = fields.iter().filter_map(|field| match &line[field] {
         Value::Null => None,
         Value::String(text) => Some(text.clone()),
         other => Some(other.to_string()),
     });
-    shown.collect::<Vec<_>>().join(" ")
+    summary.collect::<Vec<_>>().join(" ")
 }
 
 #[tokio::test]
@@ -111,9 +111,9 @@ async fn each_request_is_recorded_without_secrets() {
     let end = format!(r#""last-seq":{},"last-hash":"{}""#, report.last.seq, report.last.hash);
     assert!(closed.contains(&end), "{closed}");
     let lines: Vec<Value> = text.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
-    let lines: Vec<(String, Value)> = lines.into_iter().map(|line| (shown(&line), line)).collect();
+    let lines: Vec<(String, Value)> = lines.into_iter().map(|line| (summary(&line), line)).collect();
     let line = |expected: &str| {
-        let found = lines.iter().find(|(shown, _)| shown == expected);
+        let found = lines.iter().find(|(summary, _)| summary == expected);
         &found.unwrap_or_else(|| panic!("no line {expected:?}\n{text}")).1
     };
     for expected in [

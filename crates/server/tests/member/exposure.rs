@@ -39,18 +39,18 @@ async fn secrets_are_not_in_log_and_pages_and_passwords_in_no_file() {
     let client = Client::connect(Options::to([server.ports.endpoint()])).await.expect("a client");
     let login = AuthenticateRequest { name: "root".into(), password: format!("new-{SECRET}") };
     let token = client.fetch_token(login).await.expect("a token").token;
-    let mut shown = server.log();
+    let mut public_text = server.log();
     // The page on which etcd showed logins.
     let logins = "/debug/requests?fam=grpc.Recv.etcdserverpb.Auth&b=0&exp=1";
     for path in [logins, "/debug/events", "/debug/vars", "/debug/pprof/cmdline", "/metrics"] {
-        shown.push_str(&http_get(server.ports.client, path).unwrap_or_default());
+        public_text.push_str(&http_get(server.ports.client, path).unwrap_or_default());
     }
     assert!(
-        shown.contains(r#""method":"etcdserverpb.Auth/Authenticate""#),
-        "slow requests are shown: {shown}"
+        public_text.contains(r#""method":"etcdserverpb.Auth/Authenticate""#),
+        "slow requests are shown: {public_text}"
     );
     for secret in [SECRET, &token, VALUE] {
-        let line = shown.lines().find(|line| line.contains(secret));
+        let line = public_text.lines().find(|line| line.contains(secret));
         assert_eq!(line, None, "{secret}");
     }
     server.signal("TERM");
@@ -87,8 +87,8 @@ fn data_directory_is_only_accessible_to_its_owner_and_others_are_reported() {
     let warning = "check file permission";
     let fresh = Server::start(&dir.path().join("fresh"), &[]);
     fresh.ctl_ok(&["put", "k", "v"]);
-    let shown = fresh.data_dir.display().to_string();
-    let exposed = run(Path::new("find"), &[&shown, "-perm", "/077"], "");
+    let data_path = fresh.data_dir.display().to_string();
+    let exposed = run(Path::new("find"), &[&data_path, "-perm", "/077"], "");
     assert_eq!((exposed.code, String::from_utf8_lossy(&exposed.out).as_ref()), (Some(0), ""));
     assert!(!fresh.log().contains(warning));
 

@@ -118,10 +118,10 @@ fn check_effects(source: Source) {
     let dir = dir.path();
     let metrics = crate::harness::free_port();
     let server = start(dir, source, metrics);
-    let refused = |args: &[&str], input: &str, why: &str| {
+    let refused = |args: &[&str], input: &str, reason: &str| {
         let printed = server.ctl(args, input);
         assert!(
-            printed.code != Some(0) && printed.err.contains(why),
+            printed.code != Some(0) && printed.err.contains(reason),
             "{source:?}: {args:?}: {}",
             printed.err
         );
@@ -297,13 +297,13 @@ fn invalid_initial_cluster_is_refused_before_files_are_written() {
         (format!("{own},b=http://127.0.0.1"), "URL address does not have the form"),
         (format!("{own},b=http://127.0.0.1:1/"), "URL must not contain a path: http://127.0.0.1:1/"),
     ];
-    for (cluster, why) in bad {
+    for (cluster, reason) in bad {
         let (code, _, log) = Server::spawn(&data, ports, &[("initial-cluster", &cluster)]).end();
         let last: serde_json::Value =
             log.lines().last().and_then(|line| serde_json::from_str(line).ok()).expect("a line");
         let error = last["error"].as_str().unwrap_or_default();
         assert_eq!((code, last["msg"].as_str()), (Some(1), Some("discovery failed")), "{log}");
-        assert!(error.starts_with("error setting up initial cluster: ") && error.contains(why), "{error}");
+        assert!(error.starts_with("error setting up initial cluster: ") && error.contains(reason), "{error}");
         assert!(!data.exists(), "the data directory was created for {cluster}");
     }
     Server::spawn(&data, ports, &[]).wait_healthy();

@@ -43,8 +43,8 @@ fn signal_ends_the_process_and_a_restart_has_all_data() {
         server.signal(name);
         let (code, signal, log) = server.end();
         assert_eq!((code, signal), (None, Some(number)), "{log}");
-        let shown = if number == 15 { r#""signal":"terminated""# } else { r#""signal":"interrupt""# };
-        assert!(log.contains(shown), "{log}");
+        let signal_field = if number == 15 { r#""signal":"terminated""# } else { r#""signal":"interrupt""# };
+        assert!(log.contains(signal_field), "{log}");
     }
 }
 

@@ -133,10 +133,10 @@ impl Server {
     }
 
     /// Waits for a line of the log.
-    fn wait(&mut self, what: &str, is_it: impl Fn(&Value) -> bool) -> Value {
+    fn wait(&mut self, what: &str, predicate: impl Fn(&Value) -> bool) -> Value {
         let start = Instant::now();
         loop {
-            if let Some(line) = self.log().into_iter().find(&is_it) {
+            if let Some(line) = self.log().into_iter().find(&predicate) {
                 return line;
             }
             let is_running = self.child.try_wait().expect("the state of the process").is_none();
@@ -206,7 +206,7 @@ impl Server {
     /// Compares connections and log with the rows of `connections.tsv` for this server.
     fn check(&self, name: &str) {
         let mut wrong = String::new();
-        let of_this = |cell: &'static str| match cell.split_once('|') {
+        let for_this_server = |cell: &'static str| match cell.split_once('|') {
             Some((ours, go)) => {
                 if self.is_go {
                     go
@@ -220,7 +220,7 @@ impl Server {
             if server != name {
                 return;
             }
-            let (end, error) = (of_this(end), of_this(error));
+            let (end, error) = (for_this_server(end), for_this_server(error));
             let ended = self.connect(to, args, end);
             let (side, logged) = if error == "-" { Default::default() } else { self.refusal() };
             let is_side = side == if to == "PEER" { "peer endpoint" } else { "client endpoint" };

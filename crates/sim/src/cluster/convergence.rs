@@ -169,7 +169,7 @@ impl World {
     }
 
     fn describe_members(&self) -> String {
-        let shown = |member: &Member| {
+        let describe = |member: &Member| {
             let id = member.identity.member;
             let Some(process) = &member.process else {
                 return format!("\n  m{id} is down: {:?}", member.departure);
@@ -186,7 +186,7 @@ impl World {
                 raft.conf_state().voters
             )
         };
-        self.members.values().map(shown).collect()
+        self.members.values().map(describe).collect()
     }
 
     fn summarize(&mut self) -> Summary {

@@ -413,25 +413,25 @@ impl World {
     }
 
     /// Ends a process that will not restart.
-    pub fn remove_process(&mut self, id: u64, why: Departure) {
+    pub fn remove_process(&mut self, id: u64, reason: Departure) {
         self.watchers.disconnect_all(id);
         if let Some(member) = self.members.get_mut(&id) {
-            member.departure = Some(why);
+            member.departure = Some(reason);
             member.process = None;
         }
     }
 
     /// Handles the exit of a process. It is an error unless a fault was injected.
     pub fn handle_exit(&mut self, id: u64, halt: Halt) -> Result<(), String> {
-        let why = match halt {
+        let reason = match halt {
             Halt::Violation(what) => return Err(format!("member {id}: {what}")),
-            Halt::Exited(why) => why,
+            Halt::Exited(reason) => reason,
         };
         let Some(member) = self.members.get(&id) else { return Ok(()) };
         if !member.disk.has_lost_power() && !member.has_disk_fault {
-            return Err(format!("member {id} exited without a fault: {why}"));
+            return Err(format!("member {id} exited without a fault: {reason}"));
         }
-        self.trace(id, || format!("--- exits: {why}"));
+        self.trace(id, || format!("--- exits: {reason}"));
         self.cut_power(id);
         Ok(())
     }

@@ -10,7 +10,7 @@ use proto::membershippb as mpb;
 use proto::raftpb;
 use store::{ConfChangeContext, Member};
 
-use super::Logged;
+use super::LogEntry;
 
 const KEYS: [&str; 5] = ["a", "b", "c", "d", "e"];
 const ENDS: [&str; 6] = ["", "", "c", "e", "z", "\0"];
@@ -18,14 +18,14 @@ const USERS: [&str; 3] = ["root", "u", "v"];
 const ROLES: [&str; 3] = ["root", "r", "s"];
 
 /// Returns the next entry of a random log.
-pub fn entry(random: &mut Rng) -> Logged {
+pub fn entry(random: &mut Rng) -> LogEntry {
     if random.u64(..12) == 0 {
-        return Logged::Conf(conf_change(random));
+        return LogEntry::Conf(conf_change(random));
     }
     if random.u64(..30) == 0 {
-        return Logged::Normal(bytes::Bytes::new());
+        return LogEntry::Normal(bytes::Bytes::new());
     }
-    Logged::Normal(request(random).encode_to_vec().into())
+    LogEntry::Normal(request(random).encode_to_vec().into())
 }
 
 pub fn request(random: &mut Rng) -> pb::InternalRaftRequest {
@@ -147,10 +147,10 @@ fn conf_change(random: &mut Rng) -> raftpb::ConfChange {
 }
 
 /// Returns the entries that add the first members.
-pub fn first_members() -> Vec<Logged> {
+pub fn initial_members() -> Vec<LogEntry> {
     let added = |id: u64| {
         let member = Member { id, peer_urls: vec![format!("http://first{id}:1")], ..Member::default() };
-        Logged::Conf(raftpb::ConfChange {
+        LogEntry::Conf(raftpb::ConfChange {
             id: Some(0),
             r#type: Some(raftpb::ConfChangeType::ConfChangeAddNode.into()),
             node_id: Some(id),

@@ -16,7 +16,7 @@ use store::{ConfChangeOutcome, Entry, Options, Outcome, Store};
 
 /// A committed normal entry or conf change.
 #[derive(Clone, Debug)]
-pub enum Logged {
+pub enum LogEntry {
     Normal(Bytes),
     Conf(raftpb::ConfChange),
 }
@@ -52,7 +52,7 @@ pub struct Machine {
     pub disk: MemDisk,
     pub options: Options,
     pub store: Option<Store>,
-    pub log: Vec<Logged>,
+    pub log: Vec<LogEntry>,
     pub term: u64,
 }
 
@@ -69,7 +69,7 @@ impl Machine {
 
     /// Appends an entry to the log and applies it.
     pub fn apply(&mut self, data: Bytes, needs_reply: bool) -> Outcome {
-        self.log.push(Logged::Normal(data.clone()));
+        self.log.push(LogEntry::Normal(data.clone()));
         let (index, term) = (self.log.len() as u64, self.term);
         self.store().apply(Entry { index, term, data: &data }, |_| needs_reply)
     }
@@ -79,7 +79,7 @@ impl Machine {
     }
 
     pub fn conf_change(&mut self, change: &raftpb::ConfChange) -> ConfChangeOutcome {
-        self.log.push(Logged::Conf(change.clone()));
+        self.log.push(LogEntry::Conf(change.clone()));
         let (index, term) = (self.log.len() as u64, self.term);
         self.store().apply_conf_change(index, term, change)
     }
@@ -94,14 +94,14 @@ impl Machine {
 }
 
 /// Replays the whole log, as at startup.
-pub fn replay(store: &mut Store, log: &[Logged], term: u64) {
+pub fn replay(store: &mut Store, log: &[LogEntry], term: u64) {
     for (i, logged) in log.iter().enumerate() {
         let index = i as u64 + 1;
         match logged {
-            Logged::Normal(data) => {
+            LogEntry::Normal(data) => {
                 store.apply(Entry { index, term, data }, |_| false);
             }
-            Logged::Conf(change) => {
+            LogEntry::Conf(change) => {
                 store.apply_conf_change(index, term, change);
             }
         }
@@ -124,7 +124,7 @@ pub fn contents(store: &Store) -> Vec<String> {
 }
 
 /// Formats the state that readers see.
-pub fn visible(store: &Store) -> String {
+pub fn visible_state(store: &Store) -> String {
     let reader = store.reader();
     let leases: Vec<_> = reader.leases().into_iter().map(|l| (l, reader.lease_keys(l.id))).collect();
     // A restart forgets the hashes of compactions, as in etcd.

@@ -9,10 +9,10 @@ const UNKNOWN: &str = "tls: failed to verify certificate: x509: certificate sign
 
 #[tokio::test]
 async fn client_certificate_is_optional_without_ca_and_client_cert_auth() {
-    let folder = Folder::new();
-    let own = folder.issue("alice", |_| {});
-    for client in [folder.client(None), folder.client(Some(own))] {
-        let session = open(&acceptor(&folder.server()), &connector(&client), "localhost").await;
+    let pki = TestPki::new();
+    let own = pki.issue("alice", |_| {});
+    for client in [pki.client(None), pki.client(Some(own))] {
+        let session = open(&acceptor(&pki.server()), &connector(&client), "localhost").await;
         assert_eq!(session.server, Ok(None));
         assert!(session.client.is_ok());
     }
@@ -20,42 +20,42 @@ async fn client_certificate_is_optional_without_ca_and_client_cert_auth() {
 
 #[tokio::test]
 async fn client_certificate_is_required_with_a_trusted_ca() {
-    let folder = Folder::new();
-    let acceptor = acceptor(&folder.strict_server());
-    let session = open(&acceptor, &connector(&folder.client(None)), "localhost").await;
+    let pki = TestPki::new();
+    let acceptor = acceptor(&pki.mtls_server());
+    let session = open(&acceptor, &connector(&pki.client(None)), "localhost").await;
     assert_eq!(session.rejection(), "tls: client didn't provide a certificate");
     assert_eq!(session.client_error(), "remote error: tls: certificate required");
-    let alice = folder.issue("alice", |params| params.serial_number = serial(0x0a0b));
-    let session = open(&acceptor, &connector(&folder.client(Some(alice))), "localhost").await;
+    let alice = pki.issue("alice", |params| params.serial_number = serial(0x0a0b));
+    let session = open(&acceptor, &connector(&pki.client(Some(alice))), "localhost").await;
     let certificate = session.server.unwrap().unwrap();
     assert_eq!((certificate.common_name.as_str(), certificate.serial.as_str()), ("alice", "0a0b"));
 }
 
 #[tokio::test]
 async fn client_cert_auth_without_ca_trusts_the_cas_of_the_system() {
-    let folder = Folder::new();
-    let files = Files { client_cert_auth: true, ..folder.server() };
-    let alice = folder.issue("alice", |_| {});
-    let session = open(&acceptor(&files), &connector(&folder.client(Some(alice))), "localhost").await;
+    let pki = TestPki::new();
+    let files = Files { client_cert_auth: true, ..pki.server() };
+    let alice = pki.issue("alice", |_| {});
+    let session = open(&acceptor(&files), &connector(&pki.client(Some(alice))), "localhost").await;
     assert_eq!(session.rejection(), UNKNOWN);
 }
 
 #[tokio::test]
 async fn empty_ca_file_trusts_no_certificate() {
-    let folder = Folder::new();
-    let files = Files { trusted_ca_file: folder.write("empty.pem", ""), ..folder.server() };
-    let alice = folder.issue("alice", |_| {});
-    let session = open(&acceptor(&files), &connector(&folder.client(Some(alice))), "localhost").await;
+    let pki = TestPki::new();
+    let files = Files { trusted_ca_file: pki.write("empty.pem", ""), ..pki.server() };
+    let alice = pki.issue("alice", |_| {});
+    let session = open(&acceptor(&files), &connector(&pki.client(Some(alice))), "localhost").await;
     assert_eq!(session.rejection(), UNKNOWN);
     assert_eq!(session.client_error(), "remote error: tls: unknown certificate authority");
 }
 
 #[tokio::test]
 async fn error_mentions_a_ca_with_the_same_name_and_another_key() {
-    let (folder, other) = (Folder::new(), Folder::new());
+    let (pki, other) = (TestPki::new(), TestPki::new());
     let mallory = other.issue("mallory", |_| {});
-    let client = folder.client(Some(mallory));
-    let session = open(&acceptor(&folder.strict_server()), &connector(&client), "localhost").await;
+    let client = pki.client(Some(mallory));
+    let session = open(&acceptor(&pki.mtls_server()), &connector(&client), "localhost").await;
     let hint = "(possibly because of \"x509: ECDSA verification failure\" while trying to verify candidate authority \
                 certificate \"test CA\")";
     assert_eq!(session.rejection(), format!("{UNKNOWN} {hint}"));
@@ -63,26 +63,26 @@ async fn error_mentions_a_ca_with_the_same_name_and_another_key() {
 
 #[tokio::test]
 async fn expired_and_early_certificates_are_refused() {
-    let folder = Folder::new();
-    let acceptor = acceptor(&folder.strict_server());
-    let old = folder.issue("old", |params| params.not_after = days_from_now(-1).into());
-    let session = open(&acceptor, &connector(&folder.client(Some(old))), "localhost").await;
+    let pki = TestPki::new();
+    let acceptor = acceptor(&pki.mtls_server());
+    let old = pki.issue("old", |params| params.not_after = days_from_now(-1).into());
+    let session = open(&acceptor, &connector(&pki.client(Some(old))), "localhost").await;
     let start = "tls: failed to verify certificate: x509: certificate has expired or is not yet valid: current time 2";
     assert!(session.rejection().starts_with(start), "{}", session.rejection());
     assert!(session.rejection().contains("Z is after 2"), "{}", session.rejection());
     assert_eq!(session.client_error(), "remote error: tls: expired certificate");
-    let early = folder.issue("early", |params| params.not_before = days_from_now(1).into());
-    let session = open(&acceptor, &connector(&folder.client(Some(early))), "localhost").await;
+    let early = pki.issue("early", |params| params.not_before = days_from_now(1).into());
+    let session = open(&acceptor, &connector(&pki.client(Some(early))), "localhost").await;
     assert!(session.rejection().contains("Z is before 2"), "{}", session.rejection());
 }
 
 #[tokio::test]
 async fn certificate_for_servers_only_is_refused() {
-    let folder = Folder::new();
+    let pki = TestPki::new();
     let server =
-        folder.issue("s", |params| params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth]);
+        pki.issue("s", |params| params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth]);
     let session =
-        open(&acceptor(&folder.strict_server()), &connector(&folder.client(Some(server))), "localhost").await;
+        open(&acceptor(&pki.mtls_server()), &connector(&pki.client(Some(server))), "localhost").await;
     let text = "tls: failed to verify certificate: x509: certificate specifies an incompatible key usage";
     assert_eq!(session.rejection(), text);
     assert_eq!(session.client_error(), "remote error: tls: bad certificate");
@@ -90,14 +90,14 @@ async fn certificate_for_servers_only_is_refused() {
 
 #[tokio::test]
 async fn allow_lists_compare_common_name_and_host_names() {
-    let folder = Folder::new();
-    let alice = folder.issue("alice", |_| {});
-    let client = connector(&folder.client(Some(alice)));
+    let pki = TestPki::new();
+    let alice = pki.issue("alice", |_| {});
+    let client = connector(&pki.client(Some(alice)));
     let by_name = |names: &[&str]| Files {
         allowed_cn: names.iter().map(ToString::to_string).collect(),
-        ..folder.strict_server()
+        ..pki.mtls_server()
     };
-    let by_host = |name: &str| Files { allowed_hostname: vec![name.into()], ..folder.strict_server() };
+    let by_host = |name: &str| Files { allowed_hostname: vec![name.into()], ..pki.mtls_server() };
     for files in [by_name(&["bob", "alice"]), by_host("localhost"), by_host("127.0.0.1")] {
         assert!(open(&acceptor(&files), &client, "localhost").await.server.is_ok());
     }
@@ -112,10 +112,10 @@ async fn allow_lists_compare_common_name_and_host_names() {
 
 #[tokio::test]
 async fn version_1_certificate_of_a_trusted_ca_is_accepted() {
-    let folder = Folder::new();
-    let files = Files { trusted_ca_file: testdata("ca.pem"), ..folder.server() };
+    let pki = TestPki::new();
+    let files = Files { trusted_ca_file: testdata("ca.pem"), ..pki.server() };
     let alice = Pair { cert: testdata("version1.pem"), key: testdata("version1.key") };
-    let client = folder.client(Some(alice));
+    let client = pki.client(Some(alice));
     for max_version in ["TLS1.2", "TLS1.3"] {
         let limits = Protocols { max_version: max_version.into(), ..Protocols::default() };
         let client = Connector::new(&client, &limits, &["h2"]).unwrap();
@@ -123,42 +123,41 @@ async fn version_1_certificate_of_a_trusted_ca_is_accepted() {
         assert_eq!(session.server.unwrap().unwrap().common_name, "alice");
     }
     let client = connector(&client);
-    let session = open(&acceptor(&folder.strict_server()), &client, "localhost").await;
+    let session = open(&acceptor(&pki.mtls_server()), &client, "localhost").await;
     assert!(session.rejection().starts_with(UNKNOWN), "{}", session.rejection());
 }
 
 #[tokio::test]
 async fn trusted_certificate_is_accepted_but_cannot_issue_others_unless_it_is_a_ca() {
-    let folder = Folder::new();
+    let pki = TestPki::new();
     let key = KeyPair::generate().unwrap();
     let mut params = CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
     params.distinguished_name.push(DnType::CommonName, "own");
     let own = params.self_signed(&key).unwrap();
-    let pair =
-        Pair { cert: folder.write("own.pem", own.pem()), key: folder.write("own.key", key.serialize_pem()) };
-    let files = Files { trusted_ca_file: pair.cert.clone(), ..folder.server() };
-    let session = open(&acceptor(&files), &connector(&folder.client(Some(pair))), "localhost").await;
+    let pair = Pair { cert: pki.write("own.pem", own.pem()), key: pki.write("own.key", key.serialize_pem()) };
+    let files = Files { trusted_ca_file: pair.cert.clone(), ..pki.server() };
+    let session = open(&acceptor(&files), &connector(&pki.client(Some(pair))), "localhost").await;
     assert_eq!(session.server.unwrap().unwrap().common_name, "own");
 
     let issuer = rcgen::Issuer::from_params(&params, &key);
     let forged_key = KeyPair::generate().unwrap();
     let forged =
         CertificateParams::new(vec!["localhost".to_owned()]).unwrap().signed_by(&forged_key, &issuer);
-    let cert = folder.write("forged.pem", forged.unwrap().pem());
-    let forged = Pair { cert, key: folder.write("forged.key", forged_key.serialize_pem()) };
-    let session = open(&acceptor(&files), &connector(&folder.client(Some(forged))), "localhost").await;
+    let cert = pki.write("forged.pem", forged.unwrap().pem());
+    let forged = Pair { cert, key: pki.write("forged.key", forged_key.serialize_pem()) };
+    let session = open(&acceptor(&files), &connector(&pki.client(Some(forged))), "localhost").await;
     assert!(session.rejection().starts_with(UNKNOWN), "{}", session.rejection());
 }
 
 #[tokio::test]
 async fn self_signed_ca_certificate_works_as_server_certificate() {
-    let folder = Folder::new();
+    let pki = TestPki::new();
     let key = KeyPair::generate().unwrap();
     let mut params = CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let certificate = params.self_signed(&key).unwrap();
-    let cert_file = folder.write("own.pem", certificate.pem());
-    let key_file = folder.write("own.key", key.serialize_pem());
+    let cert_file = pki.write("own.pem", certificate.pem());
+    let key_file = pki.write("own.key", key.serialize_pem());
     let files = Files { cert_file: cert_file.clone(), key_file, ..Files::default() };
     let client = ClientFiles { ca_file: cert_file, ..ClientFiles::default() };
     let session = open(&acceptor(&files), &connector(&client), "localhost").await;
@@ -167,9 +166,9 @@ async fn self_signed_ca_certificate_works_as_server_certificate() {
 
 #[tokio::test]
 async fn server_certificate_must_be_valid_for_the_host() {
-    let folder = Folder::new();
-    let acceptor = acceptor(&folder.server());
-    let client = connector(&folder.client(None));
+    let pki = TestPki::new();
+    let acceptor = acceptor(&pki.server());
+    let client = connector(&pki.client(None));
     for host in ["localhost", "LOCALHOST.", "127.0.0.1"] {
         assert_eq!(open(&acceptor, &client, host).await.client.map(drop), Ok(()), "{host}");
     }
@@ -179,7 +178,7 @@ async fn server_certificate_must_be_valid_for_the_host() {
     assert_eq!(session.rejection(), "remote error: tls: bad certificate");
     let session = open(&acceptor, &client, "example.com").await;
     assert_eq!(session.client_error(), format!("{failed} localhost, not example.com"));
-    let named = ClientFiles { server_name: Some("localhost".into()), ..folder.client(None) };
+    let named = ClientFiles { server_name: Some("localhost".into()), ..pki.client(None) };
     assert!(open(&acceptor, &connector(&named), "example.com").await.client.is_ok());
     let unverified = ClientFiles { skip_verify: true, ..ClientFiles::default() };
     assert!(open(&acceptor, &connector(&unverified), "example.com").await.client.is_ok());
@@ -187,30 +186,28 @@ async fn server_certificate_must_be_valid_for_the_host() {
 
 #[tokio::test]
 async fn server_of_another_ca_is_refused() {
-    let (folder, other) = (Folder::new(), Folder::new());
-    let session = open(&acceptor(&other.server()), &connector(&folder.client(None)), "localhost").await;
+    let (pki, other) = (TestPki::new(), TestPki::new());
+    let session = open(&acceptor(&other.server()), &connector(&pki.client(None)), "localhost").await;
     assert!(session.client_error().starts_with(UNKNOWN), "{}", session.client_error());
     assert_eq!(session.rejection(), "remote error: tls: unknown certificate authority");
 }
 
 #[tokio::test]
 async fn chain_through_an_intermediate_is_accepted() {
-    let folder = Folder::new();
+    let pki = TestPki::new();
     let ca_key = KeyPair::generate().unwrap();
     let mut ca = CertificateParams::default();
     ca.distinguished_name.push(DnType::CommonName, "intermediate");
     ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let intermediate = ca.signed_by(&ca_key, folder.authority()).unwrap();
+    let intermediate = ca.signed_by(&ca_key, pki.authority()).unwrap();
     let key = KeyPair::generate().unwrap();
     let mut params = CertificateParams::default();
     params.distinguished_name.push(DnType::CommonName, "alice");
     let leaf = params.signed_by(&key, &rcgen::Issuer::new(ca, ca_key)).unwrap();
-    let key = folder.write("alice.key", key.serialize_pem());
+    let key = pki.write("alice.key", key.serialize_pem());
     let accept = async |chain: String| {
-        let alice = Pair { cert: folder.write("alice.pem", chain), key: key.clone() };
-        open(&acceptor(&folder.strict_server()), &connector(&folder.client(Some(alice))), "localhost")
-            .await
-            .server
+        let alice = Pair { cert: pki.write("alice.pem", chain), key: key.clone() };
+        open(&acceptor(&pki.mtls_server()), &connector(&pki.client(Some(alice))), "localhost").await.server
     };
     let certificate = accept(format!("{}{}", leaf.pem(), intermediate.pem())).await.unwrap().unwrap();
     assert_eq!(certificate.common_name, "alice");
@@ -219,9 +216,9 @@ async fn chain_through_an_intermediate_is_accepted() {
 
 #[tokio::test]
 async fn ca_with_a_short_rsa_key_is_refused() {
-    let folder = Folder::new();
+    let pki = TestPki::new();
     let text = tls::Acceptor::new(
-        &Files { trusted_ca_file: testdata("rsa1024.pem"), ..folder.server() },
+        &Files { trusted_ca_file: testdata("rsa1024.pem"), ..pki.server() },
         &Protocols::default(),
         tls::Role::Client,
     );
@@ -231,7 +228,7 @@ async fn ca_with_a_short_rsa_key_is_refused() {
 
 #[tokio::test]
 async fn certificate_of_an_expired_ca_is_refused_until_the_ca_is_renewed() {
-    let folder = Folder::new();
+    let pki = TestPki::new();
     let key = KeyPair::generate().unwrap();
     let authority = |last_day: i64| {
         let mut params = CertificateParams::default();
@@ -246,12 +243,12 @@ async fn certificate_of_an_expired_ca_is_refused_until_the_ca_is_renewed() {
         let own = KeyPair::generate().unwrap();
         let mut params = CertificateParams::default();
         params.is_ca = is_ca;
-        let cert = folder.write("alice.pem", params.signed_by(&own, &expired).unwrap().pem());
-        let alice = Pair { cert, key: folder.write("alice.key", own.serialize_pem()) };
-        let client = connector(&folder.client(Some(alice)));
+        let cert = pki.write("alice.pem", params.signed_by(&own, &expired).unwrap().pem());
+        let alice = Pair { cert, key: pki.write("alice.key", own.serialize_pem()) };
+        let client = connector(&pki.client(Some(alice)));
         let server = |cas: String| {
-            let trusted_ca_file = folder.write("client-ca.pem", cas);
-            acceptor(&Files { trusted_ca_file, ..folder.server() })
+            let trusted_ca_file = pki.write("client-ca.pem", cas);
+            acceptor(&Files { trusted_ca_file, ..pki.server() })
         };
         let session = open(&server(expired.pem()), &client, "localhost").await;
         let start = "tls: failed to verify certificate: x509: certificate has expired or is not yet valid: current time 2";

@@ -25,34 +25,34 @@ fn run<F: Future>(future: F) -> F::Output {
 
 /// Sends bytes to a listener and closes the connection.
 async fn send(acceptor: &Acceptor, bytes: &[u8]) {
-    let (near, mut far) = tokio::io::duplex(64 * 1024);
-    let server = acceptor.accept(near, None);
+    let (server_io, mut client_io) = tokio::io::duplex(64 * 1024);
+    let server = acceptor.accept(server_io, None);
     let client = async {
-        let _ = far.write_all(bytes).await;
-        let _ = far.shutdown().await;
-        let _ = far.read_to_end(&mut Vec::new()).await;
+        let _ = client_io.write_all(bytes).await;
+        let _ = client_io.shutdown().await;
+        let _ = client_io.read_to_end(&mut Vec::new()).await;
     };
     let (result, ()) = tokio::join!(server, client);
     assert!(result.is_err());
 }
 
 /// Returns the first bytes of a client.
-async fn client_hello(folder: &Folder) -> Vec<u8> {
-    let (near, mut far) = tokio::io::duplex(64 * 1024);
-    let connector = connector(&folder.client(None));
+async fn client_hello(pki: &TestPki) -> Vec<u8> {
+    let (client_io, mut server_io) = tokio::io::duplex(64 * 1024);
+    let connector = connector(&pki.client(None));
     let mut hello = Vec::new();
     tokio::select! {
-        _ = connector.connect(near, "localhost") => {}
-        _ = far.read_buf(&mut hello) => {}
+        _ = connector.connect(client_io, "localhost") => {}
+        _ = server_io.read_buf(&mut hello) => {}
     }
     hello
 }
 
 #[test]
 fn listener_does_not_panic_on_any_first_bytes() {
-    let folder = Folder::new();
-    let acceptor = acceptor(&folder.strict_server());
-    let hello = run(client_hello(&folder));
+    let pki = TestPki::new();
+    let acceptor = acceptor(&pki.mtls_server());
+    let hello = run(client_hello(&pki));
     assert_eq!(hello[0], 22);
     let random = (any::<bool>(), prop::collection::vec(any::<u8>(), 0..600));
     proptest!(|((tls, random) in random, damage in damage(), end in 0.0..1.0)| {
@@ -70,22 +70,22 @@ fn listener_does_not_panic_on_any_first_bytes() {
 
 #[test]
 fn damaged_files_do_not_cause_a_panic() {
-    let folder = Folder::new();
-    let files = Files { ..folder.strict_server() };
+    let pki = TestPki::new();
+    let files = Files { ..pki.mtls_server() };
     let read = |path: &str| pem::parse(std::fs::read(path).unwrap()).unwrap();
     let (cert, key) = (read(&files.cert_file), read(&files.key_file));
-    let alice = connector(&folder.client(Some(folder.issue("alice", |_| {}))));
+    let alice = connector(&pki.client(Some(pki.issue("alice", |_| {}))));
     proptest!(ProptestConfig::with_cases(200), |(damage in damage(), kind in 0..4)| {
         let write = |name: &str, block: &pem::Pem| {
             let contents = damaged(block.contents().to_vec(), &damage);
-            folder.write(name, pem::encode(&pem::Pem::new(block.tag(), contents)))
+            pki.write(name, pem::encode(&pem::Pem::new(block.tag(), contents)))
         };
         let mut files = files.clone();
         match kind {
             0 => files.cert_file = write("damaged.pem", &cert),
             1 => files.key_file = write("damaged.pem", &key),
             2 => files.trusted_ca_file = write("damaged.pem", &cert),
-            _ => files.crl_file = folder.write("damaged.pem", damaged(std::fs::read(&files.cert_file).unwrap(), &damage)),
+            _ => files.crl_file = pki.write("damaged.pem", damaged(std::fs::read(&files.cert_file).unwrap(), &damage)),
         }
         let _ = tls::certificates(&files);
         let _ = Connector::new(&(&files).into(), &Protocols::default(), &[]);

@@ -19,12 +19,12 @@ fn pair(cert: &str, key: &str) -> String {
 
 #[test]
 fn errors_for_invalid_key_pairs_are_those_of_go() {
-    let folder = Folder::new();
-    let (a, b) = (folder.issue("a", |_| {}), folder.issue("b", |_| {}));
+    let pki = TestPki::new();
+    let (a, b) = (pki.issue("a", |_| {}), pki.issue("b", |_| {}));
     let (cert, key) = (a.cert.as_str(), a.key.as_str());
-    let empty = folder.write("empty", "");
-    let der = folder.write("der", [0x30, 0x82, 1, 0, 0x30]);
-    let missing = folder.path("missing");
+    let empty = pki.write("empty", "");
+    let der = pki.write("der", [0x30, 0x82, 1, 0, 0x30]);
+    let missing = pki.path("missing");
     let rsa = testdata("pkcs1.pem");
     let cases = [
         (pair(cert, ""), format!("KeyFile and CertFile must both be present[key: , cert: {cert}]")),
@@ -53,27 +53,27 @@ fn errors_for_invalid_key_pairs_are_those_of_go() {
 
 #[test]
 fn chain_must_begin_with_the_leaf() {
-    let folder = Folder::new();
-    let own = folder.issue("own", |_| {});
+    let pki = TestPki::new();
+    let own = pki.issue("own", |_| {});
     let leaf = std::fs::read_to_string(&own.cert).unwrap();
-    let ca = folder.authority().pem();
-    assert_eq!(pair(&folder.write("good", format!("{leaf}{ca}")), &own.key), "accepted");
+    let ca = pki.authority().pem();
+    assert_eq!(pair(&pki.write("good", format!("{leaf}{ca}")), &own.key), "accepted");
     let text = "tls: private key does not match public key";
-    assert_eq!(pair(&folder.write("bad", format!("{ca}{leaf}")), &own.key), text);
+    assert_eq!(pair(&pki.write("bad", format!("{ca}{leaf}")), &own.key), text);
 }
 
 #[test]
 fn all_formats_of_private_keys_are_accepted() {
-    let folder = Folder::new();
+    let pki = TestPki::new();
     assert_eq!(pair(&testdata("pkcs1.pem"), &testdata("pkcs1.key")), "accepted");
     // This file begins with a block "EC PARAMETERS".
     assert_eq!(pair(&testdata("version1.pem"), &testdata("version1.key")), "accepted");
-    let own = folder.issue("own", |_| {});
+    let own = pki.issue("own", |_| {});
     let (cert, key) =
         (std::fs::read_to_string(&own.cert).unwrap(), std::fs::read_to_string(&own.key).unwrap());
-    let both = folder.write("both", format!("{key}{cert}"));
+    let both = pki.write("both", format!("{key}{cert}"));
     assert_eq!(pair(&both, &both), "accepted");
-    let mislabelled = folder.write("mislabelled", key.replace("PRIVATE KEY", "RSA PRIVATE KEY"));
+    let mislabelled = pki.write("mislabelled", key.replace("PRIVATE KEY", "RSA PRIVATE KEY"));
     assert_eq!(pair(&own.cert, &mislabelled), "accepted");
 }
 
@@ -85,24 +85,24 @@ fn short_rsa_key_is_refused_with_advice() {
 
 #[test]
 fn private_key_as_ca_file_is_refused() {
-    let folder = Folder::new();
-    let files = folder.server();
+    let pki = TestPki::new();
+    let files = pki.server();
     let key = files.key_file.clone();
     assert_eq!(start(&Files { trusted_ca_file: key, ..files }), "x509: malformed tbs certificate");
 }
 
 #[tokio::test]
 async fn damaged_block_of_the_ca_file_does_not_hide_the_others() {
-    let folder = Folder::new();
-    let client = connector(&folder.client(Some(folder.issue("alice", |_| {}))));
-    let valid = folder.authority().pem();
+    let pki = TestPki::new();
+    let client = connector(&pki.client(Some(pki.issue("alice", |_| {}))));
+    let valid = pki.authority().pem();
     let (damaged, truncated) = (valid.replacen("MII", "M!I", 1), &valid[..valid.len() / 2]);
     let texts = [format!("{damaged}{valid}"), format!("{truncated}\n{valid}"), format!("{valid}{truncated}")];
     for text in texts {
-        let files = Files { trusted_ca_file: folder.write("client-ca.pem", text), ..folder.server() };
+        let files = Files { trusted_ca_file: pki.write("client-ca.pem", text), ..pki.server() };
         assert!(open(&acceptor(&files), &client, "localhost").await.server.is_ok());
     }
-    let files = Files { trusted_ca_file: folder.write("client-ca.pem", damaged), ..folder.server() };
+    let files = Files { trusted_ca_file: pki.write("client-ca.pem", damaged), ..pki.server() };
     let expected =
         format!("x509: every PEM block in {} is damaged; replace the CA file", files.trusted_ca_file);
     assert_eq!(start(&files), expected);
@@ -110,46 +110,46 @@ async fn damaged_block_of_the_ca_file_does_not_hide_the_others() {
 
 #[test]
 fn mutually_exclusive_settings_are_refused() {
-    let folder = Folder::new();
+    let pki = TestPki::new();
     let files =
-        Files { allowed_cn: vec!["alice".into()], allowed_hostname: vec!["x".into()], ..folder.server() };
+        Files { allowed_cn: vec!["alice".into()], allowed_hostname: vec!["x".into()], ..pki.server() };
     let text = "AllowedCNs and AllowedHostnames are mutually exclusive (cns=[\"alice\"], hostnames=[\"x\"])";
     assert_eq!(start(&files), text);
-    let files = Files { client_cert_file: "c".into(), ..folder.server() };
+    let files = Files { client_cert_file: "c".into(), ..pki.server() };
     let text = "ClientKeyFile and ClientCertFile must both be present or both absent: key: , cert: c]";
     assert_eq!(start(&files), text);
 }
 
 #[test]
 fn connector_refuses_invalid_files() {
-    let folder = Folder::new();
+    let pki = TestPki::new();
     let refusal =
         |files| Connector::new(&files, &Protocols::default(), &[]).err().map(|error| error.to_string());
-    let mut files = folder.client(None);
+    let mut files = pki.client(None);
     files.cert_file = "c".into();
     assert_eq!(refusal(files).unwrap(), "KeyFile and CertFile must both be present[key: , cert: c]");
-    let mut files = folder.client(None);
-    files.ca_file = folder.path("missing");
+    let mut files = pki.client(None);
+    files.ca_file = pki.path("missing");
     let text = format!("open {}: no such file or directory", files.ca_file);
     assert_eq!(refusal(files).unwrap(), text);
 }
 
 #[tokio::test]
 async fn changed_certificate_is_used_for_the_next_handshake() {
-    let folder = Folder::new();
-    let files = folder.server();
+    let pki = TestPki::new();
+    let files = pki.server();
     let acceptor = acceptor(&files);
-    let client = connector(&folder.client(None));
+    let client = connector(&pki.client(None));
     assert!(open(&acceptor, &client, "localhost").await.client.is_ok());
 
-    let renewed = folder.issue("server", |params| params.subject_alt_names.truncate(1));
+    let renewed = pki.issue("server", |params| params.subject_alt_names.truncate(1));
     assert_eq!(renewed.cert, files.cert_file);
     let session = open(&acceptor, &client, "127.0.0.1").await;
     assert!(session.client_error().contains("doesn't contain any IP SANs"), "{}", session.client_error());
 
     let key = std::fs::read(&files.key_file).unwrap();
     std::fs::remove_file(&files.key_file).unwrap();
-    tokio::time::sleep(REPLACED).await;
+    tokio::time::sleep(PAST_GRACE_PERIOD).await;
     let session = open(&acceptor, &client, "localhost").await;
     assert_eq!(session.rejection(), format!("open {}: no such file or directory", files.key_file));
     assert_eq!(session.client_error(), "remote error: tls: internal error");
@@ -160,16 +160,16 @@ async fn changed_certificate_is_used_for_the_next_handshake() {
 
 #[tokio::test]
 async fn changed_ca_file_is_used_by_server_and_client() {
-    let (folder, other) = (Folder::new(), Folder::new());
-    let files = folder.strict_server();
+    let (pki, other) = (TestPki::new(), TestPki::new());
+    let files = pki.mtls_server();
     let acceptor = acceptor(&files);
     let alice = other.issue("alice", |_| {});
-    let client = connector(&folder.client(Some(alice)));
+    let client = connector(&pki.client(Some(alice)));
     assert!(open(&acceptor, &client, "localhost").await.server.is_err());
     tokio::time::sleep(Duration::from_millis(60)).await;
     assert!(open(&acceptor, &client, "localhost").await.server.is_err());
     // Server and client use the same CA file.
-    let both = format!("{}{}", folder.authority().pem(), other.authority().pem());
+    let both = format!("{}{}", pki.authority().pem(), other.authority().pem());
     std::fs::write(&files.trusted_ca_file, both).unwrap();
     assert!(open(&acceptor, &client, "localhost").await.server.is_ok());
     std::fs::write(&files.trusted_ca_file, other.authority().pem()).unwrap();
@@ -179,12 +179,12 @@ async fn changed_ca_file_is_used_by_server_and_client() {
 
 #[test]
 fn expiry_of_a_file_is_that_of_its_first_expiring_certificate() {
-    let folder = Folder::new();
-    let soon = folder.issue("soon", |params| params.not_after = days_from_now(10).into());
-    let files = Files { cert_file: soon.cert.clone(), key_file: soon.key, ..folder.strict_server() };
+    let pki = TestPki::new();
+    let soon = pki.issue("soon", |params| params.not_after = days_from_now(10).into());
+    let files = Files { cert_file: soon.cert.clone(), key_file: soon.key, ..pki.mtls_server() };
     std::fs::write(
         &files.cert_file,
-        [std::fs::read(&soon.cert).unwrap(), folder.authority().pem().into()].concat(),
+        [std::fs::read(&soon.cert).unwrap(), pki.authority().pem().into()].concat(),
     )
     .unwrap();
     let found = tls::certificates(&files);

@@ -19,12 +19,12 @@ pub fn testdata(name: &str) -> String {
     format!("{}/testdata/{name}", env!("CARGO_MANIFEST_DIR"))
 }
 
-/// Time after a change from which invalid files are no longer tolerated.
-pub const REPLACED: Duration = Duration::from_millis(600);
+/// Longer than the 500 ms after a file change during which invalid files are ignored and the previous ones stay in use.
+pub const PAST_GRACE_PERIOD: Duration = Duration::from_millis(600);
 
 /// A CA, with a directory for its certificates.
-pub struct Folder {
-    folder: TempDir,
+pub struct TestPki {
+    dir: TempDir,
     authority: CertifiedIssuer<'static, KeyPair>,
 }
 
@@ -35,13 +35,13 @@ pub struct Pair {
     pub key: String,
 }
 
-impl Folder {
-    pub fn new() -> Folder {
-        Folder { folder: TempDir::new().unwrap(), authority: authority("test CA") }
+impl TestPki {
+    pub fn new() -> TestPki {
+        TestPki { dir: TempDir::new().unwrap(), authority: authority("test CA") }
     }
 
     pub fn path(&self, name: &str) -> String {
-        self.folder.path().join(name).display().to_string()
+        self.dir.path().join(name).display().to_string()
     }
 
     pub fn write(&self, name: &str, text: impl AsRef<[u8]>) -> String {
@@ -58,15 +58,15 @@ impl Folder {
         &self.authority
     }
 
-    /// Issues a certificate for localhost and 127.0.0.1, with parameters modified by `change`.
-    pub fn issue(&self, name: &str, change: impl FnOnce(&mut CertificateParams)) -> Pair {
+    /// Issues a certificate for localhost and 127.0.0.1, with parameters modified by `customize`.
+    pub fn issue(&self, name: &str, customize: impl FnOnce(&mut CertificateParams)) -> Pair {
         let key = KeyPair::generate().unwrap();
         let mut params =
             CertificateParams::new(vec!["localhost".to_owned(), "127.0.0.1".to_owned()]).unwrap();
         params.distinguished_name.push(DnType::CommonName, name);
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        change(&mut params);
+        customize(&mut params);
         let certificate = params.signed_by(&key, &self.authority).unwrap();
         let cert = self.write(&format!("{name}.pem"), certificate.pem());
         Pair { cert, key: self.write(&format!("{name}.key"), key.serialize_pem()) }
@@ -79,7 +79,7 @@ impl Folder {
     }
 
     /// Returns the files of a listener that requires client certificates of this CA.
-    pub fn strict_server(&self) -> Files {
+    pub fn mtls_server(&self) -> Files {
         Files { trusted_ca_file: self.ca(), ..self.server() }
     }
 
@@ -103,8 +103,8 @@ pub fn serial(number: u64) -> Option<SerialNumber> {
 }
 
 pub fn days_from_now(days: i64) -> SystemTime {
-    let distance = Duration::from_secs(days.unsigned_abs() * 24 * 60 * 60);
-    if days < 0 { SystemTime::now() - distance } else { SystemTime::now() + distance }
+    let offset = Duration::from_secs(days.unsigned_abs() * 24 * 60 * 60);
+    if days < 0 { SystemTime::now() - offset } else { SystemTime::now() + offset }
 }
 
 pub fn acceptor(files: &Files) -> Acceptor {
@@ -122,7 +122,7 @@ pub fn connector(files: &ClientFiles) -> Connector {
 /// Results of both sides of a connection.
 pub struct Session {
     pub server: Result<Option<ClientCertificate>, Rejected>,
-    /// The error is that of the handshake or of the first read.
+    /// `Err` if the handshake or the first read failed.
     pub client: Result<ClientStream<DuplexStream>, String>,
 }
 
@@ -147,15 +147,16 @@ pub async fn open_from(
     host: &str,
     remote: SocketAddr,
 ) -> Session {
-    let (near, far) = tokio::io::duplex(16 * 1024);
+    let (server_io, client_io) = tokio::io::duplex(16 * 1024);
     let server = async {
-        let (mut stream, certificate) = acceptor.accept(near, Some(remote)).await?;
+        let (mut stream, certificate) = acceptor.accept(server_io, Some(remote)).await?;
         stream.write_all(b"x").await.unwrap();
         stream.flush().await.unwrap();
         Ok(certificate)
     };
     let client = async {
-        let mut stream = connector.connect(far, host).await.map_err(|error: Error| error.to_string())?;
+        let mut stream =
+            connector.connect(client_io, host).await.map_err(|error: Error| error.to_string())?;
         match stream.read_u8().await {
             Ok(_) => Ok(stream),
             Err(error) => Err(tls::error_text(&error)),

@@ -12,11 +12,11 @@ fn only_ip(address: &str) -> impl FnOnce(&mut CertificateParams) {
 
 #[tokio::test]
 async fn certificate_must_be_valid_for_the_address_of_a_peer_but_not_of_a_client() {
-    let folder = Folder::new();
-    let files = folder.strict_server();
-    let client = connector(&ClientFiles { ..folder.client(Some(folder.issue("m1", only_ip("10.9.9.9")))) });
+    let pki = TestPki::new();
+    let files = pki.mtls_server();
+    let client = connector(&ClientFiles { ..pki.client(Some(pki.issue("m1", only_ip("10.9.9.9")))) });
     let peer = tls::Connector::new(
-        &folder.client(Some(folder.issue("m1", only_ip("10.9.9.9")))),
+        &pki.client(Some(pki.issue("m1", only_ip("10.9.9.9")))),
         &tls::Protocols::default(),
         &[],
     );
@@ -33,10 +33,10 @@ async fn certificate_must_be_valid_for_the_address_of_a_peer_but_not_of_a_client
 
 #[tokio::test]
 async fn allowed_common_names_also_apply_to_the_dialled_member() {
-    let folder = Folder::new();
-    let files = Files { allowed_cn: vec!["m1".into()], ..folder.strict_server() };
+    let pki = TestPki::new();
+    let files = Files { allowed_cn: vec!["m1".into()], ..pki.mtls_server() };
     let dialling = ClientFiles::from(&files);
-    let session = open(&acceptor(&folder.server()), &connector(&dialling), "localhost").await;
+    let session = open(&acceptor(&pki.server()), &connector(&dialling), "localhost").await;
     assert_eq!(session.client_error(), "client certificate authentication failed");
     assert_eq!(session.rejection(), "remote error: tls: bad certificate");
 }

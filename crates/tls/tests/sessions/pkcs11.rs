@@ -13,12 +13,12 @@ const PIN: &str = "12345678";
 /// Runs the test below in another process, because SoftHSM is configured by an environment variable.
 #[test]
 fn keys_in_a_token_sign_for_both_sides() {
-    let folder = Folder::new();
-    std::fs::create_dir(folder.path("tokens")).unwrap();
-    let settings = format!("directories.tokendir = {}\nobjectstore.backend = file\n", folder.path("tokens"));
+    let pki = TestPki::new();
+    std::fs::create_dir(pki.path("tokens")).unwrap();
+    let settings = format!("directories.tokendir = {}\nobjectstore.backend = file\n", pki.path("tokens"));
     let mut test = command(std::env::current_exe().unwrap());
     test.args(["--exact", "pkcs11::in_a_process_with_a_token", "--ignored", "--nocapture"]);
-    test.env("SOFTHSM2_CONF", folder.write("softhsm2.conf", settings));
+    test.env("SOFTHSM2_CONF", pki.write("softhsm2.conf", settings));
     let ended = output(&mut test, "").unwrap();
     let printed = String::from_utf8_lossy(&[ended.stdout, ended.stderr].concat()).into_owned();
     assert!(ended.status.success() && printed.contains("1 passed"), "{printed}");
@@ -32,22 +32,22 @@ fn softhsm(args: &[&str]) {
 #[tokio::test]
 #[ignore = "started by keys_in_a_token_sign_for_both_sides"]
 async fn in_a_process_with_a_token() {
-    let folder = Folder::new();
+    let pki = TestPki::new();
     softhsm(&["--init-token", "--free", "--label", "balsa", "--so-pin", PIN, "--pin", PIN]);
     let mut pairs = Vec::new();
     for (id, algorithm) in
         [("01", &PKCS_ECDSA_P256_SHA256), ("02", &PKCS_ECDSA_P384_SHA384), ("03", &PKCS_RSA_SHA256)]
     {
         let key = KeyPair::generate_for(algorithm).unwrap();
-        let file = folder.write("key.pem", key.serialize_pem());
+        let file = pki.write("key.pem", key.serialize_pem());
         softhsm(&["--import", &file, "--token", "balsa", "--label", "tls", "--id", id, "--pin", PIN]);
         let params = CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
-        let certificate = params.signed_by(&key, folder.authority()).unwrap();
-        let cert = folder.write(&format!("{id}.pem"), certificate.pem());
+        let certificate = params.signed_by(&key, pki.authority()).unwrap();
+        let cert = pki.write(&format!("{id}.pem"), certificate.pem());
         pairs.push(Pair { cert, key: format!("pkcs11:token=balsa;id=%{id}") });
     }
-    std::fs::remove_file(folder.path("key.pem")).unwrap();
-    let source = format!("pin-source={}", folder.write("pin", format!("{PIN}\n")));
+    std::fs::remove_file(pki.path("key.pem")).unwrap();
+    let source = format!("pin-source={}", pki.write("pin", format!("{PIN}\n")));
 
     // The wrong PIN must come first, because a successful login applies to all sessions of the process.
     let cert = &pairs[0].cert;
@@ -70,14 +70,14 @@ async fn in_a_process_with_a_token() {
         let files = Files {
             cert_file: cert.clone(),
             key_file: key.clone(),
-            trusted_ca_file: folder.ca(),
+            trusted_ca_file: pki.ca(),
             ..Files::default()
         };
         let server = acceptor(&files);
         for max_version in ["TLS1.2", "TLS1.3"] {
             let protocols = Protocols { max_version: max_version.into(), ..Protocols::default() };
             let own = Pair { cert: cert.clone(), key: key.clone() };
-            let files: ClientFiles = folder.client(Some(own));
+            let files: ClientFiles = pki.client(Some(own));
             let client = Connector::new(&files, &protocols, &["h2"]).unwrap();
             for _ in 0..2 {
                 let session = open(&server, &client, "localhost").await;

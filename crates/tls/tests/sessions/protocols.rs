@@ -16,9 +16,9 @@ fn suites(names: &[&str]) -> Protocols {
 }
 
 async fn negotiate(server: &Protocols, client: &Protocols) -> Result<CipherSuite, String> {
-    let folder = Folder::new();
-    let acceptor = Acceptor::new(&folder.server(), server, Role::GrpcOnly).unwrap();
-    let connector = Connector::new(&folder.client(None), client, &["h2"]).unwrap();
+    let pki = TestPki::new();
+    let acceptor = Acceptor::new(&pki.server(), server, Role::GrpcOnly).unwrap();
+    let connector = Connector::new(&pki.client(None), client, &["h2"]).unwrap();
     let session = open(&acceptor, &connector, "localhost").await;
     let client = session.client.map_err(|_| session.server.unwrap_err().error)?;
     Ok(client.get_ref().1.negotiated_cipher_suite().unwrap().suite())
@@ -36,10 +36,10 @@ async fn aes_128_is_preferred_regardless_of_the_order_of_the_list() {
 
 #[tokio::test]
 async fn aes_128_is_preferred_regardless_of_the_order_of_the_client() {
-    let folder = Folder::new();
+    let pki = TestPki::new();
     // This provider begins with AES-256.
-    let client = rustls_client(&folder, rustls::crypto::aws_lc_rs::default_provider());
-    let (server, _) = connect(&acceptor(&folder.server()), &client).await;
+    let client = rustls_client(&pki, rustls::crypto::aws_lc_rs::default_provider());
+    let (server, _) = connect(&acceptor(&pki.server()), &client).await;
     let suite = server.get_ref().1.negotiated_cipher_suite().unwrap().suite();
     assert_eq!(suite, CipherSuite::TLS13_AES_128_GCM_SHA256);
 }
@@ -64,8 +64,8 @@ async fn client_below_the_minimum_version_is_refused() {
 
 #[test]
 fn http2_needs_an_aes_128_gcm_suite() {
-    let folder = Folder::new();
-    let files = folder.server();
+    let pki = TestPki::new();
+    let files = pki.server();
     let limits = suites(&["TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384"]);
     let text = Acceptor::new(&files, &limits, Role::Client).err().unwrap().to_string();
     assert!(
@@ -77,15 +77,15 @@ fn http2_needs_an_aes_128_gcm_suite() {
 
 #[test]
 fn list_without_supported_suites_is_refused() {
-    let folder = Folder::new();
+    let pki = TestPki::new();
     let limits = suites(&["TLS_RSA_WITH_AES_128_CBC_SHA"]);
-    let text = Acceptor::new(&folder.server(), &limits, Role::GrpcOnly).err().unwrap().to_string();
+    let text = Acceptor::new(&pki.server(), &limits, Role::GrpcOnly).err().unwrap().to_string();
     assert!(text.contains("TLS_RSA_WITH_AES_128_CBC_SHA"), "{text}");
 }
 
 #[tokio::test]
 async fn application_protocols_depend_on_the_role() {
-    let folder = Folder::new();
+    let pki = TestPki::new();
     type Case = (Role, &'static [&'static str], Result<Option<&'static str>, &'static str>);
     let cases: [Case; 9] = [
         (Role::Client, &["h2"], Ok(Some("h2"))),
@@ -99,8 +99,8 @@ async fn application_protocols_depend_on_the_role() {
         (Role::Peer, &["h2"], Err("tls: client requested unsupported application protocols ([\"h2\"])")),
     ];
     for (role, offered, expected) in cases {
-        let connector = Connector::new(&folder.client(None), &Protocols::default(), offered).unwrap();
-        let session = open(&acceptor_for(&folder.server(), role), &connector, "localhost").await;
+        let connector = Connector::new(&pki.client(None), &Protocols::default(), offered).unwrap();
+        let session = open(&acceptor_for(&pki.server(), role), &connector, "localhost").await;
         let found = match &session.client {
             Ok(stream) => {
                 Ok(stream.get_ref().1.alpn_protocol().map(|name| std::str::from_utf8(name).unwrap()))
@@ -113,33 +113,33 @@ async fn application_protocols_depend_on_the_role() {
 
 #[tokio::test]
 async fn connection_without_tls_is_closed_without_a_response() {
-    let folder = Folder::new();
-    let acceptor = acceptor(&folder.server());
-    let (near, mut far) = tokio::io::duplex(1024);
-    far.write_all(b"GET /health HTTP/1.1\r\n\r\n").await.unwrap();
-    let rejected = acceptor.accept(near, None).await.unwrap_err();
+    let pki = TestPki::new();
+    let acceptor = acceptor(&pki.server());
+    let (server_io, mut client_io) = tokio::io::duplex(1024);
+    client_io.write_all(b"GET /health HTTP/1.1\r\n\r\n").await.unwrap();
+    let rejected = acceptor.accept(server_io, None).await.unwrap_err();
     assert_eq!(rejected.error, "tls: first record does not look like a TLS handshake");
     assert!(!rejected.is_silent);
-    assert_eq!(far.read(&mut [0; 8]).await.unwrap(), 0);
+    assert_eq!(client_io.read(&mut [0; 8]).await.unwrap(), 0);
 }
 
 #[tokio::test]
 async fn connection_without_data_is_rejected_silently() {
-    let folder = Folder::new();
-    let acceptor = acceptor(&folder.server());
-    let (near, far) = tokio::io::duplex(1024);
-    drop(far);
-    let rejected = acceptor.accept(near, None).await.unwrap_err();
+    let pki = TestPki::new();
+    let acceptor = acceptor(&pki.server());
+    let (server_io, client_io) = tokio::io::duplex(1024);
+    drop(client_io);
+    let rejected = acceptor.accept(server_io, None).await.unwrap_err();
     assert_eq!((rejected.error.as_str(), rejected.is_silent), ("EOF", true));
 }
 
 #[tokio::test(start_paused = true)]
 async fn handshake_times_out_if_the_client_sends_nothing() {
-    let folder = Folder::new();
-    let (near, _far) = tokio::io::duplex(1024);
+    let pki = TestPki::new();
+    let (server_io, _client_io) = tokio::io::duplex(1024);
     let started = tokio::time::Instant::now();
     let remote = "127.0.0.1:4000".parse().unwrap();
-    let rejected = acceptor(&folder.server()).accept(near, Some(remote)).await.unwrap_err();
+    let rejected = acceptor(&pki.server()).accept(server_io, Some(remote)).await.unwrap_err();
     assert_eq!(rejected.error, "read tcp 127.0.0.1:4000: i/o timeout");
     assert_eq!(started.elapsed().as_secs(), 10);
 }
@@ -148,18 +148,18 @@ async fn handshake_times_out_if_the_client_sends_nothing() {
 #[tokio::test]
 async fn client_without_post_quantum_groups_needs_one_round_trip() {
     use rustls::crypto::aws_lc_rs::{default_provider, kx_group::*};
-    let folder = Folder::new();
-    let acceptor = acceptor(&folder.server());
+    let pki = TestPki::new();
+    let acceptor = acceptor(&pki.server());
     for groups in [vec![X25519, SECP256R1, SECP384R1], vec![SECP256R1, SECP384R1], vec![SECP384R1]] {
         let provider = rustls::crypto::CryptoProvider { kx_groups: groups.clone(), ..default_provider() };
-        let (server, _) = connect(&acceptor, &rustls_client(&folder, provider)).await;
+        let (server, _) = connect(&acceptor, &rustls_client(&pki, provider)).await;
         assert_eq!(server.get_ref().1.handshake_kind(), Some(rustls::HandshakeKind::Full), "{groups:?}");
     }
 }
 
-fn rustls_client(folder: &Folder, provider: rustls::crypto::CryptoProvider) -> TlsConnector {
+fn rustls_client(pki: &TestPki, provider: rustls::crypto::CryptoProvider) -> TlsConnector {
     let mut roots = rustls::RootCertStore::empty();
-    roots.add(folder.authority().der().clone()).unwrap();
+    roots.add(pki.authority().der().clone()).unwrap();
     let config =
         rustls::ClientConfig::builder_with_provider(provider.into()).with_safe_default_protocol_versions();
     let config = config.unwrap().with_root_certificates(roots).with_no_client_auth();
@@ -171,8 +171,8 @@ async fn connect(
     acceptor: &Acceptor,
     client: &TlsConnector,
 ) -> (tls::ServerStream<DuplexStream>, tls::ClientStream<DuplexStream>) {
-    let (near, far) = tokio::io::duplex(16 * 1024);
-    let connecting = client.connect("localhost".try_into().unwrap(), far);
-    let (server, client) = tokio::join!(acceptor.accept(near, None), connecting);
+    let (server_io, client_io) = tokio::io::duplex(16 * 1024);
+    let connecting = client.connect("localhost".try_into().unwrap(), client_io);
+    let (server, client) = tokio::join!(acceptor.accept(server_io, None), connecting);
     (server.unwrap().0, client.unwrap())
 }

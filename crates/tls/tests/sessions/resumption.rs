@@ -13,12 +13,12 @@ use crate::harness::*;
 
 /// Returns the configuration of a client that keeps session tickets.
 fn config(
-    folder: &Folder,
+    pki: &TestPki,
     own: &Pair,
     version: &'static rustls::SupportedProtocolVersion,
 ) -> Arc<ClientConfig> {
     let mut roots = RootCertStore::empty();
-    roots.add(folder.authority().der().clone()).unwrap();
+    roots.add(pki.authority().der().clone()).unwrap();
     let chain = vec![CertificateDer::from_pem_file(&own.cert).unwrap()];
     let key = PrivateKeyDer::from_pem_file(&own.key).unwrap();
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
@@ -28,10 +28,10 @@ fn config(
 
 /// Returns the kind of the handshake, or the error of the server.
 async fn open(acceptor: &Acceptor, config: &Arc<ClientConfig>) -> Result<HandshakeKind, String> {
-    let (near, far) = tokio::io::duplex(16 * 1024);
+    let (server_io, client_io) = tokio::io::duplex(16 * 1024);
     let server = async {
         let (mut stream, certificate) =
-            acceptor.accept(near, None).await.map_err(|rejected| rejected.error)?;
+            acceptor.accept(server_io, None).await.map_err(|rejected| rejected.error)?;
         assert_eq!(certificate.unwrap().common_name, "alice");
         stream.write_all(b"x").await.unwrap();
         stream.flush().await.unwrap();
@@ -39,7 +39,8 @@ async fn open(acceptor: &Acceptor, config: &Arc<ClientConfig>) -> Result<Handsha
     };
     let client = async {
         let name = ServerName::try_from("localhost").unwrap();
-        let mut stream = tokio_rustls::TlsConnector::from(config.clone()).connect(name, far).await.unwrap();
+        let mut stream =
+            tokio_rustls::TlsConnector::from(config.clone()).connect(name, client_io).await.unwrap();
         let _ = stream.read_u8().await;
     };
     tokio::join!(server, client).0
@@ -47,25 +48,25 @@ async fn open(acceptor: &Acceptor, config: &Arc<ClientConfig>) -> Result<Handsha
 
 #[tokio::test]
 async fn resumed_session_has_the_same_user_and_is_checked_for_revocation() {
-    let folder = Folder::new();
-    let alice = folder.issue("alice", |params| params.serial_number = serial(9));
-    let crl_file = folder.write("crl", crate::revocation::list(&[7]).der());
-    let acceptor = acceptor(&Files { crl_file, ..folder.strict_server() });
+    let pki = TestPki::new();
+    let alice = pki.issue("alice", |params| params.serial_number = serial(9));
+    let crl_file = pki.write("crl", crate::revocation::list(&[7]).der());
+    let acceptor = acceptor(&Files { crl_file, ..pki.mtls_server() });
     for version in [&rustls::version::TLS12, &rustls::version::TLS13] {
-        let config = config(&folder, &alice, version);
+        let config = config(&pki, &alice, version);
         // Files that have just been written are read again for the next handshake, which invalidates session tickets.
         tokio::time::sleep(std::time::Duration::from_millis(60)).await;
         assert_eq!(open(&acceptor, &config).await, Ok(HandshakeKind::Full));
         assert_eq!(open(&acceptor, &config).await, Ok(HandshakeKind::Resumed), "{:?}", version.version);
-        folder.write("crl", crate::revocation::list(&[9]).der());
+        pki.write("crl", crate::revocation::list(&[9]).der());
         assert_eq!(open(&acceptor, &config).await, Err("transport: certificate serial 09 revoked".into()));
-        folder.write("crl", crate::revocation::list(&[7]).der());
+        pki.write("crl", crate::revocation::list(&[7]).der());
     }
 }
 
 #[tokio::test]
 async fn session_is_not_resumed_after_the_ca_has_expired() {
-    let folder = Folder::new();
+    let pki = TestPki::new();
     // On a busy machine, the CA may expire before the first handshake. The test then uses a longer lifetime.
     for lifetime in [2, 10, 60] {
         let end = SystemTime::now() + Duration::from_secs(lifetime);
@@ -76,11 +77,11 @@ async fn session_is_not_resumed_after_the_ca_has_expired() {
         let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, "alice");
-        let cert = folder.write("alice.pem", params.signed_by(&key, &authority).unwrap().pem());
-        let alice = Pair { cert, key: folder.write("alice.key", key.serialize_pem()) };
-        let trusted_ca_file = folder.write("client-ca.pem", authority.pem());
-        let acceptor = acceptor(&Files { trusted_ca_file, ..folder.server() });
-        let config = config(&folder, &alice, &rustls::version::TLS13);
+        let cert = pki.write("alice.pem", params.signed_by(&key, &authority).unwrap().pem());
+        let alice = Pair { cert, key: pki.write("alice.key", key.serialize_pem()) };
+        let trusted_ca_file = pki.write("client-ca.pem", authority.pem());
+        let acceptor = acceptor(&Files { trusted_ca_file, ..pki.server() });
+        let config = config(&pki, &alice, &rustls::version::TLS13);
         tokio::time::sleep(Duration::from_millis(60)).await;
         if open(&acceptor, &config).await.is_err() {
             continue;

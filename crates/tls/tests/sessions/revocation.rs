@@ -26,12 +26,11 @@ pub fn list(serials: &[u64]) -> rcgen::CertificateRevocationList {
 
 #[tokio::test]
 async fn revoked_serial_is_refused_after_the_handshake() {
-    let folder = Folder::new();
-    let files =
-        Files { crl_file: folder.write("crl", list(&[7, 0x0001_0203_0405]).der()), ..folder.strict_server() };
+    let pki = TestPki::new();
+    let files = Files { crl_file: pki.write("crl", list(&[7, 0x0001_0203_0405]).der()), ..pki.mtls_server() };
     let acceptor = acceptor(&files);
     let client = |name: &str, number| {
-        connector(&folder.client(Some(folder.issue(name, |params| params.serial_number = serial(number)))))
+        connector(&pki.client(Some(pki.issue(name, |params| params.serial_number = serial(number)))))
     };
     let session = open(&acceptor, &client("alice", 0x0001_0203_0405), "localhost").await;
     assert_eq!(session.rejection(), "transport: certificate serial 0102030405 revoked");
@@ -42,17 +41,17 @@ async fn revoked_serial_is_refused_after_the_handshake() {
 
 #[tokio::test]
 async fn pem_list_is_accepted_and_read_again_when_it_changes() {
-    let folder = Folder::new();
-    let alice = folder.issue("alice", |params| params.serial_number = serial(9));
-    let client = connector(&folder.client(Some(alice)));
-    let files = Files { crl_file: folder.write("crl", list(&[7]).pem().unwrap()), ..folder.strict_server() };
+    let pki = TestPki::new();
+    let alice = pki.issue("alice", |params| params.serial_number = serial(9));
+    let client = connector(&pki.client(Some(alice)));
+    let files = Files { crl_file: pki.write("crl", list(&[7]).pem().unwrap()), ..pki.mtls_server() };
     let acceptor = acceptor(&files);
     assert!(open(&acceptor, &client, "localhost").await.server.is_ok());
-    folder.write("crl", list(&[9]).pem().unwrap());
+    pki.write("crl", list(&[9]).pem().unwrap());
     let session = open(&acceptor, &client, "localhost").await;
     assert_eq!(session.rejection(), "transport: certificate serial 09 revoked");
-    folder.write("crl", "garbage");
-    tokio::time::sleep(REPLACED).await;
+    pki.write("crl", "garbage");
+    tokio::time::sleep(PAST_GRACE_PERIOD).await;
     assert_eq!(open(&acceptor, &client, "localhost").await.rejection(), "x509: malformed crl");
     std::fs::remove_file(&files.crl_file).unwrap();
     let text = format!("open {}: no such file or directory", files.crl_file);
@@ -61,9 +60,9 @@ async fn pem_list_is_accepted_and_read_again_when_it_changes() {
 
 #[tokio::test]
 async fn list_is_ignored_if_client_certificates_are_not_requested() {
-    let folder = Folder::new();
-    let files = Files { crl_file: folder.path("missing"), ..folder.server() };
-    let alice = folder.issue("alice", |_| {});
-    let session = open(&acceptor(&files), &connector(&folder.client(Some(alice))), "localhost").await;
+    let pki = TestPki::new();
+    let files = Files { crl_file: pki.path("missing"), ..pki.server() };
+    let alice = pki.issue("alice", |_| {});
+    let session = open(&acceptor(&files), &connector(&pki.client(Some(alice))), "localhost").await;
     assert!(session.server.is_ok());
 }

@@ -8,7 +8,7 @@ use proto::etcdserverpb::PutRequest;
 
 use super::{Errors, check_unused, clean_up, error_lines, load};
 use crate::call::Call;
-use crate::command::{Command, PLAIN};
+use crate::command::{Command, DEFAULTS};
 use crate::failure::{Failure, code};
 use crate::flag::{Kind, flag};
 
@@ -28,7 +28,7 @@ pub static COMMAND: Command = Command {
         ),
     ],
     run: Some(|call| Box::pin(datascale(call))),
-    ..PLAIN
+    ..DEFAULTS
 };
 
 const KEY_BYTES: usize = 512;

@@ -1,4 +1,4 @@
-//! `etcdctl debug`: what the members of a cluster are doing now.
+//! `etcdctl debug`: a live view of the load, latency and replication of all members.
 mod changes;
 mod sample;
 mod screen;
@@ -8,15 +8,15 @@ use std::io::IsTerminal;
 use std::time::Duration;
 
 use crate::call::Call;
-use crate::command::{Command, PLAIN};
+use crate::command::{Command, DEFAULTS};
 use crate::failure::Failure;
 use crate::flag::{Kind, flag};
 use crate::{help, members};
 use sample::Sampler;
 use view::View;
 
-/// A member that does not answer must not delay the others for long. `--command-timeout` has priority.
-const TIMEOUT: Duration = Duration::from_secs(2);
+/// Request timeout unless `--command-timeout` is set. It is short because an unresponsive member delays each update.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Rates over a shorter interval would be too inaccurate.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 
@@ -25,18 +25,18 @@ pub static COMMAND: Command = Command {
     group: help::MAINTENANCE,
     about: "Watch load, latency and replication of all members",
     details: "Watch load, latency and replication of all members of the cluster that --endpoints belong to.\n\n\
-              In a terminal, the screen is updated until you press q. Arrows choose the member whose requests are\n\
-              shown, c shows the key prefixes with the most changes, and p pauses. Otherwise plain text is printed\n\
-              after each interval:\n\n  \
+              In a terminal, the screen is updated until you press q. Arrow keys select the member whose requests\n\
+              are shown, c shows the key prefixes with the most changes, and p pauses. Without a terminal, plain\n\
+              text is printed after each interval:\n\n  \
               etcdctl debug --endpoints=10.0.0.1:2379\n  \
               etcdctl debug --once --interval=5s\n\n\
               LAG     committed entries that the member has not applied yet\n\
               IN USE  used share of the database file; `etcdctl defrag` releases the rest\n\
               QUOTA   size of the file as a share of the quota\n\
-              WATCH   number of watchers, + number of those that wait for old events\n\
-              SLOW    requests of more than 256 ms since the member started, + in the last interval\n\n\
+              WATCH   number of watchers; +N of them are slow (still catching up)\n\
+              SLOW    requests slower than 256 ms since the member started; +N of them in the last interval\n\n\
               Rates and latencies come from the members' metrics. They include the requests of this command.\n\
-              Members of Balsa also report the last requests that took longer than --warning-unary-request-duration.",
+              Balsa members also report the last requests that took longer than --warning-unary-request-duration.",
     flags: &[
         flag(
             "changes",
@@ -49,7 +49,7 @@ pub static COMMAND: Command = Command {
         flag("once", Kind::Bool, "false", "print the state after one interval as plain text"),
     ],
     run: Some(|call| Box::pin(debug(call))),
-    ..PLAIN
+    ..DEFAULTS
 };
 
 async fn debug(mut call: Call) -> Result<(), Failure> {
@@ -61,26 +61,29 @@ async fn debug(mut call: Call) -> Result<(), Failure> {
         return Err(Failure::args("--interval must be at least 100ms"));
     }
     let (client, _) = members::connect(&mut call).await?;
-    let client =
-        if call.flags.changed("command-timeout") { client } else { client.with_timeout(Some(TIMEOUT)) };
+    let client = if call.flags.changed("command-timeout") {
+        client
+    } else {
+        client.with_timeout(Some(DEFAULT_TIMEOUT))
+    };
     let sampler = Sampler::new(client, call.flags.list("metrics-url"), call.flags.is_on("changes"));
-    let is_once = call.flags.is_on("once");
-    if !is_once && std::io::stdout().is_terminal() {
+    let once = call.flags.is_on("once");
+    if !once && std::io::stdout().is_terminal() {
         return screen::run(sampler, interval).await;
     }
-    print(sampler, interval, is_once).await
+    print(sampler, interval, once).await
 }
 
 /// Prints the state of the cluster after each interval, or once.
-async fn print(mut sampler: Sampler, interval: Duration, is_once: bool) -> Result<(), Failure> {
-    let mut before = sampler.sample().await;
+async fn print(mut sampler: Sampler, interval: Duration, once: bool) -> Result<(), Failure> {
+    let mut previous = sampler.sample().await;
     loop {
         tokio::time::sleep(interval).await;
-        let now = sampler.sample().await;
-        println!("{}", View::new(Some(&before), &now).text());
-        if is_once {
+        let current = sampler.sample().await;
+        println!("{}", View::new(Some(&previous), &current).text());
+        if once {
             return Ok(());
         }
-        before = now;
+        previous = current;
     }
 }

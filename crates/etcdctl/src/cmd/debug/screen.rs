@@ -241,9 +241,9 @@ mod tests {
         let state = format!("{:<57}1970-01-01 00:00:00 UTC", "leader m1, ALARM CORRUPT of m2");
         let keys = format!("{:<80}", "q quit  arrows choose a member  c changed keys  p pause");
         let expected = [vec![state], boxed("Members", 78, &members), lower.collect(), slow, vec![keys]];
-        let shown = drawn(&screen);
-        let shown: Vec<&str> = shown.lines().map(|line| line.trim_matches('"')).collect();
-        assert_eq!(shown, expected.concat());
+        let rendered = drawn(&screen);
+        let rendered: Vec<&str> = rendered.lines().map(|line| line.trim_matches('"')).collect();
+        assert_eq!(rendered, expected.concat());
         press(&mut screen, KeyCode::Down);
         press(&mut screen, KeyCode::Down);
         let text = drawn(&screen);

@@ -67,13 +67,13 @@ impl View {
         let leader = leader.map_or("no leader".to_owned(), |name| format!("leader {name}"));
         let name_of = |id| Some(now.members.iter().find(|member| member.id == id)?.name.clone());
         let alarms = members::alarms(now.members.iter().flat_map(|member| &member.status), name_of);
-        let shown = alarms.iter().map(|(alarm, names)| {
+        let alarm_text = alarms.iter().map(|(alarm, names)| {
             format!(", ALARM {} of {}", alarm_name(*alarm), Vec::from_iter(names.iter().cloned()).join(", "))
         });
-        let shown: String = shown.collect();
+        let alarm_text: String = alarm_text.collect();
         View {
             time: date(now.time),
-            state: leader + if shown.is_empty() { ", no alarms" } else { &shown },
+            state: leader + if alarm_text.is_empty() { ", no alarms" } else { &alarm_text },
             has_alarm: !alarms.is_empty(),
             members: members.collect(),
             changes: now.changes.as_ref().map(changes),

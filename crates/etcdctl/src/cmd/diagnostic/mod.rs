@@ -8,7 +8,7 @@ mod summary;
 use std::time::Duration;
 
 use crate::call::Call;
-use crate::command::{Command, PLAIN};
+use crate::command::{Command, DEFAULTS};
 use crate::failure::{Failure, code};
 use crate::flag::{Kind, flag};
 use crate::new_file::NewFile;
@@ -45,7 +45,7 @@ pub static COMMAND: Command = Command {
         ),
     ],
     run: Some(|call| Box::pin(diagnose(call))),
-    ..PLAIN
+    ..DEFAULTS
 };
 
 async fn diagnose(mut call: Call) -> Result<(), Failure> {

@@ -15,8 +15,8 @@ pub fn remove(page: &str) -> String {
         let mut is_secret = false;
         for argument in arguments {
             let text = argument.as_str().unwrap_or_default();
-            let (shown, next) = without_secret(text);
-            *argument = if is_secret { REMOVED.into() } else { shown.into() };
+            let (redacted, next) = without_secret(text);
+            *argument = if is_secret { REMOVED.into() } else { redacted.into() };
             is_secret = next;
         }
     }
@@ -52,7 +52,7 @@ mod tests {
 
     #[test]
     fn secrets_of_a_command_line_are_removed() {
-        for (arguments, shown) in [
+        for (arguments, redacted) in [
             (&["etcd", "--name", "m1", "--quota=5"][..], &["etcd", "--name", "m1", "--quota=5"][..]),
             (
                 &["--discovery-password", "s3cret", "--name", "m1"],
@@ -68,8 +68,8 @@ mod tests {
             (&["--url", "http://u:s3cret@h:1/p", "http://h:1"], &["--url", REMOVED, "http://h:1"]),
         ] {
             let page = serde_json::json!({ "cmdline": arguments, "memstats": {} });
-            let shown = serde_json::json!({ "cmdline": shown, "memstats": {} });
-            assert_eq!(remove(&page.to_string()), format!("{shown:#}\n"));
+            let redacted = serde_json::json!({ "cmdline": redacted, "memstats": {} });
+            assert_eq!(remove(&page.to_string()), format!("{redacted:#}\n"));
         }
         let pin = remove(r#"{"cmdline": ["--key-file=pkcs11:id=1?pin-value=s3cret"]}"#);
         assert!(pin.contains("--key-file=pkcs11:id=1") && !pin.contains("s3cret"), "{pin}");

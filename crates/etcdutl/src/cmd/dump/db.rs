@@ -43,7 +43,7 @@ pub static COMMAND: Command = Command {
         flag("to-revision", Kind::Int, "0", "only revisions up to this one, in the bucket key"),
     ],
     run: Some(run),
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };
 
 fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {

@@ -16,7 +16,7 @@ pub static COMMAND: Command = Command {
     usage: "snap <filename or data directory>",
     about: "Prints the position and the members in .snap files",
     run: Some(run),
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };
 
 fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
