@@ -245,7 +245,7 @@ pub(crate) fn is_record_prefix(mut bytes: &[u8], len: u64) -> bool {
     let available = bytes.len();
     match take_fields(&mut bytes) {
         Some(Fields { data_len: None, .. }) => true, // truncated before the data field
-        Some(fields) => (available - bytes.len()) as u64 + fields.data_len.unwrap_or(0) == len,
+        Some(Fields { data_len, .. }) => len.checked_sub((available - bytes.len()) as u64) == data_len,
         None => available < FIELDS_BYTES_MAX, // the fields themselves may be truncated
     }
 }
@@ -253,6 +253,12 @@ pub(crate) fn is_record_prefix(mut bytes: &[u8], len: u64) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn data_length_that_overflows_is_not_a_record_prefix() {
+        let fields = [&[RECORD_TYPE, 2, RECORD_CRC, 0, RECORD_DATA][..], &[0xff; 9], &[1]].concat();
+        assert!(!is_record_prefix(&fields, fields.len() as u64 - 1));
+    }
 
     #[test]
     fn length_fields_follow_the_padding_rule() {
