@@ -157,22 +157,22 @@ impl Dialer {
     /// succeed.
     pub async fn diagnose(&self, error: &str) -> Option<Fault> {
         if error == HTTP_1 {
-            return Some(self.fault_text(NO_CLIENT_PORT.to_owned(), true));
+            return Some(self.fault_text(NO_CLIENT_PORT.to_owned()));
         }
         if !self.uses_tls {
             let cause = self.advisor().tls_server(&self.endpoint, self.settings.is_configured());
-            return self.speaks_tls().await.then(|| self.fault_text(cause, true));
+            return self.speaks_tls().await.then(|| self.fault_text(cause));
         }
         // With TLS 1.3, the server reports only after the handshake that it refuses the client's certificate.
         if let Some(cause) = self.advisor().explain(error) {
-            return Some(self.fault_text(cause, true));
+            return Some(self.fault_text(cause));
         }
         let socket = timeout(PROBE_TIMEOUT, self.socket()).await.ok()?.ok()?;
         let session = self.handshake(socket).await.ok()?;
         let error = timeout(PROBE_TIMEOUT, exchange_prefaces(session)).await.ok()?.err()?;
         match self.advisor().explain(&error) {
-            Some(cause) => Some(self.fault_text(cause, true)),
-            None => Some(self.fault_text(self.advisor().closed_after_handshake(&error), false)),
+            Some(cause) => Some(self.fault_text(cause)),
+            None => Some(self.fault_text(self.advisor().closed_after_handshake(&error))),
         }
     }
 
@@ -202,12 +202,12 @@ impl Dialer {
     }
 
     fn fault(&self, cause: String) -> DialError {
-        DialError::Fault(self.fault_text(cause, true))
+        DialError::Fault(self.fault_text(cause))
     }
 
-    fn fault_text(&self, cause: String, is_safe_to_retry: bool) -> Fault {
+    fn fault_text(&self, cause: String) -> Fault {
         let url = self.endpoint.url(self.uses_tls);
-        Fault { text: format!("cannot connect to {url}: {cause}"), is_safe_to_retry }
+        Fault { text: format!("cannot connect to {url}: {cause}") }
     }
 }
 

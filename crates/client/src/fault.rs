@@ -10,8 +10,6 @@ pub(crate) const NO_CLIENT_PORT: &str = "the server does not speak HTTP/2 there,
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Fault {
     pub text: String,
-    /// The server cannot have executed any request of the connection, so even writes may be sent to another server.
-    pub is_safe_to_retry: bool,
 }
 
 /// Describes faults to the users of a program whose TLS flags begin with `flag_prefix`.

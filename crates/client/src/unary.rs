@@ -75,18 +75,17 @@ impl Client {
                 Err(status) => error::with_go_text(status),
             };
             let is_broken = status.code() == Code::Unavailable || connection.is_refused();
-            let fault = if is_broken { self.balancer.discard(&connection).await } else { None };
-            match fault {
-                // Another server may accept the connection; if none does, the next attempt returns the fault.
-                Some(fault) if fault.is_safe_to_retry || policy == RetryPolicy::Repeatable => continue,
-                Some(fault) => return Err(Error::Tls(fault.text)),
-                None => self.report_failed_attempt(
-                    method,
-                    attempt,
-                    Some(&connection.address),
-                    &error::rpc_error_text(&status),
-                ),
+            if is_broken && self.balancer.discard(&connection).await.is_some() {
+                // The request was not sent. Another server may accept the connection; if none does, the next attempt
+                // returns the fault.
+                continue;
             }
+            self.report_failed_attempt(
+                method,
+                attempt,
+                Some(&connection.address),
+                &error::rpc_error_text(&status),
+            );
             if !has_new_token && Box::pin(self.renew_token_if_rejected(status.message())).await? {
                 has_new_token = true;
                 continue;

@@ -325,9 +325,8 @@ async fn request_is_not_sent_to_a_tls_port_unencrypted() {
     }
 }
 
-#[tokio::test]
-async fn write_is_sent_on_a_new_connection_if_the_first_is_closed_before_the_server_responds() {
-    let authority = Authority::new();
+/// Starts a server that closes its first `count` sessions after the handshake, and returns `host:port`.
+async fn serve_after_closing(authority: &Authority, count: usize) -> String {
     let acceptor = Acceptor::new(&authority.server(), &Protocols::default(), Role::Client).unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -335,14 +334,23 @@ async fn write_is_sent_on_a_new_connection_if_the_first_is_closed_before_the_ser
         for number in 0.. {
             let (socket, remote) = listener.accept().await.unwrap();
             let (mut session, _) = acceptor.accept(socket, Some(remote)).await.unwrap();
-            if number == 0 {
+            if number < count {
                 session.read_u8().await.unwrap();
             } else {
                 tokio::spawn(respond(session));
             }
         }
     });
-    put(&client(&[&address], Some(authority.client())).await).await.unwrap();
+    address
+}
+
+#[tokio::test]
+async fn write_is_sent_on_a_new_connection_if_the_first_is_closed_before_the_server_responds() {
+    let authority = Authority::new();
+    let closes_once = serve_after_closing(&authority, 1).await;
+    put(&client(&[&closes_once], Some(authority.client())).await).await.unwrap();
+    let closes_always = serve_after_closing(&authority, usize::MAX).await;
+    put(&client(&[&closes_always, &closes_once], Some(authority.client())).await).await.unwrap();
 }
 
 #[tokio::test]
