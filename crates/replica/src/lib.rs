@@ -39,7 +39,7 @@ mod received;
 mod results;
 mod start;
 
-pub use apply::{Applier, ApplyOutput, BufferLimits, Compaction, apply_conf_change, conf_state};
+pub use apply::{Applier, ApplyOutput, BufferLimits, Compaction, conf_state};
 pub use batch::EntryBatch;
 pub use compaction::{AutoCompaction, RetainedRevisions};
 pub use consensus::{Consensus, Work};

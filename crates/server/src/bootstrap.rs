@@ -13,7 +13,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use ::raft::{Entry, EntryKind, Index, Restored};
+use ::raft::{Entry, EntryKind, Restored};
 use disk::{Disk, Open};
 use prost::Message as _;
 use proto::etcdserverpb as pb;
@@ -59,8 +59,6 @@ pub struct RestoredMember {
     pub store: Store,
     /// The Raft state.
     pub restored: Restored,
-    /// Index of the newest `.snap` file.
-    pub snapshot_index: Index,
     /// Whether the log existed before this start.
     pub was_initialized: bool,
     /// Whether the log contains v2 requests, which etcd 3.7 cannot read. A new snapshot makes them obsolete.
@@ -131,11 +129,7 @@ pub fn boot(disk: &Arc<dyn Disk>, config: &Config, joined: Option<Cluster>) -> R
     let was_initialized = dir.is_initialized();
     let mut remotes = Vec::new();
     let Started { ids, wal, store, restored } = if was_initialized {
-        // An invalid --initial-cluster must not prevent a restart that does not need it.
-        let is_new = config.initial_cluster_state == ClusterState::New;
-        let initial = is_new.then(|| initial_members(config).unwrap_or_default());
-        let force_new_cluster = config.force_new_cluster;
-        dir.restart(&env, RestartOptions { initial_members: initial.as_deref(), force_new_cluster })?
+        restart(&dir, &env, config)?
     } else if let Some(cluster) = joined {
         let initial = initial_members(config)?;
         own_member(&initial, config)?;
@@ -149,7 +143,6 @@ pub fn boot(disk: &Arc<dyn Disk>, config: &Config, joined: Option<Cluster>) -> R
     Ok(RestoredMember {
         member_id: ids.member,
         cluster_id: ids.cluster,
-        snapshot_index: restored.snapshot_index,
         has_v2_requests: restored.entries.iter().any(is_v2_request),
         wal,
         store,
@@ -158,6 +151,20 @@ pub fn boot(disk: &Arc<dyn Disk>, config: &Config, joined: Option<Cluster>) -> R
         remotes,
         took: env.took.get(),
     })
+}
+
+/// Starts the member from its files. An invalid `--initial-cluster` is only an error if the first start was interrupted.
+fn restart(dir: &DataDir, env: &Env<'_>, config: &Config) -> Result<Started, Error> {
+    let initial = initial_members(config);
+    let is_new = config.initial_cluster_state == ClusterState::New;
+    let options = RestartOptions {
+        initial_members: is_new.then(|| initial.as_deref().unwrap_or_default()),
+        force_new_cluster: config.force_new_cluster,
+    };
+    match (dir.restart(env, options), initial) {
+        (Err(DataDirError::Unseeded(_)), Err(invalid)) => Err(invalid),
+        (started, _) => Ok(started?),
+    }
 }
 
 /// Creates the directories and checks that they are writable.
@@ -252,7 +259,7 @@ fn is_v2_request(entry: &Entry) -> bool {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use ::raft::{ConfState, HardState, MemberId, Term};
+    use ::raft::{ConfState, HardState, Index, MemberId, Term};
     use backend::{Bucket, schema};
     use bytes::Bytes;
     use proto::raftpb;

@@ -371,16 +371,8 @@ fn assemble(
         defragmenting: AtomicBool::new(false),
         config: config.clone(),
     });
-    let RestoredMember {
-        wal: log_file,
-        store,
-        restored,
-        snapshot_index,
-        has_v2_requests,
-        member_id,
-        cluster_id,
-        ..
-    } = booted;
+    let RestoredMember { wal: log_file, store, restored, has_v2_requests, member_id, cluster_id, .. } =
+        booted;
     let committer = store.committer();
     let limits = BufferLimits { ops: config.commit_ops_max(), bytes: BUFFER_BYTES };
     let database = bootstrap::database(&disk, config);
@@ -414,7 +406,8 @@ fn assemble(
         segments: usize::try_from(config.max_wals).unwrap_or(usize::MAX),
         snapshots: usize::try_from(config.max_snapshots).unwrap_or(usize::MAX),
     };
-    let files = SnapshotFiles::new(disk, config.wal_path(), config.snap_path(), keep, snapshot_index);
+    let files =
+        SnapshotFiles::new(disk, config.wal_path(), config.snap_path(), keep, restored.snapshot_index);
     let ahead = election_ticks_to_skip(config, &restored);
     if ahead > 0 {
         lifecycle_log::fast_forwarded(config, member.id, ahead);
@@ -424,7 +417,7 @@ fn assemble(
     node_config.pre_vote = config.pre_vote;
     node_config.proposal_ticks = ticks(config, config.request_timeout());
     node_config.held_ticks = ticks(config, SNAPSHOT_HELD);
-    node_config.snapshot_index = snapshot_index;
+    node_config.snapshot_index = restored.snapshot_index;
     node_config.snapshot_count = config.snapshot_count;
     node_config.catch_up_entries = config.snapshot_catchup_entries;
     let raft_thread = raft::Raft {

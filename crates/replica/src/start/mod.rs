@@ -40,6 +40,11 @@ pub trait StartEnv {
         database.open()
     }
 
+    /// Defragments the open database if the configuration asks for it.
+    fn defragment_if_due(&self, _backend: &mut Backend) -> Result<(), backend::Error> {
+        Ok(())
+    }
+
     /// Calls both functions once, in any order or in parallel.
     fn run_both<L: Send, S>(
         &self,
@@ -217,8 +222,10 @@ impl DataDir {
     /// Opens the database, then removes temporary files. Until the database is locked, another process may still be
     /// writing them.
     fn open_backend(&self, env: &impl StartEnv) -> Result<Backend> {
-        let backend = env.open_backend(&self.database)?;
+        let mut backend = env.open_backend(&self.database)?;
         wal::snap::remove_leftovers(self.database.disk.as_ref(), &self.database.dir)?;
+        // The defragmentation may need the space of those files.
+        env.defragment_if_due(&mut backend)?;
         Ok(backend)
     }
 

@@ -47,9 +47,15 @@ impl StartEnv for Env<'_> {
     }
 
     fn open_backend(&self, database: &Database) -> Result<Backend, backend::Error> {
-        let (backend, elapsed) = timed(|| open_backend(database, self.config));
+        let (backend, elapsed) = timed(|| open_backend(database));
         self.took.update(|took| StartDurations { backend: took.backend + elapsed, ..took });
         backend
+    }
+
+    fn defragment_if_due(&self, backend: &mut Backend) -> Result<(), backend::Error> {
+        let (result, elapsed) = timed(|| defragment_if_due(backend, self.config));
+        self.took.update(|took| StartDurations { backend: took.backend + elapsed, ..took });
+        result
     }
 
     fn run_both<L: Send, S>(
@@ -94,17 +100,13 @@ fn timed<T>(work: impl FnOnce() -> T) -> (T, Duration) {
     (work(), start.elapsed())
 }
 
-/// Opens the database, and defragments it if that is due. As in etcd, waits while another process has locked the file.
-fn open_backend(database: &Database, config: &Config) -> Result<Backend, backend::Error> {
+/// Opens the database. As in etcd, waits while another process has locked the file.
+fn open_backend(database: &Database) -> Result<Backend, backend::Error> {
     let (start, mut noticed) = (Instant::now(), false);
     loop {
         match database.open() {
             Err(backend::Error::Locked(_)) => std::thread::sleep(LOCK_RETRY),
-            opened => {
-                let mut backend = opened?;
-                defragment_if_due(&mut backend, config)?;
-                return Ok(backend);
-            }
+            opened => return opened,
         }
         if !noticed && start.elapsed() >= LOCK_NOTICE {
             noticed = true;

@@ -33,10 +33,9 @@ impl Member {
     /// Starts the member and waits until it is the leader.
     fn start(disk: &MemDisk, config: &Config) -> Outcome<Member> {
         let disk: Arc<dyn Disk> = Arc::new(disk.clone());
-        let RestoredMember { wal, store, restored, snapshot_index, member_id, .. } =
-            boot(&disk, config, None)?;
+        let RestoredMember { wal, store, restored, member_id, .. } = boot(&disk, config, None)?;
         let mut config = node::Config::new(MemberId(member_id), 1);
-        config.snapshot_index = snapshot_index;
+        config.snapshot_index = restored.snapshot_index;
         let mut member = Member { disk, wal, store, node: Node::new(config, restored)? };
         for _ in 0..100 {
             member.run()?;
