@@ -11,20 +11,20 @@ const ROUNDS_MIN: usize = 6;
 /// The 97.5th percentile of the standard normal distribution.
 const Z: f64 = 1.96;
 
-/// An estimate of a ratio, with its 95 % confidence interval.
+/// How many times better one server is than another.
 #[derive(Clone, Copy, Debug)]
-pub struct PairedRatio {
-    estimate: f64,
-    low: f64,
-    high: f64,
+pub struct Ratio {
+    pub estimate: f64,
+    /// Bounds of the 95 % confidence interval.
+    pub interval: Option<(f64, f64)>,
 }
 
-impl PairedRatio {
+impl Ratio {
     /// Estimates the true ratio from the positive ratios of all rounds. Returns `None` if there are too few.
     ///
     /// This is the Hodges-Lehmann estimate on a logarithmic scale, with the interval of Wilcoxon's signed-rank test. It
-    /// does not assume a normal distribution, and a few disturbed rounds hardly change it.
-    pub fn of(ratios: &[f64]) -> Option<PairedRatio> {
+    /// does not assume a normal distribution, and a few disturbed rounds hardly change the estimate.
+    pub fn of_rounds(ratios: &[f64]) -> Option<Ratio> {
         if ratios.len() < ROUNDS_MIN {
             return None;
         }
@@ -34,14 +34,15 @@ impl PairedRatio {
         }
         means.sort_by(f64::total_cmp);
         let outside = critical_value(ratios.len());
-        let (low, high) = (means[outside], means[means.len() - 1 - outside]);
-        Some(PairedRatio { estimate: median(means)?, low, high })
+        let interval = Some((means[outside], means[means.len() - 1 - outside]));
+        Some(Ratio { estimate: median(means)?, interval })
     }
 }
 
-impl fmt::Display for PairedRatio {
+impl fmt::Display for Ratio {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}× ({} to {})", digits(self.estimate), digits(self.low), digits(self.high))
+        write!(f, "{}×", digits(self.estimate))?;
+        self.interval.map_or(Ok(()), |(low, high)| write!(f, " ({} to {})", digits(low), digits(high)))
     }
 }
 
@@ -75,8 +76,8 @@ mod tests {
     fn disturbed_round_hardly_changes_the_result() {
         let mut ratios = [0.89, 0.9, 0.91].repeat(4);
         ratios.push(5.0);
-        assert_eq!(PairedRatio::of(&ratios).unwrap().to_string(), "0.90× (0.89 to 0.91)");
-        assert!(PairedRatio::of(&ratios[..ROUNDS_MIN - 1]).is_none());
+        assert_eq!(Ratio::of_rounds(&ratios).unwrap().to_string(), "0.90× (0.89 to 0.91)");
+        assert!(Ratio::of_rounds(&ratios[..ROUNDS_MIN - 1]).is_none());
     }
 
     #[test]
@@ -85,8 +86,8 @@ mod tests {
         let mut noise = || 1.0 + random.f64().powi(4);
         let hits = (0..2000).filter(|_| {
             let ratios: Vec<f64> = (0..20).map(|_| 0.9 * noise() / noise()).collect();
-            let ratio = PairedRatio::of(&ratios).unwrap();
-            (ratio.low..=ratio.high).contains(&0.9)
+            let (low, high) = Ratio::of_rounds(&ratios).unwrap().interval.unwrap();
+            (low..=high).contains(&0.9)
         });
         assert!((1870..=1940).contains(&hits.count()));
     }

@@ -82,7 +82,7 @@ fn ratios(report: &Report) -> Result<String> {
     let rows: Vec<Row<'_>> = RATIO
         .iter()
         .filter_map(|(scenario, figure, label)| {
-            Some(Row { label, marks: Marks::Ratio(report.ratio_of_medians(scenario, 1, figure)?) })
+            Some(Row { label, marks: Marks::Ratio(report.ratio(scenario, 1, figure)?.estimate) })
         })
         .collect();
     // The numbers of the axis are powers of ten.

@@ -1,10 +1,11 @@
 //! Results and tables.
+use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use serde_json::{Value, json};
 
 use crate::Result;
-use crate::paired::PairedRatio;
+use crate::paired::Ratio;
 use crate::run_info::RunInfo;
 
 /// Whether a lower or a higher value is better.
@@ -72,7 +73,8 @@ impl Report {
                 row.push(figure.name.to_owned());
                 row.extend(medians.iter().map(|median| median.map_or_else(|| "-".into(), digits)));
                 for other in 1..self.servers.len() {
-                    row.push(self.ratio_text(scenario, other, figure).unwrap_or_default());
+                    let ratio = self.ratio(scenario, other, figure.name);
+                    row.push(ratio.map(|ratio| ratio.to_string()).unwrap_or_default());
                 }
                 rows.push(row);
             }
@@ -80,33 +82,28 @@ impl Report {
         rows
     }
 
-    /// Formats how many times better the first server is than server `other`: with a confidence interval if there are
+    /// Returns how many times better the first server is than server `other`: with a confidence interval if there are
     /// enough rounds, otherwise as the ratio of the medians.
-    fn ratio_text(&self, scenario: &str, other: usize, figure: &Figure) -> Option<String> {
-        let rounds = self.values(scenario, 0, figure.name).zip(self.values(scenario, other, figure.name));
+    pub fn ratio(&self, scenario: &str, other: usize, figure: &str) -> Option<Ratio> {
+        let better = self.better(scenario, figure)?;
+        let (ours, theirs) = (self.values(scenario, 0, figure), self.values(scenario, other, figure));
         // Leaving out rounds without a ratio, such as those with a value of zero, would bias the estimate.
         let ratios: Option<Vec<f64>> =
-            rounds.map(|(ours, theirs)| figure.better.ratio(ours, theirs)).collect();
-        match ratios.as_deref().and_then(PairedRatio::of) {
-            Some(paired) => Some(paired.to_string()),
-            None => Some(format!("{}×", digits(self.ratio_of_medians(scenario, other, figure.name)?))),
-        }
+            ours.iter().map(|(round, value)| better.ratio(*value, *theirs.get(round)?)).collect();
+        ratios.as_deref().and_then(Ratio::of_rounds).or_else(|| {
+            let (ours, theirs) = (self.median(scenario, 0, figure)?, self.median(scenario, other, figure)?);
+            Some(Ratio { estimate: better.ratio(ours, theirs)?, interval: None })
+        })
     }
 
-    /// Returns how many times better the median of the first server is than that of server `other`.
-    pub fn ratio_of_medians(&self, scenario: &str, other: usize, figure: &str) -> Option<f64> {
-        let (ours, theirs) = (self.median(scenario, 0, figure)?, self.median(scenario, other, figure)?);
-        self.better(scenario, figure)?.ratio(ours, theirs)
-    }
-
-    /// Returns the values of a figure in the order of the rounds.
-    fn values(&self, scenario: &str, server: usize, figure: &str) -> impl Iterator<Item = f64> {
-        let samples = self.samples.iter().filter(move |s| s.scenario == scenario && s.server == server);
-        samples.flat_map(|sample| &sample.figures).filter(move |f| f.name == figure).map(|f| f.value)
+    /// Returns the values of a figure by round.
+    fn values(&self, scenario: &str, server: usize, figure: &str) -> BTreeMap<usize, f64> {
+        let samples = self.samples.iter().filter(|s| s.scenario == scenario && s.server == server);
+        samples.filter_map(|s| Some((s.round, s.figures.iter().find(|f| f.name == figure)?.value))).collect()
     }
 
     pub fn median(&self, scenario: &str, server: usize, figure: &str) -> Option<f64> {
-        median(self.values(scenario, server, figure).collect())
+        median(self.values(scenario, server, figure).into_values().collect())
     }
 
     pub fn head(&self) -> Vec<String> {
@@ -293,13 +290,15 @@ put-many  CPU      10.0  80.0  8.00×
     #[test]
     fn many_rounds_show_a_small_difference_although_the_speed_of_the_machine_changes() {
         let mut report = Report { samples: Vec::new(), ..report() };
-        for (round, slowdown) in [1.0, 2.0, 1.2, 3.0, 1.1, 1.7].into_iter().enumerate() {
+        for (round, slowdown) in [1.0, 2.0, 1.2, 3.0, 1.1, 1.7, 2.5].into_iter().enumerate() {
             for (server, cpu) in [10.0, 9.7].into_iter().enumerate() {
                 let figures = vec![Figure::less("CPU", cpu * slowdown)];
                 report.samples.push(Sample { scenario: "put-many", server, round, figures });
             }
         }
         assert_eq!(report.rows()[0][4], "0.97× (0.97 to 0.97)");
+        report.samples[2].figures.clear();
+        assert_eq!(report.rows()[0][4], "0.97× (0.97 to 0.97)", "later rounds are still paired");
     }
 
     #[test]
