@@ -14,8 +14,12 @@
 //! - *Time:* ticks of uneven length, different on every member, and clock jumps.
 //! - *Membership:* learners are added and promoted; voters are removed, or replaced after losing their disk.
 //!
-//! Not simulated: bit rot (tested in the crates that read files), data races within a step, the encoding of the peer
-//! protocol.
+//! Not simulated, with the tests that cover it instead:
+//! - Bit rot and the encoding of the peer protocol: the crates that read these formats.
+//! - Data races within a step: `loom`, in `server/src/thread`.
+//! - Users, tokens and closed watch streams, which belong to client connections: `store/tests` and `server/tests`.
+//! - Requests that wait for a commit of the database, such as a physical compaction: `server/tests`. Snapshots wait with
+//!   the same buffer numbers, and are simulated.
 //!
 //! # Structure
 //! [`Cluster`] simulates members, network and clients. [`Simulation`] simulates a single member with more crashes. Both

@@ -1,11 +1,14 @@
 //! Checks that the single-member simulation detects each injected bug within a limited number of seeds.
 
+use std::time::Instant;
+
 use sim::{Mutation, Simulation};
 
 const SEEDS_MAX: u64 = 240;
 
 #[allow(clippy::print_stdout, reason = "shown if the test fails")]
 fn assert_detected(mutation: Mutation) -> String {
+    let begun = Instant::now();
     for seed in 0..SEEDS_MAX {
         if let Err(failure) = Simulation::new(seed).with_mutation(mutation).execute() {
             assert!(!failure.timeline.is_empty(), "no timeline: {failure}");
@@ -13,7 +16,7 @@ fn assert_detected(mutation: Mutation) -> String {
                 Simulation::new(seed).execute().is_ok(),
                 "seed {seed} also fails without the injected bug"
             );
-            println!("{mutation:?}: seed {seed}: {}", failure.what);
+            println!("{mutation:?}: seed {seed}, {:?}: {}", begun.elapsed(), failure.what);
             return failure.what;
         }
     }
