@@ -29,7 +29,7 @@ fuzz_target!(|input: &[u8]| {
         rest = tail;
         index += 1;
         let data = Bytes::copy_from_slice(piece);
-        let outcome = store.apply(Entry { index, term: 1, data: &data }, index % 2 == 0);
+        let outcome = store.apply(Entry { index, term: 1, data: &data }, |_| index % 2 == 0);
         // Only a cluster version above the version of the server may cause a fatal error.
         if let Err(error) = outcome.result
             && error.is_fatal()
