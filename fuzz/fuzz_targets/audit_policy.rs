@@ -8,7 +8,7 @@ const METHODS: [&str; 3] = ["KV/Put", "Watch/Watch", "Health/Check"];
 
 fuzz_target!(|text: &str| {
     match Policy::parse(text, &METHODS) {
-        Ok(policy) => METHODS.iter().for_each(|method| drop(policy.of_method(method))),
+        Ok(policy) => METHODS.iter().for_each(|method| drop(policy.for_method(method))),
         Err(reason) => assert!(!reason.is_empty()),
     }
 });

@@ -132,7 +132,7 @@ impl Client {
             assert!(!all.is_empty());
             let len = all.len().min(left);
             self.take(&all[..len]);
-            server.sent(len);
+            server.consume_output(len);
             left -= len;
         }
     }
@@ -255,7 +255,7 @@ fuzz_target!(|input: &[u8]| {
                 }
                 buffered.extend_from_slice(&part);
                 if server.receive(&mut buffered, &mut events).is_err() {
-                    assert!(server.is_over());
+                    assert!(server.is_finished());
                 }
             }
             11 => server.send_headers(script.stream(), &vec![0x88; script.len() / 4 + 1]),
@@ -275,7 +275,7 @@ fuzz_target!(|input: &[u8]| {
             17 => client.read(&mut server, script.len()),
             18 => {
                 // The stream may have queued data again.
-                assert_eq!(server.has_cleared(), !server.take_cleared().is_empty());
+                assert_eq!(server.has_drained(), !server.take_drained().is_empty());
             }
             _ => match script.byte() {
                 0 => server.shut_down(),

@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
 use raft::{MemberId, Message};
-use server::peer::codec::{Decoder, Encoder, Kind, LastEntries, Pieces};
+use server::peer::codec::{ChunkBuffer, Decoder, Encoder, Kind, LastEntries};
 
 fn read(kind: Kind, bytes: &[u8], piece: usize) -> Vec<Message> {
     let mut decoder = Decoder::new(kind, MemberId(1), MemberId(2));
@@ -41,7 +41,7 @@ fuzz_target!(|input: &[u8]| {
     }
     // The encoder may share the encoding of entries with equal index and term. This is only valid for entries of a
     // cluster, so it is disabled here.
-    let (mut encoder, mut out) = (Encoder::new(kind), Pieces::default());
+    let (mut encoder, mut out) = (Encoder::new(kind), ChunkBuffer::default());
     for message in &messages {
         encoder.put(message, &mut LastEntries::default(), &mut out);
     }

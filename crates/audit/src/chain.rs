@@ -30,7 +30,7 @@ pub struct Hash([u8; 32]);
 
 impl Hash {
     /// Returns the hash of `bytes`.
-    pub fn of(bytes: &[u8]) -> Hash {
+    pub fn digest(bytes: &[u8]) -> Hash {
         let mut hash = Hash::default();
         hash.0.copy_from_slice(digest(&SHA256, bytes).as_ref());
         hash
@@ -93,7 +93,7 @@ impl Chain {
         fields(out);
         let end = out.len();
         out.extend_from_slice(&self.hash.0);
-        self.hash = Hash::of(&out[start..]);
+        self.hash = Hash::digest(&out[start..]);
         out.truncate(end);
         out.extend_from_slice(HASH_FIELD);
         out.extend_from_slice(&self.hash.to_hex());
@@ -103,7 +103,7 @@ impl Chain {
 
     /// Returns whether `line` has the next number and the correct hash.
     pub(crate) fn is_followed_by(&self, line: &Line<'_>) -> bool {
-        line.chain.seq == self.seq + 1 && line.chain.hash == Hash::of(&[line.text, &self.hash.0].concat())
+        line.chain.seq == self.seq + 1 && line.chain.hash == Hash::digest(&[line.text, &self.hash.0].concat())
     }
 }
 
@@ -129,16 +129,16 @@ impl<'a> Line<'a> {
 
 /// End of an existing file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct End {
+pub struct FileEnd {
     /// State of the hash chain after the last complete line.
     pub chain: Chain,
     /// Bytes after that line.
-    pub rest: Rest,
+    pub rest: TrailingBytes,
 }
 
 /// Bytes after the last complete line. There are some if the process was killed while it wrote.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Rest {
+pub enum TrailingBytes {
     /// No bytes.
     None,
     /// Only the newline of the last line is missing.
@@ -155,26 +155,30 @@ pub enum Rest {
 }
 
 /// Finds the last complete line in `tail`, the last bytes of a file. Returns `None` if there is no complete line.
-pub fn end_of(tail: &[u8]) -> Option<End> {
+pub fn parse_file_end(tail: &[u8]) -> Option<FileEnd> {
     let mut end = tail.len();
     loop {
         let start = tail[..end].iter().rposition(|c| *c == b'\n').map_or(0, |at| at + 1);
         if let Some(line) = Line::parse(&tail[start..end]) {
             let rest = match tail.get(end + 1..) {
-                None => Rest::NewlineMissing,
-                Some([]) => Rest::None,
+                None => TrailingBytes::NewlineMissing,
+                Some([]) => TrailingBytes::None,
                 Some(rest) => torn(rest),
             };
-            return Some(End { chain: line.chain, rest });
+            return Some(FileEnd { chain: line.chain, rest });
         }
         end = start.checked_sub(1)?;
     }
 }
 
 /// Describes the bytes of an incomplete line.
-pub fn torn(bytes: &[u8]) -> Rest {
+pub fn torn(bytes: &[u8]) -> TrailingBytes {
     let text = bytes.strip_suffix(b"\n").unwrap_or(bytes);
-    Rest::Torn { len: text.len() as u64, hash: Hash::of(text), has_newline: text.len() < bytes.len() }
+    TrailingBytes::Torn {
+        len: text.len() as u64,
+        hash: Hash::digest(text),
+        has_newline: text.len() < bytes.len(),
+    }
 }
 
 /// Returns whether a file that begins with these bytes can be an audit log.
@@ -196,7 +200,7 @@ mod tests {
     #[test]
     fn hash_covers_the_line_and_the_previous_hash() {
         let (out, chain) = lines(1);
-        let hash = Hash::of(&[&br#"{"seq":1,"a":1"#[..], &[0; 32]].concat());
+        let hash = Hash::digest(&[&br#"{"seq":1,"a":1"#[..], &[0; 32]].concat());
         assert_eq!(String::from_utf8(out).unwrap(), format!("{{\"seq\":1,\"a\":1,\"hash\":\"{hash}\"}}\n"));
         assert_eq!(chain, Chain { seq: 1, hash });
         assert_eq!(Hash::parse(hash.to_string().as_bytes()), Some(hash));
@@ -209,20 +213,24 @@ mod tests {
         let (two, before) = lines(2);
         for cut in two.len()..all.len() - 1 {
             let rest = match &all[two.len()..cut] {
-                [] => Rest::None,
-                part => Rest::Torn { len: part.len() as u64, hash: Hash::of(part), has_newline: false },
+                [] => TrailingBytes::None,
+                part => TrailingBytes::Torn {
+                    len: part.len() as u64,
+                    hash: Hash::digest(part),
+                    has_newline: false,
+                },
             };
-            assert_eq!(end_of(&all[..cut]), Some(End { chain: before, rest }), "{cut}");
+            assert_eq!(parse_file_end(&all[..cut]), Some(FileEnd { chain: before, rest }), "{cut}");
         }
         let (_, last) = lines(3);
-        let at_end = |rest| Some(End { chain: last, rest });
-        assert_eq!(end_of(&all[..all.len() - 1]), at_end(Rest::NewlineMissing));
-        assert_eq!(end_of(&all), at_end(Rest::None));
+        let at_end = |rest| Some(FileEnd { chain: last, rest });
+        assert_eq!(parse_file_end(&all[..all.len() - 1]), at_end(TrailingBytes::NewlineMissing));
+        assert_eq!(parse_file_end(&all), at_end(TrailingBytes::None));
         // The process was killed a second time, before it had recorded the first torn line.
         let twice = [&all[..], b"{\"se\n{\"seq\":4"].concat();
-        assert_eq!(end_of(&twice), at_end(torn(b"{\"se\n{\"seq\":4")));
+        assert_eq!(parse_file_end(&twice), at_end(torn(b"{\"se\n{\"seq\":4")));
         for without_line in [&b""[..], b"\n", b"{\"seq\":", b"one\ntwo\n"] {
-            assert_eq!(end_of(without_line), None);
+            assert_eq!(parse_file_end(without_line), None);
         }
     }
 }

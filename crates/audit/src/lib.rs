@@ -15,4 +15,4 @@ pub use chain::{Chain, Hash};
 pub use line::{Event, Writer};
 pub use policy::{Level, Policy};
 pub use record::{Action, Certificate, Operation, Operations, Record, Stage, Subject};
-pub use verify::{Broken, Problem, Report, verify};
+pub use verify::{Problem, Report, VerifyError, verify};

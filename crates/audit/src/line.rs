@@ -103,11 +103,11 @@ fn fields(record: &Record, out: &mut Vec<u8>) {
         text(out, "cert_cn", &certificate.common_name);
         text(out, "cert_serial", &certificate.serial);
     }
-    plain(out, "method", record.method);
+    write_unescaped(out, "method", record.method);
     match record.stage {
-        Stage::Whole => {}
-        Stage::Created => plain(out, "stage", "created"),
-        Stage::Ended => plain(out, "stage", "ended"),
+        Stage::Completed => {}
+        Stage::Created => write_unescaped(out, "stage", "created"),
+        Stage::Ended => write_unescaped(out, "stage", "ended"),
     }
     subject(&record.subject, out);
     if let Some(succeeded) = record.succeeded {
@@ -118,7 +118,7 @@ fn fields(record: &Record, out: &mut Vec<u8>) {
         name(out, "revision");
         number(out, record.revision.unsigned_abs());
     }
-    plain(out, "code", record.code);
+    write_unescaped(out, "code", record.code);
     name(out, "duration_us");
     number(out, u64::try_from(record.duration.as_micros()).unwrap_or(u64::MAX));
 }
@@ -198,7 +198,7 @@ fn name(out: &mut Vec<u8>, name: &str) {
 }
 
 /// Writes a text that does not need escaping.
-fn plain(out: &mut Vec<u8>, field: &str, value: &str) {
+fn write_unescaped(out: &mut Vec<u8>, field: &str, value: &str) {
     name(out, field);
     out.push(b'"');
     out.extend_from_slice(value.as_bytes());
@@ -286,7 +286,7 @@ mod tests {
             peer: Some(([127, 0, 0, 1], 50_000).into()),
             user: None,
             certificate: None,
-            stage: Stage::Whole,
+            stage: Stage::Completed,
             subject,
             revision: 5,
             succeeded: None,

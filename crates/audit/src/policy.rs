@@ -54,7 +54,7 @@ impl Policy {
     }
 
     /// Returns the rules for a method, or `None` if its requests are never recorded.
-    pub fn of_method(&self, method: &str) -> Option<MethodPolicy> {
+    pub fn for_method(&self, method: &str) -> Option<MethodPolicy> {
         let mut rules = Vec::new();
         let mut default =
             if NOT_RECORDED_BY_DEFAULT.contains(&method) { Level::None } else { Level::Metadata };

@@ -61,7 +61,7 @@ pub struct Certificate {
 pub enum Stage {
     /// The request has been completed.
     #[default]
-    Whole,
+    Completed,
     /// A watch was created or refused.
     Created,
     /// A watch has ended.

@@ -4,7 +4,7 @@ use std::io::{self, BufRead, Read};
 
 use serde::Deserialize;
 
-use crate::chain::{Chain, Hash, Line, Rest, torn};
+use crate::chain::{Chain, Hash, Line, TrailingBytes, torn};
 
 /// Maximum length of a line. Escaping makes a line up to about six times as long as its request.
 const LINE_BYTES_MAX: u64 = 256 << 20;
@@ -30,7 +30,7 @@ pub struct Report {
 /// Error of a verification: the first line at which the chain is broken.
 #[derive(Debug, thiserror::Error)]
 #[error("{file}: line {line}: {problem}")]
-pub struct Broken {
+pub struct VerifyError {
     /// Name of the file.
     pub file: String,
     /// Number of the line in the file, starting at 1.
@@ -93,21 +93,21 @@ struct Fields {
 pub fn verify<R: BufRead>(
     files: impl IntoIterator<Item = (String, R)>,
     anchor: Option<Hash>,
-) -> Result<Report, Broken> {
+) -> Result<Report, VerifyError> {
     let mut check =
-        Check { report: Report::default(), anchor, is_first_file: true, torn: Vec::new(), torn_at: 0 };
+        Verifier { report: Report::default(), anchor, is_first_file: true, torn: Vec::new(), torn_at: 0 };
     let (mut file, mut line) = (String::new(), 0);
     for (name, text) in files {
         file = name;
-        check.file(text, &mut line).map_err(|problem| Broken { file: file.clone(), line, problem })?;
+        check.file(text, &mut line).map_err(|problem| VerifyError { file: file.clone(), line, problem })?;
     }
     match check.anchor {
-        Some(hash) => Err(Broken { file, line, problem: Problem::AnchorMissing(hash) }),
+        Some(hash) => Err(VerifyError { file, line, problem: Problem::AnchorMissing(hash) }),
         None => Ok(check.report),
     }
 }
 
-struct Check {
+struct Verifier {
     report: Report,
     /// Hash that must still be found.
     anchor: Option<Hash>,
@@ -118,7 +118,7 @@ struct Check {
     torn_at: u64,
 }
 
-impl Check {
+impl Verifier {
     /// Verifies one file. `number` is set to the number of the current line, also in case of an error.
     fn file(&mut self, mut text: impl BufRead, number: &mut u64) -> Result<(), Problem> {
         let mut bytes = Vec::new();
@@ -155,7 +155,7 @@ impl Check {
         }
         let last = self.report.last;
         if !self.torn.is_empty() {
-            if !last.is_followed_by(line) || !records_torn(line, &self.torn) {
+            if !last.is_followed_by(line) || !is_recovery_of(line, &self.torn) {
                 *number = self.torn_at;
                 return Err(Problem::Malformed);
             }
@@ -199,13 +199,13 @@ impl Fields {
 }
 
 /// Returns whether the line is a `recovered` event for exactly these bytes.
-fn records_torn(line: &Line<'_>, torn_bytes: &[u8]) -> bool {
+fn is_recovery_of(line: &Line<'_>, torn_bytes: &[u8]) -> bool {
     let Some(fields) = Fields::of(line).filter(|fields| fields.event.as_deref() == Some("recovered")) else {
         return false;
     };
     let hash = fields.torn_sha256.and_then(|hash| Hash::parse(hash.as_bytes()));
     match (torn(torn_bytes), fields.torn_bytes, hash) {
-        (Rest::Torn { len, hash, .. }, Some(recorded_len), Some(recorded_hash)) => {
+        (TrailingBytes::Torn { len, hash, .. }, Some(recorded_len), Some(recorded_hash)) => {
             len == recorded_len && hash == recorded_hash
         }
         _ => false,

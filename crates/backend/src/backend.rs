@@ -13,7 +13,7 @@ use crate::bolt::{self, Db, Snapshot};
 use crate::error::Error;
 use crate::revocable::Registry;
 use crate::schema::Bucket;
-use crate::view::{Current, Range, ReadTx, Reader, View};
+use crate::view::{CurrentView, Range, ReadTx, Reader, View};
 use crate::write_buffer::{Records, WriteBuffer};
 
 pub use crate::bolt::{Options, Phase};
@@ -21,7 +21,7 @@ pub use crate::bolt::{Options, Phase};
 /// The only writer. Owned by the apply thread. Only [`Backend::commit`] and [`Backend::defragment`] wait for the file.
 pub struct Backend {
     active: Arc<WriteBuffer>,
-    current: Arc<Current>,
+    current: Arc<CurrentView>,
     db: Arc<Mutex<Db>>,
     defragmentation: Arc<bolt::DefragmentRequest>,
 }
@@ -41,7 +41,7 @@ impl Backend {
         let size = view.committed.size().into();
         Ok(Backend {
             active,
-            current: Arc::new(Current {
+            current: Arc::new(CurrentView {
                 view: RwLock::new(Arc::new(view)),
                 size,
                 readers: Mutex::new(db.readers()),
@@ -158,8 +158,8 @@ impl Backend {
     }
 
     /// Returns whether a defragmentation is in progress.
-    pub fn defragmenting(&self) -> bool {
-        self.defragmentation.running()
+    pub fn is_defragmenting(&self) -> bool {
+        self.defragmentation.is_running()
     }
 
     /// Runs a complete defragmentation. For tools and tests.
@@ -170,7 +170,7 @@ impl Backend {
         self.commit()?;
         self.start_defragment();
         let committer = self.committer();
-        while self.defragmenting() {
+        while self.is_defragmenting() {
             committer.commit_sealed()?;
         }
         Ok(())
@@ -196,7 +196,7 @@ impl Backend {
 /// Writes sealed write buffers to the file. Used by the commit thread.
 #[derive(Clone)]
 pub struct Committer {
-    current: Arc<Current>,
+    current: Arc<CurrentView>,
     db: Arc<Mutex<Db>>,
 }
 
@@ -230,8 +230,8 @@ impl Committer {
     }
 
     /// Returns whether a defragmentation needs another commit, even if no write buffer is sealed.
-    pub fn defragmenting(&self) -> bool {
-        self.db.lock().defragment_request().running()
+    pub fn is_defragmenting(&self) -> bool {
+        self.db.lock().defragment_request().is_running()
     }
 
     /// Publishes a new committed state and removes `done`, the write buffer that it contains. A write buffer that was

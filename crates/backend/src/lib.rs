@@ -26,6 +26,6 @@ pub use error::Error;
 pub use progress::scanned_bytes;
 pub use revocable::RevocableTx;
 pub use schema::Bucket;
-pub use view::{Committed, Lookup, Range, ReadTx, Reader, Stored};
+pub use view::{Committed, Lookup, Range, ReadTx, Reader, ValueRef};
 pub use write_buffer::Records;
 pub use yield_budget::YieldBudget;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use crate::bolt::Snapshot;
-use crate::view::{Current, ReadTx, Reader};
+use crate::view::{CurrentView, ReadTx, Reader};
 
 /// Transactions that are not revoked, by id.
 #[derive(Default)]
@@ -53,7 +53,7 @@ impl Registry {
 
 /// A read transaction that can be revoked while it is not in use.
 pub struct RevocableTx {
-    current: Arc<Current>,
+    current: Arc<CurrentView>,
     id: u64,
 }
 

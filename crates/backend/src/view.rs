@@ -27,7 +27,7 @@ pub(crate) struct View {
 }
 
 /// The current view, shared with readers and committers.
-pub(crate) struct Current {
+pub(crate) struct CurrentView {
     pub(crate) view: RwLock<Arc<View>>,
     /// Size of the committed file, readable without a lock.
     pub(crate) size: AtomicU64,
@@ -41,7 +41,7 @@ const PENDING_MAX: usize = 256;
 /// Starts read transactions, from any thread. Cheap to clone.
 #[derive(Clone)]
 pub struct Reader {
-    pub(crate) current: Arc<Current>,
+    pub(crate) current: Arc<CurrentView>,
 }
 
 impl Reader {
@@ -66,7 +66,7 @@ impl Reader {
     fn from_file(committed: Arc<Snapshot>) -> Reader {
         let size = committed.size().into();
         let view = Arc::new(View { committed, sealed: None, active: Arc::default() });
-        let current = Current {
+        let current = CurrentView {
             view: RwLock::new(view),
             size,
             readers: Mutex::default(),
@@ -224,7 +224,7 @@ impl ReadTx {
 }
 
 /// A value that is not copied yet.
-pub enum Stored<'a> {
+pub enum ValueRef<'a> {
     /// Value in the file.
     Committed(Committed<'a>),
     /// Value in a write buffer.
@@ -244,22 +244,22 @@ impl Committed<'_> {
     }
 }
 
-impl Deref for Stored<'_> {
+impl Deref for ValueRef<'_> {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
         match self {
-            Stored::Committed(committed) => committed.value,
-            Stored::Pending(value) => value,
+            ValueRef::Committed(committed) => committed.value,
+            ValueRef::Pending(value) => value,
         }
     }
 }
 
-impl From<Stored<'_>> for Bytes {
-    fn from(stored: Stored<'_>) -> Bytes {
+impl From<ValueRef<'_>> for Bytes {
+    fn from(stored: ValueRef<'_>) -> Bytes {
         match stored {
-            Stored::Committed(Committed { value, .. }) => Bytes::copy_from_slice(value),
-            Stored::Pending(value) => value,
+            ValueRef::Committed(Committed { value, .. }) => Bytes::copy_from_slice(value),
+            ValueRef::Pending(value) => value,
         }
     }
 }
@@ -283,7 +283,7 @@ impl<'a> Lookup<'a> {
     pub fn find_all<K: AsRef<[u8]>>(
         &mut self,
         keys: &[K],
-        mut each: impl FnMut(usize, Option<Stored<'a>>),
+        mut each: impl FnMut(usize, Option<ValueRef<'a>>),
     ) -> Result<(), Error> {
         let (bucket, pages) = (self.bucket, self.pages);
         let begins = |lowest: &Bytes| keys.partition_point(|key| key.as_ref() < &lowest[..]);
@@ -295,8 +295,8 @@ impl<'a> Lookup<'a> {
             };
             // Newer changes hide older ones.
             let stored = match buffers.iter().find_map(in_buffer) {
-                Some(found) => found.map(Stored::Pending),
-                None => value.map(|value| Stored::Committed(Committed { value, pages })),
+                Some(found) => found.map(ValueRef::Pending),
+                None => value.map(|value| ValueRef::Committed(Committed { value, pages })),
             };
             each(nth, stored);
         })

@@ -50,10 +50,10 @@ struct Revisions {
 
 enum Put {
     One(Record),
-    Many(Box<Many>),
+    Many(Box<PutBatch>),
 }
 
-struct Many {
+struct PutBatch {
     first: Bytes,
     last: Bytes,
     records: Arc<dyn Records>,
@@ -104,7 +104,7 @@ impl Put {
     }
 
     /// Returns the number of records with a key below `to`.
-    fn below(&self, to: &[u8]) -> usize {
+    fn count_below(&self, to: &[u8]) -> usize {
         match self {
             Put::Many(many) if many.first[..] < *to && *to <= many.last[..] => {
                 let (mut low, mut high) = (0, many.records.count());
@@ -123,7 +123,7 @@ impl Put {
         match self {
             Put::One((own, value)) => (own[..] == *key).then(|| value.clone()),
             Put::Many(many) => {
-                let nth = self.below(key);
+                let nth = self.count_below(key);
                 let found = nth < many.records.count() && many.records.key(nth)[..] == *key;
                 found.then(|| many.records.record(nth).1)
             }
@@ -157,7 +157,7 @@ impl Revisions {
         let (first, last) = (records.key(0), records.key(last));
         let is_ascending = self.puts.last().is_none_or(|put| *put.last() < first);
         if is_ascending && self.deletes.range::<Bytes, _>(&first..=&last).next().is_none() {
-            self.puts.push(Put::Many(Box::new(Many { first, last, records })));
+            self.puts.push(Put::Many(Box::new(PutBatch { first, last, records })));
         } else {
             (0..records.count()).map(|nth| records.record(nth)).for_each(|(key, value)| self.put(key, value));
         }
@@ -177,7 +177,7 @@ impl Revisions {
         let end = to.map_or(self.puts.len(), |to| self.puts.partition_point(|put| put.first()[..] < *to));
         let puts = self.puts.get(start..end).unwrap_or_default();
         let records = move |put: &'a Put| {
-            let nths = put.below(from)..to.map_or(put.count(), |to| put.below(to));
+            let nths = put.count_below(from)..to.map_or(put.count(), |to| put.count_below(to));
             nths.map(|nth| put.record_ref(nth))
         };
         puts.iter().flat_map(records)
@@ -291,9 +291,9 @@ mod tests {
     use super::*;
 
     /// `.1` records with the keys `.0`, `.0 + 2`, `.0 + 4` and so on.
-    struct Even(u8, usize);
+    struct EvenKeyRecords(u8, usize);
 
-    impl Records for Even {
+    impl Records for EvenKeyRecords {
         fn count(&self) -> usize {
             self.1
         }
@@ -323,7 +323,7 @@ mod tests {
                 }
             };
             let put_even = |from: u8, count: usize| {
-                let even = Even(from, count);
+                let even = EvenKeyRecords(from, count);
                 for (key, value) in (0..count).map(|nth| even.record(nth)) {
                     each.put(Bucket::Key, key, value);
                 }

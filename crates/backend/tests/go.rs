@@ -267,7 +267,7 @@ fn check_copy(bin: &Path, file: &Path, dir: &Path, expected: (u64, u64)) {
 
 #[test]
 fn file_is_compatible_with_go_etcd() {
-    let Some(go) = Reference::or_skip(env!("CARGO_TARGET_TMPDIR")) else { return };
+    let Some(go) = Reference::find_or_skip(env!("CARGO_TARGET_TMPDIR")) else { return };
     let data = std::env::temp_dir().join(format!("balsa-backend-{}", std::process::id()));
     exchange(go.etcd.parent().unwrap(), &data);
     std::fs::remove_dir_all(&data).unwrap();

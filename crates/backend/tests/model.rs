@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
-use backend::{Backend, Bucket, Lookup, Options, ReadTx, Stored};
+use backend::{Backend, Bucket, Lookup, Options, ReadTx, ValueRef};
 use bytes::Bytes;
 use disk::MemDisk;
 use fastrand::Rng;
@@ -147,7 +147,7 @@ impl Run {
         let revisions = of_model(&self.model, Bucket::Key).into_iter().map(|(key, _)| key).collect();
         for (bucket, keys) in [(Bucket::Key, revisions), (Bucket::Lease, names)] {
             let mut found = Vec::new();
-            let each = |nth: usize, stored: Option<Stored<'_>>| {
+            let each = |nth: usize, stored: Option<ValueRef<'_>>| {
                 found.extend(stored.map(|stored| (keys[nth].clone(), stored.to_vec())));
             };
             read.lookup(bucket).find_all(&keys, each).unwrap();
@@ -204,7 +204,7 @@ impl Run {
             let (expected, value) = present.next().unwrap();
             assert_eq!((&keys[nth], &stored[..]), (expected, &value[..]), "{bucket:?}");
             let again = match stored {
-                Stored::Committed(committed) => copy.value_at(committed.location()).unwrap().to_vec(),
+                ValueRef::Committed(committed) => copy.value_at(committed.location()).unwrap().to_vec(),
                 pending => pending.to_vec(),
             };
             assert_eq!(Bytes::from(again), value[..], "{bucket:?}");

@@ -151,7 +151,7 @@ fn defragmentation_during_writes_truncates_the_file() {
     backend.commit().unwrap();
     backend.start_defragment();
     let (committer, mut newest, mut steps) = (backend.committer(), 80_000, 0);
-    while backend.defragmenting() {
+    while backend.is_defragmenting() {
         (newest..newest + 20).for_each(|n| put(&mut backend, n));
         newest += 20;
         assert!(backend.seal(), "a step does not block the next buffer");

@@ -4,7 +4,7 @@ use plotters::prelude::*;
 use plotters::style::text_anchor::{HPos, Pos, VPos};
 
 use crate::Result;
-use crate::report::digits;
+use crate::report::format_number;
 
 const SIZE: (u32, u32) = (820, 320);
 /// Colours of the servers, in their order.
@@ -81,7 +81,7 @@ where
             .x_labels(6)
             .x_desc(label)
             .x_label_formatter(&format)
-            .y_label_formatter(&|value| digits(*value))
+            .y_label_formatter(&|value| format_number(*value))
             .label_style(("sans-serif", 12))
             .draw()?;
         for line in lines {

@@ -14,8 +14,8 @@ pub struct Counter(Child);
 
 /// Whether this machine has an instruction counter.
 pub fn can_count() -> bool {
-    static CAN: OnceLock<bool> = OnceLock::new();
-    *CAN.get_or_init(|| {
+    static CAN_COUNT: OnceLock<bool> = OnceLock::new();
+    *CAN_COUNT.get_or_init(|| {
         let output = Command::new("perf").args(["stat", "-x,", "-e", EVENT, "true"]).output();
         output.is_ok_and(|output| number(&String::from_utf8_lossy(&output.stderr)).is_some())
     })

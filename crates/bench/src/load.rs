@@ -11,9 +11,9 @@ use crate::wire::{CallId, Client, Event, Target};
 /// The server has failed if it sends nothing for this long.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The calls of a load.
+/// Method, concurrency and expected responses of a load.
 #[derive(Clone, Copy)]
-pub struct Shape {
+pub struct LoadSpec {
     pub method: &'static str,
     pub connections: usize,
     /// Total number of clients, each with one outstanding request.
@@ -26,7 +26,7 @@ pub struct Shape {
     pub rejection: &'static str,
 }
 
-impl Shape {
+impl LoadSpec {
     fn is_rejection(&self, what: &str) -> bool {
         !self.rejection.is_empty() && what.contains(self.rejection)
     }
@@ -65,7 +65,7 @@ impl Failures {
 }
 
 /// Writes the next request, given its number and the client.
-pub type Next<'a> = &'a mut dyn FnMut(u64, u32, &mut Vec<u8>);
+pub type NextRequest<'a> = &'a mut dyn FnMut(u64, u32, &mut Vec<u8>);
 
 /// The operations of a closed loop. An operation is one call, or several calls that follow one another.
 pub trait Operations {
@@ -88,20 +88,20 @@ pub trait Operations {
 }
 
 /// Limits how many operations start per second.
-pub struct Pace {
+pub struct RateLimiter {
     interval: Duration,
     due: Instant,
 }
 
-impl Pace {
+impl RateLimiter {
     /// Maximum delay that later operations make up for. The system wakes this process with a delay of a millisecond or
     /// more.
     const DELAY_MAX: Duration = Duration::from_millis(10);
 
     /// Creates a limit of `per_second` operations. 0 means no limit.
-    pub fn new(per_second: u64) -> Pace {
+    pub fn new(per_second: u64) -> RateLimiter {
         let nanoseconds = 1_000_000_000u64.checked_div(per_second).unwrap_or(0);
-        Pace { interval: Duration::from_nanos(nanoseconds), due: Instant::now() }
+        RateLimiter { interval: Duration::from_nanos(nanoseconds), due: Instant::now() }
     }
 
     /// Returns the time until the next operation may start.
@@ -120,7 +120,7 @@ impl Pace {
     fn advance(&mut self) {
         if !self.interval.is_zero() {
             let now = Instant::now();
-            self.due = self.due.max(now.checked_sub(Pace::DELAY_MAX).unwrap_or(now)) + self.interval;
+            self.due = self.due.max(now.checked_sub(RateLimiter::DELAY_MAX).unwrap_or(now)) + self.interval;
         }
     }
 }
@@ -128,7 +128,7 @@ impl Pace {
 /// A closed loop: each client sends its next request when it has received the response. Connections stay open between
 /// runs.
 pub struct ClosedLoop {
-    shape: Shape,
+    shape: LoadSpec,
     client: Client,
     pending: Vec<Pending>,
     request: Vec<u8>,
@@ -146,32 +146,32 @@ struct Pending {
 }
 
 impl ClosedLoop {
-    pub fn open(port: u16, shape: Shape) -> Result<ClosedLoop> {
+    pub fn open(port: u16, shape: LoadSpec) -> Result<ClosedLoop> {
         ClosedLoop::open_all(&[port], shape)
     }
 
     /// Distributes the connections among several local servers.
-    pub fn open_all(ports: &[u16], shape: Shape) -> Result<ClosedLoop> {
+    pub fn open_all(ports: &[u16], shape: LoadSpec) -> Result<ClosedLoop> {
         let targets: Vec<Target> = ports.iter().map(|port| (*port).into()).collect();
         Ok(ClosedLoop::new(Client::connect_all(&targets, shape.connections, false)?, shape))
     }
 
-    pub fn new(client: Client, shape: Shape) -> ClosedLoop {
+    pub fn new(client: Client, shape: LoadSpec) -> ClosedLoop {
         let pending =
             Pending { since: Instant::now(), responded: false, response: Vec::new(), call_id: None };
         ClosedLoop { shape, client, pending: vec![pending; shape.clients], request: Vec::new(), turn: None }
     }
 
-    /// Lets the calls take turns between the connections.
-    pub fn take_turns(&mut self) {
+    /// Distributes the calls over the connections in round-robin order.
+    pub fn enable_round_robin(&mut self) {
         self.turn = Some(0);
     }
 
     /// Sends `operations` requests and waits for all responses.
-    pub fn run(&mut self, operations: u64, next: Next<'_>) -> Result<LoadResult> {
+    pub fn run(&mut self, operations: u64, next: NextRequest<'_>) -> Result<LoadResult> {
         let (start, own_cpu) = (Instant::now(), own_cpu()?);
         let (latency, refused) = (histogram()?, histogram()?);
-        let mut counted = Counted {
+        let mut counted = RecordedCalls {
             operations,
             sent: 0,
             shape: self.shape,
@@ -180,14 +180,14 @@ impl ClosedLoop {
             refused,
             failures: Failures::default(),
         };
-        self.drive(&mut counted, Pace::new(0))?;
-        let Counted { latency, refused, failures, .. } = counted;
+        self.drive(&mut counted, RateLimiter::new(0))?;
+        let RecordedCalls { latency, refused, failures, .. } = counted;
         let own_cpu = self::own_cpu()? - own_cpu;
         Ok(LoadResult { operations, elapsed: start.elapsed(), own_cpu, latency, refused, failures })
     }
 
     /// Runs operations until there are no more, and waits until all have ended.
-    pub fn drive(&mut self, operations: &mut dyn Operations, mut pace: Pace) -> Result<()> {
+    pub fn drive(&mut self, operations: &mut dyn Operations, mut pace: RateLimiter) -> Result<()> {
         let mut idle: Vec<u32> = (0..self.pending.len() as u32).rev().collect();
         let (mut events, mut has_more) = (Vec::new(), true);
         loop {
@@ -278,17 +278,17 @@ impl ClosedLoop {
 }
 
 /// Operations of one call each, whose latency is recorded in histograms.
-struct Counted<'a> {
+struct RecordedCalls<'a> {
     operations: u64,
     sent: u64,
-    shape: Shape,
-    next: Next<'a>,
+    shape: LoadSpec,
+    next: NextRequest<'a>,
     latency: Histogram<u64>,
     refused: Histogram<u64>,
     failures: Failures,
 }
 
-impl Operations for Counted<'_> {
+impl Operations for RecordedCalls<'_> {
     fn start(&mut self, client: u32, request: &mut Vec<u8>) -> Option<&'static str> {
         let number = self.sent;
         self.sent += 1;
@@ -328,7 +328,7 @@ mod tests {
 
     #[test]
     fn pace_makes_up_for_short_delays_only() {
-        let mut pace = Pace::new(1_000);
+        let mut pace = RateLimiter::new(1_000);
         pace.due = Instant::now() - Duration::from_secs(5);
         let starts = (0..5_000).take_while(|_| {
             let is_due = pace.pause().is_zero();
@@ -337,6 +337,6 @@ mod tests {
         });
         // Ten for the delay that is made up for, and one for each millisecond that the test takes.
         assert!((10..4_000).contains(&starts.count()));
-        assert!(Pace::new(0).pause().is_zero());
+        assert!(RateLimiter::new(0).pause().is_zero());
     }
 }

@@ -50,7 +50,7 @@ struct Identity {
 
 impl Identity {
     /// Creates a member on free ports, in a cluster of its own.
-    fn free(name: String) -> Result<Identity> {
+    fn on_free_ports(name: String) -> Result<Identity> {
         let (port, peer_port) = (free_port()?, free_port()?);
         Ok(Identity { cluster: format!("{name}={}", url(peer_port)), name, port, peer_port })
     }
@@ -80,7 +80,7 @@ impl std::ops::Add for Cost {
 impl Member {
     /// Starts `program` with its data below `dir` and waits until it is healthy.
     pub fn start(program: Program, dir: &Path) -> Result<Member> {
-        let mut member = Member::start_process(program, dir, Identity::free("default".into())?)?;
+        let mut member = Member::start_process(program, dir, Identity::on_free_ports("default".into())?)?;
         member.wait_healthy()?;
         Ok(member)
     }
@@ -89,7 +89,7 @@ impl Member {
     /// healthy.
     pub fn start_cluster(program: &Program, dir: &Path, count: usize) -> Result<Vec<Member>> {
         let identities =
-            (0..count).map(|nth| Identity::free(format!("m{nth}"))).collect::<Result<Vec<_>>>()?;
+            (0..count).map(|nth| Identity::on_free_ports(format!("m{nth}"))).collect::<Result<Vec<_>>>()?;
         let cluster =
             identities.iter().map(|identity| identity.cluster.as_str()).collect::<Vec<_>>().join(",");
         let started = identities.into_iter().map(|identity| {

@@ -120,7 +120,7 @@ impl Options {
         if self.short { operations.div_ceil(10) } else { operations }
     }
 
-    pub fn chosen(&self, name: &str) -> bool {
+    pub fn is_selected(&self, name: &str) -> bool {
         let by_name = self.scenarios.iter().any(|chosen| chosen == name);
         by_name || self.scenarios.is_empty()
     }
@@ -138,7 +138,7 @@ mod tests {
     fn short_run_has_one_round_with_a_tenth_of_the_operations() {
         let options = parse("--short put-one").unwrap();
         assert_eq!((options.rounds, options.keys, options.scaled(50)), (1, 100_000, 5));
-        assert!(options.chosen("put-one") && !options.chosen("put-many"));
+        assert!(options.is_selected("put-one") && !options.is_selected("put-many"));
     }
 
     #[test]

@@ -4,7 +4,7 @@
 //! round run at almost the same time, so the ratios within rounds vary much less than the measured values.
 use std::fmt;
 
-use crate::report::{digits, median};
+use crate::report::{format_number, median};
 
 /// Fewer rounds cannot give a confidence of 95 %.
 const ROUNDS_MIN: usize = 6;
@@ -24,7 +24,7 @@ impl Ratio {
     ///
     /// This is the Hodges-Lehmann estimate on a logarithmic scale, with the interval of Wilcoxon's signed-rank test. It
     /// does not assume a normal distribution, and a few disturbed rounds hardly change the estimate.
-    pub fn of_rounds(ratios: &[f64]) -> Option<Ratio> {
+    pub fn from_rounds(ratios: &[f64]) -> Option<Ratio> {
         if ratios.len() < ROUNDS_MIN {
             return None;
         }
@@ -41,8 +41,9 @@ impl Ratio {
 
 impl fmt::Display for Ratio {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}×", digits(self.estimate))?;
-        self.interval.map_or(Ok(()), |(low, high)| write!(f, " ({} to {})", digits(low), digits(high)))
+        write!(f, "{}×", format_number(self.estimate))?;
+        self.interval
+            .map_or(Ok(()), |(low, high)| write!(f, " ({} to {})", format_number(low), format_number(high)))
     }
 }
 
@@ -76,8 +77,8 @@ mod tests {
     fn disturbed_round_hardly_changes_the_result() {
         let mut ratios = [0.89, 0.9, 0.91].repeat(4);
         ratios.push(5.0);
-        assert_eq!(Ratio::of_rounds(&ratios).unwrap().to_string(), "0.90× (0.89 to 0.91)");
-        assert!(Ratio::of_rounds(&ratios[..ROUNDS_MIN - 1]).is_none());
+        assert_eq!(Ratio::from_rounds(&ratios).unwrap().to_string(), "0.90× (0.89 to 0.91)");
+        assert!(Ratio::from_rounds(&ratios[..ROUNDS_MIN - 1]).is_none());
     }
 
     #[test]
@@ -86,7 +87,7 @@ mod tests {
         let mut noise = || 1.0 + random.f64().powi(4);
         let hits = (0..2000).filter(|_| {
             let ratios: Vec<f64> = (0..20).map(|_| 0.9 * noise() / noise()).collect();
-            let (low, high) = Ratio::of_rounds(&ratios).unwrap().interval.unwrap();
+            let (low, high) = Ratio::from_rounds(&ratios).unwrap().interval.unwrap();
             (low..=high).contains(&0.9)
         });
         assert!((1870..=1940).contains(&hits.count()));

@@ -2,7 +2,7 @@
 use std::path::Path;
 
 use crate::chart::{Marks, Row};
-use crate::report::{Report, digits};
+use crate::report::{Report, format_number};
 use crate::{Result, chart};
 
 /// Rows of the first plot: scenario, figure, label.
@@ -88,7 +88,7 @@ fn ratios(report: &Report) -> Result<String> {
     // The numbers of the axis are powers of ten.
     let times = |ratio: &f64| match ratio.round() {
         whole if (ratio - whole).abs() < 1e-6 * ratio => format!("{whole}×"),
-        _ => format!("{}×", digits(*ratio)),
+        _ => format!("{}×", format_number(*ratio)),
     };
     chart(report, "How many times better", &[], times, &rows, 20)
 }

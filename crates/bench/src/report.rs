@@ -71,7 +71,7 @@ impl Report {
                     .collect();
                 let mut row = vec![if nth == 0 { scenario.to_owned() } else { String::new() }];
                 row.push(figure.name.to_owned());
-                row.extend(medians.iter().map(|median| median.map_or_else(|| "-".into(), digits)));
+                row.extend(medians.iter().map(|median| median.map_or_else(|| "-".into(), format_number)));
                 for other in 1..self.servers.len() {
                     let ratio = self.ratio(scenario, other, figure.name);
                     row.push(ratio.map(|ratio| ratio.to_string()).unwrap_or_default());
@@ -90,7 +90,7 @@ impl Report {
         // Leaving out rounds without a ratio, such as those with a value of zero, would bias the estimate.
         let ratios: Option<Vec<f64>> =
             ours.iter().map(|(round, value)| better.ratio(*value, *theirs.get(round)?)).collect();
-        ratios.as_deref().and_then(Ratio::of_rounds).or_else(|| {
+        ratios.as_deref().and_then(Ratio::from_rounds).or_else(|| {
             let (ours, theirs) = (self.median(scenario, 0, figure)?, self.median(scenario, other, figure)?);
             Some(Ratio { estimate: better.ratio(ours, theirs)?, interval: None })
         })
@@ -153,7 +153,7 @@ impl Report {
     pub fn json(&self) -> Value {
         let sample = |sample: &Sample| {
             let figures =
-                sample.figures.iter().map(|f| (f.name.to_owned(), json!([f.value, f.better.word()])));
+                sample.figures.iter().map(|f| (f.name.to_owned(), json!([f.value, f.better.as_str()])));
             json!({
                 "scenario": sample.scenario,
                 "server": sample.server,
@@ -199,7 +199,7 @@ impl Better {
         (ratio.is_finite() && ratio > 0.0).then_some(ratio)
     }
 
-    fn word(self) -> &'static str {
+    fn as_str(self) -> &'static str {
         match self {
             Better::Less => "less",
             Better::More => "more",
@@ -228,7 +228,7 @@ pub fn median(mut values: Vec<f64>) -> Option<f64> {
 }
 
 /// Formats a number with three significant digits, or without decimals if it has more.
-pub fn digits(value: f64) -> String {
+pub fn format_number(value: f64) -> String {
     match value.abs() {
         v if v >= 99.95 || v == 0.0 => format!("{value:.0}"),
         v if v >= 9.995 => format!("{value:.1}"),
@@ -320,7 +320,7 @@ put-many  CPU      10.0  80.0  8.00×
     #[test]
     fn digits_keeps_three_significant_digits() {
         assert_eq!(
-            [0.0, 0.123, 9.996, 12.34, 99.96, 12345.6].map(digits),
+            [0.0, 0.123, 9.996, 12.34, 99.96, 12345.6].map(format_number),
             ["0", "0.12", "10.0", "12.3", "100", "12346"]
         );
     }

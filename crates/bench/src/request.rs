@@ -23,13 +23,13 @@ pub fn value(bytes: usize) -> Bytes {
 
 /// Keys `prefix/00…n`.
 #[derive(Clone, Copy)]
-pub struct Numbered {
+pub struct NumberedKeys {
     pub prefix: &'static str,
     /// Length of a key.
     pub bytes: usize,
 }
 
-impl Numbered {
+impl NumberedKeys {
     pub fn key(self, number: u64) -> Bytes {
         let digits = self.bytes - self.prefix.len() - 1;
         format!("{}/{number:0digits$}", self.prefix).into()
@@ -59,7 +59,7 @@ mod tests {
 
     #[test]
     fn numbered_keys_are_sorted_and_below_the_end() {
-        let keys = Numbered { prefix: "large", bytes: 32 };
+        let keys = NumberedKeys { prefix: "large", bytes: 32 };
         assert_eq!(keys.key(7).len(), 32);
         assert!(keys.key(9) < keys.key(10));
         assert!(keys.key(999_999) < keys.end());

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use crate::load::Failures;
 use crate::member::Program;
 use crate::options::{Options, USAGE};
-use crate::report::{Report, Sample, digits};
+use crate::report::{Report, Sample, format_number};
 use crate::run_info::RunInfo;
 use crate::scenario::{Env, SCENARIOS, STAGES, Scenario, Stage};
 use crate::{Result, certificates, instructions, paired, plot, profile, reference, report, scenario};
@@ -93,7 +93,7 @@ fn profile(options: &Options, name: &str) -> Result<()> {
         .iter()
         .find(|figure| figure.name == scenario::CPU_MICROS)
         .ok_or("the scenario does not report the CPU per operation")?;
-    println!("{}\n\n{}, {} µs:\n", RunInfo::now(&options.dir), cpu.name, digits(cpu.value));
+    println!("{}\n\n{}, {} µs:\n", RunInfo::now(&options.dir), cpu.name, format_number(cpu.value));
     println!("{}", profile.markdown(cpu.value));
     env.stop()
 }
@@ -116,7 +116,7 @@ fn measure(
 ) -> Result<()> {
     for stage in STAGES {
         let of_stage = SCENARIOS.iter().filter(|scenario| scenario.stage == *stage);
-        let chosen: Vec<&Scenario> = of_stage.filter(|scenario| options.chosen(scenario.name)).collect();
+        let chosen: Vec<&Scenario> = of_stage.filter(|scenario| options.is_selected(scenario.name)).collect();
         if chosen.is_empty() {
             continue;
         }
@@ -125,7 +125,7 @@ fn measure(
                 run_stage(options, &binaries[server], *stage, &chosen, failures, |scenario, figures| {
                     if let Some(figure) = figures.first() {
                         let name = &report.servers[server];
-                        let (figure, value) = (figure.name, digits(figure.value));
+                        let (figure, value) = (figure.name, format_number(figure.value));
                         eprintln!("round {} {name} {scenario}: {figure}: {value}", round + 1);
                     }
                     report.samples.push(Sample { scenario, server, round, figures });

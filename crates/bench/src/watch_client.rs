@@ -65,7 +65,7 @@ impl WatchClient {
 
     /// Like [`WatchClient::create`], but each stream requests its next watcher after the previous one was created.
     /// Passes the start of each request to `created` when the response has arrived.
-    pub fn create_in_turn(
+    pub fn create_sequentially(
         &mut self,
         watchers: u64,
         of: impl Fn(u64) -> (Bytes, Bytes, i64),

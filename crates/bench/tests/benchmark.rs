@@ -17,7 +17,7 @@ const BENCHMARK: &str = env!("CARGO_BIN_EXE_benchmark");
 
 fn start(members: usize, flags: &[String]) -> (tempfile::TempDir, Cluster) {
     let dir = tempfile::tempdir().unwrap();
-    let setup = Setup::of(&reference::balsa(Path::new(BENCHMARK)), members, dir.path());
+    let setup = Setup::new(&reference::balsa(Path::new(BENCHMARK)), members, dir.path());
     let cluster = Cluster::start(Setup { flags: flags.to_vec(), ..setup }).unwrap();
     (dir, cluster)
 }
@@ -272,7 +272,7 @@ fn loads_run_over_tls_with_a_client_certificate() {
 fn users_are_authenticated() {
     let (_dir, cluster) = start(1, &[]);
     tokio::runtime::Runtime::new().unwrap().block_on(async {
-        let client = client::Client::connect(client::Options::to([cluster.endpoints()])).await.unwrap();
+        let client = client::Client::connect(client::Options::new([cluster.endpoints()])).await.unwrap();
         let (name, password) = ("root".to_owned(), "secret".to_owned());
         client.user_add(AuthUserAddRequest { name, password, ..Default::default() }).await.unwrap();
         client.role_add(AuthRoleAddRequest { name: "root".to_owned() }).await.unwrap();

@@ -94,7 +94,7 @@ pub fn find<R>(root: &'static Command<R>, args: &[Bytes]) -> Result<(Path<R>, Ve
         let word = String::from_utf8_lossy(&args[at]);
         let Some(next) = child(path[path.len() - 1], &word) else {
             if path.len() == 1 {
-                return Err(unknown(root, &word));
+                return Err(unknown_command_error(root, &word));
             }
             break;
         };
@@ -139,7 +139,7 @@ fn child<R>(parent: &'static Command<R>, word: &str) -> Option<&'static Command<
     }
 }
 
-fn unknown<R>(root: &'static Command<R>, word: &str) -> UsageError {
+fn unknown_command_error<R>(root: &'static Command<R>, word: &str) -> UsageError {
     let tool = root.name();
     let mut text = format!("unknown command {} for \"{tool}\"", golang::quote(word));
     let lower = word.to_lowercase();

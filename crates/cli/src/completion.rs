@@ -82,9 +82,9 @@ fn complete<R>(root: &'static Command<R>, before: &[Bytes], last: &[u8]) -> Opti
     let last = String::from_utf8_lossy(last);
     let is_flag = last.starts_with('-') && !args.iter().any(|arg| arg == "--");
     let (flag, start) = match last.split_once('=') {
-        Some((name, value)) if is_flag => (Some(named(&known, name.as_bytes())?), value),
+        Some((name, value)) if is_flag => (Some(find_flag(&known, name.as_bytes())?), value),
         _ => {
-            let flag = args.last().and_then(|previous| named(&known, previous));
+            let flag = args.last().and_then(|previous| find_flag(&known, previous));
             (flag.filter(|flag| flag.kind != Kind::Bool), &*last)
         }
     };
@@ -109,7 +109,7 @@ fn complete<R>(root: &'static Command<R>, before: &[Bytes], last: &[u8]) -> Opti
 }
 
 /// Returns the flag that a word like `--name` or `-n` sets.
-fn named(flags: &[&'static Flag], word: &[u8]) -> Option<&'static Flag> {
+fn find_flag(flags: &[&'static Flag], word: &[u8]) -> Option<&'static Flag> {
     let is_named = |flag: &&&Flag| {
         word.strip_prefix(b"--") == Some(flag.name.as_bytes())
             || flag.short.is_some_and(|letter| word == format!("-{letter}").as_bytes())

@@ -23,7 +23,7 @@ impl Format {
     ///
     /// # Errors
     /// There is no such format.
-    pub fn of(flags: &Flags) -> Result<Format, Failure> {
+    pub fn from_flags(flags: &Flags) -> Result<Format, Failure> {
         Format::parse(flags.text("write-out"))
             .ok_or_else(|| Failure::new(code::BAD_FEATURE, "unsupported output format"))
     }

@@ -31,15 +31,15 @@ pub struct StdoutData;
 
 impl Write for StdoutData {
     fn write(&mut self, part: &[u8]) -> io::Result<usize> {
-        io::stdout().write(part).inspect_err(end_if_closed)
+        io::stdout().write(part).inspect_err(exit_on_broken_pipe)
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        io::stdout().flush().inspect_err(end_if_closed)
+        io::stdout().flush().inspect_err(exit_on_broken_pipe)
     }
 }
 
-fn end_if_closed(error: &io::Error) {
+fn exit_on_broken_pipe(error: &io::Error) {
     if error.kind() == ErrorKind::BrokenPipe {
         std::process::exit(CLOSED);
     }

@@ -24,7 +24,7 @@ fn bar(what: &'static str, len: u64, template: &str) -> Progress {
 
 /// Creates a progress bar for `bytes` bytes whose position is read regularly: the difference between `done` now and at
 /// the start. For tasks that cannot report their progress.
-pub fn measured(what: &'static str, bytes: u64, done: fn() -> u64) -> Progress {
+pub fn polling_bar(what: &'static str, bytes: u64, done: fn() -> u64) -> Progress {
     let (progress, start) = (self::bytes(what, bytes), done());
     let bar = progress.0.clone();
     if !bar.is_hidden() {

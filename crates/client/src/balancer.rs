@@ -274,7 +274,7 @@ mod tests {
     use super::*;
 
     fn balancer(endpoint: &str) -> Balancer {
-        let options = Options::to([endpoint]);
+        let options = Options::new([endpoint]);
         Balancer::new(&options, &Arc::new(TlsSettings::new(&options).unwrap()))
     }
 

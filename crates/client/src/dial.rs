@@ -148,7 +148,7 @@ impl Dialer {
             return Err(self.fault(cause));
         }
         if self.speaks_plain_http().await {
-            return Err(self.fault(self.advisor().plain_server(&self.endpoint)));
+            return Err(self.fault(self.advisor().explain_plaintext_server(&self.endpoint)));
         }
         Err(DialError::Temporary(format!("transport: authentication handshake failed: {error}")))
     }
@@ -160,7 +160,7 @@ impl Dialer {
             return Some(self.fault_text(NO_CLIENT_PORT.to_owned()));
         }
         if !self.uses_tls {
-            let cause = self.advisor().tls_server(&self.endpoint, self.settings.is_configured());
+            let cause = self.advisor().explain_tls_server(&self.endpoint, self.settings.is_configured());
             return self.speaks_tls().await.then(|| self.fault_text(cause));
         }
         // With TLS 1.3, the server reports only after the handshake that it refuses the client's certificate.
@@ -172,7 +172,7 @@ impl Dialer {
         let error = timeout(PROBE_TIMEOUT, exchange_prefaces(session)).await.ok()?.err()?;
         match self.advisor().explain(&error) {
             Some(cause) => Some(self.fault_text(cause)),
-            None => Some(self.fault_text(self.advisor().closed_after_handshake(&error))),
+            None => Some(self.fault_text(self.advisor().explain_closed_after_handshake(&error))),
         }
     }
 

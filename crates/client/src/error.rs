@@ -9,7 +9,7 @@ pub(crate) const TOKEN_REJECTED: [&str; 3] = [
     "etcdserver: user name is empty",
 ];
 /// etcd's client does not know this error of the server, and therefore prints it with the prefix `rpc error:`.
-const UNLISTED: &str = "etcdserver: request timed out, leader transfer took too long";
+const LEADER_TRANSFER_TIMEOUT: &str = "etcdserver: request timed out, leader transfer took too long";
 
 /// A failed call.
 #[derive(Debug, thiserror::Error)]
@@ -46,7 +46,7 @@ impl From<Status> for Error {
 /// Returns the message of errors that etcd defines, and other errors in the format of gRPC.
 fn server_text(status: &Status) -> String {
     let text = status.message();
-    if text.starts_with("etcdserver: ") && text != UNLISTED {
+    if text.starts_with("etcdserver: ") && text != LEADER_TRANSFER_TIMEOUT {
         text.to_owned()
     } else {
         rpc_error_text(status)
@@ -103,8 +103,11 @@ mod tests {
         assert_eq!(other.to_string(), "rpc error: code = Unavailable desc = connection refused");
         let canceled = Error::from(Status::cancelled("context canceled"));
         assert_eq!(canceled.to_string(), "rpc error: code = Canceled desc = context canceled");
-        let unlisted = Error::from(Status::unknown(UNLISTED));
-        assert_eq!(unlisted.to_string(), format!("rpc error: code = Unknown desc = {UNLISTED}"));
+        let unlisted = Error::from(Status::unknown(LEADER_TRANSFER_TIMEOUT));
+        assert_eq!(
+            unlisted.to_string(),
+            format!("rpc error: code = Unknown desc = {LEADER_TRANSFER_TIMEOUT}")
+        );
     }
 
     #[test]

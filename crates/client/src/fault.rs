@@ -22,16 +22,16 @@ impl Advisor<'_> {
     /// Explains an error of a TLS session. Returns `None` if TLS is not the cause, or if the error may be temporary.
     pub fn explain(&self, error: &str) -> Option<String> {
         if let Some(reason) = error.strip_prefix("tls: failed to verify certificate: ") {
-            return Some(self.refused_server(reason));
+            return Some(self.explain_refused_server(reason));
         }
         match error.strip_prefix("remote error: tls: ")? {
             // The server cannot read its own certificate.
             "internal error" => None,
-            alert => Some(self.refused_by_server(alert)),
+            alert => Some(self.explain_refused_by_server(alert)),
         }
     }
 
-    fn refused_server(&self, reason: &str) -> String {
+    fn explain_refused_server(&self, reason: &str) -> String {
         let prefix = self.flag_prefix;
         if reason.contains("signed by unknown authority") {
             let advice = match self.files.map_or("", |files| &files.ca_file) {
@@ -61,7 +61,7 @@ impl Advisor<'_> {
         format!("the server's certificate is refused: {reason}")
     }
 
-    fn refused_by_server(&self, alert: &str) -> String {
+    fn explain_refused_by_server(&self, alert: &str) -> String {
         let prefix = self.flag_prefix;
         let own = self.files.map_or("", |files| &files.cert_file);
         match alert {
@@ -95,7 +95,7 @@ impl Advisor<'_> {
     }
 
     /// Describes a server that only accepts TLS connections.
-    pub fn tls_server(&self, endpoint: &Endpoint, has_tls_settings: bool) -> String {
+    pub fn explain_tls_server(&self, endpoint: &Endpoint, has_tls_settings: bool) -> String {
         let prefix = self.flag_prefix;
         let url = endpoint.url(true);
         let advice = if has_tls_settings { String::new() } else { format!(" and its CA in {prefix}cacert") };
@@ -103,12 +103,12 @@ impl Advisor<'_> {
     }
 
     /// Describes a server that only accepts connections without TLS.
-    pub fn plain_server(&self, endpoint: &Endpoint) -> String {
+    pub fn explain_plaintext_server(&self, endpoint: &Endpoint) -> String {
         format!("the server does not use TLS; name it as {}", endpoint.url(false))
     }
 
     /// Describes a server that closes TLS sessions without an alert.
-    pub fn closed_after_handshake(&self, error: &str) -> String {
+    pub fn explain_closed_after_handshake(&self, error: &str) -> String {
         match self.files.map_or("", |files| &files.cert_file) {
             "" => format!(
                 "the server closes TLS connections after the handshake ({error}); its log has the reason"

@@ -6,7 +6,7 @@
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), client::Error> {
-//! let client = client::Client::connect(client::Options::to(["127.0.0.1:2379"])).await?;
+//! let client = client::Client::connect(client::Options::new(["127.0.0.1:2379"])).await?;
 //! let response = client.range(client::range::key("greeting")).await?;
 //! # Ok(()) }
 //! ```
@@ -84,7 +84,7 @@ impl Client {
 
     /// Returns a client with the same settings that only uses the given endpoint, for requests to a specific member.
     #[must_use]
-    pub fn at(&self, endpoint: &str) -> Client {
+    pub fn for_endpoint(&self, endpoint: &str) -> Client {
         let options = Options { endpoints: vec![endpoint.to_owned()], ..(*self.options).clone() };
         Client {
             balancer: Arc::new(Balancer::new(&options, &self.tls)),

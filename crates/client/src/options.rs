@@ -68,7 +68,7 @@ pub enum ConnectionEvent<'a> {
 
 impl Options {
     /// Returns the default settings for the given endpoints.
-    pub fn to<S: Into<String>>(endpoints: impl IntoIterator<Item = S>) -> Options {
+    pub fn new<S: Into<String>>(endpoints: impl IntoIterator<Item = S>) -> Options {
         Options { endpoints: endpoints.into_iter().map(Into::into).collect(), ..Options::default() }
     }
 }

@@ -80,7 +80,7 @@ impl Session {
         let response = self
             .client
             .txn(TxnRequest {
-                compare: vec![created_at(&key, 0)],
+                compare: vec![compare_create_revision(&key, 0)],
                 success: vec![RequestOp { request: Some(Request::RequestPut(put)) }],
                 failure: vec![RequestOp { request: Some(Request::RequestRange(range::key(key.clone()))) }],
             })
@@ -142,7 +142,7 @@ impl Session {
 }
 
 /// Returns a comparison that succeeds if `key` was created at `revision`, or, for revision 0, if it does not exist.
-fn created_at(key: &Bytes, revision: i64) -> Compare {
+fn compare_create_revision(key: &Bytes, revision: i64) -> Compare {
     Compare {
         result: CompareResult::Equal.into(),
         target: CompareTarget::Create.into(),

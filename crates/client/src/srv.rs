@@ -20,10 +20,10 @@ pub fn resolver() -> Result<TokioResolver, String> {
 /// # Errors
 /// There are no records.
 pub async fn endpoints(domain: &str, name: &str) -> Result<Vec<String>, String> {
-    endpoints_by(&resolver()?, domain, name).await
+    lookup_endpoints(&resolver()?, domain, name).await
 }
 
-async fn endpoints_by(resolver: &TokioResolver, domain: &str, name: &str) -> Result<Vec<String>, String> {
+async fn lookup_endpoints(resolver: &TokioResolver, domain: &str, name: &str) -> Result<Vec<String>, String> {
     let (mut endpoints, mut errors) = (Vec::new(), Vec::new());
     for (scheme, service) in [("https", "etcd-client-ssl"), ("http", "etcd-client")] {
         match records(resolver, &format!("_{}._tcp.{domain}", service_name(service, name))).await {
@@ -102,13 +102,13 @@ mod tests {
         let resolver = name_server::resolver(&server);
         let all =
             ["https://m2.example.com:2379", "https://m1.example.com:2379", "http://m1.example.com:2379"];
-        assert_eq!(endpoints_by(&resolver, "example.com", "").await.unwrap(), all);
+        assert_eq!(lookup_endpoints(&resolver, "example.com", "").await.unwrap(), all);
         assert_eq!(
-            endpoints_by(&resolver, "example.com", "blue").await.unwrap(),
+            lookup_endpoints(&resolver, "example.com", "blue").await.unwrap(),
             ["http://m3.example.com:2379"]
         );
         assert_eq!(
-            endpoints_by(&resolver, "example.com", "red").await.unwrap_err(),
+            lookup_endpoints(&resolver, "example.com", "red").await.unwrap_err(),
             "dns lookup errors: lookup _etcd-client-ssl-red._tcp.example.com: no such host and lookup \
              _etcd-client-red._tcp.example.com: no such host"
         );

@@ -39,7 +39,7 @@ impl Client {
         Q: Message + Clone + 'static,
         R: Message + Default + 'static,
     {
-        let attempts = self.attempts(method, policy, request);
+        let attempts = self.call_with_retries(method, policy, request);
         let Some(limit) = self.timeout else { return attempts.await };
         match tokio::time::timeout(limit, attempts).await {
             Ok(result) => result,
@@ -50,7 +50,12 @@ impl Client {
         }
     }
 
-    async fn attempts<Q, R>(&self, method: &'static str, policy: RetryPolicy, request: Q) -> Result<R, Error>
+    async fn call_with_retries<Q, R>(
+        &self,
+        method: &'static str,
+        policy: RetryPolicy,
+        request: Q,
+    ) -> Result<R, Error>
     where
         Q: Message + Clone + 'static,
         R: Message + Default + 'static,

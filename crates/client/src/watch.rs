@@ -191,7 +191,7 @@ mod tests {
     use proto::mvccpb::{Event, KeyValue};
 
     async fn watcher(start_revision: i64) -> Watcher {
-        let client = Client::connect(crate::Options::to(["127.0.0.1:1"])).await.unwrap();
+        let client = Client::connect(crate::Options::new(["127.0.0.1:1"])).await.unwrap();
         client.watch(WatchCreateRequest { start_revision, ..WatchCreateRequest::default() })
     }
 

@@ -22,18 +22,18 @@ const FAULT_TIMEOUT: Duration = Duration::from_secs(3);
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A CA, with a directory for its files.
-struct Authority {
+struct TestCa {
     dir: TempDir,
     issuer: CertifiedIssuer<'static, KeyPair>,
 }
 
-impl Authority {
-    fn new() -> Authority {
+impl TestCa {
+    fn new() -> TestCa {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, "test CA");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let issuer = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
-        Authority { dir: TempDir::new().unwrap(), issuer }
+        TestCa { dir: TempDir::new().unwrap(), issuer }
     }
 
     fn write(&self, name: &str, text: &str) -> String {
@@ -132,7 +132,7 @@ async fn serve_with(files: Option<Files>, protocols: Protocols) -> String {
 }
 
 async fn client(endpoints: &[&str], tls: Option<ClientFiles>) -> Client {
-    let options = Options { tls, ..Options::to(endpoints.iter().copied()) };
+    let options = Options { tls, ..Options::new(endpoints.iter().copied()) };
     Client::connect(options).await.unwrap().with_timeout(Some(CALL_TIMEOUT))
 }
 
@@ -156,7 +156,7 @@ async fn fault(endpoints: &[&str], tls: Option<ClientFiles>) -> String {
 
 #[tokio::test]
 async fn requests_succeed_over_tls_with_and_without_client_certificate() {
-    let authority = Authority::new();
+    let authority = TestCa::new();
     let (cert_file, key_file) = authority.issue("alice", |_| {});
     let with_certificate = ClientFiles { cert_file, key_file, ..authority.client() };
     for (server, files) in
@@ -171,14 +171,14 @@ async fn requests_succeed_over_tls_with_and_without_client_certificate() {
 
 #[tokio::test]
 async fn scheme_http_disables_tls_in_spite_of_tls_settings() {
-    let authority = Authority::new();
+    let authority = TestCa::new();
     let address = format!("http://{}", serve(None).await);
     put(&client(&[&address], Some(authority.client())).await).await.unwrap();
 }
 
 #[tokio::test]
 async fn unix_socket_uses_tls_and_its_file_name_is_verified() {
-    let authority = Authority::new();
+    let authority = TestCa::new();
     let path = authority.dir.path().join("x.sock");
     let listener = UnixListener::bind(&path).unwrap();
     let name = "x.sock".to_owned().try_into().unwrap();
@@ -195,7 +195,7 @@ async fn unix_socket_uses_tls_and_its_file_name_is_verified() {
 
 #[tokio::test]
 async fn untrusted_server_is_reported_at_once() {
-    let (authority, other) = (Authority::new(), Authority::new());
+    let (authority, other) = (TestCa::new(), TestCa::new());
     let address = serve(Some(authority.server())).await;
     let text = fault(&[&address], Some(other.client())).await;
     let start = format!(
@@ -209,7 +209,7 @@ async fn untrusted_server_is_reported_at_once() {
 
 #[tokio::test]
 async fn expired_certificate_and_other_host_are_reported_at_once() {
-    let authority = Authority::new();
+    let authority = TestCa::new();
     let expired = authority.server_with(|params| params.not_after = rcgen::date_time_ymd(2020, 1, 1));
     let address = serve(Some(expired)).await;
     let text = fault(&[&address], Some(authority.client())).await;
@@ -224,7 +224,7 @@ async fn expired_certificate_and_other_host_are_reported_at_once() {
 
 #[tokio::test]
 async fn missing_client_certificate_is_reported_at_once() {
-    let authority = Authority::new();
+    let authority = TestCa::new();
     for max_version in ["TLS1.2", "TLS1.3"] {
         let protocols = Protocols { max_version: max_version.into(), ..Protocols::default() };
         let address = serve_with(Some(authority.mtls_server()), protocols).await;
@@ -235,7 +235,7 @@ async fn missing_client_certificate_is_reported_at_once() {
 
 #[tokio::test]
 async fn refused_client_certificate_is_reported_at_once() {
-    let (authority, other) = (Authority::new(), Authority::new());
+    let (authority, other) = (TestCa::new(), TestCa::new());
     let address = serve(Some(authority.mtls_server())).await;
     let (cert_file, key_file) = other.issue("mallory", |_| {});
     let files = ClientFiles { cert_file, key_file, ..authority.client() };
@@ -246,7 +246,7 @@ async fn refused_client_certificate_is_reported_at_once() {
 
 #[tokio::test]
 async fn wrong_scheme_is_reported_at_once() {
-    let authority = Authority::new();
+    let authority = TestCa::new();
     let plain = serve(None).await;
     let text = fault(&[&format!("https://{plain}")], Some(authority.client())).await;
     assert!(text.ends_with(&format!("does not use TLS; name it as http://{plain}")), "{text}");
@@ -285,7 +285,7 @@ async fn password_is_not_sent_to_a_tls_port_unencrypted() {
         received
     });
     let user = Some(("root".to_owned(), "secret".to_owned()));
-    let options = Options { user, dial_timeout: Duration::from_secs(1), ..Options::to([address]) };
+    let options = Options { user, dial_timeout: Duration::from_secs(1), ..Options::new([address]) };
     assert!(Client::connect(options).await.is_err());
     let received = server.await.unwrap();
     assert!(received.starts_with(b"PRI * HTTP/2.0"));
@@ -326,7 +326,7 @@ async fn request_is_not_sent_to_a_tls_port_unencrypted() {
 }
 
 /// Starts a server that closes its first `count` sessions after the handshake, and returns `host:port`.
-async fn serve_after_closing(authority: &Authority, count: usize) -> String {
+async fn serve_after_closing(authority: &TestCa, count: usize) -> String {
     let acceptor = Acceptor::new(&authority.server(), &Protocols::default(), Role::Client).unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -346,7 +346,7 @@ async fn serve_after_closing(authority: &Authority, count: usize) -> String {
 
 #[tokio::test]
 async fn write_is_sent_on_a_new_connection_if_the_first_is_closed_before_the_server_responds() {
-    let authority = Authority::new();
+    let authority = TestCa::new();
     let closes_once = serve_after_closing(&authority, 1).await;
     put(&client(&[&closes_once], Some(authority.client())).await).await.unwrap();
     let closes_always = serve_after_closing(&authority, usize::MAX).await;
@@ -355,7 +355,7 @@ async fn write_is_sent_on_a_new_connection_if_the_first_is_closed_before_the_ser
 
 #[tokio::test]
 async fn other_endpoints_are_tried_before_a_fault_is_reported() {
-    let (authority, other) = (Authority::new(), Authority::new());
+    let (authority, other) = (TestCa::new(), TestCa::new());
     let good = serve(Some(authority.server())).await;
     for files in [other.server(), authority.mtls_server()] {
         let bad = serve(Some(files)).await;
@@ -369,7 +369,7 @@ async fn other_endpoints_are_tried_before_a_fault_is_reported() {
 
 #[tokio::test]
 async fn fault_is_reported_after_the_timeout_if_another_endpoint_may_come_back() {
-    let (authority, other) = (Authority::new(), Authority::new());
+    let (authority, other) = (TestCa::new(), TestCa::new());
     let bad = serve(Some(other.server())).await;
     let down = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().to_string();
     let limit = Duration::from_millis(500);
@@ -382,7 +382,7 @@ async fn fault_is_reported_after_the_timeout_if_another_endpoint_may_come_back()
 
 #[tokio::test]
 async fn client_that_was_connected_retries_until_the_certificate_is_valid_again() {
-    let (authority, other) = (Authority::new(), Authority::new());
+    let (authority, other) = (TestCa::new(), TestCa::new());
     let (good, bad) = (authority.server(), other.server());
     let [good, bad] =
         [good, bad].map(|files| Acceptor::new(&files, &Protocols::default(), Role::Client).unwrap());
@@ -406,7 +406,7 @@ async fn missing_certificate_file_is_reported_by_connect() {
     let files = ClientFiles { ca_file: "/missing/ca.pem".into(), ..ClientFiles::default() };
     for skip_verify in [false, true] {
         let tls = Some(ClientFiles { skip_verify, ..files.clone() });
-        let options = Options { tls, ..Options::to(["http://127.0.0.1:1"]) };
+        let options = Options { tls, ..Options::new(["http://127.0.0.1:1"]) };
         let failed = Client::connect(options).await.err().unwrap();
         assert!(matches!(failed, Error::Files(_)));
         assert_eq!(failed.to_string(), "open /missing/ca.pem: no such file or directory");

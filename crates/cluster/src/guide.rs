@@ -34,14 +34,14 @@ pub fn check(document: &str, tools: &[(&str, &Path)], dir: &Path) {
     for ((commands, expected), printed) in steps(document).zip(out.split_inclusive('\0')) {
         let Some(expected) = expected else { continue };
         assert!(
-            is_like(printed.trim_end_matches('\0'), expected),
+            matches_pattern(printed.trim_end_matches('\0'), expected),
             "{commands}prints\n{printed}\ninstead of\n{expected}"
         );
     }
 }
 
 /// Returns whether `text` equals `pattern`, in which `…` replaces one or more characters.
-fn is_like(text: &str, pattern: &str) -> bool {
+fn matches_pattern(text: &str, pattern: &str) -> bool {
     // The same last character, which occurs only there, makes the last piece match only at the end.
     let (text, pattern) = (format!("{text}\0"), format!("{pattern}\0"));
     let mut pieces = pattern.split('…');
@@ -106,11 +106,11 @@ mod tests {
 
     #[test]
     fn ellipsis_replaces_one_or_more_characters() {
-        assert!(is_like("OK\nOK\nm1 leads\n", "OK\n…\nm… leads\n"));
-        assert!(is_like("took 1 ms", "took …"));
-        assert!(!is_like("m leads", "m… leads"), "no character");
-        assert!(!is_like("m1 leads\nOK", "m… leads"), "more output");
-        assert!(!is_like("m1 follows", "m… leads"), "other output");
-        assert!(!is_like("OK", ""), "unexpected output");
+        assert!(matches_pattern("OK\nOK\nm1 leads\n", "OK\n…\nm… leads\n"));
+        assert!(matches_pattern("took 1 ms", "took …"));
+        assert!(!matches_pattern("m leads", "m… leads"), "no character");
+        assert!(!matches_pattern("m1 leads\nOK", "m… leads"), "more output");
+        assert!(!matches_pattern("m1 follows", "m… leads"), "other output");
+        assert!(!matches_pattern("OK", ""), "unexpected output");
     }
 }

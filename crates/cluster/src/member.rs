@@ -91,7 +91,9 @@ impl Cluster {
         for (index, program) in setup.programs.iter().enumerate() {
             let name = format!("m{}", index + 1);
             let (front, listen_port) = (free_port(), free_port());
-            links.open(local(front), index, local(listen_port)).map_err(|e| format!("port {front}: {e}"))?;
+            links
+                .open(loopback_addr(front), index, loopback_addr(listen_port))
+                .map_err(|e| format!("port {front}: {e}"))?;
             members.push(Member {
                 client_port: free_port(),
                 peer_url: format!("http://127.0.0.1:{front}"),
@@ -254,7 +256,7 @@ impl Drop for Member {
     }
 }
 
-fn local(port: u16) -> SocketAddr {
+fn loopback_addr(port: u16) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], port))
 }
 
@@ -265,13 +267,13 @@ fn local(port: u16) -> SocketAddr {
 /// listening socket and keep the port in use for a moment.
 #[must_use]
 pub fn free_port() -> u16 {
-    static RETURNED: LazyLock<Mutex<HashSet<u16>>> = LazyLock::new(Mutex::default);
+    static USED_PORTS: LazyLock<Mutex<HashSet<u16>>> = LazyLock::new(Mutex::default);
     // Test processes that run in parallel start at different ports.
     let begin = std::process::id().wrapping_mul(7919);
     for step in 0.. {
         let port = 10_000 + u16::try_from((begin.wrapping_add(step * 31)) % 22_000).unwrap_or(0);
-        let is_new = RETURNED.lock().unwrap_or_else(PoisonError::into_inner).insert(port);
-        if is_new && TcpStream::connect(local(port)).is_err() {
+        let is_new = USED_PORTS.lock().unwrap_or_else(PoisonError::into_inner).insert(port);
+        if is_new && TcpStream::connect(loopback_addr(port)).is_err() {
             return port;
         }
     }
@@ -282,7 +284,7 @@ pub fn free_port() -> u16 {
 #[must_use]
 pub fn http_get(port: u16, path: &str) -> Option<String> {
     let timeout = Duration::from_secs(2);
-    let mut socket = TcpStream::connect_timeout(&local(port), timeout).ok()?;
+    let mut socket = TcpStream::connect_timeout(&loopback_addr(port), timeout).ok()?;
     socket.set_read_timeout(Some(timeout)).ok()?;
     write!(socket, "GET {path} HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n\r\n").ok()?;
     // Go etcd 3.7 does not always close the connection, so the length has to be known.
@@ -304,7 +306,7 @@ pub fn http_get(port: u16, path: &str) -> Option<String> {
 impl Setup {
     /// Creates a configuration with `count` members that run the same binary.
     #[must_use]
-    pub fn of(program: &Path, count: usize, dir: &Path) -> Setup {
+    pub fn new(program: &Path, count: usize, dir: &Path) -> Setup {
         Setup { programs: vec![program.to_owned(); count], dir: dir.to_owned(), flags: Vec::new() }
     }
 }

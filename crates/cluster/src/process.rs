@@ -40,7 +40,7 @@ pub fn is_installed(program: &str) -> bool {
 /// # Errors
 /// The command cannot be started.
 pub fn output(command: &mut Command, input: &str) -> std::io::Result<Output> {
-    let mut child = group(command).stdin(Stdio::piped()).spawn()?;
+    let mut child = capture_in_process_group(command).stdin(Stdio::piped()).spawn()?;
     if let Some(mut stdin) = child.stdin.take() {
         // The program may end without reading all input.
         let _ = stdin.write_all(input.as_bytes());
@@ -50,11 +50,11 @@ pub fn output(command: &mut Command, input: &str) -> std::io::Result<Output> {
 
 /// Prepares a command for [`finish`]: captures its output and makes it the leader of a process group, which can be
 /// killed as a whole.
-pub fn group(command: &mut Command) -> &mut Command {
+pub fn capture_in_process_group(command: &mut Command) -> &mut Command {
     command.stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0)
 }
 
-/// Waits until a program prepared with [`group`] ends. After a timeout it is killed with its children.
+/// Waits until a program prepared with [`capture_in_process_group`] ends. After a timeout it is killed with its children.
 ///
 /// # Errors
 /// The output cannot be read.
@@ -100,7 +100,7 @@ mod tests {
     #[ignore = "run by programs_can_be_interrupted_if_the_test_is_a_background_job"]
     fn interrupt_ends_a_program() {
         for (name, number) in [("INT", 2), ("QUIT", 3), ("HUP", 1)] {
-            let child = group(command("sleep").arg("20")).spawn().expect("sleep");
+            let child = capture_in_process_group(command("sleep").arg("20")).spawn().expect("sleep");
             // Signals are ignored until `env` has executed `sleep`.
             let comm = format!("/proc/{}/comm", child.id());
             while std::fs::read_to_string(&comm).is_ok_and(|name| name != "sleep\n") {

@@ -24,7 +24,7 @@ pub struct Reference {
 /// The server cannot be built.
 #[must_use]
 pub fn balsa(tool: &Path) -> PathBuf {
-    std::env::var_os("BALSA_ETCD").map_or_else(|| built(tool, "etcd", "balsa-server"), PathBuf::from)
+    std::env::var_os("BALSA_ETCD").map_or_else(|| sibling_binary(tool, "etcd", "balsa-server"), PathBuf::from)
 }
 
 /// Returns the path of Balsa's client in the directory of `program`. It is built if it is missing.
@@ -33,12 +33,12 @@ pub fn balsa(tool: &Path) -> PathBuf {
 /// The client cannot be built.
 #[must_use]
 pub fn etcdctl(program: &Path) -> PathBuf {
-    built(program, "etcdctl", "balsa-etcdctl")
+    sibling_binary(program, "etcdctl", "balsa-etcdctl")
 }
 
 /// Returns the program `name` of a package in the directory of another program. It may be outdated: `cargo build` updates
 /// it.
-fn built(other: &Path, name: &str, package: &str) -> PathBuf {
+fn sibling_binary(other: &Path, name: &str, package: &str) -> PathBuf {
     let program = other.with_file_name(name);
     if !program.exists() {
         let is_release = other.parent().is_some_and(|dir| dir.ends_with("release"));
@@ -62,7 +62,7 @@ impl Reference {
     /// # Panics
     /// The variable is not set, and the download fails in CI.
     #[must_use]
-    pub fn or_skip(target_tmpdir: &str) -> Option<&'static Reference> {
+    pub fn find_or_skip(target_tmpdir: &str) -> Option<&'static Reference> {
         static CHOSEN: OnceLock<Option<Reference>> = OnceLock::new();
         let chosen = CHOSEN.get_or_init(|| {
             let path = PathBuf::from(std::env::var_os("ETCD_GO")?);

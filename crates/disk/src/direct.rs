@@ -16,7 +16,7 @@ use rustix::fs::{AtFlags, StatxFlags};
 /// Maximum size of one write.
 const CHUNK: usize = 256 * 1024;
 /// Writes up to this size that reach new blocks are extended with zeros to the next multiple of `PREFILL`.
-const SMALL: usize = 16 * 1024;
+const SMALL_WRITE_BYTES: usize = 16 * 1024;
 const PREFILL: usize = 64 * 1024;
 /// Alignment of the buffer in memory, sufficient for all devices.
 const ALIGNMENT: usize = 4096;
@@ -125,7 +125,7 @@ impl Direct {
     /// Returns the end of a write of `filled` bytes at `first`, including the zeros after it.
     fn write_end(&self, first: u64, filled: usize, len: u64) -> u64 {
         let write_end = first + filled.next_multiple_of(self.sector) as u64;
-        if write_end > self.written && filled <= SMALL {
+        if write_end > self.written && filled <= SMALL_WRITE_BYTES {
             return write_end.next_multiple_of(PREFILL as u64).min(len);
         }
         write_end

@@ -16,12 +16,12 @@ use std::sync::{Arc, Weak};
 pub struct StableBorrows(());
 
 impl StableBorrows {
-    /// Makes the promise for a file that will be mapped.
+    /// Asserts that borrowed bytes of a mapped file never change.
     ///
     /// # Safety
     /// While a slice returned by [`Map::get`] exists, nothing may write its bytes or truncate the file below its end.
     /// This applies to this process and to all others, so the file must have a lock that other programs respect.
-    pub const unsafe fn promise() -> StableBorrows {
+    pub const unsafe fn new_unchecked() -> StableBorrows {
         StableBorrows(())
     }
 }

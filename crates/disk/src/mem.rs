@@ -77,7 +77,7 @@ impl MemDisk {
 
     /// Returns whether a power loss has occurred.
     pub fn has_lost_power(&self) -> bool {
-        self.state.lock().dead
+        self.state.lock().has_lost_power
     }
 
     /// Makes the next sync of a file fail. The unsynced writes may be lost even if later syncs succeed.

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use disk::{Disk, Lock, MemDisk, Open, OsDisk, StableBorrows};
 
 // SAFETY: the tests do not keep slices of a map while they write to the file.
-const STABLE: StableBorrows = unsafe { StableBorrows::promise() };
+const STABLE: StableBorrows = unsafe { StableBorrows::new_unchecked() };
 
 /// Runs `check` on a real directory and on a simulated one.
 fn on_both(check: impl Fn(&dyn Disk, &Path)) {

@@ -167,7 +167,7 @@ fn full_disk_writes_the_part_that_fits() {
 fn flipped_bit_is_visible_to_readers_and_maps_and_is_durable() {
     let (disk, file) = disk_with(&[0; 10]);
     // SAFETY: the slice below is created after the last change.
-    let map = file.map(10, unsafe { StableBorrows::promise() }).unwrap();
+    let map = file.map(10, unsafe { StableBorrows::new_unchecked() }).unwrap();
     disk.flip_bit(Path::new("/d/f"), 3, 7).unwrap();
     assert_eq!(map.get(3, 1), Some(&[0x80][..]));
     assert_eq!(content(&disk.crash(1), "/d/f").unwrap(), [0, 0, 0, 0x80, 0, 0, 0, 0, 0, 0]);

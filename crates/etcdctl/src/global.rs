@@ -62,9 +62,9 @@ impl Global {
     pub async fn resolve(flags: &mut Flags, logger: &'static str, is_watch: bool) -> Result<Global, Failure> {
         from_environment(flags, is_watch)?;
         if flags.is_on("debug") {
-            FLAGS.iter().for_each(|flag| eprintln!("{}={}", variable(flag), effective(flags, flag)));
+            FLAGS.iter().for_each(|flag| eprintln!("{}={}", variable(flag), effective_value(flags, flag)));
         }
-        let format = Format::of(flags)?;
+        let format = Format::from_flags(flags)?;
         for name in ["cert", "key", "cacert"] {
             if flags.changed(name) && flags.text(name).is_empty() {
                 return Err(Failure::args(format!("empty string is passed to --{name} option")));
@@ -144,7 +144,7 @@ pub fn from_environment(flags: &mut Flags, is_watch: bool) -> Result<(), Failure
 }
 
 /// Returns the value as printed by `--debug`.
-fn effective(flags: &Flags, flag: &Flag) -> String {
+fn effective_value(flags: &Flags, flag: &Flag) -> String {
     let is_secret = match flag.name {
         "password" | "auth-jwt-token" => true,
         "user" => flags.text("user").contains(':'),

@@ -110,7 +110,7 @@ pub fn quota_share(status: &StatusResponse, metrics: Option<&Metrics>) -> Option
 /// the result has a member for each endpoint, and the reason.
 pub async fn find(client: &Client) -> (Vec<Target>, Option<String>) {
     let given = client.endpoints().iter().map(|endpoint| async move {
-        let client = client.at(endpoint);
+        let client = client.for_endpoint(endpoint);
         (endpoint.clone(), identify(&client).await.map(|id| (id, client)))
     });
     let given = join_all(given).await;
@@ -132,9 +132,9 @@ pub async fn find(client: &Client) -> (Vec<Target>, Option<String>) {
 }
 
 /// An endpoint from the flags, with the id of its member.
-type Given = (String, Result<(u64, Client), String>);
+type ConfiguredEndpoint = (String, Result<(u64, Client), String>);
 
-async fn targets(client: &Client, mut members: Vec<Member>, given: &[Given]) -> Vec<Target> {
+async fn targets(client: &Client, mut members: Vec<Member>, given: &[ConfiguredEndpoint]) -> Vec<Target> {
     members.sort_by(|left, right| left.name.cmp(&right.name));
     let targets = members.into_iter().map(|member| async move {
         let is_own =
@@ -155,7 +155,7 @@ impl Target {
     pub async fn connect(&mut self, client: &Client) {
         let mut failed = None;
         for endpoint in &self.endpoints {
-            let client = client.at(endpoint);
+            let client = client.for_endpoint(endpoint);
             let error = match identify(&client).await {
                 Ok(id) if id == self.member.id || self.member.id == 0 => {
                     self.endpoint.clone_from(endpoint);
@@ -200,7 +200,7 @@ pub async fn metrics(client: &Client, targets: &[Target], urls: &[String]) -> Ve
         let pages = targets.iter().map(|target| async move { fetch(target.client.clone()?).await });
         return join_all(pages).await;
     }
-    let pages = join_all(urls.iter().map(|url| fetch(client.at(url)))).await;
+    let pages = join_all(urls.iter().map(|url| fetch(client.for_endpoint(url)))).await;
     let page_of = |target: &Target| {
         let id = format!("{:x}", target.member.id);
         let is_own =

@@ -1,5 +1,5 @@
 //! Metrics of a member, in the Prometheus text format.
-use crate::words::closing;
+use crate::words::find_closing_quote;
 
 /// The samples of a `/metrics` page.
 #[derive(Default)]
@@ -19,13 +19,13 @@ impl Metrics {
 
     /// Returns the sum of all samples of a metric.
     pub fn sum(&self, name: &str) -> Option<f64> {
-        self.named(name).map(|sample| sample.value).reduce(|sum, value| sum + value)
+        self.samples_named(name).map(|sample| sample.value).reduce(|sum, value| sum + value)
     }
 
     /// Returns the values of a label with the sums of their samples, in the order of the page.
     pub fn by_label(&self, name: &str, label: &str) -> Vec<(&str, f64)> {
         let mut sums: Vec<(&str, f64)> = Vec::new();
-        for sample in self.named(name) {
+        for sample in self.samples_named(name) {
             let Some(key) = sample.label(label) else { continue };
             match sums.iter_mut().find(|(known, _)| *known == key) {
                 Some((_, sum)) => *sum += sample.value,
@@ -47,7 +47,7 @@ impl Metrics {
 
     fn buckets(&self, name: &str, matches: impl Fn(&Sample) -> bool) -> Histogram {
         let mut histogram = Histogram::default();
-        for sample in self.named(&format!("{name}_bucket")).filter(|sample| matches(sample)) {
+        for sample in self.samples_named(&format!("{name}_bucket")).filter(|sample| matches(sample)) {
             let Some(bound) = sample.label("le").and_then(|bound| bound.parse::<f64>().ok()) else {
                 continue;
             };
@@ -59,7 +59,7 @@ impl Metrics {
         histogram
     }
 
-    fn named(&self, name: &str) -> impl Iterator<Item = &Sample> {
+    fn samples_named(&self, name: &str) -> impl Iterator<Item = &Sample> {
         self.0.iter().filter(move |sample| sample.name == name)
     }
 }
@@ -90,7 +90,7 @@ fn parse_labels(mut rest: &str) -> Option<(Vec<(String, String)>, &str)> {
         }
         let (name, quoted) = rest.split_at(rest.find("=\"")?);
         let quoted = &quoted[1..];
-        let (value, after) = quoted.split_at(closing(&quoted[1..], '"', true)? + 2);
+        let (value, after) = quoted.split_at(find_closing_quote(&quoted[1..], '"', true)? + 2);
         labels.push((name.to_owned(), String::from_utf8_lossy(&golang::unquote(value)?).into_owned()));
         rest = after;
     }
@@ -118,7 +118,7 @@ impl Histogram {
     }
 
     /// Returns the number of observations above a bound.
-    pub fn above(&self, limit: f64) -> f64 {
+    pub fn count_above(&self, limit: f64) -> f64 {
         self.count() - self.0.iter().rfind(|(bound, _)| *bound <= limit).map_or(0.0, |(_, count)| *count)
     }
 
@@ -173,7 +173,10 @@ broken{
         assert_eq!(put.quantile(0.7), Some(0.0015));
         assert_eq!(put.quantile(0.99), Some(0.002), "the last finite bound");
         assert_eq!(metrics.histogram("took").count(), 200.0);
-        assert_eq!((put.above(0.001), put.above(0.0015), put.above(0.0005)), (50.0, 50.0, 100.0));
+        assert_eq!(
+            (put.count_above(0.001), put.count_above(0.0015), put.count_above(0.0005)),
+            (50.0, 50.0, 100.0)
+        );
         assert_eq!(metrics.histogram("none").quantile(0.5), None);
     }
 

@@ -8,8 +8,8 @@ pub fn words(line: &str) -> Result<Vec<Vec<u8>>, Failure> {
     let mut rest = line;
     while let Some(first) = rest.chars().next() {
         let end = match first {
-            '"' => closing(&rest[1..], '"', true).map(|at| at + 2),
-            '\'' => closing(&rest[1..], '\'', false).map(|at| at + 2),
+            '"' => find_closing_quote(&rest[1..], '"', true).map(|at| at + 2),
+            '\'' => find_closing_quote(&rest[1..], '\'', false).map(|at| at + 2),
             _ if first.is_whitespace() => None,
             _ => Some(rest.find(char::is_whitespace).unwrap_or(rest.len())),
         };
@@ -29,7 +29,7 @@ pub fn words(line: &str) -> Result<Vec<Vec<u8>>, Failure> {
 }
 
 /// Returns the position of the closing `quote`. If `escapes` is set, a quote after a backslash does not count.
-pub fn closing(text: &str, quote: char, escapes: bool) -> Option<usize> {
+pub fn find_closing_quote(text: &str, quote: char, escapes: bool) -> Option<usize> {
     let mut escaped = false;
     for (at, c) in text.char_indices() {
         match c {

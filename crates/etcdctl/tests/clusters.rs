@@ -17,7 +17,7 @@ fn etcdctl() -> &'static Path {
 }
 
 fn start(dir: &Path) -> Cluster {
-    Cluster::start(Setup::of(&balsa(etcdctl()), 1, dir)).unwrap()
+    Cluster::start(Setup::new(&balsa(etcdctl()), 1, dir)).unwrap()
 }
 
 fn execute(line: &str) -> Output {
@@ -43,15 +43,15 @@ fn revision(cluster: &Cluster) -> u64 {
 }
 
 /// A running command. Dropping the value ends it.
-struct Running(Child);
+struct ChildGuard(Child);
 
-fn start_mirror(source: &Cluster, destination: &Cluster, flags: &str) -> Running {
+fn start_mirror(source: &Cluster, destination: &Cluster, flags: &str) -> ChildGuard {
     let mut command = process::command(etcdctl());
     command.arg("make-mirror").args(["--endpoints", &source.endpoints(), &destination.endpoints()]);
-    Running(command.args(flags.split_whitespace()).spawn().unwrap())
+    ChildGuard(command.args(flags.split_whitespace()).spawn().unwrap())
 }
 
-impl Drop for Running {
+impl Drop for ChildGuard {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
@@ -236,7 +236,7 @@ fn offline_commands_of_version_3_5_work() {
     assert_eq!(stderr, "Deprecated: Use `etcdutl snapshot status` instead.\n\n");
 
     let mut restored =
-        Cluster::prepare(Setup::of(&balsa(etcdctl()), 1, &dir.path().join("restored"))).unwrap();
+        Cluster::prepare(Setup::new(&balsa(etcdctl()), 1, &dir.path().join("restored"))).unwrap();
     let (member, initial) = (&restored.members[0], &restored.initial);
     let (data_dir, name, url) = (member.data_dir.display(), &member.name, &member.peer_url);
     let output = execute(&format!(
@@ -262,7 +262,7 @@ fn lock_and_watch_continue_after_a_restart_of_a_member_with_authentication() {
         command.args(["--user=root:pw", "--endpoints", &endpoints]).args(line.split(' '));
         let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
         let lines = BufReader::new(child.stdout.take().unwrap()).lines().map(Result::unwrap);
-        (Running(child), lines)
+        (ChildGuard(child), lines)
     };
     let (_watch, mut events) = run("watch a");
     let (first, mut locked) = run("lock --ttl=10 m");

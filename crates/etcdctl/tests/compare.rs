@@ -23,7 +23,7 @@ const PEER: &str = "127.77.3.1:12380";
 /// with the next timeout, because the machine may be slow.
 const TIMEOUTS: [&str; 3] = ["0.7", "1.5", "4"];
 
-fn recorded() -> PathBuf {
+fn recording_path() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/recorded.txt")
 }
 
@@ -119,10 +119,10 @@ fn normalize(text: &str) -> String {
         }
     }
     let text = &columns.join(", ");
-    const ENDS: [char; 6] = [' ', '\n', ',', '"', '/', '('];
+    const DELIMITERS: [char; 6] = [' ', '\n', ',', '"', '/', '('];
     let mut normalized = String::new();
-    for word in text.split_inclusive(ENDS) {
-        let body = word.trim_end_matches(ENDS);
+    for word in text.split_inclusive(DELIMITERS) {
+        let body = word.trim_end_matches(DELIMITERS);
         let is_time = body.trim_end_matches('.').ends_with('s')
             && body.starts_with(|c: char| c.is_ascii_digit())
             && body.contains('.');
@@ -143,7 +143,7 @@ fn lines(script: &str) -> impl Iterator<Item = &str> {
 
 /// Runs the script and reports all differences from the recording.
 fn compare(etcdctl: &Path, etcd: &Path) {
-    let record = std::fs::read_to_string(recorded()).expect("recorded.txt");
+    let record = std::fs::read_to_string(recording_path()).expect("recorded.txt");
     let record: Vec<(&str, &str)> = record
         .split("\n$ ")
         .map(|part| part.strip_prefix("$ ").unwrap_or(part))
@@ -176,7 +176,7 @@ fn output_matches_recording() {
 
 #[test]
 fn common_commands_match_go_etcdctl() {
-    let Some(go) = Reference::or_skip(env!("CARGO_TARGET_TMPDIR")) else { return };
+    let Some(go) = Reference::find_or_skip(env!("CARGO_TARGET_TMPDIR")) else { return };
     let is_old = go.version() == "3.5";
     let etcdctl = Path::new(env!("CARGO_BIN_EXE_etcdctl"));
     let run = |program: &Path| {
@@ -202,7 +202,7 @@ fn go_programs_match_recording() {
     if std::env::var_os("ETCDCTL_RECORD").is_some() {
         let server = Server::start(&etcd);
         let results = lines(SCRIPT).map(|line| format!("$ {line}\n{}\n", server.run(line, &etcdctl, "1.5")));
-        std::fs::write(recorded(), results.collect::<String>()).expect("recorded.txt");
+        std::fs::write(recording_path(), results.collect::<String>()).expect("recorded.txt");
     }
     compare(&etcdctl, &etcd);
     compare(Path::new(env!("CARGO_BIN_EXE_etcdctl")), &etcd);

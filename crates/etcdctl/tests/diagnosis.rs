@@ -50,7 +50,7 @@ fn archive(dir: &Path, endpoint: &str, flags: &str) -> (String, String, BTreeMap
 #[test]
 fn stopped_member_is_part_of_the_report() {
     let dir = tempfile::tempdir().unwrap();
-    let mut cluster = Cluster::start(Setup::of(&balsa(etcdctl()), 3, &dir.path().join("cluster"))).unwrap();
+    let mut cluster = Cluster::start(Setup::new(&balsa(etcdctl()), 3, &dir.path().join("cluster"))).unwrap();
     let endpoint = cluster.members[0].endpoint();
     ctl(&endpoint, "put a 1");
     cluster.members[2].kill();
@@ -94,7 +94,7 @@ fn stopped_member_is_part_of_the_report() {
 
     let mut command = process::command(etcdctl());
     command.args(["debug", "--once", "--interval=2s", "--changes", "--endpoints", &endpoint]);
-    let mut debug = process::group(&mut command).spawn().unwrap();
+    let mut debug = process::capture_in_process_group(&mut command).spawn().unwrap();
     while debug.try_wait().unwrap().is_none() {
         ctl(&endpoint, "put /config/a 1");
     }
@@ -105,7 +105,7 @@ fn stopped_member_is_part_of_the_report() {
 #[test]
 fn alarm_is_reported_and_files_are_not_replaced_by_mistake() {
     let dir = tempfile::tempdir().unwrap();
-    let mut setup = Setup::of(&balsa(etcdctl()), 1, &dir.path().join("cluster"));
+    let mut setup = Setup::new(&balsa(etcdctl()), 1, &dir.path().join("cluster"));
     setup.flags = vec!["--quota-backend-bytes=100000".to_owned()];
     let cluster = Cluster::start(setup).unwrap();
     let endpoint = cluster.endpoints();
@@ -130,7 +130,7 @@ fn alarm_is_reported_and_files_are_not_replaced_by_mistake() {
 #[test]
 fn archive_of_a_cluster_with_authentication_has_no_secrets() {
     let dir = tempfile::tempdir().unwrap();
-    let cluster = Cluster::start(Setup::of(&balsa(etcdctl()), 1, &dir.path().join("cluster"))).unwrap();
+    let cluster = Cluster::start(Setup::new(&balsa(etcdctl()), 1, &dir.path().join("cluster"))).unwrap();
     let endpoint = cluster.endpoints();
     for line in ["user add root:s3cret", "user grant-role root root", "auth enable"] {
         ctl(&endpoint, line);

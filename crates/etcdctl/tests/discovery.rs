@@ -29,14 +29,14 @@ fn serve(port: u16, dir: &Path) -> Result<(NameServer, Namespace), String> {
     let server = NameServer::start(address, zone).map_err(|error| format!("{address}: {error}"))?;
     let resolv_conf = dir.join("resolv.conf");
     std::fs::write(&resolv_conf, format!("nameserver {}\n", address.ip())).unwrap();
-    Ok((server, Namespace::of_a_user("mount --bind \"$1\" /etc/resolv.conf", &resolv_conf)?))
+    Ok((server, Namespace::unprivileged("mount --bind \"$1\" /etc/resolv.conf", &resolv_conf)?))
 }
 
 #[test]
 fn endpoints_are_found_in_dns() {
     let etcdctl = Path::new(env!("CARGO_BIN_EXE_etcdctl"));
     let dir = tempfile::tempdir().unwrap();
-    let cluster = Cluster::start(Setup::of(&reference::balsa(etcdctl), 1, dir.path())).unwrap();
+    let cluster = Cluster::start(Setup::new(&reference::balsa(etcdctl), 1, dir.path())).unwrap();
     let port = cluster.endpoints().rsplit(':').next().unwrap().parse().unwrap();
     let (_server, namespace) = match serve(port, dir.path()) {
         Ok(served) => served,

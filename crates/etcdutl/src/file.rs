@@ -48,7 +48,7 @@ pub fn db(data_dir: &Path) -> Result<PathBuf, Failure> {
 
 /// Returns an error like that of Go's `os.Stat` if the file does not exist.
 pub fn exists(path: &Path) -> Result<(), Failure> {
-    std::fs::metadata(path).map(drop).map_err(|error| failed("stat", path, &error))
+    std::fs::metadata(path).map(drop).map_err(|error| io_failure("stat", path, &error))
 }
 
 /// Locks a file or directory that was opened at `path`. Returns false if another process has locked it, or has renamed
@@ -64,12 +64,12 @@ pub fn try_lock(file: &File, path: &Path) -> bool {
 }
 
 /// Returns an error like that of Go's file functions: `open FILE: no such file or directory`.
-pub fn failed(doing: &str, path: &Path, error: &std::io::Error) -> Failure {
+pub fn io_failure(doing: &str, path: &Path, error: &std::io::Error) -> Failure {
     Failure::new(code::GENERAL, format!("{doing} {}: {}", path.display(), golang::io_error(error)))
 }
 
 /// Converts an error of the file `path`, or of a copy of it.
-pub fn named(path: &Path, error: &Error) -> Failure {
+pub fn backend_failure(path: &Path, error: &Error) -> Failure {
     match error {
         Error::NotBolt(_) => Failure::new(code::GENERAL, Error::NotBolt(path.to_owned())),
         Error::Locked(_) => Failure::new(code::GENERAL, error),
@@ -80,7 +80,7 @@ pub fn named(path: &Path, error: &Error) -> Failure {
 /// Opens a bolt file for writing. Waits up to `--timeout` for its lock.
 pub fn open(path: &Path, flags: &Flags) -> Result<Backend, Failure> {
     wait(path, flags, || Backend::open(Arc::new(OsDisk), path, Options::default()))
-        .map_err(|error| named(path, &error))
+        .map_err(|error| backend_failure(path, &error))
 }
 
 /// Opens a bolt file read-only. Waits up to `--timeout` for its lock.
@@ -96,13 +96,13 @@ pub fn read_checked(path: &Path, flags: &Flags) -> Result<Reader, Failure> {
             let text = format!("snapshot file integrity check failed. 1 errors found.\n{path}: {error}");
             Failure::new(code::GENERAL, text)
         }
-        error => named(path, &error),
+        error => backend_failure(path, &error),
     })
 }
 
 /// Shows the progress of a task that visits all pages of a bolt file, of `bytes` bytes in total.
 pub fn scan(what: &'static str, bytes: u64) -> Progress {
-    progress::measured(what, bytes, backend::scanned_bytes)
+    progress::polling_bar(what, bytes, backend::scanned_bytes)
 }
 
 /// Opens a file, which visits all its pages. Waits for its lock.
@@ -120,15 +120,15 @@ fn wait<T>(path: &Path, flags: &Flags, open: impl Fn() -> Result<T, Error>) -> R
 }
 
 /// Releases the memory of a file that is read from the beginning to the end.
-pub struct Resident<'a> {
+pub struct PageReleaser<'a> {
     tx: &'a ReadTx,
     bytes: usize,
 }
 
-impl Resident<'_> {
+impl PageReleaser<'_> {
     /// Begins to read the file of `tx`.
-    pub fn new(tx: &ReadTx) -> Resident<'_> {
-        Resident { tx, bytes: 0 }
+    pub fn new(tx: &ReadTx) -> PageReleaser<'_> {
+        PageReleaser { tx, bytes: 0 }
     }
 
     /// Must be called with the size of each record.

@@ -25,16 +25,18 @@ fn line(level: &str, caller: &str, msg: &str, fields: &[(&str, Value)]) {
     let mut text = format!("{seconds}Z\t{level}\t{caller}\t{msg}");
     if !fields.is_empty() {
         let fields: Vec<String> =
-            fields.iter().map(|(name, value)| format!("\"{name}\": {}", spaced(value))).collect();
+            fields.iter().map(|(name, value)| format!("\"{name}\": {}", to_spaced_json(value))).collect();
         text += &format!("\t{{{}}}", fields.join(", "));
     }
     eprintln!("{text}");
 }
 
 /// JSON with a blank after each comma.
-fn spaced(value: &Value) -> String {
+fn to_spaced_json(value: &Value) -> String {
     match value {
-        Value::Array(items) => format!("[{}]", items.iter().map(spaced).collect::<Vec<_>>().join(", ")),
+        Value::Array(items) => {
+            format!("[{}]", items.iter().map(to_spaced_json).collect::<Vec<_>>().join(", "))
+        }
         value => value.to_string(),
     }
 }

@@ -8,7 +8,7 @@ use cli::failure::{Failure, code};
 use disk::{Disk, File, Open};
 use sha2::{Digest, Sha256};
 
-use crate::file::failed;
+use crate::file::io_failure;
 use crate::progress;
 
 /// The length of a bolt file is a multiple of this, so the length of the whole file shows whether there is a hash.
@@ -29,8 +29,8 @@ pub struct Source {
 
 impl Source {
     pub fn open(disk: &dyn Disk, path: &Path) -> Result<Source, Failure> {
-        let file = disk.open(path, Open::read()).map_err(|error| failed("open", path, &error))?;
-        let len = file.len().map_err(|error| failed("read", path, &error))?;
+        let file = disk.open(path, Open::read()).map_err(|error| io_failure("open", path, &error))?;
+        let len = file.len().map_err(|error| io_failure("read", path, &error))?;
         let has_hash = has_hash(len);
         let len = if has_hash { len - HASH_BYTES as u64 } else { len };
         Ok(Source { path: path.to_owned(), file, len, has_hash })
@@ -69,7 +69,7 @@ impl Source {
     }
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> Result<(), Failure> {
-        self.file.read_exact_at(buffer, offset).map_err(|error| failed("read", &self.path, &error))
+        self.file.read_exact_at(buffer, offset).map_err(|error| io_failure("read", &self.path, &error))
     }
 }
 

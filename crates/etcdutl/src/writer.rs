@@ -71,11 +71,11 @@ impl Writer {
 
     fn end(&mut self) -> io::Result<()> {
         self.batches = None;
-        joined(self.thread.take().map(JoinHandle::join))
+        flatten_join_result(self.thread.take().map(JoinHandle::join))
     }
 }
 
-fn joined(result: Option<std::thread::Result<io::Result<()>>>) -> io::Result<()> {
+fn flatten_join_result(result: Option<std::thread::Result<io::Result<()>>>) -> io::Result<()> {
     result.and_then(Result::ok).unwrap_or_else(|| Err(io::Error::other("the writing thread has ended")))
 }
 
@@ -99,7 +99,7 @@ fn write(file: &dyn File, batches: &Receiver<Vec<Bytes>>) -> io::Result<()> {
             }
         }
         drop(sync);
-        joined(Some(syncing.join()))
+        flatten_join_result(Some(syncing.join()))
     })
 }
 

@@ -36,7 +36,7 @@ pub struct Url {
 
 impl Url {
     /// Creates the URL `http://host:port`.
-    pub fn plain(host: &str, port: u16) -> Url {
+    pub fn http(host: &str, port: u16) -> Url {
         Url { scheme: Scheme::Http, host: format!("{host}:{port}") }
     }
 

@@ -95,8 +95,8 @@ pub struct Connection {
     send_queue: VecDeque<StreamId>,
     /// Streams that wait for their own windows, sorted by [`send_credit`](crate::stream::Stream::send_credit).
     blocked: BTreeSet<(i64, StreamId)>,
-    /// Streams whose queued data has been written since the last [`Connection::take_cleared`].
-    cleared: Vec<StreamId>,
+    /// Streams whose queued data has been written since the last [`Connection::take_drained`].
+    drained: Vec<StreamId>,
     /// Streams that this side has reset recently.
     recent_resets: VecDeque<StreamId>,
     canceled: u32,
@@ -144,7 +144,7 @@ impl Connection {
             budget: Budget::new(&limits),
             send_queue: VecDeque::new(),
             blocked: BTreeSet::new(),
-            cleared: Vec::new(),
+            drained: Vec::new(),
             recent_resets: VecDeque::new(),
             canceled: 0,
             pongs: 0,
@@ -188,7 +188,7 @@ impl Connection {
     }
 
     /// Returns whether the socket can be closed after the remaining output is sent.
-    pub fn is_over(&self) -> bool {
+    pub fn is_finished(&self) -> bool {
         self.failed
             || self.goaway_last_stream.is_some() && self.streams.values().all(|stream| stream.local_closed)
     }
@@ -219,7 +219,7 @@ impl Connection {
     }
 
     /// Removes `len` bytes from the output buffer after they were sent.
-    pub fn sent(&mut self, len: usize) {
+    pub fn consume_output(&mut self, len: usize) {
         self.output.sent(len);
         if !self.send_queue.is_empty() || !self.blocked.is_empty() {
             self.resume_sending();

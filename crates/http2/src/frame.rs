@@ -94,7 +94,7 @@ pub(crate) fn put_goaway(out: &mut impl BufMut, last_stream: u32, reason: Reason
 }
 
 /// Returns the range of a payload without padding and priority.
-pub(crate) fn unpadded(head: Head, payload: &[u8]) -> Result<Range<usize>, Error> {
+pub(crate) fn content_range(head: Head, payload: &[u8]) -> Result<Range<usize>, Error> {
     let (mut start, mut padding) = (0, 0);
     if head.has(PADDED) {
         padding =
@@ -122,7 +122,7 @@ pub(crate) fn dependency(head: Head, payload: &[u8]) -> Option<u32> {
 }
 
 /// Decodes a payload of exactly four bytes.
-pub(crate) fn number(payload: &[u8]) -> Result<u32, Error> {
+pub(crate) fn parse_u32(payload: &[u8]) -> Result<u32, Error> {
     let bytes =
         payload.try_into().map_err(|_| Error::new(Reason::FrameSize, "payload is not four bytes long"))?;
     Ok(u32::from_be_bytes(bytes))
@@ -147,7 +147,7 @@ mod tests {
     fn padding_and_priority_are_removed() {
         let cut = |kind, flags, payload: &'static [u8]| {
             let head = Head { len: payload.len(), kind, flags, stream: 1 };
-            unpadded(head, payload).ok().map(|range| &payload[range])
+            content_range(head, payload).ok().map(|range| &payload[range])
         };
         assert_eq!(cut(DATA, 0, b"abc").unwrap(), b"abc");
         assert_eq!(cut(DATA, PADDED, b"\x02abc\0\0").unwrap(), b"abc");

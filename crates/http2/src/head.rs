@@ -38,7 +38,7 @@ pub struct Head {
     /// `content-length`.
     pub(crate) content_length: Option<u64>,
     /// Data that the server derives from the head, shared by all requests with this head.
-    pub note: OnceLock<Arc<dyn Any + Send + Sync>>,
+    pub extension: OnceLock<Arc<dyn Any + Send + Sync>>,
 }
 
 /// Result of decoding a header block.
@@ -118,7 +118,7 @@ impl HeadBuilder {
             authority: Bytes::new(),
             fields: HeaderMap::with_capacity(12),
             content_length: None,
-            note: OnceLock::new(),
+            extension: OnceLock::new(),
         };
         HeadBuilder {
             head,
@@ -140,13 +140,13 @@ impl HeadBuilder {
         };
         self.left_bytes = left;
         let taken = match name.strip_prefix(b":") {
-            Some(pseudo) => self.pseudo(pseudo, value),
-            None => self.plain(name, value),
+            Some(pseudo) => self.add_pseudo_field(pseudo, value),
+            None => self.add_regular_field(name, value),
         };
         self.is_malformed |= taken.is_none();
     }
 
-    fn pseudo(&mut self, name: &[u8], value: &[u8]) -> Option<()> {
+    fn add_pseudo_field(&mut self, name: &[u8], value: &[u8]) -> Option<()> {
         if !self.head.fields.is_empty() {
             return None;
         }
@@ -174,7 +174,7 @@ impl HeadBuilder {
         }
     }
 
-    fn plain(&mut self, name: &[u8], value: &[u8]) -> Option<()> {
+    fn add_regular_field(&mut self, name: &[u8], value: &[u8]) -> Option<()> {
         if matches!(
             name,
             b"connection" | b"keep-alive" | b"proxy-connection" | b"transfer-encoding" | b"upgrade"

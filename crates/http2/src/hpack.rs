@@ -7,7 +7,7 @@ mod write;
 use std::fmt;
 
 use table::{Entry, Table};
-pub use write::{put_indexed, put_literal, put_named, put_status, put_table_size};
+pub use write::{put_indexed, put_literal, put_status, put_table_size, put_with_indexed_name};
 
 /// Default size of the dynamic table.
 pub const TABLE_DEFAULT_BYTES: usize = 4096;
@@ -16,7 +16,7 @@ pub const TABLE_DEFAULT_BYTES: usize = 4096;
 const SCRATCH_KEPT_BYTES: usize = 4096;
 
 /// Maximum number of bytes after the prefix of an integer. Sufficient for 32 bits.
-const INTEGER_MORE_MAX: u32 = 5;
+const INTEGER_CONTINUATION_BYTES_MAX: u32 = 5;
 
 /// Error in a header block. The tables of both sides are no longer equal, so the connection must end with
 /// COMPRESSION_ERROR.
@@ -76,7 +76,7 @@ impl Decoder {
                 0x40.. => {
                     let (name, value) = literal(&mut rest, 0x3f, &self.table, &mut self.scratch)?;
                     each(name, value);
-                    let entry = self.table.takes(name, value).then(|| Entry::new(name, value));
+                    let entry = self.table.can_fit(name, value).then(|| Entry::new(name, value));
                     self.table.insert(entry);
                 }
                 0x20.. => return Err(Error("dynamic table size update after a field")),
@@ -127,7 +127,7 @@ fn text<'a, 'b: 'a>(rest: &mut &'b [u8], scratch: &'a mut Vec<u8>) -> Result<&'a
 /// Decodes an integer whose prefix is in the bits `mask` of the next byte.
 #[inline]
 fn integer(rest: &mut &[u8], mask: u8) -> Result<usize, Error> {
-    let (first, tail) = rest.split_first().ok_or(CUT)?;
+    let (first, tail) = rest.split_first().ok_or(TRUNCATED)?;
     *rest = tail;
     let prefix = first & mask;
     if prefix < mask { Ok(usize::from(prefix)) } else { long_integer(rest, mask) }
@@ -135,8 +135,8 @@ fn integer(rest: &mut &[u8], mask: u8) -> Result<usize, Error> {
 
 fn long_integer(rest: &mut &[u8], prefix: u8) -> Result<usize, Error> {
     let mut integer = u64::from(prefix);
-    for at in 0..INTEGER_MORE_MAX {
-        let (byte, tail) = rest.split_first().ok_or(CUT)?;
+    for at in 0..INTEGER_CONTINUATION_BYTES_MAX {
+        let (byte, tail) = rest.split_first().ok_or(TRUNCATED)?;
         *rest = tail;
         integer += u64::from(byte & 0x7f) << (7 * at);
         if byte & 0x80 == 0 {
@@ -147,5 +147,5 @@ fn long_integer(rest: &mut &[u8], prefix: u8) -> Result<usize, Error> {
     Err(TOO_LARGE)
 }
 
-const CUT: Error = Error("incomplete header block");
+const TRUNCATED: Error = Error("incomplete header block");
 const TOO_LARGE: Error = Error("integer too large");

@@ -52,7 +52,7 @@ pub fn members(named: BTreeMap<&str, Vec<Url>>, token: &str) -> Result<Vec<Membe
 ///
 /// # Errors
 /// Returns an error if there is no such member.
-pub fn local<'a>(members: &'a [Member], name: &str) -> Result<&'a Member, String> {
+pub fn find_member<'a>(members: &'a [Member], name: &str) -> Result<&'a Member, String> {
     let missing = || format!("couldn't find local name {name:?} in the initial cluster configuration");
     members.iter().find(|member| member.name == name).ok_or_else(missing)
 }
@@ -106,7 +106,7 @@ pub fn member_id(urls: &[String], token: &str, unix_seconds: Option<u64>) -> u64
     if let Some(seconds) = unix_seconds {
         hash.update(seconds.to_string());
     }
-    first_eight(&hash.finalize())
+    id_from_hash(&hash.finalize())
 }
 
 /// Returns the id of the cluster with these initial members, which must be sorted by id.
@@ -115,10 +115,10 @@ pub fn cluster_id(members: &[Member]) -> u64 {
     for member in members {
         hash.update(member.id.to_be_bytes());
     }
-    first_eight(&hash.finalize())
+    id_from_hash(&hash.finalize())
 }
 
-fn first_eight(sum: &[u8]) -> u64 {
+fn id_from_hash(sum: &[u8]) -> u64 {
     sum.iter().take(8).fold(0, |acc, byte| acc << 8 | u64::from(*byte))
 }
 

@@ -279,7 +279,7 @@ mod tests {
     use crate::key_index::meta_at;
 
     fn history() -> History {
-        History::restored(meta_at(2, 1, Revision::new(2, 0)))
+        History::from_put(meta_at(2, 1, Revision::new(2, 0)))
     }
 
     #[test]

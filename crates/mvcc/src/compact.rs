@@ -94,7 +94,7 @@ impl Kv {
     }
 
     /// Whether a compaction is in progress.
-    pub fn compacting(&self) -> bool {
+    pub fn is_compacting(&self) -> bool {
         !self.compactions.is_empty()
     }
 

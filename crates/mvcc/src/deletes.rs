@@ -58,7 +58,7 @@ impl Deletes {
     }
 
     fn delete(&self, nth: usize) -> record::Delete {
-        record::of_delete(self.keys.get(nth), self.revision(nth))
+        record::encode_delete(self.keys.get(nth), self.revision(nth))
     }
 }
 

@@ -51,7 +51,7 @@ impl EventBatch {
     }
 
     /// Creates a batch from the events of a revision.
-    pub fn of(revision: i64, events: Vec<Event>) -> EventBatch {
+    pub fn from_events(revision: i64, events: Vec<Event>) -> EventBatch {
         EventBatch::new(revision, events, Vec::new())
     }
 

@@ -121,9 +121,9 @@ impl KvReader {
             return Err(Error::FutureRevision);
         }
         let at = if revision == 0 { current } else { revision };
-        let finished = self.shared.finished();
+        let finished = self.shared.finished_compact_revision();
         let tx = self.backend.read();
-        let kept = self.kept(at, compacted);
+        let kept = self.revisions_to_keep(at, compacted);
         let mut digest = Digest::new(at, compacted);
         digest.set_keep_is_empty(kept.is_empty);
         tx.for_each(Bucket::Key, &[], None, |key, value| {
@@ -145,8 +145,8 @@ impl KvReader {
         Ok(self.shared.index.read().holds(key, revision))
     }
 
-    fn kept(&self, at: i64, compacted: i64) -> Kept {
-        let mut kept = Kept { revisions: BTreeSet::new(), is_empty: true };
+    fn revisions_to_keep(&self, at: i64, compacted: i64) -> KeptRevisions {
+        let mut kept = KeptRevisions { revisions: BTreeSet::new(), is_empty: true };
         let (mut after, mut yields) = (None::<Bytes>, YieldBudget::default());
         loop {
             after = self.shared.index.read().keep(after.as_deref(), at, KEYS_PER_LOCK, |revision| {
@@ -189,7 +189,7 @@ impl KvReader {
 }
 
 /// The revisions to keep, up to the compact revision.
-struct Kept {
+struct KeptRevisions {
     revisions: BTreeSet<Revision>,
     is_empty: bool,
 }

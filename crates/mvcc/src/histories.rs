@@ -46,9 +46,9 @@ impl Histories {
         if deleted { None } else { history.keep(at) }
     }
 
-    /// See [`History::holds`].
-    pub fn holds(&self, pos: usize, revision: Revision) -> bool {
-        self.list[pos].holds(revision) || self.tombstone(pos) == Some(revision)
+    /// See [`History::contains`].
+    pub fn contains(&self, pos: usize, revision: Revision) -> bool {
+        self.list[pos].contains(revision) || self.tombstone(pos) == Some(revision)
     }
 
     /// Returns the main part of the newest revision of all keys; 0 if there is none.

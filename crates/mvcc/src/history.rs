@@ -95,7 +95,7 @@ fn unpack([a, b, c, d, e, f]: U48) -> i64 {
 
 impl History {
     /// Creates the history of a key whose oldest record is a put. Older revisions may have been compacted.
-    pub fn restored(meta: KeyMeta) -> History {
+    pub fn from_put(meta: KeyMeta) -> History {
         match Single::new(meta) {
             Some(single) => History::Single(single),
             None => History::Full(Box::new(KeyIndex::restored(meta))),
@@ -103,7 +103,7 @@ impl History {
     }
 
     /// Creates the history of a key of which only a tombstone is left.
-    pub fn restored_tombstone(revision: Revision) -> History {
+    pub fn from_tombstone(revision: Revision) -> History {
         History::DeletedFull(Box::new(KeyIndex::restored_tombstone(revision)))
     }
 
@@ -181,11 +181,11 @@ impl History {
     }
 
     /// Whether the history contains `revision`.
-    pub fn holds(&self, revision: Revision) -> bool {
+    pub fn contains(&self, revision: Revision) -> bool {
         match self {
             History::Single(single) => single.modified() == revision,
-            History::Deleted(deleted) => deleted.tombstone == revision || deleted.before.holds(revision),
-            History::Full(full) | History::DeletedFull(full) => full.holds(revision),
+            History::Deleted(deleted) => deleted.tombstone == revision || deleted.before.contains(revision),
+            History::Full(full) | History::DeletedFull(full) => full.contains(revision),
         }
     }
 
@@ -200,7 +200,7 @@ impl History {
             }
             History::Deleted(deleted) => {
                 let tombstone = deleted.tombstone;
-                *self = History::restored_tombstone(tombstone);
+                *self = History::from_tombstone(tombstone);
                 Some(tombstone)
             }
             History::DeletedFull(full) => full.compact(at),
@@ -246,7 +246,7 @@ mod tests {
         for (main, create_revision) in numbers.iter().flat_map(|a| numbers.map(|b| (*a, b))) {
             let modified = Revision::new(main, 0);
             let meta = KeyMeta { modified, create_revision, version: 3, record_len: u32::MAX - 1 };
-            let history = History::restored(meta);
+            let history = History::from_put(meta);
             assert_eq!(history.get(i64::MAX), Some(meta));
             let fits = |number: i64| (0..1 << 48).contains(&number);
             assert_eq!(matches!(history, History::Single(_)), fits(main) && fits(create_revision));
@@ -269,7 +269,7 @@ mod tests {
         for ((version, sub), end) in firsts.into_iter().flat_map(|first| (0..4).map(move |end| (first, end)))
         {
             let first = Revision::new(5, sub);
-            let mut packed = History::restored(meta_at(2, version, first));
+            let mut packed = History::from_put(meta_at(2, version, first));
             let mut full = KeyIndex::restored(meta_at(2, version, first));
             for step in 0..10 {
                 for at in 0..30 {
@@ -280,7 +280,7 @@ mod tests {
                 assert_eq!(packed.exists(), full.get(i64::MAX).is_some());
                 let revision = Revision::new(10 + step, 0);
                 for known in [first, Revision::new(12, 0), Revision::new(15, 0), Revision::new(18, 0)] {
-                    assert_eq!(packed.holds(known), full.holds(known));
+                    assert_eq!(packed.contains(known), full.contains(known));
                 }
                 match step {
                     0 => assert_eq!(packed.compact(4), full.compact(4)),

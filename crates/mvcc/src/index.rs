@@ -113,7 +113,7 @@ impl Index {
     /// Whether the index contains `revision` of `key`.
     pub fn holds(&self, key: &[u8], revision: Revision) -> bool {
         let Ok((number, pos)) = self.find(key) else { return false };
-        self.slots.get(number).is_some_and(|slot| slot.block.histories().holds(pos, revision))
+        self.slots.get(number).is_some_and(|slot| slot.block.histories().contains(pos, revision))
     }
 
     /// Records a put and returns the new state of the key, or `None` if `revision` is not newer than all before. For
@@ -130,7 +130,7 @@ impl Index {
                 let (create_revision, version) = (revision.main, 1);
                 let record_len = record_len(create_revision, version);
                 let meta = KeyMeta { modified: revision, create_revision, version, record_len };
-                self.insert(pos, key, History::restored(meta));
+                self.insert(pos, key, History::from_put(meta));
                 return Some(meta);
             }
         };
@@ -162,7 +162,7 @@ impl Index {
     ) -> Result<Option<Bytes>, Revision> {
         let Some((from, to)) = self.span(range) else { return Ok(None) };
         let (mut count, mut tombstone) = (0, first);
-        for (slot, positions) in pieces(self.slots.iter_mut(), |slot| slot.len, from, to) {
+        for (slot, positions) in slot_ranges(self.slots.iter_mut(), |slot| slot.len, from, to) {
             let block = &mut slot.block;
             let last = positions.end - 1;
             count += positions.len();
@@ -206,7 +206,7 @@ impl Index {
     ) -> Option<Bytes> {
         let (from, to) = self.span(range)?;
         let (mut count, mut key) = (0, Vec::new());
-        for (slot, positions) in self.pieces(from, to) {
+        for (slot, positions) in self.slot_ranges(from, to) {
             for pos in positions {
                 let mut stop = false;
                 if let Some(meta) = slot.block.histories().get(pos, at) {
@@ -228,7 +228,7 @@ impl Index {
     pub fn count(&self, range: &KeyRange, at: i64, budget: usize) -> (usize, Option<Bytes>) {
         let Some((from, to)) = self.span(range) else { return (0, None) };
         let (mut count, mut steps, mut counted) = (0, 0, None);
-        for (slot, positions) in self.pieces(from, to) {
+        for (slot, positions) in self.slot_ranges(from, to) {
             if let Some(last) = counted.filter(|_| steps >= budget) {
                 return (count, Some(Block::last_key(last).into()));
             }
@@ -249,7 +249,7 @@ impl Index {
     pub fn has_at_most(&self, range: &KeyRange, max: usize) -> bool {
         let Some((from, to)) = self.span(range) else { return true };
         let mut left = max;
-        self.pieces(from, to).all(|(_, positions)| {
+        self.slot_ranges(from, to).all(|(_, positions)| {
             let fits = positions.len() <= left;
             left = left.saturating_sub(positions.len());
             fits
@@ -321,7 +321,7 @@ impl Index {
     ) -> Option<Bytes> {
         let from = after.map_or((0, 0), |after| self.pos_after(after));
         let mut count = 0;
-        for (slot, positions) in self.pieces(from, (self.slots.len(), 0)) {
+        for (slot, positions) in self.slot_ranges(from, (self.slots.len(), 0)) {
             for pos in positions {
                 if let Some(revision) = slot.block.histories().keep(pos, at) {
                     kept(revision);
@@ -398,8 +398,8 @@ impl Index {
         }
     }
 
-    fn pieces(&self, from: Position, to: Position) -> impl Iterator<Item = (&Slot, Range<usize>)> {
-        pieces(self.slots.iter(), |slot| slot.len, from, to)
+    fn slot_ranges(&self, from: Position, to: Position) -> impl Iterator<Item = (&Slot, Range<usize>)> {
+        slot_ranges(self.slots.iter(), |slot| slot.len, from, to)
     }
 
     fn insert(&mut self, (mut number, mut pos): Position, key: &[u8], history: History) {
@@ -443,7 +443,7 @@ impl Index {
 }
 
 /// Returns the slots between two positions, with the positions in each that belong to the span.
-fn pieces<S>(
+fn slot_ranges<S>(
     slots: impl Iterator<Item = S>,
     len: impl Fn(&S) -> u32,
     from: Position,
@@ -510,7 +510,7 @@ mod tests {
     }
 
     /// The index as it is built when a store is opened.
-    fn rebuilt(model: &BTreeMap<Vec<u8>, KeyIndex>) -> Index {
+    fn rebuild_index(model: &BTreeMap<Vec<u8>, KeyIndex>) -> Index {
         let entries: Vec<_> = model.iter().collect();
         Index::new(entries.chunks(BLOCK_MAX).map(|chunk| {
             let mut keys = Keys::default();
@@ -547,7 +547,8 @@ mod tests {
         assert_eq!(visited, expected);
         assert_eq!(count, expected.len());
         // The bound includes deleted keys.
-        let all = index.pieces((0, 0), (index.slots.len(), 0)).map(|(_, positions)| positions.len()).sum();
+        let all =
+            index.slot_ranges((0, 0), (index.slots.len(), 0)).map(|(_, positions)| positions.len()).sum();
         assert!(index.has_at_most(range, all));
         assert!(count == 0 || !index.has_at_most(range, count - 1));
     }
@@ -613,7 +614,7 @@ mod tests {
                 for (key, history) in &model {
                     let sub = random.i64(0..4);
                     let known = Revision::new(main - random.i64(0..40), sub);
-                    assert_eq!(index.holds(key, known), history.holds(known));
+                    assert_eq!(index.holds(key, known), history.contains(known));
                     assert_eq!(index.get(key, known.main), history.get(known.main));
                 }
                 let mut kept = Vec::new();
@@ -623,7 +624,7 @@ mod tests {
                 let range = random_range(&mut random);
                 check_range(&index, &model, &range, main - random.i64(0..10));
             }
-            check_range(&rebuilt(&model), &model, &KeyRange::From(Bytes::new()), 400);
+            check_range(&rebuild_index(&model), &model, &KeyRange::From(Bytes::new()), 400);
         }
     }
 

@@ -115,7 +115,7 @@ impl KeyIndex {
     }
 
     /// Whether the history contains `revision`.
-    pub fn holds(&self, revision: Revision) -> bool {
+    pub fn contains(&self, revision: Revision) -> bool {
         self.open.revisions().contains(&revision)
             || self.closed().iter().any(|g| g.revisions().contains(&revision))
     }
@@ -123,7 +123,7 @@ impl KeyIndex {
     /// Removes the revisions that no read at `at` or later needs. Returns the revision kept for reads at `at` itself. A
     /// tombstone at exactly `at` is kept until a later compaction.
     pub fn compact(&mut self, at: i64) -> Option<Revision> {
-        let (generation, pos) = self.needed(at);
+        let (generation, pos) = self.find_generation(at);
         let closed = self.closed.as_deref_mut();
         let chosen = match closed {
             Some(closed) => {
@@ -145,7 +145,7 @@ impl KeyIndex {
     /// Returns the revision that a hash at `at` includes: the one that [`KeyIndex::compact`] would return, unless it is
     /// a tombstone.
     pub fn keep(&self, at: i64) -> Option<Revision> {
-        let (generation, pos) = self.needed(at);
+        let (generation, pos) = self.find_generation(at);
         let pos = pos?;
         let chosen = self.closed().get(generation);
         if chosen.is_some_and(|g| pos + 1 == g.revisions().len()) {
@@ -169,7 +169,7 @@ impl KeyIndex {
 
     /// Returns the index of the oldest generation that did not end before `at`, and the position of its newest revision
     /// not above `at`. The open generation follows the closed ones.
-    fn needed(&self, at: i64) -> (usize, Option<usize>) {
+    fn find_generation(&self, at: i64) -> (usize, Option<usize>) {
         let closed = self.closed();
         let begun = |generation: usize| closed.get(generation).unwrap_or(&self.open).first_main() <= at;
         let mut generation =
@@ -333,7 +333,7 @@ mod tests {
             for later in at..20 {
                 assert_eq!(meta(&index, later), meta(&three_generations(), later), "at {later} after {at}");
             }
-            assert!(!index.holds(Revision::new(2, 0)) || at <= 2);
+            assert!(!index.contains(Revision::new(2, 0)) || at <= 2);
         }
     }
 

@@ -40,7 +40,7 @@ impl Shared {
         self.compacted.load(Ordering::Acquire)
     }
 
-    pub fn finished(&self) -> i64 {
+    pub fn finished_compact_revision(&self) -> i64 {
         self.finished.load(Ordering::Acquire)
     }
 }
@@ -77,7 +77,7 @@ impl Kv {
         backend.replace(others);
         std::mem::swap(&mut *shared.index.write(), &mut *new.index.write());
         std::mem::swap(&mut *shared.hashes.lock(), &mut *new.hashes.lock());
-        shared.finished.store(new.finished(), Ordering::Release);
+        shared.finished.store(new.finished_compact_revision(), Ordering::Release);
         shared.current.store(new.current(), Ordering::Release);
         self.compactions = other.compactions;
         self.scheduled_mark = other.scheduled_mark;

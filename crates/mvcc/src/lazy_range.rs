@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 use std::ops::{ControlFlow, Deref};
 
-use backend::{Bucket, ReadTx, RevocableTx, Stored, ValueLocation, YieldBudget};
+use backend::{Bucket, ReadTx, RevocableTx, ValueLocation, ValueRef, YieldBudget};
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::encoding::{decode_varint, encode_varint, encoded_len_varint};
 
@@ -40,7 +40,7 @@ pub struct LazyRange {
     revisions: PackedRevisions,
     /// The revisions being read, and their records.
     batch: Vec<Revision>,
-    found: Vec<Found>,
+    found: Vec<LocatedRecord>,
     /// Number of records of the batch that have been read.
     batch_pos: usize,
     /// Bytes of the next record that have been read, including its tag and length.
@@ -65,7 +65,7 @@ pub enum MaybeLazyRange {
 }
 
 /// A record that has been looked up.
-enum Found {
+enum LocatedRecord {
     InFile(ValueLocation),
     Pending(Bytes),
 }
@@ -232,8 +232,8 @@ impl LazyRange {
                 self.look_up(tx)?;
             }
             let record = match self.found.get(self.batch_pos) {
-                Some(Found::Pending(record)) => &record[..],
-                Some(Found::InFile(place)) => tx.value_at(*place).unwrap_or_default(),
+                Some(LocatedRecord::Pending(record)) => &record[..],
+                Some(LocatedRecord::InFile(place)) => tx.value_at(*place).unwrap_or_default(),
                 None => &[],
             };
             let header = Header::of(record.len());
@@ -267,12 +267,12 @@ impl LazyRange {
         self.yields.consume(YIELD_UNITS_PER_BATCH);
         let (found, revoked) = (&mut self.found, self.revoked);
         found.clear();
-        found.extend(self.batch.iter().map(|_| Found::Pending(Bytes::new())));
+        found.extend(self.batch.iter().map(|_| LocatedRecord::Pending(Bytes::new())));
         let missing = |revision| if revoked { Error::Compacted } else { Error::missing(revision) };
         find(tx, &self.batch, missing, |nth, record| {
             found[nth] = match record {
-                Stored::Pending(record) => Found::Pending(record),
-                Stored::Committed(record) => Found::InFile(record.location()),
+                ValueRef::Pending(record) => LocatedRecord::Pending(record),
+                ValueRef::Committed(record) => LocatedRecord::InFile(record.location()),
             };
         })?;
         (0..PREFETCH).for_each(|nth| self.prefetch(tx, nth));
@@ -281,7 +281,7 @@ impl LazyRange {
 
     /// Prefetches the record `nth` after the next one.
     fn prefetch(&self, tx: &ReadTx, nth: usize) {
-        if let Some(Found::InFile(place)) = self.found.get(self.batch_pos + nth) {
+        if let Some(LocatedRecord::InFile(place)) = self.found.get(self.batch_pos + nth) {
             tx.prefetch(*place);
         }
     }
@@ -364,7 +364,7 @@ impl FirstPass<'_> {
 }
 
 impl Sink for FirstPass<'_> {
-    fn found(&mut self, key: &[u8], meta: KeyMeta) -> ControlFlow<()> {
+    fn on_key(&mut self, key: &[u8], meta: KeyMeta) -> ControlFlow<()> {
         let flow = self.add(&meta);
         if self.selection.len == self.limit && flow.is_continue() {
             self.selection.last_key = Some(Bytes::copy_from_slice(key));
@@ -372,7 +372,7 @@ impl Sink for FirstPass<'_> {
         flow
     }
 
-    fn unlocked(&mut self) -> Result<(), Error> {
+    fn after_unlock(&mut self) -> Result<(), Error> {
         if self.unknown.len() >= BATCH { self.measure() } else { Ok(()) }
     }
 }
@@ -399,7 +399,7 @@ fn find<'a>(
     tx: &'a ReadTx,
     revisions: &[Revision],
     missing: impl Fn(Revision) -> Error,
-    mut each: impl FnMut(usize, Stored<'a>),
+    mut each: impl FnMut(usize, ValueRef<'a>),
 ) -> Result<(), Error> {
     let mut sorted: Vec<(Revision, usize)> = revisions.iter().copied().zip(0..).collect();
     // Adjacent keys were often written in order. The stable sort is fast for such input.

@@ -94,26 +94,30 @@ impl RangeQuery {
         let counts_old_revision = self.revision > 0 && !self.skip_count;
         match usize::try_from(self.limit) {
             _ if self.end.is_empty() => 1,
-            Ok(limit @ 1..) if self.cuts_in_key_order() && !self.filtered() && !counts_old_revision => limit,
+            Ok(limit @ 1..)
+                if self.truncates_in_key_order() && !self.has_filters() && !counts_old_revision =>
+            {
+                limit
+            }
             _ => usize::MAX,
         }
     }
 
     /// Whether the limit truncates in key order. Also true for an unfiltered query with another sort target but no
     /// direction, which etcd truncates before sorting.
-    pub(crate) fn cuts_in_key_order(&self) -> bool {
+    pub(crate) fn truncates_in_key_order(&self) -> bool {
         let by_key = self.sort_target == SortTarget::Key && self.sort_order != SortOrder::Descend;
-        by_key || (self.sort_order == SortOrder::None && !self.filtered())
+        by_key || (self.sort_order == SortOrder::None && !self.has_filters())
     }
 
-    pub(crate) fn filtered(&self) -> bool {
+    pub(crate) fn has_filters(&self) -> bool {
         [self.min_mod_revision, self.max_mod_revision, self.min_create_revision, self.max_create_revision]
             .iter()
             .any(|bound| *bound != 0)
     }
 
     /// Whether a key with these revisions passes the filters.
-    pub(crate) fn passes(&self, create: i64, modified: i64) -> bool {
+    pub(crate) fn matches_filters(&self, create: i64, modified: i64) -> bool {
         let within = |value, min, max| (min == 0 || value >= min) && (max == 0 || value <= max);
         within(modified, self.min_mod_revision, self.max_mod_revision)
             && within(create, self.min_create_revision, self.max_create_revision)

@@ -116,13 +116,17 @@ impl View {
         self.fetch(self.select(query)?, query)
     }
 
-    pub(crate) fn select(&self, query: &RangeQuery) -> Result<select::Selected, Error> {
+    pub(crate) fn select(&self, query: &RangeQuery) -> Result<select::SelectedKeys, Error> {
         let selected = select::select(&self.shared.index, query, self.revision)?;
         self.check()?;
         Ok(selected)
     }
 
-    pub(crate) fn fetch(&self, selected: select::Selected, query: &RangeQuery) -> Result<RangeResult, Error> {
+    pub(crate) fn fetch(
+        &self,
+        selected: select::SelectedKeys,
+        query: &RangeQuery,
+    ) -> Result<RangeResult, Error> {
         let mut result = select::fetch(selected, query, |revisions| self.records(revisions))?;
         result.revision = self.current;
         Ok(result)

@@ -28,7 +28,7 @@ pub(crate) fn len(bytes: usize) -> u32 {
     u32::try_from(bytes).unwrap_or(0)
 }
 
-pub(crate) fn of_put(kv: &KeyValue) -> Bytes {
+pub(crate) fn encode_put(kv: &KeyValue) -> Bytes {
     kv.encode_to_vec().into()
 }
 
@@ -60,7 +60,7 @@ impl Delete {
     }
 }
 
-pub(crate) fn of_delete(key: &[u8], revision: Revision) -> Delete {
+pub(crate) fn encode_delete(key: &[u8], revision: Revision) -> Delete {
     const HEADERS: usize = 32;
     let mut all = Vec::with_capacity(HEADERS + REVISION_LEN + key.len());
     all.extend_from_slice(&revision.to_tombstone_bytes());
@@ -83,8 +83,8 @@ pub(crate) fn of_delete(key: &[u8], revision: Revision) -> Delete {
 }
 
 /// Encodes the `KeyValue` that watchers receive for a delete.
-pub(crate) fn of_delete_event(key: Bytes, mod_revision: i64) -> Bytes {
-    of_put(&KeyValue { key, mod_revision, ..KeyValue::default() })
+pub(crate) fn encode_delete_event(key: Bytes, mod_revision: i64) -> Bytes {
+    encode_put(&KeyValue { key, mod_revision, ..KeyValue::default() })
 }
 
 /// Returns the least key greater than `key`: the start of the next page of a range.
@@ -147,10 +147,10 @@ mod tests {
     fn delete_encodes_like_the_protobuf_message() {
         for (key, main) in [(&b"key"[..], 300), (&[b'k'; 200], 1 << 40), (b"", 1)] {
             let revision = Revision::new(main, 7);
-            let delete = of_delete(key, revision);
+            let delete = encode_delete(key, revision);
             let bytes = Bytes::copy_from_slice(key);
-            assert_eq!(delete.stored, of_put(&KeyValue { key: bytes.clone(), ..KeyValue::default() }));
-            assert_eq!(delete.event, of_delete_event(bytes.clone(), main));
+            assert_eq!(delete.stored, encode_put(&KeyValue { key: bytes.clone(), ..KeyValue::default() }));
+            assert_eq!(delete.event, encode_delete_event(bytes.clone(), main));
             assert_eq!((delete.key, &delete.stored_key[..]), (bytes, &revision.to_tombstone_bytes()[..]));
         }
     }

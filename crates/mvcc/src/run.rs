@@ -91,7 +91,7 @@ impl Run {
 
 /// The index contents built from all records.
 #[derive(Default)]
-pub(crate) struct Merged {
+pub(crate) struct MergedIndex {
     /// In key order.
     pub blocks: Vec<Block>,
     /// Existing keys that are attached to a lease, with the lease's ID.
@@ -99,8 +99,8 @@ pub(crate) struct Merged {
 }
 
 /// Merges sorted runs, the oldest first.
-pub(crate) fn merge(runs: &[Run]) -> Result<Merged, Error> {
-    let cuts = cuts(runs);
+pub(crate) fn merge(runs: &[Run]) -> Result<MergedIndex, Error> {
+    let cuts = split_keys(runs);
     let positions: Vec<Vec<usize>> = runs
         .iter()
         .map(|run| {
@@ -113,7 +113,7 @@ pub(crate) fn merge(runs: &[Run]) -> Result<Merged, Error> {
         let range = |positions: &Vec<usize>| positions[*part]..positions[part + 1];
         merge_part(runs, positions.iter().map(range).collect())
     })?;
-    let mut all = Merged::default();
+    let mut all = MergedIndex::default();
     for part in merged {
         all.blocks.extend(part.blocks);
         all.attached.extend(part.attached);
@@ -122,7 +122,7 @@ pub(crate) fn merge(runs: &[Run]) -> Result<Merged, Error> {
 }
 
 /// Returns keys that split the key space into parts of similar size.
-fn cuts(runs: &[Run]) -> Vec<&[u8]> {
+fn split_keys(runs: &[Run]) -> Vec<&[u8]> {
     let mut samples: Vec<&[u8]> = Vec::new();
     for run in runs {
         let step = run.order.len().div_ceil(SAMPLES).max(1);
@@ -136,10 +136,10 @@ fn cuts(runs: &[Run]) -> Vec<&[u8]> {
 }
 
 /// Merges one range of each run.
-fn merge_part(runs: &[Run], mut ranges: Vec<Range<usize>>) -> Result<Merged, Error> {
+fn merge_part(runs: &[Run], mut ranges: Vec<Range<usize>>) -> Result<MergedIndex, Error> {
     let ends = runs.iter().zip(&ranges).filter(|(_, range)| !range.is_empty());
     let mut ends = ends.flat_map(|(run, range)| [run.key(range.start), run.key(range.end - 1)]);
-    let Some(first) = ends.next() else { return Ok(Merged::default()) };
+    let Some(first) = ends.next() else { return Ok(MergedIndex::default()) };
     let shared = ends.fold(first.len(), |shared, key| shared_len(&first[..shared], key));
     let next_of = |number: usize, pos: usize| {
         let key = runs[number].key(pos);
@@ -172,7 +172,7 @@ struct BlockBuilder {
     histories: Vec<History>,
     /// Lease of the last key; 0 if none.
     lease: i64,
-    merged: Merged,
+    merged: MergedIndex,
 }
 
 impl BlockBuilder {
@@ -197,8 +197,8 @@ impl BlockBuilder {
                 }
                 self.keys.push(&[], key);
                 self.histories.push(match record.tombstone {
-                    true => History::restored_tombstone(revision),
-                    false => History::restored(KeyMeta {
+                    true => History::from_tombstone(revision),
+                    false => History::from_put(KeyMeta {
                         modified: revision,
                         create_revision: record.create_revision,
                         version: record.version,
@@ -228,7 +228,7 @@ impl BlockBuilder {
         }
     }
 
-    fn finish(mut self) -> Merged {
+    fn finish(mut self) -> MergedIndex {
         self.end_key();
         self.end_block();
         self.merged
@@ -269,7 +269,7 @@ mod tests {
 
     fn record_of(key: &str, create: i64, main: i64, version: i64, lease: i64) -> Bytes {
         let key = Bytes::copy_from_slice(key.as_bytes());
-        record::of_put(&KeyValue {
+        record::encode_put(&KeyValue {
             key,
             create_revision: create,
             mod_revision: main,

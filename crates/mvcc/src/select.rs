@@ -20,7 +20,7 @@ const KEYS_PER_LOCK: usize = 256;
 const YIELD_UNITS_PER_LOCK: usize = 32;
 
 /// Result of a query on the index.
-pub(crate) struct Selected {
+pub(crate) struct SelectedKeys {
     pub(crate) found: Vec<Found>,
     pub(crate) count: i64,
 }
@@ -34,13 +34,13 @@ pub(crate) struct Found {
 /// Receives the keys found by [`walk`].
 pub(crate) trait Sink {
     /// Called for each key that passes the filters. Returns `Break` to end the walk.
-    fn found(&mut self, key: &[u8], meta: KeyMeta) -> ControlFlow<()>;
+    fn on_key(&mut self, key: &[u8], meta: KeyMeta) -> ControlFlow<()>;
 
     /// Called regularly while the index is not locked, for longer work.
     ///
     /// # Errors
     /// An error ends the walk.
-    fn unlocked(&mut self) -> Result<(), Error> {
+    fn after_unlock(&mut self) -> Result<(), Error> {
         Ok(())
     }
 }
@@ -62,14 +62,14 @@ pub(crate) fn walk(
         yields.consume(YIELD_UNITS_PER_LOCK);
         let last = index.read().visit(&range, at, KEYS_PER_LOCK, |key, meta| {
             count += 1;
-            if !query.passes(meta.create_revision, meta.modified.main) {
+            if !query.matches_filters(meta.create_revision, meta.modified.main) {
                 return ControlFlow::Continue(());
             }
-            let flow = sink.found(key, meta);
+            let flow = sink.on_key(key, meta);
             enough = flow.is_break();
             flow
         });
-        sink.unlocked()?;
+        sink.after_unlock()?;
         rest = last.and_then(|last| range.after(&last));
     }
     while let Some(range) = rest.take_if(|_| !query.skip_count) {
@@ -88,7 +88,7 @@ struct Selector<'a> {
 }
 
 impl Sink for Selector<'_> {
-    fn found(&mut self, key: &[u8], meta: KeyMeta) -> ControlFlow<()> {
+    fn on_key(&mut self, key: &[u8], meta: KeyMeta) -> ControlFlow<()> {
         let (query, limit) = (self.query, limit_of(self.query));
         let keeps_last = query.sort_target == SortTarget::Key && query.sort_order == SortOrder::Descend;
         // One record more than the limit is kept, to determine `more`.
@@ -98,7 +98,7 @@ impl Sink for Selector<'_> {
         }
         let key = if is_index_only(query) { Bytes::copy_from_slice(key) } else { Bytes::new() };
         self.found.push_back(Found { key, meta });
-        if query.cuts_in_key_order() && over_limit(&self.found) {
+        if query.truncates_in_key_order() && over_limit(&self.found) {
             ControlFlow::Break(())
         } else {
             ControlFlow::Continue(())
@@ -107,21 +107,21 @@ impl Sink for Selector<'_> {
 }
 
 /// Selects the keys of `query` as they were at revision `at`.
-pub(crate) fn select(index: &RwLock<Index>, query: &RangeQuery, at: i64) -> Result<Selected, Error> {
+pub(crate) fn select(index: &RwLock<Index>, query: &RangeQuery, at: i64) -> Result<SelectedKeys, Error> {
     let mut selector = Selector { query, found: VecDeque::new() };
     let count = walk(index, query, at, &mut selector)?;
     let mut found = Vec::from(selector.found);
     sort(&mut found, query, |found| &found.meta);
-    Ok(Selected { found, count })
+    Ok(SelectedKeys { found, count })
 }
 
 /// Converts a selection into the result of the query. `records` reads stored records.
 pub(crate) fn fetch(
-    selected: Selected,
+    selected: SelectedKeys,
     query: &RangeQuery,
     records: impl FnOnce(&[Revision]) -> Result<Vec<Bytes>, Error>,
 ) -> Result<RangeResult, Error> {
-    let Selected { mut found, count } = selected;
+    let SelectedKeys { mut found, count } = selected;
     let by_value = query.sort_target == SortTarget::Value;
     let limit = limit_of(query).unwrap_or(usize::MAX);
     let more = found.len() > limit;
@@ -151,7 +151,7 @@ fn is_index_only(query: &RangeQuery) -> bool {
 /// Sorts by any target except the value. Ties stay in key order.
 fn sort(found: &mut [Found], query: &RangeQuery, meta: impl Fn(&Found) -> &KeyMeta) {
     let mut by = |key: fn(&KeyMeta) -> i64| {
-        found.sort_by(|a, b| directed(query, key(meta(a)).cmp(&key(meta(b)))));
+        found.sort_by(|a, b| apply_sort_order(query, key(meta(a)).cmp(&key(meta(b)))));
     };
     match query.sort_target {
         SortTarget::Version => by(|meta| meta.version),
@@ -173,7 +173,7 @@ pub(crate) fn sort_by_stored_value(
     for (found, stored) in found.drain(..).zip(records) {
         by_value.push((record::decode(&stored, found.meta.modified)?.value, found));
     }
-    by_value.sort_by(|a, b| directed(query, a.0.cmp(&b.0)));
+    by_value.sort_by(|a, b| apply_sort_order(query, a.0.cmp(&b.0)));
     found.extend(by_value.into_iter().map(|(_, found)| found));
     Ok(())
 }
@@ -184,25 +184,25 @@ fn sort_by_value(kvs: Vec<Bytes>, query: &RangeQuery, limit: usize) -> Result<Ve
         let kv = record::decode(&stored, Revision::default())?;
         decoded.push((kv, stored));
     }
-    decoded.sort_by(|a, b| directed(query, a.0.value.cmp(&b.0.value)));
+    decoded.sort_by(|a, b| apply_sort_order(query, a.0.value.cmp(&b.0.value)));
     decoded.truncate(limit);
     let to_record = |(mut kv, stored): (KeyValue, Bytes)| {
         if !query.keys_only {
             return stored;
         }
         kv.value = Bytes::new();
-        record::of_put(&kv)
+        record::encode_put(&kv)
     };
     Ok(decoded.into_iter().map(to_record).collect())
 }
 
-fn directed(query: &RangeQuery, ascending: Ordering) -> Ordering {
+fn apply_sort_order(query: &RangeQuery, ascending: Ordering) -> Ordering {
     if query.sort_order == SortOrder::Descend { ascending.reverse() } else { ascending }
 }
 
 /// Builds a record from the index: without value and lease.
 fn record_from_index(key: Bytes, meta: KeyMeta) -> Bytes {
-    record::of_put(&KeyValue {
+    record::encode_put(&KeyValue {
         key,
         create_revision: meta.create_revision,
         mod_revision: meta.modified.main,

@@ -97,9 +97,9 @@ impl<'a> WriteTxn<'a> {
             record::len(bare_len + generation.encoded_len())
         };
         let now = self.shared.index.write().put(&kv.key, revision, record_len);
-        let KeyMeta { create_revision, version, .. } = now.ok_or_else(|| not_newer(revision))?;
+        let KeyMeta { create_revision, version, .. } = now.ok_or_else(|| revision_order_error(revision))?;
         (kv.create_revision, kv.version) = (create_revision, version);
-        let stored = record::of_put(&kv);
+        let stored = record::encode_put(&kv);
         self.backend.put(Bucket::Key, Bytes::copy_from_slice(&revision.to_bytes()), stored.clone());
         self.events.push(Event {
             kind: EventKind::Put,
@@ -118,7 +118,7 @@ impl<'a> WriteTxn<'a> {
     /// # Errors
     /// As [`WriteTxn::put`].
     pub fn delete_range(&mut self, key: Bytes, end: Bytes) -> Result<DeletedKeys, Error> {
-        let mut deleting = Deleting::new(self.next());
+        let mut deleting = PendingDeletes::new(self.next());
         let mut rest = Some(KeyRange::new(key, end));
         while let Some(range) = rest {
             let last = deleting.delete(&mut self.shared.index.write(), &range)?;
@@ -132,7 +132,7 @@ impl<'a> WriteTxn<'a> {
     /// # Errors
     /// As [`WriteTxn::put`].
     pub fn delete_keys(&mut self, keys: &[Bytes]) -> Result<DeletedKeys, Error> {
-        let mut deleting = Deleting::new(self.next());
+        let mut deleting = PendingDeletes::new(self.next());
         let mut keys = keys.iter().peekable();
         while keys.peek().is_some() {
             let mut index = self.shared.index.write();
@@ -148,7 +148,7 @@ impl<'a> WriteTxn<'a> {
     }
 
     /// Writes deletes that are already in the index to the backend, and creates their events.
-    fn store(&mut self, mut deleting: Deleting) -> DeletedKeys {
+    fn store(&mut self, mut deleting: PendingDeletes) -> DeletedKeys {
         deleting.close();
         for part in &deleting.done.parts {
             self.changes += part.len();
@@ -229,14 +229,14 @@ impl<'a> WriteTxn<'a> {
 }
 
 /// Deletes that are in the index, but not yet in the backend.
-struct Deleting {
+struct PendingDeletes {
     open: Deletes,
     done: DeletedKeys,
 }
 
-impl Deleting {
-    fn new(first: Revision) -> Deleting {
-        Deleting { open: Deletes::new(first), done: DeletedKeys::default() }
+impl PendingDeletes {
+    fn new(first: Revision) -> PendingDeletes {
+        PendingDeletes { open: Deletes::new(first), done: DeletedKeys::default() }
     }
 
     /// Deletes some keys of the range. Returns the last key visited if there may be more.
@@ -248,7 +248,7 @@ impl Deleting {
                 self.close();
             }
         };
-        index.delete(range, KEYS_PER_LOCK, first, each).map_err(not_newer)
+        index.delete(range, KEYS_PER_LOCK, first, each).map_err(revision_order_error)
     }
 
     fn close(&mut self) {
@@ -259,7 +259,7 @@ impl Deleting {
     }
 }
 
-fn not_newer(revision: Revision) -> Error {
+fn revision_order_error(revision: Revision) -> Error {
     Error::Damaged(format!("the index has a revision that is not older than {revision}"))
 }
 
@@ -274,7 +274,7 @@ mod tests {
         let mut index = Index::default();
         let long = |n: u8| [&[n; 2], &[b'k'; 30_000][..]].concat();
         (0..20).for_each(|n| assert!(index.put(&long(n), Revision::new(2, n.into()), len_of).is_some()));
-        let mut deleting = Deleting::new(Revision::new(3, 5));
+        let mut deleting = PendingDeletes::new(Revision::new(3, 5));
         let mut rest = Some(KeyRange::From(Bytes::new()));
         while let Some(range) = rest {
             let last = deleting.delete(&mut index, &range).unwrap();

@@ -44,7 +44,7 @@ impl Compaction {
 
     /// Returns `applied` if a snapshot must be taken at that index. Does not depend on whether the previous snapshot is
     /// complete.
-    pub(crate) fn due(&mut self, applied: Index) -> Option<Index> {
+    pub(crate) fn take_due_snapshot(&mut self, applied: Index) -> Option<Index> {
         let entries = applied.0.saturating_sub(self.due_index.0);
         let is_due = entries > self.snapshot_count || (self.forced && entries > 0);
         if !is_due {
@@ -63,7 +63,7 @@ impl Compaction {
     }
 
     /// Records that a snapshot was sent or has failed.
-    pub(crate) fn sent(&mut self, peer: MemberId, ok: bool, now: u64) {
+    pub(crate) fn on_snapshot_sent(&mut self, peer: MemberId, ok: bool, now: u64) {
         self.release(peer);
         if ok {
             self.held.push((peer, now + self.held_ticks));
@@ -76,7 +76,7 @@ impl Compaction {
 
     /// Returns the index up to which the log in memory can be compacted regardless of the snapshots on disk. Followers
     /// that are further behind receive a snapshot of the store.
-    pub(crate) fn compactable(&mut self, first: Index, applied: Index, now: u64) -> Option<Index> {
+    pub(crate) fn compactable_index(&mut self, first: Index, applied: Index, now: u64) -> Option<Index> {
         if self.is_held(now) {
             return None;
         }
@@ -85,7 +85,7 @@ impl Compaction {
     }
 
     /// Records a persisted snapshot. Returns the index up to which the log can be compacted.
-    pub(crate) fn saved(&mut self, index: Index, now: u64) -> Option<Index> {
+    pub(crate) fn on_snapshot_saved(&mut self, index: Index, now: u64) -> Option<Index> {
         self.snapshot_index = self.snapshot_index.max(index);
         self.due_index = self.due_index.max(index);
         (!self.is_held(now)).then_some(Index(index.0.saturating_sub(self.catch_up_entries)))

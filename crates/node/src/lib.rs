@@ -18,7 +18,7 @@ pub use input::{Input, Proposal};
 pub use message_filter::SuspiciousMessage;
 pub use node::Node;
 pub use output::{Output, PeerStatus, ProposalError, ReadState, Status};
-pub use raft::{Persist, Restored, Role, SoftState};
+pub use raft::{Persist, RestoredState, Role, SoftState};
 
 use raft::{Index, MemberId};
 

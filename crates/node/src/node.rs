@@ -3,7 +3,8 @@
 use std::collections::VecDeque;
 
 use raft::{
-    ConfChange, ConfChangeV2, ConfState, Index, Message, MessageKind, Raft, Restored, Role, SoftState, Term,
+    ConfChange, ConfChangeV2, ConfState, Index, Message, MessageKind, Raft, RestoredState, Role, SoftState,
+    Term,
 };
 
 use crate::compaction::Compaction;
@@ -37,7 +38,7 @@ impl Node {
     ///
     /// # Errors
     /// Returns an error if the persisted state is inconsistent.
-    pub fn new(config: Config, restored: Restored) -> Result<Node, raft::Error> {
+    pub fn new(config: Config, restored: RestoredState) -> Result<Node, raft::Error> {
         let settings = raft::Config {
             election_ticks: config.election_ticks,
             pre_vote: config.pre_vote,
@@ -95,14 +96,14 @@ impl Node {
                 self.proposals.add_forwarded(message.entries, self.leader_deadline());
             }
             Input::Message(message) => self.raft.step(message),
-            Input::Persisted { seq } => self.raft.persisted(seq),
+            Input::Persisted { seq } => self.raft.on_persisted(seq),
             Input::Applied { index } => {
                 self.applied = self.applied.max(index);
                 self.advance_applied();
             }
             Input::ConfChangeApplied { index, change } => self.conf_change_applied(index, change.as_ref()),
             Input::SnapshotSaved { index } => {
-                if let Some(keep_after) = self.compaction.saved(index, self.now) {
+                if let Some(keep_after) = self.compaction.on_snapshot_saved(index, self.now) {
                     self.raft.compact(keep_after);
                 }
             }
@@ -110,7 +111,7 @@ impl Node {
             Input::TransferLeader { to } => self.raft.transfer_leader(to),
             Input::Unreachable { peer } => self.raft.report_unreachable(peer),
             Input::SnapshotSent { peer, ok } => {
-                self.compaction.sent(peer, ok, self.now);
+                self.compaction.on_snapshot_sent(peer, ok, self.now);
                 self.raft.report_snapshot(peer, ok);
             }
             Input::Stop => {
@@ -131,10 +132,10 @@ impl Node {
     /// Returns the work that results from all inputs since the last call.
     pub fn take_output(&mut self) -> Output {
         self.proposals.flush(&mut self.raft);
-        let mut reads = self.reads.confirmed(self.raft.take_read_states());
+        let mut reads = self.reads.handle_read_states(self.raft.take_read_states());
         self.reads.flush(&mut self.raft, self.now);
         let ready = self.raft.ready();
-        reads.extend(self.reads.confirmed(ready.reads));
+        reads.extend(self.reads.handle_read_states(ready.reads));
         if let Some(snapshot) = &ready.restore {
             self.handle_restore(snapshot.index);
         }
@@ -143,7 +144,7 @@ impl Node {
         // Like etcd, request the snapshot together with the batch that exceeds the snapshot count, not once that batch
         // is applied.
         let applied = ready.apply.last().map_or(self.raft.applied_index(), |entry| entry.index);
-        let snapshot_due = self.compaction.due(applied);
+        let snapshot_due = self.compaction.take_due_snapshot(applied);
         let (send_snapshot, mut send): (Vec<_>, Vec<_>) =
             ready.messages.into_iter().partition(|m| m.kind == MessageKind::Snap);
         send_snapshot.iter().for_each(|message| self.compaction.hold(message.to));
@@ -248,9 +249,9 @@ impl Node {
     /// Reports applied entries to Raft, up to the first pending conf change.
     fn advance_applied(&mut self) {
         let barrier = self.conf_changes.front().map_or(Index(u64::MAX), |index| index.prev());
-        self.raft.applied(self.applied.min(barrier));
+        self.raft.on_applied(self.applied.min(barrier));
         let (first, applied) = (self.raft.first_index(), self.raft.applied_index());
-        if let Some(index) = self.compaction.compactable(first, applied, self.now) {
+        if let Some(index) = self.compaction.compactable_index(first, applied, self.now) {
             self.raft.compact(index);
         }
         self.campaign_if_single_voter();
@@ -274,7 +275,7 @@ impl Node {
 
     fn handle_restore(&mut self, index: Index) {
         self.conf_changes.clear();
-        self.compaction.saved(index, self.now);
+        self.compaction.on_snapshot_saved(index, self.now);
         self.conf_state = Some(self.raft.conf_state());
     }
 

@@ -67,7 +67,7 @@ impl Reads {
     }
 
     /// Processes confirmed read index requests and returns the reads that may be served.
-    pub(crate) fn confirmed(&mut self, confirmed: Vec<raft::ReadState>) -> Vec<ReadState> {
+    pub(crate) fn handle_read_states(&mut self, confirmed: Vec<raft::ReadState>) -> Vec<ReadState> {
         let mut reads = Vec::new();
         for state in confirmed {
             let Ok(round) = state.context.as_ref().try_into().map(u64::from_be_bytes) else { continue };

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use fastrand::Rng;
-use node::{Config, Input, Node, Proposal, Restored, Role};
+use node::{Config, Input, Node, Proposal, RestoredState, Role};
 use raft::{
     ConfChange, ConfChangeKind, ConfState, Entry, EntryKind, HardState, Index, MemberId, Message,
     MessageKind, Snapshot, Term,
@@ -60,7 +60,7 @@ fn node(id: u64, seed: u64, disk: &Disk) -> Node {
 
 fn node_of(id: u64, seed: u64, disk: &Disk, conf_state: ConfState) -> Node {
     let (hard_state, entries) = (disk.hard_state, disk.entries.clone());
-    let restored = Restored { hard_state, entries, conf_state, ..Restored::default() };
+    let restored = RestoredState { hard_state, entries, conf_state, ..RestoredState::default() };
     Node::new(Config::new(MemberId(id), seed), restored).expect("the persisted state is consistent")
 }
 

@@ -1,7 +1,7 @@
 //! A single-member cluster: bootstrap, proposals, snapshots and restart.
 
 use bytes::Bytes;
-use node::{Config, Input, Node, Output, Proposal, ProposalError, Restored, Role};
+use node::{Config, Input, Node, Output, Proposal, ProposalError, RestoredState, Role};
 use raft::{ConfChange, ConfChangeKind, ConfState, Entry, EntryKind, HardState, Index, MemberId, Term};
 
 const ID: MemberId = MemberId(7);
@@ -11,12 +11,12 @@ fn conf_change(kind: ConfChangeKind, node_id: MemberId) -> ConfChange {
 }
 
 /// Returns the state that bootstrap writes before the node is created: a committed conf change that adds this member.
-fn bootstrap_state() -> Restored {
+fn bootstrap_state() -> RestoredState {
     let data = conf_change(ConfChangeKind::AddNode, ID).encode();
-    Restored {
+    RestoredState {
         hard_state: HardState { term: Term(1), vote: MemberId::NONE, commit: Index(1) },
         entries: vec![Entry { term: Term(1), index: Index(1), kind: EntryKind::ConfChange, data }],
-        ..Restored::default()
+        ..RestoredState::default()
     }
 }
 
@@ -30,7 +30,7 @@ struct Server {
 }
 
 impl Server {
-    fn start(config: Config, restored: Restored) -> Server {
+    fn start(config: Config, restored: RestoredState) -> Server {
         let log = restored.entries.clone();
         let node = Node::new(config, restored).expect("restored state is consistent");
         let mut server = Server {
@@ -135,12 +135,12 @@ fn restarted_member_applies_entries_after_the_applied_index() {
     for id in 0..5 {
         before.step(proposal(id));
     }
-    let restored = Restored {
+    let restored = RestoredState {
         hard_state: before.hard_state,
         conf_state: ConfState { voters: vec![ID], ..ConfState::default() },
         entries: before.log,
         applied: Index(4),
-        ..Restored::default()
+        ..RestoredState::default()
     };
     let after = Server::start(Config::new(ID, 2), restored);
     let indexes: Vec<u64> = after.applied.iter().map(|entry| entry.index.0).collect();
@@ -150,7 +150,7 @@ fn restarted_member_applies_entries_after_the_applied_index() {
 
 #[test]
 fn applied_index_beyond_the_log_is_an_error() {
-    let restored = Restored { applied: Index(2), ..bootstrap_state() };
+    let restored = RestoredState { applied: Index(2), ..bootstrap_state() };
     assert!(Node::new(Config::new(ID, 1), restored).is_err());
 }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use node::{Config, Input, Node, Output, Proposal, ProposalError, Restored, Role};
+use node::{Config, Input, Node, Output, Proposal, ProposalError, RestoredState, Role};
 use raft::{
     ConfChange, ConfChangeKind, ConfState, Entry, EntryKind, Index, MemberId, Message, MessageKind, Snapshot,
     Term,
@@ -25,7 +25,7 @@ impl Cluster {
     /// Creates members that keep `catch_up_entries` entries for slow followers.
     fn with_catch_up_entries(catch_up_entries: u64) -> Cluster {
         let conf_state = ConfState { voters: (1..=3).map(MemberId).collect(), ..ConfState::default() };
-        let restored = Restored { conf_state, ..Restored::default() };
+        let restored = RestoredState { conf_state, ..RestoredState::default() };
         let node = |id| {
             let config = Config { catch_up_entries, ..Config::new(MemberId(id), id) };
             Node::new(config, restored.clone()).expect("an empty log is consistent")
@@ -306,7 +306,7 @@ fn log_is_not_compacted_while_a_snapshot_is_sent() {
 #[test]
 fn conf_change_older_than_a_received_snapshot_does_not_change_membership() {
     let initial_members = ConfState { voters: vec![MemberId(1), MemberId(2)], ..ConfState::default() };
-    let restored = Restored { conf_state: initial_members, ..Restored::default() };
+    let restored = RestoredState { conf_state: initial_members, ..RestoredState::default() };
     let mut node = Node::new(Config::new(MemberId(2), 2), restored).expect("an empty log is consistent");
     let from_leader = |message: Message| {
         let (from, to, term) = (MemberId(1), MemberId(2), Term(1));

@@ -2,7 +2,7 @@
 //!
 //! Go accepts messages that prost rejects: a known field with the wrong wire type is treated as unknown, and unknown
 //! groups may be nested 10,000 levels deep. etcd proposes, stores and applies such messages, so Balsa must decode them
-//! the same way. [`decode`] uses prost. Only if prost fails, [`canonical`] rewrites the message without the fields that
+//! the same way. [`decode`] uses prost. Only if prost fails, [`canonicalize`] rewrites the message without the fields that
 //! Go ignores.
 
 use bytes::{Buf, Bytes};
@@ -80,7 +80,7 @@ pub enum InvalidUtf8 {
 /// # Errors
 /// The message is malformed for Go, too, or known messages are nested deeper than prost supports.
 pub fn decode<M: Message + Name + Default>(bytes: Bytes) -> Result<M, Malformed> {
-    M::decode(bytes.clone()).or_else(|_| Ok(M::decode(canonical::<M>(&bytes, InvalidUtf8::Refuse)?)?))
+    M::decode(bytes.clone()).or_else(|_| Ok(M::decode(canonicalize::<M>(&bytes, InvalidUtf8::Refuse)?)?))
 }
 
 /// Like [`decode`], but copies the fields, so that a field kept for long does not keep the whole message.
@@ -88,14 +88,15 @@ pub fn decode<M: Message + Name + Default>(bytes: Bytes) -> Result<M, Malformed>
 /// # Errors
 /// Same as [`decode`].
 pub fn decode_copied<M: Message + Name + Default>(bytes: &[u8]) -> Result<M, Malformed> {
-    M::decode(Copied(bytes)).or_else(|_| Ok(M::decode(Copied(&canonical::<M>(bytes, InvalidUtf8::Refuse)?))?))
+    M::decode(CopyingBuf(bytes))
+        .or_else(|_| Ok(M::decode(CopyingBuf(&canonicalize::<M>(bytes, InvalidUtf8::Refuse)?))?))
 }
 
 /// A buffer from which prost copies the fields of type `Bytes`. Cheaper than a slice, whose `copy_to_bytes` uses a
 /// `BytesMut`.
-pub struct Copied<'a>(pub &'a [u8]);
+pub struct CopyingBuf<'a>(pub &'a [u8]);
 
-impl Buf for Copied<'_> {
+impl Buf for CopyingBuf<'_> {
     fn remaining(&self) -> usize {
         self.0.len()
     }
@@ -120,7 +121,7 @@ impl Buf for Copied<'_> {
 /// # Errors
 /// The reason why the message is malformed.
 #[cold]
-pub fn canonical<M: Name>(bytes: &[u8], invalid: InvalidUtf8) -> Result<Bytes, Malformed> {
+pub fn canonicalize<M: Name>(bytes: &[u8], invalid: InvalidUtf8) -> Result<Bytes, Malformed> {
     let name = M::full_name();
     let root = MESSAGES.binary_search_by(|(known, _)| (*known).cmp(&name)).expect("every message is listed");
     let mut out = Vec::with_capacity(bytes.len());
@@ -149,7 +150,7 @@ pub fn canonical<M: Name>(bytes: &[u8], invalid: InvalidUtf8) -> Result<Bytes, M
                 out.extend_from_slice(&start[..start.len() - left.len()]);
             }
             (Some(Kind::Text), LENGTH_DELIMITED) => {
-                let text = delimited(&mut left)?;
+                let text = take_delimited(&mut left)?;
                 let text = match invalid {
                     InvalidUtf8::Refuse => std::str::from_utf8(text).map_err(|_| Malformed::Utf8)?.into(),
                     InvalidUtf8::Replace => String::from_utf8_lossy(text),
@@ -163,7 +164,7 @@ pub fn canonical<M: Name>(bytes: &[u8], invalid: InvalidUtf8) -> Result<Bytes, M
                     return Err(Malformed::Depth);
                 }
                 let field_start = left;
-                let length = delimited(&mut left)?.len();
+                let length = take_delimited(&mut left)?.len();
                 let head = field_start.len() - left.len() - length;
                 encode_varint(number << 3 | wire, &mut out);
                 open.push((inner, bytes_after + left.len(), Some(out.len())));
@@ -199,7 +200,7 @@ fn varint(rest: &mut &[u8]) -> Result<u64, Malformed> {
     Ok(decode_varint(rest)?)
 }
 
-fn delimited<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8], Malformed> {
+fn take_delimited<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8], Malformed> {
     let length = usize::try_from(varint(rest)?).map_err(|_| Malformed::WireFormat)?;
     rest.split_off(..length).ok_or(Malformed::WireFormat)
 }
@@ -210,7 +211,7 @@ fn skip(rest: &mut &[u8], mut number: u64, mut wire: u64) -> Result<(), Malforme
     loop {
         match wire {
             VARINT => drop(varint(rest)?),
-            LENGTH_DELIMITED => drop(delimited(rest)?),
+            LENGTH_DELIMITED => drop(take_delimited(rest)?),
             FIXED64 | FIXED32 => {
                 let length = if wire == FIXED64 { 8 } else { 4 };
                 if rest.len() < length {
@@ -243,7 +244,7 @@ mod tests {
         pb::PutRequest { key: "k".into(), value: "v".into(), lease: -1, ..Default::default() }
     }
 
-    fn decoded<M: Message + Name + Default>(parts: &[&[u8]]) -> Option<M> {
+    fn decode_parts<M: Message + Name + Default>(parts: &[&[u8]]) -> Option<M> {
         decode(parts.concat().into()).ok()
     }
 
@@ -251,15 +252,15 @@ mod tests {
     #[cfg_attr(miri, ignore = "takes minutes")]
     fn unknown_groups_are_skipped_up_to_the_depth_of_go() {
         for depth in [1, 99, 100, 101, 10_001] {
-            assert_eq!(decoded(&[&put().encode_to_vec(), &groups(depth)]), Some(put()), "{depth}");
+            assert_eq!(decode_parts(&[&put().encode_to_vec(), &groups(depth)]), Some(put()), "{depth}");
         }
-        assert_eq!(decoded::<pb::PutRequest>(&[&groups(10_002)]), None);
+        assert_eq!(decode_parts::<pb::PutRequest>(&[&groups(10_002)]), None);
         assert_eq!(
-            decoded::<pb::PutRequest>(&[&[0xc3, 0x3e, 0xcc, 0x3e]]),
+            decode_parts::<pb::PutRequest>(&[&[0xc3, 0x3e, 0xcc, 0x3e]]),
             None,
             "closed with another number"
         );
-        assert_eq!(decoded::<pb::PutRequest>(&[&[0xc4, 0x3e]]), None, "closed but not opened");
+        assert_eq!(decode_parts::<pb::PutRequest>(&[&[0xc4, 0x3e]]), None, "closed but not opened");
     }
 
     #[test]
@@ -268,7 +269,7 @@ mod tests {
             [&[8, 5], &[0x1a, 1, 7], &[0x0d, 1, 2, 3, 4], &[0x21, 1, 2, 3, 4, 5, 6, 7, 8], &[0x0b, 0x0c]];
         for wrong in wrong {
             assert!(pb::PutRequest::decode(wrong).is_err(), "{wrong:?}");
-            assert_eq!(decoded(&[wrong, &put().encode_to_vec(), wrong]), Some(put()), "{wrong:?}");
+            assert_eq!(decode_parts(&[wrong, &put().encode_to_vec(), wrong]), Some(put()), "{wrong:?}");
         }
     }
 
@@ -285,7 +286,7 @@ mod tests {
         };
         let bytes = framed(2, framed(2, put_and_more));
         assert_eq!(
-            decoded(&[&bytes, &groups(101), &bytes]),
+            decode_parts(&[&bytes, &groups(101), &bytes]),
             Some(pb::TxnRequest { success: vec![op(put()), op(put())], ..txn(put()) })
         );
     }
@@ -293,8 +294,8 @@ mod tests {
     #[test]
     fn invalid_utf8_is_rejected_or_replaced() {
         let name: &[u8] = &[0x0a, 2, b'a', 0xff];
-        assert_eq!(canonical::<pb::AuthRoleAddRequest>(name, InvalidUtf8::Refuse), Err(Malformed::Utf8));
-        let replaced = canonical::<pb::AuthRoleAddRequest>(name, InvalidUtf8::Replace).unwrap();
+        assert_eq!(canonicalize::<pb::AuthRoleAddRequest>(name, InvalidUtf8::Refuse), Err(Malformed::Utf8));
+        let replaced = canonicalize::<pb::AuthRoleAddRequest>(name, InvalidUtf8::Replace).unwrap();
         assert_eq!(pb::AuthRoleAddRequest::decode(replaced).unwrap().name, "a\u{fffd}");
     }
 

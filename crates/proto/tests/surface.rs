@@ -20,7 +20,7 @@ fn sources() -> Vec<PathBuf> {
     files
 }
 
-fn parsed() -> Vec<parse::Row> {
+fn parse_sources() -> Vec<parse::Row> {
     sources().iter().flat_map(|p| parse::file(&std::fs::read_to_string(p).unwrap())).collect()
 }
 
@@ -42,7 +42,7 @@ fn differences(ours: &BTreeSet<String>, expected: &BTreeSet<String>) {
 fn methods_match_the_table() {
     let expected =
         table("grpc.tsv").iter().map(|r| format!("{} {} {} {} {}", r[0], r[1], r[2], r[3], r[4])).collect();
-    let ours = parsed()
+    let ours = parse_sources()
         .into_iter()
         .filter_map(|row| match row {
             parse::Row::Method { service, name, kind, request, response } => {
@@ -66,7 +66,7 @@ fn fields_and_enum_values_match_the_table() {
             _ => expected.insert(format!("{message} {row} {name} {number} {kind} {label}")),
         };
     }
-    let rows = parsed();
+    let rows = parse_sources();
     let with_fields: BTreeSet<&str> = rows
         .iter()
         .filter_map(|row| match row {

@@ -31,7 +31,7 @@ pub use raft::{PeerProgress, ProposeError, Raft};
 pub use ready::{Event, Persist, Ready};
 pub use types::{
     ConfChange, ConfChangeKind, ConfChangeV2, ConfState, Entry, EntryKind, HardState, Index, MemberId,
-    ReadState, Restored, Role, Snapshot, SoftState, Term, Transition,
+    ReadState, RestoredState, Role, Snapshot, SoftState, Term, Transition,
 };
 
 /// Inconsistent persisted state, or an invalid membership change.

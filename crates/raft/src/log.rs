@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use crate::unstable::Unstable;
-use crate::{Entry, Error, Index, Restored, Snapshot, Term};
+use crate::{Entry, Error, Index, RestoredState, Snapshot, Term};
 
 /// Invariant: `start <= applied <= applying <= committed <= last`, except that `applied` is below `start` while a
 /// snapshot is installed.
@@ -26,8 +26,8 @@ pub(crate) struct Log {
 const CORRUPTED: &str = "the log of this member or of the leader was corrupted, truncated or lost; remove this member and add it again";
 
 impl Log {
-    pub(crate) fn new(restored: Restored) -> Result<Log, Error> {
-        let Restored { hard_state, snapshot_index: start, entries, applied, .. } = restored;
+    pub(crate) fn new(restored: RestoredState) -> Result<Log, Error> {
+        let RestoredState { hard_state, snapshot_index: start, entries, applied, .. } = restored;
         let mut expected = start.next();
         for entry in &entries {
             if entry.index != expected {

@@ -8,7 +8,7 @@ use crate::read_index::ReadQueue;
 use crate::tracker::{ProgressState, Tracker};
 use crate::{
     CAMPAIGN_TRANSFER, ConfChange, ConfChangeV2, ConfState, Entry, EntryKind, Error, Event, HardState, Index,
-    MemberId, Message, MessageKind, ReadState, Restored, Role, Snapshot, SoftState, Term, confchange,
+    MemberId, Message, MessageKind, ReadState, RestoredState, Role, Snapshot, SoftState, Term, confchange,
 };
 
 /// A message may raise the term by up to this much at any time.
@@ -95,7 +95,7 @@ impl Raft {
     ///
     /// # Errors
     /// Returns an error if the log has a gap or does not contain the applied index.
-    pub fn new(config: Config, restored: Restored) -> Result<Raft, Error> {
+    pub fn new(config: Config, restored: RestoredState) -> Result<Raft, Error> {
         let hard_state = restored.hard_state;
         let membership = confchange::from_conf_state(&restored.conf_state);
         let log = Log::new(restored)?;

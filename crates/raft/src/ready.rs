@@ -5,7 +5,7 @@ use crate::{
     ConfState, Entry, HardState, Index, MemberId, Message, ReadState, Role, Snapshot, SoftState, Term,
 };
 
-/// A write to the WAL. Writes must be done in the order of `seq` and acknowledged with [`Raft::persisted`].
+/// A write to the WAL. Writes must be done in the order of `seq` and acknowledged with [`Raft::on_persisted`].
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Persist {
     /// Sequence number of this write.
@@ -112,7 +112,7 @@ impl Raft {
     }
 
     /// Acknowledges that all writes up to `seq` are synced.
-    pub fn persisted(&mut self, seq: u64) {
+    pub fn on_persisted(&mut self, seq: u64) {
         let finished = self.log.unstable.finish(seq);
         if finished.restore.is_some() && !self.log.unstable.has_pending_snapshot() {
             self.restored = finished.restore;
@@ -126,7 +126,7 @@ impl Raft {
     }
 
     /// Acknowledges that all entries up to `index` are applied.
-    pub fn applied(&mut self, index: Index) {
+    pub fn on_applied(&mut self, index: Index) {
         let payload = self.log.applied_to(index);
         self.uncommitted_bytes = self.uncommitted_bytes.saturating_sub(payload);
         self.leave_joint_if_due();

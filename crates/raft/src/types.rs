@@ -245,7 +245,7 @@ pub struct ReadState {
 
 /// Persisted state of a member at startup. The default is that of a new member.
 #[derive(Clone, Default, Debug)]
-pub struct Restored {
+pub struct RestoredState {
     /// Last hard state in the WAL.
     pub hard_state: HardState,
     /// Membership as of `applied`, which may be newer than the snapshot.

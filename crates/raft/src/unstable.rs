@@ -17,7 +17,7 @@ struct Write {
 
 /// Effects of completed writes.
 #[derive(Default, Debug)]
-pub(crate) struct Finished {
+pub(crate) struct CompletedWrites {
     /// Persisted snapshot that can now replace the store.
     pub(crate) restore: Option<Snapshot>,
     /// Messages of this member to itself, which depended on the writes.
@@ -78,8 +78,8 @@ impl Unstable {
     }
 
     /// Completes all writes up to `seq`.
-    pub(crate) fn finish(&mut self, seq: u64) -> Finished {
-        let mut finished = Finished::default();
+    pub(crate) fn finish(&mut self, seq: u64) -> CompletedWrites {
+        let mut finished = CompletedWrites::default();
         while self.writes.front().is_some_and(|write| write.seq <= seq) {
             let Some(write) = self.writes.pop_front() else { break };
             self.stable = self.stable.max(write.last);

@@ -21,7 +21,7 @@ use std::path::Path;
 use bytes::Bytes;
 use raft::{
     ConfChange, ConfChangeKind, ConfChangeV2, ConfState, Config, Entry, EntryKind, HardState, Index,
-    MemberId, Message, MessageKind, Persist, Raft, Restored, Term,
+    MemberId, Message, MessageKind, Persist, Raft, RestoredState, Term,
 };
 
 struct Member {
@@ -38,7 +38,7 @@ struct Member {
 
 impl Member {
     fn new(config: Config, conf_state: ConfState) -> Member {
-        let restored = Restored { conf_state: conf_state.clone(), ..Restored::default() };
+        let restored = RestoredState { conf_state: conf_state.clone(), ..RestoredState::default() };
         Member {
             raft: Raft::new(config.clone(), restored).expect("an empty log is consistent"),
             config,
@@ -54,7 +54,7 @@ impl Member {
 
     fn crash(&mut self) {
         self.waiting.clear();
-        let restored = Restored {
+        let restored = RestoredState {
             hard_state: self.hard_state,
             conf_state: self.conf_state.clone(),
             snapshot_index: self.start.0,
@@ -76,7 +76,7 @@ impl Member {
             self.log.truncate((first.index.0 - self.start.0.0 - 1) as usize);
             self.log.extend(persist.entries);
         }
-        self.raft.persisted(persist.seq);
+        self.raft.on_persisted(persist.seq);
         persist.send
     }
 
@@ -235,7 +235,7 @@ impl World {
                 }
             }
             ready.apply.iter().for_each(|entry| member.apply(entry));
-            member.raft.applied(member.applied);
+            member.raft.on_applied(member.applied);
         }
     }
 

@@ -9,9 +9,9 @@
 
 use node::Input;
 use raft::{ConfChange, ConfState, Entry, Index, MemberId, Message, Role, Snapshot, SoftState, Term};
-use store::{ConfChangeOutcome, Decoded, Store};
+use store::{ConfChangeOutcome, DecodedEntry, Store};
 
-use crate::mutation::Injected;
+use crate::mutation::InjectedMutation;
 use crate::results::{ApplyJob, ApplyResponse, ApplyResults, EntryOutcome, Fatal, Observer};
 use crate::{Database, LeaseUpdate, Mutation};
 
@@ -63,9 +63,9 @@ pub struct Applier {
     index: Index,
     term: Term,
     /// Term in which this member is the leader.
-    leads: Option<Term>,
+    leader_term: Option<Term>,
     /// Whether the lease clock runs. It starts when the first entry of a term is applied in which this member leads.
-    lease_clock_runs: bool,
+    is_lease_clock_running: bool,
     /// Entries applied since the last seal.
     unsealed: usize,
     /// Number of the newest sealed buffer.
@@ -73,13 +73,13 @@ pub struct Applier {
     /// Number of the newest buffer that the database contains.
     committed: u64,
     /// Latest number returned by [`Applier::flush`]. The buffer with this number is sealed as soon as possible.
-    awaited: u64,
+    flush_target: u64,
     /// Number of the sealed buffer that was not passed to the commit thread yet.
     to_commit: Option<u64>,
-    interval_runs: bool,
+    is_interval_running: bool,
     /// Snapshots that wait for a commit, oldest first, each with the number of the buffer that must be committed.
     snapshots: Vec<(u64, Snapshot)>,
-    mutation: Injected,
+    mutation: InjectedMutation,
 }
 
 impl Applier {
@@ -91,22 +91,22 @@ impl Applier {
             store,
             database,
             limits,
-            leads: None,
-            lease_clock_runs: false,
+            leader_term: None,
+            is_lease_clock_running: false,
             unsealed: 0,
             sealed: 0,
             committed: 0,
-            awaited: 0,
+            flush_target: 0,
             to_commit: None,
-            interval_runs: false,
+            is_interval_running: false,
             snapshots: Vec::new(),
-            mutation: Injected::default(),
+            mutation: InjectedMutation::default(),
         }
     }
 
     /// Injects a bug. Has no effect without the feature `mutations`.
     pub fn inject(&mut self, mutation: Option<Mutation>) {
-        self.mutation = Injected::new(mutation);
+        self.mutation = InjectedMutation::new(mutation);
         #[cfg(feature = "mutations")]
         if self.mutation.is(Mutation::SealedWithoutIndex) {
             self.store.seal_without_index();
@@ -144,7 +144,7 @@ impl Applier {
                     } else if let Some(decoded) = decoded {
                         self.apply(entry, decoded, observer, results)?;
                     } else {
-                        self.apply(entry, &Decoded::new(&entry.data), observer, results)?;
+                        self.apply(entry, &DecodedEntry::new(&entry.data), observer, results)?;
                     }
                     (self.index, self.term) = (entry.index, entry.term);
                 }
@@ -156,10 +156,10 @@ impl Applier {
                 self.restore(&snapshot, results)?;
                 return Ok(true);
             }
-            ApplyJob::SendSnapshot(message) => self.copy_for(message, results)?,
+            ApplyJob::SendSnapshot(message) => self.attach_snapshot(message, results)?,
             ApplyJob::TakeSnapshot => self.take_snapshot(),
             ApplyJob::IntervalPassed => {
-                self.interval_runs = false;
+                self.is_interval_running = false;
                 self.seal();
             }
             ApplyJob::Committed(number) => {
@@ -174,7 +174,7 @@ impl Applier {
     fn apply<O: Observer>(
         &mut self,
         entry: &Entry,
-        decoded: &Decoded,
+        decoded: &DecodedEntry,
         observer: &mut O,
         results: &mut ApplyResults<O::Client>,
     ) -> Result<(), Fatal> {
@@ -188,7 +188,7 @@ impl Applier {
         if let Err(error) = &outcome.result
             && error.is_fatal()
         {
-            return Err(Fatal::of("failed to apply a committed entry")(error));
+            return Err(Fatal::with_context("failed to apply a committed entry")(error));
         }
         observer.applied(entry, EntryOutcome::Request(&outcome));
         outcome.tokens.iter().for_each(|change| observer.update_tokens(change));
@@ -217,9 +217,9 @@ impl Applier {
     /// Starts the lease clock if this member leads in `term`. Raft also replaces a membership change by an empty entry
     /// if the change is not permitted yet. Such an entry does not start a term.
     fn start_lease_clock(&mut self, term: Term, observer: &mut impl Observer) {
-        let leads = self.leads == Some(term) || self.mutation.is(Mutation::LeaseExpiredByFollower);
-        if leads && !self.lease_clock_runs {
-            self.lease_clock_runs = true;
+        let leads = self.leader_term == Some(term) || self.mutation.is(Mutation::LeaseExpiredByFollower);
+        if leads && !self.is_lease_clock_running {
+            self.is_lease_clock_running = true;
             let leases = self.store.reader().leases();
             let leases = leases.into_iter().map(|lease| (lease.id, lease.ttl, lease.remaining_ttl));
             observer.update_lease_clock(LeaseUpdate::Started(leases.collect()));
@@ -248,10 +248,10 @@ impl Applier {
 
     /// Records a change of leadership. Stops the lease clock if this member no longer leads.
     fn set_leadership(&mut self, state: SoftState, observer: &mut impl Observer) {
-        let was_leader = self.leads.is_some();
-        self.leads = (state.role == Role::Leader).then_some(state.term);
-        if was_leader && self.leads.is_none() && !self.mutation.is(Mutation::LeaseExpiredByFollower) {
-            self.lease_clock_runs = false;
+        let was_leader = self.leader_term.is_some();
+        self.leader_term = (state.role == Role::Leader).then_some(state.term);
+        if was_leader && self.leader_term.is_none() && !self.mutation.is(Mutation::LeaseExpiredByFollower) {
+            self.is_lease_clock_running = false;
             observer.update_lease_clock(LeaseUpdate::Stopped);
         }
     }
@@ -305,8 +305,8 @@ impl Applier {
     /// contains everything applied so far. [`Applier::is_committed`] returns whether it is committed.
     pub fn flush(&mut self) -> u64 {
         self.seal();
-        self.awaited = if self.store.pending_ops() > 0 { self.sealed + 1 } else { self.sealed };
-        self.awaited
+        self.flush_target = if self.store.pending_ops() > 0 { self.sealed + 1 } else { self.sealed };
+        self.flush_target
     }
 
     /// Returns whether the database contains the write buffer with this number.
@@ -316,7 +316,7 @@ impl Applier {
 
     /// Commits everything applied so far. Blocks on disk I/O. After an error the process must exit.
     pub fn commit(&mut self) -> Result<(), Fatal> {
-        self.store.commit().map_err(Fatal::of("failed to commit to the backend"))?;
+        self.store.commit().map_err(Fatal::with_context("failed to commit to the backend"))?;
         self.all_committed();
         Ok(())
     }
@@ -333,15 +333,16 @@ impl Applier {
     /// Returns the work that results from the entries applied since the last call. Blocks on a commit if entries are
     /// applied much faster than they are committed. After an error the process must exit.
     pub fn take_output(&mut self) -> Result<ApplyOutput, Fatal> {
-        if self.is_full() || self.awaited > self.sealed {
+        if self.is_full() || self.flush_target > self.sealed {
             self.seal();
         }
         // If the buffer was just sealed, both numbers are zero, so a single large entry does not cause a commit here.
         if self.unsealed >= self.ops_max() || self.store.pending_bytes() >= self.bytes_max() {
             self.commit()?;
         }
-        let starts_interval = self.store.pending_ops() > 0 && !self.interval_runs && !self.is_committing();
-        self.interval_runs |= starts_interval;
+        let starts_interval =
+            self.store.pending_ops() > 0 && !self.is_interval_running && !self.is_committing();
+        self.is_interval_running |= starts_interval;
         let committed = self.committed;
         let snapshots = self.snapshots.extract_if(.., |(number, _)| *number <= committed);
         Ok(ApplyOutput {
@@ -356,7 +357,7 @@ impl Applier {
         if self.is_committing() && self.store.pending_ops() >= self.ops_max() {
             return Ok(Compaction::Delayed);
         }
-        let more = self.store.maintain(budget).map_err(Fatal::of("failed to compact"))?;
+        let more = self.store.maintain(budget).map_err(Fatal::with_context("failed to compact"))?;
         Ok(if more { Compaction::Unfinished } else { Compaction::Finished })
     }
 
@@ -383,7 +384,11 @@ impl Applier {
 
     /// Adds a snapshot to a message for a member that is too far behind, with the source for a copy of the database at
     /// the same index.
-    fn copy_for<C>(&mut self, mut message: Message, results: &mut ApplyResults<C>) -> Result<(), Fatal> {
+    fn attach_snapshot<C>(
+        &mut self,
+        mut message: Message,
+        results: &mut ApplyResults<C>,
+    ) -> Result<(), Fatal> {
         if !self.mutation.is(Mutation::SnapshotAheadOfItsCopy) {
             self.commit()?;
         }
@@ -396,11 +401,11 @@ impl Applier {
     /// same, because the WAL already has the record of the snapshot.
     fn restore<C>(&mut self, snapshot: &Snapshot, results: &mut ApplyResults<C>) -> Result<(), Fatal> {
         let adopted = self.database.adopt_received(snapshot.index);
-        adopted.map_err(Fatal::of("failed to open snapshot backend"))?;
+        adopted.map_err(Fatal::with_context("failed to open snapshot backend"))?;
         let restored = self.database.open().map_err(store::Error::from);
         restored
             .and_then(|backend| self.store.restore(backend, snapshot.index.0, snapshot.term.0))
-            .map_err(Fatal::of("failed to restore from a snapshot"))?;
+            .map_err(Fatal::with_context("failed to restore from a snapshot"))?;
         (self.index, self.term) = (snapshot.index, snapshot.term);
         // These snapshots are obsolete: the WAL already has the record of a newer one.
         self.snapshots.clear();

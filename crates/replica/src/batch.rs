@@ -1,7 +1,7 @@
 //! Committed entries, and the step that decodes their requests.
 
 use raft::Entry;
-use store::Decoded;
+use store::DecodedEntry;
 
 /// Maximum number of bytes of a batch that are decoded in advance. A decoded txn can need many times the memory of its
 /// entry.
@@ -12,7 +12,7 @@ const DECODED_BYTES_MAX: usize = 64 << 10;
 pub struct EntryBatch {
     entries: Vec<Entry>,
     /// The requests of the first entries, after [`EntryBatch::decode`].
-    decoded: Vec<Decoded>,
+    decoded: Vec<DecodedEntry>,
 }
 
 impl EntryBatch {
@@ -34,16 +34,17 @@ impl EntryBatch {
             bytes += entry.data.len();
             bytes <= DECODED_BYTES_MAX && !entry.changes_members()
         });
-        self.decoded.extend(within_limit.skip(self.decoded.len()).map(|entry| Decoded::new(&entry.data)));
+        self.decoded
+            .extend(within_limit.skip(self.decoded.len()).map(|entry| DecodedEntry::new(&entry.data)));
     }
 
     /// Returns whether all entries are decoded, and each can be applied within a few microseconds.
-    pub(crate) fn is_brief(&self) -> bool {
-        self.decoded.len() == self.entries.len() && self.decoded.iter().all(Decoded::is_brief)
+    pub(crate) fn is_cheap_to_apply(&self) -> bool {
+        self.decoded.len() == self.entries.len() && self.decoded.iter().all(DecodedEntry::is_cheap_to_apply)
     }
 
     /// Returns each entry, with its request if that is decoded.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&Entry, Option<&Decoded>)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&Entry, Option<&DecodedEntry>)> {
         self.entries.iter().enumerate().map(|(position, entry)| (entry, self.decoded.get(position)))
     }
 }

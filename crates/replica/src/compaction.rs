@@ -39,7 +39,7 @@ impl AutoCompaction {
         AutoCompaction { retain, samples: VecDeque::from([revision]), compacted: 0, next_ms }
     }
 
-    /// Returns the interval at which [`AutoCompaction::due`] must be called.
+    /// Returns the interval at which [`AutoCompaction::due_revision`] must be called.
     pub fn interval_ms(&self) -> u64 {
         match self.retain {
             RetainedRevisions::Period(_) => (self.pause_ms() / SAMPLES_PER_INTERVAL).max(1),
@@ -56,7 +56,7 @@ impl AutoCompaction {
     }
 
     /// Records the current revision. Returns the revision up to which this member must compact now, if it leads.
-    pub fn due(&mut self, now_ms: u64, revision: i64, is_leader: bool) -> Option<i64> {
+    pub fn due_revision(&mut self, now_ms: u64, revision: i64, is_leader: bool) -> Option<i64> {
         let to = match self.retain {
             RetainedRevisions::Period(period_ms) => {
                 let oldest = self.samples.front().copied();
@@ -71,8 +71,8 @@ impl AutoCompaction {
         (is_leader && now_ms >= self.next_ms && to > 0 && to != self.compacted).then_some(to)
     }
 
-    /// Records a successful compaction. A failed one is repeated at the next call of [`AutoCompaction::due`].
-    pub fn compacted(&mut self, now_ms: u64, revision: i64) {
+    /// Records a successful compaction. A failed one is repeated at the next call of [`AutoCompaction::due_revision`].
+    pub fn record_compaction(&mut self, now_ms: u64, revision: i64) {
         self.compacted = revision;
         self.next_ms = now_ms.saturating_add(self.pause_ms());
     }
@@ -86,13 +86,13 @@ mod tests {
     fn number_of_revisions_is_retained() {
         let mut clock = AutoCompaction::new(RetainedRevisions::Count(3), 0, 1);
         assert_eq!(clock.interval_ms(), 300_000);
-        assert_eq!(clock.due(1, 3, true), None, "no revision is that old");
-        assert_eq!(clock.due(2, 10, false), None, "not the leader");
-        assert_eq!(clock.due(3, 10, true), Some(7));
-        assert_eq!(clock.due(4, 10, true), Some(7), "the first attempt has failed");
-        clock.compacted(5, 7);
-        assert_eq!(clock.due(6, 10, true), None, "nothing was written since");
-        assert_eq!(clock.due(7, 11, true), Some(8));
+        assert_eq!(clock.due_revision(1, 3, true), None, "no revision is that old");
+        assert_eq!(clock.due_revision(2, 10, false), None, "not the leader");
+        assert_eq!(clock.due_revision(3, 10, true), Some(7));
+        assert_eq!(clock.due_revision(4, 10, true), Some(7), "the first attempt has failed");
+        clock.record_compaction(5, 7);
+        assert_eq!(clock.due_revision(6, 10, true), None, "nothing was written since");
+        assert_eq!(clock.due_revision(7, 11, true), Some(8));
     }
 
     #[test]
@@ -104,7 +104,7 @@ mod tests {
             let mut last_ms = None;
             for now_ms in (interval_ms..4 * period_ms).step_by(interval_ms as usize) {
                 // The revision is the time.
-                let Some(to) = clock.due(now_ms, now_ms as i64, true) else { continue };
+                let Some(to) = clock.due_revision(now_ms, now_ms as i64, true) else { continue };
                 let age_ms = now_ms - to as u64;
                 assert!(
                     (period_ms..=period_ms + 2 * interval_ms).contains(&age_ms),
@@ -112,7 +112,7 @@ mod tests {
                 );
                 assert!(last_ms.is_none_or(|last_ms| now_ms - last_ms >= period_ms.min(HOUR_MS)));
                 last_ms = Some(now_ms);
-                clock.compacted(now_ms, to);
+                clock.record_compaction(now_ms, to);
             }
             assert!(last_ms > Some(2 * period_ms));
         }

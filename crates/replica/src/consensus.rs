@@ -3,7 +3,7 @@
 use node::{Input, Node, Output, ProposalError, ReadState, SuspiciousMessage};
 use raft::{Event, Index, Message, SoftState};
 
-use crate::mutation::Injected;
+use crate::mutation::InjectedMutation;
 use crate::{ApplyJob, EntryBatch, LogJob, Mutation};
 
 /// Maximum number of entries that may be applied at once on the thread that steps the node.
@@ -23,7 +23,7 @@ pub enum Work {
         job: LogJob,
         /// Whether the thread that steps the node may execute the write instead of the WAL thread. It must lock the WAL
         /// immediately, but write only after it has processed the remaining work of the same output.
-        in_line: bool,
+        inline: bool,
     },
     /// Write events to the log output.
     Log {
@@ -39,8 +39,8 @@ pub enum Work {
         /// The job.
         job: ApplyJob,
         /// Whether the thread that steps the node may execute the job instead of the apply thread, provided that
-        /// [`Consensus::may_apply_in_line`] also returns true.
-        in_line: bool,
+        /// [`Consensus::may_apply_inline`] also returns true.
+        inline: bool,
     },
     /// Serve confirmed reads, and report failed requests.
     Respond {
@@ -56,7 +56,7 @@ pub struct Consensus {
     node: Node,
     output: Output,
     /// Whether the current output has a write that may be executed on the thread that steps the node.
-    writes_in_line: bool,
+    writes_inline: bool,
     /// New leadership that the applier does not know yet.
     leadership: Option<SoftState>,
     /// Latest value of [`Work::LocalReads`].
@@ -64,7 +64,7 @@ pub struct Consensus {
     local_reads_changed: bool,
     /// Sequence number of the last write, until it is persisted.
     unpersisted: Option<u64>,
-    mutation: Injected,
+    mutation: InjectedMutation,
 }
 
 impl Consensus {
@@ -73,18 +73,18 @@ impl Consensus {
         Consensus {
             node,
             output: Output::default(),
-            writes_in_line: false,
+            writes_inline: false,
             leadership: None,
             local_reads: None,
             local_reads_changed: false,
             unpersisted: None,
-            mutation: Injected::default(),
+            mutation: InjectedMutation::default(),
         }
     }
 
     /// Injects a bug. Has no effect without the feature `mutations`.
     pub fn inject(&mut self, mutation: Option<Mutation>) {
-        self.mutation = Injected::new(mutation);
+        self.mutation = InjectedMutation::new(mutation);
     }
 
     /// Returns the node.
@@ -132,7 +132,7 @@ impl Consensus {
     pub fn take_output(&mut self) -> &Output {
         self.output = self.node.take_output();
         let is_only_member = self.node.leads_single_member_cluster();
-        self.writes_in_line = is_only_member && self.unpersisted.is_none() && self.output.persist.is_some();
+        self.writes_inline = is_only_member && self.unpersisted.is_none() && self.output.persist.is_some();
         self.update_local_reads(is_only_member || self.mutation.is(Mutation::ReadWithoutQuorum));
         &self.output
     }
@@ -158,7 +158,7 @@ impl Consensus {
         }
         if let Some(persist) = output.persist.take() {
             self.unpersisted = Some(persist.seq);
-            return Some(Work::Persist { job: LogJob::Persist(persist), in_line: self.writes_in_line });
+            return Some(Work::Persist { job: LogJob::Persist(persist), inline: self.writes_inline });
         }
         if !output.events.is_empty() || output.suspicious.is_some() {
             let events = std::mem::take(&mut output.events);
@@ -168,8 +168,8 @@ impl Consensus {
             self.leadership = Some(state);
             return Some(Work::Leadership(state));
         }
-        if let Some((job, in_line)) = self.next_apply_job() {
-            return Some(Work::Apply { job, in_line });
+        if let Some((job, inline)) = self.next_apply_job() {
+            return Some(Work::Apply { job, inline });
         }
         let output = &mut self.output;
         if output.reads.is_empty() && output.failed.is_empty() {
@@ -193,20 +193,20 @@ impl Consensus {
             let job = take.or_else(|| output.send_snapshot.pop().map(ApplyJob::SendSnapshot));
             return job.map(|job| (job, false));
         }
-        let in_line = output.snapshot_due.is_none() && !self.writes_in_line;
-        if in_line && self.mutation.is(Mutation::AppliedTwice) {
+        let inline = output.snapshot_due.is_none() && !self.writes_inline;
+        if inline && self.mutation.is(Mutation::AppliedTwice) {
             // Once per process: the thread that steps the node and the apply thread both apply these entries.
-            self.mutation = Injected::default();
-            self.writes_in_line = true;
+            self.mutation = InjectedMutation::default();
+            self.writes_inline = true;
             return Some((ApplyJob::Entries(EntryBatch::new(output.apply.clone())), true));
         }
-        Some((ApplyJob::Entries(EntryBatch::new(std::mem::take(&mut output.apply))), in_line))
+        Some((ApplyJob::Entries(EntryBatch::new(std::mem::take(&mut output.apply))), inline))
     }
 
     /// Returns whether the thread that steps the node may execute this job. This is the case if it takes less time than
     /// waking the apply thread. `is_free` returns whether the apply thread sleeps and its queue is empty.
     /// Entries that are decoded for this decision stay decoded in `job`.
-    pub fn may_apply_in_line(&self, job: &mut ApplyJob, is_free: impl FnOnce() -> bool) -> bool {
+    pub fn may_apply_inline(&self, job: &mut ApplyJob, is_free: impl FnOnce() -> bool) -> bool {
         let ApplyJob::Entries(batch) = job else { return false };
         if batch.entries().len() > ENTRIES_MAX
             || !(is_free() || self.mutation.is(Mutation::AppliedOutOfOrder))
@@ -218,6 +218,6 @@ impl Consensus {
         }
         // A long apply would delay the heartbeats to other members.
         batch.decode();
-        batch.is_brief()
+        batch.is_cheap_to_apply()
     }
 }

@@ -9,7 +9,7 @@ use disk::Disk;
 use raft::Index;
 
 use crate::Mutation;
-use crate::mutation::Injected;
+use crate::mutation::InjectedMutation;
 
 /// Permissions of the directory.
 const DIR_PERMISSIONS: u32 = 0o700;
@@ -20,18 +20,18 @@ pub struct Database {
     /// Directory of the database and the `.snap` files.
     pub(crate) dir: PathBuf,
     options: backend::Options,
-    mutation: Injected,
+    mutation: InjectedMutation,
 }
 
 impl Database {
     /// Describes the database in `dir`. Does not access the disk.
     pub fn new(disk: Arc<dyn Disk>, dir: PathBuf, options: backend::Options) -> Database {
-        Database { disk, dir, options, mutation: Injected::default() }
+        Database { disk, dir, options, mutation: InjectedMutation::default() }
     }
 
     /// Injects a bug. Has no effect without the feature `mutations`.
     pub fn inject(&mut self, mutation: Option<Mutation>) {
-        self.mutation = Injected::new(mutation);
+        self.mutation = InjectedMutation::new(mutation);
     }
 
     /// Returns the path of the file.
@@ -53,14 +53,14 @@ impl Database {
     }
 
     /// Returns the path of the database received with the snapshot at `index`.
-    fn received(&self, index: Index) -> PathBuf {
+    fn received_path(&self, index: Index) -> PathBuf {
         self.dir.join(wal::snap::received_db_name(index))
     }
 
     /// Replaces the database with the one received with the snapshot at `index`. Afterwards, the previous [`Backend`]
     /// must not be used for writing. Open a new one with [`Database::open`].
     pub(crate) fn adopt_received(&self, index: Index) -> io::Result<()> {
-        self.disk.rename(&self.received(index), &self.path())?;
+        self.disk.rename(&self.received_path(index), &self.path())?;
         self.disk.sync_dir(&self.dir)
     }
 }

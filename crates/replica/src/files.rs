@@ -11,7 +11,7 @@ use raft::{Index, Snapshot};
 use wal::{SnapshotRecord, Wal};
 
 use crate::Mutation;
-use crate::mutation::Injected;
+use crate::mutation::InjectedMutation;
 
 /// Work for [`SnapshotFiles`].
 #[derive(Debug)]
@@ -84,7 +84,7 @@ impl EncodedSnapshot {
     /// Writes and syncs the file. Returns the record to write to the WAL.
     pub fn save(&self, disk: &dyn Disk, dir: &Path) -> Result<SnapshotRecord, wal::Error> {
         wal::snap::write(disk, dir, &self.snapshot, &self.bytes)?;
-        Ok(SnapshotRecord::of(&self.snapshot))
+        Ok(SnapshotRecord::from_snapshot(&self.snapshot))
     }
 }
 
@@ -99,10 +99,10 @@ pub struct SnapshotFiles {
     snapshots: VecDeque<Snapshot>,
     encoded: Option<EncodedSnapshot>,
     /// Index of the last saved snapshot, until older received databases are removed.
-    passed: Option<Index>,
+    remove_received_below: Option<Index>,
     purges_log: bool,
     purges_snapshots: bool,
-    mutation: Injected,
+    mutation: InjectedMutation,
 }
 
 impl SnapshotFiles {
@@ -122,16 +122,16 @@ impl SnapshotFiles {
             needed,
             snapshots: VecDeque::new(),
             encoded: None,
-            passed: None,
+            remove_received_below: None,
             purges_log: false,
             purges_snapshots: false,
-            mutation: Injected::default(),
+            mutation: InjectedMutation::default(),
         }
     }
 
     /// Injects a bug. Has no effect without the feature `mutations`.
     pub fn inject(&mut self, mutation: Option<Mutation>) {
-        self.mutation = Injected::new(mutation);
+        self.mutation = InjectedMutation::new(mutation);
     }
 
     /// Queues a job. Snapshots are saved before anything is purged.
@@ -153,7 +153,7 @@ impl SnapshotFiles {
             Some(FileStep::SaveSnapshot)
         } else if !self.snapshots.is_empty() {
             Some(FileStep::EncodeSnapshot)
-        } else if self.passed.is_some() {
+        } else if self.remove_received_below.is_some() {
             Some(FileStep::RemoveReceived)
         } else if self.purges_log {
             Some(FileStep::PurgeLog)
@@ -173,17 +173,17 @@ impl SnapshotFiles {
             Some(FileStep::SaveSnapshot) => {
                 if let Some(snapshot) = self.encoded.take() {
                     let record = match self.mutation.is(Mutation::SnapshotRecordWithoutFile) {
-                        true => SnapshotRecord::of(&snapshot.snapshot),
+                        true => SnapshotRecord::from_snapshot(&snapshot.snapshot),
                         false => snapshot.save(disk, dir)?,
                     };
-                    self.passed = Some(record.index);
+                    self.remove_received_below = Some(record.index);
                     output.record = Some(record);
                 }
             }
             // This step only follows snapshots of this member. When a snapshot from the leader is saved, the store may
             // still have to install the database of the previous one.
             Some(FileStep::RemoveReceived) => {
-                let index = self.passed.take().unwrap_or_default();
+                let index = self.remove_received_below.take().unwrap_or_default();
                 output.removed = wal::snap::remove_received_below(disk, dir, index)?;
             }
             Some(FileStep::PurgeLog) => {

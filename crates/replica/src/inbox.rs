@@ -2,7 +2,7 @@
 //! locking are left to the caller.
 
 use crate::Mutation;
-use crate::mutation::Injected;
+use crate::mutation::InjectedMutation;
 
 /// Sleep state of the thread that owns an [`Inbox`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -19,18 +19,18 @@ pub enum Sleep {
 pub struct Inbox<T> {
     items: Vec<T>,
     sleep: Sleep,
-    mutation: Injected,
+    mutation: InjectedMutation,
 }
 
 impl<T> Inbox<T> {
     /// Returns an empty queue with an owner that is awake.
     pub fn new() -> Inbox<T> {
-        Inbox { items: Vec::new(), sleep: Sleep::Awake, mutation: Injected::default() }
+        Inbox { items: Vec::new(), sleep: Sleep::Awake, mutation: InjectedMutation::default() }
     }
 
     /// Injects a bug. Has no effect without the feature `mutations`.
     pub fn inject(&mut self, mutation: Option<Mutation>) {
-        self.mutation = Injected::new(mutation);
+        self.mutation = InjectedMutation::new(mutation);
     }
 
     /// Adds an item. Returns whether the owner must be woken.

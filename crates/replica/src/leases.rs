@@ -45,7 +45,7 @@ impl DueLeases {
     /// Collects the expired leases. Returns `None` if there are none and no checkpoint is due, or if the clock does not
     /// run.
     pub fn collect(clock: &mut LeaseClock, now_ms: u64, term: Term) -> Option<DueLeases> {
-        let expired = clock.expired(now_ms, EXPIRED_MAX);
+        let expired = clock.take_expired(now_ms, EXPIRED_MAX);
         let is_due = !expired.is_empty() || clock.is_checkpoint_due(now_ms);
         is_due.then_some(DueLeases { expired, checkpoints: Vec::new(), term })
     }

@@ -54,4 +54,4 @@ pub use mutation::Mutation;
 pub use reads::{ReadQueue, ReadRound};
 pub use received::ReceivedDatabase;
 pub use results::{ApplyJob, ApplyResponse, ApplyResults, EntryOutcome, Fatal, Observer};
-pub use start::{DataDir, DataDirError, Ids, RestartOptions, StartEnv, StartEvent, Started};
+pub use start::{DataDir, DataDirError, Ids, RestartOptions, StartEnv, StartEvent, StartedMember};

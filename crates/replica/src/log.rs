@@ -10,7 +10,7 @@ use wal::{SnapshotRecord, Wal};
 
 use crate::Mutation;
 use crate::files::EncodedSnapshot;
-use crate::mutation::Injected;
+use crate::mutation::InjectedMutation;
 
 /// A job for the [`LogWriter`].
 #[derive(Debug)]
@@ -83,7 +83,7 @@ pub struct LogWriter {
     group: Group,
     /// Queued records of snapshots of this member.
     records: VecDeque<SnapshotRecord>,
-    mutation: Injected,
+    mutation: InjectedMutation,
 }
 
 impl LogWriter {
@@ -100,13 +100,13 @@ impl LogWriter {
             received: None,
             group: Group::default(),
             records: VecDeque::new(),
-            mutation: Injected::default(),
+            mutation: InjectedMutation::default(),
         }
     }
 
     /// Injects a bug. Has no effect without the feature `mutations`.
     pub fn inject(&mut self, mutation: Option<Mutation>) {
-        self.mutation = Injected::new(mutation);
+        self.mutation = InjectedMutation::new(mutation);
     }
 
     /// Queues a job.

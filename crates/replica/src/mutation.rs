@@ -99,11 +99,11 @@ impl Mutation {
 
 /// The injected bug of a stage, if any.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Injected(Option<Mutation>);
+pub(crate) struct InjectedMutation(Option<Mutation>);
 
-impl Injected {
-    pub fn new(mutation: Option<Mutation>) -> Injected {
-        Injected(mutation)
+impl InjectedMutation {
+    pub fn new(mutation: Option<Mutation>) -> InjectedMutation {
+        InjectedMutation(mutation)
     }
 
     pub fn is(self, mutation: Mutation) -> bool {

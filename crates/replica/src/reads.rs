@@ -4,30 +4,30 @@
 use raft::{Index, MemberId};
 
 use crate::Mutation;
-use crate::mutation::Injected;
+use crate::mutation::InjectedMutation;
 
 /// Linearizable reads that need a quorum. One read index request serves all reads that are waiting when it is sent.
 pub struct ReadQueue<T> {
     waiting: Vec<T>,
-    mutation: Injected,
+    mutation: InjectedMutation,
 }
 
 /// Reads that are served together.
 pub struct ReadRound<T> {
     reads: Vec<T>,
     leader: MemberId,
-    mutation: Injected,
+    mutation: InjectedMutation,
 }
 
 impl<T> ReadQueue<T> {
     /// Returns an empty queue.
     pub fn new() -> ReadQueue<T> {
-        ReadQueue { waiting: Vec::new(), mutation: Injected::default() }
+        ReadQueue { waiting: Vec::new(), mutation: InjectedMutation::default() }
     }
 
     /// Injects a bug. Has no effect without the feature `mutations`.
     pub fn inject(&mut self, mutation: Option<Mutation>) {
-        self.mutation = Injected::new(mutation);
+        self.mutation = InjectedMutation::new(mutation);
     }
 
     /// Adds a read to the next round.

@@ -8,7 +8,7 @@ use disk::{Disk, File, Open};
 use raft::Index;
 
 use crate::Mutation;
-use crate::mutation::Injected;
+use crate::mutation::InjectedMutation;
 
 /// Disk space that received databases must leave free for the next WAL segment.
 const DISK_RESERVE_BYTES: u64 = 64 << 20;
@@ -25,7 +25,7 @@ pub struct ReceivedDatabase {
     file: Arc<dyn File>,
     len: u64,
     is_published: bool,
-    mutation: Injected,
+    mutation: InjectedMutation,
 }
 
 impl ReceivedDatabase {
@@ -41,7 +41,7 @@ impl ReceivedDatabase {
         // The next start removes files with this prefix.
         let path = dir.join(format!("tmp{number:016x}"));
         let file = disk.open(&path, Open::create_new(0o600))?;
-        let (is_published, mutation) = (false, Injected::default());
+        let (is_published, mutation) = (false, InjectedMutation::default());
         let received = ReceivedDatabase { disk, dir, index, path, file, len: 0, is_published, mutation };
         received.check_space(announced)?;
         Ok(received)
@@ -49,7 +49,7 @@ impl ReceivedDatabase {
 
     /// Injects a bug. Has no effect without the feature `mutations`.
     pub fn inject(&mut self, mutation: Option<Mutation>) {
-        self.mutation = Injected::new(mutation);
+        self.mutation = InjectedMutation::new(mutation);
     }
 
     /// Appends a part of the database.

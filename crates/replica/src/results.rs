@@ -127,7 +127,7 @@ pub struct Fatal {
 }
 
 impl Fatal {
-    pub(crate) fn of<E: std::fmt::Display>(what: &'static str) -> impl FnOnce(E) -> Fatal {
+    pub(crate) fn with_context<E: std::fmt::Display>(what: &'static str) -> impl FnOnce(E) -> Fatal {
         move |error| Fatal { what, error: error.to_string() }
     }
 }

@@ -2,7 +2,7 @@
 //! members may have acknowledged.
 
 use bytes::Bytes;
-use node::{Config, Input, Node, Proposal, Restored};
+use node::{Config, Input, Node, Proposal, RestoredState};
 use raft::{ConfChange, ConfChangeKind, Entry, EntryKind, HardState, Index, MemberId, Term};
 use replica::{ApplyJob, Consensus, LogJob, Work};
 
@@ -22,10 +22,10 @@ impl Member {
     /// Starts the first member of a new cluster and returns it once it is the leader.
     fn start() -> Member {
         let data = conf_change(ConfChangeKind::AddNode, ID).encode();
-        let restored = Restored {
+        let restored = RestoredState {
             hard_state: HardState { term: Term(1), vote: MemberId::NONE, commit: Index(1) },
             entries: vec![Entry { term: Term(1), index: Index(1), kind: EntryKind::ConfChange, data }],
-            ..Restored::default()
+            ..RestoredState::default()
         };
         let node = Node::new(Config::new(ID, 1), restored).expect("restored state is consistent");
         let mut member = Member { consensus: Consensus::new(node), local_reads: None };

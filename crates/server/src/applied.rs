@@ -8,7 +8,7 @@ use raft::{Index, Role, SoftState};
 use tokio::sync::watch;
 
 /// Index and term of the last applied entry, and the cluster version.
-pub struct Applied {
+pub struct AppliedState {
     term: AtomicU64,
     /// The applied index, for reads without a lock.
     index: AtomicU64,
@@ -18,10 +18,10 @@ pub struct Applied {
     cluster_version: watch::Sender<Option<store::Version>>,
 }
 
-impl Applied {
+impl AppliedState {
     /// Creates the state with the applied index that was restored from disk.
-    pub fn new(index: u64) -> Applied {
-        Applied {
+    pub fn new(index: u64) -> AppliedState {
+        AppliedState {
             term: AtomicU64::new(0),
             index: AtomicU64::new(index),
             index_changes: watch::Sender::new(index),

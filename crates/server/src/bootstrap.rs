@@ -13,18 +13,18 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use ::raft::{Entry, EntryKind, Restored};
+use ::raft::{Entry, EntryKind, RestoredState};
 use disk::{Disk, Open};
 use prost::Message as _;
 use proto::etcdserverpb as pb;
-use replica::{DataDir, DataDirError, Database, Ids, RestartOptions, Started};
+use replica::{DataDir, DataDirError, Database, Ids, RestartOptions, StartedMember};
 use store::{Store, Version};
 use thiserror::Error;
 use wal::Wal;
 
 use self::env::Env;
 pub use self::env::StartDurations;
-use crate::config::{ClusterState, Config, Emulated};
+use crate::config::{ClusterState, Config, EmulatedVersion};
 use crate::log;
 use crate::peer::client::Dialer;
 use crate::peer::rpc_client::Cluster;
@@ -58,7 +58,7 @@ pub struct RestoredMember {
     /// The applied state.
     pub store: Store,
     /// The Raft state.
-    pub restored: Restored,
+    pub restored: RestoredState,
     /// Whether the log existed before this start.
     pub was_initialized: bool,
     /// Whether the log contains v2 requests, which etcd 3.7 cannot read. A new snapshot makes them obsolete.
@@ -73,18 +73,18 @@ pub struct RestoredMember {
 /// Returns the version that the member announces.
 pub fn announced_version(config: &Config) -> &'static str {
     match config.emulated_version {
-        Emulated::V3_5 => "3.5.33",
-        Emulated::V3_6 => "3.6.14",
-        Emulated::V3_7 => "3.7.1",
+        EmulatedVersion::V3_5 => "3.5.33",
+        EmulatedVersion::V3_6 => "3.6.14",
+        EmulatedVersion::V3_7 => "3.7.1",
     }
 }
 
 /// Returns the major and minor version that the member announces.
 pub fn own_version(config: &Config) -> Version {
     match config.emulated_version {
-        Emulated::V3_5 => Version::V3_5,
-        Emulated::V3_6 => Version::V3_6,
-        Emulated::V3_7 => Version::V3_7,
+        EmulatedVersion::V3_5 => Version::V3_5,
+        EmulatedVersion::V3_6 => Version::V3_6,
+        EmulatedVersion::V3_7 => Version::V3_7,
     }
 }
 
@@ -112,7 +112,7 @@ pub async fn start(
         );
     }
     match boot(disk, config, None) {
-        Err(Error::DataDir(DataDirError::Unseeded(_))) if discovery::is_wanted(config) => {
+        Err(Error::DataDir(DataDirError::Unseeded(_))) if discovery::is_enabled(config) => {
             let prepared = discovery::prepare(config).await?;
             let complete = discovery::complete(&prepared, dialer).await?;
             boot(disk, &complete, None)
@@ -128,12 +128,12 @@ pub fn boot(disk: &Arc<dyn Disk>, config: &Config, joined: Option<Cluster>) -> R
     let env = Env::new(config);
     let was_initialized = dir.is_initialized();
     let mut remotes = Vec::new();
-    let Started { ids, wal, store, restored } = if was_initialized {
+    let StartedMember { ids, wal, store, restored } = if was_initialized {
         restart(&dir, &env, config)?
     } else if let Some(cluster) = joined {
         let initial = initial_members(config)?;
         own_member(&initial, config)?;
-        let member = join::matched(&initial, &cluster, &config.name)?.id;
+        let member = join::match_members(&initial, &cluster, &config.name)?.id;
         remotes = cluster.members;
         dir.join(&env, Ids { member, cluster: cluster.id })?
     } else {
@@ -154,7 +154,7 @@ pub fn boot(disk: &Arc<dyn Disk>, config: &Config, joined: Option<Cluster>) -> R
 }
 
 /// Starts the member from its files. An invalid `--initial-cluster` is only an error if the first start was interrupted.
-fn restart(dir: &DataDir, env: &Env<'_>, config: &Config) -> Result<Started, Error> {
+fn restart(dir: &DataDir, env: &Env<'_>, config: &Config) -> Result<StartedMember, Error> {
     let initial = initial_members(config);
     let is_new = config.initial_cluster_state == ClusterState::New;
     let options = RestartOptions {
@@ -226,7 +226,7 @@ pub(crate) fn new_cluster(config: &Config) -> Result<(Vec<store::Member>, u64), 
 }
 
 fn own_member<'a>(initial: &'a [store::Member], config: &Config) -> Result<&'a store::Member, Error> {
-    initial::local(initial, &config.name).map_err(Error::Config)
+    initial::find_member(initial, &config.name).map_err(Error::Config)
 }
 
 /// Returns the members of `--initial-cluster` with their ids, sorted by id.
@@ -270,24 +270,24 @@ pub(crate) mod tests {
         Config { initial_cluster: cluster.into(), initial_cluster_token: token.into(), ..Config::default() }
     }
 
-    pub fn fresh() -> Config {
+    pub fn new_member_config() -> Config {
         Config {
             data_dir: "/var/lib/etcd".into(),
-            advertise_peer_urls: vec![golang::Url::plain("localhost", 2380)],
+            advertise_peer_urls: vec![golang::Url::http("localhost", 2380)],
             ..config("default=http://localhost:2380", "etcd-cluster")
         }
     }
 
     pub fn start(disk: &disk::MemDisk) -> RestoredMember {
-        boot(&(Arc::new(disk.clone()) as Arc<dyn Disk>), &fresh(), None).unwrap()
+        boot(&(Arc::new(disk.clone()) as Arc<dyn Disk>), &new_member_config(), None).unwrap()
     }
 
     #[test]
     fn advertised_url_may_have_the_ip_address_of_the_configured_host_name() {
         let boot_at = |host: &str| {
-            let advertise_peer_urls = vec![golang::Url::plain(host, 2380)];
+            let advertise_peer_urls = vec![golang::Url::http(host, 2380)];
             let disk = Arc::new(disk::MemDisk::new(0)) as Arc<dyn Disk>;
-            boot(&disk, &Config { advertise_peer_urls, ..fresh() }, None)
+            boot(&disk, &Config { advertise_peer_urls, ..new_member_config() }, None)
         };
         boot_at("127.0.0.1").unwrap();
         let refused = boot_at("127.0.0.2").err().unwrap().to_string();
@@ -302,7 +302,7 @@ pub(crate) mod tests {
         for seed in 0..50 {
             let disk = disk::MemDisk::new(seed);
             drop(start(&disk));
-            assert!(Wal::exists(&disk.crash(seed), &fresh().wal_path()), "seed {seed}");
+            assert!(Wal::exists(&disk.crash(seed), &new_member_config().wal_path()), "seed {seed}");
         }
     }
 
@@ -310,7 +310,8 @@ pub(crate) mod tests {
     fn interrupted_first_start_can_be_repeated() {
         let others: String = (1..=4).map(|n| format!(",m{n}=http://10.0.0.{n}:2380")).collect();
         // With five members, the first entries are longer than a sector of the disk.
-        let config = Config { initial_cluster: fresh().initial_cluster + &others, ..fresh() };
+        let config =
+            Config { initial_cluster: new_member_config().initial_cluster + &others, ..new_member_config() };
         let boot_from = |disk: &disk::MemDisk| boot(&(Arc::new(disk.clone()) as _), &config, None);
         for op in 1.. {
             // The seed determines how much of the last write survives the crash.
@@ -346,7 +347,7 @@ pub(crate) mod tests {
     fn database_older_than_the_snapshot_is_replaced_by_the_received_one() {
         let disk = disk::MemDisk::new(0);
         let (config, RestoredMember { mut wal, mut store, restored, member_id, .. }) =
-            (fresh(), start(&disk));
+            (new_member_config(), start(&disk));
         let change = raftpb::ConfChange::decode(restored.entries[0].data.clone()).unwrap();
         store.apply_conf_change(1, 1, &change);
         let mut apply = |index: u64| {

@@ -1,6 +1,6 @@
 //! The etcd server: threads and tasks of a member, gRPC and HTTP, configuration, bootstrap, logging and metrics.
 //!
-//! The crate contains the binary `etcd`. As a library, it embeds a member in a program: see [`run::Running`].
+//! The crate contains the binary `etcd`. As a library, it embeds a member in a program: see [`run::RunningMember`].
 //!
 //! This crate opens sockets, reads the clock, draws random numbers and starts threads. Files in the data directory are
 //! opened only through `disk`. Consensus is implemented in `raft` and `node`, and the execution of requests in `store`.

@@ -43,7 +43,7 @@ fn dir_type(config: &Config) -> &'static str {
 }
 
 /// Logs that the program was started.
-pub fn called(config: &Config) {
+pub fn invocation(config: &Config) {
     let kind = dir_type(config);
     let text = match kind {
         "member" => "server has already been initialized",
@@ -167,7 +167,7 @@ fn retention(config: &Config) -> Duration {
 }
 
 /// Times of a start.
-pub struct Start {
+pub struct StartTimes {
     /// When the first file was opened.
     pub begun: Instant,
     /// Time from `begun` until all files were open.
@@ -177,7 +177,7 @@ pub struct Start {
 }
 
 /// Logs the duration of each part of the start. Called when the member is ready to serve clients.
-pub fn ready(start: &Start) {
+pub fn ready(start: &StartTimes) {
     let took = start.begun.elapsed();
     log::info!(
         "took to become ready",

@@ -15,7 +15,7 @@ use crate::transport::listener::Listener;
 use crate::transport::security::Security;
 
 /// A listening socket and its TLS settings.
-pub struct Bound {
+pub struct BoundListener {
     /// The socket.
     pub listener: Listener,
     /// Whether connections use TLS.
@@ -25,13 +25,13 @@ pub struct Bound {
 /// Listening sockets by purpose.
 pub struct Listeners {
     /// `--listen-client-urls`.
-    pub clients: Vec<Bound>,
+    pub clients: Vec<BoundListener>,
     /// `--listen-client-http-urls`.
-    pub http: Vec<Bound>,
+    pub http: Vec<BoundListener>,
     /// `--listen-peer-urls`.
-    pub peers: Vec<Bound>,
+    pub peers: Vec<BoundListener>,
     /// `--listen-metrics-urls`.
-    pub metrics: Vec<Bound>,
+    pub metrics: Vec<BoundListener>,
 }
 
 /// The certificate files for clients cannot be used.
@@ -98,12 +98,12 @@ fn acceptor(config: &Config, role: Role) -> Result<Arc<Acceptor>, ClientTlsError
     Ok(Arc::new(acceptor))
 }
 
-fn bind_peers(config: &Config) -> Result<Vec<Bound>, StartError> {
+fn bind_peers(config: &Config) -> Result<Vec<BoundListener>, StartError> {
     let files = &config.peer_tls;
     if !files.is_empty() {
         log::info!(
             "starting with peer TLS",
-            "tls-info" = described(files),
+            "tls-info" = describe_tls(files),
             "cipher-suites" = &config.cipher_suites
         );
     }
@@ -158,8 +158,8 @@ fn bind_all(
     reuse_port: bool,
     acceptor: Option<&Arc<Acceptor>>,
     role: Role,
-) -> Result<Vec<Bound>, StartError> {
-    let mut bound: Vec<(&Url, Bound)> = Vec::new();
+) -> Result<Vec<BoundListener>, StartError> {
+    let mut bound: Vec<(&Url, BoundListener)> = Vec::new();
     for url in urls {
         let acceptor = acceptor.filter(|_| match role {
             Role::Peer | Role::Metrics => url.scheme == Scheme::Https,
@@ -175,13 +175,13 @@ fn bind_all(
             continue;
         }
         let security = acceptor.map_or(Security::Plain, |acceptor| Security::Tls(acceptor.clone(), role));
-        bound.push((url, Bound { listener: Listener::bind(url, reuse_port)?, security }));
+        bound.push((url, BoundListener { listener: Listener::bind(url, reuse_port)?, security }));
     }
     Ok(bound.into_iter().map(|(_, bound)| bound).collect())
 }
 
 /// Formats the TLS settings of one side like etcd's log.
-pub fn described(files: &tls::Files) -> String {
+pub fn describe_tls(files: &tls::Files) -> String {
     format!(
         "cert = {}, key = {}, client-cert={}, client-key={}, trusted-ca = {}, client-cert-auth = {}, crl-file = {}",
         files.cert_file,
@@ -245,7 +245,7 @@ fn generate(
 pub fn certificate(dir: &Path, urls: &[Url], years: u64) -> Result<tls::Files, tls::Error> {
     let hosts: Vec<String> = urls.iter().map(|url| url.host_name().to_owned()).collect();
     let generated = tls::generate_self_signed(dir, &hosts, u32::try_from(years).unwrap_or(u32::MAX))?;
-    if let Some(until) = generated.created_until {
+    if let Some(until) = generated.new_cert_expiry {
         log::warning!(
             "automatically generate certificates",
             "certificate-validity-bound-not-after" =

@@ -14,10 +14,10 @@ fn main() -> ExitCode {
         Err(exit) => return exit.end(),
     };
     if let Err(error) = log::start(&config.log) {
-        return config::Exit::refused(error).end();
+        return config::Exit::invalid_config(error).end();
     }
     std::mem::take(&mut config.log_lines).iter().for_each(log::write);
-    lifecycle_log::called(&config);
+    lifecycle_log::invocation(&config);
     let registry = config.discovery.clone();
     let ended = run::run(config);
     if let Err(error) = &ended {

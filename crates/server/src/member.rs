@@ -16,7 +16,7 @@ use tokio::sync::{Notify, Semaphore, SemaphorePermit, oneshot, watch};
 
 use ::raft::{Index, MemberId, SoftState, Term};
 
-use crate::applied::{Applied, Leadership};
+use crate::applied::{AppliedState, Leadership};
 use crate::audit::AuditLog;
 use crate::config::Config;
 use crate::peer::Peers;
@@ -36,10 +36,10 @@ const APPLY_GAP_MAX: u64 = 5000;
 /// The same limit for lease revocations if the feature `PriorityRequest` is enabled.
 const APPLY_GAP_PRIORITY_MAX: u64 = 10_000;
 /// Requests of at least this size count towards [`PROPOSED_KIB_MAX`].
-const COUNTED_BYTES: usize = 16 * 1024;
+const LARGE_PROPOSAL_BYTES: usize = 16 * 1024;
 /// Limit on the total size of counted requests that are proposed but not yet applied, in KiB.
 const PROPOSED_KIB_MAX: usize = 1024 * 1024;
-static PROPOSED: Semaphore = Semaphore::const_new(PROPOSED_KIB_MAX);
+static PROPOSAL_BUDGET: Semaphore = Semaphore::const_new(PROPOSED_KIB_MAX);
 /// Time between a leadership transfer and the stop of the former leader, in ticks. During this time it forwards
 /// proposals to the new leader.
 const HANDOVER_TICKS: u32 = 3;
@@ -48,7 +48,7 @@ const SUCCESSOR_CHECK: Duration = Duration::from_millis(20);
 
 /// Counts the bytes of a proposed request until the returned permit is dropped. Short requests need no permit.
 fn reserve(proposed: &Semaphore, bytes: usize) -> Result<Option<SemaphorePermit<'_>>, Status> {
-    if bytes < COUNTED_BYTES {
+    if bytes < LARGE_PROPOSAL_BYTES {
         return Ok(None);
     }
     let kib = u32::try_from(bytes / 1024).unwrap_or(u32::MAX);
@@ -111,7 +111,7 @@ pub struct Member {
     /// Generates request and lease ids.
     pub ids: RequestIds,
     /// Index and term of the last applied entry.
-    pub applied: Arc<Applied>,
+    pub applied: Arc<AppliedState>,
     /// Role, leader and commit index.
     pub leadership: Arc<Leadership>,
     /// Read access to the store.
@@ -178,7 +178,7 @@ impl Member {
         if data.len() as u64 > self.config.max_request_bytes {
             return Err(status::REQUEST_TOO_LARGE);
         }
-        let _permit = reserve(&PROPOSED, data.len())?;
+        let _permit = reserve(&PROPOSAL_BUDGET, data.len())?;
         let proposal = Proposal { id, data };
         self.step_or_push(match as_leader_in {
             Some(term) => Input::ProposeAsLeader { proposal, term },
@@ -308,7 +308,7 @@ impl Member {
     /// Waits until everything that is applied now is committed to the database. The apply thread is not blocked.
     pub async fn flush(&self) -> Result<(), Status> {
         let (to, from) = oneshot::channel();
-        let flushed: jobs::Flushed = Box::new(move || {
+        let flushed: jobs::FlushCallback = Box::new(move || {
             // The caller may no longer be waiting.
             let _ = to.send(());
         });
@@ -466,20 +466,20 @@ impl Member {
     }
 
     /// Waits until the member stops.
-    pub async fn stopping(&self) {
+    pub async fn wait_stopping(&self) {
         // The channel is closed if the member has already stopped.
         let _ = self.stop.clone().wait_for(|stop| *stop).await;
     }
 
     /// Waits for the result of a proposal. [`Waiters::sweep`] ends the wait after the request timeout.
     async fn wait_for(&self, pending: &PendingRequest<'_>) -> Result<RequestResult, Status> {
-        let mut proposed = Proposed { member: self, id: pending.id(), has_ended: false };
+        let mut proposed = ProposalGuard { member: self, id: pending.id(), has_ended: false };
         let result = pending.wait().await;
         proposed.has_ended = !matches!(result, RequestResult::TimedOut);
         match result {
             RequestResult::TimedOut => {
                 crate::metrics::METRICS.etcd_server_proposals_failed_total.inc();
-                Err(self.timed_out(pending.since()))
+                Err(self.timeout_error(pending.since()))
             }
             RequestResult::Stopped => Err(status::STOPPED),
             result => Ok(result),
@@ -488,7 +488,7 @@ impl Member {
 
     /// Returns the error for a proposal that was made at `start` and has timed out. It differs if the previous leader
     /// may have failed.
-    fn timed_out(&self, start: Instant) -> Status {
+    fn timeout_error(&self, start: Instant) -> Status {
         if !self.leadership.has_leader() {
             return status::DEADLINE;
         }
@@ -532,20 +532,20 @@ impl Member {
     }
 
     /// Marks a defragmentation as running until the guard is dropped. Returns `None` if one is already running.
-    pub fn begin_defragment(self: &Arc<Member>) -> Option<Defragmenting> {
-        (!self.defragmenting.swap(true, Ordering::AcqRel)).then(|| Defragmenting(self.clone()))
+    pub fn begin_defragment(self: &Arc<Member>) -> Option<DefragmentGuard> {
+        (!self.defragmenting.swap(true, Ordering::AcqRel)).then(|| DefragmentGuard(self.clone()))
     }
 }
 
 /// Guard of a proposal that waits for its result. If the client gives up while there is no leader, the proposal must not
 /// be executed later, when a partition ends.
-struct Proposed<'a> {
+struct ProposalGuard<'a> {
     member: &'a Member,
     id: u64,
     has_ended: bool,
 }
 
-impl Drop for Proposed<'_> {
+impl Drop for ProposalGuard<'_> {
     fn drop(&mut self) {
         if !self.has_ended {
             // A member that is stopping does not propose anything.
@@ -555,9 +555,9 @@ impl Drop for Proposed<'_> {
 }
 
 /// Guard of a running defragmentation.
-pub struct Defragmenting(Arc<Member>);
+pub struct DefragmentGuard(Arc<Member>);
 
-impl Drop for Defragmenting {
+impl Drop for DefragmentGuard {
     fn drop(&mut self) {
         self.0.defragmenting.store(false, Ordering::Release);
     }
@@ -693,8 +693,8 @@ mod tests {
     fn long_proposals_are_limited_to_one_gibibyte_in_total() {
         let proposed = Semaphore::new(PROPOSED_KIB_MAX);
         let mut reserved: Vec<_> = (0..1024).map(|_| reserve(&proposed, 1 << 20).unwrap()).collect();
-        assert_eq!(reserve(&proposed, COUNTED_BYTES).err(), Some(status::TOO_MANY_REQUESTS));
-        assert!(matches!(reserve(&proposed, COUNTED_BYTES - 1), Ok(None)));
+        assert_eq!(reserve(&proposed, LARGE_PROPOSAL_BYTES).err(), Some(status::TOO_MANY_REQUESTS));
+        assert!(matches!(reserve(&proposed, LARGE_PROPOSAL_BYTES - 1), Ok(None)));
         reserved.pop();
         assert!(matches!(reserve(&proposed, 1 << 20), Ok(Some(_))));
         assert!(reserve(&proposed, (1 << 20) + 1024).is_err());

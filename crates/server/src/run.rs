@@ -12,14 +12,14 @@ use replica::{Applier, BufferLimits, Consensus, LogWriter, Retention, SnapshotFi
 use store::lease::ClockOptions;
 use tokio::sync::watch;
 
-use crate::applied::{Applied, Leadership};
+use crate::applied::{AppliedState, Leadership};
 use crate::audit::{AuditLog, OpenLog};
 use crate::bootstrap::{self, RestoredMember, StartError};
 use crate::config::Config;
 use crate::descriptors::connection_limits;
 use crate::http::{client_service, grpc_service, http_service, metrics_service, peer};
 use crate::lifecycle_log;
-use crate::listeners::{self, Bound, Listeners};
+use crate::listeners::{self, BoundListener, Listeners};
 use crate::log;
 use crate::member::{Member, ReadRounds};
 use crate::peer::client::Dialer;
@@ -39,15 +39,15 @@ use crate::waiters::{self, RequestIds, Waiters};
 use golang::hex;
 
 /// Time within which a client must send its first bytes, from which the protocol is detected. Etcd has no limit.
-const CLIENT_GREETING_TIMEOUT: Duration = Duration::from_secs(30);
+const CLIENT_PROTOCOL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time within which an HTTP/1.1 client must send its next request, as in etcd.
 const CLIENT_HEAD_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The write buffer is committed before the batch interval has passed if it has this many bytes of keys and values.
 const BUFFER_BYTES: usize = 32 << 20;
 
-/// A running member. Drop it only after [`Running::stop`].
-pub struct Running {
+/// A running member. Drop it only after [`RunningMember::stop`].
+pub struct RunningMember {
     /// The handle that request handlers and tasks share.
     pub member: Arc<Member>,
     /// Addresses on which clients are served.
@@ -58,7 +58,7 @@ pub struct Running {
     pending: Option<Listeners>,
     threads: Threads,
     removed: Arc<tokio::sync::Notify>,
-    started: lifecycle_log::Start,
+    started: lifecycle_log::StartTimes,
 }
 
 struct Threads {
@@ -71,14 +71,14 @@ struct Threads {
     sync_timer: Arc<SyncTimer>,
 }
 
-impl Running {
-    /// Starts a member. Must be called inside a tokio runtime. Clients are served after [`Running::serve`].
-    pub async fn start(mut config: Config) -> Result<Running, StartError> {
+impl RunningMember {
+    /// Starts a member. Must be called inside a tokio runtime. Clients are served after [`RunningMember::serve`].
+    pub async fn start(mut config: Config) -> Result<RunningMember, StartError> {
         let tokens = Arc::new(Tokens::new(&config)?);
         listeners::generate_certificates(&mut config)?;
         let audit = AuditLog::open(&config.audit, crate::rpc::PATHS)?;
         let config = Arc::new(config);
-        Running::open(&config, tokens, audit).await.inspect_err(|_| {
+        RunningMember::open(&config, tokens, audit).await.inspect_err(|_| {
             lifecycle_log::closing(&config);
             lifecycle_log::closed(&config);
         })
@@ -88,7 +88,7 @@ impl Running {
         config: &Arc<Config>,
         tokens: Arc<Tokens>,
         audit: Option<OpenLog>,
-    ) -> Result<Running, StartError> {
+    ) -> Result<RunningMember, StartError> {
         let connections = connection_limits()?;
         let listeners = Listeners::bind(config)?;
         let disk: Arc<dyn Disk> = Arc::new(OsDisk);
@@ -115,7 +115,7 @@ impl Running {
         let waiters = Arc::new(Waiters::new(loops));
         let limits = Limits {
             connections_max: connections.clients,
-            protocol_timeout: CLIENT_GREETING_TIMEOUT,
+            protocol_timeout: CLIENT_PROTOCOL_TIMEOUT,
             header_read_timeout: CLIENT_HEAD_TIMEOUT,
             streams_max: Some(config.max_concurrent_streams).filter(|n| *n != u32::MAX),
             keepalive_interval: config.grpc_keepalive_interval,
@@ -148,8 +148,8 @@ impl Running {
             crate::metrics::enter_event_loop(at);
             tokio::spawn(waiters.clone().deliver(at));
         })?;
-        let started = lifecycle_log::Start { begun: start, opened, took };
-        Ok(Running {
+        let started = lifecycle_log::StartTimes { begun: start, opened, took };
+        Ok(RunningMember {
             member,
             client_addresses,
             stop,
@@ -167,11 +167,11 @@ impl Running {
         let Some(listeners) = self.pending.take() else { return Ok(()) };
         let member = &self.member;
         if member.config.features.initial_corrupt_check {
-            task::corruption::initial(member)
+            task::corruption::initial_check(member)
                 .await
                 .inspect_err(|reason| log::error!("checkInitialHashKV failed", "error" = reason.clone()))?;
         }
-        for Bound { listener, security } in listeners.peers {
+        for BoundListener { listener, security } in listeners.peers {
             log::info!("serving peer traffic", "address" = listener.address());
             log::info!("cmux::serve", "address" = listener.address());
             self.peer_server.listen(listener, Service { security, ..peer::service(member.clone()) });
@@ -179,11 +179,11 @@ impl Running {
         if !member.config.client_tls.is_empty() {
             log::info!(
                 "starting with client TLS",
-                "tls-info" = listeners::described(&member.config.client_tls),
+                "tls-info" = listeners::describe_tls(&member.config.client_tls),
                 "cipher-suites" = &member.config.cipher_suites
             );
         }
-        for Bound { listener, security } in listeners.metrics {
+        for BoundListener { listener, security } in listeners.metrics {
             log::info!("serving metrics", "address" = listener.address());
             self.client_server.listen(listener, Service { security, ..metrics_service(member.clone()) });
         }
@@ -217,7 +217,7 @@ impl Running {
         let clients = listeners.clients.into_iter().map(|bound| (bound, traffic, service.clone()));
         let http = http_service(member.clone());
         let http = listeners.http.into_iter().map(|bound| (bound, "http", http.clone()));
-        for (Bound { listener, security }, traffic, service) in clients.chain(http) {
+        for (BoundListener { listener, security }, traffic, service) in clients.chain(http) {
             let address = listener.address();
             if !matches!(security, Security::Tls(..)) {
                 log::info!(
@@ -235,11 +235,11 @@ impl Running {
     }
 
     /// Waits until this member is removed from its cluster.
-    pub async fn removed(&self) {
+    pub async fn wait_removed(&self) {
         self.removed.notified().await;
     }
 
-    /// Transfers leadership to another member, if this one leads. Call this before [`Running::stop`].
+    /// Transfers leadership to another member, if this one leads. Call this before [`RunningMember::stop`].
     pub async fn hand_over(&self) {
         lifecycle_log::closing(&self.member.config);
         self.member.hand_over_leadership().await;
@@ -356,7 +356,7 @@ fn assemble(
         apply: apply_to.clone(),
         waiters: waiters.clone(),
         ids: RequestIds::new(booted.member_id, unix_ms()),
-        applied: Arc::new(Applied::new(booted.restored.applied.0)),
+        applied: Arc::new(AppliedState::new(booted.restored.applied.0)),
         leadership: Arc::new(Leadership::new()),
         store: reader,
         hub: hub.clone(),
@@ -408,9 +408,9 @@ fn assemble(
     };
     let files =
         SnapshotFiles::new(disk, config.wal_path(), config.snap_path(), keep, restored.snapshot_index);
-    let ahead = election_ticks_to_skip(config, &restored);
-    if ahead > 0 {
-        lifecycle_log::fast_forwarded(config, member.id, ahead);
+    let initial_ticks = election_ticks_to_skip(config, &restored);
+    if initial_ticks > 0 {
+        lifecycle_log::fast_forwarded(config, member.id, initial_ticks);
     }
     let mut node_config = node::Config::new(::raft::MemberId(member.id), rand::random());
     node_config.election_ticks = config.election_ticks();
@@ -423,7 +423,7 @@ fn assemble(
     let raft_thread = raft::Raft {
         consensus: Consensus::new(Node::new(node_config, restored)?),
         tick: config.tick(),
-        ahead,
+        initial_ticks,
         jobs: raft_to.clone(),
         log: log.clone(),
         wal: wal_to.clone(),
@@ -465,7 +465,7 @@ fn ticks(config: &Config, time: std::time::Duration) -> u64 {
 
 /// Returns the number of election ticks to skip at the start. The only voter of a cluster has no leader to wait for, so
 /// it campaigns at the first tick, as in etcd.
-fn election_ticks_to_skip(config: &Config, restored: &::raft::Restored) -> u32 {
+fn election_ticks_to_skip(config: &Config, restored: &::raft::RestoredState) -> u32 {
     let is_sole_voter = match restored.conf_state.voters.len() {
         0 => restored.entries.iter().filter(|e| e.changes_members()).count() == 1,
         voters => voters == 1,
@@ -488,7 +488,7 @@ pub fn run(config: Config) -> Result<Option<i32>, StartError> {
     runtime
         .block_on(async {
             // A signal during the start ends the process at once. This is safe, because the start can be repeated.
-            let mut running = Running::start(config).await?;
+            let mut running = RunningMember::start(config).await?;
             let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
             let mut interrupt = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::interrupt())?;
             let signal = async {

@@ -63,7 +63,7 @@ pub fn start_call(method: Method) -> CallStats {
 
 impl CallStats {
     /// Counts a received message.
-    pub fn received(self, len_bytes: usize) {
+    pub fn count_received(self, len_bytes: usize) {
         METRICS.etcd_network_client_grpc_received_bytes_total.add(len_bytes as u64);
         if let Some(method) = self.0 {
             method.metrics.received.inc();
@@ -71,7 +71,7 @@ impl CallStats {
     }
 
     /// Counts sent messages with a total length of `len_bytes`.
-    pub fn sent(self, messages: usize, len_bytes: usize) {
+    pub fn count_sent(self, messages: usize, len_bytes: usize) {
         METRICS.etcd_network_client_grpc_sent_bytes_total.add(len_bytes as u64);
         if let Some(method) = self.0 {
             method.metrics.sent.add(messages as u64);
@@ -89,7 +89,7 @@ impl CallStats {
     }
 
     /// Counts the end of the call.
-    pub fn handled(self, code: u8) {
+    pub fn count_handled(self, code: u8) {
         let Some(method) = self.0 else { return };
         if let Some(counter) = method.metrics.handled.get(usize::from(code)) {
             counter.inc();
@@ -128,7 +128,7 @@ pub fn count_health_request(good: bool) {
     counter.inc();
 }
 
-fn yes_no(success: bool) -> &'static str {
+fn bool_label(success: bool) -> &'static str {
     if success { "true" } else { "false" }
 }
 
@@ -137,24 +137,26 @@ struct DurationHistograms([OnceLock<Arc<Histogram>>; 2]);
 
 impl DurationHistograms {
     fn observe(&self, success: bool, took: Duration, make: impl FnOnce(&'static str) -> Arc<Histogram>) {
-        let histogram = self.0[usize::from(success)].get_or_init(|| make(yes_no(success)));
+        let histogram = self.0[usize::from(success)].get_or_init(|| make(bool_label(success)));
         histogram.observe_time(took);
     }
 }
 
 /// By index in [`OPERATIONS`].
-static APPLIED: [DurationHistograms; OPERATIONS.len()] =
+static APPLY_DURATIONS: [DurationHistograms; OPERATIONS.len()] =
     [const { DurationHistograms([const { OnceLock::new() }; 2]) }; OPERATIONS.len()];
-static REQUESTED: [DurationHistograms; OPERATIONS.len()] =
+static REQUEST_DURATIONS: [DurationHistograms; OPERATIONS.len()] =
     [const { DurationHistograms([const { OnceLock::new() }; 2]) }; OPERATIONS.len()];
-static RANGED: [DurationHistograms; 2] = [const { DurationHistograms([const { OnceLock::new() }; 2]) }; 2];
+static RANGE_DURATIONS: [DurationHistograms; 2] =
+    [const { DurationHistograms([const { OnceLock::new() }; 2]) }; 2];
 
 /// Records the duration of a range request.
 pub fn observe_range(start: Instant, success: bool) {
     METRICS.etcd_mvcc_range_total.inc();
     let took = start.elapsed();
-    RANGED[0].observe(success, took, |success| METRICS.etcd_server_range_duration_seconds.with(&[success]));
-    RANGED[1].observe(success, took, |success| {
+    RANGE_DURATIONS[0]
+        .observe(success, took, |success| METRICS.etcd_server_range_duration_seconds.with(&[success]));
+    RANGE_DURATIONS[1].observe(success, took, |success| {
         METRICS.etcd_server_request_duration_seconds.with(&[success, "Range"])
     });
 }
@@ -162,7 +164,7 @@ pub fn observe_range(start: Instant, success: bool) {
 /// Records the duration of a proposed request. `field` is its number in `InternalRaftRequest`.
 pub fn observe_request(field: u32, took: Duration, success: bool) {
     if let Some(at) = operation_at(field) {
-        REQUESTED[at].observe(success, took, |success| {
+        REQUEST_DURATIONS[at].observe(success, took, |success| {
             METRICS.etcd_server_request_duration_seconds.with(&[success, OPERATIONS[at].1])
         });
     }
@@ -191,7 +193,7 @@ impl CommitTimes {
     }
 
     /// Records the duration of a phase that has ended.
-    pub fn passed(&mut self, phase: backend::Phase) {
+    pub fn observe_phase(&mut self, phase: backend::Phase) {
         let began = std::mem::replace(&mut self.phase, Instant::now());
         let took = self.phase - began;
         match phase {
@@ -314,7 +316,7 @@ pub fn count_v2_store_operations(members: &store::Members) {
 /// Records the time that it took to apply a request.
 pub fn observe_apply(request: &[u8], success: bool, took: Duration) {
     if let Some(at) = operation(request) {
-        APPLIED[at].observe(success, took, |success| {
+        APPLY_DURATIONS[at].observe(success, took, |success| {
             METRICS.etcd_server_apply_duration_seconds.with(&[OPERATIONS[at].1, success, "v3"])
         });
     }

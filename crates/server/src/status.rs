@@ -85,7 +85,7 @@ pub struct Status {
 
 impl Status {
     /// Creates a status with a static text.
-    pub const fn fixed(code: Code, message: &'static str) -> Status {
+    pub const fn from_static(code: Code, message: &'static str) -> Status {
         Status { code, message: Cow::Borrowed(message) }
     }
 
@@ -113,7 +113,7 @@ impl std::fmt::Display for Status {
 
 macro_rules! statuses {
     ($($name:ident = $code:ident $text:literal;)*) => {
-        $(#[doc = concat!("`", $text, "`")] pub const $name: Status = Status::fixed(Code::$code, $text);)*
+        $(#[doc = concat!("`", $text, "`")] pub const $name: Status = Status::from_static(Code::$code, $text);)*
     };
 }
 

@@ -90,7 +90,7 @@ impl Progress {
 
 impl Transfer {
     /// Counts bytes that were sent or received.
-    pub fn moved(&self, bytes: usize) {
+    pub fn record_bytes(&self, bytes: usize) {
         self.progress.moved_bytes.fetch_add(bytes as u64, Relaxed);
     }
 
@@ -100,7 +100,7 @@ impl Transfer {
     }
 
     /// Waits until another transfer has replaced this one.
-    pub async fn evicted(&self) {
+    pub async fn wait_evicted(&self) {
         self.progress.evicted.notified().await;
     }
 }
@@ -122,7 +122,7 @@ mod tests {
         assert!(all.begin_from("a").is_none());
         std::thread::sleep(GRACE);
         let second = all.begin_from("a").unwrap();
-        first.evicted().await;
+        first.wait_evicted().await;
         drop(second);
         assert!(all.begin_from("a").is_some());
     }
@@ -133,9 +133,9 @@ mod tests {
         let (stalled, moving) = (all.begin().unwrap(), all.begin().unwrap());
         assert!(all.begin().is_none(), "both transfers may still succeed");
         std::thread::sleep(GRACE);
-        moving.moved(usize::MAX / 2);
+        moving.record_bytes(usize::MAX / 2);
         let new = all.begin().unwrap();
-        stalled.evicted().await;
+        stalled.wait_evicted().await;
         drop(stalled);
         assert!(all.begin().is_none());
         assert!(!moving.is_slow() && !new.is_slow());

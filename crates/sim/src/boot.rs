@@ -6,7 +6,7 @@ use std::sync::Arc;
 use backend::Backend;
 use disk::{Disk, MemDisk, Open};
 use raft::{HardState, Index};
-use replica::{DataDir, Database, Ids, RestartOptions, StartEnv, Started};
+use replica::{DataDir, Database, Ids, RestartOptions, StartEnv, StartedMember};
 use store::Store;
 
 use crate::Mutation;
@@ -31,7 +31,7 @@ pub(crate) struct Identity {
 }
 
 /// Describes the state of a member after its start.
-pub(crate) fn describe(Started { restored, store, .. }: &Started) -> String {
+pub(crate) fn describe(StartedMember { restored, store, .. }: &StartedMember) -> String {
     let first = restored.snapshot_index;
     let last = restored.entries.last().map_or(first, |entry| entry.index);
     let HardState { term, vote, commit } = restored.hard_state;
@@ -111,7 +111,7 @@ pub(crate) fn boot(
     identity: Identity,
     rng: &mut Rng,
     mutation: Option<Mutation>,
-) -> Result<Started, BootError> {
+) -> Result<StartedMember, BootError> {
     let mut database = database(disk);
     database.inject(mutation);
     database.create_dir()?;

@@ -37,7 +37,7 @@ impl LeaseChecker {
     }
 
     /// Processes a request when the first member applies it.
-    pub fn executed(&mut self, index: u64, request: &pb::InternalRaftRequest) -> Result<(), String> {
+    pub fn record_applied(&mut self, index: u64, request: &pb::InternalRaftRequest) -> Result<(), String> {
         let now_ms = self.now_ms;
         if let Some(grant) = &request.lease_grant {
             let guarantee = Guarantee { ttl_s: grant.ttl.max(2), granted_at: index, since_ms: now_ms };
@@ -63,7 +63,7 @@ impl LeaseChecker {
     }
 
     /// Records a successful keep-alive.
-    pub fn renewed(&mut self, id: i64) {
+    pub fn record_renewal(&mut self, id: i64) {
         self.renewed += 1;
         if let Some(guarantee) = self.guarantees.get_mut(&id) {
             guarantee.since_ms = self.now_ms;

@@ -9,7 +9,7 @@ use disk::MemDisk;
 use mvcc::HashKv;
 use prost::Message;
 use proto::{etcdserverpb as pb, raftpb};
-use raft::{ConfState, Entry, EntryKind, Index, Raft, Restored, Term};
+use raft::{ConfState, Entry, EntryKind, Index, Raft, RestoredState, Term};
 use replica::EntryOutcome;
 use store::Store;
 use wal::codec;
@@ -33,7 +33,7 @@ pub(crate) struct Ledger {
     /// Number of replies.
     pub answers: u64,
     /// Leader of each term.
-    led: BTreeMap<Term, u64>,
+    leader_by_term: BTreeMap<Term, u64>,
     /// Hashes of the key space found on members, by revision and compact revision.
     hashes: BTreeMap<(i64, i64), u32>,
     /// Lease guarantees.
@@ -59,7 +59,7 @@ impl Ledger {
             changes: Vec::new(),
             acknowledged: 0,
             answers: 0,
-            led: BTreeMap::new(),
+            leader_by_term: BTreeMap::new(),
             hashes: BTreeMap::new(),
             leases: LeaseChecker::default(),
             canceled: BTreeSet::new(),
@@ -70,12 +70,12 @@ impl Ledger {
     }
 
     /// Returns the number of committed entries.
-    pub fn committed(&self) -> u64 {
+    pub fn committed_count(&self) -> u64 {
         self.committed.len() as u64
     }
 
     /// Returns the expected state after all committed entries.
-    pub fn newest(&self) -> &Model {
+    pub fn latest_model(&self) -> &Model {
         &self.models[self.committed.len()]
     }
 
@@ -86,7 +86,7 @@ impl Ledger {
 
     /// Returns the number of terms that had a leader.
     pub fn leaders(&self) -> u64 {
-        self.led.len() as u64
+        self.leader_by_term.len() as u64
     }
 
     /// Returns the number of applied membership changes.
@@ -98,13 +98,13 @@ impl Ledger {
 
     /// Returns the newest term that had a leader.
     pub fn newest_term(&self) -> Term {
-        self.led.last_key_value().map_or(Term(0), |(term, _)| *term)
+        self.leader_by_term.last_key_value().map_or(Term(0), |(term, _)| *term)
     }
 
     /// Records a new leader. Checks that the term had no other leader, and that the log of the leader has all entries
     /// committed in earlier terms.
     pub fn leader_elected(&mut self, term: Term, member: u64, raft: &Raft) -> Result<(), String> {
-        if let Some(before) = self.led.insert(term, member) {
+        if let Some(before) = self.leader_by_term.insert(term, member) {
             return Err(format!("member {member} leads in term {term}, but so did member {before}"));
         }
         for (entry, known_in) in self.committed.iter().filter(|(entry, _)| entry.index >= raft.first_index())
@@ -125,7 +125,7 @@ impl Ledger {
                 return Err(format!("entry {at} was {before:?} before and is now {entry:?}"));
             }
             Some((_, known_in)) => *known_in = (*known_in).min(term),
-            None if at == known + 1 => self.learn(entry, term)?,
+            None if at == known + 1 => self.record_committed(entry, term)?,
             None => return Err(format!("entry {at} is applied directly after entry {known}")),
         }
         let effect = &self.effects[at - 1];
@@ -148,8 +148,8 @@ impl Ledger {
         Ok(())
     }
 
-    fn learn(&mut self, entry: &Entry, term: Term) -> Result<(), String> {
-        let mut model = self.newest().clone();
+    fn record_committed(&mut self, entry: &Entry, term: Term) -> Result<(), String> {
+        let mut model = self.latest_model().clone();
         let mut effect = Effect::default();
         if entry.changes_members() {
             let change = codec::decode_conf_change(entry.data.clone()).map_err(|error| error.to_string())?;
@@ -163,7 +163,7 @@ impl Ledger {
             }
             effect = model.apply(&request);
             if !effect.rejected {
-                self.leases.executed(entry.index.0, &request)?;
+                self.leases.record_applied(entry.index.0, &request)?;
             }
         }
         self.changes.extend(effect.changes.iter().cloned());
@@ -191,19 +191,19 @@ impl Ledger {
     }
 
     /// Checks the state of a single member after a start: its disk must hold all committed entries.
-    pub fn check_single_member_start(&self, restored: &Restored, store: &Store) -> Result<(), String> {
+    pub fn check_single_member_start(&self, restored: &RestoredState, store: &Store) -> Result<(), String> {
         let last = restored.entries.last().map_or(restored.snapshot_index.0, |entry| entry.index.0);
         if last < self.acknowledged {
             return Err(format!("entry {} was acknowledged, the log ends at {last}", self.acknowledged));
         }
-        if last < self.committed() {
-            return Err(format!("entry {} was applied, the log ends at {last}", self.committed()));
+        if last < self.committed_count() {
+            return Err(format!("entry {} was applied, the log ends at {last}", self.committed_count()));
         }
         self.check_start(restored, store)
     }
 
     /// Checks the state of a member after a start.
-    pub fn check_start(&self, restored: &Restored, store: &Store) -> Result<(), String> {
+    pub fn check_start(&self, restored: &RestoredState, store: &Store) -> Result<(), String> {
         let start = restored.snapshot_index.0;
         let last = restored.entries.last().map_or(start, |entry| entry.index.0);
         let consistent = store.consistent_index();
@@ -240,7 +240,7 @@ impl Ledger {
 
     /// Checks that the store equals the model after the first `index` entries, and that the database file is valid.
     pub fn check_state(&self, index: u64, store: &Store) -> Result<(), String> {
-        self.check_model(index, &Model::of(&store.reader())?)?;
+        self.check_model(index, &Model::from_store(&store.reader())?)?;
         match store.backend().check().as_slice() {
             [] => Ok(()),
             [first, ..] => Err(format!("the database is corrupt: {first}")),
@@ -250,7 +250,7 @@ impl Ledger {
     /// Checks the content of a store against the model after the first `index` entries.
     pub fn check_model(&self, index: u64, found: &Model) -> Result<(), String> {
         let model = self.models.get(index as usize).ok_or_else(|| {
-            format!("the store is at {index}, only {} entries are committed", self.committed())
+            format!("the store is at {index}, only {} entries are committed", self.committed_count())
         })?;
         if found != model {
             return Err(format!("after entry {index} the store is\n  {found:?}\nexpected\n  {model:?}"));
@@ -261,7 +261,7 @@ impl Ledger {
     /// Checks that a store that has applied all entries equals the reference store.
     pub fn check_equal(&mut self, store: &mut Store) -> Result<(), String> {
         self.update_reference()?;
-        self.check_state(self.committed(), store)?;
+        self.check_state(self.committed_count(), store)?;
         // A restart forgets the hash of a compaction. Finish compactions on both sides so that the same records remain.
         finish_compaction(store)?;
         finish_compaction(&mut self.reference)?;

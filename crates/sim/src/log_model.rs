@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use node::Persist;
-use raft::{Entry, HardState, Index, Message, MessageKind, Restored, Term};
+use raft::{Entry, HardState, Index, Message, MessageKind, RestoredState, Term};
 
 /// Content of a log.
 #[derive(Clone, Default, Debug)]
@@ -47,7 +47,7 @@ impl Log {
     }
 
     /// Returns whether a restart has found this log. Compares only entries that both have not compacted.
-    fn matches(&self, found: &Restored) -> bool {
+    fn matches(&self, found: &RestoredState) -> bool {
         let (ours, theirs) = (self.hard_state, found.hard_state);
         if (ours.term, ours.vote) != (theirs.term, theirs.vote) {
             return false;
@@ -78,7 +78,7 @@ impl LogModel {
     }
 
     /// Records that all writes up to `seq` were reported as persisted.
-    pub fn persisted(&mut self, seq: u64) {
+    pub fn record_persisted(&mut self, seq: u64) {
         while self.pending.front().is_some_and(|persist| persist.seq <= seq) {
             if let Some(persist) = self.pending.pop_front() {
                 write(&mut self.persisted, &persist, |_| false);
@@ -92,13 +92,13 @@ impl LogModel {
     }
 
     /// Returns whether the entry, or a snapshot that covers it, was reported as persisted.
-    pub fn holds(&self, index: Index, term: Term) -> bool {
+    pub fn is_persisted(&self, index: Index, term: Term) -> bool {
         self.persisted.start.0 > index || self.persisted.term(index) == Some(term)
     }
 
     /// Checks the state found by a restart: it must contain everything reported as persisted, and may contain any
     /// prefix of the pending writes.
-    pub fn check_start(&self, found: &Restored) -> Result<(), String> {
+    pub fn check_start(&self, found: &RestoredState) -> Result<(), String> {
         if !self.started || self.persisted.matches(found) {
             return Ok(());
         }
@@ -118,7 +118,7 @@ impl LogModel {
     }
 
     /// Resets the model to the state found by a restart.
-    pub fn reset(&mut self, found: &Restored) {
+    pub fn reset(&mut self, found: &RestoredState) {
         self.started = true;
         self.pending.clear();
         self.persisted = Log {

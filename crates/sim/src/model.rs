@@ -56,7 +56,7 @@ impl Model {
     }
 
     /// Reads the visible state of a store.
-    pub fn of(reader: &StoreReader) -> Result<Model, String> {
+    pub fn from_store(reader: &StoreReader) -> Result<Model, String> {
         let all = mvcc::RangeQuery::range(Bytes::from_static(&[0]), Bytes::from_static(&[0]));
         let found = reader.kv().range(&all).map_err(|error| format!("reading all keys: {error}"))?;
         let mut keys = BTreeMap::new();

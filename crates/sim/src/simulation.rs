@@ -117,7 +117,7 @@ impl Simulation {
     ///
     /// # Errors
     /// Returns the first violation found, with the timeline of the run.
-    pub fn every_crash(seed: u64, steps: u64) -> Result<Report, Failure> {
+    pub fn crash_at_every_op(seed: u64, steps: u64) -> Result<Report, Failure> {
         let short = Simulation { lifetimes: 2, steps, random_faults: false, ..Simulation::new(seed) };
         let whole = Simulation { lifetimes: 1, ..short.clone() }.execute()?;
         let mut sum = Report::default();
@@ -187,7 +187,7 @@ impl Run<'_> {
                 return Err(RunError { what, timeline });
             }
         }
-        self.report.entries = self.ledger.committed();
+        self.report.entries = self.ledger.committed_count();
         self.report.answers = self.ledger.answers;
         self.report.events = self.watchers.events;
         self.report.compacted = self.watchers.compacted;
@@ -240,7 +240,7 @@ impl Run<'_> {
         let weights = self.weights();
         for step in 0..steps {
             if step == arm_at
-                && let Err(reason) = self.arm(fault)
+                && let Err(reason) = self.arm_fault(fault)
             {
                 self.trace(|| reason);
             }
@@ -252,7 +252,7 @@ impl Run<'_> {
                 && matches!(fault, Some(Fault::FailedSync | Fault::DiskFull))
             {
                 self.trace(|| format!("--- ends by {fault:?}: {reason}"));
-                return self.end_by(fault, process);
+                return self.end_process(fault, process);
             }
             done?;
         }
@@ -263,7 +263,7 @@ impl Run<'_> {
             self.report.disk_ops += self.disk.ops();
             return Ok(());
         }
-        self.end_by(fault, process)
+        self.end_process(fault, process)
     }
 
     fn choose_fault(&mut self, last: bool) -> Option<Fault> {
@@ -313,7 +313,7 @@ impl Run<'_> {
         let possible: Vec<(Action, u64)> = Action::ALL
             .into_iter()
             .zip(weights)
-            .filter(|(step, _)| process.can(*step, &self.watchers, 0))
+            .filter(|(step, _)| process.can_run(*step, &self.watchers, 0))
             .map(|(step, weight)| (step, if step == Action::Tick { 1 } else { *weight }))
             .collect();
         let mut at = self.rng.below(possible.iter().map(|(_, weight)| weight).sum());
@@ -348,7 +348,8 @@ impl Run<'_> {
 
     fn propose(&mut self, process: &mut Process) {
         self.requests += 1;
-        let data = workload::request(&mut self.rng, self.requests, self.ledger.newest().revision, TTL_MAX_S);
+        let data =
+            workload::request(&mut self.rng, self.requests, self.ledger.latest_model().revision, TTL_MAX_S);
         let id = self.requests;
         self.trace(|| format!("client proposes {id}: {}", workload::describe(&data)));
         process.propose(id, data);
@@ -369,8 +370,11 @@ impl Run<'_> {
             Action::Call,
         ];
         for round in 0.. {
-            let possible: Vec<Action> =
-                quick.into_iter().chain(slow).filter(|step| process.can(*step, &self.watchers, 0)).collect();
+            let possible: Vec<Action> = quick
+                .into_iter()
+                .chain(slow)
+                .filter(|step| process.can_run(*step, &self.watchers, 0))
+                .collect();
             if possible.is_empty() || round > SETTLE_STEPS_MAX {
                 return Err(Halt::Violation("the member does not become idle or does not respond".into()));
             }
@@ -394,7 +398,7 @@ impl Run<'_> {
     }
 
     /// Injects the planned disk fault.
-    fn arm(&mut self, fault: Option<Fault>) -> Result<(), String> {
+    fn arm_fault(&mut self, fault: Option<Fault>) -> Result<(), String> {
         let line = match fault {
             Some(Fault::FailedSync) => faults::fail_next_sync(&self.disk, &mut self.rng),
             Some(Fault::DiskFull) => faults::fill(&self.disk, &mut self.rng),
@@ -405,7 +409,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    fn end_by(&mut self, fault: Option<Fault>, process: Process) -> Result<(), Halt> {
+    fn end_process(&mut self, fault: Option<Fault>, process: Process) -> Result<(), Halt> {
         self.disk.set_capacity(None);
         if matches!(fault, Some(Fault::Crash | Fault::FailedSync)) || self.plan.crash_at.is_some() {
             drop(process);

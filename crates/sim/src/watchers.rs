@@ -109,7 +109,8 @@ impl Watchers {
                     got.push(Change { revision: event.mod_revision, key: event.key.clone(), now });
                 }
                 let last = got.last().map_or(0, |change| change.revision);
-                let due: Vec<&Change> = watcher.due(ledger).take_while(|c| c.revision <= last).collect();
+                let due: Vec<&Change> =
+                    watcher.expected_changes(ledger).take_while(|c| c.revision <= last).collect();
                 if !got.iter().eq(due.iter().copied()) {
                     let next = watcher.next;
                     return Err(format!(
@@ -121,7 +122,7 @@ impl Watchers {
                 Ok(())
             }
             Kind::Compacted { compact_revision } => {
-                if watcher.next >= compact_revision || compact_revision > ledger.newest().compacted {
+                if watcher.next >= compact_revision || compact_revision > ledger.latest_model().compacted {
                     let next = watcher.next;
                     return Err(format!(
                         "watcher {at} at revision {next} was cancelled with compact revision {compact_revision}"
@@ -139,7 +140,7 @@ impl Watchers {
     /// Checks that every watcher has received all events.
     pub fn check_complete(&self, ledger: &Ledger) -> Result<(), String> {
         for (at, watcher) in self.all.iter().enumerate() {
-            if let Some(missing) = watcher.due(ledger).next() {
+            if let Some(missing) = watcher.expected_changes(ledger).next() {
                 return Err(format!("watcher {at} did not receive {missing:?}"));
             }
         }
@@ -148,7 +149,7 @@ impl Watchers {
 }
 
 impl Watcher {
-    fn due<'a>(&'a self, ledger: &'a Ledger) -> impl Iterator<Item = &'a Change> {
+    fn expected_changes<'a>(&'a self, ledger: &'a Ledger) -> impl Iterator<Item = &'a Change> {
         let wanted = |key: &Bytes| match &self.end[..] {
             [] => *key == self.key,
             [0] => *key >= self.key,

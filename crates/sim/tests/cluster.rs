@@ -6,7 +6,7 @@ use sim::{Cluster, Summary};
 
 /// Seeds that found a bug, each with a description. After changes to the simulator these seeds lead to other runs; the
 /// regression tests of the affected crates still cover the bugs.
-const FOUND: [u64; 3] = [
+const REGRESSION_SEEDS: [u64; 3] = [
     // Entries replaced by a leader's snapshot reappeared in the log. Regression test: `wal/tests/rules.rs`.
     1_753_870_004_296_714,
     // A .snap file was removed before the persisted commit index reached the next one.
@@ -16,7 +16,7 @@ const FOUND: [u64; 3] = [
     1_755_964_788_996_553,
 ];
 /// Additional seeds, starting from 0.
-const FIXED: u64 = 12;
+const SEED_COUNT: u64 = 12;
 
 fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
@@ -31,7 +31,7 @@ fn clusters_stay_consistent_under_faults() {
     let fresh = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_nanos() as u64 >> 10;
     let seconds = if number("BALSA_LONG").is_some() { 600 } else { 25 };
     let until = Instant::now() + Duration::from_secs(seconds);
-    let fixed: Vec<u64> = FOUND.into_iter().chain(0..FIXED).collect();
+    let fixed: Vec<u64> = REGRESSION_SEEDS.into_iter().chain(0..SEED_COUNT).collect();
     let mut sum = Summary::default();
     let mut runs = 0;
     for seed in fixed.iter().copied().chain(fresh..) {

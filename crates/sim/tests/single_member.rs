@@ -43,7 +43,7 @@ fn acknowledged_writes_survive_power_loss_at_every_disk_operation() {
     let mut sum = Report::default();
     let mut runs = 0;
     while runs == 0 || Instant::now() < until {
-        sum += Simulation::every_crash(1000 + runs, 60).unwrap_or_else(|failure| panic!("{failure}"));
+        sum += Simulation::crash_at_every_op(1000 + runs, 60).unwrap_or_else(|failure| panic!("{failure}"));
         runs += 1;
     }
     println!("{runs} short runs with a power loss at every disk operation: {sum:?}");

@@ -13,7 +13,7 @@ use proto::etcdserverpb as pb;
 
 use crate::permission::PermissionCheck;
 use crate::quota::{self, Quota};
-use crate::request::{Decoded, Kind, Request};
+use crate::request::{DecodedEntry, Kind, Request};
 use crate::{ApplyError, Entry, Outcome, Response, Store, nested};
 
 /// A request with the context of its execution.
@@ -32,14 +32,14 @@ impl Store {
     /// Every entry has the same result on all members, even if its data is malformed. Rejected requests also advance
     /// the consistent index. After a fatal error the process must stop.
     pub fn apply(&mut self, entry: Entry<'_>, needs_reply: impl FnOnce(u64) -> bool + Send) -> Outcome {
-        self.apply_decoded(entry, &Decoded::new(entry.data), needs_reply)
+        self.apply_decoded(entry, &DecodedEntry::new(entry.data), needs_reply)
     }
 
     /// Like [`Store::apply`], for an entry whose data the caller has decoded.
     pub fn apply_decoded(
         &mut self,
         entry: Entry<'_>,
-        decoded: &Decoded,
+        decoded: &DecodedEntry,
         needs_reply: impl FnOnce(u64) -> bool + Send,
     ) -> Outcome {
         let mut outcome = Outcome::new(0);

@@ -42,6 +42,6 @@ pub use nested::{DecodeTxnError, decode_txn};
 pub use options::{HashPassword, Options, TokenKind};
 pub use outcome::{ConfChangeOutcome, Entry, LeaseChange, MemberChange, Outcome, Response, TokenChange};
 pub use reader::{FinishedCompaction, StoreReader};
-pub use request::Decoded;
+pub use request::DecodedEntry;
 pub use store::Store;
 pub use version::Version;

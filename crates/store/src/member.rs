@@ -130,7 +130,7 @@ pub struct Members {
 impl Members {
     /// Returns whether a current or removed member has this id.
     #[must_use]
-    pub fn knows(&self, id: u64) -> bool {
+    pub fn is_known_id(&self, id: u64) -> bool {
         self.list.contains_key(&id) || self.removed.contains(&id)
     }
 

@@ -12,7 +12,7 @@ use prost::Message;
 use prost::encoding::{decode_key, decode_varint};
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request as Op;
-use proto::lenient::{self, Copied, InvalidUtf8, Malformed};
+use proto::lenient::{self, CopyingBuf, InvalidUtf8, Malformed};
 use thiserror::Error;
 
 /// Maximum number of levels in a client's txn, regardless of `--max-txn-ops`. A response with this many levels fits the
@@ -58,8 +58,8 @@ impl From<prost::DecodeError> for DecodeTxnError {
 /// # Errors
 /// Returns an error if the txn is malformed or has too many levels.
 pub fn decode_txn(data: &[u8]) -> Result<pb::TxnRequest, DecodeTxnError> {
-    pb::TxnRequest::decode(Copied(data)).or_else(|_| {
-        decode_levels(lenient::canonical::<pb::TxnRequest>(data, InvalidUtf8::Refuse)?, CLIENT_LEVELS_MAX)
+    pb::TxnRequest::decode(CopyingBuf(data)).or_else(|_| {
+        decode_levels(lenient::canonicalize::<pb::TxnRequest>(data, InvalidUtf8::Refuse)?, CLIENT_LEVELS_MAX)
     })
 }
 

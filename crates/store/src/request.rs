@@ -13,30 +13,30 @@ use crate::record::parse_hex_id;
 use crate::{Member, Members, Version, check};
 
 /// The decoded data of a normal entry, for [`Store::apply_decoded`](crate::Store::apply_decoded).
-pub struct Decoded(
+pub struct DecodedEntry(
     /// `None` if the data is empty or needs [`Request::decode_leniently`], which must run on a large stack.
     pub(crate) Option<Request>,
 );
 
-impl Decoded {
+impl DecodedEntry {
     /// Decodes the data of an entry. Malformed data is reported when the entry is applied.
     #[must_use]
-    pub fn new(data: &Bytes) -> Decoded {
-        Decoded(Request::decode(data))
+    pub fn new(data: &Bytes) -> DecodedEntry {
+        DecodedEntry(Request::decode(data))
     }
 
     /// Returns whether the entry can be applied within a few microseconds without reading from disk: it changes a single
     /// key or lease and reads no record. Returns false for malformed entries.
     #[must_use]
-    pub fn is_brief(&self) -> bool {
-        self.0.as_ref().is_some_and(Request::is_brief)
+    pub fn is_cheap_to_apply(&self) -> bool {
+        self.0.as_ref().is_some_and(Request::is_cheap_to_apply)
     }
 }
 
 /// Omits the request, which may contain a password.
-impl std::fmt::Debug for Decoded {
+impl std::fmt::Debug for DecodedEntry {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_tuple("Decoded").finish_non_exhaustive()
+        f.debug_tuple("DecodedEntry").finish_non_exhaustive()
     }
 }
 
@@ -107,7 +107,7 @@ impl Request {
         {
             return Ok(request);
         }
-        let canonical = lenient::canonical::<pb::InternalRaftRequest>(data, InvalidUtf8::Replace)
+        let canonical = lenient::canonicalize::<pb::InternalRaftRequest>(data, InvalidUtf8::Replace)
             .map_err(|error| format!("failed to decode entry: {error}"))?;
         let request = pb::InternalRaftRequest::decode(canonical.clone())
             .or_else(|_| nested::decode_internal(canonical))
@@ -116,7 +116,7 @@ impl Request {
     }
 
     /// Returns whether the request changes a single key or lease without reading a record.
-    fn is_brief(&self) -> bool {
+    fn is_cheap_to_apply(&self) -> bool {
         match &self.kind {
             Kind::Put(put) => !(put.prev_kv || put.ignore_value || put.ignore_lease),
             Kind::DeleteRange(delete) => delete.range_end.is_empty() && !delete.prev_kv,
@@ -192,7 +192,7 @@ impl Kind {
             Kind::DowngradeInfoSet(r) if r.enabled && Version::parse(&r.ver).is_none() => {
                 Err(format!("target version {:?} is invalid", r.ver))
             }
-            Kind::MemberAttrSet(r) if r.member_attributes.is_none() || !members.knows(r.member_id) => {
+            Kind::MemberAttrSet(r) if r.member_attributes.is_none() || !members.is_known_id(r.member_id) => {
                 Err(format!("member {:x} is unknown or its attributes are missing", r.member_id))
             }
             Kind::Txn(r) => check::check_kept_values(r, None).map(drop).map_err(|error| error.to_string()),
@@ -276,7 +276,8 @@ mod tests {
 
     #[test]
     fn single_key_changes_without_reads_are_brief() {
-        let brief = |r: pb::InternalRaftRequest| Decoded::new(&r.encode_to_vec().into()).is_brief();
+        let brief =
+            |r: pb::InternalRaftRequest| DecodedEntry::new(&r.encode_to_vec().into()).is_cheap_to_apply();
         let put = |put| brief(pb::InternalRaftRequest { put: Some(put), ..internal(7) });
         assert!(put(pb::PutRequest { key: "a".into(), lease: 3, ..Default::default() }));
         assert!(!put(pb::PutRequest { prev_kv: true, ..Default::default() }));
@@ -288,7 +289,7 @@ mod tests {
         assert!(!delete(pb::DeleteRangeRequest { prev_kv: true, ..Default::default() }));
         let txn = Some(pb::TxnRequest::default());
         assert!(!brief(pb::InternalRaftRequest { txn, ..internal(7) }));
-        assert!(!Decoded::new(&Bytes::from_static(b"\xff")).is_brief());
+        assert!(!DecodedEntry::new(&Bytes::from_static(b"\xff")).is_cheap_to_apply());
     }
 
     #[test]

@@ -36,7 +36,7 @@ pub struct Store {
     /// Whether the members come from a v2 store, so that replayed entries must update them.
     pub(crate) is_seeded: bool,
     #[cfg(feature = "mutations")]
-    index_apart: bool,
+    seals_without_index: bool,
 }
 
 /// Index and term of an entry.
@@ -62,7 +62,7 @@ impl Store {
         let members = Arc::new(membership::load(&backend)?);
         check_cluster_version(members.cluster_version, options.emulated_version)?;
         let position = load_position(&backend)?;
-        let compaction_done = if kv.compacting() { -1 } else { kv.compact_revision() };
+        let compaction_done = if kv.is_compacting() { -1 } else { kv.compact_revision() };
         let shared = Arc::new(Shared {
             options: options.clone(),
             applied_index: AtomicU64::new(position.index),
@@ -88,7 +88,7 @@ impl Store {
             conf_state: None,
             is_seeded: false,
             #[cfg(feature = "mutations")]
-            index_apart: false,
+            seals_without_index: false,
         })
     }
 
@@ -96,7 +96,7 @@ impl Store {
     #[doc(hidden)]
     #[cfg(feature = "mutations")]
     pub fn seal_without_index(&mut self) {
-        self.index_apart = true;
+        self.seals_without_index = true;
     }
 
     /// Replaces the state with a snapshot from the leader. `backend` contains the state at the entry `index`. Existing
@@ -180,7 +180,7 @@ impl Store {
     /// the previous commit is still running.
     pub fn seal(&mut self) -> bool {
         #[cfg(feature = "mutations")]
-        if self.index_apart {
+        if self.seals_without_index {
             return self.backend.seal();
         }
         self.write_position();
@@ -202,7 +202,7 @@ impl Store {
     /// Returns whether [`Self::maintain`] has work to do.
     #[must_use]
     pub fn needs_maintenance(&self) -> bool {
-        self.kv.compacting()
+        self.kv.is_compacting()
     }
 
     /// Processes at most `budget` records of a compaction (up to 1000). Returns whether there is more to do.
@@ -212,7 +212,7 @@ impl Store {
             self.shared.compactions.lock().add(FinishedCompaction { revision, deleted, hash });
             self.shared.compaction_done.store(revision, Ordering::Release);
         }
-        Ok(self.kv.compacting())
+        Ok(self.kv.is_compacting())
     }
 
     /// Starts a defragmentation. Each of the following commits moves a few pages.
@@ -223,7 +223,7 @@ impl Store {
     /// Returns whether a defragmentation is running.
     #[must_use]
     pub fn is_defragmenting(&self) -> bool {
-        self.backend.defragmenting()
+        self.backend.is_defragmenting()
     }
 
     /// Returns the membership as v2 store for a `.snap` file.

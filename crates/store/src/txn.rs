@@ -26,7 +26,7 @@ impl Store {
         let compact_revision = self.kv.compact_revision();
         let mut write = self.begin();
         let mut path = Vec::new();
-        decide(&write, r, &mut path)?;
+        evaluate_compares(&write, r, &mut path)?;
         check(&write, r, &mut path.iter(), compact_revision)?;
         let mut budget = ResponseBudget::new(needs_reply);
         let mut response = execute(&mut write, r, &mut path.iter(), &mut budget)?;
@@ -93,7 +93,7 @@ fn read_at(
             return Ok(pb::TxnResponse::default());
         }
         let found = view.range(&compare_query(compare)).map_err(kv_error)?;
-        if !holds(compare, found.kvs)? {
+        if !compare_holds(compare, found.kvs)? {
             succeeded = false;
             break;
         }
@@ -166,14 +166,18 @@ fn branch(r: &pb::TxnRequest, succeeded: bool) -> &[pb::RequestOp] {
 
 /// Evaluates the compares of the txn and of all nested txns that will be executed, against the state before the txn.
 /// Appends the results to `path` in depth-first order.
-fn decide(write: &StoreWrite<'_>, r: &pb::TxnRequest, path: &mut Vec<bool>) -> Result<(), ApplyError> {
+fn evaluate_compares(
+    write: &StoreWrite<'_>,
+    r: &pb::TxnRequest,
+    path: &mut Vec<bool>,
+) -> Result<(), ApplyError> {
     let mut succeeded = true;
     for compare in &r.compare {
         let records = match &compare.range_end[..] {
             b"" => write.txn.get(&compare.key).map(|record| record.into_iter().collect()),
             _ => write.txn.range(&compare_query(compare)).map(|result| result.kvs),
         };
-        if !holds(compare, records.map_err(kv_error)?)? {
+        if !compare_holds(compare, records.map_err(kv_error)?)? {
             succeeded = false;
             break;
         }
@@ -181,7 +185,7 @@ fn decide(write: &StoreWrite<'_>, r: &pb::TxnRequest, path: &mut Vec<bool>) -> R
     path.push(succeeded);
     for op in branch(r, succeeded) {
         if let Some(Op::RequestTxn(nested)) = &op.request {
-            decide(write, nested, path)?;
+            evaluate_compares(write, nested, path)?;
         }
     }
     Ok(())
@@ -251,20 +255,20 @@ fn next_branch<'p>(path: &mut impl Iterator<Item = &'p bool>) -> bool {
 }
 
 /// Returns whether a compare holds for all its records. Without records, it is evaluated for a missing key.
-fn holds(compare: &pb::Compare, records: Vec<Bytes>) -> Result<bool, ApplyError> {
+fn compare_holds(compare: &pb::Compare, records: Vec<Bytes>) -> Result<bool, ApplyError> {
     if records.is_empty() {
         let of_value = compare.target == i32::from(CompareTarget::Value);
-        return Ok(!of_value && holds_for(compare, &KeyValue::default()));
+        return Ok(!of_value && compare_holds_for(compare, &KeyValue::default()));
     }
     for record in &records {
-        if !holds_for(compare, &decode(record)?) {
+        if !compare_holds_for(compare, &decode(record)?) {
             return Ok(false);
         }
     }
     Ok(true)
 }
 
-fn holds_for(compare: &pb::Compare, kv: &KeyValue) -> bool {
+fn compare_holds_for(compare: &pb::Compare, kv: &KeyValue) -> bool {
     use TargetUnion::{CreateRevision, Lease, ModRevision, Value, Version};
     // If the value is for another target, the record is compared with zero or an empty value.
     let with = compare.target_union.as_ref();
@@ -338,7 +342,7 @@ mod tests {
                     write.finish();
                     let revision = kv.current_revision();
                     kv.compact(&mut backend, revision).unwrap();
-                    while kv.compacting() {
+                    while kv.is_compacting() {
                         kv.compact_step(&mut backend, 1000).unwrap();
                     }
                     backend.commit().unwrap();

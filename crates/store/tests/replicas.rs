@@ -211,7 +211,8 @@ fn mutated_log(random: &mut Rng, len: u64) -> Vec<LogEntry> {
             LogEntry::Conf(change) => change.encode_to_vec().into(),
         };
         let count = random.u64(..4);
-        let data = mutate::mutated(&mut || random.u64(..), &encoded, count, mutate::Change::Encoding).into();
+        let data =
+            mutate::mutate_message(&mut || random.u64(..), &encoded, count, mutate::Change::Encoding).into();
         log.push(match proto::lenient::decode(Bytes::clone(&data)) {
             Ok(change) if random.u64(..20) == 0 => LogEntry::Conf(change),
             _ => LogEntry::Normal(data),

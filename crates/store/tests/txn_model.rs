@@ -68,7 +68,10 @@ impl Model {
         Ok(response)
     }
 
-    fn taken<'r>(r: &'r pb::TxnRequest, before: &BTreeMap<Vec<u8>, KeyValue>) -> (bool, &'r [pb::RequestOp]) {
+    fn choose_branch<'r>(
+        r: &'r pb::TxnRequest,
+        before: &BTreeMap<Vec<u8>, KeyValue>,
+    ) -> (bool, &'r [pb::RequestOp]) {
         let all = r.compare.iter().all(|c| {
             let mut met = before.values().filter(|kv| within(&kv.key, &c.key, &c.range_end)).peekable();
             if met.peek().is_none() {
@@ -85,7 +88,7 @@ impl Model {
         before: &BTreeMap<Vec<u8>, KeyValue>,
         leases: &[i64],
     ) -> Result<(), ApplyError> {
-        for op in Self::taken(r, before).1 {
+        for op in Self::choose_branch(r, before).1 {
             match op.request.as_ref().unwrap() {
                 Op::RequestRange(r) if r.revision > self.current() => return Err(ApplyError::FutureRevision),
                 Op::RequestRange(r) if r.revision != 0 && r.revision < self.compacted => {
@@ -112,7 +115,7 @@ impl Model {
         before: &BTreeMap<Vec<u8>, KeyValue>,
         run: &mut Run,
     ) -> pb::TxnResponse {
-        let (succeeded, ops) = Self::taken(r, before);
+        let (succeeded, ops) = Self::choose_branch(r, before);
         let answers = ops.iter().map(|op| match op.request.as_ref().unwrap() {
             Op::RequestRange(r) => Answer::ResponseRange(self.range(r, run)),
             Op::RequestPut(r) => Answer::ResponsePut(put(r, run)),

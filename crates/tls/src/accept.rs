@@ -17,8 +17,8 @@ use tokio_rustls::StartHandshake;
 
 use crate::allow::AllowList;
 use crate::certificate::{Names, hex, parse};
-use crate::files::Watched;
-use crate::revocation::Revoked;
+use crate::files::Reloadable;
+use crate::revocation::RevokedSerials;
 use crate::text::{error_text, tls_text, without_pin};
 use crate::trust::{Trust, Usage};
 use crate::verify::Verifier;
@@ -100,8 +100,8 @@ pub struct Acceptor {
     /// `provider` without the slow P-384 group. Used whenever the client supports one of the remaining groups.
     preferred_provider: Arc<CryptoProvider>,
     versions: &'static [&'static SupportedProtocolVersion],
-    credentials: Arc<Watched<Arc<Credentials>>>,
-    revoked: Arc<Watched<Arc<Revoked>>>,
+    credentials: Arc<Reloadable<Arc<Credentials>>>,
+    revoked: Arc<Reloadable<Arc<RevokedSerials>>>,
 }
 
 /// Key pair and trusted CAs of an acceptor, reloaded when their files change.
@@ -152,8 +152,10 @@ impl Acceptor {
             preferred_provider: Protocols::without_p384(&provider),
             provider,
             versions: protocols.versions()?,
-            credentials: Watched::new([&files.cert_file, &files.key_file, &files.trusted_ca_file], load),
-            revoked: Watched::new([&files.crl_file], move || Revoked::read(&crl_file).map(Arc::new)),
+            credentials: Reloadable::new([&files.cert_file, &files.key_file, &files.trusted_ca_file], load),
+            revoked: Reloadable::new([&files.crl_file], move || {
+                RevokedSerials::read(&crl_file).map(Arc::new)
+            }),
         };
         acceptor.credentials.get()?;
         let (cert, key) = (&files.client_cert_file, &files.client_key_file);
@@ -259,7 +261,7 @@ impl Acceptor {
     ) -> Result<Option<ClientCertificate>, String> {
         let Some(leaf) = chain.first() else { return Ok(None) };
         let parsed = parse(leaf).map_err(|error| error.to_string())?;
-        let names = Names::of(&parsed);
+        let names = Names::from_certificate(&parsed);
         rejected.set_names(&names);
         if self.role == Role::Peer
             && !self.files.skip_client_san_verification

@@ -39,7 +39,7 @@ async fn resolves_to(dns_names: &[String], remote: IpAddr) -> Result<bool, Strin
     let mut builder = TokioResolver::builder_tokio().map_err(|error| error.to_string())?;
     builder.options_mut().ip_strategy = LookupIpStrategy::Ipv4AndIpv6;
     let resolver = builder.build().map_err(|error| error.to_string())?;
-    let (hosts, mut failure) = reverse(&resolver, remote).await;
+    let (hosts, mut failure) = reverse_lookup(&resolver, remote).await;
     if hosts.iter().any(|host| dns_names.iter().any(|pattern| is_host(pattern, host))) {
         return Ok(true);
     }
@@ -54,7 +54,7 @@ async fn resolves_to(dns_names: &[String], remote: IpAddr) -> Result<bool, Strin
 }
 
 /// Returns the host names of an address, and the error if the lookup failed.
-async fn reverse(resolver: &TokioResolver, remote: IpAddr) -> (Vec<String>, Option<String>) {
+async fn reverse_lookup(resolver: &TokioResolver, remote: IpAddr) -> (Vec<String>, Option<String>) {
     let local = hosts_file_names(&std::fs::read_to_string("/etc/hosts").unwrap_or_default(), remote);
     if !local.is_empty() {
         return (local, None);

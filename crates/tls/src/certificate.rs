@@ -43,7 +43,7 @@ pub(crate) struct Names {
 }
 
 impl Names {
-    pub(crate) fn of(certificate: &X509Certificate<'_>) -> Names {
+    pub(crate) fn from_certificate(certificate: &X509Certificate<'_>) -> Names {
         let common_name = certificate.subject().iter_common_name().last();
         let common_name = common_name.and_then(|name| name.as_str().ok()).unwrap_or_default().to_owned();
         let mut names = Names { common_name, ..Names::default() };

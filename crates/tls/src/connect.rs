@@ -12,7 +12,7 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::allow::AllowList;
-use crate::files::Watched;
+use crate::files::Reloadable;
 use crate::text::{error_text, tls_text};
 use crate::trust::Trust;
 use crate::verify::{AnyServer, Verifier};
@@ -27,7 +27,7 @@ pub struct Connector {
     provider: Arc<CryptoProvider>,
     versions: &'static [&'static SupportedProtocolVersion],
     alpn: Vec<Vec<u8>>,
-    identity: Arc<Watched<Arc<Identity>>>,
+    identity: Arc<Reloadable<Arc<Identity>>>,
 }
 
 /// Settings that were loaded from the files of a connector.
@@ -70,7 +70,7 @@ impl Connector {
             provider,
             versions: protocols.versions()?,
             alpn: alpn.iter().map(|name| name.as_bytes().to_vec()).collect(),
-            identity: Watched::new([&files.cert_file, &files.key_file, &files.ca_file], identity),
+            identity: Reloadable::new([&files.cert_file, &files.key_file, &files.ca_file], identity),
         };
         connector.identity.get()?;
         Ok(connector)
@@ -95,7 +95,7 @@ impl Connector {
         let config =
             self.config(&identity, verifier.clone()).map_err(|error| Error::new(tls_text(&error)))?;
         let connector = tokio_rustls::TlsConnector::from(Arc::new(config));
-        let stream = connector.connect(indicated_name(host), socket).await;
+        let stream = connector.connect(sni_name(host), socket).await;
         stream.map_err(|error| match verifier.and_then(|verifier| verifier.take_refusal()) {
             Some((text, _)) => Error::new(text),
             None => Error::new(error_text(&error)),
@@ -127,7 +127,7 @@ impl Connector {
 
 /// Returns the server name for SNI. rustls does not send IP addresses, so an address replaces names that are not DNS
 /// names, such as the path of a socket. The verifier does not use this name.
-fn indicated_name(host: &str) -> ServerName<'static> {
+fn sni_name(host: &str) -> ServerName<'static> {
     let host = host.trim_start_matches('[').trim_end_matches([']', '.']);
     ServerName::try_from(host.to_owned())
         .unwrap_or(ServerName::IpAddress(std::net::IpAddr::from([0, 0, 0, 0]).into()))

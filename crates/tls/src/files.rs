@@ -134,7 +134,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(10);
 type Load<T> = Box<dyn Fn() -> Result<T, Error> + Send + Sync>;
 
 /// A value that is loaded from files, and loaded again when one of them changes.
-pub(crate) struct Watched<T> {
+pub(crate) struct Reloadable<T> {
     paths: Vec<String>,
     load: Load<T>,
     loaded: Mutex<Option<Loaded<T>>>,
@@ -162,15 +162,20 @@ impl<T> Loaded<T> {
     }
 }
 
-impl<T: Clone + Send + 'static> Watched<T> {
+impl<T: Clone + Send + 'static> Reloadable<T> {
     /// Creates a value that is loaded by `load`. Ignores empty paths and PKCS #11 URIs. Does not read the files yet.
     pub(crate) fn new<'a>(
         paths: impl IntoIterator<Item = &'a String>,
         load: impl Fn() -> Result<T, Error> + Send + Sync + 'static,
-    ) -> Arc<Watched<T>> {
+    ) -> Arc<Reloadable<T>> {
         let is_file = |path: &&String| !path.is_empty() && !path.starts_with(pem::PKCS11);
         let paths = paths.into_iter().filter(is_file).cloned().collect();
-        Arc::new(Watched { paths, load: Box::new(load), loaded: Mutex::default(), reading: Arc::default() })
+        Arc::new(Reloadable {
+            paths,
+            load: Box::new(load),
+            loaded: Mutex::default(),
+            reading: Arc::default(),
+        })
     }
 
     /// Returns the same value as [`get`](Self::get), without blocking the runtime.
@@ -232,7 +237,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("file").display().to_string();
         let file = path.clone();
-        let watched = Watched::new([&path], move || match read(&file)?.as_slice() {
+        let watched = Reloadable::new([&path], move || match read(&file)?.as_slice() {
             b"second" => {
                 std::fs::write(&file, "").unwrap();
                 Err(Error::new("truncated"))
@@ -261,7 +266,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("file").display().to_string();
         let file = path.clone();
-        let watched = Watched::new([&path], move || match read(&file)?.as_slice() {
+        let watched = Reloadable::new([&path], move || match read(&file)?.as_slice() {
             b"invalid" => Err(Error::new("invalid")),
             valid => Ok(valid.to_vec()),
         });
@@ -282,7 +287,7 @@ mod tests {
     async fn slow_file_system_blocks_one_thread_but_not_the_runtime() {
         let (sender, values) = std::sync::mpsc::channel();
         let values = Mutex::new(values);
-        let watched = Watched::new([], move || {
+        let watched = Reloadable::new([], move || {
             let value = values.lock().recv_timeout(Duration::from_secs(10));
             value.map_err(|error| Error::new(error.to_string()))
         });

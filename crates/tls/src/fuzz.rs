@@ -4,7 +4,7 @@ use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::pki_types::{CertificateDer, UnixTime};
 
 use crate::allow::AllowList;
-use crate::revocation::Revoked;
+use crate::revocation::RevokedSerials;
 use crate::trust::{Trust, Usage};
 
 /// Verifies a chain of DER certificates, leaf first, both as a client's and as that of the server `host`.
@@ -19,5 +19,5 @@ pub fn check_chain(ca_file: &str, chain: &[&[u8]], host: &str) {
 
 /// Returns whether the bytes are a valid revocation list in DER or PEM.
 pub fn is_revocation_list(file: &[u8]) -> bool {
-    Revoked::parse(file).is_ok()
+    RevokedSerials::parse(file).is_ok()
 }

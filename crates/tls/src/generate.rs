@@ -18,11 +18,11 @@ use crate::{Error, Files, expiry};
 
 /// A self-signed certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Generated {
+pub struct SelfSignedCert {
     /// Paths of `cert.pem` and `key.pem`, for listeners and for outgoing connections. Other fields are not set.
     pub files: Files,
     /// Expiry of the certificate if it was created now; `None` if it already existed.
-    pub created_until: Option<SystemTime>,
+    pub new_cert_expiry: Option<SystemTime>,
 }
 
 /// Returns the certificate in `dir`. Creates a new one if there is none, if it has expired, or if its key does not
@@ -33,7 +33,7 @@ pub struct Generated {
 ///
 /// # Errors
 /// `years` is 0, or the files cannot be written.
-pub fn generate_self_signed(dir: &Path, hosts: &[String], years: u32) -> Result<Generated, Error> {
+pub fn generate_self_signed(dir: &Path, hosts: &[String], years: u32) -> Result<SelfSignedCert, Error> {
     if years == 0 {
         return Err(Error::new("selfSignedCertValidity is invalid,it should be greater than 0"));
     }
@@ -51,13 +51,13 @@ pub fn generate_self_signed(dir: &Path, hosts: &[String], years: u32) -> Result<
     let is_valid = expiry::first_expiry(&files.cert_file).is_some_and(|end| end > SystemTime::now());
     // A previous renewal may have failed after it had written the certificate, and left the old key.
     if is_valid && crate::pem::key_pair(&files.cert_file, &files.key_file).is_ok() {
-        return Ok(Generated { files, created_until: None });
+        return Ok(SelfSignedCert { files, new_cert_expiry: None });
     }
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(io)?;
     let (certificate, key, end) = self_signed(hosts, years)?;
     write(&files.cert_file, 0o666, &pem::Pem::new("CERTIFICATE", certificate))?;
     write(&files.key_file, 0o600, &pem::Pem::new("EC PRIVATE KEY", key))?;
-    Ok(Generated { files, created_until: Some(end) })
+    Ok(SelfSignedCert { files, new_cert_expiry: Some(end) })
 }
 
 /// Returns certificate and key in DER, and the expiry.
@@ -99,7 +99,7 @@ mod tests {
     use super::*;
     use crate::{Acceptor, Protocols, Role};
 
-    fn generate(dir: &Path, years: u32) -> Result<Generated, Error> {
+    fn generate(dir: &Path, years: u32) -> Result<SelfSignedCert, Error> {
         generate_self_signed(dir, &["127.0.0.1".into(), "localhost".into(), String::new()], years)
     }
 
@@ -108,15 +108,18 @@ mod tests {
         let temp_dir = tempfile::tempdir().unwrap();
         let dir = temp_dir.path().join("fixtures/client");
         let generated = generate(&dir, 1).unwrap();
-        assert!(generated.created_until.is_some());
+        assert!(generated.new_cert_expiry.is_some());
         assert!(Acceptor::new(&generated.files, &Protocols::default(), Role::Client).is_ok());
         let text = std::fs::read_to_string(&generated.files.key_file).unwrap();
         assert!(text.starts_with("-----BEGIN EC PRIVATE KEY-----\n"));
-        assert_eq!(generate(&dir, 1).unwrap(), Generated { created_until: None, ..generated.clone() });
+        assert_eq!(generate(&dir, 1).unwrap(), SelfSignedCert { new_cert_expiry: None, ..generated.clone() });
         std::fs::remove_file(&generated.files.key_file).unwrap();
-        assert!(generate(&dir, 1).unwrap().created_until.is_some());
+        assert!(generate(&dir, 1).unwrap().new_cert_expiry.is_some());
         std::fs::write(&generated.files.key_file, text).unwrap();
-        assert!(generate(&dir, 1).unwrap().created_until.is_some(), "the key belongs to another certificate");
+        assert!(
+            generate(&dir, 1).unwrap().new_cert_expiry.is_some(),
+            "the key belongs to another certificate"
+        );
     }
 
     #[test]
@@ -129,7 +132,7 @@ mod tests {
         let expired = params.self_signed(&key).unwrap();
         std::fs::write(&generated.files.cert_file, expired.pem()).unwrap();
         std::fs::write(&generated.files.key_file, key.serialize_pem()).unwrap();
-        assert!(generate(temp_dir.path(), 1).unwrap().created_until.is_some());
+        assert!(generate(temp_dir.path(), 1).unwrap().new_cert_expiry.is_some());
     }
 
     #[test]

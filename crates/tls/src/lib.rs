@@ -29,7 +29,7 @@ pub use accept::{Acceptor, ClientCertificate, Rejected, Role, ServerStream};
 pub use connect::{ClientStream, Connector};
 pub use expiry::{Expiry, certificates};
 pub use files::{ClientFiles, Files};
-pub use generate::{Generated, generate_self_signed};
+pub use generate::{SelfSignedCert, generate_self_signed};
 pub use suites::Protocols;
 pub use text::{error_text, without_pin};
 

@@ -35,8 +35,8 @@ pub(crate) fn key_pair(cert_file: &str, key_file: &str) -> Result<Arc<CertifiedK
         return Ok(Arc::new(CertifiedKey::new(chain, key)));
     }
     let (cert_pem, key_pem) = (files::read(cert_file)?, files::read(key_file)?);
-    let chain = chain(&good_blocks(&cert_pem))?;
-    let key = private_key(good_blocks(&key_pem), &chain[0], key_file)?;
+    let chain = chain(&valid_blocks(&cert_pem))?;
+    let key = private_key(valid_blocks(&key_pem), &chain[0], key_file)?;
     Ok(Arc::new(CertifiedKey::new(chain, key)))
 }
 
@@ -44,7 +44,7 @@ pub(crate) fn key_pair(cert_file: &str, key_file: &str) -> Result<Arc<CertifiedK
 pub(crate) fn authorities(path: &str) -> Result<Vec<CertificateDer<'static>>, Error> {
     let file = files::read(path)?;
     let certificates: Vec<_> =
-        good_blocks(&file).into_iter().map(|block| CertificateDer::from(block.into_contents())).collect();
+        valid_blocks(&file).into_iter().map(|block| CertificateDer::from(block.into_contents())).collect();
     if certificates.is_empty() && blocks(&file).next().is_some() {
         return Err(Error::new(format!("x509: every PEM block in {path} is damaged; replace the CA file")));
     }
@@ -56,7 +56,7 @@ pub(crate) fn authorities(path: &str) -> Result<Vec<CertificateDer<'static>>, Er
 
 /// Reads the certificates of a file and skips its other blocks.
 pub(crate) fn certificates(path: &str) -> Result<Vec<CertificateDer<'static>>, Error> {
-    chain(&good_blocks(&files::read(path)?))
+    chain(&valid_blocks(&files::read(path)?))
 }
 
 /// Returns the PEM blocks of a file, with `None` for each damaged or truncated one. Skips text between blocks.
@@ -76,7 +76,7 @@ pub(crate) fn blocks(file: &[u8]) -> impl Iterator<Item = Option<pem::Pem>> {
     })
 }
 
-fn good_blocks(file: &[u8]) -> Vec<pem::Pem> {
+fn valid_blocks(file: &[u8]) -> Vec<pem::Pem> {
     blocks(file).flatten().collect()
 }
 

@@ -202,7 +202,7 @@ impl Token {
         }
         self.sessions.lock().clear();
         let (session, key) = self.open()?;
-        let signature = session.sign(mechanism, key, data).map_err(|error| self.failed(&error))?;
+        let signature = session.sign(mechanism, key, data).map_err(|error| self.module_error(&error))?;
         self.sessions.lock().push((session, key));
         Ok(signature)
     }
@@ -210,17 +210,17 @@ impl Token {
     fn open(&self) -> Result<(Session, ObjectHandle), Error> {
         match self.module.initialize(CInitializeArgs::new(CInitializeFlags::OS_LOCKING_OK)) {
             Ok(()) | Err(Failed(RvError::CryptokiAlreadyInitialized, _)) => {}
-            Err(error) => return Err(self.failed(&error)),
+            Err(error) => return Err(self.module_error(&error)),
         }
         let (slot, serial) = self.slot()?;
-        let session = self.module.open_ro_session(slot).map_err(|error| self.failed(&error))?;
+        let session = self.module.open_ro_session(slot).map_err(|error| self.module_error(&error))?;
         if let Some(pin) = self.uri.pin()? {
             self.log_in(&session, (serial, pin))?;
         }
         let mut wanted = vec![Attribute::Class(ObjectClass::PRIVATE_KEY)];
         wanted.extend(self.uri.object.as_ref().map(|label| Attribute::Label(label.as_bytes().to_vec())));
         wanted.extend(self.uri.id.clone().map(Attribute::Id));
-        let found = session.find_objects(&wanted).map_err(|error| self.failed(&error))?;
+        let found = session.find_objects(&wanted).map_err(|error| self.module_error(&error))?;
         let advice = match found.as_slice() {
             [key] => return Ok((session, *key)),
             [] if self.uri.pin.is_none() => {
@@ -236,10 +236,11 @@ impl Token {
 
     /// Returns the slot of the token, and the token's serial number.
     fn slot(&self) -> Result<(Slot, String), Error> {
-        let slots = self.module.get_slots_with_initialized_token().map_err(|error| self.failed(&error))?;
+        let slots =
+            self.module.get_slots_with_initialized_token().map_err(|error| self.module_error(&error))?;
         let mut others = Vec::new();
         for slot in slots {
-            let token = self.module.get_token_info(slot).map_err(|error| self.failed(&error))?;
+            let token = self.module.get_token_info(slot).map_err(|error| self.module_error(&error))?;
             let is_wanted =
                 |wanted: &Option<String>, own: &str| wanted.as_ref().is_none_or(|name| name == own);
             if is_wanted(&self.uri.token, token.label()) && is_wanted(&self.uri.serial, token.serial_number())
@@ -268,11 +269,11 @@ impl Token {
                 REFUSED.lock().push(own);
                 Err(refused())
             }
-            Err(error) => Err(self.failed(&error)),
+            Err(error) => Err(self.module_error(&error)),
         }
     }
 
-    fn failed(&self, error: &cryptoki::error::Error) -> Error {
+    fn module_error(&self, error: &cryptoki::error::Error) -> Error {
         Error::new(format!("{}: the PKCS #11 module {} failed: {error}", self.uri, self.uri.module))
     }
 }
@@ -327,7 +328,7 @@ impl TokenSigner {
                 self.token.sign(&Mechanism::Ecdsa, hash).map(|numbers| ecdsa_der(&numbers))
             }
             RSA_PSS_SHA256 | RSA_PSS_SHA384 | RSA_PSS_SHA512 => {
-                let s_len = hash.len().try_into().map_err(|error| self.token.failed(&error))?;
+                let s_len = hash.len().try_into().map_err(|error| self.token.module_error(&error))?;
                 self.token.sign(&Mechanism::RsaPkcsPss(PkcsPssParams { hash_alg, mgf, s_len }), hash)
             }
             _ => {

@@ -10,18 +10,18 @@ use crate::{Error, files, pem};
 
 /// Serial numbers of revoked certificates.
 #[derive(Debug, Default)]
-pub(crate) struct Revoked(HashSet<Vec<u8>>);
+pub(crate) struct RevokedSerials(HashSet<Vec<u8>>);
 
-impl Revoked {
+impl RevokedSerials {
     /// Reads a revocation list in DER, or one or more in PEM. A damaged list is an error, because skipping it would
     /// accept revoked certificates.
-    pub(crate) fn read(path: &str) -> Result<Revoked, Error> {
-        Revoked::parse(&files::read(path)?)
+    pub(crate) fn read(path: &str) -> Result<RevokedSerials, Error> {
+        RevokedSerials::parse(&files::read(path)?)
     }
 
-    pub(crate) fn parse(file: &[u8]) -> Result<Revoked, Error> {
+    pub(crate) fn parse(file: &[u8]) -> Result<RevokedSerials, Error> {
         // DER is tried first, because it may contain bytes that look like PEM.
-        if let Ok(revoked) = Revoked::of([file]) {
+        if let Ok(revoked) = RevokedSerials::of([file]) {
             return Ok(revoked);
         }
         let blocks: Option<Vec<_>> = pem::blocks(file).collect();
@@ -31,17 +31,17 @@ impl Revoked {
         if blocks.is_empty() || marks != 2 * blocks.len() {
             return Err(malformed());
         }
-        Revoked::of(blocks.iter().map(::pem::Pem::contents))
+        RevokedSerials::of(blocks.iter().map(::pem::Pem::contents))
     }
 
-    fn of<'a>(lists: impl IntoIterator<Item = &'a [u8]>) -> Result<Revoked, Error> {
+    fn of<'a>(lists: impl IntoIterator<Item = &'a [u8]>) -> Result<RevokedSerials, Error> {
         let mut serials = HashSet::new();
         for list in lists {
             let list = CertificateRevocationList::from_der(list);
             let (_, list) = list.map_err(|_| malformed())?;
             serials.extend(list.iter_revoked_certificates().map(|revoked| revoked.serial().to_bytes_be()));
         }
-        Ok(Revoked(serials))
+        Ok(RevokedSerials(serials))
     }
 
     /// Returns an error if a certificate of the chain has been revoked.
@@ -93,7 +93,7 @@ mod tests {
     fn truncated_and_damaged_lists_are_refused() {
         let (first, second) = (list(0x11), list(0x22));
         let whole = format!("{first}{second}");
-        let read = |text: &[u8]| Revoked::parse(text).map(|revoked| revoked.0.len());
+        let read = |text: &[u8]| RevokedSerials::parse(text).map(|revoked| revoked.0.len());
         assert_eq!(read(whole.as_bytes()), Ok(2));
         let der = [::pem::parse(&first).unwrap().contents(), b"\n-"].concat();
         assert_eq!(read(&der), Ok(1), "the last bytes look like a truncated PEM block");

@@ -81,7 +81,7 @@ impl Trust {
                 "x509: RSA key of {bits} bits is too short to be safe"
             ))));
         }
-        let names = Names::of(&certificate);
+        let names = Names::from_certificate(&certificate);
         if let Some(host) = host {
             names.check_host(host).map_err(|text| Refusal::other(failed(text)))?;
         }
@@ -152,7 +152,7 @@ impl Trust {
         }
         let issuer = self
             .issuers(certificate)
-            .find(|anchor| anchor.name_constraints.is_none() && self.signed(anchor, certificate))?;
+            .find(|anchor| anchor.name_constraints.is_none() && self.has_signed(anchor, certificate))?;
         Some(self.check_dates(issuer, now))
     }
 
@@ -172,7 +172,7 @@ impl Trust {
         self.anchors.iter().filter(|anchor| subject(anchor).as_ref() == certificate.issuer().as_raw())
     }
 
-    fn signed(&self, issuer: &TrustAnchor<'_>, certificate: &X509Certificate<'_>) -> bool {
+    fn has_signed(&self, issuer: &TrustAnchor<'_>, certificate: &X509Certificate<'_>) -> bool {
         let (message, signature) = (certificate.tbs_certificate.as_ref(), &certificate.signature_value.data);
         is_signed_by(&webpki::spki_for_anchor(issuer), self.algorithms.all, message, signature)
     }
@@ -227,7 +227,7 @@ impl Trust {
             _ => "x509: Ed25519 verification failure",
         };
         let organization = namesake.subject().iter_organization().next().and_then(|name| name.as_str().ok());
-        let name = match (Names::of(&namesake).common_name, organization) {
+        let name = match (Names::from_certificate(&namesake).common_name, organization) {
             (name, _) if !name.is_empty() => name,
             (_, Some(organization)) => organization.to_owned(),
             _ => format!("serial:{}", namesake.tbs_certificate.serial),

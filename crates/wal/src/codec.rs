@@ -41,7 +41,7 @@ fn id(id: Option<u64>) -> MemberId {
     MemberId(id.unwrap_or(0))
 }
 
-fn some_bytes(bytes: &Bytes) -> Option<Bytes> {
+fn non_empty_bytes(bytes: &Bytes) -> Option<Bytes> {
     (!bytes.is_empty()).then(|| bytes.clone())
 }
 
@@ -62,7 +62,7 @@ pub fn entry_to_proto(entry: &Entry) -> raftpb::Entry {
         r#type: Some(entry.kind as i32),
         term: Some(entry.term.0),
         index: Some(entry.index.0),
-        data: some_bytes(&entry.data),
+        data: non_empty_bytes(&entry.data),
     }
 }
 
@@ -128,7 +128,7 @@ pub fn conf_state_from_proto(state: &raftpb::ConfState) -> ConfState {
 /// Converts a snapshot to `raftpb`.
 pub fn snapshot_to_proto(snapshot: &Snapshot) -> raftpb::Snapshot {
     raftpb::Snapshot {
-        data: some_bytes(&snapshot.data),
+        data: non_empty_bytes(&snapshot.data),
         metadata: Some(raftpb::SnapshotMetadata {
             conf_state: Some(conf_state_to_proto(&snapshot.conf_state)),
             index: Some(snapshot.index.0),
@@ -171,7 +171,7 @@ pub fn message_to_proto(message: &Message) -> raftpb::Message {
         snapshot: message.snapshot.as_deref().map(snapshot_to_proto),
         reject: Some(message.reject),
         reject_hint: Some(message.reject_hint.0),
-        context: some_bytes(&message.context),
+        context: non_empty_bytes(&message.context),
         responses: Vec::new(),
     }
 }
@@ -224,7 +224,7 @@ pub fn encode_conf_change(change: &ConfChange) -> Bytes {
         id: Some(change.id),
         r#type: Some(change.kind as i32),
         node_id: Some(change.node_id.0),
-        context: some_bytes(&change.context),
+        context: non_empty_bytes(&change.context),
     };
     change.encode_to_vec().into()
 }

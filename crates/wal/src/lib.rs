@@ -52,7 +52,7 @@ pub struct SnapshotRecord {
 
 impl SnapshotRecord {
     /// Returns the WAL record of a snapshot.
-    pub fn of(snapshot: &Snapshot) -> SnapshotRecord {
+    pub fn from_snapshot(snapshot: &Snapshot) -> SnapshotRecord {
         let Snapshot { index, term, ref conf_state, .. } = *snapshot;
         SnapshotRecord { index, term, conf_state: Some(conf_state.clone()) }
     }

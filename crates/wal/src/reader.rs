@@ -79,7 +79,7 @@ pub(crate) fn replay_from(
         let end = segment::scan(&segments, |_, _, record| replayer.add(record))?;
         Ok((segments, replayer, end))
     };
-    let needed = segment::needed(dir, names, replayer.start.index.0)?;
+    let needed = segment::select_for_index(dir, names, replayer.start.index.0)?;
     let found = read(needed)?;
     if found.1.found.is_some() || needed.len() == names.len() {
         return Ok(found);
@@ -87,7 +87,7 @@ pub(crate) fn replay_from(
     // If a member crashed while it received a snapshot from the leader and then received the same entries as appends,
     // the snapshot record is in an earlier segment than those entries.
     drop(found);
-    segment::consecutive(dir, names)?;
+    segment::check_consecutive(dir, names)?;
     read(names)
 }
 
@@ -209,7 +209,7 @@ fn scan_all(
         return Err(Error::NotFound { dir: dir.to_owned(), index: Index(0) });
     }
     // Reads all segments, because several may begin at the same index.
-    segment::consecutive(dir, &names)?;
+    segment::check_consecutive(dir, &names)?;
     let segments = segment::open_all(disk, dir, &names, Open::read())?;
     segment::scan(&segments, visit)
 }

@@ -81,15 +81,15 @@ pub(crate) fn is_zeros(file: &dyn File, mut at: u64, len: u64) -> std::io::Resul
 }
 
 /// Returns the segments needed to read the entries after `index`. Returns an error if one of them is missing.
-pub(crate) fn needed<'a>(dir: &Path, names: &'a [Name], index: u64) -> Result<&'a [Name], Error> {
+pub(crate) fn select_for_index<'a>(dir: &Path, names: &'a [Name], index: u64) -> Result<&'a [Name], Error> {
     let first = names.iter().rposition(|name| name.index <= index);
     let first = first.ok_or(Error::NotFound { dir: dir.to_owned(), index: raft::Index(index) })?;
-    consecutive(dir, &names[first..])?;
+    check_consecutive(dir, &names[first..])?;
     Ok(&names[first..])
 }
 
 /// Checks that the sequence numbers are consecutive.
-pub(crate) fn consecutive(dir: &Path, names: &[Name]) -> Result<(), Error> {
+pub(crate) fn check_consecutive(dir: &Path, names: &[Name]) -> Result<(), Error> {
     for pair in names.windows(2) {
         if pair[1].seq != pair[0].seq + 1 {
             let what = format!("segment missing after {}", pair[0]);
@@ -122,7 +122,7 @@ pub(crate) fn open_all(
 }
 
 /// Creates, locks and preallocates a file. Removes the content of an existing file.
-pub(crate) fn make(disk: &dyn Disk, path: &Path, len: u64) -> Result<Arc<dyn File>, Error> {
+pub(crate) fn create_preallocated(disk: &dyn Disk, path: &Path, len: u64) -> Result<Arc<dyn File>, Error> {
     let file = disk.open(path, Open::truncate(0o600).sequential()).map_err(Error::io("create", path))?;
     if !file.lock(Lock::Ofd).map_err(Error::io("lock", path))? {
         return Err(Error::Locked { file: path.to_owned() });
@@ -359,14 +359,14 @@ mod tests {
         let dir = Path::new("/w");
         let names: Vec<_> =
             [(3, 10), (4, 20), (5, 20), (6, 30)].map(|(seq, index)| Name { seq, index }).into();
-        let seqs = |index| needed(dir, &names, index).map(|names| names[0].seq);
+        let seqs = |index| select_for_index(dir, &names, index).map(|names| names[0].seq);
         assert_eq!(
             (seqs(10).unwrap(), seqs(19).unwrap(), seqs(20).unwrap(), seqs(99).unwrap()),
             (3, 3, 5, 6)
         );
         assert!(matches!(seqs(9), Err(Error::NotFound { .. })));
         let gap = [names[0], names[2]];
-        assert!(matches!(needed(dir, &gap, 10), Err(Error::Damaged { .. })));
+        assert!(matches!(select_for_index(dir, &gap, 10), Err(Error::Damaged { .. })));
     }
 
     #[test]

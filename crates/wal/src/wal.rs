@@ -308,7 +308,7 @@ impl Wal {
 
         // The names `0.tmp` and `1.tmp` alternate, as in etcd.
         let tmp_path = self.dir.join(format!("{}.tmp", name.seq % 2));
-        let file = segment::make(&*self.disk, &tmp_path, self.options.segment_bytes)?;
+        let file = segment::create_preallocated(&*self.disk, &tmp_path, self.options.segment_bytes)?;
         self.segments.push_back(Segment { name, path: tmp_path.clone(), file });
         self.offset = 0;
         self.encoder.put_crc();

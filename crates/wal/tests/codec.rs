@@ -27,7 +27,7 @@ prop_compose! {
 }
 
 prop_compose! {
-    fn an_entry()(term: u64, index: u64, kind in 0..3usize, data in data()) -> Entry {
+    fn arb_entry()(term: u64, index: u64, kind in 0..3usize, data in data()) -> Entry {
         let kind = match [EntryKind::Normal, EntryKind::ConfChange, EntryKind::ConfChangeV2][kind] {
             EntryKind::ConfChange if data.is_empty() => EntryKind::ConfChangeV2,
             kind => kind,
@@ -37,7 +37,7 @@ prop_compose! {
 }
 
 prop_compose! {
-    fn a_snapshot()(
+    fn arb_snapshot()(
         index in 1u64.., term: u64, voters in ids(), learners in ids(), voters_outgoing in ids(),
         learners_next in ids(), auto_leave: bool, data in data(),
     ) -> Snapshot {
@@ -47,9 +47,9 @@ prop_compose! {
 }
 
 prop_compose! {
-    fn a_message()(
-        kind in 0..24usize, numbers: [u64; 8], reject: bool, entries in prop::collection::vec(an_entry(), 0..3),
-        snapshot in prop::option::of(a_snapshot()), context in data(),
+    fn arb_message()(
+        kind in 0..24usize, numbers: [u64; 8], reject: bool, entries in prop::collection::vec(arb_entry(), 0..3),
+        snapshot in prop::option::of(arb_snapshot()), context in data(),
     ) -> Message {
         let [to, from, term, log_term, index, commit, reject_hint, _] = numbers;
         Message {
@@ -64,7 +64,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
 
     #[test]
-    fn messages_are_decoded_unchanged(message in a_message()) {
+    fn messages_are_decoded_unchanged(message in arb_message()) {
         prop_assert_eq!(codec::decode_message(codec::encode_message(&message).into()).unwrap(), message);
     }
 

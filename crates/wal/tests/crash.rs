@@ -25,7 +25,7 @@ fn new_disk() -> MemDisk {
     disk
 }
 
-fn shared(disk: &MemDisk) -> Arc<dyn Disk> {
+fn shared_disk(disk: &MemDisk) -> Arc<dyn Disk> {
     Arc::new(disk.clone())
 }
 
@@ -34,7 +34,7 @@ fn crash_at_any_write_keeps_acknowledged_records() {
     for seed in scripts(6) {
         let options = Options { segment_bytes: [1500, 4096, 20_000][(seed % 3) as usize] };
         let play = |disk: &MemDisk, model: &mut Model| {
-            model::run(&shared(disk), options, 30, &mut Rng::with_seed(seed), model)
+            model::run(&shared_disk(disk), options, 30, &mut Rng::with_seed(seed), model)
         };
         let complete = new_disk();
         play(&complete, &mut Model::default()).unwrap();
@@ -57,13 +57,13 @@ fn recover(disk: &MemDisk, seed: u64, options: Options, model: &mut Model) -> Re
     let mut disk = disk.crash(seed);
     if random.u64(..2) == 0 {
         disk.crash_at_op(disk.ops() + 1 + random.u64(..8));
-        let _ = model::check(&shared(&disk), options, model);
+        let _ = model::check(&shared_disk(&disk), options, model);
         disk = disk.crash(seed + 1);
     }
-    model::check(&shared(&disk), options, model)?;
-    model::run(&shared(&disk), options, 8, &mut random, model)?;
+    model::check(&shared_disk(&disk), options, model)?;
+    model::run(&shared_disk(&disk), options, 8, &mut random, model)?;
     let left = disk.crash(seed + 2);
-    model::check(&shared(&left), options, model)?;
+    model::check(&shared_disk(&left), options, model)?;
     assert_eq!(model.acknowledged, model.records.len());
     Ok(())
 }
@@ -71,7 +71,7 @@ fn recover(disk: &MemDisk, seed: u64, options: Options, model: &mut Model) -> Re
 #[test]
 fn failed_sync_poisons_the_wal() {
     let (disk, dir) = (new_disk(), Path::new(model::DIR));
-    let mut wal = Wal::create(shared(&disk), dir, b"m", Options { segment_bytes: 4096 }).unwrap();
+    let mut wal = Wal::create(shared_disk(&disk), dir, b"m", Options { segment_bytes: 4096 }).unwrap();
     let first = dir.join("0000000000000000-0000000000000000.wal");
     disk.fail_next_sync(&first).unwrap();
     wal.append(None, &[model::entry(1, 1, vec![1])]).unwrap();
@@ -85,7 +85,7 @@ fn failed_sync_poisons_the_wal() {
 fn full_disk_poisons_the_wal_but_keeps_acknowledged_records() {
     let (disk, dir) = (new_disk(), Path::new(model::DIR));
     let options = Options { segment_bytes: 4096 };
-    let mut wal = Wal::create(shared(&disk), dir, b"m", options).unwrap();
+    let mut wal = Wal::create(shared_disk(&disk), dir, b"m", options).unwrap();
     disk.set_capacity(Some(6000));
     let mut acknowledged = 0;
     while wal
@@ -98,14 +98,14 @@ fn full_disk_poisons_the_wal_but_keeps_acknowledged_records() {
     assert!(acknowledged > 5);
     assert!(matches!(wal.sync(), Err(Error::Poisoned)));
     drop(wal);
-    let (_, replay) = Wal::open(shared(&disk), dir, &Default::default(), options).unwrap();
+    let (_, replay) = Wal::open(shared_disk(&disk), dir, &Default::default(), options).unwrap();
     assert!(replay.entries.len() as u64 >= acknowledged);
 }
 
 #[test]
 fn commit_index_alone_needs_no_sync() {
     let (disk, dir) = (new_disk(), Path::new(model::DIR));
-    let mut wal = Wal::create(shared(&disk), dir, b"m", Options::default()).unwrap();
+    let mut wal = Wal::create(shared_disk(&disk), dir, b"m", Options::default()).unwrap();
     let state = |term, commit| raft::HardState {
         term: raft::Term(term),
         vote: raft::MemberId(1),

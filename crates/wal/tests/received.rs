@@ -21,7 +21,7 @@ const OWN: u64 = 24;
 const RECEIVED: u64 = 124;
 const LAST: u64 = 130;
 
-fn is_long() -> bool {
+fn long_tests_enabled() -> bool {
     std::env::var_os("BALSA_LONG").is_some()
 }
 
@@ -153,7 +153,7 @@ fn any_prefix_of_the_batch_is_a_valid_wal() {
     for etcd_order in [false, true] {
         let (bytes, begin, end) = batch(etcd_order);
         assert!(end - begin > 1000 && end < bytes.len());
-        let step = if is_long() { 1 } else { 7 };
+        let step = if long_tests_enabled() { 1 } else { 7 };
         for cut in (begin..end).step_by(step).chain((begin..end).filter(|cut| cut % 512 == 0)).chain([end]) {
             // Either the file ends at `cut`, or the sectors after it were not written.
             for zeros in [false, true] {

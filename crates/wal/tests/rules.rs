@@ -13,13 +13,13 @@ use proptest::prelude::*;
 use raft::{ConfState, Entry, EntryKind, HardState, Index, MemberId, Term};
 use wal::{Error, Options, SnapshotRecord, Wal, metadata, records, snapshot_records};
 
-const SMALL: Options = Options { segment_bytes: 2048 };
+const SMALL_SEGMENTS: Options = Options { segment_bytes: 2048 };
 
 fn dir() -> &'static Path {
     Path::new(model::DIR)
 }
 
-fn created(options: Options) -> (Arc<dyn Disk>, MemDisk, Wal) {
+fn create_wal(options: Options) -> (Arc<dyn Disk>, MemDisk, Wal) {
     let mem = MemDisk::new(0);
     mem.create_dir_all(Path::new("/member"), 0o700).unwrap();
     let disk: Arc<dyn Disk> = Arc::new(mem.clone());
@@ -49,7 +49,7 @@ fn fill(wal: &mut Wal, from: u64, to: u64) {
 
 #[test]
 fn appended_records_are_read_back() {
-    let (disk, _, mut wal) = created(SMALL);
+    let (disk, _, mut wal) = create_wal(SMALL_SEGMENTS);
     let entries = [
         entry(1, 1, vec![]),
         Entry { kind: EntryKind::ConfChange, ..entry(2, 1, b"change".to_vec()) },
@@ -57,7 +57,7 @@ fn appended_records_are_read_back() {
     ];
     wal.append(Some(&state(2, 1)), &entries).unwrap();
     wal.close().unwrap();
-    let (_, replay) = Wal::open(disk, dir(), &Default::default(), SMALL).unwrap();
+    let (_, replay) = Wal::open(disk, dir(), &Default::default(), SMALL_SEGMENTS).unwrap();
     assert_eq!(replay.entries, entries);
     assert_eq!(replay.hard_state, state(2, 1));
     assert_eq!(&replay.metadata[..], b"meta");
@@ -66,7 +66,7 @@ fn appended_records_are_read_back() {
 
 #[test]
 fn entry_at_existing_index_replaces_the_tail() {
-    let (disk, _, mut wal) = created(SMALL);
+    let (disk, _, mut wal) = create_wal(SMALL_SEGMENTS);
     wal.append(None, &[entry(1, 1, vec![1]), entry(2, 1, vec![2]), entry(3, 1, vec![3])]).unwrap();
     wal.append(None, &[entry(2, 2, vec![4])]).unwrap();
     wal.close().unwrap();
@@ -76,7 +76,7 @@ fn entry_at_existing_index_replaces_the_tail() {
 
 #[test]
 fn gap_between_entries_is_an_error() {
-    let (disk, _, mut wal) = created(SMALL);
+    let (disk, _, mut wal) = create_wal(SMALL_SEGMENTS);
     wal.append(None, &[entry(1, 1, vec![1]), entry(3, 1, vec![3])]).unwrap();
     wal.close().unwrap();
     let error = Wal::read(&*disk, dir(), &Default::default()).unwrap_err();
@@ -85,7 +85,7 @@ fn gap_between_entries_is_an_error() {
 
 #[test]
 fn reading_requires_a_snapshot_record_at_the_start() {
-    let (disk, _, mut wal) = created(SMALL);
+    let (disk, _, mut wal) = create_wal(SMALL_SEGMENTS);
     wal.append(Some(&state(1, 3)), &[entry(1, 1, vec![]), entry(2, 1, vec![]), entry(3, 1, vec![3])])
         .unwrap();
     wal.save_snapshot(&record(2, 1)).unwrap();
@@ -106,7 +106,7 @@ fn reading_requires_a_snapshot_record_at_the_start() {
 
 #[test]
 fn snapshot_from_the_leader_replaces_later_entries() {
-    let (disk, _, mut wal) = created(SMALL);
+    let (disk, _, mut wal) = create_wal(SMALL_SEGMENTS);
     let entries: Vec<Entry> = (1..=5).map(|index| entry(index, 1, vec![1])).collect();
     wal.append(Some(&state(1, 3)), &entries).unwrap();
     wal.save_snapshot(&record(3, 1)).unwrap();
@@ -125,7 +125,7 @@ fn snapshot_from_the_leader_replaces_later_entries() {
 
 #[test]
 fn metadata_is_read_from_the_last_segment() {
-    let (disk, mem, mut wal) = created(SMALL);
+    let (disk, mem, mut wal) = create_wal(SMALL_SEGMENTS);
     assert!(matches!(metadata(&*disk, Path::new("/member")), Err(Error::NotFound { .. })));
     fill(&mut wal, 1, 20);
     assert_eq!(metadata(&*disk, dir()).unwrap(), "meta");
@@ -139,7 +139,7 @@ fn metadata_is_read_from_the_last_segment() {
 
 #[test]
 fn snapshot_older_than_the_latest_one_is_ignored() {
-    let (disk, _, mut wal) = created(SMALL);
+    let (disk, _, mut wal) = create_wal(SMALL_SEGMENTS);
     fill(&mut wal, 1, 5);
     // A snapshot from the leader replaces the log while the member is still writing its own snapshot.
     wal.save_snapshot(&record(9, 1)).unwrap();
@@ -151,7 +151,7 @@ fn snapshot_older_than_the_latest_one_is_ignored() {
     assert_eq!(newest, record(9, 1));
     let recorded = [SnapshotRecord::default(), newest.clone()];
     assert_eq!(snapshot_records(&*disk, dir()).unwrap(), recorded);
-    let (mut wal, replay) = Wal::open(disk.clone(), dir(), &newest, SMALL).unwrap();
+    let (mut wal, replay) = Wal::open(disk.clone(), dir(), &newest, SMALL_SEGMENTS).unwrap();
     assert_eq!(replay.entries, [entry(10, 1, vec![1])]);
     // The older snapshot is also ignored after a restart.
     wal.save_snapshot(&record(4, 1)).unwrap();
@@ -161,7 +161,7 @@ fn snapshot_older_than_the_latest_one_is_ignored() {
 
 #[test]
 fn snapshot_record_requires_membership() {
-    let (_, _, mut wal) = created(SMALL);
+    let (_, _, mut wal) = create_wal(SMALL_SEGMENTS);
     let without = SnapshotRecord { conf_state: None, ..record(2, 1) };
     assert!(matches!(wal.save_snapshot(&without), Err(Error::NoConfState { index: Index(2) })));
     wal.save_snapshot(&record(2, 1)).unwrap();
@@ -169,7 +169,7 @@ fn snapshot_record_requires_membership() {
 
 #[test]
 fn full_segment_is_truncated_and_the_next_begins_with_head_and_state() {
-    let (disk, _, mut wal) = created(SMALL);
+    let (disk, _, mut wal) = create_wal(SMALL_SEGMENTS);
     fill(&mut wal, 1, 6);
     drop(wal);
     assert_eq!(
@@ -196,13 +196,13 @@ fn full_segment_is_truncated_and_the_next_begins_with_head_and_state() {
 
 #[test]
 fn next_segment_is_named_after_a_snapshot_beyond_the_entries() {
-    let (disk, _, mut wal) = created(SMALL);
+    let (disk, _, mut wal) = create_wal(SMALL_SEGMENTS);
     wal.append(Some(&state(1, 900)), &[]).unwrap();
     wal.save_snapshot(&record(900, 1)).unwrap();
     wal.append(None, &[entry(901, 1, vec![1; 3000])]).unwrap();
     assert_eq!(segments(&*disk)[1], "0000000000000001-0000000000000386.wal");
     drop(wal);
-    let (mut wal, replay) = Wal::open(disk.clone(), dir(), &record(900, 1), SMALL).unwrap();
+    let (mut wal, replay) = Wal::open(disk.clone(), dir(), &record(900, 1), SMALL_SEGMENTS).unwrap();
     assert_eq!(replay.entries.len(), 1);
     wal.append(None, &[entry(902, 1, vec![1; 3000])]).unwrap();
     assert_eq!(segments(&*disk)[2], "0000000000000002-0000000000000387.wal");
@@ -210,7 +210,7 @@ fn next_segment_is_named_after_a_snapshot_beyond_the_entries() {
 
 #[test]
 fn existing_tmp_files_are_truncated() {
-    let (disk, _, mut wal) = created(SMALL);
+    let (disk, _, mut wal) = create_wal(SMALL_SEGMENTS);
     for name in ["0.tmp", "1.tmp"] {
         let stale = disk.open(&dir().join(name), Open::create(0o600)).unwrap();
         stale.write_at(&[0xff; 5000], 0).unwrap();
@@ -222,7 +222,7 @@ fn existing_tmp_files_are_truncated() {
 
 #[test]
 fn purge_removes_released_segments_and_keeps_locked_ones() {
-    let (disk, _, mut wal) = created(SMALL);
+    let (disk, _, mut wal) = create_wal(SMALL_SEGMENTS);
     fill(&mut wal, 1, 30);
     let all = segments(&*disk);
     assert_eq!(all.len(), 7, "{all:?}");
@@ -235,7 +235,7 @@ fn purge_removes_released_segments_and_keeps_locked_ones() {
     assert_eq!(Wal::purge(&*disk, dir(), 6, usize::MAX).unwrap(), all[..1]);
     assert_eq!(Wal::purge(&*disk, dir(), 2, usize::MAX).unwrap(), all[1..2]);
     drop(wal);
-    let (wal, replay) = Wal::open(disk.clone(), dir(), &record(16, 1), SMALL).unwrap();
+    let (wal, replay) = Wal::open(disk.clone(), dir(), &record(16, 1), SMALL_SEGMENTS).unwrap();
     assert_eq!(replay.entries.len(), 14);
     drop(wal);
     assert_eq!(Wal::purge(&*disk, dir(), 2, usize::MAX).unwrap(), all[2..5]);
@@ -244,7 +244,7 @@ fn purge_removes_released_segments_and_keeps_locked_ones() {
 
 #[test]
 fn snapshot_from_the_leader_is_committed_with_its_record() {
-    let (disk, _, mut wal) = created(SMALL);
+    let (disk, _, mut wal) = create_wal(SMALL_SEGMENTS);
     fill(&mut wal, 1, 30);
     let commit = wal.hard_state().commit;
     wal.save_snapshot(&record(90, 2)).unwrap();
@@ -259,7 +259,7 @@ fn snapshot_from_the_leader_is_committed_with_its_record() {
 
 #[test]
 fn own_snapshot_is_valid_immediately() {
-    let (disk, _, mut wal) = created(SMALL);
+    let (disk, _, mut wal) = create_wal(SMALL_SEGMENTS);
     wal.append(Some(&state(1, 1)), &[entry(1, 1, vec![]), entry(2, 1, vec![])]).unwrap();
     wal.save_snapshot(&record(2, 1)).unwrap();
     assert_eq!(wal.hard_state(), state(1, 2));
@@ -269,7 +269,7 @@ fn own_snapshot_is_valid_immediately() {
 
 #[test]
 fn snapshot_is_found_although_later_segments_begin_at_the_same_index() {
-    let (disk, _, mut wal) = created(Options { segment_bytes: 300 });
+    let (disk, _, mut wal) = create_wal(Options { segment_bytes: 300 });
     // Fill segments with hard states only.
     let until = |wal: &mut Wal, count: usize, from: u64| {
         for term in from.. {
@@ -293,27 +293,27 @@ fn snapshot_is_found_although_later_segments_begin_at_the_same_index() {
 
 #[test]
 fn wal_cannot_be_opened_twice() {
-    let (disk, _, wal) = created(SMALL);
-    let second = Wal::open(disk.clone(), dir(), &Default::default(), SMALL);
+    let (disk, _, wal) = create_wal(SMALL_SEGMENTS);
+    let second = Wal::open(disk.clone(), dir(), &Default::default(), SMALL_SEGMENTS);
     assert!(matches!(second, Err(Error::Locked { .. })));
     assert!(Wal::read(&*disk, dir(), &Default::default()).is_ok(), "reading needs no lock");
     drop(wal);
-    assert!(Wal::open(disk, dir(), &Default::default(), SMALL).is_ok());
+    assert!(Wal::open(disk, dir(), &Default::default(), SMALL_SEGMENTS).is_ok());
 }
 
 #[test]
 fn create_fails_for_existing_wal_and_replaces_other_directories() {
-    let (disk, _, wal) = created(SMALL);
+    let (disk, _, wal) = create_wal(SMALL_SEGMENTS);
     drop(wal);
-    assert!(matches!(Wal::create(disk.clone(), dir(), b"", SMALL), Err(Error::Exists { .. })));
+    assert!(matches!(Wal::create(disk.clone(), dir(), b"", SMALL_SEGMENTS), Err(Error::Exists { .. })));
     disk.remove(&dir().join("0000000000000000-0000000000000000.wal")).unwrap();
     disk.open(&dir().join("0.tmp"), Open::create(0o600)).unwrap();
     disk.create_dir_all(Path::new("/member/wal.tmp/rest"), 0o700).unwrap();
-    Wal::create(disk.clone(), dir(), b"", SMALL).unwrap();
+    Wal::create(disk.clone(), dir(), b"", SMALL_SEGMENTS).unwrap();
     assert_eq!(segments(&*disk), ["0000000000000000-0000000000000000.wal"]);
     assert!(!disk.exists(Path::new("/member/wal.tmp")));
     assert!(matches!(
-        Wal::open(disk, Path::new("/member"), &Default::default(), SMALL),
+        Wal::open(disk, Path::new("/member"), &Default::default(), SMALL_SEGMENTS),
         Err(Error::NotFound { .. })
     ));
 }
@@ -321,18 +321,18 @@ fn create_fails_for_existing_wal_and_replaces_other_directories() {
 #[test]
 fn opening_keeps_preallocated_space() {
     // Truncating and preallocating the file again would lose the benefit of blocks that are already filled with zeros.
-    let (disk, mem, mut wal) = created(SMALL);
+    let (disk, mem, mut wal) = create_wal(SMALL_SEGMENTS);
     fill(&mut wal, 1, 2);
     drop(wal);
     let before = mem.ops();
-    Wal::open(disk, dir(), &Default::default(), SMALL).unwrap();
+    Wal::open(disk, dir(), &Default::default(), SMALL_SEGMENTS).unwrap();
     assert_eq!(mem.ops(), before + 1, "opening an intact WAL only syncs it");
 }
 
 #[test]
 fn records_read_by_open_are_durable() {
     const LONG: Options = Options { segment_bytes: 8 << 20 };
-    let (disk, mem, mut wal) = created(LONG);
+    let (disk, mem, mut wal) = create_wal(LONG);
     mem.sync_dir(Path::new("/")).unwrap();
     // Large enough to be written without a sync. Then the process is killed.
     wal.append(None, &[entry(1, 1, vec![5; 1 << 20])]).unwrap();
@@ -351,8 +351,8 @@ fn wal_works_on_the_real_file_system() {
     let temp = tempfile::tempdir().unwrap();
     let disk: Arc<dyn Disk> = Arc::new(OsDisk);
     let dir = temp.path().join("wal");
-    let mut wal = Wal::create(disk.clone(), &dir, b"meta", SMALL).unwrap();
-    let second = Wal::open(disk.clone(), &dir, &Default::default(), SMALL);
+    let mut wal = Wal::create(disk.clone(), &dir, b"meta", SMALL_SEGMENTS).unwrap();
+    let second = Wal::open(disk.clone(), &dir, &Default::default(), SMALL_SEGMENTS);
     assert!(matches!(second, Err(Error::Locked { .. })));
     fill(&mut wal, 1, 30);
     wal.save_snapshot(&record(20, 1)).unwrap();
@@ -361,7 +361,7 @@ fn wal_works_on_the_real_file_system() {
     wal.close().unwrap();
     let start = snapshot_records(&*disk, &dir).unwrap().pop().unwrap();
     assert_eq!(start, record(20, 1));
-    let (_, replay) = Wal::open(disk, &dir, &start, SMALL).unwrap();
+    let (_, replay) = Wal::open(disk, &dir, &start, SMALL_SEGMENTS).unwrap();
     assert_eq!((replay.entries.len(), replay.entries[9].index), (10, Index(30)));
 }
 

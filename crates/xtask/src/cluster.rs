@@ -27,7 +27,7 @@ pub fn run(mut args: impl Iterator<Item = String>) -> Result<(), Error> {
     build(&root)?;
     let release = root.join("target/release");
     let dir = std::env::temp_dir().join(format!("balsa-cluster-{}", std::process::id()));
-    let mut cluster = Cluster::start(Setup::of(&release.join("etcd"), count, &dir))?;
+    let mut cluster = Cluster::start(Setup::new(&release.join("etcd"), count, &dir))?;
     let etcdctl = release.join("etcdctl");
     println!("{count} members are running; their data and logs are in {}", dir.display());
     for (at, member) in cluster.members.iter().enumerate() {

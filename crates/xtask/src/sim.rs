@@ -9,7 +9,7 @@ pub fn run(args: impl Iterator<Item = String>, needed: &[&str]) -> Result<(), Bo
         return Err(format!("missing argument: {} N", needed.join(" or ")).into());
     }
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    crate::bench::succeed(
+    crate::bench::run_checked(
         cargo
             .args([
                 "run",

@@ -20,13 +20,13 @@ pub(super) fn parse(text: &str, methods: &[&str]) -> Result<Vec<Rule>, String> {
         match reader.next()? {
             Event::StreamStart | Event::DocumentStart(_) | Event::Nothing => {}
             Event::MappingStart(..) => break,
-            _ => return Err(reader.at(&format!("there are no rules; {EXAMPLE}"))),
+            _ => return Err(reader.error_at_line(&format!("there are no rules; {EXAMPLE}"))),
         }
     }
     let mut rules = None;
     while let Some(key) = reader.key()? {
         if key != "rules" || rules.is_some() {
-            return Err(reader.at(&format!("{key:?} is not expected here; {EXAMPLE}")));
+            return Err(reader.error_at_line(&format!("{key:?} is not expected here; {EXAMPLE}")));
         }
         rules = Some(reader.rules(methods)?);
     }
@@ -34,7 +34,7 @@ pub(super) fn parse(text: &str, methods: &[&str]) -> Result<Vec<Rule>, String> {
         match reader.next()? {
             Event::DocumentEnd | Event::Nothing => {}
             Event::StreamEnd => return rules.ok_or_else(|| format!("there are no rules; {EXAMPLE}")),
-            _ => return Err(reader.at("a second document begins; write all rules into the first")),
+            _ => return Err(reader.error_at_line("a second document begins; write all rules into the first")),
         }
     }
 }
@@ -51,7 +51,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn at(&self, text: &str) -> String {
+    fn error_at_line(&self, text: &str) -> String {
         format!("line {}: {text}", self.line)
     }
 
@@ -60,7 +60,7 @@ impl<'a> Reader<'a> {
         match self.next()? {
             Event::Scalar(key, ..) => Ok(Some(key)),
             Event::MappingEnd => Ok(None),
-            _ => Err(self.at("a name is expected here, such as `level:`")),
+            _ => Err(self.error_at_line("a name is expected here, such as `level:`")),
         }
     }
 
@@ -68,7 +68,7 @@ impl<'a> Reader<'a> {
         let mut rules = Vec::new();
         match self.next()? {
             Event::SequenceStart(..) => {}
-            _ => return Err(self.at("`rules` is a list; begin each rule with `- level:`")),
+            _ => return Err(self.error_at_line("`rules` is a list; begin each rule with `- level:`")),
         }
         loop {
             match self.next()? {
@@ -78,7 +78,11 @@ impl<'a> Reader<'a> {
                     let rule = self.rule(methods);
                     rules.push(rule.map_err(|reason| format!("rule {number}, {reason}"))?);
                 }
-                _ => return Err(self.at("a rule begins with `- level: metadata` or `- level: none`")),
+                _ => {
+                    return Err(
+                        self.error_at_line("a rule begins with `- level: metadata` or `- level: none`")
+                    );
+                }
             }
         }
     }
@@ -90,16 +94,16 @@ impl<'a> Reader<'a> {
             let given_before = match &*name {
                 "level" => level.replace(self.level()?).is_some(),
                 "methods" => methods.replace(self.methods(known)?).is_some(),
-                "keys" => keys.replace(self.texts("keys", "[/registry/secrets/]")?).is_some(),
-                "users" => users.replace(self.texts("users", "[alice]")?).is_some(),
+                "keys" => keys.replace(self.read_strings("keys", "[/registry/secrets/]")?).is_some(),
+                "users" => users.replace(self.read_strings("users", "[alice]")?).is_some(),
                 _ => {
                     let text =
                         format!("{name:?} is unknown; a rule has `level`, `methods`, `keys` and `users`");
-                    return Err(self.at(&text));
+                    return Err(self.error_at_line(&text));
                 }
             };
             if given_before {
-                return Err(self.at(&format!("`{name}` is given twice; write one list")));
+                return Err(self.error_at_line(&format!("`{name}` is given twice; write one list")));
             }
         }
         let level = level.ok_or_else(|| {
@@ -118,14 +122,14 @@ impl<'a> Reader<'a> {
             Event::Scalar(level, ..) if level == "none" => Ok(Level::None),
             Event::Scalar(level, ..) if level == "metadata" => Ok(Level::Metadata),
             Event::Scalar(level, ..) => {
-                Err(self.at(&format!("level {level:?} is unknown; write `metadata` or `none`")))
+                Err(self.error_at_line(&format!("level {level:?} is unknown; write `metadata` or `none`")))
             }
-            _ => Err(self.at("write `level: metadata` or `level: none`")),
+            _ => Err(self.error_at_line("write `level: metadata` or `level: none`")),
         }
     }
 
     fn methods(&mut self, known: &[&str]) -> Result<Vec<String>, String> {
-        let methods = self.texts("methods", "[KV/Put, KV/Txn]")?;
+        let methods = self.read_strings("methods", "[KV/Put, KV/Txn]")?;
         for method in &methods {
             let is_known = match method.strip_suffix("/*") {
                 Some(service) => {
@@ -137,7 +141,7 @@ impl<'a> Reader<'a> {
                 let similar =
                     known.iter().find(|name| name.split('/').any(|part| part.eq_ignore_ascii_case(method)));
                 let example = similar.unwrap_or(&"KV/Put");
-                return Err(self.at(&format!(
+                return Err(self.error_at_line(&format!(
                     "method {method:?} is unknown; write it as in the log, such as `{example}`, or `KV/*` for all of KV"
                 )));
             }
@@ -146,9 +150,9 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a list of texts, or a single text.
-    fn texts(&mut self, name: &str, example: &str) -> Result<Vec<String>, String> {
+    fn read_strings(&mut self, name: &str, example: &str) -> Result<Vec<String>, String> {
         let wrong = |reader: &Reader<'_>| {
-            reader.at(&format!("`{name}` is a list of texts, such as `{name}: {example}`"))
+            reader.error_at_line(&format!("`{name}` is a list of texts, such as `{name}: {example}`"))
         };
         let mut texts = Vec::new();
         match self.next()? {

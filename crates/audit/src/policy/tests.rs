@@ -17,7 +17,7 @@ fn record(method: &'static str, subject: Subject, user: Option<&str>) -> Record 
         peer: None,
         user: user.map(Into::into),
         certificate: None,
-        stage: Stage::Whole,
+        stage: Stage::Completed,
         subject,
         revision: 0,
         succeeded: None,
@@ -26,7 +26,7 @@ fn record(method: &'static str, subject: Subject, user: Option<&str>) -> Record 
 }
 
 fn is_recorded(policy: &Policy, record: &Record) -> bool {
-    policy.of_method(record.method).is_some_and(|rules| rules.level(record) == Level::Metadata)
+    policy.for_method(record.method).is_some_and(|rules| rules.level(record) == Level::Metadata)
 }
 
 fn parse(text: &str) -> Result<Policy, String> {
@@ -164,7 +164,7 @@ proptest! {
         }
         for text in [text, damaged.into_iter().collect()] {
             match parse(&text) {
-                Ok(policy) => drop(METHODS.map(|method| policy.of_method(method))),
+                Ok(policy) => drop(METHODS.map(|method| policy.for_method(method))),
                 Err(reason) => prop_assert!(!reason.is_empty()),
             }
         }

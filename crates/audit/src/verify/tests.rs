@@ -4,7 +4,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use proptest::prelude::*;
 
 use super::*;
-use crate::chain::end_of;
+use crate::chain::parse_file_end;
 use crate::{Action, Event, Record, Stage, Subject, Writer};
 
 /// Returns consecutive files with the given numbers of records.
@@ -29,7 +29,7 @@ fn record(n: usize) -> Record {
         peer: None,
         user: None,
         certificate: None,
-        stage: Stage::Whole,
+        stage: Stage::Completed,
         subject: Subject::of(Action::Put, format!("k{}", n % 2).as_bytes(), b""),
         revision: 7,
         succeeded: None,
@@ -59,7 +59,7 @@ fn consecutive_files_form_one_chain() {
     // The oldest files may have been deleted.
     let rest = check(&all[1..]).unwrap();
     assert_eq!((rest.lines, rest.last), (4, report.last));
-    assert_eq!(rest.previous, end_of(&all[0]).unwrap().chain.hash);
+    assert_eq!(rest.previous, parse_file_end(&all[0]).unwrap().chain.hash);
 }
 
 #[test]
@@ -106,8 +106,8 @@ fn incomplete_line_is_accepted_only_if_the_next_line_records_it() {
         assert_eq!(report.lines, 3);
         assert!(report.unfinished_bytes > 0);
 
-        let end = end_of(&file).unwrap();
-        let Rest::Torn { len, hash, has_newline: false } = end.rest else { panic!("{end:?}") };
+        let end = parse_file_end(&file).unwrap();
+        let TrailingBytes::Torn { len, hash, has_newline: false } = end.rest else { panic!("{end:?}") };
         let mut writer = Writer::new(1, end.chain);
         file.push(b'\n');
         writer.event(&Event::Recovered { len, hash }, UNIX_EPOCH, &mut file);
@@ -243,6 +243,6 @@ proptest! {
     #[test]
     fn arbitrary_bytes_do_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
         let _ = check(std::slice::from_ref(&bytes));
-        let _ = end_of(&bytes);
+        let _ = parse_file_end(&bytes);
     }
 }

@@ -14,13 +14,13 @@ const FINDINGS_MAX: usize = 100;
 const RESIDENT_PAGES_MAX: u64 = 1024;
 
 /// Set of the pages that are part of the tree.
-pub(crate) struct Used {
+pub(crate) struct UsedPages {
     bits: Vec<u64>,
 }
 
-impl Used {
-    fn new(hwm: PageId) -> Used {
-        Used { bits: vec![0; (hwm as usize).div_ceil(64)] }
+impl UsedPages {
+    fn new(hwm: PageId) -> UsedPages {
+        UsedPages { bits: vec![0; (hwm as usize).div_ceil(64)] }
     }
 
     /// Adds a page. Returns false if it was already added.
@@ -45,10 +45,10 @@ impl Used {
 /// # Errors
 /// Returns the first problem: a page that is referenced twice, outside of the file or invalid, or, with `order`, keys
 /// that are not in order.
-pub(crate) fn used_pages(pages: &Pages, meta: &Meta, order: bool) -> Result<Used, Error> {
+pub(crate) fn used_pages(pages: &Pages, meta: &Meta, order: bool) -> Result<UsedPages, Error> {
     let mut walk = Walk {
         pages,
-        used: Used::new(meta.hwm),
+        used: UsedPages::new(meta.hwm),
         order,
         inline_left: inline_max(meta),
         visited: 0,
@@ -65,7 +65,7 @@ pub(crate) fn used_pages(pages: &Pages, meta: &Meta, order: bool) -> Result<Used
 pub(crate) fn check(pages: &Pages, meta: &Meta, unused: u64) -> Vec<Error> {
     let mut walk = Walk {
         pages,
-        used: Used::new(meta.hwm),
+        used: UsedPages::new(meta.hwm),
         order: true,
         inline_left: inline_max(meta),
         visited: 0,
@@ -87,7 +87,7 @@ fn inline_max(meta: &Meta) -> u64 {
 
 struct Walk<'a> {
     pages: &'a Pages,
-    used: Used,
+    used: UsedPages,
     /// Also check the order of keys.
     order: bool,
     /// Remaining number of elements in inline buckets. In a malicious file, elements can share bytes, so that the
@@ -101,7 +101,7 @@ struct Walk<'a> {
 }
 
 impl<'a> Walk<'a> {
-    fn found(&mut self, error: Error) -> Result<(), Error> {
+    fn report_error(&mut self, error: Error) -> Result<(), Error> {
         match &mut self.findings {
             Some(findings) if findings.len() < FINDINGS_MAX => {
                 findings.push(error);
@@ -145,7 +145,7 @@ impl<'a> Walk<'a> {
         }
         match page {
             Ok(page) => self.page(page, depth, lower, upper),
-            Err(error) => self.found(error),
+            Err(error) => self.report_error(error),
         }
     }
 
@@ -157,9 +157,9 @@ impl<'a> Walk<'a> {
         upper: Option<&[u8]>,
     ) -> Result<(), Error> {
         if self.order
-            && let Err(error) = sequential(page, lower, upper)
+            && let Err(error) = check_key_order(page, lower, upper)
         {
-            self.found(error)?;
+            self.report_error(error)?;
         }
         for index in 0..page.count {
             let walked = if page.leaf {
@@ -168,7 +168,7 @@ impl<'a> Walk<'a> {
                 self.child(page, index, depth, upper)
             };
             if let Err(error) = walked {
-                self.found(error)?;
+                self.report_error(error)?;
             }
         }
         Ok(())
@@ -207,14 +207,14 @@ impl<'a> Walk<'a> {
         let Some((ids, own_pages)) = stored_freelist(self.pages, meta)? else { return Ok(()) };
         for id in ids {
             if self.used.contains(id) {
-                self.found(Error::damaged(id, "page is both used and in the freelist"))?;
+                self.report_error(Error::damaged(id, "page is both used and in the freelist"))?;
             }
         }
         self.mark(meta.freelist, own_pages)
     }
 }
 
-fn sequential(page: Page<'_>, lower: Option<&[u8]>, upper: Option<&[u8]>) -> Result<(), Error> {
+fn check_key_order(page: Page<'_>, lower: Option<&[u8]>, upper: Option<&[u8]>) -> Result<(), Error> {
     let mut last: Option<&[u8]> = None;
     for index in 0..page.count {
         let key = page.key_at(index)?;

@@ -15,7 +15,7 @@ use super::freelist::{Extent, Freelist};
 use super::meta::Meta;
 use super::page::{FREELIST, Header, LEAF, PageId};
 use super::snapshot::{Pages, Readers, Snapshot};
-use super::tx::{Finished, NewPage, Phase, Tx};
+use super::tx::{NewPage, Phase, Tx, TxOutput};
 use crate::error::Error;
 use crate::schema::Bucket;
 use crate::write_buffer::WriteBuffer;
@@ -157,7 +157,7 @@ impl Db {
     }
 
     fn next_defragmentation(&mut self) -> Option<Defragmentation> {
-        if !self.defragment_request.running() {
+        if !self.defragment_request.is_running() {
             return None;
         }
         Some(
@@ -186,7 +186,7 @@ impl Db {
         self.defragmentation =
             defragmentation.map_or(Ok(None), |defragmentation| defragmentation.step(&mut tx))?;
         phase_done(Phase::Change);
-        let Finished { pages, meta } = tx.finish(phase_done)?;
+        let TxOutput { pages, meta } = tx.finish(phase_done)?;
         let written =
             pages.iter().map(|(_, image)| image.len()).sum::<usize>() as u64 / u64::from(meta.page_size);
         let grew = self.write(pages, &meta)?;
@@ -291,7 +291,7 @@ fn open_locked(disk: &dyn Disk, path: &Path, opts: &Options) -> Result<Arc<dyn F
 fn map(file: &dyn File, len: u64) -> std::io::Result<Map> {
     // SAFETY: the lock keeps other programs from writing to the file. This process only writes and truncates pages that
     // no committed state in use contains, and only borrows pages of such states ([`Readers`]).
-    file.map(len, unsafe { StableBorrows::promise() })
+    file.map(len, unsafe { StableBorrows::new_unchecked() })
 }
 
 /// Returns a file without buckets: two meta pages, an empty freelist and an empty root page.
@@ -437,7 +437,7 @@ mod tests {
     }
 
     /// Returns a database in which half of the records were deleted.
-    fn half_empty(growth_bytes: u64, count: u64) -> Db {
+    fn half_empty_db(growth_bytes: u64, count: u64) -> Db {
         let disk = MemDisk::new(0);
         let opts = Options { growth_bytes, ..Options::default() };
         let mut db = Db::open(Arc::new(disk), Path::new(PATH), opts).unwrap();
@@ -451,7 +451,7 @@ mod tests {
 
     #[test]
     fn file_is_truncated_in_small_steps() {
-        let mut db = half_empty(16 << 20, 40);
+        let mut db = half_empty_db(16 << 20, 40);
         let (before, mut cuts) = (db.file_len, Vec::new());
         db.defragment_request.start();
         for _ in 0..100 {
@@ -459,7 +459,7 @@ mod tests {
             db.commit_vacuum_step(&mut |_| {}).unwrap();
             cuts.push(len.saturating_sub(db.file_len));
         }
-        assert!(!db.defragment_request.running());
+        assert!(!db.defragment_request.is_running());
         assert!(cuts.iter().all(|cut| *cut <= TRUNCATE_BYTES_MAX), "{cuts:?}");
         assert!(db.file_len < before / 2 && db.file_len == db.snapshot.meta.hwm * 4096, "{}", db.file_len);
         assert!(db.snapshot.check().is_empty());
@@ -467,31 +467,31 @@ mod tests {
 
     #[test]
     fn defragmentation_ends_although_every_commit_extends_the_file() {
-        let mut db = half_empty(8 << 20, 10);
+        let mut db = half_empty_db(8 << 20, 10);
         db.defragment_request.start();
         for n in 10..50 {
             let len = db.file_len;
             put_large(&mut db, n * 10..n * 10 + 10, &mut |_| {});
             assert!(db.file_len > len);
-            if !db.defragment_request.running() {
+            if !db.defragment_request.is_running() {
                 break;
             }
         }
-        assert!(!db.defragment_request.running() && db.snapshot.check().is_empty());
+        assert!(!db.defragment_request.is_running() && db.snapshot.check().is_empty());
     }
 
     #[test]
     fn defragmentation_requested_during_a_commit_continues_after_it() {
-        let mut db = half_empty(0, 20);
+        let mut db = half_empty_db(0, 20);
         let (before, request) = (db.file_len, db.defragment_request());
         put_large(&mut db, 100..101, &mut |phase| {
             if phase == Phase::Change {
                 request.start();
             }
         });
-        assert!(request.running());
+        assert!(request.is_running());
         (0..100).for_each(|_| drop(db.commit_vacuum_step(&mut |_| {}).unwrap()));
-        assert!(!request.running() && db.file_len < before * 2 / 3, "{before} {}", db.file_len);
+        assert!(!request.is_running() && db.file_len < before * 2 / 3, "{before} {}", db.file_len);
     }
 
     #[test]

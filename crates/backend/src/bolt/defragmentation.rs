@@ -38,7 +38,7 @@ impl DefragmentRequest {
         self.running.store(true, Ordering::Release);
     }
 
-    pub(crate) fn running(&self) -> bool {
+    pub(crate) fn is_running(&self) -> bool {
         self.running.load(Ordering::Acquire)
     }
 

@@ -45,13 +45,13 @@ impl Readers {
 }
 
 /// Keeps the pages of a committed state from being reused.
-struct Pinned {
+struct PinGuard {
     map: Map,
     readers: Readers,
     txid: u64,
 }
 
-impl Drop for Pinned {
+impl Drop for PinGuard {
     fn drop(&mut self) {
         self.readers.unpin(self.txid);
     }
@@ -59,7 +59,7 @@ impl Drop for Pinned {
 
 /// A range of the file, as owner of `Bytes`.
 struct PinnedRange {
-    pinned: Arc<Pinned>,
+    pinned: Arc<PinGuard>,
     offset: u64,
     len: usize,
 }
@@ -74,7 +74,7 @@ impl AsRef<[u8]> for PinnedRange {
 #[derive(Clone)]
 pub(crate) struct Pages {
     map: Map,
-    pinned: Arc<Pinned>,
+    pinned: Arc<PinGuard>,
     page_size: u64,
     pub(crate) hwm: PageId,
 }
@@ -82,7 +82,7 @@ pub(crate) struct Pages {
 impl Pages {
     pub(crate) fn new(map: Map, meta: &Meta, readers: &Readers) -> Pages {
         readers.pin(meta.txid);
-        let pinned = Arc::new(Pinned { map: map.clone(), readers: readers.clone(), txid: meta.txid });
+        let pinned = Arc::new(PinGuard { map: map.clone(), readers: readers.clone(), txid: meta.txid });
         Pages { map, pinned, page_size: u64::from(meta.page_size), hwm: meta.hwm }
     }
 
@@ -172,7 +172,7 @@ impl Pages {
     }
 
     /// Finds the element with `key` in the tree at `root`.
-    pub(crate) fn find<'a>(&'a self, root: &'a Root, key: &[u8]) -> Result<Option<Found<'a>>, Error> {
+    pub(crate) fn find<'a>(&'a self, root: &'a Root, key: &[u8]) -> Result<Option<LeafEntry<'a>>, Error> {
         let mut page = self.root_page(root)?;
         for _ in 0..DEPTH_MAX {
             if page.leaf {
@@ -182,7 +182,7 @@ impl Pages {
                 }
                 let element = page.leaf_element(index)?;
                 let found =
-                    Found { bucket: element.flags & BUCKET != 0, value: element.value, page: page.id };
+                    LeafEntry { bucket: element.flags & BUCKET != 0, value: element.value, page: page.id };
                 return Ok(Some(found));
             }
             page = self.page(page.branch_element(page.child_for(key)?)?.child)?;
@@ -208,7 +208,7 @@ pub struct ValueLocation {
 }
 
 /// An element of a leaf.
-pub(crate) struct Found<'a> {
+pub(crate) struct LeafEntry<'a> {
     /// Whether the value is a nested bucket.
     pub(crate) bucket: bool,
     pub(crate) value: &'a [u8],
@@ -251,8 +251,8 @@ impl Snapshot {
         for bucket in Bucket::ALL {
             roots[bucket.slot()] = match pages.find(&Root::Page(meta.root), bucket.name().as_bytes())? {
                 None => None,
-                Some(Found { bucket: true, value, page }) => Some(pages.root_of(page, value)?),
-                Some(Found { page, .. }) => {
+                Some(LeafEntry { bucket: true, value, page }) => Some(pages.root_of(page, value)?),
+                Some(LeafEntry { page, .. }) => {
                     return Err(Error::damaged(page, "record found instead of a bucket"));
                 }
             };
@@ -267,7 +267,7 @@ impl Snapshot {
     pub(crate) fn get(&self, bucket: Bucket, key: &[u8]) -> Result<Option<Bytes>, Error> {
         let Some(root) = self.root(bucket) else { return Ok(None) };
         match self.pages.find(root, key)? {
-            Some(Found { bucket: false, value, .. }) => Ok(Some(Bytes::copy_from_slice(value))),
+            Some(LeafEntry { bucket: false, value, .. }) => Ok(Some(Bytes::copy_from_slice(value))),
             _ => Ok(None),
         }
     }

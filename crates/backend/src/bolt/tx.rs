@@ -46,7 +46,7 @@ pub enum Phase {
 }
 
 /// Result of a transaction, ready to be written.
-pub(super) struct Finished {
+pub(super) struct TxOutput {
     pub(super) pages: Vec<NewPage>,
     pub(super) meta: Meta,
 }
@@ -87,7 +87,7 @@ impl<'a> Tx<'a> {
     }
 
     /// Converts the changes to pages and a meta page.
-    pub(super) fn finish(mut self, phase_done: &mut dyn FnMut(Phase)) -> Result<Finished, Error> {
+    pub(super) fn finish(mut self, phase_done: &mut dyn FnMut(Phase)) -> Result<TxOutput, Error> {
         let base = self.base.clone();
         let page_size = base.pages.page_size();
         let mut root = Tree::stored(Root::Page(base.meta.root), 0.5);
@@ -120,7 +120,7 @@ impl<'a> Tx<'a> {
         }
         let meta = Meta { root, freelist: NO_FREELIST, hwm: self.hwm, txid: self.txid, ..base.meta };
         phase_done(Phase::Spill);
-        Ok(Finished { pages: self.out, meta })
+        Ok(TxOutput { pages: self.out, meta })
     }
 
     /// Returns the value of a bucket element. Keeps the sequence of the bucket.

@@ -6,7 +6,7 @@ use super::job::Job;
 use super::recorder::{Measurement, Section};
 use super::servers;
 use super::summary::{latencies, percentile};
-use crate::report::{Figure, Report, Sample, digits};
+use crate::report::{Figure, Report, Sample, format_number};
 use crate::{Result, paired};
 
 /// Results of a load on one server.
@@ -29,7 +29,7 @@ pub fn run(load: fn(&Job<'_>) -> Result<Vec<Section>>, flags: &Flags, args: &[By
             let (name, job) = &jobs[server];
             let sections = load(job).map_err(|error| format!("{name}: {error}"))?;
             for Section { measurement, .. } in &sections {
-                let rate = digits(rate(measurement));
+                let rate = format_number(rate(measurement));
                 eprintln!("round {round} {name} {}: {rate} requests per second", measurement.operation);
             }
             runs.push(Run { server: name.clone(), sections });

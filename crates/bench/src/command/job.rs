@@ -5,9 +5,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use cli::Flags;
 
-use super::recorder::{Calls, Measurement, Numbers, Recorder};
+use super::recorder::{Calls, Measurement, OperationCounter, Recorder};
 use crate::Result;
-use crate::load::{ClosedLoop, Next, Operations, Pace, Shape};
+use crate::load::{ClosedLoop, LoadSpec, NextRequest, Operations, RateLimiter};
 use crate::wire::{Client, Target};
 
 /// A command line and the servers against which its load runs.
@@ -41,7 +41,7 @@ impl Job<'_> {
         per_second: u64,
         keep_responses: bool,
     ) -> Result<()> {
-        let shape = Shape {
+        let shape = LoadSpec {
             method: "benchmark",
             connections: self.connections(),
             clients,
@@ -52,9 +52,9 @@ impl Job<'_> {
         let client = Client::connect_all(&self.targets, shape.connections, keep_responses);
         let mut closed_loop = ClosedLoop::new(client.map_err(|error| format!("dial error: {error}"))?, shape);
         if self.targets.len() > 1 {
-            closed_loop.take_turns();
+            closed_loop.enable_round_robin();
         }
-        closed_loop.drive(operations, Pace::new(per_second))
+        closed_loop.drive(operations, RateLimiter::new(per_second))
     }
 
     /// Measures `--total` calls of one method, at most `--rate` per second.
@@ -62,9 +62,9 @@ impl Job<'_> {
         &self,
         operation: &'static str,
         method: &'static str,
-        next: Next<'_>,
+        next: NextRequest<'_>,
     ) -> Result<Measurement> {
-        let numbers = Numbers::new(operation, self.count("total"));
+        let numbers = OperationCounter::new(operation, self.count("total"));
         let mut calls = Calls { method, next, numbers, recorder: Recorder::new(operation) };
         self.drive(&mut calls, self.clients(), self.count("rate"), false)?;
         Ok(calls.recorder.finish())
@@ -72,7 +72,7 @@ impl Job<'_> {
 }
 
 /// Runs `load`, and `action` at each interval in the meantime. Never runs the action if the interval is 0.
-pub fn alongside<T>(
+pub fn run_with_periodic<T>(
     interval: Duration,
     action: impl Fn() -> Result<()> + Send,
     load: impl FnOnce() -> T,

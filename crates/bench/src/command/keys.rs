@@ -19,11 +19,11 @@ impl Keys {
         if space <= 0 {
             return Err(format!("expected positive --key-space-size, got ({space})").into());
         }
-        Keys::of(size, space as u64)
+        Keys::with_size(size, space as u64)
     }
 
     /// Creates `space` different keys of `size` bytes.
-    pub fn of(size: i64, space: u64) -> Result<Keys> {
+    pub fn with_size(size: i64, space: u64) -> Result<Keys> {
         let longest = prost::encoding::encoded_len_varint((space - 1) << 1);
         match usize::try_from(size) {
             Ok(size) if size >= longest => Ok(Keys { size, space }),
@@ -46,11 +46,11 @@ mod tests {
 
     #[test]
     fn keys_have_the_same_length_and_start_over() {
-        let keys = Keys::of(4, 100).unwrap();
+        let keys = Keys::with_size(4, 100).unwrap();
         assert_eq!(
             [keys.key(1), keys.key(64), keys.key(101)],
             [&b"\x02\0\0\0"[..], b"\x80\x01\0\0", b"\x02\0\0\0"]
         );
-        assert!(Keys::of(1, 65).is_err() && Keys::of(1, 64).is_ok());
+        assert!(Keys::with_size(1, 65).is_err() && Keys::with_size(1, 64).is_ok());
     }
 }

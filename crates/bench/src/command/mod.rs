@@ -37,7 +37,7 @@ use job::Job;
 use recorder::Section;
 
 /// Exit code for an invalid command line.
-const MISUSE: u8 = 255;
+const EXIT_USAGE: u8 = 255;
 
 /// What a command does.
 #[derive(Clone, Copy)]
@@ -138,7 +138,7 @@ pub fn main() -> ExitCode {
         Err(misuse) => {
             // etcd's tool prints such errors twice.
             eprintln!("Error: {}\n{}\n{}", misuse.text, misuse.hint, misuse.text);
-            return MISUSE.into();
+            return EXIT_USAGE.into();
         }
     };
     match result {

@@ -9,7 +9,7 @@ use prost::Message;
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{InternalRaftRequest, PutRequest, RequestHeader, RequestOp, TxnRequest};
 
-use super::recorder::{Numbers, Recorder, Section};
+use super::recorder::{OperationCounter, Recorder, Section};
 use super::{Command, KEY_SIZE, Run, TOTAL, TXN_OPS};
 use crate::Result;
 use crate::instructions::library;
@@ -48,7 +48,7 @@ fn run(flags: &Flags, _: &[Bytes]) -> Result<()> {
     let mut bytes = |flag| (0..count(flag)).map(|_| random.u8(..)).collect::<Bytes>();
     let value = bytes("value-size");
     let mut store = library::open_store(dir.path())?;
-    let (mut numbers, mut recorder) = (Numbers::new("put", count("total")), Recorder::new("put"));
+    let (mut numbers, mut recorder) = (OperationCounter::new("put", count("total")), Recorder::new("put"));
     let (mut committed, mut uncommitted) = (Instant::now(), 0);
     while let Some(number) = numbers.take() {
         let put = |_| PutRequest { key: bytes("key-size"), value: value.clone(), ..PutRequest::default() };

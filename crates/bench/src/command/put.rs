@@ -8,7 +8,7 @@ use proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, HashKvRequest, HashKvResponse, RangeRequest, RangeResponse,
 };
 
-use super::job::{Job, alongside};
+use super::job::{Job, run_with_periodic};
 use super::keys::Keys;
 use super::recorder::Section;
 use super::{Command, KEY_SIZE, KEY_SPACE_SIZE, RATE, Run, SEQUENTIAL_KEYS, TOTAL, VAL_SIZE, servers};
@@ -44,7 +44,7 @@ fn run(job: &Job<'_>) -> Result<Vec<Section>> {
     let value = request::value(job.count("val-size") as usize);
     let (is_sequential, mut random) = (job.flags.is_on("sequential-keys"), Rng::with_seed(keys.space));
     let (server, kept) = (&job.targets[0], job.flags.int("compact-index-delta"));
-    let measurement = alongside(
+    let measurement = run_with_periodic(
         job.flags.duration("compact-interval"),
         || compact(server, kept),
         || {

@@ -9,7 +9,7 @@ use prost::Message;
 use proto::etcdserverpb::{RangeRequest, RangeResponse};
 
 use super::job::Job;
-use super::recorder::{Numbers, Recorder, Section};
+use super::recorder::{OperationCounter, Recorder, Section};
 use super::{CONSISTENCY, Command, RATE, ROOT, Run, TOTAL};
 use crate::Result;
 use crate::load::Operations;
@@ -43,7 +43,7 @@ fn run(job: &Job<'_>) -> Result<Vec<Section>> {
         let mut pages = Pages {
             pages: vec![request.clone(); job.clients()],
             request,
-            numbers: Numbers::new("range", job.count("total")),
+            numbers: OperationCounter::new("range", job.count("total")),
             recorder: Recorder::new("range"),
         };
         job.drive(&mut pages, job.clients(), job.count("rate"), true)?;
@@ -101,7 +101,7 @@ struct Pages {
     request: RangeRequest,
     /// Current page of each client.
     pages: Vec<RangeRequest>,
-    numbers: Numbers,
+    numbers: OperationCounter,
     recorder: Recorder,
 }
 

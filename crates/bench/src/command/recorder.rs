@@ -4,7 +4,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use cli::progress::{self, Progress};
 
-use crate::load::{Next, Operations};
+use crate::load::{NextRequest, Operations};
 
 /// Number of operations after which the progress bar moves.
 const PROGRESS_STEP: u64 = 100;
@@ -84,7 +84,7 @@ impl Recorder {
     }
 
     /// Returns when each successful operation ended.
-    pub fn ends(&self) -> Vec<Instant> {
+    pub fn end_times(&self) -> Vec<Instant> {
         let end = |timing: &Timing| self.start + Duration::from_nanos(timing.start_ns + timing.latency_ns);
         self.measurement.timings.iter().map(end).collect()
     }
@@ -96,20 +96,23 @@ impl Recorder {
 }
 
 /// Numbers the operations of a load and shows its progress.
-pub struct Numbers {
+pub struct OperationCounter {
     total: u64,
     next: u64,
     progress: Option<Progress>,
 }
 
-impl Numbers {
-    pub fn new(operation: &'static str, total: u64) -> Numbers {
-        Numbers { progress: Some(progress::steps(operation, total)), ..Numbers::hidden(total) }
+impl OperationCounter {
+    pub fn new(operation: &'static str, total: u64) -> OperationCounter {
+        OperationCounter {
+            progress: Some(progress::steps(operation, total)),
+            ..OperationCounter::hidden(total)
+        }
     }
 
     /// Creates numbers without a progress bar.
-    pub fn hidden(total: u64) -> Numbers {
-        Numbers { total, next: 0, progress: None }
+    pub fn hidden(total: u64) -> OperationCounter {
+        OperationCounter { total, next: 0, progress: None }
     }
 
     /// Returns the next number, or `None` after the last.
@@ -128,8 +131,8 @@ impl Numbers {
 /// Operations of one call each.
 pub struct Calls<'a> {
     pub method: &'static str,
-    pub next: Next<'a>,
-    pub numbers: Numbers,
+    pub next: NextRequest<'a>,
+    pub numbers: OperationCounter,
     pub recorder: Recorder,
 }
 

@@ -8,8 +8,8 @@ use super::recorder::Measurement;
 #[derive(Clone, Copy, Default)]
 struct Second {
     count: u64,
-    least_ns: u64,
-    most_ns: u64,
+    min_ns: u64,
+    max_ns: u64,
     sum_ns: u64,
 }
 
@@ -19,10 +19,10 @@ pub fn table(measurement: &Measurement) -> String {
     let mut seconds: BTreeMap<u64, Second> = BTreeMap::new();
     for timing in &measurement.timings {
         let at = (started + Duration::from_nanos(timing.start_ns)).as_secs();
-        let second = seconds.entry(at).or_insert(Second { least_ns: u64::MAX, ..Second::default() });
+        let second = seconds.entry(at).or_insert(Second { min_ns: u64::MAX, ..Second::default() });
         second.count += 1;
-        second.least_ns = second.least_ns.min(timing.latency_ns);
-        second.most_ns = second.most_ns.max(timing.latency_ns);
+        second.min_ns = second.min_ns.min(timing.latency_ns);
+        second.max_ns = second.max_ns.max(timing.latency_ns);
         second.sum_ns += timing.latency_ns;
     }
     let mut text = "\nSample in one second (unix latency throughput):\n\
@@ -32,7 +32,7 @@ pub fn table(measurement: &Measurement) -> String {
     for at in first.unwrap_or(1)..=last.unwrap_or(0) {
         let second = seconds.get(&at).copied().unwrap_or_default();
         let duration = |nanoseconds| golang::duration(Duration::from_nanos(nanoseconds));
-        let (least, most) = (duration(second.least_ns), duration(second.most_ns));
+        let (least, most) = (duration(second.min_ns), duration(second.max_ns));
         let average = duration(second.sum_ns / second.count.max(1));
         let _ = writeln!(text, "{at},{least},{average},{most},{}", second.count);
     }

@@ -67,7 +67,7 @@ pub fn options(flags: &Flags, target: &Target) -> client::Options {
     client::Options {
         tls: is_secure.then(|| tls_files(flags)),
         token: target.token.as_deref().map(str::to_owned),
-        ..client::Options::to([format!("{scheme}://{}", target.address)])
+        ..client::Options::new([format!("{scheme}://{}", target.address)])
     }
 }
 

@@ -15,7 +15,7 @@ use proto::etcdserverpb::TxnResponse;
 
 use super::job::Job;
 use super::keys::Keys;
-use super::recorder::{Numbers, Recorder, Section};
+use super::recorder::{OperationCounter, Recorder, Section};
 use super::{Command, RATE, ROOT, Run, TOTAL, VAL_SIZE};
 use crate::Result;
 use crate::load::Operations;
@@ -61,7 +61,7 @@ pub static COMMAND: Command = Command {
 fn run(job: &Job<'_>) -> Result<Vec<Section>> {
     let settings = Settings::new(job)?;
     let recorder = match job.flags.text("stm-locker") {
-        "stm" => unlocked(job, settings)?,
+        "stm" => run_without_lock(job, settings)?,
         "lock-client" => locked::run(job, settings, Lock::Client)?,
         "lock-rpc" => locked::run(job, settings, Lock::Rpc)?,
         other => return Err(format!("unexpected stm locker {}", golang::quote(other)).into()),
@@ -69,12 +69,12 @@ fn run(job: &Job<'_>) -> Result<Vec<Section>> {
     Ok(vec![Section::new("", recorder.finish())])
 }
 
-fn unlocked(job: &Job<'_>, settings: Settings) -> Result<Recorder> {
+fn run_without_lock(job: &Job<'_>, settings: Settings) -> Result<Recorder> {
     let mut load = Stm {
         settings,
         random: Rng::with_seed(job.count("total")),
         transactions: (0..job.clients()).map(|_| Transaction::default()).collect(),
-        numbers: Numbers::new("stm", job.count("total")),
+        numbers: OperationCounter::new("stm", job.count("total")),
         recorder: Recorder::new("stm"),
     };
     job.drive(&mut load, job.clients(), job.count("rate"), true)?;
@@ -116,7 +116,7 @@ impl Settings {
             _ => return Err(help::usage(&[&ROOT, &COMMAND]).into()),
         };
         Ok(Settings {
-            keys: Keys::of(KEY_BYTES, keys as u64)?,
+            keys: Keys::with_size(KEY_BYTES, keys as u64)?,
             keys_per_txn: per_txn as usize,
             writes: (per_txn * percent / 100) as usize,
             value: request::value(job.count("val-size") as usize),
@@ -141,7 +141,7 @@ struct Stm {
     random: Rng,
     /// One per client.
     transactions: Vec<Transaction>,
-    numbers: Numbers,
+    numbers: OperationCounter,
     recorder: Recorder,
 }
 

@@ -24,7 +24,7 @@ pub fn percentile(sorted: &[f64], percent: f64) -> Option<f64> {
 
 /// Formats the report. `precise` prints all digits, `sample` adds a line for each second.
 pub fn report(measurement: &Measurement, precise: bool, sample: bool) -> String {
-    let number = |value: f64| if precise { shortest(value) } else { format!("{value:.4}") };
+    let number = |value: f64| if precise { format_float(value) } else { format!("{value:.4}") };
     let sorted = latencies(measurement);
     let mut text = String::new();
     if let (Some(fastest), Some(slowest)) = (sorted.first(), sorted.last()) {
@@ -86,7 +86,7 @@ fn histogram(sorted: &[f64]) -> Vec<(f64, usize, usize)> {
 }
 
 /// Formats a number like Go's `%g`.
-fn shortest(value: f64) -> String {
+fn format_float(value: f64) -> String {
     let text = format!("{value:e}");
     let (digits, exponent) = text.split_once('e').unwrap_or((&text, "0"));
     match exponent.parse().unwrap_or(0) {
@@ -165,7 +165,7 @@ Error distribution:
             (3115.25, "3115.25"),
             (1_234_567.5, "1.2345675e+06"),
         ] {
-            assert_eq!(shortest(value), text);
+            assert_eq!(format_float(value), text);
         }
     }
 }

@@ -11,7 +11,7 @@ use proto::etcdserverpb::{PutRequest, RangeRequest, RequestOp, TxnRequest};
 use super::job::Job;
 use super::keys::Keys;
 use super::range::consistency;
-use super::recorder::{Numbers, Recorder, Section};
+use super::recorder::{OperationCounter, Recorder, Section};
 use super::{CONSISTENCY, Command, KEY_SIZE, KEY_SPACE_SIZE, RATE, Run, TOTAL, VAL_SIZE};
 use crate::Result;
 use crate::load::Operations;
@@ -49,14 +49,14 @@ fn run(job: &Job<'_>) -> Result<Vec<Section>> {
         ..RangeRequest::default()
     };
     let total = job.count("total");
-    let mut mixed = Mixed {
+    let mut mixed = MixedLoad {
         keys,
         value: request::value(job.count("val-size") as usize),
         read,
         read_share: ratio / (1.0 + ratio),
         random: Rng::with_seed(total),
         is_read: vec![false; job.clients()],
-        numbers: Numbers::new("txn-mixed", total),
+        numbers: OperationCounter::new("txn-mixed", total),
         reads: Recorder::new("txn-mixed-read"),
         writes: Recorder::new("txn-mixed-write"),
     };
@@ -73,7 +73,7 @@ fn run(job: &Job<'_>) -> Result<Vec<Section>> {
     ])
 }
 
-struct Mixed {
+struct MixedLoad {
     keys: Keys,
     value: Bytes,
     read: RangeRequest,
@@ -82,12 +82,12 @@ struct Mixed {
     random: Rng,
     /// Whether the current transaction of each client reads.
     is_read: Vec<bool>,
-    numbers: Numbers,
+    numbers: OperationCounter,
     reads: Recorder,
     writes: Recorder,
 }
 
-impl Operations for Mixed {
+impl Operations for MixedLoad {
     fn start(&mut self, client: u32, request: &mut Vec<u8>) -> Option<&'static str> {
         let number = self.numbers.take()?;
         let is_read = self.random.f64() < self.read_share;

@@ -9,7 +9,7 @@ use fastrand::Rng;
 
 use super::job::{Job, with_receiver};
 use super::keys::Keys;
-use super::recorder::{Calls, Measurement, Numbers, Recorder, Section};
+use super::recorder::{Calls, Measurement, OperationCounter, Recorder, Section};
 use super::{Command, KEY_SIZE, KEY_SPACE_SIZE, PUT_RATE, PUT_TOTAL, Run, SEQUENTIAL_KEYS, STREAMS};
 use crate::Result;
 use crate::request;
@@ -69,10 +69,14 @@ fn watched_keys(job: &Job<'_>) -> Result<Vec<Bytes>> {
 
 fn create(watch_client: &mut WatchClient, watchers: u64, key: &dyn Fn(u64) -> Bytes) -> Result<Measurement> {
     let (bar, mut recorder) = (progress::steps("watch-make", watchers), Recorder::new("watch-make"));
-    watch_client.create_in_turn(watchers, |number| (key(number), Bytes::new(), 0), &mut |requested| {
-        recorder.record(requested, Ok(()));
-        bar.add(1);
-    })?;
+    watch_client.create_sequentially(
+        watchers,
+        |number| (key(number), Bytes::new(), 0),
+        &mut |requested| {
+            recorder.record(requested, Ok(()));
+            bar.add(1);
+        },
+    )?;
     Ok(recorder.finish())
 }
 
@@ -92,7 +96,7 @@ fn put(job: &Job<'_>, total: u64, key: &dyn Fn(u64) -> Bytes) -> Result<()> {
     let mut puts = Calls {
         method: request::PUT,
         next: &mut |number, _, out| request::put(key(number), &value, out),
-        numbers: Numbers::hidden(total),
+        numbers: OperationCounter::hidden(total),
         recorder: Recorder::new("put"),
     };
     job.drive(&mut puts, job.clients(), job.count("put-rate"), false)?;

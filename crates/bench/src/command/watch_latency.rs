@@ -7,7 +7,7 @@ use cli::Kind;
 use cli::flag::{default, flag};
 
 use super::job::{Job, with_receiver};
-use super::recorder::{Calls, Numbers, Recorder, Section};
+use super::recorder::{Calls, OperationCounter, Recorder, Section};
 use super::{Command, KEY_SIZE, PUT_RATE, PUT_TOTAL, Run, STREAMS, VAL_SIZE};
 use crate::Result;
 use crate::request;
@@ -41,7 +41,7 @@ fn run(job: &Job<'_>) -> Result<Vec<Section>> {
     let mut puts = Calls {
         method: request::PUT,
         next: &mut |_, _, out| request::put(key.clone(), &value, out),
-        numbers: Numbers::new("watch-latency", total),
+        numbers: OperationCounter::new("watch-latency", total),
         recorder: Recorder::new("watch-latency-put"),
     };
     let mut events = Recorder::new("watch-latency-watch");
@@ -50,7 +50,7 @@ fn run(job: &Job<'_>) -> Result<Vec<Section>> {
         || job.drive(&mut puts, 1, job.count("put-rate"), false),
     )?;
     let puts = puts.recorder;
-    let ends = puts.ends();
+    let ends = puts.end_times();
     let puts = puts.finish();
     puts.check()?;
     for times in received {

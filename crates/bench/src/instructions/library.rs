@@ -10,7 +10,7 @@ use disk::{Disk, OsDisk};
 use http2::{Connection, Event, Limits};
 use mvcc::watch::{Kind, StreamId, WatchHub, WatchSpec};
 use mvcc::{EventBatch, EventKind, RangeQuery};
-use node::{Config, Input, Node, Proposal, Restored};
+use node::{Config, Input, Node, Proposal, RestoredState};
 use prost::Message;
 use proto::etcdserverpb::{InternalRaftRequest, RequestHeader};
 use raft::{ConfChange, ConfChangeKind, Entry, EntryKind, HardState, Index, MemberId, Term};
@@ -18,10 +18,10 @@ use store::Store;
 use wal::{Wal, codec};
 
 use crate::Result;
-use crate::request::{self, Numbered};
+use crate::request::{self, NumberedKeys};
 use crate::wire::{frame, hpack};
 
-const KEYS: Numbered = Numbered { prefix: "count", bytes: 24 };
+const KEYS: NumberedKeys = NumberedKeys { prefix: "count", bytes: 24 };
 const KEY_COUNT: u64 = 1_000;
 const VALUE_BYTES: usize = 256;
 const MEMBER: MemberId = MemberId(1);
@@ -49,7 +49,7 @@ fn puts() -> Vec<Bytes> {
 }
 
 /// Returns the nth element, wrapping around at the end.
-fn cyclic<T>(of: &[T], nth: u64) -> &T {
+fn nth_wrapping<T>(of: &[T], nth: u64) -> &T {
     &of[(nth % of.len() as u64) as usize]
 }
 
@@ -75,7 +75,7 @@ pub fn apply(times: u64) -> Result<()> {
     let mut store = open_store(dir.path())?;
     let puts = puts();
     for nth in 0..times {
-        black_box(apply_entry(&mut store, nth + 1, cyclic(&puts, nth))?);
+        black_box(apply_entry(&mut store, nth + 1, nth_wrapping(&puts, nth))?);
         if (nth + 1) % COMMIT == 0 {
             store.commit()?;
         }
@@ -93,7 +93,7 @@ pub fn range(times: u64) -> Result<()> {
     let reader = store.reader();
     let queries: Vec<RangeQuery> = (0..KEY_COUNT).map(|n| RangeQuery::key(KEYS.key(n))).collect();
     for nth in 0..times {
-        let found = reader.kv().range(cyclic(&queries, nth))?;
+        let found = reader.kv().range(nth_wrapping(&queries, nth))?;
         if black_box(found).kvs.len() != 1 {
             return Err("a key is missing".into());
         }
@@ -123,7 +123,7 @@ pub fn event(times: u64) -> Result<()> {
             mod_revision: revision,
             prev_kv: None,
         };
-        hub.notify(&Arc::new(EventBatch::of(revision, vec![event])), reader.kv())?;
+        hub.notify(&Arc::new(EventBatch::from_events(revision, vec![event])), reader.kv())?;
         for stream in hub.take_ready() {
             for output in hub.poll(stream, POLL_BYTES) {
                 if let Kind::Events { events, .. } = &output.kind {
@@ -147,7 +147,7 @@ pub fn entry(times: u64) -> Result<()> {
             term: Term(1),
             index: Index(index(nth)),
             kind: EntryKind::Normal,
-            data: cyclic(&puts, index(nth)).clone(),
+            data: nth_wrapping(&puts, index(nth)).clone(),
         };
         let entries: Vec<Entry> = (0..BATCH).map(entry).collect();
         let commit = HardState { term: Term(1), vote: MEMBER, commit: Index(batch * BATCH) };
@@ -159,7 +159,7 @@ pub fn entry(times: u64) -> Result<()> {
 
 pub fn proposal(times: u64) -> Result<()> {
     let change = ConfChange { id: 0, kind: ConfChangeKind::AddNode, node_id: MEMBER, context: Bytes::new() };
-    let restored = Restored {
+    let restored = RestoredState {
         hard_state: HardState { term: Term(1), vote: MemberId::NONE, commit: Index(1) },
         entries: vec![Entry {
             term: Term(1),
@@ -167,13 +167,13 @@ pub fn proposal(times: u64) -> Result<()> {
             kind: EntryKind::ConfChange,
             data: change.encode(),
         }],
-        ..Restored::default()
+        ..RestoredState::default()
     };
     let mut node = Node::new(Config::new(MEMBER, 1), restored)?;
     let mut applied = process_output(&mut node, &change);
     let (before, puts) = (applied, puts());
     for nth in 0..times {
-        node.step(Input::Propose(Proposal { id: nth + 1, data: cyclic(&puts, nth).clone() }));
+        node.step(Input::Propose(Proposal { id: nth + 1, data: nth_wrapping(&puts, nth).clone() }));
         if (nth + 1) % BATCH == 0 {
             applied = process_output(&mut node, &change).max(applied);
         }
@@ -268,6 +268,6 @@ fn send(connection: &mut Connection) {
         let mut slices = [IoSlice::new(&[]); 32];
         let count = connection.output(&mut slices);
         let length = slices[..count].iter().map(|slice| slice.len()).sum();
-        connection.sent(length);
+        connection.consume_output(length);
     }
 }

@@ -5,8 +5,8 @@ use super::{callgrind, scratch, total};
 use crate::Result;
 use crate::load::ClosedLoop;
 use crate::member::{Member, Program};
-use crate::request::{self, Numbered};
-use crate::scenario::kv::one;
+use crate::request::{self, NumberedKeys};
+use crate::scenario::kv::one_client;
 use crate::watch_client::WatchClient;
 
 pub struct ServerPath {
@@ -33,7 +33,7 @@ const FLAGS: &[&str] = &[
     "--backend-batch-interval=1h",
     "--log-level=error",
 ];
-const KEYS: Numbered = Numbered { prefix: "count", bytes: 24 };
+const KEYS: NumberedKeys = NumberedKeys { prefix: "count", bytes: 24 };
 const KEY_COUNT: u64 = 100;
 const VALUE_BYTES: usize = 256;
 const STREAMS: usize = 10;
@@ -52,7 +52,7 @@ pub fn count(path: &ServerPath, etcd: &Path, times: u64) -> Result<u64> {
 
 fn put(port: u16, times: u64) -> Result<()> {
     let value = request::value(VALUE_BYTES);
-    let done = ClosedLoop::open(port, one(request::PUT, 1))?.run(times, &mut |number, _, out| {
+    let done = ClosedLoop::open(port, one_client(request::PUT, 1))?.run(times, &mut |number, _, out| {
         request::put(KEYS.key(number % KEY_COUNT), &value, out);
     })?;
     done.failures.first.map_or(Ok(()), |first| Err(first.into()))
@@ -60,7 +60,7 @@ fn put(port: u16, times: u64) -> Result<()> {
 
 fn get(port: u16, times: u64) -> Result<()> {
     put(port, KEY_COUNT)?;
-    let shape = one(request::RANGE, VALUE_BYTES);
+    let shape = one_client(request::RANGE, VALUE_BYTES);
     let done = ClosedLoop::open(port, shape)?.run(times, &mut |number, _, out| {
         request::get(KEYS.key(number % KEY_COUNT), false, out);
     })?;

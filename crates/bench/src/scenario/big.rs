@@ -4,25 +4,25 @@ use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest};
 
 use super::Env;
-use super::kv::{many, one};
-use super::large::all;
+use super::kv::{many_clients, one_client};
+use super::large::range_all;
 use crate::Result;
-use crate::load::{ClosedLoop, LoadResult, Shape};
-use crate::request::{self, Numbered};
+use crate::load::{ClosedLoop, LoadResult, LoadSpec};
+use crate::request::{self, NumberedKeys};
 
-pub const KEYS: Numbered = Numbered { prefix: "big", bytes: 32 };
+pub const KEYS: NumberedKeys = NumberedKeys { prefix: "big", bytes: 32 };
 pub const VALUE_BYTES: usize = 1024;
 const VERSIONS: u64 = 2;
 /// Puts per transaction, to fill the store faster.
 const TXN_PUTS: u64 = 50;
 
 /// Creates the keys if they do not exist.
-pub fn ensure(env: &mut Env<'_>) -> Result<()> {
+pub fn ensure_keys(env: &mut Env<'_>) -> Result<()> {
     if std::mem::replace(&mut env.has_big_keys, true) {
         return Ok(());
     }
     let (keys, value) = (env.options.keys, request::value(VALUE_BYTES));
-    let shape = Shape { connections: 20, clients: 40, ..many(request::TXN, 1) };
+    let shape = LoadSpec { connections: 20, clients: 40, ..many_clients(request::TXN, 1) };
     let mut load = ClosedLoop::open(env.member.port, shape)?;
     for _ in 0..VERSIONS {
         let done = load.run(keys.div_ceil(TXN_PUTS), &mut |number, _, out| {
@@ -38,8 +38,8 @@ pub fn ensure(env: &mut Env<'_>) -> Result<()> {
 /// Reads all keys in one response.
 pub fn list(port: u16, keys: u64) -> Result<LoadResult> {
     // Concurrent puts replace some values with shorter ones, a quarter as long.
-    let shape = one(request::RANGE, keys as usize * VALUE_BYTES / 4);
-    ClosedLoop::open(port, shape)?.run(1, &mut |_, _, out| request::push(&all(KEYS), out))
+    let shape = one_client(request::RANGE, keys as usize * VALUE_BYTES / 4);
+    ClosedLoop::open(port, shape)?.run(1, &mut |_, _, out| request::push(&range_all(KEYS), out))
 }
 
 fn put(key: Bytes, value: &Bytes) -> RequestOp {

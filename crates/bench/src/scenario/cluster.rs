@@ -3,10 +3,10 @@ use fastrand::Rng;
 use prost::Message;
 use proto::etcdserverpb::{StatusRequest, StatusResponse};
 
-use super::kv::{GET, GET_KEYS, VALUE_BYTES, fill_get_keys, many, one};
-use super::{Env, Measured, mebibytes};
+use super::kv::{GET, GET_KEYS, VALUE_BYTES, fill_get_keys, many_clients, one_client};
+use super::{Env, LoadMeasurement, mebibytes};
 use crate::Result;
-use crate::load::{Next, Shape};
+use crate::load::{LoadSpec, NextRequest};
 use crate::member::Member;
 use crate::report::Figure;
 use crate::request;
@@ -18,27 +18,27 @@ const FOLLOWERS: [&str; MEMBERS - 1] =
     ["resident after, first follower, MiB", "resident after, second follower, MiB"];
 
 pub fn put_leader(env: &mut Env<'_>) -> Result<Vec<Figure>> {
-    put(env, many(request::PUT, 1), 100_000, false)
+    put(env, many_clients(request::PUT, 1), 100_000, false)
 }
 
 pub fn put_all(env: &mut Env<'_>) -> Result<Vec<Figure>> {
-    put(env, many(request::PUT, 1), 100_000, true)
+    put(env, many_clients(request::PUT, 1), 100_000, true)
 }
 
 pub fn put_one(env: &mut Env<'_>) -> Result<Vec<Figure>> {
-    put(env, one(request::PUT, 1), 5_000, false)
+    put(env, one_client(request::PUT, 1), 5_000, false)
 }
 
 pub fn get_all(env: &mut Env<'_>) -> Result<Vec<Figure>> {
     find_leader(env)?;
     fill_get_keys(env)?;
-    let shape = many(request::RANGE, VALUE_BYTES);
+    let shape = many_clients(request::RANGE, VALUE_BYTES);
     let mut random = Rng::with_seed(shape.clients as u64);
-    let next: Next<'_> = &mut |_, _, out| request::get(GET.key(random.u64(..GET_KEYS)), false, out);
+    let next: NextRequest<'_> = &mut |_, _, out| request::get(GET.key(random.u64(..GET_KEYS)), false, out);
     measure(env, shape, 200_000, true, next)
 }
 
-fn put(env: &mut Env<'_>, shape: Shape, operations: u64, to_all: bool) -> Result<Vec<Figure>> {
+fn put(env: &mut Env<'_>, shape: LoadSpec, operations: u64, to_all: bool) -> Result<Vec<Figure>> {
     find_leader(env)?;
     // Different keys for each scenario, so that none overwrites those of another.
     let seed = shape.clients as u64 | u64::from(to_all) << 32;
@@ -51,15 +51,15 @@ fn put(env: &mut Env<'_>, shape: Shape, operations: u64, to_all: bool) -> Result
 /// Runs a load on the leader, or with the connections distributed among all members.
 fn measure(
     env: &mut Env<'_>,
-    shape: Shape,
+    shape: LoadSpec,
     operations: u64,
     to_all: bool,
-    next: Next<'_>,
+    next: NextRequest<'_>,
 ) -> Result<Vec<Figure>> {
     let targets = if to_all { MEMBERS } else { 1 };
     let ports: Vec<u16> = env.members().take(targets).map(|member| member.port).collect();
     let operations = env.options.scaled(operations);
-    let measured: Measured = env.measure_at(&ports, shape, operations, next)?;
+    let measured: LoadMeasurement = env.measure_at(&ports, shape, operations, next)?;
     let mut figures = measured.figures();
     for (name, follower) in FOLLOWERS.into_iter().zip(&env.followers) {
         figures.push(Figure::less(name, mebibytes(follower.resident_bytes()?)));
@@ -69,11 +69,11 @@ fn measure(
 
 /// Sets `env.member` to the leader, which may have changed since the last scenario.
 fn find_leader(env: &mut Env<'_>) -> Result<()> {
-    if leads(&env.member)? {
+    if is_leader(&env.member)? {
         return Ok(());
     }
     for index in 0..env.followers.len() {
-        if leads(&env.followers[index])? {
+        if is_leader(&env.followers[index])? {
             std::mem::swap(&mut env.member, &mut env.followers[index]);
             return Ok(());
         }
@@ -81,7 +81,7 @@ fn find_leader(env: &mut Env<'_>) -> Result<()> {
     Err("the cluster has no leader".into())
 }
 
-fn leads(member: &Member) -> Result<bool> {
+fn is_leader(member: &Member) -> Result<bool> {
     let response = Client::connect(member.port, 1, true)?.unary(STATUS, &StatusRequest::default())?;
     let status = StatusResponse::decode(&*response)?;
     Ok(status.header.is_some_and(|header| header.member_id == status.leader))

@@ -1,58 +1,58 @@
 //! Single puts and gets.
 use fastrand::Rng;
 
-use super::{Env, Measured};
+use super::{Env, LoadMeasurement};
 use crate::Result;
-use crate::load::Shape;
+use crate::load::LoadSpec;
 use crate::report::Figure;
-use crate::request::{self, Numbered};
+use crate::request::{self, NumberedKeys};
 
 pub const VALUE_BYTES: usize = 256;
 pub const GET_KEYS: u64 = 10_000;
-pub const GET: Numbered = Numbered { prefix: "get", bytes: 24 };
+pub const GET: NumberedKeys = NumberedKeys { prefix: "get", bytes: 24 };
 
-pub fn many(method: &'static str, response_bytes_min: usize) -> Shape {
-    Shape { method, connections: 100, clients: 1000, response_bytes_min, streaming: false, rejection: "" }
+pub fn many_clients(method: &'static str, response_bytes_min: usize) -> LoadSpec {
+    LoadSpec { method, connections: 100, clients: 1000, response_bytes_min, streaming: false, rejection: "" }
 }
 
-pub fn one(method: &'static str, response_bytes_min: usize) -> Shape {
-    Shape { connections: 1, clients: 1, ..many(method, response_bytes_min) }
+pub fn one_client(method: &'static str, response_bytes_min: usize) -> LoadSpec {
+    LoadSpec { connections: 1, clients: 1, ..many_clients(method, response_bytes_min) }
 }
 
 pub fn put_many(env: &mut Env<'_>) -> Result<Vec<Figure>> {
-    put(env, many(request::PUT, 1), 200_000)
+    put(env, many_clients(request::PUT, 1), 200_000)
 }
 
 pub fn put_one(env: &mut Env<'_>) -> Result<Vec<Figure>> {
-    put(env, one(request::PUT, 1), 5_000)
+    put(env, one_client(request::PUT, 1), 5_000)
 }
 
 pub fn get_lin_many(env: &mut Env<'_>) -> Result<Vec<Figure>> {
-    get(env, many(request::RANGE, VALUE_BYTES), 300_000, false)
+    get(env, many_clients(request::RANGE, VALUE_BYTES), 300_000, false)
 }
 
 pub fn get_lin_one(env: &mut Env<'_>) -> Result<Vec<Figure>> {
-    get(env, one(request::RANGE, VALUE_BYTES), 20_000, false)
+    get(env, one_client(request::RANGE, VALUE_BYTES), 20_000, false)
 }
 
 pub fn get_ser_many(env: &mut Env<'_>) -> Result<Vec<Figure>> {
-    get(env, many(request::RANGE, VALUE_BYTES), 300_000, true)
+    get(env, many_clients(request::RANGE, VALUE_BYTES), 300_000, true)
 }
 
 pub fn get_ser_one(env: &mut Env<'_>) -> Result<Vec<Figure>> {
-    get(env, one(request::RANGE, VALUE_BYTES), 20_000, true)
+    get(env, one_client(request::RANGE, VALUE_BYTES), 20_000, true)
 }
 
-fn put(env: &mut Env<'_>, shape: Shape, operations: u64) -> Result<Vec<Figure>> {
+fn put(env: &mut Env<'_>, shape: LoadSpec, operations: u64) -> Result<Vec<Figure>> {
     let (mut random, value) = (Rng::with_seed(shape.clients as u64), request::value(VALUE_BYTES));
     let operations = env.options.scaled(operations);
     let measured = env.measure(shape, operations, &mut |_, _, out| {
         request::put(request::random_key(&mut random), &value, out)
     })?;
-    Ok([measured.figures(), vec![measured.written()]].concat())
+    Ok([measured.figures(), vec![measured.written_bytes()]].concat())
 }
 
-fn get(env: &mut Env<'_>, shape: Shape, operations: u64, serializable: bool) -> Result<Vec<Figure>> {
+fn get(env: &mut Env<'_>, shape: LoadSpec, operations: u64, serializable: bool) -> Result<Vec<Figure>> {
     fill_get_keys(env)?;
     let mut random = Rng::with_seed(shape.clients as u64);
     let operations = env.options.scaled(operations);
@@ -71,8 +71,13 @@ pub fn fill_get_keys(env: &mut Env<'_>) -> Result<()> {
 }
 
 /// Creates `count` keys in order, with 200 clients on 20 connections.
-pub fn fill_keys(env: &mut Env<'_>, keys: Numbered, count: u64, value_bytes: usize) -> Result<Measured> {
-    let shape = Shape { connections: 20, clients: 200, ..many(request::PUT, 1) };
+pub fn fill_keys(
+    env: &mut Env<'_>,
+    keys: NumberedKeys,
+    count: u64,
+    value_bytes: usize,
+) -> Result<LoadMeasurement> {
+    let shape = LoadSpec { connections: 20, clients: 200, ..many_clients(request::PUT, 1) };
     let value = request::value(value_bytes);
     env.cost_of(|env| {
         let mut load = crate::load::ClosedLoop::open(env.member.port, shape)?;

@@ -5,18 +5,18 @@ use fastrand::Rng;
 use prost::Message;
 use proto::etcdserverpb::{RangeRequest, RangeResponse};
 
-use super::kv::{fill_keys, one};
-use super::{DEFERRED_WORK_TIME, Env, Measured, big, mebibytes, micros, stalls};
+use super::kv::{fill_keys, one_client};
+use super::{DEFERRED_WORK_TIME, Env, LoadMeasurement, big, mebibytes, micros, stalls};
 use crate::Result;
 use crate::report::Figure;
-use crate::request::{self, Numbered};
+use crate::request::{self, NumberedKeys};
 use crate::wire::Client;
 
-pub const KEYS: Numbered = Numbered { prefix: "large", bytes: 32 };
+pub const KEYS: NumberedKeys = NumberedKeys { prefix: "large", bytes: 32 };
 const VALUE_BYTES: usize = 256;
 const PAGE: u64 = 500;
 
-const LIST: Numbered = Numbered { prefix: "list", bytes: 32 };
+const LIST: NumberedKeys = NumberedKeys { prefix: "list", bytes: 32 };
 const LIST_KEYS: u64 = 10_000;
 const LIST_VALUE_BYTES: usize = 1024;
 
@@ -25,11 +25,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 pub fn fill(env: &mut Env<'_>) -> Result<Vec<Figure>> {
     let filled = ensure(env)?.ok_or("the keys already exist")?;
-    Ok([filled.figures(), vec![filled.written()]].concat())
+    Ok([filled.figures(), vec![filled.written_bytes()]].concat())
 }
 
 /// Creates the keys if they do not exist.
-pub fn ensure(env: &mut Env<'_>) -> Result<Option<Measured>> {
+pub fn ensure(env: &mut Env<'_>) -> Result<Option<LoadMeasurement>> {
     if std::mem::replace(&mut env.has_large_keys, true) {
         return Ok(None);
     }
@@ -44,8 +44,8 @@ pub fn revision(env: &Env<'_>) -> Result<i64> {
 }
 
 /// Returns the number of these keys that exist.
-pub fn count_of(port: u16, keys: Numbered) -> Result<u64> {
-    let count = RangeRequest { count_only: true, ..all(keys) };
+pub fn count_of(port: u16, keys: NumberedKeys) -> Result<u64> {
+    let count = RangeRequest { count_only: true, ..range_all(keys) };
     let response = Client::connect(port, 1, true)?.unary(request::RANGE, &count)?;
     Ok(RangeResponse::decode(&response[..])?.count as u64)
 }
@@ -60,27 +60,27 @@ pub fn page(env: &mut Env<'_>) -> Result<Vec<Figure>> {
         request::push(&RangeRequest { key, range_end, limit: PAGE as i64, ..RangeRequest::default() }, out);
     };
     let operations = env.options.scaled(100);
-    Ok(env.measure(one(request::RANGE, full), operations, next)?.figures())
+    Ok(env.measure(one_client(request::RANGE, full), operations, next)?.figures())
 }
 
 pub fn count(env: &mut Env<'_>) -> Result<Vec<Figure>> {
     ensure(env)?;
-    let all = RangeRequest { count_only: true, ..all(KEYS) };
+    let all = RangeRequest { count_only: true, ..range_all(KEYS) };
     let operations = env.options.scaled(100);
     let next = &mut |_, _, out: &mut Vec<u8>| request::push(&all, out);
-    Ok(env.measure(one(request::RANGE, 1), operations, next)?.figures())
+    Ok(env.measure(one_client(request::RANGE, 1), operations, next)?.figures())
 }
 
 pub fn list_10k(env: &mut Env<'_>) -> Result<Vec<Figure>> {
     fill_keys(env, LIST, LIST_KEYS, LIST_VALUE_BYTES)?;
-    let shape = one(request::RANGE, LIST_KEYS as usize * LIST_VALUE_BYTES);
+    let shape = one_client(request::RANGE, LIST_KEYS as usize * LIST_VALUE_BYTES);
     let operations = env.options.scaled(50);
-    let next = &mut |_, _, out: &mut Vec<u8>| request::push(&all(LIST), out);
+    let next = &mut |_, _, out: &mut Vec<u8>| request::push(&range_all(LIST), out);
     Ok(env.measure(shape, operations, next)?.figures())
 }
 
 /// Returns a request for all of these keys.
-pub fn all(keys: Numbered) -> RangeRequest {
+pub fn range_all(keys: NumberedKeys) -> RangeRequest {
     RangeRequest { key: keys.key(0), range_end: keys.end(), ..RangeRequest::default() }
 }
 
@@ -132,7 +132,7 @@ fn first_response(port: u16) -> Result<Instant> {
 /// Reads a million keys of 1 KB in one response and samples the server's memory. Then repeats that with concurrent
 /// puts.
 pub fn list_big(env: &mut Env<'_>) -> Result<Vec<Figure>> {
-    big::ensure(env)?;
+    big::ensure_keys(env)?;
     let anonymous = env.member.anonymous_bytes()?;
     let (port, keys) = (env.member.port, env.options.keys);
     let mut peak = anonymous;

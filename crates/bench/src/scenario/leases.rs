@@ -3,20 +3,20 @@ use std::time::{Duration, Instant};
 
 use proto::etcdserverpb::{LeaseGrantRequest, LeaseKeepAliveRequest, PutRequest};
 
-use super::kv::many;
+use super::kv::many_clients;
 use super::{Env, large, micros};
 use crate::Result;
-use crate::load::{ClosedLoop, Shape};
+use crate::load::{ClosedLoop, LoadSpec};
 use crate::open_loop::OpenLoop;
 use crate::report::Figure;
-use crate::request::{self, Numbered};
+use crate::request::{self, NumberedKeys};
 
 const TTL_SECONDS: i64 = 3600;
 /// First lease ID, above those that a server assigns first.
 pub const LEASE: i64 = 1 << 40;
 
-const EXPIRING: Numbered = Numbered { prefix: "ending", bytes: 24 };
-const OTHER: Numbered = Numbered { prefix: "other", bytes: 24 };
+const EXPIRING: NumberedKeys = NumberedKeys { prefix: "ending", bytes: 24 };
+const OTHER: NumberedKeys = NumberedKeys { prefix: "other", bytes: 24 };
 /// Long enough to grant all leases.
 const EXPIRING_TTL_SECONDS: i64 = 30;
 /// Maximum time to wait for the leases to expire.
@@ -26,7 +26,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Grants leases with consecutive IDs.
 pub fn grant(env: &mut Env<'_>, count: u64, ttl: i64) -> Result<()> {
-    let mut grants = ClosedLoop::open(env.member.port, many(request::LEASE_GRANT, 1))?;
+    let mut grants = ClosedLoop::open(env.member.port, many_clients(request::LEASE_GRANT, 1))?;
     let granted = grants.run(count, &mut |number, _, out| {
         request::push(&LeaseGrantRequest { id: LEASE + number as i64, ttl }, out);
     })?;
@@ -35,7 +35,7 @@ pub fn grant(env: &mut Env<'_>, count: u64, ttl: i64) -> Result<()> {
 }
 
 pub fn keep_alive(env: &mut Env<'_>) -> Result<Vec<Figure>> {
-    let shape = Shape { streaming: true, ..many(request::KEEP_ALIVE, 1) };
+    let shape = LoadSpec { streaming: true, ..many_clients(request::KEEP_ALIVE, 1) };
     grant(env, shape.clients as u64, TTL_SECONDS)?;
     let operations = env.options.scaled(100_000);
     let measured = env.measure(shape, operations, &mut |_, client, out| {
@@ -89,11 +89,13 @@ pub fn expiry(env: &mut Env<'_>) -> Result<Vec<Figure>> {
 /// Attaches a key to each lease.
 fn attach(env: &mut Env<'_>, count: u64) -> Result<()> {
     let value = request::value(32);
-    let done =
-        ClosedLoop::open(env.member.port, many(request::PUT, 1))?.run(count, &mut |number, _, out| {
+    let done = ClosedLoop::open(env.member.port, many_clients(request::PUT, 1))?.run(
+        count,
+        &mut |number, _, out| {
             let (key, lease) = (EXPIRING.key(number), LEASE + number as i64);
             request::push(&PutRequest { key, value: value.clone(), lease, ..PutRequest::default() }, out);
-        })?;
+        },
+    )?;
     env.failures.merge(done.failures);
     Ok(())
 }

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use crate::Result;
 use crate::counter::Counter;
-use crate::load::{ClosedLoop, Failures, LoadResult, Next, Shape};
+use crate::load::{ClosedLoop, Failures, LoadResult, LoadSpec, NextRequest};
 use crate::member::{Cost, Member, Program};
 use crate::options::Options;
 use crate::report::Figure;
@@ -171,7 +171,12 @@ impl<'a> Env<'a> {
     }
 
     /// Runs a closed loop, after a warm-up with a tenth of the operations.
-    pub fn measure(&mut self, shape: Shape, operations: u64, next: Next<'_>) -> Result<Measured> {
+    pub fn measure(
+        &mut self,
+        shape: LoadSpec,
+        operations: u64,
+        next: NextRequest<'_>,
+    ) -> Result<LoadMeasurement> {
         self.measure_at(&[self.member.port], shape, operations, next)
     }
 
@@ -179,10 +184,10 @@ impl<'a> Env<'a> {
     pub fn measure_at(
         &mut self,
         ports: &[u16],
-        shape: Shape,
+        shape: LoadSpec,
         operations: u64,
-        next: Next<'_>,
-    ) -> Result<Measured> {
+        next: NextRequest<'_>,
+    ) -> Result<LoadMeasurement> {
         let mut load = ClosedLoop::open_all(ports, shape)?;
         let warm_up = load.run(operations.div_ceil(10), next)?;
         self.failures.merge(warm_up.failures);
@@ -190,7 +195,10 @@ impl<'a> Env<'a> {
     }
 
     /// Measures the resource usage of the server or cluster during a load, including deferred work.
-    pub fn cost_of(&mut self, load: impl FnOnce(&mut Env<'a>) -> Result<LoadResult>) -> Result<Measured> {
+    pub fn cost_of(
+        &mut self,
+        load: impl FnOnce(&mut Env<'a>) -> Result<LoadResult>,
+    ) -> Result<LoadMeasurement> {
         let counter = Counter::start(&self.members().map(Member::pid).collect::<Vec<_>>());
         let before = self.cost()?;
         let mut done = load(self)?;
@@ -199,12 +207,12 @@ impl<'a> Env<'a> {
         let instructions = counter.and_then(Counter::read);
         self.failures.merge(std::mem::take(&mut done.failures));
         let (resident, anonymous) = (self.member.resident_bytes()?, self.member.anonymous_bytes()?);
-        Ok(Measured { done, cost, instructions, resident, anonymous })
+        Ok(LoadMeasurement { done, cost, instructions, resident, anonymous })
     }
 }
 
 /// Results of a load, and the server's resource usage.
-pub struct Measured {
+pub struct LoadMeasurement {
     pub done: LoadResult,
     pub cost: Cost,
     /// `None` if the machine cannot count them.
@@ -213,7 +221,7 @@ pub struct Measured {
     anonymous: u64,
 }
 
-impl Measured {
+impl LoadMeasurement {
     pub fn per_operation(&self, what: f64) -> f64 {
         what / self.done.operations as f64
     }
@@ -247,7 +255,7 @@ impl Measured {
 
     /// Bytes written according to the kernel. The value is useful to compare two builds of Balsa, but not different
     /// servers, because the kernel counts whole folios of varying size.
-    pub fn written(&self) -> Figure {
+    pub fn written_bytes(&self) -> Figure {
         let per_operation = self.per_operation(self.cost.written_bytes as f64);
         Figure::neither("written to disk, bytes per operation", per_operation)
     }

@@ -7,11 +7,11 @@ use fastrand::Rng;
 use hdrhistogram::Histogram;
 use proto::etcdserverpb::LeaseKeepAliveRequest;
 
-use super::kv::many;
+use super::kv::many_clients;
 use super::leases::{LEASE, grant};
 use super::{Env, mebibytes};
 use crate::Result;
-use crate::load::{ClosedLoop, LoadResult, Shape, histogram};
+use crate::load::{ClosedLoop, LoadResult, LoadSpec, histogram};
 use crate::member;
 use crate::report::Figure;
 use crate::request;
@@ -37,9 +37,9 @@ struct Probes {
 pub fn overload(env: &mut Env<'_>) -> Result<Vec<Figure>> {
     grant(env, 1, 3600)?;
     let before = env.member.anonymous_bytes()?;
-    let (crowd, by_crowd) = with_probes(env, crowd)?;
+    let (crowd, by_crowd) = with_probes(env, run_many_clients)?;
     let (flood, by_flood) = with_probes(env, flood)?;
-    let (long, by_long) = with_probes(env, long)?;
+    let (long, by_long) = with_probes(env, send_oversized)?;
     std::thread::sleep(RECOVERY_TIME);
     let after = env.member.anonymous_bytes()?;
 
@@ -72,12 +72,17 @@ fn share(done: &LoadResult) -> f64 {
     done.refused.len() as f64 / done.operations as f64
 }
 
-fn shape(clients: usize) -> Shape {
-    Shape { connections: CONNECTIONS, clients, rejection: "too many requests", ..many(request::PUT, 1) }
+fn shape(clients: usize) -> LoadSpec {
+    LoadSpec {
+        connections: CONNECTIONS,
+        clients,
+        rejection: "too many requests",
+        ..many_clients(request::PUT, 1)
+    }
 }
 
 /// Clients that send requests continuously.
-fn crowd(port: u16, scale: fn(u64) -> u64) -> Result<LoadResult> {
+fn run_many_clients(port: u16, scale: fn(u64) -> u64) -> Result<LoadResult> {
     puts(port, shape(CLIENTS), scale(200_000))
 }
 
@@ -86,16 +91,17 @@ fn flood(port: u16, _: fn(u64) -> u64) -> Result<LoadResult> {
     puts(port, shape(FLOOD), FLOOD as u64)
 }
 
-fn puts(port: u16, shape: Shape, operations: u64) -> Result<LoadResult> {
+fn puts(port: u16, shape: LoadSpec, operations: u64) -> Result<LoadResult> {
     let (mut random, value) = (Rng::with_seed(9), request::value(VALUE_BYTES));
     ClosedLoop::open(port, shape)?
         .run(operations, &mut |_, _, out| request::put(request::random_key(&mut random), &value, out))
 }
 
 /// Sends oversized requests, half of them above the gRPC message limit. None may be accepted.
-fn long(port: u16, _: fn(u64) -> u64) -> Result<LoadResult> {
+fn send_oversized(port: u16, _: fn(u64) -> u64) -> Result<LoadResult> {
     let values = LONG_BYTES.map(request::value);
-    let shape = Shape { connections: 10, clients: 20, rejection: "large", ..many(request::PUT, 1) };
+    let shape =
+        LoadSpec { connections: 10, clients: 20, rejection: "large", ..many_clients(request::PUT, 1) };
     let done = ClosedLoop::open(port, shape)?.run(LONG_REQUESTS, &mut |number, _, out| {
         request::put("long".into(), &values[number as usize % 2], out);
     })?;
@@ -117,8 +123,8 @@ fn with_probes(env: &Env<'_>, load: Load) -> Result<(LoadResult, Probes)> {
     let scale: fn(u64) -> u64 = if env.options.short { |n| n.div_ceil(10) } else { |n| n };
     let over = AtomicBool::new(false);
     std::thread::scope(|scope| {
-        let health = scope.spawn(|| probe(&over, || healthy(port)).map_err(|e| e.to_string()));
-        let keeper = scope.spawn(|| keep(port, &over).map_err(|e| e.to_string()));
+        let health = scope.spawn(|| probe(&over, || check_health(port)).map_err(|e| e.to_string()));
+        let keeper = scope.spawn(|| send_keep_alives(port, &over).map_err(|e| e.to_string()));
         let done = load(port, scale);
         over.store(true, Ordering::Release);
         let health = health.join().map_err(|_| "the health check thread failed")??;
@@ -139,7 +145,7 @@ fn probe(over: &AtomicBool, mut once: impl FnMut() -> Result<()>) -> Result<Hist
     Ok(latency)
 }
 
-fn healthy(port: u16) -> Result<()> {
+fn check_health(port: u16) -> Result<()> {
     match member::health(port) {
         Some(body) if body.contains("\"health\":\"true\"") => Ok(()),
         other => Err(format!("unexpected response to /health: {other:?}").into()),
@@ -147,8 +153,9 @@ fn healthy(port: u16) -> Result<()> {
 }
 
 /// Sends keep-alives on one stream.
-fn keep(port: u16, over: &AtomicBool) -> Result<Histogram<u64>> {
-    let shape = Shape { connections: 1, clients: 1, streaming: true, ..many(request::KEEP_ALIVE, 1) };
+fn send_keep_alives(port: u16, over: &AtomicBool) -> Result<Histogram<u64>> {
+    let shape =
+        LoadSpec { connections: 1, clients: 1, streaming: true, ..many_clients(request::KEEP_ALIVE, 1) };
     let mut keeper = ClosedLoop::open(port, shape)?;
     probe(over, || {
         let done =

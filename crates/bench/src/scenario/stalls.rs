@@ -44,7 +44,7 @@ struct Target {
 }
 
 /// An operation that runs concurrently with the puts, and the names of its figures.
-struct Work {
+struct BackgroundOp {
     longest: &'static str,
     p999: &'static str,
     increase: &'static str,
@@ -53,7 +53,7 @@ struct Work {
     run: fn(&Target) -> Result<()>,
 }
 
-const IDLE: Work = Work {
+const IDLE: BackgroundOp = BackgroundOp {
     longest: "longest put without other work, ms",
     p999: "p99.9 without other work, ms",
     increase: "",
@@ -65,8 +65,8 @@ const IDLE: Work = Work {
     },
 };
 
-const WORKS: [Work; 4] = [
-    Work {
+const BACKGROUND_OPS: [BackgroundOp; 4] = [
+    BackgroundOp {
         longest: "longest put during HashKV, ms",
         p999: "p99.9 during HashKV, ms",
         increase: "increase of p99.9 during HashKV, ms",
@@ -74,7 +74,7 @@ const WORKS: [Work; 4] = [
         duration: "HashKV duration, ms",
         run: |at| call(at, "/etcdserverpb.Maintenance/HashKV", &HashKvRequest::default()),
     },
-    Work {
+    BackgroundOp {
         longest: "longest put during a snapshot, ms",
         p999: "p99.9 during a snapshot, ms",
         increase: "increase of p99.9 during a snapshot, ms",
@@ -82,7 +82,7 @@ const WORKS: [Work; 4] = [
         duration: "snapshot duration, ms",
         run: |at| call(at, "/etcdserverpb.Maintenance/Snapshot", &SnapshotRequest {}),
     },
-    Work {
+    BackgroundOp {
         longest: "longest put during a compaction, ms",
         p999: "p99.9 during a compaction, ms",
         increase: "increase of p99.9 during a compaction, ms",
@@ -94,7 +94,7 @@ const WORKS: [Work; 4] = [
             call(at, "/etcdserverpb.KV/Compact", &compaction)
         },
     },
-    Work {
+    BackgroundOp {
         longest: "longest put during a defragmentation, ms",
         p999: "p99.9 during a defragmentation, ms",
         increase: "increase of p99.9 during a defragmentation, ms",
@@ -104,7 +104,7 @@ const WORKS: [Work; 4] = [
     },
 ];
 
-const DELETION: Work = Work {
+const DELETION: BackgroundOp = BackgroundOp {
     longest: "longest put during the deletion, ms",
     p999: "p99.9 during the deletion, ms",
     increase: "",
@@ -117,7 +117,7 @@ const DELETION: Work = Work {
     },
 };
 
-const LIST: Work = Work {
+const LIST: BackgroundOp = BackgroundOp {
     longest: "longest put during a list, ms",
     p999: "p99.9 during a list, ms",
     increase: "",
@@ -132,28 +132,28 @@ fn call<M: Message>(at: &Target, method: &'static str, request: &M) -> Result<()
 
 /// Latency of puts while all large keys are read in one response.
 pub fn during_list(env: &mut Env<'_>) -> Result<Vec<Figure>> {
-    alone(env, &LIST)
+    measure_one(env, &LIST)
 }
 
 /// Latency of puts during a large delete, which is a single transaction.
 pub fn delete_range(env: &mut Env<'_>) -> Result<Vec<Figure>> {
-    alone(env, &DELETION)
+    measure_one(env, &DELETION)
 }
 
-fn alone(env: &mut Env<'_>, work: &Work) -> Result<Vec<Figure>> {
-    big::ensure(env)?;
-    let latencies = during(env, work)?;
+fn measure_one(env: &mut Env<'_>, work: &BackgroundOp) -> Result<Vec<Figure>> {
+    big::ensure_keys(env)?;
+    let latencies = measure_during(env, work)?;
     let figures = latencies.figures(work);
     env.failures.merge(latencies.puts.failures);
     Ok(figures)
 }
 
 pub fn stalls(env: &mut Env<'_>) -> Result<Vec<Figure>> {
-    big::ensure(env)?;
+    big::ensure_keys(env)?;
     let mut figures = Vec::new();
-    let baseline = during(env, &IDLE)?;
-    for work in &WORKS {
-        let with = during(env, work)?;
+    let baseline = measure_during(env, &IDLE)?;
+    for work in &BACKGROUND_OPS {
+        let with = measure_during(env, work)?;
         let p999 = |latencies: &Latencies| millis(latencies.puts.latency.value_at_quantile(0.999));
         figures.extend(with.figures(work));
         figures.push(Figure::neither(work.increase, p999(&with) - p999(&baseline)));
@@ -176,7 +176,7 @@ struct Latencies {
 }
 
 impl Latencies {
-    fn figures(&self, work: &Work) -> Vec<Figure> {
+    fn figures(&self, work: &BackgroundOp) -> Vec<Figure> {
         let p999 = |latency: &Histogram<u64>| millis(latency.value_at_quantile(0.999));
         let mut figures = vec![
             Figure::less(work.longest, millis(self.puts.latency.max())),
@@ -198,7 +198,7 @@ fn settle(dir: &Path) -> Result<()> {
     Ok(())
 }
 
-fn during(env: &Env<'_>, work: &Work) -> Result<Latencies> {
+fn measure_during(env: &Env<'_>, work: &BackgroundOp) -> Result<Latencies> {
     // Created first, because it is a large write.
     let file = writer_file(&env.options.dir)?;
     settle(&env.options.dir)?;

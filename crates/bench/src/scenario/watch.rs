@@ -6,16 +6,16 @@ use bytes::Bytes;
 use fastrand::Rng;
 use hdrhistogram::Histogram;
 
-use super::kv::many;
-use super::{DEFERRED_WORK_TIME, Env, Measured, large, mebibytes, micros};
+use super::kv::many_clients;
+use super::{DEFERRED_WORK_TIME, Env, LoadMeasurement, large, mebibytes, micros};
 use crate::Result;
 use crate::load::{ClosedLoop, histogram};
 use crate::open_loop::{OpenLoop, until};
 use crate::report::Figure;
-use crate::request::{self, Numbered};
+use crate::request::{self, NumberedKeys};
 use crate::watch_client::WatchClient;
 
-const WATCHED: Numbered = Numbered { prefix: "watched", bytes: 24 };
+const WATCHED: NumberedKeys = NumberedKeys { prefix: "watched", bytes: 24 };
 const CONNECTIONS: usize = 10;
 const STREAMS: usize = 100;
 const VALUE_BYTES: usize = 256;
@@ -103,8 +103,8 @@ pub fn put_watched(env: &mut Env<'_>) -> Result<Vec<Figure>> {
     each.create(OWN_KEYS, |number| (WATCHED.key(number), Bytes::new(), 0))?;
     let by_each = watched_puts(env, Some(each))?;
 
-    let cpu = |measured: &Measured| measured.per_operation(micros(measured.cost.cpu));
-    let p99 = |measured: &Measured| measured.done.latency.value_at_quantile(0.99) as f64 / 1e3;
+    let cpu = |measured: &LoadMeasurement| measured.per_operation(micros(measured.cost.cpu));
+    let p99 = |measured: &LoadMeasurement| measured.done.latency.value_at_quantile(0.99) as f64 / 1e3;
     Ok(vec![
         Figure::less("server CPU, µs per put: no watcher", cpu(&unwatched)),
         Figure::less("server CPU, µs per put: one watcher of all keys", cpu(&by_one)),
@@ -116,7 +116,7 @@ pub fn put_watched(env: &mut Env<'_>) -> Result<Vec<Figure>> {
 }
 
 /// Sends puts from many clients. Each is one event for the watchers, and all events must be received.
-fn watched_puts(env: &mut Env<'_>, mut watch_client: Option<WatchClient>) -> Result<Measured> {
+fn watched_puts(env: &mut Env<'_>, mut watch_client: Option<WatchClient>) -> Result<LoadMeasurement> {
     let (mut random, value) = (Rng::with_seed(3), request::value(VALUE_BYTES));
     let operations = env.options.scaled(50_000);
     env.cost_of(|env| {
@@ -126,9 +126,12 @@ fn watched_puts(env: &mut Env<'_>, mut watch_client: Option<WatchClient>) -> Res
                 let events = watch_client.as_mut().map_or(Ok(()), |w| w.take_until(operations, 0));
                 events.map_err(|e| e.to_string())
             });
-            let done = ClosedLoop::open(port, many(request::PUT, 1))?.run(operations, &mut |_, _, out| {
-                request::put(WATCHED.key(random.u64(..OWN_KEYS)), &value, out);
-            })?;
+            let done = ClosedLoop::open(port, many_clients(request::PUT, 1))?.run(
+                operations,
+                &mut |_, _, out| {
+                    request::put(WATCHED.key(random.u64(..OWN_KEYS)), &value, out);
+                },
+            )?;
             reader.join().map_err(|_| "the watcher thread failed")??;
             Ok(done)
         })

@@ -25,7 +25,7 @@ pub(super) struct State {
     pub(super) ops: u64,
     pub(super) syncs: u64,
     pub(super) crash_at_op: Option<u64>,
-    pub(super) dead: bool,
+    pub(super) has_lost_power: bool,
 }
 
 enum Node {
@@ -97,12 +97,12 @@ impl State {
             ops: 0,
             syncs: 0,
             crash_at_op: None,
-            dead: false,
+            has_lost_power: false,
         }
     }
 
     fn check_power(&self) -> io::Result<()> {
-        if self.dead { Err(power_lost()) } else { Ok(()) }
+        if self.has_lost_power { Err(power_lost()) } else { Ok(()) }
     }
 
     /// Counts a change. The caller still makes the change if the power loss occurs during it, and then reports the
@@ -110,13 +110,13 @@ impl State {
     fn count(&mut self) -> io::Result<()> {
         self.check_power()?;
         self.ops += 1;
-        self.dead = self.crash_at_op.is_some_and(|at| self.ops >= at);
+        self.has_lost_power = self.crash_at_op.is_some_and(|at| self.ops >= at);
         Ok(())
     }
 
     /// Returns the state after a power loss. All later calls on this state fail.
     pub(super) fn crash(&mut self, seed: u64) -> State {
-        self.dead = true;
+        self.has_lost_power = true;
         let mut random = Rng::with_seed(self.seed ^ seed.rotate_left(32));
         let mut restarted = State::new(random.u64(..));
         restarted.next = self.next;
@@ -152,7 +152,7 @@ impl State {
     }
 
     /// Returns the total size of all files that have a name.
-    fn used(&self) -> u64 {
+    fn used_bytes(&self) -> u64 {
         let named = self.nodes.values().filter_map(|node| match node {
             Node::Dir(dir) => Some(dir.current.values()),
             Node::File(_) => None,
@@ -165,14 +165,14 @@ impl State {
 
     pub(super) fn free_bytes(&self) -> io::Result<u64> {
         self.check_power()?;
-        Ok(self.capacity.map_or(1 << 40, |capacity| capacity.saturating_sub(self.used())))
+        Ok(self.capacity.map_or(1 << 40, |capacity| capacity.saturating_sub(self.used_bytes())))
     }
 
     /// Returns the length up to which a file can be extended towards `len`.
     fn max_len(&self, inode: Inode, len: u64) -> io::Result<u64> {
         let now = self.file(inode)?.versions.current().len();
         match self.capacity {
-            Some(capacity) if len > now => Ok(len.min(now + capacity.saturating_sub(self.used()))),
+            Some(capacity) if len > now => Ok(len.min(now + capacity.saturating_sub(self.used_bytes()))),
             _ => Ok(len),
         }
     }
@@ -397,7 +397,7 @@ impl State {
     }
 
     pub(super) fn exists(&self, path: &Path) -> bool {
-        !self.dead && self.resolve(path).is_ok()
+        !self.has_lost_power && self.resolve(path).is_ok()
     }
 
     pub(super) fn sync_dir(&mut self, dir: &Path) -> io::Result<()> {

@@ -125,7 +125,7 @@ async fn clean_up(call: &Call, session: &Session, prefix: &Bytes) -> Result<(), 
         for endpoint in session.client.endpoints() {
             let quoted = golang::quote(endpoint.as_bytes());
             println!("Defragmenting {quoted}");
-            unlimited.at(endpoint).defragment(DefragmentRequest {}).await?;
+            unlimited.for_endpoint(endpoint).defragment(DefragmentRequest {}).await?;
             println!("Defragmented {quoted}");
         }
     }

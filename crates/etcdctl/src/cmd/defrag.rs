@@ -37,7 +37,7 @@ async fn defrag(mut call: Call) -> Result<(), Failure> {
     let mut failed = false;
     for endpoint in endpoints(&call, &session).await? {
         let start = Instant::now();
-        let done = session.client.at(&endpoint).defragment(DefragmentRequest {}).await;
+        let done = session.client.for_endpoint(&endpoint).defragment(DefragmentRequest {}).await;
         let took = golang::duration(start.elapsed());
         match done {
             Ok(_) => println!("Finished defragmenting etcd member[{endpoint}]. took {took}"),

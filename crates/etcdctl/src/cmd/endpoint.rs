@@ -9,7 +9,7 @@ use crate::command::{Command, DEFAULTS};
 use crate::failure::{Failure, code};
 use crate::flag::{Kind, flag};
 use crate::help;
-use crate::print::{At, Health, Output, alarm_name};
+use crate::print::{EndpointResponse, Health, Output, alarm_name};
 
 pub static COMMAND: Command = Command {
     usage: "endpoint",
@@ -74,7 +74,7 @@ async fn health(mut call: Call) -> Result<(), Failure> {
     let endpoints = endpoints(&call, &session).await?;
     let mut probes = tokio::task::JoinSet::new();
     for endpoint in endpoints {
-        let client = session.client.at(&endpoint);
+        let client = session.client.for_endpoint(&endpoint);
         probes.spawn(async move { probe(&client, endpoint).await });
     }
     let mut all: Vec<Health> = Vec::new();
@@ -118,8 +118,8 @@ async fn status(mut call: Call) -> Result<(), Failure> {
     let mut all = Vec::new();
     let mut failed = false;
     for endpoint in endpoints(&call, &session).await? {
-        match session.client.at(&endpoint).status(StatusRequest {}).await {
-            Ok(response) => all.push(At { endpoint, response }),
+        match session.client.for_endpoint(&endpoint).status(StatusRequest {}).await {
+            Ok(response) => all.push(EndpointResponse { endpoint, response }),
             Err(error) => {
                 failed = true;
                 eprintln!("Failed to get the status of endpoint {endpoint} ({error})");
@@ -136,8 +136,8 @@ async fn hashkv(mut call: Call) -> Result<(), Failure> {
     let mut all = Vec::new();
     let mut last_error = None;
     for endpoint in endpoints(&call, &session).await? {
-        match session.client.at(&endpoint).hash_kv(HashKvRequest { revision }).await {
-            Ok(response) => all.push(At { endpoint, response }),
+        match session.client.for_endpoint(&endpoint).hash_kv(HashKvRequest { revision }).await {
+            Ok(response) => all.push(EndpointResponse { endpoint, response }),
             Err(error) => {
                 eprintln!("Failed to get the hash of endpoint {endpoint} ({error})");
                 last_error = Some(error);

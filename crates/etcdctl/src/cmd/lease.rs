@@ -54,7 +54,7 @@ static KEEP_ALIVE: Command = Command {
 };
 
 /// Parses the only argument as a lease id. `missing` is the error message if there is no argument.
-fn only_lease_id(call: &Call, missing: &str) -> Result<i64, Failure> {
+fn lease_id_arg(call: &Call, missing: &str) -> Result<i64, Failure> {
     match call.args.len() {
         1 => lease_id(&call.text(0)?, "lease ID arg"),
         _ => Err(Failure::args(missing)),
@@ -75,7 +75,7 @@ async fn grant(mut call: Call) -> Result<(), Failure> {
 }
 
 async fn revoke(mut call: Call) -> Result<(), Failure> {
-    let id = only_lease_id(&call, "lease revoke command needs 1 argument")?;
+    let id = lease_id_arg(&call, "lease revoke command needs 1 argument")?;
     let session = call.session().await?;
     let revoked = session.client.lease_revoke(LeaseRevokeRequest { id }).await;
     let response =
@@ -84,7 +84,7 @@ async fn revoke(mut call: Call) -> Result<(), Failure> {
 }
 
 async fn time_to_live(mut call: Call) -> Result<(), Failure> {
-    let id = only_lease_id(&call, "lease timetolive command needs lease ID as argument")?;
+    let id = lease_id_arg(&call, "lease timetolive command needs lease ID as argument")?;
     let keys = call.flags.is_on("keys");
     let session = call.session().await?;
     let asked = session.client.lease_time_to_live(LeaseTimeToLiveRequest { id, keys }).await;
@@ -100,7 +100,7 @@ async fn list(mut call: Call) -> Result<(), Failure> {
 }
 
 async fn keep_alive(mut call: Call) -> Result<(), Failure> {
-    let id = only_lease_id(&call, "lease keep-alive command needs lease ID as argument")?;
+    let id = lease_id_arg(&call, "lease keep-alive command needs lease ID as argument")?;
     let session = call.session().await?;
     let bad = |error| Failure::from(error).with_code(code::CONNECTION);
     if call.flags.is_on("once") {

@@ -214,7 +214,7 @@ impl Mirror {
                 } else if ops.len() == self.txn_ops_max {
                     self.commit(&mut ops).await?;
                 }
-                ops.push(if is_delete { delete(self.renamed(&kv.key)) } else { self.put(kv) });
+                ops.push(if is_delete { delete(self.destination_key(&kv.key)) } else { self.put(kv) });
             }
             self.commit(&mut ops).await?;
             self.revision.set(revision.max(self.revision.get()));
@@ -271,12 +271,12 @@ impl Mirror {
     }
 
     /// Returns the key at the destination.
-    fn renamed(&self, key: &[u8]) -> Bytes {
+    fn destination_key(&self, key: &[u8]) -> Bytes {
         [&self.new_prefix[..], &key[self.prefix.len()..]].concat().into()
     }
 
     fn put(&self, kv: KeyValue) -> RequestOp {
-        let put = PutRequest { key: self.renamed(&kv.key), value: kv.value, ..PutRequest::default() };
+        let put = PutRequest { key: self.destination_key(&kv.key), value: kv.value, ..PutRequest::default() };
         RequestOp { request: Some(Request::RequestPut(put)) }
     }
 }

@@ -23,7 +23,7 @@ async fn move_leader(mut call: Call) -> Result<(), Failure> {
     let session = call.session().await?;
     let endpoints = session.client.endpoints().to_vec();
     for endpoint in &endpoints {
-        let client = session.client.at(endpoint);
+        let client = session.client.for_endpoint(endpoint);
         let status = client.status(StatusRequest {}).await?;
         let leader = status.leader;
         if status.header.unwrap_or_default().member_id == leader {

@@ -40,7 +40,7 @@ async fn put(mut call: Call) -> Result<(), Failure> {
 
 /// Converts flags and arguments to a request. Also used by `txn`.
 pub fn request(flags: &Flags, args: &[Bytes]) -> Result<PutRequest, Failure> {
-    let key = args.first().ok_or_else(too_few)?.clone();
+    let key = args.first().ok_or_else(too_few_args_error)?.clone();
     if flags.is_on("ignore-value") && args.len() > 1 {
         return Err(Failure::args("put command needs only 1 argument when 'ignore-value' is set"));
     }
@@ -59,12 +59,12 @@ pub fn request(flags: &Flags, args: &[Bytes]) -> Result<PutRequest, Failure> {
     })
 }
 
-fn too_few() -> Failure {
+fn too_few_args_error() -> Failure {
     Failure::args("put command needs 1 argument and input from stdin or 2 arguments")
 }
 
 fn value_from_stdin() -> Result<Bytes, Failure> {
     let mut value = Vec::new();
     std::io::stdin().lock().read_to_end(&mut value)?;
-    if value.is_empty() { Err(too_few()) } else { Ok(value.into()) }
+    if value.is_empty() { Err(too_few_args_error()) } else { Ok(value.into()) }
 }

@@ -64,7 +64,7 @@ static REVOKE: Command = Command {
     ..DEFAULTS
 };
 
-fn only_name(call: &Call, command: &str) -> Result<String, Failure> {
+fn role_name_arg(call: &Call, command: &str) -> Result<String, Failure> {
     match call.args.len() {
         1 => call.text(0),
         _ => Err(Failure::args(format!("role {command} command requires role name as its argument"))),
@@ -72,21 +72,21 @@ fn only_name(call: &Call, command: &str) -> Result<String, Failure> {
 }
 
 async fn add(mut call: Call) -> Result<(), Failure> {
-    let role = only_name(&call, "add")?;
+    let role = role_name_arg(&call, "add")?;
     let session = call.session().await?;
     let response = session.client.role_add(AuthRoleAddRequest { name: role.clone() }).await?;
     session.show(&Output::RoleAdd { role: &role, response: &response })
 }
 
 async fn delete(mut call: Call) -> Result<(), Failure> {
-    let role = only_name(&call, "delete")?;
+    let role = role_name_arg(&call, "delete")?;
     let session = call.session().await?;
     let response = session.client.role_delete(AuthRoleDeleteRequest { role: role.clone() }).await?;
     session.show(&Output::RoleDelete { role: &role, response: &response })
 }
 
 async fn get(mut call: Call) -> Result<(), Failure> {
-    let role = only_name(&call, "get")?;
+    let role = role_name_arg(&call, "get")?;
     let session = call.session().await?;
     let response = session.client.role_get(AuthRoleGetRequest { role: role.clone() }).await?;
     session.show(&Output::RoleGet { role: &role, response: &response })

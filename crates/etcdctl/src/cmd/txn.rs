@@ -34,21 +34,21 @@ async fn txn(mut call: Call) -> Result<(), Failure> {
     }
     let headings = call.flags.is_on("interactive");
     let request = TxnRequest {
-        compare: part(headings, "compares:", compare)?,
-        success: part(headings, "success requests (get, put, del):", operation)?,
-        failure: part(headings, "failure requests (get, put, del):", operation)?,
+        compare: parse_section(headings, "compares:", compare)?,
+        success: parse_section(headings, "success requests (get, put, del):", operation)?,
+        failure: parse_section(headings, "failure requests (get, put, del):", operation)?,
     };
     let session = call.session().await?;
     let response = session.client.txn(request).await?;
     session.show(&Output::Txn(&response))
 }
 
-fn bad(text: impl std::fmt::Display) -> Failure {
+fn bad_input_error(text: impl std::fmt::Display) -> Failure {
     Failure::new(code::BAD_INPUT, text)
 }
 
 /// Parses lines up to the next empty one.
-fn part<T>(
+fn parse_section<T>(
     with_heading: bool,
     heading: &str,
     read: fn(&str) -> Result<T, Failure>,
@@ -59,9 +59,9 @@ fn part<T>(
     let mut items = Vec::new();
     loop {
         let mut line = String::new();
-        std::io::stdin().lock().read_line(&mut line).map_err(bad)?;
+        std::io::stdin().lock().read_line(&mut line).map_err(bad_input_error)?;
         match line.trim() {
-            _ if !line.ends_with('\n') => return Err(bad("EOF")),
+            _ if !line.ends_with('\n') => return Err(bad_input_error("EOF")),
             "" => return Ok(items),
             line => items.push(read(line)?),
         }
@@ -71,9 +71,9 @@ fn part<T>(
 fn operation(line: &str) -> Result<RequestOp, Failure> {
     let words: Vec<Bytes> = words(line)?.into_iter().map(Bytes::from).collect();
     if words.len() < 2 {
-        return Err(bad(format!("invalid txn compare request: {line}")));
+        return Err(bad_input_error(format!("invalid txn compare request: {line}")));
     }
-    let invalid = || bad(format!("invalid txn request: {line}"));
+    let invalid = || bad_input_error(format!("invalid txn request: {line}"));
     let known = match &words[0][..] {
         b"get" => get::FLAGS,
         b"put" => put::FLAGS,
@@ -92,17 +92,17 @@ fn operation(line: &str) -> Result<RequestOp, Failure> {
 
 /// Parses a compare: `target("key") OP "value"`.
 fn compare(line: &str) -> Result<Compare, Failure> {
-    let malformed = |note: String| bad(format!("malformed comparison: {line}{note}"));
+    let malformed = |note: String| bad_input_error(format!("malformed comparison: {line}{note}"));
     let (target, rest) = line.split_once('(').ok_or_else(|| malformed(String::new()))?;
     let (target, rest) = (target.trim(), rest.trim_start());
-    let Some((key, rest)) = quoted(rest) else {
+    let Some((key, rest)) = parse_quoted(rest) else {
         return Err(malformed(format!("; got {target}(\"\")  \"\"")));
     };
     let rest = rest.trim_start().strip_prefix(')').ok_or_else(|| malformed(String::new()))?;
     // As in etcdctl, there must be a blank before the operator.
     let rest = if rest.starts_with(char::is_whitespace) { rest.trim_start() } else { "" };
     let (operator, rest) = rest.split_once(' ').unwrap_or((rest, ""));
-    let Some((value, _)) = quoted(rest.trim_start()) else {
+    let Some((value, _)) = parse_quoted(rest.trim_start()) else {
         return Err(malformed(format!("; got {target}({}) {operator} \"\"", golang::quote(&key))));
     };
     let result = match operator {
@@ -114,7 +114,8 @@ fn compare(line: &str) -> Result<Compare, Failure> {
     };
     let text = String::from_utf8_lossy(&value).into_owned();
     let number = |base| {
-        golang::parse_int(&text, base).map_err(|_| bad(format!("invalid txn compare request: {line}")))
+        golang::parse_int(&text, base)
+            .map_err(|_| bad_input_error(format!("invalid txn compare request: {line}")))
     };
     let (target, union) = match target {
         "ver" | "version" => (CompareTarget::Version, TargetUnion::Version(number(10)?)),
@@ -134,7 +135,7 @@ fn compare(line: &str) -> Result<Compare, Failure> {
 }
 
 /// Parses a Go string at the start of `text`. Returns it with the remaining text.
-fn quoted(text: &str) -> Option<(Vec<u8>, &str)> {
+fn parse_quoted(text: &str) -> Option<(Vec<u8>, &str)> {
     let mut escaped = false;
     let end = text.char_indices().skip(1).find_map(|(at, c)| match c {
         _ if escaped => {
@@ -171,7 +172,7 @@ mod tests {
             (r#"mod("a")="0""#, r#"malformed comparison: mod("a")="0"; got mod("a")  """#),
             (r#"mod(a) = "0""#, r#"malformed comparison: mod(a) = "0"; got mod("")  """#),
         ] {
-            assert_eq!(compare(line).unwrap_err(), bad(text));
+            assert_eq!(compare(line).unwrap_err(), bad_input_error(text));
         }
     }
 
@@ -180,8 +181,8 @@ mod tests {
         let read = operation(r#"put a "b c\n" --prev-kv"#).unwrap();
         let Some(Request::RequestPut(put)) = read.request else { panic!("a put") };
         assert_eq!((&put.value[..], put.prev_kv), (&b"b c\n"[..], true));
-        assert_eq!(operation("foo a").unwrap_err(), bad("invalid txn request: foo a"));
-        assert_eq!(operation("put").unwrap_err(), bad("invalid txn compare request: put"));
+        assert_eq!(operation("foo a").unwrap_err(), bad_input_error("invalid txn request: foo a"));
+        assert_eq!(operation("put").unwrap_err(), bad_input_error("invalid txn compare request: put"));
         assert_eq!(operation("get a --order zz").unwrap_err().code, code::BAD_FEATURE);
     }
 }

@@ -240,7 +240,7 @@ async fn interactive(session: &Session, environment: &Environment) -> Result<(),
                 eprintln!("Invalid command {line} (command type or key is not provided)");
             }
             Some(b"watch") => {
-                let (request, plan) = match typed(&args[1..], environment)? {
+                let (request, plan) = match parse_input_line(&args[1..], environment)? {
                     Ok(understood) => understood,
                     Err(failure) => {
                         eprintln!("Invalid command {line} ({})", failure.text.unwrap_or_default());
@@ -255,9 +255,9 @@ async fn interactive(session: &Session, environment: &Environment) -> Result<(),
 }
 
 /// Result of parsing an input line. The outer error ends the program, the inner one only rejects the line.
-type Typed = Result<Result<(WatchCreateRequest, Plan), Failure>, Failure>;
+type ParsedLine = Result<Result<(WatchCreateRequest, Plan), Failure>, Failure>;
 
-fn typed(args: &[Bytes], environment: &Environment) -> Typed {
+fn parse_input_line(args: &[Bytes], environment: &Environment) -> ParsedLine {
     let mut flags = Flags::new(FLAGS.iter().collect());
     let rest = flags.parse(args).map_err(Failure::args)?;
     let plan = match plan(&rest, args, environment) {
@@ -309,7 +309,7 @@ async fn next_line() -> Result<String, Failure> {
 mod tests {
     use super::*;
 
-    fn planned(line: &str, key: &'static str, range_end: &'static str) -> Result<Plan, String> {
+    fn parse_plan(line: &str, key: &'static str, range_end: &'static str) -> Result<Plan, String> {
         let line: Vec<Bytes> = line.split_whitespace().map(|word| word.to_owned().into()).collect();
         let args = Flags::new(FLAGS.iter().collect()).parse(&line).unwrap();
         let environment = Environment { key: key.into(), range_end: range_end.into() };
@@ -327,12 +327,12 @@ mod tests {
 
     #[test]
     fn arguments_are_key_range_end_and_command() {
-        assert_eq!(planned("a", "", ""), plan_of("a", None, &[]));
-        assert_eq!(planned("--rev 3 a b", "", ""), plan_of("a", Some("b"), &[]));
-        assert_eq!(planned("a b -- echo -n x", "", ""), plan_of("a", Some("b"), &["echo", "-n", "x"]));
-        assert_eq!(planned("a b c", "", ""), plan_of("a", None, &[]));
-        assert_eq!(planned("", "k", "l"), plan_of("k", Some("l"), &[]));
-        assert_eq!(planned("-- echo", "k", ""), plan_of("k", None, &["echo"]));
+        assert_eq!(parse_plan("a", "", ""), plan_of("a", None, &[]));
+        assert_eq!(parse_plan("--rev 3 a b", "", ""), plan_of("a", Some("b"), &[]));
+        assert_eq!(parse_plan("a b -- echo -n x", "", ""), plan_of("a", Some("b"), &["echo", "-n", "x"]));
+        assert_eq!(parse_plan("a b c", "", ""), plan_of("a", None, &[]));
+        assert_eq!(parse_plan("", "k", "l"), plan_of("k", Some("l"), &[]));
+        assert_eq!(parse_plan("-- echo", "k", ""), plan_of("k", None, &["echo"]));
     }
 
     #[test]
@@ -343,7 +343,7 @@ mod tests {
             ("a --", "", "bad number of arguments (found separator --, but no commands)"),
             ("a", "k", "bad number of arguments (found conflicting environment key)"),
         ] {
-            assert_eq!(planned(line, key, "").unwrap_err(), text);
+            assert_eq!(parse_plan(line, key, "").unwrap_err(), text);
         }
     }
 }

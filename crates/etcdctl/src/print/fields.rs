@@ -7,7 +7,7 @@ use proto::etcdserverpb::*;
 use proto::mvccpb::KeyValue;
 use proto::mvccpb::event::EventType;
 
-use super::{At, Output, PrintError, PrintResult, Style, alarm_name};
+use super::{EndpointResponse, Output, PrintError, PrintResult, Style, alarm_name};
 
 /// Writer with the option `--hex`.
 struct Page<'a> {
@@ -168,7 +168,7 @@ impl Page<'_> {
         })
     }
 
-    fn status(&mut self, status: &At<StatusResponse>) -> PrintResult {
+    fn status(&mut self, status: &EndpointResponse<StatusResponse>) -> PrintResult {
         let response = &status.response;
         let downgrade = response.downgrade_info.clone().unwrap_or_default();
         self.header(&response.header)?;

@@ -9,7 +9,7 @@ use proto::etcdserverpb::response_op::Response;
 use proto::etcdserverpb::*;
 use proto::mvccpb::{Event, KeyValue};
 
-use super::{At, Health, Output, PrintResult, Style};
+use super::{EndpointResponse, Health, Output, PrintResult, Style};
 
 /// Builder for JSON objects. Most methods omit zero values.
 #[derive(Default)]
@@ -26,16 +26,16 @@ impl Object {
         self
     }
 
-    fn always(self, name: &str, value: impl Display) -> Object {
+    fn required_field(self, name: &str, value: impl Display) -> Object {
         self.raw(name, &value.to_string())
     }
 
     fn number<N: Display + Default + PartialEq>(self, name: &str, value: N) -> Object {
-        if value == N::default() { self } else { self.always(name, value) }
+        if value == N::default() { self } else { self.required_field(name, value) }
     }
 
     fn flag(self, name: &str, value: bool) -> Object {
-        if value { self.always(name, true) } else { self }
+        if value { self.required_field(name, true) } else { self }
     }
 
     fn text(self, name: &str, value: &str) -> Object {
@@ -122,20 +122,24 @@ fn render(output: &Output<'_>, hex: bool) -> String {
         Output::Txn(response) => txn(response).finish(),
         Output::Watch(response) => watch(response),
         Output::LeaseGrant(response) => flat_header(&response.header)
-            .always("ID", response.id)
-            .always("TTL", response.ttl)
+            .required_field("ID", response.id)
+            .required_field("TTL", response.ttl)
             .raw("Error", &quote(&response.error))
             .finish(),
         Output::LeaseRevoke { response, .. } => with_header(&response.header).finish(),
         Output::LeaseTimeToLive { response, .. } => time_to_live(response),
         Output::Leases(response) => {
-            let leases: Vec<_> =
-                response.leases.iter().map(|l| Object::default().always("id", l.id).finish()).collect();
+            let leases: Vec<_> = response
+                .leases
+                .iter()
+                .map(|l| Object::default().required_field("id", l.id).finish())
+                .collect();
             flat_header(&response.header).raw("leases", &array(&leases)).finish()
         }
-        Output::LeaseKeepAlive(response) => {
-            flat_header(&response.header).always("ID", response.id).always("TTL", response.ttl).finish()
-        }
+        Output::LeaseKeepAlive(response) => flat_header(&response.header)
+            .required_field("ID", response.id)
+            .required_field("TTL", response.ttl)
+            .finish(),
         Output::MemberAdd(response) => {
             members(&response.header, response.member.as_ref(), &response.members, hex)
         }
@@ -270,9 +274,9 @@ fn watch(response: &WatchResponse) -> String {
     Object::default()
         .object("Header", Some(flat_header(&response.header)))
         .raw("Events", &list_or_null(&response.events, event))
-        .always("CompactRevision", response.compact_revision)
-        .always("Canceled", response.canceled)
-        .always("Created", response.created)
+        .required_field("CompactRevision", response.compact_revision)
+        .required_field("Canceled", response.canceled)
+        .required_field("Created", response.created)
         .raw("CancelReason", &quote(&response.cancel_reason))
         .finish()
 }
@@ -280,9 +284,9 @@ fn watch(response: &WatchResponse) -> String {
 fn time_to_live(response: &LeaseTimeToLiveResponse) -> String {
     let keys = list_or_null(&response.keys, |key: &Bytes| base64(key));
     flat_header(&response.header)
-        .always("id", response.id)
-        .always("ttl", response.ttl)
-        .always("granted-ttl", response.granted_ttl)
+        .required_field("id", response.id)
+        .required_field("ttl", response.ttl)
+        .required_field("granted-ttl", response.granted_ttl)
         .raw("keys", &keys)
         .finish()
 }
@@ -331,13 +335,13 @@ fn list_or_null<T>(all: &[T], each: impl FnMut(&T) -> String) -> String {
 fn health(health: &Health) -> String {
     Object::default()
         .raw("endpoint", &quote(&health.endpoint))
-        .always("health", health.error.is_empty())
+        .required_field("health", health.error.is_empty())
         .raw("took", &quote(&golang::duration(health.took)))
         .text("error", &health.error)
         .finish()
 }
 
-fn status(status: &At<StatusResponse>) -> String {
+fn status(status: &EndpointResponse<StatusResponse>) -> String {
     let response = &status.response;
     let downgrade = response.downgrade_info.as_ref().map(|info| {
         Object::default().flag("enabled", info.enabled).text("targetVersion", &info.target_version)
@@ -358,7 +362,7 @@ fn status(status: &At<StatusResponse>) -> String {
     Object::default().raw("Endpoint", &quote(&status.endpoint)).object("Status", Some(inner)).finish()
 }
 
-fn hash_kv(hash: &At<HashKvResponse>) -> String {
+fn hash_kv(hash: &EndpointResponse<HashKvResponse>) -> String {
     let response = &hash.response;
     let inner = with_header(&response.header)
         .number("hash", response.hash)

@@ -35,7 +35,7 @@ pub struct Health {
 }
 
 /// Response of a member, with its endpoint.
-pub struct At<R> {
+pub struct EndpointResponse<R> {
     pub endpoint: String,
     pub response: R,
 }
@@ -58,8 +58,8 @@ pub enum Output<'a> {
     MemberPromote { id: u64, response: &'a MemberPromoteResponse },
     MemberList(&'a MemberListResponse),
     Health(&'a [Health]),
-    Status(&'a [At<StatusResponse>]),
-    HashKv(&'a [At<HashKvResponse>]),
+    Status(&'a [EndpointResponse<StatusResponse>]),
+    HashKv(&'a [EndpointResponse<HashKvResponse>]),
     Alarms(&'a AlarmResponse),
     MoveLeader { leader: u64, target: u64, response: &'a MoveLeaderResponse },
     Downgrade { action: &'a str, response: &'a DowngradeResponse },
@@ -135,7 +135,7 @@ fn member_row(member: &Member) -> Vec<String> {
 }
 
 /// Returns a row of `endpoint status`.
-fn status_row(status: &At<StatusResponse>) -> Vec<String> {
+fn status_row(status: &EndpointResponse<StatusResponse>) -> Vec<String> {
     let response = &status.response;
     let header = response.header.unwrap_or_default();
     let downgrade = response.downgrade_info.clone().unwrap_or_default();
@@ -163,7 +163,7 @@ fn status_row(status: &At<StatusResponse>) -> Vec<String> {
 }
 
 /// Returns a row of `endpoint hashkv`.
-fn hash_row(hash: &At<HashKvResponse>) -> Vec<String> {
+fn hash_row(hash: &EndpointResponse<HashKvResponse>) -> Vec<String> {
     vec![hash.endpoint.clone(), hash.response.hash.to_string(), hash.response.hash_revision.to_string()]
 }
 

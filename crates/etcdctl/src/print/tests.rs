@@ -23,7 +23,7 @@ fn kv(key: &'static str, value: &'static str, create: i64, modified: i64, versio
 }
 
 /// `format`, or `format hex`.
-fn printed(format_spec: &str, output: &Output<'_>) -> String {
+fn print_to_string(format_spec: &str, output: &Output<'_>) -> String {
     let (format, hex) = match format_spec.split_once(' ') {
         Some((format, _)) => (format, true),
         None => (format_spec, false),
@@ -38,7 +38,7 @@ fn printed(format_spec: &str, output: &Output<'_>) -> String {
 }
 
 fn check(format_spec: &str, output: &Output<'_>, expected: &str) {
-    assert_eq!(printed(format_spec, output), expected, "{format_spec}");
+    assert_eq!(print_to_string(format_spec, output), expected, "{format_spec}");
 }
 
 const HEADER_FIELDS: &str = "\"ClusterID\" : 15875391935852295136\n\"MemberID\" : 7383792418829112008\n";
@@ -87,7 +87,7 @@ fn txn_prints_all_responses() {
         responses: vec![ResponseOp { response: Some(Response::ResponsePut(put)) }],
     };
     check("simple", &Output::Txn(&response), "SUCCESS\n\nOK\n");
-    assert!(printed("json", &Output::Txn(&response)).ends_with(
+    assert!(print_to_string("json", &Output::Txn(&response)).ends_with(
         "\"succeeded\":true,\"responses\":[{\"Response\":{\"response_put\":{\"header\":{\"revision\":6}}}}]}\n"
     ));
 }
@@ -163,12 +163,12 @@ fn endpoint_results_contain_the_endpoint() {
         downgrade_info: Some(DowngradeInfo::default()),
         ..StatusResponse::default()
     };
-    let all = [At { endpoint: "e:1".to_owned(), response: status }];
+    let all = [EndpointResponse { endpoint: "e:1".to_owned(), response: status }];
     let line =
         "e:1, 667880157b8812c8, 3.7.1, 3.7.0, 20 kB, 16 kB, 20%, 2.1 GB, true, false, 2, 32, 32, , , false\n";
     check("simple", &Output::Status(&all), line);
     assert!(
-        printed("json", &Output::Status(&all))
+        print_to_string("json", &Output::Status(&all))
             .ends_with("\"dbSizeQuota\":2147483648,\"downgradeInfo\":{}}}]\n")
     );
     check("json", &Output::Status(&[]), "null\n");

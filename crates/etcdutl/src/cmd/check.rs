@@ -29,7 +29,7 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
     let [arg] = args else { return Err(Failure::args("check requires exactly one argument")) };
     let path = file::path(arg);
     file::exists(&path)?;
-    let format = Format::of(flags)?;
+    let format = Format::from_flags(flags)?;
     let mut report = Report::default();
     if path.is_dir() {
         report.data_dir(&path, flags)?;
@@ -125,7 +125,7 @@ impl Report {
                 self.problem(path, error);
                 return Ok(());
             }
-            Err(error) => return Err(file::named(path, &error)),
+            Err(error) => return Err(file::backend_failure(path, &error)),
         };
         let tx = reader.read();
         // First all pages are visited, then all records.

@@ -40,7 +40,7 @@ struct Printer {
 
 impl Printer {
     fn new(flags: &Flags) -> Result<Printer, Failure> {
-        let is_json = match Format::of(flags)? {
+        let is_json = match Format::from_flags(flags)? {
             Format::Simple => false,
             Format::Json => true,
             _ => {

@@ -15,10 +15,10 @@ pub static COMMAND: Command = Command {
     flags: &[flag("rev", Kind::Int, "0", "highest revision to hash (default: the latest one)")],
     check: cli::command::exactly_one,
     run: Some(|flags, args| {
-        let format = Format::of(flags)?;
+        let format = Format::from_flags(flags)?;
         let path = file::path(&args[0]);
         file::exists(&path)?;
-        let backend = file::read(&path, flags).map_err(|error| file::named(&path, &error))?;
+        let backend = file::read(&path, flags).map_err(|error| file::backend_failure(&path, &error))?;
         let named = |error: mvcc::Error| match error {
             mvcc::Error::Compacted | mvcc::Error::FutureRevision => {
                 Failure::new(code::GENERAL, format!("mvcc: {error}"))

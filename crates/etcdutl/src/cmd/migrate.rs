@@ -32,7 +32,7 @@ fn run(flags: &Flags, _: &[Bytes]) -> Result<(), Failure> {
     let data_dir = Path::new(flags.text("data-dir"));
     let path = file::db(data_dir)?;
     let mut backend = file::open(&path, flags)?;
-    let current = current(&backend)?;
+    let current = read_storage_version(&backend)?;
     if current == target {
         log::info(CALLER, "storage version up-to-date", &[("storage-version", current.short().into())]);
         return Ok(());
@@ -62,7 +62,7 @@ fn run(flags: &Flags, _: &[Bytes]) -> Result<(), Failure> {
             }
         }
     }
-    backend.commit().map_err(|error| file::named(&path, &error))
+    backend.commit().map_err(|error| file::backend_failure(&path, &error))
 }
 
 fn parse(text: &str) -> Result<Version, String> {
@@ -82,7 +82,7 @@ fn parse(text: &str) -> Result<Version, String> {
 }
 
 /// Returns the storage version. Files of etcd 3.5 have none, but a term.
-fn current(backend: &Backend) -> Result<Version, Failure> {
+fn read_storage_version(backend: &Backend) -> Result<Version, Failure> {
     let stored = backend.get(Bucket::Meta, schema::meta::STORAGE_VERSION)?;
     if let Some(version) = stored.and_then(|text| Version::parse(std::str::from_utf8(&text).ok()?)) {
         return Ok(version);

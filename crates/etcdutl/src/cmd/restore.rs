@@ -25,7 +25,7 @@ use signal_hook::low_level::emulate_default_handler;
 use store::{Member, Members, v2};
 use wal::{SnapshotRecord, Wal, codec};
 
-use crate::file::{failed, named, snap_dir, try_lock, wal_dir};
+use crate::file::{backend_failure, io_failure, snap_dir, try_lock, wal_dir};
 use crate::source::Source;
 use crate::writer::Writer;
 use crate::{Command, file, log};
@@ -122,7 +122,7 @@ impl Plan {
         let advertised = urls.map(Url::parse).collect::<Result<Vec<Url>, _>>().map_err(refused)?;
         let named = initial::parse(flags.text("initial-cluster")).map_err(refused)?;
         let members = initial::members(named, flags.text("initial-cluster-token")).map_err(refused)?;
-        let local = initial::local(&members, flags.text("name")).map_err(refused)?;
+        let local = initial::find_member(&members, flags.text("name")).map_err(refused)?;
         initial::check_advertised(local, &advertised).map_err(refused)?;
         let local = MemberId(local.id);
         let data_dir = match flags.text("data-dir") {
@@ -192,12 +192,12 @@ impl Plan {
 
     /// Temporary name of the directory `member`.
     fn temporary_member(&self) -> PathBuf {
-        temporary(&member_dir(&self.data_dir))
+        temporary_path(&member_dir(&self.data_dir))
     }
 
     /// Directories with all temporary files.
     fn temporary_dirs(&self) -> Vec<PathBuf> {
-        let of_wal = self.wal_in_member.is_none().then(|| temporary(&self.wal_dir));
+        let of_wal = self.wal_in_member.is_none().then(|| temporary_path(&self.wal_dir));
         [self.temporary_member()].into_iter().chain(of_wal).collect()
     }
 
@@ -205,7 +205,7 @@ impl Plan {
     fn temporary_wal(&self) -> PathBuf {
         match &self.wal_in_member {
             Some(path) => self.temporary_member().join(path),
-            None => temporary(&self.wal_dir).join("wal"),
+            None => temporary_path(&self.wal_dir).join("wal"),
         }
     }
 
@@ -226,7 +226,7 @@ impl Plan {
 
     /// Creates and locks a temporary directory, and removes what an earlier restore has left in it.
     fn lock_dir(&self, dir: &Path) -> Result<File, Failure> {
-        let failed = |error| failed("mkdir", dir, &error);
+        let failed = |error| io_failure("mkdir", dir, &error);
         disk::create_dir_synced(&*self.disk, dir, DIR_MODE).map_err(failed)?;
         let file = File::open(dir).map_err(failed)?;
         if !try_lock(&file, dir) {
@@ -280,7 +280,7 @@ impl Plan {
     fn create_files(&self, source: &Source) -> Result<(), Failure> {
         let snap = self.temporary_member().join("snap");
         disk::create_dir_synced(&*self.disk, &snap, DIR_MODE)
-            .map_err(|error| failed("mkdir", &snap, &error))?;
+            .map_err(|error| io_failure("mkdir", &snap, &error))?;
         let db = snap.join("db");
         self.copy(source, &db)?;
         self.edit(&db)?;
@@ -297,7 +297,7 @@ impl Plan {
             // Opening an empty file for writing would create a new database in it.
             return Err(Failure::new(code::GENERAL, Error::NotBolt(self.snapshot.clone())));
         }
-        let failed = |error| failed("write", db, &error);
+        let failed = |error| io_failure("write", db, &error);
         let mut target = Writer::new(self.disk.open(db, Open::truncate(0o600)).map_err(failed)?);
         let hash = source.read("copying", |part| target.write(part).map_err(failed))?;
         target.finish().map_err(failed)?;
@@ -307,7 +307,7 @@ impl Plan {
     /// Replaces the members of the old cluster and the position in its log.
     fn edit(&self, db: &Path) -> Result<(), Failure> {
         // Errors contain the path of the original file, because the copy is discarded.
-        let named = |error| named(&self.snapshot, &error);
+        let named = |error| backend_failure(&self.snapshot, &error);
         let options = Options { map_min_bytes: self.map_bytes, check_order: true, ..Options::default() };
         let checking = file::scan("checking pages", fs::metadata(db).map_or(0, |file| file.len()));
         let mut backend = Backend::open(self.disk.clone(), db, options).map_err(named)?;
@@ -347,7 +347,7 @@ impl Plan {
     /// Raises the latest revision and schedules its compaction, which the member executes when it starts.
     fn bump_revision(&self, backend: &mut Backend) -> Result<(), Failure> {
         let last = backend.read().range_rev(Bucket::Key, &[], None).next().transpose();
-        let latest = match last.map_err(|error| named(&self.snapshot, &error))? {
+        let latest = match last.map_err(|error| backend_failure(&self.snapshot, &error))? {
             None => 0,
             Some((key, _)) => RecordKey::from_bytes(&key).map_or(0, |key| key.revision.main),
         };
@@ -387,7 +387,7 @@ impl Plan {
             data: v2::encode(&Members { list, ..Members::default() }),
         };
         wal::snap::save(&*self.disk, snap, &snapshot)?;
-        wal.save_snapshot(&SnapshotRecord::of(&snapshot))?;
+        wal.save_snapshot(&SnapshotRecord::from_snapshot(&snapshot))?;
         Ok(wal.close()?)
     }
 
@@ -399,7 +399,7 @@ impl Plan {
             return self.rename(&self.temporary_member(), &member);
         }
         self.rename(&self.temporary_wal(), &self.wal_dir)?;
-        self.remove(&temporary(&self.wal_dir));
+        self.remove(&temporary_path(&self.wal_dir));
         let renamed = self.rename(&self.temporary_member(), &member);
         if renamed.is_err() && !self.disk.exists(&member) {
             self.remove(&self.wal_dir);
@@ -409,7 +409,7 @@ impl Plan {
 
     fn rename(&self, from: &Path, to: &Path) -> Result<(), Failure> {
         let renamed = self.disk.rename(from, to).and_then(|()| self.disk.sync_dir(disk::parent(to)));
-        renamed.map_err(|error| failed("rename", to, &error))
+        renamed.map_err(|error| io_failure("rename", to, &error))
     }
 }
 
@@ -433,7 +433,7 @@ fn resolve(path: &Path) -> io::Result<PathBuf> {
     Ok(resolved)
 }
 
-fn temporary(path: &Path) -> PathBuf {
+fn temporary_path(path: &Path) -> PathBuf {
     let mut name = OsString::from(path);
     name.push(TEMPORARY);
     name.into()

@@ -45,7 +45,7 @@ fn status(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
     let [arg] = args else { return Err(Failure::args("snapshot status requires exactly one argument")) };
     let path = file::path(arg);
     file::exists(&path)?;
-    let format = Format::of(flags)?;
+    let format = Format::from_flags(flags)?;
     let status = Status::of(&path, flags)?;
     print(
         format,
@@ -82,7 +82,7 @@ impl Status {
         // Hashes of the keys need much less memory than the keys. For 3 million keys, the probability of a wrong count
         // due to a collision is below one in a million.
         let (hasher, mut keys) = (RandomState::new(), HashSet::new());
-        let mut resident = file::Resident::new(tx);
+        let mut resident = file::PageReleaser::new(tx);
         let progress = progress::bytes("reading records", tx.size_in_use());
         for bucket in Bucket::BY_NAME.into_iter().filter(|bucket| tx.has_bucket(*bucket)) {
             self.hash = crc32c::crc32c_append(self.hash, bucket.name().as_bytes());

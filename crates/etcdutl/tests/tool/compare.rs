@@ -127,7 +127,7 @@ const NEW_LINES: &[&str] = &[
 
 /// Returns stdout, stderr and exit code without what may differ: times, places in the source code, usage texts, and the
 /// reason behind an error about URLs.
-fn answer(line: &str, tool: &Path, dir: &Path, is_new: bool) -> String {
+fn normalized_output(line: &str, tool: &Path, dir: &Path, is_new: bool) -> String {
     let mut command = process::command("sh");
     let output = process::output(command.args(["-c", line]).env("U", tool).current_dir(dir), "").unwrap();
     let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -182,8 +182,10 @@ fn output_and_exit_codes_match_go_etcdutl() {
     let mut differences = String::new();
     let new_lines = NEW_LINES.iter().filter(|_| is_new);
     for line in LINES.iter().chain(new_lines) {
-        let (our, their) =
-            (answer(line, etcdutl(), &ours, is_new), answer(line, &go.etcdutl, &theirs, is_new));
+        let (our, their) = (
+            normalized_output(line, etcdutl(), &ours, is_new),
+            normalized_output(line, &go.etcdutl, &theirs, is_new),
+        );
         if our != their {
             differences += &format!("$ {line}\n--- ours\n{our}--- Go's\n{their}\n");
         }

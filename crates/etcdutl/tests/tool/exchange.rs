@@ -61,7 +61,7 @@ fn snapshots_are_restored_by_each_tool_for_each_server() {
             let case = format!("{} {} {} {count}", source.display(), tool.display(), server.display());
             let dir = scratch.path().join("restored");
             let mut cluster =
-                restore(tool, &snapshot, Setup { flags: flags(server), ..Setup::of(server, count, &dir) });
+                restore(tool, &snapshot, Setup { flags: flags(server), ..Setup::new(server, count, &dir) });
             assert_eq!(hashes(&cluster), vec![expected.0; count], "{case}");
             let found = ctl(&cluster, &["get", "", "--prefix", "-w", "fields"]);
             assert_eq!(records(&found), records(&expected.1), "{case}");
@@ -89,7 +89,7 @@ fn watchers_see_no_revision_twice_after_a_restore_with_a_higher_revision() {
         let mut watch = process::command(&etcdctl);
         let args = ["--endpoints", &cluster.endpoints(), "watch", "late", "-w", "json"];
         let output = File::create(&seen).unwrap();
-        let watcher = process::group(watch.args(args)).stdout(output).spawn().unwrap();
+        let watcher = process::capture_in_process_group(watch.args(args)).stdout(output).spawn().unwrap();
         // These revisions are lost by the restore.
         let seen = || revisions(&std::fs::read_to_string(&seen).unwrap());
         while seen().len() < 10 {

@@ -8,7 +8,7 @@ use cluster::process;
 use super::fixture::{balsa, etcdutl, fill, run, save, start, try_run};
 
 /// Runs the tool with an invalid file and checks that it fails with a text that contains `file` and `place`.
-fn refuse(line: &str, file: &str, place: &str, dir: &Path) {
+fn assert_rejects_file(line: &str, file: &str, place: &str, dir: &Path) {
     let args: Vec<&str> = line.split(' ').collect();
     let (out, error, code) = try_run(etcdutl(), &args, dir);
     let text = format!("{out}{error}");
@@ -24,7 +24,7 @@ fn damaged_and_foreign_files_are_refused_with_name_and_place() {
     fill(&cluster);
     save(&cluster, &dir.join("snapshot.db"));
     // Only files of a stopped member can be opened.
-    refuse("defrag --data-dir m1 --timeout 100ms", "m1/member/snap/db", "locked", dir);
+    assert_rejects_file("defrag --data-dir m1 --timeout 100ms", "m1/member/snap/db", "locked", dir);
     cluster.members[0].stop().unwrap();
     let good = std::fs::read(dir.join("snapshot.db")).unwrap();
 
@@ -39,9 +39,14 @@ fn damaged_and_foreign_files_are_refused_with_name_and_place() {
         [("damaged.db", "page"), ("short.db", ""), ("foreign.db", "meta page"), ("empty.db", "")]
     {
         for command in ["snapshot status", "hashkv", "check", "dump db"] {
-            refuse(&format!("{command} {file}"), file, place, dir);
+            assert_rejects_file(&format!("{command} {file}"), file, place, dir);
         }
-        refuse(&format!("snapshot restore {file} --skip-hash-check --data-dir new"), file, place, dir);
+        assert_rejects_file(
+            &format!("snapshot restore {file} --skip-hash-check --data-dir new"),
+            file,
+            place,
+            dir,
+        );
         assert!(!dir.join("new").exists(), "{file}");
     }
 
@@ -50,7 +55,7 @@ fn damaged_and_foreign_files_are_refused_with_name_and_place() {
     log[2000] ^= 1;
     std::fs::write(dir.join(wal), log).unwrap();
     for command in ["check", "dump wal", "migrate --target-version 3.6 --data-dir"] {
-        refuse(&format!("{command} m1"), wal, "offset", dir);
+        assert_rejects_file(&format!("{command} m1"), wal, "offset", dir);
     }
 }
 
@@ -64,7 +69,7 @@ fn interrupted_restore_leaves_nothing() {
         let args =
             ["snapshot", "restore", "large.db", "--skip-hash-check", "--data-dir", "new", "--wal-dir", "log"];
         let mut command = process::command(etcdutl());
-        let child = process::group(command.args(args).current_dir(dir)).spawn().unwrap();
+        let child = process::capture_in_process_group(command.args(args).current_dir(dir)).spawn().unwrap();
         let copy = dir.join("new/member.restoring/snap/db");
         while !copy.metadata().is_ok_and(|copy| copy.len() > 0) {
             std::thread::sleep(Duration::from_millis(1));

@@ -12,7 +12,7 @@ pub fn etcdutl() -> &'static Path {
 
 /// Returns the Go etcd to compare with. If there is none, reports that the comparison is skipped.
 pub fn reference_or_skip() -> Option<&'static Reference> {
-    Reference::or_skip(env!("CARGO_TARGET_TMPDIR"))
+    Reference::find_or_skip(env!("CARGO_TARGET_TMPDIR"))
 }
 
 /// Balsa's server.
@@ -42,7 +42,7 @@ pub fn try_run(program: &Path, args: &[&str], dir: &Path) -> (String, String, i3
 
 /// Starts a cluster of `count` members that run `program`.
 pub fn start(program: &Path, count: usize, dir: &Path, flags: &[String]) -> Cluster {
-    Cluster::start(Setup { flags: flags.to_vec(), ..Setup::of(program, count, dir) }).unwrap()
+    Cluster::start(Setup { flags: flags.to_vec(), ..Setup::new(program, count, dir) }).unwrap()
 }
 
 /// Runs etcdctl with the endpoints of the cluster.

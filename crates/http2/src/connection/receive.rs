@@ -102,7 +102,7 @@ impl Connection {
             return Err(Error::new(Reason::FlowControl, "connection window exceeded"));
         }
         self.return_connection_window(whole);
-        let unpadded = frame::unpadded(head, &payload)?;
+        let unpadded = frame::content_range(head, &payload)?;
         payload.truncate(unpadded.end);
         payload.advance(unpadded.start);
         let bytes = payload;
@@ -169,7 +169,7 @@ impl Connection {
         {
             return Err(Error::protocol("stream depends on itself"));
         }
-        let fragment = &payload[frame::unpadded(head, payload)?];
+        let fragment = &payload[frame::content_range(head, payload)?];
         if head.has(frame::END_HEADERS) {
             return self.header_block(stream, end, fragment, events);
         }
@@ -261,7 +261,7 @@ impl Connection {
         payload: &[u8],
         events: &mut Vec<Event>,
     ) -> Result<(), Error> {
-        frame::number(payload)?;
+        frame::parse_u32(payload)?;
         if head.stream == 0 || head.stream > self.last {
             return Err(Error::protocol("RST_STREAM frame on an idle stream"));
         }
@@ -362,7 +362,7 @@ impl Connection {
         payload: &[u8],
         events: &mut Vec<Event>,
     ) -> Result<(), Error> {
-        let increment = i64::from(frame::number(payload)? & 0x7fff_ffff);
+        let increment = i64::from(frame::parse_u32(payload)? & 0x7fff_ffff);
         let id = head.stream;
         if id == 0 {
             self.send_window += increment;

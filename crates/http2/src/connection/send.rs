@@ -62,18 +62,18 @@ impl Connection {
     }
 
     /// Returns whether the stream has no queued data.
-    pub fn is_clear(&self, id: StreamId) -> bool {
+    pub fn is_drained(&self, id: StreamId) -> bool {
         self.streams.get(&id).is_none_or(|stream| stream.waiting.is_empty())
     }
 
-    /// Returns whether [`Connection::take_cleared`] would return any stream.
-    pub fn has_cleared(&self) -> bool {
-        !self.cleared.is_empty()
+    /// Returns whether [`Connection::take_drained`] would return any stream.
+    pub fn has_drained(&self) -> bool {
+        !self.drained.is_empty()
     }
 
     /// Returns the streams whose queued data has been written since the last call.
-    pub fn take_cleared(&mut self) -> Vec<StreamId> {
-        std::mem::take(&mut self.cleared)
+    pub fn take_drained(&mut self) -> Vec<StreamId> {
+        std::mem::take(&mut self.drained)
     }
 
     /// Writes queued data of a stream as far as the windows permit.
@@ -177,8 +177,8 @@ impl Connection {
 
     pub(super) fn flush_waiting(&mut self, id: StreamId) {
         self.flush(id);
-        if self.is_clear(id) {
-            self.cleared.push(id);
+        if self.is_drained(id) {
+            self.drained.push(id);
         }
     }
 

@@ -22,17 +22,17 @@ const LENGTHS: [u8; SYMBOLS] = [
 ];
 
 /// Symbol and code length by the first 8 bits of a code. The length is 0 for longer codes.
-static SHORT: [(u8, u8); 256] = short();
+static SHORT_CODES: [(u8, u8); 256] = build_short_codes();
 
 /// Longer codes by length. Unused lengths have an empty range.
-static LONG: [Long; LENGTH_MAX + 1] = long();
+static LONG_CODES: [CodeRange; LENGTH_MAX + 1] = build_long_codes();
 
 /// Symbols sorted by code length, then by value: the order of their codes.
 static ORDER: [u16; SYMBOLS] = order();
 
 /// Range of the codes of one length, aligned to the top of a 32-bit word.
 #[derive(Clone, Copy)]
-struct Long {
+struct CodeRange {
     /// End of the range. All shorter codes are below it, too.
     end: u64,
     first: u32,
@@ -58,14 +58,14 @@ const fn order() -> [u16; SYMBOLS] {
     order
 }
 
-const fn long() -> [Long; LENGTH_MAX + 1] {
-    let mut long = [Long { end: 0, first: 0, at: 0 }; LENGTH_MAX + 1];
+const fn build_long_codes() -> [CodeRange; LENGTH_MAX + 1] {
+    let mut long = [CodeRange { end: 0, first: 0, at: 0 }; LENGTH_MAX + 1];
     let order = order();
     let mut end = 0u64;
     let mut at = 0;
     let mut length = 1;
     while length <= LENGTH_MAX {
-        long[length] = Long { end, first: end as u32, at: at as u16 };
+        long[length] = CodeRange { end, first: end as u32, at: at as u16 };
         while at < SYMBOLS && LENGTHS[order[at] as usize] as usize == length {
             end += 1 << (32 - length);
             at += 1;
@@ -78,7 +78,7 @@ const fn long() -> [Long; LENGTH_MAX + 1] {
     long
 }
 
-const fn short() -> [(u8, u8); 256] {
+const fn build_short_codes() -> [(u8, u8); 256] {
     let mut short = [(0, 0); 256];
     let order = order();
     let mut byte = 0;
@@ -120,7 +120,7 @@ pub fn decode(coded: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
         }
         // Decode up to four short codes before refilling.
         for _ in 0..4 {
-            let (symbol, length) = SHORT[usize::from(bits.to_be_bytes()[0])];
+            let (symbol, length) = SHORT_CODES[usize::from(bits.to_be_bytes()[0])];
             let length = u32::from(length);
             if length == 0 || length > held {
                 break;
@@ -129,7 +129,7 @@ pub fn decode(coded: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
             bits = !(!bits << length);
             held -= length;
         }
-        let (symbol, length) = match SHORT[usize::from(bits.to_be_bytes()[0])] {
+        let (symbol, length) = match SHORT_CODES[usize::from(bits.to_be_bytes()[0])] {
             (_, 0) => long_code((bits >> 32) as u32)?,
             (symbol, length) => (u16::from(symbol), u32::from(length)),
         };
@@ -153,8 +153,8 @@ pub fn decode(coded: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
 /// Returns symbol and length of a code with more than 8 bits at the top of `bits`.
 fn long_code(bits: u32) -> Result<(u16, u32), Error> {
     const NONE: Error = Error("invalid Huffman code");
-    let length = (9..=LENGTH_MAX).find(|length| u64::from(bits) < LONG[*length].end).ok_or(NONE)?;
-    let Long { first, at, .. } = LONG[length];
+    let length = (9..=LENGTH_MAX).find(|length| u64::from(bits) < LONG_CODES[*length].end).ok_or(NONE)?;
+    let CodeRange { first, at, .. } = LONG_CODES[length];
     let nth = (bits.wrapping_sub(first)) >> (32 - length);
     let symbol = ORDER.get(usize::from(at) + nth as usize).ok_or(NONE)?;
     Ok((*symbol, length as u32))

@@ -121,7 +121,7 @@ impl Table {
     }
 
     /// Returns whether a field fits into the empty table.
-    pub fn takes(&self, name: &[u8], value: &[u8]) -> bool {
+    pub fn can_fit(&self, name: &[u8], value: &[u8]) -> bool {
         name.len() + value.len() + OVERHEAD_BYTES <= self.size_max
     }
 

@@ -16,27 +16,27 @@ pub fn put_status(out: &mut impl BufMut, status: u16) {
     let digits = [status / 100, status / 10, status].map(|n| b'0' + (n % 10) as u8);
     match (1..).zip(&STATIC).find(|(_, (name, value))| *value == digits && *name == b":status") {
         Some((index, _)) => put_indexed(out, index),
-        None => put_named(out, NAME, &digits),
+        None => put_with_indexed_name(out, NAME, &digits),
     }
 }
 
 /// Writes a literal field without indexing or Huffman encoding. The name is indexed if it is in the static table.
 pub fn put_literal(out: &mut impl BufMut, name: &[u8], value: &[u8]) {
     match (1..).zip(&STATIC).find(|(_, (known, _))| *known == name) {
-        Some((index, _)) => put_named(out, index, value),
+        Some((index, _)) => put_with_indexed_name(out, index, value),
         None => {
             out.put_u8(0);
-            put_text(out, name);
-            put_text(out, value);
+            put_string(out, name);
+            put_string(out, value);
         }
     }
 }
 
 /// Like [`put_literal`], for a name whose index in the static table is known.
-pub fn put_named(out: &mut impl BufMut, static_index: u8, value: &[u8]) {
+pub fn put_with_indexed_name(out: &mut impl BufMut, static_index: u8, value: &[u8]) {
     debug_assert!((1..=STATIC.len()).contains(&usize::from(static_index)));
     put_integer(out, 0, 0x0f, usize::from(static_index));
-    put_text(out, value);
+    put_string(out, value);
 }
 
 /// Writes a dynamic table size update, which must precede the first field of a block. Required in the first block after
@@ -46,7 +46,7 @@ pub fn put_table_size(out: &mut impl BufMut, size: usize) {
     put_integer(out, 0x20, 0x1f, size);
 }
 
-fn put_text(out: &mut impl BufMut, text: &[u8]) {
+fn put_string(out: &mut impl BufMut, text: &[u8]) {
     put_integer(out, 0, 0x7f, text.len());
     out.put_slice(text);
 }

@@ -57,7 +57,7 @@ struct Uploads {
     client: Client,
     /// Stream, remaining length and current window of each body.
     left: Vec<(u32, usize, usize)>,
-    held_most: usize,
+    held_peak: usize,
 }
 
 impl Uploads {
@@ -65,7 +65,7 @@ impl Uploads {
         let mut client = Client::new(limits);
         let left = (0..count).map(|n| (1 + 2 * n, len, limits.stream_window_bytes as usize)).collect();
         (0..count).for_each(|n| drop(client.send(&request_head(1 + 2 * n))));
-        Uploads { client, left, held_most: 0 }
+        Uploads { client, left, held_peak: 0 }
     }
 
     /// Sends until all windows are exhausted, except the last `rest` bytes of each body.
@@ -83,7 +83,7 @@ impl Uploads {
                 self.client.send(&frame(DATA, end, stream, &vec![0; len]));
                 self.client.server.extend_window(stream);
                 self.left[at] = (stream, left - len, window - len);
-                self.held_most = self.held_most.max(self.client.server.held_bytes());
+                self.held_peak = self.held_peak.max(self.client.server.held_bytes());
                 self.read();
             }
             if !any {
@@ -110,11 +110,11 @@ fn incomplete_bodies_stay_within_budget_and_can_be_completed() {
     uploads.send(1);
     // Windows of 30 streams, the budget for long bodies, and one body beyond the budget.
     let most = 30 * ((64 << 10) + 3000) + (4 + 2) * MB;
-    assert!(uploads.held_most < most, "{} of {most}", uploads.held_most);
+    assert!(uploads.held_peak < most, "{} of {most}", uploads.held_peak);
     // Each completed body lets another one continue.
     uploads.send(0);
     assert!(uploads.left.iter().all(|(_, left, _)| *left == 0), "{:?}", uploads.left);
-    assert!(uploads.held_most < most);
+    assert!(uploads.held_peak < most);
 }
 
 #[test]

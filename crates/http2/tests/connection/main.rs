@@ -2,11 +2,11 @@
 #![allow(clippy::unwrap_used)]
 
 mod budget;
-mod cuts;
 mod requests;
 mod resets;
 mod rules;
 mod settings;
+mod split_input;
 mod windows;
 
 use std::io::IoSlice;
@@ -32,7 +32,7 @@ const END_HEADERS: u8 = 0x4;
 const PADDED: u8 = 0x8;
 const PRIORITIZED: u8 = 0x20;
 /// Flags of HEADERS that contain a whole request.
-const WHOLE: u8 = END_STREAM | END_HEADERS;
+const END_REQUEST: u8 = END_STREAM | END_HEADERS;
 
 const HEADER_TABLE_SIZE: u16 = 1;
 const ENABLE_PUSH: u16 = 2;
@@ -83,7 +83,7 @@ fn post(path: &str) -> Vec<u8> {
 
 /// Returns a request without a body.
 fn request(stream: u32) -> Vec<u8> {
-    frame(HEADERS, WHOLE, stream, &post("/a"))
+    frame(HEADERS, END_REQUEST, stream, &post("/a"))
 }
 
 /// Returns the head of a request with a body.
@@ -165,7 +165,7 @@ impl Client {
             assert!(!all.is_empty());
             let len = all.len().min(most - got.len());
             got.extend_from_slice(&all[..len]);
-            self.server.sent(len);
+            self.server.consume_output(len);
         }
         got
     }
@@ -205,7 +205,7 @@ impl Client {
         let error = self.events(bytes).expect_err("an error");
         let last = self.frames().pop().expect("a GOAWAY");
         assert_eq!((last.kind, last.stream, last.number(1)), (GOAWAY, 0, error.reason as u32), "{error}");
-        assert!(self.server.is_over());
+        assert!(self.server.is_finished());
         error.reason
     }
 }

@@ -19,7 +19,7 @@ fn request_and_response_are_encoded_correctly() {
     client.server.release(1, 5);
     client.server.send_headers(1, b"\x88");
     client.server.send_data(1, Bytes::from_static(b"world"));
-    assert!(client.server.is_clear(1));
+    assert!(client.server.is_drained(1));
     client.server.send_trailers(1, Bytes::from_static(b"\0\x01a\x01b"));
     assert_eq!(client.server.streams(), 0);
     let expected = [
@@ -64,7 +64,7 @@ fn response_ends_with_headers_or_data() {
     client.server.send_trailers(3, Bytes::new());
     let shapes: Vec<_> = client.frames().iter().map(|f| (f.kind, f.flags, f.stream)).collect();
     let plain = [(HEADERS, END_HEADERS, 3), (DATA, 0, 3), (DATA, END_STREAM, 3)];
-    assert_eq!(shapes, [&[(HEADERS, WHOLE, 1)][..], &plain].concat());
+    assert_eq!(shapes, [&[(HEADERS, END_REQUEST, 1)][..], &plain].concat());
 }
 
 #[test]
@@ -109,7 +109,7 @@ fn trailers_end_a_request() {
     let mut client = Client::new(LIMITS);
     client.send(&request_head(1));
     assert_eq!(client.send(&frame(DATA, 0, 1, b"x")), ["data 1 x"]);
-    assert_eq!(client.send(&frame(HEADERS, WHOLE, 1, &block(&[("a", "b")]))), ["data 1  end"]);
+    assert_eq!(client.send(&frame(HEADERS, END_REQUEST, 1, &block(&[("a", "b")]))), ["data 1  end"]);
     client.respond(1, "");
     assert_eq!(client.server.streams(), 0);
 }
@@ -155,12 +155,12 @@ fn graceful_shutdown_completes_open_requests_only() {
     let refused = client.frames().remove(0);
     assert_eq!((refused.kind, refused.stream), (RST_STREAM, 5));
     assert_eq!(refused.number(0), Reason::RefusedStream as u32);
-    assert!(!client.server.is_over());
+    assert!(!client.server.is_finished());
     assert_eq!(client.send(&frame(DATA, END_STREAM, 1, b"x")), ["data 1 x end"]);
     client.respond(1, "one");
-    assert!(!client.server.is_over());
+    assert!(!client.server.is_finished());
     client.respond(3, "three");
-    assert!(client.server.is_over(), "though the client has not closed its side of 3");
+    assert!(client.server.is_finished(), "though the client has not closed its side of 3");
     // The last stream id in GOAWAY must not increase: Go's client treats that as a server error.
     client.server.end(Reason::EnhanceYourCalm, b"calm");
     let end = client.frames().pop().unwrap();
@@ -175,7 +175,7 @@ fn repeated_header_block_decodes_correctly() {
         other => panic!("{other:?}"),
     };
     let mut request = |stream, block: &[u8]| {
-        let heads = head(client.events(&frame(HEADERS, WHOLE, stream, block)).unwrap().pop());
+        let heads = head(client.events(&frame(HEADERS, END_REQUEST, stream, block)).unwrap().pop());
         client.server.send_trailers(stream, Bytes::from_static(b"\x88"));
         heads
     };
@@ -205,7 +205,7 @@ proptest! {
         let mut client = Client::new(LIMITS);
         for (nth, path) in paths.into_iter().enumerate() {
             let (stream, path) = (1 + 2 * nth as u32, format!("/{path}"));
-            let events = client.send(&frame(HEADERS, WHOLE, stream, &post(&path)));
+            let events = client.send(&frame(HEADERS, END_REQUEST, stream, &post(&path)));
             prop_assert_eq!(events, [format!("request {stream} POST {path} end")]);
             client.respond(stream, path);
         }

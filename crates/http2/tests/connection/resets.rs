@@ -7,7 +7,7 @@ fn request_can_be_canceled_before_and_during_the_response() {
     let mut client = Client::new(LIMITS);
     assert_eq!(client.send(&[request_head(1), reset(1)].concat()), ["request 1 POST /a", "reset 1"]);
     client.respond(1, "late");
-    assert!(client.server.is_clear(1));
+    assert!(client.server.is_drained(1));
     assert!(client.frames().is_empty(), "the response is discarded");
     client.send(&request(3));
     client.server.send_headers(3, b"\x88");

@@ -12,13 +12,13 @@ fn connection_errors_have_the_right_code() {
         ("data of an idle stream", frame(DATA, 0, 1, b"x"), Protocol),
         ("more padding than data", [request_head(1), frame(DATA, PADDED, 1, b"\x02x")].concat(), Protocol),
         ("padding without a length", [request_head(1), frame(DATA, PADDED, 1, b"")].concat(), Protocol),
-        ("headers without a stream id", frame(HEADERS, WHOLE, 0, &post("/")), Protocol),
-        ("headers of a server's stream", frame(HEADERS, WHOLE, 2, &post("/")), Protocol),
-        ("headers without room for priority", frame(HEADERS, WHOLE | PRIORITIZED, 1, b"abc"), Protocol),
+        ("headers without a stream id", frame(HEADERS, END_REQUEST, 0, &post("/")), Protocol),
+        ("headers of a server's stream", frame(HEADERS, END_REQUEST, 2, &post("/")), Protocol),
+        ("headers without room for priority", frame(HEADERS, END_REQUEST | PRIORITIZED, 1, b"abc"), Protocol),
         ("headers after the end", [request(1), request(1)].concat(), StreamClosed),
-        ("an index out of range", frame(HEADERS, WHOLE, 1, b"\xff\x7f"), Compression),
-        ("an incomplete block", frame(HEADERS, WHOLE, 1, b"\x40"), Compression),
-        ("a table too large", frame(HEADERS, WHOLE, 1, b"\x3f\xff\x7f"), Compression),
+        ("an index out of range", frame(HEADERS, END_REQUEST, 1, b"\xff\x7f"), Compression),
+        ("an incomplete block", frame(HEADERS, END_REQUEST, 1, b"\x40"), Compression),
+        ("a table too large", frame(HEADERS, END_REQUEST, 1, b"\x3f\xff\x7f"), Compression),
         ("an interrupted block", [frame(HEADERS, 0, 1, b""), frame(PING, 0, 0, &[0; 8])].concat(), Protocol),
         (
             "a block of two streams",
@@ -56,7 +56,7 @@ fn connection_errors_have_the_right_code() {
         ("a stream that depends on itself", frame(PRIORITY, 0, 1, &[0, 0, 0, 1, 9]), Protocol),
         (
             "headers that depend on themselves",
-            frame(HEADERS, WHOLE | PRIORITIZED, 3, &[&[0x80, 0, 0, 3, 9], &post("/")[..]].concat()),
+            frame(HEADERS, END_REQUEST | PRIORITIZED, 3, &[&[0x80, 0, 0, 3, 9], &post("/")[..]].concat()),
             Protocol,
         ),
         ("a short priority", frame(PRIORITY, 0, 1, &[0; 4]), FrameSize),
@@ -139,7 +139,7 @@ fn malformed_requests_reset_only_their_stream() {
     ];
     let mut client = Client::new(LIMITS);
     for (stream, (what, block)) in (1..).step_by(4).zip(cases) {
-        assert!(client.send(&frame(HEADERS, WHOLE, stream, &block)).is_empty(), "{what}");
+        assert!(client.send(&frame(HEADERS, END_REQUEST, stream, &block)).is_empty(), "{what}");
         let reset = client.frames().pop().expect(what);
         assert_eq!((reset.kind, reset.stream, reset.number(0)), (RST_STREAM, stream, 1), "{what}");
         assert_eq!(client.send(&request(stream + 2)), [format!("request {} POST /a end", stream + 2)]);
@@ -162,7 +162,7 @@ fn unusual_valid_requests_are_accepted() {
         ("a", ""),
         ("a", "\u{e9}\tb"),
     ];
-    assert_eq!(client.send(&frame(HEADERS, WHOLE, 1, &block(&fields))), ["request 1 OPTIONS * end"]);
+    assert_eq!(client.send(&frame(HEADERS, END_REQUEST, 1, &block(&fields))), ["request 1 OPTIONS * end"]);
 }
 
 #[test]
@@ -173,7 +173,7 @@ fn requests_with_too_long_header_lists_are_reset() {
         [post("/"), block(&[("a", "b")]).repeat(30)].concat(),
     ];
     for (stream, list) in [1, 3].into_iter().zip(&lists) {
-        assert!(client.send(&frame(HEADERS, WHOLE, stream, list)).is_empty());
+        assert!(client.send(&frame(HEADERS, END_REQUEST, stream, list)).is_empty());
         let reset = client.frames().pop().unwrap();
         assert_eq!((reset.kind, reset.number(0)), (RST_STREAM, Reason::FrameSize as u32));
     }
@@ -185,8 +185,8 @@ fn requests_with_too_long_header_lists_are_reset() {
         let value = format!("{value}{more}");
         block(&[(":method", "POST"), (":scheme", ""), (":path", "/"), ("a", &value)])
     };
-    assert_eq!(client.send(&frame(HEADERS, WHOLE, 5, &exact(""))), ["request 5 POST / end"]);
-    assert!(client.send(&frame(HEADERS, WHOLE, 7, &exact("x"))).is_empty());
+    assert_eq!(client.send(&frame(HEADERS, END_REQUEST, 5, &exact(""))), ["request 5 POST / end"]);
+    assert!(client.send(&frame(HEADERS, END_REQUEST, 7, &exact("x"))).is_empty());
 }
 
 #[test]
@@ -196,10 +196,10 @@ fn expansion_of_header_blocks_is_limited() {
     adds.extend(b"\x40\x01a");
     adds.extend([0x7f, 0x81, 0x1e]);
     adds.extend([b'x'; 4000 - 32]);
-    client.send(&frame(HEADERS, WHOLE, 1, &adds));
+    client.send(&frame(HEADERS, END_REQUEST, 1, &adds));
     let bomb = [post("/a"), vec![0xbe; 1000]].concat();
     client.frames();
-    assert!(client.send(&frame(HEADERS, WHOLE, 3, &bomb)).is_empty());
+    assert!(client.send(&frame(HEADERS, END_REQUEST, 3, &bomb)).is_empty());
     assert_eq!(client.frames().pop().unwrap().number(0), Reason::FrameSize as u32);
     // Literal fields may use the whole announced length.
     let long = "x".repeat(16_000);
@@ -234,7 +234,7 @@ fn body_must_match_its_content_length() {
     for (stream, bytes) in [
         (3, [with_length(3, "3"), data(3, END_STREAM, 2)].concat()),
         (5, [with_length(5, "3"), data(5, 0, 2), data(5, 0, 2)].concat()),
-        (7, [with_length(7, "3"), frame(HEADERS, WHOLE, 7, &block(&[("a", "b")]))].concat()),
+        (7, [with_length(7, "3"), frame(HEADERS, END_REQUEST, 7, &block(&[("a", "b")]))].concat()),
     ] {
         assert_eq!(client.send(&bytes).pop().unwrap(), format!("reset {stream}"));
         let reset = client.frames().pop().unwrap();
@@ -256,7 +256,7 @@ fn frames_on_closed_streams_cause_a_reset_unless_in_flight() {
         let expected = (RST_STREAM, stream, Reason::StreamClosed as u32);
         assert_eq!(answers, if expects_reset { vec![expected] } else { vec![] });
     }
-    let late = |stream| frame(HEADERS, WHOLE, stream, &block(&[("a", "b")]));
+    let late = |stream| frame(HEADERS, END_REQUEST, stream, &block(&[("a", "b")]));
     assert!(client.send(&late(5)).is_empty());
     assert_eq!(client.send_invalid(&late(3)), Reason::StreamClosed);
 }

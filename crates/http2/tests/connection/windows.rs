@@ -19,7 +19,7 @@ fn long_response_continues_as_windows_open() {
     client.send(&request(1));
     let body: Vec<u8> = (0..200_000_u32).map(|n| (n % 251) as u8).collect();
     client.respond(1, body.clone());
-    assert!(!client.server.is_clear(1));
+    assert!(!client.server.is_drained(1));
     let mut got = Vec::new();
     let mut take = |client: &mut Client| {
         let before = got.len();
@@ -36,9 +36,9 @@ fn long_response_continues_as_windows_open() {
     assert_eq!(take(&mut client), 600, "now the stream's window is exhausted");
     client.send(&window_update(1, 1));
     assert_eq!(take(&mut client), 1);
-    assert!(client.server.take_cleared().is_empty());
+    assert!(client.server.take_drained().is_empty());
     client.send(&[window_update(0, 200_000), window_update(1, 200_000)].concat());
-    assert_eq!(client.server.take_cleared(), [1]);
+    assert_eq!(client.server.take_drained(), [1]);
     assert_eq!(take(&mut client), 200_000 - DEFAULT - 1001);
     assert_eq!(client.server.streams(), 0, "the trailers have followed");
     assert!(got == body);
@@ -51,11 +51,11 @@ fn trailers_follow_data_and_need_no_window() {
     client.respond(1, vec![0; DEFAULT + 1]);
     client.respond(3, "");
     let last = client.frames().pop().unwrap();
-    assert_eq!((last.kind, last.flags, last.stream), (HEADERS, WHOLE, 3));
+    assert_eq!((last.kind, last.flags, last.stream), (HEADERS, END_REQUEST, 3));
     client.send(&[window_update(0, 1), window_update(1, 1)].concat());
     let shapes: Vec<_> = client.frames().iter().map(|f| (f.kind, f.flags, f.payload.len())).collect();
     assert_eq!(shapes[0], (DATA, 0, 1));
-    assert_eq!((shapes[1].0, shapes[1].1), (HEADERS, WHOLE));
+    assert_eq!((shapes[1].0, shapes[1].1), (HEADERS, END_REQUEST));
 }
 
 #[test]
@@ -93,9 +93,9 @@ fn only_empty_data_passes_a_closed_window() {
     let mut client = Client::new(LIMITS);
     client.send(&[settings(&[(INITIAL_WINDOW_SIZE, 0)]), request(1), request(3)].concat());
     client.respond(1, "x");
-    assert!(!client.server.is_clear(1));
+    assert!(!client.server.is_drained(1));
     client.respond(3, "");
-    assert!(client.server.is_clear(3));
+    assert!(client.server.is_drained(3));
     assert_eq!(client.data(), []);
     client.send(&window_update(1, 1));
     assert_eq!((client.data(), client.server.streams()), (vec![(1, 1)], 0));
@@ -230,20 +230,20 @@ fn exceeding_a_window_ends_the_connection() {
 
 #[test]
 fn too_large_windows_are_errors() {
-    const MOST: u32 = 0x7fff_ffff;
+    const WINDOW_MAX: u32 = 0x7fff_ffff;
     let mut client = Client::new(LIMITS);
-    assert_eq!(client.send_invalid(&window_update(0, MOST)), Reason::FlowControl);
+    assert_eq!(client.send_invalid(&window_update(0, WINDOW_MAX)), Reason::FlowControl);
     let mut client = Client::new(LIMITS);
-    client.send(&window_update(0, MOST - DEFAULT as u32));
+    client.send(&window_update(0, WINDOW_MAX - DEFAULT as u32));
     assert_eq!(client.send_invalid(&window_update(0, 1)), Reason::FlowControl);
     // SETTINGS that make the window of an open stream too large are detected at its next WINDOW_UPDATE.
     let mut client = Client::new(LIMITS);
-    client.send(&[request(1), window_update(1, 1), settings(&[(INITIAL_WINDOW_SIZE, MOST)])].concat());
+    client.send(&[request(1), window_update(1, 1), settings(&[(INITIAL_WINDOW_SIZE, WINDOW_MAX)])].concat());
     assert_eq!(client.send(&window_update(1, 1)), ["reset 1"]);
     let mut client = Client::new(LIMITS);
-    assert_eq!(client.send_invalid(&settings(&[(INITIAL_WINDOW_SIZE, MOST + 1)])), Reason::FlowControl);
+    assert_eq!(client.send_invalid(&settings(&[(INITIAL_WINDOW_SIZE, WINDOW_MAX + 1)])), Reason::FlowControl);
     let mut client = Client::new(LIMITS);
-    for (increment, reason) in [(MOST, Reason::FlowControl), (0, Reason::Protocol)] {
+    for (increment, reason) in [(WINDOW_MAX, Reason::FlowControl), (0, Reason::Protocol)] {
         let stream = 1 + 2 * u32::from(increment == 0);
         client.send(&request(stream));
         assert_eq!(client.send(&window_update(stream, increment)), [format!("reset {stream}")]);
@@ -260,7 +260,7 @@ enum Step {
     Read(usize),
 }
 
-fn a_step() -> impl Strategy<Value = Step> {
+fn arb_step() -> impl Strategy<Value = Step> {
     prop_oneof![
         2 => (0..200_000_usize).prop_map(Step::Open),
         4 => (0..10_u32, 1..60_000_u32).prop_map(|(stream, more)| Step::Window(stream, more)),
@@ -273,7 +273,7 @@ proptest! {
     /// The test tracks all windows. They must never be exceeded, all data that they permit must be sent in order, and
     /// with large enough windows everything must arrive.
     #[test]
-    fn windows_are_respected_and_used(steps in prop::collection::vec(a_step(), 1..60)) {
+    fn windows_are_respected_and_used(steps in prop::collection::vec(arb_step(), 1..60)) {
         let mut client = Client::new(LIMITS);
         let (mut all, mut initial) = (DEFAULT as i64, DEFAULT as i64);
         // Window and remaining length of each stream.

@@ -10,8 +10,8 @@ pub enum Form {
     /// Indexed if a table contains the field, otherwise inserted.
     Shortest,
     Insert,
-    Without,
-    Never,
+    WithoutIndexing,
+    NeverIndexed,
 }
 
 pub struct Encoder {
@@ -41,8 +41,8 @@ impl Encoder {
         }
         let (kind, prefix) = match form {
             Form::Shortest | Form::Insert => (0x40, 6),
-            Form::Without => (0, 4),
-            Form::Never => (0x10, 4),
+            Form::WithoutIndexing => (0, 4),
+            Form::NeverIndexed => (0x10, 4),
         };
         // Use the last match, so that indexes into the dynamic table occur.
         let name = all.iter().rposition(|known| known.0 == field.0).map_or(0, |at| at + 1);

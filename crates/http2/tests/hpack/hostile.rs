@@ -10,26 +10,26 @@ use crate::round_trip::blocks;
 use crate::{fields, hex, lines};
 
 /// Returns a literal field with the Huffman-encoded value `coded`.
-fn coded(coded: &[u8]) -> Vec<u8> {
+fn huffman_field(coded: &[u8]) -> Vec<u8> {
     let mut block = vec![0x04];
     integer(0x80, 7, coded.len(), &mut block);
     block.extend(coded);
     block
 }
 
-fn decoded(text: &[u8]) -> Option<Vec<u8>> {
-    fields(&mut Decoder::new(4096), &coded(text)).ok().map(|mut fields| fields.remove(0).1)
+fn decode_huffman(text: &[u8]) -> Option<Vec<u8>> {
+    fields(&mut Decoder::new(4096), &huffman_field(text)).ok().map(|mut fields| fields.remove(0).1)
 }
 
 #[test]
 fn huffman_codes_of_all_byte_pairs_are_decoded() {
     for a in 0..=255 {
-        assert_eq!(decoded(&huffman(&[a])), Some(vec![a]));
+        assert_eq!(decode_huffman(&huffman(&[a])), Some(vec![a]));
         for b in 0..=255 {
-            assert_eq!(decoded(&huffman(&[a, b, a])), Some(vec![a, b, a]));
+            assert_eq!(decode_huffman(&huffman(&[a, b, a])), Some(vec![a, b, a]));
         }
     }
-    assert_eq!(decoded(&[]), Some(vec![]));
+    assert_eq!(decode_huffman(&[]), Some(vec![]));
 }
 
 #[test]
@@ -47,27 +47,27 @@ fn huffman_padding_is_less_than_a_byte_of_ones() {
         let code = CODES[usize::from(symbol)];
         let len = (8 - code.1 % 8) % 8;
         let ones = (1 << len) - 1;
-        assert_eq!(decoded(&bits(&[code], (ones, len))), Some(vec![symbol]));
-        assert_eq!(decoded(&bits(&[code], ((1 << (len + 8)) - 1, len + 8))), None, "a byte too much");
+        assert_eq!(decode_huffman(&bits(&[code], (ones, len))), Some(vec![symbol]));
+        assert_eq!(decode_huffman(&bits(&[code], ((1 << (len + 8)) - 1, len + 8))), None, "a byte too much");
         for wrong in 0..ones {
             // Less than 8 bits other than ones may be a valid code.
-            let more = decoded(&bits(&[code], (wrong, len)));
+            let more = decode_huffman(&bits(&[code], (wrong, len)));
             assert!(more.is_none_or(|text| text.len() == 2), "{symbol} {wrong:b}");
         }
     }
-    assert_eq!(decoded(&[0xff]), None);
-    assert_eq!(decoded(&[0b0000_0000]), None, "three zeros");
-    assert_eq!(decoded(&[0b0000_0110]), None);
-    assert_eq!(decoded(&[0b0000_0111]), Some(b"0".to_vec()));
+    assert_eq!(decode_huffman(&[0xff]), None);
+    assert_eq!(decode_huffman(&[0b0000_0000]), None, "three zeros");
+    assert_eq!(decode_huffman(&[0b0000_0110]), None);
+    assert_eq!(decode_huffman(&[0b0000_0111]), Some(b"0".to_vec()));
 }
 
 #[test]
 fn end_of_string_symbol_is_rejected() {
-    assert_eq!(decoded(&[0xff; 4]), None);
+    assert_eq!(decode_huffman(&[0xff; 4]), None);
     // End-of-string symbol, "0", padding.
-    assert_eq!(decoded(&[0xff, 0xff, 0xff, 0xfc, 0x1f]), None);
+    assert_eq!(decode_huffman(&[0xff, 0xff, 0xff, 0xfc, 0x1f]), None);
     // "0", end-of-string symbol, padding.
-    assert_eq!(decoded(&[0x07, 0xff, 0xff, 0xff, 0xff]), None);
+    assert_eq!(decode_huffman(&[0x07, 0xff, 0xff, 0xff, 0xff]), None);
 }
 
 #[test]
@@ -103,7 +103,7 @@ fn indexed_fields_are_not_copied() {
 
 /// Decodes each prefix of the last block and each variant with one flipped bit, after the preceding blocks, followed by
 /// another block.
-fn survives(blocks: &[Vec<u8>]) {
+fn decode_corrupted_variants(blocks: &[Vec<u8>]) {
     let (last, before) = blocks.split_last().unwrap();
     let run = |block: &[u8]| {
         let mut decoder = Decoder::new(4096);
@@ -126,7 +126,7 @@ fn survives(blocks: &[Vec<u8>]) {
 fn damaged_blocks_of_the_rfc_cause_no_panic() {
     for examples in [REQUESTS, REQUESTS_HUFFMAN, RESPONSES, RESPONSES_HUFFMAN] {
         let blocks = examples.map(hex);
-        (1..=blocks.len()).for_each(|end| survives(&blocks[..end]));
+        (1..=blocks.len()).for_each(|end| decode_corrupted_variants(&blocks[..end]));
     }
 }
 
@@ -146,7 +146,7 @@ proptest! {
         let blocks = blocks.iter().map(|block| block.encode(&mut encoder));
         let blocks: Vec<Vec<u8>> = blocks.take_while(|block| block.len() < 400).collect();
         if !blocks.is_empty() {
-            survives(&blocks);
+            decode_corrupted_variants(&blocks);
         }
     }
 

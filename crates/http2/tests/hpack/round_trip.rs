@@ -25,7 +25,7 @@ impl Block {
     }
 }
 
-fn a_name() -> impl Strategy<Value = Vec<u8>> {
+fn arb_name() -> impl Strategy<Value = Vec<u8>> {
     let known = [":path", ":status", "www-authenticate", "te", "grpc-timeout", "x", ""];
     prop_oneof![
         prop::sample::select(known.to_vec()).prop_map(|name| name.as_bytes().to_vec()),
@@ -33,7 +33,7 @@ fn a_name() -> impl Strategy<Value = Vec<u8>> {
     ]
 }
 
-fn a_value() -> impl Strategy<Value = Vec<u8>> {
+fn arb_value() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![
         4 => prop::sample::select(vec!["200", "/", "trailers", "1S", ""]).prop_map(|name| name.as_bytes().to_vec()),
         4 => prop::collection::vec(any::<u8>(), 0..200),
@@ -41,21 +41,21 @@ fn a_value() -> impl Strategy<Value = Vec<u8>> {
     ]
 }
 
-fn a_field() -> impl Strategy<Value = (Form, [bool; 2], Field)> {
+fn arb_field() -> impl Strategy<Value = (Form, [bool; 2], Field)> {
     let form = prop_oneof![
-        4 => Just(Form::Shortest), 2 => Just(Form::Insert), 1 => Just(Form::Without), 1 => Just(Form::Never),
+        4 => Just(Form::Shortest), 2 => Just(Form::Insert), 1 => Just(Form::WithoutIndexing), 1 => Just(Form::NeverIndexed),
     ];
-    (form, any::<[bool; 2]>(), (a_name(), a_value()))
+    (form, any::<[bool; 2]>(), (arb_name(), arb_value()))
 }
 
-fn a_block() -> impl Strategy<Value = Block> {
+fn arb_block() -> impl Strategy<Value = Block> {
     let size = prop_oneof![0..300usize, 0..=4096usize];
     let sizes = prop_oneof![8 => Just(vec![]), 1 => prop::collection::vec(size, 1..3)];
-    (sizes, prop::collection::vec(a_field(), 0..12)).prop_map(|(sizes, fields)| Block { sizes, fields })
+    (sizes, prop::collection::vec(arb_field(), 0..12)).prop_map(|(sizes, fields)| Block { sizes, fields })
 }
 
 pub fn blocks() -> impl Strategy<Value = Vec<Block>> {
-    prop::collection::vec(a_block(), 1..10)
+    prop::collection::vec(arb_block(), 1..10)
 }
 
 proptest! {

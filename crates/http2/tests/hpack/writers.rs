@@ -1,6 +1,6 @@
 //! Checks that the decoder reads the output of the encoder functions without changes to its table.
 
-use http2::hpack::{Decoder, put_indexed, put_literal, put_named, put_status, put_table_size};
+use http2::hpack::{Decoder, put_indexed, put_literal, put_status, put_table_size, put_with_indexed_name};
 
 use crate::codes::STATIC;
 use crate::lines;
@@ -21,7 +21,10 @@ fn static_fields_and_names_are_indexed() {
     for (index, (name, value)) in (1..).zip(STATIC) {
         assert_eq!(read(|out| put_indexed(out, index)), (format!("{name}: {value}\n"), 1));
         let head = if index < 15 { 2 } else { 3 };
-        assert_eq!(read(|out| put_named(out, index, b"else")), (format!("{name}: else\n"), head + 4));
+        assert_eq!(
+            read(|out| put_with_indexed_name(out, index, b"else")),
+            (format!("{name}: else\n"), head + 4)
+        );
         let literal = |out: &mut Vec<u8>| put_literal(out, name.as_bytes(), b"else");
         // Other fields with this name may have lower indexes.
         assert_eq!(read(literal), (format!("{name}: else\n"), head + 4));

@@ -173,7 +173,7 @@ pub(super) struct Window {
     /// Positions of the events, sorted by key.
     by_key: Vec<usize>,
     /// A copy of all events, shared by the watchers that receive all of them.
-    plain: Option<Arc<Changes>>,
+    without_prev: Option<Arc<Changes>>,
     /// The same with previous records.
     with_prev: Option<Arc<Changes>>,
 }
@@ -182,7 +182,7 @@ impl Window {
     pub fn new(first: i64, last: i64, events: Vec<Event>) -> Window {
         let mut by_key: Vec<usize> = (0..events.len()).collect();
         by_key.sort_by(|a, b| events[*a].key.cmp(&events[*b].key));
-        Window { first, last, events, by_key, plain: None, with_prev: None }
+        Window { first, last, events, by_key, without_prev: None, with_prev: None }
     }
 
     /// Reads the events from revision `first` on.
@@ -239,7 +239,7 @@ impl Window {
 
     /// Returns all events, with previous records if `prev_kv` is set.
     fn all(&mut self, prev_kv: bool, view: &View, copied: &mut usize) -> Result<Arc<Changes>, Error> {
-        let shared = if prev_kv { &mut self.with_prev } else { &mut self.plain };
+        let shared = if prev_kv { &mut self.with_prev } else { &mut self.without_prev };
         if let Some(all) = shared {
             return Ok(all.clone());
         }
@@ -287,7 +287,7 @@ fn event_of(stored: crate::RecordKey, value: Bytes) -> Result<Event, Error> {
     let mod_revision = stored.revision.main;
     let kv = record::decode(&value, stored.revision)?;
     if stored.tombstone {
-        let record = record::of_delete_event(kv.key.clone(), mod_revision);
+        let record = record::encode_delete_event(kv.key.clone(), mod_revision);
         let kind = EventKind::Delete;
         return Ok(Event { kind, key: kv.key, record, create_revision: 0, mod_revision, prev_kv: None });
     }

@@ -17,8 +17,8 @@ use std::sync::Arc;
 
 use super::catch_up::Window;
 use super::range_map::RangeMap;
+use super::round_robin_set::RoundRobinSet;
 use super::stream::{OutboxMax, Stream};
-use super::turn_set::TurnSet;
 use super::watcher::{Serial, State, Watcher};
 use super::{Changes, Kind, Refusal, StreamId, WatchId, WatchOutput, WatchSpec};
 use crate::{Error, EventBatch, KvReader};
@@ -40,7 +40,7 @@ pub struct WatchHub {
     /// Ranges of the synced watchers.
     pub(super) ranges: RangeMap,
     /// Streams with lagging watchers, except those whose outbox was full when it was their turn.
-    pub(super) catch_up_streams: TurnSet<StreamId>,
+    pub(super) catch_up_streams: RoundRobinSet<StreamId>,
     /// The events that the last catch-up step has read, while there are lagging watchers.
     pub(super) window: Option<Window>,
     last_serial: Serial,
@@ -86,7 +86,7 @@ impl WatchHub {
             streams: BTreeMap::new(),
             watchers: BTreeMap::new(),
             ranges: RangeMap::default(),
-            catch_up_streams: TurnSet::default(),
+            catch_up_streams: RoundRobinSet::default(),
             window: None,
             last_serial: 0,
             ready: Vec::new(),
@@ -108,7 +108,7 @@ impl WatchHub {
         self.skips_at_catch_up = true;
     }
 
-    /// Makes [`WatchHub::missed`] leave watchers synced, so that they never receive the missed events. Also used by the
+    /// Makes [`WatchHub::report_missed`] leave watchers synced, so that they never receive the missed events. Also used by the
     /// simulator.
     #[doc(hidden)]
     #[cfg(feature = "mutations")]
@@ -254,7 +254,7 @@ impl WatchHub {
     }
 
     /// Distributes the events of one revision. Batches must come in order. A batch that was already distributed is
-    /// ignored; a gap is handled like [`WatchHub::missed`]. `reader` is used to look up previous records.
+    /// ignored; a gap is handled like [`WatchHub::report_missed`]. `reader` is used to look up previous records.
     ///
     /// # Errors
     /// [`Error::Damaged`], [`Error::Backend`] from these lookups. The hub must not be used after an error.
@@ -263,7 +263,7 @@ impl WatchHub {
             return Ok(());
         }
         if batch.revision > self.revision + 1 {
-            self.missed(batch.revision);
+            self.report_missed(batch.revision);
             return Ok(());
         }
         self.revision = batch.revision;
@@ -332,7 +332,7 @@ impl WatchHub {
 
     /// Reports that batches up to `revision` will not come, because they were dropped from a full queue or a snapshot
     /// has replaced the store. Synced watchers start to lag and read the events from the store.
-    pub fn missed(&mut self, revision: i64) {
+    pub fn report_missed(&mut self, revision: i64) {
         if revision <= self.revision {
             return;
         }
@@ -440,7 +440,7 @@ impl WatchHub {
     }
 
     /// Returns the number of responses in the outbox of a stream.
-    pub fn waiting(&self, stream: StreamId) -> usize {
+    pub fn outbox_len(&self, stream: StreamId) -> usize {
         self.streams.get(&stream).map_or(0, Stream::waiting)
     }
 

@@ -4,8 +4,8 @@ mod catch_up;
 mod hub;
 mod range_map;
 mod response;
+mod round_robin_set;
 mod stream;
-mod turn_set;
 mod watcher;
 
 pub use catch_up::CatchUp;

@@ -14,7 +14,7 @@ pub(super) struct RangeMap {
     keys: BTreeMap<Bytes, BTreeSet<Serial>>,
     ranges: Link,
     /// Counts insertions. The treap's priorities are derived from it, so that equal histories build equal trees.
-    draws: u64,
+    insertions: u64,
 }
 
 type Link = Option<Box<Node>>;
@@ -35,14 +35,14 @@ struct Node {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum End {
     Before(Bytes),
-    Never,
+    Unbounded,
 }
 
 impl End {
     fn is_after(&self, key: &[u8]) -> bool {
         match self {
             End::Before(end) => key < &end[..],
-            End::Never => true,
+            End::Unbounded => true,
         }
     }
 }
@@ -55,8 +55,8 @@ impl RangeMap {
             }
             return;
         };
-        self.draws += 1;
-        insert(&mut self.ranges, start, end, watcher, mix(self.draws));
+        self.insertions += 1;
+        insert(&mut self.ranges, start, end, watcher, mix(self.insertions));
     }
 
     pub fn remove(&mut self, range: &KeyRange, watcher: Serial) {
@@ -86,7 +86,7 @@ fn interval(range: &KeyRange) -> Option<(Bytes, End)> {
     match range {
         KeyRange::One(_) => None,
         KeyRange::Between(start, end) => Some((start.clone(), End::Before(end.clone()))),
-        KeyRange::From(start) => Some((start.clone(), End::Never)),
+        KeyRange::From(start) => Some((start.clone(), End::Unbounded)),
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use super::turn_set::TurnSet;
+use super::round_robin_set::RoundRobinSet;
 use super::watcher::Serial;
 use super::{Changes, Kind, WatchId, WatchOutput};
 
@@ -33,7 +33,7 @@ pub(super) struct Stream {
     /// Whether the stream is in [`WatchHub::ready`](super::WatchHub).
     is_ready: bool,
     /// Lagging watchers.
-    pub lagging: TurnSet<Serial>,
+    pub lagging: RoundRobinSet<Serial>,
     /// Start revision and serial of the watchers that started at a future revision.
     pub future_starts: BTreeSet<(i64, Serial)>,
     /// Revision of a pending progress request, which is answered once that revision has been distributed.

@@ -56,7 +56,7 @@ fn interrupted_compaction_resumes_and_gives_the_same_result() {
             store.reopen();
             assert_eq!(store.kv.compact_revision(), at);
             assert_reads_as(&store, &model, at);
-            assert_eq!(store.kv.compacting(), !ended, "only an interrupted compaction is resumed");
+            assert_eq!(store.kv.is_compacting(), !ended, "only an interrupted compaction is resumed");
             assert_eq!(
                 store.finish_compactions(),
                 None,
@@ -161,7 +161,7 @@ fn writes_and_reads_proceed_between_steps() {
         let at = model.current;
         let view = store.reader().view(at).unwrap();
         store.kv.compact(&mut store.backend, at).unwrap();
-        while store.kv.compacting() {
+        while store.kv.is_compacting() {
             store.kv.compact_step(&mut store.backend, 3).unwrap();
             random_txn(&mut rng, &mut store, &mut model);
             store.backend.commit().unwrap();
@@ -190,7 +190,7 @@ fn compactions_run_in_the_order_they_were_accepted() {
     for revision in [4, 9, 15] {
         store.kv.compact(&mut store.backend, revision).unwrap();
     }
-    while store.kv.compacting() {
+    while store.kv.is_compacting() {
         if let CompactProgress::Done { revision, .. } = store.kv.compact_step(&mut store.backend, 10).unwrap()
         {
             done.push(revision);

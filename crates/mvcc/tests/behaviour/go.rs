@@ -109,7 +109,7 @@ fn compare_hashes(etcd: &Etcd, store: &Store, round: i64, reason: &str) {
 
 #[test]
 fn hashes_of_a_random_history_match_go_etcd() {
-    let Some(go) = Reference::or_skip(env!("CARGO_TARGET_TMPDIR")) else { return };
+    let Some(go) = Reference::find_or_skip(env!("CARGO_TARGET_TMPDIR")) else { return };
     if !process::is_installed("curl") {
         return skip::missing("curl is not installed");
     }

@@ -85,7 +85,7 @@ fn restart_and_pending_deletes_do_not_change_hashes() {
     let mut store = history();
     store.kv.compact(&mut store.backend, 4).unwrap();
     assert_eq!(store.hash(9), (469631231, 4), "accepted");
-    while store.kv.compacting() {
+    while store.kv.is_compacting() {
         store.kv.compact_step(&mut store.backend, 1).unwrap();
         assert_eq!(store.hash(9), (469631231, 4), "in progress");
     }
@@ -105,7 +105,7 @@ fn hash_excludes_uncommitted_deletes_if_no_key_is_left() {
     }
     store.delete("a");
     store.kv.compact(&mut store.backend, 4).unwrap();
-    while store.kv.compacting() {
+    while store.kv.is_compacting() {
         store.kv.compact_step(&mut store.backend, 1000).unwrap();
     }
     let pending = store.hash(5);

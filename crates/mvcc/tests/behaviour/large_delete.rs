@@ -28,7 +28,7 @@ impl Size {
     }
 }
 
-fn filled(size: Size) -> Store {
+fn filled_store(size: Size) -> Store {
     let mut store = Store::new();
     let mut txn = store.kv.begin(&mut store.backend);
     for nth in 0..size.keys {
@@ -114,7 +114,7 @@ fn contents(store: &Store) -> Vec<(Bytes, Bytes)> {
 
 /// Returns the events that a watcher from revision `start` on receives: from `batch` if it starts there, otherwise from
 /// the store.
-fn watched(store: &Store, start: i64, batch: &Arc<EventBatch>) -> Vec<Event> {
+fn watch_events(store: &Store, start: i64, batch: &Arc<EventBatch>) -> Vec<Event> {
     let (reader, stream) = (store.reader(), StreamId(1));
     let mut hub = WatchHub::new(batch.revision - 1);
     let (first, end) = ("0".into(), "\0".into());
@@ -141,12 +141,12 @@ fn watched(store: &Store, start: i64, batch: &Arc<EventBatch>) -> Vec<Event> {
 fn compare(size: Size) {
     let mut all = Vec::new();
     for delete in [by_range as Delete, by_keys, one_by_one] {
-        let mut store = filled(size);
+        let mut store = filled_store(size);
         let batch = change(&mut store, size, delete);
         assert_eq!(batch.events().len(), batch.len());
         assert_eq!(batch.puts().count(), 3);
         let before = contents(&store);
-        let (now, history) = (watched(&store, 0, &batch), watched(&store, 2, &batch));
+        let (now, history) = (watch_events(&store, 0, &batch), watch_events(&store, 2, &batch));
         assert!(store.backend.seal());
         assert!(contents(&store) == before, "after sealing");
         store.backend.commit().unwrap();
@@ -193,7 +193,7 @@ fn large_delete_is_compacted_like_many_small_ones() {
     ] {
         let mut all = Vec::new();
         for delete in [by_range as Delete, one_by_one] {
-            let mut store = filled(size);
+            let mut store = filled_store(size);
             let batch = change(&mut store, size, delete);
             for nth in 0..puts {
                 store.put(std::str::from_utf8(&size.key(size.at(50) + nth)).unwrap(), "new");

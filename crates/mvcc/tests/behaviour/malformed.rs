@@ -9,7 +9,7 @@ use proto::mvccpb::KeyValue;
 
 use crate::fixture::{RandomKeys, Store, for_seeds, records_of};
 
-fn opened(records: Vec<(Vec<u8>, Vec<u8>)>) -> (Store, Result<(), Error>) {
+fn open_with_records(records: Vec<(Vec<u8>, Vec<u8>)>) -> (Store, Result<(), Error>) {
     let mut store = Store::new();
     for (key, value) in records {
         store.backend.put(Bucket::Key, key.into(), value.into());
@@ -43,23 +43,26 @@ fn malformed_records_are_rejected() {
         (at(i64::MAX, 0), record("a")),
     ];
     for (key, value) in bad {
-        let (_, result) = opened(vec![(key.clone(), value)]);
+        let (_, result) = open_with_records(vec![(key.clone(), value)]);
         assert!(matches!(result, Err(Error::Damaged(_))), "{key:02x?}: {result:?}");
     }
 }
 
 #[test]
 fn put_and_tombstone_of_one_key_at_one_revision_are_rejected() {
-    let (_, result) = opened(vec![(at(3, 0), record("a")), (tombstone(3, 0), record("a"))]);
+    let (_, result) = open_with_records(vec![(at(3, 0), record("a")), (tombstone(3, 0), record("a"))]);
     assert!(matches!(result, Err(Error::Damaged(_))));
-    let (_, result) = opened(vec![(at(3, 0), record("a")), (tombstone(3, 0), record("b"))]);
+    let (_, result) = open_with_records(vec![(at(3, 0), record("a")), (tombstone(3, 0), record("b"))]);
     assert!(result.is_ok(), "records of different keys may share a revision");
 }
 
 #[test]
 fn tombstones_of_missing_keys_are_accepted() {
-    let (store, result) =
-        opened(vec![(tombstone(5, 0), record("a")), (tombstone(6, 0), record("a")), (at(7, 0), record("a"))]);
+    let (store, result) = open_with_records(vec![
+        (tombstone(5, 0), record("a")),
+        (tombstone(6, 0), record("a")),
+        (at(7, 0), record("a")),
+    ]);
     result.unwrap();
     assert_eq!(store.kv.current_revision(), 7);
     let kv = store.reader().range(&RangeQuery { keys_only: true, ..RangeQuery::key("a") }).unwrap();
@@ -101,7 +104,8 @@ fn lazy_range_ends_with_an_error_if_a_record_is_missing_or_has_another_length() 
 #[test]
 fn empty_record_that_bumps_the_revision_is_accepted() {
     // Written by `etcdutl snapshot restore --bump-revision`.
-    let (mut store, result) = opened(vec![(at(2, 0), record("a")), (at(1_000_000_000, 0), Vec::new())]);
+    let (mut store, result) =
+        open_with_records(vec![(at(2, 0), record("a")), (at(1_000_000_000, 0), Vec::new())]);
     result.unwrap();
     assert_eq!(store.kv.current_revision(), 1_000_000_000);
     store.put("b", "1");

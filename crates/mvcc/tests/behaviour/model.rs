@@ -309,7 +309,7 @@ fn restart_changes_neither_ranges_nor_hashes() {
                     model.compacted = revision;
                 }
             }
-            if store.kv.compacting() {
+            if store.kv.is_compacting() {
                 store.kv.compact_step(&mut store.backend, 1 + rng.usize(..4)).unwrap();
             }
             if rng.u64(..3) == 0 {

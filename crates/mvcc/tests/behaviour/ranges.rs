@@ -11,7 +11,7 @@ fn keys(store: &Store, query: &RangeQuery) -> String {
 }
 
 /// Creates keys a to e with descending values.
-fn five() -> Store {
+fn store_with_five_keys() -> Store {
     let mut store = Store::new();
     for (key, value) in ["a", "b", "c", "d", "e"].into_iter().zip(["5", "4", "3", "2", "1"]) {
         store.put(key, value);
@@ -21,7 +21,7 @@ fn five() -> Store {
 
 #[test]
 fn limit_applies_before_sorting_unless_the_query_has_a_direction() {
-    let store = five();
+    let store = store_with_five_keys();
     let query = RangeQuery { limit: 2, sort_target: SortTarget::Value, ..RangeQuery::range("a", "\0") };
     assert_eq!(keys(&store, &query), "cb", "the first three keys, sorted by value, then two of them");
     let query = RangeQuery { sort_order: SortOrder::Ascend, ..query };
@@ -30,7 +30,7 @@ fn limit_applies_before_sorting_unless_the_query_has_a_direction() {
 
 #[test]
 fn count_ignores_limit_and_filters_but_more_applies_filters() {
-    let store = five();
+    let store = store_with_five_keys();
     let query = RangeQuery { limit: 2, min_mod_revision: 5, ..RangeQuery::range("a", "\0") };
     let result = store.reader().range(&query).unwrap();
     assert_eq!((result.kvs.len(), result.count, result.more), (2, 5, false));
@@ -40,7 +40,7 @@ fn count_ignores_limit_and_filters_but_more_applies_filters() {
 #[test]
 fn count_only_returns_no_records_and_more_is_false() {
     let query = RangeQuery { count_only: true, limit: 1, ..RangeQuery::range("a", "d") };
-    let result = five().reader().range(&query).unwrap();
+    let result = store_with_five_keys().reader().range(&query).unwrap();
     assert_eq!((result.kvs.len(), result.count, result.more), (0, 3, false));
 }
 
@@ -62,7 +62,7 @@ fn keys_only_omits_the_lease_unless_sorted_by_value() {
 
 #[test]
 fn range_with_end_below_key_is_empty() {
-    let store = five();
+    let store = store_with_five_keys();
     assert_eq!(keys(&store, &RangeQuery::range("d", "b")), "");
     assert_eq!(keys(&store, &RangeQuery::range("b", "b")), "");
     assert_eq!(keys(&store, &RangeQuery::key("bb")), "");
@@ -71,9 +71,9 @@ fn range_with_end_below_key_is_empty() {
 #[test]
 fn descending_order_with_limit_returns_the_last_keys() {
     let query = RangeQuery { limit: 2, sort_order: SortOrder::Descend, ..RangeQuery::range("a", "\0") };
-    let result = five().reader().range(&query).unwrap();
+    let result = store_with_five_keys().reader().range(&query).unwrap();
     assert_eq!((result.count, result.more), (5, true));
-    assert_eq!(keys(&five(), &query), "ed");
+    assert_eq!(keys(&store_with_five_keys(), &query), "ed");
 }
 
 #[test]
@@ -138,7 +138,7 @@ fn lazy_range_is_not_affected_by_later_writes_and_compactions() {
 }
 
 /// Commits enough to revoke the transactions of earlier lazy ranges, and then reuses their pages.
-fn rewrite_much(store: &mut Store) {
+fn force_page_reuse(store: &mut Store) {
     for n in 0..12 {
         store.put(&format!("~{n}"), &"x".repeat(1 << 20));
         store.backend.commit().unwrap();
@@ -166,7 +166,7 @@ fn unread_lazy_range_releases_its_pages_and_still_returns_the_same_records() {
         // Moves the remaining records to other pages.
         store.compact(store.kv.current_revision());
         (0..3000).step_by(7).for_each(|n| drop(store.put(&format!("{n:04}"), "new")));
-        rewrite_much(&mut store);
+        force_page_reuse(&mut store);
         assert_eq!(store.backend.reader().pinned(), 1, "only the newest transaction is pinned");
         assert_eq!(records_of(list, begun).unwrap(), expected.kvs);
     }
@@ -179,6 +179,6 @@ fn unread_lazy_range_returns_compacted_error_after_compaction() {
     let list = store.reader().lazy_range(&RangeQuery::range("0", "9")).unwrap();
     (0..3000).for_each(|n| drop(store.put(&format!("{n:04}"), "new")));
     store.compact(store.kv.current_revision());
-    rewrite_much(&mut store);
+    force_page_reuse(&mut store);
     assert!(matches!(records_of(list, BytesMut::new()), Err(Error::Compacted)));
 }

@@ -12,25 +12,25 @@ use mvcc::{Event, EventBatch, EventKind};
 use crate::fixture::{RandomKeys, Store, for_seeds, kv_of};
 use crate::model::{Model, random_txn, within};
 
-const S: StreamId = StreamId(7);
+const STREAM: StreamId = StreamId(7);
 
 /// A store whose writes are passed to a hub.
-struct Watched {
+struct WatchedStore {
     store: Store,
     hub: WatchHub,
 }
 
-impl Watched {
-    fn new() -> Watched {
+impl WatchedStore {
+    fn new() -> WatchedStore {
         let store = Store::new();
         // Small, so that tests can fill it.
         let outbox_max = OutboxMax { responses: 128, ..OutboxMax::default() };
         let hub = WatchHub::with_outbox_max(store.kv.current_revision(), outbox_max);
-        Watched { store, hub }
+        WatchedStore { store, hub }
     }
 
     fn add(&mut self, spec: WatchSpec) -> Result<i64, Refusal> {
-        self.hub.add(S, spec, self.store.kv.current_revision())
+        self.hub.add(STREAM, spec, self.store.kv.current_revision())
     }
 
     fn notify(&mut self, batch: &Arc<EventBatch>) {
@@ -61,11 +61,11 @@ impl Watched {
     }
 
     fn poll(&mut self) -> Vec<WatchOutput> {
-        self.hub.poll(S, usize::MAX).into_iter().flat_map(split_by_watcher).collect()
+        self.hub.poll(STREAM, usize::MAX).into_iter().flat_map(split_by_watcher).collect()
     }
 
     /// Takes all responses, formatted as "id@header:contents".
-    fn sent(&mut self) -> Vec<String> {
+    fn take_responses(&mut self) -> Vec<String> {
         self.poll().iter().map(format_output).collect()
     }
 }
@@ -108,83 +108,83 @@ fn format_event(event: &Event) -> String {
 
 #[test]
 fn watcher_without_start_revision_receives_new_events() {
-    let mut w = Watched::new();
+    let mut w = WatchedStore::new();
     w.put("a", "1");
     w.add(all()).unwrap();
     w.put("b", "1");
     w.delete("b");
-    assert_eq!(w.sent(), ["0@2:created", "0@3:+b3", "0@4:-b4"]);
+    assert_eq!(w.take_responses(), ["0@2:created", "0@3:+b3", "0@4:-b4"]);
     assert!(!w.hub.has_lagging());
 }
 
 #[test]
 fn watcher_with_old_start_revision_reads_history_first() {
-    let mut w = Watched::new();
+    let mut w = WatchedStore::new();
     for key in ["a", "b", "c"] {
         w.put(key, "1");
     }
     w.add(from(3)).unwrap();
     w.put("d", "1");
-    assert_eq!(w.sent(), ["0@4:created"]);
+    assert_eq!(w.take_responses(), ["0@4:created"]);
     w.catch_up();
-    assert_eq!(w.sent(), ["0@5:+b3 +c4 +d5"], "the header has the current revision");
+    assert_eq!(w.take_responses(), ["0@5:+b3 +c4 +d5"], "the header has the current revision");
     w.put("e", "1");
-    assert_eq!(w.sent(), ["0@6:+e6"]);
+    assert_eq!(w.take_responses(), ["0@6:+e6"]);
 }
 
 #[test]
 fn revoked_watcher_receives_the_reason_and_no_pending_events() {
-    let mut w = Watched::new();
+    let mut w = WatchedStore::new();
     let on = |key: &'static str| WatchSpec { key: key.into(), ..WatchSpec::default() };
     w.add(on("a")).unwrap();
     w.add(on("b")).unwrap();
     w.add(all()).unwrap();
     w.put("a", "1");
     w.put("b", "1");
-    w.hub.revoke(S, |key, _| (key == b"a").then(|| "no".into()));
+    w.hub.revoke(STREAM, |key, _| (key == b"a").then(|| "no".into()));
     w.put("a", "2");
     w.put("b", "2");
-    let sent = w.sent();
+    let sent = w.take_responses();
     assert_eq!(sent[..3], ["0@1:created", "1@1:created", "2@1:created"]);
     assert_eq!(sent[3..7], ["2@2:+a2", "1@3:+b3", "2@3:+b3", "0@3:revoked: no"]);
     assert_eq!(sent[7..], ["2@4:+a4", "1@5:+b5", "2@5:+b5"]);
     assert_eq!(w.hub.stats().watchers, 2);
-    assert_eq!(w.hub.waiting(S), 0);
+    assert_eq!(w.hub.outbox_len(STREAM), 0);
 }
 
 #[test]
 fn watcher_with_future_start_revision_skips_earlier_events() {
-    let mut w = Watched::new();
+    let mut w = WatchedStore::new();
     w.add(from(4)).unwrap();
     for key in ["a", "b", "c", "d"] {
         w.put(key, "1");
     }
-    assert_eq!(w.sent(), ["0@1:created", "0@4:+c4", "0@5:+d5"]);
+    assert_eq!(w.take_responses(), ["0@1:created", "0@4:+c4", "0@5:+d5"]);
 }
 
 #[test]
 fn automatic_watch_ids_skip_ids_in_use() {
-    let mut w = Watched::new();
+    let mut w = WatchedStore::new();
     let mut add = |id| w.add(WatchSpec { id, ..all() });
     assert_eq!(add(1), Ok(1));
     assert_eq!(add(0), Ok(0));
     assert_eq!(add(0), Ok(2), "1 is in use");
     assert_eq!(add(1), Err(Refusal::DuplicateId));
-    w.hub.cancel(S, 0);
+    w.hub.cancel(STREAM, 0);
     assert_eq!(w.add(all()), Ok(3), "IDs are not reused");
     assert_eq!(w.hub.add(StreamId(8), all(), 1), Ok(0), "each stream has its own IDs");
 }
 
 #[test]
 fn refused_watchers_have_id_minus_one_and_a_reason() {
-    let mut w = Watched::new();
+    let mut w = WatchedStore::new();
     let empty = WatchSpec { key: "b".into(), end: "a".into(), ..WatchSpec::default() };
     w.add(empty.clone()).unwrap_err();
     w.add(WatchSpec { end: "b".into(), ..empty }).unwrap_err();
     w.add(from(-1)).unwrap_err();
     w.add(WatchSpec { id: 5, ..all() }).unwrap();
     w.add(WatchSpec { id: 5, ..all() }).unwrap_err();
-    w.hub.refuse(S, Refusal::Other("denied".into()), 1);
+    w.hub.refuse(STREAM, Refusal::Other("denied".into()), 1);
     let expected = [
         "-1@1:refused: mvcc: watcher range is empty",
         "-1@1:refused: mvcc: watcher range is empty",
@@ -193,58 +193,58 @@ fn refused_watchers_have_id_minus_one_and_a_reason() {
         "-1@1:refused: mvcc: duplicate watch ID provided on the WatchStream",
         "-1@1:refused: denied",
     ];
-    assert_eq!(w.sent(), expected);
+    assert_eq!(w.take_responses(), expected);
 }
 
 #[test]
 fn cancel_is_confirmed_once_and_removes_the_watcher() {
-    let mut w = Watched::new();
+    let mut w = WatchedStore::new();
     w.add(all()).unwrap();
     w.put("a", "1");
-    w.hub.cancel(S, 0);
-    w.hub.cancel(S, 0);
-    w.hub.cancel(S, 9);
+    w.hub.cancel(STREAM, 0);
+    w.hub.cancel(STREAM, 0);
+    w.hub.cancel(STREAM, 9);
     w.put("b", "1");
-    assert_eq!(w.sent(), ["0@1:created", "0@2:+a2", "0@2:canceled"]);
+    assert_eq!(w.take_responses(), ["0@1:created", "0@2:+a2", "0@2:canceled"]);
     assert_eq!(w.hub.stats().watchers, 0);
 }
 
 #[test]
 fn filters_omit_events_and_empty_responses() {
-    let mut w = Watched::new();
+    let mut w = WatchedStore::new();
     w.add(WatchSpec { no_put: true, ..from(1) }).unwrap();
     w.add(WatchSpec { no_delete: true, ..from(1) }).unwrap();
     w.catch_up();
     w.put("a", "1");
     w.delete("a");
-    assert_eq!(w.sent(), ["0@1:created", "1@1:created", "1@2:+a2", "0@3:-a3"]);
+    assert_eq!(w.take_responses(), ["0@1:created", "1@1:created", "1@2:+a2", "0@3:-a3"]);
     w.add(WatchSpec { no_put: true, ..from(2) }).unwrap();
     w.catch_up();
-    assert_eq!(w.sent(), ["2@3:created", "2@3:-a3"]);
+    assert_eq!(w.take_responses(), ["2@3:created", "2@3:-a3"]);
 }
 
 #[test]
 fn prev_kv_is_set_unless_the_key_was_created_or_the_record_compacted() {
-    let mut w = Watched::new();
+    let mut w = WatchedStore::new();
     w.add(WatchSpec { prev_kv: true, ..all() }).unwrap();
     for value in ["1", "2"] {
         w.put("a", value);
     }
     w.delete("a");
     w.put("a", "3");
-    assert_eq!(w.sent(), ["0@1:created", "0@2:+a2", "0@3:+a3<1", "0@4:-a4<2", "0@5:+a5"]);
+    assert_eq!(w.take_responses(), ["0@1:created", "0@2:+a2", "0@3:+a3<1", "0@4:-a4<2", "0@5:+a5"]);
     w.add(WatchSpec { prev_kv: true, ..from(2) }).unwrap();
     w.catch_up();
-    assert_eq!(w.sent(), ["1@5:created", "1@5:+a2 +a3<1 -a4<2 +a5"]);
+    assert_eq!(w.take_responses(), ["1@5:created", "1@5:+a2 +a3<1 -a4<2 +a5"]);
     w.store.compact(4);
     w.add(WatchSpec { prev_kv: true, ..from(4) }).unwrap();
     w.catch_up();
-    assert_eq!(w.sent(), ["2@5:created", "2@5:-a4 +a5"]);
+    assert_eq!(w.take_responses(), ["2@5:created", "2@5:-a4 +a5"]);
 }
 
 #[test]
 fn watch_below_the_compact_revision_is_canceled() {
-    let mut w = Watched::new();
+    let mut w = WatchedStore::new();
     for key in ["a", "b", "c", "d"] {
         w.put(key, "1");
     }
@@ -252,18 +252,18 @@ fn watch_below_the_compact_revision_is_canceled() {
     w.add(from(3)).unwrap();
     w.add(from(4)).unwrap();
     w.catch_up();
-    assert_eq!(w.sent(), ["0@5:created", "1@5:created", "0@0:compacted 4", "1@5:+c4 +d5"]);
+    assert_eq!(w.take_responses(), ["0@5:created", "1@5:created", "0@0:compacted 4", "1@5:+c4 +d5"]);
     assert_eq!(w.hub.stats().watchers, 1);
 }
 
 #[test]
 fn full_outbox_makes_watchers_lag_without_losing_events() {
-    let mut w = Watched::new();
+    let mut w = WatchedStore::new();
     w.add(all()).unwrap();
     for n in 0..300 {
         w.put("a", &n.to_string());
     }
-    assert_eq!(w.hub.waiting(S), 128);
+    assert_eq!(w.hub.outbox_len(STREAM), 128);
     assert_eq!(w.hub.stats().lagging, 1);
     assert!(!w.hub.has_lagging(), "no catch-up is possible before the stream is drained");
     assert_eq!(w.hub.catch_up_step(&w.store.reader(), 1000).unwrap(), CatchUp::Idle);
@@ -275,40 +275,40 @@ fn full_outbox_makes_watchers_lag_without_losing_events() {
     let revisions: Vec<i64> = first.iter().chain(&second).flat_map(revisions).collect();
     assert_eq!(revisions, (2..302).collect::<Vec<_>>());
     w.put("a", "last");
-    assert_eq!(w.sent(), ["0@302:+a302"]);
+    assert_eq!(w.take_responses(), ["0@302:+a302"]);
 }
 
 #[test]
 fn outbox_limit_shrinks_while_there_are_many_streams() {
-    let mut w = Watched::new();
+    let mut w = WatchedStore::new();
     w.add(all()).unwrap();
     w.put("a", &"v".repeat(100_000));
-    assert!(!w.hub.is_full(S));
+    assert!(!w.hub.is_full(STREAM));
     let others = || (0..1 << 14).map(|n| StreamId(100 + n));
     for other in others() {
         w.hub.add(other, WatchSpec { key: "b".into(), ..WatchSpec::default() }, 0).unwrap();
     }
-    assert!(w.hub.is_full(S));
+    assert!(w.hub.is_full(STREAM));
     others().for_each(|other| w.hub.drop_stream(other));
-    assert!(!w.hub.is_full(S));
+    assert!(!w.hub.is_full(STREAM));
 }
 
 #[test]
 fn outbox_is_bounded_in_bytes() {
     let big = "x".repeat(300 << 10);
-    let mut w = Watched::new();
+    let mut w = WatchedStore::new();
     w.add(all()).unwrap();
     for _ in 0..50 {
         w.put("a", &big);
     }
-    assert_eq!(w.hub.waiting(S), 5, "one created response, and four events with more than 1 MiB");
-    assert_eq!(w.hub.poll(S, 1).len(), 1);
-    assert_eq!(w.hub.poll(S, 1).len(), 1);
+    assert_eq!(w.hub.outbox_len(STREAM), 5, "one created response, and four events with more than 1 MiB");
+    assert_eq!(w.hub.poll(STREAM, 1).len(), 1);
+    assert_eq!(w.hub.poll(STREAM, 1).len(), 1);
     let (mut got, mut longest) = (1, 0);
-    while w.hub.has_lagging() || w.hub.waiting(S) > 0 {
+    while w.hub.has_lagging() || w.hub.outbox_len(STREAM) > 0 {
         w.hub.catch_up_step(&w.store.reader(), 1000).unwrap();
-        longest = longest.max(w.hub.waiting(S));
-        got += w.hub.poll(S, 1).iter().map(|output| revisions(output).len()).sum::<usize>();
+        longest = longest.max(w.hub.outbox_len(STREAM));
+        got += w.hub.poll(STREAM, 1).iter().map(|output| revisions(output).len()).sum::<usize>();
     }
     assert_eq!(got, 50);
     assert!(longest <= 5, "{longest} responses at once");
@@ -323,7 +323,7 @@ fn revisions(output: &WatchOutput) -> Vec<i64> {
 
 #[test]
 fn watchers_share_an_output_only_if_their_responses_are_equal() {
-    let mut w = Watched::new();
+    let mut w = WatchedStore::new();
     let with_prev = || WatchSpec { prev_kv: true, ..all() };
     let split = || WatchSpec { fragment: true, ..all() };
     let no_put = || WatchSpec { no_put: true, ..all() };
@@ -333,9 +333,9 @@ fn watchers_share_an_output_only_if_their_responses_are_equal() {
     w.poll();
     w.put("a", "1");
     w.put("a", "2");
-    assert_eq!(w.hub.waiting(S), 14, "responses, not outputs");
-    let outputs = w.hub.poll(S, usize::MAX);
-    assert_eq!(w.hub.waiting(S), 0);
+    assert_eq!(w.hub.outbox_len(STREAM), 14, "responses, not outputs");
+    let outputs = w.hub.poll(STREAM, usize::MAX);
+    assert_eq!(w.hub.outbox_len(STREAM), 0);
     let who: Vec<Vec<i64>> =
         outputs.iter().map(|output| [&[output.watch_id], &output.others[..]].concat()).collect();
     let of_a_put: [&[i64]; 4] = [&[0, 1], &[2], &[3], &[4, 5, 7]];
@@ -348,13 +348,13 @@ fn watchers_share_an_output_only_if_their_responses_are_equal() {
 
 #[test]
 fn poll_is_bounded_if_many_watchers_share_an_output() {
-    let mut w = Watched::new();
+    let mut w = WatchedStore::new();
     for _ in 0..100 {
         w.add(all()).unwrap();
     }
     w.poll();
     w.put("a", &"x".repeat(1000));
-    let takes = std::iter::from_fn(|| Some(w.hub.poll(S, 1)).filter(|taken| !taken.is_empty()));
+    let takes = std::iter::from_fn(|| Some(w.hub.poll(STREAM, 1)).filter(|taken| !taken.is_empty()));
     let takes: Vec<usize> =
         takes.map(|taken| taken.iter().map(WatchOutput::responses).sum::<usize>()).collect();
     assert_eq!(takes.iter().sum::<usize>(), 100);
@@ -363,7 +363,7 @@ fn poll_is_bounded_if_many_watchers_share_an_output() {
 
 #[test]
 fn history_response_has_at_most_1000_revisions() {
-    let mut w = Watched::new();
+    let mut w = WatchedStore::new();
     for n in 0..2500 {
         w.put("a", &n.to_string());
     }
@@ -375,7 +375,7 @@ fn history_response_has_at_most_1000_revisions() {
 
 #[test]
 fn revision_is_not_split_by_a_small_budget() {
-    let mut w = Watched::new();
+    let mut w = WatchedStore::new();
     for _ in 0..3 {
         let mut txn = w.store.kv.begin(&mut w.store.backend);
         for n in 0..50 {
@@ -392,7 +392,7 @@ fn revision_is_not_split_by_a_small_budget() {
 
 #[test]
 fn missed_batches_are_read_from_the_store() {
-    let mut w = Watched::new();
+    let mut w = WatchedStore::new();
     w.add(all()).unwrap();
     w.add(from(5)).unwrap();
     w.put("a", "1");
@@ -400,54 +400,58 @@ fn missed_batches_are_read_from_the_store() {
     w.store.put("c", "1");
     let last = w.store.put("d", "1");
     w.notify(&last);
-    assert_eq!(w.sent(), ["0@1:created", "1@1:created", "0@2:+a2"], "the batch after a gap is not delivered");
+    assert_eq!(
+        w.take_responses(),
+        ["0@1:created", "1@1:created", "0@2:+a2"],
+        "the batch after a gap is not delivered"
+    );
     w.catch_up();
-    assert_eq!(w.sent(), ["0@5:+b3 +c4 +d5", "1@5:+d5"]);
+    assert_eq!(w.take_responses(), ["0@5:+b3 +c4 +d5", "1@5:+d5"]);
     w.store.put("e", "1");
-    w.hub.missed(6);
+    w.hub.report_missed(6);
     w.catch_up();
-    assert_eq!(w.sent(), ["0@6:+e6", "1@6:+e6"]);
+    assert_eq!(w.take_responses(), ["0@6:+e6", "1@6:+e6"]);
 }
 
 #[test]
 fn batch_already_read_from_history_is_not_sent_again() {
-    let mut w = Watched::new();
+    let mut w = WatchedStore::new();
     w.put("a", "1");
     w.add(from(2)).unwrap();
     let late = w.store.put("b", "1");
     w.catch_up();
     w.notify(&late);
     w.notify(&late);
-    assert_eq!(w.sent(), ["0@2:created", "0@3:+a2 +b3"]);
+    assert_eq!(w.take_responses(), ["0@2:created", "0@3:+a2 +b3"]);
 }
 
 #[test]
 fn progress_request_is_answered_when_all_watchers_are_synced() {
-    let mut w = Watched::new();
-    w.hub.progress(S, 1);
+    let mut w = WatchedStore::new();
+    w.hub.progress(STREAM, 1);
     w.put("a", "1");
     w.add(all()).unwrap();
-    w.hub.progress(S, 2);
-    assert_eq!(w.sent(), ["0@2:created", "-1@2:progress"]);
+    w.hub.progress(STREAM, 2);
+    assert_eq!(w.take_responses(), ["0@2:created", "-1@2:progress"]);
     w.add(from(2)).unwrap();
-    w.hub.progress(S, 2);
-    assert_eq!(w.sent(), ["1@2:created"], "ignored while a watcher lags");
+    w.hub.progress(STREAM, 2);
+    assert_eq!(w.take_responses(), ["1@2:created"], "ignored while a watcher lags");
     w.catch_up();
-    assert_eq!(w.sent(), ["1@2:+a2"]);
+    assert_eq!(w.take_responses(), ["1@2:+a2"]);
     // Written, but not yet distributed: the response is delayed.
     let batch = w.store.put("b", "1");
-    w.hub.progress(S, 3);
-    assert_eq!(w.sent(), [""; 0]);
+    w.hub.progress(STREAM, 3);
+    assert_eq!(w.take_responses(), [""; 0]);
     w.notify(&batch);
-    assert_eq!(w.sent(), ["0@3:+b3", "1@3:+b3", "-1@3:progress"]);
+    assert_eq!(w.take_responses(), ["0@3:+b3", "1@3:+b3", "-1@3:progress"]);
     w.add(from(9)).unwrap();
-    w.hub.progress(S, 3);
-    assert_eq!(w.sent(), ["2@3:created"], "ignored while a watcher starts at a future revision");
+    w.hub.progress(STREAM, 3);
+    assert_eq!(w.take_responses(), ["2@3:created"], "ignored while a watcher starts at a future revision");
 }
 
 #[test]
 fn progress_request_does_not_visit_all_watchers() {
-    let mut w = Watched::new();
+    let mut w = WatchedStore::new();
     let start = Instant::now();
     for _ in 0..20_000 {
         w.add(all()).unwrap();
@@ -455,7 +459,7 @@ fn progress_request_does_not_visit_all_watchers() {
     let creation = start.elapsed();
     let start = Instant::now();
     for _ in 0..2000 {
-        w.hub.progress(S, 1);
+        w.hub.progress(STREAM, 1);
     }
     let requests = start.elapsed();
     assert!(requests < creation * 20, "{requests:?} after {creation:?} for the creation");
@@ -463,31 +467,31 @@ fn progress_request_does_not_visit_all_watchers() {
 
 #[test]
 fn periodic_progress_is_sent_to_idle_synced_watchers_that_requested_it() {
-    let mut w = Watched::new();
+    let mut w = WatchedStore::new();
     w.put("a", "1");
     w.add(WatchSpec { progress_notify: true, ..all() }).unwrap();
     w.add(all()).unwrap();
     w.add(WatchSpec { progress_notify: true, ..from(2) }).unwrap();
     w.add(WatchSpec { progress_notify: true, ..from(99) }).unwrap();
     w.poll();
-    w.hub.periodic_progress(S);
-    assert_eq!(w.sent(), ["0@2:progress"]);
+    w.hub.periodic_progress(STREAM);
+    assert_eq!(w.take_responses(), ["0@2:progress"]);
     w.catch_up();
     w.put("a", "2");
     w.poll();
-    w.hub.periodic_progress(S);
-    assert_eq!(w.sent(), [""; 0], "both have received events since the last interval");
-    w.hub.periodic_progress(S);
-    assert_eq!(w.sent(), ["0@3:progress", "2@3:progress"]);
+    w.hub.periodic_progress(STREAM);
+    assert_eq!(w.take_responses(), [""; 0], "both have received events since the last interval");
+    w.hub.periodic_progress(STREAM);
+    assert_eq!(w.take_responses(), ["0@3:progress", "2@3:progress"]);
 }
 
 #[test]
 fn dropping_a_stream_removes_its_watchers() {
-    let mut w = Watched::new();
+    let mut w = WatchedStore::new();
     w.put("a", "1");
     w.add(all()).unwrap();
     w.add(from(1)).unwrap();
-    w.hub.drop_stream(S);
+    w.hub.drop_stream(STREAM);
     w.put("a", "2");
     w.catch_up();
     assert_eq!(w.hub.stats(), mvcc::watch::HubStats::default());
@@ -496,18 +500,18 @@ fn dropping_a_stream_removes_its_watchers() {
 
 #[test]
 fn take_ready_returns_each_stream_once() {
-    let mut w = Watched::new();
+    let mut w = WatchedStore::new();
     w.add(all()).unwrap();
     w.hub.add(StreamId(3), WatchSpec { key: "b".into(), ..WatchSpec::default() }, 1).unwrap();
-    assert_eq!(w.hub.take_ready(), [S, StreamId(3)]);
+    assert_eq!(w.hub.take_ready(), [STREAM, StreamId(3)]);
     w.put("a", "1");
-    assert_eq!(w.hub.take_ready(), [S]);
+    assert_eq!(w.hub.take_ready(), [STREAM]);
     assert_eq!(w.hub.take_ready(), []);
 }
 
 #[test]
 fn all_lagging_watchers_make_progress() {
-    let mut w = Watched::new();
+    let mut w = WatchedStore::new();
     for n in 0..40 {
         w.put("a", &n.to_string());
     }
@@ -529,7 +533,7 @@ fn all_lagging_watchers_make_progress() {
 #[test]
 fn catch_up_copies_no_events_for_a_full_outbox() {
     const KEYS: usize = 20_000;
-    let mut w = Watched::new();
+    let mut w = WatchedStore::new();
     let batch = w.put_many(KEYS);
     let mut step_time = |stream: StreamId, watchers: usize| {
         for _ in 0..watchers {
@@ -545,7 +549,7 @@ fn catch_up_copies_no_events_for_a_full_outbox() {
         w.hub.drop_stream(stream);
         time
     };
-    let one = step_time(S, 1);
+    let one = step_time(STREAM, 1);
     // The fastest of several runs, because other processes may delay one.
     let many = (0..4).map(|_| step_time(StreamId(8), 500)).min().unwrap();
     assert!(many < one * 8, "{one:?} for one watcher, {many:?} for 500");
@@ -553,7 +557,7 @@ fn catch_up_copies_no_events_for_a_full_outbox() {
 
 #[test]
 fn many_watchers_of_a_large_revision_read_it_only_once() {
-    let mut w = Watched::new();
+    let mut w = WatchedStore::new();
     let batch = w.put_many(40_000);
     for n in 0..3000 {
         let spec = WatchSpec { key: format!("k{n:05}").into(), ..WatchSpec::default() };
@@ -573,7 +577,7 @@ fn many_watchers_of_a_large_revision_read_it_only_once() {
 
 #[test]
 fn stream_with_many_lagging_watchers_does_not_delay_others() {
-    let mut w = Watched::new();
+    let mut w = WatchedStore::new();
     w.put("a", "1");
     for _ in 0..5000 {
         w.add(from(2)).unwrap();
@@ -588,7 +592,7 @@ fn stream_with_many_lagging_watchers_does_not_delay_others() {
 #[test]
 fn batch_with_too_many_matches_is_read_from_the_store() {
     const WATCHERS: u64 = 300;
-    let mut w = Watched::new();
+    let mut w = WatchedStore::new();
     for stream in 0..WATCHERS {
         w.hub.add(StreamId(stream), all(), 1).unwrap();
     }
@@ -607,8 +611,8 @@ fn batch_with_too_many_matches_is_read_from_the_store() {
 }
 
 /// Returns a stream with 40,000 lagging watchers, and the time that their creation took.
-fn many_lagging_watchers() -> (Watched, Duration) {
-    let mut w = Watched::new();
+fn many_lagging_watchers() -> (WatchedStore, Duration) {
+    let mut w = WatchedStore::new();
     let start = Instant::now();
     for _ in 0..40_000 {
         w.add(all()).unwrap();
@@ -634,7 +638,7 @@ fn events_cause_no_work_for_lagging_watchers() {
 fn dropping_a_stream_takes_linear_time() {
     let (mut w, creation) = many_lagging_watchers();
     let start = Instant::now();
-    w.hub.drop_stream(S);
+    w.hub.drop_stream(STREAM);
     let removal = start.elapsed();
     assert!(removal < creation * 5, "{removal:?} after {creation:?} for the creation");
 }
@@ -643,7 +647,7 @@ fn dropping_a_stream_takes_linear_time() {
 fn revoking_many_watchers_takes_linear_time() {
     let (mut w, creation) = many_lagging_watchers();
     let start = Instant::now();
-    w.hub.revoke(S, |_, _| Some("no".into()));
+    w.hub.revoke(STREAM, |_, _| Some("no".into()));
     let revocation = start.elapsed();
     assert!(revocation < creation * 20, "{revocation:?} after {creation:?} for the creation");
 }
@@ -655,14 +659,14 @@ fn catch_up_skips_a_revision_gap_in_one_step() {
     store.put("a", "1");
     store.backend.put(backend::Bucket::Key, Bytes::copy_from_slice(&bump), Bytes::new());
     store.reopen();
-    let mut w = Watched { hub: WatchHub::new(store.kv.current_revision()), store };
+    let mut w = WatchedStore { hub: WatchHub::new(store.kv.current_revision()), store };
     w.put("b", "1");
     w.add(from(2)).unwrap();
     for _ in 0..3 {
         w.hub.catch_up_step(&w.store.reader(), 1000).unwrap();
     }
     assert!(!w.hub.has_lagging());
-    assert_eq!(w.sent(), ["0@1000000001:created", "0@1000000001:+a2", "0@1000000001:+b1000000001"]);
+    assert_eq!(w.take_responses(), ["0@1000000001:created", "0@1000000001:+a2", "0@1000000001:+b1000000001"]);
 }
 
 #[test]
@@ -684,7 +688,7 @@ fn response_is_split_into_fragments_below_the_limit() {
 }
 
 /// What a watcher should receive and has received.
-struct Follower {
+struct WatcherModel {
     spec: WatchSpec,
     first: i64,
     /// Events received so far.
@@ -694,7 +698,7 @@ struct Follower {
     header: i64,
 }
 
-impl Follower {
+impl WatcherModel {
     fn expected(&self, model: &Model) -> Vec<(i64, String, bool)> {
         let text = |bytes: &Bytes| String::from_utf8(bytes.to_vec()).unwrap();
         let (key, end) = (text(&self.spec.key), text(&self.spec.end));
@@ -757,9 +761,9 @@ impl Follower {
     }
 }
 
-type Followers = BTreeMap<(StreamId, i64), Follower>;
+type WatcherModels = BTreeMap<(StreamId, i64), WatcherModel>;
 
-fn receive(w: &mut Watched, stream: StreamId, max: usize, followers: &mut Followers, model: &Model) {
+fn receive(w: &mut WatchedStore, stream: StreamId, max: usize, followers: &mut WatcherModels, model: &Model) {
     for output in w.hub.poll(stream, max).into_iter().flat_map(split_by_watcher) {
         if output.watch_id == -1 && output.kind == Kind::Progress {
             let of_stream =
@@ -789,9 +793,9 @@ fn random_spec(rng: &mut Rng, model: &Model) -> WatchSpec {
 fn every_watcher_receives_its_events_once_and_in_order() {
     for_seeds(10, |seed| {
         let mut rng = Rng::with_seed(seed);
-        let (mut w, mut model) = (Watched::new(), Model::new());
+        let (mut w, mut model) = (WatchedStore::new(), Model::new());
         let streams = [StreamId(1), StreamId(2), StreamId(3)];
-        let mut followers = Followers::new();
+        let mut followers = WatcherModels::new();
         // Batches not yet distributed by the hub.
         let mut queue: Vec<Arc<EventBatch>> = Vec::new();
         for _ in 0..600 {
@@ -805,7 +809,7 @@ fn every_watcher_receives_its_events_once_and_in_order() {
                         let first = if spec.start_revision == 0 { current + 1 } else { spec.start_revision };
                         followers.insert(
                             (stream, id),
-                            Follower { spec, first, events: Vec::new(), compacted: None, header: 0 },
+                            WatcherModel { spec, first, events: Vec::new(), compacted: None, header: 0 },
                         );
                     }
                 }
@@ -828,7 +832,7 @@ fn every_watcher_receives_its_events_once_and_in_order() {
                 13 if rng.u64(..20) == 0 => {
                     // A full queue drops its contents.
                     queue.clear();
-                    w.hub.missed(model.current);
+                    w.hub.report_missed(model.current);
                 }
                 14 if rng.u64(..8) == 0 => {
                     w.hub.drop_stream(stream);

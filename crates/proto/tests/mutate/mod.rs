@@ -2,7 +2,7 @@
 #![allow(dead_code, missing_docs, reason = "each test binary uses its part")]
 
 /// A random number generator.
-pub type Numbers<'a> = &'a mut dyn FnMut() -> u64;
+pub type RandomSource<'a> = &'a mut dyn FnMut() -> u64;
 
 /// Kinds of mutations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -95,13 +95,13 @@ pub fn nested_txn(levels: usize, put: &[u8]) -> Vec<u8> {
 }
 
 /// Returns the message after `count` mutations.
-pub fn mutated(next: Numbers<'_>, bytes: &[u8], count: u64, change: Change) -> Vec<u8> {
+pub fn mutate_message(next: RandomSource<'_>, bytes: &[u8], count: u64, change: Change) -> Vec<u8> {
     (0..count).fold(bytes.to_vec(), |bytes, _| mutate(next, &bytes, change))
 }
 
 /// Returns the message after one mutation at a random position.
-fn mutate(next: Numbers<'_>, bytes: &[u8], change: Change) -> Vec<u8> {
-    let below = |next: Numbers<'_>, n: usize| (next() % n as u64) as usize;
+fn mutate(next: RandomSource<'_>, bytes: &[u8], change: Change) -> Vec<u8> {
+    let below = |next: RandomSource<'_>, n: usize| (next() % n as u64) as usize;
     let fields = match fields(bytes) {
         Some(fields) if !fields.is_empty() => fields,
         _ if change == Change::Values => return bytes.to_vec(),
@@ -174,7 +174,7 @@ fn mutate(next: Numbers<'_>, bytes: &[u8], change: Change) -> Vec<u8> {
 }
 
 /// Returns a field with a random number and type.
-fn random_field(next: Numbers<'_>) -> Vec<u8> {
+fn random_field(next: RandomSource<'_>) -> Vec<u8> {
     let number = [1, 2, 3, 4, 6, 9, 15, 100, 1999, 536_870_911][(next() % 10) as usize];
     let mut out = Vec::new();
     match next() % 6 {

@@ -24,7 +24,7 @@ mod tests {
     use super::*;
     use crate::MemberId;
 
-    fn halves() -> impl Iterator<Item = (Majority, Majority)> {
+    fn majority_pairs() -> impl Iterator<Item = (Majority, Majority)> {
         let sets = || {
             (0u64..64).map(|bits| (1..=6).filter(move |id| bits >> (id - 1) & 1 == 1).map(MemberId).collect())
         };
@@ -48,7 +48,7 @@ mod tests {
     #[test]
     #[cfg_attr(miri, ignore = "takes minutes")]
     fn reached_is_the_highest_number_of_a_majority_in_both_halves() {
-        for (case, (incoming, outgoing)) in halves().enumerate() {
+        for (case, (incoming, outgoing)) in majority_pairs().enumerate() {
             let of = numbers(case);
             let reached = |id| of.get(&id).copied().unwrap_or(0);
             let expected = expected_reached(&incoming, &of).min(expected_reached(&outgoing, &of));
@@ -60,7 +60,7 @@ mod tests {
     #[test]
     #[cfg_attr(miri, ignore = "takes minutes")]
     fn vote_result_is_pending_while_missing_votes_can_decide() {
-        for (case, (incoming, outgoing)) in halves().enumerate() {
+        for (case, (incoming, outgoing)) in majority_pairs().enumerate() {
             let given: BTreeMap<MemberId, bool> =
                 numbers(case).into_iter().map(|(id, n)| (id, n % 2 == 0)).collect();
             let yes = |voters: &Majority, missing: bool| {

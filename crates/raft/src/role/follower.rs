@@ -70,7 +70,7 @@ impl Raft {
             response.index = self.log.committed;
             return self.send_after_persist(response);
         }
-        if !in_sequence((index, log_term), self.term, &entries) {
+        if !are_consecutive((index, log_term), self.term, &entries) {
             return;
         }
         if let Some(agreed) = self.log.try_append(index, log_term, entries) {
@@ -154,7 +154,7 @@ impl Raft {
 
 /// Returns whether `entries` are consecutive after `last` (index and term), with terms that do not decrease and do not
 /// exceed `term`.
-fn in_sequence(mut last: (Index, Term), term: Term, entries: &[crate::Entry]) -> bool {
+fn are_consecutive(mut last: (Index, Term), term: Term, entries: &[crate::Entry]) -> bool {
     entries.iter().all(|entry| {
         let follows = entry.index == last.0.next() && entry.term >= last.1;
         last = (entry.index, entry.term);

@@ -43,7 +43,7 @@ impl Raft {
             return false;
         }
         let bytes = entries.iter().map(Entry::size).sum();
-        progress.sent(entries.len(), bytes, self.log.committed);
+        progress.record_append(entries.len(), bytes, self.log.committed);
         let (kind, commit) = (MessageKind::App, self.log.committed);
         let message = Message { index: prev, log_term, entries, commit, ..self.message(kind, to) };
         self.send(message);

@@ -124,7 +124,7 @@ impl Progress {
     }
 
     /// Records a sent append.
-    pub(crate) fn sent(&mut self, entries: usize, bytes: usize, commit: Index) {
+    pub(crate) fn record_append(&mut self, entries: usize, bytes: usize, commit: Index) {
         self.sent_commit = commit;
         if self.state == ProgressState::Replicate {
             if entries > 0 {

@@ -71,7 +71,7 @@ impl Checks {
         assert_eq!((&first.0, first.1), (entry, store.digest), "stores differ at index {}", entry.index);
     }
 
-    pub fn restored(&self, store: &Store) {
+    pub fn check_restored(&self, store: &Store) {
         let (_, digest) = &self.applied[&store.applied];
         assert_eq!(*digest, store.digest, "a snapshot differs from what was applied up to {}", store.applied);
     }
@@ -81,7 +81,7 @@ impl Checks {
     }
 
     /// State that a message acknowledges or announces is persisted on the sender before the message is sent.
-    pub fn sent_after_persist(&self, message: &Message, disk: &Disk) {
+    pub fn check_sent_after_persist(&self, message: &Message, disk: &Disk) {
         let hard_state = disk.hard_state;
         match message.kind {
             MessageKind::AppResp if !message.reject => {

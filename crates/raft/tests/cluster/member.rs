@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use raft::{
     ConfChange, ConfChangeKind, ConfChangeV2, ConfState, Config, Entry, EntryKind, HardState, Index,
-    MemberId, Message, MessageKind, Persist, Raft, Ready, Restored, Snapshot, Term,
+    MemberId, Message, MessageKind, Persist, Raft, Ready, RestoredState, Snapshot, Term,
 };
 
 use crate::checks::Checks;
@@ -130,8 +130,11 @@ impl Member {
             disk.hard_state =
                 HardState { term: Term(1), vote: MemberId::NONE, commit: Index(initial_members) };
         }
-        let restored =
-            Restored { hard_state: disk.hard_state, entries: disk.entries.clone(), ..Restored::default() };
+        let restored = RestoredState {
+            hard_state: disk.hard_state,
+            entries: disk.entries.clone(),
+            ..RestoredState::default()
+        };
         Member {
             id,
             config_seed,
@@ -174,7 +177,7 @@ impl Member {
     }
 
     fn emit(&mut self, message: Message, checks: &mut Checks) {
-        checks.sent_after_persist(&message, &self.disk);
+        checks.check_sent_after_persist(&message, &self.disk);
         self.out.push(message);
     }
 
@@ -182,7 +185,7 @@ impl Member {
     pub fn finish_write(&mut self, checks: &mut Checks) {
         let Some(persist) = self.writes.pop_front() else { return };
         self.persist(&persist);
-        self.raft.persisted(persist.seq);
+        self.raft.on_persisted(persist.seq);
         for message in persist.send {
             self.emit(message, checks);
         }
@@ -204,7 +207,7 @@ impl Member {
                 assert!(snapshot.index > self.store.applied, "a snapshot is older than the store");
                 self.store = decode(&snapshot);
                 self.saved_store = self.store.clone();
-                checks.restored(&self.store);
+                checks.check_restored(&self.store);
             }
             Some(Task::Apply(entry)) => {
                 assert_eq!(entry.index, self.store.applied.next(), "member {} applies in order", self.id);
@@ -215,7 +218,7 @@ impl Member {
                 checks.applied(&entry, &self.store);
             }
         }
-        self.raft.applied(self.store.applied);
+        self.raft.on_applied(self.store.applied);
         self.process_ready(checks);
     }
 
@@ -261,7 +264,7 @@ impl Member {
             self.saved_store = snapshot;
         }
         self.store = self.saved_store.clone();
-        let restored = Restored {
+        let restored = RestoredState {
             hard_state: self.disk.hard_state,
             conf_state: self.store.conf_state.clone(),
             snapshot_index: self.disk.start.0,

@@ -197,7 +197,7 @@ fn compare(seed: u64, steps: u32) -> u64 {
         history.push((id, action, script.cut.clone()));
         for id in 1..=ID_MAX {
             let (mine, theirs) = (ours.member(id).state(), other.member(id).state());
-            if !same(&mine, &theirs) {
+            if !states_match(&mine, &theirs) {
                 let recent = &history[history.len().saturating_sub(12)..];
                 for (id, action, cut) in recent {
                     eprintln!("{id}: {action:?}, {} links cut", cut.len());
@@ -213,7 +213,7 @@ fn compare(seed: u64, steps: u32) -> u64 {
 }
 
 /// Compares two states. Logs may start at different indexes, but the entries that both have must be equal.
-fn same(a: &State, b: &State) -> bool {
+fn states_match(a: &State, b: &State) -> bool {
     let agree = a.log.iter().all(|(index, entry)| b.log.get(index).is_none_or(|theirs| theirs == entry));
     let state = |s: &State| {
         let lists = (s.voters.clone(), s.outgoing.clone(), s.learners.clone());

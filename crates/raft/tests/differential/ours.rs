@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use raft::{
     ConfChange, ConfChangeKind, ConfChangeV2, ConfState, Config, Entry, EntryKind, HardState, Index,
-    MemberId, Message, Raft, Restored, Role, Snapshot, Term,
+    MemberId, Message, Raft, RestoredState, Role, Snapshot, Term,
 };
 
 use crate::{Action, Change, Implementation, Settings, State};
@@ -74,7 +74,7 @@ impl Implementation for Member {
             voters: (1..=settings.initial_members).map(MemberId).collect(),
             ..ConfState::default()
         };
-        let restored = Restored { conf_state: conf_state.clone(), ..Restored::default() };
+        let restored = RestoredState { conf_state: conf_state.clone(), ..RestoredState::default() };
         Member {
             raft: Raft::new(config.clone(), restored).expect("an empty log is consistent"),
             config,
@@ -113,7 +113,7 @@ impl Implementation for Member {
                 self.start = (self.applied, term);
             }
             Action::Restart => {
-                let restored = Restored {
+                let restored = RestoredState {
                     hard_state: self.hard_state,
                     conf_state: self.conf_state.clone(),
                     snapshot_index: self.start.0,
@@ -145,14 +145,14 @@ impl Implementation for Member {
                 persist.snapshot.into_iter().for_each(|snapshot| self.restore(snapshot));
                 self.write(persist.entries);
                 sent.extend(persist.send);
-                self.raft.persisted(persist.seq);
+                self.raft.on_persisted(persist.seq);
             }
             for entry in ready.apply {
                 self.change_members(&entry);
                 self.applied = entry.index;
             }
             if self.applied > self.raft.applied_index() {
-                self.raft.applied(self.applied);
+                self.raft.on_applied(self.applied);
             }
         }
     }

@@ -111,7 +111,7 @@ mod tests {
 
     use super::*;
     use crate::start::tests::{Env, data_dir, restart};
-    use crate::{Ids, Started};
+    use crate::{Ids, StartedMember};
 
     const LEARNER: u64 = 5;
 
@@ -125,7 +125,7 @@ mod tests {
     }
 
     /// Creates a directory in which entry 2 adds a learner and entry 3 promotes it.
-    fn promoted(disk: &MemDisk) -> Started {
+    fn start_with_promoted_learner(disk: &MemDisk) -> StartedMember {
         let members = [store::Member { id: 1, ..Default::default() }];
         let mut started = data_dir(disk).create(&Env, Ids { member: 1, cluster: 1 }, &members).unwrap();
         let added = store::ConfChangeContext { member: learner(), is_promote: false };
@@ -156,7 +156,7 @@ mod tests {
     }
 
     /// Restores the record of the learner, because 3.5.1 does not update it after the promotion.
-    fn make_stale(started: Started) {
+    fn make_stale(started: StartedMember) {
         let mut backend = started.store.into_backend();
         backend.put(Bucket::Members, LEARNER.to_string().into(), learner().to_json().into());
         backend.commit().unwrap();
@@ -165,7 +165,7 @@ mod tests {
     #[test]
     fn members_of_3_5_without_a_snapshot_are_read_from_the_log() {
         let disk = MemDisk::new(0);
-        make_stale(promoted(&disk));
+        make_stale(start_with_promoted_learner(&disk));
         let restarted = restart(&disk).unwrap();
         assert!(!restarted.store.members().list[&LEARNER].is_learner);
         assert_eq!(restarted.restored.conf_state.voters.len(), 2);
@@ -176,7 +176,7 @@ mod tests {
         for at in [2, 3] {
             for stale in [false, true] {
                 let disk = MemDisk::new(0);
-                let mut started = promoted(&disk);
+                let mut started = start_with_promoted_learner(&disk);
                 let (own, learner) = (MemberId(started.ids.member), MemberId(LEARNER));
                 let conf_state = match at {
                     2 => ConfState { voters: vec![own], learners: vec![learner], ..ConfState::default() },

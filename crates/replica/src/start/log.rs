@@ -4,12 +4,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use disk::Disk;
-use raft::{Entry, HardState, Index, MemberId, Restored, Term};
+use raft::{Entry, HardState, Index, MemberId, RestoredState, Term};
 use store::Store;
 use wal::{SnapshotRecord, Wal, codec};
 
-use super::{DataDirError, Ids, Started};
-use crate::mutation::Injected;
+use super::{DataDirError, Ids, StartedMember};
+use crate::mutation::InjectedMutation;
 use crate::{Mutation, conf_state};
 
 /// Location and options of a member's WAL.
@@ -17,7 +17,7 @@ pub(super) struct LogFiles {
     pub disk: Arc<dyn Disk>,
     pub dir: PathBuf,
     pub options: wal::Options,
-    pub mutation: Injected,
+    pub mutation: InjectedMutation,
 }
 
 /// An open WAL with the content that was read from it.
@@ -30,7 +30,7 @@ pub(super) struct Log {
     pub hard_state: HardState,
     /// Entries after the newest snapshot.
     pub entries: Vec<Entry>,
-    mutation: Injected,
+    mutation: InjectedMutation,
 }
 
 impl LogFiles {
@@ -89,11 +89,11 @@ impl Log {
     }
 
     /// Derives the initial state of Raft.
-    pub fn into_started(self, ids: Ids, store: Store) -> Started {
+    pub fn into_started(self, ids: Ids, store: Store) -> StartedMember {
         let (snapshot_index, snapshot_term) = self.snapshot();
         let consistent = Index(store.consistent_index());
         let twice = self.mutation.is(Mutation::ConfChangeTwice);
-        let restored = Restored {
+        let restored = RestoredState {
             hard_state: self.hard_state,
             conf_state: conf_state(&store),
             snapshot_index,
@@ -101,6 +101,6 @@ impl Log {
             entries: self.entries,
             applied: if twice { snapshot_index } else { snapshot_index.max(consistent) },
         };
-        Started { ids, wal: self.wal, store, restored }
+        StartedMember { ids, wal: self.wal, store, restored }
     }
 }

@@ -12,13 +12,13 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use backend::{Backend, Bucket, schema};
-use raft::{Index, Restored};
+use raft::{Index, RestoredState};
 use store::{Member, Store};
 use thiserror::Error;
 use wal::Wal;
 
 use self::log::{Log, LogFiles};
-use crate::mutation::Injected;
+use crate::mutation::InjectedMutation;
 use crate::{Database, Mutation};
 
 /// The ids of a member and of its cluster.
@@ -95,7 +95,7 @@ pub enum DataDirError {
 type Result<T, E = DataDirError> = std::result::Result<T, E>;
 
 /// The state of a member after its start.
-pub struct Started {
+pub struct StartedMember {
     /// The ids that are stored in the WAL.
     pub ids: Ids,
     /// The WAL, open for appending.
@@ -103,7 +103,7 @@ pub struct Started {
     /// The applied state.
     pub store: Store,
     /// The initial state of Raft.
-    pub restored: Restored,
+    pub restored: RestoredState,
 }
 
 /// The flags that affect a restart.
@@ -126,14 +126,18 @@ pub struct DataDir {
 impl DataDir {
     /// Describes the files. Does not access the disk.
     pub fn new(database: Database, wal_dir: PathBuf, options: wal::Options) -> DataDir {
-        let log =
-            LogFiles { disk: database.disk.clone(), dir: wal_dir, options, mutation: Injected::default() };
+        let log = LogFiles {
+            disk: database.disk.clone(),
+            dir: wal_dir,
+            options,
+            mutation: InjectedMutation::default(),
+        };
         DataDir { database, log }
     }
 
     /// Injects a bug. Has no effect without the feature `mutations`.
     pub fn inject(&mut self, mutation: Option<Mutation>) {
-        self.log.mutation = Injected::new(mutation);
+        self.log.mutation = InjectedMutation::new(mutation);
     }
 
     /// Returns whether the WAL exists. If so, the member must start with [`DataDir::restart`].
@@ -148,7 +152,7 @@ impl DataDir {
     /// # Errors
     /// Fails if that database has applied more entries than the new log begins with. It then belongs to another log,
     /// which may contain writes that are missing in the database.
-    pub fn create(&self, env: &impl StartEnv, ids: Ids, members: &[Member]) -> Result<Started> {
+    pub fn create(&self, env: &impl StartEnv, ids: Ids, members: &[Member]) -> Result<StartedMember> {
         let mut backend = self.open_backend(env)?;
         let applied = consistent_index(&backend)?;
         if applied > Index(members.len() as u64) {
@@ -169,7 +173,7 @@ impl DataDir {
 
     /// Starts a member that joins a running cluster. Its log and database are empty, because the leader replicates all
     /// data. The database of an earlier member is renamed and kept.
-    pub fn join(&self, env: &impl StartEnv, ids: Ids) -> Result<Started> {
+    pub fn join(&self, env: &impl StartEnv, ids: Ids) -> Result<StartedMember> {
         let mut backend = self.open_backend(env)?;
         if consistent_index(&backend)? > Index(0) || backend.range(Bucket::Key, b"", None).next().is_some() {
             drop(backend);
@@ -181,7 +185,7 @@ impl DataDir {
     }
 
     /// Starts a member from its existing files.
-    pub fn restart(&self, env: &impl StartEnv, options: RestartOptions<'_>) -> Result<Started> {
+    pub fn restart(&self, env: &impl StartEnv, options: RestartOptions<'_>) -> Result<StartedMember> {
         let ids = self.log.ids()?;
         let load_store = |mut backend: Backend| -> Result<Store> {
             if options.force_new_cluster {
@@ -299,7 +303,7 @@ mod tests {
         DataDir::new(database, "/wal".into(), wal::Options { segment_bytes: 8 << 10 })
     }
 
-    pub fn restart(disk: &MemDisk) -> Result<Started> {
+    pub fn restart(disk: &MemDisk) -> Result<StartedMember> {
         data_dir(disk).restart(&Env, RestartOptions::default())
     }
 

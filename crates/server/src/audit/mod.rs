@@ -129,12 +129,12 @@ impl OpenLog {
         let output = &*Box::leak(Box::new(Output { records, mode, has_room: Notify::new() }));
         let method = |path: &&'static str| {
             let name = short_name(path);
-            let policy = policy.of_method(name)?;
+            let policy = policy.for_method(name)?;
             Some((*path, &*Box::leak(Box::new(Method { name, policy, mode, output }))))
         };
         let methods = paths.iter().filter_map(method).collect();
         *RUNNING.lock() = Some(output);
-        log::also_flush(flush);
+        log::set_flush_hook(flush);
         let run = move || writer::Writer::new(file, member).run(output);
         let writer = std::thread::Builder::new().name("audit-writer".into()).spawn(run)?;
         Ok(AuditLog { methods, output, writer: Mutex::new(Some(writer)) })
@@ -179,7 +179,7 @@ impl Method {
     ///
     /// # Errors
     /// The queue is still full at `deadline`. The status is for the client.
-    pub async fn unblocked(&self, deadline: tokio::time::Instant) -> Result<(), Status> {
+    pub async fn wait_unblocked(&self, deadline: tokio::time::Instant) -> Result<(), Status> {
         // If the client cancels the call while it waits, it is counted as refused, too.
         let refused = Refused(self.output);
         let unblocked = async {
@@ -211,7 +211,7 @@ impl Method {
             peer: client.remote.address(),
             user: None,
             certificate: certificate.map(Into::into),
-            stage: Stage::Whole,
+            stage: Stage::Completed,
             subject: Subject::default(),
             revision: 0,
             succeeded: None,

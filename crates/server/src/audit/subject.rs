@@ -194,7 +194,7 @@ mod tests {
             peer: None,
             user: None,
             certificate: None,
-            stage: ::audit::Stage::Whole,
+            stage: ::audit::Stage::Completed,
             subject: Subject { is_txn: true, ..Subject::default() },
             revision: 0,
             succeeded: None,

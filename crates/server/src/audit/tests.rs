@@ -3,7 +3,7 @@ use std::fs::{self, File};
 use std::io::{BufReader, Write as _};
 use std::path::{Path, PathBuf};
 
-use ::audit::{Broken, Report, verify};
+use ::audit::{Report, VerifyError, verify};
 use proto::etcdserverpb as pb;
 
 use super::*;
@@ -49,7 +49,7 @@ fn files(path: &Path) -> Vec<PathBuf> {
     files
 }
 
-fn check(path: &Path) -> Result<Report, Broken> {
+fn check(path: &Path) -> Result<Report, VerifyError> {
     let open =
         |path: PathBuf| (path.display().to_string(), BufReader::new(File::open(path).expect("a file")));
     verify(files(path).into_iter().map(open), None)

@@ -39,13 +39,13 @@ impl Watches {
     /// Waits while the queue of records is full.
     ///
     /// # Errors
-    /// See [`Method::unblocked`].
-    pub async fn unblocked(&self, deadline: tokio::time::Instant) -> Result<(), Status> {
-        if self.method.is_blocked() { self.method.unblocked(deadline).await } else { Ok(()) }
+    /// See [`Method::wait_unblocked`].
+    pub async fn wait_unblocked(&self, deadline: tokio::time::Instant) -> Result<(), Status> {
+        if self.method.is_blocked() { self.method.wait_unblocked(deadline).await } else { Ok(()) }
     }
 
     /// Begins the record of a requested watcher. Must be called in the order in which the hub receives the requests.
-    pub fn requested(&self, create: &pb::WatchCreateRequest, user: &str) {
+    pub fn record_request(&self, create: &pb::WatchCreateRequest, user: &str) {
         let record = Record {
             time: SystemTime::now(),
             user: Some(user).filter(|user| !user.is_empty()).map(Into::into),
@@ -56,7 +56,7 @@ impl Watches {
     }
 
     /// Records a response of the hub, if it creates, refuses or ends a watcher.
-    pub fn answered(&self, output: &WatchOutput) {
+    pub fn record_response(&self, output: &WatchOutput) {
         let code = match &output.kind {
             Kind::Events { .. } | Kind::Progress => return,
             Kind::Created | Kind::Canceled => Code::Ok.name(),

@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime};
 
-use ::audit::chain::{Chain, End, Rest, end_of, is_log};
+use ::audit::chain::{Chain, FileEnd, TrailingBytes, is_log, parse_file_end};
 use ::audit::{Event, Writer as LineWriter};
 use rustix::fs::{FlockOperation, flock};
 
@@ -54,7 +54,7 @@ impl LogFile {
             _ => last_line(&reader, len).map_err(io)?,
         };
         let mut log = LogFile { file, chain: Chain::default(), newline: false, events: Vec::new() };
-        let Some(End { chain, rest }) = found else {
+        let Some(FileEnd { chain, rest }) = found else {
             if len > 0 {
                 let mut beginning = [0; 7];
                 let read = reader.read_at(&mut beginning, 0).map_err(io)?;
@@ -71,9 +71,9 @@ impl LogFile {
         };
         log.chain = chain;
         match rest {
-            Rest::None => {}
-            Rest::NewlineMissing => log.newline = true,
-            Rest::Torn { len, hash, has_newline } => {
+            TrailingBytes::None => {}
+            TrailingBytes::NewlineMissing => log.newline = true,
+            TrailingBytes::Torn { len, hash, has_newline } => {
                 log.newline = !has_newline;
                 log.events.push(Event::Recovered { len, hash });
                 log::warning!(
@@ -98,12 +98,12 @@ fn lock(file: &File) -> Result<(), String> {
 }
 
 /// Finds the last complete line of a file, however long it is.
-fn last_line(file: &File, len: u64) -> io::Result<Option<End>> {
+fn last_line(file: &File, len: u64) -> io::Result<Option<FileEnd>> {
     let mut tail_len = TAIL_BYTES.min(len);
     loop {
         let mut tail = vec![0; usize::try_from(tail_len).unwrap_or(usize::MAX)];
         file.read_exact_at(&mut tail, len - tail_len)?;
-        let found = end_of(&tail);
+        let found = parse_file_end(&tail);
         if found.is_some() || tail_len == len {
             return Ok(found);
         }

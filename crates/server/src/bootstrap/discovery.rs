@@ -8,7 +8,7 @@ use crate::log;
 use crate::peer::client::Dialer;
 
 /// Whether the members are found with DNS or with a discovery service.
-pub fn is_wanted(config: &Config) -> bool {
+pub fn is_enabled(config: &Config) -> bool {
     uses_registry(config) || !config.discovery_srv.is_empty()
 }
 
@@ -88,7 +88,7 @@ fn with_members(prepared: &Config, own: &store::Member, cluster: String) -> Resu
 mod tests {
     use super::*;
 
-    async fn alone() -> Arc<Config> {
+    async fn single_member_config() -> Arc<Config> {
         let url = |text| golang::Url::parse(text).unwrap();
         let mut config = Config { name: "a".into(), ..Config::default() };
         config.discovery.endpoints = vec!["http://registry:2379".into()];
@@ -97,14 +97,14 @@ mod tests {
         prepare(&Arc::new(config)).await.unwrap()
     }
 
-    fn with(prepared: &Config, cluster: &str) -> Result<Config, String> {
+    fn with_cluster(prepared: &Config, cluster: &str) -> Result<Config, String> {
         let members = initial_members(prepared).unwrap();
         with_members(prepared, &members[0], cluster.into()).map_err(|error| error.to_string())
     }
 
     #[tokio::test]
     async fn prepared_configuration_has_only_this_member_and_the_discovery_token() {
-        let config = alone().await;
+        let config = single_member_config().await;
         assert_eq!(config.initial_cluster, "a=http://h:1,a=http://h:2");
         assert_eq!(config.initial_cluster_token, "tok");
         let untouched = Arc::new(Config::default());
@@ -113,12 +113,12 @@ mod tests {
 
     #[tokio::test]
     async fn duplicate_urls_and_names_are_refused() {
-        let config = alone().await;
+        let config = single_member_config().await;
         let good = "b=http://h:3,a=http://h:1,a=http://h:2";
-        assert_eq!(with(&config, good).unwrap().initial_cluster, good);
-        let same_url = with(&config, "b=http://h:1,a=http://h:1,a=http://h:2").unwrap_err();
+        assert_eq!(with_cluster(&config, good).unwrap().initial_cluster, good);
+        let same_url = with_cluster(&config, "b=http://h:1,a=http://h:1,a=http://h:2").unwrap_err();
         assert!(same_url.ends_with("has duplicate url"), "{same_url}");
-        let same_name = with(&config, "a=http://h:3,a=http://h:1,a=http://h:2").unwrap_err();
+        let same_name = with_cluster(&config, "a=http://h:3,a=http://h:1,a=http://h:2").unwrap_err();
         assert!(same_name.contains("has another member named a"), "{same_name}");
     }
 }

@@ -166,17 +166,17 @@ mod tests {
         initial_cluster(config, &resolver(&server)).await
     }
 
-    async fn found(own: &str, zone: Vec<Record>) -> Result<String, String> {
+    async fn discover(own: &str, zone: Vec<Record>) -> Result<String, String> {
         find_with(&config(own), zone).await
     }
 
     #[tokio::test]
     async fn this_member_keeps_its_name_and_the_others_are_numbered() {
         let all = "me=http://infra0.example.com:2380,0=http://infra1.example.com:2380";
-        assert_eq!(found("http://infra0.example.com:2380", zone()).await.unwrap(), all);
-        assert_eq!(found("http://10.0.0.10:2380", zone()).await.unwrap(), all);
+        assert_eq!(discover("http://infra0.example.com:2380", zone()).await.unwrap(), all);
+        assert_eq!(discover("http://10.0.0.10:2380", zone()).await.unwrap(), all);
         let all = "0=http://infra0.example.com:2380,me=http://infra1.example.com:2380";
-        assert_eq!(found("http://10.0.0.11:2380", zone()).await.unwrap(), all);
+        assert_eq!(discover("http://10.0.0.11:2380", zone()).await.unwrap(), all);
     }
 
     #[tokio::test]
@@ -185,7 +185,7 @@ mod tests {
         zone.push(srv("etcd-server-ssl", 0, "infra2.example.com.", 2380));
         let all = "0=https://infra2.example.com:2380,me=http://infra0.example.com:2380,\
                    0=http://infra1.example.com:2380";
-        assert_eq!(found("http://infra0.example.com:2380", zone).await.unwrap(), all);
+        assert_eq!(discover("http://infra0.example.com:2380", zone).await.unwrap(), all);
     }
 
     #[tokio::test]
@@ -201,23 +201,23 @@ mod tests {
 
     #[tokio::test]
     async fn member_without_a_record_is_refused() {
-        let refused = found("http://infra2.example.com:2380", zone()).await.unwrap_err();
+        let refused = discover("http://infra2.example.com:2380", zone()).await.unwrap_err();
         assert_eq!(refused, r#"cannot find local etcd member "me" in SRV records"#);
-        let refused = found("http://infra0.example.com:2381", zone()).await.unwrap_err();
+        let refused = discover("http://infra0.example.com:2381", zone()).await.unwrap_err();
         assert_eq!(refused, r#"cannot find local etcd member "me" in SRV records"#);
     }
 
     #[tokio::test]
     async fn error_for_missing_records_names_both_services() {
         let zone = vec![host("infra0.example.com.", 10)];
-        let refused = found("http://infra0.example.com:2380", zone).await.unwrap_err();
+        let refused = discover("http://infra0.example.com:2380", zone).await.unwrap_err();
         let error = |service: &str| {
             format!(
                 "error querying DNS SRV records for _{service} lookup _{service}._tcp.example.com: no such host"
             )
         };
         assert_eq!(refused, format!("{}\n{}", error("etcd-server-ssl"), error("etcd-server")));
-        let refused = found("http://nowhere.example.com:2380", Vec::new()).await.unwrap_err();
+        let refused = discover("http://nowhere.example.com:2380", Vec::new()).await.unwrap_err();
         let error = "lookup nowhere.example.com: no such host";
         assert_eq!(refused, format!("{error}\n{error}"));
     }
@@ -227,11 +227,11 @@ mod tests {
         let mut some = zone();
         some.push(srv("etcd-server", 0, "gone.example.com.", 2380));
         let all = "me=http://infra0.example.com:2380,0=http://infra1.example.com:2380";
-        assert_eq!(found("http://infra0.example.com:2380", some).await.unwrap(), all);
-        let refused = found("https://infra0.example.com:2380", zone()).await.unwrap_err();
+        assert_eq!(discover("http://infra0.example.com:2380", some).await.unwrap(), all);
+        let refused = discover("https://infra0.example.com:2380", zone()).await.unwrap_err();
         assert_eq!(refused, r#"cannot find local etcd member "me" in SRV records"#);
         let one: Vec<Record> = zone().into_iter().take(4).collect();
-        let refused = found("https://infra0.example.com:2380", one).await.unwrap_err();
+        let refused = discover("https://infra0.example.com:2380", one).await.unwrap_err();
         let reason = "bootstrap at http://infra0.example.com:2380 from DNS for etcd-server has scheme mismatch with \
                    expected peer https://infra0.example.com:2380";
         assert!(refused.ends_with(reason), "{refused}");
@@ -244,6 +244,6 @@ mod tests {
         let data = SRV::new(0, 0, 1, evil);
         zone.push(Record::from_rdata(name("_etcd-server._tcp.example.com."), 60, RData::SRV(data)));
         let all = "me=http://infra0.example.com:2380,0=http://infra1.example.com:2380";
-        assert_eq!(found("http://infra0.example.com:2380", zone).await.unwrap(), all);
+        assert_eq!(discover("http://infra0.example.com:2380", zone).await.unwrap(), all);
     }
 }

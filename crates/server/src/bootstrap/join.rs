@@ -42,7 +42,7 @@ pub async fn find(disk: &dyn Disk, config: &Config, dialer: &Dialer) -> Result<O
     let found = rpc_client::cluster(dialer, &others, CLUSTER_TIMEOUT, true, fits).await;
     let cluster =
         found.map_err(|error| Error::Config(format!("cannot fetch cluster info from peer urls: {error}")))?;
-    let own = matched(&local, &cluster, &config.name)?;
+    let own = match_members(&local, &cluster, &config.name)?;
     if !is_compatible(&cluster, own.id, config, dialer).await {
         return Err(Error::Config("incompatible with current running cluster".into()));
     }
@@ -78,7 +78,7 @@ pub(super) async fn refuse_if_known(
 
 /// Returns this member with the id that it has in the cluster. Fails unless the members of the cluster are those of
 /// `--initial-cluster`.
-pub fn matched(local: &[Member], cluster: &Cluster, name: &str) -> Result<Member, Error> {
+pub fn match_members(local: &[Member], cluster: &Cluster, name: &str) -> Result<Member, Error> {
     let refused = |reason: String| {
         Err(Error::Config(format!("error validating peerURLs {}: {reason}", format_cluster(cluster))))
     };
@@ -107,7 +107,7 @@ pub fn matched(local: &[Member], cluster: &Cluster, name: &str) -> Result<Member
 /// Whether the member list of a cluster contains this member without client URLs: it was added and has never been
 /// started. A list with client URLs may be outdated and show an earlier member that was removed.
 fn is_expected(local: &[Member], cluster: &Cluster, name: &str) -> bool {
-    matched(local, cluster, name).is_ok_and(|own| own.client_urls.is_empty())
+    match_members(local, cluster, name).is_ok_and(|own| own.client_urls.is_empty())
 }
 
 fn format_cluster(cluster: &Cluster) -> String {
@@ -184,12 +184,12 @@ async fn is_downgrading(cluster: &Cluster, own_id: u64, dialer: &Dialer, within:
 mod tests {
     use super::*;
 
-    fn local(cluster: &str) -> Vec<Member> {
+    fn configured_members(cluster: &str) -> Vec<Member> {
         let config = Config { initial_cluster: cluster.into(), ..Config::default() };
         initial_members(&config).unwrap()
     }
 
-    fn running(members: &[(u64, &str)]) -> Cluster {
+    fn running_cluster(members: &[(u64, &str)]) -> Cluster {
         let member = |(id, url): &(u64, &str)| Member {
             id: *id,
             peer_urls: vec![(*url).to_owned()],
@@ -200,19 +200,19 @@ mod tests {
 
     #[test]
     fn joining_member_has_the_id_that_the_cluster_assigned() {
-        let local = local("a=http://127.0.0.1:1,b=http://127.0.0.1:2");
-        let cluster = running(&[(11, "http://127.0.0.1:1"), (22, "http://127.0.0.1:2")]);
-        let own = matched(&local, &cluster, "b").unwrap();
+        let local = configured_members("a=http://127.0.0.1:1,b=http://127.0.0.1:2");
+        let cluster = running_cluster(&[(11, "http://127.0.0.1:1"), (22, "http://127.0.0.1:2")]);
+        let own = match_members(&local, &cluster, "b").unwrap();
         assert_eq!((own.id, own.name.as_str()), (22, "b"));
         // A host name matches its IP address.
-        let cluster = running(&[(11, "http://localhost:1"), (22, "http://127.0.0.1:2")]);
-        assert_eq!(matched(&local, &cluster, "b").unwrap().id, 22);
+        let cluster = running_cluster(&[(11, "http://localhost:1"), (22, "http://127.0.0.1:2")]);
+        assert_eq!(match_members(&local, &cluster, "b").unwrap().id, 22);
     }
 
     #[test]
     fn member_list_with_client_urls_of_this_member_is_not_expected() {
-        let local = local("a=http://127.0.0.1:1,b=http://127.0.0.1:2");
-        let mut cluster = running(&[(11, "http://127.0.0.1:1"), (22, "http://127.0.0.1:2")]);
+        let local = configured_members("a=http://127.0.0.1:1,b=http://127.0.0.1:2");
+        let mut cluster = running_cluster(&[(11, "http://127.0.0.1:1"), (22, "http://127.0.0.1:2")]);
         assert!(is_expected(&local, &cluster, "b"));
         cluster.members[0].client_urls = vec!["http://127.0.0.1:3".into()];
         assert!(is_expected(&local, &cluster, "b"), "client URLs of other members are allowed");
@@ -222,17 +222,17 @@ mod tests {
 
     #[test]
     fn cluster_that_differs_from_initial_cluster_is_refused() {
-        let two = local("a=http://127.0.0.1:1,b=http://127.0.0.1:2");
-        let refused = |cluster: &Cluster| matched(&two, cluster, "b").unwrap_err().to_string();
-        let text = refused(&running(&[(11, "http://127.0.0.1:1")]));
+        let two = configured_members("a=http://127.0.0.1:1,b=http://127.0.0.1:2");
+        let refused = |cluster: &Cluster| match_members(&two, cluster, "b").unwrap_err().to_string();
+        let text = refused(&running_cluster(&[(11, "http://127.0.0.1:1")]));
         assert!(text.ends_with("member count is unequal"), "{text}");
-        let text = refused(&running(&[(11, "http://127.0.0.1:1"), (22, "http://127.0.0.1:3")]));
+        let text = refused(&running_cluster(&[(11, "http://127.0.0.1:1"), (22, "http://127.0.0.1:3")]));
         assert!(text.contains("no match found for existing member (16, [http://127.0.0.1:3])"), "{text}");
     }
 
     #[test]
     fn other_urls_are_sorted() {
-        let local = local("b=http://h:2,a=http://h:3,c=http://h:1");
+        let local = configured_members("b=http://h:2,a=http://h:3,c=http://h:1");
         assert_eq!(other_urls(&local, "b"), ["http://h:1", "http://h:3"]);
     }
 }

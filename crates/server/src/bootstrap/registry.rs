@@ -61,7 +61,7 @@ macro_rules! log_discovery {
 }
 
 /// Result of the discovery.
-pub(super) struct Joined {
+pub(super) struct DiscoveryResult {
     /// All members, in the form of `--initial-cluster`.
     pub cluster: String,
     /// Whether this member was registered before: it was started at least once.
@@ -74,7 +74,7 @@ pub(super) struct Joined {
 /// # Errors
 /// The cluster is full or its size is not configured; a registered URL is invalid; the discovery service refuses the
 /// user name and password; a certificate file is invalid.
-pub(super) async fn join(registry: &Discovery, member_id: u64, own: &str) -> Result<Joined, Error> {
+pub(super) async fn join(registry: &Discovery, member_id: u64, own: &str) -> Result<DiscoveryResult, Error> {
     let keys = Keys::new(registry, member_id);
     let joined = match Registry::open(registry, keys.clone()).await {
         Ok(mut registry) => registry.join(own).await,
@@ -158,7 +158,7 @@ impl Registry {
         Ok(Registry { client, keys, failures: 0 })
     }
 
-    async fn join(&mut self, own: &str) -> Result<Joined, Error> {
+    async fn join(&mut self, own: &str) -> Result<DiscoveryResult, Error> {
         // Checked before registering, so that no member is added to a full cluster.
         let was_listed = self.check().await?.contains(&self.keys.own);
         self.register(own).await;
@@ -167,7 +167,7 @@ impl Registry {
             back_off(&self.keys, &mut self.failures, "waiting for peers").await;
             listed = self.check().await?;
         }
-        Ok(Joined { cluster: listed.initial_cluster()?, was_listed })
+        Ok(DiscoveryResult { cluster: listed.initial_cluster()?, was_listed })
     }
 
     /// Reads the registered members, and retries until this succeeds. Fails if the cluster is full without this member.
@@ -198,7 +198,7 @@ impl Registry {
                 "error" = error.to_string()
             );
         })?;
-        let mut list = List::of_size(size(answer.kvs.first())?);
+        let mut list = List::with_size(size(answer.kvs.first())?);
         let (key, range_end) = range::prefix(keys.members.as_bytes());
         let request = RangeRequest { key, range_end, ..RangeRequest::default() };
         let answer = self.client.range(request).await.inspect_err(|error| {
@@ -375,13 +375,13 @@ fn size(record: Option<&KeyValue>) -> Result<usize, Error> {
 #[derive(Debug, Default)]
 struct List {
     size: usize,
-    members: Vec<Registered>,
+    members: Vec<Registration>,
     /// Revision of the discovery service at which the members were read.
     revision: i64,
 }
 
 #[derive(Debug)]
-struct Registered {
+struct Registration {
     key: String,
     /// `name=url[,name=url]`.
     info: String,
@@ -389,7 +389,7 @@ struct Registered {
 }
 
 impl List {
-    fn of_size(size: usize) -> List {
+    fn with_size(size: usize) -> List {
         List { size, ..List::default() }
     }
 
@@ -400,7 +400,7 @@ impl List {
         if self.members.iter().any(|member| member.key == key) {
             return Err("found duplicate peer from discovery service");
         }
-        self.members.push(Registered { key: key.to_owned(), info: info.to_owned(), create_revision });
+        self.members.push(Registration { key: key.to_owned(), info: info.to_owned(), create_revision });
         self.members.sort_by_key(|member| member.create_revision);
         Ok(())
     }
@@ -434,7 +434,7 @@ mod tests {
     use super::*;
 
     fn list(size: usize, members: &[(&str, &str, i64)]) -> List {
-        let mut list = List::of_size(size);
+        let mut list = List::with_size(size);
         for (key, info, revision) in members {
             list.add(key, info, *revision).unwrap();
         }

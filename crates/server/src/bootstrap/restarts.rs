@@ -15,7 +15,7 @@ use replica::conf_state;
 use store::Store;
 use wal::{SnapshotRecord, Wal, codec};
 
-use super::tests::fresh;
+use super::tests::new_member_config;
 use super::{RestoredMember, boot, database};
 use crate::config::Config;
 use crate::peer::rpc_client::Cluster;
@@ -92,8 +92,8 @@ impl Member {
     fn save_snapshot(&mut self, index: Index) -> Outcome<()> {
         let (conf_state, data) = (conf_state(&self.store), self.store.snapshot_data());
         let snapshot = Snapshot { index, term: self.node.status().last_term, conf_state, data };
-        wal::snap::save(&*self.disk, &fresh().snap_path(), &snapshot)?;
-        self.wal.save_snapshot(&SnapshotRecord::of(&snapshot))?;
+        wal::snap::save(&*self.disk, &new_member_config().snap_path(), &snapshot)?;
+        self.wal.save_snapshot(&SnapshotRecord::from_snapshot(&snapshot))?;
         Ok(())
     }
 
@@ -102,7 +102,7 @@ impl Member {
         self.store.commit()?;
         let index = self.node.status().last_index;
         self.save_snapshot(index)?;
-        let dir = &fresh().snap_path();
+        let dir = &new_member_config().snap_path();
         wal::snap::remove_received_below(&*self.disk, dir, index)?;
         if let Some(index) = self.wal.release() {
             Wal::purge(&*self.disk, self.wal.dir(), 1, usize::MAX)?;
@@ -113,7 +113,7 @@ impl Member {
 
     /// Receives the database of a leader, and stops before replacing its own.
     fn receive(mut self, index: Index, database: &[u8]) -> Outcome<()> {
-        let dir = &fresh().snap_path();
+        let dir = &new_member_config().snap_path();
         let (temporary, received) = (dir.join("tmp1"), dir.join(wal::snap::received_db_name(index)));
         let file = self.disk.open(&temporary, Open::create_new(0o600))?;
         file.write_at(database, 0)?;
@@ -131,7 +131,7 @@ impl Member {
 
 /// Returns the database of a leader, and the index of its last entry.
 fn leaders_database() -> (Index, Vec<u8>) {
-    let mut leader = Member::start(&MemDisk::new(0), &fresh()).unwrap();
+    let mut leader = Member::start(&MemDisk::new(0), &new_member_config()).unwrap();
     leader.put(30).unwrap();
     leader.store.commit().unwrap();
     let copy = leader.store.backend().read().copy();
@@ -147,7 +147,7 @@ fn run_all_steps(
     (index, database): &(Index, Vec<u8>),
     acknowledged: &mut i64,
 ) -> Outcome<()> {
-    let config = &fresh();
+    let config = &new_member_config();
     let mut member = Member::start(disk, config)?;
     for step in 0..9 {
         match step {
@@ -180,7 +180,7 @@ fn member_restarts_after_a_crash_at_any_disk_operation() {
         let (disk, mut acknowledged) = (MemDisk::new(op), 1);
         disk.crash_at_op(op);
         let _ = run_all_steps(&disk, &database, &mut acknowledged);
-        let mut member = Member::start(&disk.crash(op), &fresh())
+        let mut member = Member::start(&disk.crash(op), &new_member_config())
             .unwrap_or_else(|error| panic!("crash at operation {op}: {error}"));
         let revision = member.store.revision();
         assert!(
@@ -194,7 +194,7 @@ fn member_restarts_after_a_crash_at_any_disk_operation() {
 
 #[test]
 fn created_but_unwritten_files_are_ignored() {
-    let config = &fresh();
+    let config = &new_member_config();
     let (wal, snap) = (config.wal_path(), config.snap_path());
     let leftovers = [
         wal.join("0000000000000001-0000000000000099.wal"),
@@ -236,7 +236,7 @@ fn move_log(disk: &MemDisk, config: &Config) {
 
 #[test]
 fn database_without_its_log_is_refused_and_not_changed() {
-    let config = &fresh();
+    let config = &new_member_config();
     let disk = with_keys(config);
     move_log(&disk, config);
     for _ in 0..2 {
@@ -249,7 +249,7 @@ fn database_without_its_log_is_refused_and_not_changed() {
 
 #[test]
 fn joining_member_starts_without_the_data_of_an_earlier_member() {
-    let config = &fresh();
+    let config = &new_member_config();
     let disk = with_keys(config);
     move_log(&disk, config);
     let member =
@@ -263,7 +263,7 @@ fn joining_member_starts_without_the_data_of_an_earlier_member() {
 
 #[test]
 fn force_new_cluster_makes_a_learner_or_removed_member_the_only_voter() {
-    let config = &fresh();
+    let config = &new_member_config();
     for was_removed in [false, true] {
         let disk = with_keys(config);
         let shared: Arc<dyn Disk> = Arc::new(disk.clone());

@@ -2,7 +2,7 @@
 use golang::{NumberError, Url, quote};
 
 use super::flags::{Draft, Field, Flag};
-use super::settings::Emulated;
+use super::settings::EmulatedVersion;
 
 /// Sets the field of a flag. The error is the text that Go prints after `invalid value … for …: `.
 pub(super) fn assign(draft: &mut Draft, flag: &Flag, text: &str) -> Result<(), String> {
@@ -23,7 +23,7 @@ pub(super) fn assign(draft: &mut Draft, flag: &Flag, text: &str) -> Result<(), S
         Field::Urls(_) if text.is_empty() => {}
         Field::Urls(at) => *at(draft) = Url::parse_list(text)?,
         Field::Gates => draft.config.features.set(text)?,
-        Field::Emulated => draft.emulated_version = Some(emulated(text)?),
+        Field::Emulated => draft.emulated_version = Some(parse_emulated_version(text)?),
         Field::Ignored => {}
     }
     Ok(())
@@ -63,11 +63,11 @@ pub(super) fn origins(text: &str) -> Result<Vec<String>, String> {
     Ok(Url::parse_list(text)?.iter().map(ToString::to_string).collect())
 }
 
-pub(super) fn emulated(text: &str) -> Result<Emulated, String> {
+pub(super) fn parse_emulated_version(text: &str) -> Result<EmulatedVersion, String> {
     match text.strip_suffix(".0").unwrap_or(text) {
-        "3.5" => Ok(Emulated::V3_5),
-        "3.6" => Ok(Emulated::V3_6),
-        "3.7" => Ok(Emulated::V3_7),
+        "3.5" => Ok(EmulatedVersion::V3_5),
+        "3.6" => Ok(EmulatedVersion::V3_6),
+        "3.7" => Ok(EmulatedVersion::V3_7),
         _ => Err("must be 3.5, 3.6 or 3.7".into()),
     }
 }

@@ -1,8 +1,8 @@
 //! Reads the configuration file. Values must have the types that Go requires.
-use super::assign::{emulated, origins, set};
+use super::assign::{origins, parse_emulated_version, set};
 use super::flags::{Draft, Field, Flag, Group, Status, flag};
 use super::flags_list::FLAGS;
-use super::flags_old::OLD;
+use super::flags_old::OLD_FLAGS;
 use super::source::Parsed;
 use super::yaml::{self, Node};
 use crate::log;
@@ -11,20 +11,20 @@ use crate::log;
 static FILE_ONLY: [Flag; 4] = [
     // In etcd, revocation lists can be set in a file only with these keys, which come from the field names of a Go
     // struct.
-    flag("", Group::Security, Field::Text(|d| &mut d.config.client_tls.crl_file), Status::Works, "")
-        .at("ClientTLSInfo.CRLFile"),
-    flag("", Group::Security, Field::Text(|d| &mut d.config.peer_tls.crl_file), Status::Works, "")
-        .at("PeerTLSInfo.CRLFile"),
-    flag("", Group::Security, Field::List(|d| &mut d.config.client_tls.allowed_cn), Status::Works, "")
-        .at("client-transport-security.allowed-cn"),
+    flag("", Group::Security, Field::Text(|d| &mut d.config.client_tls.crl_file), Status::Supported, "")
+        .file_key("ClientTLSInfo.CRLFile"),
+    flag("", Group::Security, Field::Text(|d| &mut d.config.peer_tls.crl_file), Status::Supported, "")
+        .file_key("PeerTLSInfo.CRLFile"),
+    flag("", Group::Security, Field::List(|d| &mut d.config.client_tls.allowed_cn), Status::Supported, "")
+        .file_key("client-transport-security.allowed-cn"),
     flag(
         "",
         Group::Security,
         Field::Bool(|d| &mut d.config.client_tls.skip_client_san_verification),
-        Status::Works,
+        Status::Supported,
         "",
     )
-    .at("client-transport-security.skip-client-san-verification"),
+    .file_key("client-transport-security.skip-client-san-verification"),
 ];
 
 /// Why a file is refused.
@@ -32,7 +32,7 @@ pub(super) enum Refused {
     /// Reported like other errors of the configuration.
     Errors(Vec<String>),
     /// Printed without any prefix.
-    Plain(String),
+    Unprefixed(String),
 }
 
 /// Parses the contents of a file.
@@ -55,7 +55,7 @@ pub(super) fn read(parsed: &mut Parsed, bytes: Vec<u8>) -> Result<(), Refused> {
     let mut errors = Vec::new();
     let mut plain = None;
     // Old names are read first, so that the new name takes precedence if both are given.
-    for flag in OLD
+    for flag in OLD_FLAGS
         .iter()
         .chain(&FILE_ONLY)
         .chain(FLAGS)
@@ -73,12 +73,12 @@ pub(super) fn read(parsed: &mut Parsed, bytes: Vec<u8>) -> Result<(), Refused> {
                         "ignored an old key of the configuration file because its value has the wrong type",
                         "key" = flag.key));
                 }
-                Err(Wrong::Type(what, target)) => {
+                Err(FieldError::Type(what, target)) => {
                     let target = target.unwrap_or_else(|| go_type(flag));
                     errors.push((flag.key, decoding(mismatch(&what, flag.key, target))));
                 }
-                Err(Wrong::Value(error)) => errors.push((flag.key, error)),
-                Err(Wrong::Url(error)) => plain = plain.or(Some(format!("{error}\n"))),
+                Err(FieldError::Value(error)) => errors.push((flag.key, error)),
+                Err(FieldError::Url(error)) => plain = plain.or(Some(format!("{error}\n"))),
             },
             Err((what, at)) => errors.push((at, decoding(mismatch(what, at, map_type(at))))),
         }
@@ -92,10 +92,10 @@ pub(super) fn read(parsed: &mut Parsed, bytes: Vec<u8>) -> Result<(), Refused> {
         errors.dedup();
         return Err(Refused::Errors(errors.into_iter().map(|(_, e)| e).collect()));
     }
-    plain.map_or(Ok(()), |text| Err(Refused::Plain(text)))
+    plain.map_or(Ok(()), |text| Err(Refused::Unprefixed(text)))
 }
 
-enum Wrong {
+enum FieldError {
     /// The type that was found, and the expected Go type if it is not that of the flag.
     Type(String, Option<&'static str>),
     Value(String),
@@ -122,8 +122,8 @@ fn find<'a>(root: &'a Node, key: &'static str) -> Result<Option<&'a Node>, (&'st
     Ok(Some(node))
 }
 
-fn put(draft: &mut Draft, flag: &Flag, node: &Node) -> Result<(), Wrong> {
-    let wrong = || Wrong::Type(kind(node).into(), None);
+fn put(draft: &mut Draft, flag: &Flag, node: &Node) -> Result<(), FieldError> {
+    let wrong = || FieldError::Type(kind(node).into(), None);
     let text = || match node {
         Node::Text(text) => Ok(text),
         _ => Err(wrong()),
@@ -131,7 +131,7 @@ fn put(draft: &mut Draft, flag: &Flag, node: &Node) -> Result<(), Wrong> {
     let url = |e: String| {
         // The error of etcd has a wrong key here.
         let key = if flag.key == "advertise-client-urls" { "advertise-peer-urls" } else { flag.key };
-        Wrong::Url(format!("unexpected error setting up {key}: {e}"))
+        FieldError::Url(format!("unexpected error setting up {key}: {e}"))
     };
     match &flag.field {
         Field::Bool(at) => match node {
@@ -146,8 +146,10 @@ fn put(draft: &mut Draft, flag: &Flag, node: &Node) -> Result<(), Wrong> {
         }
         Field::Text(at) | Field::Choice(at, _) => at(draft).clone_from(text()?),
         Field::List(at) => *at(draft) = list(node)?,
-        Field::Gates => draft.config.features.set(text()?).map_err(Wrong::Value)?,
-        Field::Emulated => draft.emulated_version = Some(emulated(text()?).map_err(Wrong::Value)?),
+        Field::Gates => draft.config.features.set(text()?).map_err(FieldError::Value)?,
+        Field::Emulated => {
+            draft.emulated_version = Some(parse_emulated_version(text()?).map_err(FieldError::Value)?)
+        }
         Field::Set(_) | Field::Origins(_) | Field::Urls(_) if text()?.is_empty() => {}
         Field::Set(at) => *at(draft) = set(text()?),
         Field::Origins(at) => *at(draft) = origins(text()?).map_err(url)?,
@@ -157,28 +159,30 @@ fn put(draft: &mut Draft, flag: &Flag, node: &Node) -> Result<(), Wrong> {
     Ok(())
 }
 
-fn list(node: &Node) -> Result<Vec<String>, Wrong> {
-    let Node::List(items) = node else { return Err(Wrong::Type(kind(node).into(), None)) };
+fn list(node: &Node) -> Result<Vec<String>, FieldError> {
+    let Node::List(items) = node else { return Err(FieldError::Type(kind(node).into(), None)) };
     items
         .iter()
         .map(|item| match item {
             Node::Text(text) => Ok(text.clone()),
             Node::Null => Ok(String::new()),
-            other => Err(Wrong::Type(kind(other).into(), Some("string"))),
+            other => Err(FieldError::Type(kind(other).into(), Some("string"))),
         })
         .collect()
 }
 
 /// Reads an integer. Floating-point numbers with an integer value, such as `1e3`, are accepted.
-fn number<T: TryFrom<i128>>(node: &Node) -> Result<T, Wrong> {
+fn number<T: TryFrom<i128>>(node: &Node) -> Result<T, FieldError> {
     let (value, formatted) = match node {
         Node::Int(n) => (Some(*n), n.to_string()),
         #[allow(clippy::cast_possible_truncation)] // checked to be whole and within 2^53
         Node::Float(n) if n.fract() == 0.0 && n.abs() < 9e15 => (Some(*n as i128), n.to_string()),
         Node::Float(n) => (None, n.to_string()),
-        other => return Err(Wrong::Type(kind(other).into(), None)),
+        other => return Err(FieldError::Type(kind(other).into(), None)),
     };
-    value.and_then(|n| T::try_from(n).ok()).ok_or_else(|| Wrong::Type(format!("number {formatted}"), None))
+    value
+        .and_then(|n| T::try_from(n).ok())
+        .ok_or_else(|| FieldError::Type(format!("number {formatted}"), None))
 }
 
 /// Returns the JSON type of a value.
@@ -223,7 +227,7 @@ fn map_type(key: &str) -> &'static str {
 
 /// Returns the error text of Go's JSON package for a wrong type. It contains the names of etcd's structs.
 fn mismatch(what: &str, key: &str, target: &str) -> String {
-    const OUTER: [&str; 10] = [
+    const CONFIG_JSON_KEYS: [&str; 10] = [
         "listen-peer-urls",
         "listen-client-urls",
         "listen-client-http-urls",
@@ -246,6 +250,6 @@ fn mismatch(what: &str, key: &str, target: &str) -> String {
         (["discovery-config", ..], _) => "DiscoveryConfig",
         _ => "securityConfig",
     };
-    let outer = if OUTER.contains(&path[0]) { "configJSON" } else { "Config" };
+    let outer = if CONFIG_JSON_KEYS.contains(&path[0]) { "configJSON" } else { "Config" };
     format!("cannot unmarshal {what} into Go struct field {inner}.{outer}.{key} of type {target}")
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use golang::Url;
 
-use super::settings::{Config, Emulated};
+use super::settings::{Config, EmulatedVersion};
 
 /// The configuration while it is being read, with values that are validated only at the end.
 #[derive(Clone, Debug)]
@@ -20,7 +20,7 @@ pub(super) struct Draft {
     pub cluster_state: String,
     pub discovery_fallback: String,
     pub audit_mode: String,
-    pub emulated_version: Option<Emulated>,
+    pub emulated_version: Option<EmulatedVersion>,
     pub config_file: String,
     pub version: bool,
     /// Values of flags of removed features.
@@ -86,13 +86,13 @@ pub(super) enum Field {
 /// Whether a flag has the effect that it has in etcd.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Status {
-    Works,
+    Supported,
     /// Works with this restriction.
-    Partly(&'static str),
+    Partial(&'static str),
     /// Accepted and validated, but this feature is not implemented yet.
-    Later(&'static str),
+    Unimplemented(&'static str),
     /// Accepted without effect, for this reason.
-    Accepted(&'static str),
+    NoEffect(&'static str),
     /// An old name of this flag.
     Old(&'static str),
     /// The feature was removed. The text explains what to use instead.
@@ -111,7 +111,7 @@ pub(super) enum Group {
     Monitoring,
     Logging,
     Tracing,
-    Upkeep,
+    Maintenance,
     Unsafe,
     General,
     Old,
@@ -127,7 +127,7 @@ impl Group {
         Group::Monitoring,
         Group::Logging,
         Group::Tracing,
-        Group::Upkeep,
+        Group::Maintenance,
         Group::Unsafe,
         Group::Old,
     ];
@@ -142,7 +142,7 @@ impl Group {
             Group::Monitoring => "Profiling and Monitoring",
             Group::Logging => "Logging",
             Group::Tracing => "Distributed tracing",
-            Group::Upkeep => "Maintenance",
+            Group::Maintenance => "Maintenance",
             Group::Unsafe => "Unsafe (can lose data or consistency)",
             Group::Old => "Old names",
         }
@@ -193,7 +193,7 @@ impl Flag {
         matches!(self.name, "discovery-password" | "discovery-user" | "discovery-token")
     }
 
-    pub const fn at(mut self, key: &'static str) -> Flag {
+    pub const fn file_key(mut self, key: &'static str) -> Flag {
         self.key = key;
         self
     }
@@ -209,4 +209,4 @@ pub(super) const fn flag(
     Flag { name, group, field, status, key: name, doc }
 }
 
-pub(super) const TRACES: Status = Status::Later("tracing");
+pub(super) const TRACES: Status = Status::Unimplemented("tracing");

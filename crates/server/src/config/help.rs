@@ -4,7 +4,7 @@ use std::fmt::Write;
 use super::features::{FeatureGates, GATES};
 use super::flags::{Draft, Field, Flag, Group, Status};
 use super::flags_list::FLAGS;
-use super::flags_old::OLD;
+use super::flags_old::OLD_FLAGS;
 
 /// The etcd version that this program is compatible with.
 pub const ETCD_VERSION: &str = "3.7.1";
@@ -93,10 +93,10 @@ fn format_default(flag: &Flag) -> String {
 
 fn note(flag: &Flag) -> Option<String> {
     match flag.status {
-        Status::Works | Status::Ignored => None,
-        Status::Partly(but) => Some(format!("works, but {but}")),
-        Status::Later(part) => Some(format!("accepted; takes effect with {part}")),
-        Status::Accepted(reason) => Some(format!("accepted without effect: {reason}")),
+        Status::Supported | Status::Ignored => None,
+        Status::Partial(but) => Some(format!("works, but {but}")),
+        Status::Unimplemented(part) => Some(format!("accepted; takes effect with {part}")),
+        Status::NoEffect(reason) => Some(format!("accepted without effect: {reason}")),
         Status::Old(now) => Some(format!("use {now}")),
         Status::Removed(advice) => Some(advice.into()),
     }
@@ -126,9 +126,9 @@ pub fn flags_markdown() -> String {
             "\n## {}\n\n| flag | default | file key | here | meaning |\n|---|---|---|---|---|\n",
             group.title()
         );
-        for flag in FLAGS.iter().chain(OLD).filter(|f| f.group == group) {
+        for flag in FLAGS.iter().chain(OLD_FLAGS).filter(|f| f.group == group) {
             let here = match flag.status {
-                Status::Works => "works".into(),
+                Status::Supported => "works".into(),
                 Status::Ignored => "ignored, as in etcd".into(),
                 _ => note(flag).unwrap_or_default(),
             };
@@ -145,13 +145,13 @@ pub fn flags_markdown() -> String {
     }
     out.push_str("\n## Feature gates\n\n| gate | stage | default | here |\n|---|---|---|---|\n");
     for (name, stage, on) in FeatureGates::default().states() {
-        let _ = writeln!(out, "| `{name}` | {stage} | {on} | {} |", gate_here(name));
+        let _ = writeln!(out, "| `{name}` | {stage} | {on} | {} |", gate_support(name));
     }
     out
 }
 
 /// Returns whether a feature gate has the effect that it has in etcd.
-fn gate_here(name: &str) -> &'static str {
+fn gate_support(name: &str) -> &'static str {
     match name {
         "AllAlpha" | "AllBeta" => "sets all gates of its stage that are not listed",
         "SetMemberLocalAddr" => {

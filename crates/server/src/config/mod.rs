@@ -31,7 +31,7 @@ pub(crate) use check::{BCRYPT_COST, BCRYPT_COSTS};
 pub use features::FeatureGates;
 pub use help::{BALSA_VERSION, ETCD_VERSION, GIT_SHA, GO_VERSION, flags_markdown, go_arch, version};
 pub use settings::{
-    Audit, AuditMode, AutoCompaction, ClusterState, Config, Discovery, Emulated, Metrics, Tracing,
+    Audit, AuditMode, AutoCompaction, ClusterState, Config, Discovery, EmulatedVersion, Metrics, Tracing,
 };
 
 use crate::log::{self, Line};
@@ -55,7 +55,7 @@ pub struct Exit {
 
 impl Exit {
     /// Reports an invalid configuration: log line `failed to verify flags`, status 1.
-    pub fn refused(error: impl Into<String>) -> Exit {
+    pub fn invalid_config(error: impl Into<String>) -> Exit {
         Exit { status: 1, lines: vec![failed_to_verify(error.into())], ..Exit::default() }
     }
 
@@ -85,14 +85,14 @@ pub fn load(
         Args::Help => {
             return Err(Exit { stdout: help::flags(), stderr: help::USAGE.into(), ..Exit::default() });
         }
-        Args::Wrong(text) => {
+        Args::Invalid(text) => {
             let stderr = format!("{text}\n{}", help::USAGE);
             return Err(Exit { status: 2, stderr, ..Exit::default() });
         }
     }
     let running =
         log::line!(Info, logger: "", "Running: ", "args" = redacted_arguments("etcd".into(), &args));
-    if let Some(stray) = &parsed.stray {
+    if let Some(stray) = &parsed.first_positional {
         let lines = vec![running, failed_to_verify(format!("{} is not a valid flag", quote(stray)))];
         return Err(Exit { status: 1, lines, ..Exit::default() });
     }
@@ -106,7 +106,8 @@ pub fn load(
         true => check::validate(&mut parsed, from_file),
         false => Err(parsed.errors.drain(..).map(Problem::Flags).collect()),
     };
-    let mut config = validated.map_err(|problems| refuse(std::mem::take(&mut parsed.log_lines), problems))?;
+    let mut config =
+        validated.map_err(|problems| report_problems(std::mem::take(&mut parsed.log_lines), problems))?;
     if config.data_dir.is_empty() {
         config.data_dir = format!("{}.etcd", config.name);
         parsed.log_lines.push(log::line!(Warn, logger: "", "'data-dir' was empty; using default",
@@ -119,7 +120,7 @@ pub fn load(
 
 /// Returns the values of all flags that have an effect, without secrets.
 fn redacted_values(draft: &mut Draft) -> BTreeMap<&'static str, String> {
-    let has_effect = |flag: &&Flag| matches!(flag.status, Status::Works | Status::Partly(_));
+    let has_effect = |flag: &&Flag| matches!(flag.status, Status::Supported | Status::Partial(_));
     let flags = FLAGS.iter().filter(has_effect).filter(|flag| flag.name != "version");
     flags.map(|flag| (flag.name, source::redacted_flag_value(flag, &flag.value(draft)))).collect()
 }
@@ -155,14 +156,16 @@ impl Parsed {
         }
         let bytes = std::fs::read(&path).map_err(|e| {
             let verb = if e.kind() == std::io::ErrorKind::IsADirectory { "read" } else { "open" };
-            Exit::refused(format!("{verb} {path}: {}", golang::io_error(&e)))
+            Exit::invalid_config(format!("{verb} {path}: {}", golang::io_error(&e)))
         })?;
         *self = Parsed::default();
         self.draft.config_file.clone_from(&path);
         match file::read(self, bytes) {
             Ok(()) => {}
             Err(file::Refused::Errors(errors)) => self.errors = errors,
-            Err(file::Refused::Plain(stderr)) => return Err(Exit { status: 1, stderr, ..Exit::default() }),
+            Err(file::Refused::Unprefixed(stderr)) => {
+                return Err(Exit { status: 1, stderr, ..Exit::default() });
+            }
         }
         self.log_lines.push(log::line!(Info, logger: "",
             "loaded server configuration, other configuration command line flags and environment variables will be ignored if provided",
@@ -176,7 +179,7 @@ fn failed_to_verify(error: String) -> Line {
 }
 
 /// Reports each problem with one log line. A [`Problem::Panic`] determines the exit status.
-fn refuse(mut lines: Vec<Line>, problems: Vec<Problem>) -> Exit {
+fn report_problems(mut lines: Vec<Line>, problems: Vec<Problem>) -> Exit {
     let mut exit = Exit { status: 1, ..Exit::default() };
     let at_start_only = problems.iter().all(|p| matches!(p, Problem::Start(_)));
     for problem in problems {

@@ -76,7 +76,7 @@ pub struct Config {
     /// Feature gates.
     pub features: FeatureGates,
     /// The etcd version that the member announces, and that can read its files.
-    pub emulated_version: Emulated,
+    pub emulated_version: EmulatedVersion,
 
     // --- clustering ---
     /// Peer URLs that are advertised to the other members.
@@ -205,7 +205,7 @@ pub enum Metrics {
 
 /// The etcd version that a member emulates (`--emulated-version`, which exists only in Balsa).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Emulated {
+pub enum EmulatedVersion {
     /// 3.5. Etcd 3.5 can read all files.
     V3_5,
     /// 3.6.
@@ -215,12 +215,12 @@ pub enum Emulated {
     V3_7,
 }
 
-impl std::fmt::Display for Emulated {
+impl std::fmt::Display for EmulatedVersion {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
-            Emulated::V3_5 => "3.5",
-            Emulated::V3_6 => "3.6",
-            Emulated::V3_7 => "3.7",
+            EmulatedVersion::V3_5 => "3.5",
+            EmulatedVersion::V3_6 => "3.6",
+            EmulatedVersion::V3_7 => "3.7",
         })
     }
 }
@@ -404,7 +404,7 @@ impl Config {
 
 impl Default for Config {
     fn default() -> Self {
-        let local = |port: u16| vec![Url::plain("localhost", port)];
+        let local = |port: u16| vec![Url::http("localhost", port)];
         let ms = Duration::from_millis;
         Config {
             name: "default".into(),
@@ -438,7 +438,7 @@ impl Default for Config {
             raft_read_timeout: ms(5_000),
             raft_write_timeout: ms(5_000),
             features: FeatureGates::default(),
-            emulated_version: Emulated::default(),
+            emulated_version: EmulatedVersion::default(),
             advertise_peer_urls: local(2380),
             advertise_client_urls: local(2379),
             initial_cluster: String::new(),

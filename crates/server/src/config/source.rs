@@ -20,7 +20,7 @@ pub(super) struct Parsed {
     /// Errors of values that could not be parsed.
     pub errors: Vec<String>,
     /// The first argument that is not a flag.
-    pub stray: Option<String>,
+    pub first_positional: Option<String>,
 }
 
 /// Result of parsing the arguments.
@@ -29,7 +29,7 @@ pub(super) enum Args {
     /// `-h` or `--help`.
     Help,
     /// Text for standard error. The usage follows it, and the exit status is 2.
-    Wrong(String),
+    Invalid(String),
 }
 
 impl Parsed {
@@ -38,16 +38,16 @@ impl Parsed {
         let mut rest = args.iter();
         while let Some(arg) = rest.next() {
             let Some(body) = arg.strip_prefix('-').filter(|b| !b.is_empty()) else {
-                self.stray = Some(arg.clone());
+                self.first_positional = Some(arg.clone());
                 return Args::Read;
             };
             if body == "-" {
-                self.stray = rest.next().cloned();
+                self.first_positional = rest.next().cloned();
                 return Args::Read;
             }
             let body = body.strip_prefix('-').unwrap_or(body);
             if body.starts_with(['-', '=']) {
-                return Args::Wrong(format!("bad flag syntax: {arg}"));
+                return Args::Invalid(format!("bad flag syntax: {arg}"));
             }
             let (name, value) = match body.split_once('=') {
                 Some((name, value)) => (name, Some(value)),
@@ -56,7 +56,7 @@ impl Parsed {
             let Some(flag) = flags_list::find(name) else {
                 return match name {
                     "help" | "h" => Args::Help,
-                    _ => Args::Wrong(format!("flag provided but not defined: -{name}")),
+                    _ => Args::Invalid(format!("flag provided but not defined: -{name}")),
                 };
             };
             let value = match (value, flag.is_bool()) {
@@ -64,12 +64,12 @@ impl Parsed {
                 (None, true) => "true",
                 (None, false) => match rest.next() {
                     Some(value) => value,
-                    None => return Args::Wrong(format!("flag needs an argument: -{name}")),
+                    None => return Args::Invalid(format!("flag needs an argument: -{name}")),
                 },
             };
             if let Err(reason) = assign(&mut self.draft, flag, value) {
                 let value = quote(value);
-                return Args::Wrong(match flag.is_bool() {
+                return Args::Invalid(match flag.is_bool() {
                     true => format!("invalid boolean value {value} for -{name}: {reason}"),
                     false => format!("invalid value {value} for flag -{name}: {reason}"),
                 });

@@ -12,7 +12,7 @@ fn load_words(args: &[&str], env: &[(&str, &str)]) -> Result<Config, Exit> {
     load(args.iter().map(OsString::from), env.iter().map(|(n, v)| (OsString::from(n), OsString::from(v))))
 }
 
-fn good(args: &[&str]) -> Config {
+fn load_valid(args: &[&str]) -> Config {
     load_words(args, &[]).unwrap_or_else(|exit| panic!("{args:?}: {exit:?}"))
 }
 
@@ -73,7 +73,7 @@ fn invalid_files_fail_as_in_etcd() {
 
 #[test]
 fn defaults_are_those_of_etcd() {
-    let config = good(&[]);
+    let config = load_valid(&[]);
     assert_eq!(config.initial_cluster, "default=http://localhost:2380");
     assert_eq!(config.data_dir, "default.etcd");
     let same = Config {
@@ -88,27 +88,33 @@ fn defaults_are_those_of_etcd() {
 
 #[test]
 fn flags_may_have_one_or_two_dashes_and_an_equals_sign() {
-    let config =
-        good(&["-name", "a", "--snapshot-count=7", "-pre-vote=false", "--enable-pprof", "-max-wals=0x10"]);
+    let config = load_valid(&[
+        "-name",
+        "a",
+        "--snapshot-count=7",
+        "-pre-vote=false",
+        "--enable-pprof",
+        "-max-wals=0x10",
+    ]);
     assert_eq!((config.name.as_str(), config.snapshot_count, config.max_wals), ("a", 7, 16));
     assert!(config.enable_pprof && !config.pre_vote);
 }
 
 #[test]
 fn default_initial_cluster_is_derived_from_name_and_peer_urls() {
-    let config = good(&["--name=a", "--initial-advertise-peer-urls=http://b:1,http://a:1"]);
+    let config = load_valid(&["--name=a", "--initial-advertise-peer-urls=http://b:1,http://a:1"]);
     assert_eq!(config.initial_cluster, "a=http://a:1,a=http://b:1");
     let members = config.initial_members().unwrap();
     assert_eq!((members.len(), members["a"].len()), (1, 2));
-    assert_eq!(good(&["--discovery-srv=example.com"]).initial_cluster, "");
-    assert_eq!(good(&["--discovery-srv-name=a"]).initial_cluster, "");
+    assert_eq!(load_valid(&["--discovery-srv=example.com"]).initial_cluster, "");
+    assert_eq!(load_valid(&["--discovery-srv-name=a"]).initial_cluster, "");
     let both = ["--discovery-srv=example.com", "--initial-cluster=default=http://localhost:2380"];
     assert!(reason(&load_words(&both, &[]).unwrap_err()).contains("multiple discovery or bootstrap flags"));
 }
 
 #[test]
 fn arguments_of_kubeadm_are_accepted() {
-    let config = good(&[
+    let config = load_valid(&[
         "--advertise-client-urls=https://10.0.0.1:2379",
         "--cert-file=/pki/server.crt",
         "--client-cert-auth=true",
@@ -169,7 +175,7 @@ fn passwords_are_not_logged() {
 #[test]
 fn shown_configuration_has_the_values_of_all_sources_without_secrets() {
     let endpoints = "http://u:s3cret@r:1";
-    let by_flags = good(&[
+    let by_flags = load_valid(&[
         "--name=a",
         "--heartbeat-interval=50",
         "--discovery-token=t",
@@ -208,7 +214,7 @@ fn shown_configuration_has_the_values_of_all_sources_without_secrets() {
 
 #[test]
 fn old_flag_names_work_with_a_warning() {
-    let config = good(&[
+    let config = load_valid(&[
         "--experimental-watch-progress-notify-interval=5s",
         "--experimental-initial-corrupt-check=true",
         "--enable-v2",
@@ -233,7 +239,7 @@ fn flags_of_removed_features_are_refused_if_they_change_the_start() {
     let exit = load_words(&["--discovery=https://discovery.etcd.io/x"], &[]).unwrap_err();
     assert!(exit.status == 1 && reason(&exit).contains("--discovery-token"), "{exit:?}");
     assert_eq!(load_words(&["--proxy=on"], &[]).unwrap_err().status, 1);
-    good(&["--proxy=off", "--discovery="]);
+    load_valid(&["--proxy=off", "--discovery="]);
 }
 
 #[test]
@@ -279,9 +285,9 @@ fn auto_tls_is_refused_with_settings_that_it_would_ignore() {
             "{error_text}"
         );
         let cert = format!("{}=cert.pem", auto_tls.replace("auto-tls", "cert-file"));
-        good(&[auto_tls, dropped, &cert]);
+        load_valid(&[auto_tls, dropped, &cert]);
         let other_side = if auto_tls == "--auto-tls" { "--peer-auto-tls" } else { "--auto-tls" };
-        good(&[other_side, dropped]);
+        load_valid(&[other_side, dropped]);
     }
 }
 
@@ -388,7 +394,9 @@ fn flag_list_has_all_flags_of_etcd() {
         if !flag.name.ends_with("-crl-file") {
             check("file key", flag.key.into(), key);
         }
-        if flag.name == "max-concurrent-streams" || !matches!(flag.status, Status::Works | Status::Later(_)) {
+        if flag.name == "max-concurrent-streams"
+            || !matches!(flag.status, Status::Supported | Status::Unimplemented(_))
+        {
             continue;
         }
         let table = match row[2].split(" (").next().unwrap() {
@@ -404,7 +412,7 @@ fn flag_list_has_all_flags_of_etcd() {
 #[test]
 fn invalid_bcrypt_cost_is_replaced_by_the_default() {
     for (given, taken) in [("3", 10), ("4", 4), ("12", 12), ("31", 31), ("32", 10), ("99999999999", 10)] {
-        assert_eq!(good(&[&format!("--bcrypt-cost={given}")]).bcrypt_cost(), taken, "{given}");
+        assert_eq!(load_valid(&[&format!("--bcrypt-cost={given}")]).bcrypt_cost(), taken, "{given}");
     }
 }
 

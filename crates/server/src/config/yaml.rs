@@ -57,7 +57,7 @@ impl<'a> Reader<'a> {
         self.parser.next().transpose().map(|next| next.map(|(event, _)| event)).map_err(text)
     }
 
-    fn must(&mut self) -> Result<Event<'a>, String> {
+    fn expect_event(&mut self) -> Result<Event<'a>, String> {
         self.next()?.ok_or_else(|| "yaml: unexpected end".into())
     }
 
@@ -98,7 +98,7 @@ impl<'a> Reader<'a> {
     fn list(&mut self, depth: usize) -> Result<Node, String> {
         let mut items = Vec::new();
         loop {
-            match self.must()? {
+            match self.expect_event()? {
                 Event::SequenceEnd => return Ok(Node::List(items)),
                 event => items.push(self.node(event, depth + 1)?),
             }
@@ -109,12 +109,12 @@ impl<'a> Reader<'a> {
         let mut entries = BTreeMap::new();
         let mut merged = Vec::new();
         loop {
-            let key = match self.must()? {
+            let key = match self.expect_event()? {
                 Event::MappingEnd => break,
                 Event::Scalar(key, ScalarStyle::Plain, _, _) if key == "<<" => Cow::Borrowed(""),
                 event => Cow::Owned(key(self.node(event, depth + 1)?)?),
             };
-            let event = self.must()?;
+            let event = self.expect_event()?;
             let value = self.node(event, depth + 1)?;
             match key {
                 Cow::Borrowed(_) => merged.push(value),

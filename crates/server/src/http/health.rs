@@ -88,7 +88,7 @@ impl Parameters {
     }
 
     /// Returns the excluded names that match no check, in quotes.
-    fn unknown(&self, checks: &[&str]) -> Vec<String> {
+    fn unknown_excludes(&self, checks: &[&str]) -> Vec<String> {
         let mut names: Vec<String> = Vec::new();
         for name in self.exclude.iter().filter(|name| !checks.contains(&name.as_str())) {
             let quoted = golang::quote(name);
@@ -188,7 +188,7 @@ async fn run(
     checks: Vec<&'static str>,
     parameters: &Parameters,
 ) -> Response<Body> {
-    let unknown = parameters.unknown(&checks);
+    let unknown = parameters.unknown_excludes(&checks);
     if !unknown.is_empty() {
         log::warning!("some health checks cannot be excluded", "missing-health-checks" = unknown.join(","));
     }
@@ -229,6 +229,6 @@ mod tests {
     #[test]
     fn unknown_check_names_are_listed_once() {
         let parameters = Parameters::parse("exclude=x&exclude=non_learner&exclude=y&exclude=x");
-        assert_eq!(parameters.unknown(&READY), ["\"x\"", "\"y\""]);
+        assert_eq!(parameters.unknown_excludes(&READY), ["\"x\"", "\"y\""]);
     }
 }

@@ -180,7 +180,7 @@ fn misdirected(request: &Request<()>) -> Response<Body> {
 
 /// Returns a response with a content type.
 pub fn typed_response(status: StatusCode, kind: &'static str, body: impl Into<Bytes>) -> Response<Body> {
-    let mut response = Response::new(Body::plain(body));
+    let mut response = Response::new(Body::from_bytes(body));
     *response.status_mut() = status;
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));
     response

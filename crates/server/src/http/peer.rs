@@ -52,7 +52,7 @@ async fn handle(member: &Arc<Member>, request: Request<Incoming>, remote: Remote
 }
 
 /// Returns an error in Go's format.
-fn rejected(status: StatusCode, reason: impl std::fmt::Display) -> Response<Body> {
+fn error_response(status: StatusCode, reason: impl std::fmt::Display) -> Response<Body> {
     text_response(status, format!("{reason}\n"))
 }
 
@@ -69,7 +69,7 @@ async fn receive_message(member: &Arc<Member>, request: Request<Incoming>) -> Re
     }
     let peers = &member.peers;
     if let Err(reason) = peers.identity().check(request.headers()) {
-        return rejected(StatusCode::PRECONDITION_FAILED, reason);
+        return error_response(StatusCode::PRECONDITION_FAILED, reason);
     }
     peers.add_sender(request.headers());
     let length_max = usize::try_from(MESSAGE_BYTES_MAX).unwrap_or(usize::MAX);
@@ -78,11 +78,11 @@ async fn receive_message(member: &Arc<Member>, request: Request<Incoming>) -> Re
     let body =
         client::collect_within(request.into_body(), length_max, peers.dialer().read_timeout(), track_memory);
     let Ok(Ok(body)) = tokio::time::timeout(BODY_TIMEOUT, body).await else {
-        return rejected(StatusCode::BAD_REQUEST, "error reading raft message");
+        return error_response(StatusCode::BAD_REQUEST, "error reading raft message");
     };
     let len = body.len() as u64;
     let Ok(message) = wal::codec::decode_message(body) else {
-        return rejected(StatusCode::BAD_REQUEST, "error unmarshalling raft message");
+        return error_response(StatusCode::BAD_REQUEST, "error unmarshalling raft message");
     };
     let from = peers.log_name(Some(message.from));
     match peers.receive(message) {
@@ -90,7 +90,7 @@ async fn receive_message(member: &Arc<Member>, request: Request<Incoming>) -> Re
             crate::metrics::METRICS.etcd_network_peer_received_bytes_total.with(&[&from]).add(len);
             no_content()
         }
-        Err(_) => rejected(StatusCode::INTERNAL_SERVER_ERROR, "error processing raft message"),
+        Err(_) => error_response(StatusCode::INTERNAL_SERVER_ERROR, "error processing raft message"),
     }
 }
 
@@ -101,16 +101,16 @@ async fn receive_snapshot(member: &Arc<Member>, request: Request<Incoming>) -> R
     }
     let peers = &member.peers;
     if let Err(reason) = peers.identity().check(request.headers()) {
-        return rejected(StatusCode::PRECONDITION_FAILED, reason);
+        return error_response(StatusCode::PRECONDITION_FAILED, reason);
     }
     peers.add_sender(request.headers());
     let from = peers.log_name(parse_id(header_str(request.headers(), identity::SERVER_FROM)));
     match peers.receive_snapshot(&from, request.into_body()).await {
         Ok(()) => no_content(),
         Err(reason @ (ReceiveError::Head(_) | ReceiveError::WrongType)) => {
-            rejected(StatusCode::BAD_REQUEST, reason)
+            error_response(StatusCode::BAD_REQUEST, reason)
         }
-        Err(reason) => rejected(StatusCode::INTERNAL_SERVER_ERROR, reason),
+        Err(reason) => error_response(StatusCode::INTERNAL_SERVER_ERROR, reason),
     }
 }
 
@@ -121,12 +121,12 @@ fn open_stream(member: &Arc<Member>, request: &Request<Incoming>, remote: Remote
     }
     let (peers, headers) = (&member.peers, request.headers());
     if let Err(reason) = peers.identity().check(headers) {
-        return rejected(StatusCode::PRECONDITION_FAILED, reason);
+        return error_response(StatusCode::PRECONDITION_FAILED, reason);
     }
     let path = request.uri().path();
     let local = peers.identity().id.to_string();
     let Some((kind, from)) = stream_of(path) else {
-        return rejected(StatusCode::NOT_FOUND, "invalid path");
+        return error_response(StatusCode::NOT_FOUND, "invalid path");
     };
     let Some(from) = parse_id(from) else {
         log::warning!(
@@ -135,7 +135,7 @@ fn open_stream(member: &Arc<Member>, request: &Request<Incoming>, remote: Remote
             "remote-peer-id-stream-handler" = peers.identity().id.to_string(),
             "path" = path.to_owned()
         );
-        return rejected(StatusCode::NOT_FOUND, "invalid from");
+        return error_response(StatusCode::NOT_FOUND, "invalid from");
     };
     if peers.is_removed(from) {
         log::warning!(
@@ -144,7 +144,7 @@ fn open_stream(member: &Arc<Member>, request: &Request<Incoming>, remote: Remote
             "remote-peer-id-stream-handler" = peers.identity().id.to_string(),
             "remote-peer-id-from" = from.to_string()
         );
-        return rejected(StatusCode::GONE, "removed member");
+        return error_response(StatusCode::GONE, "removed member");
     }
     let Some(peer) = peers.get(from) else {
         peers.add_sender(headers);
@@ -155,7 +155,7 @@ fn open_stream(member: &Arc<Member>, request: &Request<Incoming>, remote: Remote
             "remote-peer-id-from" = from.to_string(),
             "cluster-id" = format!("{:x}", member.cluster_id)
         );
-        return rejected(StatusCode::NOT_FOUND, "error sender not found");
+        return error_response(StatusCode::NOT_FOUND, "error sender not found");
     };
     let to = header_str(headers, identity::RAFT_TO);
     if to != local {
@@ -167,7 +167,7 @@ fn open_stream(member: &Arc<Member>, request: &Request<Incoming>, remote: Remote
             "remote-peer-id-from" = from.to_string(),
             "cluster-id" = format!("{:x}", member.cluster_id)
         );
-        return rejected(StatusCode::PRECONDITION_FAILED, "to field mismatch");
+        return error_response(StatusCode::PRECONDITION_FAILED, "to field mismatch");
     }
     Response::new(Body::Boxed(Box::pin(Stream::attach(peers, peer, kind, Host(remote.ip())))))
 }

@@ -15,7 +15,7 @@ use crate::log;
 use crate::member::Member;
 use crate::peer::client;
 use crate::rpc::cluster;
-use crate::rpc::lease::{self, Renewed};
+use crate::rpc::lease::{self, LocalRenewal};
 use crate::status::{self, Status};
 use crate::transport::response_body::Body;
 
@@ -97,9 +97,11 @@ async fn renew(member: &Arc<Member>, request: Request<Incoming>) -> Response<Bod
         Err(refused) => return refused,
     };
     match lease::renew_local(member, request.id).await {
-        Ok(Renewed::Ttl(0)) => refuse(StatusCode::NOT_FOUND, "lease not found"),
-        Ok(Renewed::Ttl(ttl)) => protobuf(&pb::LeaseKeepAliveResponse { header: None, id: request.id, ttl }),
-        Ok(Renewed::NotPrimary) => {
+        Ok(LocalRenewal::Ttl(0)) => refuse(StatusCode::NOT_FOUND, "lease not found"),
+        Ok(LocalRenewal::Ttl(ttl)) => {
+            protobuf(&pb::LeaseKeepAliveResponse { header: None, id: request.id, ttl })
+        }
+        Ok(LocalRenewal::NotPrimary) => {
             refuse(StatusCode::BAD_REQUEST, status::NOT_PRIMARY_LESSOR.message.as_ref())
         }
         Err(status) => refuse(StatusCode::BAD_REQUEST, status.message.as_ref()),

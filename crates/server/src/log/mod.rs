@@ -94,8 +94,8 @@ struct Outputs {
 static LEVEL: AtomicU8 = AtomicU8::new(Level::Info as u8);
 static OUTPUTS: OnceLock<Outputs> = OnceLock::new();
 static SAMPLER: Sampler = Sampler::new();
-/// See [`also_flush`].
-static FLUSH_ALSO: OnceLock<fn(Instant)> = OnceLock::new();
+/// See [`set_flush_hook`].
+static FLUSH_HOOK: OnceLock<fn(Instant)> = OnceLock::new();
 
 /// Opens the outputs and sets level and format. Must be called only once.
 ///
@@ -139,15 +139,15 @@ pub fn write(line: &Line) {
 }
 
 /// Registers a function with which [`flush`] also flushes another log. Its argument is the deadline.
-pub fn also_flush(flush_other: fn(Instant)) {
+pub fn set_flush_hook(flush_other: fn(Instant)) {
     // This only fails if a test starts another member, which registers the same function.
-    let _ = FLUSH_ALSO.set(flush_other);
+    let _ = FLUSH_HOOK.set(flush_other);
 }
 
 /// Waits until all lines and audit records are written, but at most for a short time, because an output may be blocked.
 pub fn flush() {
     let deadline = Instant::now() + queue::FLUSH_MAX;
-    if let Some(flush_other) = FLUSH_ALSO.get() {
+    if let Some(flush_other) = FLUSH_HOOK.get() {
         flush_other(deadline);
     }
     OUTPUTS.get().into_iter().flat_map(|outputs| &outputs.queues).for_each(|queue| queue.flush(deadline));

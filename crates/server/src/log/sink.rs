@@ -93,7 +93,7 @@ impl Sink {
             Output::Stdout => write_line(std::io::stdout(), line, &mut self.is_torn),
             Output::File(file) => write_line(file, line, &mut self.is_torn),
             Output::Rotating(file) => {
-                write_line(file.with_room(line.len(), SystemTime::now()), line, &mut self.is_torn)
+                write_line(file.file_for_write(line.len(), SystemTime::now()), line, &mut self.is_torn)
             }
             Output::Journal(socket) => socket.send(journal_entry(level, line).as_bytes()).map(|_| ()),
         }

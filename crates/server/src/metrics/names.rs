@@ -3,7 +3,7 @@
 //! Names, types, labels and buckets are etcd's. A test compares them with `testdata/surface/metrics.tsv`. Metrics that
 //! exist only in Balsa begin with `balsa_`.
 use super::Head;
-use super::value::{Collect, Counter, Family, Gauge, Histogram, NoPauses, exponential};
+use super::value::{Collect, Counter, EmptyGcSummary, Family, Gauge, Histogram, exponential};
 
 /// Go's default buckets.
 const DEFAULT_BOUNDS: [f64; 11] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
@@ -13,13 +13,13 @@ macro_rules! metrics {
         /// All metrics of a member. Each field has the name of its metric.
         pub struct Metrics {
             $(#[doc = $help] pub $name: $type,)*
-            go_gc_duration_seconds: NoPauses,
+            go_gc_duration_seconds: EmptyGcSummary,
         }
 
         impl Metrics {
             /// Creates all metrics with the value zero, and all families without members.
             pub fn new() -> Metrics {
-                Metrics { $($name: $make,)* go_gc_duration_seconds: NoPauses }
+                Metrics { $($name: $make,)* go_gc_duration_seconds: EmptyGcSummary }
             }
 
             /// Returns all metrics, sorted by name.

@@ -41,7 +41,8 @@ pub(super) fn refresh(metrics: &Metrics) {
     if let Some(limit) = limit(&limits, "Max address space") {
         metrics.process_virtual_memory_max_bytes.set(limit);
     }
-    if let Some((received, sent)) = octets(&fs::read_to_string("/proc/self/net/netstat").unwrap_or_default())
+    if let Some((received, sent)) =
+        parse_network_bytes(&fs::read_to_string("/proc/self/net/netstat").unwrap_or_default())
     {
         metrics.process_network_receive_bytes_total.set(received);
         metrics.process_network_transmit_bytes_total.set(sent);
@@ -89,7 +90,7 @@ fn limit(text: &str, row: &str) -> Option<f64> {
 }
 
 /// Returns the received and the sent bytes from the two lines that begin with `IpExt:`.
-fn octets(text: &str) -> Option<(u64, u64)> {
+fn parse_network_bytes(text: &str) -> Option<(u64, u64)> {
     let mut lines = text.lines().filter_map(|l| l.strip_prefix("IpExt:"));
     let (names, values) = (lines.next()?, lines.next()?);
     let value = |name: &str| {
@@ -109,7 +110,7 @@ mod tests {
         assert_eq!(limit(limits, "Max open files"), Some(1024.0));
         assert_eq!(limit(limits, "Max address space"), Some(1.8446744073709552e19));
         assert_eq!(
-            octets("TcpExt: a\nTcpExt: 1\nIpExt: X InOctets OutOctets\nIpExt: 1 20 30\n"),
+            parse_network_bytes("TcpExt: a\nTcpExt: 1\nIpExt: X InOctets OutOctets\nIpExt: 1 20 30\n"),
             Some((20, 30))
         );
     }

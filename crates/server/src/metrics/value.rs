@@ -22,30 +22,30 @@ pub(crate) trait Collect {
     }
 }
 
-/// Number of parts of a value. If there are more event loops, several share a part.
-const PARTS: usize = 4;
+/// Number of shards of a value. If there are more event loops, several share a shard.
+const SHARDS: usize = 4;
 thread_local! {
-    static PART: Cell<usize> = const { Cell::new(0) };
+    static SHARD: Cell<usize> = const { Cell::new(0) };
 }
 
 /// Makes this thread count as event loop `at`.
 pub fn enter_event_loop(at: usize) {
-    PART.set((at + 1) % PARTS);
+    SHARD.set((at + 1) % SHARDS);
 }
 
-/// A value with a part for each event loop, and one for all other threads. If event loops changed the same memory for
+/// A value with a shard for each event loop, and one for all other threads. If event loops changed the same memory for
 /// each request, their cores would wait for each other.
 #[derive(Debug, Default)]
-struct Sharded<T>([CacheLine<T>; PARTS]);
+struct Sharded<T>([CacheLine<T>; SHARDS]);
 
 #[derive(Debug, Default)]
 #[repr(align(64))]
 struct CacheLine<T>(T);
 
 impl<T> Sharded<T> {
-    /// Returns the part of this thread.
-    fn own(&self) -> &T {
-        &self.0[PART.get()].0
+    /// Returns the shard of this thread.
+    fn local_shard(&self) -> &T {
+        &self.0[SHARD.get()].0
     }
     fn iter(&self) -> impl Iterator<Item = &T> {
         self.0.iter().map(|line| &line.0)
@@ -59,7 +59,7 @@ pub struct Counter(Sharded<AtomicU64>);
 impl Counter {
     /// Adds `n`.
     pub fn add(&self, n: u64) {
-        self.0.own().fetch_add(n, Relaxed);
+        self.0.local_shard().fetch_add(n, Relaxed);
     }
     /// Adds one.
     pub fn inc(&self) {
@@ -113,11 +113,11 @@ fn add_f64(at: &AtomicU64, delta: f64) {
 #[derive(Debug)]
 pub struct Histogram {
     bounds: Arc<[f64]>,
-    observed: Sharded<Observed>,
+    observed: Sharded<Observations>,
 }
 
 #[derive(Debug)]
-struct Observed {
+struct Observations {
     /// One count per bound, and one for values above the last bound. Fills whole cache lines.
     counts: Box<[AtomicU64]>,
     sum: AtomicU64,
@@ -127,13 +127,13 @@ impl Histogram {
     pub(crate) fn new(bounds: Arc<[f64]>) -> Histogram {
         let len = (bounds.len() + 1).next_multiple_of(size_of::<CacheLine<u64>>() / size_of::<u64>());
         let counts = || (0..len).map(|_| AtomicU64::new(0)).collect();
-        let observed = || CacheLine(Observed { counts: counts(), sum: AtomicU64::new(0) });
+        let observed = || CacheLine(Observations { counts: counts(), sum: AtomicU64::new(0) });
         Histogram { observed: Sharded(std::array::from_fn(|_| observed())), bounds }
     }
     /// Counts a value.
     pub fn observe(&self, value: f64) {
         let at = self.bounds.partition_point(|bound| *bound < value);
-        let observed = self.observed.own();
+        let observed = self.observed.local_shard();
         observed.counts[at].fetch_add(1, Relaxed);
         add_f64(&observed.sum, value);
     }
@@ -247,9 +247,9 @@ impl<T: Collect> Collect for Family<T> {
 }
 
 /// The summary of Go's garbage collection pauses, which is always zero here.
-pub(crate) struct NoPauses;
+pub(crate) struct EmptyGcSummary;
 
-impl Collect for NoPauses {
+impl Collect for EmptyGcSummary {
     fn lines(&self, name: &str, _: &str, out: &mut String) {
         for quantile in ["0", "0.25", "0.5", "0.75", "1"] {
             line(name, "", &format!("quantile=\"{quantile}\""), "0", out);

@@ -38,7 +38,7 @@ impl RotatingFile {
 
     /// Returns the file to which the next `len` bytes must be written. Rotates first if the current file is full; if
     /// that fails, the current file grows beyond the limit.
-    pub(crate) fn with_room(&mut self, len: usize, now: SystemTime) -> &File {
+    pub(crate) fn file_for_write(&mut self, len: usize, now: SystemTime) -> &File {
         if self.is_full(len) {
             let _ = self.rotate(now);
         }
@@ -66,7 +66,7 @@ impl RotatingFile {
     /// Renames the current file to a name with the time `now`, creates a new one, and removes old files beyond the
     /// limits.
     pub(crate) fn rotate(&mut self, now: SystemTime) -> io::Result<()> {
-        match fs::rename(&self.path, self.free_name(now)) {
+        match fs::rename(&self.path, self.unused_backup_path(now)) {
             // The file is missing if it was deleted, or if the last rotation could not create the new file.
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
@@ -79,7 +79,7 @@ impl RotatingFile {
     }
 
     /// Returns an unused name for a file that is rotated now.
-    fn free_name(&self, now: SystemTime) -> PathBuf {
+    fn unused_backup_path(&self, now: SystemTime) -> PathBuf {
         let (stem, ext) = name_parts(&self.path);
         let later = (0..).map(|ms| now + Duration::from_millis(ms));
         let mut names = later.map(|at| self.path.with_file_name(format!("{stem}-{}{ext}", stamp(at))));
@@ -159,7 +159,7 @@ mod tests {
         let mut file = RotatingFile::open(&path, limits, 0o666).unwrap();
         let half = "x".repeat(600 * 1024);
         for n in 0..5 {
-            let mut open = file.with_room(half.len(), UNIX_EPOCH + Duration::from_secs(n));
+            let mut open = file.file_for_write(half.len(), UNIX_EPOCH + Duration::from_secs(n));
             open.write_all(half.as_bytes()).unwrap();
         }
         let mut names: Vec<_> = fs::read_dir(dir.path())
@@ -201,9 +201,9 @@ mod tests {
         let path = dir.path().join("etcd.log");
         let limits = Rotation { max_size_mb: 1, max_age_days: 0, max_backups: 0 };
         let mut file = RotatingFile::open(&path, limits, 0o666).unwrap();
-        file.with_room(1 << 20, UNIX_EPOCH);
+        file.file_for_write(1 << 20, UNIX_EPOCH);
         fs::remove_file(&path).unwrap();
-        file.with_room(5, UNIX_EPOCH).write_all(b"line\n").unwrap();
+        file.file_for_write(5, UNIX_EPOCH).write_all(b"line\n").unwrap();
         assert_eq!(fs::read_to_string(&path).unwrap(), "line\n");
     }
 }

@@ -186,7 +186,7 @@ impl Dialer {
         timeout: Duration,
     ) -> Result<Response<Bytes>, Error> {
         let (head, body) = request.into_parts();
-        let body = if body.is_empty() { Body::Empty } else { Body::plain(body) };
+        let body = if body.is_empty() { Body::Empty } else { Body::from_bytes(body) };
         let exchange = async {
             let (response, sender) = self.send_pooled(url, Request::from_parts(head, body)).await?;
             let (head, body) = response.into_parts();
@@ -211,7 +211,7 @@ impl Dialer {
         request: Request<Body>,
     ) -> Result<(Response<Incoming>, Sender<Body>), Error> {
         let mut request = with_host(url, request)?;
-        while let Some(mut sender) = self.idle(url) {
+        while let Some(mut sender) = self.take_idle(url) {
             match sender.try_send_request(request).await {
                 Ok(response) => return Ok((response, sender)),
                 Err(mut failed) => match failed.take_message() {
@@ -225,7 +225,7 @@ impl Dialer {
     }
 
     /// Removes an idle connection from the pool.
-    fn idle(&self, url: &str) -> Option<Sender<Body>> {
+    fn take_idle(&self, url: &str) -> Option<Sender<Body>> {
         let mut idle = self.idle.lock();
         let senders = idle.get_mut(url)?;
         senders.retain(|sender| !sender.is_closed());
@@ -270,7 +270,7 @@ async fn dial(host: &str, send_timeout: Option<Duration>) -> std::io::Result<Tcp
 }
 
 /// Returns the next chunk of a body, or `None` at its end.
-pub async fn next_piece(body: &mut Incoming) -> Option<Result<Bytes, hyper::Error>> {
+pub async fn next_chunk(body: &mut Incoming) -> Option<Result<Bytes, hyper::Error>> {
     loop {
         let frame = std::future::poll_fn(|cx| Pin::new(&mut *body).poll_frame(cx)).await?;
         match frame.map(http_body::Frame::into_data) {
@@ -297,7 +297,7 @@ pub async fn collect_within(
 ) -> Result<Bytes, Error> {
     let mut all = BytesMut::new();
     loop {
-        let piece = tokio::time::timeout(idle_timeout, next_piece(&mut body)).await;
+        let piece = tokio::time::timeout(idle_timeout, next_chunk(&mut body)).await;
         let Some(piece) = piece.map_err(|_| Error::Timeout)? else { break };
         let piece = piece?;
         if all.len() + piece.len() > max {

@@ -53,7 +53,7 @@ impl Kind {
 /// Types of the frames of a msgapp stream.
 const HEARTBEAT: u8 = 0;
 const ENTRIES: u8 = 1;
-const WHOLE: u8 = 2;
+const FULL_MESSAGE: u8 = 2;
 
 /// End of the last append of a msgapp stream. Sender and receiver both track it.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
@@ -79,13 +79,13 @@ impl Position {
 
 /// Output buffer that holds long byte strings without copying them.
 #[derive(Default, Debug)]
-pub struct Pieces {
+pub struct ChunkBuffer {
     done: VecDeque<Bytes>,
     open: BytesMut,
     len: usize,
 }
 
-impl Pieces {
+impl ChunkBuffer {
     fn add(&mut self, bytes: &Bytes) {
         self.len += bytes.len();
         if bytes.len() < SPLICE_BYTES {
@@ -178,7 +178,7 @@ impl Encoder {
     }
 
     /// Appends a message to `out`.
-    pub fn put(&mut self, message: &Message, last: &mut LastEntries, out: &mut Pieces) {
+    pub fn put(&mut self, message: &Message, last: &mut LastEntries, out: &mut ChunkBuffer) {
         if self.kind == Kind::MsgApp {
             if self.position.is_before(message) {
                 out.byte(ENTRIES);
@@ -188,24 +188,24 @@ impl Encoder {
                 self.position.index.0 = message.index.0.wrapping_add(message.entries.len() as u64);
                 return;
             }
-            out.byte(WHOLE);
+            out.byte(FULL_MESSAGE);
             self.position = Position::after(message);
         }
-        put_whole(message, out);
+        put_full_message(message, out);
     }
 
     /// Appends a keep-alive to `out`.
-    pub fn put_heartbeat(&mut self, out: &mut Pieces) {
+    pub fn put_heartbeat(&mut self, out: &mut ChunkBuffer) {
         match self.kind {
             Kind::MsgApp => out.byte(HEARTBEAT),
             Kind::Message => {
-                put_whole(&Message { kind: MessageKind::Heartbeat, ..Message::default() }, out);
+                put_full_message(&Message { kind: MessageKind::Heartbeat, ..Message::default() }, out);
             }
         }
     }
 }
 
-fn put_whole(message: &Message, out: &mut Pieces) {
+fn put_full_message(message: &Message, out: &mut ChunkBuffer) {
     let bytes = codec::encode_message(message);
     out.number(bytes.len() as u64);
     out.add(&bytes.into());
@@ -231,7 +231,7 @@ enum State {
     #[default]
     Begin,
     Size,
-    Whole(usize),
+    FullMessage(usize),
     Count,
     EntrySize(Append),
     Entry(usize, Append),
@@ -275,7 +275,7 @@ impl Decoder {
 
     /// Returns the next message, or `None` if more bytes are needed. Keep-alives are skipped.
     pub fn next_message(&mut self) -> Result<Option<Message>, Error> {
-        while let Some(unit) = self.unit() {
+        while let Some(unit) = self.take_unit() {
             if let Some(message) = self.step(unit)? {
                 return Ok(Some(message));
             }
@@ -284,8 +284,8 @@ impl Decoder {
     }
 
     /// Returns the bytes for the next step. Copies them only if they were received in several parts.
-    fn unit(&mut self) -> Option<Bytes> {
-        let wanted = self.wanted();
+    fn take_unit(&mut self) -> Option<Bytes> {
+        let wanted = self.next_unit_len();
         if self.begun.is_empty() && self.rest.len() >= wanted {
             return Some(self.rest.split_to(wanted));
         }
@@ -298,10 +298,10 @@ impl Decoder {
     }
 
     /// Returns the length of the next unit.
-    fn wanted(&self) -> usize {
+    fn next_unit_len(&self) -> usize {
         match (&self.state, self.kind) {
             (State::Begin, Kind::MsgApp) => 1,
-            (State::Whole(len) | State::Entry(len, _), _) => *len,
+            (State::FullMessage(len) | State::Entry(len, _), _) => *len,
             _ => 8,
         }
     }
@@ -313,12 +313,12 @@ impl Decoder {
                 self.state = match unit.get_u8() {
                     HEARTBEAT => State::Begin,
                     ENTRIES => State::Count,
-                    WHOLE => State::Size,
+                    FULL_MESSAGE => State::Size,
                     other => return Err(Error::UnknownType(other)),
                 };
             }
-            State::Begin | State::Size => self.state = State::Whole(size(unit.get_u64(), 0)?),
-            State::Whole(_) => {
+            State::Begin | State::Size => self.state = State::FullMessage(size(unit.get_u64(), 0)?),
+            State::FullMessage(_) => {
                 let message = codec::decode_message(unit)?;
                 if self.kind == Kind::MsgApp {
                     self.position = Position::after(&message);

@@ -254,7 +254,7 @@ impl Peers {
         if message.kind.is_local() {
             return Ok(false);
         }
-        if self.0.deps.raft.queued() + others >= RECEIVED_MAX {
+        if self.0.deps.raft.queue_len() + others >= RECEIVED_MAX {
             let from = self.log_name(Some(message.from));
             METRICS.etcd_network_peer_received_failures_total.with(&[&from]).inc();
             log::warning!(
@@ -276,7 +276,7 @@ impl Peers {
     }
 
     /// Reports to the node that a message to `peer` was lost.
-    fn unreachable(&self, peer: MemberId) {
+    fn report_unreachable(&self, peer: MemberId) {
         METRICS.etcd_network_peer_sent_failures_total.with(&[&peer.to_string()]).inc();
         self.input(Input::Unreachable { peer });
     }
@@ -304,7 +304,7 @@ impl Peers {
                 "remote-peer-id" = to.to_string(),
                 "remote-peer-active" = peer.active_since().is_some()
             );
-            self.unreachable(to);
+            self.report_unreachable(to);
         }
     }
 }
@@ -314,7 +314,7 @@ impl Outbox for Peers {
         let mut outgoing = self.0.outgoing.lock();
         if outgoing.len() + messages.len() > OUTGOING_MAX {
             drop(outgoing);
-            messages.iter().for_each(|message| self.unreachable(message.to));
+            messages.iter().for_each(|message| self.report_unreachable(message.to));
             return;
         }
         if outgoing.is_empty() {

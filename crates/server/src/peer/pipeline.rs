@@ -46,7 +46,7 @@ async fn run(peers: Peers, peer: Arc<Peer>, waiting: Arc<Mutex<mpsc::Receiver<Me
             Err(reason) => {
                 peer.url_failed(&url);
                 peer.mark_inactive(&reason);
-                peers.unreachable(peer.id);
+                peers.report_unreachable(peer.id);
             }
         }
     }

@@ -120,7 +120,7 @@ impl Peers {
                 peer.mark_inactive(&error);
                 log_transfer("failed to send database snapshot", Some(error));
                 METRICS.etcd_network_snapshot_send_failures.with(&[&to]).inc();
-                self.unreachable(peer.id);
+                self.report_unreachable(peer.id);
                 false
             }
         }
@@ -147,7 +147,7 @@ impl Peers {
         };
         let (status, body) = tokio::select! {
             response = exchange => response.map_err(|error| error.to_string())?,
-            () = stalled(&transferred, total) => return Err(STALLED.into()),
+            () = wait_stalled(&transferred, total) => return Err(STALLED.into()),
         };
         pipeline::check_response(self, peer, status, &body)?;
         match reading.await {
@@ -166,7 +166,7 @@ impl Peers {
             None => Err(ReceiveError::Save("too many snapshots are being received".into())),
             Some(transfer) => tokio::select! {
                 received = self.receive_from(from, body, &transfer) => received,
-                () = transfer.evicted() => Err(ReceiveError::Save("the transfer was too slow and was replaced by another one".into())),
+                () = transfer.wait_evicted() => Err(ReceiveError::Save("the transfer was too slow and was replaced by another one".into())),
             },
         };
         in_flight.set(0.0);
@@ -275,14 +275,14 @@ impl Peers {
         let _ = to.send(Some(first)).await;
         loop {
             let piece = tokio::select! {
-                piece = tokio::time::timeout(STALL_TIMEOUT, client::next_piece(&mut body)) => piece,
+                piece = tokio::time::timeout(STALL_TIMEOUT, client::next_chunk(&mut body)) => piece,
                 () = to.closed() => break,
             };
             let piece = match piece {
                 Err(_) => return Err(failed(STALLED.into())),
                 Ok(Some(Err(error))) => return Err(failed(error.to_string())),
                 Ok(Some(Ok(piece))) => {
-                    transfer.moved(piece.len());
+                    transfer.record_bytes(piece.len());
                     Some(piece)
                 }
                 Ok(None) => None,
@@ -308,7 +308,7 @@ impl Peers {
         let Files { disk, dir, installing, .. } = &self.0.deps.files;
         let index = message.snapshot.as_ref().map_or(Index(0), |snapshot| snapshot.index);
         let start = Instant::now();
-        let saved = blocking({
+        let saved = run_blocking({
             let (disk, dir) = (disk.clone(), dir.clone());
             move || save(ReceivedDatabase::create(disk, dir, index, rand::random(), announced)?, chunks)
         });
@@ -317,18 +317,18 @@ impl Peers {
         if self.has_committed(&received).await {
             // The node has committed the entries of the snapshot in the meantime, so the snapshot is no longer needed.
             // Remove the file on a blocking thread, because this takes long for a large file.
-            blocking(move || {
+            run_blocking(move || {
                 drop(received);
                 Ok(())
             })
             .await?;
             return Err(self.refuse_old(message));
         }
-        let received = blocking(move || received.publish().map(|()| received)).await?;
+        let received = run_blocking(move || received.publish().map(|()| received)).await?;
         METRICS.etcd_snap_db_save_total_duration_seconds.observe_time(start.elapsed());
         let (len, taken) = (received.size(), self.process(message));
         if taken.is_err() || !self.has_committed(&received).await {
-            let removed = blocking(move || {
+            let removed = run_blocking(move || {
                 received.remove();
                 Ok(())
             });
@@ -341,18 +341,18 @@ impl Peers {
     /// that were queued before. Also returns true if the member is stopping, because the node may have accepted the
     /// snapshot.
     async fn has_committed(&self, received: &ReceivedDatabase) -> bool {
-        self.committed().await.is_none_or(|committed| received.is_covered_by(committed))
+        self.commit_index().await.is_none_or(|committed| received.is_covered_by(committed))
     }
 
     /// Returns the commit index, after the node has processed all inputs that were queued before.
-    async fn committed(&self) -> Option<Index> {
+    async fn commit_index(&self) -> Option<Index> {
         let (to, from) = oneshot::channel();
         self.0.deps.raft.push(jobs::Raft::Status(to));
         from.await.ok().map(|status| status.committed)
     }
 }
 
-async fn blocking<T: Send + 'static>(
+async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> std::io::Result<T> + Send + 'static,
 ) -> Result<T, ReceiveError> {
     let done =
@@ -363,7 +363,7 @@ async fn blocking<T: Send + 'static>(
 const STALLED: &str = "the transfer has stalled";
 
 /// Returns when a transfer has stalled. A stalled transfer must end, because it prevents the reuse of database pages.
-async fn stalled(transferred: &AtomicU64, total: u64) {
+async fn wait_stalled(transferred: &AtomicU64, total: u64) {
     let mut seen = 0;
     loop {
         let timeout = if seen >= total { STORE_TIMEOUT } else { STALL_TIMEOUT };
@@ -483,7 +483,7 @@ async fn read_head(body: &mut Incoming) -> Result<(Message, Bytes), ReceiveError
                 return Ok((codec::decode_message(head).map_err(|error| failed(&error))?, all));
             }
         }
-        let piece = tokio::time::timeout(STALL_TIMEOUT, client::next_piece(body)).await;
+        let piece = tokio::time::timeout(STALL_TIMEOUT, client::next_chunk(body)).await;
         match piece.map_err(|_| failed(&"i/o timeout"))? {
             Some(piece) => begun.extend_from_slice(&piece.map_err(|error| failed(&error))?),
             None => return Err(failed(&"unexpected EOF")),

@@ -141,7 +141,7 @@ async fn read(peers: &Peers, peer: &Peer, kind: Kind, mut body: Incoming) -> Err
     let (mut decoder, mut received) = (Decoder::new(kind, peers.identity().id, peer.id), Vec::new());
     let timeout = peers.dialer().read_timeout();
     loop {
-        let piece = match tokio::time::timeout(timeout, client::next_piece(&mut body)).await {
+        let piece = match tokio::time::timeout(timeout, client::next_chunk(&mut body)).await {
             Err(_) => return client::Error::Timeout.into(),
             Ok(None) => return Error::Ended,
             Ok(Some(Err(error))) => return error.into(),

@@ -14,7 +14,7 @@ use raft::Message;
 use tokio::time::{Interval, MissedTickBehavior};
 
 use super::client::Host;
-use super::codec::{Encoder, Kind, Pieces};
+use super::codec::{ChunkBuffer, Encoder, Kind};
 use super::{Peer, Peers};
 use crate::log;
 
@@ -174,7 +174,7 @@ pub struct Stream {
     kind: Kind,
     stream: u64,
     encoder: Encoder,
-    pieces: Pieces,
+    pieces: ChunkBuffer,
     taken: Vec<Message>,
     keep_alives: Interval,
 }
@@ -192,7 +192,7 @@ impl Stream {
             "stream-type" = kind.name()
         );
         log_stream(&peer, peers, kind, "established TCP streaming connection with remote peer");
-        let (encoder, pieces, taken) = (Encoder::new(kind), Pieces::default(), Vec::new());
+        let (encoder, pieces, taken) = (Encoder::new(kind), ChunkBuffer::default(), Vec::new());
         Stream { peers: peers.clone(), peer, kind, stream, encoder, pieces, taken, keep_alives }
     }
 }
@@ -250,7 +250,7 @@ impl Drop for Stream {
     fn drop(&mut self) {
         if let Some(lost) = self.peer.queue(self.kind).detach(self.stream) {
             if lost || !self.pieces.is_empty() {
-                self.peers.unreachable(self.peer.id);
+                self.peers.report_unreachable(self.peer.id);
             }
             log_stream(&self.peer, &self.peers, self.kind, "lost TCP streaming connection with remote peer");
         }
@@ -266,7 +266,7 @@ mod tests {
         Message { kind: MessageKind::AppResp, to: MemberId(n), ..Message::default() }
     }
 
-    fn taken(queue: &StreamQueue, stream: u64) -> Option<Vec<u64>> {
+    fn take_queued(queue: &StreamQueue, stream: u64) -> Option<Vec<u64>> {
         let mut messages = Vec::new();
         queue.take(stream, Waker::noop(), &mut messages)?;
         Some(messages.iter().map(|message| message.to.0).collect())
@@ -280,14 +280,14 @@ mod tests {
         assert!(queue.push(message(1)).is_ok() && queue.push(message(2)).is_ok());
         let between = queue.attach(true);
         let new = queue.attach(true);
-        assert_eq!(taken(&queue, between), None);
+        assert_eq!(take_queued(&queue, between), None);
         assert_eq!(queue.detach(between), None);
         assert!(queue.push(message(3)).is_ok());
-        assert_eq!(taken(&queue, old), Some(vec![1, 2, 3]));
-        assert_eq!(taken(&queue, new), Some(vec![1, 2, 3]));
+        assert_eq!(take_queued(&queue, old), Some(vec![1, 2, 3]));
+        assert_eq!(take_queued(&queue, new), Some(vec![1, 2, 3]));
         assert!(queue.push(message(4)).is_ok());
         assert_eq!(queue.detach(new), None, "nothing is lost while another stream is open");
-        assert_eq!(taken(&queue, old), Some(vec![4]));
+        assert_eq!(take_queued(&queue, old), Some(vec![4]));
         assert!(queue.push(message(5)).is_ok());
         assert_eq!(queue.detach(old), Some(true));
         assert!(matches!(queue.push(message(6)), Err(Refused::Detached(_))));
@@ -303,7 +303,7 @@ mod tests {
             }
             // None of them is ever read.
             assert!(queue.push(message(n)).is_ok());
-            assert_eq!(taken(&queue, stream), Some(vec![n]));
+            assert_eq!(take_queued(&queue, stream), Some(vec![n]));
         }
     }
 
@@ -315,12 +315,12 @@ mod tests {
         for n in 0..100 {
             let (between, newest) = (queue.attach(false), queue.attach(false));
             assert!(queue.push(message(n)).is_ok());
-            assert_eq!(taken(&queue, again), Some(vec![n]));
-            assert_eq!(taken(&queue, between), None);
-            assert_eq!(taken(&queue, stranger), Some(vec![n]));
-            assert_eq!(taken(&queue, newest), Some(vec![n]));
+            assert_eq!(take_queued(&queue, again), Some(vec![n]));
+            assert_eq!(take_queued(&queue, between), None);
+            assert_eq!(take_queued(&queue, stranger), Some(vec![n]));
+            assert_eq!(take_queued(&queue, newest), Some(vec![n]));
         }
-        assert_eq!(taken(&queue, lost).map(|all| all.len()), Some(100));
+        assert_eq!(take_queued(&queue, lost).map(|all| all.len()), Some(100));
         assert_eq!(queue.0.lock().streams.len(), 4);
     }
 
@@ -330,12 +330,12 @@ mod tests {
         let stream = queue.attach(true);
         (0..WAITING_MAX as u64).for_each(|n| assert!(queue.push(message(n)).is_ok()));
         assert!(matches!(queue.push(message(0)), Err(Refused::Full)));
-        assert_eq!(taken(&queue, stream).unwrap().len(), WAITING_MAX);
+        assert_eq!(take_queued(&queue, stream).unwrap().len(), WAITING_MAX);
         let long = raft::Entry { data: Bytes::from(vec![0; WAITING_BYTES_MAX]), ..Default::default() };
         let long = Message { entries: vec![long], ..message(1) };
         assert!(queue.push(long.clone()).is_ok(), "a single one may be longer");
         assert!(matches!(queue.push(long), Err(Refused::Full)));
         queue.close();
-        assert_eq!(taken(&queue, stream), None);
+        assert_eq!(take_queued(&queue, stream), None);
     }
 }

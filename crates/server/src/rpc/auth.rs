@@ -89,7 +89,7 @@ pub async fn user_add(
     mut request: pb::AuthUserAddRequest,
 ) -> Result<pb::AuthUserAddResponse, Status> {
     // Check permissions before hashing, which is expensive.
-    call.admin().await?;
+    call.require_admin().await?;
     store::check::check_user_add(&request)?;
     // The plain-text password must not be written to the Raft log or the database.
     let password = std::mem::take(&mut request.password);
@@ -104,7 +104,7 @@ pub async fn user_change_password(
     call: Call,
     mut request: pb::AuthUserChangePasswordRequest,
 ) -> Result<pb::AuthUserChangePasswordResponse, Status> {
-    call.admin().await?;
+    call.require_admin().await?;
     if !request.password.is_empty() {
         request.hashed_password = hash(&call, std::mem::take(&mut request.password)).await?;
     }

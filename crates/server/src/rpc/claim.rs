@@ -34,7 +34,8 @@ pub trait ClaimClient: Clone + Send + Sync + 'static {
         read: impl FnOnce(&KvReader) -> Result<T, Status> + Send + 'static,
     ) -> impl Future<Output = Result<T, Status>> + Send;
     /// Waits until one of the keys was deleted at or after revision `from`. May return early.
-    fn deleted(&self, keys: [Bytes; 2], from: i64) -> impl Future<Output = Result<(), Status>> + Send;
+    fn wait_for_delete(&self, keys: [Bytes; 2], from: i64)
+    -> impl Future<Output = Result<(), Status>> + Send;
     /// Runs `work` to completion, even if the call is canceled.
     fn spawn(&self, work: impl Future<Output = ()> + Send + 'static);
 }
@@ -202,7 +203,7 @@ impl<C: ClaimClient> Claim<C> {
     }
 
     /// Waits until the claim is the oldest. Returns the revision, or `None` if the session has expired.
-    pub async fn granted(&mut self) -> Result<Option<i64>, Status> {
+    pub async fn wait_granted(&mut self) -> Result<Option<i64>, Status> {
         while !self.granted {
             let (position, revision) = self.position().await?;
             match position {
@@ -217,7 +218,7 @@ impl<C: ClaimClient> Claim<C> {
                 }
                 Position::First(_) => drop(self.write(None, None).await?),
                 Position::Behind(ahead) => {
-                    self.client.deleted([ahead.key, self.key.clone()], revision + 1).await?;
+                    self.client.wait_for_delete([ahead.key, self.key.clone()], revision + 1).await?;
                 }
             }
         }

@@ -28,7 +28,7 @@ const LEADER_RETRY: Duration = Duration::from_millis(50);
 pub async fn add(call: Call, request: pb::MemberAddRequest) -> Result<pb::MemberAddResponse, Status> {
     let mut urls = normalized_urls(&request.peer_ur_ls).ok_or(status::MEMBER_BAD_URLS)?;
     urls.sort();
-    call.admin().await?;
+    call.require_admin().await?;
     let member = &call.member;
     if member.config.strict_reconfig_check {
         let members = member.store.members();
@@ -68,7 +68,7 @@ pub async fn remove(
     call: Call,
     request: pb::MemberRemoveRequest,
 ) -> Result<pb::MemberRemoveResponse, Status> {
-    call.admin().await?;
+    call.require_admin().await?;
     let member = &call.member;
     let members = member.store.members();
     let is_voter = members.list.get(&request.id).is_none_or(|m| !m.is_learner);
@@ -82,7 +82,7 @@ pub async fn remove(
             );
             return Err(status::NOT_ENOUGH_STARTED);
         }
-        if !may_lose(member, &members, request.id) {
+        if !has_quorum_without(member, &members, request.id) {
             log::warning!(
                 "rejecting member remove request; local member has not been connected to all peers, reconfigure breaks active quorum",
                 "local-member-id" = hex(member.id),
@@ -112,7 +112,7 @@ pub async fn update(
     call: Call,
     request: pb::MemberUpdateRequest,
 ) -> Result<pb::MemberUpdateResponse, Status> {
-    call.admin().await?;
+    call.require_admin().await?;
     let is_known = call.member.store.members().list.contains_key(&request.id);
     // For an unknown member, the error is "member not found", whatever the URLs are.
     let urls = if is_known {
@@ -140,7 +140,7 @@ pub async fn promote(
     call: Call,
     request: pb::MemberPromoteRequest,
 ) -> Result<pb::MemberPromoteResponse, Status> {
-    call.admin().await?;
+    call.require_admin().await?;
     let member = &call.member;
     let members = match promote_local(member, request.id).await {
         Err(status) if status == status::NOT_LEADER => promote_at_leader(&call, request.id).await?,
@@ -273,18 +273,18 @@ fn may_remove_voter(members: &Members, id: u64) -> bool {
 /// the new member does not start. Only connections that have existed for [`HEALTH_INTERVAL`] count.
 fn connected_to_quorum(member: &Member, members: &Members) -> bool {
     let voters = members.voters().count();
-    voters == 1 || connected(member, members, HEALTH_INTERVAL) > voters.div_ceil(2)
+    voters == 1 || count_connected_voters(member, members, HEALTH_INTERVAL) > voters.div_ceil(2)
 }
 
 /// Returns whether this member stays connected to a quorum without voter `id`. An inactive voter may always be removed.
-fn may_lose(member: &Member, members: &Members, id: u64) -> bool {
+fn has_quorum_without(member: &Member, members: &Members, id: u64) -> bool {
     let is_active = id == member.id || member.peers.active_since(MemberId(id)).is_some();
     let rest = members.voters().count().saturating_sub(1);
-    !is_active || connected(member, members, HEALTH_INTERVAL).saturating_sub(1) > rest / 2
+    !is_active || count_connected_voters(member, members, HEALTH_INTERVAL).saturating_sub(1) > rest / 2
 }
 
 /// Counts the voters, including this member, that have been connected for `at_least`.
-fn connected(member: &Member, members: &Members, at_least: Duration) -> usize {
+fn count_connected_voters(member: &Member, members: &Members, at_least: Duration) -> usize {
     let since = |id: u64| member.peers.active_since(MemberId(id));
     let long = |id: u64| id == member.id || since(id).is_some_and(|since| since.elapsed() >= at_least);
     members.voters().filter(|voter| long(*voter)).count()

@@ -21,7 +21,7 @@ pub async fn campaign(
     let client = LocalClient::new(&call).await?;
     let lease = recipe::lease(&call, request.lease).await?;
     let mut claim = Claim::new(&client, &request.name, Some(request.value), lease).await?;
-    claim.granted().await?.ok_or_else(|| Status::unknown("election: session is expired"))?;
+    claim.wait_granted().await?.ok_or_else(|| Status::unknown("election: session is expired"))?;
     let mut header = claim.header;
     call.member.fill_header(&mut header);
     let (key, rev) = (claim.key.clone(), claim.revision);
@@ -34,7 +34,7 @@ pub async fn proclaim(
     call: Call,
     request: electionpb::ProclaimRequest,
 ) -> Result<electionpb::ProclaimResponse, Status> {
-    let leader = required(request.leader)?;
+    let leader = require_leader_key(request.leader)?;
     let (key, lease) = (leader.key.clone(), leader.lease);
     let put = pb::PutRequest { key, value: request.value, lease, ..Default::default() };
     let response = if_still_leader(&call, &leader, Op::RequestPut(put)).await?;
@@ -46,7 +46,7 @@ pub async fn proclaim(
     Ok(electionpb::ProclaimResponse { header })
 }
 
-fn required(leader: Option<electionpb::LeaderKey>) -> Result<electionpb::LeaderKey, Status> {
+fn require_leader_key(leader: Option<electionpb::LeaderKey>) -> Result<electionpb::LeaderKey, Status> {
     leader.ok_or_else(|| Status::unknown("\"leader\" field must be provided"))
 }
 
@@ -97,7 +97,7 @@ pub async fn observe(call: Call, request: electionpb::LeaderRequest, sink: Sink)
             start_revision: revision + 1,
             ..WatchSpec::default()
         };
-        client.changed([changes]).await?;
+        client.wait_for_change([changes]).await?;
     }
 }
 
@@ -106,7 +106,7 @@ pub async fn resign(
     call: Call,
     request: electionpb::ResignRequest,
 ) -> Result<electionpb::ResignResponse, Status> {
-    let leader = required(request.leader)?;
+    let leader = require_leader_key(request.leader)?;
     let delete = pb::DeleteRangeRequest { key: leader.key.clone(), ..Default::default() };
     let response = if_still_leader(&call, &leader, Op::RequestDeleteRange(delete)).await?;
     let mut header = response.header;

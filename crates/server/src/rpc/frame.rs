@@ -85,13 +85,13 @@ impl Messages {
                 let message = ready!(decompression.as_mut().poll(cx));
                 self.decompression = None;
                 let message = message?;
-                self.stats.received(message.len());
+                self.stats.count_received(message.len());
                 return Poll::Ready(Ok(Some(message)));
             }
             match self.take_frame()? {
                 Some(Frame { is_compressed: false, data }) => {
                     self.body.release_capacity();
-                    self.stats.received(data.len());
+                    self.stats.count_received(data.len());
                     return Poll::Ready(Ok(Some(data)));
                 }
                 Some(Frame { is_compressed: true, data }) => {
@@ -102,7 +102,7 @@ impl Messages {
                 None if self.ended => {
                     return Poll::Ready(match self.pending_len() {
                         0 => Ok(None),
-                        _ => Err(Status::fixed(truncated, "unexpected EOF")),
+                        _ => Err(Status::from_static(truncated, "unexpected EOF")),
                     });
                 }
                 None => {}
@@ -128,7 +128,7 @@ impl Messages {
     /// Returns the message of a unary call. Returns an error if there is none.
     pub fn poll_one(&mut self, cx: &mut Context<'_>) -> Poll<Result<Bytes, Status>> {
         let next = self.poll_message(cx, Code::Unknown);
-        next.map(|next| next?.ok_or(Status::fixed(Code::Unknown, "EOF")))
+        next.map(|next| next?.ok_or(Status::from_static(Code::Unknown, "EOF")))
     }
 
     fn pending_len(&self) -> usize {
@@ -155,7 +155,7 @@ impl Messages {
             0 => false,
             1 if self.decompressor.is_some() => true,
             1 => {
-                return Err(Status::fixed(
+                return Err(Status::from_static(
                     Code::Internal,
                     "grpc: compressed flag set with identity or empty encoding",
                 ));

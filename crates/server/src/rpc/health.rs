@@ -25,7 +25,7 @@ fn serving(call: &Call) -> pb::HealthCheckResponse {
 /// Health/Check.
 pub async fn check(call: Call, request: pb::HealthCheckRequest) -> Result<pb::HealthCheckResponse, Status> {
     if !request.service.is_empty() {
-        return Err(Status::fixed(Code::NotFound, "unknown service"));
+        return Err(Status::from_static(Code::NotFound, "unknown service"));
     }
     Ok(serving(&call))
 }
@@ -43,7 +43,7 @@ pub async fn watch(call: Call, request: pb::HealthCheckRequest, sink: Sink) -> R
         }
         tokio::select! {
             () = tokio::time::sleep(INTERVAL) => {}
-            () = call.member.stopping() => return Err(status::STOPPED),
+            () = call.member.wait_stopping() => return Err(status::STOPPED),
         }
     }
 }

@@ -34,7 +34,7 @@ pub enum Conditions {
 
 impl Conditions {
     /// Returns the conditions for a call to `path` with these metadata.
-    pub fn of(path: &str, fields: &HeaderMap, method: Method) -> Result<Conditions, Status> {
+    pub fn for_call(path: &str, fields: &HeaderMap, method: Method) -> Result<Conditions, Status> {
         if path.starts_with("/grpc.health.v1.") {
             return Ok(Conditions::None);
         }
@@ -126,7 +126,7 @@ impl Call {
     }
 
     /// Returns the user. If authentication is enabled, requires an administrator.
-    pub async fn admin(&self) -> Result<AuthInfo, Status> {
+    pub async fn require_admin(&self) -> Result<AuthInfo, Status> {
         self.authorize(|permission| permission.admin()).await
     }
 

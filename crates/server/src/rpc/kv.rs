@@ -328,7 +328,7 @@ pub async fn check_quota(
 
 /// KV/Compact.
 pub async fn compact(call: Call, request: pb::CompactionRequest) -> Result<pb::CompactionResponse, Status> {
-    let auth_info = call.admin().await?;
+    let auth_info = call.require_admin().await?;
     match call.member.propose(&auth_info, Field::Compaction, &request).await? {
         Response::Compaction { mut response, physical, revision } => {
             crate::task::compact::log_when_finished(&call.member, revision);
@@ -347,7 +347,7 @@ async fn wait_for_physical_compaction(member: &Member, revision: i64) -> Result<
     while member.store.compaction_done() < revision {
         tokio::select! {
             () = tokio::time::sleep(std::time::Duration::from_millis(5)) => {}
-            () = member.stopping() => return Err(status::STOPPED),
+            () = member.wait_stopping() => return Err(status::STOPPED),
         }
     }
     member.flush().await

@@ -139,7 +139,7 @@ fn renew_or_wait(call: &Call, bytes: Bytes) -> KeepAlive {
         let renewal = member.leases.renew(id);
         // This member may not have applied the grant of a new lease yet.
         let is_sure = !matches!(renewal, Renewal::NotFound) || !member.is_behind();
-        if let Some(ttl) = renewed(&renewal).filter(|_| is_sure) {
+        if let Some(ttl) = renewed_ttl(&renewal).filter(|_| is_sure) {
             return KeepAlive::Ready(Ok(pb::LeaseKeepAliveResponse { header, id, ttl }));
         }
     }
@@ -159,7 +159,7 @@ async fn check_and_renew(call: Call, id: i64) -> KeepAliveResult {
 async fn renew(member: &Member, id: i64) -> Result<i64, Status> {
     let deadline = Instant::now() + member.request_timeout;
     loop {
-        if let Renewed::Ttl(ttl) = renew_local(member, id).await? {
+        if let LocalRenewal::Ttl(ttl) = renew_local(member, id).await? {
             return Ok(ttl);
         }
         if let Some(urls) = member.leader_urls()
@@ -173,7 +173,7 @@ async fn renew(member: &Member, id: i64) -> Result<i64, Status> {
 }
 
 /// The result of a renewal on this member.
-pub enum Renewed {
+pub enum LocalRenewal {
     /// The new TTL in seconds, or 0 if the lease does not exist.
     Ttl(i64),
     /// This member is not the leader.
@@ -181,7 +181,7 @@ pub enum Renewed {
 }
 
 /// Renews a lease if this member is the leader.
-pub async fn renew_local(member: &Member, id: i64) -> Result<Renewed, Status> {
+pub async fn renew_local(member: &Member, id: i64) -> Result<LocalRenewal, Status> {
     let deadline = Instant::now() + member.request_timeout;
     while Instant::now() < deadline {
         let mut renewal = member.leases.renew(id);
@@ -189,21 +189,21 @@ pub async fn renew_local(member: &Member, id: i64) -> Result<Renewed, Status> {
             member.catch_up(time_left(deadline)).await;
             renewal = member.leases.renew(id);
         }
-        if let Some(ttl) = renewed(&renewal) {
-            return Ok(Renewed::Ttl(ttl));
+        if let Some(ttl) = renewed_ttl(&renewal) {
+            return Ok(LocalRenewal::Ttl(ttl));
         }
         match renewal {
             Renewal::Renewed { .. } | Renewal::NotFound => {}
             Renewal::Expired => member.leases.revocation(RETRY).await,
             Renewal::ClearCheckpointFirst => clear_checkpoint(member, id).await?,
-            Renewal::NotPrimary => return Ok(Renewed::NotPrimary),
+            Renewal::NotPrimary => return Ok(LocalRenewal::NotPrimary),
         }
     }
     Err(status::TIMEOUT)
 }
 
 /// Returns the TTL, or `None` if the renewal has to be repeated.
-fn renewed(renewal: &Renewal) -> Option<i64> {
+fn renewed_ttl(renewal: &Renewal) -> Option<i64> {
     match renewal {
         Renewal::Renewed { ttl } => {
             crate::metrics::METRICS.etcd_debugging_lease_renewed_total.inc();
@@ -302,7 +302,7 @@ pub async fn leases(call: Call, _: pb::LeaseLeasesRequest) -> Result<Message, St
     let auth_info = call.user().await?;
     let member = call.member.clone();
     let list = move |_: &Cancellation| {
-        let mut ids = member.leases.by_remaining();
+        let mut ids = member.leases.ids_by_remaining_ttl();
         if ids.is_empty() {
             ids = member.store.leases().iter().map(|lease| lease.id).collect();
         }

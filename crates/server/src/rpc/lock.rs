@@ -14,7 +14,7 @@ pub async fn lock(call: Call, request: lockpb::LockRequest) -> Result<lockpb::Lo
     let client = LocalClient::new(&call).await?;
     let lease = recipe::lease(&call, request.lease).await?;
     let mut claim = Claim::new(&client, &request.name, None, lease).await?;
-    let revision = claim.granted().await?.ok_or_else(|| Status::unknown("mutex: session is expired"))?;
+    let revision = claim.wait_granted().await?.ok_or_else(|| Status::unknown("mutex: session is expired"))?;
     let mut header = Some(pb::ResponseHeader { revision, ..Default::default() });
     call.member.fill_header(&mut header);
     Ok(lockpb::LockResponse { header, key: claim.key.clone() })

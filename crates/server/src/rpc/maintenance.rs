@@ -86,7 +86,7 @@ fn alarm_text(alarm: &pb::AlarmMember) -> String {
 
 /// Maintenance/Defragment: moves pages in small steps as part of normal commits, and responds after the last step.
 pub async fn defragment(call: Call, _: pb::DefragmentRequest) -> Result<pb::DefragmentResponse, Status> {
-    call.admin().await?;
+    call.require_admin().await?;
     let member = &call.member;
     let _running = member.begin_defragment();
     let start = Instant::now();
@@ -125,7 +125,7 @@ pub async fn defragment(call: Call, _: pb::DefragmentRequest) -> Result<pb::Defr
 
 /// Maintenance/Hash.
 pub async fn hash(call: Call, _: pb::HashRequest) -> Result<pb::HashResponse, Status> {
-    call.admin().await?;
+    call.require_admin().await?;
     call.member.flush().await?;
     let kv = call.member.store.kv().clone();
     let start = Instant::now();
@@ -138,7 +138,7 @@ pub async fn hash(call: Call, _: pb::HashRequest) -> Result<pb::HashResponse, St
 
 /// Maintenance/HashKV.
 pub async fn hash_kv(call: Call, request: pb::HashKvRequest) -> Result<pb::HashKvResponse, Status> {
-    call.admin().await?;
+    call.require_admin().await?;
     let kv = call.member.store.kv().clone();
     let start = Instant::now();
     let background = &call.member.background;
@@ -160,7 +160,7 @@ pub async fn hash_kv(call: Call, request: pb::HashKvRequest) -> Result<pb::HashK
 /// reused during the download. A slow download is therefore canceled when another client needs its slot, or when the
 /// database approaches its quota.
 pub async fn snapshot(call: Call, _: pb::SnapshotRequest, sink: Sink) -> Result<(), Status> {
-    let auth_info = call.admin().await?;
+    let auth_info = call.require_admin().await?;
     let member = &call.member;
     let caller = member.store.begin_admin_session(auth_info.identity())?;
     let permitted = || -> Result<(), Status> {
@@ -180,7 +180,7 @@ pub async fn snapshot(call: Call, _: pb::SnapshotRequest, sink: Sink) -> Result<
     );
     tokio::select! {
         sent = send_database(member, source.clone(), &version, &sink, &transfer, permitted) => sent?,
-        () = transfer.evicted() => return Err(status::SNAPSHOT_TOO_SLOW),
+        () = transfer.wait_evicted() => return Err(status::SNAPSHOT_TOO_SLOW),
         () = approaches_quota(member, &source, &transfer) => return Err(status::SNAPSHOT_TOO_SLOW),
     }
     crate::metrics::METRICS.etcd_disk_backend_snapshot_duration_seconds.observe_time(start.elapsed());
@@ -255,7 +255,7 @@ async fn send_part(
 ) -> Result<(), Status> {
     let len = blob.len();
     sink.send(Ok(snapshot_message(version, remaining_bytes, blob))).await.map_err(|_| status::CANCELED)?;
-    transfer.moved(len);
+    transfer.record_bytes(len);
     Ok(())
 }
 
@@ -279,7 +279,7 @@ pub async fn move_leader(
     call: Call,
     request: pb::MoveLeaderRequest,
 ) -> Result<pb::MoveLeaderResponse, Status> {
-    call.admin().await?;
+    call.require_admin().await?;
     let member = &call.member;
     if !member.leadership.is_leader() {
         return Err(status::NOT_LEADER);
@@ -294,10 +294,10 @@ pub async fn move_leader(
 
 /// Maintenance/Downgrade.
 pub async fn downgrade(call: Call, request: pb::DowngradeRequest) -> Result<pb::DowngradeResponse, Status> {
-    call.admin().await?;
+    call.require_admin().await?;
     let member = &call.member;
     let action = DowngradeAction::try_from(request.action)
-        .map_err(|_| Status::fixed(status::Code::Unknown, "etcdserver: unknown method"))?;
+        .map_err(|_| Status::from_static(status::Code::Unknown, "etcdserver: unknown method"))?;
     member.linearize().await?;
     let members = member.store.members();
     let cluster = members.cluster_version.ok_or(status::CLUSTER_VERSION_UNAVAILABLE)?;

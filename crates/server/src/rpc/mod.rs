@@ -142,7 +142,7 @@ impl ResolvedMethod {
         let path = path_of(head);
         let handler = route(path).ok_or_else(|| Box::new(StreamResponse::Status(unknown(path))))?;
         let method = crate::stats::method(path);
-        let conditions = intercept::Conditions::of(path, &head.fields, method);
+        let conditions = intercept::Conditions::for_call(path, &head.fields, method);
         let is_compressed = head.fields.get("grpc-encoding").is_some_and(|encoding| encoding == gzip::NAME);
         let audit = member.audit.as_ref().and_then(|audit| audit.method(path));
         Ok(ResolvedMethod { handler, method, audit, timeout, is_compressed, conditions })
@@ -160,13 +160,13 @@ pub fn serve(
     body: RequestBody,
     client: &Client,
 ) -> StreamResponseFuture {
-    let cached = head.note.get().cloned().and_then(|note| note.downcast::<ResolvedMethod>().ok());
+    let cached = head.extension.get().cloned().and_then(|note| note.downcast::<ResolvedMethod>().ok());
     let resolved = match cached.map_or_else(|| ResolvedMethod::of(member, &head).map(Arc::new), Ok) {
         Ok(resolved) => resolved,
         Err(response) => return Box::pin(ready(*response)),
     };
     // Another call may have cached the same value already.
-    let _ = head.note.set(resolved.clone());
+    let _ = head.extension.set(resolved.clone());
     let stats = crate::stats::start_call(resolved.method);
     let deadline = resolved.timeout.map(|t| Instant::now() + t.min(Duration::from_secs(86_400 * 365)));
     let blocked = resolved.audit.filter(|audit| audit.is_blocked());
@@ -176,10 +176,10 @@ pub fn serve(
     let (member, client) = (member.clone(), client.clone());
     Box::pin(async move {
         let timeout = Instant::now() + member.request_timeout;
-        match audit.unblocked(deadline.map_or(timeout, |deadline| deadline.min(timeout))).await {
+        match audit.wait_unblocked(deadline.map_or(timeout, |deadline| deadline.min(timeout))).await {
             Ok(()) => run(&member, head, body, &client, resolved, stats, deadline).await,
             Err(status) => {
-                stats.handled(status.code as u8);
+                stats.count_handled(status.code as u8);
                 StreamResponse::Status(status)
             }
         }
@@ -201,7 +201,7 @@ fn run(
     let admitted =
         resolved.conditions.as_ref().map_err(Status::clone).and_then(|conditions| conditions.admit(member));
     if let Err(status) = admitted {
-        stats.handled(status.code as u8);
+        stats.count_handled(status.code as u8);
         audited.end(status.code, None, stats.started_at().elapsed());
         return Box::pin(ready(StreamResponse::Status(status)));
     }
@@ -224,14 +224,14 @@ fn run(
         let took = stats.started_at().elapsed();
         match &response {
             StreamResponse::Status(status) | StreamResponse::Rejected(_, status) => {
-                stats.handled(status.code as u8);
+                stats.count_handled(status.code as u8);
                 audited.end(status.code, None, took);
             }
             StreamResponse::Http(_) => {}
             // Streams record their own end.
             StreamResponse::Body(Body::Stream(_)) | StreamResponse::CompressibleBody(Body::Stream(_)) => {}
             StreamResponse::Body(body) | StreamResponse::CompressibleBody(body) => {
-                stats.handled(0);
+                stats.count_handled(0);
                 audited.end(Code::Ok, Some(body), took);
             }
         }
@@ -240,7 +240,7 @@ fn run(
         }
         match response {
             StreamResponse::Body(body) if is_compressed => {
-                StreamResponse::CompressibleBody(body.compressed(gzip::compress))
+                StreamResponse::CompressibleBody(body.compress_with(gzip::compress))
             }
             response => response,
         }
@@ -334,7 +334,7 @@ fn reply(result: Result<impl Reply, Status>, stats: CallStats) -> StreamResponse
     match result {
         Ok(reply) => {
             let message = reply.into_message();
-            stats.sent(1, message.encoded_len());
+            stats.count_sent(1, message.encoded_len());
             StreamResponse::Body(Body::unary(message))
         }
         Err(status) => StreamResponse::Status(status),
@@ -424,7 +424,7 @@ impl StreamEnd {
 
 impl Drop for StreamEnd {
     fn drop(&mut self) {
-        self.stats.handled(self.code as u8);
+        self.stats.count_handled(self.code as u8);
         self.audited.end(self.code, None, self.stats.started_at().elapsed());
     }
 }
@@ -442,7 +442,7 @@ where
             status = limit(call) => Err(status),
         };
         let code = ended.as_ref().map_or_else(|status| status.code, |()| Code::Ok);
-        stats.handled(code as u8);
+        stats.count_handled(code as u8);
         audited.end(code, None, stats.started_at().elapsed());
         if let Err(status) = ended {
             // An error means that the client has disconnected and does not need the status.

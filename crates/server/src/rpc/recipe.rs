@@ -87,14 +87,14 @@ impl LocalClient {
     }
 
     /// Waits for the first event of one of the watches, or until one ends. The caller then reads again.
-    pub async fn changed(&self, specs: impl IntoIterator<Item = WatchSpec>) -> Result<(), Status> {
+    pub async fn wait_for_change(&self, specs: impl IntoIterator<Item = WatchSpec>) -> Result<(), Status> {
         let member = &self.call.member;
         let mut stream = member.hub.open();
         specs.into_iter().for_each(|spec| stream.sender().add(self.session.clone(), spec));
         loop {
             let outputs = tokio::select! {
                 outputs = stream.next() => outputs.ok_or(status::STOPPED)?,
-                () = member.stopping() => return Err(status::STOPPED),
+                () = member.wait_stopping() => return Err(status::STOPPED),
             };
             if !outputs.iter().all(|output| matches!(output.kind, Kind::Created | Kind::Progress)) {
                 return Ok(());
@@ -161,9 +161,9 @@ impl ClaimClient for LocalClient {
         result
     }
 
-    async fn deleted(&self, keys: [Bytes; 2], from: i64) -> Result<(), Status> {
+    async fn wait_for_delete(&self, keys: [Bytes; 2], from: i64) -> Result<(), Status> {
         let deletion = |key| WatchSpec { key, start_revision: from, no_put: true, ..WatchSpec::default() };
-        self.changed(keys.map(deletion)).await
+        self.wait_for_change(keys.map(deletion)).await
     }
 
     fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {

@@ -49,7 +49,7 @@ pub fn watch(call: Call, messages: Messages) -> impl FnMut(&mut Context<'_>) -> 
         if may_send && let Poll::Ready(outputs) = stream.poll_next(cx) {
             sent_in_a_row += 1;
             if let Some(audited) = &audited {
-                outputs.iter().flatten().for_each(|output| audited.answered(output));
+                outputs.iter().flatten().for_each(|output| audited.record_response(output));
             }
             let response = outputs.map(|outputs| encode_outputs(&member, outputs, limit_bytes));
             return Poll::Ready(Some(response.ok_or(status::STOPPED)));
@@ -74,7 +74,7 @@ async fn handle_requests(
     tokio::select! {
         ended = read_requests(&call, messages, &sender, audited.as_deref()) => ended.inspect_err(|status| super::log_receive_error(status, "watch")),
         () = request_progress(&call.member, &sender) => Ok(()),
-        () = call.member.stopping() => Err(status::STOPPED),
+        () = call.member.wait_stopping() => Err(status::STOPPED),
     }
 }
 
@@ -111,14 +111,14 @@ async fn create(
     let key = if create.key.is_empty() { Bytes::from_static(b"\0") } else { create.key.clone() };
     if let Some(audited) = audited
         && let Err(status) =
-            audited.unblocked(tokio::time::Instant::now() + call.member.request_timeout).await
+            audited.wait_unblocked(tokio::time::Instant::now() + call.member.request_timeout).await
     {
         return sender.refuse(Refusal::Other(status.as_rpc_error().into()));
     }
     let caller = session(call).await;
     if let Some(audited) = audited {
         let user = caller.as_ref().map_or("", |(auth_info, _)| &auth_info.user);
-        audited.requested(&create, user);
+        audited.record_request(&create, user);
     }
     let caller = match caller {
         Ok((_, caller)) => caller,
@@ -170,14 +170,14 @@ fn encode_outputs(member: &Member, outputs: Vec<WatchOutput>, limit_bytes: usize
 
 /// Estimates the buffer size for an output, without large events, which are not copied.
 fn buffer_bytes(output: &WatchOutput) -> usize {
-    const ALL_BUT_EVENTS: usize = 64;
+    const RESPONSE_OVERHEAD_BYTES: usize = 64;
     let copied = |piece: &&Bytes| piece.len() < crate::transport::response_body::ZERO_COPY_MIN_BYTES;
     let each = match &output.kind {
         Kind::Events { events, .. } => {
             let events = events.encoded().iter().filter(copied);
-            ALL_BUT_EVENTS + events.map(Bytes::len).sum::<usize>()
+            RESPONSE_OVERHEAD_BYTES + events.map(Bytes::len).sum::<usize>()
         }
-        _ => ALL_BUT_EVENTS,
+        _ => RESPONSE_OVERHEAD_BYTES,
     };
     output.responses() * each
 }
@@ -267,7 +267,7 @@ async fn request_progress(member: &Member, sender: &WatchSender) {
     loop {
         tokio::time::sleep(interval).await;
         let start = Instant::now();
-        sender.periodic();
+        sender.send_periodic_progress();
         crate::metrics::METRICS
             .etcd_debugging_server_watch_send_loop_progress_duration_seconds
             .observe_time(start.elapsed());

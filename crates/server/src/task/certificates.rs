@@ -32,7 +32,7 @@ pub async fn run(member: Arc<Member>) {
         }
         tokio::select! {
             () = tokio::time::sleep(INTERVAL) => {}
-            () = member.stopping() => return,
+            () = member.wait_stopping() => return,
         }
     }
 }

@@ -33,7 +33,7 @@ pub async fn run(member: Arc<Member>) {
     };
     tokio::select! {
         () = compact_regularly(&member, retain) => {}
-        () = member.stopping() => {}
+        () = member.wait_stopping() => {}
     }
 }
 
@@ -69,12 +69,14 @@ async fn compact_regularly(member: &Arc<Member>, retain: RetainedRevisions) {
     loop {
         tokio::time::sleep(pause).await;
         let is_leader = member.leadership.is_leader();
-        let Some(revision) = clock.due(now_ms(), member.store.revision(), is_leader) else { continue };
+        let Some(revision) = clock.due_revision(now_ms(), member.store.revision(), is_leader) else {
+            continue;
+        };
         write(log::line!(Info, logger: "", starting, "revision" = revision));
         let start = Instant::now();
         match compact(member, revision).await {
             Ok(()) => {
-                clock.compacted(now_ms(), revision);
+                clock.record_compaction(now_ms(), revision);
                 write(log::line!(
                     Info,
                     logger: "",
@@ -103,7 +105,7 @@ pub fn log_when_finished(member: &Arc<Member>, revision: i64) {
         while member.store.compaction_done() < revision {
             tokio::select! {
                 () = tokio::time::sleep(CHECK_INTERVAL) => {}
-                () = member.stopping() => return,
+                () = member.wait_stopping() => return,
             }
         }
         if let Some(done) = member.store.finished_compaction(revision) {

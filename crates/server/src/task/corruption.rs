@@ -1,7 +1,7 @@
 //! Corruption checks: compare the hashes of all members before the first request is served, periodically, and after
 //! compactions. If a member differs, a CORRUPT alarm is raised.
 //!
-//! The functions [`differing`] and [`compare`] decide without I/O which member is corrupt.
+//! The functions [`find_corrupt_member`] and [`compare`] decide without I/O which member is corrupt.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,7 +31,7 @@ const ALL_MEMBERS: u64 = 0;
 ///
 /// # Errors
 /// Another member with the same compact revision has a different hash.
-pub async fn initial(member: &Arc<Member>) -> Result<(), String> {
+pub async fn initial_check(member: &Arc<Member>) -> Result<(), String> {
     let local = hex(member.id);
     log::info!(
         "starting initial corruption check",
@@ -75,9 +75,9 @@ pub async fn run(member: Arc<Member>) {
     if let Some(interval) = periodic {
         log::info!("enabled corruption checking", "local-member-id" = hex(member.id), "interval" = interval);
     }
-    tokio::join!(every(&member, periodic, periodic_check), async {
+    tokio::join!(run_periodically(&member, periodic, periodic_check), async {
         let mut checked = 0;
-        let mut stopping = std::pin::pin!(member.stopping());
+        let mut stopping = std::pin::pin!(member.wait_stopping());
         let Some(interval) = compact else { return };
         loop {
             tokio::select! {
@@ -91,7 +91,7 @@ pub async fn run(member: Arc<Member>) {
     });
 }
 
-async fn every(
+async fn run_periodically(
     member: &Member,
     interval: Option<Duration>,
     check: impl AsyncFn(&Member) -> Result<(), String>,
@@ -100,7 +100,7 @@ async fn every(
     loop {
         tokio::select! {
             () = tokio::time::sleep(interval) => {}
-            () = member.stopping() => return,
+            () = member.wait_stopping() => return,
         }
         if member.leadership.is_leader()
             && let Err(reason) = check(member).await
@@ -115,7 +115,7 @@ async fn periodic_check(member: &Member) -> Result<(), String> {
     let peers = peer_hashes(member, before.hash_revision).await;
     member.linearize().await.map_err(|status| status.message.into_owned())?;
     let after = hash(member, 0).await?;
-    if let Some((id, reason)) = differing(member.id, &before, &after, &peers) {
+    if let Some((id, reason)) = find_corrupt_member(member.id, &before, &after, &peers) {
         log::warning!(
             reason,
             "corrupted-member-id" = hex(id),
@@ -132,7 +132,12 @@ async fn periodic_check(member: &Member) -> Result<(), String> {
 
 /// Returns the first corrupt member, and why it is considered corrupt. `before` and `after` are hashes of the leader,
 /// computed before and after the hashes of the other members were requested.
-fn differing(own_id: u64, before: &HashKv, after: &HashKv, peers: &[Peer]) -> Option<(u64, &'static str)> {
+fn find_corrupt_member(
+    own_id: u64,
+    before: &HashKv,
+    after: &HashKv,
+    peers: &[Peer],
+) -> Option<(u64, &'static str)> {
     let same_point =
         (before.hash_revision, before.compact_revision) == (after.hash_revision, after.compact_revision);
     if same_point && before.hash != after.hash {
@@ -172,7 +177,7 @@ async fn compact_check(member: &Member, checked: &mut i64) {
             continue;
         }
         match compare(member.id, own, &peers) {
-            Compared::AllEqual => {
+            HashComparison::AllEqual => {
                 log::info!(
                     "successfully checked hash on whole cluster",
                     "number-of-peers-checked" = peers.len(),
@@ -182,13 +187,13 @@ async fn compact_check(member: &Member, checked: &mut i64) {
                 *checked = own.hash_revision;
                 break;
             }
-            Compared::Incomplete => log::warning!(
+            HashComparison::Incomplete => log::warning!(
                 "skipped revision in compaction hash check; was not able to check all peers",
                 "number-of-peers" = peers.len(),
                 "revision" = own.hash_revision,
                 "compactRevision" = own.compact_revision
             ),
-            Compared::Differ(ids) => {
+            HashComparison::Differ(ids) => {
                 log::error!(
                     "Detected compaction hash mismatch",
                     "leader-id" = hex(member.id),
@@ -209,7 +214,7 @@ async fn compact_check(member: &Member, checked: &mut i64) {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum Compared {
+enum HashComparison {
     AllEqual,
     /// All members that responded are equal, but some did not respond.
     Incomplete,
@@ -218,7 +223,7 @@ enum Compared {
 }
 
 /// Compares the hashes of a compaction: the leader's with those of the other members.
-fn compare(own_id: u64, own: &HashKv, peers: &[Peer]) -> Compared {
+fn compare(own_id: u64, own: &HashKv, peers: &[Peer]) -> HashComparison {
     let mut by_hash: BTreeMap<u32, Vec<u64>> = BTreeMap::from([(own.hash, vec![own_id])]);
     let mut answered = 0;
     for peer in peers {
@@ -228,15 +233,15 @@ fn compare(own_id: u64, own: &HashKv, peers: &[Peer]) -> Compared {
         }
     }
     if by_hash.len() == 1 {
-        return if answered == peers.len() { Compared::AllEqual } else { Compared::Incomplete };
+        return if answered == peers.len() { HashComparison::AllEqual } else { HashComparison::Incomplete };
     }
     let members = peers.len() + 1;
     let quorum = members / 2 + 1;
     let Some(majority) = by_hash.iter().find(|(_, ids)| ids.len() >= quorum).map(|(hash, _)| *hash) else {
-        return Compared::Differ(vec![ALL_MEMBERS]);
+        return HashComparison::Differ(vec![ALL_MEMBERS]);
     };
     by_hash.remove(&majority);
-    Compared::Differ(by_hash.into_values().flatten().collect())
+    HashComparison::Differ(by_hash.into_values().flatten().collect())
 }
 
 async fn hash(member: &Member, revision: i64) -> Result<HashKv, String> {
@@ -300,7 +305,7 @@ mod tests {
     #[test]
     fn follower_with_another_hash_at_the_same_compact_revision_is_corrupt() {
         let leader = own(1, 5, 10);
-        let found = |peers: &[Peer]| differing(9, &leader, &leader, peers).map(|(id, _)| id);
+        let found = |peers: &[Peer]| find_corrupt_member(9, &leader, &leader, peers).map(|(id, _)| id);
         assert_eq!(found(&[peer(2, Some((1, 5, 10))), peer(3, None)]), None);
         assert_eq!(found(&[peer(2, Some((1, 5, 10))), peer(3, Some((7, 5, 10)))]), Some(3));
         // Hashes at different compact revisions cannot be compared.
@@ -308,8 +313,8 @@ mod tests {
         // A follower cannot have a higher revision or compact revision than its leader.
         assert_eq!(found(&[peer(2, Some((1, 5, 11)))]), Some(2));
         assert_eq!(found(&[peer(2, Some((1, 6, 10)))]), Some(2));
-        assert_eq!(differing(9, &leader, &own(2, 5, 10), &[]).map(|(id, _)| id), Some(9));
-        assert_eq!(differing(9, &leader, &own(2, 5, 11), &[]), None);
+        assert_eq!(find_corrupt_member(9, &leader, &own(2, 5, 10), &[]).map(|(id, _)| id), Some(9));
+        assert_eq!(find_corrupt_member(9, &leader, &own(2, 5, 11), &[]), None);
     }
 
     #[test]
@@ -317,15 +322,15 @@ mod tests {
         let leader = own(1, 5, 10);
         let compared = |peers: &[Peer]| compare(9, &leader, peers);
         let (same, other) = (Some((1, 5, 10)), Some((7, 5, 10)));
-        assert_eq!(compared(&[peer(2, same), peer(3, same)]), Compared::AllEqual);
-        assert_eq!(compared(&[peer(2, same), peer(3, None)]), Compared::Incomplete);
-        assert_eq!(compared(&[peer(2, same), peer(3, Some((7, 4, 10)))]), Compared::Incomplete);
-        assert_eq!(compared(&[peer(2, same), peer(3, other)]), Compared::Differ(vec![3]));
-        assert_eq!(compared(&[peer(2, other), peer(3, other)]), Compared::Differ(vec![9]));
+        assert_eq!(compared(&[peer(2, same), peer(3, same)]), HashComparison::AllEqual);
+        assert_eq!(compared(&[peer(2, same), peer(3, None)]), HashComparison::Incomplete);
+        assert_eq!(compared(&[peer(2, same), peer(3, Some((7, 4, 10)))]), HashComparison::Incomplete);
+        assert_eq!(compared(&[peer(2, same), peer(3, other)]), HashComparison::Differ(vec![3]));
+        assert_eq!(compared(&[peer(2, other), peer(3, other)]), HashComparison::Differ(vec![9]));
         assert_eq!(
             compared(&[peer(2, other), peer(3, Some((8, 5, 10)))]),
-            Compared::Differ(vec![ALL_MEMBERS])
+            HashComparison::Differ(vec![ALL_MEMBERS])
         );
-        assert_eq!(compared(&[peer(2, other)]), Compared::Differ(vec![ALL_MEMBERS]));
+        assert_eq!(compared(&[peer(2, other)]), HashComparison::Differ(vec![ALL_MEMBERS]));
     }
 }

@@ -29,7 +29,7 @@ pub async fn run(member: Arc<Member>) {
     loop {
         tokio::select! {
             biased;
-            () = member.stopping() => return,
+            () = member.wait_stopping() => return,
             () = tokio::task::yield_now(), if more => {}
             _ = ticks.tick() => {}
         }

@@ -41,7 +41,7 @@ pub async fn purge(member: Arc<Member>, snap: Sender<jobs::Snap>) {
     loop {
         tokio::select! {
             () = tokio::time::sleep(PURGE_INTERVAL) => {}
-            () = member.stopping() => return,
+            () = member.wait_stopping() => return,
         }
         if snap.push(jobs::Snap::Files(replica::FileJob::Purge)).is_err() {
             return;

@@ -21,7 +21,7 @@ pub async fn run(member: Arc<Member>, sync_timer: Arc<SyncTimer>) {
     loop {
         tokio::select! {
             () = tokio::time::sleep(CHECK_INTERVAL) => {}
-            () = member.stopping() => return,
+            () = member.wait_stopping() => return,
         }
         let Some(stalled) = sync_timer.running().filter(|running| *running >= bound) else { continue };
         if !member.leadership.is_leader() {
@@ -52,7 +52,7 @@ fn faster_voter(status: &node::Status) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    use ::raft::{Index, MemberId, Restored};
+    use ::raft::{Index, MemberId, RestoredState};
 
     use super::*;
 
@@ -66,7 +66,7 @@ mod tests {
 
     #[test]
     fn only_an_active_voter_with_a_longer_persisted_log_is_faster() {
-        let node = node::Node::new(node::Config::new(MemberId(1), 1), Restored::default()).unwrap();
+        let node = node::Node::new(node::Config::new(MemberId(1), 1), RestoredState::default()).unwrap();
         let status = |peers: &[(u64, u64, bool, bool)]| node::Status {
             peers: peers
                 .iter()

@@ -34,7 +34,7 @@ pub async fn run(member: Arc<Member>) {
             _ = leader_starts.changed() => {}
             _ = cluster_versions.changed() => {}
             _ = downgrade_checks.tick() => finish_downgrade(&member).await,
-            () = member.stopping() => return,
+            () = member.wait_stopping() => return,
         }
     }
 }

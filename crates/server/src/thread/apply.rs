@@ -17,7 +17,7 @@ use store::{ApplyError, ConfChangeOutcome, TokenChange};
 
 use super::jobs;
 use super::mailbox::{Receiver, Sender};
-use crate::applied::Applied;
+use crate::applied::AppliedState;
 use crate::log;
 use crate::thread::leases::Leases;
 use crate::thread::watch::Hub;
@@ -44,7 +44,7 @@ pub struct Apply {
     /// Clients that wait for responses.
     pub waiters: Arc<Waiters>,
     /// Publishes the applied index.
-    pub applied: Arc<Applied>,
+    pub applied: Arc<AppliedState>,
     /// Distributes events to watchers.
     pub hub: Hub,
     /// The lease clock.
@@ -84,7 +84,7 @@ pub struct State {
     /// Start of the current compaction.
     compaction_begun: Option<Instant>,
     /// Functions to call when the write buffer of a number is committed.
-    flushes: Vec<(u64, jobs::Flushed)>,
+    flushes: Vec<(u64, jobs::FlushCallback)>,
 }
 
 /// Runs the apply thread until it receives [`jobs::Apply::Stop`].
@@ -96,14 +96,14 @@ pub fn run(apply: Arc<Mutex<Apply>>, work: Receiver<jobs::Apply>) {
         let mut apply = apply.lock();
         apply.compact_step();
         if apply.round(jobs.drain(..)) {
-            return checked(apply.applier.commit());
+            return unwrap_or_exit(apply.applier.commit());
         }
         next_step = apply.state.next_step;
     }
 }
 
 /// Ends the process after an error that leaves its state unknown.
-fn checked<T>(done: Result<T, Fatal>) -> T {
+fn unwrap_or_exit<T>(done: Result<T, Fatal>) -> T {
     done.unwrap_or_else(|fatal| super::fatal(fatal.what, &fatal.error))
 }
 
@@ -145,8 +145,8 @@ impl Apply {
                 jobs::Apply::Stop => stop = true,
             }
         }
-        self.pass_on_results();
-        self.pass_on_buffer();
+        self.dispatch_results();
+        self.dispatch_buffer();
         stop
     }
 
@@ -155,7 +155,7 @@ impl Apply {
             crate::stats::count_v2_store_operations(self.applier.store().members());
         }
         if self.applier.may_block(&job) {
-            self.pass_on_results();
+            self.dispatch_results();
         }
         let mut observer = EntryObserver {
             waiters: &self.waiters,
@@ -165,8 +165,8 @@ impl Apply {
             warn_after: self.warn_after,
             start: Instant::now(),
         };
-        if checked(self.applier.step(job, &mut observer, &mut self.state.results)) {
-            self.pass_on_results();
+        if unwrap_or_exit(self.applier.step(job, &mut observer, &mut self.state.results)) {
+            self.dispatch_results();
         }
     }
 
@@ -178,7 +178,7 @@ impl Apply {
         let (budget, pause) = self.compaction;
         let pause = if pause.is_zero() { COMPACTION_PAUSE } else { pause };
         let start = Instant::now();
-        let compacted = checked(self.applier.compact(budget));
+        let compacted = unwrap_or_exit(self.applier.compact(budget));
         if compacted == Compaction::Delayed {
             self.state.next_step = Some(start + COMPACTION_PAUSE);
             return;
@@ -193,7 +193,7 @@ impl Apply {
     }
 
     /// Passes on the results of all jobs since the last call.
-    fn pass_on_results(&mut self) {
+    fn dispatch_results(&mut self) {
         let results = &mut self.state.results;
         for input in results.inputs.drain(..) {
             let _ = self.raft.push(jobs::Raft::Input(input));
@@ -222,7 +222,7 @@ impl Apply {
         self.state.buffers = batch.finish();
         self.hub.notify(&mut results.events);
         if let Some(revision) = results.restored.take() {
-            self.hub.restored(revision);
+            self.hub.notify_restored(revision);
         }
         if std::mem::take(&mut results.auth_changed) {
             self.hub.auth_changed();
@@ -240,8 +240,8 @@ impl Apply {
 
     /// Sends the sealed write buffer to the commit thread, and completes the snapshots and flushes that waited for a
     /// commit.
-    fn pass_on_buffer(&mut self) {
-        let output = checked(self.applier.take_output());
+    fn dispatch_buffer(&mut self) {
+        let output = unwrap_or_exit(self.applier.take_output());
         if let Some(number) = output.sealed {
             let _ = self.commit.push(jobs::Commit::Sealed(number));
         }

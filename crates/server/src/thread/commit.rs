@@ -33,8 +33,8 @@ pub fn run(
         }
         if next_step.is_some_and(|at| Instant::now() >= at) {
             // Pause for as long as the step took, so that the disk is free for the WAL half of the time.
-            let took = if committer.defragmenting() { commit(&committer) } else { Duration::ZERO };
-            next_step = committer.defragmenting().then(|| Instant::now() + took);
+            let took = if committer.is_defragmenting() { commit(&committer) } else { Duration::ZERO };
+            next_step = committer.is_defragmenting().then(|| Instant::now() + took);
         }
         if due.is_some_and(|at| Instant::now() >= at) {
             due = None;
@@ -46,7 +46,7 @@ pub fn run(
 /// Commits all sealed write buffers, and returns how long that took.
 fn commit(committer: &backend::Committer) -> Duration {
     let mut times = crate::stats::CommitTimes::start();
-    if let Err(error) = committer.commit_sealed_in_phases(&mut |phase| times.passed(phase)) {
+    if let Err(error) = committer.commit_sealed_in_phases(&mut |phase| times.observe_phase(phase)) {
         super::fatal("failed to commit to the backend", &error);
     }
     times.committed()

@@ -8,7 +8,7 @@ use store::Store;
 pub type Task = Box<dyn FnOnce(&mut Store) + Send>;
 
 /// Called when everything that was applied before the request is committed to the database.
-pub type Flushed = Box<dyn FnOnce() + Send>;
+pub type FlushCallback = Box<dyn FnOnce() + Send>;
 
 /// A job of the raft thread.
 pub enum Raft {
@@ -46,7 +46,7 @@ pub enum Apply {
     /// Run a task.
     Task(Task),
     /// Call this when everything applied so far is committed to the database.
-    Flush(Flushed),
+    Flush(FlushCallback),
     /// A compaction has started.
     Compact,
     /// Commit and end the thread.

@@ -82,7 +82,7 @@ impl Leases {
     }
 
     /// Returns the ids of all leases, sorted by remaining time. Empty if the clock is not running.
-    pub fn by_remaining(&self) -> Vec<i64> {
+    pub fn ids_by_remaining_ttl(&self) -> Vec<i64> {
         let mut expiries = collect_in_pages(|last: Option<&(u64, i64)>| {
             self.0.clock.lock().expiries_after(last.map(|(_, id)| *id)).take(PAGE_MAX).collect()
         });

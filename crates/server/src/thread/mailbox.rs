@@ -44,7 +44,7 @@ impl<T> Sender<T> {
         self.add(item, Inbox::push)
     }
 
-    /// Queues an item, but does not wake a receiver that sleeps in [`Receiver::take_undisturbed`]. Returns the item if
+    /// Queues an item, but does not wake a receiver that sleeps in [`Receiver::take_with_deep_sleep`]. Returns the item if
     /// the receiver was dropped.
     pub fn push_without_wake(&self, item: T) -> Result<(), T> {
         self.add(item, Inbox::push_later)
@@ -75,7 +75,7 @@ impl<T> Sender<T> {
         self.0.state.lock().inbox.take_if_asleep(into)
     }
 
-    /// Returns whether the receiver sleeps in [`Receiver::take_undisturbed`].
+    /// Returns whether the receiver sleeps in [`Receiver::take_with_deep_sleep`].
     pub fn is_deep_asleep(&self) -> bool {
         self.0.state.lock().inbox.sleep() == Sleep::Deep
     }
@@ -99,7 +99,7 @@ impl<T> Receiver<T> {
     }
 
     /// Like [`Receiver::take`], but [`Sender::push_without_wake`] does not end the sleep.
-    pub fn take_undisturbed(&self, into: &mut Vec<T>, until: Option<Instant>) {
+    pub fn take_with_deep_sleep(&self, into: &mut Vec<T>, until: Option<Instant>) {
         self.sleep(Sleep::Deep, into, until);
     }
 

@@ -103,7 +103,7 @@ pub struct Raft {
     /// Length of a tick.
     pub tick: Duration,
     /// Number of ticks to step at the start, which shortens the first election timeout.
-    pub ahead: u32,
+    pub initial_ticks: u32,
     /// The queue of the raft thread.
     pub jobs: Sender<jobs::Raft>,
     /// The WAL writer, for writes on this thread.
@@ -139,7 +139,7 @@ pub fn run(handle: &RaftHandle, mut raft: Raft, jobs: Receiver<jobs::Raft>) {
     let mut next_tick = Instant::now() + tick;
     raft.dispatch_all();
     log_start(&raft.consensus.node().status());
-    for _ in 0..raft.ahead {
+    for _ in 0..raft.initial_ticks {
         raft.consensus.step(Input::Tick);
     }
     raft.dispatch_all();
@@ -148,7 +148,7 @@ pub fn run(handle: &RaftHandle, mut raft: Raft, jobs: Receiver<jobs::Raft>) {
     let mut taken = Vec::new();
     loop {
         if ignores_reports {
-            jobs.take_undisturbed(&mut taken, Some(next_tick));
+            jobs.take_with_deep_sleep(&mut taken, Some(next_tick));
         } else {
             jobs.take(&mut taken, Some(next_tick));
         }
@@ -177,7 +177,7 @@ impl RaftHandle {
     }
 
     /// Returns the number of jobs queued for the raft thread.
-    pub fn queued(&self) -> usize {
+    pub fn queue_len(&self) -> usize {
         self.jobs.len()
     }
 
@@ -248,9 +248,9 @@ impl Raft {
 
     /// Executes a job of the applier on this thread if the apply thread has nothing to do, because waking it would take
     /// longer. Otherwise passes it to the apply thread.
-    fn apply(&mut self, mut job: ApplyJob, in_line: bool) {
+    fn apply(&mut self, mut job: ApplyJob, inline: bool) {
         let is_free = || self.jobs.is_empty() && self.apply.is_idle();
-        let mut may_apply = || in_line && self.consensus.may_apply_in_line(&mut job, is_free);
+        let mut may_apply = || inline && self.consensus.may_apply_inline(&mut job, is_free);
         let job = match self.store.try_lock().filter(|_| may_apply()) {
             Some(mut store) => store.apply_on_caller(job, &self.apply),
             None => Some(job),
@@ -276,7 +276,7 @@ impl Raft {
             match work {
                 Work::LocalReads(index) => self.leadership.set_local_reads(index),
                 Work::Send(messages) => self.outbox.send(messages),
-                Work::Persist { job, in_line } => match log.try_lock().filter(|_| in_line) {
+                Work::Persist { job, inline } => match log.try_lock().filter(|_| inline) {
                     Some(log) => write = Some((log, job)),
                     None => drop(self.wal.push(jobs::Wal::Log(job))),
                 },
@@ -289,13 +289,13 @@ impl Raft {
                     log_leadership(self.consensus.node().status().id, self.leadership.soft_state(), state);
                     self.leadership.publish(state);
                 }
-                Work::Apply { job, in_line } => {
+                Work::Apply { job, inline } => {
                     if let ApplyJob::Entries(batch) = &job
                         && let Some(last) = batch.entries().last()
                     {
                         self.leadership.publish_commit_index(last.index.0);
                     }
-                    self.apply(job, in_line);
+                    self.apply(job, inline);
                 }
                 Work::Respond { reads, failed } => {
                     let mut batch = self.waiters.batch();

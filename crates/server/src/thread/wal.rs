@@ -96,12 +96,12 @@ impl Log {
             }
             start = end;
             persisted = output.persisted.or(persisted);
-            self.pass_on(output);
+            self.dispatch_output(output);
         }
         persisted
     }
 
-    fn pass_on(&mut self, output: LogOutput) {
+    fn dispatch_output(&mut self, output: LogOutput) {
         if let Some(index) = output.recorded {
             log::info!("saved snapshot to disk", "snapshot-index" = index.0);
         }

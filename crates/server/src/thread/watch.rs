@@ -141,7 +141,7 @@ impl Hub {
     }
 
     /// Reports that the store was replaced by a snapshot at `revision`. Watchers read missing events from the store.
-    pub fn restored(&self, revision: i64) {
+    pub fn notify_restored(&self, revision: i64) {
         if self.shared.events.lock().push_missed(revision) {
             self.push(Job::Wake);
         }
@@ -259,7 +259,7 @@ impl WatchSender {
     }
 
     /// Sends progress notifications to idle watchers, because the interval for them has passed.
-    pub fn periodic(&self) {
+    pub fn send_periodic_progress(&self) {
         self.hub.push(Job::Periodic(self.id));
     }
 }
@@ -407,7 +407,7 @@ impl WatchThread {
             }
         }
         if let Some(revision) = missed {
-            self.hub.missed(revision);
+            self.hub.report_missed(revision);
         }
     }
 
@@ -423,7 +423,7 @@ impl WatchThread {
     /// Queues batches for a stream until its channel is full. Further responses wait in the hub until [`Job::Ready`].
     fn deliver(&mut self, stream: StreamId) {
         let Some(output) = self.streams.get(&stream) else { return };
-        while self.hub.waiting(stream) > 0 {
+        while self.hub.outbox_len(stream) > 0 {
             let permit = match output.to.clone().try_reserve_owned() {
                 Ok(permit) => permit,
                 Err(mpsc::error::TrySendError::Full(_)) => {

@@ -42,9 +42,9 @@ struct ReceivedClaims {
     username: Value,
     #[serde(default)]
     revision: Value,
-    #[serde(default = "no_time")]
+    #[serde(default = "default_time_claim")]
     exp: Value,
-    #[serde(default = "no_time")]
+    #[serde(default = "default_time_claim")]
     nbf: Value,
 }
 
@@ -85,7 +85,7 @@ impl Jwt {
             log::error!("problem loading JWT options", "error" = error);
             INVALID_OPTIONS
         })?;
-        let unknown: Vec<_> = options.keys().filter(|name| !KNOWN.contains(name)).collect();
+        let unknown: Vec<_> = options.keys().filter(|name| !OPTION_NAMES.contains(name)).collect();
         if !unknown.is_empty() {
             log::warning!("unknown JWT options", "keys" = log::Value::list(unknown));
         }
@@ -133,7 +133,7 @@ impl Jwt {
 }
 
 /// Default value of a missing time claim.
-fn no_time() -> Value {
+fn default_time_claim() -> Value {
     0.into()
 }
 
@@ -165,7 +165,7 @@ const RSA_BITS_MIN: usize = 2048;
 const RSA_TOO_SHORT: &str = "--auth-token: RSA keys below 2048 bits are not supported";
 
 /// Names of the options.
-const KNOWN: [&str; 4] = ["sign-method", "pub-key", "priv-key", "ttl"];
+const OPTION_NAMES: [&str; 4] = ["sign-method", "pub-key", "priv-key", "ttl"];
 
 /// The parsed options, with the contents of the key files.
 struct Settings {

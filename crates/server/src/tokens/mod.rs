@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 use sha2::{Digest, Sha256};
 use store::{Identity, TokenChange};
 
-use crate::applied::Applied;
+use crate::applied::AppliedState;
 use crate::config::{Config, auth_token};
 use crate::log;
 use crate::status::{self, Status};
@@ -99,7 +99,7 @@ impl Tokens {
     pub async fn resolve(
         &self,
         token: &str,
-        applied: &Applied,
+        applied: &AppliedState,
         revision: impl Fn() -> u64 + Send,
     ) -> Option<AuthInfo> {
         let found = match self {

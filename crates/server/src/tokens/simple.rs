@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use rand::Rng;
 
 use super::AuthInfo;
-use crate::applied::Applied;
+use crate::applied::AppliedState;
 
 /// Length of the random part of a token.
 const PREFIX_LETTERS: usize = 16;
@@ -60,7 +60,7 @@ impl Simple {
     pub async fn resolve(
         &self,
         token: &str,
-        applied: &Applied,
+        applied: &AppliedState,
         auth_revision: impl Fn() -> u64 + Send,
     ) -> Option<AuthInfo> {
         let index: u64 = token.split_once('.')?.1.parse().ok()?;

@@ -62,12 +62,12 @@ pub struct ConnectionTracker {
     max: usize,
     memory_max_bytes: usize,
     memory_bytes: AtomicUsize,
-    open: Mutex<Open>,
+    open: Mutex<OpenConnections>,
     start: Instant,
 }
 
 #[derive(Default)]
-struct Open {
+struct OpenConnections {
     by_id: BTreeMap<u64, Arc<State>>,
     last_id: u64,
     is_stopped: bool,
@@ -337,7 +337,7 @@ mod tests {
         handle.notice(Waker::noop(), &mut None)
     }
 
-    async fn in_time<T>(what: impl Future<Output = T>) -> T {
+    async fn with_timeout<T>(what: impl Future<Output = T>) -> T {
         tokio::time::timeout(Duration::from_secs(10), what).await.expect("in time")
     }
 
@@ -353,15 +353,15 @@ mod tests {
                 let tracker = tracker.clone();
                 async move { tracker.admit().await }
             });
-            in_time(leaves.close_requested()).await;
+            with_timeout(leaves.close_requested()).await;
             drop(leaves);
-            in_time(next).await.expect("a handle").set_busy_for_good();
+            with_timeout(next).await.expect("a handle").set_busy_forever();
         }
         assert_eq!(notice(&busy), Notice::None);
         let mut more = Box::pin(tracker.admit());
         assert!(tokio::time::timeout(Duration::from_millis(60), &mut more).await.is_err(), "all are busy");
         drop(busy);
-        in_time(more).await;
+        with_timeout(more).await;
     }
 
     #[tokio::test]
@@ -379,7 +379,7 @@ mod tests {
 
     impl ConnectionHandle {
         /// Keeps the registration until the test ends.
-        fn set_busy_for_good(self) {
+        fn set_busy_forever(self) {
             self.set_busy();
             std::mem::forget(self);
         }

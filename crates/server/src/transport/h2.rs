@@ -155,7 +155,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
     /// Reads from the socket once and processes the input. Returns false if no input is available.
     fn read(&mut self, cx: &mut Context<'_>) -> Result<bool, Closed> {
         // Apply backpressure to clients that do not read their responses.
-        if self.connection.is_output_full() || self.connection.is_over() {
+        if self.connection.is_output_full() || self.connection.is_finished() {
             return Ok(false);
         }
         self.input.reserve(READ_BYTES);
@@ -261,7 +261,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
             }
         }
         self.done = done;
-        let cleared = self.connection.take_cleared();
+        let cleared = self.connection.take_drained();
         let has_progress = woken || !cleared.is_empty();
         for stream in cleared {
             let Some(open) = self.streams.get_mut(&stream) else { continue };
@@ -331,7 +331,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
         open.slot = None;
         let mut last_len = 0;
         // These bodies are in memory or read from the store, and never pending.
-        while self.connection.is_clear(stream) {
+        while self.connection.is_drained(stream) {
             let Some(bytes) = body.next_chunk() else {
                 let end = match &body {
                     Body::Plain(_) => Bytes::new(),
@@ -354,7 +354,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
 
     fn send_streaming_body(&mut self, stream: StreamId, body: Box<Stream>) {
         let Some(open) = self.streams.get_mut(&stream) else { return };
-        if self.connection.is_clear(stream) {
+        if self.connection.is_drained(stream) {
             open.slot = Some(self.tasks.insert(StreamTask::Body(stream, body)));
         } else {
             open.slot = None;
@@ -394,7 +394,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
             match Pin::new(&mut self.socket).poll_write_vectored(cx, &slices[..count]) {
                 Poll::Pending => return Ok(()),
                 Poll::Ready(Ok(0) | Err(_)) => return Err(Closed),
-                Poll::Ready(Ok(sent)) => self.connection.sent(sent),
+                Poll::Ready(Ok(sent)) => self.connection.consume_output(sent),
             }
         }
         Ok(())
@@ -457,11 +457,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
                 continue;
             }
             self.write_output(cx)?;
-            if self.connection.output_len() == 0 && self.connection.is_over() {
+            if self.connection.output_len() == 0 && self.connection.is_finished() {
                 return Err(Closed);
             }
             let can_read_again = was_full && !self.connection.is_output_full();
-            if !can_read_again && !self.connection.has_cleared() {
+            if !can_read_again && !self.connection.has_drained() {
                 if has_progress {
                     // No waker is registered yet for the next events.
                     cx.waker().wake_by_ref();

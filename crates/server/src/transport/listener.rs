@@ -85,15 +85,15 @@ impl Listener {
     }
 
     /// Accepts a connection.
-    pub async fn accept(&self) -> io::Result<Accepted> {
+    pub async fn accept(&self) -> io::Result<AcceptedSocket> {
         match self {
             Listener::Tcp(listener) => {
                 let (socket, remote) = listener.accept().await?;
                 // If the client has already disconnected, the first read reports it.
                 let _ = socket.set_nodelay(true);
-                Ok(Accepted::Tcp(socket.into_std()?, remote))
+                Ok(AcceptedSocket::Tcp(socket.into_std()?, remote))
             }
-            Listener::Unix(listener, _) => Ok(Accepted::Unix(listener.accept().await?.0.into_std()?)),
+            Listener::Unix(listener, _) => Ok(AcceptedSocket::Unix(listener.accept().await?.0.into_std()?)),
         }
     }
 }
@@ -153,7 +153,7 @@ fn bind_unix(path: &Path) -> Result<Listener, String> {
 }
 
 /// An accepted connection that is not yet registered with a runtime.
-pub enum Accepted {
+pub enum AcceptedSocket {
     /// A TCP connection and its remote address.
     Tcp(std::net::TcpStream, SocketAddr),
     /// A connection through a Unix socket.
@@ -208,7 +208,7 @@ impl fmt::Display for Remote {
     }
 }
 
-impl Accepted {
+impl AcceptedSocket {
     /// Registers the connection with the current runtime.
     ///
     /// # Errors
@@ -216,8 +216,10 @@ impl Accepted {
     pub fn into_socket(self) -> io::Result<(Socket, Remote)> {
         static UNIX_CONNECTIONS: AtomicU64 = AtomicU64::new(0);
         Ok(match self {
-            Accepted::Tcp(socket, remote) => (Socket::Tcp(TcpStream::from_std(socket)?), Remote::Tcp(remote)),
-            Accepted::Unix(socket) => {
+            AcceptedSocket::Tcp(socket, remote) => {
+                (Socket::Tcp(TcpStream::from_std(socket)?), Remote::Tcp(remote))
+            }
+            AcceptedSocket::Unix(socket) => {
                 let number = UNIX_CONNECTIONS.fetch_add(1, Ordering::Relaxed);
                 (Socket::Unix(UnixStream::from_std(socket)?), Remote::Unix(number))
             }
@@ -302,7 +304,7 @@ mod tests {
             listener.set_user_timeout(after).expect("a limit");
             let _client =
                 TcpStream::connect(listener.local_addr().expect("a port")).await.expect("a connection");
-            let Ok(Accepted::Tcp(socket, _)) = listener.accept().await else { panic!("none came") };
+            let Ok(AcceptedSocket::Tcp(socket, _)) = listener.accept().await else { panic!("none came") };
             assert_eq!(sockopt::tcp_user_timeout(&socket).expect("the limit"), after_ms);
             assert!(sockopt::socket_keepalive(&socket).expect("the option"));
             assert_eq!(sockopt::tcp_keepidle(&socket).expect("the time"), KEEPALIVE_IDLE);
@@ -314,7 +316,7 @@ mod tests {
         let remote = || {
             let (socket, _client) = std::os::unix::net::UnixStream::pair().expect("a socket");
             socket.set_nonblocking(true).expect("the option");
-            Accepted::Unix(socket).into_socket().map(|(_, remote)| remote).expect("a connection")
+            AcceptedSocket::Unix(socket).into_socket().map(|(_, remote)| remote).expect("a connection")
         };
         let [one, other] = [remote(), remote()];
         assert_ne!(one, other);
@@ -329,7 +331,7 @@ mod tests {
             async move {
                 let port = listener.local_addr().expect("a port").port();
                 let _client = TcpStream::connect(("127.0.0.1", port)).await.expect("a connection");
-                let Ok(Accepted::Tcp(socket, _)) = listener.accept().await else { panic!("none came") };
+                let Ok(AcceptedSocket::Tcp(socket, _)) = listener.accept().await else { panic!("none came") };
                 sockopt::tcp_congestion(&socket).expect("a name")
             }
         };

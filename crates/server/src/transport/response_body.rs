@@ -271,7 +271,7 @@ pub struct Stream {
 
 impl Body {
     /// Creates the body of a plain HTTP response.
-    pub fn plain(bytes: impl Into<Bytes>) -> Body {
+    pub fn from_bytes(bytes: impl Into<Bytes>) -> Body {
         Body::Plain(Some(bytes.into()))
     }
 
@@ -331,7 +331,7 @@ impl Body {
     }
 
     /// Compresses the message of a [`Body::Unary`] with `compress`, unless it is large.
-    pub fn compressed(self, compress: impl FnOnce(&[u8]) -> Vec<u8>) -> Body {
+    pub fn compress_with(self, compress: impl FnOnce(&[u8]) -> Vec<u8>) -> Body {
         let mut unary = match self {
             Body::Unary(unary) if unary.is_compressible() => unary,
             other => return other,
@@ -361,7 +361,7 @@ impl Unary {
     fn new(message: Message, trailers: bool) -> Unary {
         let len = message.encoded_len();
         match message {
-            Message::Framed(first) => Unary { first, ..Unary::of_pieces(VecDeque::new(), trailers) },
+            Message::Framed(first) => Unary { first, ..Unary::from_chunks(VecDeque::new(), trailers) },
             Message::Encoded(bytes) => {
                 let is_short = bytes.len() < ZERO_COPY_MIN_BYTES;
                 let mut out =
@@ -369,25 +369,25 @@ impl Unary {
                 put_frame_header(&mut out, len);
                 out.put_slice(if is_short { &bytes } else { b"" });
                 let rest = if is_short { VecDeque::new() } else { [bytes].into() };
-                Unary { first: out.freeze(), ..Unary::of_pieces(rest, trailers) }
+                Unary { first: out.freeze(), ..Unary::from_chunks(rest, trailers) }
             }
             Message::Batch(batch) if batch.pieces.is_empty() => {
-                Unary { first: batch.open.freeze(), ..Unary::of_pieces(VecDeque::new(), trailers) }
+                Unary { first: batch.open.freeze(), ..Unary::from_chunks(VecDeque::new(), trailers) }
             }
-            Message::Batch(batch) => Unary::of_pieces(batch.into_pieces(), trailers),
+            Message::Batch(batch) => Unary::from_chunks(batch.into_pieces(), trailers),
             Message::List { head, records, tail } => {
                 let mut out = BytesMut::with_capacity((5 + len).min(CHUNK_BYTES + ZERO_COPY_MIN_BYTES));
                 put_frame_header(&mut out, len);
                 out.put_slice(&head);
                 let mut unary =
-                    Unary { records, tail, ..Unary::of_pieces(VecDeque::with_capacity(2), trailers) };
+                    Unary { records, tail, ..Unary::from_chunks(VecDeque::with_capacity(2), trailers) };
                 unary.fill(out);
                 unary
             }
         }
     }
 
-    fn of_pieces(ready: VecDeque<Bytes>, trailers: bool) -> Unary {
+    fn from_chunks(ready: VecDeque<Bytes>, trailers: bool) -> Unary {
         Unary {
             first: Bytes::new(),
             ready,
@@ -534,7 +534,7 @@ impl Stream {
             match self.source.poll(cx) {
                 Poll::Pending => return Poll::Pending,
                 Poll::Ready(Some(Ok(message))) => {
-                    self.stats.sent(message.count(), message.encoded_len());
+                    self.stats.count_sent(message.count(), message.encoded_len());
                     self.current = Some(Unary::new(message, false));
                 }
                 Poll::Ready(Some(Err(status))) => {

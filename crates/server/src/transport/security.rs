@@ -9,7 +9,7 @@ use super::listener::{Remote, Socket};
 use crate::log;
 
 /// The first byte of a TLS connection: a handshake record.
-const HANDSHAKE: u8 = 22;
+const TLS_HANDSHAKE_RECORD: u8 = 22;
 
 /// Request extension that marks an HTTP/1.1 request received over TLS.
 #[derive(Clone, Copy)]
@@ -40,7 +40,7 @@ impl Security {
             Security::Tls(acceptor, role) => (acceptor, *role),
             Security::PlainOrTls(acceptor, role) => {
                 let first = tokio::time::timeout(timeout, socket.peek()).await.ok()?.ok()?;
-                if first != Some(HANDSHAKE) {
+                if first != Some(TLS_HANDSHAKE_RECORD) {
                     return Some((socket, None));
                 }
                 (acceptor, *role)

@@ -24,7 +24,7 @@ use tokio::sync::{mpsc, watch};
 use super::connections::{ConnectionHandle, ConnectionTracker, Limits, TrackedBody};
 use super::h2::Http2Connection;
 pub use super::h2::StreamHandler;
-use super::listener::{Accepted, Client, Listener, Remote, Socket};
+use super::listener::{AcceptedSocket, Client, Listener, Remote, Socket};
 use super::response_body::Body;
 use super::security::{Encrypted, Security};
 use super::single_stream;
@@ -61,7 +61,7 @@ pub struct Service {
 
 struct EventLoop {
     runtime: tokio::runtime::Handle,
-    sockets: mpsc::Sender<(Accepted, Service, ConnectionHandle)>,
+    sockets: mpsc::Sender<(AcceptedSocket, Service, ConnectionHandle)>,
     connections: Arc<AtomicUsize>,
 }
 
@@ -148,7 +148,7 @@ impl Server {
     }
 }
 
-async fn dispatch(loops: &[EventLoop], socket: Accepted, service: &Service, handle: ConnectionHandle) {
+async fn dispatch(loops: &[EventLoop], socket: AcceptedSocket, service: &Service, handle: ConnectionHandle) {
     let Some(least) = loops.iter().min_by_key(|l| l.connections.load(Ordering::Relaxed)) else { return };
     least.connections.fetch_add(1, Ordering::Relaxed);
     if least.sockets.send((socket, service.clone(), handle)).await.is_err() {
@@ -157,7 +157,7 @@ async fn dispatch(loops: &[EventLoop], socket: Accepted, service: &Service, hand
 }
 
 async fn run_event_loop(
-    mut accepted_sockets: mpsc::Receiver<(Accepted, Service, ConnectionHandle)>,
+    mut accepted_sockets: mpsc::Receiver<(AcceptedSocket, Service, ConnectionHandle)>,
     connections: Arc<AtomicUsize>,
     limits: Limits,
     mut stop: watch::Receiver<bool>,
@@ -328,7 +328,7 @@ mod tests {
             socket.set_nonblocking(true).unwrap();
             clients.push(client);
             let handle = tracker.try_admit().unwrap();
-            sockets.try_send((Accepted::Unix(socket), service.clone(), handle)).ok().unwrap();
+            sockets.try_send((AcceptedSocket::Unix(socket), service.clone(), handle)).ok().unwrap();
         }
         let connections = Arc::new(AtomicUsize::new(WAITING));
         let (_stop, stopped) = watch::channel(true);
@@ -348,7 +348,7 @@ mod tests {
         let (mut client, socket) = std::os::unix::net::UnixStream::pair().unwrap();
         socket.set_nonblocking(true).unwrap();
         std::io::Write::write_all(&mut client, b"GET / HTTP/1.1\r\nHost: x\r\n\r\n").unwrap();
-        let (socket, remote) = Accepted::Unix(socket).into_socket().unwrap();
+        let (socket, remote) = AcceptedSocket::Unix(socket).into_socket().unwrap();
         let served = serve_http1(socket, BytesMut::new(), remote, handler, LIMITS, handle);
         tokio::time::timeout(Duration::from_secs(10), served).await.expect("it is closed");
     }

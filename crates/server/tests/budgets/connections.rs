@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use crate::harness::cluster::Cluster;
-use crate::harness::latency_probe::{assert_served_beside, assert_served_within};
-use crate::harness::{Member, Ports, balsa, free_port, http_get, is_long};
+use crate::harness::latency_probe::{assert_served_during, assert_served_within};
+use crate::harness::{Member, Ports, balsa, free_port, http_get, long_tests_enabled};
 use bytes::{BufMut, Bytes, BytesMut};
 use http2::PREFACE;
 use http2::hpack::put_literal;
@@ -77,15 +77,15 @@ fn head(path: &str, more: &[u8]) -> Vec<u8> {
 }
 
 /// An HTTP/2 connection that can send arbitrary bytes. Received data is discarded.
-struct Raw(TcpStream, std::thread::JoinHandle<()>);
+struct RawConnection(TcpStream, std::thread::JoinHandle<()>);
 
-impl Raw {
-    fn open(port: u16, bytes: &[u8]) -> Raw {
+impl RawConnection {
+    fn open(port: u16, bytes: &[u8]) -> RawConnection {
         let socket = TcpStream::connect(("127.0.0.1", port)).expect("connect");
         let mut reader = socket.try_clone().expect("a second handle");
         let reads =
             std::thread::spawn(move || while reader.read(&mut [0; 65_536]).is_ok_and(|read| read > 0) {});
-        let mut raw = Raw(socket, reads);
+        let mut raw = RawConnection(socket, reads);
         raw.send(&[PREFACE, &frame(SETTINGS, 0, 0, b""), bytes].concat());
         raw
     }
@@ -100,7 +100,7 @@ impl Raw {
     }
 }
 
-impl Drop for Raw {
+impl Drop for RawConnection {
     fn drop(&mut self) {
         let _ = self.0.shutdown(std::net::Shutdown::Both);
     }
@@ -124,7 +124,7 @@ async fn idle_connections_are_closed_for_new_ones_and_leave_descriptors_for_file
     let (member, [client_tls, peer_tls]) = start_with_tls(&binary, dir.path());
     let Ports { client, peer } = member.ports;
     let mut open = Vec::new();
-    assert_served_beside(client, async || {
+    assert_served_during(client, async || {
         for n in 0..2 * LIMIT {
             let port = [peer, client, client_tls, peer_tls, client, client_tls][n % 6];
             open.push(TcpStream::connect(("127.0.0.1", port)).expect("connect"));
@@ -203,8 +203,8 @@ async fn settings_frames_of_a_client_with_many_streams_do_not_delay_others() {
         (0..STREAMS).flat_map(|n| frame(HEADERS, END_HEADERS, 1 + 2 * n, &block)).collect();
     let window = |size: u32| frame(SETTINGS, 0, 0, &[&[0, 4], &size.to_be_bytes()[..]].concat());
     let flood = [window(1000), window(2000)].concat().repeat(6500);
-    let mut client = Raw::open(member.ports.client, &streams);
-    assert_served_beside(member.ports.client, async || client.send(&flood)).await;
+    let mut client = RawConnection::open(member.ports.client, &streams);
+    assert_served_during(member.ports.client, async || client.send(&flood)).await;
 }
 
 /// With HPACK, a single byte can refer to a field of kilobytes.
@@ -226,7 +226,7 @@ async fn highly_compressed_request_heads_use_little_memory() {
     let mut most = 0;
     // An optimised server is within the usual limit.
     assert_served_within(member.ports.client, Duration::from_millis(250), async || {
-        let client = Raw::open(member.ports.client, &bytes);
+        let client = RawConnection::open(member.ports.client, &bytes);
         for _ in 0..20 {
             tokio::time::sleep(Duration::from_millis(20)).await;
             most = memory_mb(&member).max(most);
@@ -348,7 +348,7 @@ async fn incomplete_puts_use_little_memory_and_can_be_completed() {
     let put = pb::PutRequest { key: "a".into(), value: vec![0; 1_900_000].into(), ..Default::default() };
     let body = message(&put, 0);
     let before = memory_mb(&member);
-    assert_served_beside(port, async || Uploads::begin(port, COUNT, &body).await).await;
+    assert_served_during(port, async || Uploads::begin(port, COUNT, &body).await).await;
     let uploads = Uploads::begin(port, COUNT, &body).await;
     // On a busy machine, it takes some time until the client cannot send more data.
     let (mut most, mut grown) = (0, Instant::now());
@@ -368,11 +368,11 @@ async fn incomplete_puts_use_little_memory_and_can_be_completed() {
 #[tokio::test]
 async fn large_requests_that_wait_for_a_quorum_are_limited_to_a_gibibyte() {
     const LEN: usize = 64 << 20;
-    const FIT: usize = (1 << 30) / LEN - 1;
-    if !is_long() {
+    const REQUESTS_IN_BUDGET: usize = (1 << 30) / LEN - 1;
+    if !long_tests_enabled() {
         return;
     }
-    let mut cluster = Cluster::balsa(2, &["--election-timeout=5000", "--max-request-bytes=100000000"]);
+    let mut cluster = Cluster::start_balsa(2, &["--election-timeout=5000", "--max-request-bytes=100000000"]);
     cluster.kill(1);
     let Ports { client: port, .. } = cluster.nodes[0].ports;
     let metrics = || http_get(port, "/metrics").unwrap_or_default();
@@ -380,7 +380,7 @@ async fn large_requests_that_wait_for_a_quorum_are_limited_to_a_gibibyte() {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     let mut puts = Vec::new();
-    for _ in 0..FIT + 2 {
+    for _ in 0..REQUESTS_IN_BUDGET + 2 {
         let mut client =
             etcd_client::Client::connect([format!("127.0.0.1:{port}")], None).await.expect("an endpoint");
         puts.push(tokio::spawn(async move { client.put("a", vec![0; LEN], None).await }));
@@ -392,7 +392,7 @@ async fn large_requests_that_wait_for_a_quorum_are_limited_to_a_gibibyte() {
         answers.push(put.await.expect("an answer").expect_err("there is no quorum").to_string());
     }
     let refused: Vec<bool> = answers.iter().map(|answer| answer.contains("too many requests")).collect();
-    assert_eq!(refused, [vec![false; FIT], vec![true; 2]].concat(), "{answers:?}");
+    assert_eq!(refused, [vec![false; REQUESTS_IN_BUDGET], vec![true; 2]].concat(), "{answers:?}");
 }
 
 /// Small requests with responses of 50 MB that the client does not read.
@@ -414,8 +414,8 @@ async fn unread_responses_are_limited_to_half_a_gibibyte() {
         frame(DATA, END_STREAM, 1, &call),
     ];
     let (before, mut most) = (memory_mb(&member), 0);
-    assert_served_beside(port, async || {
-        let open: Vec<_> = (0..CONNECTIONS).map(|_| Raw::open(port, &bytes.concat())).collect();
+    assert_served_during(port, async || {
+        let open: Vec<_> = (0..CONNECTIONS).map(|_| RawConnection::open(port, &bytes.concat())).collect();
         let start = Instant::now();
         while open.iter().filter(|raw| raw.is_closed()).count() < CONNECTIONS / 2 {
             assert!(start.elapsed() < Duration::from_secs(60), "the connections stay open");
@@ -433,7 +433,7 @@ async fn unread_responses_are_limited_to_half_a_gibibyte() {
 #[tokio::test]
 async fn incomplete_messages_to_the_peer_port_are_limited_to_half_a_gibibyte() {
     const LEN: usize = 200 << 20;
-    if !is_long() {
+    if !long_tests_enabled() {
         return;
     }
     let (_dir, member) = start(&balsa(), &[]);

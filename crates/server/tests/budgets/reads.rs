@@ -6,7 +6,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use crate::harness::latency_probe::{Quiet, assert_served_beside, assert_served_within};
+use crate::harness::latency_probe::{Baseline, assert_served_during, assert_served_within};
 use crate::harness::server::{Server, eventually};
 use bytes::{BufMut, Bytes, BytesMut};
 use etcd_client::{Client, CompactionOptions, Txn, TxnOp};
@@ -39,20 +39,20 @@ async fn client(server: &Server) -> Client {
 }
 
 /// Calls over one connection whose responses are never read. Each stream has a flow-control window of `window` bytes.
-struct Unread {
+struct UnreadCalls {
     sender: SendRequest<Bytes>,
     open: Vec<(ResponseFuture, h2::SendStream<Bytes>)>,
     _connection: JoinSet<()>,
 }
 
-impl Unread {
-    async fn connect(port: u16, window: u32) -> Unread {
+impl UnreadCalls {
+    async fn connect(port: u16, window: u32) -> UnreadCalls {
         let socket = tokio::net::TcpStream::connect(("127.0.0.1", port)).await.expect("a connection");
         let handshake = h2::client::Builder::new().initial_window_size(window).handshake(socket);
         let (sender, connection) = handshake.await.expect("a handshake");
         let mut tasks = JoinSet::new();
         tasks.spawn(async { drop(connection.await) });
-        Unread { sender, open: Vec::new(), _connection: tasks }
+        UnreadCalls { sender, open: Vec::new(), _connection: tasks }
     }
 
     async fn call(&mut self, path: &str, message: &impl Message) {
@@ -86,7 +86,7 @@ fn watch_from_the_start(key: &str) -> pb::WatchRequest {
 }
 
 /// Sends requests whose responses the client does not read.
-async fn leave_unread(unread: &mut Unread) {
+async fn leave_unread(unread: &mut UnreadCalls) {
     unread.call(RANGE, &all_keys()).await;
     unread.call(RANGE, &pb::RangeRequest { sort_order: SortOrder::Descend.into(), ..all_keys() }).await;
     unread.call(RANGE, &pb::RangeRequest { sort_target: SortTarget::Value.into(), ..all_keys() }).await;
@@ -102,9 +102,11 @@ async fn unread_responses_do_not_make_the_database_grow_to_its_quota() {
     let (_dir, server) =
         start(&[("quota-backend-bytes", &QUOTA.to_string()), ("backend-batch-interval", "10ms")]);
     let mut client = client(&server).await;
-    let quiet = Quiet::measure(server.ports.client).await;
-    let mut unread =
-        [Unread::connect(server.ports.client, 0).await, Unread::connect(server.ports.client, 70_000).await];
+    let quiet = Baseline::measure(server.ports.client).await;
+    let mut unread = [
+        UnreadCalls::connect(server.ports.client, 0).await,
+        UnreadCalls::connect(server.ports.client, 70_000).await,
+    ];
     for round in 0..24_u8 {
         client.put("long", vec![round; 9_000], None).await.expect("a put");
         let mut last = 0;
@@ -131,7 +133,7 @@ async fn slow_client_receives_a_consistent_response_while_all_keys_are_rewritten
     for n in 0..8 {
         writer.put(format!("key/{n}"), vec![n; 1_000_000], None).await.expect("a put");
     }
-    let mut slow = Unread::connect(server.ports.client, 70_000).await;
+    let mut slow = UnreadCalls::connect(server.ports.client, 70_000).await;
     slow.call(RANGE, &all_keys()).await;
     let (response, _stream) = slow.open.pop().expect("a call");
     let mut body = response.await.expect("a response").into_body();
@@ -165,7 +167,8 @@ async fn fill(client: &mut Client, keys: usize) {
 #[tokio::test]
 async fn long_reads_do_not_delay_other_requests() {
     let (_dir, server) = start(&[]);
-    fill(&mut client(&server).await, if crate::harness::is_long() { 300_000 } else { 30_000 }).await;
+    fill(&mut client(&server).await, if crate::harness::long_tests_enabled() { 300_000 } else { 30_000 })
+        .await;
     let by_version = pb::RangeRequest {
         sort_target: SortTarget::Version.into(),
         sort_order: SortOrder::Descend.into(),
@@ -181,10 +184,10 @@ async fn long_reads_do_not_delay_other_requests() {
     let filtered = pb::RangeRequest { min_mod_revision: i64::MAX, limit: 1, ..all_keys() };
     let streamed = pb::RangeRequest { sort_target: SortTarget::Value.into(), ..all_keys() };
     let port = server.ports.client;
-    assert_served_beside(port, async || {
+    assert_served_during(port, async || {
         let mut connections = Vec::new();
         for _ in 0..4 {
-            let mut connection = Unread::connect(port, 1 << 20).await;
+            let mut connection = UnreadCalls::connect(port, 1 << 20).await;
             for _ in 0..10 {
                 connection.call(TXN, &sorted).await;
                 connection.call(TXN, &compares).await;
@@ -205,12 +208,12 @@ async fn long_reads_do_not_delay_other_requests() {
 async fn locks_and_campaigns_below_many_keys_do_not_delay_other_requests() {
     let (_dir, server) = start(&[]);
     let mut client = client(&server).await;
-    fill(&mut client, if crate::harness::is_long() { 300_000 } else { 30_000 }).await;
+    fill(&mut client, if crate::harness::long_tests_enabled() { 300_000 } else { 30_000 }).await;
     let port = server.ports.client;
-    assert_served_beside(port, async || {
+    assert_served_during(port, async || {
         let mut connections = Vec::new();
         for _ in 0..4 {
-            let mut connection = Unread::connect(port, 1 << 20).await;
+            let mut connection = UnreadCalls::connect(port, 1 << 20).await;
             for _ in 0..20 {
                 let lease = client.lease_grant(600, None).await.expect("a lease").id();
                 connection.call(LOCK, &LockRequest { name: "key".into(), lease }).await;
@@ -234,7 +237,7 @@ async fn unread_snapshots_do_not_block_threads_or_other_snapshots() {
     let port = server.ports.client;
     // An optimised server is within the usual limit.
     assert_served_within(port, Duration::from_millis(250), async || {
-        let mut unread = Unread::connect(port, 0).await;
+        let mut unread = UnreadCalls::connect(port, 0).await;
         for _ in 0..600 {
             unread.call(SNAPSHOT, &pb::SnapshotRequest {}).await;
         }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use crate::harness::cluster::Cluster;
 use crate::harness::name_server::{NameServer, host, srv};
 use crate::harness::namespace::Namespace;
-use crate::harness::pki::{Authority, Usage};
+use crate::harness::pki::{TestCa, Usage};
 use crate::harness::server::eventually;
 use crate::harness::{Member, Ports, balsa, etcdctl, reference_or_skip, run};
 use crate::tls::client_flags;
@@ -16,7 +16,7 @@ use hickory_resolver::proto::rr::Record;
 
 const TOKEN: &str = "6c007a14875d53d9bf0ef5a6fc0257c8";
 /// Log line of a new member before it contacts the discovery service.
-const BEGINS: &str = r#""msg":"Bootstrapping cluster using v3 discovery.""#;
+const BOOTSTRAP_LOG_LINE: &str = r#""msg":"Bootstrapping cluster using v3 discovery.""#;
 
 /// An etcd that serves as discovery service.
 struct Registry {
@@ -35,7 +35,7 @@ impl Registry {
         let (data_dir, ports) = (dir.path().join("registry"), Ports::free());
         let binary = binary.to_owned();
         let mut registry = Registry { member: None, binary, data_dir, ports, more: Vec::new(), dir };
-        registry.up();
+        registry.start_member();
         registry
     }
 
@@ -46,11 +46,11 @@ impl Registry {
         registry
     }
 
-    fn up(&mut self) {
+    fn start_member(&mut self) {
         self.member = Some(Member::start(&self.binary, &self.data_dir, self.ports, &self.more));
     }
 
-    fn down(&mut self) {
+    fn kill_member(&mut self) {
         self.member.take().expect("a running member").kill();
     }
 
@@ -95,7 +95,7 @@ fn refused(cluster: &mut Cluster, at: usize) -> String {
 }
 
 /// Three members form a cluster, and a fourth one is refused. Afterwards, the discovery service is no longer needed.
-fn three_of_four(mut registry: Registry, binaries: &[&Path; 3]) {
+fn check_registry_discovery(mut registry: Registry, binaries: &[&Path; 3]) {
     let ours = balsa();
     let mut cluster = registry.cluster(binaries);
     (0..3).for_each(|at| cluster.spawn(at));
@@ -105,10 +105,10 @@ fn three_of_four(mut registry: Registry, binaries: &[&Path; 3]) {
     assert_eq!(cluster.ctl(0, &["member", "list"]).lines().count(), 3);
     assert_eq!(registry.members().len(), 3);
     let log = cluster.log(2);
-    let begins = |line: &str| line.contains(r#""level":"info""#) && line.contains(BEGINS);
+    let begins = |line: &str| line.contains(r#""level":"info""#) && line.contains(BOOTSTRAP_LOG_LINE);
     assert!(log.lines().any(begins), "{log}");
 
-    let fourth = cluster.grow(&ours);
+    let fourth = cluster.add_node(&ours);
     cluster.nodes[fourth].flags = registry.flags();
     let log = refused(&mut cluster, fourth);
     assert!(log.contains("failed to join discovery cluster (discovery: cluster is full)"), "{log}");
@@ -128,7 +128,7 @@ fn three_of_four(mut registry: Registry, binaries: &[&Path; 3]) {
     std::fs::rename(&aside, &data_dir).expect("renamed");
     cluster.restart(2);
 
-    registry.down();
+    registry.kill_member();
     (0..3).for_each(|at| cluster.kill(at));
     (0..3).for_each(|at| cluster.spawn(at));
     (0..3).for_each(|at| cluster.wait(at));
@@ -139,7 +139,7 @@ fn three_of_four(mut registry: Registry, binaries: &[&Path; 3]) {
 #[test]
 fn three_members_bootstrap_with_balsa_as_discovery_service_and_a_fourth_is_refused() {
     let ours = balsa();
-    three_of_four(Registry::of_size(&ours, "3"), &[ours.as_path(); 3]);
+    check_registry_discovery(Registry::of_size(&ours, "3"), &[ours.as_path(); 3]);
 }
 
 #[test]
@@ -148,7 +148,7 @@ fn three_members_bootstrap_with_go_etcd_as_discovery_service() {
     let ours = balsa();
     // Go etcd supports this kind of discovery since version 3.6.
     let first = if go.version() == "3.5" { &ours } else { &go.etcd };
-    three_of_four(Registry::of_size(&go.etcd, "3"), &[first, &ours, &ours]);
+    check_registry_discovery(Registry::of_size(&go.etcd, "3"), &[first, &ours, &ours]);
 }
 
 #[test]
@@ -167,11 +167,11 @@ fn bootstrap_succeeds_after_restarts_of_a_member_and_of_the_discovery_service() 
     eventually("it finds itself on the list", waits);
     assert_eq!(registry.members().len(), 1);
 
-    registry.down();
+    registry.kill_member();
     cluster.spawn(1);
     wait_for_line(&cluster, 1, "retry connecting to discovery service");
     assert!(cluster.log(1).contains(r#""reason":"cluster status check","backoff":"2s"}"#));
-    registry.up();
+    registry.start_member();
     (0..2).for_each(|at| cluster.wait(at));
     cluster.ctl(0, &["put", "a", "1"]);
     cluster.wait_converged();
@@ -182,12 +182,12 @@ fn bootstrap_succeeds_after_restarts_of_a_member_and_of_the_discovery_service() 
 fn members_register_over_tls_and_show_certificates() {
     let ours = balsa();
     let mut registry = Registry::of_size(&ours, "2");
-    registry.down();
-    let authority = Authority::new(registry.dir.path(), "authority");
-    let unknown = Authority::new(registry.dir.path(), "unknown");
+    registry.kill_member();
+    let authority = TestCa::new(registry.dir.path(), "authority");
+    let unknown = TestCa::new(registry.dir.path(), "unknown");
     let server = authority.issue("registry", Usage::Server);
     registry.more = client_flags(&authority, &server, registry.ports.client);
-    registry.up();
+    registry.start_member();
 
     let member = authority.issue("member", Usage::Client);
     let flags = |trusted: &str| {
@@ -297,7 +297,7 @@ impl Dns {
         let server = NameServer::start(address, zone).map_err(|error| format!("{address}: {error}"))?;
         let resolv_conf = cluster.dir.path().join("resolv.conf");
         std::fs::write(&resolv_conf, format!("nameserver {}\n", address.ip())).expect("a file");
-        let namespace = Namespace::of_a_user("mount --bind \"$1\" /etc/resolv.conf", &resolv_conf)?;
+        let namespace = Namespace::unprivileged("mount --bind \"$1\" /etc/resolv.conf", &resolv_conf)?;
         Ok(Dns { server, namespace: Arc::new(namespace) })
     }
 
@@ -318,7 +318,7 @@ fn hosts(cluster: &Cluster) -> Vec<Record> {
 }
 
 /// Members find each other by SRV records. Afterwards, these are no longer needed.
-fn found_in_dns(binaries: &[&Path], service: &str, flags: &[&str]) {
+fn check_dns_discovery(binaries: &[&Path], service: &str, flags: &[&str]) {
     let mut cluster = Cluster::unstarted(binaries, &[flags, &["--discovery-srv=example.com"]].concat());
     let dns = match Dns::of(&cluster, service) {
         Ok(dns) => dns,
@@ -353,11 +353,11 @@ fn found_in_dns(binaries: &[&Path], service: &str, flags: &[&str]) {
 fn members_of_balsa_and_go_etcd_bootstrap_with_dns() {
     let Some(go) = reference_or_skip() else { return };
     let ours = balsa();
-    found_in_dns(&[&go.etcd, &ours, &ours], "etcd-server", &[]);
+    check_dns_discovery(&[&go.etcd, &ours, &ours], "etcd-server", &[]);
 }
 
 #[test]
 fn discovery_srv_name_selects_the_records() {
     let ours = balsa();
-    found_in_dns(&[ours.as_path(); 2], "etcd-server-blue", &["--discovery-srv-name=blue"]);
+    check_dns_discovery(&[ours.as_path(); 2], "etcd-server-blue", &["--discovery-srv-name=blue"]);
 }

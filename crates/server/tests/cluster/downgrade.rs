@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use crate::harness::cluster::Cluster;
 use crate::harness::load::Load;
-use crate::harness::replace::{equal_while_writing, replace_all};
-use crate::harness::{balsa, http_get, is_long, wheel_or_skip};
+use crate::harness::replace::{assert_hashes_equal, replace_all};
+use crate::harness::{balsa, http_get, long_tests_enabled, wheel_or_skip};
 use DowngradeOptions::{Cancel, Enable, Validate};
 use etcd_client::{Client, DowngradeOptions};
 
@@ -70,7 +70,7 @@ fn downgrade_all(cluster: &mut Cluster, load: &Load, from: &str, to: &str) {
 
 #[test]
 fn cluster_is_downgraded_to_go_etcd_3_5_and_upgraded_again() {
-    let mut cluster = Cluster::balsa(3, &[CHECK]);
+    let mut cluster = Cluster::start_balsa(3, &[CHECK]);
     let load = Load::paced(&cluster.endpoints(), Duration::from_millis(20));
     wait_versions(&cluster, "3.7.0", "3.7.0", "");
     assert_refused(downgrade(&cluster, 0, Validate("3.5".into())), "invalid downgrade target version");
@@ -87,12 +87,12 @@ fn cluster_is_downgraded_to_go_etcd_3_5_and_upgraded_again() {
     if let Some(go) = wheel_or_skip() {
         replace_all(&mut cluster, &load, &go.etcd, &[]);
     }
-    if is_long() {
+    if long_tests_enabled() {
         replace_all(&mut cluster, &load, &balsa(), &["--emulated-version=3.5".into()]);
     }
     replace_all(&mut cluster, &load, &balsa(), &[]);
     wait_versions(&cluster, "3.7.0", "3.7.0", "");
-    equal_while_writing(&cluster);
+    assert_hashes_equal(&cluster);
     let done = load.finish();
     cluster.wait_converged();
     println!("{} writes acknowledged, {} reads: linearizable", done.acknowledged, done.reads);

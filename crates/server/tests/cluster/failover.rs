@@ -3,17 +3,17 @@
 use std::time::{Duration, Instant};
 
 use crate::harness::cluster::Cluster;
-use crate::harness::{balsa, is_long, reference_or_skip};
+use crate::harness::{balsa, long_tests_enabled, reference_or_skip};
 use etcd_client::Client;
 use tokio::sync::mpsc;
 
 /// Interval at which new writes are sent, regardless of the result of previous ones.
-const EVERY: Duration = Duration::from_millis(10);
+const WRITE_INTERVAL: Duration = Duration::from_millis(10);
 /// Maximum time without a leader: a failed election and a successful one.
 const FAILOVER_MAX: Duration = Duration::from_secs(8);
 
 fn rounds() -> usize {
-    if is_long() { 20 } else { 2 }
+    if long_tests_enabled() { 20 } else { 2 }
 }
 
 /// Kills the leader with SIGKILL. Returns the time until a write that was sent later is acknowledged.
@@ -41,7 +41,7 @@ fn failover(cluster: &mut Cluster) -> Duration {
                     }
                 });
             }
-            if let Ok(Some(taken)) = tokio::time::timeout(EVERY, first.recv()).await {
+            if let Ok(Some(taken)) = tokio::time::timeout(WRITE_INTERVAL, first.recv()).await {
                 return taken;
             }
             assert!(killed.elapsed() < FAILOVER_MAX, "no write is acknowledged\n{}", cluster.logs());
@@ -53,7 +53,7 @@ fn failover(cluster: &mut Cluster) -> Duration {
 }
 
 /// Returns median, 90th percentile and maximum in seconds.
-fn figures(mut taken: Vec<Duration>) -> [f64; 3] {
+fn percentiles(mut taken: Vec<Duration>) -> [f64; 3] {
     taken.sort();
     let at = |part: usize| taken[(taken.len() * part / 100).min(taken.len() - 1)].as_secs_f64();
     [at(50), at(90), at(100)]
@@ -72,10 +72,10 @@ fn failover_takes_seconds_and_not_longer_than_in_go_etcd() {
     }
     println!("{} leaders killed each; seconds to the next acknowledged write:", rounds());
     let go_version = format!("Go etcd {}", go.version());
-    let [balsa, go] = taken.map(figures);
+    let [balsa, go] = taken.map(percentiles);
     for (name, [median, p90, max]) in [("Balsa", balsa), (go_version.as_str(), go)] {
         println!("{name:12} median {median:.2}  p90 {p90:.2}  max {max:.2}");
     }
     // A few elections are not enough to compare medians.
-    assert!(!is_long() || balsa[0] < 1.5 * go[0], "{balsa:?} beside {go:?}");
+    assert!(!long_tests_enabled() || balsa[0] < 1.5 * go[0], "{balsa:?} beside {go:?}");
 }

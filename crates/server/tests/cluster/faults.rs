@@ -4,11 +4,11 @@
 use std::time::{Duration, Instant};
 
 use crate::harness::cluster::Cluster;
-use crate::harness::is_long;
 use crate::harness::load::Load;
+use crate::harness::long_tests_enabled;
 
 /// Number of the member with a small disk.
-const SMALL: usize = 0;
+const SMALL_DISK_MEMBER: usize = 0;
 /// Old revisions are compacted, but not before disconnected watchers have read them.
 const FLAGS: [&str; 3] =
     ["--auto-compaction-mode=revision", "--auto-compaction-retention=20000", "--max-wals=2"];
@@ -94,41 +94,41 @@ const DISK_FAULTS: &[Fault] = &[
     (
         "leader's disk full",
         |c| {
-            c.move_leader(SMALL);
+            c.move_leader(SMALL_DISK_MEMBER);
             fill(c);
         },
-        free,
+        free_disk,
     ),
     (
         "follower's disk full",
         |c| {
-            c.move_leader(SMALL + 1);
+            c.move_leader(SMALL_DISK_MEMBER + 1);
             fill(c);
         },
-        free,
+        free_disk,
     ),
 ];
 
 /// A member exits after a failed write, because the state of the disk is unknown. It must keep all acknowledged writes.
 #[allow(clippy::print_stdout, reason = "shown if the test fails")]
 fn fill(cluster: &mut Cluster) {
-    cluster.nodes[SMALL].disk.as_ref().expect("a small disk").fill();
+    cluster.nodes[SMALL_DISK_MEMBER].disk.as_ref().expect("a small disk").fill();
     // Writes that fit into allocated space still succeed.
     let long = "x".repeat(64 << 10);
     let until = Instant::now() + Duration::from_secs(20);
-    while cluster.runs(SMALL) && Instant::now() < until {
+    while cluster.is_running(SMALL_DISK_MEMBER) && Instant::now() < until {
         // Fails if the leader has ended.
-        cluster.ctl_of(&[SMALL + 1], &["put", "long", &long]);
+        cluster.ctl_of(&[SMALL_DISK_MEMBER + 1], &["put", "long", &long]);
     }
-    assert_eq!(cluster.wait_exit(SMALL), Some(1), "{}", cluster.log(SMALL));
-    let log = cluster.log(SMALL);
+    assert_eq!(cluster.wait_exit(SMALL_DISK_MEMBER), Some(1), "{}", cluster.log(SMALL_DISK_MEMBER));
+    let log = cluster.log(SMALL_DISK_MEMBER);
     let last = log.lines().last().unwrap_or_default();
     assert!(last.contains("\"fatal\"") && last.contains("No space left on device"), "{log}");
     println!("{last}");
 }
 
-fn free(cluster: &mut Cluster) {
-    cluster.nodes[SMALL].disk.as_ref().expect("a small disk").free();
+fn free_disk(cluster: &mut Cluster) {
+    cluster.nodes[SMALL_DISK_MEMBER].disk.as_ref().expect("a small disk").free();
     restart_all(cluster);
 }
 
@@ -165,13 +165,13 @@ fn table(gaps: &Gaps) -> String {
 
 #[test]
 fn cluster_is_linearizable_under_faults() {
-    let mut cluster = Cluster::linked(3, &FLAGS);
-    let pause = if is_long() { Duration::from_millis(10) } else { Duration::ZERO };
+    let mut cluster = Cluster::start_with_links(3, &FLAGS);
+    let pause = if long_tests_enabled() { Duration::from_millis(10) } else { Duration::ZERO };
     let load = Load::paced(&cluster.endpoints(), pause);
-    let disk_faults = if cluster.nodes[SMALL].disk.is_some() { DISK_FAULTS } else { &[] };
+    let disk_faults = if cluster.nodes[SMALL_DISK_MEMBER].disk.is_some() { DISK_FAULTS } else { &[] };
     let mut gaps: Gaps = FAULTS.iter().chain(disk_faults).map(|(what, ..)| (*what, Vec::new())).collect();
     let start = Instant::now();
-    let is_over = || is_long() && start.elapsed() > Duration::from_secs(3600);
+    let is_over = || long_tests_enabled() && start.elapsed() > Duration::from_secs(3600);
     for round in 0.. {
         let faults = FAULTS.iter().chain(disk_faults).zip(&mut gaps);
         for ((what, begin, end), (_, gaps)) in faults.take_while(|_| !is_over()) {
@@ -185,7 +185,7 @@ fn cluster_is_linearizable_under_faults() {
             assert!(gap < Duration::from_secs(10), "{what}: no write for {gap:?}\n{}", cluster.logs());
             gaps.push(gap);
         }
-        if !is_long() || is_over() {
+        if !long_tests_enabled() || is_over() {
             break;
         }
     }

@@ -23,7 +23,7 @@ fn eventually(cluster: &Cluster, at: usize, args: &[&str]) -> String {
 
 /// Adds a member as learner, and promotes it. Returns its number.
 fn join(cluster: &mut Cluster) -> usize {
-    let at = cluster.grow(&balsa());
+    let at = cluster.add_node(&balsa());
     let node = &cluster.nodes[at];
     let (name, url) = (node.name.clone(), format!("--peer-urls=http://127.0.0.1:{}", node.peer_port));
     let asked = cluster.follower();
@@ -47,7 +47,7 @@ fn members_are_added_and_removed_in_a_cluster_of_five() {
 }
 
 fn change_members(initial_count: usize) {
-    let mut cluster = Cluster::balsa(initial_count, &[]);
+    let mut cluster = Cluster::start_balsa(initial_count, &[]);
     cluster.put_many(0, "k", 50);
     let (fourth, fifth) = (join(&mut cluster), join(&mut cluster));
     cluster.put_many(fifth, "l", 50);
@@ -88,7 +88,7 @@ fn change_members(initial_count: usize) {
 
 #[test]
 fn followers_forward_lease_requests_to_the_leader() {
-    let cluster = Cluster::balsa(3, &[]);
+    let cluster = Cluster::start_balsa(3, &[]);
     let follower = cluster.follower();
     let granted = cluster.ctl(follower, &["lease", "grant", "3"]);
     let id = granted.split_whitespace().nth(1).expect("an id").to_owned();
@@ -115,7 +115,7 @@ fn followers_forward_lease_requests_to_the_leader() {
 #[test]
 fn leadership_transfer_does_not_cause_failed_writes() {
     const WRITERS: usize = 4;
-    let mut cluster = Cluster::balsa(3, &[]);
+    let mut cluster = Cluster::start_balsa(3, &[]);
     let leader = cluster.leader();
     let others: Vec<usize> = (0..3).filter(|at| *at != leader).collect();
     let stops: [Arc<AtomicBool>; 3] = Default::default();

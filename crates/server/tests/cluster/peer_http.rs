@@ -41,7 +41,7 @@ fn cluster_id(server: &Server) -> String {
     line.expect("the cluster's id").to_owned()
 }
 
-fn introduced(cluster_id: &str) -> Vec<(&'static str, String)> {
+fn peer_headers(cluster_id: &str) -> Vec<(&'static str, String)> {
     vec![
         ("X-Server-From", "abc".into()),
         ("X-Server-Version", "3.5.1".into()),
@@ -55,7 +55,7 @@ fn invalid_requests_have_the_same_responses_as_in_etcd() {
     let dir = tempfile::tempdir().unwrap();
     let server = Server::start(&dir.path().join("m"), &[]);
     let cluster = cluster_id(&server);
-    let known = || introduced(&cluster);
+    let known = || peer_headers(&cluster);
     let case = |method, path, headers, body: &'static [u8], status: &str, text: &str| {
         let (head, answer) = send_request(&server, &Request { method, path, headers, body });
         assert!(head.starts_with(&format!("http/1.1 {status} ")), "{method} {path}: {head}\n{answer}");
@@ -68,7 +68,7 @@ fn invalid_requests_have_the_same_responses_as_in_etcd() {
         "{head}"
     );
     case("POST", "/raft", vec![], b"", "412", "incompatible version");
-    case("POST", "/raft", introduced("1"), b"", "412", "cluster ID mismatch");
+    case("POST", "/raft", peer_headers("1"), b"", "412", "cluster ID mismatch");
     case("POST", "/raft", known(), b"\xff\xff", "400", "error unmarshalling raft message");
     let to_another = b"\x08\x08\x10\x05\x18\x07\x20\x01";
     case("POST", "/raft", known(), to_another, "500", "error processing raft message");
@@ -83,7 +83,7 @@ fn invalid_requests_have_the_same_responses_as_in_etcd() {
     assert!(head.contains("x-server-version: 3.7.1"), "{head}");
 
     case("GET", "/raft/snapshot", known(), b"", "405", "Method Not Allowed");
-    case("POST", "/raft/snapshot", introduced("1"), b"", "412", "cluster ID mismatch");
+    case("POST", "/raft/snapshot", peer_headers("1"), b"", "412", "cluster ID mismatch");
     let (head, answer) = send_request(
         &server,
         &Request { method: "POST", path: "/raft/snapshot", headers: known(), body: b"\0\0" },
@@ -109,7 +109,7 @@ fn stalled_message_is_aborted_and_slow_one_is_not() {
         let mut stream = TcpStream::connect(("127.0.0.1", server.ports.peer)).expect("its peer port");
         stream.set_read_timeout(Some(Duration::from_secs(60))).expect("a timeout");
         let mut head = "POST /raft HTTP/1.1\r\nHost: x\r\nContent-Length: 4\r\n".to_owned();
-        introduced(&cluster).iter().for_each(|(name, value)| head += &format!("{name}: {value}\r\n"));
+        peer_headers(&cluster).iter().for_each(|(name, value)| head += &format!("{name}: {value}\r\n"));
         stream.write_all(format!("{head}\r\n").as_bytes()).expect("request sent");
         for _ in 0..pieces {
             std::thread::sleep(Duration::from_secs(2));
@@ -145,7 +145,7 @@ fn snapshot_for(to: MemberId) -> Message {
 }
 
 /// Sends the message and an invalid database. Returns the error.
-fn offer(server: &Server, message: &Message) -> String {
+fn post_invalid_snapshot(server: &Server, message: &Message) -> String {
     let (head, answer) = upload(server, message, &[7; 20_000]);
     assert!(head.starts_with("http/1.1 500 "), "{head}");
     answer
@@ -155,7 +155,7 @@ fn offer(server: &Server, message: &Message) -> String {
 fn upload(server: &Server, message: &Message, database: &[u8]) -> (String, String) {
     let message = wal::codec::encode_message(message);
     let body = [&(message.len() as u64).to_be_bytes()[..], &message, database].concat();
-    let headers = introduced(&cluster_id(server));
+    let headers = peer_headers(&cluster_id(server));
     send_request(server, &Request { method: "POST", path: "/raft/snapshot", headers, body: &body })
 }
 
@@ -183,7 +183,7 @@ fn unusable_snapshot_is_refused_before_it_is_written() {
         ("of a later term than its sender", with(&|snapshot| snapshot.term = Term(9))),
     ];
     for (what, message) in useless {
-        let answer = offer(&server, &message);
+        let answer = post_invalid_snapshot(&server, &message);
         assert!(answer.starts_with("failed to process raft message ("), "{what}: {answer}");
     }
     assert!(!server.log().contains("receiving database snapshot"));
@@ -226,7 +226,7 @@ fn sender_of_an_outdated_snapshot_receives_the_current_index() {
     let (from, to) = (id_of(&leader_url), id_of(&format!("http://127.0.0.1:{}", ports.peer)));
     let mut message = Message { from, ..snapshot_for(to) };
     message.snapshot.as_mut().expect("a snapshot").index = Index(1);
-    let answer = offer(&server, &message);
+    let answer = post_invalid_snapshot(&server, &message);
     assert!(answer.contains("older than the state of this member"), "{answer}");
 
     leader.set_nonblocking(true).unwrap();
@@ -252,7 +252,7 @@ fn response_410_of_an_unknown_host_does_not_end_the_member() {
     let dir = tempfile::tempdir().unwrap();
     let server = Server::start(&dir.path().join("m"), &[]);
     let stranger = TcpListener::bind(("127.0.0.1", free_port())).expect("a port");
-    let mut headers = introduced(&cluster_id(&server));
+    let mut headers = peer_headers(&cluster_id(&server));
     headers.push(("X-PeerURLs", format!("http://{}", stranger.local_addr().unwrap())));
     // The member responds because the message has an older term.
     let (kind, from, to) = (MessageKind::PreVote, MemberId(0xabc), member_id(&server));
@@ -282,7 +282,7 @@ fn response_410_of_an_unknown_host_does_not_end_the_member() {
 fn invalid_database_is_deleted() {
     let dir = tempfile::tempdir().unwrap();
     let server = Server::start(&dir.path().join("m"), &[]);
-    let answer = offer(&server, &snapshot_for(member_id(&server)));
+    let answer = post_invalid_snapshot(&server, &snapshot_for(member_id(&server)));
     assert!(answer.starts_with("failed to save KV snapshot ("), "{answer}");
     assert_eq!(files(&server), ["db"]);
 }
@@ -307,7 +307,7 @@ fn snapshot_that_exceeds_the_free_space_is_refused_before_it_is_sent() {
     let mut stream = TcpStream::connect(("127.0.0.1", server.ports.peer)).expect("its peer port");
     stream.set_read_timeout(Some(Duration::from_secs(5))).expect("a timeout");
     let mut head = "POST /raft/snapshot HTTP/1.1\r\nHost: x\r\nConnection: close\r\n".to_owned();
-    for (name, value) in introduced(&cluster_id(&server)) {
+    for (name, value) in peer_headers(&cluster_id(&server)) {
         head += &format!("{name}: {value}\r\n");
     }
     head += &format!("Content-Length: {}\r\n\r\n", 1_u64 << 60);

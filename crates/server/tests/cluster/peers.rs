@@ -82,7 +82,7 @@ fn term(cluster: &Cluster, at: usize) -> u64 {
 
 #[test]
 fn messages_of_unknown_members_are_ignored_and_terms_are_limited() {
-    let cluster = Cluster::balsa(3, &[]);
+    let cluster = Cluster::start_balsa(3, &[]);
     let leader = cluster.leader();
     let before = term(&cluster, leader);
     let targets: Vec<Target> = (0..3).map(|at| Target::new(&cluster, at)).collect();
@@ -140,7 +140,7 @@ fn with_forged_streams<T>(target: &Target, name: &str, work: impl FnOnce() -> T)
 
 #[test]
 fn forged_streams_do_not_divert_the_messages_of_a_follower() {
-    let mut cluster = Cluster::balsa(2, &[]);
+    let mut cluster = Cluster::start_balsa(2, &[]);
     let (leader, follower) = (cluster.leader(), cluster.follower());
     let (target, name) = (Target::new(&cluster, leader), cluster.member_id(follower));
     let quiet = time_puts(&cluster, leader, "quiet");
@@ -162,7 +162,7 @@ fn forged_streams_do_not_divert_the_messages_of_a_follower() {
 #[test]
 fn last_leader_stops_without_waiting_for_stopped_members() {
     for count in [2, 3] {
-        let mut cluster = Cluster::balsa(count, &[]);
+        let mut cluster = Cluster::start_balsa(count, &[]);
         cluster.ctl(0, &["put", "a", "1"]);
         let leader = cluster.leader();
         for at in (0..count).filter(|at| *at != leader) {
@@ -179,7 +179,7 @@ fn last_leader_stops_without_waiting_for_stopped_members() {
 
 #[test]
 fn lock_is_not_granted_to_an_expired_session_and_survives_a_new_leader() {
-    let mut cluster = Cluster::balsa(3, &[]);
+    let mut cluster = Cluster::start_balsa(3, &[]);
     let leader = cluster.leader();
     let follower = cluster.follower();
     let endpoint = cluster.nodes[follower].ports.endpoint();

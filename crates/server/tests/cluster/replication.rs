@@ -11,7 +11,7 @@ const SHORT_LOG: [&str; 2] = ["--snapshot-count=100", "--snapshot-catchup-entrie
 
 #[test]
 fn restarted_member_catches_up() {
-    let mut cluster = Cluster::balsa(3, &[]);
+    let mut cluster = Cluster::start_balsa(3, &[]);
     for at in 0..3 {
         cluster.ctl(at, &["put", &format!("by-{at}"), "x"]);
     }
@@ -30,7 +30,7 @@ fn restarted_member_catches_up() {
 
 #[test]
 fn slow_network_to_the_leader_delays_linearizable_reads_but_does_not_fail_them() {
-    let cluster = Cluster::linked(3, &["--election-timeout=3000"]);
+    let cluster = Cluster::start_with_links(3, &["--election-timeout=3000"]);
     cluster.ctl(0, &["put", "a", "1"]);
     let (leader, follower) = (cluster.leader(), cluster.follower());
     for (from, to) in [(leader, follower), (follower, leader)] {
@@ -43,7 +43,7 @@ fn slow_network_to_the_leader_delays_linearizable_reads_but_does_not_fail_them()
 
 #[test]
 fn new_leader_is_elected_when_the_leader_is_killed() {
-    let mut cluster = Cluster::balsa(3, &[]);
+    let mut cluster = Cluster::start_balsa(3, &[]);
     cluster.ctl(0, &["put", "a", "1"]);
     let first = cluster.leader();
     cluster.kill(first);
@@ -63,7 +63,7 @@ fn new_leader_is_elected_when_the_leader_is_killed() {
 
 #[test]
 fn member_that_is_far_behind_receives_a_snapshot() {
-    let mut cluster = Cluster::balsa(3, &SHORT_LOG);
+    let mut cluster = Cluster::start_balsa(3, &SHORT_LOG);
     cluster.ctl(0, &["put", "a", "1"]);
     let follower = cluster.follower();
     cluster.kill(follower);
@@ -84,7 +84,7 @@ fn member_that_is_far_behind_receives_a_snapshot() {
 
 #[test]
 fn member_killed_repeatedly_while_it_receives_a_snapshot_catches_up() {
-    let mut cluster = Cluster::balsa(3, &SHORT_LOG);
+    let mut cluster = Cluster::start_balsa(3, &SHORT_LOG);
     cluster.ctl(0, &["put", "a", "1"]);
     let follower = cluster.follower();
     cluster.kill(follower);
@@ -102,11 +102,11 @@ fn member_killed_repeatedly_while_it_receives_a_snapshot_catches_up() {
 
 #[test]
 fn watch_receives_each_event_once_while_its_member_applies_a_snapshot() {
-    let cluster = Cluster::balsa(3, &SHORT_LOG);
+    let cluster = Cluster::start_balsa(3, &SHORT_LOG);
     cluster.ctl(0, &["put", "a", "1"]);
     let (follower, leader) = (cluster.follower(), cluster.leader());
     let endpoint = cluster.nodes[follower].ports.endpoint();
-    let seen = std::thread::spawn(move || watched(&endpoint, 300));
+    let seen = std::thread::spawn(move || watch_revisions(&endpoint, 300));
     eventually("the watch is there", || {
         let page =
             crate::harness::http_get(cluster.nodes[follower].ports.client, "/metrics").unwrap_or_default();
@@ -130,7 +130,7 @@ fn watch_receives_each_event_once_while_its_member_applies_a_snapshot() {
 }
 
 /// Returns the revisions of the next `count` events.
-fn watched(endpoint: &str, count: usize) -> Vec<i64> {
+fn watch_revisions(endpoint: &str, count: usize) -> Vec<i64> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     runtime.block_on(async {
         let mut client = etcd_client::Client::connect([endpoint], None).await.expect("a client");
@@ -148,7 +148,7 @@ fn watched(endpoint: &str, count: usize) -> Vec<i64> {
 
 #[test]
 fn member_removed_while_it_was_stopped_ends_after_its_start() {
-    let mut cluster = Cluster::balsa(3, &[]);
+    let mut cluster = Cluster::start_balsa(3, &[]);
     cluster.ctl(0, &["put", "a", "1"]);
     let follower = cluster.follower();
     cluster.kill(follower);

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use crate::harness::cluster::Cluster;
 use crate::harness::load::Load;
-use crate::harness::pki::{Authority, Identity, Usage};
+use crate::harness::pki::{Identity, TestCa, Usage};
 use crate::harness::replace::replace_all;
-use crate::harness::{Printed, balsa, etcdctl, reference_or_skip, run};
+use crate::harness::{CommandOutput, balsa, etcdctl, reference_or_skip, run};
 
 /// Returns the flags for TLS with client certificates between members.
-fn peer_flags(authority: &Authority, member: &Identity) -> Vec<String> {
+fn peer_flags(authority: &TestCa, member: &Identity) -> Vec<String> {
     vec![
         format!("--peer-cert-file={}", member.cert),
         format!("--peer-key-file={}", member.key),
@@ -22,7 +22,7 @@ fn peer_flags(authority: &Authority, member: &Identity) -> Vec<String> {
 }
 
 /// Returns the flags for TLS with client certificates for clients, in addition to a port without TLS.
-pub fn client_flags(authority: &Authority, member: &Identity, port: u16) -> Vec<String> {
+pub fn client_flags(authority: &TestCa, member: &Identity, port: u16) -> Vec<String> {
     vec![
         format!("--listen-client-urls=https://127.0.0.1:{port},http://127.0.0.1:{port}"),
         format!("--cert-file={}", member.cert),
@@ -33,9 +33,9 @@ pub fn client_flags(authority: &Authority, member: &Identity, port: u16) -> Vec<
 }
 
 /// Returns a cluster that has not been started, whose members have certificates.
-fn secured(binary: &Path) -> (Cluster, Authority, Identity) {
+fn tls_cluster(binary: &Path) -> (Cluster, TestCa, Identity) {
     let mut cluster = Cluster::unstarted(&[binary; 3], &[]);
-    let authority = Authority::new(cluster.dir.path(), "authority");
+    let authority = TestCa::new(cluster.dir.path(), "authority");
     let member = authority.issue("member", Usage::Both);
     for node in &mut cluster.nodes {
         node.peer_scheme = "https";
@@ -51,7 +51,7 @@ fn start(cluster: &mut Cluster) {
 }
 
 /// Runs etcdctl over TLS.
-fn ctl(cluster: &Cluster, authority: &Authority, caller: Option<&Identity>, args: &[&str]) -> Printed {
+fn ctl(cluster: &Cluster, authority: &TestCa, caller: Option<&Identity>, args: &[&str]) -> CommandOutput {
     let endpoints: Vec<String> = cluster.endpoints().iter().map(|at| format!("https://{at}")).collect();
     let (endpoints, ca) = (endpoints.join(","), authority.file());
     let mut all = vec!["--endpoints", &endpoints, "--cacert", &ca];
@@ -62,7 +62,7 @@ fn ctl(cluster: &Cluster, authority: &Authority, caller: Option<&Identity>, args
     run(etcdctl(), &all, "")
 }
 
-fn out(printed: &Printed) -> String {
+fn expect_stdout(printed: &CommandOutput) -> String {
     assert_eq!(printed.code, Some(0), "{}", printed.err);
     String::from_utf8_lossy(&printed.out).into_owned()
 }
@@ -71,7 +71,7 @@ fn out(printed: &Printed) -> String {
 fn members_of_a_go_cluster_with_tls_are_replaced_by_balsa_and_back() {
     let Some(go) = reference_or_skip() else { return };
     let (ours, theirs) = (balsa(), go.etcd.clone());
-    let (mut cluster, authority, member) = secured(&theirs);
+    let (mut cluster, authority, member) = tls_cluster(&theirs);
     for node in &mut cluster.nodes {
         // Not every version of etcd supports an address with and without TLS.
         node.tls_flags = peer_flags(&authority, &member);
@@ -89,7 +89,7 @@ fn members_of_a_go_cluster_with_tls_are_replaced_by_balsa_and_back() {
 fn plain_cluster_becomes_one_with_tls_member_by_member() {
     let binary = balsa();
     let mut cluster = Cluster::start(&[binary.as_path(); 3], &[]);
-    let authority = Authority::new(cluster.dir.path(), "authority");
+    let authority = TestCa::new(cluster.dir.path(), "authority");
     let member = authority.issue("member", Usage::Both);
     let load = Load::start(&cluster.endpoints());
     // First, all members get the files for TLS. Then the URLs are changed one after the other.
@@ -114,7 +114,7 @@ fn plain_cluster_becomes_one_with_tls_member_by_member() {
 }
 
 /// Puts and gets over a new connection each time until `stop` is set. Returns the errors.
-async fn connect_again_and_again(
+async fn reconnect_until_stopped(
     options: client::Options,
     stop: Arc<AtomicBool>,
     done: Arc<AtomicUsize>,
@@ -146,7 +146,7 @@ fn renew(old: &Identity, new: &Identity) {
 #[test]
 fn certificates_authority_and_revocations_are_renewed_under_load() {
     let binary = balsa();
-    let (mut cluster, old, member) = secured(&binary);
+    let (mut cluster, old, member) = tls_cluster(&binary);
     let dir = cluster.dir.path().to_owned();
     let (bundle, crl) = (dir.join("bundle.pem"), dir.join("revoked.crl"));
     std::fs::copy(old.file(), &bundle).expect("a copy");
@@ -169,7 +169,7 @@ fn certificates_authority_and_revocations_are_renewed_under_load() {
             key_file: good.key.clone(),
             ..Default::default()
         }),
-        ..client::Options::to([format!("https://{}", cluster.nodes[at].ports.endpoint())])
+        ..client::Options::new([format!("https://{}", cluster.nodes[at].ports.endpoint())])
     };
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
@@ -178,7 +178,7 @@ fn certificates_authority_and_revocations_are_renewed_under_load() {
         .expect("a runtime");
     let (stop, done) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
     let clients: Vec<_> = (0..3)
-        .map(|at| runtime.spawn(connect_again_and_again(options(at), stop.clone(), done.clone())))
+        .map(|at| runtime.spawn(reconnect_until_stopped(options(at), stop.clone(), done.clone())))
         .collect();
     let served = |what: &str| {
         let before = done.load(Ordering::Relaxed);
@@ -199,7 +199,7 @@ fn certificates_authority_and_revocations_are_renewed_under_load() {
 
     // First the new CA is added, then all certificates are replaced by ones of the new CA, and finally the old CA is
     // removed.
-    let new = Authority::new(&dir, "new-authority");
+    let new = TestCa::new(&dir, "new-authority");
     let read = |path: &Path| std::fs::read_to_string(path).expect("a file");
     let both = read(&bundle) + &read(Path::new(&new.file()));
     replace(&bundle, &both);
@@ -235,7 +235,7 @@ fn replace(path: &Path, text: &str) {
 #[test]
 fn cluster_of_configuration_files_serves_clients_with_certificates() {
     let binary = balsa();
-    let (mut cluster, authority, member) = secured(&binary);
+    let (mut cluster, authority, member) = tls_cluster(&binary);
     let initial = cluster.initial();
     for at in 0..3 {
         let (node, plain) = (&cluster.nodes[at], crate::harness::free_port());
@@ -268,9 +268,9 @@ fn cluster_of_configuration_files_serves_clients_with_certificates() {
     while healthy().code != Some(0) {
         assert!(start.elapsed() < Duration::from_secs(30), "{}\n{}", healthy().err, cluster.logs());
     }
-    assert_eq!(out(&ctl(&cluster, &authority, Some(&caller), &["put", "a", "b"])), "OK\n");
-    assert_eq!(out(&ctl(&cluster, &authority, Some(&caller), &["get", "a"])), "a\nb\n");
-    let status = out(&ctl(&cluster, &authority, Some(&caller), &["endpoint", "status"]));
+    assert_eq!(expect_stdout(&ctl(&cluster, &authority, Some(&caller), &["put", "a", "b"])), "OK\n");
+    assert_eq!(expect_stdout(&ctl(&cluster, &authority, Some(&caller), &["get", "a"])), "a\nb\n");
+    let status = expect_stdout(&ctl(&cluster, &authority, Some(&caller), &["endpoint", "status"]));
     assert_eq!(status.lines().count(), 3, "{status}");
     assert_ne!(ctl(&cluster, &authority, None, &["--command-timeout=1s", "get", "a"]).code, Some(0));
     let log = cluster.log(0);

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 /// What a server reports about a data directory.
 #[derive(Debug, PartialEq)]
-struct Facts {
+struct ReportedState {
     revision: i64,
     hash: u32,
     compact_revision: i64,
@@ -91,7 +91,7 @@ async fn kill_while_writing(member: Member) -> i64 {
 }
 
 /// Starts `server` on a copy of the directory, and queries the data.
-async fn facts(server: &Path, dir: &Path, ports: Ports, more: &[String]) -> Facts {
+async fn query_state(server: &Path, dir: &Path, ports: Ports, more: &[String]) -> ReportedState {
     let copy = dir.with_extension("copy");
     let _ = std::fs::remove_dir_all(&copy);
     let copied = run(
@@ -127,25 +127,32 @@ async fn facts(server: &Path, dir: &Path, ports: Ports, more: &[String]) -> Fact
     }
     leases.sort_unstable();
     member.kill();
-    Facts { revision, hash: hash.hash(), compact_revision: hash.compact_version(), keys, contents, leases }
+    ReportedState {
+        revision,
+        hash: hash.hash(),
+        compact_revision: hash.compact_version(),
+        keys,
+        contents,
+        leases,
+    }
 }
 
 /// Checks that the server `to` finds the same data in the directory as `from`.
-async fn same_under(
+async fn assert_same_data(
     from: (&Path, &[String]),
     to: (&Path, &[String]),
     dir: &Path,
     ports: Ports,
     acknowledged: i64,
 ) {
-    let left = facts(from.0, dir, ports, from.1).await;
+    let left = query_state(from.0, dir, ports, from.1).await;
     assert!(left.revision >= acknowledged, "{} lost acknowledged writes", from.0.display());
-    let found = facts(to.0, dir, ports, to.1).await;
+    let found = query_state(to.0, dir, ports, to.1).await;
     assert_eq!(found, left, "{} finds other than {} left", to.0.display(), from.0.display());
 }
 
 /// Runs `snapshot status` of Go's etcdutl on the database of the stopped member, which also checks all pages.
-fn checked_by_etcdutl(tools: &Reference, dir: &Path) {
+fn check_with_etcdutl(tools: &Reference, dir: &Path) {
     let db = dir.join("member/snap/db");
     let printed = run(&tools.etcdutl, &["snapshot", "status", &db.display().to_string(), "-w", "json"], "");
     assert_eq!(printed.code, Some(0), "{}", printed.err);
@@ -177,19 +184,19 @@ fn data_directory_is_moved_from_go_etcd_to_balsa_and_back() {
         let member = Member::start(&go.etcd, dir, ports, &["--snapshot-count=20000"]);
         fill(&ports.endpoint(), 0, keys_written()).await;
         let acknowledged = kill_while_writing(member).await;
-        same_under((&go.etcd, &[]), (&ours, &flags), dir, ports, acknowledged).await;
+        assert_same_data((&go.etcd, &[]), (&ours, &flags), dir, ports, acknowledged).await;
 
         let member =
             Member::start(&ours, dir, ports, &[&flags[..], &["--snapshot-count=20000".into()]].concat());
         fill(&ports.endpoint(), 1_000_000, keys_written() / 4).await;
         let acknowledged = kill_while_writing(member).await;
-        same_under((&ours, &flags), (&go.etcd, &[]), dir, ports, acknowledged).await;
-        checked_by_etcdutl(go, dir);
+        assert_same_data((&ours, &flags), (&go.etcd, &[]), dir, ports, acknowledged).await;
+        check_with_etcdutl(go, dir);
 
         let member = Member::start(&go.etcd, dir, ports, &[] as &[&str]);
         fill(&ports.endpoint(), 2_000_000, 1000).await;
         let acknowledged = kill_while_writing(member).await;
-        same_under((&go.etcd, &[]), (&ours, &flags), dir, ports, acknowledged).await;
+        assert_same_data((&go.etcd, &[]), (&ours, &flags), dir, ports, acknowledged).await;
     });
 }
 
@@ -204,14 +211,14 @@ fn data_directory_is_moved_from_go_3_5_through_balsa_to_the_newest_go() {
         let member = Member::start(&old.etcd, dir, ports, &[] as &[&str]);
         fill(&ports.endpoint(), 0, 3000).await;
         let acknowledged = kill_while_writing(member).await;
-        same_under((&old.etcd, &[]), (&ours, &[]), dir, ports, acknowledged).await;
+        assert_same_data((&old.etcd, &[]), (&ours, &[]), dir, ports, acknowledged).await;
 
         let member = Member::start(&ours, dir, ports, &new.emulation());
         wait_for_storage_version(&ports.endpoint(), &new.version()).await;
         fill(&ports.endpoint(), 1_000_000, 3000).await;
         let acknowledged = kill_while_writing(member).await;
-        same_under((&ours, &new.emulation()), (&new.etcd, &[]), dir, ports, acknowledged).await;
-        checked_by_etcdutl(new, dir);
+        assert_same_data((&ours, &new.emulation()), (&new.etcd, &[]), dir, ports, acknowledged).await;
+        check_with_etcdutl(new, dir);
     });
 }
 

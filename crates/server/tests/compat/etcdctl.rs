@@ -2,7 +2,7 @@
 //!
 //! Runs the same commands with both servers, on the same ports, so that member and cluster ids are equal. Other
 //! differences, such as times, lease ids, versions and file sizes, are masked.
-use crate::harness::{Member, Ports, Printed, Reference, balsa, reference_or_skip, run, run_until};
+use crate::harness::{CommandOutput, Member, Ports, Reference, balsa, reference_or_skip, run, run_until};
 use std::path::Path;
 
 /// A command.
@@ -179,7 +179,12 @@ const GETS: &[&[&str]] = &[
     &["get", "a", "--print-value-only"],
 ];
 
-fn transcript(server: &Path, tools: &Reference, ports: Ports, more: &[String]) -> Vec<(String, Printed)> {
+fn transcript(
+    server: &Path,
+    tools: &Reference,
+    ports: Ports,
+    more: &[String],
+) -> Vec<(String, CommandOutput)> {
     let dir = tempfile::tempdir().expect("temporary directory");
     let member = Member::start(server, &dir.path().join("data"), ports, more);
     let endpoint = format!("--endpoints={}", ports.endpoint());
@@ -216,7 +221,7 @@ fn transcript(server: &Path, tools: &Reference, ports: Ports, more: &[String]) -
 }
 
 /// Masks differences that are expected.
-fn mask(printed: Printed, lease: &str, dir_path: &str, more: &[(&str, &str)]) -> Printed {
+fn mask(printed: CommandOutput, lease: &str, dir_path: &str, more: &[(&str, &str)]) -> CommandOutput {
     let lease_decimal = i64::from_str_radix(lease, 16).unwrap_or(0).to_string();
     let clean = |text: &str| {
         let mut text = text.replace(dir_path, "DIR");
@@ -232,7 +237,7 @@ fn mask(printed: Printed, lease: &str, dir_path: &str, more: &[(&str, &str)]) ->
         Ok(text) if !text.contains('\0') => clean(text).into_bytes(),
         _ => printed.out,
     };
-    Printed { out, err: clean(&printed.err), code: printed.code }
+    CommandOutput { out, err: clean(&printed.err), code: printed.code }
 }
 
 /// Texts before masked values, and the characters that end the value: times, file sizes, file hashes, versions, lease

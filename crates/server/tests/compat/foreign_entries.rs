@@ -2,8 +2,8 @@
 //! consistent, and be able to restart.
 use crate::harness::cluster::Cluster;
 use crate::harness::server::Server;
-use crate::harness::{Ports, is_long};
-use crate::mutate::{Change, groups, mutated, nested_txn, put_bytes};
+use crate::harness::{Ports, long_tests_enabled};
+use crate::mutate::{Change, groups, mutate_message, nested_txn, put_bytes};
 use bytes::Bytes;
 use prost::Message as _;
 use proto::etcdserverpb as pb;
@@ -38,8 +38,8 @@ fn nested(levels: usize) -> Vec<u8> {
     entry
 }
 
-/// Returns entries that made members of Balsa or etcd end, also after each restart.
-fn deadly() -> Vec<(&'static str, EntryKind, Vec<u8>)> {
+/// Returns entries that used to crash members of Balsa or etcd, again after each restart.
+fn crashing_entries() -> Vec<(&'static str, EntryKind, Vec<u8>)> {
     use EntryKind::{ConfChange, ConfChangeV2, Normal};
     let empty_op = pb::TxnRequest { success: vec![pb::RequestOp::default()], ..Default::default() };
     let role = pb::AuthRoleAddRequest { name: "r".repeat(32_769) };
@@ -142,7 +142,7 @@ fn member_starts_with_entries_that_cannot_be_executed() {
     let server = Server::start(&data_dir, &[]);
     server.ctl_ok(&["put", "before", "1"]);
     drop(server);
-    append(&data_dir, deadly().into_iter().map(|(_, kind, data)| (kind, data)));
+    append(&data_dir, crashing_entries().into_iter().map(|(_, kind, data)| (kind, data)));
     let put = pb::InternalRaftRequest { put: Some(put("behind")), ..Default::default() };
     append(&data_dir, [(EntryKind::Normal, internal(put))]);
     let mut hashes = Vec::new();
@@ -171,7 +171,7 @@ fn random_entries_have_the_same_result_at_each_start() {
     drop(start());
     let seed = std::env::var("SEED").map_or(1, |seed| seed.parse().unwrap());
     let mut random = StdRng::seed_from_u64(seed);
-    for round in 0..if is_long() { 100 } else { 1 } {
+    for round in 0..if long_tests_enabled() { 100 } else { 1 } {
         let log: Vec<_> = (0..150).map(|_| proposal(&mut random)).collect();
         append(&data_dir, log);
         let state = || {
@@ -196,7 +196,7 @@ fn without_header(out: &[u8]) -> String {
 
 /// Returns a random entry. Does not remove existing members.
 fn proposal(random: &mut StdRng) -> (EntryKind, Vec<u8>) {
-    let known = deadly();
+    let known = crashing_entries();
     let (_, kind, data) = &known[random.random_range(0..known.len())];
     if random.random_ratio(1, 8) {
         return (*kind, data.clone());
@@ -222,7 +222,7 @@ fn proposal(random: &mut StdRng) -> (EntryKind, Vec<u8>) {
         },
     });
     let count = random.random_range(0..4);
-    (EntryKind::Normal, mutated(&mut || random.random(), &data, count, Change::Encoding))
+    (EntryKind::Normal, mutate_message(&mut || random.random(), &data, count, Change::Encoding))
 }
 
 /// Sends entries to a member in the same way as another member forwards proposals.
@@ -266,13 +266,13 @@ fn forward(cluster: &Cluster, ids: &[u64], (from, to): (usize, usize), entries: 
 
 #[test]
 fn members_survive_arbitrary_forwarded_proposals() {
-    let mut cluster = Cluster::balsa(3, &[]);
+    let mut cluster = Cluster::start_balsa(3, &[]);
     let ids: Vec<_> =
         (0..3).map(|at| u64::from_str_radix(&cluster.member_id(at), 16).expect("an id")).collect();
     let mut random = StdRng::seed_from_u64(9);
-    for round in 0..if is_long() { 60 } else { 1 } {
+    for round in 0..if long_tests_enabled() { 60 } else { 1 } {
         let (leader, follower) = (cluster.leader(), cluster.follower());
-        let all = || deadly().into_iter().map(|(_, kind, data)| (kind, data)).collect();
+        let all = || crashing_entries().into_iter().map(|(_, kind, data)| (kind, data)).collect();
         forward(&cluster, &ids, (follower, leader), all());
         // A follower forwards them to the leader.
         forward(&cluster, &ids, (leader, follower), all());
@@ -281,7 +281,7 @@ fn members_survive_arbitrary_forwarded_proposals() {
         cluster.ctl(follower, &["put", "after", "1"]);
         cluster.wait_converged();
         for at in 0..3 {
-            assert!(cluster.runs(at), "round {round}: {}", cluster.logs());
+            assert!(cluster.is_running(at), "round {round}: {}", cluster.logs());
         }
         cluster.kill(round % 3);
         cluster.restart(round % 3);

@@ -1,9 +1,9 @@
 //! Compares the responses to random requests, and the resulting data, between Balsa and Go etcd. The requests are also
 //! malformed, so client libraries would refuse to send most of them.
 use crate::harness::cluster::Cluster;
-use crate::harness::grpc::{Connection, Ended};
-use crate::harness::{Member, Ports, Reference, balsa, is_long, reference_or_skip};
-use crate::mutate::{Change, groups, mutated, nested_txn};
+use crate::harness::grpc::{CallResult, Connection};
+use crate::harness::{Member, Ports, Reference, balsa, long_tests_enabled, reference_or_skip};
+use crate::mutate::{Change, groups, mutate_message, nested_txn};
 use prost::Message as _;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::compare::TargetUnion;
@@ -126,7 +126,7 @@ fn request(
 ) -> (&'static str, Vec<u8>) {
     let (method, seed) = &seeds[random.random_range(0..seeds.len())];
     let count = random.random_range(0..4);
-    let bytes = mutated(&mut || random.random(), seed, count, change);
+    let bytes = mutate_message(&mut || random.random(), seed, count, change);
     // Prevents leases from expiring, because servers would do this at different times.
     let ends = |r: pb::LeaseGrantRequest| r.ttl < 600;
     let is_brief =
@@ -194,7 +194,9 @@ async fn compare_run(reference: &Reference, seed: u64, requests: usize) -> usize
             contents(&connection).await;
             return compared;
         };
-        let same = |a: &Ended, b: &Ended| a.end.code == b.end.code && (a.end.text == b.end.text || !newest);
+        let same = |a: &CallResult, b: &CallResult| {
+            a.end.code == b.end.code && (a.end.text == b.end.text || !newest)
+        };
         assert!(same(&answered, &expected), "{}\nBalsa: {answered:?}\nGo: {expected:?}", describe());
     }
     assert_eq!(contents(&connection).await, contents(&go_connection).await, "seed {seed}");
@@ -203,7 +205,7 @@ async fn compare_run(reference: &Reference, seed: u64, requests: usize) -> usize
 
 /// Sends a request to a member that may run Go etcd. Version 3.5 can drop a member change that follows another one
 /// immediately, and then never responds. Therefore such a request is repeated.
-async fn call(connection: &Connection, method: &str, bytes: &[u8]) -> Option<Ended> {
+async fn call(connection: &Connection, method: &str, bytes: &[u8]) -> Option<CallResult> {
     let answered = connection.try_bytes(method, bytes).await;
     if answered.is_none() && method.starts_with("/etcdserverpb.Cluster/") {
         return connection.try_bytes(method, bytes).await;
@@ -226,7 +228,7 @@ fn random_requests_have_the_same_results_as_in_go_etcd() {
     let (start, mut seed) =
         (Instant::now(), std::env::var("SEED").map_or(1, |seed| seed.parse().expect("a seed")));
     let mut compared = run(compare_run(reference, seed, 300));
-    while is_long() && start.elapsed() < Duration::from_secs(600) {
+    while long_tests_enabled() && start.elapsed() < Duration::from_secs(600) {
         seed += 1;
         compared += run(compare_run(reference, seed, 1500));
     }
@@ -260,7 +262,12 @@ fn nested_txns_have_the_same_results_as_in_go_etcd() {
 }
 
 /// Sends random requests to all members of a cluster, which must stay consistent and be able to restart.
-fn stay_equal(mut cluster: Cluster, rounds: usize, change: Change, skips: impl Fn(&str, &[u8]) -> bool) {
+fn assert_members_stay_consistent(
+    mut cluster: Cluster,
+    rounds: usize,
+    change: Change,
+    skips: impl Fn(&str, &[u8]) -> bool,
+) {
     let (mut random, seeds) = (StdRng::seed_from_u64(5), seeds());
     for round in 0..rounds {
         let ports: Vec<u16> = cluster.nodes.iter().map(|node| node.ports.client).collect();
@@ -308,8 +315,13 @@ fn stay_equal(mut cluster: Cluster, rounds: usize, change: Change, skips: impl F
 
 #[test]
 fn three_members_stay_consistent_with_random_requests() {
-    let rounds = if is_long() { 40 } else { 1 };
-    stay_equal(Cluster::balsa(3, &["--bcrypt-cost=4"]), rounds, Change::Encoding, |_, _| false);
+    let rounds = if long_tests_enabled() { 40 } else { 1 };
+    assert_members_stay_consistent(
+        Cluster::start_balsa(3, &["--bcrypt-cost=4"]),
+        rounds,
+        Change::Encoding,
+        |_, _| false,
+    );
 }
 
 #[test]
@@ -326,5 +338,5 @@ fn member_in_a_go_cluster_stays_consistent_with_random_requests() {
         method.ends_with("/Alarm") || method.ends_with("/Compact") || bytes.len() > 32_768
     };
     let change = if reference.version() == "3.7" { Change::Encoding } else { Change::Values };
-    stay_equal(cluster, if is_long() { 20 } else { 1 }, change, skips);
+    assert_members_stay_consistent(cluster, if long_tests_enabled() { 20 } else { 1 }, change, skips);
 }

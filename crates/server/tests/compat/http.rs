@@ -97,7 +97,7 @@ const PEER: &[&str] = &[
 ];
 
 /// Requests that are not compared, with the reason.
-const NOT_YET: &[(&str, &str)] = &[
+const SKIPPED_REQUESTS: &[(&str, &str)] = &[
     ("POST /v3/kv/range", "no JSON gateway"),
     ("GET /v3/kv/range", "no JSON gateway"),
     ("GET /debug/requests", "a page of Go's trace library, only with --log-level=debug"),
@@ -143,10 +143,10 @@ fn answer(port: u16, request: &str) -> String {
         .map(|(name, value)| format!("{name}: {value}"))
         .collect();
     headers.sort();
-    format!("{status}\n{}\n{}", headers.join("\n"), masked(request, body))
+    format!("{status}\n{}\n{}", headers.join("\n"), mask_body(request, body))
 }
 
-fn masked(request: &str, body: &str) -> String {
+fn mask_body(request: &str, body: &str) -> String {
     if body.starts_with("{\"OK\":true,\"Now\":\"") {
         return "a probe's answer".into();
     }
@@ -220,16 +220,16 @@ fn http_responses_are_the_same_as_in_go_etcd() {
     let mut differing = Vec::new();
     for (request, theirs) in &go {
         let ours = &ours[request];
-        if ours != theirs && !(old && is_of_its_version(request)) {
+        if ours != theirs && !(old && differs_only_in_3_5_1(request)) {
             differing.push(format!("== {request}\n-- Go\n{theirs}\n-- Balsa\n{ours}"));
         }
     }
     assert!(differing.is_empty(), "{} of {}\n{}", differing.len(), go.len(), differing.join("\n"));
-    assert!(NOT_YET.iter().all(|(request, _)| !CLIENT.contains(request) && !PEER.contains(request)));
+    assert!(SKIPPED_REQUESTS.iter().all(|(request, _)| !CLIENT.contains(request) && !PEER.contains(request)));
 }
 
 /// Returns whether only version 3.5.1 has another response.
-fn is_of_its_version(request: &str) -> bool {
+fn differs_only_in_3_5_1(request: &str) -> bool {
     // These responses differ in the version, in the content type of newer Prometheus libraries, and in 3.5 in the order
     // of reasons and in missing headers.
     ["/version", "/metrics", "/health", "/debug/pprof", "/members"].iter().any(|path| request.contains(path))
@@ -257,7 +257,7 @@ fn debug_vars_has_the_entries_of_go() {
 struct Page {
     families: BTreeMap<String, String>,
     labels: BTreeMap<String, BTreeSet<String>>,
-    moved: BTreeSet<String>,
+    changed: BTreeSet<String>,
     /// Lines of the families in [`EQUAL_TO_GO`].
     equal: Vec<String>,
 }
@@ -289,7 +289,7 @@ impl Page {
             let names = labels.split(',').filter_map(|l| l.split_once('=')).map(|(name, _)| name.to_string());
             page.labels.entry(family.clone()).or_default().extend(names);
             if value != "0" {
-                page.moved.insert(family.clone());
+                page.changed.insert(family.clone());
             }
         }
         page
@@ -331,7 +331,7 @@ fn workload(ports: Ports, dir: &Path) -> Page {
 }
 
 /// Metrics that change in a single member of Go etcd 3.7.1 with [`thorough_workload`].
-const MOVED_BY_GO: &[&str] = &[
+const CHANGED_IN_GO: &[&str] = &[
     "etcd_cluster_version",
     "etcd_debugging_auth_revision",
     "etcd_debugging_disk_backend_commit_rebalance_duration_seconds",
@@ -412,7 +412,7 @@ fn thorough_workload(ports: Ports, dir: &Path) -> Page {
     assert_ne!(ctl(&["member", "promote", "1234"]).code, Some(0));
     workload(ports, dir);
     eventually("the lease expires", || {
-        Page::read(ports.client).moved.contains("etcd_debugging_server_lease_expired_total")
+        Page::read(ports.client).changed.contains("etcd_debugging_server_lease_expired_total")
     });
     Page::read(ports.client)
 }
@@ -427,7 +427,7 @@ fn metrics_that_change_in_go_etcd_also_change_in_balsa() {
         let _member = Member::start(binary, &dir, ports, &flags);
         wait_cluster_version(ports.client, false);
         let page = thorough_workload(ports, &dir);
-        MOVED_BY_GO.iter().filter(|family| !page.moved.contains(**family)).copied().collect::<Vec<_>>()
+        CHANGED_IN_GO.iter().filter(|family| !page.changed.contains(**family)).copied().collect::<Vec<_>>()
     };
     assert_eq!(still(&balsa(), "ours"), [""; 0], "metrics without a change");
     if let Some(reference) = reference_3_7_or_skip() {
@@ -436,7 +436,7 @@ fn metrics_that_change_in_go_etcd_also_change_in_balsa() {
 }
 
 /// Returns whether the metric belongs to the Go runtime. Balsa only has those that other programs use.
-fn is_of_the_runtime(family: &str) -> bool {
+fn is_go_runtime_metric(family: &str) -> bool {
     family.starts_with("go_") || family.starts_with("process_network_")
 }
 
@@ -456,7 +456,7 @@ fn metrics_have_the_same_type_help_and_labels_as_in_go_etcd() {
     let (go, ours) = (page(&reference.etcd, "go"), page(&balsa(), "ours"));
     let mut wrong = Vec::new();
     for (family, help) in &go.families {
-        if is_of_the_runtime(family) {
+        if is_go_runtime_metric(family) {
             continue;
         }
         match ours.families.get(family) {
@@ -471,7 +471,7 @@ fn metrics_have_the_same_type_help_and_labels_as_in_go_etcd() {
                 ours.labels.get(family)
             ));
         }
-        if go.moved.contains(family) && !ours.moved.contains(family) {
+        if go.changed.contains(family) && !ours.changed.contains(family) {
             wrong.push(format!("{family} does not change"));
         }
     }

@@ -30,8 +30,8 @@ struct World {
 /// State of the watch, with previous states for comparison with lists at older revisions.
 #[derive(Default)]
 struct Cache {
-    now: World,
-    past: BTreeMap<i64, World>,
+    current: World,
+    history: BTreeMap<i64, World>,
     events: u64,
     progress: u64,
 }
@@ -112,16 +112,16 @@ async fn watch(mut client: Client, shared: Arc<Shared>) -> Result<(), Error> {
         if answer.events().is_empty() && !answer.created() {
             cache.progress += 1;
             assert!(
-                header >= cache.now.revision,
+                header >= cache.current.revision,
                 "progress notification for {header} after events of {}",
-                cache.now.revision
+                cache.current.revision
             );
         }
         for event in answer.events() {
             let kv = event.kv().expect("a key-value pair");
             let revision = kv.mod_revision();
-            assert!(revision > cache.now.revision, "event {revision} after {}", cache.now.revision);
-            let before = cache.now.objects.get(kv.key()).copied();
+            assert!(revision > cache.current.revision, "event {revision} after {}", cache.current.revision);
+            let before = cache.current.objects.get(kv.key()).copied();
             let previous = event.prev_kv().map(|prev| (prev.mod_revision(), fingerprint(prev.value())));
             // The previous value is only missing if it was compacted.
             assert!(
@@ -130,17 +130,17 @@ async fn watch(mut client: Client, shared: Arc<Shared>) -> Result<(), Error> {
             );
             match event.event_type() {
                 EventType::Put => {
-                    cache.now.objects.insert(kv.key().to_vec(), (revision, fingerprint(kv.value())))
+                    cache.current.objects.insert(kv.key().to_vec(), (revision, fingerprint(kv.value())))
                 }
-                EventType::Delete => cache.now.objects.remove(kv.key()),
+                EventType::Delete => cache.current.objects.remove(kv.key()),
             };
-            cache.now.revision = revision;
+            cache.current.revision = revision;
             cache.events += 1;
-            let world = cache.now.clone();
-            cache.past.insert(revision, world);
+            let world = cache.current.clone();
+            cache.history.insert(revision, world);
         }
-        while cache.past.len() > 2000 {
-            cache.past.pop_first();
+        while cache.history.len() > 2000 {
+            cache.history.pop_first();
         }
     }
     Ok(())
@@ -172,7 +172,7 @@ async fn list(mut client: Client, shared: Arc<Shared>, mut random: StdRng) -> Re
                 next = [kv.key(), b"\0"].concat();
             }
             if !page.more() {
-                agrees(&shared, revision, &found).await;
+                assert_matches_cache(&shared, revision, &found).await;
                 break;
             }
         }
@@ -181,12 +181,12 @@ async fn list(mut client: Client, shared: Arc<Shared>, mut random: StdRng) -> Re
 }
 
 /// Waits until the watch has received `revision`, and compares the states.
-async fn agrees(shared: &Shared, revision: i64, found: &BTreeMap<Vec<u8>, (i64, u32)>) {
+async fn assert_matches_cache(shared: &Shared, revision: i64, found: &BTreeMap<Vec<u8>, (i64, u32)>) {
     for _ in 0..100 {
         {
             let cache = shared.cache.lock().expect("not poisoned");
-            let world = cache.past.range(..=revision).next_back().map(|(_, world)| world);
-            let passed = cache.now.revision >= revision;
+            let world = cache.history.range(..=revision).next_back().map(|(_, world)| world);
+            let passed = cache.current.revision >= revision;
             if let Some(world) = world.filter(|world| passed && world.revision == revision) {
                 assert!(
                     world.objects == *found,
@@ -195,7 +195,7 @@ async fn agrees(shared: &Shared, revision: i64, found: &BTreeMap<Vec<u8>, (i64, 
                 shared.lists.fetch_add(1, Ordering::Relaxed);
                 return;
             }
-            if cache.now.revision > revision || shared.stop.load(Ordering::Relaxed) {
+            if cache.current.revision > revision || shared.stop.load(Ordering::Relaxed) {
                 return; // the state is no longer kept, or the test is ending
             }
         }
@@ -208,7 +208,7 @@ async fn agrees(shared: &Shared, revision: i64, found: &BTreeMap<Vec<u8>, (i64, 
 async fn compact(mut client: Client, shared: Arc<Shared>) -> Result<(), Error> {
     while !shared.stop.load(Ordering::Relaxed) {
         tokio::time::sleep(Duration::from_secs(2)).await;
-        let target = shared.cache.lock().expect("not poisoned").now.revision - 200;
+        let target = shared.cache.lock().expect("not poisoned").current.revision - 200;
         if target > shared.compacted.load(Ordering::SeqCst) {
             shared.compacted.store(target, Ordering::SeqCst);
             client.compact(target, None).await?;

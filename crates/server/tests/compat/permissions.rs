@@ -9,8 +9,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use crate::harness::cluster::Cluster;
-use crate::harness::grpc::{Connection, End};
-use crate::harness::{Member, Ports, balsa, is_long, reference_or_skip};
+use crate::harness::grpc::{CallStatus, Connection};
+use crate::harness::{Member, Ports, balsa, long_tests_enabled, reference_or_skip};
 use futures_util::future::join_all;
 use prost::Message;
 use proto::authpb::{Permission, UserAddOptions};
@@ -30,7 +30,7 @@ const CALLERS: [&str; 12] =
 /// revision of auth store is old. The result of etcd 3.5 follows after `|` if it differs.
 const TABLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/compat/permissions.txt");
 
-const ENDS: [(&str, char); 5] = [
+const ERROR_LETTERS: [(&str, char); 5] = [
     ("permission denied", 'd'),
     ("user name is empty", 'e'),
     ("invalid auth token", 'i'),
@@ -292,7 +292,7 @@ struct Calls {
 
 impl Calls {
     /// Sends a request as root, or without a user while auth is disabled. The request may fail.
-    async fn root(&self, path: &str, request: &impl Message) -> Result<Raw, End> {
+    async fn root(&self, path: &str, request: &impl Message) -> Result<Raw, CallStatus> {
         self.connection.unary(path, self.tokens.get("root").map(String::as_str), request).await
     }
 
@@ -404,11 +404,11 @@ impl Calls {
             match self.connection.unary::<Raw>(case.path, token, &request).await {
                 Ok(_) => String::new(),
                 // An older version of etcd.
-                Err(End { code: 12, .. }) => return None,
+                Err(CallStatus { code: 12, .. }) => return None,
                 Err(end) => end.text,
             }
         };
-        Some(ENDS.iter().find(|(end, _)| text.ends_with(end)).map_or('.', |(_, letter)| *letter))
+        Some(ERROR_LETTERS.iter().find(|(end, _)| text.ends_with(end)).map_or('.', |(_, letter)| *letter))
     }
 
     /// Reverts the changes of a case.
@@ -515,7 +515,7 @@ fn signed(dir: &tempfile::TempDir) -> String {
 
 #[test]
 fn permissions_with_simple_tokens_match_the_table() {
-    let members = if is_long() { 3 } else { 1 };
+    let members = if long_tests_enabled() { 3 } else { 1 };
     compare(&balsa(), members, "--auth-token=simple", false);
 }
 
@@ -556,7 +556,7 @@ async fn password_is_only_hashed_if_the_request_is_permitted() {
     let dir = tempfile::tempdir().expect("a directory");
     // A hash with this cost takes days.
     let (_member, connection) = closed(dir.path(), "--bcrypt-cost=31").await;
-    let nobody = Err(End { code: 3, text: "etcdserver: user name is empty".into() });
+    let nobody = Err(CallStatus { code: 3, text: "etcdserver: user name is empty".into() });
     let (name, password) = ("root".to_owned(), "p".to_owned());
     let added =
         pb::AuthUserAddRequest { name: name.clone(), password: password.clone(), ..Default::default() };
@@ -575,10 +575,16 @@ async fn only_permitted_writes_raise_the_nospace_alarm() {
     let (member, connection) = closed(dir.path(), "--quota-backend-bytes=1000000").await;
     let long = pb::PutRequest { key: "k".into(), value: vec![b'v'; 1_200_000].into(), ..Default::default() };
     let answer = connection.unary::<pb::PutResponse>("/etcdserverpb.KV/Put", None, &long).await;
-    assert_eq!(answer.map(|_| ()), Err(End { code: 3, text: "etcdserver: user name is empty".into() }));
+    assert_eq!(
+        answer.map(|_| ()),
+        Err(CallStatus { code: 3, text: "etcdserver: user name is empty".into() })
+    );
     let in_txn = txn(&[], &[Op::RequestPut(long)], &[]);
     let answer = connection.unary::<pb::TxnResponse>("/etcdserverpb.KV/Txn", None, &in_txn).await;
-    assert_eq!(answer.map(|_| ()), Err(End { code: 3, text: "etcdserver: user name is empty".into() }));
+    assert_eq!(
+        answer.map(|_| ()),
+        Err(CallStatus { code: 3, text: "etcdserver: user name is empty".into() })
+    );
     let health = crate::harness::http_get(member.ports.client, "/health").expect("an answer");
     assert!(health.contains("\"health\":\"true\""), "no alarm: {health}");
 }

@@ -1,7 +1,7 @@
 //! Starts with combinations of databases, logs and snapshot files that result from backups, restores and moved
 //! directories. Balsa must start if Go etcd does, and otherwise refuse with an error. With `BALSA_LONG=1`, the results
 //! are compared with Go etcd.
-use crate::harness::{Member, Ports, Reference, balsa, http_get, is_long, reference_or_skip, run};
+use crate::harness::{Member, Ports, Reference, balsa, http_get, long_tests_enabled, reference_or_skip, run};
 use etcd_client::{Client, GetOptions};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -17,7 +17,7 @@ enum Expected {
 use Expected::{Refuses, Serves};
 
 /// An older and a newer state of a member, and a restored snapshot of the newer one.
-struct Lab {
+struct Fixture {
     dir: tempfile::TempDir,
     ports: Ports,
 }
@@ -25,10 +25,10 @@ struct Lab {
 const OLDER_KEYS: i64 = 8;
 const NEWER_KEYS: i64 = 20;
 
-impl Lab {
+impl Fixture {
     /// Creates the states with Go etcd, which also writes `.snap` files.
-    async fn new(go: &Reference) -> Lab {
-        let lab = Lab { dir: tempfile::tempdir().expect("a directory"), ports: Ports::free() };
+    async fn new(go: &Reference) -> Fixture {
+        let lab = Fixture { dir: tempfile::tempdir().expect("a directory"), ports: Ports::free() };
         let live = lab.path("live");
         for (state, from, to) in [("older", 0, OLDER_KEYS), ("newer", OLDER_KEYS, NEWER_KEYS)] {
             let member = Member::start(&go.etcd, &live, lab.ports, &["--snapshot-count=5"]);
@@ -80,13 +80,13 @@ fn truncate(path: &Path) {
 }
 
 /// Name, initial state, changes to the directory, whether `--wal-dir` names another directory, and the expected result.
-type Combination = (&'static str, &'static str, fn(&Lab, &Path), bool, Expected);
+type Combination = (&'static str, &'static str, fn(&Fixture, &Path), bool, Expected);
 
 const NO_LOG: &str = "but there is no log in";
 const NO_DATABASE: &str = "failed to recover v3 backend from snapshot";
 
 fn combinations() -> Vec<Combination> {
-    let remove_wal: fn(&Lab, &Path) = |_, dir| fs::remove_dir_all(dir.join(WAL)).expect("removed");
+    let remove_wal: fn(&Fixture, &Path) = |_, dir| fs::remove_dir_all(dir.join(WAL)).expect("removed");
     vec![
         ("a restored snapshot with another wal-dir", "restored", |_, _| {}, true, Serves(NEWER_KEYS)),
         (
@@ -185,14 +185,14 @@ fn combinations() -> Vec<Combination> {
     ]
 }
 
-fn copy_database(lab: &Lab, from: &str, to: &Path) {
+fn copy_database(lab: &Fixture, from: &str, to: &Path) {
     fs::copy(lab.path(from).join(DB), to.join(DB)).expect("copied");
 }
 
 /// Waits until the member is healthy. Returns false if it ends or does not become healthy.
 fn becomes_healthy(member: &mut Member, patience: Duration) -> bool {
     let start = Instant::now();
-    while start.elapsed() < patience && !member.has_ended() {
+    while start.elapsed() < patience && !member.has_exited() {
         if http_get(member.ports.client, "/health").is_some_and(|body| body.contains("\"health\":\"true\"")) {
             return true;
         }
@@ -213,12 +213,12 @@ async fn keys_served(endpoint: String) -> Option<i64> {
 #[tokio::test]
 async fn combinations_of_files_are_accepted_if_go_etcd_accepts_them() {
     let Some(go) = reference_or_skip() else { return };
-    let lab = Lab::new(go).await;
+    let lab = Fixture::new(go).await;
     let mut binaries = vec![(balsa(), go.emulation())];
-    if is_long() {
+    if long_tests_enabled() {
         binaries.push((go.etcd.clone(), Vec::new()));
     }
-    let count = if is_long() { usize::MAX } else { 5 };
+    let count = if long_tests_enabled() { usize::MAX } else { 5 };
     for (name, state, change, elsewhere, expected) in combinations().into_iter().take(count) {
         for (n, (binary, flags)) in binaries.iter().enumerate() {
             let dir = lab.path("case");
@@ -247,7 +247,7 @@ async fn combinations_of_files_are_accepted_if_go_etcd_accepts_them() {
                 }
                 Refuses(reason) => {
                     assert_eq!(served, None, "{name}, Go: {is_go}\n{log}");
-                    assert!(is_go || member.has_ended() && log.contains(reason), "{name}: {log}");
+                    assert!(is_go || member.has_exited() && log.contains(reason), "{name}: {log}");
                     // A member of Go etcd may run without accepting writes.
                     member.kill();
                 }

@@ -8,7 +8,7 @@ use cluster::{Links, process, skip};
 
 use super::namespace::Namespace;
 use super::small_disk::SmallDisk;
-use super::{Member, Ports, Printed, balsa, etcdctl, free_port, http_get, run};
+use super::{CommandOutput, Member, Ports, balsa, etcdctl, free_port, http_get, run};
 
 /// A member, running or stopped. Its settings can be changed while it is stopped.
 pub struct Node {
@@ -54,7 +54,7 @@ impl Cluster {
     }
 
     /// Starts a cluster of Balsa.
-    pub fn balsa(count: usize, flags: &[&str]) -> Cluster {
+    pub fn start_balsa(count: usize, flags: &[&str]) -> Cluster {
         let binary = balsa();
         Cluster::start(&vec![binary.as_path(); count], flags)
     }
@@ -85,7 +85,7 @@ impl Cluster {
     }
 
     /// Starts a cluster of Balsa with links that can be disconnected. If possible, the first member has a small disk.
-    pub fn linked(count: usize, flags: &[&str]) -> Cluster {
+    pub fn start_with_links(count: usize, flags: &[&str]) -> Cluster {
         let binary = balsa();
         let mut cluster = Cluster::unstarted(&vec![binary.as_path(); count], flags);
         let links = Links::new(count);
@@ -105,7 +105,7 @@ impl Cluster {
         cluster
     }
 
-    /// Returns the links of [`Cluster::linked`].
+    /// Returns the links of [`Cluster::start_with_links`].
     pub fn links(&self) -> &Links {
         self.links.as_ref().expect("a cluster with links")
     }
@@ -181,7 +181,7 @@ impl Cluster {
     }
 
     /// Returns whether a member is running.
-    pub fn runs(&mut self, at: usize) -> bool {
+    pub fn is_running(&mut self, at: usize) -> bool {
         self.nodes[at].member.as_mut().is_some_and(|member| matches!(member.child.try_wait(), Ok(None)))
     }
 
@@ -247,7 +247,7 @@ impl Cluster {
     }
 
     /// Adds a node for a member that has neither been started nor added to the cluster.
-    pub fn grow(&mut self, binary: &Path) -> usize {
+    pub fn add_node(&mut self, binary: &Path) -> usize {
         let at = self.nodes.len();
         let (name, ports) = (format!("m{at}"), Ports::free());
         self.nodes.push(Node {
@@ -284,7 +284,7 @@ impl Cluster {
     }
 
     /// Runs etcdctl with the endpoints of several members.
-    pub fn ctl_of(&self, of: &[usize], args: &[&str]) -> Printed {
+    pub fn ctl_of(&self, of: &[usize], args: &[&str]) -> CommandOutput {
         let endpoints: Vec<String> = of.iter().map(|at| self.nodes[*at].ports.endpoint()).collect();
         let endpoints = endpoints.join(",");
         let all: Vec<&str> = ["--endpoints", &endpoints].into_iter().chain(args.iter().copied()).collect();

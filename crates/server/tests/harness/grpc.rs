@@ -7,23 +7,23 @@ use http::{HeaderMap, Request};
 use prost::Message;
 
 /// Timeout for responses.
-const WAIT: Duration = Duration::from_secs(60);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Result of a call: gRPC code and message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct End {
+pub struct CallStatus {
     pub code: u32,
     pub text: String,
 }
 
 /// All responses of a call, and its result.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Ended {
-    pub end: End,
+pub struct CallResult {
+    pub end: CallStatus,
     pub messages: Vec<Bytes>,
 }
 
-impl Ended {
+impl CallResult {
     /// Returns the first response, or an empty one.
     pub fn message<M: Message + Default>(&self) -> M {
         M::decode(self.messages.first().cloned().unwrap_or_default()).expect("a response of this type")
@@ -55,23 +55,23 @@ impl Connection {
         path: &str,
         token: Option<&str>,
         message: &impl Message,
-    ) -> Result<M, End> {
+    ) -> Result<M, CallStatus> {
         self.call(path, token, message).await.next().await
     }
 
     /// Calls a method with arbitrary bytes as message, and waits for the result. Returns `None` if the member does not
     /// respond.
-    pub async fn try_bytes(&self, path: &str, message: &[u8]) -> Option<Ended> {
+    pub async fn try_bytes(&self, path: &str, message: &[u8]) -> Option<CallResult> {
         let exchange = async {
             let (mut answer, mut messages) = (self.send(path, None, message).await?, Vec::new());
             loop {
                 match answer.receive().await? {
                     Ok(message) => messages.push(message),
-                    Err(end) => return Ok::<_, h2::Error>(Ended { end, messages }),
+                    Err(end) => return Ok::<_, h2::Error>(CallResult { end, messages }),
                 }
             }
         };
-        tokio::time::timeout(WAIT, exchange).await.ok()?.ok()
+        tokio::time::timeout(RESPONSE_TIMEOUT, exchange).await.ok()?.ok()
     }
 
     async fn send(
@@ -102,13 +102,13 @@ pub struct ResponseStream {
     head: Option<h2::client::ResponseFuture>,
     body: Option<h2::RecvStream>,
     received: BytesMut,
-    end: Option<End>,
+    end: Option<CallStatus>,
 }
 
 impl ResponseStream {
     /// Returns the next response, or the result of the call. Panics after a timeout.
-    pub async fn next<M: Message + Default>(&mut self) -> Result<M, End> {
-        let next = tokio::time::timeout(WAIT, self.receive()).await.expect("a response in time");
+    pub async fn next<M: Message + Default>(&mut self) -> Result<M, CallStatus> {
+        let next = tokio::time::timeout(RESPONSE_TIMEOUT, self.receive()).await.expect("a response in time");
         next.expect("a connection").map(|bytes| M::decode(bytes).expect("a message"))
     }
 
@@ -117,11 +117,11 @@ impl ResponseStream {
         tokio::time::timeout(Duration::from_millis(200), self.receive()).await.is_err()
     }
 
-    async fn receive(&mut self) -> Result<Result<Bytes, End>, h2::Error> {
+    async fn receive(&mut self) -> Result<Result<Bytes, CallStatus>, h2::Error> {
         if let Some(head) = &mut self.head {
             let response = head.await?;
             self.head = None;
-            self.end = end_of(response.headers());
+            self.end = parse_status(response.headers());
             self.body = Some(response.into_body());
         }
         let body = self.body.as_mut().expect("a response head");
@@ -144,17 +144,17 @@ impl ResponseStream {
                 }
                 None => {
                     let trailers = body.trailers().await?.expect("trailers");
-                    self.end = Some(end_of(&trailers).expect("a status"));
+                    self.end = Some(parse_status(&trailers).expect("a status"));
                 }
             }
         }
     }
 }
 
-fn end_of(fields: &HeaderMap) -> Option<End> {
+fn parse_status(fields: &HeaderMap) -> Option<CallStatus> {
     let text = |name| fields.get(name).and_then(|value| value.to_str().ok());
     let code = text("grpc-status")?.parse().expect("a number");
-    Some(End { code, text: with_plain_spaces(text("grpc-message").unwrap_or_default()) })
+    Some(CallStatus { code, text: with_plain_spaces(text("grpc-message").unwrap_or_default()) })
 }
 
 /// Go's protobuf library writes no-break spaces instead of some spaces in half of all builds.

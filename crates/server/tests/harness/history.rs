@@ -12,11 +12,11 @@ pub struct Operation {
     pub begun: Instant,
     /// `None` if there was no response. The write may be applied at any time, or never.
     pub ended: Option<Instant>,
-    pub what: What,
+    pub kind: OperationKind,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum What {
+pub enum OperationKind {
     /// A write of a unique value. The revision is 0 if there was no response.
     Write { value: u64, revision: i64 },
     /// A read. Both are 0 if the key does not exist.
@@ -39,7 +39,8 @@ impl History {
 
     /// Returns the longest time between `from` and `until` in which no write was acknowledged.
     pub fn longest_gap(&self, from: Instant, until: Instant) -> Duration {
-        let is_write = |operation: &&Operation| matches!(operation.what, What::Write { revision: 1.., .. });
+        let is_write =
+            |operation: &&Operation| matches!(operation.kind, OperationKind::Write { revision: 1.., .. });
         // Operations are almost ordered by their end.
         let late = Duration::from_secs(1);
         let is_recent = |operation: &&Operation| operation.ended.is_none_or(|end| end + late > from);
@@ -60,21 +61,22 @@ fn violations_of_one(operations: &[&Operation]) -> Vec<String> {
     let mut found = Vec::new();
     let mut written: HashMap<u64, &Operation> = HashMap::new();
     for operation in operations {
-        if let What::Write { value, .. } = operation.what {
+        if let OperationKind::Write { value, .. } = operation.kind {
             written.insert(value, operation);
         }
     }
     // Determines the revision of each value from the responses to its write and to reads.
     let mut value_at: HashMap<i64, u64> = HashMap::new();
     for operation in operations {
-        let (What::Write { value, revision } | What::Read { value, revision }) = operation.what;
+        let (OperationKind::Write { value, revision } | OperationKind::Read { value, revision }) =
+            operation.kind;
         if revision == 0 {
             continue;
         }
         if *value_at.entry(revision).or_insert(value) != value {
             found.push(format!("two values at revision {revision}: {operation:?}"));
         }
-        let is_read = matches!(operation.what, What::Read { .. });
+        let is_read = matches!(operation.kind, OperationKind::Read { .. });
         match written.get(&value) {
             None => found.push(format!("the value was never written: {operation:?}")),
             Some(write) if is_read && operation.ended.is_some_and(|end| end < write.begun) => {
@@ -95,9 +97,9 @@ fn violations_of_one(operations: &[&Operation]) -> Vec<String> {
     for operation in operations.iter().filter(|operation| operation.ended.is_some()) {
         let before = ended.partition_point(|(end, _)| *end < operation.begun);
         let seen = before.checked_sub(1).map_or(0, |last| ended[last].1);
-        let fits = match operation.what {
-            What::Write { revision, .. } => revision > seen,
-            What::Read { revision, .. } => revision >= seen,
+        let fits = match operation.kind {
+            OperationKind::Write { revision, .. } => revision > seen,
+            OperationKind::Read { revision, .. } => revision >= seen,
         };
         if !fits {
             found.push(format!("revision {seen} had been seen before this began: {operation:?}"));
@@ -108,8 +110,8 @@ fn violations_of_one(operations: &[&Operation]) -> Vec<String> {
 
 impl Operation {
     pub fn revision(&self) -> i64 {
-        match self.what {
-            What::Write { revision, .. } | What::Read { revision, .. } => revision,
+        match self.kind {
+            OperationKind::Write { revision, .. } | OperationKind::Read { revision, .. } => revision,
         }
     }
 }
@@ -118,24 +120,24 @@ impl Operation {
 mod tests {
     use super::*;
 
-    fn history(operations: &[(u64, u64, What)]) -> Vec<String> {
+    fn history(operations: &[(u64, u64, OperationKind)]) -> Vec<String> {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
-        let operation = |(begun, ended, what): &(u64, u64, What)| Operation {
+        let operation = |(begun, ended, what): &(u64, u64, OperationKind)| Operation {
             key: 0,
             begun: at(*begun),
             ended: (*ended > 0).then(|| at(*ended)),
-            what: what.clone(),
+            kind: what.clone(),
         };
         History(operations.iter().map(operation).collect()).violations()
     }
 
-    fn write(value: u64, revision: i64) -> What {
-        What::Write { value, revision }
+    fn write(value: u64, revision: i64) -> OperationKind {
+        OperationKind::Write { value, revision }
     }
 
-    fn read(value: u64, revision: i64) -> What {
-        What::Read { value, revision }
+    fn read(value: u64, revision: i64) -> OperationKind {
+        OperationKind::Read { value, revision }
     }
 
     #[test]

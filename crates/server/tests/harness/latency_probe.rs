@@ -151,11 +151,11 @@ async fn requests(mut client: Client, key: String, stop: Arc<AtomicBool>) -> Vec
 ///
 /// Other load on the machine affects both members. If the latency is too high, the measurement is repeated several
 /// times.
-pub async fn assert_served_beside<Load>(port: u16, begin: impl AsyncFnMut() -> Load) {
+pub async fn assert_served_during<Load>(port: u16, begin: impl AsyncFnMut() -> Load) {
     assert_served_within(port, SCHEDULING, begin).await;
 }
 
-/// Like [`assert_served_beside`], for a load that takes much longer without compiler optimisations: permits `more`
+/// Like [`assert_served_during`], for a load that takes much longer without compiler optimisations: permits `more`
 /// latency.
 pub async fn assert_served_within<Load>(port: u16, more: Duration, mut begin: impl AsyncFnMut() -> Load) {
     // The load of another test would affect the result.
@@ -189,21 +189,21 @@ fn is_bounded(quiet: &[Latencies], busy: &[Latencies]) -> bool {
 }
 
 /// Latencies before a load that cannot be interrupted.
-pub struct Quiet {
+pub struct Baseline {
     probe: LatencyProbe,
     phases: Vec<Latencies>,
 }
 
-impl Quiet {
+impl Baseline {
     /// Measures the member on `port` before the load starts.
-    pub async fn measure(port: u16) -> Quiet {
+    pub async fn measure(port: u16) -> Baseline {
         let _guard = MEASURING.lock().await;
         let probe = LatencyProbe::connect(port).await;
         let phases = vec![probe.measure(PHASE).await, probe.measure(PHASE).await];
-        Quiet { probe, phases }
+        Baseline { probe, phases }
     }
 
-    /// Asserts the same limit as [`assert_served_beside`] for the current load.
+    /// Asserts the same limit as [`assert_served_during`] for the current load.
     pub async fn assert_served_as_before(&self) {
         let _guard = MEASURING.lock().await;
         let mut busy = Vec::new();

@@ -8,7 +8,7 @@ use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 
-use super::history::{History, Operation, What};
+use super::history::{History, Operation, OperationKind};
 
 const KEYS: usize = 5;
 const CLIENTS_PER_MEMBER: usize = 3;
@@ -39,11 +39,12 @@ async fn client(endpoint: String, shared: Arc<Shared>, seed: u64) {
         };
         let key = random.random_range(0..KEYS);
         let begun = Instant::now();
-        let what =
+        let kind =
             if random.random() { Some(write(client, &shared, key).await) } else { read(client, key).await };
-        let is_known = what.as_ref().is_some_and(|what| !matches!(what, What::Write { revision: 0, .. }));
-        if let Some(what) = what {
-            let operation = Operation { key, begun, ended: is_known.then(Instant::now), what };
+        let is_known =
+            kind.as_ref().is_some_and(|kind| !matches!(kind, OperationKind::Write { revision: 0, .. }));
+        if let Some(kind) = kind {
+            let operation = Operation { key, begun, ended: is_known.then(Instant::now), kind };
             shared.history.lock().expect("not poisoned").0.push(operation);
         }
         let pause = if is_known { shared.pause } else { Duration::from_millis(50) };
@@ -53,22 +54,22 @@ async fn client(endpoint: String, shared: Arc<Shared>, seed: u64) {
     }
 }
 
-async fn write(client: &mut Client, shared: &Shared, key: usize) -> What {
+async fn write(client: &mut Client, shared: &Shared, key: usize) -> OperationKind {
     let value = shared.values.fetch_add(1, Ordering::Relaxed) + 1;
     let put = client.put(name(key), value.to_string(), None);
     let revision = match tokio::time::timeout(OPERATION_TIMEOUT, put).await {
         Ok(Ok(answer)) => answer.header().map_or(0, |header| header.revision()),
         _ => 0,
     };
-    What::Write { value, revision }
+    OperationKind::Write { value, revision }
 }
 
-async fn read(client: &mut Client, key: usize) -> Option<What> {
+async fn read(client: &mut Client, key: usize) -> Option<OperationKind> {
     let answer = tokio::time::timeout(OPERATION_TIMEOUT, client.get(name(key), None)).await.ok()?.ok()?;
     let found =
         answer.kvs().first().map(|kv| (kv.value_str().ok().and_then(|v| v.parse().ok()), kv.mod_revision()));
     let (value, revision) = found.map_or((0, 0), |(value, revision)| (value.expect("a number"), revision));
-    Some(What::Read { value, revision })
+    Some(OperationKind::Read { value, revision })
 }
 
 /// Watches all keys at one member, and resumes after errors. Returns the received revisions.
@@ -168,7 +169,7 @@ impl Load {
         let history = std::mem::take(&mut *self.shared.history.lock().expect("not poisoned"));
         let violations = history.violations();
         assert!(violations.is_empty(), "{}", violations.join("\n"));
-        let is_acknowledged = |o: &Operation| matches!(o.what, What::Write { revision: 1.., .. });
+        let is_acknowledged = |o: &Operation| matches!(o.kind, OperationKind::Write { revision: 1.., .. });
         // Each revision is a write of one key, so that a missing acknowledged revision is detected.
         for revisions in &seen {
             assert!(
@@ -182,7 +183,7 @@ impl Load {
         assert!(seen.windows(2).all(|pair| pair[0] == pair[1]), "the watchers received different revisions");
         Summary {
             acknowledged: history.count(is_acknowledged),
-            reads: history.count(|o| matches!(o.what, What::Read { .. })),
+            reads: history.count(|o| matches!(o.kind, OperationKind::Read { .. })),
         }
     }
 }

@@ -35,7 +35,7 @@ pub fn etcdctl() -> &'static Path {
 }
 
 /// Returns whether long versions of tests should run.
-pub fn is_long() -> bool {
+pub fn long_tests_enabled() -> bool {
     std::env::var_os("BALSA_LONG").is_some()
 }
 
@@ -45,7 +45,7 @@ pub use ::cluster::reference::Reference;
 /// Returns the Go etcd to compare with: the one that `ETCD_GO` names, or 3.5.1. If there is none, reports that the
 /// comparison is skipped.
 pub fn reference_or_skip() -> Option<&'static Reference> {
-    Reference::or_skip(env!("CARGO_TARGET_TMPDIR"))
+    Reference::find_or_skip(env!("CARGO_TARGET_TMPDIR"))
 }
 
 /// Returns the Go etcd that `ETCD_GO` names, if it is version 3.7. Otherwise reports that the comparison is skipped, also
@@ -152,7 +152,7 @@ impl Member {
         self.child.id()
     }
 
-    pub fn has_ended(&mut self) -> bool {
+    pub fn has_exited(&mut self) -> bool {
         matches!(self.child.try_wait(), Ok(Some(_)))
     }
 
@@ -196,17 +196,17 @@ pub fn http_get(port: u16, path: &str) -> Option<String> {
 
 /// Output and exit code of a command.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Printed {
+pub struct CommandOutput {
     pub out: Vec<u8>,
     pub err: String,
     pub code: Option<i32>,
 }
 
 /// Runs a command until it ends, with `input` as standard input.
-pub fn run(tool: &Path, args: &[&str], input: &str) -> Printed {
+pub fn run(tool: &Path, args: &[&str], input: &str) -> CommandOutput {
     let output = process::output(process::command(tool).args(args), input)
         .unwrap_or_else(|e| panic!("run {}: {e}", tool.display()));
-    Printed {
+    CommandOutput {
         out: output.stdout,
         err: String::from_utf8_lossy(&output.stderr).into_owned(),
         code: output.status.code(),
@@ -215,8 +215,8 @@ pub fn run(tool: &Path, args: &[&str], input: &str) -> Printed {
 
 /// Runs a command that does not end by itself. Stops it with SIGINT after `enough` lines if no more follow, or after 10
 /// s.
-pub fn run_until(tool: &Path, args: &[&str], enough: usize) -> Printed {
-    let mut child = process::group(process::command(tool).args(args))
+pub fn run_until(tool: &Path, args: &[&str], enough: usize) -> CommandOutput {
+    let mut child = process::capture_in_process_group(process::command(tool).args(args))
         .spawn()
         .unwrap_or_else(|e| panic!("start {}: {e}", tool.display()));
     let mut stdout = child.stdout.take().expect("piped");
@@ -244,5 +244,9 @@ pub fn run_until(tool: &Path, args: &[&str], enough: usize) -> Printed {
     process::signal(child.id(), "INT");
     let output = process::finish(child).expect("the output");
     let out = reader.join().expect("reader");
-    Printed { out, err: String::from_utf8_lossy(&output.stderr).into_owned(), code: output.status.code() }
+    CommandOutput {
+        out,
+        err: String::from_utf8_lossy(&output.stderr).into_owned(),
+        code: output.status.code(),
+    }
 }

@@ -17,12 +17,12 @@ pub struct Namespace {
 impl Namespace {
     /// Creates a namespace in which `script` mounts something, with `path` as `$1`. Uses a user namespace, so it does
     /// not need privileges. Returns an error if the system does not permit this.
-    pub fn of_a_user(script: &str, path: &Path) -> Result<Namespace, String> {
+    pub fn unprivileged(script: &str, path: &Path) -> Result<Namespace, String> {
         let kinds = &["--user", "--mount", "--preserve-credentials"];
         Namespace::new(script, path, &["--map-root-user", "--mount"], kinds)
     }
 
-    /// Like [`Namespace::of_a_user`], with root privileges, for file systems that a user namespace cannot mount.
+    /// Like [`Namespace::unprivileged`], with root privileges, for file systems that a user namespace cannot mount.
     pub fn privileged(script: &str, path: &Path) -> Result<Namespace, String> {
         Namespace::new(script, path, &["--mount"], &["--mount"])
     }
@@ -60,7 +60,7 @@ impl Namespace {
     }
 
     /// Returns the path outside of the namespace for an absolute path inside.
-    pub fn outside(&self, path: &Path) -> PathBuf {
+    pub fn host_path(&self, path: &Path) -> PathBuf {
         let inside = path.strip_prefix("/").expect("an absolute path");
         PathBuf::from(format!("/proc/{}/root", self.holder.id())).join(inside)
     }

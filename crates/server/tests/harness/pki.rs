@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use super::run;
 
 /// A CA, with a directory for its files.
-pub struct Authority {
+pub struct TestCa {
     dir: PathBuf,
     name: String,
 }
@@ -31,10 +31,10 @@ pub fn openssl(args: &[&str]) {
     assert_eq!(printed.code, Some(0), "openssl {args:?}: {}", printed.err);
 }
 
-impl Authority {
+impl TestCa {
     /// Creates a CA with the common name `name`.
-    pub fn new(dir: &Path, name: &str) -> Authority {
-        let authority = Authority { dir: dir.to_owned(), name: name.to_owned() };
+    pub fn new(dir: &Path, name: &str) -> TestCa {
+        let authority = TestCa { dir: dir.to_owned(), name: name.to_owned() };
         let (key, subject) = (authority.path("key"), format!("/CN={name}"));
         openssl(&["ecparam", "-name", "prime256v1", "-genkey", "-noout", "-out", &key]);
         let days = ["-days", "30"];

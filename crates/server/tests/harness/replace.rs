@@ -3,8 +3,8 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use super::cluster::Cluster;
-use super::is_long;
 use super::load::Load;
+use super::long_tests_enabled;
 
 /// Maximum time without an acknowledged write while a member is replaced. An election in Go etcd takes about as long.
 const GAP_MAX: Duration = Duration::from_secs(5);
@@ -13,7 +13,7 @@ const GAP_MAX: Duration = Duration::from_secs(5);
 /// members.
 #[allow(clippy::print_stdout, reason = "shown if the test fails")]
 pub fn replace_all(cluster: &mut Cluster, load: &Load, by: &Path, flags: &[String]) {
-    let settle = Duration::from_millis(if is_long() { 1000 } else { 200 });
+    let settle = Duration::from_millis(if long_tests_enabled() { 1000 } else { 200 });
     for at in 0..cluster.nodes.len() {
         let from = Instant::now();
         cluster.stop(at);
@@ -26,12 +26,12 @@ pub fn replace_all(cluster: &mut Cluster, load: &Load, by: &Path, flags: &[Strin
         let by = by.display();
         println!("{at} replaced by {by} {flags:?}: {:.2} s without a write", gap.as_secs_f64());
         assert!(gap < GAP_MAX, "no write for {gap:?}\n{}", cluster.logs());
-        equal_while_writing(cluster);
+        assert_hashes_equal(cluster);
     }
 }
 
 /// Asserts that all members have the same hash at a revision that all have reached.
-pub fn equal_while_writing(cluster: &Cluster) {
+pub fn assert_hashes_equal(cluster: &Cluster) {
     let start = Instant::now();
     let (revision, _) = cluster.hash(cluster.leader()).expect("a response of the leader");
     let hash = |at: usize| loop {

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use cluster::process;
 
-use super::{Ports, Printed, balsa, etcdctl, http_get, run};
+use super::{CommandOutput, Ports, balsa, etcdctl, http_get, run};
 
 /// Arguments and environment variables of a server.
 #[derive(Clone, Debug, Default)]
@@ -110,7 +110,7 @@ impl Server {
     }
 
     /// Runs etcdctl with the server's endpoint.
-    pub fn ctl(&self, args: &[&str], input: &str) -> Printed {
+    pub fn ctl(&self, args: &[&str], input: &str) -> CommandOutput {
         let endpoint = self.ports.endpoint();
         let all: Vec<&str> = ["--endpoints", &endpoint].into_iter().chain(args.iter().copied()).collect();
         run(etcdctl(), &all, input)

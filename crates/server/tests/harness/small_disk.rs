@@ -22,7 +22,7 @@ impl SmallDisk {
     pub fn in_memory(dir: &Path) -> Result<SmallDisk, String> {
         fs::create_dir_all(dir).map_err(|error| error.to_string())?;
         let mount = format!("mount -t tmpfs -o size={SIZE_MIB}m,mode=0700 none \"$1\"");
-        Ok(SmallDisk { namespace: Namespace::of_a_user(&mount, dir)?, dir: dir.to_owned() })
+        Ok(SmallDisk { namespace: Namespace::unprivileged(&mount, dir)?, dir: dir.to_owned() })
     }
 
     /// Mounts a file system that can be frozen. This needs root privileges and loop devices.
@@ -36,7 +36,7 @@ impl SmallDisk {
 
     /// Returns the path of the file that fills the disk.
     fn ballast(&self) -> PathBuf {
-        self.namespace.outside(&self.dir).join("ballast")
+        self.namespace.host_path(&self.dir).join("ballast")
     }
 
     /// Fills the disk.

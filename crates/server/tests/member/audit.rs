@@ -18,7 +18,7 @@ const WRONG_PASSWORD: &str = "wrong-word-7f3a";
 const VALUE: &str = "value-7f3a";
 
 fn user(name: &str, endpoint: &str) -> Options {
-    Options { user: Some((name.into(), PASSWORD.into())), ..Options::to([endpoint]) }
+    Options { user: Some((name.into(), PASSWORD.into())), ..Options::new([endpoint]) }
 }
 
 fn put(key: &str) -> pb::PutRequest {
@@ -59,7 +59,7 @@ async fn each_request_is_recorded_without_secrets() {
     let audit = path.display().to_string();
     let server = Server::start(&dir.path().join("d"), &[("audit-log", &audit), ("bcrypt-cost", "4")]);
     let endpoint = server.ports.endpoint();
-    enable_auth(&Client::connect(Options::to([&endpoint])).await.expect("a client")).await;
+    enable_auth(&Client::connect(Options::new([&endpoint])).await.expect("a client")).await;
 
     let client = Client::connect(user("u", &endpoint)).await.expect("a client");
     client.put(put("k1")).await.expect("put");
@@ -167,7 +167,7 @@ async fn blocking_mode_refuses_requests_that_cannot_be_recorded() {
     let mut pipe = full_pipe(&path);
     let audit = path.display().to_string();
     let server = Server::start(&dir.path().join("d"), &[("audit-log", &audit)]);
-    let client = Client::connect(Options::to([server.ports.endpoint()])).await.expect("a client");
+    let client = Client::connect(Options::new([server.ports.endpoint()])).await.expect("a client");
     let mut done = 0;
     let refused = loop {
         match client.range(long_key(done)).await {
@@ -206,7 +206,7 @@ async fn best_effort_mode_drops_records_when_the_disk_is_full() {
     let dir = tempfile::tempdir().expect("a directory");
     let flags = [("audit-log", "/dev/full"), ("audit-log-mode", "best-effort")];
     let server = Server::start(&dir.path().join("d"), &flags);
-    let client = Client::connect(Options::to([server.ports.endpoint()])).await.expect("a client");
+    let client = Client::connect(Options::new([server.ports.endpoint()])).await.expect("a client");
     for n in 0..READS_MAX {
         client.range(long_key(n)).await.expect("a range");
     }

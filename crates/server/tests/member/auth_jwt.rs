@@ -50,14 +50,14 @@ fn enable_auth(member: &Member) {
 }
 
 async fn fetch_token(member: &Member, name: &str, password: &str) -> Result<String, Error> {
-    let client = Client::connect(Options::to([member.ports.endpoint()])).await.expect("a client");
+    let client = Client::connect(Options::new([member.ports.endpoint()])).await.expect("a client");
     let request = pb::AuthenticateRequest { name: name.into(), password: password.into() };
     client.fetch_token(request).await.map(|response| response.token)
 }
 
 /// Returns the results of a put, a get, and a get without permission with this token.
 async fn use_token(member: &Member, token: &str) -> [String; 3] {
-    let options = Options { token: Some(token.into()), ..Options::to([member.ports.endpoint()]) };
+    let options = Options { token: Some(token.into()), ..Options::new([member.ports.endpoint()]) };
     let client = Client::connect(options).await.expect("a client");
     let put = pb::PutRequest { key: "k".into(), value: "v".into(), ..Default::default() };
     let get = |key: &'static str| pb::RangeRequest { key: key.into(), ..Default::default() };
@@ -68,7 +68,7 @@ async fn use_token(member: &Member, token: &str) -> [String; 3] {
     ]
 }
 
-const GOOD: [&str; 3] = ["ok", "ok", "etcdserver: permission denied"];
+const VALID: [&str; 3] = ["ok", "ok", "etcdserver: permission denied"];
 const INVALID: [&str; 3] = ["etcdserver: invalid auth token"; 3];
 const OLD: [&str; 3] = ["etcdserver: revision of auth store is old"; 3];
 
@@ -90,7 +90,7 @@ async fn balsa_and_go_etcd_accept_and_refuse_the_same_tokens() {
     let unsigned = good[..claims].to_owned();
     for member in [&ours, &theirs] {
         for token in &tokens {
-            assert_eq!(use_token(member, token).await, GOOD, "{}", member.log_tail());
+            assert_eq!(use_token(member, token).await, VALID, "{}", member.log_tail());
         }
         for bad in ["", "none.1", &unsigned, &format!("{unsigned}."), &good[1..]] {
             assert_eq!(use_token(member, bad).await, INVALID, "{bad:?}\n{}", member.log_tail());
@@ -105,7 +105,7 @@ async fn balsa_and_go_etcd_accept_and_refuse_the_same_tokens() {
         // Go etcd 3.5 has another error text.
         assert!(ended.iter().all(|text| text.ends_with(" is old")), "{ended:?}\n{}", member.log_tail());
         let fresh = fetch_token(member, "u", "p").await.expect("another token");
-        assert_eq!(use_token(member, &fresh).await, GOOD);
+        assert_eq!(use_token(member, &fresh).await, VALID);
     }
     assert_eq!(use_token(&ours, &good).await, OLD);
     let log = std::fs::read_to_string(dir.path().join("ours.log")).expect("its log");
@@ -130,7 +130,7 @@ async fn member_with_only_the_public_key_verifies_tokens_but_cannot_sign_them() 
     enable_auth(&signer);
     enable_auth(&verifier);
     let token = fetch_token(&signer, "u", "p").await.expect("a token");
-    assert_eq!(use_token(&verifier, &token).await, GOOD);
+    assert_eq!(use_token(&verifier, &token).await, VALID);
     let refused = fetch_token(&verifier, "u", "p").await.expect_err("no key to sign with");
     let text = "rpc error: code = Unknown desc = auth: token signing attempted with verify-only key";
     assert_eq!(refused.to_string(), text);

@@ -1,7 +1,7 @@
 //! Changes of users and roles during long requests. A request continues if it is still permitted, and otherwise ends
 //! with the reason.
 
-use crate::harness::grpc::{Connection, End, ResponseStream};
+use crate::harness::grpc::{CallStatus, Connection, ResponseStream};
 use crate::harness::{Member, Ports, balsa};
 use client::{Client, Options};
 use proto::authpb::Permission;
@@ -18,7 +18,7 @@ const FLAGS: [&str; 3] = ["--max-request-bytes=2000", "--unsafe-no-fsync", "--bc
 const DENIED: &str = "etcdserver: permission denied";
 const DENIED_WATCH: &str = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
 const LOGGED_OUT_WATCH: &str = "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token";
-const NOBODY_WATCH: &str = "rpc error: code = InvalidArgument desc = etcdserver: user name is empty";
+const ANONYMOUS_WATCH: &str = "rpc error: code = InvalidArgument desc = etcdserver: user name is empty";
 
 /// A member with auth enabled, and a client of root. The user `u` has the role `reader`, which may read and write keys
 /// from `k` to `l`. The user `admin` is another administrator.
@@ -34,13 +34,13 @@ impl Cluster {
         let dir = tempfile::tempdir().expect("a directory");
         let member = Member::start(&balsa(), &dir.path().join("d"), Ports::free(), flags);
         let endpoint = member.ports.endpoint();
-        let root = Client::connect(Options::to([&endpoint])).await.expect("a client");
+        let root = Client::connect(Options::new([&endpoint])).await.expect("a client");
         let connection = Connection::open(member.ports.client).await;
         let mut cluster = Cluster { member, root, connection, _dir: dir };
         cluster.restore().await;
         cluster.root.auth_enable(pb::AuthEnableRequest {}).await.expect("auth is on");
         let user = Some(("root".into(), "p".into()));
-        cluster.root = Client::connect(Options { user, ..Options::to([endpoint]) }).await.expect("a client");
+        cluster.root = Client::connect(Options { user, ..Options::new([endpoint]) }).await.expect("a client");
         cluster
     }
 
@@ -99,7 +99,7 @@ impl Cluster {
 }
 
 /// Reads a stream until its end. Returns the total length of its messages and the result.
-async fn rest(mut answer: ResponseStream) -> (usize, End) {
+async fn read_to_end(mut answer: ResponseStream) -> (usize, CallStatus) {
     let mut len = 0;
     loop {
         match answer.next::<pb::SnapshotResponse>().await {
@@ -110,7 +110,7 @@ async fn rest(mut answer: ResponseStream) -> (usize, End) {
 }
 
 /// Reads a RangeStream until its end. Returns the number of keys and the result.
-async fn keys(mut answer: ResponseStream) -> (usize, End) {
+async fn keys(mut answer: ResponseStream) -> (usize, CallStatus) {
     let mut keys = 0;
     loop {
         match answer.next::<pb::RangeStreamResponse>().await {
@@ -145,13 +145,13 @@ async fn long_responses_end_when_the_user_loses_the_permission() {
             cluster.revoke_role("u", "reader").await;
             cluster.revoke_role("admin", "root").await;
         }
-        let ((listed, listed_end), (saved, saved_end)) = (keys(listed).await, rest(saved).await);
+        let ((listed, listed_end), (saved, saved_end)) = (keys(listed).await, read_to_end(saved).await);
         if is_revoked {
-            let denied = End { code: 7, text: DENIED.into() };
+            let denied = CallStatus { code: 7, text: DENIED.into() };
             assert_eq!((listed_end, saved_end), (denied.clone(), denied));
             assert!(listed < KEYS && saved < KEYS * VALUE_BYTES, "{listed} keys, {saved} bytes");
         } else {
-            let ended = End { code: 0, text: String::new() };
+            let ended = CallStatus { code: 0, text: String::new() };
             assert_eq!((listed_end, saved_end), (ended.clone(), ended));
         }
     }
@@ -220,7 +220,7 @@ async fn watch_without_a_user_is_canceled_when_auth_is_enabled() {
     let mut watch = cluster.watch(None).await;
     cluster.root.auth_enable(pb::AuthEnableRequest {}).await.expect("on");
     let next: pb::WatchResponse = watch.next().await.expect("a response");
-    assert_eq!((next.canceled, next.cancel_reason.as_str()), (true, NOBODY_WATCH));
+    assert_eq!((next.canceled, next.cancel_reason.as_str()), (true, ANONYMOUS_WATCH));
 }
 
 #[tokio::test]
@@ -269,7 +269,7 @@ async fn pending_locks_and_campaigns_continue_after_auth_changes_if_still_permit
         let (mut locked, mut elected) = (lock(3).await, campaign(3).await);
         assert!(locked.is_silent().await && elected.is_silent().await);
         cluster.revoke_role("u", "reader").await;
-        let denied = End { code: 2, text: DENIED.into() };
+        let denied = CallStatus { code: 2, text: DENIED.into() };
         assert_eq!(locked.next::<lock::LockResponse>().await, Err(denied.clone()));
         assert_eq!(elected.next::<election::CampaignResponse>().await, Err(denied.clone()));
         assert_eq!(leader(&mut observer).await, Err(denied));
@@ -288,7 +288,7 @@ async fn pending_locks_and_campaigns_continue_after_auth_changes_if_still_permit
 async fn many_logins_of_one_client_do_not_delay_those_of_another() {
     const COUNT: usize = 60;
     let cluster = Cluster::start(&["--unsafe-no-fsync", "--bcrypt-cost=8"]).await;
-    let other = Client::connect(Options::to([cluster.member.ports.endpoint()])).await.expect("a client");
+    let other = Client::connect(Options::new([cluster.member.ports.endpoint()])).await.expect("a client");
     let request = || pb::AuthenticateRequest { name: "u".into(), password: "p".into() };
     let mut greedy = tokio::task::JoinSet::new();
     for _ in 0..COUNT {
@@ -314,7 +314,7 @@ async fn password_hash_with_an_extreme_cost_does_not_block_logins() {
     let request =
         pb::AuthUserChangePasswordRequest { name: "u".into(), hashed_password, ..Default::default() };
     cluster.root.user_change_password(request).await.expect("changed");
-    let client = Client::connect(Options::to([cluster.member.ports.endpoint()])).await.expect("a client");
+    let client = Client::connect(Options::new([cluster.member.ports.endpoint()])).await.expect("a client");
     let log_in =
         |name: &str| client.fetch_token(pb::AuthenticateRequest { name: name.into(), password: "p".into() });
     for _ in 0..4 {

@@ -5,15 +5,15 @@ use std::time::{Duration, Instant};
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::harness::pki::{Authority, Identity, Usage};
-use crate::harness::{Member, Ports, Printed, balsa, etcdctl, free_port, run};
+use crate::harness::pki::{Identity, TestCa, Usage};
+use crate::harness::{CommandOutput, Member, Ports, balsa, etcdctl, free_port, run};
 
 fn url(port: u16) -> String {
     format!("https://127.0.0.1:{port}")
 }
 
 /// Returns the flags of a member with TLS for clients and peers.
-fn flags(authority: &Authority, ports: Ports) -> Vec<String> {
+fn flags(authority: &TestCa, ports: Ports) -> Vec<String> {
     let member = authority.issue("member", Usage::Both);
     let (client, peer) = (url(ports.client), url(ports.peer));
     let mut flags = vec![
@@ -32,14 +32,14 @@ fn flags(authority: &Authority, ports: Ports) -> Vec<String> {
 }
 
 /// Runs etcdctl over TLS.
-fn ctl(ports: Ports, authority: &Authority, caller: &Identity, args: &[&str]) -> Printed {
+fn ctl(ports: Ports, authority: &TestCa, caller: &Identity, args: &[&str]) -> CommandOutput {
     let (endpoint, ca) = (url(ports.client), authority.file());
     let common = ["--endpoints", &endpoint, "--cacert", &ca, "--cert", &caller.cert, "--key", &caller.key];
     run(etcdctl(), &[&common[..], &["--command-timeout=10s"], args].concat(), "")
 }
 
 /// Waits until a member accepts requests with a certificate.
-fn wait_served(member: &Member, authority: &Authority, caller: &Identity) {
+fn wait_served(member: &Member, authority: &TestCa, caller: &Identity) {
     let start = Instant::now();
     while ctl(member.ports, authority, caller, &["endpoint", "status"]).code != Some(0) {
         assert!(start.elapsed() < Duration::from_secs(30), "{}", member.log_tail());
@@ -49,7 +49,7 @@ fn wait_served(member: &Member, authority: &Authority, caller: &Identity) {
 #[test]
 fn common_name_of_a_certificate_is_the_user_if_client_cert_auth_is_set() {
     let dir = tempfile::tempdir().expect("a directory");
-    let authority = Authority::new(dir.path(), "authority");
+    let authority = TestCa::new(dir.path(), "authority");
     let [root, alice, stranger] =
         ["root", "alice", "stranger"].map(|name| authority.issue(name, Usage::Client));
     let (ports, data) = (Ports::free(), dir.path().join("data"));
@@ -100,7 +100,7 @@ fn common_name_of_a_certificate_is_the_user_if_client_cert_auth_is_set() {
 }
 
 /// Returns the response to an HTTP/1.1 request over TLS, or an empty text if the member closes the connection.
-async fn get(port: u16, path: &str, authority: &Authority, caller: &Identity) -> String {
+async fn get(port: u16, path: &str, authority: &TestCa, caller: &Identity) -> String {
     let files = tls::ClientFiles {
         ca_file: authority.file(),
         cert_file: caller.cert.clone(),
@@ -124,7 +124,7 @@ async fn get(port: u16, path: &str, authority: &Authority, caller: &Identity) ->
 #[test]
 fn revoked_certificate_is_refused_by_every_listener() {
     let dir = tempfile::tempdir().expect("a directory");
-    let authority = Authority::new(dir.path(), "authority");
+    let authority = TestCa::new(dir.path(), "authority");
     let [good, revoked] = ["good", "revoked"].map(|name| authority.issue(name, Usage::Client));
     let list = dir.path().join("revoked.crl");
     authority.revoke(&revoked, &list);

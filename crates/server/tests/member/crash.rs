@@ -8,20 +8,20 @@ use std::time::Duration;
 
 const WRITERS: usize = 16;
 
-fn kills() -> usize {
+fn kill_count() -> usize {
     if std::env::var_os("BALSA_LONG").is_some() { 200 } else { 50 }
 }
 
 /// State of a writer's key: the last acknowledged value, and the value that is being written.
 #[derive(Clone, Copy, Default)]
-struct Known {
+struct KeyState {
     acknowledged: u64,
     acknowledged_revision: i64,
     attempted: u64,
 }
 
 /// Received events in order: mod revision, key, value, version.
-type Seen = Arc<Mutex<Vec<(i64, String, u64, i64)>>>;
+type ReceivedEvents = Arc<Mutex<Vec<(i64, String, u64, i64)>>>;
 
 fn key(writer: usize) -> String {
     format!("writer/{writer:02}")
@@ -32,7 +32,7 @@ async fn connect(endpoint: &str) -> Client {
 }
 
 /// Writes 1, 2, 3, … to its own key until the server has ended.
-async fn write(endpoint: String, writer: usize, known: Arc<Mutex<Vec<Known>>>) {
+async fn write(endpoint: String, writer: usize, known: Arc<Mutex<Vec<KeyState>>>) {
     let mut client = connect(&endpoint).await;
     loop {
         let value = {
@@ -49,7 +49,7 @@ async fn write(endpoint: String, writer: usize, known: Arc<Mutex<Vec<Known>>>) {
 }
 
 /// Watches from the revision after the last received one until the server has ended.
-async fn watch(endpoint: String, seen: Seen) {
+async fn watch(endpoint: String, seen: ReceivedEvents) {
     let from = seen.lock().expect("not poisoned").last().map_or(1, |last| last.0 + 1);
     let mut client = connect(&endpoint).await;
     let options = WatchOptions::new().with_prefix().with_start_revision(from);
@@ -66,7 +66,7 @@ async fn watch(endpoint: String, seen: Seen) {
 }
 
 /// Checks after a restart that each key has its last acknowledged value, or the one that was being written.
-async fn check(endpoint: &str, known: &Mutex<Vec<Known>>, highest: &mut i64) {
+async fn check(endpoint: &str, known: &Mutex<Vec<KeyState>>, highest: &mut i64) {
     let mut client = connect(endpoint).await;
     let answer = client.get("writer/", Some(GetOptions::new().with_prefix())).await.expect("get");
     let revision = answer.header().expect("header").revision();
@@ -115,10 +115,10 @@ fn acknowledged_writes_survive_repeated_kills() {
     let data = dir.path().join("data");
     let ports = Ports::free();
     let runtime = tokio::runtime::Runtime::new().expect("runtime");
-    let known = Arc::new(Mutex::new(vec![Known::default(); WRITERS]));
-    let seen: Seen = Arc::default();
+    let known = Arc::new(Mutex::new(vec![KeyState::default(); WRITERS]));
+    let seen: ReceivedEvents = Arc::default();
     let mut highest = 0;
-    for round in 0..kills() {
+    for round in 0..kill_count() {
         // Uses a small snapshot count and batches of varying size, so that kills hit snapshots, segment changes and
         // commits.
         let member = Member::start(&balsa(), &data, ports, &["--snapshot-count=500"]);
@@ -155,8 +155,8 @@ fn acknowledged_writes_survive_repeated_kills() {
     drop(member);
     let seen = seen.lock().expect("not poisoned");
     check_events(&seen, highest);
-    println!("{} kills, {} writes, revision {highest}", kills(), seen.len());
-    assert!(seen.len() > kills() * 10, "only {} writes: too few for a meaningful result", seen.len());
+    println!("{} kills, {} writes, revision {highest}", kill_count(), seen.len());
+    assert!(seen.len() > kill_count() * 10, "only {} writes: too few for a meaningful result", seen.len());
 }
 
 #[test]

@@ -9,7 +9,7 @@ use crate::harness::{Ports, balsa, http_get, run};
 use cluster::process;
 
 /// Returns flags with unusual values, and their type in the configuration file.
-fn unusual(dir: &Path, metrics: u16) -> Vec<(&'static str, String, Kind)> {
+fn unusual_flags(dir: &Path, metrics: u16) -> Vec<(&'static str, String, Kind)> {
     let path = |name: &str| dir.join(name).display().to_string();
     vec![
         ("name", "default".into(), Kind::Text),
@@ -57,7 +57,7 @@ fn start(dir: &Path, source: Source, metrics: u16) -> Server {
     let (data, ports) = (dir.join("data"), Ports::free());
     let mut all: Vec<(&str, String, Kind)> =
         location_flags(&data, ports).into_iter().map(|(name, value)| (name, value, Kind::Text)).collect();
-    all.extend(unusual(dir, metrics));
+    all.extend(unusual_flags(dir, metrics));
     let mut invocation = Invocation::default();
     match source {
         Source::Arguments => {
@@ -359,7 +359,7 @@ fn force_new_cluster_keeps_the_data() {
 }
 
 /// Returns exit code, standard output and standard error of a server that must not start.
-fn ended(args: &[&str], env: &[(&str, &str)]) -> (Option<i32>, String, String) {
+fn run_to_exit(args: &[&str], env: &[(&str, &str)]) -> (Option<i32>, String, String) {
     let dir = tempfile::tempdir().expect("a directory");
     let start = Instant::now();
     let mut command = process::command(balsa());
@@ -381,13 +381,13 @@ fn invalid_flags_have_the_same_errors_as_in_etcd() {
         (&["--data-dir"], "flag needs an argument: -data-dir"),
     ];
     for (args, text) in bad_flags {
-        let (code, out, err) = ended(args, &[]);
+        let (code, out, err) = run_to_exit(args, &[]);
         assert!(
             code == Some(2) && out.is_empty() && err.starts_with(&format!("{text}{USAGE}")),
             "{args:?}: {err}"
         );
     }
-    let (code, _, err) = ended(&["--log-level=foo"], &[]);
+    let (code, _, err) = run_to_exit(&["--log-level=foo"], &[]);
     assert!(code == Some(2) && err.starts_with("panic: unrecognized level: \"foo\"\n"), "{err}");
     let advertise = "--advertise-client-urls is required when --listen-client-urls is set explicitly";
     let unverified = [
@@ -403,12 +403,12 @@ fn invalid_flags_have_the_same_errors_as_in_etcd() {
         ),
     ];
     for (args, env, error) in unverified {
-        let (code, _, err) = ended(args, env);
+        let (code, _, err) = run_to_exit(args, env);
         let lines: Vec<serde_json::Value> = err.lines().flat_map(serde_json::from_str).collect();
         let found = lines.iter().any(|l| l["msg"] == "failed to verify flags" && l["error"] == error);
         assert!(code == Some(1) && found && lines.len() == err.lines().count(), "{args:?} {env:?}: {err}");
     }
-    let (code, _, err) = ended(&["--name", "b"], &[("ETCD_NAME", "a")]);
+    let (code, _, err) = run_to_exit(&["--name", "b"], &[("ETCD_NAME", "a")]);
     let line: serde_json::Value =
         err.lines().last().and_then(|l| serde_json::from_str(l).ok()).expect("a line");
     assert_eq!((code, line["level"].as_str()), (Some(1), Some("fatal")));
@@ -421,14 +421,14 @@ fn invalid_flags_have_the_same_errors_as_in_etcd() {
 #[test]
 fn version_and_help_exit_with_status_0() {
     for flag in ["--version", "-version"] {
-        let (code, out, err) = ended(&[flag], &[]);
+        let (code, out, err) = run_to_exit(&[flag], &[]);
         let lines: Vec<&str> = out.lines().collect();
         assert!(code == Some(0) && err.is_empty() && lines[0] == "etcd Version: 3.7.1", "{out}{err}");
         assert!(lines[1].starts_with("Git SHA: ") && lines[2].starts_with("Go Version: "), "{out}");
         assert!(lines[3].starts_with("Go OS/Arch: linux/"), "{out}");
     }
     for flag in ["--help", "-h"] {
-        let (code, out, err) = ended(&[flag], &[]);
+        let (code, out, err) = run_to_exit(&[flag], &[]);
         assert!(code == Some(0) && err.starts_with("Usage:\n\n  etcd [flags]\n"), "{err}");
         assert!(out.contains("--quota-backend-bytes") && out.contains("Member:"), "{out}");
     }

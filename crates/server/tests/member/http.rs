@@ -8,20 +8,20 @@ use std::path::Path;
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
-struct Started {
+struct ServerProcess {
     child: Child,
     client: u16,
     peer: u16,
 }
 
-impl Drop for Started {
+impl Drop for ServerProcess {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-fn start(dir: &Path) -> Started {
+fn start(dir: &Path) -> ServerProcess {
     let (client, peer) = (free_port(), free_port());
     let child = process::command(balsa())
         .arg(format!("--data-dir={}", dir.display()))
@@ -33,7 +33,7 @@ fn start(dir: &Path) -> Started {
         .stderr(Stdio::null())
         .spawn()
         .unwrap();
-    let started = Started { child, client, peer };
+    let started = ServerProcess { child, client, peer };
     let deadline = Instant::now() + Duration::from_secs(20);
     while TcpStream::connect(("127.0.0.1", client)).is_err() {
         assert!(Instant::now() < deadline, "the member does not respond");
@@ -106,7 +106,7 @@ fn http_responses_are_those_of_etcd() {
 #[test]
 fn restarted_member_keeps_its_ids_and_data() {
     let dir = tempfile::tempdir().unwrap();
-    let id = |member: &Started| {
+    let id = |member: &ServerProcess| {
         let page = request(member.client, "GET", "/metrics").2;
         page.lines().find(|l| l.starts_with("etcd_server_id{")).unwrap().to_owned()
     };

@@ -433,7 +433,7 @@ fn memory_kib(member: &Member, kind: &str) -> u64 {
 }
 
 /// Sends puts as another client. Each of them must take less than two seconds.
-async fn others_are_served(port: u16, count: usize) {
+async fn assert_others_served(port: u16, count: usize) {
     let mut longest = Duration::ZERO;
     for n in 0..count {
         let start = Instant::now();
@@ -494,13 +494,13 @@ async fn clients_that_stop_reading_use_little_memory() {
     for n in 0..32 {
         assert_eq!(call(port, PUT, put(&format!("big{n}"), VALUE), &[]).await.1, "0");
     }
-    others_are_served(port, 20).await;
+    assert_others_served(port, 20).await;
     let grown = memory_kib(&member, "RssAnon:").saturating_sub(before) / 1024;
     // The clients have requested lists of 640 MiB and events of 1,280 MiB. The measured memory also includes current
     // writes and the end of the log.
     assert!(grown < 200, "{grown} MiB more");
     drop(open);
-    others_are_served(port, 5).await;
+    assert_others_served(port, 5).await;
 }
 
 /// Watchers can exist for months.
@@ -572,7 +572,7 @@ async fn no_more_watch_requests_are_read_from_a_client_that_does_not_read() {
     let flood =
         async { while stream.send_data(many.clone(), false).is_ok() && has_capacity(&mut stream).await {} };
     let _ = tokio::time::timeout(Duration::from_secs(5), flood).await;
-    others_are_served(port, 20).await;
+    assert_others_served(port, 20).await;
     let grown = memory_kib(&member, "RssAnon:").saturating_sub(before) / 1024;
     assert!(grown < 32, "{grown} MiB more");
 }
@@ -625,15 +625,15 @@ async fn idle_and_incomplete_connections_do_not_affect_others() {
         let _ = socket.write_all(starts[n % starts.len()]);
         sockets.push(socket);
     }
-    others_are_served(port, 20).await;
+    assert_others_served(port, 20).await;
     let grown = resident_kib(&member).saturating_sub(before);
     assert!(grown < 64 * 1024, "{grown} KiB more for 700 connections");
     drop(sockets);
-    others_are_served(port, 5).await;
+    assert_others_served(port, 5).await;
 }
 
 /// Returns random bytes. The seed makes failures reproducible.
-fn noise(seed: u64, len: usize) -> Vec<u8> {
+fn random_bytes(seed: u64, len: usize) -> Vec<u8> {
     let mut bytes = vec![0; len];
     fastrand::Rng::with_seed(seed).fill(&mut bytes);
     bytes
@@ -648,12 +648,12 @@ async fn random_bytes_only_end_their_own_connection() {
         let mut socket = TcpStream::connect(("127.0.0.1", port)).expect("connect");
         socket.set_read_timeout(Some(Duration::from_millis(20))).expect("timeout");
         let mut bytes = if seed % 2 == 0 { preface.clone() } else { Vec::new() };
-        bytes.extend(noise(seed, 20 + (seed as usize * 37) % 3000));
+        bytes.extend(random_bytes(seed, 20 + (seed as usize * 37) % 3000));
         // Fails if the server has closed the connection.
         let _ = socket.write_all(&bytes);
         let _ = socket.read(&mut [0; 1024]);
     }
-    others_are_served(member.ports.client, 10).await;
+    assert_others_served(member.ports.client, 10).await;
 }
 
 #[tokio::test]
@@ -688,7 +688,7 @@ async fn streams_beyond_max_concurrent_streams_wait() {
         tokio::time::timeout(Duration::from_millis(300), fourth).await.is_err(),
         "a fourth stream is served"
     );
-    others_are_served(port, 3).await;
+    assert_others_served(port, 3).await;
 }
 
 #[tokio::test]
@@ -738,7 +738,7 @@ async fn rapid_resets_are_limited_and_do_not_affect_others() {
             tokio::task::yield_now().await;
         }
     }
-    others_are_served(port, 10).await;
+    assert_others_served(port, 10).await;
     let grown = resident_kib(&member).saturating_sub(before);
     assert!(grown < 64 * 1024, "{grown} KiB more; {ended} connections were ended by the server");
 }
@@ -763,7 +763,7 @@ async fn header_list_above_the_limit_is_refused() {
     let _ = socket.read_to_end(&mut answer);
     let text = String::from_utf8_lossy(&answer);
     assert!(text.is_empty() || text.starts_with("HTTP/1.1 431"), "{text}");
-    others_are_served(port, 3).await;
+    assert_others_served(port, 3).await;
 }
 
 #[tokio::test]

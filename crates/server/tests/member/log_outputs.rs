@@ -27,7 +27,7 @@ fn full_pipe(path: &Path) -> File {
 
 /// Starts a member that logs each put, sends puts, and stops it. Returns the number of dropped log lines.
 #[allow(clippy::print_stdout, reason = "shown if the test fails")]
-fn serves(dir: &Path, more: &[(&'static str, &str)], stderr: impl Into<Stdio>) -> f64 {
+fn run_and_count_dropped_lines(dir: &Path, more: &[(&'static str, &str)], stderr: impl Into<Stdio>) -> f64 {
     let (data, ports) = (dir.join("data"), Ports::free());
     let mut flags = location_flags(&data, ports);
     flags.push(("warning-unary-request-duration", "1ns".into()));
@@ -64,7 +64,7 @@ fn puts_succeed_when_standard_error_is_not_read() {
     let dir = tempfile::tempdir().expect("a directory");
     let path = dir.path().join("pipe");
     let _pipe = full_pipe(&path);
-    serves(dir.path(), &[], File::options().write(true).open(&path).expect("a writer"));
+    run_and_count_dropped_lines(dir.path(), &[], File::options().write(true).open(&path).expect("a writer"));
 }
 
 /// A full pipe blocks writers like a file on a frozen disk.
@@ -73,11 +73,11 @@ fn puts_succeed_when_the_log_file_blocks() {
     let dir = tempfile::tempdir().expect("a directory");
     let path = dir.path().join("pipe");
     let _pipe = full_pipe(&path);
-    serves(dir.path(), &[("log-outputs", &path.display().to_string())], Stdio::null());
+    run_and_count_dropped_lines(dir.path(), &[("log-outputs", &path.display().to_string())], Stdio::null());
 }
 
 #[test]
 fn puts_succeed_when_the_disk_of_the_log_file_is_full() {
     let dir = tempfile::tempdir().expect("a directory");
-    assert!(serves(dir.path(), &[("log-outputs", "/dev/full")], Stdio::null()) > 0.0);
+    assert!(run_and_count_dropped_lines(dir.path(), &[("log-outputs", "/dev/full")], Stdio::null()) > 0.0);
 }

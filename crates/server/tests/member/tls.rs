@@ -13,27 +13,27 @@ use cluster::process;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::harness::pki::{Authority, Usage, openssl};
+use crate::harness::pki::{TestCa, Usage, openssl};
 use crate::harness::{balsa, etcdctl, free_port, http_get, reference_3_7_or_skip};
 
 const CONNECTIONS: &str = include_str!("../../testdata/tls/connections.tsv");
 const BAD_FILES: &str = include_str!("../../testdata/tls/bad-files.tsv");
-const STARTS: &str = include_str!("../../testdata/tls/starts.tsv");
+const START_CASES: &str = include_str!("../../testdata/tls/starts.tsv");
 
 /// Flags of the servers in `connections.tsv`.
-const STRICT: &str = "--listen-client-urls=https://127.0.0.1:CLIENT,http://127.0.0.1:OPEN,unixs://localhost:CLIENT \
+const STRICT_FLAGS: &str = "--listen-client-urls=https://127.0.0.1:CLIENT,http://127.0.0.1:OPEN,unixs://localhost:CLIENT \
     --advertise-client-urls=https://127.0.0.1:CLIENT --cert-file=live.pem --key-file=live.key --trusted-ca-file=ca.pem \
     --client-cert-auth --client-crl-file=live.crl --auto-tls --initial-cluster=m=https://127.0.0.1:PEER \
     --listen-peer-urls=https://127.0.0.1:PEER,http://127.0.0.1:OTHER --initial-advertise-peer-urls=https://127.0.0.1:PEER \
     --peer-cert-file=member.pem --peer-key-file=member.key --peer-trusted-ca-file=ca.pem --peer-client-cert-auth \
     --peer-crl-file=crl.der --peer-auto-tls";
-const LISTED: &str = "--listen-client-urls=https://127.0.0.1:CLIENT --advertise-client-urls=https://127.0.0.1:CLIENT \
+const LISTED_FLAGS: &str = "--listen-client-urls=https://127.0.0.1:CLIENT --advertise-client-urls=https://127.0.0.1:CLIENT \
     --listen-client-http-urls=https://127.0.0.1:PAGES,http://127.0.0.1:OPEN --listen-metrics-urls=https://127.0.0.1:METRICS \
     --cert-file=member.pem --key-file=member.key --trusted-ca-file=ca.pem --client-cert-allowed-hostname=alice.invalid \
     --listen-peer-urls=https://127.0.0.1:PEER --initial-advertise-peer-urls=https://127.0.0.1:PEER \
     --initial-cluster=m=https://127.0.0.1:PEER --peer-cert-file=member.pem --peer-key-file=member.key \
     --peer-client-cert-auth --peer-cert-allowed-cn=member --peer-skip-client-san-verification";
-const GENERATED: &str = "--auto-tls --peer-auto-tls --tls-min-version=TLS1.3 --listen-client-urls=https://127.0.0.1:CLIENT \
+const GENERATED_FLAGS: &str = "--auto-tls --peer-auto-tls --tls-min-version=TLS1.3 --listen-client-urls=https://127.0.0.1:CLIENT \
     --advertise-client-urls=https://127.0.0.1:CLIENT --listen-peer-urls=https://127.0.0.1:PEER \
     --initial-advertise-peer-urls=https://127.0.0.1:PEER --initial-cluster=m=https://127.0.0.1:PEER";
 
@@ -47,7 +47,7 @@ static FILES: LazyLock<TempDir> = LazyLock::new(|| {
     let copy = |from: &str, to: &str| {
         std::fs::copy(path(from), path(to)).expect("a copy");
     };
-    let ca = Authority::new(dir.path(), "ca");
+    let ca = TestCa::new(dir.path(), "ca");
     ca.issue("member", Usage::Both);
     ca.issue("friend", Usage::Both);
     ca.issue("server", Usage::Server);
@@ -58,10 +58,10 @@ static FILES: LazyLock<TempDir> = LazyLock::new(|| {
     ca.issue_within("alice", "expired", "20200101000000Z", "20210101000000Z");
     ca.issue_within("alice", "early", "20400101000000Z", "20410101000000Z");
     ca.revoke(&ca.issue("revoked", Usage::Client), Path::new(&path("crl.pem")));
-    Authority::new(dir.path(), "stranger").issue("outsider", Usage::Both);
+    TestCa::new(dir.path(), "stranger").issue("outsider", Usage::Both);
     // Another CA with the same name.
     let twin = tempfile::tempdir().expect("a directory");
-    let impostor = Authority::new(twin.path(), "ca").issue("impostor", Usage::Client);
+    let impostor = TestCa::new(twin.path(), "ca").issue("impostor", Usage::Client);
     std::fs::copy(impostor.cert, path("impostor.pem")).expect("a copy");
     std::fs::copy(impostor.key, path("impostor.key")).expect("a copy");
 
@@ -272,7 +272,7 @@ fn with_each(test: impl Fn(&Path) + Sync) {
 #[test]
 fn listeners_with_client_certificates_have_the_same_errors_as_in_etcd() {
     with_each(|etcd| {
-        let server = Server::start(etcd, STRICT);
+        let server = Server::start(etcd, STRICT_FLAGS);
         check_warnings(&server);
         server.check("strict");
         assert_eq!(http_get(server.port("CLIENT"), "/version"), None);
@@ -369,7 +369,7 @@ fn check_users(server: &Server) {
 #[test]
 fn allow_lists_and_cas_of_the_system_restrict_clients() {
     with_each(|etcd| {
-        let server = Server::start(etcd, LISTED);
+        let server = Server::start(etcd, LISTED_FLAGS);
         server.check("listed");
         // Without `--client-cert-auth`, the common name is not used as user name.
         for command in ["user add root:r", "role add root", "user grant-role root root", "auth enable"] {
@@ -383,7 +383,7 @@ fn allow_lists_and_cas_of_the_system_restrict_clients() {
 #[test]
 fn generated_certificates_are_reused_and_all_clients_are_accepted() {
     with_each(|etcd| {
-        let mut server = Server::start(etcd, GENERATED);
+        let mut server = Server::start(etcd, GENERATED_FLAGS);
         server.check("generated");
         for text in ["automatically generate certificates", "created cert file", "created key file"] {
             assert_eq!(server.count(text), 2, "{text}");
@@ -395,7 +395,7 @@ fn generated_certificates_are_reused_and_all_clients_are_accepted() {
 
         process::signal(server.child.id(), "TERM");
         server.child.wait().expect("an exit status");
-        server.child = launch(etcd, server.dir.path(), server.ports, GENERATED);
+        server.child = launch(etcd, server.dir.path(), server.ports, GENERATED_FLAGS);
         server.wait("it serves again", |line| line["msg"] == "serving client traffic securely");
         assert_eq!(server.count("created cert file"), 0);
         let found =
@@ -406,7 +406,7 @@ fn generated_certificates_are_reused_and_all_clients_are_accepted() {
 
 #[test]
 fn invalid_settings_prevent_the_start() {
-    with_each(|etcd| rows(STARTS, |row| check_start(etcd, row)));
+    with_each(|etcd| rows(START_CASES, |row| check_start(etcd, row)));
     // Etcd ignores these settings, and accepts all clients.
     let flags = "--auto-tls --client-cert-auth --trusted-ca-file=ca.pem";
     let error = "--auto-tls accepts callers without certificates, so --client-cert-auth, --trusted-ca-file would have no \
@@ -451,8 +451,8 @@ fn failed_connections_between_members_are_logged_with_the_reason() {
         --peer-trusted-ca-file=ca.pem --peer-cert-allowed-cn=friend --initial-cluster=m=http://127.0.0.1:OTHER,\
         host=https://127.0.0.1:PEER,tls=http://127.0.0.1:PEER,plain=https://127.0.0.1:OTHER,\
         authority=https://127.0.0.1:CLIENT,name=https://127.0.0.1:PAGES,own=https://127.0.0.1:METRICS";
-    const DIALLED: &str = "prober detected unhealthy status";
-    const ACCEPTED: &str = "rejected connection on peer endpoint";
+    const DIALER_WARNING: &str = "prober detected unhealthy status";
+    const ACCEPTOR_WARNING: &str = "rejected connection on peer endpoint";
     with_each(|etcd| {
         let mut server = Server::spawn(etcd, FLAGS);
         let mut others = [
@@ -470,14 +470,14 @@ fn failed_connections_between_members_are_logged_with_the_reason() {
             command.stderr(Stdio::null()).spawn().expect("openssl")
         });
         for (message, error) in [
-            (DIALLED, "x509: certificate is valid for 10.9.9.9, not 127.0.0.1"),
-            (DIALLED, "EOF"),
-            (DIALLED, "tls: first record does not look like a TLS handshake"),
-            (DIALLED, "x509: certificate signed by unknown authority"),
-            (DIALLED, "client certificate authentication failed"),
-            (DIALLED, "remote error: tls: unknown certificate authority"),
-            (ACCEPTED, "remote error: tls: bad certificate"),
-            (ACCEPTED, "tls: first record does not look like a TLS handshake"),
+            (DIALER_WARNING, "x509: certificate is valid for 10.9.9.9, not 127.0.0.1"),
+            (DIALER_WARNING, "EOF"),
+            (DIALER_WARNING, "tls: first record does not look like a TLS handshake"),
+            (DIALER_WARNING, "x509: certificate signed by unknown authority"),
+            (DIALER_WARNING, "client certificate authentication failed"),
+            (DIALER_WARNING, "remote error: tls: unknown certificate authority"),
+            (ACCEPTOR_WARNING, "remote error: tls: bad certificate"),
+            (ACCEPTOR_WARNING, "tls: first record does not look like a TLS handshake"),
         ] {
             let has_error = |line: &Value| line["error"].as_str().is_some_and(|text| text.contains(error));
             server.wait(error, |line| line["msg"] == message && line["level"] == "warn" && has_error(line));

@@ -45,7 +45,7 @@ fn urgent_item_wakes_a_receiver_that_ignores_others() {
         let urgent = thread::spawn(move || to.push(2).unwrap());
         let (mut all, mut taken) = (Vec::new(), Vec::new());
         while !all.contains(&2) {
-            from.take_undisturbed(&mut taken, None);
+            from.take_with_deep_sleep(&mut taken, None);
             all.append(&mut taken);
         }
         later.join().unwrap();
@@ -76,7 +76,7 @@ fn each_item_is_processed_by_the_receiver_or_by_one_sender() {
         });
         let (mut all, mut taken) = (Vec::new(), Vec::new());
         while !all.iter().any(|item| *item > 1) {
-            from.take_undisturbed(&mut taken, None);
+            from.take_with_deep_sleep(&mut taken, None);
             all.append(&mut taken);
         }
         reporting.join().unwrap();

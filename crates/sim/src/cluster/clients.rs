@@ -22,7 +22,7 @@ const REQUEST_TIMEOUT_MS: u64 = 2500;
 const TTL_MAX_S: u64 = 8;
 
 /// A request without a reply so far.
-struct Waiting {
+struct PendingRequest {
     id: u64,
     member: u64,
     since_ms: u64,
@@ -41,7 +41,7 @@ pub(super) enum Request {
 
 /// All clients and the history of what they observed.
 pub(super) struct Clients {
-    waiting: Vec<Option<Waiting>>,
+    waiting: Vec<Option<PendingRequest>>,
     next_id: u64,
     time: u64,
     /// Newest revision in any reply.
@@ -113,7 +113,7 @@ impl Clients {
         };
         let called = self.next_time();
         self.waiting[at] =
-            Some(Waiting { id, member, since_ms: now_ms, called, floor: self.newest, register });
+            Some(PendingRequest { id, member, since_ms: now_ms, called, floor: self.newest, register });
         Some((id, request, line))
     }
 
@@ -136,7 +136,7 @@ impl Clients {
     }
 
     /// Records a request without a reply: its outcome is unknown.
-    fn abandon(&mut self, waiting: &Waiting) {
+    fn abandon(&mut self, waiting: &PendingRequest) {
         self.unanswered += 1;
         self.given_up.push((waiting.member, waiting.id));
         if let Some((key, op)) = waiting.register.filter(|(_, op)| !matches!(op, Op::Read(_))) {
@@ -149,11 +149,11 @@ impl Clients {
         let id = match reply {
             Reply::Applied { id, .. } | Reply::Read { id, .. } | Reply::Rejected { id } => *id,
         };
-        let mine = |w: &Option<Waiting>| w.as_ref().is_some_and(|w| w.id == id && w.member == member);
+        let mine = |w: &Option<PendingRequest>| w.as_ref().is_some_and(|w| w.id == id && w.member == member);
         let Some(waiting) = self.waiting.iter_mut().find(|w| mine(w)).and_then(Option::take) else {
             return Ok(false);
         };
-        let Some((revision, op)) = observed(reply, waiting.register.map(|(_, op)| op))? else {
+        let Some((revision, op)) = interpret_reply(reply, waiting.register.map(|(_, op)| op))? else {
             return Ok(true);
         };
         self.answers += 1;
@@ -222,7 +222,7 @@ fn swap(key: Bytes, old: Value, put: pb::PutRequest) -> pb::TxnRequest {
 }
 
 /// Returns the revision of a reply and what it reveals about the register, or `None` if the request had no effect.
-fn observed(reply: &Reply, asked: Option<Op>) -> Result<Option<(i64, Option<Op>)>, String> {
+fn interpret_reply(reply: &Reply, asked: Option<Op>) -> Result<Option<(i64, Option<Op>)>, String> {
     let revision = |header: &Option<pb::ResponseHeader>| header.as_ref().map_or(0, |header| header.revision);
     match reply {
         Reply::Rejected { .. } => Ok(None),

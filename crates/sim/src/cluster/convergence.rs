@@ -23,7 +23,7 @@ impl World {
             self.check_members_equal()?;
             self.advance_time(LONG_MS);
             self.trace(0, || "time advances by one minute".into());
-            self.converge("when leases end", |world| world.ledger.newest().leases.is_empty())?;
+            self.converge("when leases end", |world| world.ledger.latest_model().leases.is_empty())?;
             self.check_members_equal()?;
         }
         self.summary.undecided += self.clients.check()?;
@@ -141,13 +141,13 @@ impl World {
 
     /// Returns the members that must converge.
     fn remaining_members(&self) -> Vec<u64> {
-        let members = &self.ledger.newest().members;
+        let members = &self.ledger.latest_model().members;
         let stays = |id: &&u64| self.members.get(id).is_none_or(|member| member.departure.is_none());
         members.keys().filter(stays).copied().collect()
     }
 
     fn is_settled(&self) -> bool {
-        let committed = self.ledger.committed();
+        let committed = self.ledger.committed_count();
         self.remaining_members().iter().all(|id| {
             let process = self.members.get(id).and_then(|member| member.process.as_ref());
             process.is_some_and(|process| {
@@ -195,7 +195,7 @@ impl World {
         Summary {
             seconds: self.now_ms() / 1000,
             leaders: self.ledger.leaders(),
-            entries: self.ledger.committed(),
+            entries: self.ledger.committed_count(),
             conf_changes: self.ledger.conf_changes(),
             answers: self.clients.answers,
             unanswered: self.clients.unanswered,

@@ -49,7 +49,7 @@ impl World {
             91..=94 => self.transfer_leadership(id),
             95..=97 => {
                 self.trace(0, || "--- power loss on all members".into());
-                for id in self.running() {
+                for id in self.running_members() {
                     self.cut_power(id);
                 }
             }
@@ -58,7 +58,7 @@ impl World {
         Ok(())
     }
 
-    fn running(&self) -> Vec<u64> {
+    fn running_members(&self) -> Vec<u64> {
         self.members.values().filter(|m| m.process.is_some()).map(|m| m.identity.member).collect()
     }
 
@@ -117,7 +117,7 @@ impl World {
     /// Removes a member and its disk for good, so that it has to be replaced. Only one at a time, and only if a quorum
     /// remains.
     fn lose_disk(&mut self, id: u64) {
-        let members = &self.ledger.newest().members;
+        let members = &self.ledger.latest_model().members;
         let voters = members.values().filter(|is_learner| !**is_learner).count();
         let lost = |id: &u64| self.members.get(id).is_some_and(|m| m.departure == Some(Departure::DiskLost));
         if voters < 3 || members.get(&id) != Some(&false) || members.keys().any(lost) {

@@ -47,7 +47,7 @@ type State = (Value, Vec<usize>);
 
 /// Checks a history that starts with an empty register.
 pub(super) fn check(calls: &[Call]) -> Verdict {
-    let calls: Vec<Call> = calls.iter().copied().filter(|call| matters(call, calls)).collect();
+    let calls: Vec<Call> = calls.iter().copied().filter(|call| constrains_order(call, calls)).collect();
     let mut moments: Vec<(u64, usize, bool)> = Vec::new();
     for (at, call) in calls.iter().enumerate() {
         moments.push((call.called, at, false));
@@ -72,7 +72,7 @@ pub(super) fn check(calls: &[Call]) -> Verdict {
 }
 
 /// Returns false for an unanswered write whose value no other call refers to: such a write never constrains the order.
-fn matters(call: &Call, calls: &[Call]) -> bool {
+fn constrains_order(call: &Call, calls: &[Call]) -> bool {
     let (Op::Write(Some(value)) | Op::Swap { new: value, .. }) = call.op else { return true };
     let refers = |other: &Call| match other.op {
         Op::Read(seen) => seen == Some(value),

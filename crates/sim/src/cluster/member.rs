@@ -68,7 +68,7 @@ impl Member {
         let possible: Vec<(Action, u64)> = Action::ALL
             .into_iter()
             .zip(self.weights.iter().copied())
-            .filter(|(step, weight)| *weight > 0 && process.can(*step, watchers, now_ms))
+            .filter(|(step, weight)| *weight > 0 && process.can_run(*step, watchers, now_ms))
             .collect();
         let mut at = rng.below(possible.iter().map(|(_, weight)| weight).sum::<u64>().max(1));
         for (step, weight) in possible {

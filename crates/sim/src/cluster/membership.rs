@@ -27,7 +27,7 @@ impl World {
     }
 
     fn choose_conf_change(&mut self) -> Option<(ConfChangeKind, u64, Vec<u8>)> {
-        let members = self.ledger.newest().members.clone();
+        let members = self.ledger.latest_model().members.clone();
         let of_kind = |wanted: bool| -> Vec<u64> {
             members.iter().filter(|(_, is_learner)| **is_learner == wanted).map(|(id, _)| *id).collect()
         };
@@ -42,7 +42,7 @@ impl World {
             }
             // As in etcd, a learner is promoted only when it has almost caught up.
             let index = self.members.get(id)?.process.as_ref()?.applier.index();
-            let ready = index.0 * 10 > self.ledger.committed() * 9;
+            let ready = index.0 * 10 > self.ledger.committed_count() * 9;
             let member = store::Member { id: *id, ..store::Member::default() };
             let context = store::ConfChangeContext { member, is_promote: true };
             return ready.then(|| (ConfChangeKind::AddNode, *id, context.to_json()));

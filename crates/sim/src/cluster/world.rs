@@ -246,7 +246,8 @@ impl World {
             ));
         }
         let voters = raft.conf_state().voters;
-        let has = |id: &&MemberId| self.members.get(&id.0).is_some_and(|m| m.log_model.holds(index, term));
+        let has =
+            |id: &&MemberId| self.members.get(&id.0).is_some_and(|m| m.log_model.is_persisted(index, term));
         let count = voters.iter().filter(has).count();
         // A conf change applied in the same step may have added a voter after the leader counted.
         if count < voters.len() / 2 {
@@ -338,7 +339,7 @@ impl World {
 
     fn send_client_request(&mut self) {
         let Some(id) = self.random_running_member() else { return };
-        let (now_ms, revision) = (self.now_ms(), self.ledger.newest().revision);
+        let (now_ms, revision) = (self.now_ms(), self.ledger.latest_model().revision);
         let next = self.clients.next_request(id, now_ms, revision, &mut self.rng);
         for (member, request) in std::mem::take(&mut self.clients.given_up) {
             if let Some(process) = self.members.get_mut(&member).and_then(|m| m.process.as_mut()) {
@@ -358,7 +359,7 @@ impl World {
     fn renew_lease_or_move_watcher(&mut self) -> Result<(), String> {
         let Some(id) = self.random_running_member() else { return Ok(()) };
         let (now_ms, newest_term) = (self.now_ms(), self.ledger.newest_term());
-        let leases: Vec<i64> = self.ledger.newest().leases.keys().copied().collect();
+        let leases: Vec<i64> = self.ledger.latest_model().leases.keys().copied().collect();
         let Some(process) = self.members.get_mut(&id).and_then(|m| m.process.as_mut()) else { return Ok(()) };
         if self.rng.once_in(2) {
             let streams: Vec<_> = self.watchers.streams().collect();
@@ -377,7 +378,7 @@ impl World {
         let soft = process.node().raft().soft_state();
         let is_newest_leader = soft.role == Role::Leader && soft.term >= newest_term;
         if matches!(process.renew(lease, now_ms), Renewal::Renewed { .. }) && is_newest_leader {
-            self.ledger.leases.renewed(lease);
+            self.ledger.leases.record_renewal(lease);
             self.trace(id, || format!("lease {lease} is kept alive"));
         }
         Ok(())
@@ -394,7 +395,7 @@ impl World {
     fn members_may_have_changed(&mut self, id: u64) {
         let soon_ms = self.now_ms() + 300;
         let initial_members = self.initial_members;
-        for added in self.ledger.newest().members.keys() {
+        for added in self.ledger.latest_model().members.keys() {
             if !self.members.contains_key(added) {
                 let identity = Identity { member: *added, initial_members, no_fsync: false };
                 self.members.insert(*added, Member::new(identity, self.rng.next(), soon_ms));
@@ -405,7 +406,7 @@ impl World {
         let removed = |m: &Member| m.process.as_ref().is_some_and(|process| process.removed);
         let knows =
             |m: &Member| m.process.as_ref().is_some_and(|p| p.store().members().removed.contains(&id));
-        let others = |m: &&Member| self.ledger.newest().members.contains_key(&m.identity.member);
+        let others = |m: &&Member| self.ledger.latest_model().members.contains_key(&m.identity.member);
         if self.members.get(&id).is_some_and(removed) && self.members.values().filter(others).any(knows) {
             self.trace(id, || "--- stops after its removal".into());
             self.remove_process(id, Departure::Removed);

@@ -6,7 +6,7 @@ use replica::{ApplyJob, ApplyResponse, Compaction, EntryOutcome, FileJob, LeaseU
 use store::Response;
 use store::lease::LeaseClock;
 
-use super::{ActionResult, Env, Halt, LEASE_EXTEND_MS, Outgoing, Process, Reply, exited};
+use super::{ActionResult, Env, Halt, LEASE_EXTEND_MS, Outgoing, Process, Reply, exit_with_context};
 use crate::Mutation;
 use crate::ledger::Ledger;
 use crate::model::Model;
@@ -74,12 +74,12 @@ impl Process {
         for job in jobs {
             self.execute(job, env)?;
         }
-        self.pass_on_results(env)?;
+        self.dispatch_results(env)?;
         line += &format!(", up to {}", self.applier.index());
         if self.mutation == Some(Mutation::CommittedBeforeSync) && self.has_unsynced_writes() {
             self.held_replies.append(&mut self.replies);
         }
-        line += &self.pass_on_buffer()?;
+        line += &self.dispatch_buffer()?;
         Ok(line)
     }
 
@@ -97,7 +97,7 @@ impl Process {
         let term = self.node().raft().soft_state().term;
         let next = Index(applied.0 + 1);
         if may_block {
-            self.pass_on_results(env)?;
+            self.dispatch_results(env)?;
         }
         let clock_ms = self.clock_ms(env.ledger.leases.now_ms);
         let (ledger, clock) = (&mut *env.ledger, &mut self.clock);
@@ -105,10 +105,10 @@ impl Process {
         let done = self.applier.step(job, &mut checker, &mut self.results);
         checker.checked.map_err(Halt::Violation)?;
         self.check_blocking(may_block, ops)?;
-        if done.map_err(exited("apply"))? { self.pass_on_results(env) } else { Ok(()) }
+        if done.map_err(exit_with_context("apply"))? { self.dispatch_results(env) } else { Ok(()) }
     }
 
-    fn pass_on_results(&mut self, env: &mut Env<'_>) -> Result<(), Halt> {
+    fn dispatch_results(&mut self, env: &mut Env<'_>) -> Result<(), Halt> {
         let mut results = std::mem::take(&mut self.results);
         results.inputs.into_iter().for_each(|input| self.push(input));
         self.removed |= results.removed;
@@ -124,14 +124,14 @@ impl Process {
             self.watch_is_woken |= self.events.push(&mut results.events, revision);
         }
         if let Some(revision) = results.restored {
-            let found = Model::of(&self.store().reader()).map_err(Halt::Violation)?;
+            let found = Model::from_store(&self.store().reader()).map_err(Halt::Violation)?;
             env.ledger.check_model(self.applier.index().0, &found).map_err(Halt::Violation)?;
             self.restores += 1;
             self.watch_is_woken |= self.events.push_missed(revision);
         }
         for (message, copy) in results.snapshots {
             let mut database = vec![0; copy.len() as usize];
-            copy.read_at(&mut database, 0).map_err(exited("copy the database"))?;
+            copy.read_at(&mut database, 0).map_err(exit_with_context("copy the database"))?;
             self.out.push(Outgoing::Snapshot(message, database.into()));
         }
         if let Some((index, _)) = results.applied {
@@ -141,10 +141,10 @@ impl Process {
     }
 
     /// Passes on the write buffer, and snapshots that have waited for a commit.
-    fn pass_on_buffer(&mut self) -> ActionResult {
-        let output = self.applier.take_output().map_err(exited("commit"))?;
+    fn dispatch_buffer(&mut self) -> ActionResult {
+        let output = self.applier.take_output().map_err(exit_with_context("commit"))?;
         self.to_commit.extend(output.sealed);
-        self.interval_runs |= output.starts_interval;
+        self.is_interval_running |= output.starts_interval;
         output.snapshots.into_iter().for_each(|snapshot| self.files.push(FileJob::Save(snapshot)));
         Ok(output.sealed.map_or(String::new(), |number| format!(", sealed buffer {number}")))
     }
@@ -155,7 +155,7 @@ impl Process {
 
     /// The commit thread: commits a sealed write buffer, or executes a step of a defragmentation.
     pub(super) fn commit(&mut self) -> ActionResult {
-        self.store().committer().commit_sealed().map_err(exited("commit"))?;
+        self.store().committer().commit_sealed().map_err(exit_with_context("commit"))?;
         let Some(number) = self.to_commit.pop_front() else { return Ok("defragment".into()) };
         self.to_apply.push_back(ApplyJob::Committed(number));
         Ok(format!("committed buffer {number}"))
@@ -164,8 +164,8 @@ impl Process {
     /// A step of a compaction.
     pub(super) fn compact(&mut self, env: &mut Env<'_>) -> ActionResult {
         let budget = 1 + env.rng.below(12) as usize;
-        let done: Compaction = self.applier.compact(budget).map_err(exited("compact"))?;
-        Ok(format!("compact {budget} records: {done:?}{}", self.pass_on_buffer()?))
+        let done: Compaction = self.applier.compact(budget).map_err(exit_with_context("compact"))?;
+        Ok(format!("compact {budget} records: {done:?}{}", self.dispatch_buffer()?))
     }
 
     /// The watch thread: distributes the queued events. Watchers read those that were dropped from the store.
@@ -178,7 +178,7 @@ impl Process {
             self.hub.notify(batch, reader.kv()).map_err(|error| error.to_string())?;
         }
         if let Some(revision) = missed {
-            self.hub.missed(revision);
+            self.hub.report_missed(revision);
         }
         Ok(format!("distribute the events of {} entries, missed {missed:?}", batches.len()))
     }
@@ -194,7 +194,7 @@ impl Process {
     }
 
     pub(super) fn deliver(&mut self, env: &mut Env<'_>) -> Result<String, String> {
-        let waiting: Vec<_> = env.watchers.streams().filter(|id| self.hub.waiting(*id) > 0).collect();
+        let waiting: Vec<_> = env.watchers.streams().filter(|id| self.hub.outbox_len(*id) > 0).collect();
         let stream = *env.rng.pick(&waiting);
         let outputs = self.hub.poll(stream, 1 + env.rng.below(1000) as usize);
         let count = outputs.len();

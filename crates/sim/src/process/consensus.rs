@@ -15,13 +15,13 @@ impl Process {
 
     /// Returns whether the thread that steps the node has something to do.
     pub(super) fn raft_can_run(&self) -> bool {
-        self.writes_in_line.is_some() || self.tick_due || self.to_node.sleep() == Sleep::Awake
+        self.writes_inline.is_some() || self.tick_due || self.to_node.sleep() == Sleep::Awake
     }
 
     /// The raft thread: processes all queued inputs, or goes to sleep if there are none.
     pub(super) fn run_raft(&mut self, env: &mut Env<'_>) -> ActionResult {
-        if let Some(seq) = self.writes_in_line {
-            return self.write_in_line(seq, env);
+        if let Some(seq) = self.writes_inline {
+            return self.write_inline(seq, env);
         }
         let waits = self.consensus.node().waits_for_apply();
         let sleep = if waits { Sleep::Light } else { Sleep::Deep };
@@ -48,7 +48,7 @@ impl Process {
         let count = (1 + env.rng.below(3) as usize).min(self.calls.len());
         let mut inputs: Vec<Input> = self.calls.drain(..count).collect();
         let mut queued = Vec::new();
-        if self.writes_in_line.is_none() && self.to_node.take_if_asleep(&mut queued) {
+        if self.writes_inline.is_none() && self.to_node.take_if_asleep(&mut queued) {
             self.record_inputs(&queued);
             self.unsent.clear();
             let may_block = env.rng.once_in(2);
@@ -72,10 +72,10 @@ impl Process {
 
     /// A step of writing the log on the thread that steps the node. All other threads can run in between, except the
     /// WAL thread and those that step the node.
-    fn write_in_line(&mut self, seq: u64, env: &mut Env<'_>) -> ActionResult {
+    fn write_inline(&mut self, seq: u64, env: &mut Env<'_>) -> ActionResult {
         let mut line = self.log_step(env)?.0;
         if self.log.next_step().is_none() {
-            self.writes_in_line = None;
+            self.writes_inline = None;
             self.consensus.step(Input::Persisted { seq });
             line += &self.dispatch(env)?;
             self.wake_raft_if_needed();
@@ -113,7 +113,7 @@ impl Process {
         let output = self.consensus.take_output();
         let line = describe_output(output);
         let conf_state = output.conf_state.clone();
-        self.pass_on_work(env)?;
+        self.dispatch_work(env)?;
         if let Some(found) = conf_state {
             // A snapshot may have arrived after the change that led to this membership.
             let due = [self.conf_applied, self.conf_index].map(|index| env.ledger.conf_at(index));
@@ -127,21 +127,21 @@ impl Process {
         Ok(line)
     }
 
-    fn pass_on_work(&mut self, env: &mut Env<'_>) -> Result<(), Halt> {
+    fn dispatch_work(&mut self, env: &mut Env<'_>) -> Result<(), Halt> {
         let mut write = None;
         while let Some(work) = self.consensus.next_work() {
             match work {
                 Work::LocalReads(index) => self.local_reads = index,
                 Work::Send(messages) => self.send(messages, env.log_model)?,
-                Work::Persist { job, in_line } => {
+                Work::Persist { job, inline } => {
                     if let LogJob::Persist(persist) = &job {
                         env.log_model.persist_requested(persist);
                         if let Some(snapshot) = &persist.snapshot {
                             self.conf_index = self.conf_index.max(snapshot.index);
                         }
                         // Otherwise the WAL thread holds the lock.
-                        if in_line && self.log.next_step().is_none() {
-                            self.writes_in_line = Some(persist.seq);
+                        if inline && self.log.next_step().is_none() {
+                            self.writes_inline = Some(persist.seq);
                             write = Some(job);
                             continue;
                         }
@@ -155,7 +155,7 @@ impl Process {
                         env.ledger.leader_elected(state.term, self.id(), raft).map_err(Halt::Violation)?;
                     }
                 }
-                Work::Apply { job, in_line } => self.apply_or_queue(job, in_line, env)?,
+                Work::Apply { job, inline } => self.apply_or_queue(job, inline, env)?,
                 Work::Respond { reads, failed } => {
                     reads.iter().for_each(|read| self.read_confirmed(read));
                     self.replies.extend(failed.into_iter().map(|(id, _)| Reply::Rejected { id }));
@@ -166,10 +166,10 @@ impl Process {
         Ok(())
     }
 
-    fn apply_or_queue(&mut self, mut job: ApplyJob, in_line: bool, env: &mut Env<'_>) -> Result<(), Halt> {
+    fn apply_or_queue(&mut self, mut job: ApplyJob, inline: bool, env: &mut Env<'_>) -> Result<(), Halt> {
         if let ApplyJob::Entries(batch) = &job {
             let committed = self.consensus.node().raft().committed();
-            let holds = |entry: &raft::Entry| env.log_model.holds(entry.index, entry.term);
+            let holds = |entry: &raft::Entry| env.log_model.is_persisted(entry.index, entry.term);
             if let Some(entry) = batch.entries().iter().find(|entry| entry.index > committed || !holds(entry))
             {
                 let index = entry.index;
@@ -179,8 +179,8 @@ impl Process {
             }
         }
         let is_free = self.to_node.is_empty() && self.to_apply.is_empty();
-        let in_line = in_line && self.consensus.may_apply_in_line(&mut job, || is_free);
-        if in_line && !self.applier.may_block(&job) {
+        let inline = inline && self.consensus.may_apply_inline(&mut job, || is_free);
+        if inline && !self.applier.may_block(&job) {
             self.apply_jobs(vec![job], env)?;
         } else {
             self.to_apply.push_back(job);

@@ -6,11 +6,11 @@ use node::Input;
 use raft::Message;
 use replica::{FileJob, FileStep, LogJob, LogStep, ReceivedDatabase};
 
-use super::{ActionResult, Env, Halt, Outgoing, Process, exited};
+use super::{ActionResult, Env, Halt, Outgoing, Process, exit_with_context};
 use crate::boot::{BootError, SNAP_DIR, check_snap_file, committed_index};
 
 /// A received snapshot that is being installed.
-pub(super) struct Installing {
+pub(super) struct PendingInstall {
     /// The sender.
     from: u64,
     /// The message, until it is passed to the node.
@@ -22,7 +22,7 @@ pub(super) struct Installing {
 
 impl Process {
     pub(super) fn can_log(&self) -> bool {
-        self.writes_in_line.is_none() && (self.log.next_step().is_some() || !self.to_log.is_empty())
+        self.writes_inline.is_none() && (self.log.next_step().is_some() || !self.to_log.is_empty())
     }
 
     /// Returns whether a group of writes is not acknowledged yet.
@@ -48,7 +48,7 @@ impl Process {
     /// there is a new one.
     pub(super) fn log_step(&mut self, env: &mut Env<'_>) -> Result<(String, Option<u64>), Halt> {
         let (step, ops) = (self.log.next_step(), self.disk.ops());
-        let output = self.log.step().map_err(exited("log"))?;
+        let output = self.log.step().map_err(exit_with_context("log"))?;
         self.check_blocking(step.is_some_and(LogStep::may_block), ops)?;
         self.snapshots_saved += u64::from(output.recorded.is_some());
         if let Some(index) = output.released {
@@ -57,7 +57,7 @@ impl Process {
             env.log_model.compact(index);
         }
         if let Some(seq) = output.persisted {
-            env.log_model.persisted(seq);
+            env.log_model.record_persisted(seq);
         }
         self.send(output.send, env.log_model)?;
         if step == Some(LogStep::Acknowledge) {
@@ -96,7 +96,7 @@ impl Process {
                 Ok(line)
             }
             Err(error) if step.is_purge() => Ok(format!("files: {step:?} failed: {error}")),
-            Err(error) => Err(exited("save snapshot")(error)),
+            Err(error) => Err(exit_with_context("save snapshot")(error)),
         }
     }
 
@@ -114,7 +114,7 @@ impl Process {
         let from = from.or(self.incoming.front().map(|(message, _)| message.from.0)).unwrap_or_default();
         self.receive_step(from).or_else(|error| {
             if self.disk.has_lost_power() {
-                return Err(exited("receive")(error));
+                return Err(exit_with_context("receive")(error));
             }
             self.out.push(Outgoing::Received { from, ok: false });
             Ok(format!("receiving a snapshot failed: {error}"))
@@ -123,7 +123,7 @@ impl Process {
 
     fn receive_step(&mut self, from: u64) -> std::io::Result<String> {
         let committed = self.node().raft().committed();
-        let Some(Installing { message, mut database, .. }) = self.installing.take() else {
+        let Some(PendingInstall { message, mut database, .. }) = self.installing.take() else {
             return self.save_database();
         };
         let Some(message) = message else {
@@ -138,7 +138,7 @@ impl Process {
             self.out.push(Outgoing::Received { from, ok: false });
         } else {
             database.publish()?;
-            self.installing = Some(Installing { from, message: None, database, is_stepped: false });
+            self.installing = Some(PendingInstall { from, message: None, database, is_stepped: false });
         }
         self.push(Input::Message(message));
         Ok("the node gets a snapshot".into())
@@ -154,18 +154,18 @@ impl Process {
         database.write(&bytes)?;
         database.sync()?;
         let from = message.from.0;
-        self.installing = Some(Installing { from, message: Some(message), database, is_stepped: false });
+        self.installing = Some(PendingInstall { from, message: Some(message), database, is_stepped: false });
         Ok(format!("saved the database of a snapshot at {index}"))
     }
 
     /// Stops the process gracefully: finishes queued writes, closes the WAL and commits the write buffer.
     pub fn stop(mut self, env: &mut Env<'_>) -> Result<(), Halt> {
-        while self.writes_in_line.is_some() {
+        while self.writes_inline.is_some() {
             self.run_raft(env)?;
         }
         self.push(Input::Stop);
         self.run_raft(env)?;
-        while self.writes_in_line.is_some() {
+        while self.writes_inline.is_some() {
             self.run_raft(env)?;
         }
         while self.files.next_step().is_some_and(|step| !step.is_purge()) {
@@ -177,7 +177,7 @@ impl Process {
         while !self.to_apply.is_empty() {
             self.apply(env)?;
         }
-        self.log.close().map_err(exited("close"))?;
-        self.applier.commit().map_err(exited("commit"))
+        self.log.close().map_err(exit_with_context("close"))?;
+        self.applier.commit().map_err(exit_with_context("commit"))
     }
 }

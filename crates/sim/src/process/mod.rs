@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use disk::{Disk, MemDisk};
-use log::Installing;
+use log::PendingInstall;
 use mvcc::EventBatch;
 use mvcc::watch::WatchHub;
 use node::{Config, Input, Node, Proposal};
@@ -21,7 +21,7 @@ use raft::{ConfChange, Index, MemberId, Message, Role};
 use reads::{Read, Round};
 use replica::{
     Applier, ApplyJob, ApplyResults, AutoCompaction, BufferLimits, Consensus, EventQueue, FileJob, Inbox,
-    LogJob, LogWriter, ReadQueue, RetainedRevisions, Retention, SnapshotFiles, Started,
+    LogJob, LogWriter, ReadQueue, RetainedRevisions, Retention, SnapshotFiles, StartedMember,
 };
 use store::lease::{ClockOptions, LeaseClock};
 use store::{ApplyError, Response, Store};
@@ -166,16 +166,16 @@ pub(crate) struct Process {
     /// Snapshots from leaders, each with its database.
     incoming: VecDeque<(Message, Bytes)>,
     /// The received snapshot that is being installed.
-    installing: Option<Installing>,
+    installing: Option<PendingInstall>,
     to_apply: VecDeque<ApplyJob>,
     /// Numbers of sealed write buffers.
     to_commit: VecDeque<u64>,
     /// The commit interval is running. It may end at any step.
-    interval_runs: bool,
+    is_interval_running: bool,
     /// Results of the applier that were not passed on yet.
     results: ApplyResults<apply::Client>,
     /// Sequence number of the write that the thread that steps the node is executing.
-    writes_in_line: Option<u64>,
+    writes_inline: Option<u64>,
     /// Requests that the node has received while it knew no leader.
     unsent: BTreeSet<u64>,
     /// Replies held back until the next sync. Only used with a mutation.
@@ -190,7 +190,7 @@ pub(crate) struct Process {
     /// The clock of this process is ahead of the simulated time by this time.
     ahead_ms: u64,
     compaction: AutoCompaction,
-    /// Time of the next call of [`AutoCompaction::due`].
+    /// Time of the next call of [`AutoCompaction::due_revision`].
     next_compaction_ms: u64,
     /// Due leases were collected and wait for a linearizable read.
     confirms_leases: bool,
@@ -217,12 +217,12 @@ impl Process {
     pub fn new(
         disk: &MemDisk,
         identity: Identity,
-        started: Started,
+        started: StartedMember,
         seed: u64,
         now_ms: u64,
         mutation: Option<Mutation>,
     ) -> Result<Self, String> {
-        let Started { wal, store, restored, .. } = started;
+        let StartedMember { wal, store, restored, .. } = started;
         let mut config = Config::new(MemberId(identity.member), seed);
         config.election_ticks = ELECTION_TICKS;
         config.snapshot_index = restored.snapshot_index;
@@ -232,7 +232,7 @@ impl Process {
         config.held_ticks = HELD_TICKS;
         #[cfg(feature = "mutations")]
         {
-            config.mutation = mutation.and_then(in_raft);
+            config.mutation = mutation.and_then(to_raft_mutation);
         }
         #[cfg_attr(not(feature = "mutations"), allow(unused_mut))]
         let mut hub = WatchHub::new(store.revision());
@@ -281,9 +281,9 @@ impl Process {
             installing: None,
             to_apply: VecDeque::new(),
             to_commit: VecDeque::new(),
-            interval_runs: false,
+            is_interval_running: false,
             results: ApplyResults::default(),
-            writes_in_line: None,
+            writes_inline: None,
             unsent: BTreeSet::new(),
             held_replies: Vec::new(),
             replies: Vec::new(),
@@ -352,7 +352,7 @@ impl Process {
     }
 
     /// Returns whether the action has something to do. Ticks always do.
-    pub fn can(&self, step: Action, watchers: &Watchers, now_ms: u64) -> bool {
+    pub fn can_run(&self, step: Action, watchers: &Watchers, now_ms: u64) -> bool {
         match step {
             Action::Tick => true,
             Action::Node => self.raft_can_run(),
@@ -361,12 +361,12 @@ impl Process {
             Action::Snap => self.files.next_step().is_some(),
             Action::Receive => self.can_receive(),
             Action::Apply => !self.to_apply.is_empty(),
-            Action::Interval => self.interval_runs,
+            Action::Interval => self.is_interval_running,
             Action::Commit => self.can_commit(),
             Action::Compact => self.store().needs_maintenance(),
             Action::Distribute => self.watch_is_woken,
             Action::CatchUp => self.hub.has_lagging(),
-            Action::Deliver => watchers.streams().any(|stream| self.hub.waiting(stream) > 0),
+            Action::Deliver => watchers.streams().any(|stream| self.hub.outbox_len(stream) > 0),
             Action::Read => self.can_read(),
             Action::Expire => self.leases_are_due(now_ms),
         }
@@ -386,10 +386,10 @@ impl Process {
         self.next_compaction_ms = now_ms + self.compaction.interval_ms();
         let is_leader = self.node().raft().soft_state().role == Role::Leader;
         let revision = self.store().revision();
-        let Some(revision) = self.compaction.due(now_ms, revision, is_leader) else { return Ok(()) };
+        let Some(revision) = self.compaction.due_revision(now_ms, revision, is_leader) else { return Ok(()) };
         env.ledger.check_auto_compaction(revision, RETAINED_MS)?;
         if !env.rng.once_in(4) {
-            self.compaction.compacted(now_ms, revision);
+            self.compaction.record_compaction(now_ms, revision);
         }
         self.next_id += 1;
         let compaction = pb::CompactionRequest { revision, physical: false };
@@ -409,7 +409,7 @@ impl Process {
 
     /// Returns whether all work is finished and all replies are sent.
     pub fn is_idle(&self, watchers: &Watchers, now_ms: u64) -> bool {
-        let busy = |step: &Action| *step != Action::Tick && self.can(*step, watchers, now_ms);
+        let busy = |step: &Action| *step != Action::Tick && self.can_run(*step, watchers, now_ms);
         !Action::ALL.iter().any(busy) && self.held_replies.is_empty()
     }
 
@@ -434,7 +434,7 @@ impl Process {
                     self.applier
                         .store_mut()
                         .migrate_storage(store::Version::V3_5)
-                        .map_err(exited("migrate"))?;
+                        .map_err(exit_with_context("migrate"))?;
                 }
                 self.compact_automatically(env).map_err(Halt::Violation)?;
                 Ok("tick".into())
@@ -446,7 +446,7 @@ impl Process {
             Action::Receive => self.receive(),
             Action::Apply => self.apply(env),
             Action::Interval => {
-                self.interval_runs = false;
+                self.is_interval_running = false;
                 self.to_apply.push_back(ApplyJob::IntervalPassed);
                 Ok("the commit interval has passed".into())
             }
@@ -468,7 +468,7 @@ impl Process {
 
 /// Returns the mutation to enable in raft.
 #[cfg(feature = "mutations")]
-fn in_raft(mutation: Mutation) -> Option<raft::Mutation> {
+fn to_raft_mutation(mutation: Mutation) -> Option<raft::Mutation> {
     match mutation {
         Mutation::OldTermCommitted => Some(raft::Mutation::OldTermCommitted),
         Mutation::ReadBeforeOwnTerm => Some(raft::Mutation::ReadBeforeOwnTerm),
@@ -476,6 +476,6 @@ fn in_raft(mutation: Mutation) -> Option<raft::Mutation> {
     }
 }
 
-fn exited<E: std::fmt::Display>(what: &'static str) -> impl FnOnce(E) -> Halt {
+fn exit_with_context<E: std::fmt::Display>(what: &'static str) -> impl FnOnce(E) -> Halt {
     move |error| Halt::Exited(format!("{what}: {error}"))
 }

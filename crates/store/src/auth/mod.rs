@@ -77,12 +77,12 @@ pub struct AuthState {
 impl AuthState {
     /// Checks that a user may read a range.
     pub fn check_read(&self, identity: Identity<'_>, range: KeyRange<'_>) -> Result<(), ApplyError> {
-        self.check(identity, |user| user.read.cover(range))
+        self.check(identity, |user| user.read.covers(range))
     }
 
     /// Checks that a user may write to a range.
     pub fn check_write(&self, identity: Identity<'_>, range: KeyRange<'_>) -> Result<(), ApplyError> {
-        self.check(identity, |user| user.write.cover(range))
+        self.check(identity, |user| user.write.covers(range))
     }
 
     /// Checks that a user may read all keys of a set.
@@ -91,7 +91,7 @@ impl AuthState {
         identity: Identity<'_>,
         keys: &BTreeSet<Bytes>,
     ) -> Result<(), ApplyError> {
-        if keys.is_empty() { Ok(()) } else { self.check(identity, |user| user.read.cover_keys(keys)) }
+        if keys.is_empty() { Ok(()) } else { self.check(identity, |user| user.read.covers_keys(keys)) }
     }
 
     /// Checks that a user may write all keys of a set.
@@ -100,7 +100,7 @@ impl AuthState {
         identity: Identity<'_>,
         keys: &BTreeSet<Bytes>,
     ) -> Result<(), ApplyError> {
-        if keys.is_empty() { Ok(()) } else { self.check(identity, |user| user.write.cover_keys(keys)) }
+        if keys.is_empty() { Ok(()) } else { self.check(identity, |user| user.write.covers_keys(keys)) }
     }
 
     /// Checks that a user has the role root. As in etcd, the auth revision is not compared.
@@ -159,6 +159,6 @@ impl AuthState {
 
     fn permissions_of(&self, user: &authpb::User) -> UserPermissions {
         let roles = user.roles.iter().filter_map(|name| self.roles.get(name));
-        UserPermissions::unite(roles.flat_map(|role| role.key_permission.iter()))
+        UserPermissions::from_permissions(roles.flat_map(|role| role.key_permission.iter()))
     }
 }

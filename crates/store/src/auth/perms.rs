@@ -54,7 +54,7 @@ impl PartialEq for Intervals {
 impl Eq for Intervals {}
 
 impl Intervals {
-    fn from_pieces(mut pieces: Vec<(Bytes, Option<Bytes>)>) -> Self {
+    fn from_ranges(mut pieces: Vec<(Bytes, Option<Bytes>)>) -> Self {
         let granted = pieces.clone();
         pieces.sort_by(|a, b| a.0.cmp(&b.0));
         let mut union: Vec<(Bytes, Option<Bytes>)> = Vec::with_capacity(pieces.len());
@@ -74,7 +74,7 @@ impl Intervals {
 
     /// Returns whether the union covers the whole range.
     #[must_use]
-    pub fn cover(&self, range: KeyRange<'_>) -> bool {
+    pub fn covers(&self, range: KeyRange<'_>) -> bool {
         if !matches!(range.end, b"" | b"\0") && range.key >= range.end {
             let granted =
                 || self.granted.iter().map(|(from, end)| (from.clone(), end.clone().unwrap_or_default()));
@@ -92,7 +92,7 @@ impl Intervals {
     /// Returns whether the union covers all keys of the set. Only looks up one key for each interval, because this is
     /// called often, for sets with many keys.
     #[must_use]
-    pub fn cover_keys(&self, keys: &BTreeSet<Bytes>) -> bool {
+    pub fn covers_keys(&self, keys: &BTreeSet<Bytes>) -> bool {
         let mut next = keys.first();
         while let Some(key) = next {
             match self.end_of_interval(key) {
@@ -126,7 +126,7 @@ pub struct UserPermissions {
 impl UserPermissions {
     /// Returns the union of permissions.
     #[must_use]
-    pub fn unite<'a>(permissions: impl Iterator<Item = &'a Permission>) -> Self {
+    pub fn from_permissions<'a>(permissions: impl Iterator<Item = &'a Permission>) -> Self {
         let (mut read, mut write) = (Vec::new(), Vec::new());
         for permission in permissions {
             let piece = interval(permission);
@@ -140,7 +140,7 @@ impl UserPermissions {
                 Err(_) => {}
             }
         }
-        Self { read: Intervals::from_pieces(read), write: Intervals::from_pieces(write) }
+        Self { read: Intervals::from_ranges(read), write: Intervals::from_ranges(write) }
     }
 }
 
@@ -184,7 +184,7 @@ mod tests {
             permission(Read, "x", "z"),
             permission(Read, "y", "ya"),
         ];
-        let user = UserPermissions::unite(granted.iter());
+        let user = UserPermissions::from_permissions(granted.iter());
         let table = [
             // key, end, may read, may write
             ("a", "", true, false),
@@ -214,12 +214,14 @@ mod tests {
         ];
         for (key, end, read, write) in table {
             let range = KeyRange::new(key.as_bytes(), end.as_bytes());
-            assert_eq!(user.read.cover(range), read, "read {key:?} {end:?}");
-            assert_eq!(user.write.cover(range), write, "write {key:?} {end:?}");
+            assert_eq!(user.read.covers(range), read, "read {key:?} {end:?}");
+            assert_eq!(user.write.covers(range), write, "write {key:?} {end:?}");
         }
         // The union covers all keys from "a" on, but etcd's algorithm does not permit this inverted range.
-        let user = UserPermissions::unite([permission(Read, "a", "h"), permission(Read, "a", "\0")].iter());
-        assert!(!user.read.cover(KeyRange::new(b"l", b"a")));
+        let user = UserPermissions::from_permissions(
+            [permission(Read, "a", "h"), permission(Read, "a", "\0")].iter(),
+        );
+        assert!(!user.read.covers(KeyRange::new(b"l", b"a")));
     }
 
     #[test]
@@ -232,13 +234,13 @@ mod tests {
             permission(Read, "f", "h"),
             permission(Read, "k", "\0"),
         ];
-        let user = UserPermissions::unite(granted.iter());
+        let user = UserPermissions::from_permissions(granted.iter());
         let keys = ["a", "b", "cz", "d", "da", "e", "f", "g", "h", "k", "z"];
         for chosen in 0..1_u32 << keys.len() {
             let chosen = keys.iter().enumerate().filter(|(n, _)| chosen >> n & 1 == 1);
             let set: BTreeSet<Bytes> = chosen.map(|(_, key)| Bytes::from(*key)).collect();
-            let expected = set.iter().all(|key| user.read.cover(KeyRange::point(key)));
-            assert_eq!(user.read.cover_keys(&set), expected, "{set:?}");
+            let expected = set.iter().all(|key| user.read.covers(KeyRange::point(key)));
+            assert_eq!(user.read.covers_keys(&set), expected, "{set:?}");
         }
     }
 

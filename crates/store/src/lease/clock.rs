@@ -9,7 +9,7 @@ use proto::etcdserverpb::LeaseCheckpoint;
 
 use crate::LeaseChange;
 
-/// Maximum number of leases that the leader checks in one call of [`LeaseClock::expired`]. The leader calls it every
+/// Maximum number of leases that the leader checks in one call of [`LeaseClock::take_expired`]. The leader calls it every
 /// 500 ms, like etcd.
 pub const EXPIRED_MAX: usize = 500;
 /// Maximum number of checkpoints in one proposal.
@@ -178,7 +178,7 @@ impl LeaseClock {
         }
         let ttl = timer.ttl;
         timer.expiry_ms = now_ms.saturating_add(timer.lease_ms());
-        // A renewal usually postpones the expiry. Then the timer is left unchanged, and [`Self::expired`] corrects it
+        // A renewal usually postpones the expiry. Then the timer is left unchanged, and [`Self::take_expired`] corrects it
         // when it is due.
         if timer.expiry_ms < timer.due_ms || self.options.checkpoint_ms.is_some() {
             let timer = *timer;
@@ -190,7 +190,7 @@ impl LeaseClock {
 
     /// Returns expired leases, oldest first. Checks at most `max` leases ([`EXPIRED_MAX`]); [`Self::is_due`] returns
     /// whether more are due. Each lease is returned once, and again after the retry time if it still exists.
-    pub fn expired(&mut self, now_ms: u64, max: usize) -> Vec<i64> {
+    pub fn take_expired(&mut self, now_ms: u64, max: usize) -> Vec<i64> {
         let mut ended = Vec::new();
         for _ in 0..max {
             let Some(&(_, id)) = self.due.first().filter(|&&(due_ms, _)| due_ms <= now_ms) else { break };
@@ -207,13 +207,13 @@ impl LeaseClock {
         ended
     }
 
-    /// Returns whether [`Self::expired`] has leases to check.
+    /// Returns whether [`Self::take_expired`] has leases to check.
     #[must_use]
     pub fn is_due(&self, now_ms: u64) -> bool {
         self.due.first().is_some_and(|&(due_ms, _)| due_ms <= now_ms)
     }
 
-    /// Returns whether a lease is still expired. After [`Self::expired`] has returned it, the lease may have been
+    /// Returns whether a lease is still expired. After [`Self::take_expired`] has returned it, the lease may have been
     /// revoked and granted again, or another member may have become leader.
     #[must_use]
     pub fn has_ended(&self, now_ms: u64, id: i64) -> bool {
@@ -241,7 +241,7 @@ impl LeaseClock {
             if timer.expiry_ms <= now_ms {
                 continue;
             }
-            let remaining_ttl = seconds_up(timer.expiry_ms - now_ms);
+            let remaining_ttl = ceil_seconds(timer.expiry_ms - now_ms);
             let mut again = *timer;
             if remaining_ttl < timer.ttl {
                 out.push(LeaseCheckpoint { id, remaining_ttl });
@@ -307,7 +307,7 @@ impl LeaseClock {
     }
 }
 
-fn seconds_up(ms: u64) -> i64 {
+fn ceil_seconds(ms: u64) -> i64 {
     i64::try_from(ms.div_ceil(SECOND_MS)).unwrap_or(i64::MAX)
 }
 
@@ -321,7 +321,7 @@ mod tests {
         LeaseChange::Granted { id, ttl }
     }
 
-    fn leading(leases: impl IntoIterator<Item = (i64, i64, i64)>) -> LeaseClock {
+    fn primary_clock(leases: impl IntoIterator<Item = (i64, i64, i64)>) -> LeaseClock {
         let mut clock = LeaseClock::default();
         clock.promote(1000, 500, leases);
         clock
@@ -329,23 +329,23 @@ mod tests {
 
     #[test]
     fn expired_lease_is_returned_again_until_revoked() {
-        let mut clock = leading([]);
+        let mut clock = primary_clock([]);
         clock.observe(1000, granted(7, 2));
-        assert_eq!(clock.expired(2999, 10), NONE);
-        assert_eq!(clock.expired(3000, 10), [7]);
-        assert_eq!(clock.expired(9999, 10), NONE);
-        assert_eq!(clock.expired(10_000, 10), [7]);
+        assert_eq!(clock.take_expired(2999, 10), NONE);
+        assert_eq!(clock.take_expired(3000, 10), [7]);
+        assert_eq!(clock.take_expired(9999, 10), NONE);
+        assert_eq!(clock.take_expired(10_000, 10), [7]);
         clock.observe(10_000, LeaseChange::Revoked { id: 7 });
-        assert_eq!(clock.expired(100_000, 10), NONE);
+        assert_eq!(clock.take_expired(100_000, 10), NONE);
         assert!(!clock.is_due(u64::MAX));
     }
 
     #[test]
     fn has_ended_is_false_after_new_grant_or_demotion() {
-        let mut clock = leading([]);
+        let mut clock = primary_clock([]);
         clock.observe(0, granted(7, 2));
         clock.observe(0, granted(8, 2));
-        assert_eq!(clock.expired(2000, 10), [7, 8]);
+        assert_eq!(clock.take_expired(2000, 10), [7, 8]);
         assert!(clock.has_ended(2000, 7));
         clock.observe(2001, LeaseChange::Revoked { id: 7 });
         assert!(!clock.has_ended(2001, 7));
@@ -357,10 +357,10 @@ mod tests {
 
     #[test]
     fn renewal_restarts_ttl_unless_expired() {
-        let mut clock = leading([]);
+        let mut clock = primary_clock([]);
         clock.observe(0, granted(7, 2));
         assert_eq!(clock.renew(1999, 7), Renewal::Renewed { ttl: 2 });
-        assert_eq!(clock.expired(3998, 10), NONE);
+        assert_eq!(clock.take_expired(3998, 10), NONE);
         assert_eq!(clock.time_to_live(1999, 7), Some(TimeToLive { remaining: 2, granted: 2 }));
         assert_eq!(clock.time_to_live(2000, 7), Some(TimeToLive { remaining: 1, granted: 2 }));
         assert_eq!(clock.renew(3999, 7), Renewal::Expired);
@@ -370,7 +370,7 @@ mod tests {
 
     #[test]
     fn renewed_lease_expires_at_its_new_time() {
-        let mut clock = leading([]);
+        let mut clock = primary_clock([]);
         for id in 1..=3 {
             clock.observe(0, granted(id, 10));
         }
@@ -378,67 +378,67 @@ mod tests {
         clock.renew(5000, 2);
         clock.renew(6000, 1);
         assert!(!clock.is_due(9999) && clock.is_due(10_000));
-        assert_eq!(clock.expired(10_000, 2), NONE, "two leases are checked");
+        assert_eq!(clock.take_expired(10_000, 2), NONE, "two leases are checked");
         assert!(clock.is_due(10_000));
-        assert_eq!(clock.expired(10_000, 2), [3]);
+        assert_eq!(clock.take_expired(10_000, 2), [3]);
         assert!(!clock.is_due(14_999));
-        assert_eq!(clock.expired(15_000, 10), [2]);
-        assert_eq!(clock.expired(15_999, 10), NONE);
-        assert_eq!(clock.expired(16_000, 10), [1]);
+        assert_eq!(clock.take_expired(15_000, 10), [2]);
+        assert_eq!(clock.take_expired(15_999, 10), NONE);
+        assert_eq!(clock.take_expired(16_000, 10), [1]);
     }
 
     #[test]
     fn renewal_can_shorten_the_extended_ttl() {
-        let mut clock = leading([(7, 2, 0)]);
+        let mut clock = primary_clock([(7, 2, 0)]);
         assert_eq!(clock.renew(1100, 7), Renewal::Renewed { ttl: 2 });
-        assert_eq!(clock.expired(3099, 10), NONE);
-        assert_eq!(clock.expired(3100, 10), [7], "not at 3500");
+        assert_eq!(clock.take_expired(3099, 10), NONE);
+        assert_eq!(clock.take_expired(3100, 10), [7], "not at 3500");
     }
 
     #[test]
     fn new_leader_extends_leases_by_election_timeout() {
-        let mut clock = leading([(1, 10, 0), (2, 10, 4)]);
+        let mut clock = primary_clock([(1, 10, 0), (2, 10, 4)]);
         assert!(clock.expiries_after(None).eq([(11_500, 1), (5500, 2)]));
         assert!(clock.expiries_after(Some(1)).eq([(5500, 2)]));
-        assert_eq!(clock.expired(1000 + 4499, 10), NONE);
-        assert_eq!(clock.expired(1000 + 4500, 10), [2]);
-        assert_eq!(clock.expired(1000 + 10_500, 10), [1]);
+        assert_eq!(clock.take_expired(1000 + 4499, 10), NONE);
+        assert_eq!(clock.take_expired(1000 + 4500, 10), [2]);
+        assert_eq!(clock.take_expired(1000 + 10_500, 10), [1]);
     }
 
     #[test]
     fn follower_expires_no_leases() {
         let mut clock = LeaseClock::default();
         clock.observe(0, granted(7, 2));
-        assert_eq!(clock.expired(u64::MAX, 10), NONE);
+        assert_eq!(clock.take_expired(u64::MAX, 10), NONE);
         assert_eq!(clock.renew(0, 7), Renewal::NotPrimary);
-        let mut clock = leading([(7, 2, 0)]);
+        let mut clock = primary_clock([(7, 2, 0)]);
         clock.demote();
-        assert_eq!(clock.expired(u64::MAX, 10), NONE);
+        assert_eq!(clock.take_expired(u64::MAX, 10), NONE);
         assert!(!clock.is_primary());
     }
 
     #[test]
     fn expired_leases_are_returned_in_batches_oldest_first() {
-        let mut clock = leading([(1, 3, 0), (2, 1, 0), (3, 2, 0)]);
-        assert_eq!(clock.expired(100_000, 2), [2, 3]);
-        assert_eq!(clock.expired(100_000, 2), [1]);
+        let mut clock = primary_clock([(1, 3, 0), (2, 1, 0), (3, 2, 0)]);
+        assert_eq!(clock.take_expired(100_000, 2), [2, 3]);
+        assert_eq!(clock.take_expired(100_000, 2), [1]);
     }
 
     #[test]
     #[cfg_attr(miri, ignore = "takes minutes")]
     fn new_leader_spreads_expiry_of_many_leases() {
         const MANY: i64 = 5000;
-        let mut clock = leading((0..MANY).map(|id| (id, 10 + id % 2, 0)));
+        let mut clock = primary_clock((0..MANY).map(|id| (id, 10 + id % 2, 0)));
         let ends: Vec<(i64, u64)> = clock.timers.iter().map(|(&id, t)| (id, t.expiry_ms)).collect();
         assert!(ends.iter().all(|&(id, end)| end >= 1500 + 1000 * (10 + id as u64 % 2)));
         for from in (11_500..20_000).step_by(100) {
             let within = ends.iter().filter(|&&(_, end)| end >= from && end < from + 1000).count();
             assert!(within <= SPREAD_PER_SECOND, "{within} from {from}");
         }
-        let all = clock.expired(11_500 + 1000 * (MANY as u64 / 750 + 2), usize::MAX);
+        let all = clock.take_expired(11_500 + 1000 * (MANY as u64 / 750 + 2), usize::MAX);
         assert_eq!(all.len(), MANY as usize);
-        let mut few = leading((0..999).map(|id| (id, 10, 0)));
-        assert_eq!(few.expired(11_500, usize::MAX).len(), 999);
+        let mut few = primary_clock((0..999).map(|id| (id, 10, 0)));
+        assert_eq!(few.take_expired(11_500, usize::MAX).len(), 999);
     }
 
     #[test]
@@ -455,7 +455,7 @@ mod tests {
         clock.observe(120_030, LeaseChange::Checkpointed { id: 1, remaining_ttl: 0 });
         assert_eq!(clock.renew(120_040, 1), Renewal::Renewed { ttl: 150 });
         // Lease 2 has expired, lease 1 has its full TTL again.
-        assert_eq!(clock.expired(120_040 + 150_000 - 1, 10), [2]);
+        assert_eq!(clock.take_expired(120_040 + 150_000 - 1, 10), [2]);
     }
 
     #[test]

@@ -144,7 +144,7 @@ pub(crate) struct KeyLeases {
 
 impl KeyLeases {
     /// Returns the lease of a key, or 0.
-    pub fn of(&self, key: &[u8]) -> i64 {
+    pub fn lease_of(&self, key: &[u8]) -> i64 {
         if self.by_key.is_empty() { 0 } else { self.by_key.get(key).copied().unwrap_or(0) }
     }
 
@@ -156,7 +156,7 @@ impl KeyLeases {
         lease: i64,
         table: impl FnOnce() -> G,
     ) {
-        let old = self.of(key);
+        let old = self.lease_of(key);
         if old == lease {
             return;
         }

@@ -83,7 +83,7 @@ impl Session {
                 Vec::new()
             }
             "get" => self.get(&args),
-            "may" => self.may(&args),
+            "may" => self.check_permission(&args),
             "leases" => {
                 let reader = store.reader();
                 let show = |l: &store::lease::Lease| {
@@ -195,7 +195,7 @@ impl Session {
         }
     }
 
-    fn may(&mut self, args: &Args<'_>) -> Vec<String> {
+    fn check_permission(&mut self, args: &Args<'_>) -> Vec<String> {
         let auth_revision = self.revision();
         let reader = self.machine.store().reader();
         let who = Identity { user: &self.user, revision: auth_revision };

@@ -11,7 +11,7 @@ fn damage() -> impl Strategy<Value = Vec<(f64, u8)>> {
     prop::collection::vec((0.0..1.0, any::<u8>()), 1..6)
 }
 
-fn damaged(mut bytes: Vec<u8>, damage: &[(f64, u8)]) -> Vec<u8> {
+fn apply_damage(mut bytes: Vec<u8>, damage: &[(f64, u8)]) -> Vec<u8> {
     let length = bytes.len();
     for (position, value) in damage {
         bytes[(position * length as f64) as usize] = *value;
@@ -61,7 +61,7 @@ fn listener_does_not_panic_on_any_first_bytes() {
             random.splice(0..0, [22, 3, 1]);
         }
         run(send(&acceptor, &random));
-        let mut hello = damaged(hello.clone(), &damage);
+        let mut hello = apply_damage(hello.clone(), &damage);
         run(send(&acceptor, &hello));
         hello.truncate((end * hello.len() as f64) as usize);
         run(send(&acceptor, &hello));
@@ -77,7 +77,7 @@ fn damaged_files_do_not_cause_a_panic() {
     let alice = connector(&pki.client(Some(pki.issue("alice", |_| {}))));
     proptest!(ProptestConfig::with_cases(200), |(damage in damage(), kind in 0..4)| {
         let write = |name: &str, block: &pem::Pem| {
-            let contents = damaged(block.contents().to_vec(), &damage);
+            let contents = apply_damage(block.contents().to_vec(), &damage);
             pki.write(name, pem::encode(&pem::Pem::new(block.tag(), contents)))
         };
         let mut files = files.clone();
@@ -85,7 +85,7 @@ fn damaged_files_do_not_cause_a_panic() {
             0 => files.cert_file = write("damaged.pem", &cert),
             1 => files.key_file = write("damaged.pem", &key),
             2 => files.trusted_ca_file = write("damaged.pem", &cert),
-            _ => files.crl_file = pki.write("damaged.pem", damaged(std::fs::read(&files.cert_file).unwrap(), &damage)),
+            _ => files.crl_file = pki.write("damaged.pem", apply_damage(std::fs::read(&files.cert_file).unwrap(), &damage)),
         }
         let _ = tls::certificates(&files);
         let _ = Connector::new(&(&files).into(), &Protocols::default(), &[]);

@@ -9,11 +9,11 @@ use proto::v3lockpb::{LockRequest, UnlockRequest};
 use tokio::runtime::Runtime;
 
 use super::super::job::Job;
-use super::super::recorder::{Numbers, Recorder};
+use super::super::recorder::{OperationCounter, Recorder};
 use super::super::servers;
 use super::Settings;
 use crate::Result;
-use crate::load::Pace;
+use crate::load::RateLimiter;
 
 const NAME: &[u8] = b"stmlock";
 /// TTL in seconds of the leases to which the locks are attached.
@@ -29,7 +29,7 @@ pub enum Lock {
 }
 
 /// A lock that a client holds.
-enum Held {
+enum HeldLock {
     Client(QueueKey),
     Rpc(Bytes),
 }
@@ -43,8 +43,8 @@ struct Load {
 
 struct State {
     random: Rng,
-    numbers: Numbers,
-    pace: Pace,
+    numbers: OperationCounter,
+    pace: RateLimiter,
     recorder: Recorder,
 }
 
@@ -52,8 +52,8 @@ struct State {
 pub fn run(job: &Job<'_>, settings: Settings, lock: Lock) -> Result<Recorder> {
     let state = State {
         random: Rng::with_seed(job.count("total")),
-        numbers: Numbers::new("stm", job.count("total")),
-        pace: Pace::new(job.count("rate")),
+        numbers: OperationCounter::new("stm", job.count("total")),
+        pace: RateLimiter::new(job.count("rate")),
         recorder: Recorder::new("stm"),
     };
     let load = Load { settings, lock, runtime: Runtime::new()?, state: state.into() };
@@ -93,22 +93,22 @@ impl Load {
         let committed = self.commit(client);
         // Without this, a failed transaction would block all others.
         let released = match held {
-            Held::Client(own) => self.runtime.block_on(session.leave(&own)),
-            Held::Rpc(key) => self.runtime.block_on(client.unlock(UnlockRequest { key })).map(drop),
+            HeldLock::Client(own) => self.runtime.block_on(session.leave(&own)),
+            HeldLock::Rpc(key) => self.runtime.block_on(client.unlock(UnlockRequest { key })).map(drop),
         };
         committed.and(released)
     }
 
-    fn acquire(&self, client: &Client, session: &Session) -> std::result::Result<Held, Error> {
+    fn acquire(&self, client: &Client, session: &Session) -> std::result::Result<HeldLock, Error> {
         match self.lock {
             Lock::Client => {
                 let own = self.runtime.block_on(session.join(NAME, Bytes::new()))?;
                 self.runtime.block_on(session.wait_for_turn(&own))?;
-                Ok(Held::Client(own))
+                Ok(HeldLock::Client(own))
             }
             Lock::Rpc => {
                 let request = LockRequest { name: NAME.into(), lease: session.lease() };
-                Ok(Held::Rpc(self.runtime.block_on(client.lock(request))?.key))
+                Ok(HeldLock::Rpc(self.runtime.block_on(client.lock(request))?.key))
             }
         }
     }

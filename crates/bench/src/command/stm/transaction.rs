@@ -47,10 +47,14 @@ impl Transaction {
         let mut compare = Vec::new();
         if settings.checks_reads {
             let reads = self.keys.iter().zip(&self.read);
-            compare.extend(reads.map(|(key, revision)| changed(key, CompareResult::Equal, *revision)));
+            compare.extend(
+                reads.map(|(key, revision)| compare_mod_revision(key, CompareResult::Equal, *revision)),
+            );
         }
         if settings.checks_writes {
-            compare.extend(written.iter().map(|key| changed(key, CompareResult::Less, self.revision + 1)));
+            compare.extend(
+                written.iter().map(|key| compare_mod_revision(key, CompareResult::Less, self.revision + 1)),
+            );
         }
         let put = |key: &Bytes| {
             let (key, value) = (key.clone(), settings.value.clone());
@@ -89,7 +93,7 @@ fn operation(request: Request) -> RequestOp {
 }
 
 /// Compares the revision of the last change of a key.
-fn changed(key: &Bytes, result: CompareResult, revision: i64) -> Compare {
+fn compare_mod_revision(key: &Bytes, result: CompareResult, revision: i64) -> Compare {
     Compare {
         result: result as i32,
         target: CompareTarget::Mod as i32,

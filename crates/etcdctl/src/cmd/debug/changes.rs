@@ -12,7 +12,7 @@ const CHANGES_MAX: usize = 1000;
 const PREFIXES_MAX: usize = 8;
 
 /// Prefixes with their shares of all changes, largest first, or why they are not known.
-pub type Shares = Result<Vec<(String, f64)>, String>;
+pub type PrefixShares = Result<Vec<(String, f64)>, String>;
 
 /// A watch on all keys, which is only open until enough changes are counted.
 pub struct Changes(mpsc::Receiver<Result<String, String>>);
@@ -31,7 +31,7 @@ impl Changes {
     }
 
     /// Returns the shares of the changes since the last call.
-    pub fn take(&mut self) -> Shares {
+    pub fn take(&mut self) -> PrefixShares {
         let mut counts: BTreeMap<String, u32> = BTreeMap::new();
         while let Ok(prefix) = self.0.try_recv() {
             *counts.entry(prefix?).or_default() += 1;

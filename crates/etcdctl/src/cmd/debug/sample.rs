@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use proto::etcdserverpb::{Member, MemberListRequest, StatusRequest, StatusResponse};
 use serde_json::Value;
 
-use super::changes::{Changes, Shares};
+use super::changes::{Changes, PrefixShares};
 use crate::members::{self, Target, reason};
 use crate::metrics::Metrics;
 
@@ -17,7 +17,7 @@ pub struct Sample {
     pub time: SystemTime,
     pub members: Vec<MemberSample>,
     /// `None` if the changes are not watched.
-    pub changes: Option<Shares>,
+    pub changes: Option<PrefixShares>,
 }
 
 pub struct MemberSample {
@@ -125,7 +125,7 @@ impl Sampler {
     /// Finds the members again if the list has changed, and connects again to those that did not answer.
     async fn update_targets(&mut self) {
         let is_known = |member: &Member| self.targets.iter().any(|target| target.member == *member);
-        let listed = match self.answering() {
+        let listed = match self.reachable_client() {
             Some(client) => client.member_list(MemberListRequest { linearizable: false }).await.ok(),
             None => None,
         };
@@ -141,7 +141,7 @@ impl Sampler {
     }
 
     /// Returns the client of a member that answers.
-    fn answering(&self) -> Option<&Client> {
+    fn reachable_client(&self) -> Option<&Client> {
         self.targets.iter().find_map(|target| target.client.as_ref().ok())
     }
 }

@@ -197,7 +197,7 @@ mod tests {
     use super::super::view::tests::samples;
     use super::*;
 
-    fn drawn(screen: &Screen) -> String {
+    fn render_to_string(screen: &Screen) -> String {
         let mut terminal = Terminal::new(TestBackend::new(80, 17)).unwrap();
         terminal.draw(|frame| screen.draw(frame)).unwrap();
         terminal.backend().to_string()
@@ -211,7 +211,7 @@ mod tests {
     fn screen_shows_members_and_the_requests_of_the_selected_one() {
         let (before, now) = samples();
         let mut screen = Screen::default();
-        assert!(drawn(&screen).contains("Asking all members"));
+        assert!(render_to_string(&screen).contains("Asking all members"));
         screen.add(before);
         screen.add(now);
         let boxed = |title: &str, width: usize, lines: &[&str]| {
@@ -241,18 +241,18 @@ mod tests {
         let state = format!("{:<57}1970-01-01 00:00:00 UTC", "leader m1, ALARM CORRUPT of m2");
         let keys = format!("{:<80}", "q quit  arrows choose a member  c changed keys  p pause");
         let expected = [vec![state], boxed("Members", 78, &members), lower.collect(), slow, vec![keys]];
-        let rendered = drawn(&screen);
+        let rendered = render_to_string(&screen);
         let rendered: Vec<&str> = rendered.lines().map(|line| line.trim_matches('"')).collect();
         assert_eq!(rendered, expected.concat());
         press(&mut screen, KeyCode::Down);
         press(&mut screen, KeyCode::Down);
-        let text = drawn(&screen);
+        let text = render_to_string(&screen);
         assert!(
             text.contains("Requests to m2 (10.0.0.2:2379)") && text.contains("connection refused"),
             "{text}"
         );
         press(&mut screen, KeyCode::Up);
-        assert!(drawn(&screen).contains("Requests to m1"));
+        assert!(render_to_string(&screen).contains("Requests to m1"));
         press(&mut screen, KeyCode::Char('c'));
         assert!(screen.watches_changes.load(Relaxed));
     }
@@ -263,14 +263,14 @@ mod tests {
         let mut screen = Screen::default();
         screen.add(before);
         press(&mut screen, KeyCode::Char('p'));
-        let paused = drawn(&screen);
+        let paused = render_to_string(&screen);
         assert!(paused.contains("PAUSED"), "{paused}");
         screen.add(now);
-        assert_eq!(drawn(&screen), paused);
+        assert_eq!(render_to_string(&screen), paused);
         press(&mut screen, KeyCode::Char('p'));
         let (_, now) = samples();
         screen.add(now);
-        assert!(!drawn(&screen).contains("PAUSED"));
+        assert!(!render_to_string(&screen).contains("PAUSED"));
         press(&mut screen, KeyCode::Char('q'));
         assert!(screen.is_done);
     }

@@ -2,7 +2,7 @@
 use cli::table::columns;
 use proto::etcdserverpb::StatusResponse;
 
-use super::changes::Shares;
+use super::changes::PrefixShares;
 use super::sample::{MemberSample, Sample, SlowRequest};
 use crate::members;
 use crate::metrics::Metrics;
@@ -103,12 +103,12 @@ impl View {
     }
 }
 
-fn changes(shares: &Shares) -> Vec<Vec<String>> {
+fn changes(shares: &PrefixShares) -> Vec<Vec<String>> {
     match shares {
         Ok(shares) => {
             shares.iter().map(|(prefix, share)| vec![percent(*share, 1.0), prefix.clone()]).collect()
         }
-        Err(error) => vec![vec![missing(), format!("not known: {error}")]],
+        Err(error) => vec![vec![empty_cell(), format!("not known: {error}")]],
     }
 }
 
@@ -161,11 +161,11 @@ fn cells(
     let (size, used) = (status.db_size as f64, status.db_size_in_use as f64);
     let watchers = metrics.sum("etcd_debugging_mvcc_watcher_total").map(|all| {
         let slow = metrics.sum("etcd_debugging_mvcc_slow_watcher_total").unwrap_or(0.0);
-        with_more(all, slow)
+        format_with_increase(all, slow)
     });
     let durations = metrics.histogram(LATENCY);
-    let new = before.map_or(0.0, |before| durations.since(&before.histogram(LATENCY)).above(SLOW_S));
-    let slow = (durations.count() > 0.0).then(|| with_more(durations.above(SLOW_S), new));
+    let new = before.map_or(0.0, |before| durations.since(&before.histogram(LATENCY)).count_above(SLOW_S));
+    let slow = (durations.count() > 0.0).then(|| format_with_increase(durations.count_above(SLOW_S), new));
     vec![
         role.to_owned(),
         status.raft_term.to_string(),
@@ -175,22 +175,22 @@ fn cells(
         golang::size(u64::try_from(status.db_size).unwrap_or(0)),
         percent(used, size),
         members::quota_share(status, Some(metrics)).map_or("-".to_owned(), |share| percent(share, 1.0)),
-        watchers.unwrap_or_else(missing),
-        rate.unwrap_or_else(missing),
-        slow.unwrap_or_else(missing),
+        watchers.unwrap_or_else(empty_cell),
+        rate.unwrap_or_else(empty_cell),
+        slow.unwrap_or_else(empty_cell),
     ]
 }
 
-fn missing() -> String {
+fn empty_cell() -> String {
     "-".to_owned()
 }
 
-fn with_more(all: f64, more: f64) -> String {
+fn format_with_increase(all: f64, more: f64) -> String {
     if more > 0.0 { format!("{all} +{more}") } else { all.to_string() }
 }
 
 fn percent(part: f64, whole: f64) -> String {
-    if whole > 0.0 { format!("{:.0} %", part / whole * 100.0) } else { missing() }
+    if whole > 0.0 { format!("{:.0} %", part / whole * 100.0) } else { empty_cell() }
 }
 
 /// Load of a gRPC method in an interval.
@@ -207,7 +207,7 @@ impl Method {
     fn cells(&self) -> Vec<String> {
         let (median, most, slow) = match self.latency {
             Some((median, most)) => (seconds(median), seconds(most), self.slow.to_string()),
-            None => (missing(), missing(), missing()),
+            None => (empty_cell(), empty_cell(), empty_cell()),
         };
         vec![self.name.clone(), rate(self.rate), median, most, slow]
     }
@@ -234,7 +234,7 @@ fn methods(before: &Metrics, now: &Metrics, interval_s: f64) -> Vec<Method> {
         let histogram =
             now.histogram_of(LATENCY, "type", types).since(&before.histogram_of(LATENCY, "type", types));
         let latency = histogram.quantile(0.5).zip(histogram.quantile(0.99));
-        let slow = histogram.above(SLOW_S);
+        let slow = histogram.count_above(SLOW_S);
         methods.push(Method { name: name.to_owned(), rate: new / interval_s, latency, slow });
     }
     methods.sort_by(|left, right| right.rate.total_cmp(&left.rate).then_with(|| left.name.cmp(&right.name)));

@@ -7,9 +7,9 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use proto::etcdserverpb::MemberListResponse;
 
-use super::collect::{Answers, Latency, MemberReport, Report};
+use super::collect::{Latency, MemberReport, MemberResponses, Report};
 use crate::new_file::NewFile;
-use crate::print::{At, Output, PrintError, Style};
+use crate::print::{EndpointResponse, Output, PrintError, Style};
 
 /// Writes the archive. `summary.txt` is its first file.
 pub fn write(mut file: NewFile, summary: &str, report: &Report) -> Result<(), String> {
@@ -53,12 +53,12 @@ fn directory(member: &MemberReport) -> String {
     format!("{name}-{:x}", member.member.id)
 }
 
-fn files(endpoint: &str, answers: &Answers) -> io::Result<Vec<(&'static str, Vec<u8>)>> {
-    let status = [At { endpoint: endpoint.to_owned(), response: answers.status.clone() }];
+fn files(endpoint: &str, answers: &MemberResponses) -> io::Result<Vec<(&'static str, Vec<u8>)>> {
+    let status = [EndpointResponse { endpoint: endpoint.to_owned(), response: answers.status.clone() }];
     let mut files = vec![("status.json", json(&Output::Status(&status))?)];
     match &answers.hash {
         Some(Ok(response)) => {
-            let hash = [At { endpoint: endpoint.to_owned(), response: *response }];
+            let hash = [EndpointResponse { endpoint: endpoint.to_owned(), response: *response }];
             files.push(("hashkv.json", json(&Output::HashKv(&hash))?));
         }
         Some(Err(error)) => files.push(("hashkv.json", format!("no answer: {error}\n").into())),

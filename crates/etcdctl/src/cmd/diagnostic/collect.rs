@@ -40,7 +40,7 @@ pub struct MemberReport {
     pub name: String,
     pub endpoint: String,
     /// The answers of the member, or why it does not answer.
-    pub answers: Result<Answers, String>,
+    pub answers: Result<MemberResponses, String>,
 }
 
 impl MemberReport {
@@ -50,7 +50,7 @@ impl MemberReport {
     }
 }
 
-pub struct Answers {
+pub struct MemberResponses {
     pub status: StatusResponse,
     /// `None` if the member was not asked.
     pub hash: Option<Result<HashKvResponse, String>>,
@@ -85,7 +85,7 @@ pub async fn collect(client: &Client, options: &Options, login_error: Option<Str
     let pages = members::metrics(client, &targets, &options.metrics_urls).await;
     let members = targets.iter().zip(pages).map(|(target, page)| async move {
         let answers = match &target.client {
-            Ok(client) => ask(client, page, options.probes_writes).await,
+            Ok(client) => query_member(client, page, options.probes_writes).await,
             Err(error) => Err(error.clone()),
         };
         MemberReport {
@@ -103,7 +103,11 @@ pub async fn collect(client: &Client, options: &Options, login_error: Option<Str
     report
 }
 
-async fn ask(client: &Client, page: Result<String, String>, probes_writes: bool) -> Result<Answers, String> {
+async fn query_member(
+    client: &Client,
+    page: Result<String, String>,
+    probes_writes: bool,
+) -> Result<MemberResponses, String> {
     let status = client.status(StatusRequest {}).await.map_err(|error| reason(&error))?;
     let ((mut pages, clock_ahead_s), reads) = tokio::join!(pages(client), async {
         if status.is_learner { None } else { Some(probe(|| read(client)).await) }
@@ -111,7 +115,7 @@ async fn ask(client: &Client, page: Result<String, String>, probes_writes: bool)
     let metrics = page.as_ref().map(|page| Metrics::parse(page)).map_err(Clone::clone);
     pages.push(("metrics.txt", page.unwrap_or_else(|error| format!("no answer: {error}\n"))));
     let writes = if probes_writes && !status.is_learner { Some(probe_writes(client).await) } else { None };
-    Ok(Answers { status, hash: None, reads, writes, metrics, pages, clock_ahead_s })
+    Ok(MemberResponses { status, hash: None, reads, writes, metrics, pages, clock_ahead_s })
 }
 
 /// Returns the HTTP pages of a member, and how far its clock is ahead of the local one, in seconds.

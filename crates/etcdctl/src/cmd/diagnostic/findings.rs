@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use proto::etcdserverpb::AlarmType;
 
-use super::collect::{Answers, Latency, MemberReport, Report};
+use super::collect::{Latency, MemberReport, MemberResponses, Report};
 use crate::members;
 use crate::print::{alarm_name, seconds};
 
@@ -70,7 +70,7 @@ pub fn find(report: &Report) -> Vec<Finding> {
         not_started,
         versions,
         unused_space,
-        listing,
+        member_list_error,
         not_checked,
     ];
     let mut found: Vec<Finding> = RULES.iter().flat_map(|rule| rule(report)).collect();
@@ -83,13 +83,16 @@ fn finding(severity: Severity, problem: impl Into<String>, advice: impl Into<Str
 }
 
 /// Returns the members that answer.
-fn answering(report: &Report) -> impl Iterator<Item = (&MemberReport, &Answers)> {
+fn answering(report: &Report) -> impl Iterator<Item = (&MemberReport, &MemberResponses)> {
     report.members.iter().filter_map(|member| Some((member, member.answers.as_ref().ok()?)))
 }
 
 /// Returns the members for which `check` returns a value, with the value: `m1 (5), m2 (7)`. Returns `None` if there are
 /// none.
-fn listed(report: &Report, check: impl Fn(&Answers) -> Option<String>) -> Option<String> {
+fn list_matching_members(
+    report: &Report,
+    check: impl Fn(&MemberResponses) -> Option<String>,
+) -> Option<String> {
     let all = answering(report)
         .filter_map(|(member, answers)| Some(format!("{} ({})", member.name, check(answers)?)));
     Some(all.collect::<Vec<_>>().join(", ")).filter(|list| !list.is_empty())
@@ -108,7 +111,7 @@ fn leader(report: &Report) -> Vec<Finding> {
         .map(|(member, _)| member.name.as_str())
         .collect();
     if report.members.iter().any(MemberReport::is_refused) {
-        return vec![refused(report)];
+        return vec![auth_required_finding(report)];
     }
     if answer == 0 {
         let advice =
@@ -138,7 +141,7 @@ fn leader(report: &Report) -> Vec<Finding> {
 }
 
 /// Returns why members only answer users who are logged in.
-fn refused(report: &Report) -> Finding {
+fn auth_required_finding(report: &Report) -> Finding {
     match &report.login_error {
         None => finding(
             Critical,
@@ -176,7 +179,7 @@ fn unreachable(report: &Report) -> Vec<Finding> {
 }
 
 fn reads(report: &Report) -> Vec<Finding> {
-    let failed = |answers: &Answers| {
+    let failed = |answers: &MemberResponses| {
         let probes = [&answers.reads, &answers.writes];
         probes
             .into_iter()
@@ -184,7 +187,8 @@ fn reads(report: &Report) -> Vec<Finding> {
             .find_map(|latency| latency.error.clone())
             .filter(|_| answers.status.leader != 0)
     };
-    let problem = listed(report, failed).map(|list| format!("Members answer, but requests fail: {list}."));
+    let problem = list_matching_members(report, failed)
+        .map(|list| format!("Members answer, but requests fail: {list}."));
     let advice = "If an alarm is raised, clear that first. Otherwise most members are down or do not reach each other: check \
                   their logs.";
     problem.map(|problem| finding(Critical, problem, advice)).into_iter().collect()
@@ -272,26 +276,28 @@ fn certificates(report: &Report) -> Vec<Finding> {
 }
 
 fn quota(report: &Report) -> Vec<Finding> {
-    let share = |answers: &Answers| {
+    let share = |answers: &MemberResponses| {
         let share = quota_share(answers)?;
         (share >= QUOTA_SHARE_MAX).then(|| format!("{:.0} %", share * 100.0))
     };
-    let problem =
-        listed(report, share).map(|list| format!("The database is near its quota or above: {list}."));
+    let problem = list_matching_members(report, share)
+        .map(|list| format!("The database is near its quota or above: {list}."));
     let advice = "At the quota the cluster refuses writes. Delete keys that are not needed, compact old revisions (`etcdctl \
                   compact REVISION`) and release the space (`etcdctl defrag --cluster`), or raise --quota-backend-bytes.";
     problem.map(|problem| finding(Warning, problem, advice)).into_iter().collect()
 }
 
 /// Returns the size of the database as a share of its quota.
-pub fn quota_share(answers: &Answers) -> Option<f64> {
+pub fn quota_share(answers: &MemberResponses) -> Option<f64> {
     members::quota_share(&answers.status, answers.metrics.as_ref().ok())
 }
 
 fn disk(report: &Report) -> Vec<Finding> {
-    let slow = |name: &'static str, max: f64| move |answers: &Answers| slow(answers, name, max);
-    let syncs = listed(report, slow("etcd_disk_wal_fsync_duration_seconds", SYNC_MAX_S));
-    let commits = listed(report, slow("etcd_disk_backend_commit_duration_seconds", COMMIT_MAX_S));
+    let slow =
+        |name: &'static str, max: f64| move |answers: &MemberResponses| quantile_above(answers, name, max);
+    let syncs = list_matching_members(report, slow("etcd_disk_wal_fsync_duration_seconds", SYNC_MAX_S));
+    let commits =
+        list_matching_members(report, slow("etcd_disk_backend_commit_duration_seconds", COMMIT_MAX_S));
     let parts = [
         syncs.map(|list| format!("1 % of the syncs of the log take longer than 10 ms: {list}.")),
         commits.map(|list| format!("1 % of the database's commits take longer than 25 ms: {list}.")),
@@ -306,16 +312,18 @@ fn disk(report: &Report) -> Vec<Finding> {
 }
 
 /// Returns the quantile [`QUANTILE`] of a histogram if it is above `max_s`.
-fn slow(answers: &Answers, name: &str, max_s: f64) -> Option<String> {
+fn quantile_above(answers: &MemberResponses, name: &str, max_s: f64) -> Option<String> {
     let histogram = answers.metrics.as_ref().ok()?.histogram(name);
     let most = histogram.quantile(QUANTILE).filter(|_| histogram.count() >= OBSERVATIONS_MIN)?;
     (most > max_s).then(|| seconds(most))
 }
 
 fn round_trips(report: &Report) -> Vec<Finding> {
-    let slow =
-        |answers: &Answers| slow(answers, "etcd_network_peer_round_trip_time_seconds", ROUND_TRIP_MAX_S);
-    let problem = listed(report, slow).map(|list| format!("The network between members is slow: {list}."));
+    let slow = |answers: &MemberResponses| {
+        quantile_above(answers, "etcd_network_peer_round_trip_time_seconds", ROUND_TRIP_MAX_S)
+    };
+    let problem = list_matching_members(report, slow)
+        .map(|list| format!("The network between members is slow: {list}."));
     let advice = "If the members are far apart, set --heartbeat-interval of all of them to about the round trip, and \
                   --election-timeout to ten times as much.";
     problem.map(|problem| finding(Warning, problem, advice)).into_iter().collect()
@@ -326,9 +334,10 @@ fn latency(report: &Report) -> Vec<Finding> {
         let median = latency.as_ref()?.median().filter(|median| *median > PROBE_MAX)?;
         Some(seconds(median.as_secs_f64()))
     };
-    let reads = listed(report, |answers| slow(&answers.reads)).map(|list| format!("Reads are slow: {list}."));
-    let writes =
-        listed(report, |answers| slow(&answers.writes)).map(|list| format!("Writes are slow: {list}."));
+    let reads = list_matching_members(report, |answers| slow(&answers.reads))
+        .map(|list| format!("Reads are slow: {list}."));
+    let writes = list_matching_members(report, |answers| slow(&answers.writes))
+        .map(|list| format!("Writes are slow: {list}."));
     let advice = "These times include the network between this machine and the members. If other clients are fast, \
                   ignore this. Otherwise look for busy or slow members with `etcdctl debug`.";
     [reads, writes].into_iter().flatten().map(|problem| finding(Warning, problem, advice)).collect()
@@ -336,23 +345,24 @@ fn latency(report: &Report) -> Vec<Finding> {
 
 fn lag(report: &Report) -> Vec<Finding> {
     let newest = answering(report).map(|(_, answers)| answers.status.raft_index).max().unwrap_or(0);
-    let behind = |answers: &Answers| {
+    let behind = |answers: &MemberResponses| {
         let lag = newest.saturating_sub(answers.status.raft_applied_index);
         (lag > LAG_MAX).then(|| format!("{lag} entries"))
     };
-    let problem = listed(report, behind).map(|list| format!("Members are behind the others: {list}."));
+    let problem =
+        list_matching_members(report, behind).map(|list| format!("Members are behind the others: {list}."));
     let advice = "They catch up by themselves, unless their disk, CPU or network is too slow. Watch them with `etcdctl debug`.";
     problem.map(|problem| finding(Warning, problem, advice)).into_iter().collect()
 }
 
 fn files(report: &Report) -> Vec<Finding> {
-    let near = |answers: &Answers| {
+    let near = |answers: &MemberResponses| {
         let metrics = answers.metrics.as_ref().ok()?;
         let (open, max) = (metrics.sum("process_open_fds")?, metrics.sum("process_max_fds")?);
         (open > max * FILES_SHARE_MAX).then(|| format!("{open} of {max}"))
     };
-    let problem =
-        listed(report, near).map(|list| format!("Few file descriptors are left for connections: {list}."));
+    let problem = list_matching_members(report, near)
+        .map(|list| format!("Few file descriptors are left for connections: {list}."));
     let advice = "Raise the limit (`LimitNOFILE` of systemd, `ulimit -n`), or close unused connections.";
     problem.map(|problem| finding(Warning, problem, advice)).into_iter().collect()
 }
@@ -392,7 +402,8 @@ fn not_started(report: &Report) -> Vec<Finding> {
 fn versions(report: &Report) -> Vec<Finding> {
     let versions: BTreeSet<&str> =
         answering(report).map(|(_, answers)| answers.status.version.as_str()).collect();
-    let list = listed(report, |answers| Some(answers.status.version.clone())).filter(|_| versions.len() > 1);
+    let list = list_matching_members(report, |answers| Some(answers.status.version.clone()))
+        .filter(|_| versions.len() > 1);
     let problem = list.map(|list| format!("Members have different versions: {list}."));
     let advice = "Finish the upgrade. Until then, the cluster only has the features of the oldest version.";
     problem.map(|problem| finding(Note, problem, advice)).into_iter().collect()
@@ -400,18 +411,19 @@ fn versions(report: &Report) -> Vec<Finding> {
 
 #[allow(clippy::cast_precision_loss)] // sizes are far below 2^52
 fn unused_space(report: &Report) -> Vec<Finding> {
-    let unused = |answers: &Answers| {
+    let unused = |answers: &MemberResponses| {
         let (size, used) = (answers.status.db_size as f64, answers.status.db_size_in_use as f64);
         let is_much = size - used >= UNUSED_BYTES_MIN && size - used >= size * UNUSED_SHARE_MAX;
         is_much.then(|| format!("{:.0} of {:.0} MB", (size - used) / 1e6, size / 1e6))
     };
-    let problem = listed(report, unused).map(|list| format!("Much of the database file is unused: {list}."));
+    let problem = list_matching_members(report, unused)
+        .map(|list| format!("Much of the database file is unused: {list}."));
     let advice = "`etcdctl defrag` releases the space. Do it for one member after the other, and for the leader last: members of \
                   Go etcd serve no requests meanwhile.";
     problem.map(|problem| finding(Note, problem, advice)).into_iter().collect()
 }
 
-fn listing(report: &Report) -> Vec<Finding> {
+fn member_list_error(report: &Report) -> Vec<Finding> {
     // If no member answers, that is reported already.
     let error = report.list_error.as_ref().filter(|_| answering(report).next().is_some());
     let problem = error
@@ -428,13 +440,15 @@ fn not_checked(report: &Report) -> Vec<Finding> {
         let problem = format!("The password of --user could not be checked, so less was looked at: {error}.");
         finding(Note, problem, "This works again when the cluster has a leader.")
     });
-    let metrics = listed(report, |answers| answers.metrics.as_ref().err().cloned()).map(|list| {
-        let problem =
-            format!("Disk, network and certificates were not checked, because metrics are missing: {list}.");
-        finding(Note, problem, "Name the URLs of --listen-metrics-urls with --metrics-url.")
-    });
-    let hash = |answers: &Answers| answers.hash.as_ref()?.as_ref().err().cloned();
-    let hashes = listed(report, hash).map(|list| {
+    let metrics =
+        list_matching_members(report, |answers| answers.metrics.as_ref().err().cloned()).map(|list| {
+            let problem = format!(
+                "Disk, network and certificates were not checked, because metrics are missing: {list}."
+            );
+            finding(Note, problem, "Name the URLs of --listen-metrics-urls with --metrics-url.")
+        });
+    let hash = |answers: &MemberResponses| answers.hash.as_ref()?.as_ref().err().cloned();
+    let hashes = list_matching_members(report, hash).map(|list| {
         let advice = "With authentication, the user needs the role root. If the time was too short, set --command-timeout.";
         finding(Note, format!("The data was not compared: {list}."), advice)
     });
@@ -469,7 +483,7 @@ mod tests {
             db_size_quota: 2_000_000_000,
             ..StatusResponse::default()
         };
-        let answers = Answers {
+        let answers = MemberResponses {
             status,
             hash: Some(Ok(HashKvResponse { hash: 7, ..HashKvResponse::default() })),
             reads: Some(Latency { took: vec![Duration::from_millis(1)], error: None }),
@@ -486,7 +500,7 @@ mod tests {
         }
     }
 
-    fn healthy() -> Report {
+    fn healthy_report() -> Report {
         let members = (1..=3).map(member).collect();
         Report {
             time: SystemTime::UNIX_EPOCH,
@@ -498,51 +512,51 @@ mod tests {
     }
 
     /// Returns the severities and problems that are found in a healthy cluster after a change.
-    fn after(change: impl Fn(&mut Report)) -> String {
-        let mut report = healthy();
+    fn findings_after(change: impl Fn(&mut Report)) -> String {
+        let mut report = healthy_report();
         change(&mut report);
         let found = find(&report);
         found.iter().map(|finding| format!("{:?}: {}\n", finding.severity, finding.problem)).collect()
     }
 
-    /// As [`after`], for a change of the answers of member 3.
-    fn after_answer(change: impl Fn(&mut Answers)) -> String {
-        after(|report| report.members[2].answers.iter_mut().for_each(&change))
+    /// As [`findings_after`], for a change of the responses of member 3.
+    fn findings_after_response(change: impl Fn(&mut MemberResponses)) -> String {
+        findings_after(|report| report.members[2].answers.iter_mut().for_each(&change))
     }
 
     fn metrics(page: &str) -> String {
-        after_answer(|answers| answers.metrics = Ok(Metrics::parse(page)))
+        findings_after_response(|answers| answers.metrics = Ok(Metrics::parse(page)))
     }
 
     #[test]
     fn nothing_is_found_in_a_healthy_cluster() {
-        assert_eq!(after(|_| {}), "");
+        assert_eq!(findings_after(|_| {}), "");
     }
 
     #[test]
     fn lost_members_and_leaders_are_found() {
         let stop = |member: &mut MemberReport| member.answers = Err("connection refused".to_owned());
         let m3 = "Critical: m3 does not answer at http://m3:2379: connection refused.\n";
-        assert_eq!(after(|report| stop(&mut report.members[2])), m3);
-        let found = after(|report| {
+        assert_eq!(findings_after(|report| stop(&mut report.members[2])), m3);
+        let found = findings_after(|report| {
             report.members[1..].iter_mut().for_each(stop);
             report.members[0].answers.iter_mut().for_each(|answers| answers.status.leader = 0);
         });
         assert!(found.starts_with("Critical: The cluster has no leader"), "{found}");
         assert!(found.ends_with(m3), "{found}");
-        let mut report = healthy();
+        let mut report = healthy_report();
         stop(&mut report.members[2]);
         assert!(find(&report)[0].advice.contains("`etcdctl member remove 3`"));
         stop(&mut report.members[1]);
         assert!(find(&report).iter().all(|finding| !finding.advice.contains("member remove")), "no majority");
-        let found = after(|report| report.members.iter_mut().for_each(stop));
+        let found = findings_after(|report| report.members.iter_mut().for_each(stop));
         assert!(found.starts_with("Critical: No member answers."), "{found}");
         assert_eq!(
-            after_answer(|answers| answers.status.leader = 0),
+            findings_after_response(|answers| answers.status.leader = 0),
             "Critical: m3 has no leader, although others have one.\n"
         );
         assert_eq!(
-            after(|report| {
+            findings_after(|report| {
                 report.members[2] = MemberReport { answers: Err(String::new()), ..member(3) };
                 report.members[2].member.client_ur_ls.clear();
                 report.members[2].member.peer_ur_ls.push("http://m3:2380".to_owned());
@@ -557,8 +571,11 @@ mod tests {
             let refused = || Err("etcdserver: user name is empty".to_owned());
             report.members.iter_mut().for_each(|member| member.answers = refused());
         };
-        assert_eq!(after(refuse), "Critical: Authentication is enabled, and members refuse to answer.\n");
-        let found = after(|report| {
+        assert_eq!(
+            findings_after(refuse),
+            "Critical: Authentication is enabled, and members refuse to answer.\n"
+        );
+        let found = findings_after(|report| {
             refuse(report);
             report.login_error = Some("timeout".to_owned());
             report.members[2].answers = Err("connection refused".to_owned());
@@ -571,17 +588,17 @@ mod tests {
     #[test]
     fn damaged_data_and_alarms_are_found() {
         assert_eq!(
-            after_answer(
+            findings_after_response(
                 |answers| answers.hash = Some(Ok(HashKvResponse { hash: 8, ..HashKvResponse::default() }))
             ),
             "Critical: The data up to revision 9 differs: m1, m2 (hash 7) and m3 (hash 8).\n"
         );
         let compacted = HashKvResponse { hash: 8, compact_revision: 5, ..HashKvResponse::default() };
         assert_eq!(
-            after_answer(|answers| answers.hash = Some(Ok(compacted))),
+            findings_after_response(|answers| answers.hash = Some(Ok(compacted))),
             "Note: The data was not compared: members have compacted different revisions.\n"
         );
-        let mut report = healthy();
+        let mut report = healthy_report();
         report.members.truncate(2);
         report.members[1].answers.iter_mut().for_each(|answers| {
             answers.hash = Some(Ok(HashKvResponse { hash: 8, ..HashKvResponse::default() }));
@@ -591,7 +608,7 @@ mod tests {
         assert_eq!(found.len(), 2);
         assert!(found.iter().all(|finding| finding.advice.contains("emove no member")), "{found:?}");
         assert_eq!(
-            after(|report| {
+            findings_after(|report| {
                 let answers = report.members.iter_mut().flat_map(|member| &mut member.answers);
                 answers.for_each(|answers| answers.status.errors.push("memberID:2 alarm:NOSPACE".to_owned()));
             }),
@@ -602,23 +619,23 @@ mod tests {
     #[test]
     fn sizes_versions_lag_and_clocks_are_compared() {
         assert_eq!(
-            after_answer(|answers| answers.status.db_size = 1_700_000_000),
+            findings_after_response(|answers| answers.status.db_size = 1_700_000_000),
             "Warning: The database is near its quota or above: m3 (85 %).\n"
         );
         assert_eq!(
-            after_answer(|answers| answers.status.db_size_in_use = 400_000_000),
+            findings_after_response(|answers| answers.status.db_size_in_use = 400_000_000),
             "Note: Much of the database file is unused: m3 (600 of 1000 MB).\n"
         );
         assert_eq!(
-            after_answer(|answers| answers.status.raft_applied_index = 3000),
+            findings_after_response(|answers| answers.status.raft_applied_index = 3000),
             "Warning: Members are behind the others: m3 (2000 entries).\n"
         );
         assert_eq!(
-            after_answer(|answers| answers.status.version = "3.6.0".to_owned()),
+            findings_after_response(|answers| answers.status.version = "3.6.0".to_owned()),
             "Note: Members have different versions: m1 (3.7.1), m2 (3.7.1), m3 (3.6.0).\n"
         );
         assert_eq!(
-            after_answer(|answers| answers.clock_ahead_s = Some(9.5)),
+            findings_after_response(|answers| answers.clock_ahead_s = Some(9.5)),
             "Warning: The clock of m3 is 10 s ahead of that of m1.\n"
         );
     }
@@ -639,7 +656,7 @@ mod tests {
             "Warning: The network between members is slow: m3 (509 ms).\n"
         );
         assert_eq!(
-            after_answer(|answers| {
+            findings_after_response(|answers| {
                 answers.reads = Some(Latency { took: vec![Duration::from_millis(250)], error: None });
                 answers.writes = Some(Latency { took: Vec::new(), error: Some("timeout".to_owned()) });
             }),
@@ -660,7 +677,7 @@ mod tests {
 
     #[test]
     fn missing_answers_are_reported_last() {
-        let found = after(|report| {
+        let found = findings_after(|report| {
             report.login_error = Some("timeout".to_owned());
             report.list_error = Some("timeout".to_owned());
             let answers = report.members.iter_mut().flat_map(|member| &mut member.answers);

@@ -63,9 +63,9 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
             Bucket::BY_NAME.into_iter().filter(|bucket| bucket.name() == name).collect()
         }
     };
-    let reader = file::read(&path, flags).map_err(|error| file::named(&path, &error))?;
+    let reader = file::read(&path, flags).map_err(|error| file::backend_failure(&path, &error))?;
     let tx = reader.read();
-    let mut resident = file::Resident::new(&tx);
+    let mut resident = file::PageReleaser::new(&tx);
     let filter = Filter::new(flags);
     for bucket in buckets {
         tx.for_each(bucket, &[], None, |key, value| {
@@ -116,7 +116,8 @@ impl<'a> Filter<'a> {
         if !kv.key.starts_with(self.prefix.as_bytes()) {
             return Ok(None);
         }
-        let record = of(Bucket::Key).with("revision", revision.to_string()).with_bytes("key", &kv.key);
+        let record =
+            bucket_record(Bucket::Key).with("revision", revision.to_string()).with_bytes("key", &kv.key);
         if tombstone {
             return Ok(Some(record.with("deleted", true)));
         }
@@ -132,13 +133,13 @@ impl<'a> Filter<'a> {
     }
 }
 
-fn of(bucket: Bucket) -> Record {
+fn bucket_record(bucket: Bucket) -> Record {
     Record::default().with("bucket", bucket.name())
 }
 
 /// Describes a record of another bucket than `key`.
 pub fn describe(bucket: Bucket, key: &[u8], value: &[u8]) -> Result<Record, Problem> {
-    let record = of(bucket);
+    let record = bucket_record(bucket);
     Ok(match bucket {
         Bucket::Lease => {
             let lease = Lease::decode(value)?;

@@ -16,7 +16,7 @@ use wal::codec;
 use super::{Record, hex};
 
 /// An entry, decoded.
-pub struct Described {
+pub struct DecodedEntry {
     /// Name of the request, for example `put`.
     pub kind: &'static str,
     pub record: Record,
@@ -28,8 +28,8 @@ pub struct Described {
 pub type Range = (Bytes, Bytes);
 
 /// Describes an entry. Entries that cannot be decoded are shown in hexadecimal digits.
-pub fn describe(entry: &Entry) -> Described {
-    let plain = |kind, record| Described { kind, record, ranges: Vec::new() };
+pub fn describe(entry: &Entry) -> DecodedEntry {
+    let plain = |kind, record| DecodedEntry { kind, record, ranges: Vec::new() };
     let data = &entry.data;
     match entry.kind {
         EntryKind::Normal if data.is_empty() => plain("empty", Record::default()),
@@ -46,29 +46,29 @@ pub fn describe(entry: &Entry) -> Described {
                     .with("context", context);
                 plain("conf_change", record)
             }
-            Err(_) => plain("conf_change", undecoded(data)),
+            Err(_) => plain("conf_change", hex_record(data)),
         },
-        EntryKind::ConfChangeV2 => plain("conf_change_v2", undecoded(data)),
+        EntryKind::ConfChangeV2 => plain("conf_change_v2", hex_record(data)),
     }
 }
 
-fn undecoded(data: &[u8]) -> Record {
+fn hex_record(data: &[u8]) -> Record {
     Record::default().with("data_hex", hex(data))
 }
 
 /// Requests in the format of the v2 API, which etcd 3.5 uses internally.
-fn v2(data: &Bytes) -> Described {
+fn v2(data: &Bytes) -> DecodedEntry {
     let record = match lenient::decode::<Request>(data.clone()) {
         Ok(request) => Record::default()
             .with("method", request.method())
             .with("path", request.path())
             .with("value", request.val()),
-        Err(_) => undecoded(data),
+        Err(_) => hex_record(data),
     };
-    Described { kind: "v2", record, ranges: Vec::new() }
+    DecodedEntry { kind: "v2", record, ranges: Vec::new() }
 }
 
-fn internal(request: InternalRaftRequest, data: &Bytes) -> Described {
+fn internal(request: InternalRaftRequest, data: &Bytes) -> DecodedEntry {
     let record = Record::default;
     let mut ranges = Vec::new();
     let user = request.header.as_ref().map(|header| header.username.clone()).unwrap_or_default();
@@ -115,7 +115,7 @@ fn internal(request: InternalRaftRequest, data: &Bytes) -> Described {
     };
     // Requests about users have a field `user` of their own.
     let record = if user.is_empty() { record } else { record.with("requested_by", user) };
-    Described { kind, record, ranges }
+    DecodedEntry { kind, record, ranges }
 }
 
 /// Requests about users and roles, without passwords.
@@ -159,7 +159,7 @@ fn auth(request: InternalRaftRequest, data: &Bytes) -> (&'static str, Record) {
         let record = interval(role(request.role), &request.key, &request.range_end);
         ("auth_role_revoke_permission", record)
     } else {
-        ("unknown", undecoded(data))
+        ("unknown", hex_record(data))
     }
 }
 

@@ -9,7 +9,7 @@ use cli::{Flags, Kind};
 use disk::OsDisk;
 use wal::{Content, RecordAt, Wal, codec};
 
-use super::request::{Described, Range, describe};
+use super::request::{DecodedEntry, Range, describe};
 use super::{Printer, Record, check_value, conf_state};
 use crate::{Command, file};
 
@@ -143,7 +143,7 @@ fn print(record: &RecordAt, filter: &Filter<'_>, printer: &mut Printer) -> Resul
             if is_outside {
                 return Ok(());
             }
-            let Described { kind, record: mut described, ranges } = describe(&entry);
+            let DecodedEntry { kind, record: mut described, ranges } = describe(&entry);
             if !filter.matches_keys(&ranges) {
                 return Ok(());
             }

@@ -26,13 +26,14 @@ fn append(term: u64, index: u64, log_term: u64, entries: Vec<Entry>, commit: u64
     }
 }
 
-fn written(kind: Kind, messages: &[Message]) -> Vec<u8> {
-    let (mut encoder, mut last, mut out) = (Encoder::new(kind), LastEntries::default(), Pieces::default());
+fn encode_all(kind: Kind, messages: &[Message]) -> Vec<u8> {
+    let (mut encoder, mut last, mut out) =
+        (Encoder::new(kind), LastEntries::default(), ChunkBuffer::default());
     messages.iter().for_each(|message| encoder.put(message, &mut last, &mut out));
     drain(out)
 }
 
-fn drain(mut pieces: Pieces) -> Vec<u8> {
+fn drain(mut pieces: ChunkBuffer) -> Vec<u8> {
     let (len, mut all) = (pieces.len(), Vec::new());
     while let Some(piece) = pieces.next_piece() {
         all.extend_from_slice(&piece);
@@ -59,9 +60,9 @@ fn read(kind: Kind, bytes: &[u8], cuts: &[usize]) -> Result<Vec<Message>, Error>
 fn append_that_continues_the_last_one_has_the_short_form() {
     let first = append(2, 4, 1, vec![entry(2, 5, b"x")], 4);
     let second = append(2, 5, 2, vec![entry(2, 6, b"yz"), entry(2, 7, b"")], 5);
-    let begin = written(Kind::MsgApp, std::slice::from_ref(&first));
-    let whole = written(Kind::MsgApp, &[first.clone(), second.clone()]);
-    assert_eq!(begin[0], WHOLE);
+    let begin = encode_all(Kind::MsgApp, std::slice::from_ref(&first));
+    let whole = encode_all(Kind::MsgApp, &[first.clone(), second.clone()]);
+    assert_eq!(begin[0], FULL_MESSAGE);
     let expected = [
         &[1, 0, 0, 0, 0, 0, 0, 0, 2][..],
         &[0, 0, 0, 0, 0, 0, 0, 10, 0x08, 0, 0x10, 2, 0x18, 6, 0x22, 2, b'y', b'z'],
@@ -81,9 +82,9 @@ fn append_that_does_not_continue_the_last_one_is_a_whole_message() {
         append(3, 5, 3, vec![], 0),
     ] {
         let messages = [append(2, 4, 1, vec![entry(2, 5, b"x")], 4), other];
-        let begin = written(Kind::MsgApp, &messages[..1]);
-        let whole = written(Kind::MsgApp, &messages);
-        assert_eq!(whole[begin.len()], WHOLE, "{:?}", messages[1]);
+        let begin = encode_all(Kind::MsgApp, &messages[..1]);
+        let whole = encode_all(Kind::MsgApp, &messages);
+        assert_eq!(whole[begin.len()], FULL_MESSAGE, "{:?}", messages[1]);
         assert_eq!(read(Kind::MsgApp, &whole, &[]).unwrap(), messages);
     }
 }
@@ -98,7 +99,7 @@ fn keep_alives_of_all_versions_are_skipped() {
     }
     assert_eq!(read(Kind::MsgApp, &[0, 0, 0], &[]).unwrap(), []);
     for kind in Kind::ALL {
-        let mut out = Pieces::default();
+        let mut out = ChunkBuffer::default();
         Encoder::new(kind).put_heartbeat(&mut out);
         assert_eq!(read(kind, &drain(out), &[]).unwrap(), []);
     }
@@ -109,7 +110,7 @@ fn keep_alives_of_all_versions_are_skipped() {
         term: Term(1),
         ..Message::default()
     };
-    let bytes = written(Kind::Message, std::slice::from_ref(&real));
+    let bytes = encode_all(Kind::Message, std::slice::from_ref(&real));
     assert_eq!(read(Kind::Message, &bytes, &[]).unwrap(), [real]);
 }
 
@@ -126,7 +127,7 @@ fn malformed_streams_are_errors() {
     assert_eq!(read(Kind::MsgApp, &[3], &[]), Err(Error::UnknownType(3)));
     let long = (MESSAGE_BYTES_MAX + 1).to_be_bytes();
     assert_eq!(read(Kind::Message, &long, &[]), Err(Error::TooLong(MESSAGE_BYTES_MAX + 1)));
-    let mut out_of_order = written(Kind::MsgApp, &[append(0, 0, 0, vec![entry(0, 1, b"")], 0)]);
+    let mut out_of_order = encode_all(Kind::MsgApp, &[append(0, 0, 0, vec![entry(0, 1, b"")], 0)]);
     let index = out_of_order.len() - 9;
     assert_eq!((out_of_order[0], out_of_order[index]), (ENTRIES, 1));
     out_of_order[index] = 2;
@@ -180,7 +181,7 @@ proptest! {
         cuts in prop::collection::vec(prop_oneof![0..20_usize, 0..200_000_usize], 0..30),
     ) {
         for kind in Kind::ALL {
-            let bytes = written(kind, &messages);
+            let bytes = encode_all(kind, &messages);
             prop_assert_eq!(&read(kind, &bytes, &cuts).unwrap(), &messages);
         }
     }

@@ -155,7 +155,7 @@ impl Model {
             let name = &self.prefix[..self.prefix.len() - 1];
             let claimed = async {
                 let mut claim = Claim::new(&self, name, None, lease).await?;
-                Ok::<_, Status>((claim.granted().await?.is_some(), claim.key.clone(), claim.revision))
+                Ok::<_, Status>((claim.wait_granted().await?.is_some(), claim.key.clone(), claim.revision))
             };
             let claimed = claimed.await;
             let mut state = self.state.lock();
@@ -230,7 +230,7 @@ impl ClaimClient for Model {
         read(&kv)
     }
 
-    async fn deleted(&self, keys: [Bytes; 2], from: i64) -> Result<(), Status> {
+    async fn wait_for_delete(&self, keys: [Bytes; 2], from: i64) -> Result<(), Status> {
         self.stop_at(WaitingFor::Deleted(keys, from)).await;
         Ok(())
     }

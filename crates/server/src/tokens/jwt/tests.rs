@@ -84,7 +84,7 @@ impl Pair {
 }
 
 /// Issues a token for [`alice`].
-fn signed(jwt: &Jwt) -> String {
+fn issue_token(jwt: &Jwt) -> String {
     jwt.sign("alice", 7, at(0)).expect("a token")
 }
 
@@ -110,14 +110,14 @@ fn signed_tokens_are_verified_with_every_method() {
             let private = pair.jwt(method, &["private"]).expect("the public half is in the private one");
             let public = pair.jwt(method, &["public"]).expect("enough to verify");
             for verifier in [&both, &private, &public] {
-                assert_eq!(verifier.verify(&signed(&private), at(1)), Ok(alice()), "{method}");
+                assert_eq!(verifier.verify(&issue_token(&private), at(1)), Ok(alice()), "{method}");
             }
             assert_eq!(public.sign("alice", 7, at(0)), Err(status::VERIFY_ONLY), "{method}");
         }
     }
     for method in ["HS256", "HS384", "HS512"] {
         let jwt = secret.jwt(method, &["private"]).expect(method);
-        assert_eq!(jwt.verify(&signed(&jwt), at(1)), Ok(alice()), "{method}");
+        assert_eq!(jwt.verify(&issue_token(&jwt), at(1)), Ok(alice()), "{method}");
     }
 }
 
@@ -197,8 +197,8 @@ fn token_expires_after_the_configured_ttl_or_five_minutes() {
     for (ttl, seconds) in [("", 300), ("90s", 90), ("1h", 3600)] {
         let options = Options::from([("sign-method", "HS256"), ("priv-key", path.as_str()), ("ttl", ttl)]);
         let jwt = Jwt::new(&options).expect("good options");
-        assert_eq!(jwt.verify(&signed(&jwt), at(seconds - 1)), Ok(alice()), "{ttl:?}");
-        assert_eq!(jwt.verify(&signed(&jwt), at(seconds)), expired, "{ttl:?}");
+        assert_eq!(jwt.verify(&issue_token(&jwt), at(seconds - 1)), Ok(alice()), "{ttl:?}");
+        assert_eq!(jwt.verify(&issue_token(&jwt), at(seconds)), expired, "{ttl:?}");
     }
 }
 
@@ -209,13 +209,13 @@ fn tokens_with_another_algorithm_are_refused() {
     let wrong = Err(Refusal::Invalid("token is unverifiable: invalid signing method"));
     for method in ["RS384", "PS256"] {
         let other = pair.jwt(method, &["private"]).expect("a key");
-        assert_eq!(jwt.verify(&signed(&other), at(1)), wrong, "{method}");
+        assert_eq!(jwt.verify(&issue_token(&other), at(1)), wrong, "{method}");
     }
     // Signed with the public key as an HMAC secret.
     let public = std::fs::read_to_string(pair.path("public")).expect("the key");
-    let forged = signed(&Pair::secret(&public).jwt("HS256", &["private"]).expect("a key"));
+    let forged = issue_token(&Pair::secret(&public).jwt("HS256", &["private"]).expect("a key"));
     assert_eq!(jwt.verify(&forged, at(1)), wrong);
-    let good = signed(&jwt);
+    let good = issue_token(&jwt);
     let claims = good.split('.').nth(1).expect("claims");
     // {"alg":"none","typ":"JWT"}
     let none = format!("eyJhbGciOiJub25lIiwidHlwIjoiSldUIn0.{claims}.");
@@ -225,14 +225,14 @@ fn tokens_with_another_algorithm_are_refused() {
 #[test]
 fn modified_token_is_refused() {
     let jwt = Pair::rsa().jwt("RS256", &["private"]).expect("a key");
-    let (good, other) = (signed(&jwt), jwt.sign("root", 7, at(0)).expect("a token"));
+    let (good, other) = (issue_token(&jwt), jwt.sign("root", 7, at(0)).expect("a token"));
     let parts = |token: &str| token.split('.').map(str::to_owned).collect::<Vec<_>>();
     let (good, other) = (parts(&good), parts(&other));
     let mixed = format!("{}.{}.{}", good[0], other[1], good[2]);
     let unsigned = Err(Refusal::Invalid("token signature is invalid"));
     assert_eq!(jwt.verify(&mixed, at(1)), unsigned);
     assert_eq!(jwt.verify(&format!("{}.{}.", good[0], good[1]), at(1)), unsigned);
-    let strangers = signed(&Pair::rsa().jwt("RS256", &["private"]).expect("a key"));
+    let strangers = issue_token(&Pair::rsa().jwt("RS256", &["private"]).expect("a key"));
     assert_eq!(jwt.verify(&strangers, at(1)), unsigned);
     for text in ["", ".", "..", "a.b.c", "abcdefgh.12", &good[0], "\u{e9}.\u{e9}.\u{e9}"] {
         assert_eq!(jwt.verify(text, at(1)), Err(Refusal::Invalid("token is malformed")), "{text:?}");

@@ -1,22 +1,22 @@
-//! A set whose elements are served in turn.
+//! A set whose elements are served in round-robin order.
 
 use std::collections::BTreeSet;
 use std::ops::Bound::{Excluded, Unbounded};
 
 /// A set whose elements are served in ascending order, then from the first one again.
 #[derive(Debug)]
-pub(super) struct TurnSet<T> {
+pub(super) struct RoundRobinSet<T> {
     items: BTreeSet<T>,
     last_served: Option<T>,
 }
 
-impl<T> Default for TurnSet<T> {
-    fn default() -> TurnSet<T> {
-        TurnSet { items: BTreeSet::new(), last_served: None }
+impl<T> Default for RoundRobinSet<T> {
+    fn default() -> RoundRobinSet<T> {
+        RoundRobinSet { items: BTreeSet::new(), last_served: None }
     }
 }
 
-impl<T: Copy + Ord> TurnSet<T> {
+impl<T: Copy + Ord> RoundRobinSet<T> {
     pub fn insert(&mut self, item: T) {
         self.items.insert(item);
     }
@@ -33,7 +33,7 @@ impl<T: Copy + Ord> TurnSet<T> {
         self.items.is_empty()
     }
 
-    /// Returns up to `max` elements, beginning after the one passed to [`TurnSet::set_last_served`].
+    /// Returns up to `max` elements, beginning after the one passed to [`RoundRobinSet::set_last_served`].
     pub fn next(&self, max: usize) -> Vec<T> {
         let Some(last) = self.last_served else { return self.items.iter().copied().take(max).collect() };
         let after = self.items.range((Excluded(last), Unbounded));

@@ -20,11 +20,11 @@ fn input() -> Vec<u8> {
         frame(DATA, PADDED | END_STREAM, 1, b"\x04defgpppp"),
         window_update(0, 5000),
         window_update(3, 5000),
-        frame(HEADERS, WHOLE, 5, &block(&[("Bad", "name")])),
+        frame(HEADERS, END_REQUEST, 5, &block(&[("Bad", "name")])),
         request(7),
         reset(7),
         request_head(9),
-        frame(HEADERS, WHOLE, 9, &block(&[("trailer", "x")])),
+        frame(HEADERS, END_REQUEST, 9, &block(&[("trailer", "x")])),
         frame(SETTINGS, ACK, 0, b""),
         frame(GOAWAY, 0, 0, &[0; 12]),
     ]
