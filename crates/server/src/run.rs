@@ -234,11 +234,6 @@ impl RunningMember {
         Ok(())
     }
 
-    /// Waits until this member is removed from its cluster.
-    pub async fn wait_removed(&self) {
-        self.removed.notified().await;
-    }
-
     /// Transfers leadership to another member, if this one leads. Call this before [`RunningMember::stop`].
     pub async fn hand_over(&self) {
         lifecycle_log::closing(&self.member.config);
