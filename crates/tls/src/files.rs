@@ -102,31 +102,21 @@ struct Stamp {
 }
 
 impl Stamp {
-    /// Returns `None` if the file cannot be accessed.
+    /// Returns `None` if the file cannot be accessed, or is not a regular file, such as a pipe.
     fn of(path: &str) -> Option<Stamp> {
         use std::os::unix::fs::MetadataExt;
-        let metadata = std::fs::metadata(path).ok()?;
+        let metadata = std::fs::metadata(path).ok().filter(std::fs::Metadata::is_file)?;
         let changed = (metadata.ctime(), metadata.ctime_nsec());
         let modified = metadata.modified().ok()?;
         Some(Stamp { modified, changed, size: metadata.len(), inode: metadata.ino() })
-    }
-
-    /// Returns the time since the last change. Uses `ctime`, since copied files can have an old modification time.
-    fn age(&self, now: SystemTime) -> Duration {
-        let (seconds, nanoseconds) = self.changed;
-        let changed = u64::try_from(seconds).ok().zip(u32::try_from(nanoseconds).ok());
-        let changed = changed.map(|(seconds, nanoseconds)| Duration::new(seconds, nanoseconds));
-        let now = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        now.saturating_sub(changed.unwrap_or_default())
     }
 }
 
 /// Resolution of the times in file metadata. Two changes within this time may result in the same metadata.
 const STAMP_RESOLUTION: Duration = Duration::from_millis(50);
 
-/// Time after a change for which invalid files are tolerated. Certificate and key are replaced one after the other, and
-/// meanwhile handshakes use the previous pair.
-const REPLACEMENT_TIME: Duration = Duration::from_millis(500);
+/// Pauses of a handshake between attempts to read files during their replacement: half a second in total.
+const RETRY_PAUSES_MS: [u64; 4] = [10, 40, 150, 300];
 
 /// Timeout of a handshake for reading files, which may be on a network file system that does not respond.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
@@ -143,23 +133,14 @@ pub(crate) struct Reloadable<T> {
     reading: Arc<tokio::sync::Mutex<()>>,
 }
 
+#[derive(Clone)]
 struct Loaded<T> {
     stamps: Vec<Option<Stamp>>,
     /// Whether the files were old enough when the value was loaded that any later change results in different stamps.
     is_settled: bool,
-    value: Result<T, Error>,
-}
-
-impl<T> Loaded<T> {
-    /// Returns whether one of the files, which now have the stamps `current`, is changing or has just changed.
-    fn is_being_replaced(&self, current: &[Option<Stamp>], now: SystemTime) -> bool {
-        // While ext4 truncates a file, the file is already empty but still has its old times.
-        let is_truncating = |(known, current): (&Option<Stamp>, &Option<Stamp>)| {
-            known.is_some_and(|known| known.size > 0 && *current == Some(Stamp { size: 0, ..known }))
-        };
-        current.iter().flatten().any(|stamp| stamp.age(now) < REPLACEMENT_TIME)
-            || (self.is_settled && self.stamps.iter().zip(current).any(is_truncating))
-    }
+    /// Whether a file was empty or changed while it was read. A CA file is valid even then.
+    may_be_partial: bool,
+    value: T,
 }
 
 impl<T: Clone + Send + 'static> Reloadable<T> {
@@ -178,19 +159,22 @@ impl<T: Clone + Send + 'static> Reloadable<T> {
         })
     }
 
-    /// Returns the same value as [`get`](Self::get), without blocking the runtime.
+    /// Returns the value for the current files, without blocking the runtime.
+    ///
+    /// Waits for a moment if the files are invalid, because they may be half written, or a certificate may have been
+    /// replaced before its key. The previous value is never used instead: it may accept a revoked certificate.
     ///
     /// # Errors
-    /// The files are invalid, or reading them timed out.
+    /// The files are still invalid after that, or reading them timed out.
     pub(crate) async fn read(self: &Arc<Self>) -> Result<T, Error> {
         let read = async {
-            let guard = self.reading.clone().lock_owned().await;
-            let watched = self.clone();
-            let get = move || {
-                let _guard = guard;
-                watched.get()
-            };
-            tokio::task::spawn_blocking(get).await.unwrap_or_else(|error| Err(Error::new(error.to_string())))
+            for pause_ms in RETRY_PAUSES_MS {
+                match self.refresh_on_thread().await {
+                    Ok(loaded) if !loaded.may_be_partial => return Ok(loaded.value),
+                    _ => tokio::time::sleep(Duration::from_millis(pause_ms)).await,
+                }
+            }
+            Ok(self.refresh_on_thread().await?.value)
         };
         let value = tokio::time::timeout(READ_TIMEOUT, read).await;
         value.unwrap_or_else(|_| Err(Error::new(format!("read {}: i/o timeout", self.paths.join(", ")))))
@@ -200,31 +184,34 @@ impl<T: Clone + Send + 'static> Reloadable<T> {
         self.paths.iter().map(|path| Stamp::of(path)).collect()
     }
 
-    /// Returns the value for the current files. If the files have just changed and are invalid, returns the previous
-    /// value.
+    /// Returns the value for the current files. Blocks on disk I/O.
     pub(crate) fn get(&self) -> Result<T, Error> {
+        Ok(self.refresh()?.value)
+    }
+
+    async fn refresh_on_thread(self: &Arc<Self>) -> Result<Loaded<T>, Error> {
+        let guard = self.reading.clone().lock_owned().await;
+        let this = self.clone();
+        let refresh = move || {
+            let _guard = guard;
+            this.refresh()
+        };
+        tokio::task::spawn_blocking(refresh).await.unwrap_or_else(|error| Err(Error::new(error.to_string())))
+    }
+
+    /// Loads the value unless the files are unchanged.
+    fn refresh(&self) -> Result<Loaded<T>, Error> {
         let stamps = self.stamps();
         let mut loaded = self.loaded.lock();
-        // Errors are not cached: a PKCS #11 token can become available again without a change of the files.
-        let is_current =
-            |known: &&Loaded<T>| known.is_settled && known.value.is_ok() && known.stamps == stamps;
-        if let Some(known) = loaded.as_ref().filter(is_current) {
-            return known.value.clone();
+        if let Some(known) = loaded.as_ref().filter(|known| known.is_settled && known.stamps == stamps) {
+            return Ok(known.clone());
         }
-        let now = SystemTime::now();
-        let is_old =
-            |stamp: &Stamp| now.duration_since(stamp.modified).is_ok_and(|age| age > STAMP_RESOLUTION);
+        let is_old = |stamp: &Stamp| stamp.modified.elapsed().is_ok_and(|age| age > STAMP_RESOLUTION);
         let is_settled = stamps.iter().flatten().all(is_old);
-        let value = (self.load)();
-        if value.is_err()
-            && let Some(known) = loaded.as_ref().filter(|known| known.value.is_ok())
-            // A replacement may have begun since the stamps were taken.
-            && known.is_being_replaced(&self.stamps(), now)
-        {
-            return known.value.clone();
-        }
-        *loaded = Some(Loaded { stamps, is_settled, value: value.clone() });
-        value
+        // Errors are not cached: a PKCS #11 token can become available again without a change of the files.
+        let value = (self.load)()?;
+        let may_be_partial = stamps.iter().flatten().any(|stamp| stamp.size == 0) || self.stamps() != stamps;
+        Ok(loaded.insert(Loaded { stamps, is_settled, may_be_partial, value }).clone())
     }
 }
 
@@ -232,55 +219,30 @@ impl<T: Clone + Send + 'static> Reloadable<T> {
 mod tests {
     use super::*;
 
-    #[test]
-    fn previous_value_is_used_if_a_replacement_begins_just_before_the_file_is_read() {
+    #[tokio::test(start_paused = true)]
+    async fn read_waits_for_a_replacement_and_never_returns_the_previous_value() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("file").display().to_string();
         let file = path.clone();
-        let watched = Reloadable::new([&path], move || match read(&file)?.as_slice() {
-            b"second" => {
-                std::fs::write(&file, "").unwrap();
-                Err(Error::new("truncated"))
-            }
-            valid => Ok(valid.to_vec()),
-        });
-        std::fs::write(&path, "first").unwrap();
-        watched.get().unwrap();
-        std::fs::write(&path, "second").unwrap();
-        std::thread::sleep(REPLACEMENT_TIME * 2);
-        assert_eq!(watched.get().unwrap(), b"first");
-    }
-
-    #[test]
-    fn empty_file_with_unchanged_times_is_being_replaced() {
-        let known = Stamp { modified: SystemTime::UNIX_EPOCH, changed: (0, 0), size: 900, inode: 1 };
-        let loaded = Loaded { stamps: vec![Some(known)], is_settled: true, value: Ok(()) };
-        let is_being_replaced = |current| loaded.is_being_replaced(&[Some(current)], SystemTime::now());
-        assert!(is_being_replaced(Stamp { size: 0, ..known }));
-        assert!(!is_being_replaced(Stamp { size: 0, changed: (1, 0), ..known }), "emptied long ago");
-        assert!(!is_being_replaced(known));
-    }
-
-    #[test]
-    fn previous_value_is_used_while_files_are_being_replaced() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("file").display().to_string();
-        let file = path.clone();
-        let watched = Reloadable::new([&path], move || match read(&file)?.as_slice() {
+        let content = Reloadable::new([&path], move || match read(&file)?.as_slice() {
             b"invalid" => Err(Error::new("invalid")),
             valid => Ok(valid.to_vec()),
         });
-        std::fs::write(&path, "one").unwrap();
-        assert_eq!(watched.get().unwrap(), b"one");
-        std::fs::write(&path, "invalid").unwrap();
-        assert_eq!(watched.get().unwrap(), b"one");
-        std::fs::write(&path, "two").unwrap();
-        assert_eq!(watched.get().unwrap(), b"two");
-        std::fs::write(&path, "invalid").unwrap();
-        std::thread::sleep(REPLACEMENT_TIME * 2);
-        assert_eq!(watched.get(), Err(Error::new("invalid")));
-        std::fs::write(&path, "three").unwrap();
-        assert_eq!(watched.get().unwrap(), b"three");
+        let write = |text| std::fs::write(&path, text).unwrap();
+        for meanwhile in [Some("invalid"), Some(""), None] {
+            write("old");
+            assert_eq!(content.read().await.unwrap(), b"old");
+            meanwhile.map_or_else(|| std::fs::remove_file(&path).unwrap(), write);
+            let complete = async {
+                tokio::time::sleep(Duration::from_millis(400)).await;
+                write("new");
+            };
+            assert_eq!(tokio::join!(content.read(), complete).0.unwrap(), b"new", "after {meanwhile:?}");
+        }
+        write("invalid");
+        assert_eq!(content.read().await, Err(Error::new("invalid")));
+        write("");
+        assert_eq!(content.read().await.unwrap(), b"");
     }
 
     #[tokio::test]

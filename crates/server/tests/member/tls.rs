@@ -314,10 +314,6 @@ fn check_bad_files(server: &Server) {
     let mut wrong = String::new();
     rows(BAD_FILES, |[file, contents, end, error]| {
         put(contents, file);
-        if !server.is_go {
-            // Balsa uses the previous files for half a second, because they may be about to be replaced.
-            std::thread::sleep(Duration::from_millis(600));
-        }
         let (ended, (_, logged)) = (server.connect("CLIENT", "@alice", end), server.refusal());
         if (ended.as_str(), logged.as_str()) != (end, error) {
             wrong += &format!("{contents} for {file}: {end}, {error}\n  but: {ended}, {logged}\n");

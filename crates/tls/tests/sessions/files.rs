@@ -149,7 +149,6 @@ async fn changed_certificate_is_used_for_the_next_handshake() {
 
     let key = std::fs::read(&files.key_file).unwrap();
     std::fs::remove_file(&files.key_file).unwrap();
-    tokio::time::sleep(PAST_GRACE_PERIOD).await;
     let session = open(&acceptor, &client, "localhost").await;
     assert_eq!(session.rejection(), format!("open {}: no such file or directory", files.key_file));
     assert_eq!(session.client_error(), "remote error: tls: internal error");

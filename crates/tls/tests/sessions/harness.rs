@@ -19,9 +19,6 @@ pub fn testdata(name: &str) -> String {
     format!("{}/testdata/{name}", env!("CARGO_MANIFEST_DIR"))
 }
 
-/// Longer than the 500 ms after a file change during which invalid files are ignored and the previous ones stay in use.
-pub const PAST_GRACE_PERIOD: Duration = Duration::from_millis(600);
-
 /// A CA, with a directory for its certificates.
 pub struct TestPki {
     dir: TempDir,

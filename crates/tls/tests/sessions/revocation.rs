@@ -51,7 +51,6 @@ async fn pem_list_is_accepted_and_read_again_when_it_changes() {
     let session = open(&acceptor, &client, "localhost").await;
     assert_eq!(session.rejection(), "transport: certificate serial 09 revoked");
     pki.write("crl", "garbage");
-    tokio::time::sleep(PAST_GRACE_PERIOD).await;
     assert_eq!(open(&acceptor, &client, "localhost").await.rejection(), "x509: malformed crl");
     std::fs::remove_file(&files.crl_file).unwrap();
     let text = format!("open {}: no such file or directory", files.crl_file);
