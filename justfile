@@ -1,10 +1,11 @@
 # Shortcuts for cargo and `cargo xtask`.
 
-# check format, lints and tidy rules
+# check format, lints, tidy rules, and that the fuzz targets compile
 check:
     cargo fmt --all --check
     cargo clippy --workspace --all-targets --features balsa-sim/mutations -- -D warnings
     cargo xtask tidy
+    cargo check --manifest-path fuzz/Cargo.toml
 
 # check format, lints of the changed crates, and unit tests of crates without I/O; takes less than two minutes
 quick:
