@@ -35,6 +35,7 @@ pub struct DueLeases {
     /// Expired leases.
     pub expired: Vec<i64>,
     /// Remaining TTLs to replicate. Empty until [`DueLeases::confirm`], because a lease may be renewed before that.
+    /// After proposing them, the caller must call [`LeaseClock::finish_checkpoints`].
     pub checkpoints: Vec<LeaseCheckpoint>,
     /// Term in which this member is the leader. The proposals must only be valid in this term, because a later leader
     /// may have renewed the leases.

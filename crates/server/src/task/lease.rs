@@ -51,6 +51,7 @@ pub async fn run(member: Arc<Member>) {
             // If this fails, the remaining times are recorded after the next interval.
             let _ =
                 member.propose_as_leader(term, &AuthInfo::default(), Field::LeaseCheckpoint, &request).await;
+            member.leases.finish_checkpoints();
         }
         for id in expired {
             let Ok(slot) = slots.clone().acquire_owned().await else { return };

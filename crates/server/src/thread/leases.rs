@@ -71,6 +71,11 @@ impl Leases {
         self.0.clock.lock().renew(self.now_ms(), id)
     }
 
+    /// Reports that the proposal with the last checkpoints was applied or has failed.
+    pub fn finish_checkpoints(&self) {
+        self.0.clock.lock().finish_checkpoints();
+    }
+
     /// Returns whether the clock is running: this member is the primary lessor.
     pub fn is_primary(&self) -> bool {
         self.0.clock.lock().is_primary()

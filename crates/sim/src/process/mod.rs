@@ -194,6 +194,8 @@ pub(crate) struct Process {
     next_compaction_ms: u64,
     /// Due leases were collected and wait for a linearizable read.
     confirms_leases: bool,
+    /// Id of the pending request with the checkpoints of the lease clock.
+    checkpoint_request: Option<u64>,
     /// Once this index is applied, reads need no quorum.
     local_reads: Option<Index>,
     /// Reads that wait for the next round.
@@ -298,6 +300,7 @@ impl Process {
             next_compaction_ms: now_ms + compaction.interval_ms(),
             compaction,
             confirms_leases: false,
+            checkpoint_request: None,
             local_reads: None,
             reads,
             round: None,

@@ -144,6 +144,13 @@ impl Process {
         self.propose_as_leader(self.next_id, data, term);
     }
 
+    /// Notifies the lease clock if the request `id`, which was applied or rejected, contains its checkpoints.
+    pub(super) fn finish_checkpoints(&mut self, id: u64) {
+        if self.checkpoint_request.take_if(|request| *request == id).is_some() {
+            self.clock.finish_checkpoints();
+        }
+    }
+
     /// Collects expired leases. They are revoked after a linearizable read.
     pub(super) fn expire(&mut self, env: &mut Env<'_>) -> String {
         let (now_ms, term) = (self.clock_ms(env.ledger.leases.now_ms), self.soft_state().term);
@@ -164,6 +171,7 @@ impl Process {
         };
         if !due.checkpoints.is_empty() {
             self.checkpoint(due.checkpoints, due.term);
+            self.checkpoint_request = Some(self.next_id);
         }
         for id in &due.expired {
             self.next_id += 1;
