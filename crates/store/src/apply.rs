@@ -113,7 +113,7 @@ impl Store {
     ) -> Result<Response, ApplyError> {
         self.check_alarms(&a.request.kind)?;
         self.check_permission(a.request)?;
-        let exceeds_quota = !self.has_room(&a.request.kind);
+        let exceeds_quota = !self.has_space(&a.request.kind);
         let response = self.dispatch(a, outcome)?;
         if exceeds_quota {
             // The request remains executed, because the data must not depend on the file size.
@@ -176,14 +176,14 @@ impl Store {
         }
     }
 
-    fn has_room(&self, kind: &Kind) -> bool {
+    fn has_space(&self, kind: &Kind) -> bool {
         let cost_bytes = match kind {
             Kind::Put(r) => quota::put_cost(r),
             Kind::Txn(r) => quota::txn_cost(r),
             Kind::LeaseGrant(_) => quota::lease_grant_cost(),
             _ => return true,
         };
-        Quota::new(self.options.quota_bytes).has_room(|| self.backend.size(), cost_bytes)
+        Quota::new(self.options.quota_bytes).has_space(|| self.backend.size(), cost_bytes)
     }
 
     fn dispatch(&mut self, a: &ApplyContext<'_>, outcome: &mut Outcome) -> Result<Response, ApplyError> {

@@ -24,7 +24,7 @@ impl Quota {
         self.0
     }
 
-    pub fn has_room(self, size_bytes: impl FnOnce() -> u64, cost_bytes: u64) -> bool {
+    pub fn has_space(self, size_bytes: impl FnOnce() -> u64, cost_bytes: u64) -> bool {
         match self.0 {
             Some(limit) => cost_bytes == 0 || size_bytes().saturating_add(cost_bytes) < limit,
             None => true,
@@ -85,10 +85,10 @@ mod tests {
     #[test]
     fn requests_without_cost_always_fit() {
         let quota = Quota::new(100);
-        assert!(quota.has_room(|| 49, 50));
-        assert!(!quota.has_room(|| 50, 50));
-        assert!(quota.has_room(|| 1000, 0));
-        assert!(Quota::new(-1).has_room(|| u64::MAX, u64::MAX));
+        assert!(quota.has_space(|| 49, 50));
+        assert!(!quota.has_space(|| 50, 50));
+        assert!(quota.has_space(|| 1000, 0));
+        assert!(Quota::new(-1).has_space(|| u64::MAX, u64::MAX));
         assert_eq!(Quota::new(0).limit(), Some(QUOTA_DEFAULT_BYTES));
     }
 }

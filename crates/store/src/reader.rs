@@ -221,8 +221,8 @@ impl StoreReader {
     /// Returns whether a request of this cost (see [`crate::quota`]) fits the quota. Called before a request is
     /// proposed.
     #[must_use]
-    pub fn has_room(&self, cost_bytes: u64) -> bool {
-        Quota::new(self.shared.options.quota_bytes).has_room(|| self.size_bytes(), cost_bytes)
+    pub fn has_space(&self, cost_bytes: u64) -> bool {
+        Quota::new(self.shared.options.quota_bytes).has_space(|| self.size_bytes(), cost_bytes)
     }
 
     /// Checks permissions. `ask` calls the method of [`PermissionCheck`] for the request.

@@ -41,7 +41,7 @@ impl Budget {
         }
     }
 
-    pub fn has_room(&self, bytes: usize) -> bool {
+    pub fn has_space(&self, bytes: usize) -> bool {
         self.held + bytes <= self.held_max
     }
 

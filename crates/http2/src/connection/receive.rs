@@ -239,7 +239,7 @@ impl Connection {
             Decoded::Head(head, _) if !head.is_request() || end && head.content_length.unwrap_or(0) > 0 => {
                 Reason::Protocol
             }
-            Decoded::Head(_, bytes) if !self.budget.has_room(bytes) => Reason::EnhanceYourCalm,
+            Decoded::Head(_, bytes) if !self.budget.has_space(bytes) => Reason::EnhanceYourCalm,
             Decoded::Head(head, bytes) => {
                 let mut stream = Stream::new(i64::from(self.limits.stream_window_bytes));
                 stream.remote_closed = end;

@@ -14,7 +14,11 @@ fn connection_errors_have_the_right_code() {
         ("padding without a length", [request_head(1), frame(DATA, PADDED, 1, b"")].concat(), Protocol),
         ("headers without a stream id", frame(HEADERS, END_REQUEST, 0, &post("/")), Protocol),
         ("headers of a server's stream", frame(HEADERS, END_REQUEST, 2, &post("/")), Protocol),
-        ("headers without room for priority", frame(HEADERS, END_REQUEST | PRIORITIZED, 1, b"abc"), Protocol),
+        (
+            "headers too short for the priority",
+            frame(HEADERS, END_REQUEST | PRIORITIZED, 1, b"abc"),
+            Protocol,
+        ),
         ("headers after the end", [request(1), request(1)].concat(), StreamClosed),
         ("an index out of range", frame(HEADERS, END_REQUEST, 1, b"\xff\x7f"), Compression),
         ("an incomplete block", frame(HEADERS, END_REQUEST, 1, b"\x40"), Compression),

@@ -96,7 +96,7 @@ fn generation_changes_only_with_the_table() {
     assert!(!changes(&size_update(4096)), "the size it has");
     assert!(changes(&size_update(4000)), "a size without eviction");
     assert!(changes(&size_update(0)));
-    assert!(!changes(&insertion(b"a", b"b")), "no room, and nothing to evict");
+    assert!(!changes(&insertion(b"a", b"b")), "no space, and nothing to evict");
     assert!(changes(&size_update(34)));
     assert!(changes(&insertion(b"a", b"b")));
     assert!(changes(&insertion(b"a", b"b")), "replacement by an equal entry");

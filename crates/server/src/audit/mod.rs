@@ -61,7 +61,7 @@ struct Output {
     records: Queue<Record>,
     mode: AuditMode,
     /// Wakes calls that wait because the queue is full.
-    has_room: Notify,
+    has_space: Notify,
 }
 
 /// An audit log that is open but not started, because the member id is not known yet.
@@ -126,7 +126,7 @@ impl OpenLog {
         let OpenLog { paths, policy, mode, file } = self;
         let records = Queue::new(WAITING_BYTES_MAX, WRITE_DELAY);
         // A process has one audit log. All event loops would change the count of a counted reference for each call.
-        let output = &*Box::leak(Box::new(Output { records, mode, has_room: Notify::new() }));
+        let output = &*Box::leak(Box::new(Output { records, mode, has_space: Notify::new() }));
         let method = |path: &&'static str| {
             let name = short_name(path);
             let policy = policy.for_method(name)?;
@@ -184,7 +184,7 @@ impl Method {
         let refused = Refused(self.output);
         let unblocked = async {
             loop {
-                let woken = self.output.has_room.notified();
+                let woken = self.output.has_space.notified();
                 if !self.is_blocked() {
                     return;
                 }

@@ -155,9 +155,9 @@ impl Writer {
         let mut records = VecDeque::new();
         self.write(output);
         while let Some(dropped) = output.records.take(&mut records) {
-            output.has_room.notify_waiters();
+            output.has_space.notify_waiters();
             for record in records.drain(..) {
-                self.make_room(output);
+                self.make_space(output);
                 self.lines.record(&record, &mut self.buffer);
             }
             if dropped > 0 {
@@ -182,7 +182,7 @@ impl Writer {
     }
 
     /// Writes the buffer if it is long, and rotates the file if it is full.
-    fn make_room(&mut self, output: &Output) {
+    fn make_space(&mut self, output: &Output) {
         let is_full = self.file.is_full(self.buffer.len());
         if !is_full && self.buffer.len() < BUFFER_BYTES {
             return;

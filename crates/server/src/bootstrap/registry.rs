@@ -174,7 +174,7 @@ impl Registry {
     async fn check(&mut self) -> Result<List, Error> {
         loop {
             match self.read().await {
-                Ok(list) if list.has_room_for(&self.keys.own) => {
+                Ok(list) if list.has_space_for(&self.keys.own) => {
                     self.failures = 0;
                     return Ok(list);
                 }
@@ -414,7 +414,7 @@ impl List {
         self.members.iter().take(self.size).any(|member| member.key == key)
     }
 
-    fn has_room_for(&self, key: &str) -> bool {
+    fn has_space_for(&self, key: &str) -> bool {
         !self.is_complete() || self.contains(key)
     }
 
@@ -446,17 +446,17 @@ mod tests {
         let list =
             list(2, &[("k3", "c=http://c:1", 30), ("k1", "a=http://a:1", 10), ("k2", "b=http://b:1", 20)]);
         assert_eq!(list.initial_cluster().unwrap(), "a=http://a:1,b=http://b:1");
-        assert!(list.has_room_for("k1") && list.has_room_for("k2"));
-        assert!(!list.has_room_for("k3"), "it registered too late");
-        assert!(!list.has_room_for("k4"));
+        assert!(list.has_space_for("k1") && list.has_space_for("k2"));
+        assert!(!list.has_space_for("k3"), "it registered too late");
+        assert!(!list.has_space_for("k4"));
     }
 
     #[test]
     fn members_can_register_until_the_cluster_is_complete() {
         let mut list = list(2, &[("k1", "a=http://a:1", 10)]);
-        assert!(list.has_room_for("k2") && !list.is_complete());
+        assert!(list.has_space_for("k2") && !list.is_complete());
         list.add("k2", "b=http://b:1", 20).unwrap();
-        assert!(list.is_complete() && list.has_room_for("k2") && !list.has_room_for("k3"));
+        assert!(list.is_complete() && list.has_space_for("k2") && !list.has_space_for("k3"));
     }
 
     #[test]

@@ -71,7 +71,7 @@ fn size(message: &Message) -> usize {
 }
 
 impl Queue {
-    fn has_room(&self, bytes: usize) -> bool {
+    fn has_space(&self, bytes: usize) -> bool {
         let fits = self.waiting_bytes == 0 || self.waiting_bytes + bytes <= WAITING_BYTES_MAX;
         self.waiting.len() < WAITING_MAX && fits
     }
@@ -101,14 +101,14 @@ impl StreamQueue {
     pub fn push(&self, message: Message) -> Result<(), Refused> {
         let mut state = self.0.lock();
         let bytes = size(&message);
-        if state.streams.len() > 1 && state.streams.iter().any(|queue| queue.has_room(bytes)) {
+        if state.streams.len() > 1 && state.streams.iter().any(|queue| queue.has_space(bytes)) {
             // End the streams whose queues are full, because another stream is being read.
-            state.streams.retain(|queue| queue.has_room(bytes));
+            state.streams.retain(|queue| queue.has_space(bytes));
         }
         let Some((newest, older)) = state.streams.split_last_mut() else {
             return Err(Refused::Detached(Box::new(message)));
         };
-        if !newest.has_room(bytes) {
+        if !newest.has_space(bytes) {
             return Err(Refused::Full);
         }
         older.iter_mut().for_each(|queue| queue.push(message.clone(), bytes));

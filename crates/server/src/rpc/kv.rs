@@ -318,7 +318,7 @@ pub async fn check_quota(
     auth_info: &AuthInfo,
     ask: impl FnOnce(&PermissionCheck<'_>) -> Result<(), ApplyError>,
 ) -> Result<(), Status> {
-    if member.store.has_room(cost_bytes) {
+    if member.store.has_space(cost_bytes) {
         return Ok(());
     }
     member.store.check(auth_info.identity(), ask)?;
