@@ -1,7 +1,10 @@
 //! Input events of a node.
 
+use std::fmt::Debug;
+use std::sync::Arc;
+
 use bytes::Bytes;
-use raft::{ConfChange, Index, MemberId, Message, Term};
+use raft::{ConfChange, Entry, Index, MemberId, Message, Term};
 
 /// A request to replicate.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -12,19 +15,44 @@ pub struct Proposal {
     pub data: Bytes,
 }
 
+/// Condition that must hold when a proposal is appended to the log.
+#[derive(Clone, Debug)]
+pub struct Precondition {
+    /// Term in which this member must be the leader.
+    pub term: Term,
+    /// The state that the proposal was computed from, if it must not have changed since.
+    pub read_set: Option<Arc<dyn ReadSet>>,
+}
+
+impl Precondition {
+    /// Returns the condition that this member leads in `term`.
+    #[must_use]
+    pub fn leader_in(term: Term) -> Precondition {
+        Precondition { term, read_set: None }
+    }
+}
+
+/// The part of the state machine that a proposal was computed from, as in optimistic concurrency control.
+pub trait ReadSet: Debug + Send + Sync {
+    /// Returns an index up to which all entries were applied before the state was read.
+    fn applied(&self) -> Index;
+    /// Returns whether a later entry may change the state.
+    fn conflicts_with(&self, entry: &Entry) -> bool;
+}
+
 /// An event. Proposals and reads are batched until the next call of [`crate::Node::take_output`], so pass in all
 /// available inputs before that call.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, Debug)]
 pub enum Input {
     /// One heartbeat interval has passed. Additional ticks at startup make the first election start earlier.
     Tick,
-    /// Proposes a request that is only valid if this member is the leader of the given term. Otherwise the proposal
-    /// fails with [`crate::ProposalError::Dropped`] and is never forwarded.
+    /// Proposes a request that is only valid on the leader. It is never forwarded, and fails with
+    /// [`crate::ProposalError::Dropped`] unless the precondition holds.
     ProposeAsLeader {
         /// Request to propose.
         proposal: Proposal,
-        /// Term in which this member must be the leader.
-        term: Term,
+        /// Condition for appending the request.
+        precondition: Precondition,
     },
     /// Proposes a request. The proposal waits while no leader is known.
     Propose(Proposal),

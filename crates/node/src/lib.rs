@@ -14,7 +14,7 @@ mod output;
 mod proposals;
 mod reads;
 
-pub use input::{Input, Proposal};
+pub use input::{Input, Precondition, Proposal, ReadSet};
 pub use message_filter::SuspiciousMessage;
 pub use node::Node;
 pub use output::{Output, PeerStatus, ProposalError, ReadState, Status};

@@ -4,14 +4,13 @@ use std::collections::VecDeque;
 
 use raft::{
     ConfChange, ConfChangeV2, ConfState, Index, Message, MessageKind, Raft, RestoredState, Role, SoftState,
-    Term,
 };
 
 use crate::compaction::Compaction;
 use crate::message_filter::MessageFilter;
 use crate::proposals::Proposals;
 use crate::reads::Reads;
-use crate::{Config, Input, Output, PeerStatus, Proposal, ProposalError, Status};
+use crate::{Config, Input, Output, PeerStatus, Precondition, Proposal, ProposalError, ReadSet, Status};
 
 /// State machine of a member: processes [`Input`]s and returns [`Output`]s.
 #[derive(Debug)]
@@ -77,7 +76,9 @@ impl Node {
                     self.proposals.add(proposal, self.leader_deadline());
                 }
             },
-            Input::ProposeAsLeader { proposal, term } => self.propose_as_leader(proposal, term),
+            Input::ProposeAsLeader { proposal, precondition } => {
+                self.propose_as_leader(proposal, &precondition)
+            }
             Input::ProposeConfChange { id, change } => match self.rejection() {
                 Some(reason) => self.proposals.fail(id, reason),
                 None => self.proposals.add_conf_change(id, &change, self.leader_deadline()),
@@ -219,18 +220,28 @@ impl Node {
         self.raft.has_unapplied_committed() || !self.conf_changes.is_empty() || must_campaign
     }
 
-    fn propose_as_leader(&mut self, proposal: Proposal, term: Term) {
+    fn propose_as_leader(&mut self, proposal: Proposal, precondition: &Precondition) {
+        // Earlier proposals must be in the log before it is checked for conflicts.
+        self.proposals.flush(&mut self.raft);
         let soft = self.raft.soft_state();
-        let leads = soft.role == Role::Leader && soft.term == term && self.raft.transferee().is_none();
-        match self.rejection().or((!leads).then_some(ProposalError::Dropped)) {
+        let holds = soft.role == Role::Leader
+            && soft.term == precondition.term
+            && self.raft.transferee().is_none()
+            && precondition.read_set.as_deref().is_none_or(|read_set| self.is_unchanged(read_set));
+        match self.rejection().or((!holds).then_some(ProposalError::Dropped)) {
             Some(reason) => self.proposals.fail(proposal.id, reason),
             None => {
-                // Propose immediately, because the next input may change the term.
-                self.proposals.flush(&mut self.raft);
+                // Propose immediately, because the next input may invalidate the precondition.
                 self.proposals.add(proposal, self.leader_deadline());
                 self.proposals.flush(&mut self.raft);
             }
         }
+    }
+
+    /// Returns whether no entry conflicts with the read set. An entry that is no longer in memory counts as a conflict.
+    fn is_unchanged(&self, read_set: &dyn ReadSet) -> bool {
+        (read_set.applied().next().0..=self.raft.last_index().0)
+            .all(|index| self.raft.entry(Index(index)).is_some_and(|entry| !read_set.conflicts_with(entry)))
     }
 
     fn rejection(&self) -> Option<ProposalError> {

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use node::{Config, Input, Node, Output, Proposal, ProposalError, RestoredState, Role};
+use node::{
+    Config, Input, Node, Output, Precondition, Proposal, ProposalError, ReadSet, RestoredState, Role,
+};
 use raft::{
     ConfChange, ConfChangeKind, ConfState, Entry, EntryKind, Index, MemberId, Message, MessageKind, Snapshot,
     Term,
@@ -231,7 +233,7 @@ fn proposal_as_leader_fails_after_leader_change() {
     let term = cluster.nodes[&1].status().term;
     let propose_as_leader = |id| {
         let Input::Propose(proposal) = proposal(id) else { unreachable!() };
-        Input::ProposeAsLeader { proposal, term }
+        Input::ProposeAsLeader { proposal, precondition: Precondition::leader_in(term) }
     };
     cluster.feed(1, [propose_as_leader(1)]);
     cluster.settle();
@@ -245,6 +247,38 @@ fn proposal_as_leader_fails_after_leader_change() {
     assert_eq!(cluster.failed(2), [(2, ProposalError::Dropped)]);
     assert_eq!(cluster.failed(1), [(3, ProposalError::Dropped), (4, ProposalError::Dropped)]);
     assert_eq!(cluster.applied(2), ["request 1"]);
+}
+
+#[test]
+fn proposal_as_leader_fails_after_a_conflicting_entry() {
+    /// Only request 2 changes this state.
+    #[derive(Debug)]
+    struct ReadAt(raft::Index);
+    impl ReadSet for ReadAt {
+        fn applied(&self) -> raft::Index {
+            self.0
+        }
+        fn conflicts_with(&self, entry: &raft::Entry) -> bool {
+            entry.data == "request 2"
+        }
+    }
+    let mut cluster = Cluster::new();
+    cluster.elect(1);
+    let term = cluster.nodes[&1].status().term;
+    let conditional = |id, applied| {
+        let Input::Propose(proposal) = proposal(id) else { unreachable!() };
+        let read_set = std::sync::Arc::new(ReadAt(applied));
+        Input::ProposeAsLeader { proposal, precondition: Precondition { term, read_set: Some(read_set) } }
+    };
+    let before = cluster.nodes[&1].raft().last_index();
+    // The conflicting request is still queued for request 3, and already applied for request 4.
+    cluster.feed(1, [conditional(1, before), proposal(2), conditional(3, before)]);
+    cluster.settle();
+    let after = cluster.nodes[&1].raft().last_index();
+    cluster.feed(1, [conditional(4, before), proposal(5), conditional(6, after)]);
+    cluster.settle();
+    assert_eq!(cluster.failed(1), [(3, ProposalError::Dropped), (4, ProposalError::Dropped)]);
+    assert_eq!(cluster.applied(2), ["request 1", "request 2", "request 5", "request 6"]);
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use node::{Input, Proposal, ProposalError};
+use node::{Input, Precondition, Proposal, ProposalError};
 use parking_lot::Mutex;
 use prost::Message as _;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
@@ -14,7 +14,7 @@ use replica::{ApplyResponse, ReadQueue, ReadRound};
 use store::{Identity, Response, Session, Store, StoreReader};
 use tokio::sync::{Notify, Semaphore, SemaphorePermit, oneshot, watch};
 
-use ::raft::{Index, MemberId, SoftState, Term};
+use ::raft::{Index, MemberId, SoftState};
 
 use crate::applied::{AppliedState, Leadership};
 use crate::audit::AuditLog;
@@ -153,15 +153,15 @@ impl Member {
         result
     }
 
-    /// Like [`Member::propose`], but the proposal is dropped unless this member leads in `term`. It is never forwarded.
+    /// Like [`Member::propose`], but the proposal is dropped unless the precondition holds. It is never forwarded.
     pub async fn propose_as_leader<M: prost::Message>(
         &self,
-        term: Term,
+        precondition: Precondition,
         auth_info: &AuthInfo,
         field: Field,
         request: &M,
     ) -> Result<Response, Status> {
-        self.propose_once(auth_info, field, request, Some(term)).await
+        self.propose_once(auth_info, field, request, Some(precondition)).await
     }
 
     async fn propose_once<M: prost::Message>(
@@ -169,7 +169,7 @@ impl Member {
         auth_info: &AuthInfo,
         field: Field,
         request: &M,
-        as_leader_in: Option<Term>,
+        precondition: Option<Precondition>,
     ) -> Result<Response, Status> {
         self.check_apply_gap(field)?;
         let pending = self.waiters.register(&self.ids).ok_or(status::TOO_MANY_REQUESTS)?;
@@ -180,8 +180,8 @@ impl Member {
         }
         let _permit = reserve(&PROPOSAL_BUDGET, data.len())?;
         let proposal = Proposal { id, data };
-        self.step_or_push(match as_leader_in {
-            Some(term) => Input::ProposeAsLeader { proposal, term },
+        self.step_or_push(match precondition {
+            Some(precondition) => Input::ProposeAsLeader { proposal, precondition },
             None => Input::Propose(proposal),
         })?;
         match self.wait_for(&pending).await? {

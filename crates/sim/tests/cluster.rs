@@ -6,7 +6,7 @@ use sim::{Cluster, Summary};
 
 /// Seeds that found a bug, each with a description. After changes to the simulator these seeds lead to other runs; the
 /// regression tests of the affected crates still cover the bugs.
-const REGRESSION_SEEDS: [u64; 4] = [
+const REGRESSION_SEEDS: [u64; 5] = [
     // Entries replaced by a leader's snapshot reappeared in the log. Regression test: `wal/tests/rules.rs`.
     1_753_870_004_296_714,
     // A .snap file was removed before the persisted commit index reached the next one.
@@ -14,8 +14,10 @@ const REGRESSION_SEEDS: [u64; 4] = [
     // The only voter read its store without a quorum, although another member had already acknowledged a newer write.
     // Regression test: `replica/tests/local_reads.rs`.
     1_755_964_788_996_553,
-    // A lease was renewed between two checkpoints and expired early. Regression test: `store/src/lease/clock`.
+    // A lease was renewed between two checkpoints and expired early. Regression test: `replica/src/leases.rs`.
     1_756_023_636_435_980,
+    // A new lease got the checkpoint of a revoked lease with the same id. Regression test: `replica/src/leases.rs`.
+    1_756_032_088_010_490,
 ];
 /// Additional seeds, starting from 0.
 const SEED_COUNT: u64 = 12;

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use node::Precondition;
 use proto::etcdserverpb as pb;
-use raft::Term;
-use replica::DueLeases;
+use raft::{Index, Term};
 use tokio::sync::Semaphore;
 
 use crate::log;
@@ -42,22 +42,22 @@ pub async fn run(member: Arc<Member>) {
         if member.linearize().await.is_err() {
             continue;
         }
-        let confirmed = member.leases.confirm(due, member.leadership.soft_state().term);
-        let Some(DueLeases { expired, checkpoints, term }) = confirmed else { continue };
+        let applied = Index(member.applied.index());
+        let confirmed = member.leases.confirm(due, member.leadership.soft_state().term, applied);
+        let Some(due) = confirmed else { continue };
         more = is_due;
-        crate::metrics::METRICS.etcd_debugging_server_lease_expired_total.add(expired.len() as u64);
-        if !checkpoints.is_empty() {
-            let request = pb::LeaseCheckpointRequest { checkpoints };
-            // If this fails, the remaining times are recorded after the next interval.
-            let _ =
-                member.propose_as_leader(term, &AuthInfo::default(), Field::LeaseCheckpoint, &request).await;
-            member.leases.finish_checkpoints();
+        crate::metrics::METRICS.etcd_debugging_server_lease_expired_total.add(due.expired.len() as u64);
+        if let Some((request, precondition)) = due.checkpoints {
+            // If this fails, the next leader gives the leases more time (decision 26).
+            let _ = member
+                .propose_as_leader(precondition, &AuthInfo::default(), Field::LeaseCheckpoint, &request)
+                .await;
         }
-        for id in expired {
+        for id in due.expired {
             let Ok(slot) = slots.clone().acquire_owned().await else { return };
             let member = member.clone();
             tokio::spawn(async move {
-                revoke(&member, id, term).await;
+                revoke(&member, id, due.term).await;
                 drop(slot);
             });
         }
@@ -67,13 +67,16 @@ pub async fn run(member: Arc<Member>) {
 /// Proposes to revoke a lease, as `root`, because any key may be attached to it. The proposal is valid only in `term`,
 /// because a later leader may have renewed the lease.
 async fn revoke(member: &Member, id: i64, term: Term) {
-    let auth = member.store.auth();
-    let auth_info = match auth.enabled {
-        true => AuthInfo { user: store::auth::ROOT.into(), revision: auth.revision },
-        false => AuthInfo::default(),
-    };
     let request = pb::LeaseRevokeRequest { id };
-    match member.propose_as_leader(term, &auth_info, Field::LeaseRevoke, &request).await {
+    match member
+        .propose_as_leader(
+            Precondition::leader_in(term),
+            &member.own_identity(),
+            Field::LeaseRevoke,
+            &request,
+        )
+        .await
+    {
         Ok(_) => {}
         Err(status) if status == status::LEASE_NOT_FOUND || status == status::PROPOSAL_DROPPED => {}
         Err(status) => {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use raft::Term;
+use raft::{Index, Term};
 use replica::{DueLeases, LeaseUpdate};
 use store::LeaseChange;
 use store::lease::{ClockOptions, LeaseClock, PAGE_MAX, Renewal, TimeToLive, collect_in_pages};
@@ -62,18 +62,13 @@ impl Leases {
     }
 
     /// See [`DueLeases::confirm`].
-    pub fn confirm(&self, due: DueLeases, now_term: Term) -> Option<DueLeases> {
-        due.confirm(&mut self.0.clock.lock(), self.now_ms(), now_term)
+    pub fn confirm(&self, due: DueLeases, now_term: Term, applied: Index) -> Option<DueLeases> {
+        due.confirm(&mut self.0.clock.lock(), self.now_ms(), now_term, applied)
     }
 
     /// Renews a lease.
     pub fn renew(&self, id: i64) -> Renewal {
         self.0.clock.lock().renew(self.now_ms(), id)
-    }
-
-    /// Reports that the proposal with the last checkpoints was applied or has failed.
-    pub fn finish_checkpoints(&self) {
-        self.0.clock.lock().finish_checkpoints();
     }
 
     /// Returns whether the clock is running: this member is the primary lessor.

@@ -112,7 +112,6 @@ impl Process {
         let mut results = std::mem::take(&mut self.results);
         results.inputs.into_iter().for_each(|input| self.push(input));
         self.removed |= results.removed;
-        results.responses.iter().for_each(|(client, _)| self.finish_checkpoints(client.id));
         self.replies.extend(results.responses.into_iter().map(|(client, response)| {
             let result = match response {
                 ApplyResponse::Request { result, .. } => result,

@@ -158,7 +158,6 @@ impl Process {
                 Work::Apply { job, inline } => self.apply_or_queue(job, inline, env)?,
                 Work::Respond { reads, failed } => {
                     reads.iter().for_each(|read| self.read_confirmed(read));
-                    failed.iter().for_each(|(id, _)| self.finish_checkpoints(*id));
                     self.replies.extend(failed.into_iter().map(|(id, _)| Reply::Rejected { id }));
                 }
             }

@@ -14,7 +14,7 @@ use disk::{Disk, MemDisk};
 use log::PendingInstall;
 use mvcc::EventBatch;
 use mvcc::watch::WatchHub;
-use node::{Config, Input, Node, Proposal};
+use node::{Config, Input, Node, Precondition, Proposal};
 use proto::etcdserverpb as pb;
 use proto::mvccpb::KeyValue;
 use raft::{ConfChange, Index, MemberId, Message, Role};
@@ -194,8 +194,6 @@ pub(crate) struct Process {
     next_compaction_ms: u64,
     /// Due leases were collected and wait for a linearizable read.
     confirms_leases: bool,
-    /// Id of the pending request with the checkpoints of the lease clock.
-    checkpoint_request: Option<u64>,
     /// Once this index is applied, reads need no quorum.
     local_reads: Option<Index>,
     /// Reads that wait for the next round.
@@ -300,7 +298,6 @@ impl Process {
             next_compaction_ms: now_ms + compaction.interval_ms(),
             compaction,
             confirms_leases: false,
-            checkpoint_request: None,
             local_reads: None,
             reads,
             round: None,
@@ -334,9 +331,9 @@ impl Process {
         self.calls.push_back(Input::Propose(Proposal { id, data }));
     }
 
-    /// Proposes a request that is dropped unless this member leads in `term`.
-    pub fn propose_as_leader(&mut self, id: u64, data: Bytes, term: raft::Term) {
-        self.calls.push_back(Input::ProposeAsLeader { proposal: Proposal { id, data }, term });
+    /// Proposes a request that is dropped unless the precondition holds.
+    pub fn propose_as_leader(&mut self, id: u64, data: Bytes, precondition: Precondition) {
+        self.calls.push_back(Input::ProposeAsLeader { proposal: Proposal { id, data }, precondition });
     }
 
     /// Proposes a membership change.

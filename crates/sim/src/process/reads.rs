@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 use mvcc::RangeQuery;
-use node::{Input, ReadState};
+use node::{Input, Precondition, ReadState};
 use prost::Message as _;
 use proto::etcdserverpb as pb;
 use proto::mvccpb::KeyValue;
-use raft::{Index, SoftState, Term};
+use raft::{Index, SoftState};
 use replica::{DueLeases, ReadRound};
 use store::lease::Renewal;
 
@@ -132,23 +132,17 @@ impl Process {
     pub fn renew(&mut self, id: i64, now_ms: u64) -> Renewal {
         let renewal = self.clock.renew(self.clock_ms(now_ms), id);
         if renewal == Renewal::ClearCheckpointFirst {
-            self.checkpoint(vec![pb::LeaseCheckpoint { id, remaining_ttl: 0 }], self.soft_state().term);
+            let checkpoints = vec![pb::LeaseCheckpoint { id, remaining_ttl: 0 }];
+            let (id, data) = self.encode_checkpoints(pb::LeaseCheckpointRequest { checkpoints });
+            self.propose(id, data);
         }
         renewal
     }
 
-    fn checkpoint(&mut self, checkpoints: Vec<pb::LeaseCheckpoint>, term: Term) {
+    /// Returns a new request id and the encoded request.
+    fn encode_checkpoints(&mut self, request: pb::LeaseCheckpointRequest) -> (u64, Bytes) {
         self.next_id += 1;
-        let request = pb::LeaseCheckpointRequest { checkpoints };
-        let data = workload::encode(self.next_id, |r| r.lease_checkpoint = Some(request));
-        self.propose_as_leader(self.next_id, data, term);
-    }
-
-    /// Notifies the lease clock if the request `id`, which was applied or rejected, contains its checkpoints.
-    pub(super) fn finish_checkpoints(&mut self, id: u64) {
-        if self.checkpoint_request.take_if(|request| *request == id).is_some() {
-            self.clock.finish_checkpoints();
-        }
+        (self.next_id, workload::encode(self.next_id, |r| r.lease_checkpoint = Some(request)))
     }
 
     /// Collects expired leases. They are revoked after a linearizable read.
@@ -166,19 +160,19 @@ impl Process {
     fn revoke(&mut self, due: DueLeases, env: &mut Env<'_>) -> String {
         self.confirms_leases = false;
         let (now_ms, term) = (self.clock_ms(env.ledger.leases.now_ms), self.soft_state().term);
-        let Some(due) = due.confirm(&mut self.clock, now_ms, term) else {
+        let Some(due) = due.confirm(&mut self.clock, now_ms, term, self.applier.index()) else {
             return "no longer leader: the expired leases are kept".into();
         };
-        if !due.checkpoints.is_empty() {
-            self.checkpoint(due.checkpoints, due.term);
-            self.checkpoint_request = Some(self.next_id);
+        if let Some((request, precondition)) = due.checkpoints {
+            let (id, data) = self.encode_checkpoints(request);
+            self.propose_as_leader(id, data, precondition);
         }
         for id in &due.expired {
             self.next_id += 1;
             env.ledger.leases.revocation_proposed(self.next_id, self.applier.index().0);
             let revoke = pb::LeaseRevokeRequest { id: *id };
             let data = workload::encode(self.next_id, |request| request.lease_revoke = Some(revoke));
-            self.propose_as_leader(self.next_id, data, due.term);
+            self.propose_as_leader(self.next_id, data, Precondition::leader_in(due.term));
         }
         format!("propose to revoke {:?}", due.expired)
     }

@@ -89,9 +89,6 @@ pub struct LeaseClock {
     timers: BTreeMap<i64, Timer>,
     due: BTreeSet<(u64, i64)>,
     checkpoints: BTreeSet<(u64, i64)>,
-    /// Leases whose checkpoint is being proposed. They cannot be renewed, even if an earlier entry clears their previous
-    /// checkpoint: the next leader would use the new one and expire them too early.
-    in_flight: BTreeSet<i64>,
 }
 
 impl LeaseClock {
@@ -142,7 +139,6 @@ impl LeaseClock {
         self.timers.clear();
         self.due.clear();
         self.checkpoints.clear();
-        self.in_flight.clear();
     }
 
     /// Processes a lease change from the apply thread. Ignored unless this member leads.
@@ -177,7 +173,7 @@ impl LeaseClock {
         if timer.expiry_ms <= now_ms {
             return Renewal::Expired;
         }
-        if timer.remaining_ttl > 0 || self.in_flight.contains(&id) {
+        if timer.remaining_ttl > 0 {
             return Renewal::ClearCheckpointFirst;
         }
         let ttl = timer.ttl;
@@ -227,16 +223,13 @@ impl LeaseClock {
     /// Returns whether [`Self::checkpoints`] has leases to check.
     #[must_use]
     pub fn is_checkpoint_due(&self, now_ms: u64) -> bool {
-        self.in_flight.is_empty() && self.checkpoints.first().is_some_and(|&(at_ms, _)| at_ms <= now_ms)
+        self.checkpoints.first().is_some_and(|&(at_ms, _)| at_ms <= now_ms)
     }
 
-    /// Returns the checkpoints to propose now, at most `max` ([`CHECKPOINTS_MAX`]). If there are any, no further ones
-    /// are returned until [`Self::finish_checkpoints`].
+    /// Returns the checkpoints to propose now, at most `max` ([`CHECKPOINTS_MAX`]).
     pub fn checkpoints(&mut self, now_ms: u64, max: usize) -> Vec<LeaseCheckpoint> {
         let mut out = Vec::new();
-        let Some(interval_ms) = self.options.checkpoint_ms.filter(|_| self.in_flight.is_empty()) else {
-            return out;
-        };
+        let Some(interval_ms) = self.options.checkpoint_ms else { return out };
         while out.len() < max {
             let Some(&(at_ms, id)) = self.checkpoints.first() else { break };
             if at_ms > now_ms {
@@ -252,8 +245,8 @@ impl LeaseClock {
             let mut again = *timer;
             if remaining_ttl < timer.ttl {
                 out.push(LeaseCheckpoint { id, remaining_ttl });
-                self.in_flight.insert(id);
-                // A proposal that times out may still be applied, so a renewal must clear the checkpoint in any case.
+                // From now on, a renewal must clear the checkpoint first. If it did so only once the checkpoint is
+                // applied, a later leader could use the checkpoint after a renewal and expire the lease too early.
                 again.remaining_ttl = remaining_ttl;
             }
             self.stop(id);
@@ -261,11 +254,6 @@ impl LeaseClock {
             self.start_with_checkpoint(now_ms, id, again, interval_ms);
         }
         out
-    }
-
-    /// Reports that the proposal with the last [`Self::checkpoints`] was applied or has failed.
-    pub fn finish_checkpoints(&mut self) {
-        self.in_flight.clear();
     }
 
     /// Returns the remaining time of a lease, or `None` if it does not exist or this member does not lead.
@@ -461,29 +449,13 @@ mod tests {
         assert_eq!(clock.checkpoints(59_999, 10), []);
         assert_eq!(clock.checkpoints(60_000, 10), [LeaseCheckpoint { id: 1, remaining_ttl: 90 }]);
         clock.observe(60_010, LeaseChange::Checkpointed { id: 1, remaining_ttl: 90 });
-        clock.finish_checkpoints();
         assert_eq!(clock.checkpoints(120_009, 10), []);
         assert_eq!(clock.checkpoints(120_010, 10), [LeaseCheckpoint { id: 1, remaining_ttl: 30 }]);
-        clock.finish_checkpoints();
         assert_eq!(clock.renew(120_020, 1), Renewal::ClearCheckpointFirst);
         clock.observe(120_030, LeaseChange::Checkpointed { id: 1, remaining_ttl: 0 });
         assert_eq!(clock.renew(120_040, 1), Renewal::Renewed { ttl: 150 });
         // Lease 2 has expired, lease 1 has its full TTL again.
         assert_eq!(clock.take_expired(120_040 + 150_000 - 1, 10), [2]);
-    }
-
-    #[test]
-    fn clearing_an_older_checkpoint_does_not_permit_a_renewal_while_a_newer_one_is_proposed() {
-        let options = ClockOptions { checkpoint_ms: Some(60_000), ..ClockOptions::default() };
-        let mut clock = LeaseClock::new(options);
-        clock.promote(0, 0, [(1, 150, 90)]);
-        assert_eq!(clock.renew(59_999, 1), Renewal::ClearCheckpointFirst);
-        assert_eq!(clock.checkpoints(60_000, 10), [LeaseCheckpoint { id: 1, remaining_ttl: 30 }]);
-        clock.observe(60_001, LeaseChange::Checkpointed { id: 1, remaining_ttl: 0 });
-        assert_eq!(clock.renew(60_002, 1), Renewal::ClearCheckpointFirst);
-        // The proposal is rejected.
-        clock.finish_checkpoints();
-        assert_eq!(clock.renew(60_003, 1), Renewal::Renewed { ttl: 150 });
     }
 
     #[test]
@@ -494,7 +466,6 @@ mod tests {
         assert_eq!(clock.checkpoints(60_000, 10).len(), 1);
         assert_eq!(clock.renew(60_001, 1), Renewal::ClearCheckpointFirst);
         clock.observe(60_002, LeaseChange::Checkpointed { id: 1, remaining_ttl: 90 });
-        clock.finish_checkpoints();
         clock.observe(60_003, LeaseChange::Checkpointed { id: 1, remaining_ttl: 0 });
         assert_eq!(clock.renew(60_004, 1), Renewal::Renewed { ttl: 150 });
     }
