@@ -104,7 +104,7 @@ fn check_registry_discovery(mut registry: Registry, binaries: &[&Path; 3]) {
     cluster.wait_converged();
     assert_eq!(cluster.ctl(0, &["member", "list"]).lines().count(), 3);
     assert_eq!(registry.members().len(), 3);
-    let log = cluster.log(2);
+    let log = cluster.wait_log(2, BOOTSTRAP_LOG_LINE);
     let begins = |line: &str| line.contains(r#""level":"info""#) && line.contains(BOOTSTRAP_LOG_LINE);
     assert!(log.lines().any(begins), "{log}");
 
@@ -133,7 +133,7 @@ fn check_registry_discovery(mut registry: Registry, binaries: &[&Path; 3]) {
     (0..3).for_each(|at| cluster.spawn(at));
     (0..3).for_each(|at| cluster.wait(at));
     assert!(cluster.ctl(1, &["get", "a"]).contains('1'));
-    assert!(cluster.log(2).contains("discovery token is ignored since cluster already initialized"));
+    cluster.wait_log(2, "discovery token is ignored since cluster already initialized");
 }
 
 #[test]
@@ -157,10 +157,7 @@ fn bootstrap_succeeds_after_restarts_of_a_member_and_of_the_discovery_service() 
     let mut registry = Registry::of_size(&ours, "2");
     let mut cluster = registry.cluster(&[ours.as_path(); 2]);
     cluster.spawn(0);
-    let wait_for_line = |cluster: &Cluster, at: usize, text: &str| {
-        eventually(text, || cluster.log(at).contains(text));
-    };
-    wait_for_line(&cluster, 0, "waiting for peers from discovery service");
+    cluster.wait_log(0, "waiting for peers from discovery service");
     cluster.kill(0);
     cluster.spawn(0);
     let waits = || cluster.log(0).matches("waiting for peers from discovery service").count() == 2;
@@ -169,8 +166,8 @@ fn bootstrap_succeeds_after_restarts_of_a_member_and_of_the_discovery_service() 
 
     registry.kill_member();
     cluster.spawn(1);
-    wait_for_line(&cluster, 1, "retry connecting to discovery service");
-    assert!(cluster.log(1).contains(r#""reason":"cluster status check","backoff":"2s"}"#));
+    cluster.wait_log(1, "retry connecting to discovery service");
+    cluster.wait_log(1, r#""reason":"cluster status check","backoff":"2s"}"#);
     registry.start_member();
     (0..2).for_each(|at| cluster.wait(at));
     cluster.ctl(0, &["put", "a", "1"]);

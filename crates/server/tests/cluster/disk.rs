@@ -39,7 +39,7 @@ fn leader_with_a_stalled_disk_transfers_leadership() {
     });
     written.expect("writes should succeed during the transfer");
     cluster.put_many(cluster.leader(), "after", 50);
-    assert!(cluster.log(0).contains("WAL fsync stalled, transferring leadership"), "{}", cluster.log(0));
+    cluster.wait_log(0, "WAL fsync stalled, transferring leadership");
     cluster.nodes[0].disk.as_ref().expect("a small disk").thaw();
     cluster.wait_converged();
 }

@@ -295,7 +295,7 @@ fn database_is_deleted_if_raft_ignores_its_snapshot() {
     let database = std::fs::read(server.data_dir.join("member/snap/db")).expect("a database");
     let (head, answer) = upload(&server, &snapshot_for(member_id(&server)), &database);
     assert!(head.starts_with("http/1.1 204 "), "{head}\n{answer}");
-    assert!(server.log().contains("received and saved database snapshot"));
+    server.wait_log("received and saved database snapshot");
     assert_eq!(files(&server), ["db"]);
 }
 

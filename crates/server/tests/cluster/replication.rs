@@ -72,8 +72,8 @@ fn member_that_is_far_behind_receives_a_snapshot() {
     cluster.ctl(leader, &["compaction", "300"]);
     cluster.restart(follower);
     cluster.wait_converged();
-    assert!(cluster.log(follower).contains("applied snapshot"), "{}", cluster.log(follower));
-    assert!(cluster.log(leader).contains("sent database snapshot"));
+    cluster.wait_log(follower, "applied snapshot");
+    cluster.wait_log(leader, "sent database snapshot");
     assert!(cluster.ctl(follower, &["get", "k/499"]).contains("value"));
     cluster.put_many(follower, "l", 200);
     cluster.wait_converged();
@@ -97,7 +97,7 @@ fn member_killed_repeatedly_while_it_receives_a_snapshot_catches_up() {
     }
     cluster.restart(follower);
     cluster.wait_converged();
-    assert!(cluster.log(follower).contains("receiving database snapshot"), "{}", cluster.log(follower));
+    cluster.wait_log(follower, "receiving database snapshot");
 }
 
 #[test]
@@ -125,7 +125,7 @@ fn watch_receives_each_event_once_while_its_member_applies_a_snapshot() {
     cluster.put_many(leader, "l", 100);
     let revisions = seen.join().expect("every event");
     assert!(revisions.windows(2).all(|pair| pair[1] == pair[0] + 1), "{revisions:?}");
-    assert!(cluster.log(follower).contains("applied snapshot"), "{}", cluster.log(follower));
+    cluster.wait_log(follower, "applied snapshot");
     cluster.wait_converged();
 }
 
@@ -156,7 +156,7 @@ fn member_removed_while_it_was_stopped_ends_after_its_start() {
     cluster.ctl(cluster.leader(), &["member", "remove", &id]);
     cluster.spawn(follower);
     assert_eq!(cluster.wait_exit(follower), Some(0));
-    assert!(cluster.log(follower).contains("server has been removed from the cluster"));
+    cluster.wait_log(follower, "server has been removed from the cluster");
     cluster.ctl(cluster.leader(), &["put", "a", "2"]);
 }
 
@@ -182,8 +182,8 @@ fn balsa_and_go_etcd_exchange_snapshots_and_entries() {
     cluster.put_many(leader, "k", 500);
     cluster.restart(0);
     cluster.wait_converged();
-    assert!(cluster.log(leader).contains("sent database snapshot"), "{}", cluster.log(leader));
-    assert!(cluster.log(0).contains("applied snapshot"), "{}", cluster.log(0));
+    cluster.wait_log(leader, "sent database snapshot");
+    cluster.wait_log(0, "applied snapshot");
 
     // Go etcd is the leader, and sends a snapshot to Balsa.
     let go = cluster.member_id(0);
@@ -193,7 +193,7 @@ fn balsa_and_go_etcd_exchange_snapshots_and_entries() {
     cluster.put_many(0, "l", 5500);
     cluster.restart(1);
     cluster.wait_converged();
-    assert!(cluster.log(1).contains("applied snapshot"), "{}", cluster.log(1));
+    cluster.wait_log(1, "applied snapshot");
     cluster.put_many(1, "m", 100);
     cluster.wait_converged();
 }

@@ -273,9 +273,8 @@ fn cluster_of_configuration_files_serves_clients_with_certificates() {
     let status = expect_stdout(&ctl(&cluster, &authority, Some(&caller), &["endpoint", "status"]));
     assert_eq!(status.lines().count(), 3, "{status}");
     assert_ne!(ctl(&cluster, &authority, None, &["--command-timeout=1s", "get", "a"]).code, Some(0));
-    let log = cluster.log(0);
     for line in ["ignoring client auto TLS since certs given", "ignoring peer auto TLS since certs given"] {
-        assert!(log.contains(line), "{line}\n{log}");
+        cluster.wait_log(0, line);
     }
     assert!(!cluster.nodes[0].data_dir.join("fixtures").exists());
 }

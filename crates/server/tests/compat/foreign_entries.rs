@@ -1,7 +1,7 @@
 //! Committed entries with arbitrary content, from another member or in an existing log. Members must continue, stay
 //! consistent, and be able to restart.
 use crate::harness::cluster::Cluster;
-use crate::harness::server::Server;
+use crate::harness::server::{Server, eventually};
 use crate::harness::{Ports, long_tests_enabled};
 use crate::mutate::{Change, groups, mutate_message, nested_txn, put_bytes};
 use bytes::Bytes;
@@ -152,11 +152,7 @@ fn member_starts_with_entries_that_cannot_be_executed() {
         let keys = server.ctl_ok(&["get", "", "--prefix", "--keys-only"]);
         let keys: Vec<_> = keys.lines().filter(|line| !line.is_empty()).collect();
         assert_eq!(keys, ["before", "behind", "deep", "groups", "wrong type"], "{}", server.log());
-        assert!(
-            server.log().contains("skipped a committed entry that no member can execute"),
-            "{}",
-            server.log()
-        );
+        server.wait_log("skipped a committed entry that no member can execute");
         assert_eq!(server.ctl_ok(&["member", "list"]).lines().count(), 2, "itself and the learner");
         hashes.push(server.ctl_ok(&["endpoint", "hashkv"]).split(", ").nth(1).map(str::to_owned));
     }
@@ -287,10 +283,6 @@ fn members_survive_arbitrary_forwarded_proposals() {
         cluster.restart(round % 3);
         cluster.wait_converged();
     }
-    let logs: Vec<_> = (0..3).map(|at| cluster.log(at)).collect();
-    assert!(
-        logs.iter().any(|log| log.contains("dropped an invalid forwarded proposal")),
-        "{}",
-        cluster.logs()
-    );
+    let dropped = "dropped an invalid forwarded proposal";
+    eventually(dropped, || (0..3).any(|at| cluster.log(at).contains(dropped)));
 }

@@ -363,6 +363,11 @@ impl Cluster {
         std::fs::read_to_string(self.nodes[at].data_dir.with_extension("log")).unwrap_or_default()
     }
 
+    /// Waits until the log of a member contains `text`, and returns the log.
+    pub fn wait_log(&self, at: usize, text: &str) -> String {
+        super::server::wait_for_log(text, || self.log(at))
+    }
+
     /// Returns the last lines of all logs.
     pub fn logs(&self) -> String {
         let tail = |at: usize| {

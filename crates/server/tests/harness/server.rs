@@ -104,9 +104,9 @@ impl Server {
         std::fs::read_to_string(&self.stderr).unwrap_or_default()
     }
 
-    /// Waits until the log contains `text`.
-    pub fn wait_log(&self, text: &str) {
-        eventually(&format!("log line {text:?}"), || self.log().contains(text));
+    /// Waits until the log contains `text`, and returns the log.
+    pub fn wait_log(&self, text: &str) -> String {
+        wait_for_log(text, || self.log())
     }
 
     /// Runs etcdctl with the server's endpoint.
@@ -158,6 +158,20 @@ impl Drop for Server {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
+    }
+}
+
+/// Waits until a log contains `text`, and returns it. A server writes its log on a separate thread, so a line can appear
+/// after the response to its request. Panics after ten seconds.
+pub(super) fn wait_for_log(text: &str, read: impl Fn() -> String) -> String {
+    let start = Instant::now();
+    loop {
+        let log = read();
+        if log.contains(text) {
+            return log;
+        }
+        assert!(start.elapsed() < Duration::from_secs(10), "not logged within ten seconds: {text}\n{log}");
+        std::thread::sleep(Duration::from_millis(20));
     }
 }
 

@@ -71,8 +71,7 @@ fn login_of_a_user_without_a_password_is_logged_with_the_reason() {
     let refused = server.ctl(&["--user=root:guess", "get", "k"], "");
     assert_ne!(refused.code, Some(0));
     let reason = "\"error\":\"auth: authentication failed, password was given for no password user\"";
-    server.wait_log(reason);
-    let log = server.log();
+    let log = server.wait_log(reason);
     let line = log.lines().find(|line| line.contains(reason)).expect("a line");
     assert!(
         line.contains("invalid authentication was requested") && line.contains("\"user\":\"root\""),
@@ -95,7 +94,7 @@ fn data_directory_is_only_accessible_to_its_owner_and_others_are_reported() {
     let open = dir.path().join("open");
     std::fs::create_dir(&open).expect("a directory");
     std::fs::set_permissions(&open, std::fs::Permissions::from_mode(0o755)).expect("permissions");
-    let log = Server::start(&open, &[]).log();
+    let log = Server::start(&open, &[]).wait_log(warning);
     let line = log.lines().find(|line| line.contains(warning)).unwrap_or_else(|| panic!("no warning\n{log}"));
     let text = format!(
         r#"directory \"{}\" exist, but the permission is \"drwxr-xr-x\". The recommended permission is \"-rwx------\""#,

@@ -216,7 +216,10 @@ fn writes_beyond_the_quota_are_refused_and_raise_the_alarm() {
 #[test]
 fn log_contains_the_effective_quota_and_warns_of_a_large_one() {
     let dir = tempfile::tempdir().expect("a directory");
-    let log = |quota: &str| Server::start(&dir.path().join(quota), &[("quota-backend-bytes", quota)]).log();
+    let log = |quota: &str| {
+        Server::start(&dir.path().join(quota), &[("quota-backend-bytes", quota)])
+            .wait_log("ready to serve client requests")
+    };
     let (usual, large) = (log("0"), log("8589934593"));
     assert!(usual.contains(r#""quota-backend-bytes":2147483648,"#), "{usual}");
     let warning =
@@ -327,7 +330,7 @@ fn bootstrap_defragmentation_depends_on_the_threshold() {
     let dir = tempfile::tempdir().expect("a directory");
     let data = dir.path().join("data");
     let server = Server::start(&data, &[("bootstrap-defrag-threshold-megabytes", "1")]);
-    assert!(server.log().contains("Skipping defragmentation"), "a new database: {}", server.log());
+    server.wait_log("Skipping defragmentation");
     let value = "v".repeat(1_000_000);
     for _ in 0..4 {
         assert_eq!(server.ctl(&["put", "k"], &value).code, Some(0));
@@ -339,7 +342,7 @@ fn bootstrap_defragmentation_depends_on_the_threshold() {
     for (threshold, line) in [("1000", "Skipping defragmentation"), ("1", "finished defragmenting directory")]
     {
         let server = Server::start(&data, &[("bootstrap-defrag-threshold-megabytes", threshold)]);
-        assert!(server.log().contains(line), "{}", server.log());
+        server.wait_log(line);
         server.signal("-TERM");
         server.end();
     }
@@ -355,7 +358,7 @@ fn force_new_cluster_keeps_the_data() {
     server.end();
     let server = Server::start(&data, &[("force-new-cluster", "true")]);
     assert_eq!(server.ctl_ok(&["get", "--print-value-only", "k"]), "v\n");
-    assert!(server.log().contains("discarding uncommitted WAL entries"));
+    server.wait_log("discarding uncommitted WAL entries");
 }
 
 /// Returns exit code, standard output and standard error of a server that must not start.
@@ -466,6 +469,6 @@ fn passwords_in_flags_and_variables_are_not_shown() {
     let vars = http_get(ports.client, "/debug/vars").expect("a page");
     assert!(vars.contains("--discovery-password=<value removed>"), "{vars}");
     assert!(vars.contains(r#""max-txn-ops":"99""#), "values of variables are shown: {vars}");
-    let log = server.log();
+    let log = server.wait_log("ready to serve client requests");
     assert!(log.contains("ETCD_ROOT_PASSWORD=<value removed>") && !log.contains("s3cret"), "{log}");
 }

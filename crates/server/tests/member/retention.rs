@@ -63,8 +63,8 @@ fn lines_below_the_log_level_are_not_written() {
         ("error", "", "\"level\":\"warn\""), // a normal start logs no errors
     ] {
         let server = Server::start(&dir.path().join(level), &[("log-level", level)]);
-        let log = server.log();
-        assert!(log.contains(has) && !log.contains(has_not), "{level}: {log}");
+        let log = server.wait_log(has);
+        assert!(!log.contains(has_not), "{level}: {log}");
     }
 }
 

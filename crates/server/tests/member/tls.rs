@@ -14,6 +14,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::harness::pki::{TestCa, Usage, openssl};
+use crate::harness::server::eventually;
 use crate::harness::{balsa, etcdctl, free_port, http_get, reference_3_7_or_skip};
 
 const CONNECTIONS: &str = include_str!("../../testdata/tls/connections.tsv");
@@ -359,7 +360,9 @@ fn check_users(server: &Server) {
         assert!(printed.contains(answer), "{caller}, {args}: {printed}\nGo: {}", server.is_go);
     }
     let unknown = "cannot find a user for permission check";
-    assert!(server.log().iter().any(|line| line["msg"] == unknown && line["user-name"] == "bob"));
+    eventually(unknown, || {
+        server.log().iter().any(|line| line["msg"] == unknown && line["user-name"] == "bob")
+    });
 }
 
 #[test]
