@@ -42,6 +42,15 @@ impl KeyRange {
         }
     }
 
+    /// Whether `key` is in the range.
+    pub fn contains(&self, key: &[u8]) -> bool {
+        match self {
+            KeyRange::One(only) => only == key,
+            KeyRange::Between(start, end) => start <= key && end > key,
+            KeyRange::From(start) => start <= key,
+        }
+    }
+
     /// Returns the part of the range after `key`, or `None` if it is empty.
     pub fn after(&self, key: &[u8]) -> Option<KeyRange> {
         let next = crate::key_after(key);
@@ -483,14 +492,6 @@ mod tests {
         }
     }
 
-    fn within(range: &KeyRange, key: &[u8]) -> bool {
-        match range {
-            KeyRange::One(one) => one == key,
-            KeyRange::Between(start, end) => &start[..] <= key && key < &end[..],
-            KeyRange::From(start) => &start[..] <= key,
-        }
-    }
-
     fn check_shape(index: &Index) {
         let mut last = Vec::new();
         for slot in &index.slots {
@@ -526,7 +527,7 @@ mod tests {
     fn check_range(index: &Index, model: &BTreeMap<Vec<u8>, KeyIndex>, range: &KeyRange, at: i64) {
         let expected: Vec<&[u8]> = model
             .iter()
-            .filter(|(key, history)| within(range, key) && history.get(at).is_some())
+            .filter(|(key, history)| range.contains(key) && history.get(at).is_some())
             .map(|(key, _)| &key[..])
             .collect();
         let (mut visited, mut count) = (Vec::new(), 0);
@@ -578,7 +579,7 @@ mod tests {
                         _ => KeyRange::One(Bytes::copy_from_slice(&key)),
                     };
                     let (mut deleted, mut visited) = (Vec::new(), Vec::new());
-                    for (key, history) in model.iter_mut().filter(|(key, _)| within(&range, key)) {
+                    for (key, history) in model.iter_mut().filter(|(key, _)| range.contains(key)) {
                         if history.tombstone(Revision::new(main, deleted.len() as i64)) {
                             deleted.push(key.clone());
                         }

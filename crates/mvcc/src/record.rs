@@ -95,7 +95,7 @@ pub fn key_after(key: &[u8]) -> Bytes {
     next.into()
 }
 
-/// The fields of a stored record that the index needs.
+/// The fields of a stored record that the index and events need.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Fields<'a> {
     pub key: &'a [u8],

@@ -10,9 +10,9 @@ use backend::Bucket;
 use bytes::Bytes;
 
 use super::hub::WatchHub;
+use super::key_search::KeySearch;
 use super::watcher::{Serial, State, Watcher};
 use super::{Changes, Kind, StreamId};
-use crate::index::KeyRange;
 use crate::read_view::View;
 use crate::{Error, Event, EventKind, KvReader, Revision, record};
 
@@ -169,44 +169,24 @@ impl WatchHub {
 pub(super) struct Window {
     first: i64,
     last: i64,
-    events: Vec<Event>,
-    /// Positions of the events, sorted by key.
-    by_key: Vec<usize>,
-    /// A copy of all events, shared by the watchers that receive all of them.
-    without_prev: Option<Arc<Changes>>,
-    /// The same with previous records.
+    /// Shared with the watchers that receive all of them.
+    events: Arc<Changes>,
+    /// The same events with previous records, once a watcher has needed them.
     with_prev: Option<Arc<Changes>>,
+    search: KeySearch,
 }
 
 impl Window {
-    pub fn new(first: i64, last: i64, events: Vec<Event>) -> Window {
-        let mut by_key: Vec<usize> = (0..events.len()).collect();
-        by_key.sort_by(|a, b| events[*a].key.cmp(&events[*b].key));
-        Window { first, last, events, by_key, without_prev: None, with_prev: None }
-    }
-
     /// Reads the events from revision `first` on.
     fn read(view: &View, first: i64, budget: usize) -> Result<Window, Error> {
         let mut events = Vec::new();
         let last = read_window(view, first, budget, |event| events.push(event))?;
-        Ok(Window::new(first, last, events))
+        let events = Arc::new(Changes::new(events));
+        Ok(Window { first, last, events, with_prev: None, search: KeySearch::default() })
     }
 
     fn contains(&self, revision: i64) -> bool {
         (self.first..=self.last).contains(&revision)
-    }
-
-    /// Returns the positions of the events whose keys are in `range`, sorted by key.
-    pub fn positions(&self, range: &KeyRange) -> &[usize] {
-        let before = |key: &Bytes| self.by_key.partition_point(|pos| self.events[*pos].key < *key);
-        match range {
-            KeyRange::One(key) => {
-                let end = self.by_key.partition_point(|pos| self.events[*pos].key <= *key);
-                &self.by_key[before(key)..end]
-            }
-            KeyRange::Between(key, end) => &self.by_key[before(key)..before(end)],
-            KeyRange::From(key) => &self.by_key[before(key)..],
-        }
     }
 
     /// Returns the events from revision `next` on that match a watcher, or `None` if there are none. Adds the number of
@@ -218,7 +198,7 @@ impl Window {
         view: &View,
         copied: &mut usize,
     ) -> Result<Option<Arc<Changes>>, Error> {
-        let positions = self.positions(&watcher.range);
+        let positions = self.search.positions(&self.events, &watcher.range);
         if positions.is_empty() {
             return Ok(None);
         }
@@ -239,12 +219,14 @@ impl Window {
 
     /// Returns all events, with previous records if `prev_kv` is set.
     fn all(&mut self, prev_kv: bool, view: &View, copied: &mut usize) -> Result<Arc<Changes>, Error> {
-        let shared = if prev_kv { &mut self.with_prev } else { &mut self.without_prev };
-        if let Some(all) = shared {
+        if !prev_kv {
+            return Ok(self.events.clone());
+        }
+        if let Some(all) = &self.with_prev {
             return Ok(all.clone());
         }
         *copied += self.events.len();
-        Ok(shared.insert(changes(self.events.clone(), prev_kv, view)?).clone())
+        Ok(self.with_prev.insert(changes(self.events.to_vec(), true, view)?).clone())
     }
 }
 
@@ -285,19 +267,12 @@ fn read_window(view: &View, first: i64, budget: usize, mut each: impl FnMut(Even
 
 fn event_of(stored: crate::RecordKey, value: Bytes) -> Result<Event, Error> {
     let mod_revision = stored.revision.main;
-    let kv = record::decode(&value, stored.revision)?;
-    if stored.tombstone {
-        let record = record::encode_delete_event(kv.key.clone(), mod_revision);
-        let kind = EventKind::Delete;
-        return Ok(Event { kind, key: kv.key, record, create_revision: 0, mod_revision, prev_kv: None });
-    }
-    let create_revision = kv.create_revision;
-    Ok(Event {
-        kind: EventKind::Put,
-        key: kv.key,
-        record: value,
-        create_revision,
-        mod_revision,
-        prev_kv: None,
-    })
+    let fields = record::fields(&value, stored.revision)?;
+    let key = value.slice_ref(fields.key);
+    let (kind, create_revision, record) = if stored.tombstone {
+        (EventKind::Delete, 0, record::encode_delete_event(key.clone(), mod_revision))
+    } else {
+        (EventKind::Put, fields.create_revision, value)
+    };
+    Ok(Event { kind, key, record, create_revision, mod_revision, prev_kv: None })
 }

@@ -16,6 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::catch_up::Window;
+use super::key_search::KeySearch;
 use super::range_map::RangeMap;
 use super::round_robin_set::RoundRobinSet;
 use super::stream::{OutboxMax, Stream};
@@ -277,8 +278,10 @@ impl WatchHub {
         });
         if hits.len() > HITS_MAX {
             hits.clear();
-            let window = Window::new(batch.revision, batch.revision, batch.events().to_vec());
-            self.start_lagging(batch.revision, |watcher| !window.positions(&watcher.range).is_empty());
+            let (events, mut search) = (batch.events(), KeySearch::default());
+            self.start_lagging(batch.revision, |watcher| {
+                !search.positions(events, &watcher.range).is_empty()
+            });
         }
         hits.sort_unstable();
         let mut shared = SharedEvents::new(batch, reader);
@@ -348,7 +351,7 @@ impl WatchHub {
 
     /// Makes the synced watchers for which `is_affected` returns true read the events from revision `unseen` on from the
     /// store.
-    fn start_lagging(&mut self, unseen: i64, is_affected: impl Fn(&Watcher) -> bool) {
+    fn start_lagging(&mut self, unseen: i64, mut is_affected: impl FnMut(&Watcher) -> bool) {
         for (serial, watcher) in &mut self.watchers {
             if let State::Synced { from } = watcher.state
                 && from <= self.revision

@@ -2,6 +2,7 @@
 
 mod catch_up;
 mod hub;
+mod key_search;
 mod range_map;
 mod response;
 mod round_robin_set;

@@ -219,14 +219,6 @@ mod tests {
         found
     }
 
-    fn holds(range: &KeyRange, key: &[u8]) -> bool {
-        match range {
-            KeyRange::One(one) => one == key,
-            KeyRange::Between(start, end) => &start[..] <= key && key < &end[..],
-            KeyRange::From(start) => &start[..] <= key,
-        }
-    }
-
     #[test]
     #[cfg_attr(miri, ignore = "takes minutes")]
     fn lookup_returns_exactly_the_watchers_whose_range_contains_the_key() {
@@ -258,7 +250,7 @@ mod tests {
                     let key = [key, key];
                     let expected = model
                         .iter()
-                        .filter(|(_, range)| holds(range, &key))
+                        .filter(|(_, range)| range.contains(&key))
                         .map(|(serial, _)| *serial)
                         .collect();
                     assert_eq!(hits(&map, &key), expected);
