@@ -1,8 +1,8 @@
 //! Catch-up of lagging watchers. They read the events that they have missed from the store. Each step reads one window
 //! of revisions for many watchers.
 //!
-//! The work of a step is limited, no matter how many watchers lag, and streams take turns. A stream whose outbox is
-//! full causes no work.
+//! The work of a step is limited, no matter how many watchers lag, and a stream whose outbox is full causes no work.
+//! Steps alternate between two [`Order`]s (decision 27).
 
 use std::sync::Arc;
 
@@ -11,13 +11,16 @@ use bytes::Bytes;
 
 use super::hub::WatchHub;
 use super::key_search::KeySearch;
+use super::stream::Stream;
 use super::watcher::{Serial, State, Watcher};
 use super::{Changes, Kind, StreamId};
 use crate::read_view::View;
 use crate::{Error, Event, EventKind, KvReader, Revision, record};
 
-/// Maximum number of watchers per step.
-const WATCHERS_MAX: usize = 512;
+/// Maximum number of streams per step.
+const STREAMS_MAX: usize = 512;
+/// Maximum number of watchers per step. Each stream has an equal share.
+const WATCHERS_MAX: usize = 2048;
 /// A step ends after copying this number of events, unless a single watcher needs more.
 const COPIES_MAX: usize = 100_000;
 /// Maximum number of revisions per response.
@@ -34,22 +37,31 @@ pub enum CatchUp {
     More,
 }
 
+/// The order in which a step serves watchers. The first watcher determines the window.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Order {
+    /// Streams take turns, and so do the watchers of a stream. No watcher starves.
+    RoundRobin,
+    /// The watchers that need the oldest revisions come first. They reach the others and then share their windows.
+    OldestFirst,
+}
+
 /// State of one catch-up step.
 struct Step {
     view: View,
     compacted: i64,
     /// Maximum number of records in the window.
     budget: usize,
+    /// Maximum number of watchers per stream.
+    watchers_max: usize,
     /// Read when the first watcher needs it.
     window: Option<Window>,
     /// Number of events copied so far.
     copied: usize,
-    /// Whether a stream has lagging watchers that wait for space in its outbox.
-    has_waiting: bool,
 }
 
 impl WatchHub {
-    /// Reads a window of revisions for one lagging watcher, and serves up to 511 others that need part of the same
+    /// Reads a window of revisions for one lagging watcher, and serves up to 2047 others that need part of the same
     /// window. A window has about `budget` records and at most 1000 revisions, and never ends within a revision. The next
     /// step reuses the window if it begins with a watcher that needs part of it.
     ///
@@ -58,31 +70,84 @@ impl WatchHub {
     pub fn catch_up_step(&mut self, reader: &KvReader, budget: usize) -> Result<CatchUp, Error> {
         let view = reader.view(0)?;
         let compacted = reader.compact_revision();
-        let mut step = Step { view, compacted, budget, window: None, copied: 0, has_waiting: false };
-        let streams = self.catch_up_streams.next(WATCHERS_MAX);
+        let streams = match self.catch_up_order {
+            Order::RoundRobin => self.catch_up_streams.next(STREAMS_MAX),
+            Order::OldestFirst => self.catch_up_streams.after(self.oldest_first_cursor, STREAMS_MAX),
+        };
         let watchers_max = WATCHERS_MAX / streams.len().max(1);
-        // The next step begins with the first stream that needs another window.
-        let mut in_turn = true;
-        for stream in streams {
-            if step.copied >= COPIES_MAX {
-                break;
+        let mut step = Step { view, compacted, budget, watchers_max, window: None, copied: 0 };
+        match self.catch_up_order {
+            Order::RoundRobin => {
+                self.serve_round_robin(&streams, &mut step)?;
+                self.catch_up_order = Order::OldestFirst;
             }
-            in_turn &= self.serve_stream(stream, watchers_max, &mut step)?;
-            if in_turn {
-                self.catch_up_streams.set_last_served(stream);
+            Order::OldestFirst => {
+                self.serve_oldest_first(&streams, &mut step)?;
+                self.catch_up_order = Order::RoundRobin;
             }
         }
-        self.window = step.window.filter(|_| self.has_lagging() || step.has_waiting);
+        let mut is_window_needed = false;
+        for id in streams {
+            is_window_needed |= self.streams.get(&id).is_some_and(|stream| !stream.lagging.is_empty());
+            if self.servable(id).is_none() {
+                self.catch_up_streams.remove(id);
+            }
+            self.answer_progress_request(id);
+        }
+        self.window = step.window.or(self.window.take()).filter(|_| is_window_needed || self.has_lagging());
         Ok(if self.has_lagging() { CatchUp::More } else { CatchUp::Idle })
     }
 
-    /// Serves up to `max` lagging watchers of a stream, until its outbox is full. Returns false if the first one needs
-    /// another window, with which the next step should begin.
-    fn serve_stream(&mut self, id: StreamId, max: usize, step: &mut Step) -> Result<bool, Error> {
-        let watchers = self.streams.get(&id).map(|stream| stream.lagging.next(max)).unwrap_or_default();
+    /// Returns the stream if it has lagging watchers and space in its outbox.
+    fn servable(&self, id: StreamId) -> Option<&Stream> {
+        self.streams.get(&id).filter(|stream| !stream.lagging.is_empty() && !stream.is_full(self.outbox_max))
+    }
+
+    fn serve_oldest_first(&mut self, streams: &[StreamId], step: &mut Step) -> Result<(), Error> {
+        self.oldest_first_cursor = streams.last().copied();
+        let mut watchers = Vec::new();
+        for &id in streams {
+            let Some(stream) = self.servable(id).filter(|stream| !stream.waits_for_turn) else { continue };
+            let oldest = stream.lagging.oldest_first().take(step.watchers_max);
+            watchers.extend(oldest.map(|(next, serial)| (next, id, serial)));
+        }
+        watchers.sort_unstable();
+        for (_, id, serial) in watchers {
+            if self.is_full(id) {
+                continue;
+            }
+            if step.copied >= COPIES_MAX || !self.serve(serial, step)? {
+                break;
+            }
+            if let Some(stream) = self.streams.get_mut(&id) {
+                stream.waits_for_turn = stream.is_full(self.outbox_max);
+            }
+        }
+        Ok(())
+    }
+
+    fn serve_round_robin(&mut self, streams: &[StreamId], step: &mut Step) -> Result<(), Error> {
+        // The next step in this order begins with the first stream that needs another window.
+        let mut in_turn = true;
+        for &id in streams {
+            if step.copied >= COPIES_MAX {
+                break;
+            }
+            in_turn &= self.serve_stream(id, step)?;
+            if in_turn {
+                self.catch_up_streams.set_last_served(id);
+            }
+        }
+        Ok(())
+    }
+
+    /// Serves the lagging watchers of a stream in turn, until its outbox is full. Returns false if the first one needs
+    /// another window.
+    fn serve_stream(&mut self, id: StreamId, step: &mut Step) -> Result<bool, Error> {
+        let Some(stream) = self.servable(id) else { return Ok(true) };
         let mut last_served = None;
         let mut in_turn = true;
-        for serial in watchers {
+        for serial in stream.lagging.next_in_turn(step.watchers_max) {
             if self.is_full(id) || step.copied >= COPIES_MAX {
                 break;
             }
@@ -91,19 +156,11 @@ impl WatchHub {
                 last_served = Some(serial);
             }
         }
-        let mut has_had_its_turn = last_served.is_some();
-        if let Some(stream) = self.streams.get_mut(&id) {
-            if let Some(serial) = last_served {
-                stream.lagging.set_last_served(serial);
-            }
-            if stream.lagging.is_empty() || stream.is_full(self.outbox_max) {
-                step.has_waiting |= !stream.lagging.is_empty();
-                self.catch_up_streams.remove(id);
-                has_had_its_turn = true;
-            }
+        if let (Some(stream), Some(serial)) = (self.streams.get_mut(&id), last_served) {
+            stream.lagging.set_last_served(serial);
+            stream.waits_for_turn = false;
         }
-        self.answer_progress_request(id);
-        Ok(has_had_its_turn)
+        Ok(last_served.is_some() || self.is_full(id))
     }
 
     /// Sends a lagging watcher its events in the window of the step. Returns false if it needs another window.
@@ -152,14 +209,15 @@ impl WatchHub {
     /// watcher's last response contains the store's current revision, which may be newer.
     fn advance(&mut self, serial: Serial, next: i64, current: i64) {
         let Some(watcher) = self.watchers.get_mut(&serial) else { return };
+        let Some(stream) = self.streams.get_mut(&watcher.stream) else { return };
+        let State::Lagging { next: previous } = watcher.state else { return };
         if next > current.max(self.revision) {
             watcher.state = State::Synced { from: next };
             self.ranges.insert(&watcher.range, serial);
-            if let Some(stream) = self.streams.get_mut(&watcher.stream) {
-                stream.lagging.remove(serial);
-            }
+            stream.lagging.remove(serial, previous);
         } else {
             watcher.state = State::Lagging { next };
+            stream.lagging.advance(serial, previous, next);
         }
     }
 }

@@ -15,7 +15,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::catch_up::Window;
+use super::catch_up::{Order, Window};
 use super::key_search::KeySearch;
 use super::range_map::RangeMap;
 use super::round_robin_set::RoundRobinSet;
@@ -42,6 +42,10 @@ pub struct WatchHub {
     pub(super) ranges: RangeMap,
     /// Streams with lagging watchers, except those whose outbox was full when it was their turn.
     pub(super) catch_up_streams: RoundRobinSet<StreamId>,
+    /// Order of the next catch-up step.
+    pub(super) catch_up_order: Order,
+    /// The stream after which the next step in [`Order::OldestFirst`] begins.
+    pub(super) oldest_first_cursor: Option<StreamId>,
     /// The events that the last catch-up step has read, while there are lagging watchers.
     pub(super) window: Option<Window>,
     last_serial: Serial,
@@ -88,6 +92,8 @@ impl WatchHub {
             watchers: BTreeMap::new(),
             ranges: RangeMap::default(),
             catch_up_streams: RoundRobinSet::default(),
+            catch_up_order: Order::RoundRobin,
+            oldest_first_cursor: None,
             window: None,
             last_serial: 0,
             ready: Vec::new(),
@@ -174,7 +180,7 @@ impl WatchHub {
             self.ranges.insert(&range, serial);
             State::Synced { from }
         } else {
-            slot.lagging.insert(serial);
+            slot.lagging.insert(serial, from);
             self.catch_up_streams.insert(stream);
             State::Lagging { next: from }
         };
@@ -247,7 +253,9 @@ impl WatchHub {
         self.ranges.remove(&watcher.range, serial);
         if let Some(stream) = self.streams.get_mut(&watcher.stream) {
             stream.watchers.remove(&watcher.id);
-            stream.lagging.remove(serial);
+            if let State::Lagging { next } = watcher.state {
+                stream.lagging.remove(serial, next);
+            }
             stream.future_starts.remove(&(watcher.start_revision, serial));
         }
         self.drop_unused_window();
@@ -320,7 +328,7 @@ impl WatchHub {
         if stream.is_full(self.outbox_max) {
             watcher.state = State::Lagging { next: revision };
             self.ranges.remove(&watcher.range, serial);
-            stream.lagging.insert(serial);
+            stream.lagging.insert(serial, revision);
             return Ok(());
         }
         let all = shared.all(watcher.options.prev_kv)?;
@@ -358,9 +366,10 @@ impl WatchHub {
                 && is_affected(watcher)
                 && let Some(stream) = self.streams.get_mut(&watcher.stream)
             {
-                watcher.state = State::Lagging { next: from.max(unseen) };
+                let next = from.max(unseen);
+                watcher.state = State::Lagging { next };
                 self.ranges.remove(&watcher.range, *serial);
-                stream.lagging.insert(*serial);
+                stream.lagging.insert(*serial, next);
                 self.catch_up_streams.insert(watcher.stream);
             }
         }

@@ -3,6 +3,7 @@
 mod catch_up;
 mod hub;
 mod key_search;
+mod lagging_set;
 mod range_map;
 mod response;
 mod round_robin_set;

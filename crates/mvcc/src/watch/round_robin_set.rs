@@ -35,7 +35,12 @@ impl<T: Copy + Ord> RoundRobinSet<T> {
 
     /// Returns up to `max` elements, beginning after the one passed to [`RoundRobinSet::set_last_served`].
     pub fn next(&self, max: usize) -> Vec<T> {
-        let Some(last) = self.last_served else { return self.items.iter().copied().take(max).collect() };
+        self.after(self.last_served, max)
+    }
+
+    /// Returns up to `max` elements, beginning after `last`.
+    pub fn after(&self, last: Option<T>, max: usize) -> Vec<T> {
+        let Some(last) = last else { return self.items.iter().copied().take(max).collect() };
         let after = self.items.range((Excluded(last), Unbounded));
         after.chain(self.items.range(..=last)).copied().take(max).collect()
     }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use super::round_robin_set::RoundRobinSet;
+use super::lagging_set::LaggingSet;
 use super::watcher::Serial;
 use super::{Changes, Kind, WatchId, WatchOutput};
 
@@ -33,7 +33,10 @@ pub(super) struct Stream {
     /// Whether the stream is in [`WatchHub::ready`](super::WatchHub).
     is_ready: bool,
     /// Lagging watchers.
-    pub lagging: RoundRobinSet<Serial>,
+    pub lagging: LaggingSet,
+    /// Set when the oldest lagging watchers have filled the outbox. The next space is then reserved for the watcher whose
+    /// turn it is, which could starve otherwise.
+    pub waits_for_turn: bool,
     /// Start revision and serial of the watchers that started at a future revision.
     pub future_starts: BTreeSet<(i64, Serial)>,
     /// Revision of a pending progress request, which is answered once that revision has been distributed.

@@ -531,6 +531,50 @@ fn all_lagging_watchers_make_progress() {
 }
 
 #[test]
+fn watchers_that_start_at_different_times_share_windows() {
+    const WINDOWS: usize = 50;
+    // The last number is the minimum of steps per window, which follows from the limits of a step.
+    for (streams, watchers, minimum) in [(20, 500, 1), (100, 2000, 1), (100, 6000, 3), (1000, 1000, 2)] {
+        let mut w = WatchedStore::new();
+        (0..WINDOWS).for_each(|_| w.put("a", "1"));
+        let (mut rng, mut steps) = (Rng::with_seed(1), 0);
+        while steps < 10 || w.hub.has_lagging() {
+            // A tenth of the watchers arrives before each of the first ten steps.
+            for _ in 0..if steps < 10 { watchers / 10 } else { 0 } {
+                let stream = StreamId(rng.u64(..streams));
+                let spec = WatchSpec { key: "b".into(), start_revision: 2, ..WatchSpec::default() };
+                w.hub.add(stream, spec, w.store.kv.current_revision()).unwrap();
+                w.hub.poll(stream, usize::MAX);
+            }
+            w.hub.catch_up_step(&w.store.reader(), 1).unwrap();
+            steps += 1;
+        }
+        assert_eq!(w.hub.stats().lagging, 0);
+        assert!(steps <= 3 * minimum * WINDOWS, "{steps} steps for {watchers} watchers on {streams} streams");
+    }
+}
+
+#[test]
+fn watcher_with_a_long_history_does_not_starve_others_of_its_stream() {
+    // The client reads after every second step, and one response fills the outbox.
+    for parity in [0, 1] {
+        let mut w = WatchedStore::new();
+        w.hub = WatchHub::with_outbox_max(1, OutboxMax { responses: 1, ..OutboxMax::default() });
+        (0..100).for_each(|_| w.put("a", "1"));
+        w.add(from(2)).unwrap();
+        let recent = w.add(from(100)).unwrap();
+        let mut received = Vec::new();
+        for step in 0..20 {
+            w.hub.catch_up_step(&w.store.reader(), 1).unwrap();
+            if step % 2 == parity {
+                received.extend(w.take_responses());
+            }
+        }
+        assert!(received.contains(&format!("{recent}@101:+a101")), "{received:?}");
+    }
+}
+
+#[test]
 fn catch_up_copies_no_events_for_a_full_outbox() {
     const KEYS: usize = 20_000;
     let mut w = WatchedStore::new();
