@@ -53,7 +53,7 @@ struct Step {
     /// Maximum number of records in the window.
     budget: usize,
     /// Maximum number of watchers per stream.
-    watchers_max: usize,
+    watchers_per_stream: usize,
     /// Read when the first watcher needs it.
     window: Option<Window>,
     /// Number of events copied so far.
@@ -74,8 +74,8 @@ impl WatchHub {
             Order::RoundRobin => self.catch_up_streams.next(STREAMS_MAX),
             Order::OldestFirst => self.catch_up_streams.after(self.oldest_first_cursor, STREAMS_MAX),
         };
-        let watchers_max = WATCHERS_MAX / streams.len().max(1);
-        let mut step = Step { view, compacted, budget, watchers_max, window: None, copied: 0 };
+        let watchers_per_stream = WATCHERS_MAX / streams.len().max(1);
+        let mut step = Step { view, compacted, budget, watchers_per_stream, window: None, copied: 0 };
         match self.catch_up_order {
             Order::RoundRobin => {
                 self.serve_round_robin(&streams, &mut step)?;
@@ -86,16 +86,24 @@ impl WatchHub {
                 self.catch_up_order = Order::RoundRobin;
             }
         }
-        let mut is_window_needed = false;
-        for id in streams {
-            is_window_needed |= self.streams.get(&id).is_some_and(|stream| !stream.lagging.is_empty());
+        self.finish_step(&streams, step);
+        Ok(if self.has_lagging() { CatchUp::More } else { CatchUp::Idle })
+    }
+
+    fn finish_step(&mut self, streams: &[StreamId], step: Step) {
+        for &id in streams {
             if self.servable(id).is_none() {
                 self.catch_up_streams.remove(id);
             }
             self.answer_progress_request(id);
         }
-        self.window = step.window.or(self.window.take()).filter(|_| is_window_needed || self.has_lagging());
-        Ok(if self.has_lagging() { CatchUp::More } else { CatchUp::Idle })
+        // Watchers that wait for space in their outbox will need the window, too.
+        let still_lags = |id| self.streams.get(id).is_some_and(|stream| !stream.lagging.is_empty());
+        if !self.has_lagging() && !streams.iter().any(still_lags) {
+            self.window = None;
+        } else if step.window.is_some() {
+            self.window = step.window;
+        }
     }
 
     /// Returns the stream if it has lagging watchers and space in its outbox.
@@ -108,19 +116,17 @@ impl WatchHub {
         let mut watchers = Vec::new();
         for &id in streams {
             let Some(stream) = self.servable(id).filter(|stream| !stream.waits_for_turn) else { continue };
-            let oldest = stream.lagging.oldest_first().take(step.watchers_max);
+            let oldest = stream.lagging.oldest_first().take(step.watchers_per_stream);
             watchers.extend(oldest.map(|(next, serial)| (next, id, serial)));
         }
         watchers.sort_unstable();
         for (_, id, serial) in watchers {
-            if self.is_full(id) {
+            if self.is_full(id) || step.copied >= COPIES_MAX {
                 continue;
             }
-            if step.copied >= COPIES_MAX || !self.serve(serial, step)? {
+            if !self.serve(serial, step)? {
+                // The remaining watchers also need later windows.
                 break;
-            }
-            if let Some(stream) = self.streams.get_mut(&id) {
-                stream.waits_for_turn = stream.is_full(self.outbox_max);
             }
         }
         Ok(())
@@ -145,22 +151,24 @@ impl WatchHub {
     /// another window.
     fn serve_stream(&mut self, id: StreamId, step: &mut Step) -> Result<bool, Error> {
         let Some(stream) = self.servable(id) else { return Ok(true) };
+        let waits_for_turn = stream.waits_for_turn;
         let mut last_served = None;
         let mut in_turn = true;
-        for serial in stream.lagging.next_in_turn(step.watchers_max) {
+        for serial in stream.lagging.next_in_turn(step.watchers_per_stream) {
             if self.is_full(id) || step.copied >= COPIES_MAX {
                 break;
             }
             in_turn &= self.serve(serial, step)?;
             if in_turn {
                 last_served = Some(serial);
+            } else if waits_for_turn && last_served.is_none() {
+                break;
             }
         }
         if let (Some(stream), Some(serial)) = (self.streams.get_mut(&id), last_served) {
             stream.lagging.set_last_served(serial);
-            stream.waits_for_turn = false;
         }
-        Ok(last_served.is_some() || self.is_full(id))
+        Ok(last_served.is_some())
     }
 
     /// Sends a lagging watcher its events in the window of the step. Returns false if it needs another window.
@@ -211,6 +219,7 @@ impl WatchHub {
         let Some(watcher) = self.watchers.get_mut(&serial) else { return };
         let Some(stream) = self.streams.get_mut(&watcher.stream) else { return };
         let State::Lagging { next: previous } = watcher.state else { return };
+        stream.waits_for_turn = stream.is_full(self.outbox_max);
         if next > current.max(self.revision) {
             watcher.state = State::Synced { from: next };
             self.ranges.insert(&watcher.range, serial);
@@ -227,7 +236,7 @@ impl WatchHub {
 pub(super) struct Window {
     first: i64,
     last: i64,
-    /// Shared with the watchers that receive all of them.
+    /// Shared with the watchers that receive all events.
     events: Arc<Changes>,
     /// The same events with previous records, once a watcher has needed them.
     with_prev: Option<Arc<Changes>>,
@@ -239,6 +248,8 @@ impl Window {
     fn read(view: &View, first: i64, budget: usize) -> Result<Window, Error> {
         let mut events = Vec::new();
         let last = read_window(view, first, budget, |event| events.push(event))?;
+        // Outboxes do not count unused capacity.
+        events.shrink_to_fit();
         let events = Arc::new(Changes::new(events));
         Ok(Window { first, last, events, with_prev: None, search: KeySearch::default() })
     }

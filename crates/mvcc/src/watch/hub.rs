@@ -40,7 +40,7 @@ pub struct WatchHub {
     pub(super) watchers: BTreeMap<Serial, Watcher>,
     /// Ranges of the synced watchers.
     pub(super) ranges: RangeMap,
-    /// Streams with lagging watchers, except those whose outbox was full when it was their turn.
+    /// Streams with lagging watchers, except those whose outbox was full after a catch-up step.
     pub(super) catch_up_streams: RoundRobinSet<StreamId>,
     /// Order of the next catch-up step.
     pub(super) catch_up_order: Order,

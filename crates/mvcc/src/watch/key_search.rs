@@ -3,7 +3,7 @@
 use crate::Event;
 use crate::index::KeyRange;
 
-/// Finds the events in key ranges. All searches must be in the same events.
+/// Finds the events in key ranges. Every call must pass the same events.
 ///
 /// The first search scans the events, because it is often the only one. The second one sorts them by key, so that many
 /// watchers do not cause many scans.

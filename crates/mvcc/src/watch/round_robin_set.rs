@@ -38,7 +38,7 @@ impl<T: Copy + Ord> RoundRobinSet<T> {
         self.after(self.last_served, max)
     }
 
-    /// Returns up to `max` elements, beginning after `last`.
+    /// Returns up to `max` elements, beginning after `last` and wrapping around.
     pub fn after(&self, last: Option<T>, max: usize) -> Vec<T> {
         let Some(last) = last else { return self.items.iter().copied().take(max).collect() };
         let after = self.items.range((Excluded(last), Unbounded));

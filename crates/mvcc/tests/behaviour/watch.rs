@@ -22,9 +22,13 @@ struct WatchedStore {
 
 impl WatchedStore {
     fn new() -> WatchedStore {
-        let store = Store::new();
         // Small, so that tests can fill it.
-        let outbox_max = OutboxMax { responses: 128, ..OutboxMax::default() };
+        WatchedStore::with_outbox(128)
+    }
+
+    fn with_outbox(responses: usize) -> WatchedStore {
+        let store = Store::new();
+        let outbox_max = OutboxMax { responses, ..OutboxMax::default() };
         let hub = WatchHub::with_outbox_max(store.kv.current_revision(), outbox_max);
         WatchedStore { store, hub }
     }
@@ -555,22 +559,51 @@ fn watchers_that_start_at_different_times_share_windows() {
 }
 
 #[test]
-fn watcher_with_a_long_history_does_not_starve_others_of_its_stream() {
-    // The client reads after every second step, and one response fills the outbox.
-    for parity in [0, 1] {
-        let mut w = WatchedStore::new();
-        w.hub = WatchHub::with_outbox_max(1, OutboxMax { responses: 1, ..OutboxMax::default() });
-        (0..100).for_each(|_| w.put("a", "1"));
+fn watchers_that_fill_their_outbox_share_windows() {
+    const WINDOWS: usize = 20;
+    let mut w = WatchedStore::with_outbox(2);
+    (0..WINDOWS).for_each(|_| w.put("a", "1"));
+    for _ in 0..100 {
         w.add(from(2)).unwrap();
-        let recent = w.add(from(100)).unwrap();
-        let mut received = Vec::new();
-        for step in 0..20 {
-            w.hub.catch_up_step(&w.store.reader(), 1).unwrap();
-            if step % 2 == parity {
-                received.extend(w.take_responses());
+    }
+    let mut responses = Vec::new();
+    while w.hub.has_lagging() {
+        w.hub.catch_up_step(&w.store.reader(), 1).unwrap();
+        for output in w.poll() {
+            if let Kind::Events { events, .. } = output.kind {
+                responses.push(events);
             }
         }
-        assert!(received.contains(&format!("{recent}@101:+a101")), "{received:?}");
+    }
+    assert_eq!(responses.len(), 100 * WINDOWS);
+    // Responses from the same read share their events.
+    let reads = responses.chunk_by(Arc::ptr_eq).count();
+    assert!(reads <= 3 * WINDOWS, "{reads} reads");
+}
+
+#[test]
+fn watchers_with_a_long_history_do_not_starve_a_recent_one() {
+    let other = StreamId(1);
+    // The clients read after every step, or after every second one.
+    for (interval, offset) in [(1, 0), (2, 0), (2, 1)] {
+        for other_watchers in 0..3 {
+            let mut w = WatchedStore::with_outbox(1);
+            (0..100).for_each(|_| w.put("a", "1"));
+            for _ in 0..other_watchers {
+                w.hub.add(other, from(2), 101).unwrap();
+            }
+            w.add(from(2)).unwrap();
+            let recent = w.add(from(101)).unwrap();
+            let mut received = Vec::new();
+            for step in 0..20 {
+                if step % interval == offset {
+                    received.extend(w.take_responses());
+                    w.hub.poll(other, usize::MAX);
+                }
+                w.hub.catch_up_step(&w.store.reader(), 1).unwrap();
+            }
+            assert!(received.contains(&format!("{recent}@101:+a101")), "{received:?}");
+        }
     }
 }
 
@@ -610,13 +643,17 @@ fn many_watchers_of_a_large_revision_read_it_only_once() {
     let mut step_time = || {
         w.poll();
         let start = Instant::now();
-        w.hub.catch_up_step(&w.store.reader(), 1000).unwrap();
+        // One step in each order.
+        for _ in 0..2 {
+            w.hub.catch_up_step(&w.store.reader(), 1000).unwrap();
+            w.poll();
+        }
         start.elapsed()
     };
     let first = step_time();
-    // The fastest of several steps, because other processes may delay one.
+    // The fastest of several runs, because other processes may delay one.
     let next = (0..4).map(|_| step_time()).min().unwrap();
-    assert!(next < first / 4, "{first:?} for the first step, then {next:?}");
+    assert!(next < first / 4, "{first:?} for the first run, then {next:?}");
 }
 
 #[test]
