@@ -4,7 +4,7 @@ use node::{Input, Node, Output, ProposalError, ReadState, SuspiciousMessage};
 use raft::{Event, Index, Message, SoftState};
 
 use crate::mutation::InjectedMutation;
-use crate::{ApplyJob, EntryBatch, LogJob, Mutation};
+use crate::{ApplyJob, EntryBatch, LogJob, Mutation, Sleep};
 
 /// Maximum number of entries that may be applied at once on the thread that steps the node.
 const ENTRIES_MAX: usize = 8;
@@ -125,6 +125,13 @@ impl Consensus {
         }
         inputs.into_iter().for_each(|input| self.step(input));
         Vec::new()
+    }
+
+    /// Returns how the raft thread may sleep once all work is passed on. [`Input::Applied`] only needs to wake it if the
+    /// node waits for that report. A thread whose inputs [`Consensus::step_on_caller`] has processed must pass the
+    /// result to [`crate::Inbox::change_sleep`].
+    pub fn permitted_sleep(&self) -> Sleep {
+        if self.node.waits_for_apply() { Sleep::Light } else { Sleep::Deep }
     }
 
     /// Collects the work that results from all inputs since the last call. The caller must have processed all earlier

@@ -42,7 +42,7 @@ impl<T> Inbox<T> {
 
     /// Adds an item that does not wake the owner from [`Sleep::Deep`]. Returns whether the owner must be woken.
     #[must_use]
-    pub fn push_later(&mut self, item: T) -> bool {
+    pub fn push_without_wake(&mut self, item: T) -> bool {
         self.items.push(item);
         self.sleep == Sleep::Light && self.wake()
     }
@@ -59,6 +59,17 @@ impl<T> Inbox<T> {
             self.sleep = sleep;
         }
         sleeps
+    }
+
+    /// Changes the sleep state of a sleeping owner, after another thread has done its work. Returns whether the owner
+    /// must be woken, because it must no longer ignore the queued items.
+    #[must_use]
+    pub fn change_sleep(&mut self, sleep: Sleep) -> bool {
+        if self.sleep == Sleep::Awake || self.mutation.is(Mutation::SleepStateUnchanged) {
+            return false;
+        }
+        self.sleep = sleep;
+        sleep == Sleep::Light && !self.items.is_empty() && self.wake()
     }
 
     /// Moves all items to `into`, which must be empty, and marks the owner as awake.

@@ -59,13 +59,16 @@ pub enum Mutation {
     InputsForgotten,
     /// The raft thread goes to sleep although its queue contains inputs.
     WakeUpLost,
+    /// The raft thread keeps ignoring reports of the apply thread, although another thread has stepped the node and the
+    /// node now waits for them.
+    SleepStateUnchanged,
     /// The purge keeps the newest `.snap` files even if the WAL cannot be replayed from them yet.
     SnapFilesPurgedByNumber,
 }
 
 impl Mutation {
     /// All mutations.
-    pub const ALL: [Mutation; 28] = [
+    pub const ALL: [Mutation; 29] = [
         Mutation::AcknowledgedBeforeSync,
         Mutation::SealedWithoutIndex,
         Mutation::LastEntrySkipped,
@@ -94,6 +97,7 @@ impl Mutation {
         Mutation::AppliedTwice,
         Mutation::InputsForgotten,
         Mutation::WakeUpLost,
+        Mutation::SleepStateUnchanged,
     ];
 }
 

@@ -14,8 +14,6 @@ pub type FlushCallback = Box<dyn FnOnce() + Send>;
 pub enum Raft {
     /// Step the node with this input.
     Input(Input),
-    /// Wake up and decide again whether reports of the apply thread should wake this thread.
-    Wake,
     /// Send the status of the node.
     Status(tokio::sync::oneshot::Sender<node::Status>),
     /// End the thread.

@@ -44,10 +44,9 @@ impl<T> Sender<T> {
         self.add(item, Inbox::push)
     }
 
-    /// Queues an item, but does not wake a receiver that sleeps in [`Receiver::take_with_deep_sleep`]. Returns the item if
-    /// the receiver was dropped.
+    /// Queues an item, but does not wake a receiver from [`Sleep::Deep`]. Returns the item if the receiver was dropped.
     pub fn push_without_wake(&self, item: T) -> Result<(), T> {
-        self.add(item, Inbox::push_later)
+        self.add(item, Inbox::push_without_wake)
     }
 
     fn add(&self, item: T, push: fn(&mut Inbox<T>, T) -> bool) -> Result<(), T> {
@@ -75,9 +74,11 @@ impl<T> Sender<T> {
         self.0.state.lock().inbox.take_if_asleep(into)
     }
 
-    /// Returns whether the receiver sleeps in [`Receiver::take_with_deep_sleep`].
-    pub fn is_deep_asleep(&self) -> bool {
-        self.0.state.lock().inbox.sleep() == Sleep::Deep
+    /// Changes the sleep state of the receiver if it sleeps. See [`Inbox::change_sleep`].
+    pub fn change_sleep(&self, sleep: Sleep) {
+        if self.0.state.lock().inbox.change_sleep(sleep) {
+            self.0.wake.notify_one();
+        }
     }
 
     /// Returns the number of queued items.
@@ -95,17 +96,15 @@ impl<T> Receiver<T> {
     /// Moves all queued items into `into`, which must be empty. Blocks until an item is queued or the time `until` is
     /// reached.
     pub fn take(&self, into: &mut Vec<T>, until: Option<Instant>) {
-        self.sleep(Sleep::Light, into, until);
+        self.take_with_sleep(Sleep::Light, into, until);
     }
 
-    /// Like [`Receiver::take`], but [`Sender::push_without_wake`] does not end the sleep.
-    pub fn take_with_deep_sleep(&self, into: &mut Vec<T>, until: Option<Instant>) {
-        self.sleep(Sleep::Deep, into, until);
-    }
-
-    fn sleep(&self, sleep: Sleep, into: &mut Vec<T>, until: Option<Instant>) {
+    /// Like [`Receiver::take`], but `sleep` determines which items wake the receiver.
+    pub fn take_with_sleep(&self, sleep: Sleep, into: &mut Vec<T>, until: Option<Instant>) {
         let mut state = self.0.state.lock();
-        while state.inbox.try_sleep(sleep) {
+        // The state stays `Awake` if items are queued. It is only set once, because a sender may change it.
+        state.inbox.try_sleep(sleep);
+        while state.inbox.sleep() != Sleep::Awake {
             match until {
                 None => self.0.wake.wait(&mut state),
                 Some(until) => {

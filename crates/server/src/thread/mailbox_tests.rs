@@ -2,10 +2,12 @@
 
 use std::time::{Duration, Instant};
 
+use replica::Sleep;
+
 use super::mailbox::mailbox;
 
 #[test]
-fn push_later_wakes_take_but_not_take_undisturbed() {
+fn push_without_wake_only_ends_a_light_sleep() {
     const SLEEP: Duration = Duration::from_millis(100);
     let (to, from) = mailbox();
     let start = Instant::now();
@@ -17,7 +19,7 @@ fn push_later_wakes_take_but_not_take_undisturbed() {
         to
     });
     let mut taken = Vec::new();
-    from.take_with_deep_sleep(&mut taken, Some(start + SLEEP));
+    from.take_with_sleep(Sleep::Deep, &mut taken, Some(start + SLEEP));
     assert!(start.elapsed() >= SLEEP);
     assert_eq!(std::mem::take(&mut taken), [1]);
     from.take(&mut taken, None);
@@ -33,7 +35,7 @@ fn sender_can_take_the_items_of_a_sleeping_receiver() {
     std::thread::scope(|scope| {
         scope.spawn(|| {
             let mut woken_for = Vec::new();
-            from.take_with_deep_sleep(&mut woken_for, None);
+            from.take_with_sleep(Sleep::Deep, &mut woken_for, None);
             assert_eq!(woken_for, [2]);
         });
         while !to.take_if_asleep(&mut taken) {

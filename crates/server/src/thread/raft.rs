@@ -143,15 +143,11 @@ pub fn run(handle: &RaftHandle, mut raft: Raft, jobs: Receiver<jobs::Raft>) {
         raft.consensus.step(Input::Tick);
     }
     raft.dispatch_all();
-    let mut ignores_reports = raft.ignores_reports();
+    let mut sleep = raft.consensus.permitted_sleep();
     *handle.raft.lock() = Some(raft);
     let mut taken = Vec::new();
     loop {
-        if ignores_reports {
-            jobs.take_with_deep_sleep(&mut taken, Some(next_tick));
-        } else {
-            jobs.take(&mut taken, Some(next_tick));
-        }
+        jobs.take_with_sleep(sleep, &mut taken, Some(next_tick));
         let mut held = handle.raft.lock();
         let Some(raft) = held.as_mut() else { return };
         let now = Instant::now();
@@ -166,7 +162,7 @@ pub fn run(handle: &RaftHandle, mut raft: Raft, jobs: Receiver<jobs::Raft>) {
             *held = None;
             return;
         }
-        ignores_reports = raft.ignores_reports();
+        sleep = raft.consensus.permitted_sleep();
     }
 }
 
@@ -216,9 +212,7 @@ impl RaftHandle {
             return inputs;
         }
         raft.dispatch_all();
-        if !raft.ignores_reports() && raft.jobs.is_deep_asleep() {
-            let _ = raft.jobs.push(jobs::Raft::Wake);
-        }
+        raft.jobs.change_sleep(raft.consensus.permitted_sleep());
         Vec::new()
     }
 }
@@ -228,7 +222,6 @@ impl Raft {
     fn handle(&mut self, job: jobs::Raft) -> bool {
         match job {
             jobs::Raft::Input(input) => self.consensus.step(input),
-            jobs::Raft::Wake => {}
             jobs::Raft::Status(to) => {
                 let _ = to.send(self.consensus.node().status());
             }
@@ -238,12 +231,6 @@ impl Raft {
             }
         }
         false
-    }
-
-    /// Returns whether reports of the apply thread can wait until the next input, because the node does not need them
-    /// yet.
-    fn ignores_reports(&self) -> bool {
-        !self.consensus.node().waits_for_apply()
     }
 
     /// Executes a job of the applier on this thread if the apply thread has nothing to do, because waking it would take

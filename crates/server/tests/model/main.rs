@@ -15,6 +15,7 @@ use std::sync::Arc;
 use loom::sync::atomic::{AtomicUsize, Ordering};
 use loom::thread;
 use mailbox::mailbox;
+use replica::Sleep;
 use space::SpaceRequest;
 
 #[test]
@@ -45,7 +46,7 @@ fn urgent_item_wakes_a_receiver_that_ignores_others() {
         let urgent = thread::spawn(move || to.push(2).unwrap());
         let (mut all, mut taken) = (Vec::new(), Vec::new());
         while !all.contains(&2) {
-            from.take_with_deep_sleep(&mut taken, None);
+            from.take_with_sleep(Sleep::Deep, &mut taken, None);
             all.append(&mut taken);
         }
         later.join().unwrap();
@@ -76,7 +77,7 @@ fn each_item_is_processed_by_the_receiver_or_by_one_sender() {
         });
         let (mut all, mut taken) = (Vec::new(), Vec::new());
         while !all.iter().any(|item| *item > 1) {
-            from.take_with_deep_sleep(&mut taken, None);
+            from.take_with_sleep(Sleep::Deep, &mut taken, None);
             all.append(&mut taken);
         }
         reporting.join().unwrap();
@@ -88,8 +89,32 @@ fn each_item_is_processed_by_the_receiver_or_by_one_sender() {
     });
 }
 
+/// Models a thread that has stepped the node, after which the node waits for a report of the apply thread.
 #[test]
-fn sender_of_a_full_channel_sees_the_free_place_or_gets_a_report() {
+fn ignored_item_wakes_the_receiver_once_its_sleep_is_light() {
+    loom::model(|| {
+        let (to, from) = mailbox();
+        let reports = to.clone();
+        let reporting = thread::spawn(move || reports.push_without_wake(1).unwrap());
+        let calling = thread::spawn(move || {
+            let mut taken = Vec::new();
+            if to.take_if_asleep(&mut taken) && taken.is_empty() {
+                to.change_sleep(Sleep::Light);
+            } else {
+                // Ends the test.
+                to.push(2).unwrap();
+            }
+        });
+        let mut taken = Vec::new();
+        from.take_with_sleep(Sleep::Deep, &mut taken, None);
+        assert!(!taken.is_empty());
+        reporting.join().unwrap();
+        calling.join().unwrap();
+    });
+}
+
+#[test]
+fn sender_of_a_full_channel_sees_the_free_slot_or_is_notified() {
     loom::model(|| {
         let channel = Arc::new((SpaceRequest::new(), AtomicUsize::new(0)));
         let receiving = thread::spawn({
@@ -102,7 +127,7 @@ fn sender_of_a_full_channel_sees_the_free_place_or_gets_a_report() {
         });
         let (request, free) = &*channel;
         request.set();
-        let sees_place = free.load(Ordering::Acquire) > 0;
-        assert!(receiving.join().unwrap() || sees_place);
+        let sees_slot = free.load(Ordering::Acquire) > 0;
+        assert!(receiving.join().unwrap() || sees_slot);
     });
 }

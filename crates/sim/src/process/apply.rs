@@ -135,7 +135,7 @@ impl Process {
             self.out.push(Outgoing::Snapshot(message, database.into()));
         }
         if let Some((index, _)) = results.applied {
-            let _ = self.to_node.push_later(Some(Input::Applied { index }));
+            let _ = self.to_node.push_without_wake(Input::Applied { index });
         }
         Ok(())
     }

@@ -10,7 +10,7 @@ use crate::log_model::LogModel;
 impl Process {
     /// Queues an input for the raft thread.
     pub(super) fn push(&mut self, input: Input) {
-        let _ = self.to_node.push(Some(input));
+        let _ = self.to_node.push(input);
     }
 
     /// Returns whether the thread that steps the node has something to do.
@@ -23,9 +23,7 @@ impl Process {
         if let Some(seq) = self.writes_inline {
             return self.write_inline(seq, env);
         }
-        let waits = self.consensus.node().waits_for_apply();
-        let sleep = if waits { Sleep::Light } else { Sleep::Deep };
-        if !self.tick_due && self.to_node.try_sleep(sleep) {
+        if !self.tick_due && self.to_node.try_sleep(self.consensus.permitted_sleep()) {
             return Ok(String::new());
         }
         let mut queued = Vec::new();
@@ -35,7 +33,7 @@ impl Process {
         }
         let mut line = format!("node takes {} inputs", queued.len());
         self.record_inputs(&queued);
-        for input in queued.into_iter().flatten() {
+        for input in queued {
             self.check_cancellation(&input, env);
             self.consensus.step(input);
         }
@@ -52,22 +50,15 @@ impl Process {
             self.record_inputs(&queued);
             self.unsent.clear();
             let may_block = env.rng.once_in(2);
-            inputs = self.consensus.step_on_caller(queued.into_iter().flatten(), inputs, may_block);
+            inputs = self.consensus.step_on_caller(queued, inputs, may_block);
             if inputs.is_empty() {
                 let line = self.dispatch(env)?;
-                self.wake_raft_if_needed();
+                let _ = self.to_node.change_sleep(self.consensus.permitted_sleep());
                 return Ok(format!("node takes {count} inputs on the calling thread{line}"));
             }
         }
         inputs.into_iter().for_each(|input| self.push(input));
         Ok(String::new())
-    }
-
-    /// Wakes the raft thread if another thread has stepped the node, and the node now waits for reports of the applier.
-    fn wake_raft_if_needed(&mut self) {
-        if self.consensus.node().waits_for_apply() && self.to_node.sleep() == Sleep::Deep {
-            let _ = self.to_node.push(None);
-        }
     }
 
     /// A step of writing the log on the thread that steps the node. All other threads can run in between, except the
@@ -78,7 +69,7 @@ impl Process {
             self.writes_inline = None;
             self.consensus.step(Input::Persisted { seq });
             line += &self.dispatch(env)?;
-            self.wake_raft_if_needed();
+            let _ = self.to_node.change_sleep(self.consensus.permitted_sleep());
         }
         Ok(line)
     }
@@ -96,8 +87,8 @@ impl Process {
     }
 
     /// Records the conf changes and snapshots that the node is about to process.
-    fn record_inputs(&mut self, inputs: &[Option<Input>]) {
-        for input in inputs.iter().flatten() {
+    fn record_inputs(&mut self, inputs: &[Input]) {
+        for input in inputs {
             if let Input::ConfChangeApplied { index, .. } = input {
                 self.conf_applied = self.conf_applied.max(*index);
                 self.conf_index = self.conf_index.max(*index);

@@ -156,8 +156,8 @@ pub(crate) struct Process {
     files: SnapshotFiles,
     pub applier: Applier,
     pub hub: WatchHub,
-    /// Queue of the raft thread. `None` only wakes it.
-    to_node: Inbox<Option<Input>>,
+    /// Queue of the raft thread.
+    to_node: Inbox<Input>,
     /// A tick is due. The raft thread wakes up for it by itself.
     tick_due: bool,
     /// Inputs of other threads, which can step the node themselves.
