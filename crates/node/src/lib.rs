@@ -48,6 +48,12 @@ pub struct Config {
     pub proposal_ticks: u64,
     /// Proposals are rejected while the commit index is further ahead of the applied index than this.
     pub apply_gap_max: u64,
+    /// See [`raft::Config::message_bytes_max`].
+    pub message_bytes_max: usize,
+    /// See [`raft::Config::inflight_count_max`].
+    pub inflight_count_max: usize,
+    /// See [`raft::Config::applying_bytes_max`].
+    pub applying_bytes_max: usize,
     /// Mutation to enable; only for the simulator.
     #[cfg(feature = "mutations")]
     pub mutation: Option<raft::Mutation>,
@@ -57,6 +63,8 @@ impl Config {
     /// Returns etcd's default configuration.
     #[must_use]
     pub fn new(id: MemberId, seed: u64) -> Config {
+        let raft::Config { message_bytes_max, inflight_count_max, applying_bytes_max, .. } =
+            raft::Config::new(id, seed);
         Config {
             id,
             election_ticks: 10,
@@ -70,6 +78,9 @@ impl Config {
             // 5 s plus two election timeouts, at the default tick of 100 ms.
             proposal_ticks: 70,
             apply_gap_max: 5000,
+            message_bytes_max,
+            inflight_count_max,
+            applying_bytes_max,
             #[cfg(feature = "mutations")]
             mutation: None,
         }

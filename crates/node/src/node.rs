@@ -41,6 +41,9 @@ impl Node {
         let settings = raft::Config {
             election_ticks: config.election_ticks,
             pre_vote: config.pre_vote,
+            message_bytes_max: config.message_bytes_max,
+            inflight_count_max: config.inflight_count_max,
+            applying_bytes_max: config.applying_bytes_max,
             #[cfg(feature = "mutations")]
             mutation: config.mutation,
             ..raft::Config::new(config.id, config.seed)

@@ -311,7 +311,8 @@ impl Applier {
 
     /// Returns whether the database contains the write buffer with this number.
     pub fn is_committed(&self, number: u64) -> bool {
-        number <= self.committed
+        let early = self.mutation.is(Mutation::FlushedBeforeCommit) && number <= self.sealed;
+        number <= self.committed || early
     }
 
     /// Commits everything applied so far. Blocks on disk I/O. After an error the process must exit.

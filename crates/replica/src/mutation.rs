@@ -12,7 +12,7 @@ pub enum Mutation {
     LastEntrySkipped,
     /// Term, vote and commit index are never written.
     HardStateForgotten,
-    /// Entries are committed to the database before the WAL is synced. Clients still receive responses after the sync.
+    /// Entries are applied, and so committed to the database, before the WAL is synced. Messages still wait for the sync.
     CommittedBeforeSync,
     /// The WAL records a snapshot whose `.snap` file was not written.
     SnapshotRecordWithoutFile,
@@ -20,6 +20,8 @@ pub enum Mutation {
     SnapshotBeforeCommit,
     /// The report that a write buffer was committed is applied to the newest sealed buffer.
     CommitOfWrongBuffer,
+    /// A flush is reported as complete when its write buffer is sealed, not when it is committed.
+    FlushedBeforeCommit,
     /// The directories of the WAL and the database are never synced.
     DirectoriesUnsynced,
     /// Messages that acknowledge entries or votes are sent before the sync.
@@ -68,7 +70,7 @@ pub enum Mutation {
 
 impl Mutation {
     /// All mutations.
-    pub const ALL: [Mutation; 29] = [
+    pub const ALL: [Mutation; 30] = [
         Mutation::AcknowledgedBeforeSync,
         Mutation::SealedWithoutIndex,
         Mutation::LastEntrySkipped,
@@ -77,6 +79,7 @@ impl Mutation {
         Mutation::SnapshotRecordWithoutFile,
         Mutation::SnapshotBeforeCommit,
         Mutation::CommitOfWrongBuffer,
+        Mutation::FlushedBeforeCommit,
         Mutation::DirectoriesUnsynced,
         Mutation::MessagesBeforeSync,
         Mutation::VoteForgotten,

@@ -10,7 +10,7 @@ use mvcc::HashKv;
 use prost::Message;
 use proto::{etcdserverpb as pb, raftpb};
 use raft::{ConfState, Entry, EntryKind, Index, Raft, RestoredState, Term};
-use replica::EntryOutcome;
+use replica::{EntryOutcome, RetainedRevisions};
 use store::Store;
 use wal::codec;
 
@@ -174,12 +174,19 @@ impl Ledger {
         Ok(())
     }
 
-    /// Checks that an automatic compaction up to `revision` retains the revisions of the last `period_ms`.
-    pub fn check_auto_compaction(&self, revision: i64, period_ms: u64) -> Result<(), String> {
+    /// Checks that an automatic compaction up to `revision` keeps the revisions that it must retain.
+    pub fn check_auto_compaction(&self, revision: i64, retain: RetainedRevisions) -> Result<(), String> {
         let created_ms = self.revision_times_ms.get(revision as usize).copied().unwrap_or(u64::MAX);
         let age_ms = self.leases.now_ms.saturating_sub(created_ms);
-        if age_ms < period_ms {
-            return Err(format!("revisions before {revision} are compacted, which is only {age_ms} ms old"));
+        let newer = self.latest_model().revision - revision;
+        let is_retained = match retain {
+            RetainedRevisions::Period(period_ms) => age_ms < period_ms,
+            RetainedRevisions::Count(count) => newer < count,
+        };
+        if is_retained {
+            return Err(format!(
+                "compaction at revision {revision} ({age_ms} ms old, {newer} newer ones) violates {retain:?}"
+            ));
         }
         Ok(())
     }

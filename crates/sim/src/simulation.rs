@@ -329,9 +329,12 @@ impl Run<'_> {
     fn do_step(&mut self, process: &mut Process, step: Action) -> Result<(), Halt> {
         let done = process.step(step, &mut self.env())?;
         self.trace(|| done);
-        for reply in process.replies.drain(..) {
-            if let Reply::Applied { index, .. } = reply {
-                self.ledger.acknowledge(index);
+        for reply in std::mem::take(&mut process.replies) {
+            match reply {
+                Reply::Applied { index, .. } => self.ledger.acknowledge(index),
+                // The member is overloaded. `settle` needs a response to the last request.
+                Reply::Rejected { id } if id == self.requests => self.propose_noop(process),
+                Reply::Rejected { .. } | Reply::Read { .. } => {}
             }
         }
         Ok(())

@@ -45,10 +45,9 @@ impl Watchers {
         (1..=self.all.len() as u64).map(StreamId)
     }
 
-    /// Connects all disconnected watchers to a member.
-    pub fn resume(&mut self, member: u64, hub: &mut WatchHub, revision: i64) -> Result<(), String> {
-        let lost: Vec<usize> = (0..self.all.len()).filter(|at| self.all[*at].member.is_none()).collect();
-        lost.into_iter().try_for_each(|at| self.add(at, member, hub, revision))
+    /// Returns the streams of the watchers that are not connected to a member.
+    pub fn disconnected(&self) -> Vec<StreamId> {
+        self.streams().filter(|stream| self.all[stream.0 as usize - 1].member.is_none()).collect()
     }
 
     /// Disconnects all watchers of a member that has stopped.
@@ -56,26 +55,29 @@ impl Watchers {
         self.all.iter_mut().filter(|watcher| watcher.member == Some(member)).for_each(|w| w.member = None);
     }
 
-    /// Disconnects a watcher from its member. Events in flight are lost.
-    pub fn disconnect(&mut self, stream: StreamId, member: u64, hub: &mut WatchHub) {
-        let watcher = &mut self.all[stream.0 as usize - 1];
-        if watcher.member == Some(member) {
-            watcher.member = None;
-            hub.drop_stream(stream);
-        }
+    /// Disconnects a watcher from `member`. Returns false if it is not connected to that member.
+    pub fn disconnect(&mut self, stream: StreamId, member: u64) -> bool {
+        self.all[stream.0 as usize - 1].member.take_if(|connected| *connected == member).is_some()
     }
 
-    fn add(&mut self, at: usize, member: u64, hub: &mut WatchHub, revision: i64) -> Result<(), String> {
-        let watcher = &mut self.all[at];
+    /// Connects a watcher to a member.
+    pub fn connect(
+        &mut self,
+        stream: StreamId,
+        member: u64,
+        hub: &mut WatchHub,
+        revision: i64,
+    ) -> Result<(), String> {
+        let watcher = &mut self.all[stream.0 as usize - 1];
         watcher.member = Some(member);
         let spec = WatchSpec {
-            id: at as i64 + 1,
+            id: stream.0 as i64,
             key: watcher.key.clone(),
             end: watcher.end.clone(),
             start_revision: watcher.next,
             ..WatchSpec::default()
         };
-        hub.add(StreamId(at as u64 + 1), spec, revision)
+        hub.add(stream, spec, revision)
             .map(drop)
             .map_err(|refusal| format!("the watch request was rejected: {refusal:?}"))
     }
@@ -130,8 +132,9 @@ impl Watchers {
                 }
                 watcher.next = compact_revision;
                 self.compacted += 1;
-                hub.drop_stream(StreamId(at as u64 + 1));
-                self.add(at, member, hub, revision)
+                let stream = StreamId(at as u64 + 1);
+                hub.drop_stream(stream);
+                self.connect(stream, member, hub, revision)
             }
             other => Err(format!("watcher {at} got {other:?}")),
         }

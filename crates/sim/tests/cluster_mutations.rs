@@ -7,11 +7,18 @@ use sim::{Cluster, Mutation};
 /// Takes much less than a minute even with a slow dev profile.
 const SEEDS_MAX: u64 = 400;
 
-#[allow(clippy::print_stdout, reason = "shown if the test fails")]
 fn assert_detected(mutation: Mutation) {
+    assert_detected_as(mutation, "");
+}
+
+/// Checks that a run fails with a description that contains `text`.
+#[allow(clippy::print_stdout, reason = "shown if the test fails")]
+fn assert_detected_as(mutation: Mutation, text: &str) {
     let begun = Instant::now();
     for seed in 0..SEEDS_MAX {
-        if let Err(failure) = Cluster::new(seed).with_mutation(mutation).execute() {
+        if let Err(failure) = Cluster::new(seed).with_mutation(mutation).execute()
+            && failure.what.contains(text)
+        {
             assert!(!failure.timeline.is_empty(), "no timeline: {failure}");
             assert!(Cluster::new(seed).execute().is_ok(), "seed {seed} also fails without the injected bug");
             return println!("{mutation:?}: seed {seed}, {:?}: {}", begun.elapsed(), failure.what);
@@ -47,7 +54,7 @@ fn separately_committed_consistent_index_is_detected() {
 
 #[test]
 fn database_ahead_of_wal_is_detected() {
-    assert_detected(Mutation::CommittedBeforeSync);
+    assert_detected_as(Mutation::CommittedBeforeSync, "is above the last log entry");
 }
 
 #[test]

@@ -44,11 +44,6 @@ fn missing_hard_state_is_detected() {
 }
 
 #[test]
-fn database_ahead_of_wal_is_detected() {
-    assert_detected(Mutation::CommittedBeforeSync);
-}
-
-#[test]
 fn snapshot_record_before_database_commit_is_detected() {
     assert_detected(Mutation::SnapshotBeforeCommit);
 }
@@ -61,6 +56,11 @@ fn snapshot_record_without_file_is_detected() {
 #[test]
 fn commit_counted_for_wrong_buffer_is_detected() {
     assert_detected(Mutation::CommitOfWrongBuffer);
+}
+
+#[test]
+fn flush_that_ends_before_its_commit_is_detected() {
+    assert_detected(Mutation::FlushedBeforeCommit);
 }
 
 #[test]
@@ -86,6 +86,11 @@ fn forgotten_input_is_detected() {
 #[test]
 fn lost_wake_up_is_detected() {
     assert_detected(Mutation::WakeUpLost);
+}
+
+#[test]
+fn ignored_report_of_the_apply_thread_is_detected() {
+    assert_detected(Mutation::SleepStateUnchanged);
 }
 
 #[test]

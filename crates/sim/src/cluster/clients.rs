@@ -16,8 +16,8 @@ use crate::workload;
 
 const CLIENTS: usize = 5;
 const REGISTERS: [&str; 3] = ["r0", "r1", "r2"];
-/// Time after which a client gives up on a request.
-const REQUEST_TIMEOUT_MS: u64 = 2500;
+/// Timeouts of requests; each request gets one of them. The short one often ends during an election.
+const TIMEOUTS_MS: [u64; 3] = [200, 2500, 2500];
 /// Upper bound for the TTL of leases.
 const TTL_MAX_S: u64 = 8;
 
@@ -25,7 +25,8 @@ const TTL_MAX_S: u64 = 8;
 struct PendingRequest {
     id: u64,
     member: u64,
-    since_ms: u64,
+    /// Time after which the client gives up.
+    deadline_ms: u64,
     called: u64,
     /// Newest revision that any client had observed when the request was sent. The reply must not be older.
     floor: i64,
@@ -92,7 +93,7 @@ impl Clients {
         rng: &mut Rng,
     ) -> Option<(u64, Request, String)> {
         let at = rng.below(CLIENTS as u64) as usize;
-        if let Some(waiting) = self.waiting[at].take_if(|w| w.since_ms + REQUEST_TIMEOUT_MS < now_ms) {
+        if let Some(waiting) = self.waiting[at].take_if(|w| w.deadline_ms < now_ms) {
             self.abandon(&waiting);
         }
         if self.waiting[at].is_some() {
@@ -111,9 +112,9 @@ impl Clients {
             (None, Request::Propose(data)) => workload::describe(data),
             (None, Request::Read(key)) => format!("{key:?}"),
         };
-        let called = self.next_time();
+        let (called, deadline_ms) = (self.next_time(), now_ms + rng.pick(&TIMEOUTS_MS));
         self.waiting[at] =
-            Some(PendingRequest { id, member, since_ms: now_ms, called, floor: self.newest, register });
+            Some(PendingRequest { id, member, deadline_ms, called, floor: self.newest, register });
         Some((id, request, line))
     }
 

@@ -124,10 +124,10 @@ impl World {
     /// Moves watchers from removed members to remaining ones.
     fn reconnect_watchers(&mut self) -> Result<(), String> {
         let ids = self.remaining_members();
-        for (id, member) in self.members.iter_mut().filter(|(id, _)| !ids.contains(id)) {
+        for (_, member) in self.members.iter_mut().filter(|(id, _)| !ids.contains(id)) {
             for stream in self.watchers.streams() {
                 if let Some(process) = &mut member.process {
-                    self.watchers.disconnect(stream, *id, &mut process.hub);
+                    process.disconnect_watcher(stream, &mut self.watchers);
                 }
             }
         }

@@ -355,19 +355,19 @@ impl World {
         }
     }
 
-    /// Sends a lease keep-alive, or connects a watcher to another member.
+    /// Sends a lease keep-alive, closes a watch stream, or connects the disconnected watchers again.
     fn renew_lease_or_move_watcher(&mut self) -> Result<(), String> {
         let Some(id) = self.random_running_member() else { return Ok(()) };
         let (now_ms, newest_term) = (self.now_ms(), self.ledger.newest_term());
         let leases: Vec<i64> = self.ledger.latest_model().leases.keys().copied().collect();
         let Some(process) = self.members.get_mut(&id).and_then(|m| m.process.as_mut()) else { return Ok(()) };
         if self.rng.once_in(2) {
-            let streams: Vec<_> = self.watchers.streams().collect();
-            let stream = *self.rng.pick(&streams);
-            if self.rng.once_in(4) {
-                self.watchers.disconnect(stream, id, &mut process.hub);
+            if !self.rng.once_in(3) {
+                return process.resume_watchers(&mut self.watchers);
             }
-            return process.resume_watchers(&mut self.watchers);
+            let streams: Vec<_> = self.watchers.streams().collect();
+            process.disconnect_watcher(*self.rng.pick(&streams), &mut self.watchers);
+            return Ok(());
         }
         if leases.is_empty() {
             return Ok(());

@@ -1,5 +1,6 @@
 //! The apply thread, which runs the stage of the server, the commit thread and the watch thread.
 
+use mvcc::watch::StreamId;
 use node::Input;
 use raft::{Entry, Index, Term};
 use replica::{ApplyJob, ApplyResponse, Compaction, EntryOutcome, FileJob, LeaseUpdate, Observer};
@@ -7,12 +8,14 @@ use store::Response;
 use store::lease::LeaseClock;
 
 use super::{ActionResult, Env, Halt, LEASE_EXTEND_MS, Outgoing, Process, Reply, exit_with_context};
-use crate::Mutation;
 use crate::ledger::Ledger;
 use crate::model::Model;
 use crate::watchers::Watchers;
 
-/// The client of a request, who is also told its index.
+/// Average number of rounds of the apply thread between two requests that wait for a commit.
+const FLUSH_ROUNDS: u64 = 200;
+
+/// The client of a request, with the index of its entry.
 pub(super) struct Client {
     id: u64,
     index: Index,
@@ -76,8 +79,9 @@ impl Process {
         }
         self.dispatch_results(env)?;
         line += &format!(", up to {}", self.applier.index());
-        if self.mutation == Some(Mutation::CommittedBeforeSync) && self.has_unsynced_writes() {
-            self.held_replies.append(&mut self.replies);
+        // Like a request that waits for a commit, such as a physical compaction.
+        if env.rng.once_in(FLUSH_ROUNDS) {
+            self.flushes.push((self.applier.flush(), self.applier.index()));
         }
         line += &self.dispatch_buffer()?;
         Ok(line)
@@ -140,12 +144,16 @@ impl Process {
         Ok(())
     }
 
-    /// Passes on the write buffer, and snapshots that have waited for a commit.
+    /// Passes on the write buffer, and completes the snapshots and flushes that have waited for a commit.
     fn dispatch_buffer(&mut self) -> ActionResult {
         let output = self.applier.take_output().map_err(exit_with_context("commit"))?;
         self.to_commit.extend(output.sealed);
         self.is_interval_running |= output.starts_interval;
         output.snapshots.into_iter().for_each(|snapshot| self.files.push(FileJob::Save(snapshot)));
+        let flushed = self.flushes.extract_if(.., |(number, _)| self.applier.is_committed(*number));
+        if let Some(index) = flushed.map(|(_, index)| index).max() {
+            self.check_committed("a flush", index)?;
+        }
         Ok(output.sealed.map_or(String::new(), |number| format!(", sealed buffer {number}")))
     }
 
@@ -185,12 +193,21 @@ impl Process {
 
     /// Connects all watchers that are not connected to another member.
     pub fn resume_watchers(&mut self, watchers: &mut Watchers) -> Result<(), String> {
-        if !std::mem::replace(&mut self.has_watch_stream, true) {
+        for stream in watchers.disconnected() {
             self.events.open_stream();
+            // The watch thread does this before it handles new streams.
+            self.distribute()?;
+            watchers.connect(stream, self.id(), &mut self.hub, self.applier.store().revision())?;
         }
-        // The watch thread does this before it handles new streams.
-        self.distribute()?;
-        watchers.resume(self.id(), &mut self.hub, self.applier.store().revision())
+        Ok(())
+    }
+
+    /// Closes the stream of a watcher if it is connected to this member. Events in flight are lost.
+    pub fn disconnect_watcher(&mut self, stream: StreamId, watchers: &mut Watchers) {
+        if watchers.disconnect(stream, self.id()) {
+            self.hub.drop_stream(stream);
+            self.events.close_stream();
+        }
     }
 
     pub(super) fn deliver(&mut self, env: &mut Env<'_>) -> Result<String, String> {

@@ -18,6 +18,17 @@ impl Process {
         self.writes_inline.is_some() || self.tick_due || self.to_node.sleep() == Sleep::Awake
     }
 
+    /// Fails if the raft thread ignores a report of the apply thread that the node waits for. The next tick would hide
+    /// this lost wake-up, but clients would notice the delay.
+    pub(super) fn check_raft_sleep(&self) -> Result<(), Halt> {
+        if !self.raft_can_run() && !self.to_node.is_empty() && self.node().waits_for_apply() {
+            return Err(Halt::Violation(
+                "the raft thread sleeps although the node waits for a queued report".into(),
+            ));
+        }
+        Ok(())
+    }
+
     /// The raft thread: processes all queued inputs, or goes to sleep if there are none.
     pub(super) fn run_raft(&mut self, env: &mut Env<'_>) -> ActionResult {
         if let Some(seq) = self.writes_inline {

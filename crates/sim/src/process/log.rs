@@ -7,7 +7,7 @@ use raft::Message;
 use replica::{FileJob, FileStep, LogJob, LogStep, ReceivedDatabase};
 
 use super::{ActionResult, Env, Halt, Outgoing, Process, exit_with_context};
-use crate::boot::{BootError, SNAP_DIR, check_snap_file, committed_index};
+use crate::boot::{SNAP_DIR, check_snap_file};
 
 /// A received snapshot that is being installed.
 pub(super) struct PendingInstall {
@@ -23,14 +23,6 @@ pub(super) struct PendingInstall {
 impl Process {
     pub(super) fn can_log(&self) -> bool {
         self.writes_inline.is_none() && (self.log.next_step().is_some() || !self.to_log.is_empty())
-    }
-
-    /// Returns whether a group of writes is not acknowledged yet.
-    pub(super) fn has_unsynced_writes(&self) -> bool {
-        matches!(
-            self.log.next_step(),
-            Some(LogStep::Append | LogStep::Sync | LogStep::Flush | LogStep::Acknowledge)
-        )
     }
 
     /// A step of the WAL thread. Before a new group, it takes the jobs that have arrived by then.
@@ -60,9 +52,6 @@ impl Process {
             env.log_model.record_persisted(seq);
         }
         self.send(output.send, env.log_model)?;
-        if step == Some(LogStep::Acknowledge) {
-            self.replies.append(&mut self.held_replies);
-        }
         let line = format!("log: {step:?}, persisted {:?}, released {:?}", output.persisted, output.released);
         Ok((line, output.persisted))
     }
@@ -73,23 +62,13 @@ impl Process {
         let ops = self.disk.ops();
         let done = self.files.step();
         self.check_blocking(step.may_block(), ops)?;
-        let checked = |error: BootError| match self.disk.has_lost_power() {
-            true => Halt::Exited(error.0),
-            false => Halt::Violation(error.0),
-        };
         if step == FileStep::PurgeSnapshots {
-            check_snap_file(&self.disk).map_err(checked)?;
+            check_snap_file(&self.disk).map_err(|error| self.failed_check(error))?;
         }
         match done {
             Ok(output) => {
                 if let Some(record) = &output.record {
-                    let committed = committed_index(self.store()).map_err(checked)?;
-                    if committed < record.index {
-                        let index = record.index;
-                        return Err(Halt::Violation(format!(
-                            "the snapshot at {index} is saved, but the database ends at {committed}"
-                        )));
-                    }
+                    self.check_committed("a snapshot", record.index)?;
                 }
                 let line = format!("files: {step:?}, removed {:?}", output.removed);
                 self.to_log.extend(output.record.map(LogJob::RecordSnapshot));

@@ -27,7 +27,7 @@ use store::lease::{ClockOptions, LeaseClock};
 use store::{ApplyError, Response, Store};
 
 use crate::Mutation;
-use crate::boot::{self, Identity, SNAP_DIR, WAL_DIR};
+use crate::boot::{self, BootError, Identity, SNAP_DIR, WAL_DIR};
 use crate::lease_checker::LEASE_CLOCK_REQUEST;
 use crate::ledger::Ledger;
 use crate::log_model::LogModel;
@@ -55,6 +55,10 @@ const LEASE_EXTEND_MS: u64 = 1000;
 const CHECKPOINT_MS: u64 = 1500;
 /// Period whose revisions an automatic compaction retains.
 const RETAINED_MS: u64 = 5000;
+/// Number of revisions that an automatic compaction retains in the other mode.
+const RETAINED_COUNT: i64 = 10;
+/// Upper bound for the interval of automatic compactions, which can otherwise be longer than a run.
+const COMPACTION_INTERVAL_MAX_MS: u64 = 2000;
 /// Average number of ticks between requests for a snapshot or a defragmentation.
 const MAINTENANCE_TICKS: u64 = 100;
 /// Average number of ticks between migrations of the database to the format of the cluster version.
@@ -155,7 +159,7 @@ pub(crate) struct Process {
     log: LogWriter,
     files: SnapshotFiles,
     pub applier: Applier,
-    pub hub: WatchHub,
+    hub: WatchHub,
     /// Queue of the raft thread.
     to_node: Inbox<Input>,
     /// A tick is due. The raft thread wakes up for it by itself.
@@ -170,6 +174,8 @@ pub(crate) struct Process {
     to_apply: VecDeque<ApplyJob>,
     /// Numbers of sealed write buffers.
     to_commit: VecDeque<u64>,
+    /// Requests that wait for a commit: the number of the write buffer, and the index that was applied.
+    flushes: Vec<(u64, Index)>,
     /// The commit interval is running. It may end at any step.
     is_interval_running: bool,
     /// Results of the applier that were not passed on yet.
@@ -178,8 +184,6 @@ pub(crate) struct Process {
     writes_inline: Option<u64>,
     /// Requests that the node has received while it knew no leader.
     unsent: BTreeSet<u64>,
-    /// Replies held back until the next sync. Only used with a mutation.
-    held_replies: Vec<Reply>,
     pub replies: Vec<Reply>,
     pub out: Vec<Outgoing>,
     /// Index of the last conf change passed to raft.
@@ -190,6 +194,7 @@ pub(crate) struct Process {
     /// The clock of this process is ahead of the simulated time by this time.
     ahead_ms: u64,
     compaction: AutoCompaction,
+    retain: RetainedRevisions,
     /// Time of the next call of [`AutoCompaction::due_revision`].
     next_compaction_ms: u64,
     /// Due leases were collected and wait for a linearizable read.
@@ -203,7 +208,6 @@ pub(crate) struct Process {
     readable: VecDeque<Read>,
     /// Events that the watch hub does not have yet.
     events: EventQueue<Arc<EventBatch>>,
-    has_watch_stream: bool,
     /// Whether the watch thread was woken to take them.
     watch_is_woken: bool,
     next_id: u64,
@@ -230,6 +234,16 @@ impl Process {
         config.catch_up_entries = CATCH_UP_ENTRIES;
         config.compaction_step = MEMORY_STEP;
         config.held_ticks = HELD_TICKS;
+        // Some processes get limits that the few clients of a run reach, as those of a server under load do.
+        let mut rng = Rng::new(seed);
+        if rng.once_in(3) {
+            config.applying_bytes_max = *rng.pick(&[1, 200]);
+            config.apply_gap_max = 10;
+        }
+        if rng.once_in(3) {
+            config.message_bytes_max = 200;
+            config.inflight_count_max = 4;
+        }
         #[cfg(feature = "mutations")]
         {
             config.mutation = mutation.and_then(to_raft_mutation);
@@ -252,9 +266,10 @@ impl Process {
         let needed = restored.snapshot_index;
         let mut files = SnapshotFiles::new(shared, WAL_DIR.into(), SNAP_DIR.into(), keep, needed);
         files.inject(mutation);
-        let limits = BufferLimits { ops: 5 + (seed >> 1) as usize % 50, bytes: 16 << 10 };
+        let limits = BufferLimits { ops: *rng.pick(&[1, 5, 20, 50]), bytes: *rng.pick(&[1 << 10, 16 << 10]) };
         let conf_index = Index(store.consistent_index());
-        let retain = RetainedRevisions::Period(RETAINED_MS);
+        let retain =
+            *rng.pick(&[RetainedRevisions::Period(RETAINED_MS), RetainedRevisions::Count(RETAINED_COUNT)]);
         let compaction = AutoCompaction::new(retain, now_ms, store.revision());
         let mut applier = Applier::new(store, boot::database(disk), limits, restored.applied);
         applier.inject(mutation);
@@ -281,11 +296,11 @@ impl Process {
             installing: None,
             to_apply: VecDeque::new(),
             to_commit: VecDeque::new(),
+            flushes: Vec::new(),
             is_interval_running: false,
             results: ApplyResults::default(),
             writes_inline: None,
             unsent: BTreeSet::new(),
-            held_replies: Vec::new(),
             replies: Vec::new(),
             out: Vec::new(),
             conf_applied: conf_index,
@@ -295,7 +310,8 @@ impl Process {
                 ..ClockOptions::default()
             }),
             ahead_ms: seed % 1_000_000,
-            next_compaction_ms: now_ms + compaction.interval_ms(),
+            next_compaction_ms: now_ms + compaction.interval_ms().min(COMPACTION_INTERVAL_MAX_MS),
+            retain,
             compaction,
             confirms_leases: false,
             local_reads: None,
@@ -303,7 +319,6 @@ impl Process {
             round: None,
             readable: VecDeque::new(),
             events: EventQueue::new(1 + seed as usize % 20),
-            has_watch_stream: false,
             watch_is_woken: false,
             next_id: LEASE_CLOCK_REQUEST | seed << 20,
             removed: false,
@@ -383,11 +398,11 @@ impl Process {
         if now_ms < self.next_compaction_ms {
             return Ok(());
         }
-        self.next_compaction_ms = now_ms + self.compaction.interval_ms();
+        self.next_compaction_ms = now_ms + self.compaction.interval_ms().min(COMPACTION_INTERVAL_MAX_MS);
         let is_leader = self.node().raft().soft_state().role == Role::Leader;
         let revision = self.store().revision();
         let Some(revision) = self.compaction.due_revision(now_ms, revision, is_leader) else { return Ok(()) };
-        env.ledger.check_auto_compaction(revision, RETAINED_MS)?;
+        env.ledger.check_auto_compaction(revision, self.retain)?;
         if !env.rng.once_in(4) {
             self.compaction.record_compaction(now_ms, revision);
         }
@@ -407,14 +422,31 @@ impl Process {
         Err(Halt::Violation("a step that must not block has written to the disk".into()))
     }
 
+    /// Fails unless the database file contains the entries up to `index`. `what` relies on them.
+    fn check_committed(&self, what: &str, index: Index) -> Result<(), Halt> {
+        let committed = boot::committed_index(self.store()).map_err(|error| self.failed_check(error))?;
+        if committed < index {
+            return Err(Halt::Violation(format!(
+                "{what} at {index} is complete, but the database ends at {committed}"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Classifies the error of a check that reads the disk.
+    fn failed_check(&self, error: BootError) -> Halt {
+        if self.disk.has_lost_power() { Halt::Exited(error.0) } else { Halt::Violation(error.0) }
+    }
+
     /// Returns whether all work is finished and all replies are sent.
     pub fn is_idle(&self, watchers: &Watchers, now_ms: u64) -> bool {
         let busy = |step: &Action| *step != Action::Tick && self.can_run(*step, watchers, now_ms);
-        !Action::ALL.iter().any(busy) && self.held_replies.is_empty()
+        !Action::ALL.iter().any(busy) && self.flushes.is_empty()
     }
 
     /// Executes one action and returns a description of it.
     pub fn step(&mut self, step: Action, env: &mut Env<'_>) -> ActionResult {
+        self.check_raft_sleep()?;
         match step {
             Action::Tick => {
                 self.tick_due = true;
