@@ -162,32 +162,30 @@ impl Store {
         outcome
     }
 
+    /// Changes `members` as [`Store::apply_conf_change`] would if they were the members of the store.
+    ///
+    /// # Errors
+    /// Returns the reason why the change would be refused.
+    pub fn preview_conf_change(
+        &self,
+        members: &mut Members,
+        change: &raftpb::ConfChange,
+    ) -> Result<(), ApplyError> {
+        let planned = plan(members, change, self.options.learners_max)?;
+        update(members, &planned);
+        Ok(())
+    }
+
     fn execute(&mut self, change: &MemberChange, write: bool) {
-        let members = Arc::make_mut(&mut self.members);
-        let changed = match change {
-            MemberChange::Added(member) | MemberChange::Updated(member) => {
-                members.list.insert(member.id, member.clone());
-                Some(member.id)
+        let id = update(Arc::make_mut(&mut self.members), change);
+        if write {
+            if let Some(member) = self.members.list.get(&id) {
+                put_member(&mut self.backend, member);
+            } else {
+                let key = hex_id(id);
+                self.backend.delete(Bucket::Members, key.as_bytes());
+                self.backend.put(Bucket::MembersRemoved, key.into(), Bytes::from_static(REMOVED));
             }
-            MemberChange::Promoted { id } => {
-                if let Some(member) = members.list.get_mut(id) {
-                    member.is_learner = false;
-                }
-                Some(*id)
-            }
-            MemberChange::Removed { id } => {
-                members.list.remove(id);
-                members.removed.insert(*id);
-                if write {
-                    let key = hex_id(*id);
-                    self.backend.delete(Bucket::Members, key.as_bytes());
-                    self.backend.put(Bucket::MembersRemoved, key.into(), Bytes::from_static(REMOVED));
-                }
-                None
-            }
-        };
-        if let Some(member) = changed.filter(|_| write).and_then(|id| members.list.get(&id)) {
-            put_member(&mut self.backend, member);
         }
         self.publish_members();
     }
@@ -265,6 +263,25 @@ impl Store {
         }
         Arc::make_mut(&mut self.members).downgrade = downgrade;
         self.publish_members();
+    }
+}
+
+/// Applies a result of [`plan`] to the members. Returns the id of the changed member.
+fn update(members: &mut Members, change: &MemberChange) -> u64 {
+    match *change {
+        MemberChange::Added(ref member) | MemberChange::Updated(ref member) => {
+            members.list.insert(member.id, member.clone());
+            member.id
+        }
+        MemberChange::Promoted { id } => {
+            members.list.entry(id).and_modify(|member| member.is_learner = false);
+            id
+        }
+        MemberChange::Removed { id } => {
+            members.list.remove(&id);
+            members.removed.insert(id);
+            id
+        }
     }
 }
 

@@ -18,7 +18,9 @@ pub mod snap;
 mod wal;
 
 pub use error::Error;
-pub use reader::{Content, Incomplete, RecordAt, Replay, metadata, records, snapshot_records};
+pub use reader::{
+    Content, Incomplete, RecordAt, Replay, highest_snapshot_index, metadata, records, snapshot_records,
+};
 pub use record::Kind;
 pub use wal::Wal;
 

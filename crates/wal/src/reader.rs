@@ -131,6 +131,19 @@ pub fn snapshot_records(disk: &dyn Disk, dir: &Path) -> Result<Vec<SnapshotRecor
     Ok(valid_snapshots(records, committed))
 }
 
+/// Returns the highest index of all snapshot records. It is above the commit index if the member has crashed while it
+/// saved a snapshot from the leader. Reads all segments and does not change them.
+pub fn highest_snapshot_index(disk: &dyn Disk, dir: &Path) -> Result<Index, Error> {
+    let mut highest = Index(0);
+    scan_all(disk, dir, |_, _, record| {
+        if record.kind == Kind::Snapshot {
+            highest = highest.max(parse_snapshot(record.data)?.index);
+        }
+        Ok(())
+    })?;
+    Ok(highest)
+}
+
 /// The records are sorted because etcd may write the record of its own snapshot after that of a newer one from the
 /// leader.
 fn valid_snapshots(mut records: Vec<SnapshotRecord>, committed: Index) -> Vec<SnapshotRecord> {

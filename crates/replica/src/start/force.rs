@@ -1,66 +1,209 @@
 //! `--force-new-cluster`: makes this member the only one, after the cluster has lost its quorum for good.
+//!
+//! The other members are removed by log entries. Members that join later apply these entries, too, so the entries must be
+//! valid by the usual rules. A member that was removed can therefore not be added again.
 
-use std::collections::BTreeMap;
-
-use backend::{Backend, Bucket};
-use raft::{ConfChangeKind, Entry, EntryKind, Index, MemberId};
-use store::Store;
+use raft::{ConfChange, ConfChangeKind, Entry, EntryKind, Index, MemberId, Term};
+use store::{ApplyError, ConfChangeContext, Member, Members, Store};
 use wal::codec;
 
-use super::{Log, Result, StartEnv, StartEvent};
+use super::{DataDirError, Log, Result, StartEnv, StartEvent};
+use crate::Database;
 
-/// Deletes the record that this member was removed, so that [`new_cluster`] can add it again.
-pub(super) fn readmit(backend: &mut Backend, member_id: u64) -> Result<()> {
-    backend.delete(Bucket::MembersRemoved, format!("{member_id:x}").as_bytes());
-    Ok(backend.commit()?)
-}
+/// Peer URL of a member whose log does not contain its own addition yet, as in etcd.
+const DEFAULT_PEER_URL: &str = "http://localhost:2380";
 
-/// Drops uncommitted entries, and appends committed configuration changes that remove all other members. If this member
-/// is a learner or was removed, it becomes a voter.
-pub(super) fn new_cluster(env: &impl StartEnv, log: &mut Log, store: &Store, member_id: u64) -> Result<()> {
+/// Replaces the uncommitted entries by committed ones that make this member the only voter and remove all others. The
+/// result is durable, so later starts do not need the flag.
+///
+/// # Errors
+/// Fails without changing the log if the store would refuse one of these entries, or if the log has the record of an
+/// uncommitted snapshot.
+pub(super) fn new_cluster(
+    env: &impl StartEnv,
+    database: &Database,
+    log: &mut Log,
+    store: &Store,
+    member_id: u64,
+) -> Result<()> {
     let Log { wal, hard_state, entries, .. } = log;
-    let before = entries.len();
-    entries.retain(|entry| entry.index <= hard_state.commit);
-    env.report(StartEvent::DiscardingEntries { count: before - entries.len() });
-    let mut is_learner_by_id: BTreeMap<u64, bool> =
-        store.members().list.values().map(|member| (member.id, member.is_learner)).collect();
-    for entry in entries.iter().filter(|e| e.kind == EntryKind::ConfChange) {
-        if entry.index.0 > store.consistent_index()
-            && let Ok(change) = codec::decode_conf_change(entry.data.clone())
-        {
-            let id = change.node_id.0;
-            match change.kind {
-                ConfChangeKind::RemoveNode => drop(is_learner_by_id.remove(&id)),
-                ConfChangeKind::UpdateNode => {}
-                kind => drop(is_learner_by_id.insert(id, kind == ConfChangeKind::AddLearnerNode)),
-            }
-        }
+    let refusal = |reason: String| DataDirError::CannotForce { member_id, reason, database: database.path() };
+    // Once the new cluster has reached the index of that snapshot, a restart would install the data of the old cluster.
+    if wal::highest_snapshot_index(database.disk.as_ref(), wal.dir())? > hard_state.commit {
+        return Err(refusal("it was interrupted while it saved a snapshot from the leader".into()));
     }
-    let own = |peer_urls: Vec<String>| store::Member { id: member_id, peer_urls, ..Default::default() };
-    let mut changes = Vec::new();
-    match is_learner_by_id.remove(&member_id) {
-        Some(false) => {}
-        // Etcd panics in this case with "removed all voters".
-        Some(true) => {
-            let promotion = store::ConfChangeContext { member: own(Vec::new()), is_promote: true };
-            changes.push((ConfChangeKind::AddNode, member_id, promotion.to_json()));
-        }
-        None => {
-            let member = own(vec!["http://localhost:2380".into()]);
-            changes.push((ConfChangeKind::AddNode, member_id, member.to_json()));
-        }
+    let committed = entries.partition_point(|entry| entry.index <= hard_state.commit);
+    let mut members = store.members().clone();
+    for entry in entries[..committed].iter().filter(|entry| entry.index.0 > store.consistent_index()) {
+        // A committed change may be refused, too. It then has no effect.
+        let _ = preview(store, &mut members, entry);
     }
-    changes.extend(is_learner_by_id.keys().map(|id| (ConfChangeKind::RemoveNode, *id, Vec::new())));
+
+    // A member that has never received a message has the term 0, which is not valid for entries.
+    hard_state.term = hard_state.term.max(Term(1));
     let mut forced = Vec::new();
-    for (kind, node, context) in changes {
-        let index = Index(hard_state.commit.0 + forced.len() as u64 + 1);
-        let change = raft::ConfChange { id: 0, kind, node_id: MemberId(node), context: context.into() };
+    for change in changes(&members, member_id) {
         let data = codec::encode_conf_change(&change);
-        forced.push(Entry { term: hard_state.term, index, kind: EntryKind::ConfChange, data });
+        let index = Index(hard_state.commit.0 + forced.len() as u64 + 1);
+        let entry = Entry { term: hard_state.term, index, kind: EntryKind::ConfChange, data };
+        preview(store, &mut members, &entry).map_err(|error| match error {
+            ApplyError::IdRemoved => refusal("it was removed from its cluster".into()),
+            other => refusal(format!("it cannot be added as a voter ({other})")),
+        })?;
+        forced.push(entry);
     }
-    wal.append(None, &forced)?;
-    wal.sync()?;
+    let count = entries.len() - committed;
+    if forced.is_empty() && count > 0 {
+        // Entries in the WAL can only be discarded by overwriting the first of them.
+        forced.push(Entry { term: hard_state.term, index: hard_state.commit.next(), ..Entry::default() });
+    }
+
+    env.report(StartEvent::DiscardingEntries { count });
     hard_state.commit = Index(hard_state.commit.0 + forced.len() as u64);
+    wal.append(Some(hard_state), &forced)?;
+    wal.sync()?;
+    entries.truncate(committed);
     entries.extend(forced);
     Ok(())
+}
+
+/// Changes `members` as the store will when it applies the entry.
+fn preview(store: &Store, members: &mut Members, entry: &Entry) -> Result<(), ApplyError> {
+    codec::conf_change_of(entry).map_or(Ok(()), |(_, change)| store.preview_conf_change(members, &change))
+}
+
+/// Returns the changes after which this member is the only one, and a voter.
+fn changes(members: &Members, member_id: u64) -> Vec<ConfChange> {
+    let change = |kind, id, context: Vec<u8>| ConfChange {
+        id: 0,
+        kind,
+        node_id: MemberId(id),
+        context: context.into(),
+    };
+    let member = Member { id: member_id, ..Member::default() };
+    let addition = match members.list.get(&member_id) {
+        None => Some(Member { peer_urls: vec![DEFAULT_PEER_URL.into()], ..member }.to_json()),
+        // Etcd panics in this case with "removed all voters".
+        Some(own) if own.is_learner => Some(ConfChangeContext { member, is_promote: true }.to_json()),
+        Some(_) => None,
+    };
+    let addition = addition.map(|context| change(ConfChangeKind::AddNode, member_id, context));
+    let others = members.list.keys().filter(|id| **id != member_id);
+    addition.into_iter().chain(others.map(|id| change(ConfChangeKind::RemoveNode, *id, Vec::new()))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use disk::MemDisk;
+    use raft::HardState;
+
+    use super::*;
+    use crate::apply::apply_conf_change;
+    use crate::start::tests::{Env, data_dir, restart};
+    use crate::{Ids, RestartOptions, StartedMember};
+
+    const IDS: Ids = Ids { member: 1, cluster: 1 };
+
+    fn member(id: u64) -> Member {
+        Member { id, peer_urls: vec![format!("http://m{id}:2380")], ..Member::default() }
+    }
+
+    fn add(member: Member) -> ConfChange {
+        let kind = if member.is_learner { ConfChangeKind::AddLearnerNode } else { ConfChangeKind::AddNode };
+        ConfChange { id: 0, kind, node_id: MemberId(member.id), context: member.to_json().into() }
+    }
+
+    fn remove(id: u64) -> ConfChange {
+        ConfChange {
+            id: 0,
+            kind: ConfChangeKind::RemoveNode,
+            node_id: MemberId(id),
+            context: Vec::new().into(),
+        }
+    }
+
+    /// Returns the files of member 1. Its log contains `changes`, of which the first `commit` are committed and none is
+    /// applied.
+    fn files(changes: &[ConfChange], commit: u64) -> MemDisk {
+        let disk = MemDisk::new(0);
+        let mut wal = data_dir(&disk).join(&Env, IDS).unwrap().wal;
+        let entry = |(index, change)| Entry {
+            term: Term(1),
+            index: Index(index),
+            kind: EntryKind::ConfChange,
+            data: codec::encode_conf_change(change),
+        };
+        let entries: Vec<Entry> = (1..).zip(changes).map(entry).collect();
+        let state = HardState { term: Term(1), vote: MemberId::NONE, commit: Index(commit) };
+        wal.append(Some(&state).filter(|_| commit > 0), &entries).unwrap();
+        wal.close().unwrap();
+        disk
+    }
+
+    fn force(disk: &MemDisk) -> Result<StartedMember> {
+        data_dir(disk).restart(&Env, RestartOptions { force_new_cluster: true, ..RestartOptions::default() })
+    }
+
+    /// Forces a new cluster, cuts the power, and starts without the flag. Member 1 must then be the only one.
+    fn assert_only_voter(disk: &MemDisk) {
+        let forced = force(disk).unwrap().restored;
+        let StartedMember { restored, mut store, .. } = restart(&disk.crash(0)).unwrap();
+        assert_eq!((restored.hard_state, &restored.entries), (forced.hard_state, &forced.entries));
+        assert_eq!(restored.hard_state.commit.0, restored.entries.len() as u64);
+        for entry in restored.entries.iter().filter(|entry| entry.changes_members()) {
+            apply_conf_change(&mut store, entry);
+        }
+        let members: Vec<_> = store.members().list.values().map(|m| (m.id, m.is_learner)).collect();
+        assert_eq!(members, [(1, false)]);
+    }
+
+    #[test]
+    fn other_members_are_removed_durably() {
+        assert_only_voter(&files(&[add(member(1)), add(member(2)), add(member(3))], 3));
+    }
+
+    #[test]
+    fn discarded_entries_do_not_return_after_a_restart() {
+        assert_only_voter(&files(&[add(member(1)), add(member(2))], 1));
+    }
+
+    #[test]
+    fn member_with_an_empty_log_adds_itself() {
+        assert_only_voter(&files(&[], 0));
+    }
+
+    #[test]
+    fn committed_changes_that_the_store_refuses_are_ignored() {
+        // The id 1 exists already, and 2 is the last voter.
+        let learner = Member { is_learner: true, ..member(1) };
+        assert_only_voter(&files(&[add(member(2)), add(learner), add(member(1)), remove(2)], 4));
+    }
+
+    #[test]
+    fn member_with_an_uncommitted_snapshot_is_refused() {
+        let disk = files(&[add(member(1)), add(member(2))], 2);
+        let StartedMember { mut wal, restored, .. } = restart(&disk).unwrap();
+        let conf_state = Some(restored.conf_state);
+        wal.save_snapshot(&wal::SnapshotRecord { index: Index(9), term: Term(1), conf_state }).unwrap();
+        // Has the same effect as the loss of the hard state that commits the snapshot.
+        wal.append(Some(&restored.hard_state), &[]).unwrap();
+        wal.close().unwrap();
+        let refused = force(&disk.crash(0)).err().unwrap().to_string();
+        assert!(refused.contains("while it saved a snapshot"), "{refused}");
+    }
+
+    #[test]
+    fn member_that_cannot_be_added_is_refused_and_keeps_its_log() {
+        let default_url = Member { peer_urls: vec![DEFAULT_PEER_URL.into()], ..member(2) };
+        for (changes, reason) in [
+            (vec![add(member(1)), add(member(2)), remove(1)], "it was removed"),
+            (vec![add(default_url)], "it cannot be added"),
+        ] {
+            let commit = changes.len();
+            let disk = files(&[changes, vec![add(member(3))]].concat(), commit as u64);
+            let refused = force(&disk).err().unwrap().to_string();
+            assert!(refused.contains(reason), "{refused}");
+            assert_eq!(restart(&disk).unwrap().restored.entries.len(), commit + 1);
+        }
+    }
 }

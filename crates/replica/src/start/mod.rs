@@ -1,8 +1,8 @@
 //! Creates the files of a member at its first start, and restores its state from them at later starts.
 //!
-//! The simulator starts members with this code after power losses at any disk operation. It does not simulate an
-//! operator who moves or deletes files, or who uses `--force-new-cluster`. The tests in `server/src/bootstrap` cover
-//! these cases.
+//! The simulator starts members with this code after power losses at any disk operation. It does not reach the code for
+//! files that an operator has moved, deleted or restored, because its checkers assume that only members change files. The
+//! tests in `server/src/bootstrap` and in this module cover these cases.
 
 mod etcd_3_5;
 mod force;
@@ -90,6 +90,14 @@ pub enum DataDirError {
          start with the flags of the first start, or remove the data directory"
     )]
     Unseeded(u64),
+    /// `--force-new-cluster` cannot make this member a voter.
+    #[error(
+        "cannot force a new cluster with member {member_id:x}, because {reason}: use the data directory of another \
+         member, or restore this database with 'etcdutl snapshot restore {} --skip-hash-check' and the flags \
+         --data-dir, --name, --initial-cluster and --initial-advertise-peer-urls of the new member",
+        database.display()
+    )]
+    CannotForce { member_id: u64, reason: String, database: PathBuf },
 }
 
 type Result<T, E = DataDirError> = std::result::Result<T, E>;
@@ -187,15 +195,9 @@ impl DataDir {
     /// Starts a member from its existing files.
     pub fn restart(&self, env: &impl StartEnv, options: RestartOptions<'_>) -> Result<StartedMember> {
         let ids = self.log.ids()?;
-        let load_store = |mut backend: Backend| -> Result<Store> {
-            if options.force_new_cluster {
-                force::readmit(&mut backend, ids.member)?;
-            }
-            Ok(env.open_store(backend, ids)?)
-        };
         let backend = self.open_backend(env)?;
         let applied = consistent_index(&backend)?;
-        let (log, store) = env.run_both(|| self.log.open(), || load_store(backend));
+        let (log, store) = env.run_both(|| self.log.open(), || env.open_store(backend, ids));
         let mut log = log?;
         let (snapshot, _) = log.snapshot();
         let mut store = if applied >= snapshot {
@@ -206,7 +208,7 @@ impl DataDir {
             drop(store);
             env.report(StartEvent::AdoptingSnapshot { applied, snapshot });
             self.adopt_received(snapshot)?;
-            load_store(self.open_backend(env)?)?
+            env.open_store(self.open_backend(env)?, ids)?
         };
         etcd_3_5::restore_members(&self.database, &mut store, &log)?;
         if let Some(members) = options.initial_members.filter(|_| log.is_unseeded()) {
@@ -218,7 +220,7 @@ impl DataDir {
         // The commit index in the WAL may be outdated, because a change of it alone is not synced.
         log.hard_state.commit = log.hard_state.commit.max(snapshot).max(Index(store.consistent_index()));
         if options.force_new_cluster {
-            force::new_cluster(env, &mut log, &store, ids.member)?;
+            force::new_cluster(env, &self.database, &mut log, &store, ids.member)?;
         }
         Ok(log.into_started(ids, store))
     }

@@ -262,7 +262,7 @@ fn joining_member_starts_without_the_data_of_an_earlier_member() {
 }
 
 #[test]
-fn force_new_cluster_makes_a_learner_or_removed_member_the_only_voter() {
+fn force_new_cluster_promotes_a_learner_and_refuses_a_removed_member() {
     let config = &new_member_config();
     for was_removed in [false, true] {
         let disk = with_keys(config);
@@ -285,12 +285,18 @@ fn force_new_cluster_makes_a_learner_or_removed_member_the_only_voter() {
         backend.commit().unwrap();
         drop(backend);
         assert!(Member::start(&disk, config).is_err(), "it cannot elect a leader alone");
+        if was_removed {
+            let forced = Member::start(&disk, &Config { force_new_cluster: true, ..config.clone() });
+            let refused = forced.err().unwrap().to_string();
+            assert!(refused.contains("it was removed from its cluster"), "{refused}");
+            assert!(refused.contains("restore /var/lib/etcd/member/snap/db --skip-hash-check"), "{refused}");
+            continue;
+        }
         for force_new_cluster in [true, false] {
             let member = Member::start(&disk, &Config { force_new_cluster, ..config.clone() }).unwrap();
             let members = member.store.members();
             let voters: Vec<_> = members.list.values().map(|m| (m.id, m.is_learner)).collect();
             assert_eq!((voters, member.store.revision()), (vec![(own.id, false)], 4));
-            assert!(!members.removed.contains(&own.id));
             member.stop().unwrap();
         }
     }
