@@ -56,7 +56,13 @@ impl MemDisk {
     /// Simulates a power loss. All later calls on this disk fail. Returns the disk after a restart, depending on
     /// `seed`: without locks, and with all remaining data durable.
     pub fn crash(&self, seed: u64) -> MemDisk {
-        MemDisk { state: Arc::new(Mutex::new(self.state.lock().crash(seed))) }
+        self.state.lock().has_lost_power = true;
+        self.copy_after_crash(seed)
+    }
+
+    /// Returns the same disk as [`MemDisk::crash`], but this one keeps working.
+    pub fn copy_after_crash(&self, seed: u64) -> MemDisk {
+        MemDisk { state: Arc::new(Mutex::new(self.state.lock().after_crash(seed))) }
     }
 
     /// Returns the number of changes so far: writes, changes of length, syncs, creations, renames and removals.

@@ -105,10 +105,16 @@ impl StartEnv for Env {
     }
 }
 
+/// Returns whether a member has created its files.
+pub(crate) fn is_initialized(disk: &MemDisk) -> bool {
+    wal::Wal::exists(disk, Path::new(WAL_DIR))
+}
+
 /// Opens the member's files, or creates them.
 pub(crate) fn boot(
     disk: &MemDisk,
     identity: Identity,
+    force_new_cluster: bool,
     rng: &mut Rng,
     mutation: Option<Mutation>,
 ) -> Result<StartedMember, BootError> {
@@ -123,7 +129,7 @@ pub(crate) fn boot(
         .then(|| (1..=identity.initial_members).map(member_info).collect());
     let started = match initial.as_deref() {
         initial_members if dir.is_initialized() => {
-            dir.restart(&env, RestartOptions { initial_members, force_new_cluster: false })?
+            dir.restart(&env, RestartOptions { initial_members, force_new_cluster })?
         }
         Some(members) => dir.create(&env, ids, members)?,
         None => dir.join(&env, ids)?,

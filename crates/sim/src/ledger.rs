@@ -69,6 +69,17 @@ impl Ledger {
         })
     }
 
+    /// Returns the ledger of a new cluster that starts with the entries that a member knows to be committed.
+    pub fn fork(&self, restored: &RestoredState) -> Result<Ledger, String> {
+        let mut fork = Ledger::new()?;
+        let known = self.committed.iter().map(|(entry, _)| entry);
+        let newer = restored.entries.iter().filter(|entry| entry.index.0 > self.committed_count());
+        for entry in known.chain(newer).take_while(|entry| entry.index <= restored.hard_state.commit) {
+            fork.record_committed(entry, entry.term)?;
+        }
+        Ok(fork)
+    }
+
     /// Returns the number of committed entries.
     pub fn committed_count(&self) -> u64 {
         self.committed.len() as u64

@@ -114,9 +114,8 @@ impl State {
         Ok(())
     }
 
-    /// Returns the state after a power loss. All later calls on this state fail.
-    pub(super) fn crash(&mut self, seed: u64) -> State {
-        self.has_lost_power = true;
+    /// Returns the state after a power loss.
+    pub(super) fn after_crash(&self, seed: u64) -> State {
         let mut random = Rng::with_seed(self.seed ^ seed.rotate_left(32));
         let mut restarted = State::new(random.u64(..));
         restarted.next = self.next;

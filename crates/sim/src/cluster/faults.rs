@@ -5,8 +5,9 @@ use raft::MemberId;
 
 use super::member::Departure;
 use super::world::World;
-use crate::faults;
 use crate::process::{Env, Halt};
+use crate::simulation::Survivor;
+use crate::{boot, faults};
 
 impl World {
     /// Injects a random fault, or ends one.
@@ -54,6 +55,27 @@ impl World {
                 }
             }
             _ => self.lose_disk(id),
+        }
+        Ok(())
+    }
+
+    /// Forces a new cluster with the files that a random member would have after a power loss. The member itself is not
+    /// affected. If it has left the cluster, its files are like an old backup.
+    pub fn force_new_cluster_from_copy(&mut self) -> Result<(), String> {
+        let members: Vec<_> = self.members.values().collect();
+        let member = self.rng.pick(&members);
+        let survivor =
+            Survivor { identity: member.identity, disk: member.disk.copy_after_crash(self.rng.next()) };
+        survivor.disk.set_capacity(None);
+        if !boot::is_initialized(&survivor.disk) {
+            return Ok(());
+        }
+        match survivor.force_new_cluster(&self.ledger, self.rng.next(), self.mutation, self.traced) {
+            Ok(has_started) => self.summary.forced_clusters += u64::from(has_started),
+            Err(mut error) => {
+                self.timeline.append(&mut error.timeline);
+                return Err(error.what);
+            }
         }
         Ok(())
     }

@@ -59,6 +59,8 @@ pub struct Summary {
     pub leases_ended: u64,
     /// Successful lease keep-alives.
     pub leases_renewed: u64,
+    /// Clusters that `--force-new-cluster` made from the files of one member.
+    pub forced_clusters: u64,
     /// Runs that lost their quorum for good.
     pub quorum_lost: u64,
     /// Registers whose history was too concurrent for the linearizability check.
@@ -98,6 +100,7 @@ impl Cluster {
             let mut world = World::new(self.seed, self.mutation, traced).map_err(start)?;
             catch_panic(|| {
                 world.run_with_faults(self.steps)?;
+                world.force_new_cluster_from_copy()?;
                 world.settle()
             })
             .map_err(|what| RunError { what, timeline: std::mem::take(&mut world.timeline) })
@@ -124,6 +127,7 @@ impl std::ops::AddAssign for Summary {
         self.compacted += other.compacted;
         self.leases_ended += other.leases_ended;
         self.leases_renewed += other.leases_renewed;
+        self.forced_clusters += other.forced_clusters;
         self.quorum_lost += other.quorum_lost;
         self.undecided += other.undecided;
     }

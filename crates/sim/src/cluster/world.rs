@@ -44,7 +44,7 @@ pub(super) struct World {
     pub probe: Option<(u64, u64, bool)>,
     /// Whether faults are injected.
     pub faults_enabled: bool,
-    traced: bool,
+    pub traced: bool,
     pub timeline: Vec<String>,
 }
 
@@ -153,7 +153,7 @@ impl World {
         let mutation = self.mutation;
         let Some(member) = self.members.get_mut(&id) else { return Ok(()) };
         let (disk, identity) = (member.disk.clone(), member.identity);
-        let started = match boot::boot(&disk, identity, &mut self.rng, mutation) {
+        let started = match boot::boot(&disk, identity, false, &mut self.rng, mutation) {
             Ok(started) => started,
             Err(error) => return self.handle_exit(id, Halt::Exited(format!("start: {}", error.0))),
         };

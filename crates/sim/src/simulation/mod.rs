@@ -1,6 +1,10 @@
 //! Simulates a single member. Each process ends with a fault; the next one must recover all acknowledged data.
 
+mod forced;
+
 use disk::MemDisk;
+pub(crate) use forced::Survivor;
+use raft::Index;
 
 use crate::boot::{self, Identity};
 use crate::failure::{Failure, RunError};
@@ -109,7 +113,8 @@ impl Simulation {
         let replay_command = "BALSA_SEED={} cargo test -p balsa-sim --test single_member";
         Failure::run_traced(self.seed, replay_command, |traced| {
             let plan = Simulation { traced, ..self.clone() };
-            Run::new(&plan).and_then(|mut run| run.run_all_lifetimes())
+            let mut run = Run::new(&plan)?;
+            run.run_all_lifetimes().map_err(|what| RunError { what, timeline: run.timeline })
         })
     }
 
@@ -146,6 +151,8 @@ impl std::ops::AddAssign for Report {
 struct Run<'a> {
     plan: &'a Simulation,
     identity: Identity,
+    /// The commit index of the member, if its next start has the flag `--force-new-cluster`.
+    forces_after: Option<Index>,
     rng: Rng,
     disk: MemDisk,
     ledger: Ledger,
@@ -164,6 +171,7 @@ impl Run<'_> {
         Ok(Run {
             plan,
             identity: Identity { member: MEMBER, initial_members: 1, no_fsync },
+            forces_after: None,
             rng: Rng::new(plan.seed),
             disk: MemDisk::new(plan.seed),
             ledger,
@@ -175,17 +183,13 @@ impl Run<'_> {
         })
     }
 
-    fn run_all_lifetimes(&mut self) -> Result<Report, RunError> {
+    fn run_all_lifetimes(&mut self) -> Result<Report, String> {
         if let Some(at) = self.plan.crash_at {
             self.disk.crash_at_op(at);
         }
         for lifetime in 0..self.plan.lifetimes {
             let last = lifetime + 1 == self.plan.lifetimes;
-            let lived = self.run_lifetime(last).or_else(|halt| self.handle_halt(halt));
-            if let Err(what) = lived {
-                let timeline = std::mem::take(&mut self.timeline);
-                return Err(RunError { what, timeline });
-            }
+            self.run_lifetime(last).or_else(|halt| self.handle_halt(halt))?;
         }
         self.report.entries = self.ledger.committed_count();
         self.report.answers = self.ledger.answers;
@@ -287,16 +291,25 @@ impl Run<'_> {
                 Halt::Violation(format!("does not start: {reason}"))
             }
         };
-        let started = boot::boot(&self.disk, self.identity, &mut self.rng, self.plan.mutation)
-            .map_err(|error| wrong(self, error.0))?;
+        let started = boot::boot(
+            &self.disk,
+            self.identity,
+            self.forces_after.is_some(),
+            &mut self.rng,
+            self.plan.mutation,
+        )
+        .map_err(|error| wrong(self, error.0))?;
         self.trace(|| boot::describe(&started));
+        if let Some(commit) = self.forces_after.take() {
+            forced::check_discarded(&started.restored, commit).map_err(Halt::Violation)?;
+        }
         self.ledger.check_single_member_start(&started.restored, &started.store).map_err(Halt::Violation)?;
         self.log_model.check_start(&started.restored).map_err(Halt::Violation)?;
         self.log_model.reset(&started.restored);
         let (seed, mutation) = (self.rng.next() >> 24, self.plan.mutation);
         let mut process =
             Process::new(&self.disk, self.identity, started, seed, 0, mutation).map_err(Halt::Violation)?;
-        self.watchers.disconnect_all(MEMBER);
+        self.watchers.disconnect_all(self.identity.member);
         process.resume_watchers(&mut self.watchers).map_err(Halt::Violation)?;
         Ok(process)
     }
