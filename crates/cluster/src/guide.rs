@@ -64,11 +64,8 @@ fn matches_pattern(text: &str, pattern: &str) -> bool {
 /// The tools cannot be linked. In CI, also if `ip` or `unshare` is missing.
 #[must_use]
 pub fn run(script: &str, tools: &[(&str, &Path)], dir: &Path) -> Option<Output> {
-    for (program, package) in [("ip", "iproute2"), ("unshare", "util-linux")] {
-        if !process::is_installed(program) {
-            skip::missing(format!("{program} (apt-get install {package})"));
-            return None;
-        }
+    if skip::is_missing("ip", "iproute2") || skip::is_missing("unshare", "util-linux") {
+        return None;
     }
     let links = dir.join("tools");
     std::fs::create_dir(&links).expect("a new directory");

@@ -3,6 +3,8 @@
 use std::fmt::Display;
 use std::io::Write;
 
+use crate::process;
+
 /// Reports that the current test is skipped because a program is missing.
 ///
 /// # Panics
@@ -10,6 +12,20 @@ use std::io::Write;
 pub fn missing(program: impl Display) {
     assert!(std::env::var_os("CI").is_none(), "this test must not be skipped in CI: {program}");
     report(program);
+}
+
+/// Returns whether `program` is not installed, and then reports that the current test is skipped. `package` is the Debian
+/// package that contains the program.
+///
+/// # Panics
+/// As [`missing`].
+#[must_use]
+pub fn is_missing(program: &str, package: &str) -> bool {
+    let is_missing = !process::is_installed(program);
+    if is_missing {
+        missing(format!("{program} is not installed (apt-get install {package})"));
+    }
+    is_missing
 }
 
 /// Reports that the current test is skipped because the system does not permit what it needs, such as mounting a file

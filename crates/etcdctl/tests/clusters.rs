@@ -191,6 +191,9 @@ fn commands_do_their_work_although_their_output_cannot_be_written() {
 
 #[test]
 fn download_of_a_snapshot_shows_its_progress_in_a_terminal_only() {
+    if cluster::skip::is_missing("script", "bsdutils") {
+        return;
+    }
     let dir = tempfile::tempdir().unwrap();
     let cluster = start(&dir.path().join("member"));
     let line = format!(

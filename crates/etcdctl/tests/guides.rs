@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
-use cluster::{guide, process, reference, skip};
+use cluster::{guide, reference, skip};
 
 fn check(document: &str) {
-    if !process::is_installed("jq") {
-        return skip::missing("jq (apt-get install jq)");
+    if skip::is_missing("jq", "jq") {
+        return;
     }
     let etcdctl = Path::new(env!("CARGO_BIN_EXE_etcdctl"));
     let dir = tempfile::tempdir().expect("a directory");

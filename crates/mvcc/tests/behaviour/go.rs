@@ -110,8 +110,8 @@ fn compare_hashes(etcd: &Etcd, store: &Store, round: i64, reason: &str) {
 #[test]
 fn hashes_of_a_random_history_match_go_etcd() {
     let Some(go) = Reference::find_or_skip(env!("CARGO_TARGET_TMPDIR")) else { return };
-    if !process::is_installed("curl") {
-        return skip::missing("curl is not installed");
+    if skip::is_missing("curl", "curl") {
+        return;
     }
     let etcd = Etcd::start(go);
     let mut store = Store::new();

@@ -177,6 +177,9 @@ fn bootstrap_succeeds_after_restarts_of_a_member_and_of_the_discovery_service() 
 
 #[test]
 fn members_register_over_tls_and_show_certificates() {
+    if cluster::skip::is_missing("openssl", "openssl") {
+        return;
+    }
     let ours = balsa();
     let mut registry = Registry::of_size(&ours, "2");
     registry.kill_member();

@@ -15,6 +15,9 @@ fn commands(words: &str) -> &'static str {
 
 #[test]
 fn commands_of_the_security_guide_work_as_written() {
+    if cluster::skip::is_missing("openssl", "openssl") {
+        return;
+    }
     let dir = tempfile::tempdir().expect("a directory");
     let (certificates, list) = (commands("openssl req -x509"), commands("touch pki/index.txt"));
     let (flags, files) = (commands("etcd --name=m$n"), commands("for n in 1 2 3; do cat > m$n.yaml"));

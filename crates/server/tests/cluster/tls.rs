@@ -69,6 +69,9 @@ fn expect_stdout(printed: &CommandOutput) -> String {
 
 #[test]
 fn members_of_a_go_cluster_with_tls_are_replaced_by_balsa_and_back() {
+    if cluster::skip::is_missing("openssl", "openssl") {
+        return;
+    }
     let Some(go) = reference_or_skip() else { return };
     let (ours, theirs) = (balsa(), go.etcd.clone());
     let (mut cluster, authority, member) = tls_cluster(&theirs);
@@ -87,6 +90,9 @@ fn members_of_a_go_cluster_with_tls_are_replaced_by_balsa_and_back() {
 
 #[test]
 fn plain_cluster_becomes_one_with_tls_member_by_member() {
+    if cluster::skip::is_missing("openssl", "openssl") {
+        return;
+    }
     let binary = balsa();
     let mut cluster = Cluster::start(&[binary.as_path(); 3], &[]);
     let authority = TestCa::new(cluster.dir.path(), "authority");
@@ -145,6 +151,9 @@ fn renew(old: &Identity, new: &Identity) {
 
 #[test]
 fn certificates_authority_and_revocations_are_renewed_under_load() {
+    if cluster::skip::is_missing("openssl", "openssl") {
+        return;
+    }
     let binary = balsa();
     let (mut cluster, old, member) = tls_cluster(&binary);
     let dir = cluster.dir.path().to_owned();
@@ -234,6 +243,9 @@ fn replace(path: &Path, text: &str) {
 /// invalid or outdated settings that etcd ignores.
 #[test]
 fn cluster_of_configuration_files_serves_clients_with_certificates() {
+    if cluster::skip::is_missing("openssl", "openssl") {
+        return;
+    }
     let binary = balsa();
     let (mut cluster, authority, member) = tls_cluster(&binary);
     let initial = cluster.initial();

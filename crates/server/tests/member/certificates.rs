@@ -48,6 +48,9 @@ fn wait_served(member: &Member, authority: &TestCa, caller: &Identity) {
 
 #[test]
 fn common_name_of_a_certificate_is_the_user_if_client_cert_auth_is_set() {
+    if cluster::skip::is_missing("openssl", "openssl") {
+        return;
+    }
     let dir = tempfile::tempdir().expect("a directory");
     let authority = TestCa::new(dir.path(), "authority");
     let [root, alice, stranger] =
@@ -123,6 +126,9 @@ async fn get(port: u16, path: &str, authority: &TestCa, caller: &Identity) -> St
 /// Etcd ignored the list for gRPC on a separate listener (CVE-2026-59818).
 #[test]
 fn revoked_certificate_is_refused_by_every_listener() {
+    if cluster::skip::is_missing("openssl", "openssl") {
+        return;
+    }
     let dir = tempfile::tempdir().expect("a directory");
     let authority = TestCa::new(dir.path(), "authority");
     let [good, revoked] = ["good", "revoked"].map(|name| authority.issue(name, Usage::Client));

@@ -272,6 +272,9 @@ fn with_each(test: impl Fn(&Path) + Sync) {
 
 #[test]
 fn listeners_with_client_certificates_have_the_same_errors_as_in_etcd() {
+    if cluster::skip::is_missing("openssl", "openssl") {
+        return;
+    }
     with_each(|etcd| {
         let server = Server::start(etcd, STRICT_FLAGS);
         check_warnings(&server);
@@ -367,6 +370,9 @@ fn check_users(server: &Server) {
 
 #[test]
 fn allow_lists_and_cas_of_the_system_restrict_clients() {
+    if cluster::skip::is_missing("openssl", "openssl") {
+        return;
+    }
     with_each(|etcd| {
         let server = Server::start(etcd, LISTED_FLAGS);
         server.check("listed");
@@ -381,6 +387,9 @@ fn allow_lists_and_cas_of_the_system_restrict_clients() {
 
 #[test]
 fn generated_certificates_are_reused_and_all_clients_are_accepted() {
+    if cluster::skip::is_missing("openssl", "openssl") {
+        return;
+    }
     with_each(|etcd| {
         let mut server = Server::start(etcd, GENERATED_FLAGS);
         server.check("generated");
@@ -405,6 +414,9 @@ fn generated_certificates_are_reused_and_all_clients_are_accepted() {
 
 #[test]
 fn invalid_settings_prevent_the_start() {
+    if cluster::skip::is_missing("openssl", "openssl") {
+        return;
+    }
     with_each(|etcd| rows(START_CASES, |row| check_start(etcd, row)));
     // Etcd ignores these settings, and accepts all clients.
     let flags = "--auto-tls --client-cert-auth --trusted-ca-file=ca.pem";
@@ -443,6 +455,9 @@ fn check_start(etcd: &Path, [flags, messages, error]: [&str; 3]) {
 
 #[test]
 fn failed_connections_between_members_are_logged_with_the_reason() {
+    if cluster::skip::is_missing("openssl", "openssl") {
+        return;
+    }
     // The member's own listeners and `openssl s_server` stand for members with wrong settings.
     const FLAGS: &str = "--listen-client-urls=http://127.0.0.1:OPEN --advertise-client-urls=http://127.0.0.1:OPEN \
         --cert-file=none.pem --listen-peer-urls=https://127.0.0.1:PEER,http://127.0.0.1:OTHER \
