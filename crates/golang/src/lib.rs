@@ -6,5 +6,5 @@ mod text;
 mod url;
 
 pub use number::{NumberError, parse_bool, parse_duration, parse_int, parse_uint};
-pub use text::{duration, hex, io_error, quote, size, timestamp, unquote};
+pub use text::{duration, escape_json, float, hex, io_error, quote, size, timestamp, unquote};
 pub use url::{Scheme, Url};

@@ -1,4 +1,4 @@
-//! Strings, timestamps, durations and sizes in Go's notation.
+//! Strings, floats, timestamps, durations and sizes in Go's notation.
 
 use std::fmt::Write as _;
 use std::io;
@@ -160,9 +160,68 @@ pub fn hex(id: u64) -> String {
     format!("{id:x}")
 }
 
+/// Formats a number like Go's `%g`: with an exponent of at least two digits if it is below 1e-4 or at least 1e6.
+#[must_use]
+pub fn float(value: f64) -> String {
+    if value.is_nan() {
+        return "NaN".into();
+    }
+    if value.is_infinite() {
+        return if value > 0.0 { "+Inf".into() } else { "-Inf".into() };
+    }
+    let scientific = format!("{value:e}");
+    let (digits, exponent) = scientific.split_once('e').unwrap_or((&scientific, "0"));
+    match exponent.parse::<i32>().unwrap_or(0) {
+        e if e < -4 => format!("{digits}e-{:02}", -e),
+        e if e >= 6 => format!("{digits}e+{e:02}"),
+        _ => format!("{value}"),
+    }
+}
+
+/// Escapes `<`, `>`, `&`, U+2028 and U+2029 in a JSON text, as Go's `encoding/json` does. These characters can only occur
+/// inside strings.
+#[must_use]
+pub fn escape_json(json: String) -> String {
+    const ESCAPED: [char; 5] = ['<', '>', '&', '\u{2028}', '\u{2029}'];
+    if !json.contains(ESCAPED) {
+        return json;
+    }
+    let mut out = String::with_capacity(json.len() + 16);
+    for c in json.chars() {
+        if ESCAPED.contains(&c) {
+            let _ = write!(out, "\\u{:04x}", u32::from(c));
+        } else {
+            out.push(c);
+        }
+    }
+    out
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn numbers_are_formatted_as_in_go() {
+        let rows = [
+            (0.0, "0"),
+            (1.0, "1"),
+            (-1.0, "-1"),
+            (20480.0, "20480"),
+            (102_400.0, "102400"),
+            (819_200.0, "819200"),
+            (1_048_576.0, "1.048576e+06"),
+            (2_147_483_648.0, "2.147483648e+09"),
+            (0.0001, "0.0001"),
+            (5.469e-6, "5.469e-06"),
+            (0.000_136_797, "0.000136797"),
+            (1.8446744073709552e19, "1.8446744073709552e+19"),
+            (f64::INFINITY, "+Inf"),
+        ];
+        for (value, text) in rows {
+            assert_eq!(float(value), text);
+        }
+    }
 
     #[test]
     fn quoting_escapes_what_go_escapes() {

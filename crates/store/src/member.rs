@@ -155,21 +155,10 @@ impl Members {
     }
 }
 
-/// Encodes JSON as Go's encoding/json does: compact, with `<`, `>`, `&`, U+2028 and U+2029 escaped. These characters
-/// only occur inside strings.
+/// Encodes JSON with the same bytes as Go's `encoding/json`.
 pub(crate) fn go_json<T: Serialize>(value: &T) -> Vec<u8> {
-    let text = serde_json::to_string(value).expect("plain structs with string keys always encode");
-    if !text.contains(['<', '>', '&', '\u{2028}', '\u{2029}']) {
-        return text.into_bytes();
-    }
-    let mut out = String::with_capacity(text.len() + 16);
-    for c in text.chars() {
-        match c {
-            '<' | '>' | '&' | '\u{2028}' | '\u{2029}' => out.push_str(&format!("\\u{:04x}", u32::from(c))),
-            _ => out.push(c),
-        }
-    }
-    out.into_bytes()
+    let json = serde_json::to_string(value).expect("plain structs with string keys always encode");
+    golang::escape_json(json).into_bytes()
 }
 
 fn empty_when_null<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Vec<u64>, D::Error> {

@@ -17,7 +17,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("wal", &["disk", "raft", "proto"]),
     ("backend", &["disk"]),
     ("mvcc", &["backend", "proto"]),
-    ("store", &["mvcc", "backend", "proto"]),
+    ("store", &["golang", "mvcc", "backend", "proto"]),
     ("replica", &["initial", "node", "store", "mvcc", "backend", "wal", "disk", "raft", "proto"]),
     ("tls", &[]),
     ("audit", &[]),

@@ -24,7 +24,7 @@ pub fn percentile(sorted: &[f64], percent: f64) -> Option<f64> {
 
 /// Formats the report. `precise` prints all digits, `sample` adds a line for each second.
 pub fn report(measurement: &Measurement, precise: bool, sample: bool) -> String {
-    let number = |value: f64| if precise { format_float(value) } else { format!("{value:.4}") };
+    let number = |value: f64| if precise { golang::float(value) } else { format!("{value:.4}") };
     let sorted = latencies(measurement);
     let mut text = String::new();
     if let (Some(fastest), Some(slowest)) = (sorted.first(), sorted.last()) {
@@ -85,17 +85,6 @@ fn histogram(sorted: &[f64]) -> Vec<(f64, usize, usize)> {
     ends.into_iter().zip(counts).map(|(end, count)| (end, count, count * BAR_LEN_MAX / most)).collect()
 }
 
-/// Formats a number like Go's `%g`.
-fn format_float(value: f64) -> String {
-    let text = format!("{value:e}");
-    let (digits, exponent) = text.split_once('e').unwrap_or((&text, "0"));
-    match exponent.parse().unwrap_or(0) {
-        -4..6 => value.to_string(),
-        exponent if exponent < 0 => format!("{digits}e-{:02}", -exponent),
-        exponent => format!("{digits}e+{exponent:02}"),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::time::{Duration, SystemTime};
@@ -154,18 +143,5 @@ Error distribution:
     fn load_without_success_only_reports_errors() {
         let text = report(&measurement([].into_iter()), false, true);
         assert!(text.starts_with("\nError distribution:\n"), "{text}");
-    }
-
-    #[test]
-    fn precise_numbers_are_formatted_like_in_go() {
-        for (value, text) in [
-            (0.0, "0"),
-            (0.000_123_4, "0.0001234"),
-            (0.000_012, "1.2e-05"),
-            (3115.25, "3115.25"),
-            (1_234_567.5, "1.2345675e+06"),
-        ] {
-            assert_eq!(format_float(value), text);
-        }
     }
 }

@@ -136,19 +136,7 @@ fn compare(line: &str) -> Result<Compare, Failure> {
 
 /// Parses a Go string at the start of `text`. Returns it with the remaining text.
 fn parse_quoted(text: &str) -> Option<(Vec<u8>, &str)> {
-    let mut escaped = false;
-    let end = text.char_indices().skip(1).find_map(|(at, c)| match c {
-        _ if escaped => {
-            escaped = false;
-            None
-        }
-        '\\' => {
-            escaped = true;
-            None
-        }
-        '"' => Some(at + 1),
-        _ => None,
-    })?;
+    let end = crate::words::find_closing_quote(text.get(1..)?, '"', true)? + 2;
     Some((golang::unquote(&text[..end])?, &text[end..]))
 }
 

@@ -72,24 +72,7 @@ fn array(values: &[String]) -> String {
 
 /// Quotes a string like Go, which also escapes `<`, `>`, `&` and the line separators.
 pub fn quote(text: &str) -> String {
-    let mut quoted = String::with_capacity(text.len() + 2);
-    quoted.push('"');
-    for c in text.chars() {
-        match c {
-            '"' | '\\' => quoted.extend(['\\', c]),
-            '\n' => quoted += "\\n",
-            '\r' => quoted += "\\r",
-            '\t' => quoted += "\\t",
-            '\u{8}' => quoted += "\\b",
-            '\u{c}' => quoted += "\\f",
-            '\0'..='\u{1f}' | '<' | '>' | '&' | '\u{2028}' | '\u{2029}' => {
-                quoted += &format!("\\u{:04x}", u32::from(c));
-            }
-            _ => quoted.push(c),
-        }
-    }
-    quoted.push('"');
-    quoted
+    golang::escape_json(serde_json::Value::from(text).to_string())
 }
 
 /// Returns padded base64 in quotes.

@@ -1,28 +1,5 @@
 //! Tests of the whole metrics page.
-use super::value::number;
 use super::*;
-
-#[test]
-fn numbers_are_formatted_as_in_go() {
-    let rows = [
-        (0.0, "0"),
-        (1.0, "1"),
-        (-1.0, "-1"),
-        (20480.0, "20480"),
-        (102_400.0, "102400"),
-        (819_200.0, "819200"),
-        (1_048_576.0, "1.048576e+06"),
-        (2_147_483_648.0, "2.147483648e+09"),
-        (0.0001, "0.0001"),
-        (5.469e-6, "5.469e-06"),
-        (0.000_136_797, "0.000136797"),
-        (1.8446744073709552e19, "1.8446744073709552e+19"),
-        (f64::INFINITY, "+Inf"),
-    ];
-    for (value, text) in rows {
-        assert_eq!(number(value), text);
-    }
-}
 
 #[test]
 fn histogram_buckets_are_cumulative() {
@@ -133,7 +110,7 @@ fn bounds(text: &str) -> String {
     let mut bound = parts[0];
     let mut all = Vec::new();
     for _ in 0..parts[2] as usize {
-        all.push(number(bound));
+        all.push(golang::float(bound));
         bound *= parts[1];
     }
     all.join(" ")

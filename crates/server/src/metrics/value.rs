@@ -204,13 +204,13 @@ impl<T> Family<T> {
 impl Collect for Counter {
     #[allow(clippy::cast_precision_loss)]
     fn lines(&self, name: &str, labels: &str, out: &mut String) {
-        line(name, "", labels, &number(self.get() as f64), out);
+        line(name, "", labels, &golang::float(self.get() as f64), out);
     }
 }
 
 impl Collect for Gauge {
     fn lines(&self, name: &str, labels: &str, out: &mut String) {
-        line(name, "", labels, &number(self.get()), out);
+        line(name, "", labels, &golang::float(self.get()), out);
     }
 }
 
@@ -220,11 +220,11 @@ impl Collect for Histogram {
         let mut below = 0;
         for n in 0..=self.bounds.len() {
             below += self.count_at(n);
-            let bound = self.bounds.get(n).map_or("+Inf".into(), |b| number(*b));
+            let bound = self.bounds.get(n).map_or("+Inf".into(), |b| golang::float(*b));
             line(name, "_bucket", &format!("{labels}{comma}le=\"{bound}\""), &below.to_string(), out);
         }
         let sum = self.observed.iter().map(|observed| f64::from_bits(observed.sum.load(Relaxed))).sum();
-        line(name, "_sum", labels, &number(sum), out);
+        line(name, "_sum", labels, &golang::float(sum), out);
         line(name, "_count", labels, &below.to_string(), out);
     }
 }
@@ -268,21 +268,4 @@ fn line(name: &str, suffix: &str, labels: &str, value: &str, out: &mut String) {
 
 fn escape(value: &str) -> String {
     value.replace('\\', "\\\\").replace('\n', "\\n").replace('"', "\\\"")
-}
-
-/// Formats a number like Go's `%g`: with an exponent of at least two digits if it is below 1e-4 or at least 1e6.
-pub(crate) fn number(value: f64) -> String {
-    if value.is_nan() {
-        return "NaN".into();
-    }
-    if value.is_infinite() {
-        return if value > 0.0 { "+Inf".into() } else { "-Inf".into() };
-    }
-    let scientific = format!("{value:e}");
-    let (digits, exponent) = scientific.split_once('e').unwrap_or((&scientific, "0"));
-    match exponent.parse::<i32>().unwrap_or(0) {
-        e if e < -4 => format!("{digits}e-{:02}", -e),
-        e if e >= 6 => format!("{digits}e+{e:02}"),
-        _ => format!("{value}"),
-    }
 }
