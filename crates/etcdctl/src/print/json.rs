@@ -3,6 +3,7 @@
 use std::fmt::Display;
 use std::io::Write;
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
 use proto::authpb::Permission;
 use proto::etcdserverpb::response_op::Response;
@@ -77,19 +78,7 @@ pub fn quote(text: &str) -> String {
 
 /// Returns padded base64 in quotes.
 fn base64(bytes: &[u8]) -> String {
-    const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let mut text = String::with_capacity(bytes.len().div_ceil(3) * 4 + 2);
-    text.push('"');
-    for group in bytes.chunks(3) {
-        let bits =
-            group.iter().fold(0u32, |bits, byte| bits << 8 | u32::from(*byte)) << (8 * (3 - group.len()));
-        for place in 0..4 {
-            let letter = LETTERS[(bits >> (18 - 6 * place) & 63) as usize];
-            text.push(if place <= group.len() { char::from(letter) } else { '=' });
-        }
-    }
-    text.push('"');
-    text
+    format!("\"{}\"", BASE64_STANDARD.encode(bytes))
 }
 
 pub fn write(output: &Output<'_>, style: Style, out: &mut dyn Write) -> PrintResult {
@@ -365,19 +354,6 @@ fn permission(permission: &Permission) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn base64_is_padded() {
-        for (bytes, text) in [
-            ("", "\"\""),
-            ("a", "\"YQ==\""),
-            ("ab", "\"YWI=\""),
-            ("abc", "\"YWJj\""),
-            ("\u{3ff}?", "\"z78/\""),
-        ] {
-            assert_eq!(base64(bytes.as_bytes()), text);
-        }
-    }
 
     #[test]
     fn string_escapes_match_go() {

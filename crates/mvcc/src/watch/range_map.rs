@@ -222,11 +222,8 @@ mod tests {
     #[test]
     #[cfg_attr(miri, ignore = "takes minutes")]
     fn lookup_returns_exactly_the_watchers_whose_range_contains_the_key() {
-        let mut state = 1u64;
-        let mut draw = |below: u64| {
-            state += 1;
-            mix(state) % below
-        };
+        let mut rng = fastrand::Rng::with_seed(1);
+        let mut draw = |below: u64| rng.u64(..below);
         let mut map = RangeMap::default();
         let mut model: BTreeMap<Serial, KeyRange> = BTreeMap::new();
         for serial in 0..3000 {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backend::{Backend, Options};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use cluster::reference::Reference;
 use cluster::{process, skip};
 use fastrand::Rng;
@@ -82,16 +83,7 @@ impl Etcd {
 }
 
 fn base64(text: &str) -> String {
-    const ALPHABET: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let encode = |chunk: &[u8]| {
-        let bits = (0..3).fold(0u32, |bits, place| bits << 8 | u32::from(*chunk.get(place).unwrap_or(&0)));
-        let letter = |place: usize| match place <= chunk.len() {
-            true => ALPHABET[(bits >> (18 - 6 * place) & 63) as usize] as char,
-            false => '=',
-        };
-        (0..4).map(letter).collect::<String>()
-    };
-    text.as_bytes().chunks(3).map(encode).collect()
+    BASE64_STANDARD.encode(text)
 }
 
 /// Compares the hashes at every fourth revision, because each takes a process. `round` determines the first one.

@@ -1,5 +1,6 @@
 //! The Auth service: users, roles, enabling and disabling, and Authenticate.
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use proto::etcdserverpb as pb;
 use store::Response;
 
@@ -130,7 +131,7 @@ async fn hash(call: &Call, password: String) -> Result<String, Status> {
     let hashed = run_hash(call, move || bcrypt::hash_with_result(password, cost))
         .await?
         .map_err(|e| Status::unknown(e.to_string()))?;
-    Ok(base64(hashed.format_for_version(bcrypt::Version::TwoA).as_bytes()))
+    Ok(BASE64_STANDARD.encode(hashed.format_for_version(bcrypt::Version::TwoA)))
 }
 
 /// Auth/Authenticate: checks the password on this member. The log entry contains no password.
@@ -222,20 +223,6 @@ fn unmatchable_hash(cost: u32) -> String {
     format!("$2a${cost:02}${}", ".".repeat(53))
 }
 
-/// Encodes standard base64 with padding.
-fn base64(bytes: &[u8]) -> String {
-    const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let mut out = String::with_capacity(bytes.len().div_ceil(3) * 4);
-    for group in bytes.chunks(3) {
-        let bits = group.iter().fold(0_u32, |acc, b| acc << 8 | u32::from(*b)) << (8 * (3 - group.len()));
-        for at in 0..4 {
-            let letter = LETTERS[(bits >> (18 - 6 * at) & 63) as usize];
-            out.push(if at <= group.len() { char::from(letter) } else { '=' });
-        }
-    }
-    out
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -243,14 +230,5 @@ mod tests {
     #[test]
     fn hash_for_unknown_users_is_valid_and_never_matches() {
         assert!(matches!(bcrypt::verify("", &unmatchable_hash(4)), Ok(false)));
-    }
-
-    #[test]
-    fn base64_has_standard_padding() {
-        for (plain, coded) in [("", ""), ("f", "Zg=="), ("fo", "Zm8="), ("foo", "Zm9v"), ("foob", "Zm9vYg==")]
-        {
-            assert_eq!(base64(plain.as_bytes()), coded);
-        }
-        assert_eq!(base64(&[0xff, 0xef, 0xbe]), "/+++");
     }
 }

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use backend::{Backend, Bucket};
+use base64::engine::general_purpose::{GeneralPurpose, PAD};
+use base64::{Engine as _, alphabet};
 use bytes::Bytes;
 use proto::authpb::{self, Permission, Role, UserAddOptions};
 use proto::etcdserverpb as pb;
@@ -260,39 +262,12 @@ fn stored_password(plain: &str, hashed: &str, hash: Option<HashPassword>) -> Res
     stored.ok_or(ApplyError::NoPasswordUser)
 }
 
-/// Decodes padded standard base64. Line breaks are skipped, as in Go.
+/// Decodes padded standard base64. Line breaks and unused bits of the last digit are ignored, as in Go.
 fn base64_decode(text: &[u8]) -> Option<Vec<u8>> {
+    const ENGINE: GeneralPurpose =
+        GeneralPurpose::new(&alphabet::STANDARD, PAD.with_decode_allow_trailing_bits(true));
     let text: Vec<u8> = text.iter().copied().filter(|b| !matches!(b, b'\r' | b'\n')).collect();
-    if !text.len().is_multiple_of(4) {
-        return None;
-    }
-    let mut out = Vec::with_capacity(text.len() / 4 * 3);
-    let last = (text.len() / 4).saturating_sub(1);
-    for (i, quad) in text.chunks_exact(4).enumerate() {
-        let padding = quad.iter().rev().take_while(|b| **b == b'=').count();
-        if padding > 2 || (padding > 0 && i != last) {
-            return None;
-        }
-        let mut bits = 0u32;
-        for &b in &quad[..4 - padding] {
-            bits = bits << 6 | base64_digit(b)?;
-        }
-        bits <<= 6 * padding;
-        out.extend_from_slice(&bits.to_be_bytes()[1..4 - padding]);
-    }
-    Some(out)
-}
-
-fn base64_digit(b: u8) -> Option<u32> {
-    let digit = match b {
-        b'A'..=b'Z' => b - b'A',
-        b'a'..=b'z' => b - b'a' + 26,
-        b'0'..=b'9' => b - b'0' + 52,
-        b'+' => 62,
-        b'/' => 63,
-        _ => return None,
-    };
-    Some(u32::from(digit))
+    ENGINE.decode(text).ok()
 }
 
 #[cfg(test)]
@@ -301,14 +276,19 @@ mod tests {
 
     #[test]
     fn base64_decoding_matches_go() {
-        let table: [(&str, Option<&[u8]>); 9] = [
+        let table: [(&str, Option<&[u8]>); 14] = [
             ("", Some(b"")),
             ("Zg==", Some(b"f")),
             ("Zm8=", Some(b"fo")),
             ("Zm9v", Some(b"foo")),
             ("Zm9v\nZg==", Some(b"foof")),
             ("/+8A", Some(&[0xff, 0xef, 0])),
+            ("Zh==", Some(b"f")),
+            ("Zg", None),
             ("Zg=", None),
+            ("Z===", None),
+            ("Zm9v====", None),
+            ("Z=g=", None),
             ("Zg==Zg==", None),
             ("Z-8=", None),
         ];
