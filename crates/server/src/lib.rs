@@ -1,35 +1,40 @@
 //! The etcd server: threads and tasks of a member, gRPC and HTTP, configuration, bootstrap, logging and metrics.
 //!
-//! The crate contains the binary `etcd`. As a library, it embeds a member in a program: see [`run::RunningMember`].
+//! The crate contains the binary `etcd`. Only the modules that `main` needs are public, so that the compiler reports unused
+//! code in the others.
 //!
 //! This crate opens sockets, reads the clock, draws random numbers and starts threads. Files in the data directory are
 //! opened only through `disk`. Consensus is implemented in `raft` and `node`, and the execution of requests in `store`.
 //! No lock is held across an `await`, and nothing blocks an event loop.
 //!
-//! Start reading at [`run`] (how a member is assembled), [`member`] (the handle that request handlers share), `thread/`
+//! Start reading at [`run`] (how a member is assembled), `member` (the handle that request handlers share), `thread/`
 //! (the threads), and `rpc/` (one file per gRPC service). The tests in `tests/` start the binary.
 
-pub mod applied;
-pub mod audit;
-pub mod bootstrap;
+mod applied;
+mod audit;
+mod bootstrap;
 pub mod config;
-pub mod descriptors;
-pub mod http;
+mod descriptors;
+mod http;
 pub mod lifecycle_log;
-pub mod listeners;
+mod listeners;
 pub mod log;
-pub mod member;
-pub mod metrics;
+mod member;
+mod metrics;
 mod output;
-pub mod peer;
-pub mod rpc;
+mod peer;
+mod rpc;
 pub mod run;
 pub mod signals;
-pub mod stats;
-pub mod status;
-pub mod task;
-pub mod thread;
-pub mod tokens;
-pub mod transfers;
-pub mod transport;
-pub mod waiters;
+mod stats;
+mod status;
+mod task;
+mod thread;
+mod tokens;
+mod transfers;
+mod transport;
+mod waiters;
+
+// For the fuzz targets and the tests in `tests/`.
+#[doc(hidden)]
+pub use {peer::codec as peer_codec, rpc::PATHS as RPC_PATHS};

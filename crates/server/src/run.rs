@@ -1,6 +1,5 @@
 //! Starts a member (files, threads, tasks, listeners) and stops it in order.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::thread::JoinHandle;
@@ -47,11 +46,9 @@ const CLIENT_HEAD_TIMEOUT: Duration = Duration::from_secs(300);
 const BUFFER_BYTES: usize = 32 << 20;
 
 /// A running member. Drop it only after [`RunningMember::stop`].
-pub struct RunningMember {
+struct RunningMember {
     /// The handle that request handlers and tasks share.
     pub member: Arc<Member>,
-    /// Addresses on which clients are served.
-    pub client_addresses: Vec<SocketAddr>,
     stop: watch::Sender<bool>,
     client_server: Server,
     peer_server: Server,
@@ -107,8 +104,6 @@ impl RunningMember {
             bootstrap::start(&disk, config, &dialer).await.inspect_err(|error| bootstrap_failed(error))?;
         lifecycle_log::booted(config, &booted);
         let (took, opened) = (booted.took, start.elapsed());
-        let client_addresses =
-            listeners.clients.iter().filter_map(|bound| bound.listener.local_addr()).collect();
         let (stop, stopping) = watch::channel(false);
         let removed = Arc::new(tokio::sync::Notify::new());
         let loops = std::thread::available_parallelism().map_or(1, usize::from);
@@ -151,7 +146,6 @@ impl RunningMember {
         let started = lifecycle_log::StartTimes { begun: start, opened, took };
         Ok(RunningMember {
             member,
-            client_addresses,
             stop,
             client_server,
             peer_server,

@@ -83,11 +83,6 @@ impl CallStats {
         self.1
     }
 
-    /// Whether the call is a stream.
-    pub fn is_stream(self) -> bool {
-        self.0.is_some_and(|method| method.is_stream)
-    }
-
     /// Counts the end of the call.
     pub fn count_handled(self, code: u8) {
         let Some(method) = self.0 else { return };

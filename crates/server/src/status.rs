@@ -28,30 +28,6 @@ pub enum Code {
 }
 
 impl Code {
-    /// Returns the code with this number. Returns `None` for codes that are not used here.
-    pub fn from_number(number: usize) -> Option<Code> {
-        use Code::*;
-        [
-            Ok,
-            Canceled,
-            Unknown,
-            InvalidArgument,
-            DeadlineExceeded,
-            NotFound,
-            PermissionDenied,
-            ResourceExhausted,
-            FailedPrecondition,
-            OutOfRange,
-            Unimplemented,
-            Internal,
-            Unavailable,
-            DataLoss,
-            Unauthenticated,
-        ]
-        .into_iter()
-        .find(|code| *code as usize == number)
-    }
-
     /// Returns the name that Go prints, as in `rpc error: code = PermissionDenied desc = …`.
     pub fn name(self) -> &'static str {
         match self {
@@ -162,7 +138,6 @@ statuses! {
     PERMISSION_NOT_GRANTED = FailedPrecondition "etcdserver: permission is not granted to the role";
     AUTH_NOT_ENABLED = FailedPrecondition "etcdserver: authentication is not enabled";
     NOT_LEADER = FailedPrecondition "etcdserver: not leader";
-    NOT_CAPABLE = FailedPrecondition "etcdserver: not capable";
     NOT_FOR_LEARNER = FailedPrecondition "etcdserver: rpc not supported for learner";
     BAD_TRANSFEREE = FailedPrecondition "etcdserver: bad leader transferee";
     CLUSTER_VERSION_UNAVAILABLE = FailedPrecondition "etcdserver: cluster version not found during downgrade";
@@ -175,8 +150,6 @@ statuses! {
     STOPPED = Unavailable "etcdserver: server stopped";
     TIMEOUT = Unavailable "etcdserver: request timed out";
     TIMEOUT_LEADER_FAIL = Unavailable "etcdserver: request timed out, possibly due to previous leader failure";
-    TIMEOUT_CONNECTION_LOST = Unavailable "etcdserver: request timed out, possibly due to connection lost";
-    TIMEOUT_WAIT_APPLIED = Unavailable "etcdserver: request timed out, waiting for the applied index took too long";
     // Not in etcd, which keeps complete responses in memory. Clients retry after this code.
     COMPACTED_WHILE_SENT = Unavailable "etcdserver: the revision was compacted before the client had read the whole response";
     SNAPSHOT_TOO_SLOW = Unavailable "etcdserver: the snapshot was aborted because the client read it too slowly";

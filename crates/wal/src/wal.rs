@@ -145,13 +145,6 @@ impl Wal {
         Ok((wal, replay))
     }
 
-    /// Returns whether these records must be synced before a response is sent. This is the case for entries and for a
-    /// changed term or vote. A changed commit index need not be synced, because it is learnt again from the leader.
-    pub fn must_sync(&self, hard_state: Option<&HardState>, entries: &[Entry]) -> bool {
-        let changed = |state: &HardState| (state.term, state.vote) != (self.state.term, self.state.vote);
-        !entries.is_empty() || hard_state.is_some_and(changed)
-    }
-
     /// Appends entries and then the hard state. They may stay in the buffer and are durable after the next
     /// [`Wal::sync`]. Starts a new segment if the current one is full, which includes a sync.
     pub fn append(&mut self, hard_state: Option<&HardState>, entries: &[Entry]) -> Result<(), Error> {

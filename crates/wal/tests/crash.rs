@@ -103,7 +103,7 @@ fn full_disk_poisons_the_wal_but_keeps_acknowledged_records() {
 }
 
 #[test]
-fn commit_index_alone_needs_no_sync() {
+fn appending_a_commit_index_does_not_access_the_disk() {
     let (disk, dir) = (new_disk(), Path::new(model::DIR));
     let mut wal = Wal::create(shared_disk(&disk), dir, b"m", Options::default()).unwrap();
     let state = |term, commit| raft::HardState {
@@ -111,14 +111,10 @@ fn commit_index_alone_needs_no_sync() {
         vote: raft::MemberId(1),
         commit: raft::Index(commit),
     };
-    assert!(wal.must_sync(Some(&state(1, 0)), &[]));
     wal.append(Some(&state(1, 0)), &[model::entry(1, 1, vec![])]).unwrap();
     wal.sync().unwrap();
     let before = (disk.ops(), disk.syncs());
-    assert!(!wal.must_sync(Some(&state(1, 1)), &[]));
     wal.append(Some(&state(1, 1)), &[]).unwrap();
     assert_eq!((disk.ops(), disk.syncs()), before);
-    assert!(wal.must_sync(Some(&state(2, 1)), &[]));
-    assert!(wal.must_sync(None, &[model::entry(2, 1, vec![])]));
     assert_eq!(wal.hard_state(), state(1, 1));
 }

@@ -426,7 +426,7 @@ impl Default for Config {
             backend_freelist_type: String::new(),
             backend_batch_interval: Duration::ZERO,
             backend_batch_limit: 0,
-            max_txn_ops: 128,
+            max_txn_ops: store::check::TXN_OPS_MAX as u64,
             max_request_bytes: 1_572_864,
             max_concurrent_streams: u32::MAX,
             grpc_keepalive_min_time: ms(5_000),

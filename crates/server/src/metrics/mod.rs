@@ -2,14 +2,7 @@
 //!
 //! [`Metrics`] has one field per metric, with the name of the metric. [`Metrics::text`] returns the page. All updates
 //! are atomic and never block. `names.rs` lists all metrics; to add one, add a row there. Label values are passed in
-//! the order of the label names in that row.
-//!
-//! ```
-//! let metrics = server::metrics::Metrics::new();
-//! metrics.etcd_mvcc_put_total.add(1);
-//! metrics.etcd_server_version.with(&["3.7.1"]).set(1.0);
-//! assert!(metrics.text().contains("\netcd_mvcc_put_total 1\n"));
-//! ```
+//! the order of the label names in that row: `metrics.etcd_server_version.with(&["3.7.1"]).set(1.0)`.
 mod grpc;
 mod names;
 mod process;
@@ -17,7 +10,7 @@ mod value;
 
 pub use grpc::{CODES, METHODS, Method, RpcMetrics};
 pub use names::Metrics;
-pub use value::{Counter, Family, Gauge, Histogram, enter_event_loop};
+pub use value::{Counter, Histogram, enter_event_loop};
 
 use std::fmt::Write;
 use std::sync::LazyLock;

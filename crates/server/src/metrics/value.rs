@@ -141,10 +141,6 @@ impl Histogram {
     pub fn observe_time(&self, time: Duration) {
         self.observe(time.as_secs_f64());
     }
-    /// Returns the number of counted values.
-    pub fn count(&self) -> u64 {
-        (0..=self.bounds.len()).map(|at| self.count_at(at)).sum()
-    }
     /// Returns the number of values in a bucket.
     fn count_at(&self, at: usize) -> u64 {
         self.observed.iter().map(|observed| observed.counts[at].load(Relaxed)).sum()
@@ -167,11 +163,6 @@ pub struct Family<T> {
 impl<T> Family<T> {
     pub(crate) fn new(labels: &'static [&'static str], make: fn() -> T) -> Family<T> {
         Family { labels, make, members: RwLock::new(BTreeMap::new()) }
-    }
-
-    /// Returns the names of the labels, in order.
-    pub fn labels(&self) -> &'static [&'static str] {
-        self.labels
     }
 
     /// Returns the member with these label values. Creates it if it does not exist. Callers on hot paths should keep

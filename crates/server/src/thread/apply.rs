@@ -120,7 +120,7 @@ impl Apply {
             return Some(job);
         }
         let before = self.state.next_step;
-        self.round([jobs::Apply::Apply(job)]);
+        self.round([jobs::Apply::Step(job)]);
         if self.state.next_step != before {
             let _ = jobs.push(jobs::Apply::Compact);
         }
@@ -132,8 +132,8 @@ impl Apply {
         let mut stop = false;
         for job in jobs {
             match job {
-                jobs::Apply::Apply(ApplyJob::Restore(snapshot)) => self.restore(snapshot),
-                jobs::Apply::Apply(job) => self.step(job),
+                jobs::Apply::Step(ApplyJob::Restore(snapshot)) => self.restore(snapshot),
+                jobs::Apply::Step(job) => self.step(job),
                 jobs::Apply::Task(task) => {
                     task(self.applier.store_mut());
                     if self.applier.store().is_defragmenting() {

@@ -40,7 +40,7 @@ pub enum Snap {
 /// A job of the apply thread.
 pub enum Apply {
     /// A job of the [`replica::Applier`].
-    Apply(ApplyJob),
+    Step(ApplyJob),
     /// Run a task.
     Task(Task),
     /// Call this when everything applied so far is committed to the database.

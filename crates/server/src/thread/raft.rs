@@ -243,7 +243,7 @@ impl Raft {
             None => Some(job),
         };
         if let Some(job) = job {
-            let _ = self.apply.push(jobs::Apply::Apply(job));
+            let _ = self.apply.push(jobs::Apply::Step(job));
         }
     }
 

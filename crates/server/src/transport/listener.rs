@@ -54,7 +54,8 @@ impl Listener {
     }
 
     /// Returns the local address, or `None` for Unix sockets.
-    pub fn local_addr(&self) -> Option<SocketAddr> {
+    #[cfg(test)]
+    fn local_addr(&self) -> Option<std::net::SocketAddr> {
         match self {
             Listener::Tcp(listener) => listener.local_addr().ok(),
             Listener::Unix(..) => None,

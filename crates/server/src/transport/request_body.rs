@@ -142,6 +142,7 @@ impl RequestBody {
     }
 
     /// Waits for the next data; see [`poll_data`](Self::poll_data).
+    #[cfg(test)]
     pub async fn data(&mut self) -> Result<Option<Bytes>, Aborted> {
         std::future::poll_fn(|cx| self.poll_data(cx)).await
     }
