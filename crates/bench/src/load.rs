@@ -187,17 +187,17 @@ impl ClosedLoop {
     }
 
     /// Runs operations until there are no more, and waits until all have ended.
-    pub fn drive(&mut self, operations: &mut dyn Operations, mut pace: RateLimiter) -> Result<()> {
+    pub fn drive(&mut self, operations: &mut dyn Operations, mut limiter: RateLimiter) -> Result<()> {
         let mut idle: Vec<u32> = (0..self.pending.len() as u32).rev().collect();
         let (mut events, mut has_more) = (Vec::new(), true);
         loop {
             while has_more
-                && pace.pause().is_zero()
+                && limiter.pause().is_zero()
                 && let Some(client) = idle.pop()
             {
                 has_more = self.start(client, operations);
                 if has_more {
-                    pace.advance();
+                    limiter.advance();
                 } else {
                     idle.push(client);
                 }
@@ -205,7 +205,7 @@ impl ClosedLoop {
             if !has_more && idle.len() == self.pending.len() {
                 return Ok(());
             }
-            let timeout = if has_more && !idle.is_empty() { pace.pause() } else { TIMEOUT };
+            let timeout = if has_more && !idle.is_empty() { limiter.pause() } else { TIMEOUT };
             self.client.poll(timeout, &mut events)?;
             if events.is_empty() && timeout == TIMEOUT {
                 return Err(format!("{}: no response for {TIMEOUT:?}", self.shape.method).into());
@@ -328,11 +328,11 @@ mod tests {
 
     #[test]
     fn pace_makes_up_for_short_delays_only() {
-        let mut pace = RateLimiter::new(1_000);
-        pace.due = Instant::now() - Duration::from_secs(5);
+        let mut limiter = RateLimiter::new(1_000);
+        limiter.due = Instant::now() - Duration::from_secs(5);
         let starts = (0..5_000).take_while(|_| {
-            let is_due = pace.pause().is_zero();
-            pace.advance();
+            let is_due = limiter.pause().is_zero();
+            limiter.advance();
             is_due
         });
         // Ten for the delay that is made up for, and one for each millisecond that the test takes.

@@ -144,7 +144,7 @@ impl Client {
         request
     }
 
-    /// Requests a new token if a call failed with an error that says that the token is not valid. Returns whether there
+    /// Requests a new token if a call failed with an error about an invalid token. Returns whether there
     /// is a new one, so that the call can be repeated.
     pub(crate) async fn renew_token_if_rejected(&self, error: &str) -> Result<bool, Error> {
         if self.options.user.is_none() || !error::TOKEN_REJECTED.iter().any(|text| error.ends_with(text)) {

@@ -115,18 +115,18 @@ pub async fn find(client: &Client) -> (Vec<Target>, Option<String>) {
     });
     let given = join_all(given).await;
     let mut refused = "no endpoint answers".to_owned();
-    for (_, client) in given.iter().filter_map(|(_, answer)| answer.as_ref().ok()) {
+    for (_, client) in given.iter().filter_map(|(_, connected)| connected.as_ref().ok()) {
         // Without a leader, a linearizable list is not available.
         match client.member_list(MemberListRequest { linearizable: false }).await {
             Ok(list) => return (targets(client, list.members, &given).await, None),
             Err(error) => refused = reason(&error),
         }
     }
-    let unlisted = given.into_iter().map(|(endpoint, answer)| {
-        let id = answer.as_ref().map_or(0, |(id, _)| *id);
+    let unlisted = given.into_iter().map(|(endpoint, connected)| {
+        let id = connected.as_ref().map_or(0, |(id, _)| *id);
         let member = Member { id, client_ur_ls: vec![endpoint.clone()], ..Member::default() };
         let endpoints = vec![endpoint.clone()];
-        Target { member, endpoint, client: answer.map(|(_, client)| client), endpoints }
+        Target { member, endpoint, client: connected.map(|(_, client)| client), endpoints }
     });
     (unlisted.collect(), Some(refused))
 }
@@ -137,10 +137,11 @@ type ConfiguredEndpoint = (String, Result<(u64, Client), String>);
 async fn targets(client: &Client, mut members: Vec<Member>, given: &[ConfiguredEndpoint]) -> Vec<Target> {
     members.sort_by(|left, right| left.name.cmp(&right.name));
     let targets = members.into_iter().map(|member| async move {
-        let is_own =
-            |answer: &Result<(u64, Client), String>| answer.as_ref().is_ok_and(|(id, _)| *id == member.id);
+        let is_own = |connected: &Result<(u64, Client), String>| {
+            connected.as_ref().is_ok_and(|(id, _)| *id == member.id)
+        };
         // Advertised URLs may not be reachable from here, for example behind a forwarded port.
-        let own = given.iter().filter(|(_, answer)| is_own(answer)).map(|(endpoint, _)| endpoint);
+        let own = given.iter().filter(|(_, connected)| is_own(connected)).map(|(endpoint, _)| endpoint);
         let endpoints: Vec<String> = own.chain(&member.client_ur_ls).cloned().collect();
         let endpoint = endpoints.first().cloned().unwrap_or_default();
         let mut target = Target { member, endpoint, client: Err(String::new()), endpoints };

@@ -31,7 +31,7 @@ pub(crate) struct Ledger {
     /// Index of the last entry whose reply a client has received.
     pub acknowledged: u64,
     /// Number of replies.
-    pub answers: u64,
+    pub replies: u64,
     /// Leader of each term.
     leader_by_term: BTreeMap<Term, u64>,
     /// Hashes of the key space found on members, by revision and compact revision.
@@ -58,7 +58,7 @@ impl Ledger {
             models: vec![Model::new()],
             changes: Vec::new(),
             acknowledged: 0,
-            answers: 0,
+            replies: 0,
             leader_by_term: BTreeMap::new(),
             hashes: BTreeMap::new(),
             leases: LeaseChecker::default(),
@@ -205,7 +205,7 @@ impl Ledger {
     /// Records the reply to the request at `index`.
     pub fn acknowledge(&mut self, index: u64) {
         self.acknowledged = self.acknowledged.max(index);
-        self.answers += 1;
+        self.replies += 1;
     }
 
     /// Checks the state of a single member after a start: its disk must hold all committed entries.

@@ -46,7 +46,7 @@ fn clusters_stay_consistent_under_faults() {
         runs += 1;
     }
     println!("{runs} clusters: {sum:?}");
-    assert!(sum.crashes > 50 && sum.leaders > 50 && sum.answers > 1000 && sum.reads > 100, "{sum:?}");
+    assert!(sum.crashes > 50 && sum.leaders > 50 && sum.replies > 1000 && sum.reads > 100, "{sum:?}");
     assert!(sum.conf_changes > 20 && sum.restores > 0 && sum.leases_ended > 0, "{sum:?}");
     assert!(sum.forced_clusters > 5, "{sum:?}");
 }

@@ -31,7 +31,7 @@ fn acknowledged_writes_survive_random_faults() {
         runs += 1;
     }
     println!("{runs} random runs: {sum:?}");
-    assert!(sum.crashes > 200 && sum.answers > 1000 && sum.snapshots > 20 && sum.compacted > 0, "{sum:?}");
+    assert!(sum.crashes > 200 && sum.replies > 1000 && sum.snapshots > 20 && sum.compacted > 0, "{sum:?}");
 }
 
 #[test]

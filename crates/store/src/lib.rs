@@ -10,7 +10,7 @@
 //! Applying an entry must be deterministic: all members must reach the same state from the same entries. Therefore this
 //! code must not use clocks, random numbers or anything else that differs between members, and it must not block.
 //!
-//! Most tests are scripts in `testdata/`. `BALSA_LONG=10` runs ten times as many random cases.
+//! Most tests are scripts in `testdata/`. `BALSA_LONG=1` runs 20 times as many random cases.
 
 pub mod alarm;
 mod apply;

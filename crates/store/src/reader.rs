@@ -225,17 +225,17 @@ impl StoreReader {
         Quota::new(self.shared.options.quota_bytes).has_space(|| self.size_bytes(), cost_bytes)
     }
 
-    /// Checks permissions. `ask` calls the method of [`PermissionCheck`] for the request.
+    /// Checks permissions. `check` calls the method of [`PermissionCheck`] for the request.
     pub fn check(
         &self,
         identity: Identity<'_>,
-        ask: impl FnOnce(&PermissionCheck<'_>) -> Result<(), ApplyError>,
+        check: impl FnOnce(&PermissionCheck<'_>) -> Result<(), ApplyError>,
     ) -> Result<(), ApplyError> {
         let auth = self.shared.auth.load();
         if !auth.enabled {
             return Ok(());
         }
-        ask(&PermissionCheck::new(&auth, &self.shared.leases, identity))
+        check(&PermissionCheck::new(&auth, &self.shared.leases, identity))
     }
 
     /// Checks the permissions for a Range.
@@ -265,10 +265,10 @@ impl StoreReader {
     pub fn check_session(
         &self,
         session: &Session,
-        ask: impl FnOnce(&PermissionCheck<'_>) -> Result<(), ApplyError>,
+        check: impl FnOnce(&PermissionCheck<'_>) -> Result<(), ApplyError>,
     ) -> Result<(), ApplyError> {
         let auth = self.shared.auth.load();
-        ask(&PermissionCheck::new(&auth, &self.shared.leases, auth.identity_of(session)?))
+        check(&PermissionCheck::new(&auth, &self.shared.leases, auth.identity_of(session)?))
     }
 
     /// Checks that the auth state has not changed since the user was authenticated. Called after a read.

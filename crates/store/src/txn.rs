@@ -115,7 +115,7 @@ fn read_at(
         let query = range::query(request);
         let result = match request.revision {
             ..=0 => view.range(&query),
-            past => kv.view(past).and_then(|view| view.range(&query)),
+            older => kv.view(older).and_then(|view| view.range(&query)),
         };
         let mut response =
             range::response(result.map_err(kv_error)?).map_err(|e| ApplyError::Fatal(e.to_string()))?;

@@ -133,8 +133,8 @@ impl Model {
     fn range(&self, r: &pb::RangeRequest, run: &Run) -> pb::RangeResponse {
         let state = match r.revision {
             0 => &run.now,
-            past if past == run.begin + 1 => &run.now,
-            past => self.states.range(..=past).next_back().map_or(&run.now, |(_, state)| state),
+            older if older == run.begin + 1 => &run.now,
+            older => self.states.range(..=older).next_back().map_or(&run.now, |(_, state)| state),
         };
         let met: Vec<KeyValue> =
             state.values().filter(|kv| within(&kv.key, &r.key, &r.range_end)).cloned().collect();

@@ -161,7 +161,7 @@ fn dependencies(metadata: &serde_json::Value, found: &mut Vec<String>) {
 }
 
 /// Checks the uses between the modules of the crate `server`: the order of its layers, and that siblings do not use each
-/// other in a circle.
+/// other in a cycle.
 fn server_modules(files: &BTreeMap<Module, Vec<CodePath>>, found: &mut Vec<String>) {
     let layer = |module: &str| SERVER_LAYERS.iter().position(|layer| layer.contains(&module));
     let mut uses = paths::sibling_uses(files);
@@ -175,10 +175,10 @@ fn server_modules(files: &BTreeMap<Module, Vec<CodePath>>, found: &mut Vec<Strin
         found.push(format!("crates/server: {finding}"));
         false
     });
-    paths::retain_circles(&mut uses);
+    paths::retain_cycles(&mut uses);
     for (module, used) in uses {
         let (module, used) = (module.join("::"), used.join("::"));
-        found.push(format!("crates/server: {module} uses {used} in a circle; move what they share"));
+        found.push(format!("crates/server: {module} uses {used} in a cycle; move what they share"));
     }
 }
 
@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn circle_of_modules_in_server_is_reported() {
+    fn cycle_of_modules_in_server_is_reported() {
         let root = ("lib.rs", "mod peer;");
         let parent = ("peer/mod.rs", "mod a; mod b; #[cfg(test)] mod c; pub struct D; fn e() { a::f(); }");
         let found = |b, c| {

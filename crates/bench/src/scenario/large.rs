@@ -119,8 +119,8 @@ fn first_response(port: u16) -> Result<Instant> {
     let request = RangeRequest { key: KEYS.key(0), ..RangeRequest::default() };
     let deadline = Instant::now() + Duration::from_secs(120);
     loop {
-        let asked = Client::connect(port, 1, true).and_then(|mut c| c.unary(request::RANGE, &request));
-        match asked {
+        let result = Client::connect(port, 1, true).and_then(|mut c| c.unary(request::RANGE, &request));
+        match result {
             Ok(response) if response.len() > VALUE_BYTES => return Ok(Instant::now()),
             Ok(_) => return Err("the key is missing".into()),
             Err(error) if Instant::now() > deadline => return Err(error),

@@ -87,8 +87,8 @@ async fn time_to_live(mut call: Call) -> Result<(), Failure> {
     let id = lease_id_arg(&call, "lease timetolive command needs lease ID as argument")?;
     let keys = call.flags.is_on("keys");
     let session = call.session().await?;
-    let asked = session.client.lease_time_to_live(LeaseTimeToLiveRequest { id, keys }).await;
-    let response = asked.map_err(|error| Failure::from(error).with_code(code::CONNECTION))?;
+    let result = session.client.lease_time_to_live(LeaseTimeToLiveRequest { id, keys }).await;
+    let response = result.map_err(|error| Failure::from(error).with_code(code::CONNECTION))?;
     session.show(&Output::LeaseTimeToLive { keys, response: &response })
 }
 

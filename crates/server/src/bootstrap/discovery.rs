@@ -50,8 +50,8 @@ pub async fn complete(prepared: &Arc<Config>, dialer: &Dialer) -> Result<Arc<Con
     if !uses_registry(prepared) {
         return Ok(prepared.clone());
     }
-    let alone = initial_members(prepared)?;
-    let own = own_member(&alone, prepared)?;
+    let members = initial_members(prepared)?;
+    let own = own_member(&members, prepared)?;
     check_advertised(prepared, own)?;
     log::info!("Bootstrapping cluster using v3 discovery.");
     let joined = registry::join(&prepared.discovery, own.id, &prepared.initial_cluster).await?;

@@ -189,7 +189,7 @@ impl Registry {
 
     async fn read(&self) -> Result<List, Error> {
         let keys = &self.keys;
-        let answer = self.client.range(range::key(keys.size.clone())).await.inspect_err(|error| {
+        let response = self.client.range(range::key(keys.size.clone())).await.inspect_err(|error| {
             log_discovery!(
                 warning,
                 keys,
@@ -198,10 +198,10 @@ impl Registry {
                 "error" = error.to_string()
             );
         })?;
-        let mut list = List::with_size(size(answer.kvs.first())?);
+        let mut list = List::with_size(size(response.kvs.first())?);
         let (key, range_end) = range::prefix(keys.members.as_bytes());
         let request = RangeRequest { key, range_end, ..RangeRequest::default() };
-        let answer = self.client.range(request).await.inspect_err(|error| {
+        let response = self.client.range(request).await.inspect_err(|error| {
             log_discovery!(
                 warning,
                 keys,
@@ -210,8 +210,8 @@ impl Registry {
                 "error" = error.to_string()
             );
         })?;
-        list.revision = answer.header.map_or(0, |header| header.revision);
-        answer.kvs.iter().for_each(|record| self.add(&mut list, record));
+        list.revision = response.header.map_or(0, |header| header.revision);
+        response.kvs.iter().for_each(|record| self.add(&mut list, record));
         Ok(list)
     }
 

@@ -311,17 +311,17 @@ pub async fn run_txn(
 }
 
 /// Checks that a write fits into the quota. Otherwise raises the NOSPACE alarm, which blocks the writes of all clients.
-/// Therefore the alarm is only raised if `ask` permits the write.
+/// Therefore the alarm is only raised if `check` permits the write.
 pub async fn check_quota(
     member: &Member,
     cost_bytes: u64,
     auth_info: &AuthInfo,
-    ask: impl FnOnce(&PermissionCheck<'_>) -> Result<(), ApplyError>,
+    check: impl FnOnce(&PermissionCheck<'_>) -> Result<(), ApplyError>,
 ) -> Result<(), Status> {
     if member.store.has_space(cost_bytes) {
         return Ok(());
     }
-    member.store.check(auth_info.identity(), ask)?;
+    member.store.check(auth_info.identity(), check)?;
     member.raise_nospace().await;
     Err(status::NO_SPACE)
 }

@@ -43,7 +43,7 @@ async fn compact_regularly(member: &Arc<Member>, retain: RetainedRevisions) {
     let now_ms = || u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX);
     let mut clock = replica::AutoCompaction::new(retain, 0, member.store.revision());
     let pause = Duration::from_millis(clock.interval_ms());
-    // Log lines of etcd, and the field that tells what is retained.
+    // Log lines of etcd, and the name of their field for the retention.
     let ([starting, completed, failed], retained) = match retain {
         RetainedRevisions::Period(ms) => (
             [

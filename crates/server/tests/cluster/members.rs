@@ -26,12 +26,12 @@ fn join(cluster: &mut Cluster) -> usize {
     let at = cluster.add_node(&balsa());
     let node = &cluster.nodes[at];
     let (name, url) = (node.name.clone(), format!("--peer-urls=http://127.0.0.1:{}", node.peer_port));
-    let asked = cluster.follower();
-    eventually(cluster, asked, &["member", "add", &name, "--learner", &url]);
+    let follower = cluster.follower();
+    eventually(cluster, follower, &["member", "add", &name, "--learner", &url]);
     cluster.spawn(at);
     // The request is sent to a follower, which forwards it, because only the leader knows the progress of the learner.
     let id = cluster.member_id_of_url(at);
-    eventually(cluster, asked, &["member", "promote", &id]);
+    eventually(cluster, follower, &["member", "promote", &id]);
     cluster.wait(at);
     at
 }

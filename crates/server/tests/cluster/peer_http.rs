@@ -344,15 +344,15 @@ fn stream_without_keep_alives_is_closed_after_raft_read_timeout() {
         let (mut stream, _) = accepted.expect("a connection");
         stream.set_nonblocking(false).unwrap();
         stream.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
-        let mut asked = [0; 4096];
-        let len = stream.read(&mut asked).unwrap_or(0);
-        if !asked[..len].starts_with(b"GET /raft/stream/message/") {
+        let mut request = [0; 4096];
+        let len = stream.read(&mut request).unwrap_or(0);
+        if !request[..len].starts_with(b"GET /raft/stream/message/") {
             continue;
         }
         let head = b"HTTP/1.1 200 OK\r\nX-Server-Version: 3.7.1\r\nTransfer-Encoding: chunked\r\n\r\n";
         let from = Instant::now();
         stream.write_all(head).unwrap();
-        assert_eq!(stream.read(&mut asked).expect("the end of the stream"), 0);
+        assert_eq!(stream.read(&mut request).expect("the end of the stream"), 0);
         let silence = from.elapsed();
         assert!(silence > Duration::from_millis(5900) && silence < Duration::from_secs(20), "{silence:?}");
         eventually("the loss is counted", || {

@@ -166,14 +166,14 @@ fn answers(binary: &Path, dir: &Path, ports: Ports, more: &[String], old: bool) 
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("runtime");
     let member = Member::start(binary, dir, ports, more);
     wait_cluster_version(ports.client, old);
-    let asked: Vec<&str> = CLIENT.iter().chain(if old { &[][..] } else { CLIENT_3_7 }).copied().collect();
+    let paths: Vec<&str> = CLIENT.iter().chain(if old { &[][..] } else { CLIENT_3_7 }).copied().collect();
     let mut all = BTreeMap::new();
     let mut note = |state: &str, port: u16, requests: &[&str]| {
         for request in requests {
             all.insert(format!("{state}: {request}"), answer(port, request));
         }
     };
-    note("healthy", ports.client, &asked);
+    note("healthy", ports.client, &paths);
     note("healthy peer", ports.peer, PEER);
     let alarm = |action, kind| {
         runtime.block_on(async {
@@ -186,10 +186,10 @@ fn answers(binary: &Path, dir: &Path, ports: Ports, more: &[String], old: bool) 
         });
     };
     alarm(AlarmAction::Activate, AlarmType::Nospace);
-    note("NOSPACE", ports.client, &asked);
+    note("NOSPACE", ports.client, &paths);
     alarm(AlarmAction::Deactivate, AlarmType::Nospace);
     alarm(AlarmAction::Activate, AlarmType::Corrupt);
-    note("CORRUPT", ports.client, &asked);
+    note("CORRUPT", ports.client, &paths);
     drop(member);
     all
 }

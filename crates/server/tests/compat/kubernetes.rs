@@ -96,11 +96,11 @@ async fn watch(mut client: Client, shared: Arc<Shared>) -> Result<(), Error> {
     let options =
         WatchOptions::new().with_prefix().with_start_revision(1).with_prev_key().with_progress_notify();
     let mut stream = client.watch(PREFIX, Some(options)).await?;
-    let mut asked = Instant::now();
+    let mut requested_at = Instant::now();
     while !shared.stop.load(Ordering::Relaxed) {
-        if asked.elapsed() > Duration::from_millis(500) {
+        if requested_at.elapsed() > Duration::from_millis(500) {
             stream.request_progress().await?;
-            asked = Instant::now();
+            requested_at = Instant::now();
         }
         let Ok(answer) = tokio::time::timeout(Duration::from_millis(200), stream.message()).await else {
             continue;

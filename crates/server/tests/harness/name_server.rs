@@ -58,14 +58,14 @@ pub fn resolver(server: &NameServer) -> TokioResolver {
 
 fn answer(zone: &[Record], query: &Message) -> Message {
     let mut answer = Message::response(query.metadata.id, query.metadata.op_code);
-    let Some(asked) = query.queries.first() else { return answer };
-    answer.add_query(asked.clone());
-    let there: Vec<&Record> = zone.iter().filter(|record| record.name == *asked.name()).collect();
-    if there.is_empty() {
+    let Some(question) = query.queries.first() else { return answer };
+    answer.add_query(question.clone());
+    let records: Vec<&Record> = zone.iter().filter(|record| record.name == *question.name()).collect();
+    if records.is_empty() {
         answer.metadata.response_code = ResponseCode::NXDomain;
     }
-    let wanted = |record: &&&Record| record.record_type() == asked.query_type();
-    answer.add_answers(there.iter().filter(wanted).map(|record| (*record).clone()));
+    let has_type = |record: &&&Record| record.record_type() == question.query_type();
+    answer.add_answers(records.iter().filter(has_type).map(|record| (*record).clone()));
     answer
 }
 

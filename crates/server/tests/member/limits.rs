@@ -543,14 +543,14 @@ async fn watch_ends_at_its_deadline_with_pending_events() {
         .header("grpc-timeout", "1S")
         .body(())
         .expect("request");
-    let asked = Instant::now();
+    let start = Instant::now();
     let (response, mut stream) = sender.send_request(call, false).expect("send");
     stream.send_data(framed(&request.encode_to_vec()), false).expect("send");
     let mut body = response.await.expect("a response").into_body();
     while let Some(Ok(data)) = body.data().await {
         tokio::time::sleep(Duration::from_millis(10)).await;
         let _ = body.flow_control().release_capacity(data.len());
-        assert!(asked.elapsed() < Duration::from_secs(4), "the watch has not ended");
+        assert!(start.elapsed() < Duration::from_secs(4), "the watch has not ended");
     }
     let trailers = body.trailers().await.expect("whole").expect("trailers");
     assert_eq!(text(&trailers, "grpc-status"), "4");

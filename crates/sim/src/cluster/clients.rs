@@ -51,7 +51,7 @@ pub(super) struct Clients {
     histories: [Vec<Call>; REGISTERS.len()],
     /// Requests, each with its member, whose clients gave up since the last call of [`Clients::next_request`].
     pub given_up: Vec<(u64, u64)>,
-    pub answers: u64,
+    pub replies: u64,
     pub reads: u64,
     pub unanswered: u64,
 }
@@ -66,7 +66,7 @@ impl Clients {
             last_seen: [None; REGISTERS.len()],
             histories: Default::default(),
             given_up: Vec::new(),
-            answers: 0,
+            replies: 0,
             reads: 0,
             unanswered: 0,
         }
@@ -157,7 +157,7 @@ impl Clients {
         let Some((revision, op)) = interpret_reply(reply, waiting.register.map(|(_, op)| op))? else {
             return Ok(true);
         };
-        self.answers += 1;
+        self.replies += 1;
         if revision < waiting.floor {
             let floor = waiting.floor;
             return Err(format!(
@@ -223,16 +223,16 @@ fn swap(key: Bytes, old: Value, put: pb::PutRequest) -> pb::TxnRequest {
 }
 
 /// Returns the revision of a reply and what it reveals about the register, or `None` if the request had no effect.
-fn interpret_reply(reply: &Reply, asked: Option<Op>) -> Result<Option<(i64, Option<Op>)>, String> {
+fn interpret_reply(reply: &Reply, requested: Option<Op>) -> Result<Option<(i64, Option<Op>)>, String> {
     let revision = |header: &Option<pb::ResponseHeader>| header.as_ref().map_or(0, |header| header.revision);
     match reply {
         Reply::Rejected { .. } => Ok(None),
         Reply::Read { kv, revision, .. } => Ok(Some((*revision, Some(Op::Read(value(kv.as_ref())?))))),
         Reply::Applied { result, .. } => match result.as_ref() {
             Err(_) => Ok(None),
-            Ok(Response::Put(r)) => Ok(Some((revision(&r.header), asked))),
-            Ok(Response::DeleteRange(r)) => Ok(Some((revision(&r.header), asked))),
-            Ok(Response::Txn(r)) if r.succeeded => Ok(Some((revision(&r.header), asked))),
+            Ok(Response::Put(r)) => Ok(Some((revision(&r.header), requested))),
+            Ok(Response::DeleteRange(r)) => Ok(Some((revision(&r.header), requested))),
+            Ok(Response::Txn(r)) if r.succeeded => Ok(Some((revision(&r.header), requested))),
             Ok(Response::Txn(r)) => {
                 let found = r.responses.first().and_then(|op| op.response.as_ref());
                 let op = match found {

@@ -197,7 +197,7 @@ impl World {
             leaders: self.ledger.leaders(),
             entries: self.ledger.committed_count(),
             conf_changes: self.ledger.conf_changes(),
-            answers: self.clients.answers,
+            replies: self.clients.replies,
             unanswered: self.clients.unanswered,
             reads: self.clients.reads,
             events: self.watchers.events,

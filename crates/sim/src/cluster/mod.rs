@@ -42,10 +42,10 @@ pub struct Summary {
     /// Applied membership changes.
     pub conf_changes: u64,
     /// Requests that were answered.
-    pub answers: u64,
+    pub replies: u64,
     /// Requests without an answer.
     pub unanswered: u64,
-    /// Linearizable reads among the answers.
+    /// Linearizable reads among the replies.
     pub reads: u64,
     /// Snapshots saved by members.
     pub snapshots: u64,
@@ -118,7 +118,7 @@ impl std::ops::AddAssign for Summary {
         self.leaders += other.leaders;
         self.entries += other.entries;
         self.conf_changes += other.conf_changes;
-        self.answers += other.answers;
+        self.replies += other.replies;
         self.unanswered += other.unanswered;
         self.reads += other.reads;
         self.snapshots += other.snapshots;

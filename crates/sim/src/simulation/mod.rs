@@ -50,7 +50,7 @@ pub struct Report {
     /// Committed entries.
     pub entries: u64,
     /// Replies received by clients.
-    pub answers: u64,
+    pub replies: u64,
     /// Snapshots saved.
     pub snapshots: u64,
     /// Events received by watchers.
@@ -140,7 +140,7 @@ impl std::ops::AddAssign for Report {
         self.steps += other.steps;
         self.disk_ops += other.disk_ops;
         self.entries += other.entries;
-        self.answers += other.answers;
+        self.replies += other.replies;
         self.snapshots += other.snapshots;
         self.events += other.events;
         self.compacted += other.compacted;
@@ -192,7 +192,7 @@ impl Run<'_> {
             self.run_lifetime(last).or_else(|halt| self.handle_halt(halt))?;
         }
         self.report.entries = self.ledger.committed_count();
-        self.report.answers = self.ledger.answers;
+        self.report.replies = self.ledger.replies;
         self.report.events = self.watchers.events;
         self.report.compacted = self.watchers.compacted;
         Ok(self.report)

@@ -130,8 +130,8 @@ fn used_module(
     Some(used)
 }
 
-/// Keeps only the uses that belong to circles or connect them.
-pub fn retain_circles(uses: &mut BTreeSet<(Module, Module)>) {
+/// Keeps only the uses that belong to cycles or connect them.
+pub fn retain_cycles(uses: &mut BTreeSet<(Module, Module)>) {
     loop {
         let (users, used): (BTreeSet<Module>, BTreeSet<Module>) = uses.iter().cloned().unzip();
         let count = uses.len();

@@ -44,7 +44,7 @@ struct Load {
 struct State {
     random: Rng,
     numbers: OperationCounter,
-    pace: RateLimiter,
+    limiter: RateLimiter,
     recorder: Recorder,
 }
 
@@ -53,7 +53,7 @@ pub fn run(job: &Job<'_>, settings: Settings, lock: Lock) -> Result<Recorder> {
     let state = State {
         random: Rng::with_seed(job.count("total")),
         numbers: OperationCounter::new("stm", job.count("total")),
-        pace: RateLimiter::new(job.count("rate")),
+        limiter: RateLimiter::new(job.count("rate")),
         recorder: Recorder::new("stm"),
     };
     let load = Load { settings, lock, runtime: Runtime::new()?, state: state.into() };
@@ -114,7 +114,7 @@ impl Load {
     }
 
     fn commit(&self, client: &Client) -> std::result::Result<(), Error> {
-        let pause = self.state().pace.reserve();
+        let pause = self.state().limiter.reserve();
         std::thread::sleep(pause);
         let mut transaction = self.settings.transaction(&mut self.state().random);
         loop {

@@ -92,9 +92,9 @@ impl Sampler {
             Some(SlowRequest::parse(page.body()))
         });
         let (statuses, slow_requests) = tokio::join!(join_all(statuses), join_all(variables));
-        let answers = statuses.into_iter().zip(slow_requests).zip(pages);
-        let members =
-            self.targets.iter().zip(answers).map(|(target, ((status, slow_requests), page))| MemberSample {
+        let responses = statuses.into_iter().zip(slow_requests).zip(pages);
+        let members = self.targets.iter().zip(responses).map(|(target, ((status, slow_requests), page))| {
+            MemberSample {
                 id: target.member.id,
                 name: target.name(),
                 endpoint: target.endpoint.clone(),
@@ -102,7 +102,8 @@ impl Sampler {
                 status,
                 metrics: page.map(|page| Metrics::parse(&page)),
                 slow_requests: slow_requests.unwrap_or_default(),
-            });
+            }
+        });
         let members: Vec<MemberSample> = members.collect();
         for (target, member) in self.targets.iter_mut().zip(&members) {
             if let Err(error) = &member.status {

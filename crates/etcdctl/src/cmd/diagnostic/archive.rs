@@ -34,9 +34,9 @@ fn write_files(file: impl Write, summary: &str, report: &Report) -> io::Result<(
     add("members.json", &json(&Output::MemberList(&MemberListResponse { header: None, members }))?)?;
     for member in &report.members {
         let directory = directory(member);
-        match &member.answers {
-            Ok(answers) => {
-                for (name, contents) in files(&member.endpoint, answers)? {
+        match &member.responses {
+            Ok(responses) => {
+                for (name, contents) in files(&member.endpoint, responses)? {
                     add(&format!("{directory}/{name}"), &contents)?;
                 }
             }
@@ -53,10 +53,10 @@ fn directory(member: &MemberReport) -> String {
     format!("{name}-{:x}", member.member.id)
 }
 
-fn files(endpoint: &str, answers: &MemberResponses) -> io::Result<Vec<(&'static str, Vec<u8>)>> {
-    let status = [EndpointResponse { endpoint: endpoint.to_owned(), response: answers.status.clone() }];
+fn files(endpoint: &str, responses: &MemberResponses) -> io::Result<Vec<(&'static str, Vec<u8>)>> {
+    let status = [EndpointResponse { endpoint: endpoint.to_owned(), response: responses.status.clone() }];
     let mut files = vec![("status.json", json(&Output::Status(&status))?)];
-    match &answers.hash {
+    match &responses.hash {
         Some(Ok(response)) => {
             let hash = [EndpointResponse { endpoint: endpoint.to_owned(), response: *response }];
             files.push(("hashkv.json", json(&Output::HashKv(&hash))?));
@@ -64,10 +64,10 @@ fn files(endpoint: &str, answers: &MemberResponses) -> io::Result<Vec<(&'static 
         Some(Err(error)) => files.push(("hashkv.json", format!("no answer: {error}\n").into())),
         None => {}
     }
-    let latency = [("read", &answers.reads), ("write", &answers.writes)];
+    let latency = [("read", &responses.reads), ("write", &responses.writes)];
     let latency = latency.iter().filter_map(|(what, latency)| Some(latency_lines(what, latency.as_ref()?)));
     files.push(("latency.txt", latency.collect::<String>().into()));
-    files.extend(answers.pages.iter().map(|(name, page)| (*name, page.clone().into())));
+    files.extend(responses.pages.iter().map(|(name, page)| (*name, page.clone().into())));
     Ok(files)
 }
 

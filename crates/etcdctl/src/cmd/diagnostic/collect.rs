@@ -40,13 +40,13 @@ pub struct MemberReport {
     pub name: String,
     pub endpoint: String,
     /// The answers of the member, or why it does not answer.
-    pub answers: Result<MemberResponses, String>,
+    pub responses: Result<MemberResponses, String>,
 }
 
 impl MemberReport {
     /// Returns whether the member runs, but does not answer this user.
     pub fn is_refused(&self) -> bool {
-        self.answers.as_ref().is_err_and(|error| error.starts_with("etcdserver: "))
+        self.responses.as_ref().is_err_and(|error| error.starts_with("etcdserver: "))
     }
 }
 
@@ -84,7 +84,7 @@ pub async fn collect(client: &Client, options: &Options, login_error: Option<Str
     let (targets, list_error) = members::find(client).await;
     let pages = members::metrics(client, &targets, &options.metrics_urls).await;
     let members = targets.iter().zip(pages).map(|(target, page)| async move {
-        let answers = match &target.client {
+        let responses = match &target.client {
             Ok(client) => query_member(client, page, options.probes_writes).await,
             Err(error) => Err(error.clone()),
         };
@@ -92,7 +92,7 @@ pub async fn collect(client: &Client, options: &Options, login_error: Option<Str
             member: target.member.clone(),
             name: target.name(),
             endpoint: target.endpoint.clone(),
-            answers,
+            responses,
         }
     });
     let members = join_all(members).await;
@@ -187,14 +187,14 @@ async fn probe_writes(client: &Client) -> Latency {
 /// Hashes the data of all members up to a revision that all of them have. Members can only be compared if they have
 /// compacted the same revisions, so this is repeated after a compaction.
 async fn hash(report: &mut Report, targets: &[Target], timeout: Duration) {
-    let answering = || report.members.iter().filter_map(|member| member.answers.as_ref().ok());
-    let full = answering().filter(|answers| !answers.status.is_learner);
-    let revisions = full.map(|answers| answers.status.header.unwrap_or_default().revision);
+    let responding = || report.members.iter().filter_map(|member| member.responses.as_ref().ok());
+    let full = responding().filter(|responses| !responses.status.is_learner);
+    let revisions = full.map(|responses| responses.status.header.unwrap_or_default().revision);
     let revision = revisions.min().unwrap_or(0);
     report.hash_revision = revision;
     for attempt in 1..=HASH_ATTEMPTS {
         let hashes = targets.iter().zip(&report.members).map(|(target, member)| async move {
-            let is_learner = member.answers.as_ref().map_or(true, |answers| answers.status.is_learner);
+            let is_learner = member.responses.as_ref().map_or(true, |responses| responses.status.is_learner);
             let client =
                 target.client.as_ref().ok().filter(|_| !is_learner)?.clone().with_timeout(Some(timeout));
             Some(client.hash_kv(HashKvRequest { revision }).await.map_err(|error| reason(&error)))
@@ -204,8 +204,8 @@ async fn hash(report: &mut Report, targets: &[Target], timeout: Duration) {
             hashes.iter().flatten().flatten().map(|hash| hash.compact_revision).collect();
         compacted.dedup();
         for (member, hash) in report.members.iter_mut().zip(hashes) {
-            if let Ok(answers) = &mut member.answers {
-                answers.hash = hash;
+            if let Ok(responses) = &mut member.responses {
+                responses.hash = hash;
             }
         }
         if compacted.len() <= 1 || attempt == HASH_ATTEMPTS {

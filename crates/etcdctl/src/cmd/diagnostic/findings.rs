@@ -83,8 +83,8 @@ fn finding(severity: Severity, problem: impl Into<String>, advice: impl Into<Str
 }
 
 /// Returns the members that answer.
-fn answering(report: &Report) -> impl Iterator<Item = (&MemberReport, &MemberResponses)> {
-    report.members.iter().filter_map(|member| Some((member, member.answers.as_ref().ok()?)))
+fn responding(report: &Report) -> impl Iterator<Item = (&MemberReport, &MemberResponses)> {
+    report.members.iter().filter_map(|member| Some((member, member.responses.as_ref().ok()?)))
 }
 
 /// Returns the members for which `check` returns a value, with the value: `m1 (5), m2 (7)`. Returns `None` if there are
@@ -93,27 +93,27 @@ fn list_matching_members(
     report: &Report,
     check: impl Fn(&MemberResponses) -> Option<String>,
 ) -> Option<String> {
-    let all = answering(report)
-        .filter_map(|(member, answers)| Some(format!("{} ({})", member.name, check(answers)?)));
+    let all = responding(report)
+        .filter_map(|(member, responses)| Some(format!("{} ({})", member.name, check(responses)?)));
     Some(all.collect::<Vec<_>>().join(", ")).filter(|list| !list.is_empty())
 }
 
 /// Returns how many voting members answer, and how many have to.
 fn quorum(report: &Report) -> (usize, usize) {
     let voters = || report.members.iter().filter(|member| !member.member.is_learner);
-    (voters().filter(|member| member.answers.is_ok()).count(), voters().count() / 2 + 1)
+    (voters().filter(|member| member.responses.is_ok()).count(), voters().count() / 2 + 1)
 }
 
 fn leader(report: &Report) -> Vec<Finding> {
-    let (answer, needed) = quorum(report);
-    let without: Vec<&str> = answering(report)
-        .filter(|(_, answers)| answers.status.leader == 0)
+    let (available, needed) = quorum(report);
+    let without: Vec<&str> = responding(report)
+        .filter(|(_, responses)| responses.status.leader == 0)
         .map(|(member, _)| member.name.as_str())
         .collect();
     if report.members.iter().any(MemberReport::is_refused) {
         return vec![auth_required_finding(report)];
     }
-    if answer == 0 {
+    if available == 0 {
         let advice =
             "Check that the members run, that --endpoints is right, and that this machine reaches them.";
         return vec![finding(Critical, "No member answers.", advice)];
@@ -121,14 +121,14 @@ fn leader(report: &Report) -> Vec<Finding> {
     if without.is_empty() {
         return Vec::new();
     }
-    if without.len() < answering(report).count() {
+    if without.len() < responding(report).count() {
         let problem = format!("{} has no leader, although others have one.", without.join(", "));
         let advice = "Check that it reaches the peer URLs of the others, and they reach its own.";
         return vec![finding(Critical, problem, advice)];
     }
-    let advice = match answer < needed {
+    let advice = match available < needed {
         true => format!(
-            "Of the voting members {answer} answer, and {needed} are needed. Start the others. If they are lost for good, \
+            "Voting members that answer: {available}, needed: {needed}. Start the others. If they are lost for good, \
              save a snapshot of a member that answers (`etcdctl snapshot save`), and restore it with `etcdutl snapshot restore`."
         ),
         false => "Enough members run, so check that they reach each other at their peer URLs.".to_owned(),
@@ -158,16 +158,16 @@ fn auth_required_finding(report: &Report) -> Finding {
 
 fn unreachable(report: &Report) -> Vec<Finding> {
     let is_lost = |member: &&MemberReport| !member.member.client_ur_ls.is_empty() && !member.is_refused();
-    let (answer, needed) = quorum(report);
+    let (available, needed) = quorum(report);
     let silent = report.members.iter().filter(is_lost).filter_map(|member| {
-        let reason = member.answers.as_ref().err()?;
+        let reason = member.responses.as_ref().err()?;
         let problem = match member.member.id {
             0 => format!("Nothing answers at {}: {reason}.", member.endpoint),
             _ => format!("{} does not answer at {}: {reason}.", member.name, member.endpoint),
         };
         let mut advice = "If it does not run, start it. If it runs, check the network and its log.".to_owned();
         // Without a majority, members cannot be replaced.
-        if answer >= needed && member.member.id != 0 {
+        if available >= needed && member.member.id != 0 {
             advice += &format!(
                 " If it is lost for good, replace it: `etcdctl member remove {:x}`, then `etcdctl member add`.",
                 member.member.id
@@ -179,13 +179,13 @@ fn unreachable(report: &Report) -> Vec<Finding> {
 }
 
 fn reads(report: &Report) -> Vec<Finding> {
-    let failed = |answers: &MemberResponses| {
-        let probes = [&answers.reads, &answers.writes];
+    let failed = |responses: &MemberResponses| {
+        let probes = [&responses.reads, &responses.writes];
         probes
             .into_iter()
             .flatten()
             .find_map(|latency| latency.error.clone())
-            .filter(|_| answers.status.leader != 0)
+            .filter(|_| responses.status.leader != 0)
     };
     let problem = list_matching_members(report, failed)
         .map(|list| format!("Members answer, but requests fail: {list}."));
@@ -195,7 +195,7 @@ fn reads(report: &Report) -> Vec<Finding> {
 }
 
 fn alarms(report: &Report) -> Vec<Finding> {
-    let statuses = answering(report).map(|(_, answers)| &answers.status);
+    let statuses = responding(report).map(|(_, responses)| &responses.status);
     let name_of = |id| Some(report.members.iter().find(|member| member.member.id == id)?.name.clone());
     let raised = members::alarms(statuses, name_of).into_iter().map(|(alarm, names)| {
         let is_unknown = names.contains(members::ALL_MEMBERS);
@@ -225,8 +225,8 @@ fn alarms(report: &Report) -> Vec<Finding> {
 
 fn hashes(report: &Report) -> Vec<Finding> {
     let mut groups: BTreeMap<i64, BTreeMap<u32, Vec<&str>>> = BTreeMap::new();
-    for (member, answers) in answering(report) {
-        if let Some(Ok(hash)) = &answers.hash {
+    for (member, responses) in responding(report) {
+        if let Some(Ok(hash)) = &responses.hash {
             let same = groups.entry(hash.compact_revision).or_default().entry(hash.hash).or_default();
             same.push(&member.name);
         }
@@ -253,14 +253,14 @@ fn hashes(report: &Report) -> Vec<Finding> {
 /// Returns the revisions up to which the members had compacted when they hashed their data. Hashes are only comparable
 /// if this is a single revision.
 pub fn compact_revisions(report: &Report) -> BTreeSet<i64> {
-    let hashes = answering(report).filter_map(|(_, answers)| answers.hash.as_ref()?.as_ref().ok());
+    let hashes = responding(report).filter_map(|(_, responses)| responses.hash.as_ref()?.as_ref().ok());
     hashes.map(|hash| hash.compact_revision).collect()
 }
 
 fn certificates(report: &Report) -> Vec<Finding> {
     let mut found = Vec::new();
-    for (member, answers) in answering(report) {
-        let Ok(metrics) = &answers.metrics else { continue };
+    for (member, responses) in responding(report) {
+        let Ok(metrics) = &responses.metrics else { continue };
         for (file, left_s) in metrics.by_label(CERTIFICATE_EXPIRY, "file") {
             let days = left_s / 86400.0;
             let (severity, when) = match days {
@@ -276,8 +276,8 @@ fn certificates(report: &Report) -> Vec<Finding> {
 }
 
 fn quota(report: &Report) -> Vec<Finding> {
-    let share = |answers: &MemberResponses| {
-        let share = quota_share(answers)?;
+    let share = |responses: &MemberResponses| {
+        let share = quota_share(responses)?;
         (share >= QUOTA_SHARE_MAX).then(|| format!("{:.0} %", share * 100.0))
     };
     let problem = list_matching_members(report, share)
@@ -288,13 +288,14 @@ fn quota(report: &Report) -> Vec<Finding> {
 }
 
 /// Returns the size of the database as a share of its quota.
-pub fn quota_share(answers: &MemberResponses) -> Option<f64> {
-    members::quota_share(&answers.status, answers.metrics.as_ref().ok())
+pub fn quota_share(responses: &MemberResponses) -> Option<f64> {
+    members::quota_share(&responses.status, responses.metrics.as_ref().ok())
 }
 
 fn disk(report: &Report) -> Vec<Finding> {
-    let slow =
-        |name: &'static str, max: f64| move |answers: &MemberResponses| quantile_above(answers, name, max);
+    let slow = |name: &'static str, max: f64| {
+        move |responses: &MemberResponses| quantile_above(responses, name, max)
+    };
     let syncs = list_matching_members(report, slow("etcd_disk_wal_fsync_duration_seconds", SYNC_MAX_S));
     let commits =
         list_matching_members(report, slow("etcd_disk_backend_commit_duration_seconds", COMMIT_MAX_S));
@@ -312,15 +313,15 @@ fn disk(report: &Report) -> Vec<Finding> {
 }
 
 /// Returns the quantile [`QUANTILE`] of a histogram if it is above `max_s`.
-fn quantile_above(answers: &MemberResponses, name: &str, max_s: f64) -> Option<String> {
-    let histogram = answers.metrics.as_ref().ok()?.histogram(name);
+fn quantile_above(responses: &MemberResponses, name: &str, max_s: f64) -> Option<String> {
+    let histogram = responses.metrics.as_ref().ok()?.histogram(name);
     let most = histogram.quantile(QUANTILE).filter(|_| histogram.count() >= OBSERVATIONS_MIN)?;
     (most > max_s).then(|| seconds(most))
 }
 
 fn round_trips(report: &Report) -> Vec<Finding> {
-    let slow = |answers: &MemberResponses| {
-        quantile_above(answers, "etcd_network_peer_round_trip_time_seconds", ROUND_TRIP_MAX_S)
+    let slow = |responses: &MemberResponses| {
+        quantile_above(responses, "etcd_network_peer_round_trip_time_seconds", ROUND_TRIP_MAX_S)
     };
     let problem = list_matching_members(report, slow)
         .map(|list| format!("The network between members is slow: {list}."));
@@ -334,9 +335,9 @@ fn latency(report: &Report) -> Vec<Finding> {
         let median = latency.as_ref()?.median().filter(|median| *median > PROBE_MAX)?;
         Some(seconds(median.as_secs_f64()))
     };
-    let reads = list_matching_members(report, |answers| slow(&answers.reads))
+    let reads = list_matching_members(report, |responses| slow(&responses.reads))
         .map(|list| format!("Reads are slow: {list}."));
-    let writes = list_matching_members(report, |answers| slow(&answers.writes))
+    let writes = list_matching_members(report, |responses| slow(&responses.writes))
         .map(|list| format!("Writes are slow: {list}."));
     let advice = "These times include the network between this machine and the members. If other clients are fast, \
                   ignore this. Otherwise look for busy or slow members with `etcdctl debug`.";
@@ -344,9 +345,9 @@ fn latency(report: &Report) -> Vec<Finding> {
 }
 
 fn lag(report: &Report) -> Vec<Finding> {
-    let newest = answering(report).map(|(_, answers)| answers.status.raft_index).max().unwrap_or(0);
-    let behind = |answers: &MemberResponses| {
-        let lag = newest.saturating_sub(answers.status.raft_applied_index);
+    let newest = responding(report).map(|(_, responses)| responses.status.raft_index).max().unwrap_or(0);
+    let behind = |responses: &MemberResponses| {
+        let lag = newest.saturating_sub(responses.status.raft_applied_index);
         (lag > LAG_MAX).then(|| format!("{lag} entries"))
     };
     let problem =
@@ -356,8 +357,8 @@ fn lag(report: &Report) -> Vec<Finding> {
 }
 
 fn files(report: &Report) -> Vec<Finding> {
-    let near = |answers: &MemberResponses| {
-        let metrics = answers.metrics.as_ref().ok()?;
+    let near = |responses: &MemberResponses| {
+        let metrics = responses.metrics.as_ref().ok()?;
         let (open, max) = (metrics.sum("process_open_fds")?, metrics.sum("process_max_fds")?);
         (open > max * FILES_SHARE_MAX).then(|| format!("{open} of {max}"))
     };
@@ -368,8 +369,9 @@ fn files(report: &Report) -> Vec<Finding> {
 }
 
 fn clocks(report: &Report) -> Vec<Finding> {
-    let clocks =
-        || answering(report).filter_map(|(member, answers)| Some((answers.clock_ahead_s?, &member.name)));
+    let clocks = || {
+        responding(report).filter_map(|(member, responses)| Some((responses.clock_ahead_s?, &member.name)))
+    };
     let first = clocks().min_by(|left, right| left.0.total_cmp(&right.0));
     let last = clocks().max_by(|left, right| left.0.total_cmp(&right.0));
     let (Some(first), Some(last)) = (first, last) else { return Vec::new() };
@@ -401,8 +403,8 @@ fn not_started(report: &Report) -> Vec<Finding> {
 
 fn versions(report: &Report) -> Vec<Finding> {
     let versions: BTreeSet<&str> =
-        answering(report).map(|(_, answers)| answers.status.version.as_str()).collect();
-    let list = list_matching_members(report, |answers| Some(answers.status.version.clone()))
+        responding(report).map(|(_, responses)| responses.status.version.as_str()).collect();
+    let list = list_matching_members(report, |responses| Some(responses.status.version.clone()))
         .filter(|_| versions.len() > 1);
     let problem = list.map(|list| format!("Members have different versions: {list}."));
     let advice = "Finish the upgrade. Until then, the cluster only has the features of the oldest version.";
@@ -411,8 +413,8 @@ fn versions(report: &Report) -> Vec<Finding> {
 
 #[allow(clippy::cast_precision_loss)] // sizes are far below 2^52
 fn unused_space(report: &Report) -> Vec<Finding> {
-    let unused = |answers: &MemberResponses| {
-        let (size, used) = (answers.status.db_size as f64, answers.status.db_size_in_use as f64);
+    let unused = |responses: &MemberResponses| {
+        let (size, used) = (responses.status.db_size as f64, responses.status.db_size_in_use as f64);
         let is_much = size - used >= UNUSED_BYTES_MIN && size - used >= size * UNUSED_SHARE_MAX;
         is_much.then(|| format!("{:.0} of {:.0} MB", (size - used) / 1e6, size / 1e6))
     };
@@ -425,7 +427,7 @@ fn unused_space(report: &Report) -> Vec<Finding> {
 
 fn member_list_error(report: &Report) -> Vec<Finding> {
     // If no member answers, that is reported already.
-    let error = report.list_error.as_ref().filter(|_| answering(report).next().is_some());
+    let error = report.list_error.as_ref().filter(|_| responding(report).next().is_some());
     let problem = error
         .map(|error| format!("The members could not be listed, so only --endpoints were asked: {error}."));
     problem
@@ -436,18 +438,18 @@ fn member_list_error(report: &Report) -> Vec<Finding> {
 
 fn not_checked(report: &Report) -> Vec<Finding> {
     // If members refuse to answer, that is reported already.
-    let login = report.login_error.as_ref().filter(|_| answering(report).next().is_some()).map(|error| {
+    let login = report.login_error.as_ref().filter(|_| responding(report).next().is_some()).map(|error| {
         let problem = format!("The password of --user could not be checked, so less was looked at: {error}.");
         finding(Note, problem, "This works again when the cluster has a leader.")
     });
     let metrics =
-        list_matching_members(report, |answers| answers.metrics.as_ref().err().cloned()).map(|list| {
+        list_matching_members(report, |responses| responses.metrics.as_ref().err().cloned()).map(|list| {
             let problem = format!(
                 "Disk, network and certificates were not checked, because metrics are missing: {list}."
             );
             finding(Note, problem, "Name the URLs of --listen-metrics-urls with --metrics-url.")
         });
-    let hash = |answers: &MemberResponses| answers.hash.as_ref()?.as_ref().err().cloned();
+    let hash = |responses: &MemberResponses| responses.hash.as_ref()?.as_ref().err().cloned();
     let hashes = list_matching_members(report, hash).map(|list| {
         let advice = "With authentication, the user needs the role root. If the time was too short, set --command-timeout.";
         finding(Note, format!("The data was not compared: {list}."), advice)
@@ -483,7 +485,7 @@ mod tests {
             db_size_quota: 2_000_000_000,
             ..StatusResponse::default()
         };
-        let answers = MemberResponses {
+        let responses = MemberResponses {
             status,
             hash: Some(Ok(HashKvResponse { hash: 7, ..HashKvResponse::default() })),
             reads: Some(Latency { took: vec![Duration::from_millis(1)], error: None }),
@@ -496,7 +498,7 @@ mod tests {
             member: Member { id, name: name.clone(), client_ur_ls: urls.clone(), ..Member::default() },
             name,
             endpoint: urls[0].clone(),
-            answers: Ok(answers),
+            responses: Ok(responses),
         }
     }
 
@@ -521,11 +523,11 @@ mod tests {
 
     /// As [`findings_after`], for a change of the responses of member 3.
     fn findings_after_response(change: impl Fn(&mut MemberResponses)) -> String {
-        findings_after(|report| report.members[2].answers.iter_mut().for_each(&change))
+        findings_after(|report| report.members[2].responses.iter_mut().for_each(&change))
     }
 
     fn metrics(page: &str) -> String {
-        findings_after_response(|answers| answers.metrics = Ok(Metrics::parse(page)))
+        findings_after_response(|responses| responses.metrics = Ok(Metrics::parse(page)))
     }
 
     #[test]
@@ -535,12 +537,12 @@ mod tests {
 
     #[test]
     fn lost_members_and_leaders_are_found() {
-        let stop = |member: &mut MemberReport| member.answers = Err("connection refused".to_owned());
+        let stop = |member: &mut MemberReport| member.responses = Err("connection refused".to_owned());
         let m3 = "Critical: m3 does not answer at http://m3:2379: connection refused.\n";
         assert_eq!(findings_after(|report| stop(&mut report.members[2])), m3);
         let found = findings_after(|report| {
             report.members[1..].iter_mut().for_each(stop);
-            report.members[0].answers.iter_mut().for_each(|answers| answers.status.leader = 0);
+            report.members[0].responses.iter_mut().for_each(|responses| responses.status.leader = 0);
         });
         assert!(found.starts_with("Critical: The cluster has no leader"), "{found}");
         assert!(found.ends_with(m3), "{found}");
@@ -552,12 +554,12 @@ mod tests {
         let found = findings_after(|report| report.members.iter_mut().for_each(stop));
         assert!(found.starts_with("Critical: No member answers."), "{found}");
         assert_eq!(
-            findings_after_response(|answers| answers.status.leader = 0),
+            findings_after_response(|responses| responses.status.leader = 0),
             "Critical: m3 has no leader, although others have one.\n"
         );
         assert_eq!(
             findings_after(|report| {
-                report.members[2] = MemberReport { answers: Err(String::new()), ..member(3) };
+                report.members[2] = MemberReport { responses: Err(String::new()), ..member(3) };
                 report.members[2].member.client_ur_ls.clear();
                 report.members[2].member.peer_ur_ls.push("http://m3:2380".to_owned());
             }),
@@ -569,7 +571,7 @@ mod tests {
     fn members_that_refuse_to_answer_are_not_lost() {
         let refuse = |report: &mut Report| {
             let refused = || Err("etcdserver: user name is empty".to_owned());
-            report.members.iter_mut().for_each(|member| member.answers = refused());
+            report.members.iter_mut().for_each(|member| member.responses = refused());
         };
         assert_eq!(
             findings_after(refuse),
@@ -578,7 +580,7 @@ mod tests {
         let found = findings_after(|report| {
             refuse(report);
             report.login_error = Some("timeout".to_owned());
-            report.members[2].answers = Err("connection refused".to_owned());
+            report.members[2].responses = Err("connection refused".to_owned());
         });
         let expected = "Critical: The cluster cannot check the password of --user: timeout.\n\
                         Critical: m3 does not answer at http://m3:2379: connection refused.\n";
@@ -588,29 +590,30 @@ mod tests {
     #[test]
     fn damaged_data_and_alarms_are_found() {
         assert_eq!(
-            findings_after_response(
-                |answers| answers.hash = Some(Ok(HashKvResponse { hash: 8, ..HashKvResponse::default() }))
-            ),
+            findings_after_response(|responses| responses.hash =
+                Some(Ok(HashKvResponse { hash: 8, ..HashKvResponse::default() }))),
             "Critical: The data up to revision 9 differs: m1, m2 (hash 7) and m3 (hash 8).\n"
         );
         let compacted = HashKvResponse { hash: 8, compact_revision: 5, ..HashKvResponse::default() };
         assert_eq!(
-            findings_after_response(|answers| answers.hash = Some(Ok(compacted))),
+            findings_after_response(|responses| responses.hash = Some(Ok(compacted))),
             "Note: The data was not compared: members have compacted different revisions.\n"
         );
         let mut report = healthy_report();
         report.members.truncate(2);
-        report.members[1].answers.iter_mut().for_each(|answers| {
-            answers.hash = Some(Ok(HashKvResponse { hash: 8, ..HashKvResponse::default() }));
-            answers.status.errors.push("alarm:CORRUPT ".to_owned());
+        report.members[1].responses.iter_mut().for_each(|responses| {
+            responses.hash = Some(Ok(HashKvResponse { hash: 8, ..HashKvResponse::default() }));
+            responses.status.errors.push("alarm:CORRUPT ".to_owned());
         });
         let found = find(&report);
         assert_eq!(found.len(), 2);
         assert!(found.iter().all(|finding| finding.advice.contains("emove no member")), "{found:?}");
         assert_eq!(
             findings_after(|report| {
-                let answers = report.members.iter_mut().flat_map(|member| &mut member.answers);
-                answers.for_each(|answers| answers.status.errors.push("memberID:2 alarm:NOSPACE".to_owned()));
+                let responses = report.members.iter_mut().flat_map(|member| &mut member.responses);
+                responses.for_each(|responses| {
+                    responses.status.errors.push("memberID:2 alarm:NOSPACE".to_owned())
+                });
             }),
             "Critical: Alarm NOSPACE of m2: the database has reached its quota, and the cluster refuses writes.\n"
         );
@@ -619,23 +622,23 @@ mod tests {
     #[test]
     fn sizes_versions_lag_and_clocks_are_compared() {
         assert_eq!(
-            findings_after_response(|answers| answers.status.db_size = 1_700_000_000),
+            findings_after_response(|responses| responses.status.db_size = 1_700_000_000),
             "Warning: The database is near its quota or above: m3 (85 %).\n"
         );
         assert_eq!(
-            findings_after_response(|answers| answers.status.db_size_in_use = 400_000_000),
+            findings_after_response(|responses| responses.status.db_size_in_use = 400_000_000),
             "Note: Much of the database file is unused: m3 (600 of 1000 MB).\n"
         );
         assert_eq!(
-            findings_after_response(|answers| answers.status.raft_applied_index = 3000),
+            findings_after_response(|responses| responses.status.raft_applied_index = 3000),
             "Warning: Members are behind the others: m3 (2000 entries).\n"
         );
         assert_eq!(
-            findings_after_response(|answers| answers.status.version = "3.6.0".to_owned()),
+            findings_after_response(|responses| responses.status.version = "3.6.0".to_owned()),
             "Note: Members have different versions: m1 (3.7.1), m2 (3.7.1), m3 (3.6.0).\n"
         );
         assert_eq!(
-            findings_after_response(|answers| answers.clock_ahead_s = Some(9.5)),
+            findings_after_response(|responses| responses.clock_ahead_s = Some(9.5)),
             "Warning: The clock of m3 is 10 s ahead of that of m1.\n"
         );
     }
@@ -656,9 +659,9 @@ mod tests {
             "Warning: The network between members is slow: m3 (509 ms).\n"
         );
         assert_eq!(
-            findings_after_response(|answers| {
-                answers.reads = Some(Latency { took: vec![Duration::from_millis(250)], error: None });
-                answers.writes = Some(Latency { took: Vec::new(), error: Some("timeout".to_owned()) });
+            findings_after_response(|responses| {
+                responses.reads = Some(Latency { took: vec![Duration::from_millis(250)], error: None });
+                responses.writes = Some(Latency { took: Vec::new(), error: Some("timeout".to_owned()) });
             }),
             "Critical: Members answer, but requests fail: m3 (timeout).\nWarning: Reads are slow: m3 (250 ms).\n"
         );
@@ -680,11 +683,10 @@ mod tests {
         let found = findings_after(|report| {
             report.login_error = Some("timeout".to_owned());
             report.list_error = Some("timeout".to_owned());
-            let answers = report.members.iter_mut().flat_map(|member| &mut member.answers);
-            for answers in answers {
-                answers.hash = Some(Err("permission denied".to_owned()));
-                answers.metrics = Err("404".to_owned());
-                answers.status.raft_applied_index = 0;
+            for responses in report.members.iter_mut().flat_map(|member| &mut member.responses) {
+                responses.hash = Some(Err("permission denied".to_owned()));
+                responses.metrics = Err("404".to_owned());
+                responses.status.raft_applied_index = 0;
             }
         });
         let severities: Vec<&str> = found.lines().filter_map(|line| line.split(':').next()).collect();

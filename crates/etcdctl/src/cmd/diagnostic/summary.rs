@@ -32,19 +32,19 @@ pub fn text(report: &Report, findings: &[Finding]) -> String {
 
 fn row(member: &MemberReport) -> Vec<String> {
     let names = [member.name.clone(), member.endpoint.clone()];
-    let Ok(answers) = &member.answers else {
+    let Ok(responses) = &member.responses else {
         let reason = if member.is_refused() { "refused" } else { "no answer" };
         let empty = std::iter::repeat_n(String::new(), HEADINGS.len() - 3);
         return names.into_iter().chain([reason.to_owned()]).chain(empty).collect();
     };
-    let status = &answers.status;
+    let status = &responses.status;
     let size = |bytes: i64| golang::size(u64::try_from(bytes).unwrap_or(0));
     let role = match () {
         () if status.is_learner => "learner",
         () if status.leader == member.member.id => "leader",
         () => "follower",
     };
-    let read = match &answers.reads {
+    let read = match &responses.reads {
         Some(Latency { error: Some(_), .. }) => "failed".to_owned(),
         Some(latency) => latency.median().map_or(String::new(), |median| seconds(median.as_secs_f64())),
         None => "-".to_owned(),
@@ -54,7 +54,7 @@ fn row(member: &MemberReport) -> Vec<String> {
         status.version.clone(),
         size(status.db_size),
         size(status.db_size_in_use),
-        quota_share(answers).map_or("-".to_owned(), |share| format!("{:.0} %", share * 100.0)),
+        quota_share(responses).map_or("-".to_owned(), |share| format!("{:.0} %", share * 100.0)),
         status.raft_applied_index.to_string(),
         read,
     ];
@@ -62,28 +62,28 @@ fn row(member: &MemberReport) -> Vec<String> {
 }
 
 fn checks(report: &Report) -> String {
-    let answering = || report.members.iter().filter_map(|member| member.answers.as_ref().ok());
+    let responding = || report.members.iter().filter_map(|member| member.responses.as_ref().ok());
     let mut parts =
         vec!["leader", "alarms", "versions", "size of the database", "lag of followers", "latency of reads"];
-    if answering().any(|answers| answers.writes.is_some()) {
+    if responding().any(|responses| responses.writes.is_some()) {
         parts.push("latency of writes");
     }
-    if answering().any(|answers| answers.metrics.is_ok()) {
+    if responding().any(|responses| responses.metrics.is_ok()) {
         parts.extend(["disk and network latency", "open files"]);
     }
     let has_certificates = |metrics: &Metrics| metrics.sum(CERTIFICATE_EXPIRY).is_some();
-    if answering().flat_map(|answers| &answers.metrics).any(has_certificates) {
+    if responding().flat_map(|responses| &responses.metrics).any(has_certificates) {
         parts.push("expiry of certificates");
     }
-    if answering().any(|answers| answers.clock_ahead_s.is_some()) {
+    if responding().any(|responses| responses.clock_ahead_s.is_some()) {
         parts.push("clocks");
     }
-    let hashes = answering().filter(|answers| matches!(answers.hash, Some(Ok(_)))).count();
+    let hashes = responding().filter(|responses| matches!(responses.hash, Some(Ok(_)))).count();
     let hashes = match hashes {
         _ if compact_revisions(report).len() > 1 => String::new(),
         0 => String::new(),
         _ => format!(", data up to revision {} ({hashes} members)", report.hash_revision),
     };
-    let (answer, all) = (answering().count(), report.members.len());
-    format!("Checked for {answer} of {all} members: {}{hashes}.\n", parts.join(", "))
+    let (available, all) = (responding().count(), report.members.len());
+    format!("Checked for {available} of {all} members: {}{hashes}.\n", parts.join(", "))
 }
