@@ -58,7 +58,8 @@ impl<T> Queue<T> {
         if state.bytes + bytes > self.bytes_max {
             self.is_full.store(true, Ordering::Relaxed);
             if when_full == WhenFull::Drop {
-                state.dropped += 1;
+                drop(state);
+                self.record_drop();
                 return false;
             }
         }
@@ -69,7 +70,7 @@ impl<T> Queue<T> {
         true
     }
 
-    /// Counts an item that the producer has dropped itself.
+    /// Counts a dropped item. The writer reports the number even if no other item follows.
     pub(crate) fn record_drop(&self) {
         self.state.lock().dropped += 1;
         self.not_empty.notify_one();
@@ -90,10 +91,10 @@ impl<T> Queue<T> {
         self.state.lock().is_closed
     }
 
-    /// Waits until all items are written or `deadline` has passed.
+    /// Waits until all items and the number of dropped ones are written, or `deadline` has passed.
     pub(crate) fn flush(&self, deadline: Instant) {
         let mut state = self.state.lock();
-        while !state.items.is_empty() || state.is_writing {
+        while !state.items.is_empty() || state.dropped > 0 || state.is_writing {
             if self.drained.wait_until(&mut state, deadline).timed_out() {
                 return;
             }
@@ -143,6 +144,29 @@ mod tests {
         items.clear();
         queue.close();
         assert_eq!(queue.take(&mut items), None);
+    }
+
+    #[test]
+    fn flush_waits_until_dropped_items_are_reported() {
+        let queue = Queue::<u8>::new(10, Duration::ZERO);
+        queue.record_drop();
+        let deadline = Instant::now() + Duration::from_millis(20);
+        queue.flush(deadline);
+        assert!(Instant::now() >= deadline, "no writer has taken the number");
+    }
+
+    #[test]
+    fn item_that_is_larger_than_the_queue_wakes_the_writer() {
+        let queue = Queue::new(10, Duration::ZERO);
+        std::thread::scope(|scope| {
+            scope.spawn(|| while queue.take(&mut VecDeque::new()).is_some() {});
+            std::thread::sleep(Duration::from_millis(20));
+            queue.push(1, 11, WhenFull::Drop);
+            let deadline = Instant::now() + Duration::from_secs(10);
+            queue.flush(deadline);
+            queue.close();
+            assert!(Instant::now() < deadline);
+        });
     }
 
     #[test]
