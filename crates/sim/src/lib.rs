@@ -13,13 +13,22 @@
 //!   never duplicates them); partitions in one or both directions; lost snapshots.
 //! - *Time:* ticks of uneven length, different on every member, and clock jumps.
 //! - *Membership:* learners are added and promoted; voters are removed, or replaced after losing their disk.
+//! - *Overload:* in some processes, the limits of write buffers, of messages in flight and of unapplied entries are so
+//!   small that a few clients reach them.
+//! - *Loss of the cluster:* when the faults of a run end, a copy of one member starts with `--force-new-cluster`.
 //!
-//! Not simulated, with the tests that cover it instead:
-//! - Bit rot and the encoding of the peer protocol: the crates that read these formats.
-//! - Data races within a step: `loom`, in `server/src/thread`.
-//! - Users, tokens and closed watch streams, which belong to client connections: `store/tests` and `server/tests`.
-//! - Requests that wait for a commit of the database, such as a physical compaction: `server/tests`. Snapshots wait with
-//!   the same buffer numbers, and are simulated.
+//! # Not simulated
+//! | code | reason | tests |
+//! |---|---|---|
+//! | damaged files and malformed entries or messages | simulated members are correct, and their disks keep synced data | the crates that read these formats; `node/tests/hostile.rs`, `server/tests/compat` |
+//! | starts after an operator has moved, deleted or restored files | the checkers assume that only members change files | `replica/src/start`, `server/src/bootstrap` |
+//! | `--force-new-cluster` with a peer URL that is taken | simulated members have no default URLs | `replica/src/start/force.rs` |
+//! | fatal errors of apply, such as an unsupported cluster version | all simulated members have the same version | `store/testdata` |
+//! | fixed limits of queued proposals, reads and snapshots | a run has too few requests to reach them | `node/tests/limits.rs`, `replica/src/apply.rs` |
+//! | users and tokens | they belong to client connections | `store/tests`, `server/tests` |
+//! | data races within a step | steps are atomic here | `loom`, in `server/tests/model` |
+//!
+//! Runs reach all other code of `replica`, apart from injected bugs, default implementations and accessors.
 //!
 //! # Structure
 //! [`Cluster`] simulates members, network and clients. [`Simulation`] simulates a single member with more crashes. Both
