@@ -435,3 +435,25 @@ pub fn conf_state(store: &Store) -> ConfState {
     let ids = |list: Vec<u64>| list.into_iter().map(MemberId).collect();
     ConfState { voters: ids(state.voters), learners: ids(state.learners), ..ConfState::default() }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use disk::MemDisk;
+
+    use super::*;
+
+    #[test]
+    fn snapshots_beyond_the_limit_are_skipped() {
+        let options =
+            backend::Options { growth_bytes: 32 << 10, map_min_bytes: 256 << 10, ..Default::default() };
+        let database = Database::new(Arc::new(MemDisk::new(0)), "/snap".into(), options);
+        database.create_dir().unwrap();
+        let store = Store::open(database.open().unwrap(), store::Options::default()).unwrap();
+        let mut applier = Applier::new(store, database, BufferLimits { ops: 10, bytes: 1000 }, Index(0));
+        (0..=SNAPSHOTS_MAX).for_each(|_| applier.take_snapshot());
+        applier.commit().unwrap();
+        assert_eq!(applier.take_output().unwrap().snapshots.len(), SNAPSHOTS_MAX);
+    }
+}
