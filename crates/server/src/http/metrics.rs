@@ -16,7 +16,7 @@ use crate::transport::response_body::Body;
 pub fn page(member: &Arc<Member>) -> Response<Body> {
     let metrics = &*METRICS;
     metrics.promhttp_metric_handler_requests_in_flight.set(1.0);
-    for code in ["500", "503"] {
+    for code in ["200", "500", "503"] {
         metrics.promhttp_metric_handler_requests_total.with(&[code]);
     }
     storage(metrics, member);
