@@ -2,7 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Child, Stdio};
 use std::sync::Arc;
@@ -28,17 +28,13 @@ impl Drop for Etcd {
     }
 }
 
-fn free_port() -> u16 {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
-}
-
 fn base64(bytes: &[u8]) -> String {
     BASE64_STANDARD.encode(bytes)
 }
 
 impl Etcd {
     fn start(bin: &Path, data: &Path) -> Etcd {
-        let (port, peer) = (free_port(), free_port());
+        let (port, peer) = (cluster::free_port(), cluster::free_port());
         let url = |port| format!("http://127.0.0.1:{port}");
         let mut command = process::command(bin.join("etcd"));
         command.arg("--data-dir").arg(data);

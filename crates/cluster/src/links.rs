@@ -231,7 +231,7 @@ mod tests {
     #[test]
     fn directions_of_a_link_are_blocked_separately() {
         let links = Links::new(2);
-        let proxy_addr = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        let proxy_addr = SocketAddr::from(([127, 0, 0, 1], crate::free_port()));
         links.open(proxy_addr, 1, echo()).unwrap();
         let mut dialer = TcpStream::connect(proxy_addr).unwrap();
         let head = b"GET / HTTP/1.1\r\nX-Server-From: aa\r\n\r\n";

@@ -1,7 +1,6 @@
 //! Exchange of WALs with Go etcd in both directions.
 #![allow(clippy::unwrap_used)]
 
-use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Child, Stdio};
 use std::sync::Arc;
@@ -24,10 +23,7 @@ struct Etcd {
 
 impl Etcd {
     fn start(go: &'static Reference, data: &Path) -> Etcd {
-        let [client, peer] = [(); 2].map(|()| {
-            let free = TcpListener::bind("127.0.0.1:0").unwrap();
-            format!("http://{}", free.local_addr().unwrap())
-        });
+        let [client, peer] = [(); 2].map(|()| format!("http://127.0.0.1:{}", cluster::free_port()));
         let process = process::command(&go.etcd)
             .arg("--data-dir")
             .arg(data)

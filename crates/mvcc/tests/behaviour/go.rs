@@ -28,8 +28,7 @@ struct Etcd {
 impl Etcd {
     fn start(go: &Reference) -> Etcd {
         let dir = tempfile::tempdir().unwrap();
-        let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
-        let peer_port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+        let (port, peer_port) = (cluster::free_port(), cluster::free_port());
         let (client, peer) = (format!("http://127.0.0.1:{port}"), format!("http://127.0.0.1:{peer_port}"));
         let child = process::command(&go.etcd)
             .args(["--data-dir", dir.path().to_str().unwrap(), "--unsafe-no-fsync", "--log-level", "error"])

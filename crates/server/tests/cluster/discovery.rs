@@ -300,13 +300,6 @@ impl Dns {
         let namespace = Namespace::unprivileged("mount --bind \"$1\" /etc/resolv.conf", &resolv_conf)?;
         Ok(Dns { server, namespace: Arc::new(namespace) })
     }
-
-    /// Replaces the records of the cluster by those of its hosts only.
-    fn forget_services(self, cluster: &Cluster) -> NameServer {
-        let address = self.server.address;
-        drop(self.server);
-        NameServer::start(address, hosts(cluster)).expect("the address is available again")
-    }
 }
 
 fn host_name(member: &str) -> String {
@@ -343,7 +336,7 @@ fn check_dns_discovery(binaries: &[&Path], service: &str, flags: &[&str]) {
     }
 
     all.clone().for_each(|at| cluster.kill(at));
-    let _server = dns.forget_services(&cluster);
+    dns.server.set_zone(hosts(&cluster));
     all.clone().for_each(|at| cluster.spawn(at));
     all.for_each(|at| cluster.wait(at));
     assert!(cluster.ctl(0, &["get", "a"]).contains('1'));

@@ -2,6 +2,7 @@
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
 use std::str::FromStr;
+use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 
 use hickory_resolver::TokioResolver;
@@ -14,6 +15,7 @@ use hickory_resolver::proto::rr::{Name, RData, Record};
 /// Responds to queries over UDP until it is dropped.
 pub struct NameServer {
     pub address: SocketAddr,
+    zone: Arc<Mutex<Vec<Record>>>,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -22,16 +24,25 @@ impl NameServer {
     pub fn start(address: SocketAddr, zone: Vec<Record>) -> io::Result<NameServer> {
         let socket = UdpSocket::bind(address)?;
         let address = socket.local_addr()?;
+        let zone = Arc::new(Mutex::new(zone));
+        let served = zone.clone();
         let thread = std::thread::spawn(move || {
             let mut buffer = [0; 4096];
             while let Ok((length, from)) = socket.recv_from(&mut buffer)
                 && let Ok(query) = Message::from_vec(&buffer[..length])
             {
-                let answer = answer(&zone, &query).to_vec().expect("a message");
+                let answer = answer(&served.lock().expect("the zone"), &query).to_vec().expect("a message");
                 let _ = socket.send_to(&answer, from);
             }
         });
-        Ok(NameServer { address, thread: Some(thread) })
+        Ok(NameServer { address, zone, thread: Some(thread) })
+    }
+
+    /// Replaces the records. Starting a new server at the same address could fail: a process that another thread starts
+    /// at that moment inherits the socket, and keeps the address in use until it has called `exec`.
+    #[allow(dead_code, reason = "only some of the tests that include this file use it")]
+    pub fn set_zone(&self, zone: Vec<Record>) {
+        *self.zone.lock().expect("the zone") = zone;
     }
 }
 
