@@ -1,19 +1,19 @@
 //! Applies committed entries to the store and passes its write buffers to the commit thread.
 //!
-//! [`Applier::step`] executes a job and collects the results in [`ApplyResults`]. After one or more jobs, the caller
-//! passes on the results and calls [`Applier::take_output`].
+//! [`Applier::apply`] executes an entry and [`Applier::control`] any other job. Their results are collected in
+//! [`ApplyResults`]. After one or more jobs, the caller passes on the results and calls [`Applier::take_output`]. Before a
+//! job that may block, it passes on earlier results.
 //!
 //! The store collects changes in a write buffer. The buffer is sealed when the commit interval has passed, when it is
 //! full, or when a snapshot or a flush needs its content in the database. Sealed buffers are numbered. The commit
 //! thread writes them to the database and reports their numbers.
 
-use node::Input;
 use raft::{ConfChange, ConfState, Entry, Index, MemberId, Message, Role, Snapshot, SoftState, Term};
-use store::{ConfChangeOutcome, DecodedEntry, Store};
+use store::{ConfChangeOutcome, DecodedEntry, Outcome, Store};
 
 use crate::mutation::InjectedMutation;
-use crate::results::{ApplyJob, ApplyResponse, ApplyResults, EntryOutcome, Fatal, Observer};
-use crate::{Database, LeaseUpdate, Mutation};
+use crate::results::{AppliedEntry, ApplyJob, ApplyResults, ControlJob, EntryOutcome, Fatal};
+use crate::{BatchEntry, Database, LeaseUpdate, Mutation};
 
 /// Maximum number of snapshots that wait for a commit. Further ones are skipped.
 const SNAPSHOTS_MAX: usize = 100;
@@ -36,9 +36,9 @@ pub struct BufferLimits {
 #[derive(Default, Debug)]
 pub struct ApplyOutput {
     /// Number of a sealed write buffer. The commit thread must write the buffer to the database, then report
-    /// [`ApplyJob::Committed`].
+    /// [`ControlJob::Committed`].
     pub sealed: Option<u64>,
-    /// Whether the caller must report [`ApplyJob::IntervalPassed`] after the commit interval.
+    /// Whether the caller must report [`ControlJob::IntervalPassed`] after the commit interval.
     pub starts_interval: bool,
     /// Snapshots whose data is completely in the database. The caller passes them on as [`crate::FileJob::Save`].
     pub snapshots: Vec<Snapshot>,
@@ -128,132 +128,100 @@ impl Applier {
         self.index
     }
 
-    /// Executes a job and adds its results to `results`. Returns true if they must be passed on before the next job. If
-    /// the job may block, pass on earlier results first. After an error the process must exit.
-    pub fn step<O: Observer>(
+    /// Applies the next committed entry. `find_client` returns the client that waits for the request with a given id.
+    /// Without a client, reads are skipped. After an error the process must exit.
+    pub fn apply<C: Send>(
         &mut self,
-        job: ApplyJob,
-        observer: &mut O,
-        results: &mut ApplyResults<O::Client>,
-    ) -> Result<bool, Fatal> {
-        match job {
-            ApplyJob::Entries(batch) => {
-                for (entry, decoded) in batch.iter() {
-                    if entry.changes_members() {
-                        self.change_members(entry, observer, results);
-                    } else if let Some(decoded) = decoded {
-                        self.apply(entry, decoded, observer, results)?;
-                    } else {
-                        self.apply(entry, &DecodedEntry::new(&entry.data), observer, results)?;
-                    }
-                    (self.index, self.term) = (entry.index, entry.term);
-                }
-                self.unsealed += batch.entries().len();
-                results.applied = Some((self.index, self.term));
-            }
-            ApplyJob::Leadership(state) => self.set_leadership(state, observer),
-            ApplyJob::Restore(snapshot) => {
-                self.restore(&snapshot, results)?;
-                return Ok(true);
-            }
-            ApplyJob::SendSnapshot(message) => self.attach_snapshot(message, results)?,
-            ApplyJob::TakeSnapshot => self.take_snapshot(),
-            ApplyJob::IntervalPassed => {
-                self.is_interval_running = false;
-                self.seal();
-            }
-            ApplyJob::Committed(number) => {
-                let wrong = self.mutation.is(Mutation::CommitOfWrongBuffer);
-                self.committed = self.committed.max(if wrong { self.sealed } else { number });
-            }
-        }
-        Ok(false)
-    }
-
-    /// Applies a normal entry.
-    fn apply<O: Observer>(
-        &mut self,
-        entry: &Entry,
-        decoded: &DecodedEntry,
-        observer: &mut O,
-        results: &mut ApplyResults<O::Client>,
-    ) -> Result<(), Fatal> {
-        let (index, term) = (entry.index.0, entry.term.0);
-        let mut client = None;
-        let outcome =
-            self.store.apply_decoded(store::Entry { index, term, data: &entry.data }, decoded, |id| {
-                client = observer.client(id);
+        next: BatchEntry<'_>,
+        find_client: impl FnOnce(u64) -> Option<C> + Send,
+    ) -> Result<AppliedEntry<C>, Fatal> {
+        let Entry { index, term, .. } = *next.entry;
+        let (mut client, mut conf_change, mut lease_clock_start) = (None, None, None);
+        let outcome = if next.entry.changes_members() {
+            let (outcome, change) = apply_conf_change(&mut self.store, next.entry);
+            let twice = outcome.is_replay && self.mutation.is(Mutation::ConfChangeTwice);
+            conf_change = change.filter(|_| outcome.to_raft || twice);
+            client = find_client(outcome.id);
+            EntryOutcome::ConfChange(outcome)
+        } else {
+            let outcome = self.apply_request(next, |id| {
+                client = find_client(id);
                 client.is_some()
             });
-        if let Err(error) = &outcome.result
-            && error.is_fatal()
-        {
-            return Err(Fatal::with_context("failed to apply a committed entry")(error));
+            if let Err(error) = &outcome.result
+                && error.is_fatal()
+            {
+                return Err(Fatal::with_context("failed to apply a committed entry")(error));
+            }
+            if outcome.is_leader_start {
+                lease_clock_start = self.start_lease_clock(term);
+            }
+            EntryOutcome::Request(outcome)
+        };
+        (self.index, self.term) = (index, term);
+        self.unsealed += 1;
+        Ok(AppliedEntry { index, term, outcome, client, conf_change, lease_clock_start })
+    }
+
+    fn apply_request(
+        &mut self,
+        next: BatchEntry<'_>,
+        needs_reply: impl FnOnce(u64) -> bool + Send,
+    ) -> Outcome {
+        let Entry { index, term, data, .. } = next.entry;
+        let entry = store::Entry { index: index.0, term: term.0, data };
+        match next.decoded {
+            Some(decoded) => self.store.apply_decoded(entry, decoded, needs_reply),
+            None => self.store.apply_decoded(entry, &DecodedEntry::new(data), needs_reply),
         }
-        observer.applied(entry, EntryOutcome::Request(&outcome));
-        outcome.tokens.iter().for_each(|change| observer.update_tokens(change));
-        for change in outcome.leases {
-            observer.update_lease_clock(LeaseUpdate::Changed(change));
-        }
-        results.events.extend(outcome.events);
-        results.auth_changed |= outcome.auth_changed;
-        results.cluster_version = outcome.cluster_version.or(results.cluster_version);
-        if outcome.cluster_version_lowered {
-            results.inputs.push(Input::ForceSnapshot);
-        }
-        if outcome.is_leader_start {
-            results.leader_start = Some(entry.term);
-            self.start_lease_clock(entry.term, observer);
-        }
-        if let Some(client) = client {
-            let raise_nospace = outcome.wants_nospace_alarm;
-            results
-                .responses
-                .push((client, ApplyResponse::Request { result: outcome.result, raise_nospace }));
-        }
-        Ok(())
     }
 
     /// Starts the lease clock if this member leads in `term`. Raft also replaces a membership change by an empty entry
     /// if the change is not permitted yet. Such an entry does not start a term.
-    fn start_lease_clock(&mut self, term: Term, observer: &mut impl Observer) {
+    fn start_lease_clock(&mut self, term: Term) -> Option<LeaseUpdate> {
         let leads = self.leader_term == Some(term) || self.mutation.is(Mutation::LeaseExpiredByFollower);
-        if leads && !self.is_lease_clock_running {
-            self.is_lease_clock_running = true;
-            let leases = self.store.reader().leases();
-            let leases = leases.into_iter().map(|lease| (lease.id, lease.ttl, lease.remaining_ttl));
-            observer.update_lease_clock(LeaseUpdate::Started(leases.collect()));
+        if !leads || self.is_lease_clock_running {
+            return None;
         }
+        self.is_lease_clock_running = true;
+        let leases = self.store.reader().leases();
+        let leases = leases.into_iter().map(|lease| (lease.id, lease.ttl, lease.remaining_ttl));
+        Some(LeaseUpdate::Started(leases.collect()))
     }
 
-    /// Applies an entry that changes the membership.
-    fn change_members<O: Observer>(
+    /// Executes a job and adds its results to `results`. Returns an update that the caller must apply to the lease clock
+    /// before the next job. After an error the process must exit.
+    pub fn control<C>(
         &mut self,
-        entry: &Entry,
-        observer: &mut O,
-        results: &mut ApplyResults<O::Client>,
-    ) {
-        let (outcome, change) = apply_conf_change(&mut self.store, entry);
-        let client = observer.client(outcome.id);
-        observer.applied(entry, EntryOutcome::ConfChange(&outcome));
-        let twice = outcome.is_replay && self.mutation.is(Mutation::ConfChangeTwice);
-        let change = change.filter(|_| outcome.to_raft || twice);
-        results.inputs.push(Input::ConfChangeApplied { index: entry.index, change });
-        results.members_changed |= outcome.change.is_some();
-        results.removed |= outcome.removed_self && !outcome.is_replay;
-        if let Some(client) = client {
-            results.responses.push((client, ApplyResponse::ConfChange(outcome.result)));
+        job: ControlJob,
+        results: &mut ApplyResults<C>,
+    ) -> Result<Option<LeaseUpdate>, Fatal> {
+        match job {
+            ControlJob::Leadership(state) => return Ok(self.set_leadership(state)),
+            ControlJob::Restore(snapshot) => self.restore(&snapshot, results)?,
+            ControlJob::SendSnapshot(message) => self.attach_snapshot(message, results)?,
+            ControlJob::TakeSnapshot => self.take_snapshot(),
+            ControlJob::IntervalPassed => {
+                self.is_interval_running = false;
+                self.seal();
+            }
+            ControlJob::Committed(number) => {
+                let wrong = self.mutation.is(Mutation::CommitOfWrongBuffer);
+                self.committed = self.committed.max(if wrong { self.sealed } else { number });
+            }
         }
+        Ok(None)
     }
 
     /// Records a change of leadership. Stops the lease clock if this member no longer leads.
-    fn set_leadership(&mut self, state: SoftState, observer: &mut impl Observer) {
+    fn set_leadership(&mut self, state: SoftState) -> Option<LeaseUpdate> {
         let was_leader = self.leader_term.is_some();
         self.leader_term = (state.role == Role::Leader).then_some(state.term);
-        if was_leader && self.leader_term.is_none() && !self.mutation.is(Mutation::LeaseExpiredByFollower) {
-            self.is_lease_clock_running = false;
-            observer.update_lease_clock(LeaseUpdate::Stopped);
+        if !was_leader || self.leader_term.is_some() || self.mutation.is(Mutation::LeaseExpiredByFollower) {
+            return None;
         }
+        self.is_lease_clock_running = false;
+        Some(LeaseUpdate::Stopped)
     }
 
     /// Returns whether a job may have to wait for the disk. This is also the case if entries fill the write buffer
@@ -261,11 +229,13 @@ impl Applier {
     pub fn may_block(&self, job: &ApplyJob) -> bool {
         match job {
             ApplyJob::Entries(batch) => !self.has_space_for(batch.entries()),
-            ApplyJob::Restore(_) | ApplyJob::SendSnapshot(_) => true,
-            ApplyJob::Leadership(_)
-            | ApplyJob::TakeSnapshot
-            | ApplyJob::IntervalPassed
-            | ApplyJob::Committed(_) => false,
+            ApplyJob::Control(job) => match job {
+                ControlJob::Restore(_) | ControlJob::SendSnapshot(_) => true,
+                ControlJob::Leadership(_)
+                | ControlJob::TakeSnapshot
+                | ControlJob::IntervalPassed
+                | ControlJob::Committed(_) => false,
+            },
         }
     }
 

@@ -15,6 +15,15 @@ pub struct EntryBatch {
     decoded: Vec<DecodedEntry>,
 }
 
+/// An entry of an [`EntryBatch`].
+#[derive(Clone, Copy, Debug)]
+pub struct BatchEntry<'a> {
+    /// The entry.
+    pub entry: &'a Entry,
+    /// Its request, if that was decoded in advance.
+    pub(crate) decoded: Option<&'a DecodedEntry>,
+}
+
 impl EntryBatch {
     pub(crate) fn new(entries: Vec<Entry>) -> EntryBatch {
         EntryBatch { entries, decoded: Vec::new() }
@@ -43,9 +52,10 @@ impl EntryBatch {
         self.decoded.len() == self.entries.len() && self.decoded.iter().all(DecodedEntry::is_cheap_to_apply)
     }
 
-    /// Returns each entry, with its request if that is decoded.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&Entry, Option<&DecodedEntry>)> {
-        self.entries.iter().enumerate().map(|(position, entry)| (entry, self.decoded.get(position)))
+    /// Returns the entries in the form in which the [`Applier`](crate::Applier) takes them.
+    pub fn iter(&self) -> impl Iterator<Item = BatchEntry<'_>> {
+        let entries = self.entries.iter().enumerate();
+        entries.map(|(position, entry)| BatchEntry { entry, decoded: self.decoded.get(position) })
     }
 }
 
@@ -62,7 +72,7 @@ mod tests {
         // The second call must not exceed the limit.
         batch.decode();
         batch.decode();
-        batch.iter().filter_map(|(_, decoded)| decoded).count()
+        batch.iter().filter_map(|entry| entry.decoded).count()
     }
 
     #[test]

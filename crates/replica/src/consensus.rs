@@ -4,7 +4,7 @@ use node::{Input, Node, Output, ProposalError, ReadState, SuspiciousMessage};
 use raft::{Event, Index, Message, SoftState};
 
 use crate::mutation::InjectedMutation;
-use crate::{ApplyJob, EntryBatch, LogJob, Mutation, Sleep};
+use crate::{ApplyJob, ControlJob, EntryBatch, LogJob, Mutation, Sleep};
 
 /// Maximum number of entries that may be applied at once on the thread that steps the node.
 const ENTRIES_MAX: usize = 8;
@@ -190,15 +190,15 @@ impl Consensus {
     fn next_apply_job(&mut self) -> Option<(ApplyJob, bool)> {
         let output = &mut self.output;
         if let Some(state) = self.leadership.take() {
-            return Some((ApplyJob::Leadership(state), false));
+            return Some((ControlJob::Leadership(state).into(), false));
         }
         if let Some(snapshot) = output.restore.take() {
-            return Some((ApplyJob::Restore(snapshot), false));
+            return Some((ControlJob::Restore(snapshot).into(), false));
         }
         if output.apply.is_empty() {
-            let take = output.snapshot_due.take().map(|_| ApplyJob::TakeSnapshot);
-            let job = take.or_else(|| output.send_snapshot.pop().map(ApplyJob::SendSnapshot));
-            return job.map(|job| (job, false));
+            let take = output.snapshot_due.take().map(|_| ControlJob::TakeSnapshot);
+            let job = take.or_else(|| output.send_snapshot.pop().map(ControlJob::SendSnapshot));
+            return job.map(|job| (job.into(), false));
         }
         let inline = output.snapshot_due.is_none() && !self.writes_inline;
         if inline && self.mutation.is(Mutation::AppliedTwice) {

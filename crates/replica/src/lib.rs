@@ -40,7 +40,7 @@ mod results;
 mod start;
 
 pub use apply::{Applier, ApplyOutput, BufferLimits, Compaction, conf_state};
-pub use batch::EntryBatch;
+pub use batch::{BatchEntry, EntryBatch};
 pub use compaction::{AutoCompaction, RetainedRevisions};
 pub use consensus::{Consensus, Work};
 pub use database::Database;
@@ -53,5 +53,5 @@ pub use log::{LogJob, LogOutput, LogStep, LogWriter};
 pub use mutation::Mutation;
 pub use reads::{ReadQueue, ReadRound};
 pub use received::ReceivedDatabase;
-pub use results::{ApplyJob, ApplyResponse, ApplyResults, EntryOutcome, Fatal, Observer};
+pub use results::{AppliedEntry, ApplyJob, ApplyResponse, ApplyResults, ControlJob, EntryOutcome, Fatal};
 pub use start::{DataDir, DataDirError, Ids, RestartOptions, StartEnv, StartEvent, StartedMember};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use backend::SnapshotSource;
 use mvcc::EventBatch;
 use node::Input;
-use raft::{Entry, Index, Message, Snapshot, SoftState, Term};
+use raft::{ConfChange, Index, Message, Snapshot, SoftState, Term};
 use store::{ApplyError, ConfChangeOutcome, Member, Outcome, Response, TokenChange, Version};
 
 use crate::{EntryBatch, LeaseUpdate};
@@ -13,8 +13,15 @@ use crate::{EntryBatch, LeaseUpdate};
 /// A job for the [`Applier`](crate::Applier).
 #[derive(Debug)]
 pub enum ApplyJob {
-    /// Apply committed entries.
+    /// Committed entries, each for [`Applier::apply`](crate::Applier::apply).
     Entries(EntryBatch),
+    /// A job for [`Applier::control`](crate::Applier::control).
+    Control(ControlJob),
+}
+
+/// A job that is executed between two batches of entries.
+#[derive(Debug)]
+pub enum ControlJob {
     /// Role, leader or term has changed.
     Leadership(SoftState),
     /// Replace the store with this snapshot from the leader. The snapshot record is already in the WAL.
@@ -29,33 +36,58 @@ pub enum ApplyJob {
     Committed(u64),
 }
 
-/// Knows the clients that wait for responses, measures each entry, and follows changes that must take effect with the
-/// entry: clients can read the changes of an entry as soon as it is applied, before its response is sent.
-pub trait Observer: Send {
-    /// A client that waits for a response.
-    type Client: Send;
+impl From<ControlJob> for ApplyJob {
+    fn from(job: ControlJob) -> ApplyJob {
+        ApplyJob::Control(job)
+    }
+}
 
-    /// Returns the client that waits for the response to the request with this id. Called before
-    /// [`Observer::applied`]. Without a client, reads are skipped.
-    fn client(&mut self, id: u64) -> Option<Self::Client>;
-
-    /// Called after each entry.
-    fn applied(&mut self, entry: &Entry, outcome: EntryOutcome<'_>);
-
-    /// The lease clock must change.
-    fn update_lease_clock(&mut self, update: LeaseUpdate);
-
-    /// A simple token was created or has become invalid.
-    fn update_tokens(&mut self, _change: &TokenChange) {}
+/// Result of one entry. Clients can already read its changes, so the caller must update tokens and lease clock before it
+/// applies the next entry. Everything else is collected with [`ApplyResults::add`].
+#[must_use]
+pub struct AppliedEntry<C> {
+    pub(crate) index: Index,
+    pub(crate) term: Term,
+    pub(crate) outcome: EntryOutcome,
+    /// The client that waits for the response.
+    pub(crate) client: Option<C>,
+    /// The membership change that Raft must apply.
+    pub(crate) conf_change: Option<ConfChange>,
+    /// [`LeaseUpdate::Started`], if this member starts to lead with the entry.
+    pub(crate) lease_clock_start: Option<LeaseUpdate>,
 }
 
 /// Outcome of an entry.
-#[derive(Clone, Copy, Debug)]
-pub enum EntryOutcome<'a> {
+#[derive(Debug)]
+pub enum EntryOutcome {
     /// The entry contained a request.
-    Request(&'a Outcome),
+    Request(Outcome),
     /// The entry changed the membership.
-    ConfChange(&'a ConfChangeOutcome),
+    ConfChange(ConfChangeOutcome),
+}
+
+impl<C> AppliedEntry<C> {
+    /// Returns the outcome, for metrics and logs.
+    pub fn outcome(&self) -> &EntryOutcome {
+        &self.outcome
+    }
+
+    /// Returns the simple tokens that were created or have become invalid.
+    pub fn token_changes(&self) -> &[TokenChange] {
+        match &self.outcome {
+            EntryOutcome::Request(outcome) => &outcome.tokens,
+            EntryOutcome::ConfChange(_) => &[],
+        }
+    }
+
+    /// Removes and returns the updates of the lease clock, in order.
+    pub fn take_lease_updates(&mut self) -> impl Iterator<Item = LeaseUpdate> {
+        let changes = match &mut self.outcome {
+            EntryOutcome::Request(outcome) => std::mem::take(&mut outcome.leases),
+            EntryOutcome::ConfChange(_) => Vec::new(),
+        };
+        changes.into_iter().map(LeaseUpdate::Changed).chain(self.lease_clock_start.take())
+    }
 }
 
 /// A response for a client.
@@ -97,6 +129,43 @@ pub struct ApplyResults<C> {
     pub auth_changed: bool,
     /// Messages with snapshots for other members, each with the database to send.
     pub snapshots: Vec<(Message, SnapshotSource)>,
+}
+
+impl<C> ApplyResults<C> {
+    /// Adds the results of the entry that was applied last.
+    pub fn add(&mut self, applied: AppliedEntry<C>) {
+        let AppliedEntry { index, term, outcome, client, conf_change, .. } = applied;
+        self.applied = Some((index, term));
+        let response = match outcome {
+            EntryOutcome::Request(outcome) => {
+                self.events.extend(outcome.events);
+                self.auth_changed |= outcome.auth_changed;
+                self.cluster_version = outcome.cluster_version.or(self.cluster_version);
+                if outcome.cluster_version_lowered {
+                    self.inputs.push(Input::ForceSnapshot);
+                }
+                if outcome.is_leader_start {
+                    self.leader_start = Some(term);
+                }
+                ApplyResponse::Request { result: outcome.result, raise_nospace: outcome.wants_nospace_alarm }
+            }
+            EntryOutcome::ConfChange(outcome) => {
+                self.inputs.push(Input::ConfChangeApplied { index, change: conf_change });
+                self.members_changed |= outcome.change.is_some();
+                self.removed |= outcome.removed_self && !outcome.is_replay;
+                ApplyResponse::ConfChange(outcome.result)
+            }
+        };
+        if let Some(client) = client {
+            self.responses.push((client, response));
+        }
+    }
+
+    /// Returns whether the results must be passed on before the next job: watchers must learn of a restored snapshot
+    /// before they receive later events.
+    pub fn is_due(&self) -> bool {
+        self.restored.is_some()
+    }
 }
 
 impl<C> Default for ApplyResults<C> {

@@ -128,7 +128,7 @@ impl Ledger {
     }
 
     /// Checks an entry that a member has applied. `term` is the member's current term.
-    pub fn executed(&mut self, entry: &Entry, done: EntryOutcome<'_>, term: Term) -> Result<(), String> {
+    pub fn executed(&mut self, entry: &Entry, done: &EntryOutcome, term: Term) -> Result<(), String> {
         let at = entry.index.0 as usize;
         let known = self.committed.len();
         match self.committed.get_mut(at - 1) {

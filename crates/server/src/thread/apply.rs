@@ -11,9 +11,9 @@ use ::raft::{Entry, Snapshot};
 use node::Input;
 use parking_lot::Mutex;
 use replica::{
-    Applier, ApplyJob, ApplyResults, Compaction, EntryOutcome, Fatal, FileJob, LeaseUpdate, Observer,
+    Applier, ApplyJob, ApplyResults, Compaction, ControlJob, EntryBatch, EntryOutcome, Fatal, FileJob,
 };
-use store::{ApplyError, ConfChangeOutcome, TokenChange};
+use store::{ApplyError, ConfChangeOutcome};
 
 use super::jobs;
 use super::mailbox::{Receiver, Sender};
@@ -132,7 +132,7 @@ impl Apply {
         let mut stop = false;
         for job in jobs {
             match job {
-                jobs::Apply::Step(ApplyJob::Restore(snapshot)) => self.restore(snapshot),
+                jobs::Apply::Step(ApplyJob::Control(ControlJob::Restore(snapshot))) => self.restore(snapshot),
                 jobs::Apply::Step(job) => self.step(job),
                 jobs::Apply::Task(task) => {
                     task(self.applier.store_mut());
@@ -151,22 +151,75 @@ impl Apply {
     }
 
     fn step(&mut self, job: ApplyJob) {
-        if matches!(job, ApplyJob::TakeSnapshot) {
+        if matches!(job, ApplyJob::Control(ControlJob::TakeSnapshot)) {
             crate::stats::count_v2_store_operations(self.applier.store().members());
         }
         if self.applier.may_block(&job) {
             self.dispatch_results();
         }
-        let mut observer = EntryObserver {
-            waiters: &self.waiters,
-            leases: &self.leases,
-            tokens: &self.tokens,
-            ids: (self.cluster_id, self.member_id),
-            warn_after: self.warn_after,
-            start: Instant::now(),
-        };
-        if unwrap_or_exit(self.applier.step(job, &mut observer, &mut self.state.results)) {
+        match job {
+            ApplyJob::Entries(batch) => self.apply_entries(&batch),
+            ApplyJob::Control(job) => {
+                if let Some(update) = unwrap_or_exit(self.applier.control(job, &mut self.state.results)) {
+                    self.leases.update(update);
+                }
+            }
+        }
+        if self.state.results.is_due() {
             self.dispatch_results();
+        }
+    }
+
+    fn apply_entries(&mut self, batch: &EntryBatch) {
+        // The end of an entry is the start of the next one, so that the clock is read once per entry.
+        let mut now = Instant::now();
+        for next in batch.iter() {
+            let mut applied = unwrap_or_exit(self.applier.apply(next, |id| self.waiters.remove(id)));
+            let start = std::mem::replace(&mut now, Instant::now());
+            self.observe(next.entry, applied.outcome(), now.duration_since(start));
+            applied.token_changes().iter().for_each(|change| self.tokens.observe(change));
+            applied.take_lease_updates().for_each(|update| self.leases.update(update));
+            self.state.results.add(applied);
+        }
+    }
+
+    /// Records the metrics of an entry, and logs it if it is slow or invalid.
+    fn observe(&self, entry: &Entry, outcome: &EntryOutcome, took: Duration) {
+        let error = match outcome {
+            EntryOutcome::Request(outcome) => {
+                crate::stats::count_changes(outcome);
+                crate::stats::observe_apply(&entry.data, outcome.result.is_ok(), took);
+                outcome.result.as_ref().err()
+            }
+            EntryOutcome::ConfChange(outcome) => {
+                self.log_conf_change(outcome);
+                outcome.result.as_ref().err()
+            }
+        };
+        if let Some(error @ ApplyError::InvalidEntry(_)) = error {
+            log::error!(
+                "skipped a committed entry that no member can execute",
+                "index" = entry.index.0,
+                "term" = entry.term.0,
+                "error" = error.to_string()
+            );
+        }
+        if took > self.warn_after {
+            crate::stats::log_slow_apply(took, self.warn_after, entry);
+        }
+    }
+
+    fn log_conf_change(&self, outcome: &ConfChangeOutcome) {
+        if let Some(store::MemberChange::Added(member)) = &outcome.change {
+            let Apply { cluster_id, member_id, .. } = self;
+            log::info!(
+                if outcome.is_replay { "ignore already added member" } else { "added member" },
+                "cluster-id" = format!("{cluster_id:x}"),
+                "local-member-id" = format!("{member_id:x}"),
+                "added-peer-id" = format!("{:x}", member.id),
+                "added-peer-peer-urls" = log::Value::list(&member.peer_urls),
+                "added-peer-is-learner" = member.is_learner
+            );
         }
     }
 
@@ -276,82 +329,11 @@ impl Apply {
         metrics.etcd_server_snapshot_apply_in_progress_total.set(1.0);
         self.state.compaction_begun = None;
         self.state.next_step = None;
-        self.step(ApplyJob::Restore(snapshot));
+        self.step(ControlJob::Restore(snapshot).into());
         metrics.etcd_debugging_mvcc_keys_total.set_int(key_count(&self.applier.store().reader()));
         metrics.etcd_server_snapshot_apply_in_progress_total.set(0.0);
         log_progress("applied snapshot");
         log::info!("restored the store from a snapshot", "took" = start.elapsed());
-    }
-}
-
-/// Records metrics of entries, and logs them if they are slow or invalid.
-struct EntryObserver<'a> {
-    waiters: &'a Waiters,
-    leases: &'a Leases,
-    tokens: &'a Tokens,
-    /// Ids of the cluster and of this member.
-    ids: (u64, u64),
-    warn_after: Duration,
-    /// Start of the current entry. It is the end of the previous one, so that the clock is read once per entry.
-    start: Instant,
-}
-
-impl Observer for EntryObserver<'_> {
-    type Client = Arc<Waiter>;
-
-    fn client(&mut self, id: u64) -> Option<Arc<Waiter>> {
-        self.waiters.remove(id)
-    }
-
-    fn applied(&mut self, entry: &Entry, outcome: EntryOutcome<'_>) {
-        let begun = std::mem::replace(&mut self.start, Instant::now());
-        let took = self.start.duration_since(begun);
-        let error = match outcome {
-            EntryOutcome::Request(outcome) => {
-                crate::stats::count_changes(outcome);
-                crate::stats::observe_apply(&entry.data, outcome.result.is_ok(), took);
-                outcome.result.as_ref().err()
-            }
-            EntryOutcome::ConfChange(outcome) => {
-                self.log_conf_change(outcome);
-                outcome.result.as_ref().err()
-            }
-        };
-        if let Some(error @ ApplyError::InvalidEntry(_)) = error {
-            log::error!(
-                "skipped a committed entry that no member can execute",
-                "index" = entry.index.0,
-                "term" = entry.term.0,
-                "error" = error.to_string()
-            );
-        }
-        if took > self.warn_after {
-            crate::stats::log_slow_apply(took, self.warn_after, entry);
-        }
-    }
-
-    fn update_lease_clock(&mut self, update: LeaseUpdate) {
-        self.leases.update(update);
-    }
-
-    fn update_tokens(&mut self, change: &TokenChange) {
-        self.tokens.observe(change);
-    }
-}
-
-impl EntryObserver<'_> {
-    fn log_conf_change(&self, outcome: &ConfChangeOutcome) {
-        if let Some(store::MemberChange::Added(member)) = &outcome.change {
-            let (cluster_id, member_id) = self.ids;
-            log::info!(
-                if outcome.is_replay { "ignore already added member" } else { "added member" },
-                "cluster-id" = format!("{cluster_id:x}"),
-                "local-member-id" = format!("{member_id:x}"),
-                "added-peer-id" = format!("{:x}", member.id),
-                "added-peer-peer-urls" = log::Value::list(&member.peer_urls),
-                "added-peer-is-learner" = member.is_learner
-            );
-        }
     }
 }
 

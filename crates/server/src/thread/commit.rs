@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use replica::ApplyJob;
+use replica::ControlJob;
 
 use super::jobs;
 use super::mailbox::{Receiver, Sender};
@@ -25,7 +25,7 @@ pub fn run(
                 jobs::Commit::StartInterval => due = Some(due.unwrap_or_else(|| Instant::now() + interval)),
                 jobs::Commit::Sealed(number) => {
                     commit(&committer);
-                    let _ = apply.push(jobs::Apply::Step(ApplyJob::Committed(number)));
+                    let _ = apply.push(jobs::Apply::Step(ControlJob::Committed(number).into()));
                 }
                 jobs::Commit::Defragment => next_step = Some(next_step.unwrap_or_else(Instant::now)),
                 jobs::Commit::Stop => return,
@@ -38,7 +38,7 @@ pub fn run(
         }
         if due.is_some_and(|at| Instant::now() >= at) {
             due = None;
-            let _ = apply.push(jobs::Apply::Step(ApplyJob::IntervalPassed));
+            let _ = apply.push(jobs::Apply::Step(ControlJob::IntervalPassed.into()));
         }
     }
 }

@@ -53,7 +53,7 @@ pub enum Apply {
 
 /// A job of the commit thread.
 pub enum Commit {
-    /// The write buffer is no longer empty: send [`ApplyJob::IntervalPassed`] after the batch interval.
+    /// The write buffer is no longer empty: send [`replica::ControlJob::IntervalPassed`] after the batch interval.
     StartInterval,
     /// Commit the sealed write buffer with this number.
     Sealed(u64),

@@ -2,13 +2,11 @@
 
 use mvcc::watch::StreamId;
 use node::Input;
-use raft::{Entry, Index, Term};
-use replica::{ApplyJob, ApplyResponse, Compaction, EntryOutcome, FileJob, LeaseUpdate, Observer};
+use raft::Index;
+use replica::{ApplyJob, ApplyResponse, Compaction, ControlJob, EntryBatch, FileJob, LeaseUpdate};
 use store::Response;
-use store::lease::LeaseClock;
 
 use super::{ActionResult, Env, Halt, LEASE_EXTEND_MS, Outgoing, Process, Reply, exit_with_context};
-use crate::ledger::Ledger;
 use crate::model::Model;
 use crate::watchers::Watchers;
 
@@ -19,42 +17,6 @@ const FLUSH_ROUNDS: u64 = 200;
 pub(super) struct Client {
     id: u64,
     index: Index,
-}
-
-/// Checks each entry that is applied.
-struct EntryChecker<'a> {
-    ledger: &'a mut Ledger,
-    /// Term of the member.
-    term: Term,
-    /// Index of the entry that must be applied next.
-    next: Index,
-    checked: Result<(), String>,
-    clock: &'a mut LeaseClock,
-    /// Time of the member's own clock.
-    clock_ms: u64,
-}
-
-impl Observer for EntryChecker<'_> {
-    type Client = Client;
-
-    fn client(&mut self, id: u64) -> Option<Client> {
-        Some(Client { id, index: self.next })
-    }
-
-    fn applied(&mut self, entry: &Entry, outcome: EntryOutcome<'_>) {
-        if self.checked.is_ok() {
-            self.checked = if entry.index == self.next {
-                self.ledger.executed(entry, outcome, self.term)
-            } else {
-                Err(format!("entry {} is applied instead of {}", entry.index, self.next))
-            };
-        }
-        self.next = Index(entry.index.0 + 1);
-    }
-
-    fn update_lease_clock(&mut self, update: LeaseUpdate) {
-        update.apply(self.clock, self.clock_ms, LEASE_EXTEND_MS);
-    }
 }
 
 impl Process {
@@ -89,7 +51,7 @@ impl Process {
 
     fn execute(&mut self, job: ApplyJob, env: &mut Env<'_>) -> Result<(), Halt> {
         let applied = self.applier.index();
-        if let ApplyJob::Restore(snapshot) = &job
+        if let ApplyJob::Control(ControlJob::Restore(snapshot)) = &job
             && snapshot.index <= applied
         {
             let index = snapshot.index;
@@ -98,18 +60,44 @@ impl Process {
             )));
         }
         let (may_block, ops) = (self.applier.may_block(&job), self.disk.ops());
-        let term = self.node().raft().soft_state().term;
-        let next = Index(applied.0 + 1);
         if may_block {
             self.dispatch_results(env)?;
         }
-        let clock_ms = self.clock_ms(env.ledger.leases.now_ms);
-        let (ledger, clock) = (&mut *env.ledger, &mut self.clock);
-        let mut checker = EntryChecker { ledger, term, next, checked: Ok(()), clock, clock_ms };
-        let done = self.applier.step(job, &mut checker, &mut self.results);
-        checker.checked.map_err(Halt::Violation)?;
+        let done = match job {
+            ApplyJob::Entries(batch) => self.apply_entries(&batch, env),
+            ApplyJob::Control(job) => self.control(job, env),
+        };
         self.check_blocking(may_block, ops)?;
-        if done.map_err(exit_with_context("apply"))? { self.dispatch_results(env) } else { Ok(()) }
+        done?;
+        if self.results.is_due() { self.dispatch_results(env) } else { Ok(()) }
+    }
+
+    /// Applies entries, and checks each of them.
+    fn apply_entries(&mut self, batch: &EntryBatch, env: &mut Env<'_>) -> Result<(), Halt> {
+        let term = self.node().raft().soft_state().term;
+        for next in batch.iter() {
+            let (index, expected) = (next.entry.index, Index(self.applier.index().0 + 1));
+            if index != expected {
+                return Err(Halt::Violation(format!("entry {index} is applied instead of {expected}")));
+            }
+            let applied = self.applier.apply(next, |id| Some(Client { id, index }));
+            let mut applied = applied.map_err(exit_with_context("apply"))?;
+            env.ledger.executed(next.entry, applied.outcome(), term).map_err(Halt::Violation)?;
+            applied.take_lease_updates().for_each(|update| self.update_lease_clock(update, env));
+            self.results.add(applied);
+        }
+        Ok(())
+    }
+
+    fn control(&mut self, job: ControlJob, env: &Env<'_>) -> Result<(), Halt> {
+        let update = self.applier.control(job, &mut self.results).map_err(exit_with_context("apply"))?;
+        update.into_iter().for_each(|update| self.update_lease_clock(update, env));
+        Ok(())
+    }
+
+    fn update_lease_clock(&mut self, update: LeaseUpdate, env: &Env<'_>) {
+        let clock_ms = self.clock_ms(env.ledger.leases.now_ms);
+        update.apply(&mut self.clock, clock_ms, LEASE_EXTEND_MS);
     }
 
     fn dispatch_results(&mut self, env: &mut Env<'_>) -> Result<(), Halt> {
@@ -165,7 +153,7 @@ impl Process {
     pub(super) fn commit(&mut self) -> ActionResult {
         self.store().committer().commit_sealed().map_err(exit_with_context("commit"))?;
         let Some(number) = self.to_commit.pop_front() else { return Ok("defragment".into()) };
-        self.to_apply.push_back(ApplyJob::Committed(number));
+        self.to_apply.push_back(ControlJob::Committed(number).into());
         Ok(format!("committed buffer {number}"))
     }
 

@@ -20,8 +20,8 @@ use proto::mvccpb::KeyValue;
 use raft::{ConfChange, Index, MemberId, Message, Role};
 use reads::{Read, Round};
 use replica::{
-    Applier, ApplyJob, ApplyResults, AutoCompaction, BufferLimits, Consensus, EventQueue, FileJob, Inbox,
-    LogJob, LogWriter, ReadQueue, RetainedRevisions, Retention, SnapshotFiles, StartedMember,
+    Applier, ApplyJob, ApplyResults, AutoCompaction, BufferLimits, Consensus, ControlJob, EventQueue,
+    FileJob, Inbox, LogJob, LogWriter, ReadQueue, RetainedRevisions, Retention, SnapshotFiles, StartedMember,
 };
 use store::lease::{ClockOptions, LeaseClock};
 use store::{ApplyError, Response, Store};
@@ -479,7 +479,7 @@ impl Process {
             Action::Apply => self.apply(env),
             Action::Interval => {
                 self.is_interval_running = false;
-                self.to_apply.push_back(ApplyJob::IntervalPassed);
+                self.to_apply.push_back(ControlJob::IntervalPassed.into());
                 Ok("the commit interval has passed".into())
             }
             Action::Commit => self.commit(),
