@@ -49,6 +49,9 @@ pub enum Work {
         /// Failed proposals and reads.
         failed: Vec<(u64, ProposalError)>,
     },
+    /// [`Consensus::permitted_sleep`] has changed. Pass this to [`crate::Inbox::change_sleep`], because the raft thread
+    /// may be asleep while another thread steps the node.
+    Sleep(Sleep),
 }
 
 /// Steps the node and orders the resulting work.
@@ -64,6 +67,8 @@ pub struct Consensus {
     local_reads_changed: bool,
     /// Sequence number of the last write, until it is persisted.
     unpersisted: Option<u64>,
+    /// Latest value of [`Work::Sleep`].
+    sleep: Sleep,
     mutation: InjectedMutation,
 }
 
@@ -78,6 +83,7 @@ impl Consensus {
             local_reads: None,
             local_reads_changed: false,
             unpersisted: None,
+            sleep: Sleep::Deep,
             mutation: InjectedMutation::default(),
         }
     }
@@ -128,10 +134,9 @@ impl Consensus {
     }
 
     /// Returns how the raft thread may sleep once all work is passed on. [`Input::Applied`] only needs to wake it if the
-    /// node waits for that report. A thread whose inputs [`Consensus::step_on_caller`] has processed must pass the
-    /// result to [`crate::Inbox::change_sleep`].
+    /// node waits for that report.
     pub fn permitted_sleep(&self) -> Sleep {
-        if self.node.waits_for_apply() { Sleep::Light } else { Sleep::Deep }
+        self.sleep
     }
 
     /// Collects the work that results from all inputs since the last call. The caller must have processed all earlier
@@ -179,11 +184,12 @@ impl Consensus {
             return Some(Work::Apply { job, inline });
         }
         let output = &mut self.output;
-        if output.reads.is_empty() && output.failed.is_empty() {
-            return None;
+        if !output.reads.is_empty() || !output.failed.is_empty() {
+            let (reads, failed) = (std::mem::take(&mut output.reads), std::mem::take(&mut output.failed));
+            return Some(Work::Respond { reads, failed });
         }
-        let (reads, failed) = (std::mem::take(&mut output.reads), std::mem::take(&mut output.failed));
-        Some(Work::Respond { reads, failed })
+        let sleep = if self.node.waits_for_apply() { Sleep::Light } else { Sleep::Deep };
+        (std::mem::replace(&mut self.sleep, sleep) != sleep).then_some(Work::Sleep(sleep))
     }
 
     /// Returns the next job for the applier, and whether it may be executed on the thread that steps the node.

@@ -212,7 +212,6 @@ impl RaftHandle {
             return inputs;
         }
         raft.dispatch_all();
-        raft.jobs.change_sleep(raft.consensus.permitted_sleep());
         Vec::new()
     }
 }
@@ -294,6 +293,7 @@ impl Raft {
                     }
                     batch.send();
                 }
+                Work::Sleep(sleep) => self.jobs.change_sleep(sleep),
             }
         }
         // Write last, so that the apply thread works during the sync.

@@ -64,7 +64,6 @@ impl Process {
             inputs = self.consensus.step_on_caller(queued, inputs, may_block);
             if inputs.is_empty() {
                 let line = self.dispatch(env)?;
-                let _ = self.to_node.change_sleep(self.consensus.permitted_sleep());
                 return Ok(format!("node takes {count} inputs on the calling thread{line}"));
             }
         }
@@ -80,7 +79,6 @@ impl Process {
             self.writes_inline = None;
             self.consensus.step(Input::Persisted { seq });
             line += &self.dispatch(env)?;
-            let _ = self.to_node.change_sleep(self.consensus.permitted_sleep());
         }
         Ok(line)
     }
@@ -162,6 +160,7 @@ impl Process {
                     reads.iter().for_each(|read| self.read_confirmed(read));
                     self.replies.extend(failed.into_iter().map(|(id, _)| Reply::Rejected { id }));
                 }
+                Work::Sleep(sleep) => _ = self.to_node.change_sleep(sleep),
             }
         }
         write.into_iter().for_each(|job| self.log.push(job));
