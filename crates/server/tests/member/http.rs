@@ -101,6 +101,7 @@ fn http_responses_are_those_of_etcd() {
     for line in ["etcd_server_has_leader 1\n", "etcd_server_is_leader 1\n", "grpc_method=\"Put\""] {
         assert!(page.contains(line), "{line} is missing");
     }
+    assert!(page.contains("promhttp_metric_handler_requests_total{code=\"200\"} 0\n"), "in the first scrape");
 }
 
 #[test]
