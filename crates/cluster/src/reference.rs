@@ -17,8 +17,8 @@ pub struct Reference {
     pub etcdutl: PathBuf,
 }
 
-/// Returns the path of Balsa's server: the variable `BALSA_ETCD`, or `etcd` in the directory of `tool`, which is built
-/// if it is missing.
+/// Returns the path of Balsa's server: `$BALSA_ETCD` if set, or else `etcd` in the directory of the binary `tool`.
+/// In the second case, builds the server if it is missing.
 ///
 /// # Panics
 /// The server cannot be built.
@@ -36,8 +36,8 @@ pub fn etcdctl(program: &Path) -> PathBuf {
     sibling_binary(program, "etcdctl", "balsa-etcdctl")
 }
 
-/// Returns the program `name` of a package in the directory of another program. It may be outdated: `cargo build` updates
-/// it.
+/// Returns the path of the binary `name` next to `other`, and builds `package` if the binary is missing. An existing
+/// binary is not rebuilt, so it may be stale.
 fn sibling_binary(other: &Path, name: &str, package: &str) -> PathBuf {
     let program = other.with_file_name(name);
     if !program.exists() {
@@ -107,7 +107,7 @@ impl Reference {
 
     /// Returns the flags with which Balsa writes nothing that this etcd cannot read.
     #[must_use]
-    pub fn emulation(&self) -> Vec<String> {
+    pub fn emulation_flags(&self) -> Vec<String> {
         match self.version().as_str() {
             "3.7" => vec![],
             version => vec![format!("--emulated-version={version}")],

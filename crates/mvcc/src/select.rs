@@ -21,12 +21,12 @@ const YIELD_UNITS_PER_LOCK: usize = 32;
 
 /// Result of a query on the index.
 pub(crate) struct SelectedKeys {
-    pub(crate) found: Vec<Found>,
+    pub(crate) found: Vec<SelectedKey>,
     pub(crate) count: i64,
 }
 
-pub(crate) struct Found {
-    /// Only set for queries that do not read records.
+pub(crate) struct SelectedKey {
+    /// Empty unless the query is answered from the index alone. Otherwise the record supplies the key.
     key: Bytes,
     pub(crate) meta: KeyMeta,
 }
@@ -36,7 +36,7 @@ pub(crate) trait Sink {
     /// Called for each key that passes the filters. Returns `Break` to end the walk.
     fn on_key(&mut self, key: &[u8], meta: KeyMeta) -> ControlFlow<()>;
 
-    /// Called regularly while the index is not locked, for longer work.
+    /// Called after each batch of keys, with the index unlocked. Slow work belongs here.
     ///
     /// # Errors
     /// An error ends the walk.
@@ -46,10 +46,10 @@ pub(crate) trait Sink {
 }
 
 /// Visits the keys of a query in order, as they were at revision `at`. Returns the number of keys in the range,
-/// regardless of filters.
+/// regardless of filters, or 0 if `query.skip_count` is set.
 ///
-/// The index lock is released every few keys. The result is still consistent: later puts have revisions above `at`, and
-/// the caller checks for compactions above it.
+/// The index lock is released every [`KEYS_PER_LOCK`] keys. The result is still consistent: later puts have revisions
+/// above `at`, and the caller checks that the store was not compacted beyond `at`.
 pub(crate) fn walk(
     index: &RwLock<Index>,
     query: &RangeQuery,
@@ -84,20 +84,20 @@ pub(crate) fn walk(
 /// Collects the keys that a query selects.
 struct Selector<'a> {
     query: &'a RangeQuery,
-    found: VecDeque<Found>,
+    found: VecDeque<SelectedKey>,
 }
 
 impl Sink for Selector<'_> {
     fn on_key(&mut self, key: &[u8], meta: KeyMeta) -> ControlFlow<()> {
         let (query, limit) = (self.query, limit_of(self.query));
         let keeps_last = query.sort_target == SortTarget::Key && query.sort_order == SortOrder::Descend;
-        // One record more than the limit is kept, to determine `more`.
-        let over_limit = |found: &VecDeque<Found>| limit.is_some_and(|limit| found.len() > limit);
+        // One key more than the limit is kept, to determine `more`.
+        let over_limit = |found: &VecDeque<SelectedKey>| limit.is_some_and(|limit| found.len() > limit);
         if keeps_last && over_limit(&self.found) {
             self.found.pop_front();
         }
         let key = if is_index_only(query) { Bytes::copy_from_slice(key) } else { Bytes::new() };
-        self.found.push_back(Found { key, meta });
+        self.found.push_back(SelectedKey { key, meta });
         if query.truncates_in_key_order() && over_limit(&self.found) {
             ControlFlow::Break(())
         } else {
@@ -129,12 +129,12 @@ pub(crate) fn fetch(
         found.truncate(limit);
     }
     let mut kvs = if is_index_only(query) {
-        found.into_iter().map(|Found { key, meta }| record_from_index(key, meta)).collect()
+        found.into_iter().map(|SelectedKey { key, meta }| record_from_index(key, meta)).collect()
     } else {
         records(&found.iter().map(|found| found.meta.modified).collect::<Vec<_>>())?
     };
     if by_value {
-        kvs = sort_by_value(kvs, query, limit)?;
+        kvs = sort_and_truncate_records(kvs, query, limit)?;
     }
     Ok(RangeResult { kvs, count, more, revision: 0 })
 }
@@ -149,7 +149,7 @@ fn is_index_only(query: &RangeQuery) -> bool {
 }
 
 /// Sorts by any target except the value. Ties stay in key order.
-fn sort(found: &mut [Found], query: &RangeQuery, meta: impl Fn(&Found) -> &KeyMeta) {
+fn sort(found: &mut [SelectedKey], query: &RangeQuery, meta: impl Fn(&SelectedKey) -> &KeyMeta) {
     let mut by = |key: fn(&KeyMeta) -> i64| {
         found.sort_by(|a, b| apply_sort_order(query, key(meta(a)).cmp(&key(meta(b)))));
     };
@@ -164,7 +164,7 @@ fn sort(found: &mut [Found], query: &RangeQuery, meta: impl Fn(&Found) -> &KeyMe
 
 /// Sorts the selected keys by value. `records` reads stored records.
 pub(crate) fn sort_by_stored_value(
-    found: &mut Vec<Found>,
+    found: &mut Vec<SelectedKey>,
     query: &RangeQuery,
     records: impl FnOnce(&[Revision]) -> Result<Vec<Bytes>, Error>,
 ) -> Result<(), Error> {
@@ -178,7 +178,7 @@ pub(crate) fn sort_by_stored_value(
     Ok(())
 }
 
-fn sort_by_value(kvs: Vec<Bytes>, query: &RangeQuery, limit: usize) -> Result<Vec<Bytes>, Error> {
+fn sort_and_truncate_records(kvs: Vec<Bytes>, query: &RangeQuery, limit: usize) -> Result<Vec<Bytes>, Error> {
     let mut decoded = Vec::with_capacity(kvs.len());
     for stored in kvs {
         let kv = record::decode(&stored, Revision::default())?;

@@ -14,6 +14,7 @@ pub struct AppliedState {
     index: AtomicU64,
     /// The applied index, for tasks that wait for a change.
     index_changes: watch::Sender<u64>,
+    /// The latest term whose first entry was applied.
     leader_start: watch::Sender<u64>,
     cluster_version: watch::Sender<Option<store::Version>>,
 }
@@ -83,7 +84,7 @@ pub struct Leadership {
     soft: watch::Sender<SoftState>,
     committed: AtomicU64,
     /// See [`Leadership::allows_local_reads`].
-    local_reads: AtomicU64,
+    local_reads_min_index: AtomicU64,
     changes: AtomicU64,
     since: Mutex<Instant>,
 }
@@ -94,7 +95,7 @@ impl Leadership {
         Leadership {
             soft: watch::Sender::new(SoftState::default()),
             committed: AtomicU64::new(0),
-            local_reads: AtomicU64::new(u64::MAX),
+            local_reads_min_index: AtomicU64::new(u64::MAX),
             changes: AtomicU64::new(0),
             since: Mutex::new(Instant::now()),
         }
@@ -114,15 +115,15 @@ impl Leadership {
         self.committed.store(index, Ordering::Release);
     }
 
-    /// Sets the applied index from which on reads need no quorum. `None` means that all reads need one.
-    pub fn set_local_reads(&self, index: Option<Index>) {
-        self.local_reads.store(index.map_or(u64::MAX, |index| index.0), Ordering::Release);
+    /// Sets the lowest applied index at which linearizable reads need no quorum. With `None`, they always need one.
+    pub fn set_local_reads_min_index(&self, index: Option<Index>) {
+        self.local_reads_min_index.store(index.map_or(u64::MAX, |index| index.0), Ordering::Release);
     }
 
     /// Whether reads of a store that has applied `index` are linearizable without a quorum, because this member is the
     /// only one.
     pub fn allows_local_reads(&self, index: u64) -> bool {
-        index >= self.local_reads.load(Ordering::Acquire)
+        index >= self.local_reads_min_index.load(Ordering::Acquire)
     }
 
     /// Returns the index of the last committed entry that was passed on to be applied.

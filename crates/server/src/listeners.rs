@@ -185,9 +185,9 @@ pub fn describe_tls(files: &tls::Files) -> String {
     format!(
         "cert = {}, key = {}, client-cert={}, client-key={}, trusted-ca = {}, client-cert-auth = {}, crl-file = {}",
         files.cert_file,
-        tls::without_pin(&files.key_file),
+        tls::redact_pkcs11_pin(&files.key_file),
         files.client_cert_file,
-        tls::without_pin(&files.client_key_file),
+        tls::redact_pkcs11_pin(&files.client_key_file),
         files.trusted_ca_file,
         files.client_cert_auth,
         files.crl_file

@@ -20,11 +20,11 @@ use crate::model::{Change, Effect, Model};
 
 /// Reference state, which outlives all processes.
 pub(crate) struct Ledger {
-    /// Entry `i + 1` of the log, and the lowest term in which it was known to be committed.
+    /// The committed entries from index 1 on, each with the lowest term in which it was known to be committed.
     committed: Vec<(Entry, Term)>,
     /// Expected effect of each entry.
     effects: Vec<Effect>,
-    /// The expected state after the first `i` entries.
+    /// `models[i]` is the expected state after the first `i` entries.
     models: Vec<Model>,
     /// Changes of all keys, in order.
     pub changes: Vec<Change>,
@@ -36,11 +36,11 @@ pub(crate) struct Ledger {
     leader_by_term: BTreeMap<Term, u64>,
     /// Hashes of the key space found on members, by revision and compact revision.
     hashes: BTreeMap<(i64, i64), u32>,
-    /// Lease guarantees.
+    /// Checks the guarantees of leases, and holds the simulated time.
     pub leases: LeaseChecker,
     /// Requests whose clients gave up while the member did not know a leader. They must never be applied.
     pub canceled: BTreeSet<u64>,
-    /// Time of each revision.
+    /// Simulated time at which each revision was created, indexed by revision.
     revision_times_ms: Vec<u64>,
     /// A real store that applies the same entries and never crashes.
     reference: Store,
@@ -96,15 +96,15 @@ impl Ledger {
     }
 
     /// Returns the number of terms that had a leader.
-    pub fn leaders(&self) -> u64 {
+    pub fn leader_count(&self) -> u64 {
         self.leader_by_term.len() as u64
     }
 
     /// Returns the number of applied membership changes.
     pub fn conf_changes(&self) -> u64 {
-        let took_place =
+        let is_accepted_conf_change =
             |((entry, _), effect): &(&(Entry, Term), &Effect)| entry.changes_members() && !effect.rejected;
-        self.committed.iter().zip(&self.effects).filter(took_place).count() as u64
+        self.committed.iter().zip(&self.effects).filter(is_accepted_conf_change).count() as u64
     }
 
     /// Returns the newest term that had a leader.
@@ -128,7 +128,7 @@ impl Ledger {
     }
 
     /// Checks an entry that a member has applied. `term` is the member's current term.
-    pub fn executed(&mut self, entry: &Entry, done: &EntryOutcome, term: Term) -> Result<(), String> {
+    pub fn check_applied(&mut self, entry: &Entry, outcome: &EntryOutcome, term: Term) -> Result<(), String> {
         let at = entry.index.0 as usize;
         let known = self.committed.len();
         match self.committed.get_mut(at - 1) {
@@ -140,7 +140,7 @@ impl Ledger {
             None => return Err(format!("entry {at} is applied directly after entry {known}")),
         }
         let effect = &self.effects[at - 1];
-        let (rejected, events) = match done {
+        let (rejected, events) = match outcome {
             EntryOutcome::Request(outcome) if outcome.is_replay => return Ok(()),
             EntryOutcome::ConfChange(outcome) if outcome.is_replay => return Ok(()),
             EntryOutcome::Request(outcome) => {
@@ -150,11 +150,11 @@ impl Ledger {
             EntryOutcome::ConfChange(outcome) => (outcome.result.is_err(), 0),
         };
         if rejected != effect.rejected {
-            return Err(format!("entry {at}: rejected is {rejected}, the model disagrees"));
+            return Err(format!("entry {at}: rejected={rejected}, the model expects the opposite"));
         }
         let expected = effect.changes.len();
         if events != expected {
-            return Err(format!("entry {at} caused {events} events, the model {expected}"));
+            return Err(format!("entry {at} caused {events} events, the model expects {expected}"));
         }
         Ok(())
     }
@@ -208,7 +208,7 @@ impl Ledger {
         self.replies += 1;
     }
 
-    /// Checks the state of a single member after a start: its disk must hold all committed entries.
+    /// Checks the only member of a cluster after a start: its disk must hold all committed entries.
     pub fn check_single_member_start(&self, restored: &RestoredState, store: &Store) -> Result<(), String> {
         let last = restored.entries.last().map_or(restored.snapshot_index.0, |entry| entry.index.0);
         if last < self.acknowledged {
@@ -237,8 +237,8 @@ impl Ledger {
         self.check_state(consistent, store)
     }
 
-    /// Checks that members at the same revision have the same hash. Skipped during a compaction: as in etcd, records
-    /// that it has not deleted yet count towards the hash of a store without keys.
+    /// Checks that members at the same revision have the same hash. Skipped during a compaction: if no key is live, the
+    /// hash includes compacted records that are not deleted yet, as in etcd.
     pub fn check_hash(&mut self, store: &Store) -> Result<(), String> {
         let reader = store.reader();
         let revision = reader.revision();
@@ -280,11 +280,12 @@ impl Ledger {
     pub fn check_equal(&mut self, store: &mut Store) -> Result<(), String> {
         self.update_reference()?;
         self.check_state(self.committed_count(), store)?;
-        // A restart forgets the hash of a compaction. Finish compactions on both sides so that the same records remain.
+        // Finish compactions on both sides so that the same records remain.
         finish_compaction(store)?;
         finish_compaction(&mut self.reference)?;
         let (ours, theirs) = (store.reader(), self.reference.reader());
         let revision = ours.revision();
+        // The hash at the compact revision is cached in memory and lost in a restart, so it is not compared.
         if revision != ours.compact_revision() {
             let hash = |reader: &store::StoreReader| reader.kv().hash_kv(revision).map_err(|e| e.to_string());
             let (ours, theirs) = (hash(&ours)?, hash(&theirs)?);
@@ -296,7 +297,7 @@ impl Ledger {
         }
         let (ours, theirs) = (records(store)?, records(&self.reference)?);
         match ours.iter().zip(&theirs).find(|(a, b)| a != b) {
-            Some((a, b)) => Err(format!("the file holds {a}, in the reference store {b}")),
+            Some((a, b)) => Err(format!("the store has record {a}, the reference store has {b}")),
             None if ours.len() != theirs.len() => {
                 Err(format!("{} records, in the reference store {}", ours.len(), theirs.len()))
             }

@@ -140,7 +140,7 @@ impl Request {
         if id == 0 && !has_header {
             return Err("entry has neither header nor id".to_owned());
         }
-        let kind = Kind::of(r).ok_or("entry has no request that this version supports")?;
+        let kind = Kind::from_internal(r).ok_or("entry has no request that this version supports")?;
         Ok(Self { id, user: header.username, auth_revision: header.auth_revision, kind })
     }
 
@@ -201,7 +201,7 @@ impl Kind {
     }
 
     /// Returns the request in the message. If several fields are set, it is the first one in etcd's dispatch order.
-    fn of(r: pb::InternalRaftRequest) -> Option<Self> {
+    fn from_internal(r: pb::InternalRaftRequest) -> Option<Self> {
         let membership = (r.cluster_version_set.map(Kind::ClusterVersionSet))
             .or_else(|| r.cluster_member_attr_set.map(Kind::MemberAttrSet))
             .or_else(|| r.downgrade_info_set.map(Kind::DowngradeInfoSet))
@@ -275,20 +275,20 @@ mod tests {
     }
 
     #[test]
-    fn single_key_changes_without_reads_are_brief() {
-        let brief =
+    fn single_key_changes_without_reads_are_cheap_to_apply() {
+        let is_cheap =
             |r: pb::InternalRaftRequest| DecodedEntry::new(&r.encode_to_vec().into()).is_cheap_to_apply();
-        let put = |put| brief(pb::InternalRaftRequest { put: Some(put), ..internal(7) });
+        let put = |put| is_cheap(pb::InternalRaftRequest { put: Some(put), ..internal(7) });
         assert!(put(pb::PutRequest { key: "a".into(), lease: 3, ..Default::default() }));
         assert!(!put(pb::PutRequest { prev_kv: true, ..Default::default() }));
         assert!(!put(pb::PutRequest { ignore_value: true, ..Default::default() }));
         assert!(!put(pb::PutRequest { ignore_lease: true, ..Default::default() }));
-        let delete = |delete| brief(pb::InternalRaftRequest { delete_range: Some(delete), ..internal(7) });
+        let delete = |delete| is_cheap(pb::InternalRaftRequest { delete_range: Some(delete), ..internal(7) });
         assert!(delete(pb::DeleteRangeRequest { key: "a".into(), ..Default::default() }));
         assert!(!delete(pb::DeleteRangeRequest { range_end: "z".into(), ..Default::default() }));
         assert!(!delete(pb::DeleteRangeRequest { prev_kv: true, ..Default::default() }));
         let txn = Some(pb::TxnRequest::default());
-        assert!(!brief(pb::InternalRaftRequest { txn, ..internal(7) }));
+        assert!(!is_cheap(pb::InternalRaftRequest { txn, ..internal(7) }));
         assert!(!DecodedEntry::new(&Bytes::from_static(b"\xff")).is_cheap_to_apply());
     }
 
@@ -316,11 +316,11 @@ mod tests {
             ignore_value: true,
             ignore_lease: true,
         });
-        let short = decode_put(&r.encode_to_vec().into()).unwrap();
-        let long = Request::from_internal(r.clone()).unwrap();
-        let (Kind::Put(a), Kind::Put(b)) = (&short.kind, &long.kind) else { panic!("not puts") };
-        assert_eq!((short.id, short.identity(), a), (long.id, long.identity(), b));
-        assert_eq!(short.id, 9);
+        let fast = decode_put(&r.encode_to_vec().into()).unwrap();
+        let general = Request::from_internal(r.clone()).unwrap();
+        let (Kind::Put(a), Kind::Put(b)) = (&fast.kind, &general.kind) else { panic!("not puts") };
+        assert_eq!((fast.id, fast.identity(), a), (general.id, general.identity(), b));
+        assert_eq!(fast.id, 9);
         r.txn = Some(pb::TxnRequest::default());
         assert!(decode_put(&r.encode_to_vec().into()).is_none());
     }
@@ -360,7 +360,7 @@ mod tests {
             cluster_member_attr_set: Some(mpb::ClusterMemberAttrSetRequest { member_id, member_attributes }),
             ..internal(7)
         };
-        let named = Some(mpb::Attributes::default());
+        let empty_attributes = Some(mpb::Attributes::default());
         let txn = |ops: Vec<pb::request_op::Request>| R {
             txn: Some(pb::TxnRequest {
                 success: ops.into_iter().map(|op| pb::RequestOp { request: Some(op) }).collect(),
@@ -372,7 +372,7 @@ mod tests {
             let put = pb::PutRequest { key: "b".into(), ignore_value, ..Default::default() };
             pb::request_op::Request::RequestPut(put)
         };
-        let delete_from = |end: &'static str| {
+        let delete_until = |end: &'static str| {
             let delete = pb::DeleteRangeRequest { key: "a".into(), range_end: end.into(), prev_kv: false };
             pb::request_op::Request::RequestDeleteRange(delete)
         };
@@ -388,12 +388,20 @@ mod tests {
             ("a downgrade", downgrade(true, "3.6.0"), true),
             ("a downgrade to an invalid version", downgrade(true, "x"), false),
             ("the end of a downgrade", downgrade(false, ""), true),
-            ("attributes of a member", attributes(1, named.clone()), true),
-            ("attributes of a removed member", attributes(2, named.clone()), true),
-            ("attributes of an unknown member", attributes(3, named), false),
+            ("attributes of a member", attributes(1, empty_attributes.clone()), true),
+            ("attributes of a removed member", attributes(2, empty_attributes.clone()), true),
+            ("attributes of an unknown member", attributes(3, empty_attributes), false),
             ("a member without attributes", attributes(1, None), false),
-            ("a txn that keeps a value", txn(vec![delete_from("b"), put(true)]), true),
-            ("a txn that keeps a deleted value", txn(vec![delete_from("\0"), put(true)]), false),
+            (
+                "ignore_value on a key outside the deleted range",
+                txn(vec![delete_until("b"), put(true)]),
+                true,
+            ),
+            (
+                "ignore_value on a key after an open-ended delete",
+                txn(vec![delete_until("\0"), put(true)]),
+                false,
+            ),
             ("a put without a key", R { put: Some(pb::PutRequest::default()), ..internal(7) }, true),
             ("no request", internal(7), false),
         ];
@@ -414,28 +422,28 @@ mod tests {
     fn malformed_entries_are_rejected() {
         let no_kind = decode(&internal(7)).err().unwrap();
         assert!(no_kind.contains("no request"), "{no_kind}");
-        let nobody =
+        let without_header =
             pb::InternalRaftRequest { range: Some(pb::RangeRequest::default()), ..Default::default() };
-        let no_header = decode(&nobody).err().unwrap();
+        let no_header = decode(&without_header).err().unwrap();
         assert!(no_header.contains("neither header nor id"), "{no_header}");
         assert!(Request::decode_leniently(&Bytes::from_static(b"\xff\xff")).is_err());
     }
 
     #[test]
     fn v2_requests_of_etcd_3_5_are_decoded() {
-        let publication = pb::Request {
+        let set_attributes = pb::Request {
             id: Some(12),
             method: Some("PUT".into()),
             path: Some("/0/members/23c1e410bf81210/attributes".into()),
             val: Some(r#"{"name":"n","clientURLs":["http://c:1"]}"#.into()),
             ..Default::default()
         };
-        let wrapped = pb::InternalRaftRequest { v2: Some(publication.clone()), ..Default::default() };
-        for data in [publication.encode_to_vec(), wrapped.encode_to_vec()] {
+        let wrapped = pb::InternalRaftRequest { v2: Some(set_attributes.clone()), ..Default::default() };
+        for data in [set_attributes.encode_to_vec(), wrapped.encode_to_vec()] {
             let data = data.into();
             let request = Request::decode(&data).or_else(|| Request::decode_leniently(&data).ok()).unwrap();
             assert_eq!(request.id, 12);
-            let Kind::MemberAttrSet(set) = request.kind else { panic!("not a publication") };
+            let Kind::MemberAttrSet(set) = request.kind else { panic!("not a MemberAttrSet") };
             assert_eq!(set.member_id, 0x23c_1e41_0bf8_1210);
             let attributes = set.member_attributes.unwrap();
             assert_eq!((attributes.name.as_str(), attributes.client_urls.len()), ("n", 1));

@@ -19,7 +19,7 @@ use crate::allow::AllowList;
 use crate::certificate::{Names, hex, parse};
 use crate::files::Reloadable;
 use crate::revocation::RevokedSerials;
-use crate::text::{error_text, tls_text, without_pin};
+use crate::text::{error_text, redact_pkcs11_pin, tls_text};
 use crate::trust::{Trust, Usage};
 use crate::verify::Verifier;
 use crate::{Error, Files, Protocols, address, client_hello, pem};
@@ -160,7 +160,7 @@ impl Acceptor {
         acceptor.credentials.get()?;
         let (cert, key) = (&files.client_cert_file, &files.client_key_file);
         if cert.is_empty() != key.is_empty() {
-            let key = without_pin(key);
+            let key = redact_pkcs11_pin(key);
             // The text is etcd's, including the stray bracket.
             return Err(Error::new(format!(
                 "ClientKeyFile and ClientCertFile must both be present or both absent: key: {key}, cert: {cert}]"

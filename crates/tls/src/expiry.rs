@@ -15,7 +15,7 @@ pub struct Expiry {
 }
 
 /// Returns the expiry of each configured certificate file. Skips files that cannot be read.
-pub fn certificates(files: &Files) -> Vec<Expiry> {
+pub fn certificate_expiries(files: &Files) -> Vec<Expiry> {
     let mut paths = vec![&files.cert_file, &files.client_cert_file, &files.trusted_ca_file];
     paths.retain(|path| !path.is_empty());
     paths.dedup();

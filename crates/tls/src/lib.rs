@@ -27,11 +27,11 @@ use std::fmt;
 
 pub use accept::{Acceptor, ClientCertificate, Rejected, Role, ServerStream};
 pub use connect::{ClientStream, Connector};
-pub use expiry::{Expiry, certificates};
+pub use expiry::{Expiry, certificate_expiries};
 pub use files::{ClientFiles, Files};
 pub use generate::{SelfSignedCert, generate_self_signed};
 pub use suites::Protocols;
-pub use text::{error_text, without_pin};
+pub use text::{error_text, redact_pkcs11_pin};
 
 /// An error of certificates, settings or handshakes, with the text of etcd.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -13,7 +13,7 @@ use x509_parser::x509::SubjectPublicKeyInfo;
 use crate::certificate::{parse, short_rsa_key};
 #[cfg(feature = "pkcs11")]
 use crate::pkcs11::private_key as token_key;
-use crate::text::without_pin;
+use crate::text::redact_pkcs11_pin;
 use crate::{Error, files};
 
 const CERTIFICATE: &str = "CERTIFICATE";
@@ -25,7 +25,7 @@ pub(crate) const PKCS11: &str = "pkcs11:";
 /// Reads a certificate chain and its private key.
 pub(crate) fn key_pair(cert_file: &str, key_file: &str) -> Result<Arc<CertifiedKey>, Error> {
     if cert_file.is_empty() || key_file.is_empty() {
-        let key_file = without_pin(key_file);
+        let key_file = redact_pkcs11_pin(key_file);
         let text = format!("KeyFile and CertFile must both be present[key: {key_file}, cert: {cert_file}]");
         return Err(Error::new(text));
     }

@@ -14,7 +14,7 @@ pub fn error_text(error: &io::Error) -> String {
 }
 
 /// Removes the PIN from PKCS #11 URIs in a text.
-pub fn without_pin(text: &str) -> String {
+pub fn redact_pkcs11_pin(text: &str) -> String {
     const PIN: &str = "pin-value=";
     let mut parts = text.split(PIN);
     let mut redacted = parts.next().unwrap_or_default().to_owned();
@@ -96,8 +96,8 @@ mod tests {
 
     #[test]
     fn pin_is_removed() {
-        let redacted = without_pin("--key-file=pkcs11:token=a?pin-value=12 34&module-path=/m");
+        let redacted = redact_pkcs11_pin("--key-file=pkcs11:token=a?pin-value=12 34&module-path=/m");
         assert_eq!(redacted, "--key-file=pkcs11:token=a?pin-value=<value removed>&module-path=/m");
-        assert_eq!(without_pin("a.key"), "a.key");
+        assert_eq!(redact_pkcs11_pin("a.key"), "a.key");
     }
 }

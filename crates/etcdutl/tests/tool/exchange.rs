@@ -33,7 +33,7 @@ fn snapshots_are_restored_by_each_tool_for_each_server() {
     let Some(go) = reference_or_skip() else { return };
     let balsa = balsa();
     let scratch = tempfile::tempdir().unwrap();
-    let flags = |server: &Path| if server == balsa { go.emulation() } else { Vec::new() };
+    let flags = |server: &Path| if server == balsa { go.emulation_flags() } else { Vec::new() };
     for source in [&balsa, &go.etcd] {
         let dir = scratch.path().join("source");
         let original = start(source, 1, &dir, &flags(source));

@@ -201,7 +201,7 @@ pub(super) fn redacted_flag_value(flag: &Flag, value: &str) -> String {
 
 /// Removes passwords in URLs (`http://user:password@host`) and PINs in `pkcs11:` URIs from a text.
 fn without_passwords(text: &str) -> String {
-    let text = tls::without_pin(text);
+    let text = tls::redact_pkcs11_pin(text);
     let mut parts = text.split("://");
     let mut redacted = parts.next().unwrap_or_default().to_owned();
     for part in parts {

@@ -49,7 +49,7 @@ fn renew_and_list(config: &Config) -> Vec<Expiry> {
             log::warning!("cannot generate cert", "error" = error.to_string());
         }
     }
-    [&config.client_tls, &config.peer_tls].into_iter().flat_map(tls::certificates).collect()
+    [&config.client_tls, &config.peer_tls].into_iter().flat_map(tls::certificate_expiries).collect()
 }
 
 /// Sets the metric of a certificate, and warns once a day if it expires soon.

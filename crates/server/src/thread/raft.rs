@@ -260,7 +260,7 @@ impl Raft {
         self.consensus.take_output();
         while let Some(work) = self.consensus.next_work() {
             match work {
-                Work::LocalReads(index) => self.leadership.set_local_reads(index),
+                Work::LocalReads(index) => self.leadership.set_local_reads_min_index(index),
                 Work::Send(messages) => self.outbox.send(messages),
                 Work::Persist { job, inline } => match log.try_lock().filter(|_| inline) {
                     Some(log) => write = Some((log, job)),

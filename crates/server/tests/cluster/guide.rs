@@ -7,10 +7,10 @@ use cluster::guide;
 
 const GUIDE: &str = include_str!("../../../../docs/security.md");
 
-/// Returns the commands of the block that contains a line beginning with `words`.
-fn commands(words: &str) -> &'static str {
-    let has_words = |block: &&str| block.lines().any(|line| line.trim_start().starts_with(words));
-    guide::blocks(GUIDE).find(has_words).unwrap_or_else(|| panic!("no block with {words}"))
+/// Returns the commands of the block that contains a line beginning with `prefix`.
+fn commands(prefix: &str) -> &'static str {
+    let has_prefix = |block: &&str| block.lines().any(|line| line.trim_start().starts_with(prefix));
+    guide::blocks(GUIDE).find(has_prefix).unwrap_or_else(|| panic!("no block with {prefix}"))
 }
 
 #[test]
@@ -19,8 +19,9 @@ fn commands_of_the_security_guide_work_as_written() {
         return;
     }
     let dir = tempfile::tempdir().expect("a directory");
-    let (certificates, list) = (commands("openssl req -x509"), commands("touch pki/index.txt"));
-    let (flags, files) = (commands("etcd --name=m$n"), commands("for n in 1 2 3; do cat > m$n.yaml"));
+    let (certificates, create_crl) = (commands("openssl req -x509"), commands("touch pki/index.txt"));
+    let (start_with_flags, write_config_files) =
+        (commands("etcd --name=m$n"), commands("for n in 1 2 3; do cat > m$n.yaml"));
     let (renew, show) = (commands("mv pki/m$n.new"), commands("openssl s_client"));
     let (users, revoke) = (
         commands("etcdctl auth enable"),
@@ -28,12 +29,12 @@ fn commands_of_the_security_guide_work_as_written() {
     );
     let script = format!(
         r#"
-served() {{ until [ $(grep -l 'ready to serve client requests' m?.log | wc -l) = 3 ]; do sleep 0.1; done; }}
+wait_until_ready() {{ until [ $(grep -l 'ready to serve client requests' m?.log | wc -l) = 3 ]; do sleep 0.1; done; }}
 alice() {{ ETCDCTL_CERT=pki/alice.pem ETCDCTL_KEY=pki/alice.key etcdctl --command-timeout=2s "$@"; }}
 {certificates}
-{list}
-{flags}
-served
+{create_crl}
+{start_with_flags}
+wait_until_ready
 {users}
 {renew}
 {show}
@@ -41,13 +42,13 @@ openssl x509 -in pki/m1.pem -noout -serial
 etcdctl endpoint health
 if alice put /config/color red; then echo "alice may write"; exit 1; fi
 {revoke}
-if alice get /config/color; then echo "alice is still served"; exit 1; fi
+if alice get /config/color; then echo "the revoked certificate is still accepted"; exit 1; fi
 kill $(jobs -p); wait; rm m?.log
-{files}
+{write_config_files}
 for n in 1 2 3; do etcd --config-file=m$n.yaml 2> m$n.log & done
-served
+wait_until_ready
 etcdctl get /config/color
-if alice get /config/color; then echo "alice is served again"; exit 1; fi
+if alice get /config/color; then echo "the revoked certificate is accepted after the restart"; exit 1; fi
 "#
     );
     let tools = [("etcd", &*balsa()), ("etcdctl", etcdctl())];
@@ -65,11 +66,11 @@ if alice get /config/color; then echo "alice is served again"; exit 1; fi
 #[test]
 fn tests_mentioned_in_the_security_guide_exist() {
     let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").display().to_string();
-    let words = GUIDE.split('`').skip(1).step_by(2);
+    let prefix = GUIDE.split('`').skip(1).step_by(2);
     let is_test = |name: &&str| {
         name.matches('_').count() > 2 && name.bytes().all(|b| b == b'_' || b.is_ascii_alphanumeric())
     };
-    let mut named: Vec<&str> = words.filter(is_test).filter(|name| !name.starts_with("etcd_")).collect();
+    let mut named: Vec<&str> = prefix.filter(is_test).filter(|name| !name.starts_with("etcd_")).collect();
     named.sort_unstable();
     named.dedup();
     assert!(named.len() > 20, "{named:?}");

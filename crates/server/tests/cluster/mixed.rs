@@ -11,7 +11,7 @@ fn members_of_a_go_cluster_are_replaced_by_balsa_and_back() {
     let (ours, theirs) = (balsa(), go.etcd.clone());
     let mut cluster = Cluster::start(&[theirs.as_path(); 3], &[]);
     let load = Load::start(&cluster.endpoints());
-    replace_all(&mut cluster, &load, &ours, &go.emulation());
+    replace_all(&mut cluster, &load, &ours, &go.emulation_flags());
     replace_all(&mut cluster, &load, &theirs, &[]);
     let done = load.finish();
     cluster.wait_converged();

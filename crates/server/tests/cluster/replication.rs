@@ -167,7 +167,7 @@ fn balsa_and_go_etcd_exchange_snapshots_and_entries() {
     let mut cluster = Cluster::unstarted(&[&theirs, &ours, &ours], &["--snapshot-count=100"]);
     for node in &mut cluster.nodes[1..] {
         node.flags.push("--snapshot-catchup-entries=50".into());
-        node.flags.extend(reference.emulation());
+        node.flags.extend(reference.emulation_flags());
     }
     (0..3).for_each(|at| cluster.spawn(at));
     (0..3).for_each(|at| cluster.wait(at));

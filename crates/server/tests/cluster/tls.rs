@@ -81,7 +81,7 @@ fn members_of_a_go_cluster_with_tls_are_replaced_by_balsa_and_back() {
     }
     start(&mut cluster);
     let load = Load::start(&cluster.endpoints());
-    replace_all(&mut cluster, &load, &ours, &go.emulation());
+    replace_all(&mut cluster, &load, &ours, &go.emulation_flags());
     replace_all(&mut cluster, &load, &theirs, &[]);
     let done = load.finish();
     cluster.wait_converged();

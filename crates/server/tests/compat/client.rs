@@ -485,7 +485,7 @@ fn etcd_client_gets_the_same_answers_as_from_go_etcd() {
     let ports = Ports::free();
     let newest = reference.version() == "3.7";
     let expected = transcript(&reference.etcd, ports, &[], newest);
-    let answered = transcript(&balsa(), ports, &reference.emulation(), newest);
+    let answered = transcript(&balsa(), ports, &reference.emulation_flags(), newest);
     assert_eq!(expected.len(), answered.len());
     let differences: Vec<String> = expected
         .iter()

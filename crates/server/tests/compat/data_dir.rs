@@ -177,7 +177,7 @@ fn block_on<F: Future>(future: F) -> F::Output {
 #[test]
 fn data_directory_is_moved_from_go_etcd_to_balsa_and_back() {
     let Some(go) = reference_or_skip() else { return };
-    let flags = go.emulation();
+    let flags = go.emulation_flags();
     let directory = new_directory();
     let (dir, ports, ours) = (directory.data.as_path(), directory.ports, balsa());
     block_on(async {
@@ -213,11 +213,11 @@ fn data_directory_is_moved_from_go_3_5_through_balsa_to_the_newest_go() {
         let acknowledged = kill_while_writing(member).await;
         assert_same_data((&old.etcd, &[]), (&ours, &[]), dir, ports, acknowledged).await;
 
-        let member = Member::start(&ours, dir, ports, &new.emulation());
+        let member = Member::start(&ours, dir, ports, &new.emulation_flags());
         wait_for_storage_version(&ports.endpoint(), &new.version()).await;
         fill(&ports.endpoint(), 1_000_000, 3000).await;
         let acknowledged = kill_while_writing(member).await;
-        assert_same_data((&ours, &new.emulation()), (&new.etcd, &[]), dir, ports, acknowledged).await;
+        assert_same_data((&ours, &new.emulation_flags()), (&new.etcd, &[]), dir, ports, acknowledged).await;
         check_with_etcdutl(new, dir);
     });
 }
@@ -242,7 +242,7 @@ fn snapshot_of_balsa_has_the_same_hash_as_one_of_go_etcd() {
     let Some(go) = reference_or_skip() else { return };
     let directory = new_directory();
     let (dir, ports) = (directory.data.as_path(), directory.ports);
-    let member = Member::start(&balsa(), dir, ports, &go.emulation());
+    let member = Member::start(&balsa(), dir, ports, &go.emulation_flags());
     block_on(fill(&ports.endpoint(), 0, 2000));
     let saved = dir.with_extension("snapshot");
     let path = saved.display().to_string();
@@ -261,7 +261,7 @@ fn snapshot_of_balsa_has_the_same_hash_as_one_of_go_etcd() {
     assert_eq!(printed.code, Some(0), "{}", printed.err);
     let ours = status(&path);
     assert!(ours.contains("\"hash\":") && ours.contains("\"revision\":"), "{ours}");
-    let member = Member::start(&balsa(), &restored, ports, &go.emulation());
+    let member = Member::start(&balsa(), &restored, ports, &go.emulation_flags());
     let count = block_on(async {
         let mut client = Client::connect([ports.endpoint()], None).await.expect("connect");
         let all = GetOptions::new().with_all_keys().with_count_only();

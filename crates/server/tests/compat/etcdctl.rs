@@ -351,7 +351,7 @@ fn compare(reference: &Reference, ours: &[String]) {
 #[test]
 fn output_of_etcdctl_is_the_same_as_with_go_etcd() {
     let Some(reference) = reference_or_skip() else { return };
-    compare(reference, &reference.emulation());
+    compare(reference, &reference.emulation_flags());
 }
 
 /// Runs `check perf`. Returns its criteria and results without figures and progress bar.
@@ -389,7 +389,7 @@ fn check_perf_has_the_same_result_for_throughput_as_with_go_etcd() {
     let Some(reference) = reference_or_skip() else { return };
     let (go, ours) = std::thread::scope(|scope| {
         let go = scope.spawn(|| perf(&reference.etcd, reference, &[]));
-        let ours = perf(&balsa(), reference, &reference.emulation());
+        let ours = perf(&balsa(), reference, &reference.emulation_flags());
         (go.join().expect("the run against Go etcd"), ours)
     });
     let judged = |all: &[(String, String)]| all.iter().map(|(_, of)| of.clone()).collect::<Vec<_>>();

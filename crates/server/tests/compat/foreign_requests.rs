@@ -175,7 +175,7 @@ async fn compare_run(reference: &Reference, seed: u64, requests: usize) -> usize
     let change = if newest { Change::Encoding } else { Change::Values };
     let dir = tempfile::tempdir().expect("a directory");
     let go_etcd = start(&reference.etcd, &dir.path().join("go"), Ports::free(), &[]);
-    let ours = start(&balsa(), &dir.path().join("balsa"), Ports::free(), &reference.emulation());
+    let ours = start(&balsa(), &dir.path().join("balsa"), Ports::free(), &reference.emulation_flags());
     let go_connection = Connection::open(go_etcd.ports.client).await;
     let connection = Connection::open(ours.ports.client).await;
     let (mut random, seeds) = (StdRng::seed_from_u64(seed), seeds());
@@ -258,7 +258,7 @@ fn nested_txns_have_the_same_results_as_in_go_etcd() {
     };
     let go = transcript(&reference.etcd, &[]);
     assert_eq!(go.iter().filter(|(_, code, ..)| *code == 0).count(), 7, "{go:?}");
-    assert_eq!(transcript(&balsa(), &reference.emulation()), go);
+    assert_eq!(transcript(&balsa(), &reference.emulation_flags()), go);
 }
 
 /// Sends random requests to all members of a cluster, which must stay consistent and be able to restart.
@@ -329,7 +329,7 @@ fn member_in_a_go_cluster_stays_consistent_with_random_requests() {
     let Some(reference) = reference_or_skip() else { return };
     let (go, ours) = (reference.etcd.as_path(), balsa());
     let mut cluster = Cluster::unstarted(&[&ours, go, go], &["--bcrypt-cost=4"]);
-    cluster.nodes[0].flags.extend(reference.emulation());
+    cluster.nodes[0].flags.extend(reference.emulation_flags());
     (0..3).for_each(|at| cluster.spawn(at));
     (0..3).for_each(|at| cluster.wait(at));
     // Invalid alarms and long names end members of Go etcd, and a compaction to revision 0 makes them return an old

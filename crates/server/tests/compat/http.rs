@@ -216,7 +216,7 @@ fn http_responses_are_the_same_as_in_go_etcd() {
     let old = reference.version() == "3.5";
     let none: &[String] = &[];
     let go = answers(&reference.etcd, &dir.path().join("go"), ports, none, old);
-    let ours = answers(&balsa(), &dir.path().join("ours"), ports, &reference.emulation(), old);
+    let ours = answers(&balsa(), &dir.path().join("ours"), ports, &reference.emulation_flags(), old);
     let mut differing = Vec::new();
     for (request, theirs) in &go {
         let ours = &ours[request];

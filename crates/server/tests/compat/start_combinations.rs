@@ -214,7 +214,7 @@ async fn keys_served(endpoint: String) -> Option<i64> {
 async fn combinations_of_files_are_accepted_if_go_etcd_accepts_them() {
     let Some(go) = reference_or_skip() else { return };
     let lab = Fixture::new(go).await;
-    let mut binaries = vec![(balsa(), go.emulation())];
+    let mut binaries = vec![(balsa(), go.emulation_flags())];
     if long_tests_enabled() {
         binaries.push((go.etcd.clone(), Vec::new()));
     }

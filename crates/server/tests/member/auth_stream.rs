@@ -1,5 +1,5 @@
 //! Changes of users and roles during long requests. A request continues if it is still permitted, and otherwise ends
-//! with the reason.
+//! with the auth error.
 
 use crate::harness::grpc::{CallStatus, Connection, ResponseStream};
 use crate::harness::{Member, Ports, balsa};
@@ -12,7 +12,7 @@ use proto::{v3electionpb as election, v3lockpb as lock};
 /// Number of keys. Ranges and snapshots with all of them exceed the buffers of a connection whose client does not read.
 const KEYS: usize = 1000;
 const VALUE_BYTES: usize = 1500;
-/// Makes responses consist of small chunks.
+/// The low `--max-request-bytes` splits streamed responses into small chunks. The other flags speed up the tests.
 const FLAGS: [&str; 3] = ["--max-request-bytes=2000", "--unsafe-no-fsync", "--bcrypt-cost=4"];
 
 const DENIED: &str = "etcdserver: permission denied";
@@ -37,7 +37,7 @@ impl Cluster {
         let root = Client::connect(Options::new([&endpoint])).await.expect("a client");
         let connection = Connection::open(member.ports.client).await;
         let mut cluster = Cluster { member, root, connection, _dir: dir };
-        cluster.restore().await;
+        cluster.ensure_users_and_roles().await;
         cluster.root.auth_enable(pb::AuthEnableRequest {}).await.expect("auth is on");
         let user = Some(("root".into(), "p".into()));
         cluster.root = Client::connect(Options { user, ..Options::new([endpoint]) }).await.expect("a client");
@@ -45,7 +45,7 @@ impl Cluster {
     }
 
     /// Creates missing users and roles.
-    async fn restore(&self) {
+    async fn ensure_users_and_roles(&self) {
         for (user, role) in [("root", "root"), ("admin", "root"), ("u", "reader")] {
             let (name, password) = (user.into(), "p".into());
             let _ = self.root.user_add(pb::AuthUserAddRequest { name, password, ..Default::default() }).await;
@@ -98,8 +98,8 @@ impl Cluster {
     }
 }
 
-/// Reads a stream until its end. Returns the total length of its messages and the result.
-async fn read_to_end(mut answer: ResponseStream) -> (usize, CallStatus) {
+/// Reads a Snapshot stream until its end. Returns the number of snapshot bytes and the final status.
+async fn count_snapshot_bytes(mut answer: ResponseStream) -> (usize, CallStatus) {
     let mut len = 0;
     loop {
         match answer.next::<pb::SnapshotResponse>().await {
@@ -110,7 +110,7 @@ async fn read_to_end(mut answer: ResponseStream) -> (usize, CallStatus) {
 }
 
 /// Reads a RangeStream until its end. Returns the number of keys and the result.
-async fn keys(mut answer: ResponseStream) -> (usize, CallStatus) {
+async fn count_keys(mut answer: ResponseStream) -> (usize, CallStatus) {
     let mut keys = 0;
     loop {
         match answer.next::<pb::RangeStreamResponse>().await {
@@ -145,7 +145,8 @@ async fn long_responses_end_when_the_user_loses_the_permission() {
             cluster.revoke_role("u", "reader").await;
             cluster.revoke_role("admin", "root").await;
         }
-        let ((listed, listed_end), (saved, saved_end)) = (keys(listed).await, read_to_end(saved).await);
+        let ((listed, listed_end), (saved, saved_end)) =
+            (count_keys(listed).await, count_snapshot_bytes(saved).await);
         if is_revoked {
             let denied = CallStatus { code: 7, text: DENIED.into() };
             assert_eq!((listed_end, saved_end), (denied.clone(), denied));
@@ -160,11 +161,11 @@ async fn long_responses_end_when_the_user_loses_the_permission() {
 #[tokio::test]
 async fn watch_is_canceled_with_the_reason_when_its_permission_is_revoked() {
     let cluster = Cluster::start(&FLAGS).await;
-    let roots = cluster.token("root").await;
-    let mut of_root = cluster.watch(Some(&roots)).await;
+    let root_token = cluster.token("root").await;
+    let mut root_watch = cluster.watch(Some(&root_token)).await;
     let root = &cluster.root;
     for (change, reason) in [
-        ("nothing that concerns it", None),
+        ("unrelated role added and deleted", None),
         ("auth off and on", None),
         ("role revoked", Some(DENIED_WATCH)),
         ("permission revoked", Some(DENIED_WATCH)),
@@ -195,21 +196,21 @@ async fn watch_is_canceled_with_the_reason_when_its_permission_is_revoked() {
             }
             "user deleted and added" => {
                 root.user_delete(pb::AuthUserDeleteRequest { name: "u".into() }).await.expect("deleted");
-                cluster.restore().await;
+                cluster.ensure_users_and_roles().await;
             }
             _ => cluster.change_something_else().await,
         }
-        cluster.put("k", b"seen by those who may").await;
+        cluster.put("k", b"v").await;
         let next: pb::WatchResponse = watch.next().await.expect("a response");
         assert_eq!(next.canceled, reason.is_some(), "{change}: {next:?}");
         assert_eq!(next.cancel_reason, reason.unwrap_or_default(), "{change}");
         assert_eq!(next.events.is_empty(), reason.is_some(), "{change}: {next:?}");
-        let seen: pb::WatchResponse = of_root.next().await.expect("a response");
+        let seen: pb::WatchResponse = root_watch.next().await.expect("a response");
         assert!(
             matches!(&seen.events[..], [Event { .. }]),
             "{change}: the watch of root continues: {seen:?}"
         );
-        cluster.restore().await;
+        cluster.ensure_users_and_roles().await;
     }
 }
 
@@ -227,7 +228,7 @@ async fn watch_without_a_user_is_canceled_when_auth_is_enabled() {
 async fn pending_locks_and_campaigns_continue_after_auth_changes_if_still_permitted() {
     let dir = tempfile::tempdir().expect("a directory");
     let secret = dir.path().join("secret");
-    std::fs::write(&secret, "of the members").expect("a key file");
+    std::fs::write(&secret, "jwt signing key").expect("a key file");
     let signed = format!("--auth-token=jwt,sign-method=HS256,priv-key={}", secret.display());
     for token in ["--auth-token=simple", &signed] {
         let cluster = Cluster::start(&[&FLAGS[..], &[token]].concat()).await;
@@ -249,7 +250,7 @@ async fn pending_locks_and_campaigns_continue_after_auth_changes_if_still_permit
             async |id| cluster.root.lease_revoke(pb::LeaseRevokeRequest { id }).await.expect("revoked");
         lock(1).await.next::<lock::LockResponse>().await.expect("the lock");
         campaign(1).await.next::<election::CampaignResponse>().await.expect("elected");
-        let (mut locked, mut elected) = (lock(2).await, campaign(2).await);
+        let (mut pending_lock, mut pending_campaign) = (lock(2).await, campaign(2).await);
         let (user, observed) = (cluster.token("u").await, election::LeaderRequest { name: "ke".into() });
         let mut observer =
             cluster.connection.call("/v3electionpb.Election/Observe", Some(&user), &observed).await;
@@ -257,21 +258,24 @@ async fn pending_locks_and_campaigns_continue_after_auth_changes_if_still_permit
             observer.next::<election::LeaderResponse>().await.map(|leader| leader.kv.expect("a key").value)
         };
         assert_eq!(leader(&mut observer).await.expect("a leader"), "1");
-        assert!(locked.is_silent().await && elected.is_silent().await);
+        assert!(pending_lock.is_silent().await && pending_campaign.is_silent().await);
 
         cluster.change_something_else().await;
-        assert!(locked.is_silent().await && elected.is_silent().await, "they are still pending");
+        assert!(
+            pending_lock.is_silent().await && pending_campaign.is_silent().await,
+            "they are still pending"
+        );
         revoke(1).await;
-        locked.next::<lock::LockResponse>().await.expect("the lock");
-        elected.next::<election::CampaignResponse>().await.expect("elected");
+        pending_lock.next::<lock::LockResponse>().await.expect("the lock");
+        pending_campaign.next::<election::CampaignResponse>().await.expect("elected");
         assert_eq!(leader(&mut observer).await.expect("a leader"), "2");
 
-        let (mut locked, mut elected) = (lock(3).await, campaign(3).await);
-        assert!(locked.is_silent().await && elected.is_silent().await);
+        let (mut pending_lock, mut pending_campaign) = (lock(3).await, campaign(3).await);
+        assert!(pending_lock.is_silent().await && pending_campaign.is_silent().await);
         cluster.revoke_role("u", "reader").await;
         let denied = CallStatus { code: 2, text: DENIED.into() };
-        assert_eq!(locked.next::<lock::LockResponse>().await, Err(denied.clone()));
-        assert_eq!(elected.next::<election::CampaignResponse>().await, Err(denied.clone()));
+        assert_eq!(pending_lock.next::<lock::LockResponse>().await, Err(denied.clone()));
+        assert_eq!(pending_campaign.next::<election::CampaignResponse>().await, Err(denied.clone()));
         assert_eq!(leader(&mut observer).await, Err(denied));
         // The keys of canceled requests are removed, so that they do not block others.
         let all = pb::RangeRequest { key: "k".into(), range_end: "l".into(), ..Default::default() };
@@ -283,7 +287,7 @@ async fn pending_locks_and_campaigns_continue_after_auth_changes_if_still_permit
     }
 }
 
-/// Hashing a password is slow on purpose.
+/// bcrypt is slow on purpose, so in a single FIFO queue the logins of one client would delay all others.
 #[tokio::test]
 async fn many_logins_of_one_client_do_not_delay_those_of_another() {
     const COUNT: usize = 60;
@@ -302,7 +306,7 @@ async fn many_logins_of_one_client_do_not_delay_those_of_another() {
     while greedy.try_join_next().is_some() {
         done += 1;
     }
-    assert!(done < COUNT / 2, "{done} of {COUNT} were completed earlier");
+    assert!(done < COUNT / 2, "{done} of {COUNT} logins completed before that of the other client");
 }
 
 /// Users who may change passwords can also store a hash whose verification takes days.

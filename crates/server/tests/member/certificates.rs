@@ -39,7 +39,7 @@ fn ctl(ports: Ports, authority: &TestCa, caller: &Identity, args: &[&str]) -> Co
 }
 
 /// Waits until a member accepts requests with a certificate.
-fn wait_served(member: &Member, authority: &TestCa, caller: &Identity) {
+fn wait_until_ready(member: &Member, authority: &TestCa, caller: &Identity) {
     let start = Instant::now();
     while ctl(member.ports, authority, caller, &["endpoint", "status"]).code != Some(0) {
         assert!(start.elapsed() < Duration::from_secs(30), "{}", member.log_tail());
@@ -66,7 +66,7 @@ fn common_name_of_a_certificate_is_the_user_if_client_cert_auth_is_set() {
 
     let with_auth = [&flags[..], &["--client-cert-auth".into()]].concat();
     let member = Member::spawn(&balsa(), &data, ports, &with_auth);
-    wait_served(&member, &authority, &root);
+    wait_until_ready(&member, &authority, &root);
     for command in [
         &["user", "add", "root", "--no-password"][..],
         &["user", "add", "alice", "--no-password"],
@@ -123,7 +123,7 @@ async fn get(port: u16, path: &str, authority: &TestCa, caller: &Identity) -> St
     String::from_utf8_lossy(&answer).into_owned()
 }
 
-/// Etcd ignored the list for gRPC on a separate listener (CVE-2026-59818).
+/// etcd ignored the revocation list for gRPC on a separate listener (CVE-2026-59818).
 #[test]
 fn revoked_certificate_is_refused_by_every_listener() {
     if cluster::skip::is_missing("openssl", "openssl") {
@@ -132,16 +132,16 @@ fn revoked_certificate_is_refused_by_every_listener() {
     let dir = tempfile::tempdir().expect("a directory");
     let authority = TestCa::new(dir.path(), "authority");
     let [good, revoked] = ["good", "revoked"].map(|name| authority.issue(name, Usage::Client));
-    let list = dir.path().join("revoked.crl");
-    authority.revoke(&revoked, &list);
+    let crl = dir.path().join("revoked.crl");
+    authority.revoke(&revoked, &crl);
     let (ports, http, metrics) = (Ports::free(), free_port(), free_port());
     let mut flags = flags(&authority, ports);
     flags.push(format!("--listen-client-http-urls={}", url(http)));
     flags.push(format!("--listen-metrics-urls={}", url(metrics)));
-    flags.extend(["client", "peer"].map(|side| format!("--{side}-crl-file={}", Path::new(&list).display())));
+    flags.extend(["client", "peer"].map(|side| format!("--{side}-crl-file={}", Path::new(&crl).display())));
     let member = Member::spawn(&balsa(), &dir.path().join("data"), ports, &flags);
 
-    wait_served(&member, &authority, &good);
+    wait_until_ready(&member, &authority, &good);
     assert_ne!(ctl(ports, &authority, &revoked, &["endpoint", "status"]).code, Some(0), "gRPC");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     for (port, path) in [(http, "/health"), (metrics, "/metrics"), (ports.peer, "/version")] {

@@ -194,7 +194,7 @@ impl World {
         ids.into_iter().for_each(|id| self.end_process(id));
         Summary {
             seconds: self.now_ms() / 1000,
-            leaders: self.ledger.leaders(),
+            leaders: self.ledger.leader_count(),
             entries: self.ledger.committed_count(),
             conf_changes: self.ledger.conf_changes(),
             replies: self.clients.replies,

@@ -82,7 +82,7 @@ impl Process {
             }
             let applied = self.applier.apply(next, |id| Some(Client { id, index }));
             let mut applied = applied.map_err(exit_with_context("apply"))?;
-            env.ledger.executed(next.entry, applied.outcome(), term).map_err(Halt::Violation)?;
+            env.ledger.check_applied(next.entry, applied.outcome(), term).map_err(Halt::Violation)?;
             applied.take_lease_updates().for_each(|update| self.update_lease_clock(update, env));
             self.results.add(applied);
         }

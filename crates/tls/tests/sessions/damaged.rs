@@ -87,7 +87,7 @@ fn damaged_files_do_not_cause_a_panic() {
             2 => files.trusted_ca_file = write("damaged.pem", &cert),
             _ => files.crl_file = pki.write("damaged.pem", apply_damage(std::fs::read(&files.cert_file).unwrap(), &damage)),
         }
-        let _ = tls::certificates(&files);
+        let _ = tls::certificate_expiries(&files);
         let _ = Connector::new(&(&files).into(), &Protocols::default(), &[]);
         if let Ok(acceptor) = Acceptor::new(&files, &Protocols::default(), Role::Client) {
             let _ = run(open(&acceptor, &alice, "localhost"));

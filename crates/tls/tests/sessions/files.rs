@@ -186,7 +186,7 @@ fn expiry_of_a_file_is_that_of_its_first_expiring_certificate() {
         [std::fs::read(&soon.cert).unwrap(), pki.authority().pem().into()].concat(),
     )
     .unwrap();
-    let found = tls::certificates(&files);
+    let found = tls::certificate_expiries(&files);
     assert_eq!(found.len(), 2);
     assert_eq!(found[0].path, files.cert_file);
     let left = found[0].not_after.duration_since(std::time::SystemTime::now()).unwrap();

@@ -42,7 +42,7 @@ fn without_secret(argument: &str) -> (String, bool) {
         Some(_) if is_secret => (format!("{name}={REMOVED}"), false),
         // URLs may contain a password: https://user:password@host.
         _ if argument.contains("://") && argument.contains('@') => (REMOVED.to_owned(), false),
-        _ => (tls::without_pin(argument).to_string(), false),
+        _ => (tls::redact_pkcs11_pin(argument).to_string(), false),
     }
 }
 
