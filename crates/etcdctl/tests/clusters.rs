@@ -184,8 +184,10 @@ fn commands_do_their_work_although_their_output_cannot_be_written() {
     for (line, code) in lines.map(|line| (line, 0)).into_iter().chain([("txn -i", 3), ("nosuch", 1)]) {
         assert_eq!(run(line, full().into()), Some(code), "{line}");
     }
-    let (reader, closed) = std::io::pipe().unwrap();
-    drop(reader);
+    // A pipe would stay open if a process that another test starts inherited its reader.
+    let (closed, _reader) = std::os::unix::net::UnixStream::pair().unwrap();
+    closed.shutdown(std::net::Shutdown::Write).unwrap();
+    let closed = std::os::fd::OwnedFd::from(closed);
     assert_eq!(run("get a", closed.into()), Some(141), "the code that shells report for SIGPIPE");
 }
 

@@ -3,7 +3,6 @@
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -47,8 +46,11 @@ fn start_with_tls(binary: &Path, dir: &Path) -> (Member, [u16; 2]) {
 fn with_descriptors(dir: &Path, limit: u32) -> PathBuf {
     let script = dir.join("etcd");
     let text = format!("#!/bin/sh\nulimit -n {limit}\nexec '{}' \"$@\"\n", balsa().display());
-    std::fs::write(&script, text).expect("a script");
-    std::fs::set_permissions(&script, std::fs::Permissions::from_mode(0o755)).expect("executable");
+    // A child writes the script. A process that another test starts at this moment would inherit the open file, and the
+    // script could not be executed until that process has called `exec`.
+    let mut write = cluster::process::command("sh");
+    write.args(["-c", r#"cat > "$0" && chmod +x "$0""#]).arg(&script);
+    assert!(cluster::process::output(&mut write, &text).expect("a shell").status.success());
     script
 }
 
