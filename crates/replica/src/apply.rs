@@ -1,8 +1,8 @@
 //! Applies committed entries to the store and passes its write buffers to the commit thread.
 //!
 //! [`Applier::apply`] executes an entry and [`Applier::control`] any other job. Their results are collected in
-//! [`ApplyResults`]. After one or more jobs, the caller passes on the results and calls [`Applier::take_output`]. Before a
-//! job that may block, it passes on earlier results.
+//! [`ApplyResults`]. After one or more jobs, the caller passes on the results and calls [`Applier::take_output`]. It also
+//! passes them on before a job that may block, and if [`ApplyResults::must_dispatch`] returns true.
 //!
 //! The store collects changes in a write buffer. The buffer is sealed when the commit interval has passed, when it is
 //! full, or when a snapshot or a flush needs its content in the database. Sealed buffers are numbered. The commit

@@ -18,7 +18,7 @@ pub struct EntryBatch {
 /// An entry of an [`EntryBatch`].
 #[derive(Clone, Copy, Debug)]
 pub struct BatchEntry<'a> {
-    /// The entry.
+    /// The entry as it is stored in the log.
     pub entry: &'a Entry,
     /// Its request, if that was decoded in advance.
     pub(crate) decoded: Option<&'a DecodedEntry>,

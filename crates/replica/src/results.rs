@@ -13,7 +13,7 @@ use crate::{EntryBatch, LeaseUpdate};
 /// A job for the [`Applier`](crate::Applier).
 #[derive(Debug)]
 pub enum ApplyJob {
-    /// Committed entries, each for [`Applier::apply`](crate::Applier::apply).
+    /// Committed entries. Pass each to [`Applier::apply`](crate::Applier::apply).
     Entries(EntryBatch),
     /// A job for [`Applier::control`](crate::Applier::control).
     Control(ControlJob),
@@ -43,7 +43,7 @@ impl From<ControlJob> for ApplyJob {
 }
 
 /// Result of one entry. Clients can already read its changes, so the caller must update tokens and lease clock before it
-/// applies the next entry. Everything else is collected with [`ApplyResults::add`].
+/// applies the next entry. Pass the result to [`ApplyResults::add`].
 #[must_use]
 pub struct AppliedEntry<C> {
     pub(crate) index: Index,
@@ -78,15 +78,6 @@ impl<C> AppliedEntry<C> {
             EntryOutcome::Request(outcome) => &outcome.tokens,
             EntryOutcome::ConfChange(_) => &[],
         }
-    }
-
-    /// Removes and returns the updates of the lease clock, in order.
-    pub fn take_lease_updates(&mut self) -> impl Iterator<Item = LeaseUpdate> {
-        let changes = match &mut self.outcome {
-            EntryOutcome::Request(outcome) => std::mem::take(&mut outcome.leases),
-            EntryOutcome::ConfChange(_) => Vec::new(),
-        };
-        changes.into_iter().map(LeaseUpdate::Changed).chain(self.lease_clock_start.take())
     }
 }
 
@@ -132,12 +123,14 @@ pub struct ApplyResults<C> {
 }
 
 impl<C> ApplyResults<C> {
-    /// Adds the results of the entry that was applied last.
-    pub fn add(&mut self, applied: AppliedEntry<C>) {
-        let AppliedEntry { index, term, outcome, client, conf_change, .. } = applied;
+    /// Adds the results of the entry that was applied last. Returns its updates of the lease clock, in order.
+    pub fn add(&mut self, applied: AppliedEntry<C>) -> impl Iterator<Item = LeaseUpdate> + use<C> {
+        let AppliedEntry { index, term, outcome, client, conf_change, lease_clock_start } = applied;
+        let mut lease_changes = Vec::new();
         self.applied = Some((index, term));
         let response = match outcome {
             EntryOutcome::Request(outcome) => {
+                lease_changes = outcome.leases;
                 self.events.extend(outcome.events);
                 self.auth_changed |= outcome.auth_changed;
                 self.cluster_version = outcome.cluster_version.or(self.cluster_version);
@@ -159,11 +152,12 @@ impl<C> ApplyResults<C> {
         if let Some(client) = client {
             self.responses.push((client, response));
         }
+        lease_changes.into_iter().map(LeaseUpdate::Changed).chain(lease_clock_start)
     }
 
     /// Returns whether the results must be passed on before the next job: watchers must learn of a restored snapshot
     /// before they receive later events.
-    pub fn is_due(&self) -> bool {
+    pub fn must_dispatch(&self) -> bool {
         self.restored.is_some()
     }
 }

@@ -165,7 +165,7 @@ impl Apply {
                 }
             }
         }
-        if self.state.results.is_due() {
+        if self.state.results.must_dispatch() {
             self.dispatch_results();
         }
     }
@@ -174,12 +174,11 @@ impl Apply {
         // The end of an entry is the start of the next one, so that the clock is read once per entry.
         let mut now = Instant::now();
         for next in batch.iter() {
-            let mut applied = unwrap_or_exit(self.applier.apply(next, |id| self.waiters.remove(id)));
+            let applied = unwrap_or_exit(self.applier.apply(next, |id| self.waiters.remove(id)));
             let start = std::mem::replace(&mut now, Instant::now());
             self.observe(next.entry, applied.outcome(), now.duration_since(start));
             applied.token_changes().iter().for_each(|change| self.tokens.observe(change));
-            applied.take_lease_updates().for_each(|update| self.leases.update(update));
-            self.state.results.add(applied);
+            self.state.results.add(applied).for_each(|update| self.leases.update(update));
         }
     }
 

@@ -69,7 +69,7 @@ impl Process {
         };
         self.check_blocking(may_block, ops)?;
         done?;
-        if self.results.is_due() { self.dispatch_results(env) } else { Ok(()) }
+        if self.results.must_dispatch() { self.dispatch_results(env) } else { Ok(()) }
     }
 
     /// Applies entries, and checks each of them.
@@ -81,10 +81,9 @@ impl Process {
                 return Err(Halt::Violation(format!("entry {index} is applied instead of {expected}")));
             }
             let applied = self.applier.apply(next, |id| Some(Client { id, index }));
-            let mut applied = applied.map_err(exit_with_context("apply"))?;
+            let applied = applied.map_err(exit_with_context("apply"))?;
             env.ledger.check_applied(next.entry, applied.outcome(), term).map_err(Halt::Violation)?;
-            applied.take_lease_updates().for_each(|update| self.update_lease_clock(update, env));
-            self.results.add(applied);
+            self.results.add(applied).for_each(|update| self.update_lease_clock(update, env));
         }
         Ok(())
     }
