@@ -245,9 +245,9 @@ struct Clock {
 impl Clock {
     /// Appends a time in UTC with microseconds.
     fn put(&mut self, time: SystemTime, out: &mut Vec<u8>) {
-        let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
-        if self.text.is_empty() || since.as_secs() != self.second {
-            self.second = since.as_secs();
+        let since_epoch = time.duration_since(UNIX_EPOCH).unwrap_or_default();
+        if self.text.is_empty() || since_epoch.as_secs() != self.second {
+            self.second = since_epoch.as_secs();
             self.text.clear();
             let time = i64::try_from(self.second).ok().and_then(|s| UtcDateTime::from_unix_timestamp(s).ok());
             let time = time.unwrap_or(UtcDateTime::MAX);
@@ -261,7 +261,7 @@ impl Clock {
         }
         out.extend_from_slice(&self.text);
         let mut digits = [b'0'; 6];
-        let mut rest = since.subsec_micros();
+        let mut rest = since_epoch.subsec_micros();
         for digit in digits.iter_mut().rev() {
             *digit += (rest % 10) as u8;
             rest /= 10;
@@ -334,7 +334,7 @@ mod tests {
         );
         let record = record(subject);
         assert!(record.len_bytes() > 2 * len, "the size includes all texts");
-        assert!(line(&record) == expected, "not as expected");
+        assert!(line(&record) == expected, "the line differs from the expected one");
     }
 
     #[test]

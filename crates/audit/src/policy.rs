@@ -48,7 +48,7 @@ impl Policy {
     /// Parses a policy. `methods` are the names of all existing methods, such as `KV/Put`.
     ///
     /// # Errors
-    /// A text for users, with the line and the correct syntax.
+    /// Returns a message for the operator with the line number and the correct syntax.
     pub fn parse(text: &str, methods: &[&str]) -> Result<Policy, String> {
         file::parse(text, methods).map(|rules| Policy { rules })
     }
@@ -92,14 +92,14 @@ impl Rule {
             && (self.keys.is_empty() || self.matches_keys(&record.subject))
     }
 
-    /// Compares the user and the common name of the certificate, which can differ. A rule with level `none` only
-    /// compares the certificate if there is no user. Otherwise a user could hide requests with the certificate of
-    /// another one.
+    /// Returns whether the rule lists the user of the request or the common name of its certificate. The two can
+    /// differ. A rule with level `none` uses the certificate only if there is no user. Otherwise a user could hide
+    /// requests by presenting the certificate of another user.
     fn matches_user(&self, record: &Record) -> bool {
         let user = record.user.as_ref();
         let certificate = record.certificate.as_ref().map(|certificate| &certificate.common_name);
         let certificate = certificate.filter(|_| self.level != Level::None || user.is_none());
-        [user, certificate].into_iter().flatten().any(|name| self.users.iter().any(|own| **own == **name))
+        [user, certificate].into_iter().flatten().any(|name| self.users.iter().any(|u| **u == **name))
     }
 
     /// Compares the keys and ranges of a request with the prefixes of the rule. A rule with level `metadata` matches if

@@ -11,7 +11,7 @@ pub struct Record {
     pub time: SystemTime,
     /// Time until the response.
     pub duration: Duration,
-    /// `KV/Put`
+    /// Service and method, such as `KV/Put`.
     pub method: &'static str,
     /// Address of the client; `None` for connections over a Unix socket.
     pub peer: Option<SocketAddr>,

@@ -23,7 +23,7 @@ pub struct Report {
     pub last: Chain,
     /// Number of incomplete lines that the member recorded with [`Event::Recovered`](crate::Event::Recovered).
     pub torn_lines: u64,
-    /// Number of bytes after the last complete line, which is being written or was left by a member that was killed.
+    /// Number of bytes after the last complete line. They are still being written, or the member was killed.
     pub unfinished_bytes: u64,
 }
 
@@ -94,16 +94,20 @@ pub fn verify<R: BufRead>(
     files: impl IntoIterator<Item = (String, R)>,
     anchor: Option<Hash>,
 ) -> Result<Report, VerifyError> {
-    let mut check =
+    let mut verifier =
         Verifier { report: Report::default(), anchor, is_first_file: true, torn: Vec::new(), torn_at: 0 };
     let (mut file, mut line) = (String::new(), 0);
     for (name, text) in files {
         file = name;
-        check.file(text, &mut line).map_err(|problem| VerifyError { file: file.clone(), line, problem })?;
+        verifier.file(text, &mut line).map_err(|problem| VerifyError {
+            file: file.clone(),
+            line,
+            problem,
+        })?;
     }
-    match check.anchor {
+    match verifier.anchor {
         Some(hash) => Err(VerifyError { file, line, problem: Problem::AnchorMissing(hash) }),
-        None => Ok(check.report),
+        None => Ok(verifier.report),
     }
 }
 

@@ -86,7 +86,7 @@ impl Backend {
         self.active.ops()
     }
 
-    /// Returns the size of all keys and values put since the last seal.
+    /// Returns the size of the keys and values of all puts and deletes since the last seal.
     pub fn pending_bytes(&self) -> usize {
         self.active.bytes()
     }
@@ -220,7 +220,7 @@ impl Committer {
         let sealed = self.current.view.read().sealed.clone();
         let committed = match &sealed {
             Some(buffer) => db.commit_buffer(buffer, phase_done)?,
-            None => match db.commit_vacuum_step(phase_done)? {
+            None => match db.commit_defragment_step(phase_done)? {
                 Some(committed) => committed,
                 None => return Ok(false),
             },
@@ -234,8 +234,8 @@ impl Committer {
         self.db.lock().defragment_request().is_running()
     }
 
-    /// Publishes a new committed state and removes `done`, the write buffer that it contains. A write buffer that was
-    /// sealed while a defragmentation step without a write buffer was committed remains for the next commit.
+    /// Publishes a new committed state and removes `done`, the write buffer that was committed, from the view. A write
+    /// buffer that was sealed during a commit of only a defragmentation step remains for the next commit.
     fn publish(&self, committed: Arc<Snapshot>, done: Option<&Arc<WriteBuffer>>) {
         self.current.size.store(committed.size(), Release);
         let mut current = self.current.view.write();
@@ -297,7 +297,7 @@ mod tests {
         let mut backend = Backend::open(disk, Path::new("/db"), Options::default()).unwrap();
         let committer = backend.committer();
         backend.start_defragment();
-        let committed = backend.db.lock().commit_vacuum_step(&mut |_| {}).unwrap().unwrap();
+        let committed = backend.db.lock().commit_defragment_step(&mut |_| {}).unwrap().unwrap();
         backend.put(Bucket::Key, Bytes::from_static(b"1"), Bytes::from_static(b"x"));
         assert!(backend.seal());
         committer.publish(committed, None);

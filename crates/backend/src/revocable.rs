@@ -30,8 +30,8 @@ fn retained_bytes_max(file_bytes: u64) -> u64 {
 
 impl Registry {
     /// Revokes transactions that have retained too much since they began.
-    pub(crate) fn revoke_before(&self, now: &Snapshot) {
-        let oldest = now.turnover_bytes().saturating_sub(retained_bytes_max(now.size()));
+    pub(crate) fn revoke_before(&self, latest: &Snapshot) {
+        let oldest = latest.turnover_bytes().saturating_sub(retained_bytes_max(latest.size()));
         let is_old = |tx: &ReadTx| tx.view.committed.turnover_bytes() < oldest;
         // Dropped after the lock is released, because freeing write buffers takes time.
         let mut revoked = Vec::new();
@@ -69,8 +69,8 @@ impl Reader {
 }
 
 impl RevocableTx {
-    /// Returns the transaction, and whether it was replaced. The caller must drop it soon. After a revocation it is a
-    /// new transaction with the latest state, in which earlier [`crate::ValueLocation`]s are invalid.
+    /// Returns the transaction, which the caller must drop soon, and whether it is new. After a revocation, a new
+    /// transaction begins with the latest state, in which earlier [`crate::ValueLocation`]s are invalid.
     pub fn get(&self) -> (ReadTx, bool) {
         if let Some(tx) = self.current.revocable.0.lock().by_id.get(&self.id) {
             return (tx.clone(), false);

@@ -255,7 +255,7 @@ impl WriteBuffer {
         self.ops.load(Ordering::Relaxed)
     }
 
-    /// Returns the size of all keys and values put.
+    /// Returns the size of the keys and values of all puts and deletes.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes.load(Ordering::Relaxed)
     }
@@ -315,50 +315,50 @@ mod tests {
     fn put_many_is_equivalent_to_single_puts() {
         // Cases: `put_many` alone, between other records, with keys that are not in ascending order, and with a deleted
         // key.
-        for script in 0..8 {
-            let (many, each) = (WriteBuffer::default(), WriteBuffer::default());
+        for case in 0..8 {
+            let (many, single) = (WriteBuffer::default(), WriteBuffer::default());
             let put = |n: u8| {
-                for buffer in [&many, &each] {
+                for buffer in [&many, &single] {
                     buffer.put(Bucket::Key, vec![n].into(), vec![n].into());
                 }
             };
             let put_even = |from: u8, count: usize| {
                 let even = EvenKeyRecords(from, count);
                 for (key, value) in (0..count).map(|nth| even.record(nth)) {
-                    each.put(Bucket::Key, key, value);
+                    single.put(Bucket::Key, key, value);
                 }
                 many.put_many(Arc::new(even));
             };
-            (script > 0).then(|| put(3));
+            (case > 0).then(|| put(3));
             put_even(10, 5);
-            (script > 1).then(|| put(30));
-            (script > 2).then(|| put_even(40, 1));
-            (script > 3).then(|| put(12));
-            (script > 3).then(|| put(15));
-            if script > 4 {
-                for (buffer, n) in [(&many, 5), (&each, 5), (&many, 62), (&each, 62)] {
+            (case > 1).then(|| put(30));
+            (case > 2).then(|| put_even(40, 1));
+            (case > 3).then(|| put(12));
+            (case > 3).then(|| put(15));
+            if case > 4 {
+                for (buffer, n) in [(&many, 5), (&single, 5), (&many, 62), (&single, 62)] {
                     buffer.delete(Bucket::Key, &[n]);
                 }
                 put_even(50, 9);
             }
-            if script > 5 {
+            if case > 5 {
                 // Delete one of the records after `put_many`.
                 put_even(100, 3);
-                for buffer in [&many, &each] {
+                for buffer in [&many, &single] {
                     buffer.delete(Bucket::Key, &[102]);
                 }
             }
-            (script > 6).then(|| put(100));
-            assert_eq!((many.ops(), many.bytes()), (each.ops(), each.bytes()));
-            assert_eq!(many.lowest(Bucket::Key), each.lowest(Bucket::Key));
+            (case > 6).then(|| put(100));
+            assert_eq!((many.ops(), many.bytes()), (single.ops(), single.bytes()));
+            assert_eq!(many.lowest(Bucket::Key), single.lowest(Bucket::Key));
             for n in 0..110 {
-                assert_eq!(many.get(Bucket::Key, &[n]), each.get(Bucket::Key, &[n]), "{n}");
+                assert_eq!(many.get(Bucket::Key, &[n]), single.get(Bucket::Key, &[n]), "{n}");
                 for to in (0..110).map(Some).chain([None]) {
                     let to = to.map(|to| [to]);
                     let range = (&[n][..], to.as_ref().map(|to| &to[..]));
                     for (descending, max) in [(false, 100), (true, 100), (false, 3), (true, 3)] {
                         let read = |buffer: &WriteBuffer| buffer.range(Bucket::Key, range, descending, max);
-                        assert_eq!(read(&many), read(&each), "{script}: {range:?} {descending}");
+                        assert_eq!(read(&many), read(&single), "{case}: {range:?} {descending}");
                     }
                 }
             }
@@ -371,7 +371,7 @@ mod tests {
                 buffer.for_each_change(Bucket::Key, visit).unwrap();
                 all
             };
-            assert_eq!(changes(&many), changes(&each));
+            assert_eq!(changes(&many), changes(&single));
         }
     }
 }

@@ -70,7 +70,7 @@ fn expected() -> Vec<Vec<(Bucket, Bytes, Bytes)>> {
 /// Returns the number of acknowledged commits and the error that ended the run.
 fn run(disk: &MemDisk) -> (u64, Option<Error>) {
     let mut acknowledged = 0;
-    let mut go = || {
+    let mut commit_all = || {
         let mut backend = open(disk)?;
         for n in 1..=COMMITS {
             change(&mut backend, n);
@@ -82,7 +82,7 @@ fn run(disk: &MemDisk) -> (u64, Option<Error>) {
         }
         Ok(())
     };
-    let failed = go().err();
+    let failed = commit_all().err();
     (acknowledged, failed)
 }
 
@@ -101,9 +101,9 @@ fn power_failure_keeps_acknowledged_commits_and_at_most_one_more() {
             let backend = open(&disk.crash(seed)).unwrap_or_else(|e| panic!("op {op}, seed {seed}: {e}"));
             assert_eq!(backend.check().len(), 0, "op {op}, seed {seed}");
             let found = contents(&backend);
-            let holds = |n: u64| expected.get(n as usize).is_some_and(|state| *state == found);
+            let is_state_after = |n: u64| expected.get(n as usize).is_some_and(|state| *state == found);
             assert!(
-                holds(acknowledged) || holds(acknowledged + 1),
+                is_state_after(acknowledged) || is_state_after(acknowledged + 1),
                 "op {op}, seed {seed}: not the state after {acknowledged} commits, nor the next"
             );
         }
@@ -120,7 +120,7 @@ fn writes_continue_after_a_power_failure() {
             let mut backend = open(&disk).unwrap();
             let index = backend.get(Bucket::Meta, b"consistent_index").unwrap();
             let index = index.map_or(0, |index| u64::from_be_bytes(index[..].try_into().unwrap()));
-            assert!(index == committed || index == committed + 1, "seed {seed}: {index} for {committed}");
+            assert!(index == committed || index == committed + 1, "seed {seed}: {index} after {committed}");
             assert_eq!(backend.check().len(), 0, "seed {seed}");
             committed = index;
             disk.crash_at_op(disk.ops() + 1 + random.u64(..25));
@@ -164,8 +164,11 @@ fn full_disk_keeps_committed_records() {
         disk.set_capacity(None);
         let backend = open(&disk).unwrap();
         let found = contents(&backend);
-        let holds = |n: u64| expected.get(n as usize).is_some_and(|state| *state == found);
-        assert!(holds(acknowledged) || holds(acknowledged + 1), "{acknowledged} at {capacity}");
+        let is_state_after = |n: u64| expected.get(n as usize).is_some_and(|state| *state == found);
+        assert!(
+            is_state_after(acknowledged) || is_state_after(acknowledged + 1),
+            "{acknowledged} commits acknowledged at capacity {capacity}"
+        );
     }
     assert!(failed > 10, "the disk was full {failed} times");
 }

@@ -94,8 +94,8 @@ fn damaged_bytes_never_cause_a_panic() {
         for _ in 0..1 + random.u64(..4) {
             let page = random.u64(..valid.len() as u64 / 1024) * 1024;
             // Most damage is in headers and element arrays, which contain offsets and lengths.
-            let reach = if random.u64(..3) == 0 { 1024 } else { 80 };
-            let within = random.u64(..reach);
+            let offset_max = if random.u64(..3) == 0 { 1024 } else { 80 };
+            let within = random.u64(..offset_max);
             let at = (page + within) as usize;
             let values = [0, 1, 0xff, image[at] ^ (1 << random.u64(..8)), random.u8(..)];
             image[at] = values[random.usize(..5)];
@@ -127,7 +127,7 @@ fn truncated_file_is_an_error() {
     let used = open(&disk_with(&valid)).unwrap().size() as usize;
     for len in (0..used).step_by(1009) {
         match open(&disk_with(&valid[..len])) {
-            Ok(_) => assert_eq!(len, 0, "an empty file is initialised"),
+            Ok(_) => assert_eq!(len, 0, "only an empty file can be opened"),
             Err(e) => assert!(matches!(e, Error::Damaged { .. } | Error::NotBolt(_)), "{e}"),
         }
     }
@@ -135,9 +135,9 @@ fn truncated_file_is_an_error() {
 
 #[test]
 fn one_valid_meta_page_is_sufficient() {
-    for lost in [0, 1024] {
+    for meta_offset in [0, 1024] {
         let mut image = valid_image();
-        image[lost..lost + 1024].fill(0);
+        image[meta_offset..meta_offset + 1024].fill(0);
         let backend = open(&disk_with(&image)).unwrap();
         assert_eq!(backend.check().len(), 0);
         assert!(backend.range(Bucket::Key, b"", None).count() >= 300);
@@ -204,7 +204,7 @@ fn nested_buckets_are_skipped_and_kept() {
 fn nested_buckets_that_share_bytes_are_an_error() {
     // Each level has two elements that refer to the same bytes, the next level.
     let mut image = vec![0; 16];
-    leaf_grow(&mut image, &[]);
+    inline_bucket(&mut image, &[]);
     for _ in 0..40 {
         let mut outer = vec![0; 16 + 16 + 32 + 1];
         set(&mut outer, 16 + 8, &[2, 0, 2, 0]);
@@ -227,7 +227,7 @@ fn nested_buckets_that_share_bytes_are_an_error() {
     assert!(matches!(opened, Err(Error::Damaged { .. })));
 }
 
-fn leaf_grow(image: &mut Vec<u8>, records: &[(u32, &[u8], &[u8])]) {
+fn inline_bucket(image: &mut Vec<u8>, records: &[(u32, &[u8], &[u8])]) {
     image.resize(16 + 16 + records.len() * 32, 0);
     leaf(&mut image[16..], 0, records);
 }

@@ -186,7 +186,7 @@ impl Run {
             read.for_each(bucket, from, bounds.get(n + 1).map(Vec::as_slice), take).unwrap();
         }
         assert_eq!(scanned, expected, "{bucket:?} in {} parts", bounds.len());
-        let (mut ascending, mut any) = (read.lookup(bucket), read.lookup(bucket));
+        let (mut ascending, mut unordered) = (read.lookup(bucket), read.lookup(bucket));
         // Also look up keys that do not exist.
         let step = 1 + self.random.usize(..7);
         let some = || expected.iter().step_by(step);
@@ -197,33 +197,34 @@ impl Run {
         let copy = read.clone();
         let mut present = some();
         let mut visited = 0;
-        any.find_all(&keys, |nth, stored| {
-            assert_eq!(nth, visited);
-            visited += 1;
-            let Some(stored) = stored else { return };
-            let (expected, value) = present.next().unwrap();
-            assert_eq!((&keys[nth], &stored[..]), (expected, &value[..]), "{bucket:?}");
-            let again = match stored {
-                ValueRef::Committed(committed) => copy.value_at(committed.location()).unwrap().to_vec(),
-                pending => pending.to_vec(),
-            };
-            assert_eq!(Bytes::from(again), value[..], "{bucket:?}");
-        })
-        .unwrap();
+        unordered
+            .find_all(&keys, |nth, stored| {
+                assert_eq!(nth, visited);
+                visited += 1;
+                let Some(stored) = stored else { return };
+                let (expected, value) = present.next().unwrap();
+                assert_eq!((&keys[nth], &stored[..]), (expected, &value[..]), "{bucket:?}");
+                let again = match stored {
+                    ValueRef::Committed(committed) => copy.value_at(committed.location()).unwrap().to_vec(),
+                    pending => pending.to_vec(),
+                };
+                assert_eq!(Bytes::from(again), value[..], "{bucket:?}");
+            })
+            .unwrap();
         assert_eq!(visited, keys.len());
         assert!(present.next().is_none(), "{bucket:?}");
-        let one = |lookup: &mut Lookup<'_>, key: &[u8]| {
+        let find_one = |lookup: &mut Lookup<'_>, key: &[u8]| {
             let mut value = None;
             lookup.find_all(&[key], |_, stored| value = stored.map(|stored| stored.to_vec())).unwrap();
             value
         };
         for (key, value) in expected {
-            assert_eq!(one(&mut ascending, key).as_deref(), Some(&value[..]), "{bucket:?}");
+            assert_eq!(find_one(&mut ascending, key).as_deref(), Some(&value[..]), "{bucket:?}");
             let (key, value) = self.random.choice(expected).unwrap();
-            assert_eq!(one(&mut any, key).as_deref(), Some(&value[..]), "{bucket:?}");
-            assert_eq!(one(&mut any, &[&key[..], b"absent"].concat()), None);
+            assert_eq!(find_one(&mut unordered, key).as_deref(), Some(&value[..]), "{bucket:?}");
+            assert_eq!(find_one(&mut unordered, &[&key[..], b"absent"].concat()), None);
         }
-        assert_eq!(one(&mut any, b" before all"), None);
+        assert_eq!(find_one(&mut unordered, b" before all"), None);
     }
 
     /// Compares a part of a bucket in write buffers and pages.
@@ -267,18 +268,19 @@ impl Run {
                 assert_eq!(found, expected, "{bucket:?}");
                 continue;
             }
-            let living: Vec<_> =
+            let live: Vec<_> =
                 found.iter().filter(|(k, _)| frozen.contains_key(&(bucket, k.clone()))).cloned().collect();
-            assert_eq!(living, expected, "each revision is returned once");
-            assert!(found.len() == living.len() || !self.deleted_revisions.is_empty());
+            assert_eq!(live, expected, "each revision is returned once");
+            assert!(found.len() == live.len() || !self.deleted_revisions.is_empty());
         }
     }
 
     fn reopen(&mut self) {
         self.commit();
         self.readers.clear();
-        let nothing = Backend::open(Arc::new(MemDisk::new(0)), Path::new(FILE), self.opts.clone()).unwrap();
-        drop(std::mem::replace(&mut self.backend, nothing));
+        let placeholder =
+            Backend::open(Arc::new(MemDisk::new(0)), Path::new(FILE), self.opts.clone()).unwrap();
+        drop(std::mem::replace(&mut self.backend, placeholder));
         self.backend =
             Backend::open(Arc::new(self.disk.clone()), Path::new(FILE), self.opts.clone()).unwrap();
         self.compare_all();

@@ -23,7 +23,7 @@ const WORSE: RGBColor = RGBColor(0xb0, 0x41, 0x3e);
 pub struct Line {
     /// Shown in the legend, unless empty.
     pub name: String,
-    /// Number of the server.
+    /// Index of the server, which selects the colour.
     pub colour: usize,
     pub points: Vec<(f64, f64)>,
 }
@@ -43,8 +43,8 @@ type HorizontalAxis<'a> = (&'a str, f64, &'a dyn Fn(&f64) -> String);
 pub fn lines(title: &str, axis: HorizontalAxis<'_>, scale: Scale, lines: &[Line]) -> Result<String> {
     let values = || lines.iter().flat_map(|line| &line.points).map(|point| point.1);
     let most = values().fold(0.0, f64::max).max(f64::MIN_POSITIVE);
-    // The legend is where lines are unlikely: a fast server ends early, and the lowest latencies are far below the
-    // highest.
+    // The legend goes where it is unlikely to hide a line: the throughput curve of a fast server ends early, and
+    // latency curves start low.
     match scale {
         Scale::Linear => draw(title, axis, 0.0..most * 1.05, lines, SeriesLabelPosition::UpperRight),
         Scale::Logarithmic => {

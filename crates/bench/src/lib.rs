@@ -7,7 +7,7 @@
 //!   docs/benchmark.md describes it.
 //!
 //! Both use the gRPC client in `wire`, which is cheap enough not to be the bottleneck, and the loops in `load`.
-// Its macros replace `println!` and the like of std.
+// The macros of `cli` replace std's `println!` and related macros.
 #[macro_use]
 extern crate cli;
 

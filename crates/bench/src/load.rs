@@ -22,13 +22,13 @@ pub struct LoadSpec {
     pub response_bytes_min: usize,
     /// Whether each client sends all requests on one stream instead of a call for each.
     pub streaming: bool,
-    /// An error that contains this text is counted as a rejection, not as a failure. Empty if none is.
+    /// An error that contains this text is counted as a rejection, not as a failure. If empty, all errors are failures.
     pub rejection: &'static str,
 }
 
 impl LoadSpec {
-    fn is_rejection(&self, what: &str) -> bool {
-        !self.rejection.is_empty() && what.contains(self.rejection)
+    fn is_rejection(&self, error: &str) -> bool {
+        !self.rejection.is_empty() && error.contains(self.rejection)
     }
 }
 
@@ -53,9 +53,9 @@ pub struct Failures {
 }
 
 impl Failures {
-    pub fn add(&mut self, what: String) {
+    pub fn add(&mut self, error: String) {
         self.count += 1;
-        self.first.get_or_insert(what);
+        self.first.get_or_insert(error);
     }
 
     pub fn merge(&mut self, part: Failures) {
@@ -128,12 +128,12 @@ impl RateLimiter {
 /// A closed loop: each client sends its next request when it has received the response. Connections stay open between
 /// runs.
 pub struct ClosedLoop {
-    shape: LoadSpec,
+    spec: LoadSpec,
     client: Client,
     pending: Vec<Pending>,
     request: Vec<u8>,
-    /// Number of the next call if calls take turns between the connections. `None` if each client uses one connection.
-    turn: Option<usize>,
+    /// Counts the calls to distribute them over the connections. `None` if each client uses one connection.
+    round_robin: Option<usize>,
 }
 
 #[derive(Clone)]
@@ -146,25 +146,31 @@ struct Pending {
 }
 
 impl ClosedLoop {
-    pub fn open(port: u16, shape: LoadSpec) -> Result<ClosedLoop> {
-        ClosedLoop::open_all(&[port], shape)
+    pub fn open(port: u16, spec: LoadSpec) -> Result<ClosedLoop> {
+        ClosedLoop::open_all(&[port], spec)
     }
 
     /// Distributes the connections among several local servers.
-    pub fn open_all(ports: &[u16], shape: LoadSpec) -> Result<ClosedLoop> {
+    pub fn open_all(ports: &[u16], spec: LoadSpec) -> Result<ClosedLoop> {
         let targets: Vec<Target> = ports.iter().map(|port| (*port).into()).collect();
-        Ok(ClosedLoop::new(Client::connect_all(&targets, shape.connections, false)?, shape))
+        Ok(ClosedLoop::new(Client::connect_all(&targets, spec.connections, false)?, spec))
     }
 
-    pub fn new(client: Client, shape: LoadSpec) -> ClosedLoop {
+    pub fn new(client: Client, spec: LoadSpec) -> ClosedLoop {
         let pending =
             Pending { since: Instant::now(), responded: false, response: Vec::new(), call_id: None };
-        ClosedLoop { shape, client, pending: vec![pending; shape.clients], request: Vec::new(), turn: None }
+        ClosedLoop {
+            spec,
+            client,
+            pending: vec![pending; spec.clients],
+            request: Vec::new(),
+            round_robin: None,
+        }
     }
 
     /// Distributes the calls over the connections in round-robin order.
     pub fn enable_round_robin(&mut self) {
-        self.turn = Some(0);
+        self.round_robin = Some(0);
     }
 
     /// Sends `operations` requests and waits for all responses.
@@ -174,7 +180,7 @@ impl ClosedLoop {
         let mut counted = RecordedCalls {
             operations,
             sent: 0,
-            shape: self.shape,
+            spec: self.spec,
             next,
             latency,
             refused,
@@ -208,7 +214,7 @@ impl ClosedLoop {
             let timeout = if has_more && !idle.is_empty() { limiter.pause() } else { TIMEOUT };
             self.client.poll(timeout, &mut events)?;
             if events.is_empty() && timeout == TIMEOUT {
-                return Err(format!("{}: no response for {TIMEOUT:?}", self.shape.method).into());
+                return Err(format!("{}: no response for {TIMEOUT:?}", self.spec.method).into());
             }
             idle.extend(events.drain(..).filter_map(|event| self.handle(event, operations)));
         }
@@ -229,10 +235,10 @@ impl ClosedLoop {
         if let Some(call_id) = pending.call_id {
             return self.client.send(call_id, &self.request);
         }
-        let streaming = self.shape.streaming;
-        let connection = self.turn.as_mut().map_or(client as usize, |turn| {
-            *turn += 1;
-            *turn
+        let streaming = self.spec.streaming;
+        let connection = self.round_robin.as_mut().map_or(client as usize, |round_robin| {
+            *round_robin += 1;
+            *round_robin
         });
         let call_id = self.client.call(connection, method, client, &self.request, !streaming);
         pending.call_id = streaming.then_some(call_id);
@@ -256,18 +262,18 @@ impl ClosedLoop {
     fn outcome(&mut self, event: Event) -> Option<(u32, std::result::Result<(), String>)> {
         match event {
             Event::Message { call, length, body } => {
-                let enough = length >= self.shape.response_bytes_min;
+                let is_long_enough = length >= self.spec.response_bytes_min;
                 let pending = &mut self.pending[call as usize];
-                (pending.responded, pending.response) = (enough, body);
+                (pending.responded, pending.response) = (is_long_enough, body);
                 let short = || Err(format!("a response of only {length} bytes"));
-                self.shape.streaming.then(|| (call, if enough { Ok(()) } else { short() }))
+                self.spec.streaming.then(|| (call, if is_long_enough { Ok(()) } else { short() }))
             }
             Event::Ended { call, result } => {
                 let pending = &mut self.pending[call as usize];
                 pending.call_id = None;
                 let responded = pending.responded;
                 let completed = match result {
-                    Ok(()) if self.shape.streaming => Err("the server ended the stream".into()),
+                    Ok(()) if self.spec.streaming => Err("the server ended the stream".into()),
                     Ok(()) if !responded => Err("ended without the expected response".into()),
                     other => other,
                 };
@@ -281,7 +287,7 @@ impl ClosedLoop {
 struct RecordedCalls<'a> {
     operations: u64,
     sent: u64,
-    shape: LoadSpec,
+    spec: LoadSpec,
     next: NextRequest<'a>,
     latency: Histogram<u64>,
     refused: Histogram<u64>,
@@ -294,16 +300,16 @@ impl Operations for RecordedCalls<'_> {
         self.sent += 1;
         (number < self.operations).then(|| {
             (self.next)(number, client, request);
-            self.shape.method
+            self.spec.method
         })
     }
 
     fn complete(&mut self, _: u32, started: Instant, result: std::result::Result<(), String>) {
         let nanoseconds = started.elapsed().as_nanos();
         match result {
-            Err(what) if self.shape.is_rejection(&what) => &mut self.refused,
-            Err(what) => {
-                self.failures.add(what);
+            Err(error) if self.spec.is_rejection(&error) => &mut self.refused,
+            Err(error) => {
+                self.failures.add(error);
                 &mut self.latency
             }
             Ok(()) => &mut self.latency,
@@ -327,7 +333,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pace_makes_up_for_short_delays_only() {
+    fn rate_limiter_makes_up_for_short_delays_only() {
         let mut limiter = RateLimiter::new(1_000);
         limiter.due = Instant::now() - Duration::from_secs(5);
         let starts = (0..5_000).take_while(|_| {

@@ -29,7 +29,7 @@ impl OpenLoop {
     ) -> Result<LoadResult> {
         let mut client = Client::connect(port, 1, false)?;
         let (mut latency, mut failures) = (histogram()?, Failures::default());
-        let (start, own_before) = (Instant::now(), own_cpu()?);
+        let (start, own_cpu_before) = (Instant::now(), own_cpu()?);
         let (mut sent, mut completed) = (0u64, 0u64);
         let (mut events, mut request) = (Vec::new(), Vec::new());
         let mut sending = true;
@@ -57,13 +57,13 @@ impl OpenLoop {
                 let Event::Ended { call, result } = event else { continue };
                 let since = self.due(start, u64::from(call)).elapsed();
                 latency.saturating_record(since.as_nanos() as u64);
-                if let Err(what) = result {
-                    failures.add(what);
+                if let Err(error) = result {
+                    failures.add(error);
                 }
                 completed += 1;
             }
         }
-        let own_cpu = own_cpu()? - own_before;
+        let own_cpu = own_cpu()? - own_cpu_before;
         Ok(LoadResult {
             operations: completed,
             elapsed: start.elapsed(),

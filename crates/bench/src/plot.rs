@@ -94,14 +94,15 @@ fn ratios(report: &Report) -> Result<String> {
 }
 
 fn latency(report: &Report) -> Result<String> {
-    let of = |scenario: &str, figures: &[&str], micros: f64, server| -> Vec<f64> {
+    let medians_in_micros = |scenario: &str, figures: &[&str], micros: f64, server| -> Vec<f64> {
         let medians = figures.iter().filter_map(|figure| report.median(scenario, server, figure));
         medians.map(|value| value * micros).collect()
     };
     let rows: Vec<Row<'_>> = LATENCY
         .iter()
         .map(|(scenario, figures, micros, label)| {
-            let values = (0..report.servers.len()).map(|server| of(scenario, figures, *micros, server));
+            let values =
+                (0..report.servers.len()).map(|server| medians_in_micros(scenario, figures, *micros, server));
             (*label, values.collect::<Vec<_>>())
         })
         .filter(|(_, values)| !values.iter().all(Vec::is_empty))

@@ -100,12 +100,12 @@ impl Profile {
     /// Returns two tables in Markdown. `micros` is the CPU time per operation, which is divided among the rows.
     pub fn markdown(&self, micros: f64) -> String {
         [("component", &self.components), ("thread", &self.threads)]
-            .map(|(name, of)| self.table(name, of, micros))
+            .map(|(name, counts)| self.table(name, counts, micros))
             .join("\n")
     }
 
-    fn table(&self, name: &str, of: &BTreeMap<String, u64>, micros: f64) -> String {
-        let mut rows: Vec<(&String, &u64)> = of.iter().collect();
+    fn table(&self, name: &str, counts: &BTreeMap<String, u64>, micros: f64) -> String {
+        let mut rows: Vec<(&String, &u64)> = counts.iter().collect();
         rows.sort_by_key(|(_, count)| std::cmp::Reverse(**count));
         let row = |(name, count): (&String, &u64)| {
             let share = *count as f64 / self.total as f64;
@@ -125,12 +125,12 @@ fn component(stack: &[&str]) -> String {
     if first.contains("([kernel") {
         let entered = stack.windows(2).find(|pair| pair[1].starts_with("do_syscall_64"));
         let faulted = stack.iter().any(|frame| frame.contains("exc_page_fault"));
-        let what = match entered {
+        let category = match entered {
             _ if faulted => "page faults",
             Some(pair) => syscall_category(pair[0].split(' ').next().unwrap_or_default()),
             None => "interrupts",
         };
-        return format!("kernel: {what}");
+        return format!("kernel: {category}");
     }
     if first.contains("libc.so") {
         return "libc (memcpy, memcmp, locks)".into();

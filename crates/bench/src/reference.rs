@@ -42,7 +42,7 @@ fn fetch(dir: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Returns name and version of a server, for example `etcd 3.5.1`.
+/// Returns the version that a server prints for `--version`, for example `3.5.1`.
 pub fn version(binary: &Path) -> Result<String> {
     let output = Command::new(binary).arg("--version").output();
     let output = output.map_err(|e| format!("{}: {e}", binary.display()))?;

@@ -177,7 +177,7 @@ impl Report {
         for sample in list(&json["samples"])? {
             let mut figures = Vec::new();
             for (figure, value) in sample["figures"].as_object().ok_or("a sample without figures")? {
-                let better = Better::of(value[1].as_str().unwrap_or_default());
+                let better = Better::parse(value[1].as_str().unwrap_or_default());
                 let value = value[0].as_f64().unwrap_or(f64::NAN);
                 figures.push(Figure { name: figure.clone().leak(), value, better });
             }
@@ -207,7 +207,7 @@ impl Better {
         }
     }
 
-    fn of(word: &str) -> Better {
+    fn parse(word: &str) -> Better {
         match word {
             "less" => Better::Less,
             "more" => Better::More,
@@ -227,7 +227,7 @@ pub fn median(mut values: Vec<f64>) -> Option<f64> {
     }
 }
 
-/// Formats a number with three significant digits, or without decimals if it has more.
+/// Formats a number with two decimals below 10, one below 100, and none from 100 on.
 pub fn format_number(value: f64) -> String {
     match value.abs() {
         v if v >= 99.95 || v == 0.0 => format!("{value:.0}"),
@@ -318,7 +318,7 @@ put-many  CPU      10.0  80.0  8.00×
     }
 
     #[test]
-    fn digits_keeps_three_significant_digits() {
+    fn larger_numbers_have_fewer_decimals() {
         assert_eq!(
             [0.0, 0.123, 9.996, 12.34, 99.96, 12345.6].map(format_number),
             ["0", "0.12", "10.0", "12.3", "100", "12346"]

@@ -47,13 +47,15 @@ fn machine(dir: &Path) -> String {
         .and_then(|line| line.split_whitespace().next().and_then(|number| number.parse().ok()))
         .unwrap_or(0);
     let kernel = command_output("uname", &["-sr"]);
-    let files = command_output("df", &["--output=fstype", &dir.display().to_string()]);
-    let files = files.lines().last().unwrap_or("?");
+    let file_system = command_output("df", &["--output=fstype", &dir.display().to_string()]);
+    let file_system = file_system.lines().last().unwrap_or("?");
     let load = std::fs::read_to_string("/proc/loadavg").unwrap_or_default();
     let load = load.split_whitespace().next().unwrap_or("?");
     let memory = memory_kib >> 20;
     let counter = if can_count() { "" } else { "; no instruction counter" };
-    format!("{cores} cores ({processor}), {memory} GiB, {kernel}, {files}{counter}; load {load} at the start")
+    format!(
+        "{cores} cores ({processor}), {memory} GiB, {kernel}, {file_system}{counter}; load {load} at the start"
+    )
 }
 
 /// Returns the value of the first line `label: value`.

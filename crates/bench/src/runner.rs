@@ -39,9 +39,9 @@ fn run(options: &Options) -> Result<()> {
         return Ok(());
     }
 
-    let files = tempfile::Builder::new().prefix("balsa-bench-tls-").tempdir()?;
+    let tls_dir = tempfile::Builder::new().prefix("balsa-bench-tls-").tempdir()?;
     if options.tls {
-        certificates::enable(files.path())?;
+        certificates::enable(tls_dir.path())?;
     }
     if let Some(scenario) = &options.profile {
         return profile(options, scenario);
@@ -143,14 +143,14 @@ fn run_stage(
     stage: Stage,
     scenarios: &[&Scenario],
     failures: &mut Failures,
-    mut done: impl FnMut(&'static str, Vec<report::Figure>),
+    mut on_figures: impl FnMut(&'static str, Vec<report::Figure>),
 ) -> Result<()> {
     let dir = tempfile::Builder::new().prefix("balsa-bench-").tempdir_in(&options.dir)?;
     let program = Program { binary: binary.to_owned(), ..Program::default() };
     let mut env = Env::start(options, program, dir.path(), stage)?;
     for scenario in scenarios {
         let figures = (scenario.run)(&mut env).map_err(|e| format!("{}: {e}", scenario.name))?;
-        done(scenario.name, figures);
+        on_figures(scenario.name, figures);
         if let Some(first) = &env.failures.first {
             eprintln!("{}: {} calls failed; the first: {first}", scenario.name, env.failures.count);
         }

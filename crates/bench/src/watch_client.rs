@@ -22,8 +22,7 @@ pub struct WatchClient {
     created: u64,
     /// Events received by all watchers together.
     pub events: u64,
-    /// Completed puts.
-    pub responded: u64,
+    pub completed_puts: u64,
     /// Whether watchers created from now on receive the previous value of each key.
     pub prev_kv: bool,
 }
@@ -45,17 +44,17 @@ impl WatchClient {
             received,
             created: 0,
             events: 0,
-            responded: 0,
+            completed_puts: 0,
             prev_kv: false,
         })
     }
 
-    /// Opens the streams and distributes `watchers` watchers among them. `of` returns the first key, the end of the
-    /// range and the start revision of each.
-    pub fn create(&mut self, watchers: u64, of: impl Fn(u64) -> (Bytes, Bytes, i64)) -> Result<()> {
-        let calls = self.open_streams(watchers, &of);
+    /// Opens the streams and distributes `watchers` watchers among them. `watcher_args` returns the first key, the end
+    /// of the range and the start revision of each.
+    pub fn create(&mut self, watchers: u64, watcher_args: impl Fn(u64) -> (Bytes, Bytes, i64)) -> Result<()> {
+        let calls = self.open_streams(watchers, &watcher_args);
         for number in calls.len() as u64..watchers {
-            self.request_watcher(calls[number as usize % calls.len()], of(number));
+            self.request_watcher(calls[number as usize % calls.len()], watcher_args(number));
         }
         while self.created < watchers {
             self.poll_created(watchers, &mut |_, _| {})?;
@@ -68,10 +67,10 @@ impl WatchClient {
     pub fn create_sequentially(
         &mut self,
         watchers: u64,
-        of: impl Fn(u64) -> (Bytes, Bytes, i64),
+        watcher_args: impl Fn(u64) -> (Bytes, Bytes, i64),
         created: &mut dyn FnMut(Instant),
     ) -> Result<()> {
-        let calls = self.open_streams(watchers, &of);
+        let calls = self.open_streams(watchers, &watcher_args);
         // Number of the last watcher of each stream, and the time of its request.
         let mut last: Vec<(u64, Instant)> = (0..calls.len() as u64).map(|n| (n, Instant::now())).collect();
         let mut ready = Vec::new();
@@ -85,7 +84,7 @@ impl WatchClient {
             for stream in ready.drain(..) {
                 let next = last[stream].0 + calls.len() as u64;
                 if next < watchers {
-                    self.request_watcher(calls[stream], of(next));
+                    self.request_watcher(calls[stream], watcher_args(next));
                     last[stream] = (next, Instant::now());
                 }
             }
@@ -94,10 +93,14 @@ impl WatchClient {
     }
 
     /// Opens each stream with its first watcher.
-    fn open_streams(&mut self, watchers: u64, of: &impl Fn(u64) -> (Bytes, Bytes, i64)) -> Vec<CallId> {
+    fn open_streams(
+        &mut self,
+        watchers: u64,
+        watcher_args: &impl Fn(u64) -> (Bytes, Bytes, i64),
+    ) -> Vec<CallId> {
         let streams = (self.streams as u64).min(watchers);
         let open = |stream| {
-            self.encode(of(stream));
+            self.encode(watcher_args(stream));
             let connection = stream as usize % self.connections;
             self.client.call(connection, WATCH, stream as u32, &self.request, false)
         };
@@ -145,7 +148,7 @@ impl WatchClient {
             match event {
                 Event::Ended { call, result } if call as usize == self.streams => {
                     result?;
-                    self.responded += 1;
+                    self.completed_puts += 1;
                 }
                 Event::Ended { result, .. } => return Err(format!("a stream ended: {result:?}").into()),
                 Event::Message { call, body, .. } if (call as usize) < self.streams => {
@@ -161,19 +164,19 @@ impl WatchClient {
         Ok(any)
     }
 
-    /// Waits until `events` events and `responded` responses to puts have been received.
-    pub fn take_until(&mut self, events: u64, responded: u64) -> Result<()> {
-        self.take_with(events, responded, &mut |_, _| {})
+    /// Waits until `events` events and `completed_puts` responses to puts have been received.
+    pub fn take_until(&mut self, events: u64, completed_puts: u64) -> Result<()> {
+        self.take_with(events, completed_puts, &mut |_, _| {})
     }
 
     /// Like [`WatchClient::take_until`], and passes each response to `visit` with the number of its stream.
     pub fn take_with(
         &mut self,
         events: u64,
-        responded: u64,
+        completed_puts: u64,
         visit: &mut dyn FnMut(u32, &WatchSummary),
     ) -> Result<()> {
-        while self.events < events || self.responded < responded {
+        while self.events < events || self.completed_puts < completed_puts {
             if !self.poll_with(TIMEOUT, visit)? {
                 return Err(format!("{} of {events} events received", self.events).into());
             }

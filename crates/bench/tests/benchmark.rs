@@ -178,7 +178,7 @@ fn rate_is_limited() {
     let (_dir, cluster) = start(1, &[]);
     let report = succeed("range a --total=100 --rate=200 --clients=10", &cluster.endpoints());
     let total = report.split("Total:\t").nth(1).and_then(|rest| rest.split(' ').next()).unwrap();
-    // The first operations make up for 10 ms.
+    // At 200 per second, the last of the 100 operations starts after about 0.5 s.
     assert!(total.parse::<f64>().unwrap() > 0.45, "{report}");
 }
 
@@ -208,7 +208,7 @@ fn servers_are_compared_and_plotted() {
     let mut command = process::command(BENCHMARK);
     command.args(["put", "--total=10", "--endpoints", &first, "--report"]).arg(&path);
     command.stdout(closed).status().unwrap();
-    assert!(std::fs::read_to_string(path).unwrap().contains("<svg"), "the reader of stdout has ended");
+    assert!(std::fs::read_to_string(path).unwrap().contains("<svg"), "written despite a closed stdout");
     let wrong = run(Path::new(BENCHMARK), "put --total=10 --report=/nonexistent/page", &first);
     assert!(wrong.stdout.is_empty() && !wrong.status.success(), "{wrong:?}");
 }
@@ -216,7 +216,7 @@ fn servers_are_compared_and_plotted() {
 #[test]
 fn load_is_distributed_among_all_endpoints_or_sent_to_the_leader() {
     let (_dir, cluster) = start(3, &[]);
-    let served = |endpoint: &str| -> u64 {
+    let handled_ranges = |endpoint: &str| -> u64 {
         let port = endpoint.rsplit(':').next().unwrap().parse().unwrap();
         let metrics = cluster::http_get(port, "/metrics").unwrap();
         let metric = "grpc_server_handled_total{grpc_code=\"OK\",grpc_method=\"Range\"";
@@ -224,13 +224,19 @@ fn load_is_distributed_among_all_endpoints_or_sent_to_the_leader() {
         line.rsplit(' ').next().unwrap().parse().unwrap()
     };
     let endpoints: Vec<String> = cluster.members.iter().map(cluster::Member::endpoint).collect();
-    let added = |line: &str| -> Vec<u64> {
-        let before: Vec<u64> = endpoints.iter().map(|endpoint| served(endpoint)).collect();
+    let ranges_per_member = |line: &str| -> Vec<u64> {
+        let before: Vec<u64> = endpoints.iter().map(|endpoint| handled_ranges(endpoint)).collect();
         succeed(line, &cluster.endpoints());
-        endpoints.iter().zip(before).map(|(endpoint, before)| served(endpoint) - before).collect()
+        endpoints.iter().zip(before).map(|(endpoint, before)| handled_ranges(endpoint) - before).collect()
     };
-    assert!(added("range a --total=300").iter().all(|count| *count >= 100));
-    assert_eq!(added("range a --total=300 --target-leader").iter().filter(|count| **count >= 300).count(), 1);
+    assert!(ranges_per_member("range a --total=300").iter().all(|count| *count >= 100));
+    assert_eq!(
+        ranges_per_member("range a --total=300 --target-leader")
+            .iter()
+            .filter(|count| **count >= 300)
+            .count(),
+        1
+    );
 }
 
 #[test]

@@ -31,7 +31,7 @@ pub struct Command<R: 'static> {
     pub check: fn(&[Bytes]) -> Result<(), String>,
     /// Executes the command. `None` for a group.
     pub run: Option<R>,
-    /// Whether lists omit the command.
+    /// Whether help pages, suggestions and completion omit the command.
     pub hidden: bool,
 }
 
@@ -113,8 +113,8 @@ pub(crate) fn first_word(args: &[Bytes], flags: &[&'static Flag]) -> Option<usiz
             return None;
         }
         if let Some(long) = arg.strip_prefix("--") {
-            let is_pair = !long.contains('=') && takes_value(flags.iter().find(|flag| flag.name == long));
-            at += usize::from(is_pair);
+            let has_value = !long.contains('=') && takes_value(flags.iter().find(|flag| flag.name == long));
+            at += usize::from(has_value);
         } else if let Some(letters) = arg.strip_prefix('-') {
             let mut letters = letters.chars();
             if let (Some(letter), None) = (letters.next(), letters.next()) {
@@ -128,7 +128,7 @@ pub(crate) fn first_word(args: &[Bytes], flags: &[&'static Flag]) -> Option<usiz
     None
 }
 
-/// Returns the subcommand with this name, or the only one that starts with it.
+/// Returns the subcommand with this name, or the only one whose name starts with `word`.
 fn child<R>(parent: &'static Command<R>, word: &str) -> Option<&'static Command<R>> {
     let mut starting = parent.subcommands.iter().filter(|command| command.name().starts_with(word));
     let exact = parent.subcommands.iter().find(|command| command.name() == word);
@@ -143,16 +143,16 @@ fn unknown_command_error<R>(root: &'static Command<R>, word: &str) -> UsageError
     let tool = root.name();
     let mut text = format!("unknown command {} for \"{tool}\"", golang::quote(word));
     let lower = word.to_lowercase();
-    let alike: Vec<_> = root
+    let suggestions: Vec<_> = root
         .subcommands
         .iter()
         .filter(|command| !command.hidden)
         .map(|command| command.name())
         .filter(|name| *name != "help" && (distance(name, &lower) <= 2 || name.starts_with(&lower)))
         .collect();
-    if !alike.is_empty() {
+    if !suggestions.is_empty() {
         text += "\n\nDid you mean this?\n";
-        alike.iter().for_each(|name| text += &format!("\t{name}\n"));
+        suggestions.iter().for_each(|name| text += &format!("\t{name}\n"));
     }
     UsageError { text, hint: format!("Run '{tool} --help' for usage.") }
 }
@@ -186,7 +186,7 @@ pub fn exactly_one(args: &[Bytes]) -> Result<(), String> {
 
 /// Result of parsing a command line.
 pub enum Parsed<R: 'static> {
-    /// Text to print for a shell that completes a word.
+    /// Completion candidates to print for a shell (`__complete`).
     Words(String),
     /// The help page of a command.
     Help(Path<R>),
@@ -205,13 +205,13 @@ pub fn parse<R: Copy>(root: &'static Command<R>, args: &[Bytes]) -> Result<Parse
         return Ok(Parsed::Words(completion::word_list(root, words, at == 0)));
     }
     let (path, rest) = find(root, args)?;
-    let misuse = |text| UsageError { text, hint: help::usage(&path) };
+    let usage_error = |text| UsageError { text, hint: help::usage(&path) };
     let mut flags = Flags::new(flags_of(&path));
-    let rest = flags.parse(&rest).map_err(misuse)?;
+    let rest = flags.parse(&rest).map_err(usage_error)?;
     let command = path[path.len() - 1];
     match command.run {
         Some(run) if !flags.is_on("help") => {
-            (command.check)(&rest).and_then(|()| flags.check_required()).map_err(misuse)?;
+            (command.check)(&rest).and_then(|()| flags.check_required()).map_err(usage_error)?;
             Ok(Parsed::Run(run, flags, rest))
         }
         _ => Ok(Parsed::Help(path)),
@@ -261,7 +261,7 @@ mod tests {
             Ok((path, rest)) => {
                 format!("{} | {}", full_name(&path), String::from_utf8_lossy(&rest.join(&b" "[..])))
             }
-            Err(misuse) => format!("{}\n{}", misuse.text, misuse.hint),
+            Err(error) => format!("{}\n{}", error.text, error.hint),
         }
     }
 
@@ -295,7 +295,7 @@ mod tests {
 
     #[test]
     fn rules_of_a_command_are_checked_before_it_runs() {
-        let text = |line| parse(&ROOT, &words(line)).err().map(|misuse| misuse.text);
+        let text = |line| parse(&ROOT, &words(line)).err().map(|error| error.text);
         assert_eq!(text("defrag"), Some("required flag(s) \"data-dir\" not set".to_owned()));
         assert_eq!(text("defrag a"), Some("no arguments".to_owned()));
         assert_eq!(text("defrag --data-dir x"), None);

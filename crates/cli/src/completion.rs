@@ -54,13 +54,13 @@ pub const WORD_COMMANDS: [&str; 2] = ["__complete", "__completeNoDesc"];
 struct Suggestions {
     words: Vec<(String, &'static str)>,
     /// Whether the shell suggests names of files if there are no words.
-    or_files: bool,
+    suggests_files: bool,
 }
 
-/// Lists the words that the last of `words` may become, in the format that the scripts of cobra read.
+/// Lists the completions of the last of `words`, in the format that the scripts of cobra read.
 pub fn word_list<R>(root: &'static Command<R>, words: &[Bytes], with_descriptions: bool) -> String {
     let found = words.split_last().and_then(|(last, before)| complete(root, before, last));
-    let found = found.unwrap_or(Suggestions { words: Vec::new(), or_files: true });
+    let found = found.unwrap_or(Suggestions { words: Vec::new(), suggests_files: true });
     let mut list = String::new();
     for (word, description) in &found.words {
         list += word;
@@ -69,7 +69,7 @@ pub fn word_list<R>(root: &'static Command<R>, words: &[Bytes], with_description
         }
         list.push('\n');
     }
-    list + &format!(":{}\n", if found.or_files { 0 } else { 4 })
+    list + &format!(":{}\n", if found.suggests_files { 0 } else { 4 })
 }
 
 /// Returns the words that start with `last` and may follow `before`. Returns `None` if the words before are invalid.
@@ -103,9 +103,9 @@ fn complete<R>(root: &'static Command<R>, before: &[Bytes], last: &[u8]) -> Opti
         let visible = command.subcommands.iter().filter(|subcommand| !subcommand.hidden);
         visible.map(|subcommand| (subcommand.name().to_owned(), subcommand.about)).collect()
     };
-    let or_files = flag.is_some() || words.is_empty();
+    let suggests_files = flag.is_some() || words.is_empty();
     words.retain(|(word, _)| word.starts_with(start));
-    Some(Suggestions { words, or_files })
+    Some(Suggestions { words, suggests_files })
 }
 
 /// Returns the flag that a word like `--name` or `-n` sets.

@@ -244,7 +244,7 @@ impl Flags {
     }
 }
 
-/// The error does not contain the argument, because it may be a password.
+/// Converts an argument to text. The error does not contain the argument, because it may be a password.
 fn text_of(arg: &Bytes) -> Result<&str, String> {
     std::str::from_utf8(arg).map_err(|_| "a flag or its value is not valid UTF-8".to_owned())
 }

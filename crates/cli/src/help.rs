@@ -27,14 +27,14 @@ pub fn usage<R>(path: &[&'static Command<R>]) -> String {
     }
     if !command.subcommands.is_empty() {
         text += &format!("  {} [command]\n", full_name(path));
-        lists(command, &mut text);
+        push_subcommands(command, &mut text);
     }
     if path.len() > 1 || !command.shared.is_empty() {
         text +=
             &format!("\nFlags:\n{}", flag_list(command.flags.iter().chain(command.shared).chain([&HELP])));
-        let above: Vec<&Flag> = path[..path.len() - 1].iter().flat_map(|command| command.shared).collect();
-        if !above.is_empty() {
-            text += &format!("\nGlobal Flags:\n{}", flag_list(above.into_iter()));
+        let global: Vec<&Flag> = path[..path.len() - 1].iter().flat_map(|command| command.shared).collect();
+        if !global.is_empty() {
+            text += &format!("\nGlobal Flags:\n{}", flag_list(global.into_iter()));
         }
     }
     if !command.subcommands.is_empty() {
@@ -46,7 +46,7 @@ pub fn usage<R>(path: &[&'static Command<R>]) -> String {
     text
 }
 
-fn lists<R>(command: &Command<R>, text: &mut String) {
+fn push_subcommands<R>(command: &Command<R>, text: &mut String) {
     let mut visible: Vec<_> = command.subcommands.iter().filter(|subcommand| !subcommand.hidden).collect();
     visible.sort_by_key(|subcommand| subcommand.name());
     let width = visible.iter().map(|subcommand| subcommand.name().len()).max().unwrap_or(0).max(11);

@@ -6,11 +6,11 @@
 use std::fmt::Arguments;
 use std::io::{self, ErrorKind, Write};
 
-/// Exit code if the reader of stdout has ended, as in `etcdctl get | head`. Shells report the same code for a process
-/// that is ended by SIGPIPE. The default action of that signal would also apply to connections that a server has closed.
-const CLOSED: i32 = 141;
+/// Exit code if stdout is a closed pipe, as in `etcdctl get | head`. Shells report the same code for a process that is
+/// killed by SIGPIPE. That signal stays ignored, because a write to a closed connection would raise it too.
+const BROKEN_PIPE_CODE: i32 = 141;
 
-/// Standard output. Writing never fails, but ends the process if the reader has ended.
+/// Standard output. Writing never fails, but exits the process on a broken pipe.
 pub struct Stdout;
 
 impl Write for Stdout {
@@ -25,8 +25,8 @@ impl Write for Stdout {
     }
 }
 
-/// Standard output for data that a user saves in a file. Writing fails if the file would be incomplete. Ends the process
-/// if the reader has ended.
+/// Standard output for data that a user saves in a file. Returns write errors, because the file would be
+/// incomplete. Exits the process on a broken pipe.
 pub struct StdoutData;
 
 impl Write for StdoutData {
@@ -41,7 +41,7 @@ impl Write for StdoutData {
 
 fn exit_on_broken_pipe(error: &io::Error) {
     if error.kind() == ErrorKind::BrokenPipe {
-        std::process::exit(CLOSED);
+        std::process::exit(BROKEN_PIPE_CODE);
     }
 }
 
@@ -50,7 +50,7 @@ pub fn out(text: Arguments<'_>) {
     let _ = Stdout.write_fmt(text);
 }
 
-/// Writes to stderr. The command also continues if the reader of its messages has ended.
+/// Writes to stderr. Ignores all errors, including a broken pipe.
 pub fn err(text: Arguments<'_>) {
     // One write, so that lines of several processes do not mix.
     let _ = io::stderr().write_all(text.to_string().as_bytes());

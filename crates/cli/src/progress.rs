@@ -22,8 +22,8 @@ fn bar(what: &'static str, len: u64, template: &str) -> Progress {
     })
 }
 
-/// Creates a progress bar for `bytes` bytes whose position is read regularly: the difference between `done` now and at
-/// the start. For tasks that cannot report their progress.
+/// Creates a progress bar for `bytes` bytes that polls the counter `done` and shows its increase since the start. For
+/// tasks that cannot report their progress.
 pub fn polling_bar(what: &'static str, bytes: u64, done: fn() -> u64) -> Progress {
     let (progress, start) = (self::bytes(what, bytes), done());
     let bar = progress.0.clone();

@@ -18,18 +18,18 @@ pub fn password(question: &str, mut out: impl Write) -> io::Result<String> {
     // As with all output of the tools, the command continues if the question cannot be written.
     let _ = write!(out, "{question}").and_then(|()| out.flush());
     let stdin = io::stdin();
-    let before = if stdin.is_terminal() { tcgetattr(&stdin).ok() } else { None };
-    if let Some(mut silent) = before.clone() {
+    let saved = if stdin.is_terminal() { tcgetattr(&stdin).ok() } else { None };
+    if let Some(mut no_echo) = saved.clone() {
         // Ctrl-C ends the line instead of the process, which would leave the terminal without echo.
-        silent.local_modes -= LocalModes::ECHO | LocalModes::ISIG;
-        silent.special_codes[SpecialCodeIndex::VEOL] = INTERRUPT;
-        silent.special_codes[SpecialCodeIndex::VEOL2] = QUIT;
+        no_echo.local_modes -= LocalModes::ECHO | LocalModes::ISIG;
+        no_echo.special_codes[SpecialCodeIndex::VEOL] = INTERRUPT;
+        no_echo.special_codes[SpecialCodeIndex::VEOL2] = QUIT;
         // If the echo cannot be disabled, read the password nevertheless.
-        let _ = tcsetattr(&stdin, OptionalActions::Flush, &silent);
+        let _ = tcsetattr(&stdin, OptionalActions::Flush, &no_echo);
     }
-    let line = line(before.is_some());
-    if let Some(before) = before {
-        let _ = tcsetattr(&stdin, OptionalActions::Flush, &before);
+    let line = line(saved.is_some());
+    if let Some(saved) = saved {
+        let _ = tcsetattr(&stdin, OptionalActions::Flush, &saved);
     }
     // The newline was not echoed.
     let _ = writeln!(out);

@@ -170,7 +170,7 @@ impl Balancer {
 
     /// Discards a broken connection, so that the next call uses another endpoint.
     ///
-    /// Returns the fault if the server does not accept connections with these settings.
+    /// Returns the fault if the server does not accept connections with the client's settings.
     pub async fn discard(&self, broken: &Connection) -> Option<Fault> {
         let is_current = {
             let mut state = self.state.lock();
@@ -282,7 +282,7 @@ mod tests {
     async fn unix_socket_can_be_dialled() {
         let path = std::env::temp_dir().join(format!("balsa-client-{}", std::process::id()));
         let balancer = balancer(&format!("unix://{}", path.display()));
-        let Err(DialError::Temporary(refused)) = balancer.dial(0).await else { panic!("no socket") };
+        let Err(DialError::Temporary(refused)) = balancer.dial(0).await else { panic!("expected an error") };
         let missing = "no such file or directory";
         let text =
             format!("transport: Error while dialing: dial unix {}: connect: {missing}", path.display());
@@ -300,7 +300,7 @@ mod tests {
         drop(listener);
         let balancer = balancer(&closed);
         let result = tokio::time::timeout(Duration::from_millis(120), balancer.connection()).await;
-        assert!(result.is_err(), "no server listens");
+        assert!(result.is_err(), "must keep dialling while no server listens");
         let reason = balancer.last_failure().unwrap();
         let refused = "connect: connection refused";
         assert_eq!(reason, format!("transport: Error while dialing: dial tcp {closed}: {refused}"));

@@ -138,17 +138,17 @@ impl Dialer {
     }
 
     async fn handshake(&self, socket: Box<dyn Socket>) -> Result<Box<dyn Socket>, DialError> {
-        let connector = self.settings.connector().map_err(|error| self.fault(error.to_string()))?;
+        let connector = self.settings.connector().map_err(|error| self.fault_error(error.to_string()))?;
         let error = match timeout(self.timeout, connector.connect(socket, self.endpoint.host())).await {
             Ok(Ok(session)) => return Ok(Box::new(session)),
             Ok(Err(error)) => error.to_string(),
             Err(_) => "i/o timeout".to_owned(),
         };
         if let Some(cause) = self.advisor().explain(&error) {
-            return Err(self.fault(cause));
+            return Err(self.fault_error(cause));
         }
         if self.speaks_plain_http().await {
-            return Err(self.fault(self.advisor().explain_plaintext_server(&self.endpoint)));
+            return Err(self.fault_error(self.advisor().explain_plaintext_server(&self.endpoint)));
         }
         Err(DialError::Temporary(format!("transport: authentication handshake failed: {error}")))
     }
@@ -157,22 +157,22 @@ impl Dialer {
     /// succeed.
     pub async fn diagnose(&self, error: &str) -> Option<Fault> {
         if error == HTTP_1 {
-            return Some(self.fault_text(NO_CLIENT_PORT.to_owned()));
+            return Some(self.fault(NO_CLIENT_PORT.to_owned()));
         }
         if !self.uses_tls {
             let cause = self.advisor().explain_tls_server(&self.endpoint, self.settings.is_configured());
-            return self.speaks_tls().await.then(|| self.fault_text(cause));
+            return self.speaks_tls().await.then(|| self.fault(cause));
         }
         // With TLS 1.3, the server reports only after the handshake that it refuses the client's certificate.
         if let Some(cause) = self.advisor().explain(error) {
-            return Some(self.fault_text(cause));
+            return Some(self.fault(cause));
         }
         let socket = timeout(PROBE_TIMEOUT, self.socket()).await.ok()?.ok()?;
         let session = self.handshake(socket).await.ok()?;
         let error = timeout(PROBE_TIMEOUT, exchange_prefaces(session)).await.ok()?.err()?;
         match self.advisor().explain(&error) {
-            Some(cause) => Some(self.fault_text(cause)),
-            None => Some(self.fault_text(self.advisor().explain_closed_after_handshake(&error))),
+            Some(cause) => Some(self.fault(cause)),
+            None => Some(self.fault(self.advisor().explain_closed_after_handshake(&error))),
         }
     }
 
@@ -201,11 +201,11 @@ impl Dialer {
         Advisor { files: self.settings.files.as_ref(), flag_prefix: self.settings.flag_prefix }
     }
 
-    fn fault(&self, cause: String) -> DialError {
-        DialError::Fault(self.fault_text(cause))
+    fn fault_error(&self, cause: String) -> DialError {
+        DialError::Fault(self.fault(cause))
     }
 
-    fn fault_text(&self, cause: String) -> Fault {
+    fn fault(&self, cause: String) -> Fault {
         let url = self.endpoint.url(self.uses_tls);
         Fault { text: format!("cannot connect to {url}: {cause}") }
     }

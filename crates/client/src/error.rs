@@ -23,7 +23,8 @@ pub enum Error {
     /// A certificate or key file cannot be used.
     #[error(transparent)]
     Files(#[from] tls::Error),
-    /// No endpoint can be connected to because of TLS settings or certificates. Retrying does not help.
+    /// No endpoint can be connected to because of TLS settings, certificates or a port without HTTP/2. Retrying does
+    /// not help.
     #[error("{0}")]
     Tls(String),
     /// The server returned an error.
@@ -58,7 +59,7 @@ pub(crate) fn rpc_error_text(status: &Status) -> String {
     format!("rpc error: code = {} desc = {}", code_name(status.code()), status.message())
 }
 
-/// Returns the name of a code in Go.
+/// Returns the name that grpc-go uses for a status code.
 #[must_use]
 pub fn code_name(code: Code) -> String {
     match code {
@@ -119,8 +120,8 @@ mod tests {
 
     #[test]
     fn timeout_of_the_server_has_the_same_text_as_one_of_the_client() {
-        let of_server = Error::from(Status::deadline_exceeded("any text"));
-        assert_eq!(of_server.to_string(), Error::Deadline.to_string());
+        let server_error = Error::from(Status::deadline_exceeded("any text"));
+        assert_eq!(server_error.to_string(), Error::Deadline.to_string());
     }
 
     #[test]

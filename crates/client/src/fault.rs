@@ -22,16 +22,16 @@ impl Advisor<'_> {
     /// Explains an error of a TLS session. Returns `None` if TLS is not the cause, or if the error may be temporary.
     pub fn explain(&self, error: &str) -> Option<String> {
         if let Some(reason) = error.strip_prefix("tls: failed to verify certificate: ") {
-            return Some(self.explain_refused_server(reason));
+            return Some(self.explain_verify_error(reason));
         }
         match error.strip_prefix("remote error: tls: ")? {
             // The server cannot read its own certificate.
             "internal error" => None,
-            alert => Some(self.explain_refused_by_server(alert)),
+            alert => Some(self.explain_alert(alert)),
         }
     }
 
-    fn explain_refused_server(&self, reason: &str) -> String {
+    fn explain_verify_error(&self, reason: &str) -> String {
         let prefix = self.flag_prefix;
         if reason.contains("signed by unknown authority") {
             let advice = match self.files.map_or("", |files| &files.ca_file) {
@@ -61,9 +61,9 @@ impl Advisor<'_> {
         format!("the server's certificate is refused: {reason}")
     }
 
-    fn explain_refused_by_server(&self, alert: &str) -> String {
+    fn explain_alert(&self, alert: &str) -> String {
         let prefix = self.flag_prefix;
-        let own = self.files.map_or("", |files| &files.cert_file);
+        let cert = self.files.map_or("", |files| &files.cert_file);
         match alert {
             "protocol version not supported" | "insufficient security level" => {
                 format!("the server accepts no TLS version or cipher suite of this client ({alert})")
@@ -75,21 +75,21 @@ impl Advisor<'_> {
                 )
             }
             // With TLS 1.2, Go's servers send this alert for a missing certificate.
-            "handshake failure" if own.is_empty() => format!(
+            "handshake failure" if cert.is_empty() => format!(
                 "the server refused the TLS handshake ({alert}), probably because it requires a client certificate; \
                  give one with {prefix}cert and {prefix}key"
             ),
-            _ if own.is_empty() => {
+            _ if cert.is_empty() => {
                 format!("the server refused the TLS session ({alert}); its log has the reason")
             }
             "unknown certificate authority" => format!(
-                "the server does not trust the CA that issued the client certificate {own} of {prefix}cert"
+                "the server does not trust the CA that issued the client certificate {cert} of {prefix}cert"
             ),
             "expired certificate" => {
-                format!("the client certificate {own} of {prefix}cert has expired or is not yet valid")
+                format!("the client certificate {cert} of {prefix}cert has expired or is not yet valid")
             }
             _ => format!(
-                "the server refused the client certificate {own} of {prefix}cert ({alert}); its log has the reason"
+                "the server refused the client certificate {cert} of {prefix}cert ({alert}); its log has the reason"
             ),
         }
     }
@@ -113,9 +113,9 @@ impl Advisor<'_> {
             "" => format!(
                 "the server closes TLS connections after the handshake ({error}); its log has the reason"
             ),
-            own => format!(
+            cert => format!(
                 "the server closes TLS connections after the handshake ({error}), as it does when the client \
-                 certificate {own} is revoked; its log has the reason"
+                 certificate {cert} is revoked; its log has the reason"
             ),
         }
     }

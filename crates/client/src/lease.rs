@@ -51,7 +51,7 @@ impl Client {
             id,
             stream: None,
             pause: Duration::ZERO,
-            // The TTL is only known after the first renewal. etcd's client waits as long for it.
+            // The TTL is only known after the first renewal. etcd's client uses the same timeout for that renewal.
             expiry: Instant::now() + self.options.dial_timeout + Duration::from_secs(1),
             has_new_token: false,
         }

@@ -40,7 +40,7 @@ impl Session {
         let mut renewals = client.lease_keep_alive(lease);
         let renewal_task = tokio::spawn(async move {
             while let Ok(Some(_)) = renewals.next().await {}
-            // Fails if the session has been dropped.
+            // The send fails if the session has been dropped.
             let _ = sender.send(true);
         });
         Ok(Session { client, lease, expired, renewal_task })
@@ -102,7 +102,7 @@ impl Session {
     pub async fn wait_for_turn(&self, own: &QueueKey) -> Result<ResponseHeader, Error> {
         loop {
             let (key, range_end) = range::prefix(&own.prefix);
-            let before = RangeRequest {
+            let predecessor = RangeRequest {
                 key,
                 range_end,
                 limit: 1,
@@ -112,7 +112,7 @@ impl Session {
                 max_create_revision: own.revision - 1,
                 ..RangeRequest::default()
             };
-            let response = self.client.range(before).await?;
+            let response = self.client.range(predecessor).await?;
             let header = response.header.unwrap_or_default();
             let Some(previous) = response.kvs.into_iter().next() else { return Ok(header) };
             self.wait_for_delete(previous.key, header.revision + 1).await?;

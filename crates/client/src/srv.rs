@@ -65,7 +65,7 @@ pub async fn records(resolver: &TokioResolver, name: &str) -> Result<Vec<SRV>, S
     Ok(records)
 }
 
-/// Checks the characters of a host name. The result becomes part of lists that are separated by commas.
+/// Returns whether `target` has only characters of host names. Targets end up in comma-separated lists.
 fn is_host_name(target: &str) -> bool {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
     target.trim_end_matches('.').chars().all(is_allowed) && target != "."

@@ -92,8 +92,8 @@ impl Client {
         }
     }
 
-    /// Returns a connection on which the server has responded. Requests of a stream cannot be sent again on another
-    /// one.
+    /// Returns a connection on which the server has responded. The check comes first because the requests of a stream
+    /// cannot be sent again on another connection.
     async fn accepted_connection(&self) -> Result<Connection, Error> {
         loop {
             let connection = self.balancer.connection().await?;

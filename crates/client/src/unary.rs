@@ -21,9 +21,9 @@ const API_VERSION: &str = "3.7";
 /// Whether a call may be sent again if the server may have executed it. The names are those of etcd's client.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RetryPolicy {
-    /// The call does not change anything.
+    /// Executing the call twice is harmless.
     Repeatable,
-    /// The call could be executed twice.
+    /// The call must not be executed twice.
     NonRepeatable,
 }
 
@@ -73,7 +73,7 @@ impl Client {
             let connection = self.balancer.connection().await?;
             let status = match self.send(&connection, method, request.clone()).await {
                 Ok(response) => return Ok(response),
-                // A server resets the stream with CANCEL when the timeout that it was sent has passed.
+                // A server resets the stream with CANCEL when the request's `grpc-timeout` has passed.
                 Err(status) if status.code() == Code::Cancelled && status.message().starts_with("h2 ") => {
                     Status::deadline_exceeded("context deadline exceeded")
                 }

@@ -81,7 +81,7 @@ impl Watcher {
                     self.send(RequestUnion::ProgressRequest(WatchProgressRequest {})).await
                 }
                 Received::Response(Ok(Some(response)))
-                    if response.canceled && self.has_renewed_token(&response.cancel_reason).await? =>
+                    if response.canceled && self.renew_token_once(&response.cancel_reason).await? =>
                 {
                     self.reopen_later().await;
                 }
@@ -94,7 +94,7 @@ impl Watcher {
                 Received::Response(Ok(None)) => self.reopen_later().await,
                 Received::Response(Err(error)) if is_retryable(&error) => self.reopen_later().await,
                 Received::Response(Err(error)) => {
-                    if !self.has_renewed_token(&error.to_string()).await? {
+                    if !self.renew_token_once(&error.to_string()).await? {
                         return Err(error);
                     }
                     self.stream = None;
@@ -104,8 +104,8 @@ impl Watcher {
         Ok(None)
     }
 
-    /// Renews the auth token if it is the reason for this error, but only once in a row.
-    async fn has_renewed_token(&mut self, error: &str) -> Result<bool, Error> {
+    /// Renews the auth token if `error` rejects it, but only once in a row. Returns whether the token was renewed.
+    async fn renew_token_once(&mut self, error: &str) -> Result<bool, Error> {
         if self.has_new_token {
             return Ok(false);
         }

@@ -148,8 +148,8 @@ async fn fault(endpoints: &[&str], tls: Option<ClientFiles>) -> String {
     let Error::Tls(text) = failed else { panic!("{failed:?}") };
     let mut watcher = client(endpoints, tls).await.watch(WatchCreateRequest::default());
     let failed = watcher.next().await.unwrap_err();
-    let Error::Tls(of_stream) = failed else { panic!("{failed:?}") };
-    assert_eq!(text.split(": current time").next(), of_stream.split(": current time").next());
+    let Error::Tls(stream_text) = failed else { panic!("{failed:?}") };
+    assert_eq!(text.split(": current time").next(), stream_text.split(": current time").next());
     assert!(start.elapsed() < FAULT_TIMEOUT, "{:?}", start.elapsed());
     text
 }
@@ -214,10 +214,10 @@ async fn expired_certificate_and_other_host_are_reported_at_once() {
     let address = serve(Some(expired)).await;
     let text = fault(&[&address], Some(authority.client())).await;
     assert!(text.contains("x509: certificate has expired or is not yet valid: current time"), "{text}");
-    let elsewhere = authority.server_with(|params| {
+    let other_host = authority.server_with(|params| {
         params.subject_alt_names = vec![rcgen::SanType::IpAddress("10.9.9.9".parse().unwrap())];
     });
-    let address = serve(Some(elsewhere)).await;
+    let address = serve(Some(other_host)).await;
     let text = fault(&[&address], Some(authority.client())).await;
     assert!(text.contains("x509: certificate is valid for 10.9.9.9, not 127.0.0.1"), "{text}");
 }

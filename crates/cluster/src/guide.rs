@@ -10,7 +10,7 @@ pub fn blocks(document: &str) -> impl Iterator<Item = &str> {
     steps(document).map(|(commands, _)| commands)
 }
 
-/// Returns the blocks of shell commands, each with the block `text` that follows it directly.
+/// Returns the blocks of shell commands, each with the `text` block that directly follows it, if there is one.
 fn steps(document: &str) -> impl Iterator<Item = (&str, Option<&str>)> {
     document.split("```sh\n").skip(1).filter_map(|rest| {
         let (commands, rest) = rest.split_once("```\n")?;
@@ -19,7 +19,7 @@ fn steps(document: &str) -> impl Iterator<Item = (&str, Option<&str>)> {
     })
 }
 
-/// Runs all commands of a document with [`run`]. A block `text` after a block of commands contains their standard
+/// Runs all commands of a document with [`run`]. A `text` block after a block of commands contains their standard
 /// output, in which `…` replaces one or more characters.
 ///
 /// # Panics
@@ -42,13 +42,13 @@ pub fn check(document: &str, tools: &[(&str, &Path)], dir: &Path) {
 
 /// Returns whether `text` equals `pattern`, in which `…` replaces one or more characters.
 fn matches_pattern(text: &str, pattern: &str) -> bool {
-    // The same last character, which occurs only there, makes the last piece match only at the end.
+    // The NUL, which occurs nowhere else, anchors the last piece at the end of the text.
     let (text, pattern) = (format!("{text}\0"), format!("{pattern}\0"));
     let mut pieces = pattern.split('…');
     let Some(mut rest) = pieces.next().and_then(|first| text.strip_prefix(first)) else { return false };
     pieces.all(|piece| {
-        let ends = rest.char_indices().skip(1).map(|(at, _)| &rest[at..]);
-        let found = ends.filter_map(|end| end.strip_prefix(piece)).next();
+        let suffixes = rest.char_indices().skip(1).map(|(at, _)| &rest[at..]);
+        let found = suffixes.filter_map(|suffix| suffix.strip_prefix(piece)).next();
         rest = found.unwrap_or_default();
         found.is_some()
     })
@@ -89,9 +89,9 @@ pub fn run(script: &str, tools: &[(&str, &Path)], dir: &Path) -> Option<Output> 
         command.arg(format!("ip link set lo up; {script}")).env("PATH", &path).current_dir(dir);
         process::output(&mut command, "").expect("unshare")
     };
-    let possible = isolated("true");
-    if !possible.status.success() {
-        skip::not_permitted(format!("no user namespaces: {}", String::from_utf8_lossy(&possible.stderr)));
+    let probe = isolated("true");
+    if !probe.status.success() {
+        skip::not_permitted(format!("no user namespaces: {}", String::from_utf8_lossy(&probe.stderr)));
         return None;
     }
     Some(isolated(script))

@@ -127,9 +127,9 @@ impl Links {
         let mut listener = TcpStream::connect(listen_addr)?;
         listener.set_nodelay(true)?;
         listener.write_all(&head)?;
-        let back = (listener.try_clone()?, dialer.try_clone()?);
+        let reverse = (listener.try_clone()?, dialer.try_clone()?);
         let (links, dialing) = (self.clone(), from.clone());
-        let thread = std::thread::spawn(move || links.pump(back.0, back.1, &End::Member(to), &dialing));
+        let thread = std::thread::spawn(move || links.pump(reverse.0, reverse.1, &End::Member(to), &dialing));
         self.pump(dialer, listener, &from, &End::Member(to));
         let _ = thread.join();
         Ok(())

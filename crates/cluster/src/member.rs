@@ -90,13 +90,13 @@ impl Cluster {
         let mut members = Vec::new();
         for (index, program) in setup.programs.iter().enumerate() {
             let name = format!("m{}", index + 1);
-            let (front, listen_port) = (free_port(), free_port());
+            let (proxy_port, listen_port) = (free_port(), free_port());
             links
-                .open(loopback_addr(front), index, loopback_addr(listen_port))
-                .map_err(|e| format!("port {front}: {e}"))?;
+                .open(loopback_addr(proxy_port), index, loopback_addr(listen_port))
+                .map_err(|e| format!("port {proxy_port}: {e}"))?;
             members.push(Member {
                 client_port: free_port(),
-                peer_url: format!("http://127.0.0.1:{front}"),
+                peer_url: format!("http://127.0.0.1:{proxy_port}"),
                 data_dir: setup.dir.join(&name),
                 log: setup.dir.join(format!("{name}.log")),
                 program: program.clone(),

@@ -21,8 +21,8 @@ pub fn command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new("env");
     command.arg("--default-signal").arg(program).stdin(Stdio::null());
     command.envs([("TZ", "UTC"), ("LC_ALL", "C"), ("HOME", "/nonexistent")]);
-    let configures = |name: &str| name.starts_with("ETCD") || name == "NOTIFY_SOCKET";
-    for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(configures)) {
+    let is_etcd_variable = |name: &str| name.starts_with("ETCD") || name == "NOTIFY_SOCKET";
+    for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_etcd_variable)) {
         command.env_remove(name);
     }
     command
@@ -54,7 +54,8 @@ pub fn capture_in_process_group(command: &mut Command) -> &mut Command {
     command.stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0)
 }
 
-/// Waits until a program prepared with [`capture_in_process_group`] ends. After a timeout it is killed with its children.
+/// Waits until a program prepared with [`capture_in_process_group`] ends. After a timeout it is killed with its
+/// children.
 ///
 /// # Errors
 /// The output cannot be read.
@@ -107,7 +108,7 @@ mod tests {
                 std::thread::sleep(Duration::from_millis(1));
             }
             signal(child.id(), name);
-            assert_eq!(finish(child).expect("its end").status.signal(), Some(number), "SIG{name}");
+            assert_eq!(finish(child).expect("the exit status").status.signal(), Some(number), "SIG{name}");
         }
     }
 

@@ -14,7 +14,7 @@ pub fn missing(program: impl Display) {
     report(program);
 }
 
-/// Returns whether `program` is not installed, and then reports that the current test is skipped. `package` is the Debian
+/// Returns whether `program` is missing, and if so reports that the current test is skipped. `package` is the Debian
 /// package that contains the program.
 ///
 /// # Panics

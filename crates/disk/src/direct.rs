@@ -73,11 +73,11 @@ impl Direct {
         let sector = self.sector as u64;
         let fits = (offset + buf.len() as u64).next_multiple_of(sector) <= len;
         // If the write fails, the end of the last write is unknown.
-        let known = self.end.take() == Some(offset);
+        let continues_last_write = self.end.take() == Some(offset);
         if !fits || self.unsupported {
             return Ok(false);
         }
-        if !known {
+        if !continues_last_write {
             self.load(cached, offset)?;
         }
         match self.write_chunks(buf, offset, len / sector * sector) {
@@ -107,17 +107,17 @@ impl Direct {
     fn write_chunks(&mut self, mut buf: &[u8], mut offset: u64, len: u64) -> io::Result<u64> {
         while !buf.is_empty() {
             let before = offset as usize % self.sector;
-            let (now, rest) = buf.split_at(buf.len().min(CHUNK - before));
-            let (first, filled) = (offset - before as u64, before + now.len());
+            let (part, rest) = buf.split_at(buf.len().min(CHUNK - before));
+            let (first, filled) = (offset - before as u64, before + part.len());
             let write_end = self.write_end(first, filled, len);
             let chunk = &mut self.buffer[self.start..][..CHUNK];
-            chunk[before..filled].copy_from_slice(now);
+            chunk[before..filled].copy_from_slice(part);
             let sectors = &mut chunk[..(write_end - first) as usize];
             sectors[filled..].fill(0);
             self.file.write_all_at(sectors, first)?;
             self.written = self.written.max(write_end);
             chunk.copy_within(filled - filled % self.sector..filled, 0);
-            (buf, offset) = (rest, offset + now.len() as u64);
+            (buf, offset) = (rest, offset + part.len() as u64);
         }
         Ok(offset)
     }

@@ -102,8 +102,8 @@ pub trait File: Send + Sync {
     }
     /// Truncates the file or extends it with zeros.
     fn set_len(&self, len: u64) -> io::Result<()>;
-    /// Reserves space and extends the file to at least `len` bytes. Only extends the file if the file system cannot
-    /// reserve space.
+    /// Reserves space and extends the file to at least `len` bytes. If the file system cannot reserve space, the file
+    /// is still extended.
     fn allocate(&self, len: u64) -> io::Result<()>;
     /// Tries to lock the file. Returns false if another handle holds a conflicting lock.
     fn lock(&self, kind: Lock) -> io::Result<bool>;

@@ -60,7 +60,7 @@ impl MemDisk {
         self.copy_after_crash(seed)
     }
 
-    /// Returns the same disk as [`MemDisk::crash`], but this one keeps working.
+    /// Like [`MemDisk::crash`], but `self` keeps working.
     pub fn copy_after_crash(&self, seed: u64) -> MemDisk {
         MemDisk { state: Arc::new(Mutex::new(self.state.lock().after_crash(seed))) }
     }

@@ -30,8 +30,8 @@ pub async fn run(args: Vec<Bytes>) -> Result<(), Failure> {
             print!("{}", help::page(&path));
             Ok(())
         }
-        Err(misuse) => {
-            eprintln!("Error: {}\n{}", misuse.text, misuse.hint);
+        Err(error) => {
+            eprintln!("Error: {}\n{}", error.text, error.hint);
             Err(Failure::silent(code::GENERAL))
         }
     }

@@ -135,7 +135,7 @@ pub fn from_environment(flags: &mut Flags, is_watch: bool) -> Result<(), Failure
         let known = FLAGS.iter().any(|flag| variable(flag) == name);
         let known = known || is_watch && WATCH_VARIABLES.contains(&name.as_str());
         if !known {
-            // etcdctl also logs the value, which may be a password.
+            // Unlike Go's etcdctl, omit the value, because it may be a password.
             let fields = [("environment-variable", name.as_str())];
             log::line("warn", None, "etcdctl/global.rs", "unrecognized environment variable", &fields);
         }

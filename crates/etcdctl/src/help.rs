@@ -9,7 +9,7 @@ pub const CONCURRENCY: &str = "Concurrency commands";
 pub const AUTHENTICATION: &str = "Authentication commands";
 pub const UTILITY: &str = "Utility commands";
 
-/// In the order of the page.
+/// All headings, in the order of the help page.
 pub const HEADINGS: &[&str] = &[KEY_VALUE, MAINTENANCE, CONCURRENCY, AUTHENTICATION, UTILITY];
 
 const GLOBAL_NOTE: &str =

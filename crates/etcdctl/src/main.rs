@@ -2,7 +2,7 @@
 //!
 //! Each command has a file in `cmd/`, each output format one in `print/`. `tests/compare.rs` compares the output with a
 //! recording of etcdctl 3.7.1.
-// Its macros replace `println!` and the like of std.
+// The macros of `cli` replace std's `print!`, `println!`, `eprint!` and `eprintln!`.
 #[macro_use]
 extern crate cli;
 

@@ -34,16 +34,16 @@ pub struct Target {
 pub async fn connect(call: &mut Call) -> Result<(Client, Option<String>), Failure> {
     let global = Global::resolve(&mut call.flags, "client", false).await?;
     let options = Options { on_failed_attempt: None, ..global.options };
-    let (client, refused) = match Client::connect(options.clone()).await {
-        Err(error) if options.user.is_some() && is_unanswered(&error) => {
+    let (client, login_error) = match Client::connect(options.clone()).await {
+        Err(error) if options.user.is_some() && is_unavailable(&error) => {
             (call::connect(Options { user: None, ..options }).await?, Some(reason(&error)))
         }
         connected => (connected.map_err(call::connection_failure)?, None),
     };
-    Ok((client.with_timeout(Some(global.command_timeout)), refused))
+    Ok((client.with_timeout(Some(global.command_timeout)), login_error))
 }
 
-fn is_unanswered(error: &Error) -> bool {
+fn is_unavailable(error: &Error) -> bool {
     match error {
         Error::Deadline => true,
         Error::Server(status) => client::code_name(status.code()) == "Unavailable",
@@ -114,12 +114,12 @@ pub async fn find(client: &Client) -> (Vec<Target>, Option<String>) {
         (endpoint.clone(), identify(&client).await.map(|id| (id, client)))
     });
     let given = join_all(given).await;
-    let mut refused = "no endpoint answers".to_owned();
+    let mut list_error = "no endpoint answers".to_owned();
     for (_, client) in given.iter().filter_map(|(_, connected)| connected.as_ref().ok()) {
         // Without a leader, a linearizable list is not available.
         match client.member_list(MemberListRequest { linearizable: false }).await {
             Ok(list) => return (targets(client, list.members, &given).await, None),
-            Err(error) => refused = reason(&error),
+            Err(error) => list_error = reason(&error),
         }
     }
     let unlisted = given.into_iter().map(|(endpoint, connected)| {
@@ -128,7 +128,7 @@ pub async fn find(client: &Client) -> (Vec<Target>, Option<String>) {
         let endpoints = vec![endpoint.clone()];
         Target { member, endpoint, client: connected.map(|(_, client)| client), endpoints }
     });
-    (unlisted.collect(), Some(refused))
+    (unlisted.collect(), Some(list_error))
 }
 
 /// An endpoint from the flags, with the id of its member.

@@ -12,7 +12,7 @@ struct Sample {
 }
 
 impl Metrics {
-    /// Parses a page. Lines that are no samples are ignored.
+    /// Parses a page. Lines that are not samples are ignored.
     pub fn parse(page: &str) -> Metrics {
         Metrics(page.lines().filter(|line| !line.starts_with('#')).filter_map(Sample::parse).collect())
     }
@@ -102,7 +102,7 @@ pub struct Histogram(Vec<(f64, f64)>);
 
 impl Histogram {
     /// Returns the observations that were made after those in `before`. If there are fewer than before, the member has
-    /// started again and all are new.
+    /// restarted, and all observations are new.
     pub fn since(&self, before: &Histogram) -> Histogram {
         if self.count() < before.count() {
             return Histogram(self.0.clone());

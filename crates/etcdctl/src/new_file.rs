@@ -3,7 +3,7 @@ use std::fs::{self, File, OpenOptions};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-/// The file `<path>.part`, which becomes `path`. Dropping the value removes it.
+/// The file `<path>.part`, which becomes `path`. Dropping the value without saving it removes the file.
 pub struct NewFile {
     path: String,
     part: String,
@@ -64,7 +64,7 @@ impl Drop for NewFile {
 /// by a file.
 fn check_target(path: &str) -> Result<(), String> {
     if path.is_empty() {
-        // The error of etcdctl, which only reports it after the download.
+        // The error of Go's etcdctl, which only reports it after the download.
         return Err("could not rename .part to  (rename .part : no such file or directory)".to_owned());
     }
     match fs::metadata(path) {

@@ -1,4 +1,4 @@
-//! Tests of commands that need more than one cluster: `make-mirror` and the offline commands.
+//! Tests that start their own clusters: `make-mirror`, the offline commands, restarts and unusual stdout or stderr.
 #![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 use std::ffi::OsStr;
@@ -111,9 +111,9 @@ fn mirror_continues_after_a_compaction_if_only_other_keys_have_changed() {
     ctl(&source, "put /b/1 x");
     ctl(&source, "put /b/1 y");
     let (before, deadline) = (watch_responses(&source), Instant::now() + Duration::from_secs(30));
-    // The first one may confirm the watch. The mirror has received the second one when the third one is sent.
+    // The first response may only confirm the watch. The mirror has received the second when the third is sent.
     while watch_responses(&source) < before + 3 {
-        assert!(Instant::now() < deadline, "the mirror does not request the revision");
+        assert!(Instant::now() < deadline, "the mirror sends no progress requests");
         std::thread::sleep(Duration::from_millis(50));
     }
     ctl(&source, &format!("compact {}", revision(&source)));
@@ -179,12 +179,12 @@ fn commands_do_their_work_although_their_output_cannot_be_written() {
         command.args(["--endpoints", &cluster.endpoints()]).args(line.split(' '));
         command.stdout(stdout).stderr(full()).status().unwrap().code()
     };
-    // There is no input for `txn`.
+    // `txn` exits with 3 because its stdin is empty.
     let lines = ["defrag --cluster", "put a 1", "get a", "version", "help", "options", "completion bash"];
     for (line, code) in lines.map(|line| (line, 0)).into_iter().chain([("txn -i", 3), ("nosuch", 1)]) {
         assert_eq!(run(line, full().into()), Some(code), "{line}");
     }
-    // A pipe would stay open if a process that another test starts inherited its reader.
+    // A socket, because a pipe would stay open if another test's child process inherited its read end.
     let (closed, _reader) = std::os::unix::net::UnixStream::pair().unwrap();
     closed.shutdown(std::net::Shutdown::Write).unwrap();
     let closed = std::os::fd::OwnedFd::from(closed);
@@ -276,9 +276,9 @@ fn lock_and_watch_continue_after_a_restart_of_a_member_with_authentication() {
 
     cluster.members[0].kill();
     cluster.restart(0).unwrap();
-    // Without renewals, the lease of the first client expires.
+    // Long enough for the lease of the first client to expire if its renewals had stopped.
     std::thread::sleep(Duration::from_secs(13));
-    assert!(second.0.try_wait().unwrap().is_none(), "both clients hold the lock");
+    assert!(second.0.try_wait().unwrap().is_none(), "the second client must still wait");
     drop(first);
     assert_eq!(locked.next().unwrap(), "locked");
 

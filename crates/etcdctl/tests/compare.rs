@@ -184,14 +184,14 @@ fn common_commands_match_go_etcdctl() {
         let command = |line: &str| server.run(line.trim_start_matches("~ "), program, TIMEOUTS[0]);
         lines(COMMON).map(command).collect::<Vec<_>>()
     };
-    let mut wrong = String::new();
+    let mut mismatches = String::new();
     for ((line, ours), theirs) in lines(COMMON).zip(run(etcdctl)).zip(run(&go.etcdctl)) {
-        let differs = is_old && line.starts_with('~');
-        if (ours != theirs) != differs {
-            wrong += &format!("$ {line}\n--- ours\n{ours}--- Go's\n{theirs}\n");
+        let should_differ = is_old && line.starts_with('~');
+        if (ours != theirs) != should_differ {
+            mismatches += &format!("$ {line}\n--- ours\n{ours}--- Go's\n{theirs}\n");
         }
     }
-    assert!(wrong.is_empty(), "{wrong}");
+    assert!(mismatches.is_empty(), "{mismatches}");
 }
 
 #[test]

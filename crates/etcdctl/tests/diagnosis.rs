@@ -84,7 +84,7 @@ fn stopped_member_is_part_of_the_report() {
             assert!(file(member, name).contains(part), "{member} {name}: {}", file(member, name));
         }
     }
-    assert_eq!(ctl(&endpoint, "get etcdctl --prefix"), "", "the key of the writes is deleted");
+    assert_eq!(ctl(&endpoint, "get etcdctl --prefix"), "", "the key of the write probes is deleted");
 
     let text = ctl(&endpoint, "debug --once --interval=100ms");
     let row = |name: &str| text.lines().find(|line| line.starts_with(name)).unwrap().split_whitespace();

@@ -23,7 +23,7 @@ fn serve(port: u16, dir: &Path) -> Result<(NameServer, Namespace), String> {
         srv("etcd-client-blue", 0, "nowhere.example.com.", port),
         host("m1.example.com.", [127, 0, 0, 1]),
     ];
-    // Depends on the process, because other tests may run at the same time.
+    // The address depends on the process id, because other tests may run at the same time.
     let [.., high, low] = std::process::id().to_be_bytes();
     let address = SocketAddr::from(([127, 54, high, low.clamp(1, 254)], 53));
     let server = NameServer::start(address, zone).map_err(|error| format!("{address}: {error}"))?;
@@ -39,7 +39,7 @@ fn endpoints_are_found_in_dns() {
     let cluster = Cluster::start(Setup::new(&reference::balsa(etcdctl), 1, dir.path())).unwrap();
     let port = cluster.endpoints().rsplit(':').next().unwrap().parse().unwrap();
     let (_server, namespace) = match serve(port, dir.path()) {
-        Ok(served) => served,
+        Ok(started) => started,
         Err(reason) => return skip::not_permitted(format!("no name server for etcdctl: {reason}")),
     };
     let run_for = |timeout: &str, line: &str| {

@@ -18,7 +18,7 @@ use crate::progress::{self, Progress};
 
 /// Pause between attempts to lock a file.
 const LOCK_RETRY: Duration = Duration::from_millis(50);
-/// The memory of a mapped file is released after this many bytes, so that reading a large file needs little memory.
+/// Mapped pages are released each time this many bytes were read, so that reading a large file needs little memory.
 const RESIDENT_BYTES_MAX: usize = 16 << 20;
 
 /// Converts an argument to a path.
@@ -64,11 +64,11 @@ pub fn try_lock(file: &File, path: &Path) -> bool {
 }
 
 /// Returns an error like that of Go's file functions: `open FILE: no such file or directory`.
-pub fn io_failure(doing: &str, path: &Path, error: &std::io::Error) -> Failure {
-    Failure::new(code::GENERAL, format!("{doing} {}: {}", path.display(), golang::io_error(error)))
+pub fn io_failure(operation: &str, path: &Path, error: &std::io::Error) -> Failure {
+    Failure::new(code::GENERAL, format!("{operation} {}: {}", path.display(), golang::io_error(error)))
 }
 
-/// Converts an error of the file `path`, or of a copy of it.
+/// Converts a backend error to a failure that names `path`, even if the error concerns a copy of that file.
 pub fn backend_failure(path: &Path, error: &Error) -> Failure {
     match error {
         Error::NotBolt(_) => Failure::new(code::GENERAL, Error::NotBolt(path.to_owned())),
@@ -79,18 +79,18 @@ pub fn backend_failure(path: &Path, error: &Error) -> Failure {
 
 /// Opens a bolt file for writing. Waits up to `--timeout` for its lock.
 pub fn open(path: &Path, flags: &Flags) -> Result<Backend, Failure> {
-    wait(path, flags, || Backend::open(Arc::new(OsDisk), path, Options::default()))
+    open_with_retries(path, flags, || Backend::open(Arc::new(OsDisk), path, Options::default()))
         .map_err(|error| backend_failure(path, &error))
 }
 
 /// Opens a bolt file read-only. Waits up to `--timeout` for its lock.
 pub fn read(path: &Path, flags: &Flags) -> Result<Reader, Error> {
-    wait(path, flags, || Reader::open(&OsDisk, path))
+    open_with_retries(path, flags, || Reader::open(&OsDisk, path))
 }
 
 /// Opens a bolt file read-only, like [`read`], and checks all pages.
 pub fn read_checked(path: &Path, flags: &Flags) -> Result<Reader, Failure> {
-    wait(path, flags, || Reader::open_checked(&OsDisk, path)).map_err(|error| match error {
+    open_with_retries(path, flags, || Reader::open_checked(&OsDisk, path)).map_err(|error| match error {
         Error::Damaged { .. } => {
             let path = path.display();
             let text = format!("snapshot file integrity check failed. 1 errors found.\n{path}: {error}");
@@ -105,8 +105,8 @@ pub fn scan(what: &'static str, bytes: u64) -> Progress {
     progress::polling_bar(what, bytes, backend::scanned_bytes)
 }
 
-/// Opens a file, which visits all its pages. Waits for its lock.
-fn wait<T>(path: &Path, flags: &Flags, open: impl Fn() -> Result<T, Error>) -> Result<T, Error> {
+/// Calls `open` until the file is not locked or `--timeout` has passed. Shows the progress of the page scan.
+fn open_with_retries<T>(path: &Path, flags: &Flags, open: impl Fn() -> Result<T, Error>) -> Result<T, Error> {
     let _progress = scan("checking pages", std::fs::metadata(path).map_or(0, |file| file.len()));
     let (start, timeout) = (Instant::now(), flags.duration("timeout"));
     loop {

@@ -4,7 +4,7 @@
 //! `docs/etcdutl.md` lists the differences. `audit`, `dump` and `check` are additions.
 //!
 //! This is a library because `etcdctl` has some of the commands as well, as in etcd 3.5.
-// Its macros replace `println!` and the like of std.
+// The macros of `cli` replace std's `print!`, `println!`, `eprint!` and `eprintln!`.
 #[macro_use]
 extern crate cli;
 

@@ -1,6 +1,6 @@
 //! The tool `etcdutl`.
 
-// Its macros replace `println!` and the like of std.
+// The macros of `cli` replace std's `print!`, `println!`, `eprint!` and `eprintln!`.
 #[macro_use]
 extern crate cli;
 
@@ -22,10 +22,10 @@ fn main() {
             print!("{}", help::usage(&path));
             Ok(())
         }
-        Err(misuse) => {
-            eprintln!("Error: {}\n{}", misuse.text, misuse.hint);
-            // etcdutl prints such errors twice.
-            Err(Failure::new(code::GENERAL, misuse.text))
+        Err(error) => {
+            eprintln!("Error: {}\n{}", error.text, error.hint);
+            // Go's etcdutl prints such errors twice.
+            Err(Failure::new(code::GENERAL, error.text))
         }
     };
     if let Err(failure) = result {

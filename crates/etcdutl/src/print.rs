@@ -26,7 +26,7 @@ impl Column {
         Column { heading, field, cell: value.clone(), value }
     }
 
-    /// Sets the text for tables.
+    /// Sets the text for tables and the format `simple`.
     pub fn display_as(self, cell: String) -> Column {
         Column { cell, ..self }
     }

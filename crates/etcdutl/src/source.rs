@@ -40,14 +40,14 @@ impl Source {
         self.len == 0
     }
 
-    /// Reads the bolt file in parts, passes them to `each`, and returns the hash of all. `doing` is
+    /// Reads the bolt file in parts, passes them to `each`, and returns its hash. `label` is
     /// shown with the progress.
     pub fn read(
         &self,
-        doing: &'static str,
+        label: &'static str,
         mut each: impl FnMut(Bytes) -> Result<(), Failure>,
     ) -> Result<Hash, Failure> {
-        let progress = progress::bytes(doing, self.len);
+        let progress = progress::bytes(label, self.len);
         let (mut hash, mut offset) = (Sha256::new(), 0);
         while offset < self.len {
             let wanted = PART_BYTES.min(usize::try_from(self.len - offset).unwrap_or(usize::MAX));
@@ -97,7 +97,7 @@ impl SnapshotHash {
     /// Compares the hash of the content with the one at the end.
     ///
     /// # Errors
-    /// There is no hash, or another one.
+    /// The hash is missing or does not match.
     pub fn check(self) -> Result<(), Failure> {
         if !has_hash(self.len) {
             let text = format!("sha256 checksum not found [bytes: {}]", self.len);

@@ -83,7 +83,7 @@ fn write(file: &dyn File, batches: &Receiver<Vec<Bytes>>) -> io::Result<()> {
     scope(|scope| {
         let (sync, requests) = sync_channel(1);
         let syncing = scope.spawn(move || {
-            // An error is only reported once, so it must not be ignored here.
+            // The kernel reports an fsync error only once, so it must not be ignored here.
             requests.iter().try_for_each(|()| file.sync())?;
             file.sync()
         });

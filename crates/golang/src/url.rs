@@ -8,7 +8,7 @@ use crate::quote;
 /// Transport of a listener.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Scheme {
-    /// Plain text.
+    /// TCP without TLS.
     Http,
     /// TLS.
     Https,

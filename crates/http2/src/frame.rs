@@ -145,15 +145,15 @@ mod tests {
 
     #[test]
     fn padding_and_priority_are_removed() {
-        let cut = |kind, flags, payload: &'static [u8]| {
+        let content = |kind, flags, payload: &'static [u8]| {
             let head = Head { len: payload.len(), kind, flags, stream: 1 };
             content_range(head, payload).ok().map(|range| &payload[range])
         };
-        assert_eq!(cut(DATA, 0, b"abc").unwrap(), b"abc");
-        assert_eq!(cut(DATA, PADDED, b"\x02abc\0\0").unwrap(), b"abc");
-        assert_eq!(cut(HEADERS, PADDED | PRIORITIZED, b"\x01ppppwabc\0").unwrap(), b"abc");
-        assert_eq!(cut(DATA, PADDED, b"\x04abc"), None);
-        assert_eq!(cut(DATA, PADDED, b""), None);
-        assert_eq!(cut(HEADERS, PRIORITIZED, b"ppp"), None);
+        assert_eq!(content(DATA, 0, b"abc").unwrap(), b"abc");
+        assert_eq!(content(DATA, PADDED, b"\x02abc\0\0").unwrap(), b"abc");
+        assert_eq!(content(HEADERS, PADDED | PRIORITIZED, b"\x01ppppwabc\0").unwrap(), b"abc");
+        assert_eq!(content(DATA, PADDED, b"\x04abc"), None);
+        assert_eq!(content(DATA, PADDED, b""), None);
+        assert_eq!(content(HEADERS, PRIORITIZED, b"ppp"), None);
     }
 }

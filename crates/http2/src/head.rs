@@ -73,8 +73,8 @@ impl HeadDecoder {
     /// dynamic table.
     pub fn decode(&mut self, block: &[u8]) -> Result<Decoded, Error> {
         let generation = self.decoder.generation();
-        for (under, known, head) in &self.cache {
-            if *under == generation && known == block {
+        for (cached_generation, cached_block, head) in &self.cache {
+            if *cached_generation == generation && cached_block == block {
                 return Ok(Decoded::Head(head.clone(), 0));
             }
         }
@@ -139,21 +139,21 @@ impl HeadBuilder {
             return;
         };
         self.left_bytes = left;
-        let taken = match name.strip_prefix(b":") {
+        let added = match name.strip_prefix(b":") {
             Some(pseudo) => self.add_pseudo_field(pseudo, value),
             None => self.add_regular_field(name, value),
         };
-        self.is_malformed |= taken.is_none();
+        self.is_malformed |= added.is_none();
     }
 
     fn add_pseudo_field(&mut self, name: &[u8], value: &[u8]) -> Option<()> {
         if !self.head.fields.is_empty() {
             return None;
         }
-        let once = |slot: &mut Bytes| {
-            let fresh = slot.is_empty() && !value.is_empty();
+        let set_once = |slot: &mut Bytes| {
+            let is_valid = slot.is_empty() && !value.is_empty();
             *slot = Bytes::copy_from_slice(value);
-            fresh.then_some(())
+            is_valid.then_some(())
         };
         match name {
             b"method" if !self.has_method => {
@@ -161,7 +161,7 @@ impl HeadBuilder {
                 self.head.method = Method::from_bytes(value).ok()?;
                 Some(())
             }
-            b"path" => once(&mut self.head.path),
+            b"path" => set_once(&mut self.head.path),
             b"authority" if self.head.authority.is_empty() => {
                 self.head.authority = Bytes::copy_from_slice(value);
                 Some(())

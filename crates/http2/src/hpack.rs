@@ -112,11 +112,11 @@ fn literal<'a, 'b: 'a>(
 
 /// Decodes a string. Returns a slice of the block, or of `scratch` if the string is Huffman-encoded.
 fn text<'a, 'b: 'a>(rest: &mut &'b [u8], scratch: &'a mut Vec<u8>) -> Result<&'a [u8], Error> {
-    let coded = rest.first().is_some_and(|first| first & 0x80 != 0);
+    let is_huffman = rest.first().is_some_and(|first| first & 0x80 != 0);
     let len = integer(rest, 0x7f)?;
     let (text, tail) = rest.split_at_checked(len).ok_or(Error("string exceeds the header block"))?;
     *rest = tail;
-    if !coded {
+    if !is_huffman {
         return Ok(text);
     }
     scratch.clear();

@@ -83,14 +83,14 @@ mod tests {
     #[test]
     fn memory_is_reused_after_everything_was_sent() {
         let mut output = Output::default();
-        let mut places = Vec::new();
+        let mut addresses = Vec::new();
         for _ in 0..20 {
             (0..100).for_each(|_| output.push(Bytes::from_static(&[1; 300])));
-            places.push(output.open.as_ptr());
+            addresses.push(output.open.as_ptr());
             output.sent(20_000);
             output.sent(10_000);
         }
-        assert_eq!(places, [places[0]; 20]);
+        assert_eq!(addresses, [addresses[0]; 20]);
     }
 
     #[test]

@@ -15,7 +15,7 @@ use wal::{Wal, codec};
 /// Parses `name=url,name=url`. Returns the members with their sorted peer URLs. Spaces are part of the name.
 ///
 /// # Errors
-/// etcd's text for an invalid URL.
+/// Returns etcd's error message if a URL is invalid.
 pub fn parse(cluster: &str) -> Result<BTreeMap<&str, Vec<Url>>, String> {
     let mut members: BTreeMap<&str, Vec<Url>> = BTreeMap::new();
     for pair in cluster.split(',').filter(|pair| !pair.is_empty()) {
@@ -95,8 +95,8 @@ pub fn same_urls(a: &[String], b: &[String]) -> bool {
     sorted(a) == sorted(b) || a.len() == b.len() && resolved(a).is_some_and(|a| resolved(b) == Some(a))
 }
 
-/// Returns the id of a member: the beginning of a hash of its sorted peer URLs, the cluster token and, for a member
-/// added to a running cluster, the time.
+/// Returns the id of a member: the first 8 bytes of the SHA-1 hash of its sorted peer URLs, the cluster token and, for
+/// a member added to a running cluster, the time.
 pub fn member_id(urls: &[String], token: &str, unix_seconds: Option<u64>) -> u64 {
     let mut hash = Sha1::new();
     for url in urls {

@@ -10,7 +10,7 @@ use crate::hash::{Digest, HashKv};
 use crate::kv::Kv;
 use crate::{Error, Revision, record};
 
-/// Maximum number of keys or records that a step visits.
+/// Maximum budget of a step, in keys or records.
 const STEP_MAX: usize = 1000;
 /// A step ends after reading this many bytes of records, because each has to be read from the file and hashed.
 const STEP_BYTES_MAX: usize = 1 << 20;
@@ -98,8 +98,8 @@ impl Kv {
         !self.compactions.is_empty()
     }
 
-    /// Performs a bounded step of the oldest compaction: visits at most `budget` keys or records (capped at 1000), and
-    /// about 1 MiB of records.
+    /// Performs a bounded step of the oldest compaction: visits about `budget` keys or records (capped at 1000), and
+    /// at most about 1 MiB of records.
     ///
     /// # Errors
     /// [`Error::Damaged`], [`Error::Backend`]. The compaction cannot be continued after an error.

@@ -87,15 +87,20 @@ impl EventBatch {
         all
     }
 
-    /// Visits all changes in order: passes slices of events to `some` and large deletes to `many`.
-    fn walk<T>(&self, to: &mut T, some: impl Fn(&mut T, &[Event]), many: impl Fn(&mut T, &Deletes)) {
+    /// Visits all changes in order: passes slices of events to `on_events` and large deletes to `on_deletes`.
+    fn walk<T>(
+        &self,
+        to: &mut T,
+        on_events: impl Fn(&mut T, &[Event]),
+        on_deletes: impl Fn(&mut T, &Deletes),
+    ) {
         let mut from = 0;
         for (pos, deletes) in &self.deletes {
-            some(to, &self.events[from..*pos]);
-            many(to, deletes);
+            on_events(to, &self.events[from..*pos]);
+            on_deletes(to, deletes);
             from = *pos;
         }
-        some(to, &self.events[from..]);
+        on_events(to, &self.events[from..]);
     }
 }
 

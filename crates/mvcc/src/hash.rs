@@ -191,5 +191,6 @@ impl KvReader {
 /// The revisions to keep, up to the compact revision.
 struct KeptRevisions {
     revisions: BTreeSet<Revision>,
+    /// Whether no revision is kept at all, not even one above the compact revision.
     is_empty: bool,
 }

@@ -256,14 +256,15 @@ mod tests {
     #[test]
     #[cfg_attr(miri, ignore = "takes minutes")]
     fn packed_history_behaves_like_key_index() {
-        let (long, longest_sub) = (i64::from(u32::MAX) + 1, (1 << 24) - 1);
+        let (above_u32, sub_max) = (i64::from(u32::MAX) + 1, (1 << 24) - 1);
+        // Version and sub-revision of the first put.
         let firsts = [
             (1, 0),
             (7, 3),
             (i64::from(u32::MAX), 0),
-            (long, 0),
-            (1, longest_sub),
-            (1, longest_sub + 1),
+            (above_u32, 0),
+            (1, sub_max),
+            (1, sub_max + 1),
             (0, 0),
         ];
         for ((version, sub), end) in firsts.into_iter().flat_map(|first| (0..4).map(move |end| (first, end)))
@@ -288,7 +289,7 @@ mod tests {
                     2 | 3 => assert_eq!(packed.put(revision, len_of), full.put(revision, len_of)),
                     4 => {
                         assert_eq!(packed.compact(20), full.compact(20));
-                        let packs = version < long - 2;
+                        let packs = version < above_u32 - 2;
                         assert_eq!(matches!(packed, History::Single(_)), packs);
                         let older = Revision::new(13, 0);
                         assert_eq!(packed.tombstone(older), full.tombstone(older));

@@ -176,7 +176,7 @@ impl Index {
             let last = positions.end - 1;
             count += positions.len();
             let begin = tombstone;
-            let all = positions.len() == block.len() && slot.newest < begin.main;
+            let whole_block = positions.len() == block.len() && slot.newest < begin.main;
             for pos in positions {
                 if !block.histories().exists(pos) {
                     continue;
@@ -184,7 +184,7 @@ impl Index {
                 let (start, rest) = block.key(pos);
                 each(start, rest);
                 count += (start.len() + rest.len()) / LONG_KEY;
-                if !all && !block.histories_mut().apply_delete_all()[pos].tombstone(tombstone) {
+                if !whole_block && !block.histories_mut().apply_delete_all()[pos].tombstone(tombstone) {
                     return Err(tombstone);
                 }
                 tombstone.sub += 1;
@@ -192,7 +192,7 @@ impl Index {
             }
             if begin < tombstone {
                 slot.newest = slot.newest.max(first.main);
-                if all {
+                if whole_block {
                     block.histories_mut().delete_all(begin);
                 }
             }
@@ -365,11 +365,11 @@ impl Index {
         };
         let head = long_head(rest);
         let from = self.slots.partition_point(|slot| slot.head < head);
-        let alike = |slot: &Slot| slot.head == head;
-        if !self.slots.get(from).is_some_and(alike) {
+        let same_head = |slot: &Slot| slot.head == head;
+        if !self.slots.get(from).is_some_and(same_head) {
             return from.saturating_sub(1);
         }
-        let not_above = |slot: &Slot| alike(slot) && slot.block.begins_at_or_before(key);
+        let not_above = |slot: &Slot| same_head(slot) && slot.block.begins_at_or_before(key);
         (from + self.slots[from..].partition_point(not_above)).saturating_sub(1)
     }
 
@@ -382,10 +382,10 @@ impl Index {
             shared.truncate(shared_len(&shared, &last.block.first_key()));
             shared
         });
-        let all = shared != self.shared;
+        let prefix_changed = shared != self.shared;
         let count = self.slots.len();
         self.shared = shared;
-        for slot in &mut self.slots[if all { 0..count } else { changed }] {
+        for slot in &mut self.slots[if prefix_changed { 0..count } else { changed }] {
             slot.head = long_head(&slot.block.first_key()[self.shared.len()..]);
         }
     }
@@ -504,8 +504,8 @@ mod tests {
                 last.clone_from(&key);
             }
             let histories = slot.block.histories();
-            let living = (0..slot.block.len()).filter(|pos| histories.get(*pos, i64::MAX).is_some());
-            assert_eq!(living.count(), slot.live as usize);
+            let existing = (0..slot.block.len()).filter(|pos| histories.get(*pos, i64::MAX).is_some());
+            assert_eq!(existing.count(), slot.live as usize);
             assert!(histories.newest() <= slot.newest);
         }
     }

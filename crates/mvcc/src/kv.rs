@@ -15,10 +15,9 @@ use crate::{Error, KvReader, WriteTxn};
 
 /// State shared between the writer and the readers.
 ///
-/// The writer puts a record into the backend, then its revision into the index, and finally publishes the new current
-/// revision. A reader proceeds in the opposite order: it loads the current revision, then pins the backend, then reads
-/// the index. Every revision up to its own that it finds in the index therefore has a record in the backend it has
-/// pinned.
+/// The writer puts a change into the index and its record into the backend before it publishes the new current
+/// revision. A reader first loads the current revision, then pins the backend, then reads the index. Every revision in
+/// the index up to the loaded one therefore has a record in the pinned backend.
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub index: RwLock<Index>,
@@ -70,11 +69,11 @@ impl Kv {
     /// Replaces this store and its `backend` with a later state of the same history, as received in a snapshot.
     /// Existing readers switch to the new state. A read in progress may combine both states, which agree on everything
     /// that is not compacted.
-    pub fn replace(&mut self, other: Kv, backend: &mut Backend, others: Backend) {
+    pub fn replace(&mut self, other: Kv, backend: &mut Backend, other_backend: Backend) {
         let (shared, new) = (&self.shared, &other.shared);
         // Set first, so that readers report compacted records as compacted and not as missing.
         shared.compacted.fetch_max(new.compacted(), Ordering::AcqRel);
-        backend.replace(others);
+        backend.replace(other_backend);
         std::mem::swap(&mut *shared.index.write(), &mut *new.index.write());
         std::mem::swap(&mut *shared.hashes.lock(), &mut *new.hashes.lock());
         shared.finished.store(new.finished_compact_revision(), Ordering::Release);

@@ -84,7 +84,7 @@ impl KvReader {
     /// See [`KvReader::range`].
     pub fn maybe_lazy_range(&self, query: &RangeQuery) -> Result<MaybeLazyRange, Error> {
         if query.wants_records() && !query.end.is_empty() {
-            return self.lazy_range(query).map(|list| MaybeLazyRange::Lazy(Box::new(list)));
+            return self.lazy_range(query).map(|lazy| MaybeLazyRange::Lazy(Box::new(lazy)));
         }
         loop {
             let result = self.view(query.revision).and_then(|view| {
@@ -92,7 +92,7 @@ impl KvReader {
                 let len = selected.found.first().map_or(1, |found| found.meta.record_len as usize);
                 if query.wants_records() && !(1..=BUFFERED_BYTES_MAX).contains(&len) {
                     return LazyRange::new(self, view, query)
-                        .map(|list| MaybeLazyRange::Lazy(Box::new(list)));
+                        .map(|lazy| MaybeLazyRange::Lazy(Box::new(lazy)));
                 }
                 view.fetch(selected, query).map(MaybeLazyRange::InMemory)
             });
@@ -279,7 +279,7 @@ impl LazyRange {
         Ok(())
     }
 
-    /// Prefetches the record `nth` after the next one.
+    /// Prefetches the record that is `nth` positions after the next one to read.
     fn prefetch(&self, tx: &ReadTx, nth: usize) {
         if let Some(LocatedRecord::InFile(place)) = self.found.get(self.batch_pos + nth) {
             tx.prefetch(*place);

@@ -108,7 +108,7 @@ impl View {
     }
 
     /// Reads a range at this view's revision, ignoring the revision of the query. To read the next page, start from
-    /// [`crate::key_after`] the last key.
+    /// the key after the last one (see [`crate::key_after`]).
     ///
     /// # Errors
     /// [`Error::Compacted`] if the view's revision has been compacted since; [`Error::Damaged`].

@@ -170,16 +170,16 @@ mod tests {
         // An unknown field, and a field that occurs twice.
         record.extend([0x5a, 2, 1, 2, 0x20, 9]);
         for len in 0..=record.len() {
-            let cut = Bytes::copy_from_slice(&record[..len]);
-            let expected = decode(&cut, Revision::default()).ok();
-            let read = fields(&cut, Revision::default()).ok();
-            let same = expected.as_ref().map(|kv| Fields {
+            let truncated = Bytes::copy_from_slice(&record[..len]);
+            let decoded = decode(&truncated, Revision::default()).ok();
+            let read = fields(&truncated, Revision::default()).ok();
+            let expected = decoded.as_ref().map(|kv| Fields {
                 key: &kv.key,
                 create_revision: kv.create_revision,
                 version: kv.version,
                 lease: kv.lease,
             });
-            assert_eq!(read, same, "of {len} bytes");
+            assert_eq!(read, expected, "the first {len} bytes");
         }
         assert!(fields(&[0x0a, 1], Revision::default()).is_err());
         assert!(fields(&[0x08, 1], Revision::default()).is_err(), "key with a varint wire type");

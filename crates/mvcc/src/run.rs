@@ -295,8 +295,8 @@ mod tests {
             } else {
                 let record = |create, version| record_of(&key, create, main, version, main % 3);
                 let record_len = |create, version| record(create, version).len() as u32;
-                let now = index.put(key.as_bytes(), revision, record_len).unwrap();
-                let stored = record(now.create_revision, now.version);
+                let meta = index.put(key.as_bytes(), revision, record_len).unwrap();
+                let stored = record(meta.create_revision, meta.version);
                 records.push((revision.to_bytes().to_vec(), stored));
             }
         }

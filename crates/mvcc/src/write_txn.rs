@@ -96,8 +96,8 @@ impl<'a> WriteTxn<'a> {
             let generation = KeyValue { create_revision, version, ..KeyValue::default() };
             record::len(bare_len + generation.encoded_len())
         };
-        let now = self.shared.index.write().put(&kv.key, revision, record_len);
-        let KeyMeta { create_revision, version, .. } = now.ok_or_else(|| revision_order_error(revision))?;
+        let meta = self.shared.index.write().put(&kv.key, revision, record_len);
+        let KeyMeta { create_revision, version, .. } = meta.ok_or_else(|| revision_order_error(revision))?;
         (kv.create_revision, kv.version) = (create_revision, version);
         let stored = record::encode_put(&kv);
         self.backend.put(Bucket::Key, Bytes::copy_from_slice(&revision.to_bytes()), stored.clone());

@@ -37,7 +37,7 @@ pub struct Config {
     pub snapshot_index: Index,
     /// Number of applied entries after which a snapshot is taken.
     pub snapshot_count: u64,
-    /// Number of entries kept in memory before the latest snapshot, for slow followers.
+    /// Number of applied entries that compaction keeps in memory for slow followers.
     pub catch_up_entries: u64,
     /// The log in memory is compacted in steps of this many entries.
     pub compaction_step: u64,

@@ -53,10 +53,10 @@ impl MessageFilter {
     pub(crate) fn accept(&mut self, raft: &Raft, message: &Message, now: u64) -> bool {
         let problem = check_malformed(raft, message).or_else(|| self.check_leadership(raft, message, now));
         // Raft ignores the commit index of a leader of an older term.
-        let lost = message.kind == MessageKind::Heartbeat
+        let has_lost_entries = message.kind == MessageKind::Heartbeat
             && message.term >= raft.soft_state().term
             && message.commit > raft.last_index();
-        if let Some(reason) = problem.or(lost.then_some(LOST_LOG))
+        if let Some(reason) = problem.or(has_lost_entries.then_some(LOST_LOG))
             && now >= self.next_report
         {
             self.next_report = now + self.election_ticks;
@@ -72,22 +72,22 @@ impl MessageFilter {
     }
 
     /// Checks a message of a leader or candidate. A sender that is not a voter of this member's configuration can be
-    /// legitimate: this member may have missed the conf changes that replaced all voters it knows. But in that case it
-    /// has no active leader.
+    /// legitimate: this member may have missed the conf changes that replaced all voters it knows. In that case,
+    /// however, this member has no active leader.
     fn check_leadership(&mut self, raft: &Raft, message: &Message, now: u64) -> Option<&'static str> {
         use MessageKind::{App, Heartbeat, PreVote, Snap, Vote};
         let (from, soft) = (message.from, raft.soft_state());
-        let leads = matches!(message.kind, App | Heartbeat | Snap);
-        if !leads && !matches!(message.kind, Vote | PreVote) {
+        let from_leader = matches!(message.kind, App | Heartbeat | Snap);
+        if !from_leader && !matches!(message.kind, Vote | PreVote) {
             return None;
         }
-        let has_vote = leads && message.term == soft.term && raft.hard_state().vote == from;
+        let has_our_vote = from_leader && message.term == soft.term && raft.hard_state().vote == from;
         // Raft responds to messages of older terms with the current term, which the sender needs.
-        if from == soft.leader || has_vote || !raft.has_voters() || message.term < soft.term {
+        if from == soft.leader || has_our_vote || !raft.has_voters() || message.term < soft.term {
             return None;
         }
         if raft.may_be_voter(from) {
-            let conflicts = leads
+            let conflicts = from_leader
                 && message.term == soft.term
                 && !soft.leader.is_none()
                 && (soft.role == Role::Leader || raft.may_be_voter(soft.leader));
@@ -107,8 +107,8 @@ impl MessageFilter {
 const LOST_LOG: &str = "the leader expects entries that are missing here: the log was corrupted, truncated or lost; \
                         remove this member and add it again";
 
-/// Returns the problem if the message is malformed or comes from a member that may not send it. A correct member can only
-/// send such a message if it was delayed.
+/// Returns the problem if the message is malformed or comes from a member that may not send it. A message of a correct
+/// member only fails this check if the network has delayed it.
 fn check_malformed(raft: &Raft, message: &Message) -> Option<&'static str> {
     use MessageKind::*;
     let Message { kind, from, term, log_term, .. } = *message;

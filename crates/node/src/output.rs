@@ -16,7 +16,7 @@ pub struct ReadState {
 /// changes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ProposalError {
-    /// A leadership transfer is in progress, this member was removed, or it is not the leader of the required term.
+    /// A leadership transfer is in progress, this member was removed, or the [`crate::Precondition`] does not hold.
     Dropped,
     /// No leader was elected before the timeout.
     NoLeader,

@@ -17,10 +17,10 @@ pub(crate) struct Reads {
     waiting: Vec<u64>,
     /// Reads that the current round will serve.
     in_progress: Vec<u64>,
-    /// Number of the latest request, and of the first request of the current round. A response to any request in
-    /// between completes the round.
-    round: u64,
-    first_round: u64,
+    /// Number of the latest request.
+    last_request: u64,
+    /// Number of the first request of the current round. A response to this or any later request completes the round.
+    first_request: u64,
     requested_at: u64,
     /// Leader and term to which the latest request was sent. Another leader does not know the request.
     requested_from: (MemberId, Term),
@@ -30,7 +30,7 @@ impl Reads {
     /// Requests are numbered from `first`, which should differ between restarts, so that late responses to earlier
     /// requests are not mistaken for current ones.
     pub(crate) fn new(first: u64) -> Reads {
-        Reads { round: first, first_round: first, ..Reads::default() }
+        Reads { last_request: first, first_request: first, ..Reads::default() }
     }
 
     pub(crate) fn add(&mut self, id: u64) -> Result<(), ProposalError> {
@@ -49,7 +49,7 @@ impl Reads {
                 return;
             }
             self.in_progress = std::mem::take(&mut self.waiting);
-            self.first_round = self.round + 1;
+            self.first_request = self.last_request + 1;
             self.send_request(raft, now);
         } else if now >= self.requested_at + RETRY_TICKS || leader(raft) != self.requested_from {
             self.send_request(raft, now);
@@ -62,16 +62,16 @@ impl Reads {
         if self.requested_from.0.is_none() {
             return;
         }
-        self.round += 1;
-        raft.read_index(self.round.to_be_bytes().to_vec().into());
+        self.last_request += 1;
+        raft.read_index(self.last_request.to_be_bytes().to_vec().into());
     }
 
     /// Processes confirmed read index requests and returns the reads that may be served.
     pub(crate) fn handle_read_states(&mut self, confirmed: Vec<raft::ReadState>) -> Vec<ReadState> {
         let mut reads = Vec::new();
         for state in confirmed {
-            let Ok(round) = state.context.as_ref().try_into().map(u64::from_be_bytes) else { continue };
-            if (self.first_round..=self.round).contains(&round) {
+            let Ok(number) = state.context.as_ref().try_into().map(u64::from_be_bytes) else { continue };
+            if (self.first_request..=self.last_request).contains(&number) {
                 reads.extend(self.in_progress.drain(..).map(|id| ReadState { id, index: state.index }));
             }
         }

@@ -55,10 +55,10 @@ fn voters() -> ConfState {
 }
 
 fn node(id: u64, seed: u64, disk: &Disk) -> Node {
-    node_of(id, seed, disk, voters())
+    node_with_conf_state(id, seed, disk, voters())
 }
 
-fn node_of(id: u64, seed: u64, disk: &Disk, conf_state: ConfState) -> Node {
+fn node_with_conf_state(id: u64, seed: u64, disk: &Disk, conf_state: ConfState) -> Node {
     let (hard_state, entries) = (disk.hard_state, disk.entries.clone());
     let restored = RestoredState { hard_state, entries, conf_state, ..RestoredState::default() };
     Node::new(Config::new(MemberId(id), seed), restored).expect("the persisted state is consistent")
@@ -125,8 +125,8 @@ impl Cluster {
         }
     }
 
-    /// Simulates a heartbeat interval, in which a client proposes a request and `others` injects messages.
-    fn round(&mut self, others: &mut dyn FnMut(&mut Cluster)) {
+    /// Simulates a heartbeat interval, in which a client proposes a request and `inject` injects messages.
+    fn round(&mut self, inject: &mut dyn FnMut(&mut Cluster)) {
         for id in 1..=MEMBERS {
             self.feed(id, Input::Tick);
         }
@@ -135,7 +135,7 @@ impl Cluster {
         let at = 1 + self.random.u64(..MEMBERS);
         self.feed(at, Input::Propose(Proposal { id, data }));
         for _ in 0..6 {
-            others(self);
+            inject(self);
             self.deliver();
         }
         self.check();
@@ -202,8 +202,8 @@ fn arbitrary_message(cluster: &mut Cluster, from: MemberId, to: MemberId) -> Mes
     let (term, last) = (status.term.0, status.last_index.0);
     let index = near(random, last);
     let entries = (0..random.u64(..4)).map(|n| {
-        let (at, of) = (near(random, index.wrapping_add(1 + n)), near(random, term));
-        entry(random, at, of)
+        let (entry_index, entry_term) = (near(random, index.wrapping_add(1 + n)), near(random, term));
+        entry(random, entry_index, entry_term)
     });
     let entries = entries.collect();
     let snapshot = Snapshot {
@@ -242,7 +242,7 @@ fn malformed_message(cluster: &mut Cluster, from: MemberId, to: MemberId) -> Mes
     let status = cluster.nodes[&to.0].status();
     let random = &mut cluster.random;
     let (term, last) = (status.term, status.last_index);
-    let beyond = |random: &mut Rng| Index(pick(random, &[u64::MAX, u64::MAX - 1, (1 << 62) + 1]));
+    let out_of_range = |random: &mut Rng| Index(pick(random, &[u64::MAX, u64::MAX - 1, (1 << 62) + 1]));
     let message = |kind| Message {
         kind,
         from,
@@ -252,52 +252,52 @@ fn malformed_message(cluster: &mut Cluster, from: MemberId, to: MemberId) -> Mes
         log_term: status.last_term,
         ..Message::default()
     };
-    let after = |index: u64, term: u64| Entry {
+    let forged = |index: u64, term: u64| Entry {
         index: Index(index),
         term: Term(term),
         data: Bytes::from_static(b"forged"),
         ..Entry::default()
     };
-    let (next, now) = (last.0 + 1, term.0);
+    let (next, own_term) = (last.0 + 1, term.0);
     let snapshot = |snapshot| Message { snapshot: Some(Box::new(snapshot)), ..message(Snap) };
     let state = Snapshot { index: Index(next + 10), term, conf_state: voters(), data: Bytes::new() };
     match random.u64(..25) {
         0 => Message { commit: Index(next + random.u64(..9)), ..message(Heartbeat) },
-        1 => Message { commit: beyond(random), ..message(Heartbeat) },
-        2 => Message { commit: beyond(random), ..message(App) },
-        3 => Message { entries: vec![after(next + 1, now)], ..message(App) },
-        4 => Message { entries: vec![after(next, now), after(next, now)], ..message(App) },
+        1 => Message { commit: out_of_range(random), ..message(Heartbeat) },
+        2 => Message { commit: out_of_range(random), ..message(App) },
+        3 => Message { entries: vec![forged(next + 1, own_term)], ..message(App) },
+        4 => Message { entries: vec![forged(next, own_term), forged(next, own_term)], ..message(App) },
         5 => Message {
-            entries: vec![after(next, now), after(next + 1, now.saturating_sub(1))],
+            entries: vec![forged(next, own_term), forged(next + 1, own_term.saturating_sub(1))],
             ..message(App)
         },
-        6 => Message { entries: vec![after(next, now + 1)], ..message(App) },
-        7 => Message { index: beyond(random), ..message(AppResp) },
-        8 => Message { index: last, reject: true, reject_hint: beyond(random), ..message(AppResp) },
-        9 => Message { log_term: Term(now + 1), reject: true, reject_hint: last, ..message(AppResp) },
+        6 => Message { entries: vec![forged(next, own_term + 1)], ..message(App) },
+        7 => Message { index: out_of_range(random), ..message(AppResp) },
+        8 => Message { index: last, reject: true, reject_hint: out_of_range(random), ..message(AppResp) },
+        9 => Message { log_term: Term(own_term + 1), reject: true, reject_hint: last, ..message(AppResp) },
         10 => Message { context: Bytes::from(vec![0xff; random.usize(..200)]), ..message(HeartbeatResp) },
         11 => Message { context: Bytes::from(vec![7; 100]), ..message(Heartbeat) },
-        12 => snapshot(Snapshot { index: beyond(random), ..state }),
+        12 => snapshot(Snapshot { index: out_of_range(random), ..state }),
         13 => snapshot(Snapshot { conf_state: ConfState::default(), ..state }),
-        14 => snapshot(Snapshot { term: Term(now + 1), ..state }),
+        14 => snapshot(Snapshot { term: Term(own_term + 1), ..state }),
         15 => message(Snap),
         16 => {
             let context = Bytes::from_static(raft::CAMPAIGN_TRANSFER);
-            Message { term: Term(now + 1), index: Index(u64::MAX), context, ..message(Vote) }
+            Message { term: Term(own_term + 1), index: Index(u64::MAX), context, ..message(Vote) }
         }
         17 => {
             Message { from: to, ..message(pick(random, &[App, Heartbeat, Snap, Vote, AppResp, TimeoutNow])) }
         }
         18 => Message { from: MemberId::NONE, ..message(pick(random, &[App, Heartbeat, Vote, AppResp])) },
-        19 => Message { term: Term(now + 5), ..message(pick(random, &[Prop, ReadIndex])) },
-        20 => Message { term: Term(0), entries: vec![after(0, 0); 2], ..message(ReadIndex) },
+        19 => Message { term: Term(own_term + 5), ..message(pick(random, &[Prop, ReadIndex])) },
+        20 => Message { term: Term(0), entries: vec![forged(0, 0); 2], ..message(ReadIndex) },
         21 => message(pick(
             random,
             &[Hup, Beat, Unreachable, SnapStatus, CheckQuorum, ForgetLeader, StorageAppendResp],
         )),
         22 => Message { term: Term(0), ..message(pick(random, &[App, Heartbeat, Vote, AppResp, VoteResp])) },
         23 if !status.leader.is_none() && status.leader != from => {
-            Message { entries: vec![after(next, now)], commit: Index(next), ..message(App) }
+            Message { entries: vec![forged(next, own_term)], commit: Index(next), ..message(App) }
         }
         _ if status.leader == from => message(HeartbeatResp),
         _ => message(pick(random, &[TimeoutNow, ReadIndexResp])),
@@ -343,8 +343,8 @@ fn non_members_cannot_depose_the_leader() {
         }
         assert_eq!(cluster.leader(), leader, "the leader was lost");
         // All members have received every proposal but the last.
-        let least = cluster.applied.values().map(Vec::len).min().unwrap_or(0) as u64;
-        assert!(least >= before + 99, "{least} entries of {} proposals", cluster.proposed);
+        let applied_min = cluster.applied.values().map(Vec::len).min().unwrap_or(0) as u64;
+        assert!(applied_min >= before + 99, "{applied_min} entries of {} proposals", cluster.proposed);
     });
 }
 
@@ -375,13 +375,13 @@ fn non_members_cannot_prevent_elections() {
 #[cfg_attr(miri, ignore = "takes minutes")]
 fn non_members_cannot_prevent_elections_after_a_partition() {
     each_seed(10, |cluster| {
-        let mut others = 100;
+        let mut sender = 100;
         // Each heartbeat looks like that of a new leader.
         let mut disturb = |cluster: &mut Cluster| {
             for to in (1..=MEMBERS).map(MemberId) {
-                others += 1;
+                sender += 1;
                 let term = Term(cluster.nodes[&to.0].status().term.0 + 1);
-                let from = MemberId(others);
+                let from = MemberId(sender);
                 let message = Message { kind: MessageKind::Heartbeat, from, to, term, ..Message::default() };
                 cluster.feed(to.0, Input::Message(message));
             }
@@ -392,11 +392,11 @@ fn non_members_cannot_prevent_elections_after_a_partition() {
                 cluster.network.clear();
             });
         }
-        let elects = |_| {
+        let has_leader_after_round = |_| {
             cluster.round(&mut disturb);
             cluster.leader().is_some()
         };
-        assert!((0..300).any(elects), "no leader");
+        assert!((0..300).any(has_leader_after_round), "no leader");
     });
 }
 
@@ -444,18 +444,18 @@ fn messages_cannot_exhaust_the_terms() {
 #[cfg_attr(miri, ignore = "takes minutes")]
 fn member_with_outdated_configuration_follows_new_voters() {
     each_seed(20, |cluster| {
-        // Member 3 still has the configuration with 1 and 2, which were removed. 5 is down, so 4 needs the vote of 3.
-        // A crash has left 4 with an entry but without the term in its hard state, so that it requests votes for a term
-        // below that of the entry.
+        // Member 3 still has the configuration with members 1 and 2, which were removed. Member 5 is down, so member 4
+        // needs the vote of member 3. A crash has left member 4 with an entry whose term is missing in its hard state,
+        // so that it requests votes for a term below that of the entry.
         let old = Entry { term: Term(2), index: Index(1), data: "request 0".into(), ..Entry::default() };
         let log = Disk { entries: vec![old], ..Disk::default() };
         let hard_state = HardState { term: Term(2), ..HardState::default() };
         cluster.disks.insert(3, Disk { hard_state, ..Disk::default() });
         cluster.crash(3);
-        let now = ConfState { voters: (3..=5).map(MemberId).collect(), ..ConfState::default() };
-        let four = node_of(4, cluster.random.u64(..) >> 24, &log, now);
+        let new_voters = ConfState { voters: (3..=5).map(MemberId).collect(), ..ConfState::default() };
+        let node_4 = node_with_conf_state(4, cluster.random.u64(..) >> 24, &log, new_voters);
         cluster.nodes.retain(|id, _| *id == 3);
-        cluster.nodes.insert(4, four);
+        cluster.nodes.insert(4, node_4);
         cluster.disks.insert(4, log);
         let tick = |cluster: &mut Cluster| {
             for id in [3, 4] {
@@ -482,7 +482,7 @@ fn learner_without_leader_follows_an_unknown_leader() {
         learners: vec![MemberId(3)],
         ..ConfState::default()
     };
-    let mut learner = node_of(3, 1, &Disk::default(), conf_state);
+    let mut learner = node_with_conf_state(3, 1, &Disk::default(), conf_state);
     let mut heartbeat = |from, term| {
         let (from, to, term) = (MemberId(from), MemberId(3), Term(term));
         let message = Message { kind: MessageKind::Heartbeat, from, to, term, ..Message::default() };
@@ -513,18 +513,20 @@ fn member_that_lost_acknowledged_entries_does_not_vote_until_it_has_them_again()
             }
         }
     };
-    let from = |id, kind, term| Message { kind, from: MemberId(id), term: Term(term), ..Message::default() };
-    let vote = |deliver: &mut dyn FnMut(Message) -> Vec<Message>, term| {
+    let sent_by =
+        |id, kind, term| Message { kind, from: MemberId(id), term: Term(term), ..Message::default() };
+    let grants_vote = |deliver: &mut dyn FnMut(Message) -> Vec<Message>, term| {
         // Vote requests of a leadership transfer are handled although a leader is active.
-        let request = Message { context: b"CampaignTransfer"[..].into(), ..from(2, MessageKind::Vote, term) };
+        let request =
+            Message { context: b"CampaignTransfer"[..].into(), ..sent_by(2, MessageKind::Vote, term) };
         let request = Message { index: Index(9), log_term: Term(term - 1), ..request };
         deliver(request).iter().any(|response| response.kind == MessageKind::VoteResp && !response.reject)
     };
-    assert!(vote(&mut deliver, 2), "nothing is missing yet");
-    deliver(Message { commit: Index(3), ..from(1, MessageKind::Heartbeat, 3) });
-    assert!(!vote(&mut deliver, 4), "entries are missing");
+    assert!(grants_vote(&mut deliver, 2), "nothing is missing yet");
+    deliver(Message { commit: Index(3), ..sent_by(1, MessageKind::Heartbeat, 3) });
+    assert!(!grants_vote(&mut deliver, 4), "entries are missing");
     // A later leader has committed an entry of its own term, so the entries after it were never committed.
     let entries = vec![Entry { term: Term(5), index: Index(1), ..Entry::default() }];
-    deliver(Message { entries, commit: Index(1), ..from(1, MessageKind::App, 5) });
-    assert!(vote(&mut deliver, 6), "the member has all committed entries again");
+    deliver(Message { entries, commit: Index(1), ..sent_by(1, MessageKind::App, 5) });
+    assert!(grants_vote(&mut deliver, 6), "the member has all committed entries again");
 }

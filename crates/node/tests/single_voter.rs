@@ -20,7 +20,7 @@ fn bootstrap_state() -> RestoredState {
     }
 }
 
-/// Executes all outputs immediately and collects the remaining ones.
+/// Persists and applies the output of a node immediately, and collects the other parts of the output in `output`.
 struct Server {
     node: Node,
     applied: Vec<Entry>,
@@ -86,10 +86,10 @@ fn proposal(id: u64) -> Input {
 #[test]
 fn new_single_voter_becomes_leader_without_ticks() {
     let mut server = Server::start(Config::new(ID, 1), bootstrap_state());
-    let state = server.output.leadership.expect("it became leader");
+    let state = server.output.leadership.expect("a change of leadership");
     assert_eq!((state.leader, state.role, state.term), (ID, Role::Leader, Term(2)));
     assert_eq!(server.output.conf_state.take().map(|state| state.voters), Some(vec![ID]));
-    assert_eq!(server.applied.len(), 2, "its membership and the empty entry of its term");
+    assert_eq!(server.applied.len(), 2, "the conf change and the empty entry of the new leader");
 
     server.step(proposal(1)).step(Input::ReadIndex { id: 5 });
     assert_eq!(server.applied[2].data, "request 1");

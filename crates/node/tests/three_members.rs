@@ -41,13 +41,13 @@ impl Cluster {
     }
 
     fn feed(&mut self, id: u64, inputs: impl IntoIterator<Item = Input>) {
-        let node = self.nodes.get_mut(&id).expect("one of three");
+        let node = self.nodes.get_mut(&id).expect("a member of the cluster");
         inputs.into_iter().for_each(|input| node.step(input));
         self.drain(id);
     }
 
     fn drain(&mut self, id: u64) {
-        let node = self.nodes.get_mut(&id).expect("one of three");
+        let node = self.nodes.get_mut(&id).expect("a member of the cluster");
         loop {
             let mut output = node.take_output();
             if output.is_empty() {

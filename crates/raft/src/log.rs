@@ -130,10 +130,10 @@ impl Log {
         if !self.matches(prev, prev_term) {
             return None;
         }
-        let agreed = Index(prev.0 + entries.len() as u64);
-        let known = entries.iter().take_while(|entry| self.matches(entry.index, entry.term)).count();
-        let fresh = &entries[known..];
-        if let Some(first) = fresh.first() {
+        let last_matching = Index(prev.0 + entries.len() as u64);
+        let existing = entries.iter().take_while(|entry| self.matches(entry.index, entry.term)).count();
+        let new_entries = &entries[existing..];
+        if let Some(first) = new_entries.first() {
             assert!(
                 first.index > self.committed,
                 "entry {} conflicts with committed entry: {CORRUPTED}",
@@ -142,9 +142,9 @@ impl Log {
             let keep = first.index.prev();
             self.entries.truncate(self.position(first.index).unwrap_or(0));
             self.unstable.truncate(keep);
-            self.entries.extend(entries.into_iter().skip(known));
+            self.entries.extend(entries.into_iter().skip(existing));
         }
-        Some(agreed)
+        Some(last_matching)
     }
 
     /// Returns the highest index up to `index` whose term is at most `term`, with its term (0 if compacted).

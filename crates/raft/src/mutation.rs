@@ -15,12 +15,12 @@ pub enum Mutation {
 
 impl Raft {
     #[cfg(feature = "mutations")]
-    pub(crate) fn has_mutation(&self, rule: Mutation) -> bool {
-        self.config.mutation == Some(rule)
+    pub(crate) fn has_mutation(&self, mutation: Mutation) -> bool {
+        self.config.mutation == Some(mutation)
     }
 
     #[cfg(not(feature = "mutations"))]
-    pub(crate) fn has_mutation(&self, _rule: Mutation) -> bool {
+    pub(crate) fn has_mutation(&self, _mutation: Mutation) -> bool {
         false
     }
 }

@@ -363,11 +363,11 @@ impl Raft {
     /// Removes log entries up to `index` from memory. Keeps entries that are not applied and those after a snapshot
     /// that is being sent.
     pub fn compact(&mut self, index: Index) {
-        let under_way = self.tracker.progress.values().filter_map(|progress| match progress.state {
+        let pending_snapshots = self.tracker.progress.values().filter_map(|progress| match progress.state {
             ProgressState::Snapshot(pending) => Some(pending),
             _ => None,
         });
-        let keep = under_way.min().unwrap_or(index);
+        let keep = pending_snapshots.min().unwrap_or(index);
         self.log.compact(index.min(keep));
     }
 
@@ -410,14 +410,14 @@ impl Raft {
     /// Returns whether `id` is a voter, or the log has an unapplied conf change that concerns it.
     #[must_use]
     pub fn may_be_voter(&self, id: MemberId) -> bool {
-        let changes = |entry: &Entry| match entry.kind {
+        let concerns_id = |entry: &Entry| match entry.kind {
             EntryKind::Normal => false,
             EntryKind::ConfChange => ConfChange::decode(&entry.data).is_some_and(|c| c.node_id == id),
             EntryKind::ConfChangeV2 => ConfChangeV2::decode(&entry.data)
                 .is_some_and(|c| c.changes.iter().any(|(_, changed)| *changed == id)),
         };
         self.tracker.membership.voters.contains(id)
-            || self.log.iter(self.log.applied, self.log.last_index()).any(changes)
+            || self.log.iter(self.log.applied, self.log.last_index()).any(concerns_id)
     }
 
     /// Returns whether a conf change may be unapplied. Until it is applied, the leader replaces further conf changes

@@ -88,8 +88,8 @@ impl Raft {
             .into_iter()
             .partition(|message| message.to == self.id);
         let flush = std::mem::take(&mut self.commit_flush) && hard_state != prev;
-        let waits = (!send.is_empty() && self.log.unstable.has_pending_writes()) || !to_self.is_empty();
-        if !(must_sync || flush || waits) {
+        let must_wait = (!send.is_empty() && self.log.unstable.has_pending_writes()) || !to_self.is_empty();
+        if !(must_sync || flush || must_wait) {
             // The state that these messages depend on is already persisted.
             self.messages.extend(send);
             return None;

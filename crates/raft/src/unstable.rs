@@ -52,8 +52,8 @@ impl Unstable {
         self.snapshot.is_some() || self.writes.iter().any(|write| write.restore.is_some())
     }
 
-    /// Removes the entries after `keep`. When a write in progress completes, it does not make new entries at these
-    /// indexes stable.
+    /// Records that the entries after `keep` were removed. Writes in progress contain the removed entries, so their
+    /// completion must not mark new entries at these indexes as stable.
     pub(crate) fn truncate(&mut self, keep: Index) {
         self.submitted = self.submitted.min(keep);
         self.stable = self.stable.min(keep);

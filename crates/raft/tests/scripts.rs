@@ -141,7 +141,7 @@ impl World {
             "sent" => self.member(a).raft.report_snapshot(MemberId(number(2)), words[3] == "ok"),
             "compact" => {
                 let (index, member) = (Index(number(2)), self.member(a));
-                let term = member.raft.term_at(index).expect("in the log");
+                let term = member.raft.term_at(index).expect("an index within the log");
                 member.raft.compact(index);
                 member.log.drain(..(index.0 - member.start.0.0) as usize);
                 member.start = (index, term);
@@ -337,23 +337,23 @@ fn describe(m: &Message) -> String {
 
 fn check(name: &str) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata").join(name);
-    let text = std::fs::read_to_string(&path).expect("the script is there");
-    let (mut world, mut fresh) = (World::default(), String::new());
+    let text = std::fs::read_to_string(&path).expect("the script is readable");
+    let (mut world, mut actual) = (World::default(), String::new());
     for block in text.split_inclusive("\n\n") {
         let commands = block.split("----").next().unwrap_or_default().trim_end();
         for line in commands.lines().filter(|line| !line.starts_with('#') && !line.is_empty()) {
             world.run(line);
         }
         let output = std::mem::take(&mut world.out);
-        let expected =
+        let output_section =
             if output.is_empty() { String::new() } else { format!("\n----\n{}", output.trim_end()) };
-        let _ = write!(fresh, "{commands}{expected}\n\n");
+        let _ = write!(actual, "{commands}{output_section}\n\n");
     }
-    let fresh = format!("{}\n", fresh.trim_end());
+    let actual = format!("{}\n", actual.trim_end());
     if std::env::var("BALSA_REWRITE").is_ok() {
-        std::fs::write(&path, fresh).expect("the script can be written");
+        std::fs::write(&path, actual).expect("the script can be written");
     } else {
-        assert!(fresh == text, "the output of {name} has changed:\n{fresh}");
+        assert!(actual == text, "the output of {name} has changed:\n{actual}");
     }
 }
 

@@ -1,8 +1,8 @@
 //! Applies committed entries to the store and passes its write buffers to the commit thread.
 //!
 //! [`Applier::apply`] executes an entry and [`Applier::control`] any other job. Their results are collected in
-//! [`ApplyResults`]. After one or more jobs, the caller passes on the results and calls [`Applier::take_output`]. It also
-//! passes them on before a job that may block, and if [`ApplyResults::must_dispatch`] returns true.
+//! [`ApplyResults`]. After one or more jobs, the caller passes on the results and calls [`Applier::take_output`]. It
+//! also passes them on before a job that may block, and if [`ApplyResults::must_dispatch`] returns true.
 //!
 //! The store collects changes in a write buffer. The buffer is sealed when the commit interval has passed, when it is
 //! full, or when a snapshot or a flush needs its content in the database. Sealed buffers are numbered. The commit
@@ -64,7 +64,7 @@ pub struct Applier {
     term: Term,
     /// Term in which this member is the leader.
     leader_term: Option<Term>,
-    /// Whether the lease clock runs. It starts when the first entry of a term is applied in which this member leads.
+    /// Whether the lease clock runs. It starts when this member, as leader, applies the first entry of its term.
     is_lease_clock_running: bool,
     /// Entries applied since the last seal.
     unsealed: usize,
@@ -176,8 +176,9 @@ impl Applier {
         }
     }
 
-    /// Starts the lease clock if this member leads in `term`. Raft also replaces a membership change by an empty entry
-    /// if the change is not permitted yet. Such an entry does not start a term.
+    /// Starts the lease clock after an empty entry of `term`, if this member leads in that term. The clock may be
+    /// running already: Raft appends an empty entry at the start of a term, but also in place of a membership change
+    /// that is not permitted yet.
     fn start_lease_clock(&mut self, term: Term) -> Option<LeaseUpdate> {
         let leads = self.leader_term == Some(term) || self.mutation.is(Mutation::LeaseExpiredByFollower);
         if !leads || self.is_lease_clock_running {
@@ -189,8 +190,8 @@ impl Applier {
         Some(LeaseUpdate::Started(leases.collect()))
     }
 
-    /// Executes a job and adds its results to `results`. Returns an update that the caller must apply to the lease clock
-    /// before the next job. After an error the process must exit.
+    /// Executes a job and adds its results to `results`. Returns an update that the caller must apply to the lease
+    /// clock before the next job. After an error the process must exit.
     pub fn control<C>(
         &mut self,
         job: ControlJob,
@@ -307,7 +308,7 @@ impl Applier {
         if self.is_full() || self.flush_target > self.sealed {
             self.seal();
         }
-        // If the buffer was just sealed, both numbers are zero, so a single large entry does not cause a commit here.
+        // Sealing resets the count of entries and of bytes, so a single large entry does not cause a commit here.
         if self.unsealed >= self.ops_max() || self.store.pending_bytes() >= self.bytes_max() {
             self.commit()?;
         }
@@ -368,8 +369,8 @@ impl Applier {
         Ok(())
     }
 
-    /// Replaces the store with the database that was received with a snapshot. After a crash the next start does the
-    /// same, because the WAL already has the record of the snapshot.
+    /// Replaces the store with the database that was received with a snapshot. If a crash interrupts this, the next
+    /// start completes it, because the WAL already has the record of the snapshot.
     fn restore<C>(&mut self, snapshot: &Snapshot, results: &mut ApplyResults<C>) -> Result<(), Fatal> {
         let adopted = self.database.adopt_received(snapshot.index);
         adopted.map_err(Fatal::with_context("failed to open snapshot backend"))?;

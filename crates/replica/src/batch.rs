@@ -34,9 +34,9 @@ impl EntryBatch {
         &self.entries
     }
 
-    /// Decodes the requests in advance, up to 64 KiB or the first membership change. Does not block and does not use the
-    /// store, so any thread can call it while earlier batches are being applied. The [`Applier`](crate::Applier) decodes
-    /// the remaining entries itself.
+    /// Decodes the requests in advance, up to 64 KiB or the first membership change. Does not block and does not use
+    /// the store, so any thread can call it while earlier batches are being applied. The [`Applier`](crate::Applier)
+    /// decodes the remaining entries itself.
     pub fn decode(&mut self) {
         let mut bytes = 0;
         let within_limit = self.entries.iter().take_while(|entry| {

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 const REVISIONS_INTERVAL_MS: u64 = 5 * 60 * 1000;
 /// Longest interval of compactions that retain the revisions of a period.
 const PERIOD_INTERVAL_MAX_MS: u64 = 3600 * 1000;
-/// Revisions recorded per interval of such compactions.
+/// Number of times that the current revision is recorded between two compactions that retain a period.
 const SAMPLES_PER_INTERVAL: u64 = 10;
 
 /// The revisions to retain.
@@ -21,7 +21,7 @@ pub enum RetainedRevisions {
 /// Decides when the leader compacts. Runs on every member, so that a new leader knows the revisions of the period.
 pub struct AutoCompaction {
     retain: RetainedRevisions,
-    /// The current revisions at the last calls, oldest first.
+    /// Revisions recorded by the latest calls of [`AutoCompaction::due_revision`], oldest first.
     samples: VecDeque<i64>,
     /// Revision of the last compaction.
     compacted: i64,
@@ -84,27 +84,27 @@ mod tests {
 
     #[test]
     fn number_of_revisions_is_retained() {
-        let mut clock = AutoCompaction::new(RetainedRevisions::Count(3), 0, 1);
-        assert_eq!(clock.interval_ms(), 300_000);
-        assert_eq!(clock.due_revision(1, 3, true), None, "no revision is that old");
-        assert_eq!(clock.due_revision(2, 10, false), None, "not the leader");
-        assert_eq!(clock.due_revision(3, 10, true), Some(7));
-        assert_eq!(clock.due_revision(4, 10, true), Some(7), "the first attempt has failed");
-        clock.record_compaction(5, 7);
-        assert_eq!(clock.due_revision(6, 10, true), None, "nothing was written since");
-        assert_eq!(clock.due_revision(7, 11, true), Some(8));
+        let mut compactor = AutoCompaction::new(RetainedRevisions::Count(3), 0, 1);
+        assert_eq!(compactor.interval_ms(), 300_000);
+        assert_eq!(compactor.due_revision(1, 3, true), None, "no revision is that old");
+        assert_eq!(compactor.due_revision(2, 10, false), None, "not the leader");
+        assert_eq!(compactor.due_revision(3, 10, true), Some(7));
+        assert_eq!(compactor.due_revision(4, 10, true), Some(7), "the first attempt has failed");
+        compactor.record_compaction(5, 7);
+        assert_eq!(compactor.due_revision(6, 10, true), None, "nothing was written since");
+        assert_eq!(compactor.due_revision(7, 11, true), Some(8));
     }
 
     #[test]
     fn revisions_of_the_period_are_retained() {
         const HOUR_MS: u64 = 3_600_000;
         for (period_ms, interval_ms) in [(1000, 100), (5 * HOUR_MS, HOUR_MS / 10)] {
-            let mut clock = AutoCompaction::new(RetainedRevisions::Period(period_ms), 0, 0);
-            assert_eq!(clock.interval_ms(), interval_ms);
+            let mut compactor = AutoCompaction::new(RetainedRevisions::Period(period_ms), 0, 0);
+            assert_eq!(compactor.interval_ms(), interval_ms);
             let mut last_ms = None;
             for now_ms in (interval_ms..4 * period_ms).step_by(interval_ms as usize) {
                 // The revision is the time.
-                let Some(to) = clock.due_revision(now_ms, now_ms as i64, true) else { continue };
+                let Some(to) = compactor.due_revision(now_ms, now_ms as i64, true) else { continue };
                 let age_ms = now_ms - to as u64;
                 assert!(
                     (period_ms..=period_ms + 2 * interval_ms).contains(&age_ms),
@@ -112,7 +112,7 @@ mod tests {
                 );
                 assert!(last_ms.is_none_or(|last_ms| now_ms - last_ms >= period_ms.min(HOUR_MS)));
                 last_ms = Some(now_ms);
-                clock.record_compaction(now_ms, to);
+                compactor.record_compaction(now_ms, to);
             }
             assert!(last_ms > Some(2 * period_ms));
         }

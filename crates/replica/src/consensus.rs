@@ -133,8 +133,8 @@ impl Consensus {
         Vec::new()
     }
 
-    /// Returns how the raft thread may sleep once all work is passed on. [`Input::Applied`] only needs to wake it if the
-    /// node waits for that report.
+    /// Returns how the raft thread may sleep once all work is passed on. [`Input::Applied`] only needs to wake it if
+    /// the node waits for that report.
     pub fn permitted_sleep(&self) -> Sleep {
         self.sleep
     }
@@ -149,8 +149,8 @@ impl Consensus {
         &self.output
     }
 
-    /// Updates the index from which on reads need no quorum. A single member applies each write before it acknowledges
-    /// it. Members that were removed may have acknowledged writes that this member has not applied yet, but the log
+    /// Updates the value of [`Work::LocalReads`]. A single member applies each write before acknowledging it.
+    /// Members that were removed may have acknowledged writes that this member has not applied yet, but the log
     /// contains these writes. Reads therefore wait until the current last index is applied.
     fn update_local_reads(&mut self, is_only_member: bool) {
         if is_only_member != self.local_reads.is_some() {

@@ -1,7 +1,7 @@
 //! The queue of event batches between the apply thread and the watch thread. Waking and locking are left to the caller.
 //!
-//! The queue drops batches while no watch stream is open, so that the watch thread is not woken, and while it is full. It
-//! then only keeps the revision, and watchers read the events from the store.
+//! The queue drops batches while no watch stream is open, so that the watch thread is not woken, and while it is full.
+//! It then only keeps the revision, and watchers read the events from the store.
 
 /// A bounded queue of batches of type `T`.
 pub struct EventQueue<T> {
@@ -31,8 +31,9 @@ impl<T> EventQueue<T> {
         self.streams -= 1;
     }
 
-    /// Moves all items out of `batches`, whose last one has `revision`, or leaves them there if they must be dropped.
-    /// Readers of the store must already see the revision. Returns whether the caller must wake the watch thread.
+    /// Moves all `batches` into the queue, or leaves them to the caller if they must be dropped. `revision` is that of
+    /// the last batch, and readers of the store must already see it. Returns whether the caller must wake the watch
+    /// thread.
     #[must_use]
     pub fn push(&mut self, batches: &mut Vec<T>, revision: i64) -> bool {
         if self.streams > 0 && self.batches.len() < self.batches_max {
@@ -52,8 +53,8 @@ impl<T> EventQueue<T> {
     }
 
     /// Moves all batches into `into`, which must be empty. Returns the newest revision of which watchers must read the
-    /// events from the store, if there is one. The watch thread must call this after each wake-up, and before it handles
-    /// new streams.
+    /// events from the store, if there is one. The watch thread must call this after each wake-up, and before it
+    /// handles new streams.
     pub fn take(&mut self, into: &mut Vec<T>) -> Option<i64> {
         self.is_woken = false;
         std::mem::swap(&mut self.batches, into);

@@ -138,11 +138,11 @@ impl SnapshotFiles {
     pub fn push(&mut self, job: FileJob) {
         match job {
             FileJob::Save(snapshot) => self.snapshots.push_back(snapshot),
+            // Old `.snap` files are small, so they stay until the next `Purge`, as in etcd.
             FileJob::Release(index) => {
                 self.needed = index;
                 self.purges_log = true;
             }
-            // The next purge removes old `.snap` files, as in etcd. They are small.
             FileJob::Purge => (self.purges_log, self.purges_snapshots) = (true, true),
         }
     }

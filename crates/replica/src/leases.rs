@@ -56,17 +56,17 @@ impl DueLeases {
         is_due.then_some(DueLeases { expired, checkpoints: None, term })
     }
 
-    /// Returns the leases to propose for revocation or checkpointing, after a linearizable read in term `now_term` has
+    /// Returns the leases to propose for revocation or checkpointing, after a linearizable read in `current_term` has
     /// completed. Returns `None` if this member has lost the leadership since [`DueLeases::collect`]. Omits leases that
     /// were renewed or granted again in the meantime. The clock must have seen all entries up to `applied`.
     pub fn confirm(
         mut self,
         clock: &mut LeaseClock,
         now_ms: u64,
-        now_term: Term,
+        current_term: Term,
         applied: Index,
     ) -> Option<DueLeases> {
-        if !clock.is_primary() || self.term != now_term {
+        if !clock.is_primary() || self.term != current_term {
             return None;
         }
         self.expired.retain(|id| clock.has_ended(now_ms, *id));
@@ -82,8 +82,8 @@ impl DueLeases {
 }
 
 /// Leases whose remaining TTL was read for a checkpoint. Two kinds of entries can make that TTL too short: a grant that
-/// reuses the id, and the checkpoint of 0 that precedes a renewal. If the checkpoint followed one of them in the log, the
-/// next leader would expire the lease too early.
+/// reuses the id, and the checkpoint of 0 that precedes a renewal. If the checkpoint followed one of them in the log,
+/// the next leader would expire the lease too early.
 #[derive(Debug)]
 struct CheckpointedLeases {
     ids: BTreeSet<i64>,

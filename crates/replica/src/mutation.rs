@@ -12,7 +12,8 @@ pub enum Mutation {
     LastEntrySkipped,
     /// Term, vote and commit index are never written.
     HardStateForgotten,
-    /// Entries are applied, and so committed to the database, before the WAL is synced. Messages still wait for the sync.
+    /// Entries are applied, and so committed to the database, before the WAL is synced. Messages still wait for the
+    /// sync.
     CommittedBeforeSync,
     /// The WAL records a snapshot whose `.snap` file was not written.
     SnapshotRecordWithoutFile,

@@ -108,7 +108,7 @@ impl ReceivedDatabase {
 impl Drop for ReceivedDatabase {
     fn drop(&mut self) {
         if !self.is_published {
-            // If this fails, the next start removes the file.
+            // If this fails, the file is left behind. The next start removes temporary files.
             let _ = self.disk.remove(&self.path);
         }
     }

@@ -42,8 +42,8 @@ impl From<ControlJob> for ApplyJob {
     }
 }
 
-/// Result of one entry. Clients can already read its changes, so the caller must update tokens and lease clock before it
-/// applies the next entry. Pass the result to [`ApplyResults::add`].
+/// Result of one entry. Clients can already read its changes, so the caller must update tokens and lease clock before
+/// it applies the next entry. Pass the result to [`ApplyResults::add`].
 #[must_use]
 pub struct AppliedEntry<C> {
     pub(crate) index: Index,

@@ -62,8 +62,8 @@ impl AppliedState {
     pub async fn wait_for_index(&self, index: u64) {
         if self.index() < index {
             let mut changes = self.index_changes.subscribe();
-            // Boxed, because it is rare and would make the future of every call larger. `self` owns the sender, so the
-            // wait cannot fail.
+            // The future is boxed, because waiting is rare and would otherwise enlarge the future of every call. `self`
+            // owns the sender, so the wait cannot fail.
             let _ = Box::pin(changes.wait_for(|applied| *applied >= index)).await;
         }
     }
@@ -85,7 +85,9 @@ pub struct Leadership {
     committed: AtomicU64,
     /// See [`Leadership::allows_local_reads`].
     local_reads_min_index: AtomicU64,
+    /// Number of leader changes.
     changes: AtomicU64,
+    /// When this member learned of the current leader.
     since: Mutex<Instant>,
 }
 

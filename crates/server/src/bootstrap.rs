@@ -172,9 +172,9 @@ fn prepare_dirs(disk: &Arc<dyn Disk>, config: &Config) -> Result<(), Error> {
     let database = database(disk, config);
     let disk = disk.as_ref();
     let wal_parent = config.wal_path().parent().map(Path::to_owned);
-    let own = [Path::new(&config.data_dir).to_owned(), config.member_dir(), config.snap_path()];
-    own.iter().for_each(|dir| warn_if_exposed(disk, dir));
-    for dir in own.into_iter().chain(wal_parent) {
+    let member_dirs = [Path::new(&config.data_dir).to_owned(), config.member_dir(), config.snap_path()];
+    member_dirs.iter().for_each(|dir| warn_if_exposed(disk, dir));
+    for dir in member_dirs.into_iter().chain(wal_parent) {
         let access_error =
             |error| DataDirError::Disk(format!("cannot access data directory {}", dir.display()), error);
         let created = match dir == config.snap_path() {
@@ -290,10 +290,10 @@ pub(crate) mod tests {
             boot(&disk, &Config { advertise_peer_urls, ..new_member_config() }, None)
         };
         boot_at("127.0.0.1").unwrap();
-        let refused = boot_at("127.0.0.2").err().unwrap().to_string();
+        let error = boot_at("127.0.0.2").err().unwrap().to_string();
         assert!(
-            refused.contains("missing from --initial-advertise-peer-urls=http://127.0.0.2:2380"),
-            "{refused}"
+            error.contains("missing from --initial-advertise-peer-urls=http://127.0.0.2:2380"),
+            "{error}"
         );
     }
 
@@ -322,9 +322,9 @@ pub(crate) mod tests {
                     return assert!(op > 10, "only {op} operations");
                 }
                 let RestoredMember { restored, .. } = boot_from(&disk.crash(seed)).unwrap();
-                let found = (restored.hard_state.commit, restored.entries.len());
+                let commit_and_len = (restored.hard_state.commit, restored.entries.len());
                 assert_eq!(
-                    found,
+                    commit_and_len,
                     (Index(5), 5),
                     "crash at operation {op}, seed {seed}: no leader can be elected"
                 );
@@ -372,9 +372,9 @@ pub(crate) mod tests {
 
         let received = config.snap_path().join(wal::snap::received_db_name(Index(5)));
         put_file(&disk, &config.db_path(), &old);
-        let refused =
+        let error =
             boot(&(Arc::new(disk.clone()) as Arc<dyn Disk>), &config, None).err().unwrap().to_string();
-        assert!(refused.contains("failed to find database snapshot file"), "{refused}");
+        assert!(error.contains("failed to find database snapshot file"), "{error}");
         for _ in 0..2 {
             put_file(&disk, &received, &new);
             assert_eq!(start(&disk).store.consistent_index(), 5);

@@ -37,10 +37,10 @@ pub fn connection_limits() -> Result<ConnectionLimits, StartError> {
 
 /// Divides a limit on file descriptors. Clients and peers have separate limits, so that neither can exclude the other.
 fn divide(limit: u64) -> Option<ConnectionLimits> {
-    let all = limit.checked_sub(RESERVED).filter(|all| *all > 1)?;
-    let peers = (all / 4).clamp(1, PEER_CONNECTIONS_MAX);
-    let count = |n: u64| usize::try_from(n).unwrap_or(usize::MAX);
-    Some(ConnectionLimits { clients: count(all - peers), peers: count(peers) })
+    let available = limit.checked_sub(RESERVED).filter(|available| *available > 1)?;
+    let peers = (available / 4).clamp(1, PEER_CONNECTIONS_MAX);
+    let to_usize = |n: u64| usize::try_from(n).unwrap_or(usize::MAX);
+    Some(ConnectionLimits { clients: to_usize(available - peers), peers: to_usize(peers) })
 }
 
 #[cfg(test)]

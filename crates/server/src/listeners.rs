@@ -122,13 +122,13 @@ fn bind_peers(config: &Config) -> Result<Vec<BoundListener>, StartError> {
         }
     }
     // Peers do not use TLS on Unix sockets, even with the scheme `unixs`.
-    let secure = config.listen_peer_urls.iter().find(|url| url.scheme == Scheme::Https);
-    if let Some(url) = secure.filter(|_| files.is_empty()) {
+    let https_url = config.listen_peer_urls.iter().find(|url| url.scheme == Scheme::Https);
+    if let Some(url) = https_url.filter(|_| files.is_empty()) {
         return Err(
             format!("cannot listen on TLS for {}: KeyFile and CertFile are not presented", url.host).into()
         );
     }
-    let acceptor = secure.map(|_| Acceptor::new(files, &config.tls_protocols(), Role::Peer));
+    let acceptor = https_url.map(|_| Acceptor::new(files, &config.tls_protocols(), Role::Peer));
     let acceptor = acceptor.transpose()?.map(Arc::new);
     bind_all(&config.listen_peer_urls, config.socket_reuse_port, acceptor.as_ref(), Role::Peer)
 }
@@ -245,11 +245,11 @@ fn generate(
 pub fn certificate(dir: &Path, urls: &[Url], years: u64) -> Result<tls::Files, tls::Error> {
     let hosts: Vec<String> = urls.iter().map(|url| url.host_name().to_owned()).collect();
     let generated = tls::generate_self_signed(dir, &hosts, u32::try_from(years).unwrap_or(u32::MAX))?;
-    if let Some(until) = generated.new_cert_expiry {
+    if let Some(expiry) = generated.new_cert_expiry {
         log::warning!(
             "automatically generate certificates",
             "certificate-validity-bound-not-after" =
-                golang::timestamp(SystemTime::max(until, SystemTime::UNIX_EPOCH))
+                golang::timestamp(SystemTime::max(expiry, SystemTime::UNIX_EPOCH))
         );
         log::info!("created cert file", "path" = &generated.files.cert_file);
         log::info!("created key file", "path" = &generated.files.key_file);

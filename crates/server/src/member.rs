@@ -37,7 +37,7 @@ const APPLY_GAP_MAX: u64 = 5000;
 const APPLY_GAP_PRIORITY_MAX: u64 = 10_000;
 /// Requests of at least this size count towards [`PROPOSED_KIB_MAX`].
 const LARGE_PROPOSAL_BYTES: usize = 16 * 1024;
-/// Limit on the total size of counted requests that are proposed but not yet applied, in KiB.
+/// Limit on the total size of large requests that are proposed but not yet applied, in KiB.
 const PROPOSED_KIB_MAX: usize = 1024 * 1024;
 static PROPOSAL_BUDGET: Semaphore = Semaphore::const_new(PROPOSED_KIB_MAX);
 /// Time between a leadership transfer and the stop of the former leader, in ticks. During this time it forwards
@@ -46,13 +46,13 @@ const HANDOVER_TICKS: u32 = 3;
 /// Interval at which a member that transfers leadership checks that its successor is still reachable.
 const SUCCESSOR_CHECK: Duration = Duration::from_millis(20);
 
-/// Counts the bytes of a proposed request until the returned permit is dropped. Short requests need no permit.
-fn reserve(proposed: &Semaphore, bytes: usize) -> Result<Option<SemaphorePermit<'_>>, Status> {
+/// Reserves the size of a proposal in `budget` until the returned permit is dropped. Small proposals need no permit.
+fn reserve(budget: &Semaphore, bytes: usize) -> Result<Option<SemaphorePermit<'_>>, Status> {
     if bytes < LARGE_PROPOSAL_BYTES {
         return Ok(None);
     }
     let kib = u32::try_from(bytes / 1024).unwrap_or(u32::MAX);
-    proposed.try_acquire_many(kib).map(Some).map_err(|_| status::TOO_MANY_REQUESTS)
+    budget.try_acquire_many(kib).map(Some).map_err(|_| status::TOO_MANY_REQUESTS)
 }
 
 /// Field numbers of `InternalRaftRequest`.
@@ -128,7 +128,7 @@ pub struct Member {
     pub reads: ReadRounds,
     /// Timeout of proposals and linearizable reads.
     pub request_timeout: Duration,
-    /// Threads for work that takes long.
+    /// Threads for long-running work.
     pub background: Background,
     /// Snapshots that are being sent to clients.
     pub snapshots: Arc<Transfers>,
@@ -250,7 +250,8 @@ impl Member {
         Ok(AuthInfo { user: user.to_owned(), revision })
     }
 
-    /// Returns the identity for proposals that clean up after a client: `root`, which exists while auth is enabled.
+    /// Returns the identity for the member's own proposals, such as the revocation of an expired lease: `root`, which
+    /// exists while auth is enabled.
     pub fn own_identity(&self) -> AuthInfo {
         let auth = self.store.auth();
         match auth.enabled {
@@ -271,8 +272,8 @@ impl Member {
         if self.leadership.allows_local_reads(self.applied.index()) {
             return Ok(());
         }
-        let joined = self.reads.join();
-        match tokio::time::timeout(self.request_timeout, joined).await {
+        let round_result = self.reads.join();
+        match tokio::time::timeout(self.request_timeout, round_result).await {
             Ok(Ok(result)) => result,
             Ok(Err(_)) => Err(status::STOPPED),
             Err(_) => Err(status::TIMEOUT),
@@ -296,31 +297,31 @@ impl Member {
         &self,
         task: impl FnOnce(&mut Store) -> T + Send + 'static,
     ) -> Result<T, Status> {
-        let (to, from) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let task: jobs::Task = Box::new(move |store| {
             // The caller may no longer be waiting.
-            let _ = to.send(task(store));
+            let _ = sender.send(task(store));
         });
         self.apply.push(jobs::Apply::Task(task)).map_err(|_| status::STOPPED)?;
-        from.await.map_err(|_| status::STOPPED)
+        receiver.await.map_err(|_| status::STOPPED)
     }
 
     /// Waits until everything that is applied now is committed to the database. The apply thread is not blocked.
     pub async fn flush(&self) -> Result<(), Status> {
-        let (to, from) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let flushed: jobs::FlushCallback = Box::new(move || {
             // The caller may no longer be waiting.
-            let _ = to.send(());
+            let _ = sender.send(());
         });
         self.apply.push(jobs::Apply::Flush(flushed)).map_err(|_| status::STOPPED)?;
-        from.await.map_err(|_| status::STOPPED)
+        receiver.await.map_err(|_| status::STOPPED)
     }
 
     /// Returns the status of the consensus state machine.
     pub async fn node_status(&self) -> Result<node::Status, Status> {
-        let (to, from) = oneshot::channel();
-        self.push_job(jobs::Raft::Status(to))?;
-        from.await.map_err(|_| status::STOPPED)
+        let (sender, receiver) = oneshot::channel();
+        self.push_job(jobs::Raft::Status(sender))?;
+        receiver.await.map_err(|_| status::STOPPED)
     }
 
     /// Sets ids and term in a response header, and the current revision if the header has none.
@@ -399,7 +400,7 @@ impl Member {
         let timeout = Duration::from_millis(self.config.election_ms) + self.config.tick();
         for _ in 0..self.store.members().voters().count() {
             let Some(to) = self.best_successor().await else { break };
-            let lost = async {
+            let disconnected = async {
                 while self.peers.active_since(MemberId(to)).is_some() {
                     tokio::time::sleep(SUCCESSOR_CHECK).await;
                 }
@@ -407,7 +408,7 @@ impl Member {
             tokio::select! {
                 moved = self.transfer_leadership(to) => return moved,
                 () = tokio::time::sleep(timeout) => return Err(status::TIMEOUT_TRANSFER),
-                () = lost => {}
+                () = disconnected => {}
             }
         }
         Err(status::UNHEALTHY)
@@ -416,10 +417,10 @@ impl Member {
     /// Returns the reachable voter with the longest log. Prefers voters that were recently active.
     async fn best_successor(&self) -> Option<u64> {
         let status = self.node_status().await.ok()?;
-        let able = status.peers.iter().filter(|peer| {
+        let eligible = status.peers.iter().filter(|peer| {
             peer.id.0 != self.id && !peer.is_learner && self.peers.active_since(peer.id).is_some()
         });
-        able.max_by_key(|peer| (peer.recent_active, peer.matched)).map(|peer| peer.id.0)
+        eligible.max_by_key(|peer| (peer.recent_active, peer.matched)).map(|peer| peer.id.0)
     }
 
     /// Returns a response header with ids, term and revision.
@@ -473,9 +474,9 @@ impl Member {
 
     /// Waits for the result of a proposal. [`Waiters::sweep`] ends the wait after the request timeout.
     async fn wait_for(&self, pending: &PendingRequest<'_>) -> Result<RequestResult, Status> {
-        let mut proposed = ProposalGuard { member: self, id: pending.id(), has_ended: false };
+        let mut guard = ProposalGuard { member: self, id: pending.id(), has_ended: false };
         let result = pending.wait().await;
-        proposed.has_ended = !matches!(result, RequestResult::TimedOut);
+        guard.has_ended = !matches!(result, RequestResult::TimedOut);
         match result {
             RequestResult::TimedOut => {
                 crate::metrics::METRICS.etcd_server_proposals_failed_total.inc();
@@ -486,15 +487,15 @@ impl Member {
         }
     }
 
-    /// Returns the error for a proposal that was made at `start` and has timed out. It differs if the previous leader
-    /// may have failed.
+    /// Returns the error for a proposal that was made at `start` and has timed out. The error depends on whether there
+    /// is a leader, and whether that leader was elected shortly after `start`.
     fn timeout_error(&self, start: Instant) -> Status {
         if !self.leadership.has_leader() {
             return status::DEADLINE;
         }
-        let elected = self.leadership.leader_since();
-        let election = Duration::from_millis(2 * self.config.election_ms);
-        if start < elected && start + election > elected {
+        let elected_at = self.leadership.leader_since();
+        let election_window = Duration::from_millis(2 * self.config.election_ms);
+        if start < elected_at && start + election_window > elected_at {
             status::TIMEOUT_LEADER_FAIL
         } else {
             status::TIMEOUT
@@ -537,8 +538,8 @@ impl Member {
     }
 }
 
-/// Guard of a proposal that waits for its result. If the client gives up while there is no leader, the proposal must not
-/// be executed later, when a partition ends.
+/// Cancels a proposal if the wait for its result times out or is dropped. A proposal that still waits for a leader must
+/// not be executed later, when a partition ends.
 struct ProposalGuard<'a> {
     member: &'a Member,
     id: u64,
@@ -611,10 +612,10 @@ pub struct ReadRounds {
 impl ReadRounds {
     /// Adds a read to the next round. The receiver gets the result of the round.
     fn join(&self) -> oneshot::Receiver<Result<(), Status>> {
-        let (to, from) = oneshot::channel();
-        self.queue.lock().push(to);
+        let (sender, receiver) = oneshot::channel();
+        self.queue.lock().push(sender);
         self.arrived.notify_one();
-        from
+        receiver
     }
 
     /// Runs rounds whenever reads wait. Never returns, so that reads are also served while listeners are being closed.
@@ -641,16 +642,16 @@ impl ReadRounds {
             tokio::select! {
                 result = pending.wait() => match result {
                     RequestResult::ReadAt(index) => {
-                        let left = deadline.saturating_duration_since(Instant::now());
+                        let time_left = deadline.saturating_duration_since(Instant::now());
                         let reached = member.applied.wait_for_index(round.required_index(Index(index)).0);
-                        return tokio::time::timeout(left, reached).await.map_err(|_| status::TIMEOUT);
+                        return tokio::time::timeout(time_left, reached).await.map_err(|_| status::TIMEOUT);
                     }
                     RequestResult::Refused(ProposalError::Stopped) | RequestResult::Stopped => {
                         return Err(status::STOPPED);
                     }
                     _ => tokio::time::sleep(Duration::from_millis(20)).await,
                 },
-                // The node repeats the request if it gets no response.
+                // The node itself retries an unanswered read index request, so this task waits until the deadline.
                 () = tokio::time::sleep_until(deadline.into()) => break,
                 () = leader_lost(&mut changes, round) => {
                     crate::metrics::METRICS.etcd_server_read_indexes_failed_total.inc();
@@ -691,13 +692,13 @@ mod tests {
 
     #[test]
     fn long_proposals_are_limited_to_one_gibibyte_in_total() {
-        let proposed = Semaphore::new(PROPOSED_KIB_MAX);
-        let mut reserved: Vec<_> = (0..1024).map(|_| reserve(&proposed, 1 << 20).unwrap()).collect();
-        assert_eq!(reserve(&proposed, LARGE_PROPOSAL_BYTES).err(), Some(status::TOO_MANY_REQUESTS));
-        assert!(matches!(reserve(&proposed, LARGE_PROPOSAL_BYTES - 1), Ok(None)));
+        let budget = Semaphore::new(PROPOSED_KIB_MAX);
+        let mut reserved: Vec<_> = (0..1024).map(|_| reserve(&budget, 1 << 20).unwrap()).collect();
+        assert_eq!(reserve(&budget, LARGE_PROPOSAL_BYTES).err(), Some(status::TOO_MANY_REQUESTS));
+        assert!(matches!(reserve(&budget, LARGE_PROPOSAL_BYTES - 1), Ok(None)));
         reserved.pop();
-        assert!(matches!(reserve(&proposed, 1 << 20), Ok(Some(_))));
-        assert!(reserve(&proposed, (1 << 20) + 1024).is_err());
+        assert!(matches!(reserve(&budget, 1 << 20), Ok(Some(_))));
+        assert!(reserve(&budget, (1 << 20) + 1024).is_err());
     }
 
     #[test]

@@ -52,8 +52,10 @@ struct RunningMember {
     stop: watch::Sender<bool>,
     client_server: Server,
     peer_server: Server,
+    /// Listeners that are bound but not served yet. [`RunningMember::serve`] takes them.
     pending: Option<Listeners>,
     threads: Threads,
+    /// Notified when this member was removed from the cluster.
     removed: Arc<tokio::sync::Notify>,
     started: lifecycle_log::StartTimes,
 }
@@ -137,11 +139,11 @@ impl RunningMember {
             &removed,
         )?;
         let hub = member.hub.clone();
-        let client_server = Server::start("client", loops, limits, stopping, move |at| {
-            tokio::spawn(hub.clone().deliver(at));
-            waiters::enter_event_loop(at);
-            crate::metrics::enter_event_loop(at);
-            tokio::spawn(waiters.clone().deliver(at));
+        let client_server = Server::start("client", loops, limits, stopping, move |loop_index| {
+            tokio::spawn(hub.clone().deliver(loop_index));
+            waiters::enter_event_loop(loop_index);
+            crate::metrics::enter_event_loop(loop_index);
+            tokio::spawn(waiters.clone().deliver(loop_index));
         })?;
         let started = lifecycle_log::StartTimes { begun: start, opened, took };
         Ok(RunningMember {
@@ -299,11 +301,11 @@ fn assemble(
         },
         std::time::Duration::from_millis(config.election_ms),
     );
-    let (raft_to, raft_jobs) = mailbox();
-    let (wal_to, wal_jobs) = mailbox();
-    let (snap_to, snap_jobs) = mailbox();
-    let (apply_to, apply_jobs) = mailbox();
-    let (commit_to, commit_jobs) = mailbox();
+    let (raft_tx, raft_jobs) = mailbox();
+    let (wal_tx, wal_jobs) = mailbox();
+    let (snap_tx, snap_jobs) = mailbox();
+    let (apply_tx, apply_jobs) = mailbox();
+    let (commit_tx, commit_jobs) = mailbox();
     let on_removed = || {
         let removed = removed.clone();
         move || removed.notify_one()
@@ -312,7 +314,7 @@ fn assemble(
         // The removal was applied before the restart. There may be no other member left to report it.
         removed.notify_one();
     }
-    let raft_handle = Arc::new(raft::RaftHandle::new(raft_to.clone()));
+    let raft_handle = Arc::new(raft::RaftHandle::new(raft_tx.clone()));
     let deps = Dependencies {
         identity: Identity {
             id: ::raft::MemberId(booted.member_id),
@@ -342,7 +344,7 @@ fn assemble(
         cluster_id: booted.cluster_id,
         version: bootstrap::announced_version(config),
         raft: raft_handle.clone(),
-        apply: apply_to.clone(),
+        apply: apply_tx.clone(),
         waiters: waiters.clone(),
         ids: RequestIds::new(booted.member_id, unix_ms()),
         applied: Arc::new(AppliedState::new(booted.restored.applied.0)),
@@ -368,9 +370,9 @@ fn assemble(
     let apply = Arc::new(parking_lot::Mutex::new(apply::Apply {
         member_id,
         cluster_id,
-        raft: raft_to.clone(),
-        snap: snap_to.clone(),
-        commit: commit_to.clone(),
+        raft: raft_tx.clone(),
+        snap: snap_tx.clone(),
+        commit: commit_tx.clone(),
         waiters: waiters.clone(),
         applied: member.applied.clone(),
         hub,
@@ -386,17 +388,17 @@ fn assemble(
     let sync_timer = Arc::new(SyncTimer::new());
     let log = Arc::new(parking_lot::Mutex::new(wal::Log {
         writer: LogWriter::new(log_file, disk.clone(), config.snap_path(), config.unsafe_no_fsync),
-        snap: snap_to.clone(),
-        raft: raft_to.clone(),
+        snap: snap_tx.clone(),
+        raft: raft_tx.clone(),
         outbox: Box::new(peers.clone()),
         sync_timer: sync_timer.clone(),
     }));
-    let keep = Retention {
+    let retention = Retention {
         segments: usize::try_from(config.max_wals).unwrap_or(usize::MAX),
         snapshots: usize::try_from(config.max_snapshots).unwrap_or(usize::MAX),
     };
     let files =
-        SnapshotFiles::new(disk, config.wal_path(), config.snap_path(), keep, restored.snapshot_index);
+        SnapshotFiles::new(disk, config.wal_path(), config.snap_path(), retention, restored.snapshot_index);
     let initial_ticks = election_ticks_to_skip(config, &restored);
     if initial_ticks > 0 {
         lifecycle_log::fast_forwarded(config, member.id, initial_ticks);
@@ -413,30 +415,30 @@ fn assemble(
         consensus: Consensus::new(Node::new(node_config, restored)?),
         tick: config.tick(),
         initial_ticks,
-        jobs: raft_to.clone(),
+        jobs: raft_tx.clone(),
         log: log.clone(),
-        wal: wal_to.clone(),
+        wal: wal_tx.clone(),
         reports: Vec::new(),
         store: apply.clone(),
-        apply: apply_to.clone(),
+        apply: apply_tx.clone(),
         waiters,
         outbox: Box::new(peers),
         leadership: member.leadership.clone(),
     };
     if has_v2_requests {
-        let _ = raft_to.push(jobs::Raft::Input(Input::ForceSnapshot));
+        let _ = raft_tx.push(jobs::Raft::Input(Input::ForceSnapshot));
     }
     let interval = config.commit_interval();
-    let (to_apply, to_wal, to_raft) = (apply_to.clone(), wal_to.clone(), raft_handle.clone());
+    let (to_apply, to_wal, to_raft) = (apply_tx.clone(), wal_tx.clone(), raft_handle.clone());
     let threads = Threads {
         commit: (
-            commit_to,
+            commit_tx,
             spawn("commit", move || commit::run(committer, interval, commit_jobs, to_apply))?,
         ),
-        snap: (snap_to, spawn("snap", move || snap::run(files, snap_jobs, to_wal))?),
-        wal: (wal_to, spawn("wal", move || wal::run(log, |input| to_raft.step(vec![input]), wal_jobs))?),
-        apply: (apply_to, spawn("apply", move || apply::run(apply, apply_jobs))?),
-        raft: (raft_to, spawn("raft", move || raft::run(&raft_handle, raft_thread, raft_jobs))?),
+        snap: (snap_tx, spawn("snap", move || snap::run(files, snap_jobs, to_wal))?),
+        wal: (wal_tx, spawn("wal", move || wal::run(log, |input| to_raft.step(vec![input]), wal_jobs))?),
+        apply: (apply_tx, spawn("apply", move || apply::run(apply, apply_jobs))?),
+        raft: (raft_tx, spawn("raft", move || raft::run(&raft_handle, raft_thread, raft_jobs))?),
         watch: watch_thread,
         sync_timer,
     };
@@ -471,7 +473,7 @@ fn unix_ms() -> u64 {
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Runs a member until it receives a signal or is removed from the cluster. Returns the signal.
+/// Runs a member until it receives a signal or is removed from the cluster. Returns the signal, or `None` if removed.
 pub fn run(config: Config) -> Result<Option<i32>, StartError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime
@@ -488,8 +490,8 @@ pub fn run(config: Config) -> Result<Option<i32>, StartError> {
             };
             tokio::pin!(signal);
             let removed = running.removed.clone();
-            let ended = {
-                let served = async {
+            let stop_signal = {
+                let serving = async {
                     running.serve().await?;
                     notify_ready();
                     std::future::pending::<()>().await;
@@ -497,15 +499,15 @@ pub fn run(config: Config) -> Result<Option<i32>, StartError> {
                 };
                 tokio::select! {
                     signal = &mut signal => Some(signal),
-                    served = served => {
-                        served?;
+                    result = serving => {
+                        result?;
                         None
                     }
-                    // If this member was removed while it was stopped, the others report this before it serves clients.
+                    // A member that was removed while it was down learns this from its peers, before it serves clients.
                     () = removed.notified() => None,
                 }
             };
-            match ended {
+            match stop_signal {
                 Some(number) => {
                     let name = if number == SIGTERM { "terminated" } else { "interrupt" };
                     log::info!("received signal; shutting down", "signal" = name);
@@ -518,11 +520,11 @@ pub fn run(config: Config) -> Result<Option<i32>, StartError> {
                     lifecycle_log::closing(&running.member.config);
                 }
             }
-            Ok::<_, StartError>((running, ended))
+            Ok::<_, StartError>((running, stop_signal))
         })
-        .map(|(running, ended)| {
+        .map(|(running, stop_signal)| {
             running.stop();
-            ended
+            stop_signal
         })
 }
 

@@ -22,9 +22,10 @@ const REAL_TIME: std::ops::RangeInclusive<i32> = 35..=64;
 
 /// Ignores the signals. Must be called at the very start of the process.
 pub fn ignore() {
-    let unread = Arc::new(AtomicBool::new(false));
+    // The handlers only set this flag, which is never read.
+    let unused_flag = Arc::new(AtomicBool::new(false));
     for signal in IGNORED.map(Signal::as_raw).into_iter().chain(REAL_TIME) {
         // This fails only for signals that the system does not have.
-        let _ = signal_hook::flag::register(signal, unread.clone());
+        let _ = signal_hook::flag::register(signal, unused_flag.clone());
     }
 }

@@ -110,16 +110,16 @@ pub fn client_requests(method: Method, version: &str) -> Arc<Counter> {
 }
 
 /// Records the result of a check of `/livez` or `/readyz`.
-pub fn count_health_check(kind: &str, name: &str, good: bool) {
-    METRICS.etcd_server_healthcheck.with(&[name, kind]).set_bool(good);
-    let status = if good { "success" } else { "error" };
+pub fn count_health_check(kind: &str, name: &str, is_healthy: bool) {
+    METRICS.etcd_server_healthcheck.with(&[name, kind]).set_bool(is_healthy);
+    let status = if is_healthy { "success" } else { "error" };
     METRICS.etcd_server_healthchecks_total.with(&[name, status, kind]).inc();
 }
 
 /// Counts a request of `/health`.
-pub fn count_health_request(good: bool) {
+pub fn count_health_request(is_healthy: bool) {
     let counter =
-        if good { &METRICS.etcd_server_health_success } else { &METRICS.etcd_server_health_failures };
+        if is_healthy { &METRICS.etcd_server_health_success } else { &METRICS.etcd_server_health_failures };
     counter.inc();
 }
 
@@ -142,6 +142,7 @@ static APPLY_DURATIONS: [DurationHistograms; OPERATIONS.len()] =
     [const { DurationHistograms([const { OnceLock::new() }; 2]) }; OPERATIONS.len()];
 static REQUEST_DURATIONS: [DurationHistograms; OPERATIONS.len()] =
     [const { DurationHistograms([const { OnceLock::new() }; 2]) }; OPERATIONS.len()];
+/// The histograms of ranges in `etcd_server_range_duration_seconds` and in `etcd_server_request_duration_seconds`.
 static RANGE_DURATIONS: [DurationHistograms; 2] =
     [const { DurationHistograms([const { OnceLock::new() }; 2]) }; 2];
 
@@ -278,12 +279,12 @@ pub fn slow_requests() -> Vec<SlowRequest> {
 pub fn log_slow_request(path: &str, took: Duration, remote: impl std::fmt::Display) {
     let (time, client) = (golang::timestamp(std::time::SystemTime::now() - took), remote.to_string());
     let (method, seconds) = (path.trim_start_matches('/').to_owned(), took.as_secs_f64());
-    let mut last = SLOW_REQUESTS.lock();
-    if last.len() == SLOW_REQUESTS_MAX {
-        last.pop_front();
+    let mut recent = SLOW_REQUESTS.lock();
+    if recent.len() == SLOW_REQUESTS_MAX {
+        recent.pop_front();
     }
-    last.push_back(SlowRequest { time: time.clone(), method, seconds, client: client.clone() });
-    drop(last);
+    recent.push_back(SlowRequest { time: time.clone(), method, seconds, client: client.clone() });
+    drop(recent);
     log::warning!(
         "request stats",
         "start time" = time,
@@ -338,8 +339,8 @@ pub fn count_changes(outcome: &store::Outcome) {
         if event.create_revision == event.mod_revision {
             keys.add(1.0);
         }
-        let put = (event.key.len() + value_len(&event.record)) as f64;
-        METRICS.etcd_debugging_mvcc_total_put_size_in_bytes.add(put);
+        let put_bytes = (event.key.len() + value_len(&event.record)) as f64;
+        METRICS.etcd_debugging_mvcc_total_put_size_in_bytes.add(put_bytes);
     }
     if deleted > 0 {
         keys.add(-(deleted as f64));

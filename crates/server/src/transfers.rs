@@ -46,8 +46,8 @@ impl Transfers {
         self.begin_for(None)
     }
 
-    /// Begins a transfer from `sender`, which may have one at a time. A new transfer replaces the previous one if that
-    /// is slow.
+    /// Begins a transfer from `sender`. A sender has at most one transfer: if its previous transfer is slow, the new
+    /// one replaces it, otherwise `None` is returned.
     pub fn begin_from(self: &Arc<Transfers>, sender: &str) -> Option<Transfer> {
         self.begin_for(Some(sender.to_owned()))
     }
@@ -117,29 +117,29 @@ mod tests {
 
     #[tokio::test]
     async fn sender_has_one_transfer_at_a_time() {
-        let all = Transfers::new(9);
-        let (first, _other) = (all.begin_from("a").unwrap(), all.begin_from("b").unwrap());
-        assert!(all.begin_from("a").is_none());
+        let transfers = Transfers::new(9);
+        let (first, _other) = (transfers.begin_from("a").unwrap(), transfers.begin_from("b").unwrap());
+        assert!(transfers.begin_from("a").is_none());
         std::thread::sleep(GRACE);
-        let second = all.begin_from("a").unwrap();
+        let second = transfers.begin_from("a").unwrap();
         first.wait_evicted().await;
         drop(second);
-        assert!(all.begin_from("a").is_some());
+        assert!(transfers.begin_from("a").is_some());
     }
 
     #[tokio::test]
     async fn new_transfer_replaces_the_slowest_one_but_none_that_is_fast() {
-        let all = Transfers::new(2);
-        let (stalled, moving) = (all.begin().unwrap(), all.begin().unwrap());
-        assert!(all.begin().is_none(), "both transfers may still succeed");
+        let transfers = Transfers::new(2);
+        let (stalled, moving) = (transfers.begin().unwrap(), transfers.begin().unwrap());
+        assert!(transfers.begin().is_none(), "both transfers are in their grace period");
         std::thread::sleep(GRACE);
         moving.record_bytes(usize::MAX / 2);
-        let new = all.begin().unwrap();
+        let new = transfers.begin().unwrap();
         stalled.wait_evicted().await;
         drop(stalled);
-        assert!(all.begin().is_none());
+        assert!(transfers.begin().is_none());
         assert!(!moving.is_slow() && !new.is_slow());
         drop(moving);
-        assert!(all.begin().is_some());
+        assert!(transfers.begin().is_some());
     }
 }

@@ -49,7 +49,7 @@ pub fn enter_event_loop(at: usize) {
 pub struct Waiter {
     id: u64,
     /// Number of the event loop on which the request runs.
-    at: usize,
+    event_loop: usize,
     since: Instant,
     state: Mutex<State>,
 }
@@ -124,8 +124,8 @@ impl Waiters {
             self.in_flight.fetch_sub(1, Ordering::Relaxed);
             return None;
         }
-        let at = LOOP.get().min(self.queues.len() - 1);
-        let mut waiter = Waiter { id: 0, at, since: Instant::now(), state: Mutex::default() };
+        let event_loop = LOOP.get().min(self.queues.len() - 1);
+        let mut waiter = Waiter { id: 0, event_loop, since: Instant::now(), state: Mutex::default() };
         let waiter = loop {
             waiter.id = ids.next();
             let mut slot = self.slot(waiter.id).lock();
@@ -184,8 +184,8 @@ impl Waiters {
 
     /// Ends waits that have lasted longer than `timeout`. Never returns.
     pub async fn sweep(self: Arc<Waiters>, timeout: Duration) {
-        // No waiting request is older than `oldest`, so the ring is only searched after `timeout` has passed since
-        // then.
+        // No waiting request was registered before `oldest`, so none can time out before `oldest + timeout`. Until
+        // then, the ring is not searched.
         let mut oldest = Instant::now();
         loop {
             tokio::time::sleep(SWEEP_INTERVAL).await;
@@ -214,10 +214,10 @@ impl Waiters {
         self.end(|_| true, || RequestResult::Stopped);
     }
 
-    /// Ends the waits that `ends` selects.
-    fn end(&self, mut ends: impl FnMut(&Waiter) -> bool, result: impl Fn() -> RequestResult) {
+    /// Ends the waits for which `should_end` returns true.
+    fn end(&self, mut should_end: impl FnMut(&Waiter) -> bool, result: impl Fn() -> RequestResult) {
         for slot in &self.ring {
-            let ended = slot.lock().take_if(|waiter| ends(waiter));
+            let ended = slot.lock().take_if(|waiter| should_end(waiter));
             if let Some(waiter) = ended {
                 waiter.complete(result());
             }
@@ -253,7 +253,7 @@ impl Batch<'_> {
 
     /// Adds the result of a request that was removed with [`Waiters::remove`].
     pub fn push(&mut self, waiter: Arc<Waiter>, result: RequestResult) {
-        self.results[waiter.at].push((waiter, result));
+        self.results[waiter.event_loop].push((waiter, result));
     }
 
     /// Sends all results, and wakes each event loop once.
@@ -377,10 +377,10 @@ mod tests {
     #[test]
     fn ids_whose_slot_is_taken_are_skipped() {
         let (table, ids) = (Waiters::new(1), RequestIds::new(1, 1));
-        let long = table.register(&ids).unwrap();
+        let long_running = table.register(&ids).unwrap();
         for _ in 1..SLOTS {
             table.register(&ids).unwrap();
         }
-        assert_eq!(table.register(&ids).unwrap().id(), long.id() + SLOTS as u64 + 1);
+        assert_eq!(table.register(&ids).unwrap().id(), long_running.id() + SLOTS as u64 + 1);
     }
 }

@@ -26,7 +26,7 @@ pub(crate) struct Identity {
     pub member: u64,
     /// The initial cluster has the members 1 to this number. Members with higher ids join later with an empty log.
     pub initial_members: u64,
-    /// The member runs with `--unsafe-no-fsync`: a power loss may lose acknowledged writes, the end of the process not.
+    /// The member runs with `--unsafe-no-fsync`: acknowledged writes survive a process exit, but not a power loss.
     pub no_fsync: bool,
 }
 

@@ -27,12 +27,13 @@ pub(crate) struct Model {
     pub removed: BTreeSet<u64>,
 }
 
-/// A change as a watcher must receive it. `None` stands for a delete.
+/// A change as a watcher must receive it.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Change {
     pub revision: i64,
     pub key: Bytes,
-    pub now: Option<KeyValue>,
+    /// The new record, or `None` for a delete.
+    pub kv: Option<KeyValue>,
 }
 
 /// Expected effect of an entry.
@@ -101,7 +102,7 @@ impl Model {
         let promotes = change.context.windows(9).any(|part| part == b"isPromote");
         let present = self.members.get(&id).copied();
         let learners = self.members.values().filter(|is_learner| **is_learner).count();
-        let fits = !self.removed.contains(&id)
+        let is_valid = !self.removed.contains(&id)
             && match (change.kind, promotes) {
                 (ConfChangeKind::AddNode, true) => present == Some(true),
                 (ConfChangeKind::AddNode, false) => present.is_none(),
@@ -109,7 +110,7 @@ impl Model {
                 (ConfChangeKind::RemoveNode | ConfChangeKind::UpdateNode, _) => present.is_some(),
             };
         match change.kind {
-            _ if !fits => {}
+            _ if !is_valid => {}
             ConfChangeKind::AddNode => _ = self.members.insert(id, false),
             ConfChangeKind::AddLearnerNode => _ = self.members.insert(id, true),
             ConfChangeKind::UpdateNode => {}
@@ -118,7 +119,7 @@ impl Model {
                 self.removed.insert(id);
             }
         }
-        fits
+        is_valid
     }
 
     /// Applies the request of an entry.
@@ -145,24 +146,24 @@ impl Model {
             return self.txn(txn, next, changes);
         }
         if let Some(grant) = &r.lease_grant {
-            let free = self.no_space.is_empty() && !self.leases.contains_key(&grant.id);
-            if free {
+            let can_grant = self.no_space.is_empty() && !self.leases.contains_key(&grant.id);
+            if can_grant {
                 self.leases.insert(grant.id, grant.ttl.max(2));
             }
-            return free;
+            return can_grant;
         }
         if let Some(revoke) = &r.lease_revoke {
-            let held: Vec<Bytes> =
+            let attached: Vec<Bytes> =
                 self.keys.values().filter(|kv| kv.lease == revoke.id).map(|kv| kv.key.clone()).collect();
-            held.iter().for_each(|key| self.remove(key, next, changes));
+            attached.iter().for_each(|key| self.remove(key, next, changes));
             return self.leases.remove(&revoke.id).is_some();
         }
         if let Some(compaction) = &r.compaction {
-            let fits = compaction.revision > self.compacted && compaction.revision <= self.revision;
-            if fits {
+            let is_valid = compaction.revision > self.compacted && compaction.revision <= self.revision;
+            if is_valid {
                 self.compacted = compaction.revision;
             }
-            return fits;
+            return is_valid;
         }
         if let Some(alarm) = &r.alarm {
             if alarm.action == 1 {
@@ -176,7 +177,7 @@ impl Model {
 
     fn put(&mut self, put: &pb::PutRequest, next: i64, changes: &mut Vec<Change>) -> bool {
         let old = self.keys.get(&put.key);
-        let now = KeyValue {
+        let kv = KeyValue {
             key: put.key.clone(),
             create_revision: old.map_or(next, |old| old.create_revision),
             mod_revision: next,
@@ -184,8 +185,8 @@ impl Model {
             value: put.value.clone(),
             lease: put.lease,
         };
-        self.keys.insert(put.key.clone(), now.clone());
-        changes.push(Change { revision: next, key: put.key.clone(), now: Some(now) });
+        self.keys.insert(put.key.clone(), kv.clone());
+        changes.push(Change { revision: next, key: put.key.clone(), kv: Some(kv) });
         true
     }
 
@@ -194,8 +195,8 @@ impl Model {
             .keys
             .keys()
             .filter(|key| {
-                let one = delete.range_end.is_empty();
-                if one { **key == delete.key } else { **key >= delete.key && **key < delete.range_end }
+                let single_key = delete.range_end.is_empty();
+                if single_key { **key == delete.key } else { **key >= delete.key && **key < delete.range_end }
             })
             .cloned()
             .collect();
@@ -205,7 +206,7 @@ impl Model {
 
     fn remove(&mut self, key: &Bytes, next: i64, changes: &mut Vec<Change>) {
         if self.keys.remove(key).is_some() {
-            changes.push(Change { revision: next, key: key.clone(), now: None });
+            changes.push(Change { revision: next, key: key.clone(), kv: None });
         }
     }
 

@@ -107,16 +107,16 @@ impl Watchers {
                 let mut got = Vec::with_capacity(events.len());
                 for event in events.iter() {
                     let kv = KeyValue::decode(event.record.clone()).map_err(|error| error.to_string())?;
-                    let now = (event.kind == EventKind::Put).then_some(kv);
-                    got.push(Change { revision: event.mod_revision, key: event.key.clone(), now });
+                    let new_kv = (event.kind == EventKind::Put).then_some(kv);
+                    got.push(Change { revision: event.mod_revision, key: event.key.clone(), kv: new_kv });
                 }
                 let last = got.last().map_or(0, |change| change.revision);
-                let due: Vec<&Change> =
+                let expected: Vec<&Change> =
                     watcher.expected_changes(ledger).take_while(|c| c.revision <= last).collect();
-                if !got.iter().eq(due.iter().copied()) {
+                if !got.iter().eq(expected.iter().copied()) {
                     let next = watcher.next;
                     return Err(format!(
-                        "watcher {at} at revision {next} received\n  {got:?}\nexpected\n  {due:?}"
+                        "watcher {at} at revision {next} received\n  {got:?}\nexpected\n  {expected:?}"
                     ));
                 }
                 self.events += got.len() as u64;

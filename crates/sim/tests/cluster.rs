@@ -32,13 +32,13 @@ fn clusters_stay_consistent_under_faults() {
         let summary = Cluster::run(seed).unwrap_or_else(|failure| panic!("{failure}"));
         return println!("seed {seed}: {summary:?}");
     }
-    let fresh = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_nanos() as u64 >> 10;
+    let first_new_seed = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_nanos() as u64 >> 10;
     let seconds = if number("BALSA_LONG").is_some() { 600 } else { 25 };
     let until = Instant::now() + Duration::from_secs(seconds);
     let fixed: Vec<u64> = REGRESSION_SEEDS.into_iter().chain(0..SEED_COUNT).collect();
     let mut sum = Summary::default();
     let mut runs = 0;
-    for seed in fixed.iter().copied().chain(fresh..) {
+    for seed in fixed.iter().copied().chain(first_new_seed..) {
         if runs >= fixed.len() && Instant::now() >= until {
             break;
         }
@@ -47,7 +47,7 @@ fn clusters_stay_consistent_under_faults() {
     }
     println!("{runs} clusters: {sum:?}");
     assert!(sum.crashes > 50 && sum.leaders > 50 && sum.replies > 1000 && sum.reads > 100, "{sum:?}");
-    assert!(sum.conf_changes > 20 && sum.restores > 0 && sum.leases_ended > 0, "{sum:?}");
+    assert!(sum.conf_changes > 20 && sum.restores > 0 && sum.leases_expired > 0, "{sum:?}");
     assert!(sum.forced_clusters > 5, "{sum:?}");
 }
 

@@ -19,11 +19,11 @@ fn acknowledged_writes_survive_random_faults() {
         let report = Simulation::run(seed).unwrap_or_else(|failure| panic!("{failure}"));
         return println!("seed {seed}: {report:?}");
     }
-    let fresh = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_nanos() as u64 >> 8 << 16;
+    let first_new_seed = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_nanos() as u64 >> 8 << 16;
     let until = Instant::now() + time(10, 240);
     let mut sum = Report::default();
     let mut runs = 0;
-    for seed in (0..40).chain(fresh..) {
+    for seed in (0..40).chain(first_new_seed..) {
         if runs >= 40 && Instant::now() >= until {
             break;
         }

@@ -26,8 +26,8 @@ pub(crate) struct ApplyContext<'a> {
 
 impl Store {
     /// Applies a committed normal entry. `needs_reply` receives the id of the request and returns whether a client of
-    /// this member waits for the response; otherwise reads are skipped. It is not called for empty and malformed entries.
-    /// Entries up to the consistent index do not change the file again.
+    /// this member waits for the response; if none does, reads are skipped. `needs_reply` is not called for empty
+    /// and malformed entries. Entries up to the consistent index do not change the file again.
     ///
     /// Every entry has the same result on all members, even if its data is malformed. Rejected requests also advance
     /// the consistent index. After a fatal error the process must stop.
@@ -69,8 +69,8 @@ impl Store {
         match Request::decode_leniently(entry.data) {
             Ok(request) => {
                 self.execute_request(&request, entry.index, needs_reply, outcome);
-                // A client of this member cannot have sent a txn with more levels, so no client waits for this
-                // response. Dropping it would overflow the stack of other threads.
+                // A client of this member cannot send more than `CLIENT_LEVELS_MAX` levels, so no client waits for this
+                // response. It is dropped here, because dropping it on another thread could overflow the stack.
                 if matches!(&request.kind, Kind::Txn(txn) if nested::levels_exceed(txn, nested::CLIENT_LEVELS_MAX))
                     && outcome.result.is_ok()
                 {
@@ -93,14 +93,18 @@ impl Store {
         outcome.result = self.execute_entry(&ApplyContext { request, index, needs_reply }, outcome);
     }
 
-    fn execute_entry(&mut self, a: &ApplyContext<'_>, outcome: &mut Outcome) -> Result<Response, ApplyError> {
-        match &a.request.kind {
+    fn execute_entry(
+        &mut self,
+        ctx: &ApplyContext<'_>,
+        outcome: &mut Outcome,
+    ) -> Result<Response, ApplyError> {
+        match &ctx.request.kind {
             Kind::ClusterVersionSet(r) => self.set_cluster_version(r, outcome)?,
             Kind::MemberAttrSet(r) => self.set_member_attributes(r, outcome)?,
             Kind::DowngradeInfoSet(r) => self.set_downgrade(r, outcome),
             Kind::DowngradeVersionTest => {}
             _ if outcome.is_replay => {}
-            _ => return self.execute_checked(a, outcome),
+            _ => return self.execute_checked(ctx, outcome),
         }
         Ok(Response::Nothing)
     }
@@ -108,13 +112,13 @@ impl Store {
     /// Checks alarms, permissions and the quota, then executes the request.
     fn execute_checked(
         &mut self,
-        a: &ApplyContext<'_>,
+        ctx: &ApplyContext<'_>,
         outcome: &mut Outcome,
     ) -> Result<Response, ApplyError> {
-        self.check_alarms(&a.request.kind)?;
-        self.check_permission(a.request)?;
-        let exceeds_quota = !self.has_space(&a.request.kind);
-        let response = self.dispatch(a, outcome)?;
+        self.check_alarms(&ctx.request.kind)?;
+        self.check_permission(ctx.request)?;
+        let exceeds_quota = !self.has_space(&ctx.request.kind);
+        let response = self.dispatch(ctx, outcome)?;
         if exceeds_quota {
             // The request remains executed, because the data must not depend on the file size.
             let nospace = pb::AlarmType::Nospace;
@@ -186,19 +190,19 @@ impl Store {
         Quota::new(self.options.quota_bytes).has_space(|| self.backend.size(), cost_bytes)
     }
 
-    fn dispatch(&mut self, a: &ApplyContext<'_>, outcome: &mut Outcome) -> Result<Response, ApplyError> {
-        match &a.request.kind {
+    fn dispatch(&mut self, ctx: &ApplyContext<'_>, outcome: &mut Outcome) -> Result<Response, ApplyError> {
+        match &ctx.request.kind {
             Kind::Put(r) => self.put(r, outcome),
-            Kind::Range(r) if a.needs_reply => self.range(r),
+            Kind::Range(r) if ctx.needs_reply => self.range(r),
             Kind::Range(_) => Ok(Response::Nothing),
             Kind::DeleteRange(r) => self.delete_range(r, outcome),
-            Kind::Txn(r) => self.txn(r, a.needs_reply, outcome),
+            Kind::Txn(r) => self.txn(r, ctx.needs_reply, outcome),
             Kind::Compaction(r) => self.compact(r),
             Kind::LeaseGrant(r) => self.lease_grant(r, outcome),
             Kind::LeaseRevoke(r) => self.lease_revoke(r.id, outcome),
             Kind::LeaseCheckpoint(r) => Ok(self.lease_checkpoint(r, outcome)),
             Kind::Alarm(r) => Ok(self.alarm(r, outcome)),
-            _ => self.auth_request(a, outcome),
+            _ => self.auth_request(ctx, outcome),
         }
     }
 

@@ -189,8 +189,8 @@ mod tests {
                 false,
             ),
         ];
-        for (name, txn, fits) in table {
-            assert_eq!(check_txn(&txn, TXN_OPS_MAX).is_ok(), fits, "{name}");
+        for (name, txn, is_valid) in table {
+            assert_eq!(check_txn(&txn, TXN_OPS_MAX).is_ok(), is_valid, "{name}");
         }
     }
 }

@@ -2,8 +2,8 @@
 
 use thiserror::Error;
 
-/// Reason why a request was rejected. There is one variant per error of etcd. The messages are for logs;
-/// `server/status` maps each variant to etcd's gRPC code and message.
+/// Reason why a request was rejected. Most variants correspond to an error of etcd. The messages are for logs;
+/// `server/src/status.rs` maps the variants to gRPC codes and messages.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum ApplyError {
     /// The key is empty.
@@ -18,7 +18,7 @@ pub enum ApplyError {
     /// `ignore_lease` together with a lease.
     #[error("lease is provided")]
     LeaseProvided,
-    /// A txn has more than `--max-txn-ops` operations.
+    /// A txn has more than `--max-txn-ops` operations, or it contains too many key ranges, counting nested txns.
     #[error("too many operations in txn request")]
     TooManyOps,
     /// The ranges of a txn have returned more than 512 MiB. The txn was executed, but its response is not sent.

@@ -89,11 +89,11 @@ impl Store {
     }
 
     fn write_seeded_members(&mut self) {
-        let stale: Vec<Bytes> =
+        let stored_keys: Vec<Bytes> =
             self.backend.range(Bucket::Members, b"", None).filter_map(|r| Some(r.ok()?.0)).collect();
-        for key in stale {
-            let is_member = std::str::from_utf8(&key).ok().and_then(parse_hex_id);
-            if !is_member.is_some_and(|id| self.members.list.contains_key(&id)) {
+        for key in stored_keys {
+            let stored_id = std::str::from_utf8(&key).ok().and_then(parse_hex_id);
+            if !stored_id.is_some_and(|id| self.members.list.contains_key(&id)) {
                 self.backend.delete(Bucket::Members, &key);
             }
         }

@@ -22,7 +22,7 @@ pub const CLIENT_LEVELS_MAX: usize = 256;
 const STACK_BYTES: usize = 4 << 20;
 /// Stack size per level.
 const LEVEL_STACK_BYTES: usize = 52 << 10;
-/// Maximum number of levels that the decoder accepts.
+/// Upper bound of the levels in an entry: `lenient` accepts 10,000 nested messages, and each level consists of two.
 const LEVELS_MAX: usize = 5_000;
 /// Number of attempts to create a thread with a large stack, and the pause between them: half a minute.
 const THREAD_ATTEMPTS: u32 = 1500;
@@ -63,7 +63,7 @@ pub fn decode_txn(data: &[u8]) -> Result<pb::TxnRequest, DecodeTxnError> {
     })
 }
 
-/// Decodes a canonical `InternalRaftRequest` whose txn has any number of levels.
+/// Decodes a canonical `InternalRaftRequest` with a txn that is nested too deeply for prost.
 pub(crate) fn decode_internal(mut rest: Bytes) -> Result<pb::InternalRaftRequest, DecodeTxnError> {
     const TXN: u32 = 6;
     let (mut txn, mut others) = (BytesMut::new(), BytesMut::new());

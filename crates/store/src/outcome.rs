@@ -22,7 +22,7 @@ pub struct Entry<'a> {
 /// Result of [`crate::Store::apply`].
 #[derive(Debug)]
 pub struct Outcome {
-    /// Request id, which identifies the waiting client. 0 for the empty entry of a new leader.
+    /// Request id, which identifies the waiting client. 0 for empty entries and those that cannot be decoded.
     pub id: u64,
     /// The response. After a fatal error ([`ApplyError::is_fatal`]) the process must stop.
     pub result: Result<Response, ApplyError>,
@@ -38,7 +38,7 @@ pub struct Outcome {
     pub alarms_changed: bool,
     /// Users, roles or auth settings have changed.
     pub auth_changed: bool,
-    /// Member names, client URLs or the cluster version have changed.
+    /// Member names, client URLs, the cluster version or the downgrade state have changed.
     pub members_changed: bool,
     /// The new cluster version, if it has changed.
     pub cluster_version: Option<Version>,

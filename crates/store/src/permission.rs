@@ -103,7 +103,7 @@ impl<'a> PermissionCheck<'a> {
         })
     }
 
-    /// Checks read access to the keys of a lease that another member returned. The role root is always sufficient.
+    /// Checks read access to the keys in another member's LeaseTimeToLive response. The role root is always sufficient.
     pub fn keys_read(&self, keys: &[Bytes]) -> Result<(), ApplyError> {
         if self.auth.check_admin(self.identity).is_ok() {
             return Ok(());

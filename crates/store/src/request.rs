@@ -25,8 +25,8 @@ impl DecodedEntry {
         DecodedEntry(Request::decode(data))
     }
 
-    /// Returns whether the entry can be applied within a few microseconds without reading from disk: it changes a single
-    /// key or lease and reads no record. Returns false for malformed entries.
+    /// Returns whether the entry can be applied within a few microseconds without reading from disk: it changes a
+    /// single key or lease and reads no record. Returns false for malformed entries.
     #[must_use]
     pub fn is_cheap_to_apply(&self) -> bool {
         self.0.as_ref().is_some_and(Request::is_cheap_to_apply)

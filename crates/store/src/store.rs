@@ -30,7 +30,7 @@ pub struct Store {
     pub(crate) key_leases: KeyLeases,
     /// Position of the last applied entry.
     pub(crate) position: Position,
-    /// Position stored in the backend.
+    /// Position that was last put into the bucket `meta`. It may not be committed yet.
     written: Position,
     conf_state: Option<ConfState>,
     /// Whether the members come from a v2 store, so that replayed entries must update them.
@@ -251,25 +251,25 @@ impl Store {
     /// # Errors
     /// Returns [`Error::Migrate`] if the log requires a newer version than the cluster version.
     pub fn migrate_storage(&mut self, wal_version: Version) -> Result<Option<Version>, Error> {
-        let Some(wanted) = self.members.cluster_version.filter(|v| *v != Version::V3_0) else {
+        let Some(target) = self.members.cluster_version.filter(|v| *v != Version::V3_0) else {
             return Ok(None);
         };
         let present = *self.shared.storage_version.lock();
         let from = present.unwrap_or(Version::V3_5);
-        if from == wanted || (wanted < Version::V3_5) || wanted > self.options.emulated_version {
+        if from == target || (target < Version::V3_5) || target > self.options.emulated_version {
             return Ok(None);
         }
-        if wanted < from && wal_version > wanted {
+        if target < from && wal_version > target {
             let reason = format!("log entries need {wal_version}: take a snapshot first");
-            return Err(Error::Migrate { from, to: wanted, reason });
+            return Err(Error::Migrate { from, to: target, reason });
         }
-        if wanted < Version::V3_6 {
+        if target < Version::V3_6 {
             self.backend.delete(Bucket::Meta, meta::STORAGE_VERSION);
         } else {
-            self.put_meta(meta::STORAGE_VERSION, wanted.to_string().into());
+            self.put_meta(meta::STORAGE_VERSION, target.to_string().into());
         }
-        *self.shared.storage_version.lock() = Some(wanted);
-        Ok(Some(wanted))
+        *self.shared.storage_version.lock() = Some(target);
+        Ok(Some(target))
     }
 
     fn write_position(&mut self) {
@@ -312,11 +312,11 @@ fn load_position(backend: &Backend) -> Result<Position, Error> {
     Ok(Position { index: number(meta::CONSISTENT_INDEX)?, term: number(meta::TERM)? })
 }
 
-/// Returns the storage version, or an error if it is too new. Files of etcd 3.5 have no storage version, but a term.
+/// Returns the storage version, or an error if it is too new. Files of etcd 3.5 have none, but they have a `term` key.
 fn check_storage_version(backend: &Backend, own: Version) -> Result<Option<Version>, Error> {
     if let Some(value) = backend.get(Bucket::Meta, meta::STORAGE_VERSION)? {
-        let text = std::str::from_utf8(&value).ok().and_then(Version::parse);
-        let version = text.ok_or_else(|| damaged(Bucket::Meta, meta::STORAGE_VERSION, "not a version"))?;
+        let parsed = std::str::from_utf8(&value).ok().and_then(Version::parse);
+        let version = parsed.ok_or_else(|| damaged(Bucket::Meta, meta::STORAGE_VERSION, "not a version"))?;
         return if version > own {
             Err(Error::UnsupportedStorageVersion(version))
         } else {

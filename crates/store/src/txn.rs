@@ -257,8 +257,8 @@ fn next_branch<'p>(path: &mut impl Iterator<Item = &'p bool>) -> bool {
 /// Returns whether a compare holds for all its records. Without records, it is evaluated for a missing key.
 fn compare_holds(compare: &pb::Compare, records: Vec<Bytes>) -> Result<bool, ApplyError> {
     if records.is_empty() {
-        let of_value = compare.target == i32::from(CompareTarget::Value);
-        return Ok(!of_value && compare_holds_for(compare, &KeyValue::default()));
+        let compares_value = compare.target == i32::from(CompareTarget::Value);
+        return Ok(!compares_value && compare_holds_for(compare, &KeyValue::default()));
     }
     for record in &records {
         if !compare_holds_for(compare, &decode(record)?) {
@@ -270,26 +270,26 @@ fn compare_holds(compare: &pb::Compare, records: Vec<Bytes>) -> Result<bool, App
 
 fn compare_holds_for(compare: &pb::Compare, kv: &KeyValue) -> bool {
     use TargetUnion::{CreateRevision, Lease, ModRevision, Value, Version};
-    // If the value is for another target, the record is compared with zero or an empty value.
-    let with = compare.target_union.as_ref();
+    // If the operand is missing or belongs to another target, the record is compared with zero or an empty value.
+    let operand = compare.target_union.as_ref();
     let ordering = match CompareTarget::try_from(compare.target) {
-        Ok(CompareTarget::Version) => kv.version.cmp(&match with {
+        Ok(CompareTarget::Version) => kv.version.cmp(&match operand {
             Some(Version(n)) => *n,
             _ => 0,
         }),
-        Ok(CompareTarget::Create) => kv.create_revision.cmp(&match with {
+        Ok(CompareTarget::Create) => kv.create_revision.cmp(&match operand {
             Some(CreateRevision(n)) => *n,
             _ => 0,
         }),
-        Ok(CompareTarget::Mod) => kv.mod_revision.cmp(&match with {
+        Ok(CompareTarget::Mod) => kv.mod_revision.cmp(&match operand {
             Some(ModRevision(n)) => *n,
             _ => 0,
         }),
-        Ok(CompareTarget::Lease) => kv.lease.cmp(&match with {
+        Ok(CompareTarget::Lease) => kv.lease.cmp(&match operand {
             Some(Lease(n)) => *n,
             _ => 0,
         }),
-        Ok(CompareTarget::Value) => match with {
+        Ok(CompareTarget::Value) => match operand {
             Some(Value(bytes)) => kv.value.cmp(bytes),
             _ => kv.value[..].cmp(&[]),
         },

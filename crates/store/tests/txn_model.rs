@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use fastrand::Rng;
 use prost::Message;
 use proto::etcdserverpb as pb;
-use proto::etcdserverpb::compare::TargetUnion as With;
+use proto::etcdserverpb::compare::TargetUnion;
 use proto::etcdserverpb::request_op::Request as Op;
-use proto::etcdserverpb::response_op::Response as Answer;
+use proto::etcdserverpb::response_op::Response as OpResponse;
 use proto::mvccpb::KeyValue;
 use store::{ApplyError, Options, Response};
 use support::{Machine, cases, generate};
@@ -22,9 +22,12 @@ struct Model {
     compacted: i64,
 }
 
+/// A txn in progress.
 struct Run {
+    /// Revision before the txn.
     begin: i64,
     changed: bool,
+    /// The keys, including the changes of the txn so far.
     now: BTreeMap<Vec<u8>, KeyValue>,
 }
 
@@ -72,14 +75,14 @@ impl Model {
         r: &'r pb::TxnRequest,
         before: &BTreeMap<Vec<u8>, KeyValue>,
     ) -> (bool, &'r [pb::RequestOp]) {
-        let all = r.compare.iter().all(|c| {
-            let mut met = before.values().filter(|kv| within(&kv.key, &c.key, &c.range_end)).peekable();
-            if met.peek().is_none() {
+        let succeeded = r.compare.iter().all(|c| {
+            let mut matching = before.values().filter(|kv| within(&kv.key, &c.key, &c.range_end)).peekable();
+            if matching.peek().is_none() {
                 return c.target != 3 && compare(c, &KeyValue::default());
             }
-            met.all(|kv| compare(c, kv))
+            matching.all(|kv| compare(c, kv))
         });
-        (all, if all { &r.success } else { &r.failure })
+        (succeeded, if succeeded { &r.success } else { &r.failure })
     }
 
     fn check(
@@ -116,17 +119,17 @@ impl Model {
         run: &mut Run,
     ) -> pb::TxnResponse {
         let (succeeded, ops) = Self::choose_branch(r, before);
-        let answers = ops.iter().map(|op| match op.request.as_ref().unwrap() {
-            Op::RequestRange(r) => Answer::ResponseRange(self.range(r, run)),
-            Op::RequestPut(r) => Answer::ResponsePut(put(r, run)),
-            Op::RequestDeleteRange(r) => Answer::ResponseDeleteRange(delete(r, run)),
+        let results = ops.iter().map(|op| match op.request.as_ref().unwrap() {
+            Op::RequestRange(r) => OpResponse::ResponseRange(self.range(r, run)),
+            Op::RequestPut(r) => OpResponse::ResponsePut(put(r, run)),
+            Op::RequestDeleteRange(r) => OpResponse::ResponseDeleteRange(delete(r, run)),
             Op::RequestTxn(r) => {
                 let mut response = self.run(r, before, run);
                 response.header = Some(pb::ResponseHeader::default());
-                Answer::ResponseTxn(response)
+                OpResponse::ResponseTxn(response)
             }
         });
-        let responses = answers.map(|answer| pb::ResponseOp { response: Some(answer) }).collect();
+        let responses = results.map(|result| pb::ResponseOp { response: Some(result) }).collect();
         pb::TxnResponse { header: None, succeeded, responses }
     }
 
@@ -136,14 +139,14 @@ impl Model {
             older if older == run.begin + 1 => &run.now,
             older => self.states.range(..=older).next_back().map_or(&run.now, |(_, state)| state),
         };
-        let met: Vec<KeyValue> =
+        let matching: Vec<KeyValue> =
             state.values().filter(|kv| within(&kv.key, &r.key, &r.range_end)).cloned().collect();
-        let limit = if r.limit == 0 { met.len() } else { r.limit as usize };
+        let limit = if r.limit == 0 { matching.len() } else { r.limit as usize };
         pb::RangeResponse {
             header: header(run.revision()),
-            count: met.len() as i64,
-            more: !r.count_only && met.len() > limit,
-            kvs: if r.count_only { Vec::new() } else { met.into_iter().take(limit).collect() },
+            count: matching.len() as i64,
+            more: !r.count_only && matching.len() > limit,
+            kvs: if r.count_only { Vec::new() } else { matching.into_iter().take(limit).collect() },
         }
     }
 }
@@ -151,14 +154,14 @@ impl Model {
 fn put(r: &pb::PutRequest, run: &mut Run) -> pb::PutResponse {
     let main = run.begin + 1;
     let old = run.now.get(&r.key[..]).cloned();
-    let kept = old.clone().unwrap_or_default();
+    let previous = old.clone().unwrap_or_default();
     let kv = KeyValue {
         key: r.key.clone(),
         create_revision: old.as_ref().map_or(main, |old| old.create_revision),
         mod_revision: main,
-        version: kept.version + 1,
-        value: if r.ignore_value { kept.value } else { r.value.clone() },
-        lease: if r.ignore_lease { kept.lease } else { r.lease },
+        version: previous.version + 1,
+        value: if r.ignore_value { previous.value } else { r.value.clone() },
+        lease: if r.ignore_lease { previous.lease } else { r.lease },
     };
     run.now.insert(r.key.to_vec(), kv);
     run.changed = true;
@@ -166,30 +169,30 @@ fn put(r: &pb::PutRequest, run: &mut Run) -> pb::PutResponse {
 }
 
 fn delete(r: &pb::DeleteRangeRequest, run: &mut Run) -> pb::DeleteRangeResponse {
-    let (gone, left) = std::mem::take(&mut run.now)
+    let (deleted, remaining) = std::mem::take(&mut run.now)
         .into_iter()
         .partition::<BTreeMap<_, _>, _>(|(key, _)| within(key, &r.key, &r.range_end));
-    run.now = left;
-    run.changed |= !gone.is_empty();
+    run.now = remaining;
+    run.changed |= !deleted.is_empty();
     pb::DeleteRangeResponse {
         header: header(run.revision()),
-        deleted: gone.len() as i64,
-        prev_kvs: if r.prev_kv { gone.into_values().collect() } else { Vec::new() },
+        deleted: deleted.len() as i64,
+        prev_kvs: if r.prev_kv { deleted.into_values().collect() } else { Vec::new() },
     }
 }
 
 fn compare(c: &pb::Compare, kv: &KeyValue) -> bool {
-    let with = c.target_union.clone();
-    let order = match (c.target, with) {
-        (0, Some(With::Version(n))) => kv.version.cmp(&n),
+    let operand = c.target_union.clone();
+    let order = match (c.target, operand) {
+        (0, Some(TargetUnion::Version(n))) => kv.version.cmp(&n),
         (0, _) => kv.version.cmp(&0),
-        (1, Some(With::CreateRevision(n))) => kv.create_revision.cmp(&n),
+        (1, Some(TargetUnion::CreateRevision(n))) => kv.create_revision.cmp(&n),
         (1, _) => kv.create_revision.cmp(&0),
-        (2, Some(With::ModRevision(n))) => kv.mod_revision.cmp(&n),
+        (2, Some(TargetUnion::ModRevision(n))) => kv.mod_revision.cmp(&n),
         (2, _) => kv.mod_revision.cmp(&0),
-        (3, Some(With::Value(v))) => kv.value.cmp(&v),
+        (3, Some(TargetUnion::Value(v))) => kv.value.cmp(&v),
         (3, _) => kv.value.cmp(&bytes::Bytes::new()),
-        (4, Some(With::Lease(n))) => kv.lease.cmp(&n),
+        (4, Some(TargetUnion::Lease(n))) => kv.lease.cmp(&n),
         (4, _) => kv.lease.cmp(&0),
         _ => std::cmp::Ordering::Equal,
     };
@@ -211,7 +214,7 @@ fn request(fill: impl FnOnce(&mut pb::InternalRaftRequest)) -> pb::InternalRaftR
 #[test]
 #[cfg_attr(miri, ignore = "takes minutes")]
 fn random_txns_match_the_model() {
-    let (mut answered, mut rejected) = (0, 0);
+    let (mut accepted, mut rejected) = (0, 0);
     for seed in 0..cases(60) {
         let mut random = Rng::with_seed(seed);
         let mut machine = Machine::new(Options { quota_bytes: -1, ..Options::default() });
@@ -228,7 +231,7 @@ fn random_txns_match_the_model() {
             let outcome = machine.request(&request(|r| r.txn = Some(txn.clone())));
             assert_eq!(outcome.result, expected, "seed {seed} step {step}: {txn:#?}");
             if expected.is_ok() {
-                answered += 1
+                accepted += 1
             } else {
                 rejected += 1
             }
@@ -243,20 +246,21 @@ fn random_txns_match_the_model() {
                 model.compacted = revision;
             }
         }
-        let kept: Vec<KeyValue> = model.states[&model.current()].values().cloned().collect();
+        let model_kvs: Vec<KeyValue> = model.states[&model.current()].values().cloned().collect();
         let everything = mvcc::RangeQuery::range("\0", "\0");
         let stored = machine.store().reader().kv().range(&everything).unwrap().kvs;
         let stored: Vec<KeyValue> = stored.into_iter().map(|kv| KeyValue::decode(kv).unwrap()).collect();
-        assert_eq!(stored, kept, "seed {seed}");
-        check_leases(&mut machine, &kept, &leases);
+        assert_eq!(stored, model_kvs, "seed {seed}");
+        check_leases(&mut machine, &model_kvs, &leases);
     }
-    assert!(answered > 1000 && rejected > 500, "{answered} answered, {rejected} rejected");
+    assert!(accepted > 1000 && rejected > 500, "{accepted} accepted, {rejected} rejected");
 }
 
 /// Checks that the keys attached to each lease match the records.
-fn check_leases(machine: &mut Machine, kept: &[KeyValue], leases: &[i64]) {
+fn check_leases(machine: &mut Machine, model_kvs: &[KeyValue], leases: &[i64]) {
     for &id in leases {
-        let expected: Vec<_> = kept.iter().filter(|kv| kv.lease == id).map(|kv| kv.key.clone()).collect();
+        let expected: Vec<_> =
+            model_kvs.iter().filter(|kv| kv.lease == id).map(|kv| kv.key.clone()).collect();
         assert_eq!(machine.store().reader().lease_keys(id), expected);
     }
 }
@@ -266,18 +270,18 @@ fn check_leases(machine: &mut Machine, kept: &[KeyValue], leases: &[i64]) {
 fn read_only_txns_return_the_same_from_a_reader() {
     let mut random = Rng::with_seed(99);
     let mut machine = Machine::new(Options::default());
-    let mut asked = 0;
+    let mut compared = 0;
     for _ in 0..cases(2000) {
         let put = generate::put(&mut random);
         machine.request(&request(|r| r.put = Some(pb::PutRequest { lease: 0, ..put })));
         let txn = generate::txn(&mut random, 0);
         if store::check::is_txn_read_only(&txn) {
             let reader = machine.store().reader();
-            let here = store::txn::read_only(reader.kv(), &txn, || false).map(Response::Txn);
-            let logged = machine.request(&request(|r| r.txn = Some(txn))).result;
-            assert_eq!(here, logged);
-            asked += 1;
+            let from_reader = store::txn::read_only(reader.kv(), &txn, || false).map(Response::Txn);
+            let from_log = machine.request(&request(|r| r.txn = Some(txn))).result;
+            assert_eq!(from_reader, from_log);
+            compared += 1;
         }
     }
-    assert!(asked > 20, "{asked}");
+    assert!(compared > 20, "{compared}");
 }

@@ -63,7 +63,7 @@ impl Names {
         let host = host.strip_prefix('[').and_then(|h| h.strip_suffix(']')).unwrap_or(host);
         let valid: Vec<String> = match host.parse::<IpAddr>() {
             Ok(address)
-                if self.ip_addresses.iter().any(|own| own.to_canonical() == address.to_canonical()) =>
+                if self.ip_addresses.iter().any(|san| san.to_canonical() == address.to_canonical()) =>
             {
                 return Ok(());
             }
@@ -127,7 +127,7 @@ pub(crate) fn describe_validity(now: i64, relation: &str, limit: i64) -> String 
     format!("x509: certificate has expired or is not yet valid: current time {now} is {relation} {limit}")
 }
 
-/// Returns the serial number in hexadecimal digits, without leading zero bytes.
+/// Formats bytes, such as those of a serial number, as two hexadecimal digits each.
 pub(crate) fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

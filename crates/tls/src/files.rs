@@ -138,7 +138,7 @@ struct Loaded<T> {
     stamps: Vec<Option<Stamp>>,
     /// Whether the files were old enough when the value was loaded that any later change results in different stamps.
     is_settled: bool,
-    /// Whether a file was empty or changed while it was read. A CA file is valid even then.
+    /// Whether a file was empty or changed while it was read. An incomplete CA file can load without an error.
     may_be_partial: bool,
     value: T,
 }

@@ -129,7 +129,7 @@ fn private_key(
         return Ok(key);
     }
     let same_type = SubjectPublicKeyInfo::from_der(spki.as_ref())
-        .is_ok_and(|(_, own)| own.algorithm.algorithm == public_key.algorithm.algorithm);
+        .is_ok_and(|(_, key_info)| key_info.algorithm.algorithm == public_key.algorithm.algorithm);
     Err(Error::new(match same_type {
         true => "tls: private key does not match public key",
         false => "tls: private key type does not match public key type",

@@ -242,7 +242,7 @@ impl Token {
         for slot in slots {
             let token = self.module.get_token_info(slot).map_err(|error| self.module_error(&error))?;
             let is_wanted =
-                |wanted: &Option<String>, own: &str| wanted.as_ref().is_none_or(|name| name == own);
+                |wanted: &Option<String>, actual: &str| wanted.as_ref().is_none_or(|name| name == actual);
             if is_wanted(&self.uri.token, token.label()) && is_wanted(&self.uri.serial, token.serial_number())
             {
                 return Ok((slot, token.serial_number().to_owned()));
@@ -256,17 +256,17 @@ impl Token {
         )))
     }
 
-    fn log_in(&self, session: &Session, own: (String, String)) -> Result<(), Error> {
+    fn log_in(&self, session: &Session, serial_and_pin: (String, String)) -> Result<(), Error> {
         let refused =
             || Error::new(format!("{}: the token refuses the PIN; correct it and start again", self.uri));
-        if REFUSED.lock().contains(&own) {
+        if REFUSED.lock().contains(&serial_and_pin) {
             return Err(refused());
         }
-        match session.login(UserType::User, Some(&own.1.clone().into())) {
+        match session.login(UserType::User, Some(&serial_and_pin.1.clone().into())) {
             // A login applies to all sessions of the process.
             Ok(()) | Err(Failed(RvError::UserAlreadyLoggedIn, _)) => Ok(()),
             Err(Failed(RvError::PinIncorrect | RvError::PinInvalid | RvError::PinLenRange, _)) => {
-                REFUSED.lock().push(own);
+                REFUSED.lock().push(serial_and_pin);
                 Err(refused())
             }
             Err(error) => Err(self.module_error(&error)),
@@ -312,7 +312,7 @@ impl TokenSigner {
     /// Computes the hash in this process, because not every module can.
     fn signature(&self, message: &[u8]) -> Result<Vec<u8>, Error> {
         use SignatureScheme::*;
-        let (algorithm, hash_alg, mgf, number) = match self.scheme {
+        let (algorithm, hash_alg, mgf, oid_last_byte) = match self.scheme {
             RSA_PSS_SHA512 | RSA_PKCS1_SHA512 => {
                 (&digest::SHA512, MechanismType::SHA512, PkcsMgfType::MGF1_SHA512, 3)
             }
@@ -334,7 +334,8 @@ impl TokenSigner {
             _ => {
                 // DigestInfo of RFC 8017; hashes of SHA-2 have at most 64 bytes.
                 let len = hash.len() as u8;
-                let head = [48, 17 + len, 48, 13, 6, 9, 96, 134, 72, 1, 101, 3, 4, 2, number, 5, 0, 4, len];
+                let head =
+                    [48, 17 + len, 48, 13, 6, 9, 96, 134, 72, 1, 101, 3, 4, 2, oid_last_byte, 5, 0, 4, len];
                 self.token.sign(&Mechanism::RsaPkcs, &[&head, hash].concat())
             }
         }

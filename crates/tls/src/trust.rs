@@ -111,9 +111,10 @@ impl Trust {
             Usage::Server => KeyUsage::server_auth(),
         };
         let is_current = |path: &VerifiedPath<'_>| self.check_dates(path.anchor(), now);
-        let checked = EndEntityCert::try_from(leaf).and_then(|end| {
+        let checked = EndEntityCert::try_from(leaf).and_then(|end_entity| {
             let (algorithms, anchors) = (self.algorithms.all, self.anchors.as_slice());
-            end.verify_for_usage(algorithms, anchors, intermediates, now, key_usage, None, Some(&is_current))
+            end_entity
+                .verify_for_usage(algorithms, anchors, intermediates, now, key_usage, None, Some(&is_current))
                 .map(drop)
         });
         let Err(mut error) = checked else { return Ok(()) };
@@ -159,8 +160,8 @@ impl Trust {
     /// Checks the validity period of a CA. A renewed CA often has the same name and key as the old one, so several
     /// certificates may match. At least one of them must be valid.
     fn check_dates(&self, anchor: &TrustAnchor<'_>, now: UnixTime) -> Result<(), webpki::Error> {
-        let own = self.anchors.iter().zip(&self.validity).filter(|(other, _)| *other == anchor);
-        let mut checked = own.map(|(_, validity)| validity.check(now));
+        let matching = self.anchors.iter().zip(&self.validity).filter(|(other, _)| *other == anchor);
+        let mut checked = matching.map(|(_, validity)| validity.check(now));
         let first = checked.next().unwrap_or(Err(UnknownIssuer));
         if first.is_ok() || checked.any(|other| other.is_ok()) { Ok(()) } else { first }
     }
@@ -220,17 +221,17 @@ impl Trust {
     /// Returns a hint for the error if a trusted CA has the name of the issuer, but another key.
     fn describe_ca_with_same_name(&self, certificate: &X509Certificate<'_>) -> Option<String> {
         let is_issuer = |ca: &X509Certificate<'_>| ca.subject().as_raw() == certificate.issuer().as_raw();
-        let namesake = self.trusted.iter().filter_map(|ca| parse(ca).ok()).find(is_issuer)?;
-        let failure = match namesake.public_key().parsed().ok()? {
+        let candidate = self.trusted.iter().filter_map(|ca| parse(ca).ok()).find(is_issuer)?;
+        let failure = match candidate.public_key().parsed().ok()? {
             PublicKey::RSA(_) => "crypto/rsa: verification error",
             PublicKey::EC(_) => "x509: ECDSA verification failure",
             _ => "x509: Ed25519 verification failure",
         };
-        let organization = namesake.subject().iter_organization().next().and_then(|name| name.as_str().ok());
-        let name = match (Names::from_certificate(&namesake).common_name, organization) {
+        let organization = candidate.subject().iter_organization().next().and_then(|name| name.as_str().ok());
+        let name = match (Names::from_certificate(&candidate).common_name, organization) {
             (name, _) if !name.is_empty() => name,
             (_, Some(organization)) => organization.to_owned(),
-            _ => format!("serial:{}", namesake.tbs_certificate.serial),
+            _ => format!("serial:{}", candidate.tbs_certificate.serial),
         };
         Some(format!(
             " (possibly because of {failure:?} while trying to verify candidate authority certificate {name:?})"
@@ -272,9 +273,9 @@ fn seconds(time: UnixTime) -> i64 {
 /// Returns the trust anchor and the validity period of a CA certificate, or `None` if it must not issue certificates.
 fn anchor(certificate: &CertificateDer<'static>) -> Option<(TrustAnchor<'static>, Validity)> {
     let parsed = parse(certificate).ok()?;
-    let is_old = parsed.version() != X509Version::V3;
+    let predates_v3 = parsed.version() != X509Version::V3;
     let may_sign = parsed.key_usage().ok()?.is_none_or(|usage| usage.value.key_cert_sign());
-    let may_issue = (is_old || parsed.is_ca()) && may_sign;
+    let may_issue = (predates_v3 || parsed.is_ca()) && may_sign;
     let anchor = may_issue.then(|| webpki::anchor_from_trusted_cert(certificate).ok())??;
     Some((anchor.to_owned(), Validity::of(&parsed)))
 }

@@ -72,7 +72,7 @@ pub fn entry_from_proto(entry: raftpb::Entry) -> Entry {
         (0, _) => EntryKind::Normal,
         (1, Some(data)) if !data.is_empty() => EntryKind::ConfChange,
         // etcd's Raft also commits entries of unknown types and empty conf changes, but its server cannot apply them.
-        // They are mapped to this kind, which is not applied either.
+        // They are mapped to `ConfChangeV2`, which is not applied either.
         _ => EntryKind::ConfChangeV2,
     };
     Entry {

@@ -66,7 +66,7 @@ fn replay(disk: &dyn Disk, dir: &Path, replayer: Replayer) -> Result<Replay, Err
     replayer.finish()
 }
 
-/// Passes the records after a snapshot to `replayer`, which is new. `open` opens the necessary segments.
+/// Passes the records after a snapshot to `replayer`, which must be unused. `open` opens the necessary segments.
 pub(crate) fn replay_from(
     dir: &Path,
     names: &[Name],
@@ -80,13 +80,13 @@ pub(crate) fn replay_from(
         Ok((segments, replayer, end))
     };
     let needed = segment::select_for_index(dir, names, replayer.start.index.0)?;
-    let found = read(needed)?;
-    if found.1.found.is_some() || needed.len() == names.len() {
-        return Ok(found);
+    let first_attempt = read(needed)?;
+    if first_attempt.1.found.is_some() || needed.len() == names.len() {
+        return Ok(first_attempt);
     }
     // If a member crashed while it received a snapshot from the leader and then received the same entries as appends,
     // the snapshot record is in an earlier segment than those entries.
-    drop(found);
+    drop(first_attempt);
     segment::check_consecutive(dir, names)?;
     read(names)
 }
@@ -144,8 +144,8 @@ pub fn highest_snapshot_index(disk: &dyn Disk, dir: &Path) -> Result<Index, Erro
     Ok(highest)
 }
 
-/// The records are sorted because etcd may write the record of its own snapshot after that of a newer one from the
-/// leader.
+/// Returns the records up to `committed`, sorted by index. They need sorting because etcd may write the record of its
+/// own snapshot after that of a newer one from the leader.
 fn valid_snapshots(mut records: Vec<SnapshotRecord>, committed: Index) -> Vec<SnapshotRecord> {
     records.retain(|record| record.index <= committed);
     records.sort_by_key(|record| record.index);
@@ -281,8 +281,8 @@ impl Replayer {
     }
 
     /// Uses the snapshot as the start of the replay. If the entries after it have an older term, then a snapshot from
-    /// the leader has replaced the whole log, and the entries are removed. etcd keeps them, so that the member may vote
-    /// for a candidate whose log does not include the snapshot.
+    /// the leader has replaced the whole log, and the entries are removed. etcd keeps them, with the risk that the
+    /// member votes for a candidate whose log does not include the snapshot.
     fn begin(&mut self, snapshot: SnapshotRecord) {
         if self.entries.first().is_some_and(|next| next.term < snapshot.term) {
             self.entries.clear();

@@ -24,7 +24,7 @@ pub(crate) fn clear_after(disk: &dyn Disk, segment: &Segment, end: &End) -> Resu
     file.set_len(end.offset).map_err(Error::io("truncate", path))?;
     file.sync().map_err(Error::io("sync", path))?;
     match file.allocate(len) {
-        Err(error) if error.kind() == std::io::ErrorKind::StorageFull => {} // a full disk can still be read
+        Err(error) if error.kind() == std::io::ErrorKind::StorageFull => {} // open despite a full disk
         other => other.map_err(Error::io("allocate", path))?,
     }
     file.sync().map_err(Error::io("sync", path))

@@ -46,8 +46,8 @@ pub(crate) fn names(disk: &dyn Disk, dir: &Path) -> Result<Vec<Name>, Error> {
     Ok(names.iter().filter_map(|name| Name::parse(name)).collect())
 }
 
-/// Returns all segments that have a head, and the last one separately if it is empty. A crash can leave a new file
-/// empty or filled with zeros.
+/// Returns the names of the segments. If there are several and the last one is empty or contains only zeros, as a crash
+/// can leave a new file, it is returned separately.
 pub(crate) fn non_empty(disk: &dyn Disk, dir: &Path) -> Result<(Vec<Name>, Option<Name>), Error> {
     let mut names = names(disk, dir)?;
     let empty = match &names[..] {
@@ -196,8 +196,8 @@ pub(crate) fn metadata(segment: &Segment) -> Result<Bytes, Error> {
     }
 }
 
-/// Checks that a segment begins with a checksum record and a metadata record. Any other type at these positions is
-/// damaged.
+/// Checks that a segment begins with a checksum record and a metadata record. Any other type at these positions
+/// indicates damage.
 fn check_head(position: usize, kind: Kind) -> Result<(), String> {
     match (position, kind) {
         (0, Kind::Crc) | (1, Kind::Metadata) | (2.., _) => Ok(()),

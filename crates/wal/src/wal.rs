@@ -33,7 +33,7 @@ pub struct Wal {
     /// File offset at which the buffered records will be written.
     offset: u64,
     state: HardState,
-    /// Commit index of the last synced hard state.
+    /// Commit index of the last hard state that was synced, or written by [`Wal::write`] if syncs are disabled.
     durable_commit: Index,
     /// Index of the last entry or snapshot written.
     last_index: u64,
@@ -45,8 +45,8 @@ pub struct Wal {
 }
 
 impl Wal {
-    /// Creates a WAL in `dir`. Returns an error if `dir` already contains a segment; any other existing directory is
-    /// replaced. The WAL is durable on return, except for the directories above the parent of `dir`.
+    /// Creates a WAL in `dir`. Returns an error if `dir` already contains a segment. If `dir` exists without one, it is
+    /// replaced. The WAL is durable on return, provided that the parent of `dir` and its ancestors are.
     pub fn create(disk: Arc<dyn Disk>, dir: &Path, metadata: &[u8], options: Options) -> Result<Wal, Error> {
         if Wal::exists(&*disk, dir) {
             return Err(Error::Exists { dir: dir.to_owned() });

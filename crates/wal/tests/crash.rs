@@ -12,10 +12,10 @@ use fastrand::Rng;
 use model::Model;
 use wal::{Error, Options, Wal};
 
-const LONG: u64 = 40;
+const LONG_RUN_FACTOR: u64 = 40;
 
 fn scripts(count: u64) -> std::ops::Range<u64> {
-    0..if std::env::var_os("BALSA_LONG").is_some() { count * LONG } else { count }
+    0..if std::env::var_os("BALSA_LONG").is_some() { count * LONG_RUN_FACTOR } else { count }
 }
 
 fn new_disk() -> MemDisk {
@@ -33,16 +33,16 @@ fn shared_disk(disk: &MemDisk) -> Arc<dyn Disk> {
 fn crash_at_any_write_keeps_acknowledged_records() {
     for seed in scripts(6) {
         let options = Options { segment_bytes: [1500, 4096, 20_000][(seed % 3) as usize] };
-        let play = |disk: &MemDisk, model: &mut Model| {
+        let run_script = |disk: &MemDisk, model: &mut Model| {
             model::run(&shared_disk(disk), options, 30, &mut Rng::with_seed(seed), model)
         };
         let complete = new_disk();
-        play(&complete, &mut Model::default()).unwrap();
+        run_script(&complete, &mut Model::default()).unwrap();
         for op in new_disk().ops() + 1..=complete.ops() {
             for variant in 0..3 {
                 let (disk, mut model) = (new_disk(), Model::default());
                 disk.crash_at_op(op);
-                assert!(play(&disk, &mut model).is_err());
+                assert!(run_script(&disk, &mut model).is_err());
                 recover(&disk, op * 3 + variant, options, &mut model)
                     .unwrap_or_else(|error| panic!("script {seed}, write {op}, variant {variant}: {error}"));
             }
@@ -62,8 +62,8 @@ fn recover(disk: &MemDisk, seed: u64, options: Options, model: &mut Model) -> Re
     }
     model::check(&shared_disk(&disk), options, model)?;
     model::run(&shared_disk(&disk), options, 8, &mut random, model)?;
-    let left = disk.crash(seed + 2);
-    model::check(&shared_disk(&left), options, model)?;
+    let restarted = disk.crash(seed + 2);
+    model::check(&shared_disk(&restarted), options, model)?;
     assert_eq!(model.acknowledged, model.records.len());
     Ok(())
 }

@@ -13,7 +13,8 @@ use wal::{Error, Options, Replay, SnapshotRecord, Wal};
 
 const OPTIONS: Options = Options { segment_bytes: 1500 };
 
-/// Creates a WAL with several segments and all record types, and without data that looks like a lost sector.
+/// Creates a WAL with several segments and all record types, and without data that looks like a lost sector. Also
+/// returns the path of each segment with the approximate end of its records.
 fn log() -> (MemDisk, Vec<(PathBuf, u64)>) {
     let disk = MemDisk::new(0);
     let dir = Path::new(model::DIR);
@@ -81,7 +82,7 @@ fn flipped_bits_are_detected_or_harmless() {
             disk.flip_bit(path, offset, bit).unwrap();
         }
     }
-    // Harmless are bits in the zeros after the end, and in the terms of snapshot records that are not used.
+    // A flipped bit is harmless in the zeros after the end, or in the term of a snapshot record that is not used.
     assert!(detected > 10 * harmless, "{detected} {harmless}");
     assert_eq!(open(&disk).unwrap(), original);
 }
@@ -158,7 +159,7 @@ fn incomplete_write_is_removed_and_backed_up() {
     broken.read_exact_at(&mut backup, 0).unwrap();
     assert_eq!(backup, before);
     assert_eq!(file.len().unwrap(), len.max(before.len() as u64));
-    let end = last.offset + 72; // its length field, 58 bytes, 6 of padding
+    let end = last.offset + 72; // the last record: length field (8), record (58), padding (6)
     let mut rest = vec![1; (before.len() as u64 - end) as usize];
     file.read_exact_at(&mut rest, end).unwrap();
     assert!(

@@ -67,7 +67,7 @@ fn records_contain_fields_with_value_zero() {
     let bytes = read(&disk, FIRST);
     let mut at = start;
     let mut data = |len: usize| {
-        // length field, type, tag of crc and up to five bytes of it, tag and length of data: find the data's tag
+        // The checksum is a varint, so the data is located from the end: it is the last `len` bytes of the record.
         let record = u64::from_le_bytes(bytes[at..at + 8].try_into().unwrap()) & 0xff_ffff;
         let end = at + 8 + record as usize;
         at = end.next_multiple_of(8);

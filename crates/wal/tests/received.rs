@@ -1,5 +1,5 @@
-//! A snapshot from the leader and the entries after it are written in one batch. After a crash at any point of that
-//! write, the member must start with all acknowledged records and be able to continue.
+//! A follower writes a batch: the record of a snapshot from the leader, then the entries after it. After a crash at any
+//! point, the member must start with all acknowledged records and be able to continue.
 #![allow(clippy::unwrap_used)]
 
 mod model;
@@ -18,7 +18,9 @@ const OPTIONS: Options = Options { segment_bytes: 8192 };
 const SEGMENT: &str = "/member/wal/0000000000000000-0000000000000000.wal";
 /// Last index before the snapshot was received.
 const OWN: u64 = 24;
+/// Index of the received snapshot.
 const RECEIVED: u64 = 124;
+/// Index of the last entry of the batch.
 const LAST: u64 = 130;
 
 fn long_tests_enabled() -> bool {
@@ -108,8 +110,8 @@ fn wal_is_valid_after_a_crash_at_any_write() {
             let mut wal = with_own_entries(&disk);
             disk.crash_at_op(op);
             let acknowledged = receive(&mut wal).is_ok();
-            let left = disk.crash(seed);
-            check_recovery(&left, acknowledged)
+            let restarted = disk.crash(seed);
+            check_recovery(&restarted, acknowledged)
                 .unwrap_or_else(|error| panic!("write {op}, seed {seed}: {error}"));
         }
     }

@@ -92,9 +92,9 @@ fn reading_requires_a_snapshot_record_at_the_start() {
     wal.close().unwrap();
     let replay = Wal::read(&*disk, dir(), &record(2, 1)).unwrap();
     assert_eq!((replay.entries, replay.snapshot), (vec![entry(3, 1, vec![3])], record(2, 1)));
-    let without = SnapshotRecord { conf_state: None, ..record(2, 1) };
+    let without_conf_state = SnapshotRecord { conf_state: None, ..record(2, 1) };
     assert_eq!(
-        Wal::read(&*disk, dir(), &without).unwrap().snapshot,
+        Wal::read(&*disk, dir(), &without_conf_state).unwrap().snapshot,
         record(2, 1),
         "the membership is read from the WAL"
     );
@@ -162,8 +162,8 @@ fn snapshot_older_than_the_latest_one_is_ignored() {
 #[test]
 fn snapshot_record_requires_membership() {
     let (_, _, mut wal) = create_wal(SMALL_SEGMENTS);
-    let without = SnapshotRecord { conf_state: None, ..record(2, 1) };
-    assert!(matches!(wal.save_snapshot(&without), Err(Error::NoConfState { index: Index(2) })));
+    let without_conf_state = SnapshotRecord { conf_state: None, ..record(2, 1) };
+    assert!(matches!(wal.save_snapshot(&without_conf_state), Err(Error::NoConfState { index: Index(2) })));
     wal.save_snapshot(&record(2, 1)).unwrap();
 }
 
@@ -271,7 +271,7 @@ fn own_snapshot_is_valid_immediately() {
 fn snapshot_is_found_although_later_segments_begin_at_the_same_index() {
     let (disk, _, mut wal) = create_wal(Options { segment_bytes: 300 });
     // Fill segments with hard states only.
-    let until = |wal: &mut Wal, count: usize, from: u64| {
+    let fill_to_segments = |wal: &mut Wal, count: usize, from: u64| {
         for term in from.. {
             if segments(&*disk).len() == count {
                 break;
@@ -281,9 +281,9 @@ fn snapshot_is_found_although_later_segments_begin_at_the_same_index() {
         }
     };
     wal.append(Some(&state(1, 1)), &[entry(1, 1, vec![1; 10])]).unwrap();
-    until(&mut wal, 3, 2);
+    fill_to_segments(&mut wal, 3, 2);
     wal.save_snapshot(&record(1, 1)).unwrap();
-    until(&mut wal, 5, 1000);
+    fill_to_segments(&mut wal, 5, 1000);
     drop(wal);
     Wal::purge(&*disk, dir(), 3, usize::MAX).unwrap();
     let left = segments(&*disk);
@@ -331,17 +331,17 @@ fn opening_keeps_preallocated_space() {
 
 #[test]
 fn records_read_by_open_are_durable() {
-    const LONG: Options = Options { segment_bytes: 8 << 20 };
-    let (disk, mem, mut wal) = create_wal(LONG);
+    const LARGE_SEGMENTS: Options = Options { segment_bytes: 8 << 20 };
+    let (disk, mem, mut wal) = create_wal(LARGE_SEGMENTS);
     mem.sync_dir(Path::new("/")).unwrap();
     // Large enough to be written without a sync. Then the process is killed.
     wal.append(None, &[entry(1, 1, vec![5; 1 << 20])]).unwrap();
     drop(wal);
-    let (_, read) = Wal::open(disk, dir(), &Default::default(), LONG).unwrap();
+    let (_, read) = Wal::open(disk, dir(), &Default::default(), LARGE_SEGMENTS).unwrap();
     assert_eq!(read.entries.len(), 1);
     for seed in 0..10 {
         let after: Arc<dyn Disk> = Arc::new(mem.crash(seed));
-        let (_, again) = Wal::open(after, dir(), &Default::default(), LONG).unwrap();
+        let (_, again) = Wal::open(after, dir(), &Default::default(), LARGE_SEGMENTS).unwrap();
         assert_eq!(again.entries.len(), 1, "{seed}");
     }
 }

@@ -89,7 +89,7 @@ fn flipped_bits_are_detected() {
             Err(_) => detected += 1,
         }
     }
-    // The others are unused bits in the varint of the checksum.
+    // The undetected flips are in unused bits of the checksum varint.
     assert!(detected >= bytes.len() * 8 - 3, "{detected}");
 }
 
@@ -99,8 +99,8 @@ fn saved_file_is_durable() {
         let disk = disk();
         disk.sync_dir(Path::new("/")).unwrap();
         snap::save(&disk, Path::new(DIR), &snapshot(1, 1)).unwrap();
-        let left = disk.crash(seed);
-        let loaded = snap::load_newest(&left, Path::new(DIR), &[record(1, 1)]).unwrap();
+        let restarted = disk.crash(seed);
+        let loaded = snap::load_newest(&restarted, Path::new(DIR), &[record(1, 1)]).unwrap();
         assert_eq!(loaded, Some(snapshot(1, 1)));
     }
 }

@@ -32,10 +32,10 @@ pub fn generate(sources: &Path, out: &Path) -> Result<(), Box<dyn std::error::Er
 fn schema(files: &[prost_types::FileDescriptorProto]) -> Result<String, String> {
     let mut messages = std::collections::BTreeMap::new();
     for file in files {
-        let mut open: Vec<_> = file.message_type.iter().map(|m| (file.package().to_owned(), m)).collect();
-        while let Some((scope, message)) = open.pop() {
+        let mut pending: Vec<_> = file.message_type.iter().map(|m| (file.package().to_owned(), m)).collect();
+        while let Some((scope, message)) = pending.pop() {
             let name = format!("{scope}.{}", message.name());
-            open.extend(message.nested_type.iter().map(|m| (name.clone(), m)));
+            pending.extend(message.nested_type.iter().map(|m| (name.clone(), m)));
             messages.insert(name, &message.field);
         }
     }

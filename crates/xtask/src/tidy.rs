@@ -146,22 +146,22 @@ fn dependencies(metadata: &serde_json::Value, found: &mut Vec<String>) {
     let allowed: BTreeMap<&str, &[&str]> = DEPENDENCIES.iter().copied().collect();
     for package in metadata["packages"].as_array().into_iter().flatten() {
         let Some(krate) = package["name"].as_str().and_then(|n| n.strip_prefix("balsa-")) else { continue };
-        let Some(may) = allowed.get(krate) else {
+        let Some(allowed_targets) = allowed.get(krate) else {
             found.push(format!("crates/{krate}: missing in the table of dependencies in xtask/src/tidy.rs"));
             continue;
         };
         for dependency in package["dependencies"].as_array().into_iter().flatten() {
             let target = dependency["name"].as_str().and_then(|n| n.strip_prefix("balsa-"));
-            let normal = dependency["kind"].is_null();
-            if let Some(target) = target.filter(|t| normal && !may.contains(t)) {
+            let is_normal = dependency["kind"].is_null();
+            if let Some(target) = target.filter(|t| is_normal && !allowed_targets.contains(t)) {
                 found.push(format!("crates/{krate}: dependency on {target} is not allowed"));
             }
         }
     }
 }
 
-/// Checks the uses between the modules of the crate `server`: the order of its layers, and that siblings do not use each
-/// other in a cycle.
+/// Checks the dependencies between the modules of the crate `server`: they must follow the order of the layers, and
+/// sibling modules must not form a cycle.
 fn server_modules(files: &BTreeMap<Module, Vec<CodePath>>, found: &mut Vec<String>) {
     let layer = |module: &str| SERVER_LAYERS.iter().position(|layer| layer.contains(&module));
     let mut uses = paths::sibling_uses(files);
@@ -252,9 +252,9 @@ fn source(name: &str, text: &str, found: &mut Vec<String>) -> Vec<CodePath> {
             report(path, &format!("unsafe is only allowed in {}", UNSAFE.join(", ")));
         }
         // Building or downloading a program needs the user's home directory.
-        let builds = |line: &str| line.contains("env!(\"CARGO\")") || line.contains("\"python3\"");
-        let starts = path.names.ends_with(&["Command".into(), "new".into()]);
-        if is_test_file && starts && !text.lines().nth(path.line - 1).is_some_and(builds) {
+        let is_build_tool = |line: &str| line.contains("env!(\"CARGO\")") || line.contains("\"python3\"");
+        let is_command_new = path.names.ends_with(&["Command".into(), "new".into()]);
+        if is_test_file && is_command_new && !text.lines().nth(path.line - 1).is_some_and(is_build_tool) {
             report(path, "tests must start programs with cluster::process");
         }
     }

@@ -151,7 +151,7 @@ impl<'a> Reader<'a> {
 
     /// Reads a list of texts, or a single text.
     fn read_strings(&mut self, name: &str, example: &str) -> Result<Vec<String>, String> {
-        let wrong = |reader: &Reader<'_>| {
+        let not_a_list_error = |reader: &Reader<'_>| {
             reader.error_at_line(&format!("`{name}` is a list of texts, such as `{name}: {example}`"))
         };
         let mut texts = Vec::new();
@@ -160,14 +160,14 @@ impl<'a> Reader<'a> {
                 return Ok(vec![text.into_owned()]);
             }
             Event::SequenceStart(..) => {}
-            _ => return Err(wrong(self)),
+            _ => return Err(not_a_list_error(self)),
         }
         loop {
             match self.next()? {
                 Event::Scalar(text, ..) => texts.push(text.into_owned()),
                 // An empty list would match everything, which is unlikely to be intended.
                 Event::SequenceEnd if !texts.is_empty() => return Ok(texts),
-                _ => return Err(wrong(self)),
+                _ => return Err(not_a_list_error(self)),
             }
         }
     }

@@ -58,19 +58,19 @@ rules:
 ",
     )
     .unwrap();
-    let is = |method, key: &str, end: &str, user| {
+    let is_logged = |method, key: &str, end: &str, user| {
         let subject = Subject::of(Action::Range, key.as_bytes(), end.as_bytes());
         is_recorded(&policy, &record(method, subject, user))
     };
-    assert!(is("KV/Range", "/secrets/a", "", Some("api")));
-    assert!(!is("KV/Range", "/pods/a", "", Some("api")));
-    assert!(is("Watch/Watch", "/pods/a", "", Some("api")));
-    assert!(is("KV/Range", "/pods/a", "", None));
-    assert!(!is("KV/Range", "/events/a", "", None));
-    assert!(!is("KV/Range", "/events/", "/events0", None));
-    assert!(is("KV/Range", "/events/", "/f", None), "the range is larger than the prefix");
-    assert!(is("KV/Range", "/", "0", Some("api")), "the range contains secrets");
-    assert!(is("KV/Range", "\0", "\0", Some("api")), "the range contains secrets");
+    assert!(is_logged("KV/Range", "/secrets/a", "", Some("api")));
+    assert!(!is_logged("KV/Range", "/pods/a", "", Some("api")));
+    assert!(is_logged("Watch/Watch", "/pods/a", "", Some("api")));
+    assert!(is_logged("KV/Range", "/pods/a", "", None));
+    assert!(!is_logged("KV/Range", "/events/a", "", None));
+    assert!(!is_logged("KV/Range", "/events/", "/events0", None));
+    assert!(is_logged("KV/Range", "/events/", "/f", None), "the range is larger than the prefix");
+    assert!(is_logged("KV/Range", "/", "0", Some("api")), "the range contains secrets");
+    assert!(is_logged("KV/Range", "\0", "\0", Some("api")), "the range contains secrets");
 
     let mut txn = Subject::of(Action::Put, b"/events/a", b"");
     txn.operations.add(Operation { action: Action::Put, is_else: true, key: b"/leases/a", range_end: b"" });
@@ -83,10 +83,10 @@ rules:
     let certificate = Certificate { common_name: "api".into(), serial: "1".into() };
     let by_certificate = Record { certificate: Some(certificate.into()), ..without_keys };
     assert!(!is_recorded(&policy, &by_certificate));
-    let as_another = Record { user: Some("root".into()), ..by_certificate };
-    assert!(is_recorded(&policy, &as_another), "a rule with level none compares the user");
+    let other_user = Record { user: Some("root".into()), ..by_certificate };
+    assert!(is_recorded(&policy, &other_user), "a rule with level none compares the user");
     let metadata = parse("rules: [{level: metadata, users: api}, {level: none}]").unwrap();
-    assert!(is_recorded(&metadata, &as_another), "a rule with level metadata compares user and certificate");
+    assert!(is_recorded(&metadata, &other_user), "a rule with level metadata compares user and certificate");
 }
 
 #[test]

@@ -43,7 +43,7 @@ fn check(files: &[Vec<u8>]) -> Result<Report, String> {
 
 fn check_with(files: &[Vec<u8>], anchor: Option<Hash>) -> Result<Report, String> {
     let named = files.iter().enumerate().map(|(n, text)| (format!("file {n}"), text.as_slice()));
-    verify(named, anchor).map_err(|broken| broken.to_string())
+    verify(named, anchor).map_err(|error| error.to_string())
 }
 
 /// Returns the lines of a file, each with its newline.
@@ -65,25 +65,25 @@ fn consecutive_files_form_one_chain() {
 #[test]
 fn error_contains_the_line_and_the_problem() {
     let all = files(&[4, 1]);
-    let of = |lines: &[Vec<u8>]| check(&[lines.concat(), all[1].clone()]).unwrap_err();
+    let error_for = |lines: &[Vec<u8>]| check(&[lines.concat(), all[1].clone()]).unwrap_err();
     let whole = lines(&all[0]);
     let mut changed = whole.clone();
     let at = changed[2].iter().position(|c| *c == b'k').unwrap();
     changed[2][at] = b'x';
-    assert_eq!(of(&changed), "file 0: line 3: was changed");
+    assert_eq!(error_for(&changed), "file 0: line 3: was changed");
     let removed = [&whole[..1], &whole[3..]].concat();
-    assert_eq!(of(&removed), "file 0: line 2: 2 lines before it are missing");
+    assert_eq!(error_for(&removed), "file 0: line 2: 2 lines before it are missing");
     let copied = [&whole[..3], &whole[2..]].concat();
     let text = "file 0: line 4: is a copy, or out of order: its number is 3, not 4";
-    assert_eq!(of(&copied), text);
+    assert_eq!(error_for(&copied), text);
     let added = [&whole[..2], &[b"{}\n".to_vec()], &whole[2..]].concat();
-    assert_eq!(of(&added), "file 0: line 3: is not a complete line of an audit log");
+    assert_eq!(error_for(&added), "file 0: line 3: is not a complete line of an audit log");
     assert_eq!(
-        of(&whole[1..]),
+        error_for(&whole[1..]),
         "file 0: line 1: is not the first line of a file: lines before it were removed"
     );
     let truncated = "file 1: line 1: does not continue the previous file: lines were removed at its end, or a file is missing";
-    assert_eq!(of(&whole[..4]), truncated);
+    assert_eq!(error_for(&whole[..4]), truncated);
 }
 
 #[test]
@@ -117,10 +117,10 @@ fn incomplete_line_is_accepted_only_if_the_next_line_records_it() {
 
         let mut all = lines(&file);
         all[3][0] ^= 1;
-        let broken = Err("file 0: line 4: is not a complete line of an audit log".to_owned());
-        assert_eq!(check(&[all.concat()]), broken);
+        let malformed = Err("file 0: line 4: is not a complete line of an audit log".to_owned());
+        assert_eq!(check(&[all.concat()]), malformed);
         all.remove(4);
-        assert_eq!(check(&[all.concat()]), broken);
+        assert_eq!(check(&[all.concat()]), malformed);
         all.remove(3);
         assert!(check(&[all.concat()]).is_err(), "the record of the incomplete line was removed with it");
     }
@@ -170,11 +170,11 @@ fn apply(change: &Change, files: &[Vec<u8>]) -> Vec<Vec<u8>> {
         .collect();
     let mut all: Vec<(usize, Vec<u8>)> =
         files.iter().enumerate().flat_map(|(n, file)| lines(file).into_iter().map(move |l| (n, l))).collect();
-    let of_lines = |all: &[(usize, Vec<u8>)]| {
-        let of = |n| all.iter().filter(|(of, _)| *of == n).flat_map(|(_, line)| line.clone()).collect();
-        (0..files.len()).map(of).collect()
+    let to_files = |all: &[(usize, Vec<u8>)]| {
+        let join = |n| all.iter().filter(|(file, _)| *file == n).flat_map(|(_, line)| line.clone()).collect();
+        (0..files.len()).map(join).collect()
     };
-    let shifted = |bytes: &[u8], at: usize, by: isize| {
+    let split_into_files = |bytes: &[u8], at: usize, by: isize| {
         let mut start = 0;
         let cut = |end: &usize| {
             let end = if *end > at { end.strict_add_signed(by) } else { *end };
@@ -188,34 +188,34 @@ fn apply(change: &Change, files: &[Vec<u8>]) -> Vec<Vec<u8>> {
         Change::Byte { at, to } => {
             let at = at.index(bytes.len());
             bytes[at] = *to;
-            shifted(&bytes, at, 0)
+            split_into_files(&bytes, at, 0)
         }
         Change::Insert { at, byte } => {
             let at = at.index(bytes.len());
             bytes.insert(at, *byte);
-            shifted(&bytes, at, 1)
+            split_into_files(&bytes, at, 1)
         }
         Change::Remove { at } => {
             let at = at.index(bytes.len());
             bytes.remove(at);
-            shifted(&bytes, at, -1)
+            split_into_files(&bytes, at, -1)
         }
         Change::RemoveLine(at) => {
             // Removing the last line is not detected.
             all.remove(at.index(all.len() - 1));
-            of_lines(&all)
+            to_files(&all)
         }
         Change::Swap(a, b) => {
             let (a, b) = (a.index(all.len()), b.index(all.len()));
             let line = all[a].1.clone();
             all[a].1 = std::mem::replace(&mut all[b].1, line);
-            of_lines(&all)
+            to_files(&all)
         }
         Change::CopyLine(from, to) => {
             let line = all[from.index(all.len())].1.clone();
             let to = to.index(all.len());
             all.insert(to, (all[to].0, line));
-            of_lines(&all)
+            to_files(&all)
         }
         Change::RemoveFile(at) => {
             let mut files = files.to_vec();

@@ -72,9 +72,9 @@ pub(crate) fn check(pages: &Pages, meta: &Meta, unused: u64) -> Vec<Error> {
         scanned: ScanCounter::default(),
         findings: Some(Vec::new()),
     };
-    let rest = walk.tree(meta.root, 0, None, None).and_then(|()| walk.freelist(meta));
+    let walked = walk.tree(meta.root, 0, None, None).and_then(|()| walk.freelist(meta));
     let mut findings = walk.findings.unwrap_or_default();
-    findings.extend(rest.err());
+    findings.extend(walked.err());
     if findings.is_empty() && walk.used.count() + unused + 2 != meta.hwm {
         findings.push(Error::damaged(meta.slot(), "pages are neither used nor free"));
     }
@@ -90,8 +90,8 @@ struct Walk<'a> {
     used: UsedPages,
     /// Also check the order of keys.
     order: bool,
-    /// Remaining number of elements in inline buckets. In a malicious file, elements can share bytes, so that the
-    /// number of nested buckets grows exponentially.
+    /// Number of elements of inline buckets that may still be visited. In a malicious file, elements can share bytes,
+    /// so that the number of nested buckets grows exponentially.
     inline_left: u64,
     /// Number of pages visited since memory was released.
     visited: u64,

@@ -148,7 +148,7 @@ impl Db {
     }
 
     /// Commits a defragmentation step. Returns `None` if no defragmentation is running.
-    pub(crate) fn commit_vacuum_step(
+    pub(crate) fn commit_defragment_step(
         &mut self,
         phase_done: &mut dyn FnMut(Phase),
     ) -> Result<Option<Arc<Snapshot>>, Error> {
@@ -243,10 +243,10 @@ impl Db {
         if self.opts.unsafe_no_sync { Ok(()) } else { self.file.sync().map_err(Error::disk(doing)) }
     }
 
-    /// Truncates a part of the file that neither of the two meta pages refers to, and ends the defragmentation when it
-    /// is complete. Space that was just added by this commit is kept for the next writes.
-    fn truncate_file(&mut self, pages: PageId, grew: bool) -> Result<(), Error> {
-        let surplus = self.file_len.saturating_sub(pages * u64::from(self.snapshot.meta.page_size));
+    /// Shortens the file by one step towards `hwm`, the higher high-water mark of the two meta pages, and ends the
+    /// defragmentation when it is complete. If this commit grew the file, the new space is kept for the next writes.
+    fn truncate_file(&mut self, hwm: PageId, grew: bool) -> Result<(), Error> {
+        let surplus = self.file_len.saturating_sub(hwm * u64::from(self.snapshot.meta.page_size));
         let draining = !matches!(self.defragmentation, Some(Defragmentation::Sweep { .. }));
         let is_last = self.defragmentation.is_none() && (grew || surplus <= TRUNCATE_BYTES_MAX);
         if draining && surplus > 0 && !grew {
@@ -456,7 +456,7 @@ mod tests {
         db.defragment_request.start();
         for _ in 0..100 {
             let len = db.file_len;
-            db.commit_vacuum_step(&mut |_| {}).unwrap();
+            db.commit_defragment_step(&mut |_| {}).unwrap();
             cuts.push(len.saturating_sub(db.file_len));
         }
         assert!(!db.defragment_request.is_running());
@@ -490,7 +490,7 @@ mod tests {
             }
         });
         assert!(request.is_running());
-        (0..100).for_each(|_| drop(db.commit_vacuum_step(&mut |_| {}).unwrap()));
+        (0..100).for_each(|_| drop(db.commit_defragment_step(&mut |_| {}).unwrap()));
         assert!(!request.is_running() && db.file_len < before * 2 / 3, "{before} {}", db.file_len);
     }
 

@@ -117,15 +117,16 @@ impl Freelist {
             let next = readers.partition_point(|reader| *reader < page.written_by);
             readers.get(next).is_some_and(|reader| *reader < page.freed_by)
         };
-        let (still, done): (Vec<_>, Vec<_>) = std::mem::take(&mut self.pending).into_iter().partition(needed);
-        self.pending = still;
+        let (pinned, unpinned): (Vec<_>, Vec<_>) =
+            std::mem::take(&mut self.pending).into_iter().partition(needed);
+        self.pending = pinned;
         let mut yields = YieldBudget::default();
-        for released in done {
+        for released in unpinned {
             yields.consume(1);
             self.pending_pages -= released.extent.pages;
             self.add(released.extent)?;
         }
-        // Only values above the oldest reader affect when a page can be released.
+        // `written_by` affects the release of a page only if it is newer than the transaction of the oldest reader.
         let oldest = readers.first().copied().unwrap_or(u64::MAX);
         self.written_by.retain(|_, written_by| *written_by > oldest);
         Ok(())

@@ -22,7 +22,7 @@ pub(crate) struct Meta {
     pub(crate) root: PageId,
     pub(crate) sequence: u64,
     pub(crate) freelist: PageId,
-    /// High-water mark: the first page that was never allocated.
+    /// High-water mark: the page after the last one that is used or free.
     pub(crate) hwm: PageId,
     /// Transaction that wrote the meta page. It is written to page `txid % 2`.
     pub(crate) txid: u64,

@@ -138,7 +138,7 @@ impl<'a> Seeker<'a> {
         Ok(())
     }
 
-    /// Returns the leaves for `keys`, reading only the first of them.
+    /// Groups `keys` by their leaves. Reads branches and the first leaf, but no other leaves.
     fn leaf_ranges<K: AsRef<[u8]>>(&mut self, root: PageId, keys: &[K]) -> Result<Vec<LeafRange>, Error> {
         let (mut leaf_ranges, mut depth, mut upper) = (Vec::<LeafRange>::new(), 0, None);
         for (nth, key) in keys.iter().enumerate() {

@@ -101,7 +101,7 @@ mod tests {
         let parsed = |values: &[&str]| parse(&values.iter().map(|v| (*v).to_owned()).collect::<Vec<_>>());
         let servers = parsed(&["balsa=a:1", "b:1", "go=http://c:1"]).unwrap();
         let endpoints: Vec<String> =
-            servers.iter().map(|(name, of)| format!("{name}: {}", of.join(" "))).collect();
+            servers.iter().map(|(name, urls)| format!("{name}: {}", urls.join(" "))).collect();
         assert_eq!(endpoints, ["balsa: a:1 b:1", "go: http://c:1"]);
         for wrong in [&["a:1"][..], &["=a:1"], &["x=a:1", "x=b:1"]] {
             assert!(parsed(wrong).is_err(), "{wrong:?}");

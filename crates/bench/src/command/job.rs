@@ -41,7 +41,7 @@ impl Job<'_> {
         per_second: u64,
         keep_responses: bool,
     ) -> Result<()> {
-        let shape = LoadSpec {
+        let spec = LoadSpec {
             method: "benchmark",
             connections: self.connections(),
             clients,
@@ -49,8 +49,8 @@ impl Job<'_> {
             streaming: false,
             rejection: "",
         };
-        let client = Client::connect_all(&self.targets, shape.connections, keep_responses);
-        let mut closed_loop = ClosedLoop::new(client.map_err(|error| format!("dial error: {error}"))?, shape);
+        let client = Client::connect_all(&self.targets, spec.connections, keep_responses);
+        let mut closed_loop = ClosedLoop::new(client.map_err(|error| format!("dial error: {error}"))?, spec);
         if self.targets.len() > 1 {
             closed_loop.enable_round_robin();
         }
@@ -64,8 +64,8 @@ impl Job<'_> {
         method: &'static str,
         next: NextRequest<'_>,
     ) -> Result<Measurement> {
-        let numbers = OperationCounter::new(operation, self.count("total"));
-        let mut calls = Calls { method, next, numbers, recorder: Recorder::new(operation) };
+        let counter = OperationCounter::new(operation, self.count("total"));
+        let mut calls = Calls { method, next, counter, recorder: Recorder::new(operation) };
         self.drive(&mut calls, self.clients(), self.count("rate"), false)?;
         Ok(calls.recorder.finish())
     }
@@ -101,9 +101,9 @@ pub fn with_receiver<R: Send, T>(
 ) -> Result<(R, T)> {
     std::thread::scope(|scope| {
         let receiver = scope.spawn(|| receive().map_err(|error| error.to_string()));
-        let done = load();
+        let load_result = load();
         let received = receiver.join().map_err(|_| "the receiving thread failed")?;
-        let done = done?;
-        Ok((received?, done))
+        let load_result = load_result?;
+        Ok((received?, load_result))
     })
 }

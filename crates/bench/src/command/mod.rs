@@ -44,7 +44,7 @@ const EXIT_USAGE: u8 = 255;
 enum Run {
     /// Runs a load and returns what was measured.
     Load(fn(&Job<'_>) -> Result<Vec<Section>>),
-    /// Does something else.
+    /// Runs a command that needs no server, such as `help` or `mvcc put`.
     Other(fn(&Flags, &[Bytes]) -> Result<()>),
 }
 
@@ -172,7 +172,7 @@ fn measure(
         let sections = load(&Job { flags, args, targets })?;
         vec![compare::Run { server: flags.text("endpoints").to_owned(), sections }]
     };
-    // The page comes first, because printing ends the process if the reader of stdout has ended.
+    // The page comes first, because printing ends the process if stdout is a closed pipe.
     let written = page.map_or(Ok(()), |(path, info)| page::write(path.as_ref(), &info, line, &runs));
     if is_comparison {
         print!("{}", compare::report(&runs).table());

@@ -48,9 +48,9 @@ fn run(flags: &Flags, _: &[Bytes]) -> Result<()> {
     let mut bytes = |flag| (0..count(flag)).map(|_| random.u8(..)).collect::<Bytes>();
     let value = bytes("value-size");
     let mut store = library::open_store(dir.path())?;
-    let (mut numbers, mut recorder) = (OperationCounter::new("put", count("total")), Recorder::new("put"));
+    let (mut counter, mut recorder) = (OperationCounter::new("put", count("total")), Recorder::new("put"));
     let (mut committed, mut uncommitted) = (Instant::now(), 0);
-    while let Some(number) = numbers.take() {
+    while let Some(number) = counter.take() {
         let put = |_| PutRequest { key: bytes("key-size"), value: value.clone(), ..PutRequest::default() };
         let entry = entry(number + 1, (0..puts).map(put).collect(), flags.is_on("txn"));
         let start = Instant::now();

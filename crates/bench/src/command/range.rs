@@ -43,7 +43,7 @@ fn run(job: &Job<'_>) -> Result<Vec<Section>> {
         let mut pages = Pages {
             pages: vec![request.clone(); job.clients()],
             request,
-            numbers: OperationCounter::new("range", job.count("total")),
+            counter: OperationCounter::new("range", job.count("total")),
             recorder: Recorder::new("range"),
         };
         job.drive(&mut pages, job.clients(), job.count("rate"), true)?;
@@ -101,13 +101,13 @@ struct Pages {
     request: RangeRequest,
     /// Current page of each client.
     pages: Vec<RangeRequest>,
-    numbers: OperationCounter,
+    counter: OperationCounter,
     recorder: Recorder,
 }
 
 impl Operations for Pages {
     fn start(&mut self, client: u32, request: &mut Vec<u8>) -> Option<&'static str> {
-        self.numbers.take()?;
+        self.counter.take()?;
         self.pages[client as usize] = self.request.clone();
         request::push(&self.request, request);
         Some(request::RANGE)

@@ -17,7 +17,7 @@ pub struct Section {
 }
 
 impl Section {
-    /// A report with text before it.
+    /// Creates a section with text before its report and none after it.
     pub fn new(before: impl Into<String>, measurement: Measurement) -> Section {
         Section { before: before.into(), measurement, after: String::new() }
     }
@@ -110,7 +110,7 @@ impl OperationCounter {
         }
     }
 
-    /// Creates numbers without a progress bar.
+    /// Creates a counter without a progress bar.
     pub fn hidden(total: u64) -> OperationCounter {
         OperationCounter { total, next: 0, progress: None }
     }
@@ -132,13 +132,13 @@ impl OperationCounter {
 pub struct Calls<'a> {
     pub method: &'static str,
     pub next: NextRequest<'a>,
-    pub numbers: OperationCounter,
+    pub counter: OperationCounter,
     pub recorder: Recorder,
 }
 
 impl Operations for Calls<'_> {
     fn start(&mut self, client: u32, request: &mut Vec<u8>) -> Option<&'static str> {
-        let number = self.numbers.take()?;
+        let number = self.counter.take()?;
         (self.next)(number, client, request);
         Some(self.method)
     }

@@ -74,7 +74,7 @@ fn run_without_lock(job: &Job<'_>, settings: Settings) -> Result<Recorder> {
         settings,
         random: Rng::with_seed(job.count("total")),
         transactions: (0..job.clients()).map(|_| Transaction::default()).collect(),
-        numbers: OperationCounter::new("stm", job.count("total")),
+        counter: OperationCounter::new("stm", job.count("total")),
         recorder: Recorder::new("stm"),
     };
     job.drive(&mut load, job.clients(), job.count("rate"), true)?;
@@ -141,13 +141,13 @@ struct Stm {
     random: Rng,
     /// One per client.
     transactions: Vec<Transaction>,
-    numbers: OperationCounter,
+    counter: OperationCounter,
     recorder: Recorder,
 }
 
 impl Operations for Stm {
     fn start(&mut self, client: u32, request: &mut Vec<u8>) -> Option<&'static str> {
-        self.numbers.take()?;
+        self.counter.take()?;
         let transaction = &mut self.transactions[client as usize];
         *transaction = self.settings.transaction(&mut self.random);
         request::push(&transaction.next(&self.settings), request);

@@ -56,7 +56,7 @@ fn run(job: &Job<'_>) -> Result<Vec<Section>> {
         read_share: ratio / (1.0 + ratio),
         random: Rng::with_seed(total),
         is_read: vec![false; job.clients()],
-        numbers: OperationCounter::new("txn-mixed", total),
+        counter: OperationCounter::new("txn-mixed", total),
         reads: Recorder::new("txn-mixed-read"),
         writes: Recorder::new("txn-mixed-write"),
     };
@@ -82,14 +82,14 @@ struct MixedLoad {
     random: Rng,
     /// Whether the current transaction of each client reads.
     is_read: Vec<bool>,
-    numbers: OperationCounter,
+    counter: OperationCounter,
     reads: Recorder,
     writes: Recorder,
 }
 
 impl Operations for MixedLoad {
     fn start(&mut self, client: u32, request: &mut Vec<u8>) -> Option<&'static str> {
-        let number = self.numbers.take()?;
+        let number = self.counter.take()?;
         let is_read = self.random.f64() < self.read_share;
         self.is_read[client as usize] = is_read;
         let operation = if is_read {

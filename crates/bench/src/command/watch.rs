@@ -48,10 +48,10 @@ fn run(job: &Job<'_>) -> Result<Vec<Section>> {
     let mut watch_client = WatchClient::open(&job.targets, job.connections(), streams as usize)?;
     let created = create(&mut watch_client, watchers, &key)?;
 
-    let mut watchers_of: HashMap<Bytes, u64> = HashMap::new();
-    (0..watchers).for_each(|number| *watchers_of.entry(key(number)).or_default() += 1);
+    let mut watchers_by_key: HashMap<Bytes, u64> = HashMap::new();
+    (0..watchers).for_each(|number| *watchers_by_key.entry(key(number)).or_default() += 1);
     let puts = job.count("put-total");
-    let events = (0..puts).filter_map(|number| watchers_of.get(&key(number))).sum();
+    let events = (0..puts).filter_map(|number| watchers_by_key.get(&key(number))).sum();
     let (received, ()) = with_receiver(|| receive(&mut watch_client, events), || put(job, puts, &key))?;
     Ok(vec![
         Section::new("Watch creation summary:\n", created),
@@ -96,7 +96,7 @@ fn put(job: &Job<'_>, total: u64, key: &dyn Fn(u64) -> Bytes) -> Result<()> {
     let mut puts = Calls {
         method: request::PUT,
         next: &mut |number, _, out| request::put(key(number), &value, out),
-        numbers: OperationCounter::hidden(total),
+        counter: OperationCounter::hidden(total),
         recorder: Recorder::new("put"),
     };
     job.drive(&mut puts, job.clients(), job.count("put-rate"), false)?;

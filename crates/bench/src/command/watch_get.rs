@@ -58,7 +58,7 @@ fn put(job: &Job<'_>, events: u64) -> Result<i64> {
     Ok(revisions.first().copied().unwrap_or(0))
 }
 
-/// Gets until the watchers have received all events.
+/// Sends serializable gets until the watchers have received all events.
 struct Gets<'a> {
     have_caught_up: &'a AtomicBool,
     recorder: Recorder,

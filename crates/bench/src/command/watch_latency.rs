@@ -41,7 +41,7 @@ fn run(job: &Job<'_>) -> Result<Vec<Section>> {
     let mut puts = Calls {
         method: request::PUT,
         next: &mut |_, _, out| request::put(key.clone(), &value, out),
-        numbers: OperationCounter::new("watch-latency", total),
+        counter: OperationCounter::new("watch-latency", total),
         recorder: Recorder::new("watch-latency-put"),
     };
     let mut events = Recorder::new("watch-latency-watch");

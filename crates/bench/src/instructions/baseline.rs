@@ -62,8 +62,8 @@ impl Baseline {
                 grown.push(format!("{name}: not in the baseline; add it with --bless"));
                 continue;
             };
-            let of_server = super::server::PATHS.iter().any(|path| path.name == *name);
-            let tolerance = if of_server { SERVER_TOLERANCE_PERCENT } else { TOLERANCE_PERCENT };
+            let is_server_path = super::server::PATHS.iter().any(|path| path.name == *name);
+            let tolerance = if is_server_path { SERVER_TOLERANCE_PERCENT } else { TOLERANCE_PERCENT };
             let percent = (*now as f64 / *before as f64 - 1.0) * 100.0;
             if *now * 100 > before * (100 + tolerance) {
                 grown.push(format!("{name}: {before} → {now} instructions, {percent:+.1} %"));

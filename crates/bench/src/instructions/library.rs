@@ -49,8 +49,8 @@ fn puts() -> Vec<Bytes> {
 }
 
 /// Returns the nth element, wrapping around at the end.
-fn nth_wrapping<T>(of: &[T], nth: u64) -> &T {
-    &of[(nth % of.len() as u64) as usize]
+fn nth_wrapping<T>(items: &[T], nth: u64) -> &T {
+    &items[(nth % items.len() as u64) as usize]
 }
 
 /// Creates the store of a member.

@@ -16,7 +16,7 @@ use crate::{Result, reference};
 use baseline::Baseline;
 
 /// Number of runs of a server path.
-const SERVER_COUNTS: usize = 3;
+const SERVER_RUNS: usize = 3;
 
 /// Runs a path the given number of times.
 type Run = fn(u64) -> Result<()>;
@@ -73,16 +73,16 @@ pub fn run(balsa: Option<PathBuf>, bless: bool) -> Result<()> {
     let etcd = balsa.map_or_else(reference::balsa, Ok)?;
     for path in server::PATHS {
         let count = |times| server::count(path, &etcd, times);
-        record(path.name, path.description, per_operation(path.times, SERVER_COUNTS, count)?);
+        record(path.name, path.description, per_operation(path.times, SERVER_RUNS, count)?);
     }
     if bless { baseline::write(&counted) } else { Baseline::read()?.compare(&counted) }
 }
 
 /// Returns the instructions per operation: the difference between runs with `2 * times` and `times` operations, each
 /// the minimum of several runs.
-fn per_operation(times: u64, counts: usize, count: impl Fn(u64) -> Result<u64>) -> Result<u64> {
+fn per_operation(times: u64, runs: usize, count: impl Fn(u64) -> Result<u64>) -> Result<u64> {
     let least = |times| -> Result<u64> {
-        let all = (0..counts).map(|_| count(times)).collect::<Result<Vec<u64>>>()?;
+        let all = (0..runs).map(|_| count(times)).collect::<Result<Vec<u64>>>()?;
         Ok(all.into_iter().min().unwrap_or(0))
     };
     Ok(least(2 * times)?.saturating_sub(least(times)?) / times)
@@ -105,9 +105,9 @@ fn count_library_path(path: &LibraryPath, times: u64) -> Result<u64> {
 
 /// Returns the command line prefix that runs a program under callgrind.
 fn callgrind(out: &Path) -> Vec<OsString> {
-    let mut to = OsString::from("--callgrind-out-file=");
-    to.push(out);
-    vec!["valgrind".into(), "--quiet".into(), "--tool=callgrind".into(), to]
+    let mut out_flag = OsString::from("--callgrind-out-file=");
+    out_flag.push(out);
+    vec!["valgrind".into(), "--quiet".into(), "--tool=callgrind".into(), out_flag]
 }
 
 /// Reads the total number of instructions from the output of callgrind.

@@ -52,19 +52,19 @@ pub fn count(path: &ServerPath, etcd: &Path, times: u64) -> Result<u64> {
 
 fn put(port: u16, times: u64) -> Result<()> {
     let value = request::value(VALUE_BYTES);
-    let done = ClosedLoop::open(port, one_client(request::PUT, 1))?.run(times, &mut |number, _, out| {
+    let result = ClosedLoop::open(port, one_client(request::PUT, 1))?.run(times, &mut |number, _, out| {
         request::put(KEYS.key(number % KEY_COUNT), &value, out);
     })?;
-    done.failures.first.map_or(Ok(()), |first| Err(first.into()))
+    result.failures.first.map_or(Ok(()), |first| Err(first.into()))
 }
 
 fn get(port: u16, times: u64) -> Result<()> {
     put(port, KEY_COUNT)?;
-    let shape = one_client(request::RANGE, VALUE_BYTES);
-    let done = ClosedLoop::open(port, shape)?.run(times, &mut |number, _, out| {
+    let spec = one_client(request::RANGE, VALUE_BYTES);
+    let result = ClosedLoop::open(port, spec)?.run(times, &mut |number, _, out| {
         request::get(KEYS.key(number % KEY_COUNT), false, out);
     })?;
-    done.failures.first.map_or(Ok(()), |first| Err(first.into()))
+    result.failures.first.map_or(Ok(()), |first| Err(first.into()))
 }
 
 /// Sends each put after all watchers have received the event of the previous one.

@@ -22,15 +22,15 @@ pub fn ensure_keys(env: &mut Env<'_>) -> Result<()> {
         return Ok(());
     }
     let (keys, value) = (env.options.keys, request::value(VALUE_BYTES));
-    let shape = LoadSpec { connections: 20, clients: 40, ..many_clients(request::TXN, 1) };
-    let mut load = ClosedLoop::open(env.member.port, shape)?;
+    let spec = LoadSpec { connections: 20, clients: 40, ..many_clients(request::TXN, 1) };
+    let mut load = ClosedLoop::open(env.member.port, spec)?;
     for _ in 0..VERSIONS {
-        let done = load.run(keys.div_ceil(TXN_PUTS), &mut |number, _, out| {
+        let result = load.run(keys.div_ceil(TXN_PUTS), &mut |number, _, out| {
             let first = number * TXN_PUTS;
             let puts = (first..keys.min(first + TXN_PUTS)).map(|key| put(KEYS.key(key), &value));
             request::push(&TxnRequest { success: puts.collect(), ..TxnRequest::default() }, out);
         })?;
-        env.failures.merge(done.failures);
+        env.failures.merge(result.failures);
     }
     Ok(())
 }
@@ -38,8 +38,8 @@ pub fn ensure_keys(env: &mut Env<'_>) -> Result<()> {
 /// Reads all keys in one response.
 pub fn list(port: u16, keys: u64) -> Result<LoadResult> {
     // Concurrent puts replace some values with shorter ones, a quarter as long.
-    let shape = one_client(request::RANGE, keys as usize * VALUE_BYTES / 4);
-    ClosedLoop::open(port, shape)?.run(1, &mut |_, _, out| request::push(&range_all(KEYS), out))
+    let spec = one_client(request::RANGE, keys as usize * VALUE_BYTES / 4);
+    ClosedLoop::open(port, spec)?.run(1, &mut |_, _, out| request::push(&range_all(KEYS), out))
 }
 
 fn put(key: Bytes, value: &Bytes) -> RequestOp {

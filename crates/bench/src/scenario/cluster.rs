@@ -32,18 +32,18 @@ pub fn put_one(env: &mut Env<'_>) -> Result<Vec<Figure>> {
 pub fn get_all(env: &mut Env<'_>) -> Result<Vec<Figure>> {
     find_leader(env)?;
     fill_get_keys(env)?;
-    let shape = many_clients(request::RANGE, VALUE_BYTES);
-    let mut random = Rng::with_seed(shape.clients as u64);
+    let spec = many_clients(request::RANGE, VALUE_BYTES);
+    let mut random = Rng::with_seed(spec.clients as u64);
     let next: NextRequest<'_> = &mut |_, _, out| request::get(GET.key(random.u64(..GET_KEYS)), false, out);
-    measure(env, shape, 200_000, true, next)
+    measure(env, spec, 200_000, true, next)
 }
 
-fn put(env: &mut Env<'_>, shape: LoadSpec, operations: u64, to_all: bool) -> Result<Vec<Figure>> {
+fn put(env: &mut Env<'_>, spec: LoadSpec, operations: u64, to_all: bool) -> Result<Vec<Figure>> {
     find_leader(env)?;
     // Different keys for each scenario, so that none overwrites those of another.
-    let seed = shape.clients as u64 | u64::from(to_all) << 32;
+    let seed = spec.clients as u64 | u64::from(to_all) << 32;
     let (mut random, value) = (Rng::with_seed(seed), request::value(VALUE_BYTES));
-    measure(env, shape, operations, to_all, &mut |_, _, out| {
+    measure(env, spec, operations, to_all, &mut |_, _, out| {
         request::put(request::random_key(&mut random), &value, out)
     })
 }
@@ -51,7 +51,7 @@ fn put(env: &mut Env<'_>, shape: LoadSpec, operations: u64, to_all: bool) -> Res
 /// Runs a load on the leader, or with the connections distributed among all members.
 fn measure(
     env: &mut Env<'_>,
-    shape: LoadSpec,
+    spec: LoadSpec,
     operations: u64,
     to_all: bool,
     next: NextRequest<'_>,
@@ -59,7 +59,7 @@ fn measure(
     let targets = if to_all { MEMBERS } else { 1 };
     let ports: Vec<u16> = env.members().take(targets).map(|member| member.port).collect();
     let operations = env.options.scaled(operations);
-    let measured: LoadMeasurement = env.measure_at(&ports, shape, operations, next)?;
+    let measured: LoadMeasurement = env.measure_at(&ports, spec, operations, next)?;
     let mut figures = measured.figures();
     for (name, follower) in FOLLOWERS.into_iter().zip(&env.followers) {
         figures.push(Figure::less(name, mebibytes(follower.resident_bytes()?)));

@@ -43,20 +43,20 @@ pub fn get_ser_one(env: &mut Env<'_>) -> Result<Vec<Figure>> {
     get(env, one_client(request::RANGE, VALUE_BYTES), 20_000, true)
 }
 
-fn put(env: &mut Env<'_>, shape: LoadSpec, operations: u64) -> Result<Vec<Figure>> {
-    let (mut random, value) = (Rng::with_seed(shape.clients as u64), request::value(VALUE_BYTES));
+fn put(env: &mut Env<'_>, spec: LoadSpec, operations: u64) -> Result<Vec<Figure>> {
+    let (mut random, value) = (Rng::with_seed(spec.clients as u64), request::value(VALUE_BYTES));
     let operations = env.options.scaled(operations);
-    let measured = env.measure(shape, operations, &mut |_, _, out| {
+    let measured = env.measure(spec, operations, &mut |_, _, out| {
         request::put(request::random_key(&mut random), &value, out)
     })?;
     Ok([measured.figures(), vec![measured.written_bytes()]].concat())
 }
 
-fn get(env: &mut Env<'_>, shape: LoadSpec, operations: u64, serializable: bool) -> Result<Vec<Figure>> {
+fn get(env: &mut Env<'_>, spec: LoadSpec, operations: u64, serializable: bool) -> Result<Vec<Figure>> {
     fill_get_keys(env)?;
-    let mut random = Rng::with_seed(shape.clients as u64);
+    let mut random = Rng::with_seed(spec.clients as u64);
     let operations = env.options.scaled(operations);
-    let measured = env.measure(shape, operations, &mut |_, _, out| {
+    let measured = env.measure(spec, operations, &mut |_, _, out| {
         request::get(GET.key(random.u64(..GET_KEYS)), serializable, out);
     })?;
     Ok(measured.figures())
@@ -77,10 +77,10 @@ pub fn fill_keys(
     count: u64,
     value_bytes: usize,
 ) -> Result<LoadMeasurement> {
-    let shape = LoadSpec { connections: 20, clients: 200, ..many_clients(request::PUT, 1) };
+    let spec = LoadSpec { connections: 20, clients: 200, ..many_clients(request::PUT, 1) };
     let value = request::value(value_bytes);
     env.cost_of(|env| {
-        let mut load = crate::load::ClosedLoop::open(env.member.port, shape)?;
+        let mut load = crate::load::ClosedLoop::open(env.member.port, spec)?;
         load.run(count, &mut |number, _, out| request::put(keys.key(number), &value, out))
     })
 }

@@ -73,10 +73,10 @@ pub fn count(env: &mut Env<'_>) -> Result<Vec<Figure>> {
 
 pub fn list_10k(env: &mut Env<'_>) -> Result<Vec<Figure>> {
     fill_keys(env, LIST, LIST_KEYS, LIST_VALUE_BYTES)?;
-    let shape = one_client(request::RANGE, LIST_KEYS as usize * LIST_VALUE_BYTES);
+    let spec = one_client(request::RANGE, LIST_KEYS as usize * LIST_VALUE_BYTES);
     let operations = env.options.scaled(50);
     let next = &mut |_, _, out: &mut Vec<u8>| request::push(&range_all(LIST), out);
-    Ok(env.measure(shape, operations, next)?.figures())
+    Ok(env.measure(spec, operations, next)?.figures())
 }
 
 /// Returns a request for all of these keys.
@@ -149,7 +149,7 @@ pub fn list_big(env: &mut Env<'_>) -> Result<Vec<Figure>> {
     let mut figures = vec![
         Figure::less("server CPU, ms", micros(measured.cost.cpu) / 1e3),
         Figure::less("peak increase of anonymous memory, MiB", mebibytes(peak - anonymous)),
-        Figure::less("time, ms", micros(measured.done.elapsed) / 1e3),
+        Figure::less("time, ms", micros(measured.result.elapsed) / 1e3),
     ];
     figures.extend(stalls::during_list(env)?);
     Ok(figures)

@@ -12,7 +12,7 @@ use crate::report::Figure;
 use crate::request::{self, NumberedKeys};
 
 const TTL_SECONDS: i64 = 3600;
-/// First lease ID, above those that a server assigns first.
+/// ID of the first lease that [`grant`] creates.
 pub const LEASE: i64 = 1 << 40;
 
 const EXPIRING: NumberedKeys = NumberedKeys { prefix: "ending", bytes: 24 };
@@ -20,7 +20,7 @@ const OTHER: NumberedKeys = NumberedKeys { prefix: "other", bytes: 24 };
 /// Long enough to grant all leases.
 const EXPIRING_TTL_SECONDS: i64 = 30;
 /// Maximum time to wait for the leases to expire.
-const WATCHED_MAX: Duration = Duration::from_secs(20);
+const EXPIRY_TIMEOUT: Duration = Duration::from_secs(20);
 /// Interval at which the remaining keys are counted.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -35,10 +35,10 @@ pub fn grant(env: &mut Env<'_>, count: u64, ttl: i64) -> Result<()> {
 }
 
 pub fn keep_alive(env: &mut Env<'_>) -> Result<Vec<Figure>> {
-    let shape = LoadSpec { streaming: true, ..many_clients(request::KEEP_ALIVE, 1) };
-    grant(env, shape.clients as u64, TTL_SECONDS)?;
+    let spec = LoadSpec { streaming: true, ..many_clients(request::KEEP_ALIVE, 1) };
+    grant(env, spec.clients as u64, TTL_SECONDS)?;
     let operations = env.options.scaled(100_000);
-    let measured = env.measure(shape, operations, &mut |_, client, out| {
+    let measured = env.measure(spec, operations, &mut |_, client, out| {
         request::push(&LeaseKeepAliveRequest { id: LEASE + i64::from(client) }, out);
     })?;
     Ok(measured.figures())
@@ -59,17 +59,17 @@ pub fn expiry(env: &mut Env<'_>) -> Result<Vec<Figure>> {
     std::thread::sleep((granting + ttl).saturating_duration_since(Instant::now()));
 
     let before = env.member.cost()?;
-    let (done, expiry) = std::thread::scope(|scope| {
+    let (result, expiry) = std::thread::scope(|scope| {
         let counting = scope.spawn(move || watch_expiry(port, granting + ttl).map_err(|e| e.to_string()));
         let open_loop = OpenLoop { method: request::PUT, per_second: 500 };
         let value = request::value(256);
-        let done = open_loop.run(
+        let result = open_loop.run(
             port,
             &mut |number, out| request::put(OTHER.key(number % 1000), &value, out),
             &mut |_| !counting.is_finished(),
         )?;
         let expiry = counting.join().map_err(|_| "the counting thread failed")??;
-        Ok::<_, Box<dyn std::error::Error>>((done, expiry))
+        Ok::<_, Box<dyn std::error::Error>>((result, expiry))
     })?;
     let cpu = (env.member.cost()? - before).cpu;
     let expired = (count - expiry.left.min(count)) as f64;
@@ -77,26 +77,26 @@ pub fn expiry(env: &mut Env<'_>) -> Result<Vec<Figure>> {
     let figures = vec![
         Figure::more("leases expired per second", expired / expiry.took.as_secs_f64()),
         Figure::less("leases left 20 s after the first expiry", expiry.left as f64),
-        Figure::less("longest concurrent put, ms", millis(done.latency.max())),
-        Figure::less("p99.9 of concurrent puts, ms", millis(done.latency.value_at_quantile(0.999))),
+        Figure::less("longest concurrent put, ms", millis(result.latency.max())),
+        Figure::less("p99.9 of concurrent puts, ms", millis(result.latency.value_at_quantile(0.999))),
         Figure::less("server CPU, µs per expired lease", micros(cpu) / expired.max(1.0)),
         Figure::neither("time to grant the leases, s", (granted - granting).as_secs_f64()),
     ];
-    env.failures.merge(done.failures);
+    env.failures.merge(result.failures);
     Ok(figures)
 }
 
 /// Attaches a key to each lease.
 fn attach(env: &mut Env<'_>, count: u64) -> Result<()> {
     let value = request::value(32);
-    let done = ClosedLoop::open(env.member.port, many_clients(request::PUT, 1))?.run(
+    let result = ClosedLoop::open(env.member.port, many_clients(request::PUT, 1))?.run(
         count,
         &mut |number, _, out| {
             let (key, lease) = (EXPIRING.key(number), LEASE + number as i64);
             request::push(&PutRequest { key, value: value.clone(), lease, ..PutRequest::default() }, out);
         },
     )?;
-    env.failures.merge(done.failures);
+    env.failures.merge(result.failures);
     Ok(())
 }
 
@@ -110,7 +110,7 @@ struct Expiry {
 fn watch_expiry(port: u16, first_expiry: Instant) -> Result<Expiry> {
     loop {
         let left = large::count_of(port, EXPIRING)?;
-        if left == 0 || first_expiry.elapsed() >= WATCHED_MAX {
+        if left == 0 || first_expiry.elapsed() >= EXPIRY_TIMEOUT {
             return Ok(Expiry { left, took: first_expiry.elapsed() });
         }
         std::thread::sleep(POLL_INTERVAL);

@@ -173,22 +173,22 @@ impl<'a> Env<'a> {
     /// Runs a closed loop, after a warm-up with a tenth of the operations.
     pub fn measure(
         &mut self,
-        shape: LoadSpec,
+        spec: LoadSpec,
         operations: u64,
         next: NextRequest<'_>,
     ) -> Result<LoadMeasurement> {
-        self.measure_at(&[self.member.port], shape, operations, next)
+        self.measure_at(&[self.member.port], spec, operations, next)
     }
 
     /// Like [`Env::measure`], with the connections distributed among `ports`.
     pub fn measure_at(
         &mut self,
         ports: &[u16],
-        shape: LoadSpec,
+        spec: LoadSpec,
         operations: u64,
         next: NextRequest<'_>,
     ) -> Result<LoadMeasurement> {
-        let mut load = ClosedLoop::open_all(ports, shape)?;
+        let mut load = ClosedLoop::open_all(ports, spec)?;
         let warm_up = load.run(operations.div_ceil(10), next)?;
         self.failures.merge(warm_up.failures);
         self.cost_of(|_| load.run(operations, next))
@@ -201,19 +201,19 @@ impl<'a> Env<'a> {
     ) -> Result<LoadMeasurement> {
         let counter = Counter::start(&self.members().map(Member::pid).collect::<Vec<_>>());
         let before = self.cost()?;
-        let mut done = load(self)?;
+        let mut result = load(self)?;
         std::thread::sleep(DEFERRED_WORK_TIME);
         let cost = self.cost()? - before;
         let instructions = counter.and_then(Counter::read);
-        self.failures.merge(std::mem::take(&mut done.failures));
+        self.failures.merge(std::mem::take(&mut result.failures));
         let (resident, anonymous) = (self.member.resident_bytes()?, self.member.anonymous_bytes()?);
-        Ok(LoadMeasurement { done, cost, instructions, resident, anonymous })
+        Ok(LoadMeasurement { result, cost, instructions, resident, anonymous })
     }
 }
 
 /// Results of a load, and the server's resource usage.
 pub struct LoadMeasurement {
-    pub done: LoadResult,
+    pub result: LoadResult,
     pub cost: Cost,
     /// `None` if the machine cannot count them.
     instructions: Option<u64>,
@@ -222,15 +222,15 @@ pub struct LoadMeasurement {
 }
 
 impl LoadMeasurement {
-    pub fn per_operation(&self, what: f64) -> f64 {
-        what / self.done.operations as f64
+    pub fn per_operation(&self, total: f64) -> f64 {
+        total / self.result.operations as f64
     }
 
     /// Returns the figures common to all loads. Quantiles are only included if at least ten operations are above them.
     pub fn figures(&self) -> Vec<Figure> {
-        let operations = self.done.operations;
-        let rate = operations as f64 / self.done.elapsed.as_secs_f64();
-        let own_cpu = self.per_operation(micros(self.done.own_cpu));
+        let operations = self.result.operations;
+        let rate = operations as f64 / self.result.elapsed.as_secs_f64();
+        let own_cpu = self.per_operation(micros(self.result.own_cpu));
         let mut figures = vec![
             Figure::less(CPU_MICROS, self.per_operation(micros(self.cost.cpu))),
             Figure::more("operations per second", rate),
@@ -243,7 +243,7 @@ impl LoadMeasurement {
             [("p50, µs", 0.5, 0), ("p99, µs", 0.99, 1_000), ("p99.9, µs", 0.999, 10_000)]
         {
             if operations >= needed {
-                let nanoseconds = self.done.latency.value_at_quantile(quantile);
+                let nanoseconds = self.result.latency.value_at_quantile(quantile);
                 figures.push(Figure::less(name, nanoseconds as f64 / 1e3));
             }
         }

@@ -23,8 +23,8 @@ const CLIENTS: usize = 20_000;
 const FLOOD: usize = 60_000;
 const VALUE_BYTES: usize = 256;
 /// Above `--max-request-bytes` (1.5 MiB); one below and one above the gRPC message limit, which is 512 KiB higher.
-const LONG_BYTES: [usize; 2] = [1_800_000, 2_400_000];
-const LONG_REQUESTS: u64 = 200;
+const OVERSIZED_BYTES: [usize; 2] = [1_800_000, 2_400_000];
+const OVERSIZED_REQUESTS: u64 = 200;
 /// Time for the server to release memory.
 const RECOVERY_TIME: Duration = Duration::from_secs(5);
 
@@ -37,27 +37,33 @@ struct Probes {
 pub fn overload(env: &mut Env<'_>) -> Result<Vec<Figure>> {
     grant(env, 1, 3600)?;
     let before = env.member.anonymous_bytes()?;
-    let (crowd, by_crowd) = with_probes(env, run_many_clients)?;
-    let (flood, by_flood) = with_probes(env, flood)?;
-    let (long, by_long) = with_probes(env, send_oversized)?;
+    let (sustained, sustained_probes) = with_probes(env, run_many_clients)?;
+    let (flood, flood_probes) = with_probes(env, flood)?;
+    let (oversized, oversized_probes) = with_probes(env, send_oversized)?;
     std::thread::sleep(RECOVERY_TIME);
     let after = env.member.anonymous_bytes()?;
 
-    let longest = |of: fn(&Probes) -> &Histogram<u64>| {
-        millis([&by_crowd, &by_flood, &by_long].map(|probes| of(probes).max()).into_iter().max().unwrap_or(0))
+    let longest = |select: fn(&Probes) -> &Histogram<u64>| {
+        millis(
+            [&sustained_probes, &flood_probes, &oversized_probes]
+                .map(|probes| select(probes).max())
+                .into_iter()
+                .max()
+                .unwrap_or(0),
+        )
     };
-    let rate = crowd.latency.len() as f64 / crowd.elapsed.as_secs_f64();
+    let rate = sustained.latency.len() as f64 / sustained.elapsed.as_secs_f64();
     Ok(vec![
         Figure::more("20,000 clients: accepted per second", rate),
-        Figure::less("20,000 clients: accepted, p99, ms", millis(crowd.latency.value_at_quantile(0.99))),
-        Figure::less("20,000 clients: accepted, longest, ms", millis(crowd.latency.max())),
-        Figure::neither("20,000 clients: refused, share", share(&crowd)),
-        Figure::neither("20,000 clients: refused, p50, ms", millis(crowd.refused.value_at_quantile(0.5))),
+        Figure::less("20,000 clients: accepted, p99, ms", millis(sustained.latency.value_at_quantile(0.99))),
+        Figure::less("20,000 clients: accepted, longest, ms", millis(sustained.latency.max())),
+        Figure::neither("20,000 clients: refused, share", refused_share(&sustained)),
+        Figure::neither("20,000 clients: refused, p50, ms", millis(sustained.refused.value_at_quantile(0.5))),
         Figure::less("60,000 at once: accepted, longest, ms", millis(flood.latency.max())),
-        Figure::neither("60,000 at once: refused, share", share(&flood)),
+        Figure::neither("60,000 at once: refused, share", refused_share(&flood)),
         Figure::neither("60,000 at once: refused, longest, ms", millis(flood.refused.max())),
-        Figure::less("other failures", (crowd.failures.count + flood.failures.count) as f64),
-        Figure::less("oversized requests: refused, longest, ms", millis(long.refused.max())),
+        Figure::less("other failures", (sustained.failures.count + flood.failures.count) as f64),
+        Figure::less("oversized requests: refused, longest, ms", millis(oversized.refused.max())),
         Figure::less("/health, longest, ms", longest(|probes| &probes.health)),
         Figure::less("keep-alive, longest, ms", longest(|probes| &probes.keep_alive)),
         Figure::less("increase of anonymous memory after 5 s, MiB", mebibytes(after.saturating_sub(before))),
@@ -68,11 +74,11 @@ fn millis(nanoseconds: u64) -> f64 {
     nanoseconds as f64 / 1e6
 }
 
-fn share(done: &LoadResult) -> f64 {
-    done.refused.len() as f64 / done.operations as f64
+fn refused_share(result: &LoadResult) -> f64 {
+    result.refused.len() as f64 / result.operations as f64
 }
 
-fn shape(clients: usize) -> LoadSpec {
+fn spec(clients: usize) -> LoadSpec {
     LoadSpec {
         connections: CONNECTIONS,
         clients,
@@ -83,34 +89,34 @@ fn shape(clients: usize) -> LoadSpec {
 
 /// Clients that send requests continuously.
 fn run_many_clients(port: u16, scale: fn(u64) -> u64) -> Result<LoadResult> {
-    puts(port, shape(CLIENTS), scale(200_000))
+    puts(port, spec(CLIENTS), scale(200_000))
 }
 
 /// Clients that send one request each.
 fn flood(port: u16, _: fn(u64) -> u64) -> Result<LoadResult> {
-    puts(port, shape(FLOOD), FLOOD as u64)
+    puts(port, spec(FLOOD), FLOOD as u64)
 }
 
-fn puts(port: u16, shape: LoadSpec, operations: u64) -> Result<LoadResult> {
+fn puts(port: u16, spec: LoadSpec, operations: u64) -> Result<LoadResult> {
     let (mut random, value) = (Rng::with_seed(9), request::value(VALUE_BYTES));
-    ClosedLoop::open(port, shape)?
+    ClosedLoop::open(port, spec)?
         .run(operations, &mut |_, _, out| request::put(request::random_key(&mut random), &value, out))
 }
 
 /// Sends oversized requests, half of them above the gRPC message limit. None may be accepted.
 fn send_oversized(port: u16, _: fn(u64) -> u64) -> Result<LoadResult> {
-    let values = LONG_BYTES.map(request::value);
-    let shape =
-        LoadSpec { connections: 10, clients: 20, rejection: "large", ..many_clients(request::PUT, 1) };
-    let done = ClosedLoop::open(port, shape)?.run(LONG_REQUESTS, &mut |number, _, out| {
+    let values = OVERSIZED_BYTES.map(request::value);
+    let spec = LoadSpec { connections: 10, clients: 20, rejection: "large", ..many_clients(request::PUT, 1) };
+    let result = ClosedLoop::open(port, spec)?.run(OVERSIZED_REQUESTS, &mut |number, _, out| {
         request::put("long".into(), &values[number as usize % 2], out);
     })?;
-    match done.failures.first {
-        None if done.refused.len() == LONG_REQUESTS => Ok(done),
-        None => {
-            Err(format!("only {} of {LONG_REQUESTS} oversized requests were rejected", done.refused.len())
-                .into())
-        }
+    match result.failures.first {
+        None if result.refused.len() == OVERSIZED_REQUESTS => Ok(result),
+        None => Err(format!(
+            "only {} of {OVERSIZED_REQUESTS} oversized requests were rejected",
+            result.refused.len()
+        )
+        .into()),
         Some(first) => Err(format!("an oversized request failed: {first}").into()),
     }
 }
@@ -121,22 +127,22 @@ type Load = fn(u16, fn(u64) -> u64) -> Result<LoadResult>;
 fn with_probes(env: &Env<'_>, load: Load) -> Result<(LoadResult, Probes)> {
     let port = env.member.port;
     let scale: fn(u64) -> u64 = if env.options.short { |n| n.div_ceil(10) } else { |n| n };
-    let over = AtomicBool::new(false);
+    let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {
-        let health = scope.spawn(|| probe(&over, || check_health(port)).map_err(|e| e.to_string()));
-        let keeper = scope.spawn(|| send_keep_alives(port, &over).map_err(|e| e.to_string()));
-        let done = load(port, scale);
-        over.store(true, Ordering::Release);
+        let health = scope.spawn(|| probe(&stop, || check_health(port)).map_err(|e| e.to_string()));
+        let keep_alives = scope.spawn(|| send_keep_alives(port, &stop).map_err(|e| e.to_string()));
+        let result = load(port, scale);
+        stop.store(true, Ordering::Release);
         let health = health.join().map_err(|_| "the health check thread failed")??;
-        let keep_alive = keeper.join().map_err(|_| "the keep-alive thread failed")??;
-        Ok((done?, Probes { health, keep_alive }))
+        let keep_alive = keep_alives.join().map_err(|_| "the keep-alive thread failed")??;
+        Ok((result?, Probes { health, keep_alive }))
     })
 }
 
-/// Calls `once` every 20 ms and returns the latencies.
-fn probe(over: &AtomicBool, mut once: impl FnMut() -> Result<()>) -> Result<Histogram<u64>> {
+/// Calls `once` every 20 ms until `stop` is set, and returns the latencies.
+fn probe(stop: &AtomicBool, mut once: impl FnMut() -> Result<()>) -> Result<Histogram<u64>> {
     let mut latency = histogram()?;
-    while !over.load(Ordering::Acquire) {
+    while !stop.load(Ordering::Acquire) {
         let start = Instant::now();
         once()?;
         latency.saturating_record(start.elapsed().as_nanos() as u64);
@@ -153,13 +159,13 @@ fn check_health(port: u16) -> Result<()> {
 }
 
 /// Sends keep-alives on one stream.
-fn send_keep_alives(port: u16, over: &AtomicBool) -> Result<Histogram<u64>> {
-    let shape =
+fn send_keep_alives(port: u16, stop: &AtomicBool) -> Result<Histogram<u64>> {
+    let spec =
         LoadSpec { connections: 1, clients: 1, streaming: true, ..many_clients(request::KEEP_ALIVE, 1) };
-    let mut keeper = ClosedLoop::open(port, shape)?;
-    probe(over, || {
-        let done =
-            keeper.run(1, &mut |_, _, out| request::push(&LeaseKeepAliveRequest { id: LEASE }, out))?;
-        done.failures.first.map_or(Ok(()), |first| Err(first.into()))
+    let mut keep_alives = ClosedLoop::open(port, spec)?;
+    probe(stop, || {
+        let result =
+            keep_alives.run(1, &mut |_, _, out| request::push(&LeaseKeepAliveRequest { id: LEASE }, out))?;
+        result.failures.first.map_or(Ok(()), |first| Err(first.into()))
     })
 }

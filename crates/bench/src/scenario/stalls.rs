@@ -37,7 +37,7 @@ const SETTLE_TIME: Duration = Duration::from_secs(2);
 /// The server to work on.
 struct Target {
     port: u16,
-    /// Number of large keys.
+    /// Number of keys in [`big::KEYS`].
     keys: u64,
     /// Current revision.
     revision: i64,
@@ -72,7 +72,7 @@ const BACKGROUND_OPS: [BackgroundOp; 4] = [
         increase: "increase of p99.9 during HashKV, ms",
         writer: "p99.9 of a plain writer during HashKV, ms",
         duration: "HashKV duration, ms",
-        run: |at| call(at, "/etcdserverpb.Maintenance/HashKV", &HashKvRequest::default()),
+        run: |target| call(target, "/etcdserverpb.Maintenance/HashKV", &HashKvRequest::default()),
     },
     BackgroundOp {
         longest: "longest put during a snapshot, ms",
@@ -80,7 +80,7 @@ const BACKGROUND_OPS: [BackgroundOp; 4] = [
         increase: "increase of p99.9 during a snapshot, ms",
         writer: "p99.9 of a plain writer during a snapshot, ms",
         duration: "snapshot duration, ms",
-        run: |at| call(at, "/etcdserverpb.Maintenance/Snapshot", &SnapshotRequest {}),
+        run: |target| call(target, "/etcdserverpb.Maintenance/Snapshot", &SnapshotRequest {}),
     },
     BackgroundOp {
         longest: "longest put during a compaction, ms",
@@ -89,9 +89,9 @@ const BACKGROUND_OPS: [BackgroundOp; 4] = [
         writer: "p99.9 of a plain writer during a compaction, ms",
         duration: "compaction duration, ms",
         // Wait until the records are deleted from the file.
-        run: |at| {
-            let compaction = CompactionRequest { revision: at.revision, physical: true };
-            call(at, "/etcdserverpb.KV/Compact", &compaction)
+        run: |target| {
+            let compaction = CompactionRequest { revision: target.revision, physical: true };
+            call(target, "/etcdserverpb.KV/Compact", &compaction)
         },
     },
     BackgroundOp {
@@ -100,7 +100,7 @@ const BACKGROUND_OPS: [BackgroundOp; 4] = [
         increase: "increase of p99.9 during a defragmentation, ms",
         writer: "p99.9 of a plain writer during a defragmentation, ms",
         duration: "defragmentation duration, ms",
-        run: |at| call(at, "/etcdserverpb.Maintenance/Defragment", &DefragmentRequest {}),
+        run: |target| call(target, "/etcdserverpb.Maintenance/Defragment", &DefragmentRequest {}),
     },
 ];
 
@@ -110,10 +110,10 @@ const DELETION: BackgroundOp = BackgroundOp {
     increase: "",
     writer: "p99.9 of a plain writer during the deletion, ms",
     duration: "deletion duration, ms",
-    run: |at| {
+    run: |target| {
         let (key, range_end) = (big::KEYS.key(0), big::KEYS.key(DELETED_KEYS));
         let range = DeleteRangeRequest { key, range_end, ..DeleteRangeRequest::default() };
-        call(at, "/etcdserverpb.KV/DeleteRange", &range)
+        call(target, "/etcdserverpb.KV/DeleteRange", &range)
     },
 };
 
@@ -123,14 +123,16 @@ const LIST: BackgroundOp = BackgroundOp {
     increase: "",
     writer: "p99.9 of a plain writer during a list, ms",
     duration: "list duration with concurrent puts, ms",
-    run: |at| big::list(at.port, at.keys)?.failures.first.map_or(Ok(()), |first| Err(first.into())),
+    run: |target| {
+        big::list(target.port, target.keys)?.failures.first.map_or(Ok(()), |first| Err(first.into()))
+    },
 };
 
-fn call<M: Message>(at: &Target, method: &'static str, request: &M) -> Result<()> {
-    Client::connect(at.port, 1, true)?.unary(method, request).map(drop)
+fn call<M: Message>(target: &Target, method: &'static str, request: &M) -> Result<()> {
+    Client::connect(target.port, 1, true)?.unary(method, request).map(drop)
 }
 
-/// Latency of puts while all large keys are read in one response.
+/// Latency of puts while all keys of [`big::KEYS`] are read in one response.
 pub fn during_list(env: &mut Env<'_>) -> Result<Vec<Figure>> {
     measure_one(env, &LIST)
 }
@@ -153,11 +155,11 @@ pub fn stalls(env: &mut Env<'_>) -> Result<Vec<Figure>> {
     let mut figures = Vec::new();
     let baseline = measure_during(env, &IDLE)?;
     for work in &BACKGROUND_OPS {
-        let with = measure_during(env, work)?;
+        let during = measure_during(env, work)?;
         let p999 = |latencies: &Latencies| millis(latencies.puts.latency.value_at_quantile(0.999));
-        figures.extend(with.figures(work));
-        figures.push(Figure::neither(work.increase, p999(&with) - p999(&baseline)));
-        env.failures.merge(with.puts.failures);
+        figures.extend(during.figures(work));
+        figures.push(Figure::neither(work.increase, p999(&during) - p999(&baseline)));
+        env.failures.merge(during.puts.failures);
     }
     figures.splice(0..0, baseline.figures(&IDLE));
     env.failures.merge(baseline.puts.failures);
@@ -205,10 +207,10 @@ fn measure_during(env: &Env<'_>, work: &BackgroundOp) -> Result<Latencies> {
     let (port, keys) = (env.member.port, env.options.keys);
     let (mut random, value) = (Rng::with_seed(7), request::value(VALUE_BYTES));
     let target = Target { port, keys, revision: large::revision(env)? };
-    let over = AtomicBool::new(false);
+    let stop = AtomicBool::new(false);
     let start = Instant::now();
     std::thread::scope(|scope| {
-        let writer = scope.spawn(|| write(file, &over).map_err(|e| e.to_string()));
+        let writer = scope.spawn(|| write(file, &stop).map_err(|e| e.to_string()));
         let working =
             scope.spawn(move || (work.run)(&target).map(|()| start.elapsed()).map_err(|e| e.to_string()));
         let open_loop = OpenLoop { method: request::PUT, per_second: PUTS_PER_SECOND };
@@ -217,7 +219,7 @@ fn measure_during(env: &Env<'_>, work: &BackgroundOp) -> Result<Latencies> {
             &mut |_, out| request::put(big::KEYS.key(random.u64(..keys)), &value, out),
             &mut |_| !working.is_finished() || start.elapsed() < DURATION_MIN,
         );
-        over.store(true, Ordering::Release);
+        stop.store(true, Ordering::Release);
         let took = working.join().map_err(|_| "the maintaining thread failed")??;
         let writer = writer.join().map_err(|_| "the writing thread failed")??;
         Ok(Latencies { puts: puts?, writer, took })
@@ -234,9 +236,9 @@ fn writer_file(dir: &Path) -> Result<File> {
 }
 
 /// Repeatedly writes and syncs a few bytes, like a write-ahead log, and returns the latencies.
-fn write(mut file: File, over: &AtomicBool) -> Result<Histogram<u64>> {
+fn write(mut file: File, stop: &AtomicBool) -> Result<Histogram<u64>> {
     let (mut latency, bytes) = (histogram()?, [7; WRITER_BYTES]);
-    while !over.load(Ordering::Acquire) {
+    while !stop.load(Ordering::Acquire) {
         let start = Instant::now();
         file.write_all(&bytes)?;
         file.sync_data()?;

@@ -24,8 +24,8 @@ const OWN_KEYS: u64 = 10_000;
 /// Large enough that 2,000 events per second for ten seconds exceed the slow watcher's socket and the server's outbox.
 const LONG_VALUE_BYTES: usize = 1024;
 
-/// Every watcher watches all keys.
-fn all(_: u64) -> (Bytes, Bytes, i64) {
+/// Returns key, range end and start revision of a watcher of all keys in [`WATCHED`].
+fn all_keys(_: u64) -> (Bytes, Bytes, i64) {
     (WATCHED.key(0), WATCHED.end(), 0)
 }
 
@@ -41,7 +41,7 @@ pub fn watch_10k(env: &mut Env<'_>) -> Result<Vec<Figure>> {
 fn fan_out(env: &mut Env<'_>, watchers: u64, per_second: u32) -> Result<Vec<Figure>> {
     let puts = env.options.scaled(u64::from(per_second) * 10);
     let mut watch_client = WatchClient::new(env.member.port, CONNECTIONS, STREAMS)?;
-    watch_client.create(watchers, all)?;
+    watch_client.create(watchers, all_keys)?;
 
     let before = env.member.cost()?;
     let open_loop = OpenLoop { method: request::PUT, per_second };
@@ -73,7 +73,7 @@ fn deliver(
     value: &Bytes,
 ) -> Result<Histogram<u64>> {
     let (mut latency, start, mut sent, mut complete) = (histogram()?, Instant::now(), 0, 0);
-    while watch_client.responded < puts || watch_client.events < puts * watchers {
+    while watch_client.completed_puts < puts || watch_client.events < puts * watchers {
         while sent < puts && open_loop.due(start, sent) <= Instant::now() {
             watch_client.put(WATCHED.key(sent), value);
             sent += 1;
@@ -97,14 +97,14 @@ pub fn put_watched(env: &mut Env<'_>) -> Result<Vec<Figure>> {
     watched_puts(env, None)?; // to warm up
     let unwatched = watched_puts(env, None)?;
     let mut one = WatchClient::new(port, 1, 1)?;
-    one.create(1, all)?;
+    one.create(1, all_keys)?;
     let by_one = watched_puts(env, Some(one))?;
     let mut each = WatchClient::new(port, CONNECTIONS, STREAMS)?;
     each.create(OWN_KEYS, |number| (WATCHED.key(number), Bytes::new(), 0))?;
     let by_each = watched_puts(env, Some(each))?;
 
     let cpu = |measured: &LoadMeasurement| measured.per_operation(micros(measured.cost.cpu));
-    let p99 = |measured: &LoadMeasurement| measured.done.latency.value_at_quantile(0.99) as f64 / 1e3;
+    let p99 = |measured: &LoadMeasurement| measured.result.latency.value_at_quantile(0.99) as f64 / 1e3;
     Ok(vec![
         Figure::less("server CPU, µs per put: no watcher", cpu(&unwatched)),
         Figure::less("server CPU, µs per put: one watcher of all keys", cpu(&by_one)),
@@ -126,14 +126,14 @@ fn watched_puts(env: &mut Env<'_>, mut watch_client: Option<WatchClient>) -> Res
                 let events = watch_client.as_mut().map_or(Ok(()), |w| w.take_until(operations, 0));
                 events.map_err(|e| e.to_string())
             });
-            let done = ClosedLoop::open(port, many_clients(request::PUT, 1))?.run(
+            let result = ClosedLoop::open(port, many_clients(request::PUT, 1))?.run(
                 operations,
                 &mut |_, _, out| {
                     request::put(WATCHED.key(random.u64(..OWN_KEYS)), &value, out);
                 },
             )?;
             reader.join().map_err(|_| "the watcher thread failed")??;
-            Ok(done)
+            Ok(result)
         })
     })
 }
@@ -144,9 +144,9 @@ pub fn watch_slow(env: &mut Env<'_>) -> Result<Vec<Figure>> {
     let open_loop = OpenLoop { method: request::PUT, per_second: 2_000 };
     let puts = env.options.scaled(20_000);
     let mut slow = WatchClient::new(env.member.port, 1, 1)?;
-    slow.create(1, all)?;
+    slow.create(1, all_keys)?;
     let mut watch_client = WatchClient::new(env.member.port, CONNECTIONS, CONNECTIONS)?;
-    watch_client.create(WATCHERS, all)?;
+    watch_client.create(WATCHERS, all_keys)?;
 
     let anonymous = env.member.anonymous_bytes()?;
     let latency = deliver(&mut watch_client, &open_loop, puts, WATCHERS, &request::value(LONG_VALUE_BYTES))?;
@@ -166,12 +166,12 @@ pub fn watch_slow(env: &mut Env<'_>) -> Result<Vec<Figure>> {
 pub fn history(env: &mut Env<'_>) -> Result<Vec<Figure>> {
     const TIMEOUT: Duration = Duration::from_secs(20);
     large::ensure(env)?;
-    let all = large::revision(env)? as u64 - 1;
+    let total_events = large::revision(env)? as u64 - 1;
     let mut watch_client = WatchClient::new(env.member.port, 1, 1)?;
     let (anonymous, before) = (env.member.anonymous_bytes()?, env.member.cost()?);
     let (start, mut peak) = (Instant::now(), anonymous);
     watch_client.create(1, |_| (Bytes::from_static(&[0]), Bytes::from_static(&[0]), 1))?;
-    while watch_client.events < all && start.elapsed() < TIMEOUT {
+    while watch_client.events < total_events && start.elapsed() < TIMEOUT {
         watch_client.poll(TIMEOUT)?;
         peak = peak.max(env.member.anonymous_bytes()?);
     }
@@ -192,7 +192,7 @@ pub fn lagging(env: &mut Env<'_>) -> Result<Vec<Figure>> {
     let (port, keys) = (env.member.port, env.options.keys);
     let before = env.member.cost()?;
     let caught_up = AtomicBool::new(false);
-    let (done, took) = std::thread::scope(|scope| {
+    let (result, took) = std::thread::scope(|scope| {
         let watch = || -> Result<Duration> {
             let mut watch_client = WatchClient::new(port, CONNECTIONS, STREAMS)?;
             let (mut random, start) = (Rng::with_seed(5), Instant::now());
@@ -210,18 +210,18 @@ pub fn lagging(env: &mut Env<'_>) -> Result<Vec<Figure>> {
         let value = request::value(VALUE_BYTES);
         let open_loop = OpenLoop { method: request::PUT, per_second: 500 };
         let start = Instant::now();
-        let done = open_loop.run(
+        let result = open_loop.run(
             port,
             &mut |number, out| request::put(WATCHED.key(number), &value, out),
             &mut |_| !caught_up.load(Ordering::Acquire) || start.elapsed() < Duration::from_secs(2),
         )?;
         let took = watcher.join().map_err(|_| "the watcher thread failed")??;
-        Ok::<_, Box<dyn std::error::Error>>((done, took))
+        Ok::<_, Box<dyn std::error::Error>>((result, took))
     })?;
     let cpu = (env.member.cost()? - before).cpu;
-    let longest = done.latency.max() as f64 / 1e6;
-    let p999 = millis(&done.latency, 0.999);
-    env.failures.merge(done.failures);
+    let longest = result.latency.max() as f64 / 1e6;
+    let p999 = millis(&result.latency, 0.999);
+    env.failures.merge(result.failures);
     Ok(vec![
         Figure::less("longest concurrent put, ms", longest),
         Figure::less("p99.9 of concurrent puts, ms", p999),

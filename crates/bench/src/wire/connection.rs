@@ -147,7 +147,7 @@ impl Connection {
         }
     }
 
-    /// Reads what one event of the socket announced and appends the events of the connection.
+    /// Reads from the socket after epoll has reported it as readable, and appends the resulting events.
     pub fn receive(&mut self, events: &mut Vec<Event>) -> Result<(), String> {
         self.receive_once(events)?;
         while self.socket.has_decrypted() {
@@ -231,20 +231,20 @@ impl Connection {
     fn handle_settings(&mut self, frame: &Frame<'_>) {
         for (id, value) in frame.settings() {
             if id == setting::INITIAL_WINDOW_SIZE {
-                let more = i64::from(value) - self.stream_window;
-                self.stream_window += more;
-                self.streams.iter_mut().for_each(|stream| stream.window += more);
+                let delta = i64::from(value) - self.stream_window;
+                self.stream_window += delta;
+                self.streams.iter_mut().for_each(|stream| stream.window += delta);
             }
         }
         frame::push(&mut self.output, kind::SETTINGS, flag::ACK, 0, &[]);
         self.send_blocked();
     }
 
-    fn handle_window_update(&mut self, id: u32, more: u32) {
+    fn handle_window_update(&mut self, id: u32, increment: u32) {
         if id == 0 {
-            self.window += i64::from(more);
+            self.window += i64::from(increment);
         } else if let Some(stream) = self.streams.iter_mut().find(|stream| stream.id == id) {
-            stream.window += i64::from(more);
+            stream.window += i64::from(increment);
         }
         self.send_blocked();
     }
@@ -260,6 +260,6 @@ impl Connection {
     }
 }
 
-fn push_window_update(output: &mut Vec<u8>, stream: u32, more: u32) {
-    frame::push(output, kind::WINDOW_UPDATE, 0, stream, &[&more.to_be_bytes()]);
+fn push_window_update(output: &mut Vec<u8>, stream: u32, increment: u32) {
+    frame::push(output, kind::WINDOW_UPDATE, 0, stream, &[&increment.to_be_bytes()]);
 }

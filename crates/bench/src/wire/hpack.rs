@@ -1,5 +1,5 @@
 //! Encoding of request headers (RFC 7541). Like real clients it uses the dynamic table: the first request of a
-//! connection contains all fields, later ones take about a dozen bytes. Response headers are decoded by `http2`.
+//! connection contains all fields, later ones take one byte per field. Response headers are decoded by `http2`.
 
 /// Length of the static table. Indexes of the dynamic table start after it.
 const STATIC_LEN: usize = 61;

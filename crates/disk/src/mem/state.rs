@@ -167,11 +167,13 @@ impl State {
         Ok(self.capacity.map_or(1 << 40, |capacity| capacity.saturating_sub(self.used_bytes())))
     }
 
-    /// Returns the length up to which a file can be extended towards `len`.
+    /// Returns `len`, or the largest length below it that the free space allows for the file.
     fn max_len(&self, inode: Inode, len: u64) -> io::Result<u64> {
-        let now = self.file(inode)?.versions.current().len();
+        let current_len = self.file(inode)?.versions.current().len();
         match self.capacity {
-            Some(capacity) if len > now => Ok(len.min(now + capacity.saturating_sub(self.used_bytes()))),
+            Some(capacity) if len > current_len => {
+                Ok(len.min(current_len + capacity.saturating_sub(self.used_bytes())))
+            }
             _ => Ok(len),
         }
     }
@@ -224,11 +226,11 @@ impl MemoryFile {
     }
 
     fn resize(&mut self, len: u64) {
-        let cut = self.versions.current().len().saturating_sub(len);
+        let removed_bytes = self.versions.current().len().saturating_sub(len);
         self.versions.set_len(len);
         self.known_len.store(len, Ordering::Release);
         if self.regions.iter().any(|region| region.strong_count() > 0) {
-            self.update_maps(&vec![0; cut as usize], len);
+            self.update_maps(&vec![0; removed_bytes as usize], len);
         }
     }
 }
@@ -422,14 +424,14 @@ impl State {
     pub(super) fn write_at(&mut self, inode: Inode, data: &[u8], offset: u64) -> io::Result<()> {
         self.count()?;
         let end = offset + data.len() as u64;
-        let fits = (self.max_len(inode, end)?.saturating_sub(offset)).min(data.len() as u64) as usize;
+        let written = (self.max_len(inode, end)?.saturating_sub(offset)).min(data.len() as u64) as usize;
         let file = self.file_mut(inode)?;
-        if fits > 0 {
-            file.versions.write(&data[..fits], offset);
-            file.update_maps(&data[..fits], offset);
+        if written > 0 {
+            file.versions.write(&data[..written], offset);
+            file.update_maps(&data[..written], offset);
         }
         self.check_power()?;
-        if fits < data.len() { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
+        if written < data.len() { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
     }
 
     pub(super) fn sync(&mut self, inode: Inode) -> io::Result<()> {

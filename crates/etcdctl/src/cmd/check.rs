@@ -68,7 +68,7 @@ const LOADS: [Load; 4] = [
     Load { writes_per_second: 15000, clients: 1000 },
 ];
 
-/// Returns the one of `loads`, from small to xLarge, that the text names.
+/// Returns the element of `loads` that the value of `--load` selects. `loads` is ordered from small to xLarge.
 fn load<T>(text: &str, loads: [T; 4]) -> Result<T, Failure> {
     let [small, medium, large, xlarge] = loads;
     match text {
@@ -93,7 +93,7 @@ async fn perf(mut call: Call) -> Result<(), Failure> {
     if passed { Ok(()) } else { Err(Failure::silent(code::GENERAL)) }
 }
 
-/// Returns an error if there are keys with the prefix. `quote` encloses the advised command.
+/// Returns an error if there are keys with the prefix. `quote` encloses the command that the error suggests.
 async fn check_unused(session: &Session, prefix: &Bytes, quote: &str) -> Result<(), Failure> {
     let (key, range_end) = range::prefix(prefix);
     let request = RangeRequest { key, range_end, limit: 1, ..RangeRequest::default() };
@@ -111,21 +111,21 @@ async fn check_unused(session: &Session, prefix: &Bytes, quote: &str) -> Result<
 /// Deletes the written keys, and compacts and defragments if the flags ask for it.
 async fn clean_up(call: &Call, session: &Session, prefix: &Bytes) -> Result<(), Failure> {
     let (key, range_end) = range::prefix(prefix);
-    let unlimited = session.client.clone().with_timeout(None);
-    let deleted = unlimited
+    let no_timeout = session.client.clone().with_timeout(None);
+    let deleted = no_timeout
         .delete_range(DeleteRangeRequest { key, range_end, ..DeleteRangeRequest::default() })
         .await?;
     let revision = deleted.header.map_or(0, |header| header.revision);
     if call.flags.is_on("auto-compact") {
         println!("Compacting with revision {revision}");
-        unlimited.compact(CompactionRequest { revision, physical: true }).await?;
+        no_timeout.compact(CompactionRequest { revision, physical: true }).await?;
         println!("Compacted with revision {revision}");
     }
     if call.flags.is_on("auto-defrag") {
         for endpoint in session.client.endpoints() {
             let quoted = golang::quote(endpoint.as_bytes());
             println!("Defragmenting {quoted}");
-            unlimited.for_endpoint(endpoint).defragment(DefragmentRequest {}).await?;
+            no_timeout.for_endpoint(endpoint).defragment(DefragmentRequest {}).await?;
             println!("Defragmented {quoted}");
         }
     }
@@ -158,7 +158,7 @@ async fn write(session: &Session, load: Load, prefix: &Bytes) -> Report {
     let start = Instant::now();
     let mut clients = tokio::task::JoinSet::new();
     for number in 0..load.clients {
-        clients.spawn(write_as(session.client.clone(), load, number, prefix.clone(), start));
+        clients.spawn(run_client(session.client.clone(), load, number, prefix.clone(), start));
     }
     let mut report = Report::default();
     let progress = cli::progress::steps("writing", DURATION.as_secs());
@@ -177,24 +177,24 @@ async fn write(session: &Session, load: Load, prefix: &Bytes) -> Report {
     report
 }
 
-async fn write_as(client: Client, load: Load, number: u32, prefix: Bytes, start: Instant) -> Report {
+async fn run_client(client: Client, load: Load, number: u32, prefix: Bytes, start: Instant) -> Report {
     let mut report = Report::default();
-    let mut turn = number;
+    let mut index = number;
     let value = Bytes::from(vec![b'v'; VALUE_BYTES]);
     loop {
-        let due = Duration::from_secs(1) * turn / load.writes_per_second;
+        let due = Duration::from_secs(1) * index / load.writes_per_second;
         if due >= DURATION || start.elapsed() >= DURATION {
             return report;
         }
         tokio::time::sleep_until((start + due).into()).await;
         let request =
-            PutRequest { key: key(&prefix, turn, KEY_BYTES), value: value.clone(), ..PutRequest::default() };
+            PutRequest { key: key(&prefix, index, KEY_BYTES), value: value.clone(), ..PutRequest::default() };
         let sent = Instant::now();
         match client.put(request).await {
             Ok(_) => report.latencies_s.push(sent.elapsed().as_secs_f64()),
             Err(error) => *report.errors.entry(error.to_string()).or_default() += 1,
         }
-        turn += load.clients;
+        index += load.clients;
     }
 }
 

@@ -35,33 +35,33 @@ async fn elect(mut call: Call) -> Result<(), Failure> {
         2 if listen => return Err(Failure::args("proposal given but -l is set")),
         _ => {}
     }
-    let connected = call.session().await?;
+    let connection = call.session().await?;
     if listen {
         let mut signals = Signals::new()?;
         return tokio::select! {
-            outcome = observe(&connected, &call.args[0]) => outcome,
+            outcome = observe(&connection, &call.args[0]) => outcome,
             () = signals.next() => Ok(()),
         };
     }
-    campaign(&connected, &call.args[0], call.args[1].clone()).await
+    campaign(&connection, &call.args[0], call.args[1].clone()).await
 }
 
-async fn campaign(connected: &call::Session, name: &[u8], proposal: Bytes) -> Result<(), Failure> {
-    let session = Session::open(&connected.client, TTL).await?;
-    let led = async {
+async fn campaign(connection: &call::Session, name: &[u8], proposal: Bytes) -> Result<(), Failure> {
+    let session = Session::open(&connection.client, TTL).await?;
+    let leading = async {
         let expired = "elect: session expired";
         let mut claim = Claim { session: &session, signals: Signals::new()?, expired };
         let (own, _) = claim.acquire(name, proposal).await?;
-        claim.hold(connected, &own).await
+        claim.hold(connection, &own).await
     };
-    let outcome = led.await;
-    lock::close(connected, session).await;
+    let outcome = leading.await;
+    lock::close(connection, session).await;
     outcome
 }
 
 /// Prints the current leader and each new one.
-async fn observe(connected: &call::Session, name: &[u8]) -> Result<(), Failure> {
-    let client = connected.client.clone().with_timeout(None);
+async fn observe(connection: &call::Session, name: &[u8]) -> Result<(), Failure> {
+    let client = connection.client.clone().with_timeout(None);
     let (key, range_end) = client::range::prefix(&[name, b"/"].concat());
     let mut last_leader = None;
     loop {
@@ -77,7 +77,7 @@ async fn observe(connected: &call::Session, name: &[u8]) -> Result<(), Failure> 
         let revision = response.header.unwrap_or_default().revision;
         let leader = response.kvs.first().map(|kv| (kv.key.clone(), kv.mod_revision));
         if leader.is_some() && leader != last_leader {
-            connected.show(&Output::Get(&RangeResponse { more: false, ..response }))?;
+            connection.show(&Output::Get(&RangeResponse { more: false, ..response }))?;
         }
         last_leader = leader;
         let request = WatchCreateRequest {
@@ -86,7 +86,7 @@ async fn observe(connected: &call::Session, name: &[u8]) -> Result<(), Failure> 
             start_revision: revision + 1,
             ..WatchCreateRequest::default()
         };
-        // Any change may mean a new leader. If the watch is lost, the next one replaces it.
+        // Any change may mean a new leader. If the watch is canceled, the next iteration opens a new one.
         client.watch(request).next().await?;
     }
 }

@@ -53,11 +53,11 @@ static KEEP_ALIVE: Command = Command {
     ..DEFAULTS
 };
 
-/// Parses the only argument as a lease id. `missing` is the error message if there is no argument.
-fn lease_id_arg(call: &Call, missing: &str) -> Result<i64, Failure> {
+/// Parses the only argument as a lease id. `usage` is the error message for any other number of arguments.
+fn lease_id_arg(call: &Call, usage: &str) -> Result<i64, Failure> {
     match call.args.len() {
         1 => lease_id(&call.text(0)?, "lease ID arg"),
-        _ => Err(Failure::args(missing)),
+        _ => Err(Failure::args(usage)),
     }
 }
 
@@ -102,16 +102,16 @@ async fn list(mut call: Call) -> Result<(), Failure> {
 async fn keep_alive(mut call: Call) -> Result<(), Failure> {
     let id = lease_id_arg(&call, "lease keep-alive command needs lease ID as argument")?;
     let session = call.session().await?;
-    let bad = |error| Failure::from(error).with_code(code::CONNECTION);
+    let failed = |error| Failure::from(error).with_code(code::CONNECTION);
     if call.flags.is_on("once") {
-        let response = session.client.lease_keep_alive_once(id).await.map_err(bad)?;
+        let response = session.client.lease_keep_alive_once(id).await.map_err(failed)?;
         if response.ttl <= 0 {
             return Err(Failure::new(code::CONNECTION, "etcdserver: requested lease not found"));
         }
         return session.show(&Output::LeaseKeepAlive(&response));
     }
     let mut renewals = session.client.lease_keep_alive(id);
-    while let Some(response) = renewals.next().await.map_err(bad)? {
+    while let Some(response) = renewals.next().await.map_err(failed)? {
         session.show(&Output::LeaseKeepAlive(&response))?;
     }
     if session.style.format == Format::Simple {

@@ -17,7 +17,7 @@ use crate::{help, log};
 
 /// TTL in seconds if the flag is invalid.
 const DEFAULT_TTL: i64 = 60;
-/// Exit code if a signal has ended the command.
+/// Exit code if the child process was killed by a signal.
 const KILLED: i32 = 255;
 
 pub static COMMAND: Command = Command {
@@ -64,19 +64,19 @@ async fn lock(mut call: Call) -> Result<(), Failure> {
     if call.args.is_empty() {
         return Err(Failure::args("lock takes a lock name argument and an optional command to execute"));
     }
-    let connected = call.session().await?;
-    let session = Session::open(&connected.client, ttl(&call)).await?;
-    let held = async {
+    let connection = call.session().await?;
+    let session = Session::open(&connection.client, ttl(&call)).await?;
+    let holding = async {
         let mut claim = Claim { session: &session, signals: Signals::new()?, expired: "session expired" };
         let (own, header) = claim.acquire(&call.args[0], Bytes::new()).await?;
         match &call.args[1..] {
-            [] => claim.hold(&connected, &own).await,
-            // The lock is not released before the command ends, whatever happens. Terminals send it signals themselves.
+            [] => claim.hold(&connection, &own).await,
+            // Signals do not release the lock while the child process runs. A terminal sends them to the child too.
             command => run(command, &own, &header).await,
         }
     };
-    let outcome = held.await;
-    close(&connected, session).await;
+    let outcome = holding.await;
+    close(&connection, session).await;
     outcome
 }
 
@@ -100,9 +100,9 @@ impl Claim<'_> {
     }
 
     /// Prints the key of the session and waits for a signal.
-    pub async fn hold(&mut self, connected: &call::Session, own: &QueueKey) -> Result<(), Failure> {
-        let response = connected.client.range(client::range::key(own.key.clone())).await?;
-        connected.show(&Output::Get(&response))?;
+    pub async fn hold(&mut self, connection: &call::Session, own: &QueueKey) -> Result<(), Failure> {
+        let response = connection.client.range(client::range::key(own.key.clone())).await?;
+        connection.show(&Output::Get(&response))?;
         tokio::select! {
             () = self.session.expired() => Err(Failure::new(code::GENERAL, self.expired)),
             () = self.signals.next() => Ok(()),
@@ -110,12 +110,12 @@ impl Claim<'_> {
     }
 }
 
-/// Revokes the lease of a session. If this fails, the lease expires by itself.
-pub async fn close(connected: &call::Session, session: Session) {
-    let _ = tokio::time::timeout(connected.command_timeout, session.close()).await;
+/// Revokes the lease of a session. If this fails, the lease expires after its TTL.
+pub async fn close(connection: &call::Session, session: Session) {
+    let _ = tokio::time::timeout(connection.command_timeout, session.close()).await;
 }
 
-/// Returns the TTL of the session. Invalid values are replaced with a warning.
+/// Returns the TTL of the session. Logs a warning and uses the default if `--ttl` is invalid.
 fn ttl(call: &Call) -> i64 {
     match call.flags.int("ttl") {
         ttl if ttl > 0 => ttl,

@@ -54,12 +54,12 @@ pub static COMMAND: Command = Command {
 };
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
-/// Interval of the requests for the current revision. If the copied keys do not change, a watch that is interrupted
-/// would otherwise resume at an old revision, which may be compacted.
+/// Interval of progress requests. Without them, an interrupted watch on keys that do not change would resume at an old
+/// revision, which may be compacted.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
-/// Number of keys in a response while all keys are copied.
+/// Number of keys in a page of the full copy.
 const PAGE_KEYS: i64 = 1000;
-/// Size of a transaction while all keys are copied. etcd accepts requests of up to 1.5 MiB.
+/// Maximum size of a transaction of the full copy. etcd accepts requests of up to 1.5 MiB.
 const COPY_TXN_BYTES_MAX: usize = 256 << 10;
 const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
 
@@ -223,7 +223,7 @@ impl Mirror {
     }
 
     /// Copies all keys as of one revision, and returns this revision. With `--resync`, the destination is read too, to
-    /// delete other keys and to leave equal ones unchanged.
+    /// delete keys that the source lacks and to skip keys that are already equal.
     async fn copy(&self) -> Result<i64, Stop> {
         let (key, range_end) = range::prefix(&self.prefix);
         let latest = RangeRequest { key, range_end, count_only: true, ..RangeRequest::default() };
@@ -298,7 +298,7 @@ struct Pages<'a> {
     /// Where the next page begins.
     key: Bytes,
     range_end: Bytes,
-    /// 0 for the latest one at the time of each page.
+    /// Revision to read at. If 0, each page is read at the latest revision.
     revision: i64,
     page: VecDeque<KeyValue>,
     is_last: bool,

@@ -30,7 +30,7 @@ static LIST: Command = Command {
 };
 
 async fn list(mut call: Call) -> Result<(), Failure> {
-    // Like etcdctl, the error message always contains the default value.
+    // As in Go's etcdctl, the error message shows the default value instead of the given one.
     let linearizable = is_linearizable(call.flags.text("consistency"), "l")?;
     let session = call.session().await?;
     let response = session.client.member_list(MemberListRequest { linearizable }).await?;

@@ -129,7 +129,7 @@ async fn revoke(mut call: Call) -> Result<(), Failure> {
     let session = call.session().await?;
     let request = AuthRoleRevokePermissionRequest { role: role.clone(), key, range_end: range_end.clone() };
     let response = session.client.role_revoke_permission(request).await?;
-    // Print the key as typed: an empty one stands for all keys.
+    // Print the key as typed. In the request, an empty key has become `\0`.
     session.show(&Output::RoleRevoke {
         role: &role,
         key: &call.args[1],

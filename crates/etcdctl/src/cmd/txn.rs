@@ -167,7 +167,7 @@ mod tests {
     #[test]
     fn requests_are_parsed_like_commands() {
         let read = operation(r#"put a "b c\n" --prev-kv"#).unwrap();
-        let Some(Request::RequestPut(put)) = read.request else { panic!("a put") };
+        let Some(Request::RequestPut(put)) = read.request else { panic!("expected a put") };
         assert_eq!((&put.value[..], put.prev_kv), (&b"b c\n"[..], true));
         assert_eq!(operation("foo a").unwrap_err(), bad_input_error("invalid txn request: foo a"));
         assert_eq!(operation("put").unwrap_err(), bad_input_error("invalid txn compare request: put"));

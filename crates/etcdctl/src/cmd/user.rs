@@ -72,7 +72,7 @@ static REVOKE_ROLE: Command = Command {
     ..DEFAULTS
 };
 
-fn only_name(call: &Call, command: &str) -> Result<String, Failure> {
+fn user_name_arg(call: &Call, command: &str) -> Result<String, Failure> {
     match call.args.len() {
         1 => call.text(0),
         _ => Err(Failure::args(format!("user {command} command requires user name as its argument"))),
@@ -80,7 +80,7 @@ fn only_name(call: &Call, command: &str) -> Result<String, Failure> {
 }
 
 async fn add(mut call: Call) -> Result<(), Failure> {
-    let given = only_name(&call, "add")?;
+    let given = user_name_arg(&call, "add")?;
     let new_password = call.flags.text("new-user-password").to_owned();
     let (name, password) = match given.split_once(':') {
         _ if call.flags.is_on("no-password") => (given.as_str(), Some(String::new())),
@@ -123,14 +123,14 @@ fn choose_password(user: &str, interactive: bool) -> Result<String, Failure> {
 }
 
 async fn delete(mut call: Call) -> Result<(), Failure> {
-    let name = only_name(&call, "delete")?;
+    let name = user_name_arg(&call, "delete")?;
     let session = call.session().await?;
     let response = session.client.user_delete(AuthUserDeleteRequest { name: name.clone() }).await?;
     session.show(&Output::UserDelete { user: &name, response: &response })
 }
 
 async fn get(mut call: Call) -> Result<(), Failure> {
-    let name = only_name(&call, "get")?;
+    let name = user_name_arg(&call, "get")?;
     let session = call.session().await?;
     let response = session.client.user_get(AuthUserGetRequest { name: name.clone() }).await?;
     if !call.flags.is_on("detail") {
@@ -155,7 +155,7 @@ async fn list(mut call: Call) -> Result<(), Failure> {
 }
 
 async fn passwd(mut call: Call) -> Result<(), Failure> {
-    let name = only_name(&call, "passwd")?;
+    let name = user_name_arg(&call, "passwd")?;
     let password = choose_password(&name, call.flags.is_on("interactive"))?;
     let session = call.session().await?;
     let request =

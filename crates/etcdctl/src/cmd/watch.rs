@@ -191,7 +191,7 @@ async fn execute(command: &[Bytes], header: &ResponseHeader, event: &Event) -> R
     Err(Failure::silent(code::GENERAL))
 }
 
-/// Returns the process of a command that reads nothing from stdin, which may contain the next commands of a script.
+/// Prepares a child process. It does not inherit stdin, which may contain the next commands of a script.
 pub fn child(command: &[Bytes]) -> Process {
     let os = |word: &Bytes| OsStr::from_bytes(word).to_owned();
     let mut process = Process::new(os(&command[0]));
@@ -241,7 +241,7 @@ async fn interactive(session: &Session, environment: &Environment) -> Result<(),
             }
             Some(b"watch") => {
                 let (request, plan) = match parse_input_line(&args[1..], environment)? {
-                    Ok(understood) => understood,
+                    Ok(parsed) => parsed,
                     Err(failure) => {
                         eprintln!("Invalid command {line} ({})", failure.text.unwrap_or_default());
                         continue;

@@ -9,65 +9,65 @@ use proto::mvccpb::event::EventType;
 
 use super::{EndpointResponse, Output, PrintError, PrintResult, Style, alarm_name};
 
-/// Writer with the option `--hex`.
-struct Page<'a> {
+/// Writes fields. With `hex`, ids are hexadecimal.
+struct FieldWriter<'a> {
     out: &'a mut dyn Write,
     hex: bool,
 }
 
 pub fn write(output: &Output<'_>, style: Style, out: &mut dyn Write) -> PrintResult {
-    let mut page = Page { out, hex: style.hex };
+    let mut writer = FieldWriter { out, hex: style.hex };
     match output {
-        Output::Get(response) => page.range(response),
-        Output::Put(response) => page.put(response),
-        Output::Delete(response) => page.delete(response),
-        Output::Txn(response) => page.txn(response),
-        Output::Watch(response) => page.watch(response),
+        Output::Get(response) => writer.range(response),
+        Output::Put(response) => writer.put(response),
+        Output::Delete(response) => writer.delete(response),
+        Output::Txn(response) => writer.txn(response),
+        Output::Watch(response) => writer.watch(response),
         Output::LeaseGrant(response) => {
-            page.header(&response.header)?;
-            page.lease_id(response.id)?;
-            page.line("TTL", response.ttl)
+            writer.header(&response.header)?;
+            writer.lease_id(response.id)?;
+            writer.line("TTL", response.ttl)
         }
-        Output::LeaseRevoke { response, .. } => page.header(&response.header),
-        Output::LeaseTimeToLive { response, .. } => page.time_to_live(response),
+        Output::LeaseRevoke { response, .. } => writer.header(&response.header),
+        Output::LeaseTimeToLive { response, .. } => writer.time_to_live(response),
         Output::Leases(response) => {
-            page.header(&response.header)?;
-            response.leases.iter().try_for_each(|lease| page.lease_id(lease.id))
+            writer.header(&response.header)?;
+            response.leases.iter().try_for_each(|lease| writer.lease_id(lease.id))
         }
         Output::LeaseKeepAlive(response) => {
-            page.header(&response.header)?;
-            page.lease_id(response.id)?;
-            page.line("TTL", response.ttl)
+            writer.header(&response.header)?;
+            writer.lease_id(response.id)?;
+            writer.line("TTL", response.ttl)
         }
-        Output::MemberList(response) => page.members(response),
+        Output::MemberList(response) => writer.members(response),
         Output::Health(all) => all.iter().try_for_each(|health| {
-            page.line("Endpoint", quote(health.endpoint.as_bytes()))?;
-            page.line("Health", health.error.is_empty())?;
-            page.line("Took", golang::duration(health.took))?;
-            page.line("Error", &health.error)?;
-            page.blank()
+            writer.line("Endpoint", quote(health.endpoint.as_bytes()))?;
+            writer.line("Health", health.error.is_empty())?;
+            writer.line("Took", golang::duration(health.took))?;
+            writer.line("Error", &health.error)?;
+            writer.blank()
         }),
-        Output::Status(all) => all.iter().try_for_each(|status| page.status(status)),
+        Output::Status(all) => all.iter().try_for_each(|status| writer.status(status)),
         Output::HashKv(all) => all.iter().try_for_each(|hash| {
-            page.header(&hash.response.header)?;
-            page.line("Endpoint", quote(hash.endpoint.as_bytes()))?;
-            page.line("Hash", hash.response.hash)?;
-            page.line("HashRevision", hash.response.hash_revision)?;
-            page.blank()
+            writer.header(&hash.response.header)?;
+            writer.line("Endpoint", quote(hash.endpoint.as_bytes()))?;
+            writer.line("Hash", hash.response.hash)?;
+            writer.line("HashRevision", hash.response.hash_revision)?;
+            writer.blank()
         }),
         Output::Alarms(response) => {
-            page.header(&response.header)?;
+            writer.header(&response.header)?;
             response.alarms.iter().try_for_each(|alarm| {
-                page.id("MemberID", alarm.member_id)?;
-                page.line("AlarmType", alarm_name(alarm.alarm))?;
-                page.blank()
+                writer.id("MemberID", alarm.member_id)?;
+                writer.line("AlarmType", alarm_name(alarm.alarm))?;
+                writer.blank()
             })
         }
-        auth => page.auth(auth),
+        auth => writer.auth(auth),
     }
 }
 
-impl Page<'_> {
+impl FieldWriter<'_> {
     fn line(&mut self, name: &str, value: impl std::fmt::Display) -> PrintResult {
         Ok(writeln!(self.out, "\"{name}\" : {value}")?)
     }

@@ -179,13 +179,13 @@ fn header(header: &ResponseHeader) -> Object {
         .number("raft_term", header.raft_term)
 }
 
-fn with_header(of: &Option<ResponseHeader>) -> Object {
-    Object::default().object("header", of.as_ref().map(header))
+fn with_header(head: &Option<ResponseHeader>) -> Object {
+    Object::default().object("header", head.as_ref().map(header))
 }
 
 /// Returns an object with the fields of the header, as in lease responses.
-fn flat_header(of: &Option<ResponseHeader>) -> Object {
-    header(&of.unwrap_or_default())
+fn flat_header(head: &Option<ResponseHeader>) -> Object {
+    header(&head.unwrap_or_default())
 }
 
 fn key_value(kv: &KeyValue) -> Object {
@@ -264,18 +264,18 @@ fn time_to_live(response: &LeaseTimeToLiveResponse) -> String {
 }
 
 /// Formats member responses. Only these use `--hex`, and then always contain `header` and `members`.
-fn members(of: &Option<ResponseHeader>, added: Option<&Member>, members: &[Member], hex: bool) -> String {
+fn members(head: &Option<ResponseHeader>, added: Option<&Member>, members: &[Member], hex: bool) -> String {
     let all: Vec<_> = members.iter().map(|each| member(each, hex).finish()).collect();
     let added = added.map(|added| member(added, hex));
     if !hex {
-        return with_header(of).object("member", added).list("members", all).finish();
+        return with_header(head).object("member", added).list("members", all).finish();
     }
-    let of = of.unwrap_or_default();
+    let head = head.unwrap_or_default();
     let header = Object::default()
-        .raw("cluster_id", &id(of.cluster_id))
-        .raw("member_id", &id(of.member_id))
-        .number("revision", of.revision)
-        .number("raft_term", of.raft_term);
+        .raw("cluster_id", &id(head.cluster_id))
+        .raw("member_id", &id(head.member_id))
+        .number("revision", head.revision)
+        .number("raft_term", head.raft_term);
     Object::default()
         .object("header", Some(header))
         .object("member", added)

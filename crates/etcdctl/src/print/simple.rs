@@ -141,8 +141,8 @@ fn time_to_live(response: &LeaseTimeToLiveResponse, keys: bool, out: &mut dyn Wr
     write!(out, "lease {id:016x} granted with TTL({granted}s), remaining({left}s)")?;
     if keys {
         out.write_all(b", attached keys([")?;
-        for (place, key) in response.keys.iter().enumerate() {
-            out.write_all(if place == 0 { b"" } else { b" " })?;
+        for (index, key) in response.keys.iter().enumerate() {
+            out.write_all(if index == 0 { b"" } else { b" " })?;
             out.write_all(key)?;
         }
         out.write_all(b"])")?;

@@ -22,7 +22,7 @@ fn kv(key: &'static str, value: &'static str, create: i64, modified: i64, versio
     }
 }
 
-/// `format`, or `format hex`.
+/// `format_spec` is the name of a format, optionally followed by ` hex`.
 fn print_to_string(format_spec: &str, output: &Output<'_>) -> String {
     let (format, hex) = match format_spec.split_once(' ') {
         Some((format, _)) => (format, true),

@@ -31,7 +31,7 @@ static VERIFY: Command = Command {
     ..Command::DEFAULTS
 };
 
-/// Checks files in the order in which they were written.
+/// Checks the files, which must be given in the order in which they were written.
 fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
     if args.is_empty() {
         return Err(Failure::args("audit verify requires at least one argument"));
@@ -49,7 +49,7 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
         let opened = File::open(&path).map_err(|error| file::io_failure("open", &path, &error))?;
         files.push((path.display().to_string(), BufReader::new(opened)));
     }
-    let report = verify(files, anchor).map_err(|broken| Failure::new(code::GENERAL, broken))?;
+    let report = verify(files, anchor).map_err(|error| Failure::new(code::GENERAL, error))?;
     println!(
         "{} lines are complete and unchanged. Last line: {}, hash {}",
         report.lines, report.last.seq, report.last.hash

@@ -49,14 +49,14 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
     }
 }
 
-/// What was found.
+/// Result of the check.
 #[derive(Default, Serialize)]
 struct Report {
     /// Content of the database.
     database: Option<Database>,
     /// Content of the log.
     log: Option<Log>,
-    /// What a member does with these files when it starts, and what is lost by that.
+    /// Findings that are not damage, such as the recovery steps that a member takes when it starts.
     notes: Vec<String>,
     /// Damage. A member with these files does not start, or lacks data.
     problems: Vec<String>,

@@ -19,7 +19,7 @@ pub static COMMAND: Command = Command {
         let path = file::path(&args[0]);
         file::exists(&path)?;
         let backend = file::read(&path, flags).map_err(|error| file::backend_failure(&path, &error))?;
-        let named = |error: mvcc::Error| match error {
+        let failed = |error: mvcc::Error| match error {
             mvcc::Error::Compacted | mvcc::Error::FutureRevision => {
                 Failure::new(code::GENERAL, format!("mvcc: {error}"))
             }
@@ -27,7 +27,7 @@ pub static COMMAND: Command = Command {
         };
         // The records are read to build the index, and again to hash them.
         let progress = file::scan("reading records", 2 * backend.read().size_in_use());
-        let hash = KvReader::open(backend).and_then(|kv| kv.hash_kv(flags.int("rev"))).map_err(named)?;
+        let hash = KvReader::open(backend).and_then(|kv| kv.hash_kv(flags.int("rev"))).map_err(failed)?;
         drop(progress);
         let json = Json {
             hash: hash.hash,

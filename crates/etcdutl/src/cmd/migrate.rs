@@ -81,7 +81,7 @@ fn parse(text: &str) -> Result<Version, String> {
     Ok(version)
 }
 
-/// Returns the storage version. Files of etcd 3.5 have none, but a term.
+/// Returns the storage version. Databases of etcd 3.5 store no version and are recognized by their term.
 fn read_storage_version(backend: &Backend) -> Result<Version, Failure> {
     let stored = backend.get(Bucket::Meta, schema::meta::STORAGE_VERSION)?;
     if let Some(version) = stored.and_then(|text| Version::parse(std::str::from_utf8(&text).ok()?)) {

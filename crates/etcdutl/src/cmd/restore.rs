@@ -103,7 +103,7 @@ struct Plan {
     /// Whether the data directory did not exist before.
     creates_data_dir: bool,
     wal_dir: PathBuf,
-    /// Path of the WAL directory within the directory `member`, if it belongs there.
+    /// Path of the WAL directory relative to the directory `member`, or `None` if it is outside.
     wal_in_member: Option<PathBuf>,
     /// The temporary directories that this process has created and locked.
     locked: Vec<(PathBuf, File)>,
@@ -111,19 +111,19 @@ struct Plan {
     members: Vec<Member>,
     /// Id of the member to be created.
     local: MemberId,
-    /// Locked while the files are renamed, so that a signal cannot interrupt this.
+    /// Locked while the files are renamed, so that the signal thread does not remove them in the meantime.
     publishing: std::sync::Mutex<()>,
 }
 
 impl Plan {
     fn new(disk: Arc<dyn Disk>, snapshot: PathBuf, flags: &Flags) -> Result<Plan, Failure> {
-        let refused = |text: String| Failure::new(code::GENERAL, text);
+        let invalid = |text: String| Failure::new(code::GENERAL, text);
         let urls = flags.text("initial-advertise-peer-urls").split(',');
-        let advertised = urls.map(Url::parse).collect::<Result<Vec<Url>, _>>().map_err(refused)?;
-        let named = initial::parse(flags.text("initial-cluster")).map_err(refused)?;
-        let members = initial::members(named, flags.text("initial-cluster-token")).map_err(refused)?;
-        let local = initial::find_member(&members, flags.text("name")).map_err(refused)?;
-        initial::check_advertised(local, &advertised).map_err(refused)?;
+        let advertised = urls.map(Url::parse).collect::<Result<Vec<Url>, _>>().map_err(invalid)?;
+        let urls_by_name = initial::parse(flags.text("initial-cluster")).map_err(invalid)?;
+        let members = initial::members(urls_by_name, flags.text("initial-cluster-token")).map_err(invalid)?;
+        let local = initial::find_member(&members, flags.text("name")).map_err(invalid)?;
+        initial::check_advertised(local, &advertised).map_err(invalid)?;
         let local = MemberId(local.id);
         let data_dir = match flags.text("data-dir") {
             "" => format!("{}.etcd", flags.text("name")).into(),
@@ -197,11 +197,11 @@ impl Plan {
 
     /// Directories with all temporary files.
     fn temporary_dirs(&self) -> Vec<PathBuf> {
-        let of_wal = self.wal_in_member.is_none().then(|| temporary_path(&self.wal_dir));
-        [self.temporary_member()].into_iter().chain(of_wal).collect()
+        let wal = self.wal_in_member.is_none().then(|| temporary_path(&self.wal_dir));
+        [self.temporary_member()].into_iter().chain(wal).collect()
     }
 
-    /// Temporary name of the WAL directory. It is in the temporary directory of the member if it belongs there.
+    /// Temporary name of the WAL directory. It is inside the temporary `member` if the final one is inside `member`.
     fn temporary_wal(&self) -> PathBuf {
         match &self.wal_in_member {
             Some(path) => self.temporary_member().join(path),
@@ -307,15 +307,15 @@ impl Plan {
     /// Replaces the members of the old cluster and the position in its log.
     fn edit(&self, db: &Path) -> Result<(), Failure> {
         // Errors contain the path of the original file, because the copy is discarded.
-        let named = |error| backend_failure(&self.snapshot, &error);
+        let failed = |error| backend_failure(&self.snapshot, &error);
         let options = Options { map_min_bytes: self.map_bytes, check_order: true, ..Options::default() };
         let checking = file::scan("checking pages", fs::metadata(db).map_or(0, |file| file.len()));
-        let mut backend = Backend::open(self.disk.clone(), db, options).map_err(named)?;
+        let mut backend = Backend::open(self.disk.clone(), db, options).map_err(failed)?;
         drop(checking);
         log::info(CALLER, "Trimming membership information from the backend...", &[]);
         for bucket in [Bucket::Members, Bucket::MembersRemoved] {
             for record in backend.range(bucket, &[], None) {
-                backend.delete(bucket, &record.map_err(named)?.0);
+                backend.delete(bucket, &record.map_err(failed)?.0);
             }
         }
         if self.bump > 0 {
@@ -341,7 +341,7 @@ impl Plan {
         for (key, value) in position {
             backend.put(Bucket::Meta, Bytes::from_static(key), Bytes::copy_from_slice(&value.to_be_bytes()));
         }
-        backend.commit().map_err(named)
+        backend.commit().map_err(failed)
     }
 
     /// Raises the latest revision and schedules its compaction, which the member executes when it starts.

@@ -82,13 +82,13 @@ impl Status {
         // Hashes of the keys need much less memory than the keys. For 3 million keys, the probability of a wrong count
         // due to a collision is below one in a million.
         let (hasher, mut keys) = (RandomState::new(), HashSet::new());
-        let mut resident = file::PageReleaser::new(tx);
+        let mut releaser = file::PageReleaser::new(tx);
         let progress = progress::bytes("reading records", tx.size_in_use());
         for bucket in Bucket::BY_NAME.into_iter().filter(|bucket| tx.has_bucket(*bucket)) {
             self.hash = crc32c::crc32c_append(self.hash, bucket.name().as_bytes());
             tx.for_each(bucket, &[], None, |key, value| {
                 self.hash = crc32c::crc32c_append(crc32c::crc32c_append(self.hash, key), value);
-                resident.add(key.len() + value.len());
+                releaser.add(key.len() + value.len());
                 progress.add((key.len() + value.len()) as u64);
                 if bucket != Bucket::Key {
                     return Ok(());

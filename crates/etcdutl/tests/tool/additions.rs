@@ -106,10 +106,10 @@ fn migrated_member_starts_with_all_data() {
     let mut cluster = start(&balsa(), 1, dir, &[]);
     fill(&cluster);
     cluster.members[0].stop().unwrap();
-    let version = || column(&objects("dump db m1 --bucket meta", dir), "key").contains("storageVersion");
-    assert!(version());
+    let has_version = || column(&objects("dump db m1 --bucket meta", dir), "key").contains("storageVersion");
+    assert!(has_version());
     run(etcdutl(), &["migrate", "--data-dir", "m1", "--target-version", "3.5"], dir);
-    assert!(!version(), "etcd 3.5 stores no version");
+    assert!(!has_version(), "etcd 3.5 stores no version");
     cluster.restart(0).unwrap();
     assert_eq!(ctl(&cluster, &["get", "key1", "--print-value-only"]), "value21\n");
 }

@@ -6,7 +6,7 @@ use cluster::process;
 
 use super::fixture::{etcdutl, fill, reference_or_skip, save, start};
 
-/// Lines for a shell. `$U` is the tool. Lines of the second list need etcd 3.6 or newer.
+/// Shell command lines. `$U` is the tool. Those in [`NEW_LINES`] need etcd 3.6 or newer.
 const LINES: &[&str] = &[
     // arguments and flags
     "$U",
@@ -125,8 +125,8 @@ const NEW_LINES: &[&str] = &[
     "$U migrate --target-version 3.6",
 ];
 
-/// Returns stdout, stderr and exit code without what may differ: times, places in the source code, usage texts, and the
-/// reason behind an error about URLs.
+/// Returns stdout, stderr and exit code without what may differ: times, source locations, usage texts, and the
+/// details in parentheses of an error.
 fn normalized_output(line: &str, tool: &Path, dir: &Path, is_new: bool) -> String {
     let mut command = process::command("sh");
     let output = process::output(command.args(["-c", line]).env("U", tool).current_dir(dir), "").unwrap();
@@ -135,7 +135,7 @@ fn normalized_output(line: &str, tool: &Path, dir: &Path, is_new: bool) -> Strin
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
     let (before, after) = stderr.split_once("Usage:").unwrap_or((&stderr, ""));
     let last = after.lines().last().filter(|line| line.starts_with("Error:"));
-    let mut answer = stdout.to_owned();
+    let mut result = stdout.to_owned();
     for line in before.lines().chain(last) {
         let columns: Vec<&str> = line.split('\t').collect();
         let normalized = match columns[..] {
@@ -147,9 +147,9 @@ fn normalized_output(line: &str, tool: &Path, dir: &Path, is_new: bool) -> Strin
             [_, level, _, message] => format!("{level} {message}"),
             _ => line.split(" (").next().unwrap_or_default().to_owned(),
         };
-        answer += &format!("stderr: {normalized}\n");
+        result += &format!("stderr: {normalized}\n");
     }
-    answer + &format!("exit: {}\n", output.status.code().unwrap_or(-1))
+    result + &format!("exit: {}\n", output.status.code().unwrap_or(-1))
 }
 
 /// Removes durations, and the sizes of a file after its defragmentation, which depend on the method.

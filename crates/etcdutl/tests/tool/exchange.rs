@@ -1,4 +1,4 @@
-//! Snapshots of one etcd, restored by the tool of the other, for clusters of both.
+//! Snapshots of Balsa and Go etcd, restored with either etcdutl for either server.
 
 use std::fs::File;
 use std::path::Path;

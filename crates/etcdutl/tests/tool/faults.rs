@@ -7,13 +7,13 @@ use cluster::process;
 
 use super::fixture::{balsa, etcdutl, fill, run, save, start, try_run};
 
-/// Runs the tool with an invalid file and checks that it fails with a text that contains `file` and `place`.
-fn assert_rejects_file(line: &str, file: &str, place: &str, dir: &Path) {
+/// Runs the tool with an invalid file and checks that it fails with a text that contains `file` and `location`.
+fn assert_rejects_file(line: &str, file: &str, location: &str, dir: &Path) {
     let args: Vec<&str> = line.split(' ').collect();
     let (out, error, code) = try_run(etcdutl(), &args, dir);
     let text = format!("{out}{error}");
     assert_eq!(code, 1, "{line}\n{text}");
-    assert!(text.contains(file) && text.contains(place) && !text.contains("panicked"), "{line}\n{text}");
+    assert!(text.contains(file) && text.contains(location) && !text.contains("panicked"), "{line}\n{text}");
 }
 
 #[test]
@@ -35,16 +35,16 @@ fn damaged_and_foreign_files_are_refused_with_name_and_place() {
     std::fs::write(dir.join("short.db"), &good[..good.len() / 2 / 512 * 512]).unwrap();
     std::fs::write(dir.join("foreign.db"), vec![b'x'; 65536]).unwrap();
     std::fs::write(dir.join("empty.db"), "").unwrap();
-    for (file, place) in
+    for (file, location) in
         [("damaged.db", "page"), ("short.db", ""), ("foreign.db", "meta page"), ("empty.db", "")]
     {
         for command in ["snapshot status", "hashkv", "check", "dump db"] {
-            assert_rejects_file(&format!("{command} {file}"), file, place, dir);
+            assert_rejects_file(&format!("{command} {file}"), file, location, dir);
         }
         assert_rejects_file(
             &format!("snapshot restore {file} --skip-hash-check --data-dir new"),
             file,
-            place,
+            location,
             dir,
         );
         assert!(!dir.join("new").exists(), "{file}");
@@ -76,7 +76,7 @@ fn interrupted_restore_leaves_nothing() {
         }
         let (_, error, code) = try_run(etcdutl(), &args, dir);
         assert!(code == 1 && error.contains("another restore to this directory is running"), "{error}");
-        assert!(copy.exists(), "the second restore removes the files of the first one");
+        assert!(copy.exists(), "the second restore must not remove the files of the first one");
         process::signal(child.id(), signal);
         let status = process::finish(child).unwrap().status;
         assert_eq!(std::os::unix::process::ExitStatusExt::signal(&status), Some(number));
@@ -107,7 +107,7 @@ fn commands_do_their_work_although_their_output_cannot_be_written() {
         ("check new", 0),
         ("defrag --data-dir new", 0),
         ("migrate --data-dir new --target-version 3.6", 0),
-        // Its output is data, which would be incomplete.
+        // `dump` must fail, because its output is data that would be incomplete.
         ("dump db snapshot.db", 1),
     ] {
         let mut command = process::command(etcdutl());

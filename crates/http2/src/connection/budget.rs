@@ -93,12 +93,12 @@ impl Connection {
         let len = stream.unreleased.min(len as u32);
         stream.unreleased -= len;
         self.budget.held -= len as usize;
-        let kept = stream.surplus.min(len);
-        stream.surplus -= kept;
+        let withheld = stream.surplus.min(len);
+        stream.surplus -= withheld;
         if stream.unreleased == 0 {
             self.end_body(id);
         }
-        self.return_stream_window(id, (len - kept) as usize);
+        self.return_stream_window(id, (len - withheld) as usize);
     }
 
     pub(super) fn return_stream_window(&mut self, id: StreamId, len: usize) {

@@ -96,12 +96,12 @@ impl Connection {
         events: &mut Vec<Event>,
     ) -> Result<(), Error> {
         let id = head.stream;
-        let whole = payload.len();
-        self.receive_window -= whole as i64;
+        let padded_len = payload.len();
+        self.receive_window -= padded_len as i64;
         if self.receive_window < 0 {
             return Err(Error::new(Reason::FlowControl, "connection window exceeded"));
         }
-        self.return_connection_window(whole);
+        self.return_connection_window(padded_len);
         let unpadded = frame::content_range(head, &payload)?;
         payload.truncate(unpadded.end);
         payload.advance(unpadded.start);
@@ -114,7 +114,7 @@ impl Connection {
             self.reset_closed(id);
             return Ok(());
         };
-        stream.receive_window -= whole as i64;
+        stream.receive_window -= padded_len as i64;
         if stream.receive_window < 0 {
             return Err(Error::new(Reason::FlowControl, "stream window exceeded"));
         }
@@ -131,7 +131,7 @@ impl Connection {
             if end {
                 self.remove(id);
             } else {
-                self.return_stream_window(id, whole);
+                self.return_stream_window(id, padded_len);
             }
             return Ok(());
         }
@@ -140,7 +140,7 @@ impl Connection {
                 self.end_body(id);
             }
         } else {
-            self.return_stream_window(id, whole - bytes.len());
+            self.return_stream_window(id, padded_len - bytes.len());
             if !self.hold_body(id, bytes.len()) {
                 return self.reset_invalid(id, Reason::EnhanceYourCalm, events);
             }

@@ -23,7 +23,7 @@ impl Connection {
     }
 
     /// Sends part of a body as the windows permit. The caller should wait until the stream [has no queued
-    /// data](Connection::is_clear) before it sends more.
+    /// data](Connection::is_drained) before it sends more.
     pub fn send_data(&mut self, id: StreamId, bytes: Bytes) {
         let Some(stream) = self.streams.get_mut(&id).filter(|stream| !stream.local_closed) else { return };
         let len = bytes.len();

@@ -101,19 +101,19 @@ pub fn decode(coded: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
     // The shortest code has 5 bits.
     out.reserve(coded.len() * 8 / 5);
     let mut rest = coded;
-    // The next `held` input bits, from the top, followed by ones.
-    let (mut bits, mut held) = (u64::MAX, 0u32);
+    // The next `bit_count` input bits, from the top, followed by ones.
+    let (mut bits, mut bit_count) = (u64::MAX, 0u32);
     loop {
-        if held < 32 {
+        if bit_count < 32 {
             if let Some((four, tail)) = rest.split_first_chunk::<4>() {
                 let below = u64::from(!u32::from_be_bytes(*four)) << 32;
-                bits &= !(below >> held);
-                held += 32;
+                bits &= !(below >> bit_count);
+                bit_count += 32;
                 rest = tail;
             } else {
                 for byte in rest {
-                    bits &= !((u64::from(!byte) << 56) >> held);
-                    held += 8;
+                    bits &= !((u64::from(!byte) << 56) >> bit_count);
+                    bit_count += 8;
                 }
                 rest = &[];
             }
@@ -122,23 +122,23 @@ pub fn decode(coded: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
         for _ in 0..4 {
             let (symbol, length) = SHORT_CODES[usize::from(bits.to_be_bytes()[0])];
             let length = u32::from(length);
-            if length == 0 || length > held {
+            if length == 0 || length > bit_count {
                 break;
             }
             out.push(symbol);
             bits = !(!bits << length);
-            held -= length;
+            bit_count -= length;
         }
         let (symbol, length) = match SHORT_CODES[usize::from(bits.to_be_bytes()[0])] {
             (_, 0) => long_code((bits >> 32) as u32)?,
             (symbol, length) => (u16::from(symbol), u32::from(length)),
         };
-        if length > held {
+        if length > bit_count {
             if !rest.is_empty() {
                 continue;
             }
             // The remaining bits must be a prefix of the end-of-string code, which consists of ones.
-            let padding = held < 8 && bits == u64::MAX;
+            let padding = bit_count < 8 && bits == u64::MAX;
             return if padding { Ok(()) } else { Err(Error("incomplete Huffman code")) };
         }
         if symbol == END {
@@ -146,7 +146,7 @@ pub fn decode(coded: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
         }
         out.push(symbol as u8);
         bits = !(!bits << length);
-        held -= length;
+        bit_count -= length;
     }
 }
 

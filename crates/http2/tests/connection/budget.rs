@@ -17,8 +17,8 @@ fn window_is_only_extended_on_request() {
     assert!(client.frames().iter().all(|frame| frame.stream == 0));
     client.server.extend_window(1);
     client.server.extend_window(1);
-    let given: Vec<_> = client.frames().iter().map(|f| (f.kind, f.stream, f.number(0) as usize)).collect();
-    assert_eq!(given, [(WINDOW_UPDATE, 1, MB)]);
+    let updates: Vec<_> = client.frames().iter().map(|f| (f.kind, f.stream, f.number(0) as usize)).collect();
+    assert_eq!(updates, [(WINDOW_UPDATE, 1, MB)]);
 }
 
 /// The start of an incomplete body keeps only its own bytes in memory, not the whole input buffer.
@@ -43,13 +43,13 @@ fn client_can_finish_its_body_after_an_early_response() {
     }
     client.frames();
     client.server.send_trailers(1, Bytes::from_static(b"\x88"));
-    let given = client
+    let granted = client
         .frames()
         .iter()
         .filter(|f| f.kind == WINDOW_UPDATE && f.stream == 1)
         .map(|f| f.number(0))
         .sum::<u32>();
-    assert_eq!((given, client.server.held_bytes() < 4000), (100_000, true));
+    assert_eq!((granted, client.server.held_bytes() < 4000), (100_000, true));
 }
 
 /// A client that sends several bodies in turn, as far as the windows permit.
@@ -109,12 +109,12 @@ fn incomplete_bodies_stay_within_budget_and_can_be_completed() {
     let mut uploads = Uploads::new(limits, 30, 2 * MB);
     uploads.send(1);
     // Windows of 30 streams, the budget for long bodies, and one body beyond the budget.
-    let most = 30 * ((64 << 10) + 3000) + (4 + 2) * MB;
-    assert!(uploads.held_peak < most, "{} of {most}", uploads.held_peak);
+    let held_max = 30 * ((64 << 10) + 3000) + (4 + 2) * MB;
+    assert!(uploads.held_peak < held_max, "{} of {held_max}", uploads.held_peak);
     // Each completed body lets another one continue.
     uploads.send(0);
     assert!(uploads.left.iter().all(|(_, left, _)| *left == 0), "{:?}", uploads.left);
-    assert!(uploads.held_peak < most);
+    assert!(uploads.held_peak < held_max);
 }
 
 #[test]
@@ -124,9 +124,9 @@ fn canceled_body_lets_the_next_one_continue() {
     uploads.send(1);
     let unfinished = |uploads: &Uploads| uploads.left.iter().filter(|(_, left, _)| *left > 1).count();
     assert_eq!(unfinished(&uploads), 2, "one body continues at a time");
-    for gone in [1, 3] {
-        uploads.client.send(&reset(gone));
-        uploads.left.retain(|(stream, ..)| *stream != gone);
+    for canceled in [1, 3] {
+        uploads.client.send(&reset(canceled));
+        uploads.left.retain(|(stream, ..)| *stream != canceled);
         uploads.read();
         uploads.send(1);
     }
@@ -144,11 +144,11 @@ fn released_messages_free_the_budget() {
         client.server.release(1, 10_000);
         client.frames();
     }
-    // The window of stream 1 was extended once. Now the one of stream 3 can be.
+    // The window of stream 1 was extended once. Its messages are released, so stream 3 can get an extension.
     client.send(&frame(DATA, 0, 3, &[0; 10_000]));
     client.server.extend_window(3);
-    let given: Vec<_> = client.frames().iter().map(|f| (f.kind, f.stream)).collect();
-    assert_eq!(given, [(WINDOW_UPDATE, 3)]);
+    let updates: Vec<_> = client.frames().iter().map(|f| (f.kind, f.stream)).collect();
+    assert_eq!(updates, [(WINDOW_UPDATE, 3)]);
 }
 
 #[test]
@@ -180,7 +180,7 @@ fn requests_beyond_the_memory_limit_are_reset() {
     assert_eq!(reset.len(), 6, "{reset:?}");
 }
 
-/// Returns a client with `count` open streams, each with a response that waits for a window.
+/// Opens `count` streams, each with a response that waits for a window. Stream 1 is then reset.
 fn with_streams(count: u32) -> Client {
     let mut client = Client::new(LIMITS);
     client.send(&settings(&[(INITIAL_WINDOW_SIZE, 0)]));
@@ -215,13 +215,13 @@ fn cost_of_frames_does_not_depend_on_open_streams() {
         ("settings", settings(&[(HEADER_TABLE_SIZE, 0)])),
         ("ping", frame(PING, 0, 0, &[0; 8])),
         ("priority", frame(PRIORITY, 0, 1, &[0; 5])),
-        ("a window", window_update(0, 1)),
+        ("a connection WINDOW_UPDATE", window_update(0, 1)),
         ("data of a closed stream", frame(DATA, 0, 1, b"")),
         ("a reset of a closed stream", reset(1)),
         ("an unknown frame", frame(0x77, 0, 1, b"")),
         // Opens and closes the windows of all streams. The first time, this sends one byte of each response.
         ("another initial window", [window(1), window(0)].concat()),
-        ("a stream's window", window_update(3, 1)),
+        ("a stream WINDOW_UPDATE", window_update(3, 1)),
     ];
     for (what, bytes) in cases {
         let bytes = bytes.repeat(FRAMES);

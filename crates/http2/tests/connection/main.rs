@@ -57,7 +57,7 @@ struct Frame {
 }
 
 impl Frame {
-    /// Returns the 32-bit number at position `at` of the payload.
+    /// Returns the 32-bit word with index `at` in the payload.
     fn number(&self, at: usize) -> u32 {
         u32::from_be_bytes(self.payload[4 * at..4 * at + 4].try_into().unwrap())
     }
@@ -155,15 +155,15 @@ impl Client {
         self.events(bytes).unwrap().iter().map(describe).collect()
     }
 
-    /// Reads at most `most` bytes of the server's output.
-    fn read(&mut self, most: usize) -> Vec<u8> {
+    /// Reads at most `max_bytes` bytes of the server's output.
+    fn read(&mut self, max_bytes: usize) -> Vec<u8> {
         let mut got = Vec::new();
-        while got.len() < most && self.server.output_len() > 0 {
+        while got.len() < max_bytes && self.server.output_len() > 0 {
             let mut slices = [IoSlice::new(&[]); 3];
             let count = self.server.output(&mut slices);
             let all: Vec<u8> = slices[..count].iter().flat_map(|slice| slice.iter().copied()).collect();
             assert!(!all.is_empty());
-            let len = all.len().min(most - got.len());
+            let len = all.len().min(max_bytes - got.len());
             got.extend_from_slice(&all[..len]);
             self.server.consume_output(len);
         }

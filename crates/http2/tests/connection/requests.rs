@@ -86,8 +86,8 @@ fn header_block_is_received_in_many_frames() {
     let (first, rest) = block.split_at(1);
     client.send(&frame(HEADERS, END_STREAM, 1, first));
     let (last, middle) = rest.split_last().unwrap();
-    for byte in middle.chunks(3) {
-        assert!(client.send(&frame(CONTINUATION, 0, 1, byte)).is_empty());
+    for fragment in middle.chunks(3) {
+        assert!(client.send(&frame(CONTINUATION, 0, 1, fragment)).is_empty());
     }
     assert!(client.send(&frame(CONTINUATION, 0, 1, b"")).is_empty());
     assert_eq!(client.send(&frame(CONTINUATION, END_HEADERS, 1, &[*last])), ["request 1 POST /many end"]);
@@ -131,13 +131,13 @@ fn pings_are_acknowledged_and_own_pings_counted() {
 #[test]
 fn unknown_frames_and_settings_are_ignored() {
     let mut client = Client::new(LIMITS);
-    let odd = [
+    let ignored = [
         frame(0x77, 0xff, 3, b"?"),
         frame(PRIORITY, 0, 9, &[0; 5]),
         frame(GOAWAY, 0, 0, &[0; 8]),
         settings(&[(99, 1), (3, 0)]),
     ];
-    assert!(client.send(&odd.concat()).is_empty());
+    assert!(client.send(&ignored.concat()).is_empty());
     assert_eq!(client.frames().len(), 1, "the settings are acknowledged");
     assert_eq!(client.send(&request(1)), ["request 1 POST /a end"]);
 }
@@ -160,7 +160,7 @@ fn graceful_shutdown_completes_open_requests_only() {
     client.respond(1, "one");
     assert!(!client.server.is_finished());
     client.respond(3, "three");
-    assert!(client.server.is_finished(), "though the client has not closed its side of 3");
+    assert!(client.server.is_finished(), "although stream 3 is only half closed");
     // The last stream id in GOAWAY must not increase: Go's client treats that as a server error.
     client.server.end(Reason::EnhanceYourCalm, b"calm");
     let end = client.frames().pop().unwrap();
@@ -175,15 +175,15 @@ fn repeated_header_block_decodes_correctly() {
         other => panic!("{other:?}"),
     };
     let mut request = |stream, block: &[u8]| {
-        let heads = head(client.events(&frame(HEADERS, END_REQUEST, stream, block)).unwrap().pop());
+        let decoded_head = head(client.events(&frame(HEADERS, END_REQUEST, stream, block)).unwrap().pop());
         client.server.send_trailers(stream, Bytes::from_static(b"\x88"));
-        heads
+        decoded_head
     };
     // Inserts `x-1: y` into the dynamic table, then refers to it by index.
-    let adds = [&post("/a")[..], b"\x40\x03x-1\x01y"].concat();
-    let first = request(1, &adds);
-    let named = [&post("/a")[..], b"\xbe"].concat();
-    let (decoded, again) = (request(3, &named), request(5, &named));
+    let inserting = [&post("/a")[..], b"\x40\x03x-1\x01y"].concat();
+    let first = request(1, &inserting);
+    let indexed = [&post("/a")[..], b"\xbe"].concat();
+    let (decoded, again) = (request(3, &indexed), request(5, &indexed));
     assert!(std::sync::Arc::ptr_eq(&decoded, &again), "cached");
     for head in [&first, &decoded] {
         assert_eq!(
@@ -193,7 +193,7 @@ fn repeated_header_block_decodes_correctly() {
     }
     // After another insertion the same block refers to another field.
     request(7, &[&post("/a")[..], b"\x40\x03x-2\x01z"].concat());
-    let other = request(9, &named);
+    let other = request(9, &indexed);
     assert_eq!(other.fields["x-2"], "z");
     assert!(!other.fields.contains_key("x-1"));
 }

@@ -17,7 +17,7 @@ fn request_can_be_canceled_before_and_during_the_response() {
     client.send(&[window_update(0, 100_000), window_update(3, 100_000)].concat());
     client.server.send_trailers(3, Bytes::from_static(b"\x88"));
     assert!(client.frames().is_empty());
-    assert!(client.send(&reset(3)).is_empty(), "once");
+    assert!(client.send(&reset(3)).is_empty(), "a second reset causes no event");
 }
 
 #[test]
@@ -26,7 +26,7 @@ fn reset_after_the_response_causes_no_event() {
     client.send(&[request_head(1), request(3)].concat());
     client.respond(1, "one");
     client.respond(3, "three");
-    assert_eq!(client.server.streams(), 1, "the client may still send on 1");
+    assert_eq!(client.server.streams(), 1, "the client may still send on stream 1");
     assert!(client.send(&[reset(1), reset(3)].concat()).is_empty());
     assert_eq!(client.server.streams(), 0);
 }
@@ -39,7 +39,7 @@ fn complete_response_cannot_be_extended() {
     client.frames();
     client.respond(1, "again");
     assert!(client.frames().is_empty());
-    assert!(client.send(&frame(DATA, END_STREAM, 1, b"x")).is_empty(), "discarded");
+    assert!(client.send(&frame(DATA, END_STREAM, 1, b"x")).is_empty(), "late data is discarded");
     assert_eq!(client.server.streams(), 0);
 }
 
@@ -68,9 +68,11 @@ fn late_frames_on_closed_streams_are_ignored() {
 
 #[test]
 fn stream_errors_reset_the_stream() {
-    let half = [request_head(1), frame(HEADERS, END_HEADERS, 1, &block(&[("a", "b")]))].concat();
-    let closed = [request(1), frame(DATA, 0, 1, b"x")].concat();
-    for (bytes, reason) in [(half, Reason::Protocol), (closed, Reason::StreamClosed)] {
+    let trailers_without_end =
+        [request_head(1), frame(HEADERS, END_HEADERS, 1, &block(&[("a", "b")]))].concat();
+    let data_after_end = [request(1), frame(DATA, 0, 1, b"x")].concat();
+    for (bytes, reason) in [(trailers_without_end, Reason::Protocol), (data_after_end, Reason::StreamClosed)]
+    {
         let mut client = Client::new(LIMITS);
         let events = client.send(&bytes);
         assert_eq!(events[1..], ["reset 1"]);
@@ -92,17 +94,17 @@ fn requests_beyond_the_stream_limit_are_refused() {
     client.respond(3, "");
     assert_eq!(client.send(&request(7)), ["request 7 POST /a end"]);
     client.respond(1, "");
-    assert!(client.send(&request(9)).is_empty(), "1 is open until the client closes it");
+    assert!(client.send(&request(9)).is_empty(), "stream 1 is open until the client closes it");
     client.send(&frame(DATA, END_STREAM, 1, b""));
     assert_eq!(client.send(&request(11)), ["request 11 POST /a end"]);
 }
 
-/// Opens streams and calls `with` for each. Returns the number of streams until the server ends the connection.
-fn count_streams(with: impl Fn(&mut Client, u32) -> Result<Vec<Event>, Error>) -> u32 {
+/// Opens streams and calls `action` for each. Returns the number of streams until the server ends the connection.
+fn count_streams(action: impl Fn(&mut Client, u32) -> Result<Vec<Event>, Error>) -> u32 {
     let mut client = Client::new(LIMITS);
     for nth in 0..25_000 {
         client.send(&request(1 + 2 * nth));
-        if let Err(error) = with(&mut client, 1 + 2 * nth) {
+        if let Err(error) = action(&mut client, 1 + 2 * nth) {
             assert_eq!(error.reason, Reason::EnhanceYourCalm);
             return nth;
         }
@@ -123,16 +125,16 @@ fn connection_ends_after_too_many_stream_errors() {
 
 #[test]
 fn cancellations_are_offset_by_responses() {
-    let begun = |client: &mut Client, stream| {
+    let reset_after_headers = |client: &mut Client, stream| {
         client.server.send_headers(stream, b"\x88");
         client.events(&reset(stream))
     };
-    assert_eq!(count_streams(begun), 25_000);
-    let every_second = |client: &mut Client, stream: u32| {
+    assert_eq!(count_streams(reset_after_headers), 25_000);
+    let respond_to_every_other = |client: &mut Client, stream: u32| {
         if stream % 4 == 1 {
             client.respond(stream, "");
         }
         client.events(&reset(stream))
     };
-    assert_eq!(count_streams(every_second), 25_000);
+    assert_eq!(count_streams(respond_to_every_other), 25_000);
 }

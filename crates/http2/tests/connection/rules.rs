@@ -13,7 +13,7 @@ fn connection_errors_have_the_right_code() {
         ("more padding than data", [request_head(1), frame(DATA, PADDED, 1, b"\x02x")].concat(), Protocol),
         ("padding without a length", [request_head(1), frame(DATA, PADDED, 1, b"")].concat(), Protocol),
         ("headers without a stream id", frame(HEADERS, END_REQUEST, 0, &post("/")), Protocol),
-        ("headers of a server's stream", frame(HEADERS, END_REQUEST, 2, &post("/")), Protocol),
+        ("HEADERS with an even stream id", frame(HEADERS, END_REQUEST, 2, &post("/")), Protocol),
         (
             "headers too short for the priority",
             frame(HEADERS, END_REQUEST | PRIORITIZED, 1, b"abc"),
@@ -44,16 +44,16 @@ fn connection_errors_have_the_right_code() {
         ("a reset without a stream id", reset(0), Protocol),
         ("a reset of an idle stream", reset(1), Protocol),
         ("a reset of odd length", [request(1), frame(RST_STREAM, 0, 1, b"abc")].concat(), FrameSize),
-        ("settings of a stream", frame(SETTINGS, 0, 1, b""), Protocol),
+        ("SETTINGS with a stream id", frame(SETTINGS, 0, 1, b""), Protocol),
         ("settings of odd length", frame(SETTINGS, 0, 0, b"abc"), FrameSize),
         ("an acknowledgement with settings", frame(SETTINGS, ACK, 0, &[0; 6]), FrameSize),
-        ("frames too short", settings(&[(MAX_FRAME_SIZE, 16_383)]), Protocol),
-        ("frames too long", settings(&[(MAX_FRAME_SIZE, 1 << 24)]), Protocol),
+        ("MAX_FRAME_SIZE too small", settings(&[(MAX_FRAME_SIZE, 16_383)]), Protocol),
+        ("MAX_FRAME_SIZE too large", settings(&[(MAX_FRAME_SIZE, 1 << 24)]), Protocol),
         ("an invalid ENABLE_PUSH", settings(&[(ENABLE_PUSH, 2)]), Protocol),
         ("a push", frame(PUSH_PROMISE, END_HEADERS, 1, &[0; 4]), Protocol),
-        ("a ping of a stream", frame(PING, 0, 1, &[0; 8]), Protocol),
+        ("a PING with a stream id", frame(PING, 0, 1, &[0; 8]), Protocol),
         ("a short ping", frame(PING, 0, 0, &[0; 7]), FrameSize),
-        ("a GOAWAY of a stream", frame(GOAWAY, 0, 1, &[0; 8]), Protocol),
+        ("a GOAWAY with a stream id", frame(GOAWAY, 0, 1, &[0; 8]), Protocol),
         ("headers of a skipped stream", [request(5), request(3)].concat(), StreamClosed),
         ("a short GOAWAY", frame(GOAWAY, 0, 0, &[0; 7]), FrameSize),
         ("a priority without a stream id", frame(PRIORITY, 0, 0, &[0, 0, 0, 3, 0]), Protocol),
@@ -64,9 +64,9 @@ fn connection_errors_have_the_right_code() {
             Protocol,
         ),
         ("a short priority", frame(PRIORITY, 0, 1, &[0; 4]), FrameSize),
-        ("a window of an idle stream", window_update(1, 1), Protocol),
+        ("a WINDOW_UPDATE on an idle stream", window_update(1, 1), Protocol),
         ("an increment of zero", window_update(0, 0), Protocol),
-        ("a window of odd length", frame(WINDOW_UPDATE, 0, 0, b"abc"), FrameSize),
+        ("a short WINDOW_UPDATE", frame(WINDOW_UPDATE, 0, 0, b"abc"), FrameSize),
         (
             "an endless block",
             [frame(HEADERS, 0, 1, b""), frame(CONTINUATION, 0, 1, b"").repeat(2000)].concat(),
@@ -196,11 +196,11 @@ fn requests_with_too_long_header_lists_are_reset() {
 #[test]
 fn expansion_of_header_blocks_is_limited() {
     let mut client = Client::new(Limits { header_list_bytes: 16 << 20, ..LIMITS });
-    let mut adds = post("/a");
-    adds.extend(b"\x40\x01a");
-    adds.extend([0x7f, 0x81, 0x1e]);
-    adds.extend([b'x'; 4000 - 32]);
-    client.send(&frame(HEADERS, END_REQUEST, 1, &adds));
+    let mut inserting = post("/a");
+    inserting.extend(b"\x40\x01a");
+    inserting.extend([0x7f, 0x81, 0x1e]);
+    inserting.extend([b'x'; 4000 - 32]);
+    client.send(&frame(HEADERS, END_REQUEST, 1, &inserting));
     let bomb = [post("/a"), vec![0xbe; 1000]].concat();
     client.frames();
     assert!(client.send(&frame(HEADERS, END_REQUEST, 3, &bomb)).is_empty());

@@ -4,7 +4,7 @@ use proptest::prelude::*;
 
 use crate::*;
 
-/// Returns input with frames of all types.
+/// Returns input with frames of most types.
 fn input() -> Vec<u8> {
     let long = post("/long");
     [

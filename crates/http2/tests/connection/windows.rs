@@ -185,17 +185,17 @@ fn released_bytes_and_padding_are_returned_to_the_windows() {
     client.send(&request_head(1));
     let head = client.server.held_bytes();
     let padded = [&b"\xff"[..], &[1; 744], &[0; 255]].concat();
-    let mut given = HashMap::from([(0, 0), (1, 0)]);
+    let mut returned = HashMap::from([(0, 0), (1, 0)]);
     for _ in 0..100 {
         client.send(&frame(DATA, PADDED, 1, &padded));
         assert_eq!(client.server.held_bytes() - head, 744);
         client.server.release(1, 744);
         for frame in client.frames() {
             assert_eq!(frame.kind, WINDOW_UPDATE);
-            *given.get_mut(&frame.stream).unwrap() += frame.number(0) as usize;
+            *returned.get_mut(&frame.stream).unwrap() += frame.number(0) as usize;
         }
     }
-    assert_eq!(given, HashMap::from([(0, 0), (1, 100_000)]), "returned in halves of the windows");
+    assert_eq!(returned, HashMap::from([(0, 0), (1, 100_000)]), "returned in halves of the windows");
 }
 
 #[test]
@@ -210,9 +210,9 @@ fn discarded_data_is_returned_to_the_windows() {
     for _ in 0..30 {
         assert!(client.send(&[body(1, 0), body(3, 0)].concat()).is_empty());
     }
-    let mut given = HashMap::new();
-    client.frames().iter().for_each(|f| *given.entry(f.stream).or_insert(0) += f.number(0));
-    assert_eq!(given, HashMap::from([(0, 520_000), (3, 300_000)]));
+    let mut returned = HashMap::new();
+    client.frames().iter().for_each(|f| *returned.entry(f.stream).or_insert(0) += f.number(0));
+    assert_eq!(returned, HashMap::from([(0, 520_000), (3, 300_000)]));
     assert!(client.send(&body(3, END_STREAM)).is_empty());
     assert_eq!(client.server.streams(), 0);
 }
@@ -263,7 +263,7 @@ enum Step {
 fn arb_step() -> impl Strategy<Value = Step> {
     prop_oneof![
         2 => (0..200_000_usize).prop_map(Step::Open),
-        4 => (0..10_u32, 1..60_000_u32).prop_map(|(stream, more)| Step::Window(stream, more)),
+        4 => (0..10_u32, 1..60_000_u32).prop_map(|(stream, increment)| Step::Window(stream, increment)),
         1 => (0..100_000_u32).prop_map(Step::Initial),
         3 => (1..100_000_usize).prop_map(Step::Read),
     ]
@@ -275,7 +275,7 @@ proptest! {
     #[test]
     fn windows_are_respected_and_used(steps in prop::collection::vec(arb_step(), 1..60)) {
         let mut client = Client::new(LIMITS);
-        let (mut all, mut initial) = (DEFAULT as i64, DEFAULT as i64);
+        let (mut connection_window, mut initial) = (DEFAULT as i64, DEFAULT as i64);
         // Window and remaining length of each stream.
         let mut streams: Vec<(i64, usize)> = Vec::new();
         let id = |nth: usize| 1 + 2 * nth as u32;
@@ -292,15 +292,15 @@ proptest! {
                     client.respond(stream, vec![0; len]);
                     streams.push((initial, len));
                 }
-                Step::Window(0, more) => {
-                    all += i64::from(more);
-                    client.send(&window_update(0, more));
+                Step::Window(0, increment) => {
+                    connection_window += i64::from(increment);
+                    client.send(&window_update(0, increment));
                 }
-                Step::Window(nth, more) => {
+                Step::Window(nth, increment) => {
                     let nth = nth as usize - 1;
                     if let Some((window, _)) = streams.get_mut(nth) {
-                        *window += i64::from(more);
-                        client.send(&window_update(id(nth), more));
+                        *window += i64::from(increment);
+                        client.send(&window_update(id(nth), increment));
                     }
                 }
                 Step::Initial(size) => {
@@ -308,8 +308,8 @@ proptest! {
                     initial = i64::from(size);
                     client.send(&settings(&[(INITIAL_WINDOW_SIZE, size)]));
                 }
-                Step::Read(most) if most < usize::MAX => {
-                    let read = client.read(most);
+                Step::Read(max_bytes) if max_bytes < usize::MAX => {
+                    let read = client.read(max_bytes);
                     client.read.extend(read);
                     continue;
                 }
@@ -321,11 +321,11 @@ proptest! {
                 let (window, left) = &mut streams[(frame.stream as usize - 1) / 2];
                 *window -= len as i64;
                 *left -= len;
-                all -= len as i64;
-                prop_assert!(all >= 0 && *window >= 0, "{all} {window}");
+                connection_window -= len as i64;
+                prop_assert!(connection_window >= 0 && *window >= 0, "{connection_window} {window}");
             }
             for (window, left) in &streams {
-                prop_assert!(*left == 0 || *window <= 0 || all <= 0, "{left} bytes wait although the windows are open");
+                prop_assert!(*left == 0 || *window <= 0 || connection_window <= 0, "{left} bytes wait although the windows are open");
             }
         }
         prop_assert!(streams.iter().all(|(_, left)| *left == 0));

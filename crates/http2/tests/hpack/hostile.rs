@@ -48,15 +48,15 @@ fn huffman_padding_is_less_than_a_byte_of_ones() {
         let len = (8 - code.1 % 8) % 8;
         let ones = (1 << len) - 1;
         assert_eq!(decode_huffman(&bits(&[code], (ones, len))), Some(vec![symbol]));
-        assert_eq!(decode_huffman(&bits(&[code], ((1 << (len + 8)) - 1, len + 8))), None, "a byte too much");
+        assert_eq!(decode_huffman(&bits(&[code], ((1 << (len + 8)) - 1, len + 8))), None, "padding too long");
         for wrong in 0..ones {
-            // Less than 8 bits other than ones may be a valid code.
+            // Padding that is not all ones is an error, unless it happens to start with the code of a second symbol.
             let more = decode_huffman(&bits(&[code], (wrong, len)));
             assert!(more.is_none_or(|text| text.len() == 2), "{symbol} {wrong:b}");
         }
     }
     assert_eq!(decode_huffman(&[0xff]), None);
-    assert_eq!(decode_huffman(&[0b0000_0000]), None, "three zeros");
+    assert_eq!(decode_huffman(&[0b0000_0000]), None, "padding of zeros");
     assert_eq!(decode_huffman(&[0b0000_0110]), None);
     assert_eq!(decode_huffman(&[0b0000_0111]), Some(b"0".to_vec()));
 }
@@ -95,10 +95,10 @@ fn indexed_fields_are_not_copied() {
     integer(0, 7, 4000, &mut block);
     block.extend([b'v'; 4000]);
     fields(decoder, &block).unwrap();
-    let mut places = Vec::new();
-    decoder.decode(&[0xbe; 1000], |_, value| places.push(value.as_ptr())).unwrap();
-    places.dedup();
-    assert_eq!(places.len(), 1);
+    let mut addresses = Vec::new();
+    decoder.decode(&[0xbe; 1000], |_, value| addresses.push(value.as_ptr())).unwrap();
+    addresses.dedup();
+    assert_eq!(addresses.len(), 1);
 }
 
 /// Decodes each prefix of the last block and each variant with one flipped bit, after the preceding blocks, followed by

@@ -93,8 +93,8 @@ fn generation_changes_only_with_the_table() {
     assert!(!changes(&[0x82, NEWEST]), "indexed");
     assert!(!changes(&hex("00 01 61 01 62")), "without indexing");
     assert!(!changes(&hex("10 01 61 01 62")), "never indexed");
-    assert!(!changes(&size_update(4096)), "the size it has");
-    assert!(changes(&size_update(4000)), "a size without eviction");
+    assert!(!changes(&size_update(4096)), "an update to the current size");
+    assert!(changes(&size_update(4000)), "a size change without eviction");
     assert!(changes(&size_update(0)));
     assert!(!changes(&insertion(b"a", b"b")), "no space, and nothing to evict");
     assert!(changes(&size_update(34)));

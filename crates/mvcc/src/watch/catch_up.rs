@@ -2,7 +2,7 @@
 //! of revisions for many watchers.
 //!
 //! The work of a step is limited, no matter how many watchers lag, and a stream whose outbox is full causes no work.
-//! Steps alternate between two [`Order`]s (decision 27).
+//! Steps alternate between two [`Order`]s (docs/decisions/0027).
 
 use std::sync::Arc;
 
@@ -42,7 +42,8 @@ pub enum CatchUp {
 pub(super) enum Order {
     /// Streams take turns, and so do the watchers of a stream. No watcher starves.
     RoundRobin,
-    /// The watchers that need the oldest revisions come first. They reach the others and then share their windows.
+    /// The watchers that need the oldest revisions come first. They catch up with the others and then
+    /// share windows with them.
     OldestFirst,
 }
 
@@ -62,8 +63,8 @@ struct Step {
 
 impl WatchHub {
     /// Reads a window of revisions for one lagging watcher, and serves up to 2047 others that need part of the same
-    /// window. A window has about `budget` records and at most 1000 revisions, and never ends within a revision. The next
-    /// step reuses the window if it begins with a watcher that needs part of it.
+    /// window. A window has about `budget` records and at most 1000 revisions, and never ends within a revision. The
+    /// next step reuses the window if it begins with a watcher that needs part of it.
     ///
     /// # Errors
     /// [`Error::Damaged`], [`Error::Backend`]. The hub must not be used after an error.

@@ -27,7 +27,8 @@ use crate::{Error, EventBatch, KvReader};
 /// Limit for the outboxes of all streams together, as long as each can hold [`OUTBOX_MIN_BYTES`].
 const OUTBOXES_BYTES: usize = 1 << 30;
 const OUTBOX_MIN_BYTES: usize = 64 << 10;
-/// If the events of a batch have more hits, the watchers read them from the store.
+/// Maximum number of hits (pairs of an event and a watcher of its key) in a batch. With more hits, the watchers read
+/// the events from the store.
 const HITS_MAX: usize = 512 * 1024;
 /// The buffer for hits is only kept for reuse if it has at most this many elements.
 const HITS_KEPT_MAX: usize = 64 * 1024;
@@ -115,8 +116,8 @@ impl WatchHub {
         self.skips_at_catch_up = true;
     }
 
-    /// Makes [`WatchHub::report_missed`] leave watchers synced, so that they never receive the missed events. Also used by the
-    /// simulator.
+    /// Makes [`WatchHub::report_missed`] leave watchers synced, so that they never receive the missed events. Also
+    /// used by the simulator.
     #[doc(hidden)]
     #[cfg(feature = "mutations")]
     pub fn forget_missed(&mut self) {
@@ -332,8 +333,8 @@ impl WatchHub {
             return Ok(());
         }
         let all = shared.all(watcher.options.prev_kv)?;
-        let some = || Arc::new(Changes::new(wanted.iter().map(|pos| all[*pos].clone()).collect()));
-        let events = if wanted.len() == all.len() { all } else { &some() };
+        let subset = || Arc::new(Changes::new(wanted.iter().map(|pos| all[*pos].clone()).collect()));
+        let events = if wanted.len() == all.len() { all } else { &subset() };
         watcher.is_idle = false;
         if stream.push_events(watcher.id, revision, events, watcher.options.fragment) {
             self.ready.push(watcher.stream);
@@ -357,8 +358,8 @@ impl WatchHub {
         self.answer_progress_requests();
     }
 
-    /// Makes the synced watchers for which `is_affected` returns true read the events from revision `unseen` on from the
-    /// store.
+    /// Makes the synced watchers for which `is_affected` returns true read the events from revision `unseen` on from
+    /// the store.
     fn start_lagging(&mut self, unseen: i64, mut is_affected: impl FnMut(&Watcher) -> bool) {
         for (serial, watcher) in &mut self.watchers {
             if let State::Synced { from } = watcher.state
@@ -431,8 +432,8 @@ impl WatchHub {
         }
     }
 
-    /// Takes responses from the outbox of a stream, oldest first, until their size reaches `max_bytes`. This may
-    /// make space for lagging watchers: if [`WatchHub::has_lagging`] is true afterwards, call [`WatchHub::catch_up_step`].
+    /// Takes responses from the outbox of a stream, oldest first, until their size reaches `max_bytes`. This may make
+    /// space for lagging watchers: if [`WatchHub::has_lagging`] is true afterwards, call [`WatchHub::catch_up_step`].
     pub fn poll(&mut self, stream: StreamId, max_bytes: usize) -> Vec<WatchOutput> {
         let Some(slot) = self.streams.get_mut(&stream) else { return Vec::new() };
         let taken = slot.take(max_bytes);
@@ -486,6 +487,7 @@ impl WatchHub {
         }
     }
 
+    /// Returns the revision for the header of the stream's next response.
     fn header(&self, stream: StreamId) -> i64 {
         self.streams.get(&stream).map_or(0, |slot| slot.newest_header).max(self.revision)
     }

@@ -34,8 +34,8 @@ pub(super) struct Stream {
     is_ready: bool,
     /// Lagging watchers.
     pub lagging: LaggingSet,
-    /// Whether the last watcher that catch-up served has filled the outbox. The next space is then reserved for the
-    /// watcher whose turn it is, which could starve otherwise.
+    /// Whether the last watcher that catch-up served has filled the outbox. Space that becomes free is then reserved
+    /// for the watcher whose turn it is, which could starve otherwise.
     pub waits_for_turn: bool,
     /// Start revision and serial of the watchers that started at a future revision.
     pub future_starts: BTreeSet<(i64, Serial)>,

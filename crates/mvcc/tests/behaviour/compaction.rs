@@ -37,10 +37,10 @@ fn assert_reads_as(store: &Store, model: &Model, from: i64) {
 #[test]
 fn interrupted_compaction_resumes_and_gives_the_same_result() {
     for_seeds(4, |seed| {
-        let (mut whole, model) = history(seed, 40);
+        let (mut uninterrupted, model) = history(seed, 40);
         let at = model.current / 2;
-        whole.compact(at);
-        let expected = stored_revisions(&whole);
+        uninterrupted.compact(at);
+        let expected = stored_revisions(&uninterrupted);
         for steps in 0..200 {
             let (mut store, model) = history(seed, 40);
             store.kv.compact(&mut store.backend, at).unwrap();
@@ -49,7 +49,7 @@ fn interrupted_compaction_resumes_and_gives_the_same_result() {
                 ended |=
                     !matches!(store.kv.compact_step(&mut store.backend, 2).unwrap(), CompactProgress::More);
             }
-            // Half of the runs lose the uncommitted steps.
+            // In half of the runs, the changes of the steps are still in the write buffer.
             if steps % 2 == 0 {
                 store.backend.commit().unwrap();
             }
@@ -63,7 +63,7 @@ fn interrupted_compaction_resumes_and_gives_the_same_result() {
                 "a resumed compaction has not read all records, so it stores no hash"
             );
             assert_eq!(stored_revisions(&store), expected);
-            assert_eq!(store.hash(model.current), whole.hash(model.current));
+            assert_eq!(store.hash(model.current), uninterrupted.hash(model.current));
             if ended {
                 return;
             }

@@ -61,8 +61,8 @@ fn concurrent_readers_see_only_whole_transactions() {
                     }
                     if rng.u64(..10) == 0 {
                         match reader.hash_kv(older) {
-                            // The first hash may come from the list of compaction hashes, so compare only equal compact
-                            // revisions.
+                            // A compaction may happen between the two calls. Hashes are only comparable if they have
+                            // the same compact revision.
                             Ok(hash) => match reader.hash_kv(older) {
                                 Ok(again) if again.compact_revision == hash.compact_revision => {
                                     assert_eq!(again.hash, hash.hash);

@@ -1,4 +1,4 @@
-//! A store on a simulated disk, and a seeded random number generator.
+//! A store on a simulated disk, and helpers for randomized tests.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -10,13 +10,13 @@ use mvcc::{CompactProgress, Error, EventBatch, HashKv, Kv, KvReader, LazyRange, 
 use prost::Message;
 use proto::mvccpb::KeyValue;
 
-/// Reads a lazy range to its end, in pieces that do not match record boundaries, and splits it into records. `begun` is
-/// the part that was read before.
-pub fn records_of(mut list: LazyRange, begun: BytesMut) -> Result<Vec<Bytes>, Error> {
-    let (mut out, mut records) = (begun, Vec::new());
-    while !list.is_empty() {
+/// Reads a lazy range to its end, in pieces that do not match record boundaries, and splits it into records.
+/// `already_read` is the part that was read before.
+pub fn records_of(mut lazy: LazyRange, already_read: BytesMut) -> Result<Vec<Bytes>, Error> {
+    let (mut out, mut records) = (already_read, Vec::new());
+    while !lazy.is_empty() {
         let until = out.len() + 1 + out.len() % 5000;
-        list.read(&mut out, until)?;
+        lazy.read(&mut out, until)?;
     }
     let mut rest = out.freeze();
     while rest.has_remaining() {

@@ -1,6 +1,6 @@
 //! Comparison with Go etcd: the same history must have the same hash at every revision, before and after compactions,
-//! and this crate must read the file that Go etcd wrote. Requests are sent with `curl`: HashKV by gRPC, because the JSON
-//! gateway of etcd 3.5 does not offer it, and all others through the gateway.
+//! and this crate must read the file that Go etcd wrote. Requests are sent with `curl`: HashKV by gRPC, because the
+//! JSON gateway of etcd 3.5 does not offer it, and all others through the gateway.
 
 use std::process::{Child, Stdio};
 use std::sync::Arc;
@@ -85,7 +85,8 @@ fn base64(text: &str) -> String {
     BASE64_STANDARD.encode(text)
 }
 
-/// Compares the hashes at every fourth revision, because each takes a process. `round` determines the first one.
+/// Compares the hashes at every fourth revision, because each request starts a `curl` process. `round` determines the
+/// first revision.
 fn compare_hashes(etcd: &Etcd, store: &Store, round: i64, reason: &str) {
     let newest = store.kv.current_revision();
     let some = (round % 4..=newest + 1).step_by(4);

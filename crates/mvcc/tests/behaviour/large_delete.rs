@@ -79,15 +79,15 @@ fn one_by_one(txn: &mut WriteTxn<'_>, size: Size, from: usize, to: usize) -> Vec
 fn records(store: &Store) -> Vec<(Bytes, Bytes)> {
     let tx = store.backend.read();
     let all: Vec<_> = tx.range(Bucket::Key, b"", None).map(Result::unwrap).collect();
-    let mut falling: Vec<_> = tx.range_rev(Bucket::Key, b"", None).map(Result::unwrap).collect();
-    falling.reverse();
+    let mut descending: Vec<_> = tx.range_rev(Bucket::Key, b"", None).map(Result::unwrap).collect();
+    descending.reverse();
     let mut visited = Vec::new();
     tx.for_each(Bucket::Key, b"", None, |key, value| {
         visited.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
         Ok::<(), backend::Error>(())
     })
     .unwrap();
-    assert!(falling == all && visited == all);
+    assert!(descending == all && visited == all);
     all
 }
 
@@ -146,25 +146,25 @@ fn compare(size: Size) {
         assert_eq!(batch.events().len(), batch.len());
         assert_eq!(batch.puts().count(), 3);
         let before = contents(&store);
-        let (now, history) = (watch_events(&store, 0, &batch), watch_events(&store, 2, &batch));
+        let (live, history) = (watch_events(&store, 0, &batch), watch_events(&store, 2, &batch));
         assert!(store.backend.seal());
         assert!(contents(&store) == before, "after sealing");
         store.backend.commit().unwrap();
         assert!(contents(&store) == before, "after the commit");
-        all.push((batch.events().to_vec(), before, now, history));
+        all.push((batch.events().to_vec(), before, live, history));
     }
     assert!(all[0] == all[2], "by range");
     assert!(all[1] == all[2], "by keys");
-    let (events, _, now, history) = &all[0];
-    assert_eq!(now.len(), events.len());
+    let (events, _, live, history) = &all[0];
+    assert_eq!(live.len(), events.len());
     assert!(
-        now.iter()
+        live.iter()
             .zip(events)
             .all(|(got, expected)| (&got.key, &got.record) == (&expected.key, &expected.record))
     );
     let deleted = size.key(size.at(50));
-    assert!(now.iter().filter(|event| event.key == deleted).all(|event| event.prev_kv.is_some()));
-    assert!(history.ends_with(now) && history.len() > now.len() + size.keys);
+    assert!(live.iter().filter(|event| event.key == deleted).all(|event| event.prev_kv.is_some()));
+    assert!(history.ends_with(live) && history.len() > live.len() + size.keys);
 }
 
 #[test]
@@ -182,7 +182,7 @@ fn large_delete_of_long_keys_is_stored_in_several_parts() {
 fn large_delete_is_compacted_like_many_small_ones() {
     let (short, long) = (Size { keys: 1600, bytes: 4 }, Size { keys: 300, bytes: 1000 });
     // Compactions below, at and above the delete, with and without later puts of deleted keys.
-    for (size, back, puts) in [
+    for (size, revisions_back, puts) in [
         (short, 1, 0),
         (short, 0, 0),
         (short, -1, 1),
@@ -198,7 +198,7 @@ fn large_delete_is_compacted_like_many_small_ones() {
             for nth in 0..puts {
                 store.put(std::str::from_utf8(&size.key(size.at(50) + nth)).unwrap(), "new");
             }
-            store.compact(batch.revision - back);
+            store.compact(batch.revision - revisions_back);
             let live = contents(&store);
             store.reopen();
             assert!(contents(&store) == live, "after reopening");
@@ -207,7 +207,7 @@ fn large_delete_is_compacted_like_many_small_ones() {
             let store = store.crash(1);
             all.push((live, contents(&store)));
         }
-        assert!(all[0] == all[1], "{back} {puts}");
+        assert!(all[0] == all[1], "{revisions_back} {puts}");
     }
 }
 

@@ -85,18 +85,18 @@ fn lazy_range_ends_with_an_error_if_a_record_is_missing_or_has_another_length() 
             }
         }
         store.backend.commit().unwrap();
-        let list = store.reader().lazy_range(&RangeQuery::range("0", "\0")).unwrap();
-        let (announced, mut sent) = (list.encoded_len(), BytesMut::new());
-        let mut list = list;
+        let lazy = store.reader().lazy_range(&RangeQuery::range("0", "\0")).unwrap();
+        let (announced, mut sent) = (lazy.encoded_len(), BytesMut::new());
+        let mut lazy = lazy;
         let error = loop {
             let until = sent.len() + 100;
-            if let Err(error) = list.read(&mut sent, until) {
+            if let Err(error) = lazy.read(&mut sent, until) {
                 break error;
             }
-            assert!(!list.is_empty(), "{changed:?}: expected an error");
+            assert!(!lazy.is_empty(), "{changed:?}: expected an error");
         };
         assert!(matches!(error, Error::Damaged(_)), "{changed:?}: {error:?}");
-        assert!(list.is_empty(), "{changed:?}");
+        assert!(lazy.is_empty(), "{changed:?}");
         assert!(!sent.is_empty() && sent.len() < announced, "{changed:?}: {}", sent.len());
     }
 }
@@ -175,10 +175,10 @@ fn use_everything(store: &mut Store, rng: &mut Rng) {
     for revision in 0..8 {
         let query = RangeQuery { revision, ..RangeQuery::range("\0", "\0") };
         if let Ok(result) = reader.range(&query) {
-            let list = reader.lazy_range(&query).unwrap();
+            let lazy = reader.lazy_range(&query).unwrap();
             let as_field = |record: &Bytes| 1 + prost::length_delimiter_len(record.len()) + record.len();
-            assert_eq!(list.encoded_len(), result.kvs.iter().map(as_field).sum::<usize>());
-            assert_eq!(records_of(list, BytesMut::new()).unwrap(), result.kvs);
+            assert_eq!(lazy.encoded_len(), result.kvs.iter().map(as_field).sum::<usize>());
+            assert_eq!(records_of(lazy, BytesMut::new()).unwrap(), result.kvs);
         }
         let _ = reader.range(&RangeQuery { sort_target: mvcc::SortTarget::Value, ..query });
         let _ = reader.hash_kv(revision);

@@ -218,12 +218,12 @@ fn compare_range(store: &Store, model: &Model, query: &RangeQuery) {
     let (kvs, count, more) = model.range(query, at);
     assert_eq!(result.kvs.iter().map(kv_of).collect::<Vec<_>>(), kvs, "{query:?}");
     if query.wants_records() {
-        let list = store.reader().lazy_range(query).unwrap();
-        assert_eq!((list.total(), list.more(), list.revision()), (count, more, model.current), "{query:?}");
+        let lazy = store.reader().lazy_range(query).unwrap();
+        assert_eq!((lazy.total(), lazy.more(), lazy.revision()), (count, more, model.current), "{query:?}");
         let as_field = |kv: &KeyValue| 1 + prost::length_delimiter_len(kv.encoded_len()) + kv.encoded_len();
-        assert_eq!(list.encoded_len(), kvs.iter().map(as_field).sum::<usize>(), "{query:?}");
+        assert_eq!(lazy.encoded_len(), kvs.iter().map(as_field).sum::<usize>(), "{query:?}");
         assert_eq!(
-            records_of(list, BytesMut::new()).unwrap().iter().map(kv_of).collect::<Vec<_>>(),
+            records_of(lazy, BytesMut::new()).unwrap().iter().map(kv_of).collect::<Vec<_>>(),
             kvs,
             "{query:?}"
         );

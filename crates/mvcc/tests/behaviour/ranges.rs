@@ -111,18 +111,18 @@ fn lazy_range_is_not_affected_by_later_writes_and_compactions() {
     // The revision before the second puts. For a third of the keys, the index does not contain the record length at
     // this revision.
     let query = RangeQuery { revision: 1 + keys as i64, ..RangeQuery::range("0", "\0") };
-    let (expected, list) =
+    let (expected, lazy) =
         (store.reader().range(&query).unwrap(), store.reader().lazy_range(&query).unwrap());
-    assert_eq!(records_of(list, BytesMut::new()).unwrap(), expected.kvs);
+    assert_eq!(records_of(lazy, BytesMut::new()).unwrap(), expected.kvs);
     let query = RangeQuery { limit: 6_000, ..RangeQuery::range("0", "\0") };
     let expected = store.reader().range(&query).unwrap();
-    let mut list = store.reader().lazy_range(&query).unwrap();
-    assert_eq!((list.len(), list.total(), list.more()), (6_000, expected.count, true));
+    let mut lazy = store.reader().lazy_range(&query).unwrap();
+    assert_eq!((lazy.len(), lazy.total(), lazy.more()), (6_000, expected.count, true));
     let framed = |record: &Bytes| 1 + if record.len() < 128 { 1 } else { 2 } + record.len();
-    assert_eq!(list.encoded_len(), expected.kvs.iter().map(framed).sum::<usize>());
-    let mut begun = BytesMut::new();
-    list.read(&mut begun, 12_345).unwrap();
-    assert_eq!(begun.len(), 12_345);
+    assert_eq!(lazy.encoded_len(), expected.kvs.iter().map(framed).sum::<usize>());
+    let mut already_read = BytesMut::new();
+    lazy.read(&mut already_read, 12_345).unwrap();
+    assert_eq!(already_read.len(), 12_345);
     store.delete_range("0", "\0");
     store.compact(store.kv.current_revision());
     store.backend.commit().unwrap();
@@ -133,7 +133,7 @@ fn lazy_range_is_not_affected_by_later_writes_and_compactions() {
             store.backend.commit().unwrap();
         }
     }
-    assert_eq!(records_of(list, begun).unwrap(), expected.kvs);
+    assert_eq!(records_of(lazy, already_read).unwrap(), expected.kvs);
     assert_eq!(store.reader().range(&RangeQuery::range("0", "1")).unwrap().count, 0);
 }
 
@@ -160,15 +160,15 @@ fn unread_lazy_range_releases_its_pages_and_still_returns_the_same_records() {
     let orders = [SortOrder::Ascend, SortOrder::Descend];
     for query in orders.map(|sort_order| RangeQuery { sort_order, ..RangeQuery::range("0", "9") }) {
         let expected = store.reader().range(&query).unwrap();
-        let mut list = store.reader().lazy_range(&query).unwrap();
-        let mut begun = BytesMut::new();
-        list.read(&mut begun, 12_345).unwrap();
+        let mut lazy = store.reader().lazy_range(&query).unwrap();
+        let mut already_read = BytesMut::new();
+        lazy.read(&mut already_read, 12_345).unwrap();
         // Moves the remaining records to other pages.
         store.compact(store.kv.current_revision());
         (0..3000).step_by(7).for_each(|n| drop(store.put(&format!("{n:04}"), "new")));
         force_page_reuse(&mut store);
         assert_eq!(store.backend.reader().pinned(), 1, "only the newest transaction is pinned");
-        assert_eq!(records_of(list, begun).unwrap(), expected.kvs);
+        assert_eq!(records_of(lazy, already_read).unwrap(), expected.kvs);
     }
 }
 
@@ -176,9 +176,9 @@ fn unread_lazy_range_releases_its_pages_and_still_returns_the_same_records() {
 fn unread_lazy_range_returns_compacted_error_after_compaction() {
     let mut store = Store::new();
     (0..3000).for_each(|n| drop(store.put(&format!("{n:04}"), "v")));
-    let list = store.reader().lazy_range(&RangeQuery::range("0", "9")).unwrap();
+    let lazy = store.reader().lazy_range(&RangeQuery::range("0", "9")).unwrap();
     (0..3000).for_each(|n| drop(store.put(&format!("{n:04}"), "new")));
     store.compact(store.kv.current_revision());
     force_page_reuse(&mut store);
-    assert!(matches!(records_of(list, BytesMut::new()), Err(Error::Compacted)));
+    assert!(matches!(records_of(lazy, BytesMut::new()), Err(Error::Compacted)));
 }

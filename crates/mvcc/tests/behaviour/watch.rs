@@ -305,7 +305,7 @@ fn outbox_is_bounded_in_bytes() {
     for _ in 0..50 {
         w.put("a", &big);
     }
-    assert_eq!(w.hub.outbox_len(STREAM), 5, "one created response, and four events with more than 1 MiB");
+    assert_eq!(w.hub.outbox_len(STREAM), 5, "the created response and four events exceed 1 MiB");
     assert_eq!(w.hub.poll(STREAM, 1).len(), 1);
     assert_eq!(w.hub.poll(STREAM, 1).len(), 1);
     let (mut got, mut longest) = (1, 0);
@@ -329,21 +329,21 @@ fn revisions(output: &WatchOutput) -> Vec<i64> {
 fn watchers_share_an_output_only_if_their_responses_are_equal() {
     let mut w = WatchedStore::new();
     let with_prev = || WatchSpec { prev_kv: true, ..all() };
-    let split = || WatchSpec { fragment: true, ..all() };
+    let fragmented = || WatchSpec { fragment: true, ..all() };
     let no_put = || WatchSpec { no_put: true, ..all() };
-    for spec in [all(), all(), with_prev(), all(), split(), split(), no_put(), split()] {
+    for spec in [all(), all(), with_prev(), all(), fragmented(), fragmented(), no_put(), fragmented()] {
         w.add(spec).unwrap();
     }
     w.poll();
     w.put("a", "1");
     w.put("a", "2");
-    assert_eq!(w.hub.outbox_len(STREAM), 14, "responses, not outputs");
+    assert_eq!(w.hub.outbox_len(STREAM), 14, "the length counts responses, not shared outputs");
     let outputs = w.hub.poll(STREAM, usize::MAX);
     assert_eq!(w.hub.outbox_len(STREAM), 0);
-    let who: Vec<Vec<i64>> =
+    let ids_by_output: Vec<Vec<i64>> =
         outputs.iter().map(|output| [&[output.watch_id], &output.others[..]].concat()).collect();
-    let of_a_put: [&[i64]; 4] = [&[0, 1], &[2], &[3], &[4, 5, 7]];
-    assert_eq!(who, [of_a_put, of_a_put].concat());
+    let ids_per_put: [&[i64]; 4] = [&[0, 1], &[2], &[3], &[4, 5, 7]];
+    assert_eq!(ids_by_output, [ids_per_put, ids_per_put].concat());
     let second: Vec<String> =
         outputs.into_iter().flat_map(split_by_watcher).skip(7).map(|o| format_output(&o)).collect();
     let prev = |id| if id == 2 { "<1" } else { "" };
@@ -358,11 +358,11 @@ fn poll_is_bounded_if_many_watchers_share_an_output() {
     }
     w.poll();
     w.put("a", &"x".repeat(1000));
-    let takes = std::iter::from_fn(|| Some(w.hub.poll(STREAM, 1)).filter(|taken| !taken.is_empty()));
-    let takes: Vec<usize> =
-        takes.map(|taken| taken.iter().map(WatchOutput::responses).sum::<usize>()).collect();
-    assert_eq!(takes.iter().sum::<usize>(), 100);
-    assert!(takes.len() > 5 && takes.iter().all(|taken| *taken < 20), "{takes:?}");
+    let polls = std::iter::from_fn(|| Some(w.hub.poll(STREAM, 1)).filter(|taken| !taken.is_empty()));
+    let polls: Vec<usize> =
+        polls.map(|taken| taken.iter().map(WatchOutput::responses).sum::<usize>()).collect();
+    assert_eq!(polls.iter().sum::<usize>(), 100);
+    assert!(polls.len() > 5 && polls.iter().all(|taken| *taken < 20), "{polls:?}");
 }
 
 #[test]
@@ -667,7 +667,7 @@ fn stream_with_many_lagging_watchers_does_not_delay_others() {
     let other = StreamId(8);
     w.hub.add(other, from(2), 2).unwrap();
     w.hub.catch_up_step(&w.store.reader(), 1000).unwrap();
-    assert_eq!(w.hub.poll(other, usize::MAX).len(), 2, "no event after one step");
+    assert_eq!(w.hub.poll(other, usize::MAX).len(), 2, "the event arrives in the first step");
 }
 
 #[test]
@@ -683,7 +683,7 @@ fn batch_with_too_many_matches_is_read_from_the_store() {
     w.notify(&batch);
     assert_eq!(w.hub.stats().lagging as u64, WATCHERS, "all watchers of the keys lag, and no others");
     w.put("z", "1");
-    assert_eq!(w.hub.poll(other, usize::MAX).len(), 2, "the event waits for the lagging watchers");
+    assert_eq!(w.hub.poll(other, usize::MAX).len(), 2, "lagging watchers do not delay a synced one");
     w.catch_up();
     for stream in 0..WATCHERS {
         let outputs = w.hub.poll(StreamId(stream), usize::MAX);
@@ -844,14 +844,13 @@ impl WatcherModel {
 
 type WatcherModels = BTreeMap<(StreamId, i64), WatcherModel>;
 
-fn receive(w: &mut WatchedStore, stream: StreamId, max: usize, followers: &mut WatcherModels, model: &Model) {
+fn receive(w: &mut WatchedStore, stream: StreamId, max: usize, watchers: &mut WatcherModels, model: &Model) {
     for output in w.hub.poll(stream, max).into_iter().flat_map(split_by_watcher) {
         if output.watch_id == -1 && output.kind == Kind::Progress {
-            let of_stream =
-                followers.iter().filter(|((of, _), follower)| *of == stream && follower.header > 0);
-            of_stream.for_each(|(_, follower)| follower.check_progress(output.revision, model));
-        } else if let Some(follower) = followers.get_mut(&(stream, output.watch_id)) {
-            follower.receive(output, model);
+            let of_stream = watchers.iter().filter(|((of, _), watcher)| *of == stream && watcher.header > 0);
+            of_stream.for_each(|(_, watcher)| watcher.check_progress(output.revision, model));
+        } else if let Some(watcher) = watchers.get_mut(&(stream, output.watch_id)) {
+            watcher.receive(output, model);
         }
     }
 }
@@ -876,7 +875,7 @@ fn every_watcher_receives_its_events_once_and_in_order() {
         let mut rng = Rng::with_seed(seed);
         let (mut w, mut model) = (WatchedStore::new(), Model::new());
         let streams = [StreamId(1), StreamId(2), StreamId(3)];
-        let mut followers = WatcherModels::new();
+        let mut watchers = WatcherModels::new();
         // Batches not yet distributed by the hub.
         let mut queue: Vec<Arc<EventBatch>> = Vec::new();
         for _ in 0..600 {
@@ -888,7 +887,7 @@ fn every_watcher_receives_its_events_once_and_in_order() {
                     let current = model.current;
                     if let Ok(id) = w.hub.add(stream, spec.clone(), current) {
                         let first = if spec.start_revision == 0 { current + 1 } else { spec.start_revision };
-                        followers.insert(
+                        watchers.insert(
                             (stream, id),
                             WatcherModel { spec, first, events: Vec::new(), compacted: None, header: 0 },
                         );
@@ -908,7 +907,7 @@ fn every_watcher_receives_its_events_once_and_in_order() {
                 12 => {
                     // Stream 3 is read so slowly that its outbox fills up.
                     let max = if stream == streams[2] { rng.usize(..3) } else { usize::MAX };
-                    receive(&mut w, stream, max, &mut followers, &model);
+                    receive(&mut w, stream, max, &mut watchers, &model);
                 }
                 13 if rng.u64(..20) == 0 => {
                     // A full queue drops its contents.
@@ -917,7 +916,7 @@ fn every_watcher_receives_its_events_once_and_in_order() {
                 }
                 14 if rng.u64(..8) == 0 => {
                     w.hub.drop_stream(stream);
-                    followers.retain(|(of, _), _| *of != stream);
+                    watchers.retain(|(of, _), _| *of != stream);
                 }
                 15..=30 => queue.extend(random_txn(&mut rng, &mut w.store, &mut model)),
                 _ if !queue.is_empty() => w.notify(&queue.remove(0)),
@@ -929,7 +928,7 @@ fn every_watcher_receives_its_events_once_and_in_order() {
         }
         loop {
             for stream in streams {
-                receive(&mut w, stream, usize::MAX, &mut followers, &model);
+                receive(&mut w, stream, usize::MAX, &mut watchers, &model);
             }
             if !w.hub.has_lagging() {
                 break;
@@ -937,13 +936,13 @@ fn every_watcher_receives_its_events_once_and_in_order() {
             w.catch_up();
         }
         assert_eq!(w.hub.stats().lagging, 0);
-        for ((stream, id), follower) in &followers {
-            let received = follower.received();
-            let mut expected = follower.expected(&model);
-            if follower.compacted.is_some() {
+        for ((stream, id), watcher) in &watchers {
+            let received = watcher.received();
+            let mut expected = watcher.expected(&model);
+            if watcher.compacted.is_some() {
                 expected.truncate(received.len());
             }
-            assert_eq!(received, expected, "watcher {id} of {stream:?}: {:?}", follower.spec);
+            assert_eq!(received, expected, "watcher {id} of {stream:?}: {:?}", watcher.spec);
         }
     });
 }

@@ -118,8 +118,8 @@ enum Value<'a> {
     Bytes(&'a [u8]),
 }
 
-/// Calls `visit` with the field number and value of each varint and length-delimited field. Returns `None` if the message
-/// is malformed or `visit` returns `None`.
+/// Calls `visit` with the field number and value of each varint and length-delimited field. Returns `None` if the
+/// message is malformed or `visit` returns `None`.
 fn each_field<'a>(mut data: &'a [u8], mut visit: impl FnMut(u64, Value<'a>) -> Option<()>) -> Option<()> {
     while !data.is_empty() {
         let key = get_varint(&mut data)?;

@@ -36,12 +36,12 @@ impl Joint {
     }
 
     /// Returns the highest number that both majorities have reached.
-    pub(crate) fn highest_reached(&self, of: impl Fn(MemberId) -> u64) -> u64 {
-        self.incoming.highest_reached(&of).min(self.outgoing.highest_reached(&of))
+    pub(crate) fn highest_reached(&self, reached_by: impl Fn(MemberId) -> u64) -> u64 {
+        self.incoming.highest_reached(&reached_by).min(self.outgoing.highest_reached(&reached_by))
     }
 
     /// Returns `Won` if both majorities are won and `Lost` if one is lost.
-    pub(crate) fn vote_result(&self, of: impl Fn(MemberId) -> Option<bool>) -> VoteResult {
-        self.incoming.vote_result(&of).min(self.outgoing.vote_result(&of))
+    pub(crate) fn vote_result(&self, vote_of: impl Fn(MemberId) -> Option<bool>) -> VoteResult {
+        self.incoming.vote_result(&vote_of).min(self.outgoing.vote_result(&vote_of))
     }
 }

@@ -36,7 +36,7 @@ impl Majority {
     }
 
     /// Returns the highest number that more than half of the voters have reached, or `u64::MAX` without voters.
-    pub(crate) fn highest_reached(&self, of: impl Fn(MemberId) -> u64) -> u64 {
+    pub(crate) fn highest_reached(&self, reached_by: impl Fn(MemberId) -> u64) -> u64 {
         const INLINE_MAX: usize = 9;
         let count = self.voters.len();
         if count == 0 {
@@ -50,26 +50,26 @@ impl Majority {
             &mut heap
         };
         for (number, voter) in numbers.iter_mut().zip(&self.voters) {
-            *number = of(*voter);
+            *number = reached_by(*voter);
         }
         numbers.sort_unstable();
         numbers[count - (count / 2 + 1)]
     }
 
     /// Counts votes; `None` is a missing vote.
-    pub(crate) fn vote_result(&self, of: impl Fn(MemberId) -> Option<bool>) -> VoteResult {
+    pub(crate) fn vote_result(&self, vote_of: impl Fn(MemberId) -> Option<bool>) -> VoteResult {
         let needed = self.voters.len() / 2 + 1;
-        let (mut yes, mut open) = (0, 0);
+        let (mut yes, mut missing) = (0, 0);
         for voter in &self.voters {
-            match of(*voter) {
+            match vote_of(*voter) {
                 Some(true) => yes += 1,
                 Some(false) => {}
-                None => open += 1,
+                None => missing += 1,
             }
         }
         if yes >= needed || self.voters.is_empty() {
             VoteResult::Won
-        } else if yes + open >= needed {
+        } else if yes + missing >= needed {
             VoteResult::Pending
         } else {
             VoteResult::Lost

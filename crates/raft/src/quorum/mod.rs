@@ -40,20 +40,24 @@ mod tests {
             .collect()
     }
 
-    fn expected_reached(voters: &Majority, of: &BTreeMap<MemberId, u64>) -> u64 {
-        let have = |n: u64| voters.voters().iter().filter(|id| of.get(id).copied().unwrap_or(0) >= n).count();
-        (0..=10).rev().find(|n| voters.is_empty() || 2 * have(*n) > voters.voters().len()).unwrap_or(0)
+    fn expected_reached(voters: &Majority, values: &BTreeMap<MemberId, u64>) -> u64 {
+        let count_at_least =
+            |n: u64| voters.voters().iter().filter(|id| values.get(id).copied().unwrap_or(0) >= n).count();
+        (0..=10)
+            .rev()
+            .find(|n| voters.is_empty() || 2 * count_at_least(*n) > voters.voters().len())
+            .unwrap_or(0)
     }
 
     #[test]
     #[cfg_attr(miri, ignore = "takes minutes")]
     fn reached_is_the_highest_number_of_a_majority_in_both_halves() {
         for (case, (incoming, outgoing)) in majority_pairs().enumerate() {
-            let of = numbers(case);
-            let reached = |id| of.get(&id).copied().unwrap_or(0);
-            let expected = expected_reached(&incoming, &of).min(expected_reached(&outgoing, &of));
+            let values = numbers(case);
+            let reached = |id| values.get(&id).copied().unwrap_or(0);
+            let expected = expected_reached(&incoming, &values).min(expected_reached(&outgoing, &values));
             let joint = Joint { incoming, outgoing };
-            assert_eq!(joint.highest_reached(reached).min(10), expected, "{joint:?} {of:?}");
+            assert_eq!(joint.highest_reached(reached).min(10), expected, "{joint:?} {values:?}");
         }
     }
 
@@ -61,22 +65,22 @@ mod tests {
     #[cfg_attr(miri, ignore = "takes minutes")]
     fn vote_result_is_pending_while_missing_votes_can_decide() {
         for (case, (incoming, outgoing)) in majority_pairs().enumerate() {
-            let given: BTreeMap<MemberId, bool> =
+            let votes: BTreeMap<MemberId, bool> =
                 numbers(case).into_iter().map(|(id, n)| (id, n % 2 == 0)).collect();
-            let yes = |voters: &Majority, missing: bool| {
+            let wins = |voters: &Majority, missing: bool| {
                 let count =
-                    voters.voters().iter().filter(|id| given.get(id).copied().unwrap_or(missing)).count();
+                    voters.voters().iter().filter(|id| votes.get(id).copied().unwrap_or(missing)).count();
                 voters.is_empty() || 2 * count > voters.voters().len()
             };
-            let expected = if yes(&incoming, false) && yes(&outgoing, false) {
+            let expected = if wins(&incoming, false) && wins(&outgoing, false) {
                 VoteResult::Won
-            } else if yes(&incoming, true) && yes(&outgoing, true) {
+            } else if wins(&incoming, true) && wins(&outgoing, true) {
                 VoteResult::Pending
             } else {
                 VoteResult::Lost
             };
             let joint = Joint { incoming, outgoing };
-            assert_eq!(joint.vote_result(|id| given.get(&id).copied()), expected, "{joint:?} {given:?}");
+            assert_eq!(joint.vote_result(|id| votes.get(&id).copied()), expected, "{joint:?} {votes:?}");
         }
     }
 
@@ -84,9 +88,9 @@ mod tests {
     fn more_than_nine_voters_are_supported() {
         let many: Majority = (1..=12).map(MemberId).collect();
         assert_eq!(many.highest_reached(|id| id.0), 6);
-        let (joint, alone) =
+        let (joint, single) =
             (Joint { incoming: many.clone(), outgoing: many }, [MemberId(3)].into_iter().collect());
         assert_eq!((joint.single_voter(), joint.voters().len()), (None, 12));
-        assert_eq!(Joint { incoming: alone, ..Joint::default() }.single_voter(), Some(MemberId(3)));
+        assert_eq!(Joint { incoming: single, ..Joint::default() }.single_voter(), Some(MemberId(3)));
     }
 }

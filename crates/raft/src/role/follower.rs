@@ -73,9 +73,9 @@ impl Raft {
         if !are_consecutive((index, log_term), self.term, &entries) {
             return;
         }
-        if let Some(agreed) = self.log.try_append(index, log_term, entries) {
-            self.log.commit_to(commit.min(agreed));
-            if commit <= agreed
+        if let Some(last_matching) = self.log.try_append(index, log_term, entries) {
+            self.log.commit_to(commit.min(last_matching));
+            if commit <= last_matching
                 && self.missing_commit.0 < self.term
                 && self.log.term(commit) == Some(self.term)
             {
@@ -83,7 +83,7 @@ impl Raft {
                 // entry. So this log has all entries that were committed before.
                 self.missing_commit = Default::default();
             }
-            response.index = agreed;
+            response.index = last_matching;
         } else {
             // The hint lets the leader skip all entries that cannot match, instead of probing them one by one.
             let (hint, hint_term) =

@@ -42,7 +42,7 @@ pub(crate) struct Tracker {
     pub(crate) membership: Membership,
     pub(crate) progress: ProgressMap,
     votes: BTreeMap<MemberId, bool>,
-    window: Inflights,
+    empty_inflights: Inflights,
 }
 
 impl Tracker {
@@ -51,7 +51,7 @@ impl Tracker {
             membership: Membership::default(),
             progress: ProgressMap::new(),
             votes: BTreeMap::new(),
-            window: Inflights::new(inflight_count_max, inflight_bytes_max),
+            empty_inflights: Inflights::new(inflight_count_max, inflight_bytes_max),
         }
     }
 
@@ -61,7 +61,8 @@ impl Tracker {
         for id in membership.voters.voters().into_iter().chain(membership.learners.iter().copied()) {
             let is_learner = !membership.voters.contains(id);
             let progress = self.progress.entry(id).or_insert_with(|| {
-                let mut progress = Progress::new(last.max(Index(1)), is_learner, self.window.clone());
+                let mut progress =
+                    Progress::new(last.max(Index(1)), is_learner, self.empty_inflights.clone());
                 // Otherwise the next quorum check could depose the leader before the new member had a chance to
                 // respond.
                 progress.recent_active = true;

@@ -49,14 +49,14 @@ impl Checks {
 
     /// Committed entries are never replaced.
     pub fn committed(&mut self, raft: &Raft) {
-        let now = raft.hard_state().term;
+        let current_term = raft.hard_state().term;
         for index in
             (raft.first_index().0.max(raft.committed().0.saturating_sub(20))..=raft.committed().0).map(Index)
         {
             let Some(term) = raft.term_at(index) else { continue };
-            let known = self.committed.entry(index).or_insert((term, now));
+            let known = self.committed.entry(index).or_insert((term, current_term));
             assert_eq!(known.0, term, "two different entries were committed at index {index}");
-            known.1 = known.1.min(now);
+            known.1 = known.1.min(current_term);
         }
     }
 
@@ -92,8 +92,11 @@ impl Checks {
                 );
             }
             MessageKind::VoteResp if !message.reject => {
-                let given = (hard_state.term, hard_state.vote) == (message.term, message.to);
-                assert!(given || hard_state.term > message.term, "a vote was sent before it was persisted");
+                let has_voted = (hard_state.term, hard_state.vote) == (message.term, message.to);
+                assert!(
+                    has_voted || hard_state.term > message.term,
+                    "a vote was sent before it was persisted"
+                );
             }
             MessageKind::Vote => {
                 assert!(hard_state.term >= message.term, "a term was sent before it was persisted");

@@ -25,7 +25,7 @@ fn run(seed: u64, members: u64, steps: u32, faults: Faults) {
             world.step();
         }
         world.heal_and_converge();
-        world.progress()
+        world.applied_count()
     });
     match outcome {
         Ok(entries) => assert!(entries > 0, "seed {seed}: nothing was ever applied"),

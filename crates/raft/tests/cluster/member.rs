@@ -240,7 +240,7 @@ impl Member {
         self.saved_store = self.store.clone();
     }
 
-    /// Compacts the log in memory and on disk, except for the last `keep` persisted entries of the store.
+    /// Compacts the log in memory and on disk, up to `keep` entries before the applied index of the saved store.
     pub fn compact(&mut self, keep: u64) {
         let index = Index(self.saved_store.applied.0.saturating_sub(keep));
         if index > self.disk.start.0 {

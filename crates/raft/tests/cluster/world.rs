@@ -35,7 +35,7 @@ pub struct World {
     cut: BTreeSet<(MemberId, MemberId)>,
     checks: Checks,
     proposals: u64,
-    /// Pending reads: the requesting member and the highest index that was committed anywhere at that time.
+    /// Pending reads: the requesting member and the highest index committed on any member at the time of the request.
     reads: BTreeMap<u64, (MemberId, Index)>,
 }
 
@@ -91,10 +91,10 @@ impl World {
         let (index, conf) = (raft.committed(), raft.conf_state());
         let term = raft.term_at(index);
         for half in [&conf.voters, &conf.voters_outgoing].into_iter().filter(|half| !half.is_empty()) {
-            let has = |id: &&MemberId| {
+            let has_entry = |id: &&MemberId| {
                 self.members[id].disk.term(index) == term || self.members[id].disk.start.0 > index
             };
-            let count = half.iter().filter(has).count();
+            let count = half.iter().filter(has_entry).count();
             assert!(count > half.len() / 2, "leader {leader} committed {index} with {count} of {half:?}");
         }
     }
@@ -295,7 +295,7 @@ impl World {
             && self.members.values().filter(|member| conf.contains(member.id)).all(converged)
     }
 
-    pub fn progress(&self) -> usize {
+    pub fn applied_count(&self) -> usize {
         self.checks.applied_count()
     }
 }

@@ -1,6 +1,6 @@
 //! Differential test against raft-rs 0.7. Two clusters, one of each implementation, get the same inputs. After each
-//! input, once all messages are delivered, terms, votes, roles, leaders, commit indexes, memberships and logs must be
-//! equal.
+//! input, once all messages are delivered, terms, roles, leaders, commit indexes, memberships and logs must be equal,
+//! and no member may have voted for different candidates.
 //!
 //! Elections are started explicitly, because the two implementations randomise their timeouts differently. Conf change
 //! types are mapped by name, because raft-rs numbers them differently. `BALSA_SEED=n` runs one seed, `BALSA_LONG=1`
@@ -186,12 +186,12 @@ fn compare(seed: u64, steps: u32) -> u64 {
         ours.act(id, &action, &script.cut);
         // Heartbeats trigger retransmission of messages lost on cut links.
         (1..=ID_MAX).for_each(|id| ours.act(id, &Action::Tick, &script.cut));
-        let theirs = AssertUnwindSafe(|| {
+        let run_other = AssertUnwindSafe(|| {
             other.act(id, &action, &script.cut);
             (1..=ID_MAX).for_each(|id| other.act(id, &Action::Tick, &script.cut));
         });
         // raft-rs panics if a leader is removed before its own entries are persisted.
-        if catch_unwind(theirs).is_err() {
+        if catch_unwind(run_other).is_err() {
             break;
         }
         history.push((id, action, script.cut.clone()));

@@ -19,7 +19,7 @@ pub(super) fn restore_members(database: &Database, store: &mut Store, log: &Log)
     }
     let (newest, _) = log.snapshot();
     let snapshot = wal::snap::load_newest(database.disk.as_ref(), &database.dir, records)?;
-    let blob = match snapshot.filter(|snapshot| snapshot.index == newest && !snapshot.data.is_empty()) {
+    let v2_store = match snapshot.filter(|snapshot| snapshot.index == newest && !snapshot.data.is_empty()) {
         Some(snapshot) => snapshot.data,
         // The log is complete, so it contains all configuration changes.
         None if newest == Index(0) => store::v2::encode(&Members::default()),
@@ -29,7 +29,7 @@ pub(super) fn restore_members(database: &Database, store: &mut Store, log: &Log)
             return check_members(store, record, entries);
         }
     };
-    store.seed_members(&blob)?;
+    store.seed_members(&v2_store)?;
     roll_forward(store, entries);
     Ok(())
 }
@@ -155,7 +155,7 @@ mod tests {
         started
     }
 
-    /// Restores the record of the learner, because 3.5.1 does not update it after the promotion.
+    /// Writes the record from before the promotion back to the database, as etcd 3.5.1 leaves it.
     fn make_stale(started: StartedMember) {
         let mut backend = started.store.into_backend();
         backend.put(Bucket::Members, LEARNER.to_string().into(), learner().to_json().into());

@@ -1,7 +1,7 @@
 //! `--force-new-cluster`: makes this member the only one, after the cluster has lost its quorum for good.
 //!
-//! The other members are removed by log entries. Members that join later apply these entries, too, so the entries must be
-//! valid by the usual rules. A member that was removed can therefore not be added again.
+//! The other members are removed by log entries. Members that join later apply these entries, too, so the entries must
+//! be valid by the usual rules. A member that was removed can therefore not be added again.
 
 use raft::{ConfChange, ConfChangeKind, Entry, EntryKind, Index, MemberId, Term};
 use store::{ApplyError, ConfChangeContext, Member, Members, Store};
@@ -28,7 +28,8 @@ pub(super) fn new_cluster(
 ) -> Result<()> {
     let Log { wal, hard_state, entries, .. } = log;
     let refusal = |reason: String| DataDirError::CannotForce { member_id, reason, database: database.path() };
-    // Once the new cluster has reached the index of that snapshot, a restart would install the data of the old cluster.
+    // The WAL must not have an uncommitted snapshot. Once the new cluster has reached the index of such a snapshot, a
+    // restart would install the data of the old cluster.
     if wal::highest_snapshot_index(database.disk.as_ref(), wal.dir())? > hard_state.commit {
         return Err(refusal("it was interrupted while it saved a snapshot from the leader".into()));
     }

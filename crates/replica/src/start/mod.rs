@@ -1,7 +1,7 @@
 //! Creates the files of a member at its first start, and restores its state from them at later starts.
 //!
-//! The simulator starts members with this code after power losses at any disk operation. It does not reach the code for
-//! files that an operator has moved, deleted or restored, because its checkers assume that only members change files. The
+//! The simulator starts members with this code after power losses at any disk operation. It does not simulate files
+//! that an operator has moved, deleted or restored, because its checkers assume that only members change files. The
 //! tests in `server/src/bootstrap` and in this module cover these cases.
 
 mod etcd_3_5;

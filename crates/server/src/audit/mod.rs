@@ -125,7 +125,8 @@ impl OpenLog {
     pub fn start(self, member: u64) -> std::io::Result<AuditLog> {
         let OpenLog { paths, policy, mode, file } = self;
         let records = Queue::new(WAITING_BYTES_MAX, WRITE_DELAY);
-        // A process has one audit log. All event loops would change the count of a counted reference for each call.
+        // The output is leaked, which is harmless because a process has one audit log. With an `Arc`, all event loops
+        // would contend for the reference count on each call.
         let output = &*Box::leak(Box::new(Output { records, mode, has_space: Notify::new() }));
         let method = |path: &&'static str| {
             let name = short_name(path);
@@ -164,7 +165,7 @@ impl Output {
 pub struct Method {
     name: &'static str,
     policy: MethodPolicy,
-    /// A copy of the mode of `output`, which is next to the queue that all event loops change.
+    /// A copy of `output.mode`, which may share a cache line with the queue that all event loops write to.
     mode: AuditMode,
     output: &'static Output,
 }
@@ -180,7 +181,7 @@ impl Method {
     /// # Errors
     /// The queue is still full at `deadline`. The status is for the client.
     pub async fn wait_unblocked(&self, deadline: tokio::time::Instant) -> Result<(), Status> {
-        // If the client cancels the call while it waits, it is counted as refused, too.
+        // The guard also counts the call as refused if the client cancels it during the wait.
         let refused = Refused(self.output);
         let unblocked = async {
             loop {
@@ -279,7 +280,7 @@ impl AuditedCall {
         }
     }
 
-    /// Ends the call and queues its record. Only the first call of this function has an effect.
+    /// Ends the call and queues its record. Does nothing if the call has already ended.
     pub fn end(&self, code: Code, response: Option<&Body>, took: Duration) {
         let Some(entry) = &self.0 else { return };
         let Some(mut record) = entry.record.lock().take() else { return };

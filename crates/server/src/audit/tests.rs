@@ -15,8 +15,8 @@ fn config(path: &Path) -> Audit {
 
 fn start(config: &Audit) -> AuditLog {
     AuditLog::open(config, crate::rpc::PATHS)
-        .expect("it opens")
-        .expect("it is configured")
+        .expect("the audit log opens")
+        .expect("the audit log is enabled")
         .start(7)
         .expect("a thread")
 }
@@ -77,7 +77,7 @@ fn hash_chain_continues_across_rotated_files_and_restarts() {
         }
         log.close();
     }
-    let report = check(&path).expect("the chain is whole");
+    let report = check(&path).expect("the hash chain is intact");
     let count = files(&path).len();
     assert!((5..=7).contains(&count), "{count} files");
     // Besides the transactions: start and stop of each run, and the first line of each file.
@@ -88,18 +88,18 @@ fn hash_chain_continues_across_rotated_files_and_restarts() {
 fn incomplete_last_line_is_recorded_at_the_next_start() {
     let dir = tempfile::tempdir().expect("a directory");
     let path = dir.path().join("audit.log");
-    for left in ["{\"seq\":4,\"ti", "{\"seq\":8"] {
+    for torn_line in ["{\"seq\":4,\"ti", "{\"seq\":8"] {
         let log = start(&config(&path));
         put(&log, "a");
         log.close();
         File::options()
             .append(true)
             .open(&path)
-            .and_then(|mut f| f.write_all(left.as_bytes()))
+            .and_then(|mut f| f.write_all(torn_line.as_bytes()))
             .expect("written");
     }
     start(&config(&path)).close();
-    let report = check(&path).expect("the chain is whole");
+    let report = check(&path).expect("the hash chain is intact");
     assert_eq!((report.torn_lines, report.unfinished_bytes), (2, 0));
     let run = ["started", "-", "stopped"];
     let expected =
@@ -112,14 +112,17 @@ fn file_without_a_complete_line_is_started_again() {
     let dir = tempfile::tempdir().expect("a directory");
     let path = dir.path().join("audit.log");
     start(&config(&path)).close();
-    for begun in ["", "{\"seq\":4,\"time"] {
-        fs::rename(&path, dir.path().join(format!("audit-2026-01-01T00-00-00.00{}.log", begun.len() % 10)))
-            .expect("renamed");
-        fs::write(&path, begun).expect("a file");
+    for partial_line in ["", "{\"seq\":4,\"time"] {
+        fs::rename(
+            &path,
+            dir.path().join(format!("audit-2026-01-01T00-00-00.00{}.log", partial_line.len() % 10)),
+        )
+        .expect("renamed");
+        fs::write(&path, partial_line).expect("a file");
         start(&config(&path)).close();
         check(&path).expect("the chain continues from the previous file");
     }
-    assert_eq!(check(&path).expect("whole").lines, 9);
+    assert_eq!(check(&path).expect("the hash chain is intact").lines, 9);
 }
 
 #[test]
@@ -131,10 +134,11 @@ fn files_that_are_no_audit_log_and_locked_files_are_refused() {
     assert!(error(&path).ends_with("the file is no audit log; move it away, or name another one"));
     assert_eq!(fs::read_to_string(&path).expect("text"), "root:x:0:0\n");
 
-    let own = dir.path().join("own.log");
-    let _first = start(&config(&own));
+    let locked = dir.path().join("own.log");
+    let _first = start(&config(&locked));
     assert!(
-        error(&own).ends_with("another process writes to the file; give each member an audit log of its own")
+        error(&locked)
+            .ends_with("another process writes to the file; give each member an audit log of its own")
     );
     assert!(error(Path::new("/nowhere/a.log")).contains("no such file or directory"));
 }

@@ -61,8 +61,8 @@ impl LogFile {
                 if !is_log(&beginning[..read]) {
                     return Err("the file is no audit log; move it away, or name another one".into());
                 }
-                // The only line is incomplete. It is the first line of a file, which has no record and can be written
-                // again.
+                // The only line is incomplete. The first line of a file never holds a record, so it can be discarded
+                // and written again.
                 log.file.file().set_len(0).map_err(io)?;
             }
             log.chain = end_of_backups(path);
@@ -181,7 +181,7 @@ impl Writer {
         self.lines.event(event, SystemTime::now(), &mut self.buffer);
     }
 
-    /// Writes the buffer if it is long, and rotates the file if it is full.
+    /// Writes the buffer if it has reached [`BUFFER_BYTES`] or the file is full. Rotates a full file.
     fn make_space(&mut self, output: &Output) {
         let is_full = self.file.is_full(self.buffer.len());
         if !is_full && self.buffer.len() < BUFFER_BYTES {

@@ -17,8 +17,8 @@ pub fn uses_registry(config: &Config) -> bool {
     !config.discovery.endpoints.is_empty()
 }
 
-/// Returns the configuration for a first start. With DNS, it has all members. With a discovery service, it has only
-/// this member, and the token from which its id is derived; [`complete`] adds the others.
+/// Returns the configuration for a first start. With DNS, it lists all members. With a discovery service, it lists only
+/// this member, whose id is derived from the discovery token; [`complete`] adds the others.
 ///
 /// # Errors
 /// The DNS records are missing or do not contain this member.
@@ -31,9 +31,9 @@ pub async fn prepare(config: &Arc<Config>) -> Result<Arc<Config>, Error> {
         prepared.initial_cluster = own.join(",");
         prepared.initial_cluster_token.clone_from(&config.discovery.token);
     } else if !config.discovery_srv.is_empty() {
-        let refused = |reason| Error::Config(format!("error setting up initial cluster: {reason}"));
-        let resolver = client::srv::resolver().map_err(refused)?;
-        prepared.initial_cluster = dns::initial_cluster(config, &resolver).await.map_err(refused)?;
+        let setup_error = |reason| Error::Config(format!("error setting up initial cluster: {reason}"));
+        let resolver = client::srv::resolver().map_err(setup_error)?;
+        prepared.initial_cluster = dns::initial_cluster(config, &resolver).await.map_err(setup_error)?;
     } else {
         return Ok(config.clone());
     }
@@ -68,10 +68,10 @@ pub async fn complete(prepared: &Arc<Config>, dialer: &Dialer) -> Result<Arc<Con
 /// Returns the configuration with the members of the discovery service. `own` must be among them with the same id.
 fn with_members(prepared: &Config, own: &store::Member, cluster: String) -> Result<Config, Error> {
     let mut urls: Vec<&str> = cluster.split(',').filter_map(|pair| Some(pair.split_once('=')?.1)).collect();
-    let listed = urls.len();
+    let url_count = urls.len();
     urls.sort_unstable();
     urls.dedup();
-    if urls.len() < listed {
+    if urls.len() < url_count {
         return Err(Error::Config(format!("discovery cluster {cluster} has duplicate url")));
     }
     let complete = Config { initial_cluster: cluster, ..prepared.clone() };

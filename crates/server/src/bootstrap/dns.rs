@@ -67,10 +67,10 @@ async fn members(
     service: &str,
 ) -> Result<Vec<String>, String> {
     let own = own_addresses(config, resolver).await?;
-    let queried = |reason: String| format!("error querying DNS SRV records for _{service} {reason}");
+    let query_error = |reason: String| format!("error querying DNS SRV records for _{service} {reason}");
     let name = format!("_{service}._tcp.{}", config.discovery_srv);
-    let records = records(resolver, &name).await.map_err(queried)?;
-    let (mut members, mut numbered, mut failure) = (Vec::new(), 0, String::new());
+    let records = records(resolver, &name).await.map_err(query_error)?;
+    let (mut members, mut next_number, mut failure) = (Vec::new(), 0, String::new());
     for record in records {
         let target = record.target.to_ascii();
         let target = target.trim_end_matches('.');
@@ -82,24 +82,24 @@ async fn members(
             }
         };
         let url = format!("{scheme}://{target}:{}", record.port);
-        let mine = own.iter().find(|(address, _)| target_addresses.contains(address)).map(|(_, url)| *url);
-        let name = match mine {
+        let own_url = own.iter().find(|(address, _)| target_addresses.contains(address)).map(|(_, url)| *url);
+        let name = match own_url {
             Some(_) if !config.name.is_empty() => config.name.clone(),
             _ => {
-                numbered += 1;
-                (numbered - 1).to_string()
+                next_number += 1;
+                (next_number - 1).to_string()
             }
         };
-        match mine.filter(|mine| !mine.to_string().starts_with(&format!("{scheme}://"))) {
-            Some(mine) => {
+        match own_url.filter(|own_url| !own_url.to_string().starts_with(&format!("{scheme}://"))) {
+            Some(own_url) => {
                 failure = format!(
-                    "bootstrap at {url} from DNS for {service} has scheme mismatch with expected peer {mine}"
+                    "bootstrap at {url} from DNS for {service} has scheme mismatch with expected peer {own_url}"
                 );
             }
             None => members.push(format!("{name}={url}")),
         }
     }
-    if members.is_empty() { Err(queried(failure)) } else { Ok(members) }
+    if members.is_empty() { Err(query_error(failure)) } else { Ok(members) }
 }
 
 /// Resolves the addresses of `--initial-advertise-peer-urls`.
@@ -109,8 +109,8 @@ async fn own_addresses<'a>(
 ) -> Result<Vec<(SocketAddr, &'a Url)>, String> {
     let mut own = Vec::new();
     for url in &config.advertise_peer_urls {
-        let there = addresses(resolver, url.host_name(), url.port()).await?;
-        own.extend(there.into_iter().map(|address| (address, url)));
+        let resolved = addresses(resolver, url.host_name(), url.port()).await?;
+        own.extend(resolved.into_iter().map(|address| (address, url)));
     }
     Ok(own)
 }
@@ -161,31 +161,31 @@ mod tests {
         }
     }
 
-    async fn find_with(config: &Config, zone: Vec<Record>) -> Result<String, String> {
+    async fn discover_with(config: &Config, zone: Vec<Record>) -> Result<String, String> {
         let server = NameServer::start(([127, 0, 0, 1], 0).into(), zone).unwrap();
         initial_cluster(config, &resolver(&server)).await
     }
 
     async fn discover(own: &str, zone: Vec<Record>) -> Result<String, String> {
-        find_with(&config(own), zone).await
+        discover_with(&config(own), zone).await
     }
 
     #[tokio::test]
     async fn this_member_keeps_its_name_and_the_others_are_numbered() {
-        let all = "me=http://infra0.example.com:2380,0=http://infra1.example.com:2380";
-        assert_eq!(discover("http://infra0.example.com:2380", zone()).await.unwrap(), all);
-        assert_eq!(discover("http://10.0.0.10:2380", zone()).await.unwrap(), all);
-        let all = "0=http://infra0.example.com:2380,me=http://infra1.example.com:2380";
-        assert_eq!(discover("http://10.0.0.11:2380", zone()).await.unwrap(), all);
+        let expected = "me=http://infra0.example.com:2380,0=http://infra1.example.com:2380";
+        assert_eq!(discover("http://infra0.example.com:2380", zone()).await.unwrap(), expected);
+        assert_eq!(discover("http://10.0.0.10:2380", zone()).await.unwrap(), expected);
+        let expected = "0=http://infra0.example.com:2380,me=http://infra1.example.com:2380";
+        assert_eq!(discover("http://10.0.0.11:2380", zone()).await.unwrap(), expected);
     }
 
     #[tokio::test]
     async fn records_with_and_without_tls_are_combined() {
         let mut zone = zone();
         zone.push(srv("etcd-server-ssl", 0, "infra2.example.com.", 2380));
-        let all = "0=https://infra2.example.com:2380,me=http://infra0.example.com:2380,\
+        let expected = "0=https://infra2.example.com:2380,me=http://infra0.example.com:2380,\
                    0=http://infra1.example.com:2380";
-        assert_eq!(discover("http://infra0.example.com:2380", zone).await.unwrap(), all);
+        assert_eq!(discover("http://infra0.example.com:2380", zone).await.unwrap(), expected);
     }
 
     #[tokio::test]
@@ -195,8 +195,8 @@ mod tests {
         let mut zone = zone();
         zone.push(srv("etcd-server-blue", 2, "infra2.example.com.", 2380));
         zone.push(srv("etcd-server-blue", 1, "infra1.example.com.", 2381));
-        let all = "0=http://infra1.example.com:2381,me=http://infra2.example.com:2380";
-        assert_eq!(find_with(&config, zone).await.unwrap(), all);
+        let expected = "0=http://infra1.example.com:2381,me=http://infra2.example.com:2380";
+        assert_eq!(discover_with(&config, zone).await.unwrap(), expected);
     }
 
     #[tokio::test]
@@ -224,17 +224,17 @@ mod tests {
 
     #[tokio::test]
     async fn targets_without_an_address_or_with_another_scheme_are_skipped() {
-        let mut some = zone();
-        some.push(srv("etcd-server", 0, "gone.example.com.", 2380));
-        let all = "me=http://infra0.example.com:2380,0=http://infra1.example.com:2380";
-        assert_eq!(discover("http://infra0.example.com:2380", some).await.unwrap(), all);
-        let refused = discover("https://infra0.example.com:2380", zone()).await.unwrap_err();
-        assert_eq!(refused, r#"cannot find local etcd member "me" in SRV records"#);
-        let one: Vec<Record> = zone().into_iter().take(4).collect();
-        let refused = discover("https://infra0.example.com:2380", one).await.unwrap_err();
+        let mut with_bad_target = zone();
+        with_bad_target.push(srv("etcd-server", 0, "gone.example.com.", 2380));
+        let expected = "me=http://infra0.example.com:2380,0=http://infra1.example.com:2380";
+        assert_eq!(discover("http://infra0.example.com:2380", with_bad_target).await.unwrap(), expected);
+        let error = discover("https://infra0.example.com:2380", zone()).await.unwrap_err();
+        assert_eq!(error, r#"cannot find local etcd member "me" in SRV records"#);
+        let single_member: Vec<Record> = zone().into_iter().take(4).collect();
+        let error = discover("https://infra0.example.com:2380", single_member).await.unwrap_err();
         let reason = "bootstrap at http://infra0.example.com:2380 from DNS for etcd-server has scheme mismatch with \
                    expected peer https://infra0.example.com:2380";
-        assert!(refused.ends_with(reason), "{refused}");
+        assert!(error.ends_with(reason), "{error}");
     }
 
     #[tokio::test]
@@ -243,7 +243,7 @@ mod tests {
         let evil = Name::from_labels([&b"a,evil=http://b"[..], b"example", b"com"]).unwrap();
         let data = SRV::new(0, 0, 1, evil);
         zone.push(Record::from_rdata(name("_etcd-server._tcp.example.com."), 60, RData::SRV(data)));
-        let all = "me=http://infra0.example.com:2380,0=http://infra1.example.com:2380";
-        assert_eq!(discover("http://infra0.example.com:2380", zone).await.unwrap(), all);
+        let expected = "me=http://infra0.example.com:2380,0=http://infra1.example.com:2380";
+        assert_eq!(discover("http://infra0.example.com:2380", zone).await.unwrap(), expected);
     }
 }

@@ -102,14 +102,14 @@ fn timed<T>(work: impl FnOnce() -> T) -> (T, Duration) {
 
 /// Opens the database. As in etcd, waits while another process has locked the file.
 fn open_backend(database: &Database) -> Result<Backend, backend::Error> {
-    let (start, mut noticed) = (Instant::now(), false);
+    let (start, mut has_logged) = (Instant::now(), false);
     loop {
         match database.open() {
             Err(backend::Error::Locked(_)) => std::thread::sleep(LOCK_RETRY),
             opened => return opened,
         }
-        if !noticed && start.elapsed() >= LOCK_NOTICE {
-            noticed = true;
+        if !has_logged && start.elapsed() >= LOCK_NOTICE {
+            has_logged = true;
             log::info!(
                 "db file is flocked by another process, or taking too long",
                 "path" = log::Value::text(database.path().display()),

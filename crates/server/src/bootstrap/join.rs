@@ -35,11 +35,11 @@ pub async fn find(disk: &dyn Disk, config: &Config, dialer: &Dialer) -> Result<O
         return Ok(None);
     }
     if !config.discovery.endpoints.is_empty() {
-        let refused = "discovery URL should not be set when joining existing initial cluster";
-        return Err(Error::Config(refused.into()));
+        let reason = "discovery URL should not be set when joining existing initial cluster";
+        return Err(Error::Config(reason.into()));
     }
-    let fits = |cluster: &Cluster| is_expected(&local, cluster, &config.name);
-    let found = rpc_client::cluster(dialer, &others, CLUSTER_TIMEOUT, true, fits).await;
+    let is_acceptable = |cluster: &Cluster| is_expected(&local, cluster, &config.name);
+    let found = rpc_client::cluster(dialer, &others, CLUSTER_TIMEOUT, true, is_acceptable).await;
     let cluster =
         found.map_err(|error| Error::Config(format!("cannot fetch cluster info from peer urls: {error}")))?;
     let own = match_members(&local, &cluster, &config.name)?;
@@ -79,28 +79,28 @@ pub(super) async fn refuse_if_known(
 /// Returns this member with the id that it has in the cluster. Fails unless the members of the cluster are those of
 /// `--initial-cluster`.
 pub fn match_members(local: &[Member], cluster: &Cluster, name: &str) -> Result<Member, Error> {
-    let refused = |reason: String| {
+    let mismatch = |reason: String| {
         Err(Error::Config(format!("error validating peerURLs {}: {reason}", format_cluster(cluster))))
     };
     if cluster.members.len() != local.len() {
-        return refused("member count is unequal".into());
+        return mismatch("member count is unequal".into());
     }
     let mut own = None;
     for member in &cluster.members {
-        let Some(mine) = local.iter().find(|m| same_urls(&m.peer_urls, &member.peer_urls)) else {
-            return refused(format!(
+        let Some(configured) = local.iter().find(|m| same_urls(&m.peer_urls, &member.peer_urls)) else {
+            return mismatch(format!(
                 "PeerURLs: no match found for existing member ({:x}, [{}])",
                 member.id,
                 member.peer_urls.join(" ")
             ));
         };
-        if mine.name == name {
+        if configured.name == name {
             own = Some(Member { name: name.to_owned(), ..member.clone() });
         }
     }
     match own {
         Some(own) => Ok(own),
-        None => refused(format!("no member of the cluster has the peer URLs given for {name}")),
+        None => mismatch(format!("no member of the cluster has the peer URLs given for {name}")),
     }
 }
 
@@ -118,16 +118,16 @@ fn format_cluster(cluster: &Cluster) -> String {
 
 /// Whether at least one member reports a cluster version, and no member reports an incompatible one.
 async fn is_compatible(cluster: &Cluster, own_id: u64, config: &Config, dialer: &Dialer) -> bool {
-    let within = config.request_timeout();
+    let timeout = config.request_timeout();
     let (mut lowest, mut highest) = (Version::V3_0, own_version(config));
-    if is_downgrading(cluster, own_id, dialer, within).await {
+    if is_downgrading(cluster, own_id, dialer, timeout).await {
         highest.minor += 1;
         lowest = highest;
     }
-    let mut known = false;
+    let mut has_version = false;
     for member in cluster.members.iter().filter(|m| m.id != own_id) {
         let id = format!("{:x}", member.id);
-        let versions = match rpc_client::versions(dialer, &member.peer_urls, within).await {
+        let versions = match rpc_client::versions(dialer, &member.peer_urls, timeout).await {
             Ok(versions) => versions,
             Err(error) => {
                 log::warning!("failed to get version", "remote-member-id" = id, "error" = error.to_string());
@@ -160,15 +160,15 @@ async fn is_compatible(cluster: &Cluster, own_id: u64, config: &Config, dialer: 
             );
             return false;
         }
-        known = true;
+        has_version = true;
     }
-    known
+    has_version
 }
 
 /// Whether the cluster is being downgraded, according to the first member that responds.
-async fn is_downgrading(cluster: &Cluster, own_id: u64, dialer: &Dialer, within: Duration) -> bool {
+async fn is_downgrading(cluster: &Cluster, own_id: u64, dialer: &Dialer, timeout: Duration) -> bool {
     for member in cluster.members.iter().filter(|m| m.id != own_id) {
-        match rpc_client::downgrade_enabled(dialer, &member.peer_urls, within).await {
+        match rpc_client::downgrade_enabled(dialer, &member.peer_urls, timeout).await {
             Ok(enabled) => return enabled,
             Err(error) => log::warning!(
                 "failed to get downgrade enabled status",
@@ -222,11 +222,11 @@ mod tests {
 
     #[test]
     fn cluster_that_differs_from_initial_cluster_is_refused() {
-        let two = configured_members("a=http://127.0.0.1:1,b=http://127.0.0.1:2");
-        let refused = |cluster: &Cluster| match_members(&two, cluster, "b").unwrap_err().to_string();
-        let text = refused(&running_cluster(&[(11, "http://127.0.0.1:1")]));
+        let local = configured_members("a=http://127.0.0.1:1,b=http://127.0.0.1:2");
+        let error_for = |cluster: &Cluster| match_members(&local, cluster, "b").unwrap_err().to_string();
+        let text = error_for(&running_cluster(&[(11, "http://127.0.0.1:1")]));
         assert!(text.ends_with("member count is unequal"), "{text}");
-        let text = refused(&running_cluster(&[(11, "http://127.0.0.1:1"), (22, "http://127.0.0.1:3")]));
+        let text = error_for(&running_cluster(&[(11, "http://127.0.0.1:1"), (22, "http://127.0.0.1:3")]));
         assert!(text.contains("no match found for existing member (16, [http://127.0.0.1:3])"), "{text}");
     }
 

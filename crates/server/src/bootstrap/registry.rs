@@ -239,7 +239,7 @@ impl Registry {
         );
     }
 
-    /// Waits until all members are registered. Returns false if the watch ended before; then the members must be read
+    /// Waits until all members are registered. Returns false if the watch ends first; the members must then be read
     /// again.
     async fn wait(&self, list: &mut List) -> bool {
         if list.is_complete() {
@@ -253,8 +253,8 @@ impl Registry {
             start_revision,
             ..WatchCreateRequest::default()
         });
-        let counted = |list: &List| (list.size, list.members.len());
-        let (size, found) = counted(list);
+        let counts = |list: &List| (list.size, list.members.len());
+        let (size, found) = counts(list);
         log_discovery!(
             info,
             self.keys,
@@ -271,7 +271,7 @@ impl Registry {
                 }
             }
         }
-        let (size, found) = counted(list);
+        let (size, found) = counts(list);
         log_discovery!(
             info,
             self.keys,
@@ -305,7 +305,7 @@ impl Registry {
 }
 
 fn options(registry: &Discovery) -> Options {
-    let given = |time: Duration| if time.is_zero() { NEVER } else { time };
+    let or_never = |time: Duration| if time.is_zero() { NEVER } else { time };
     let user = match registry.user.split_once(':') {
         Some((name, password)) if registry.password.is_empty() => (name, password),
         _ => (registry.user.as_str(), registry.password.as_str()),
@@ -322,9 +322,9 @@ fn options(registry: &Discovery) -> Options {
         endpoints: registry.endpoints.clone(),
         tls: uses_tls.then_some(files),
         flag_prefix: "--discovery-",
-        dial_timeout: given(registry.dial_timeout),
-        keepalive_time: given(registry.keepalive_time),
-        keepalive_timeout: given(registry.keepalive_timeout),
+        dial_timeout: or_never(registry.dial_timeout),
+        keepalive_time: or_never(registry.keepalive_time),
+        keepalive_timeout: or_never(registry.keepalive_timeout),
         max_recv_bytes: RESPONSE_BYTES_MAX,
         // As in etcd, a user name without a password is ignored.
         user: Some(user)
@@ -424,8 +424,8 @@ impl List {
             self.members.iter().take(self.size).map(|member| member.info.as_str()).collect();
         let cluster = infos.join(",");
         let is_url = |pair: &str| pair.split_once('=').is_some_and(|(_, url)| Url::parse(url).is_ok());
-        let all = cluster.split(',').filter(|pair| !pair.is_empty()).all(is_url);
-        if all { Ok(cluster) } else { Err(Error::InvalidUrl) }
+        let is_valid = cluster.split(',').filter(|pair| !pair.is_empty()).all(is_url);
+        if is_valid { Ok(cluster) } else { Err(Error::InvalidUrl) }
     }
 }
 
@@ -447,7 +447,7 @@ mod tests {
             list(2, &[("k3", "c=http://c:1", 30), ("k1", "a=http://a:1", 10), ("k2", "b=http://b:1", 20)]);
         assert_eq!(list.initial_cluster().unwrap(), "a=http://a:1,b=http://b:1");
         assert!(list.has_space_for("k1") && list.has_space_for("k2"));
-        assert!(!list.has_space_for("k3"), "it registered too late");
+        assert!(!list.has_space_for("k3"), "k3 registered after the cluster was full");
         assert!(!list.has_space_for("k4"));
     }
 

@@ -111,7 +111,7 @@ impl Member {
         Ok(())
     }
 
-    /// Receives the database of a leader, and stops before replacing its own.
+    /// Stores the database received from a leader, and stops the member before its own database is replaced.
     fn receive(mut self, index: Index, database: &[u8]) -> Outcome<()> {
         let dir = &new_member_config().snap_path();
         let (temporary, received) = (dir.join("tmp1"), dir.join(wal::snap::received_db_name(index)));
@@ -172,11 +172,11 @@ fn run_all_steps(
 #[test]
 fn member_restarts_after_a_crash_at_any_disk_operation() {
     let database = leaders_database();
-    let (whole, mut last) = (MemDisk::new(0), 0);
-    run_all_steps(&whole, &database, &mut last).unwrap();
-    assert!(whole.ops() > 100 && last > 30, "{} operations, revision {last}", whole.ops());
+    let (no_crash, mut last) = (MemDisk::new(0), 0);
+    run_all_steps(&no_crash, &database, &mut last).unwrap();
+    assert!(no_crash.ops() > 100 && last > 30, "{} operations, revision {last}", no_crash.ops());
     let step = if std::env::var_os("BALSA_LONG").is_some() { 1 } else { 9 };
-    for op in (1..=whole.ops()).step_by(step) {
+    for op in (1..=no_crash.ops()).step_by(step) {
         let (disk, mut acknowledged) = (MemDisk::new(op), 1);
         disk.crash_at_op(op);
         let _ = run_all_steps(&disk, &database, &mut acknowledged);
@@ -209,7 +209,7 @@ fn created_but_unwritten_files_are_ignored() {
     ];
     // An empty database is restored from the log. One that contains only zeros is corrupt, so it is not tested.
     for (files, len) in [(&leftovers[..], 0), (&leftovers[..], 4096), (&[config.db_path()][..], 0)] {
-        let disk = with_keys(config);
+        let disk = disk_with_keys(config);
         for path in files {
             disk.open(path, Open::truncate(0o600)).unwrap().set_len(len).unwrap();
         }
@@ -221,8 +221,8 @@ fn created_but_unwritten_files_are_ignored() {
     }
 }
 
-/// A stopped member with three keys.
-fn with_keys(config: &Config) -> MemDisk {
+/// Returns the disk of a stopped member that has three keys.
+fn disk_with_keys(config: &Config) -> MemDisk {
     let disk = MemDisk::new(0);
     let mut member = Member::start(&disk, config).unwrap();
     member.put(3).unwrap();
@@ -237,11 +237,11 @@ fn move_log(disk: &MemDisk, config: &Config) {
 #[test]
 fn database_without_its_log_is_refused_and_not_changed() {
     let config = &new_member_config();
-    let disk = with_keys(config);
+    let disk = disk_with_keys(config);
     move_log(&disk, config);
     for _ in 0..2 {
-        let refused = Member::start(&disk, config).err().unwrap().to_string();
-        assert!(refused.contains("there is no log in /var/lib/etcd/member/wal"), "{refused}");
+        let error = Member::start(&disk, config).err().unwrap().to_string();
+        assert!(error.contains("there is no log in /var/lib/etcd/member/wal"), "{error}");
     }
     disk.rename(Path::new("/elsewhere"), &config.wal_path()).unwrap();
     assert_eq!(Member::start(&disk, config).unwrap().store.revision(), 4);
@@ -250,7 +250,7 @@ fn database_without_its_log_is_refused_and_not_changed() {
 #[test]
 fn joining_member_starts_without_the_data_of_an_earlier_member() {
     let config = &new_member_config();
-    let disk = with_keys(config);
+    let disk = disk_with_keys(config);
     move_log(&disk, config);
     let member =
         store::Member { id: 7, peer_urls: vec!["http://localhost:2380".into()], ..Default::default() };
@@ -265,7 +265,7 @@ fn joining_member_starts_without_the_data_of_an_earlier_member() {
 fn force_new_cluster_promotes_a_learner_and_refuses_a_removed_member() {
     let config = &new_member_config();
     for was_removed in [false, true] {
-        let disk = with_keys(config);
+        let disk = disk_with_keys(config);
         let shared: Arc<dyn Disk> = Arc::new(disk.clone());
         let mut backend = database(&shared, config).open().unwrap();
         let (key, own) = backend.range(Bucket::Members, b"", None).next().unwrap().unwrap();
@@ -284,12 +284,12 @@ fn force_new_cluster_promotes_a_learner_and_refuses_a_removed_member() {
         backend.put(Bucket::Meta, Bytes::from_static(schema::meta::STORAGE_VERSION), "3.7.0".into());
         backend.commit().unwrap();
         drop(backend);
-        assert!(Member::start(&disk, config).is_err(), "it cannot elect a leader alone");
+        assert!(Member::start(&disk, config).is_err(), "the member cannot elect a leader alone");
         if was_removed {
             let forced = Member::start(&disk, &Config { force_new_cluster: true, ..config.clone() });
-            let refused = forced.err().unwrap().to_string();
-            assert!(refused.contains("it was removed from its cluster"), "{refused}");
-            assert!(refused.contains("restore /var/lib/etcd/member/snap/db --skip-hash-check"), "{refused}");
+            let error = forced.err().unwrap().to_string();
+            assert!(error.contains("it was removed from its cluster"), "{error}");
+            assert!(error.contains("restore /var/lib/etcd/member/snap/db --skip-hash-check"), "{error}");
             continue;
         }
         for force_new_cluster in [true, false] {

@@ -6,13 +6,15 @@ use super::settings::EmulatedVersion;
 
 /// Sets the field of a flag. The error is the text that Go prints after `invalid value … for …: `.
 pub(super) fn assign(draft: &mut Draft, flag: &Flag, text: &str) -> Result<(), String> {
-    let number =
+    let number_error =
         |error: NumberError| if error.is_out_of_range { "value out of range" } else { "parse error" };
     match &flag.field {
-        Field::Bool(at) => *at(draft) = golang::parse_bool(text).map_err(number)?,
-        Field::Uint(at) | Field::Uint64(at) => *at(draft) = golang::parse_uint(text, 0).map_err(number)?,
+        Field::Bool(at) => *at(draft) = golang::parse_bool(text).map_err(number_error)?,
+        Field::Uint(at) | Field::Uint64(at) => {
+            *at(draft) = golang::parse_uint(text, 0).map_err(number_error)?
+        }
         Field::Uint32(at) => *at(draft) = uint32(text)?,
-        Field::Int(at) | Field::Int64(at) => *at(draft) = golang::parse_int(text, 0).map_err(number)?,
+        Field::Int(at) | Field::Int64(at) => *at(draft) = golang::parse_int(text, 0).map_err(number_error)?,
         Field::Duration(at) => *at(draft) = golang::parse_duration(text).map_err(|_| "parse error")?,
         Field::Text(at) => *at(draft) = text.into(),
         Field::Choice(at, words) => *at(draft) = choice(flag.name, words, text)?,

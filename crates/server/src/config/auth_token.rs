@@ -45,7 +45,7 @@ mod tests {
 
     #[test]
     fn options_are_unique_pairs() {
-        let (kind, options) = split("jwt,pub-key=a,ttl=5m").expect("good");
+        let (kind, options) = split("jwt,pub-key=a,ttl=5m").expect("valid options");
         assert_eq!((kind, options), ("jwt", Options::from([("pub-key", "a"), ("ttl", "5m")])));
         assert_eq!(split("simple").expect("no options"), ("simple", Options::new()));
         for text in ["jwt,", "jwt,pub-key", "jwt,ttl=5m=6m", "jwt,ttl=5m,ttl=6m", "simple,x"] {

@@ -178,18 +178,18 @@ fn check_audit(draft: &mut Draft, problems: &mut Vec<Problem>) {
 
 fn check_urls(parsed: &mut Parsed, problems: &mut Vec<Problem>) {
     let c = &parsed.draft.config;
-    let bind = |urls: &[Url], problems: &mut Vec<Problem>| {
+    let check_bindable = |urls: &[Url], problems: &mut Vec<Problem>| {
         let bad = urls.iter().find(|u| !can_bind(u));
         problems.extend(bad.map(|u| flags(format!("expected IP in URL for binding ({u})"))));
     };
-    bind(&c.listen_peer_urls, problems);
-    bind(&c.listen_client_urls, problems);
+    check_bindable(&c.listen_peer_urls, problems);
+    check_bindable(&c.listen_client_urls, problems);
     if c.listen_client_http_urls.is_empty() {
         parsed.log_lines.push(log::line!(Warn, logger: "",
             "Running http and grpc server on single port. This is not recommended for production."));
     }
-    bind(&c.listen_client_http_urls, problems);
-    bind(&c.listen_metrics_urls, problems);
+    check_bindable(&c.listen_client_http_urls, problems);
+    check_bindable(&c.listen_metrics_urls, problems);
     let without_host = |urls: &[Url]| {
         let bad = urls.iter().find(|u| !u.is_socket_file() && u.host_name().is_empty())?;
         let all: Vec<_> = urls.iter().map(ToString::to_string).collect();
@@ -314,9 +314,9 @@ fn check_tls(c: &Config, problems: &mut Vec<Problem>) {
 /// Returns why `--auto-tls` cannot be combined with settings that restrict who may connect. Etcd silently ignores these
 /// settings and accepts all clients.
 fn ignored_restrictions(side: &str, files: &tls::Files) -> Option<String> {
-    let of_clients =
+    let client_flags =
         ["client-cert-auth", "trusted-ca-file", "client-crl-file", "client-cert-allowed-hostname"];
-    let of_peers =
+    let peer_flags =
         ["peer-client-cert-auth", "peer-trusted-ca-file", "peer-crl-file", "peer-cert-allowed-hostname"];
     let is_set = [
         files.client_cert_auth,
@@ -324,7 +324,7 @@ fn ignored_restrictions(side: &str, files: &tls::Files) -> Option<String> {
         !files.crl_file.is_empty(),
         !files.allowed_hostname.is_empty(),
     ];
-    let names = if side.is_empty() { of_clients } else { of_peers };
+    let names = if side.is_empty() { client_flags } else { peer_flags };
     let given = names.iter().zip(is_set).filter(|(_, is_set)| *is_set).map(|(name, _)| format!("--{name}"));
     let allowed_cn =
         if side.is_empty() { "client-transport-security.allowed-cn" } else { "--peer-cert-allowed-cn" };

@@ -3,9 +3,9 @@
 /// State of all feature gates.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FeatureGates {
-    /// Set for all gates of stage ALPHA.
+    /// Enables all gates of stage ALPHA that are not listed.
     pub all_alpha: bool,
-    /// Set for all gates of stage BETA.
+    /// Enables all gates of stage BETA that are not listed.
     pub all_beta: bool,
     /// The leader compares the compaction hashes of its followers.
     pub compact_hash_check: bool,

@@ -37,23 +37,23 @@ pub(super) enum Refused {
 
 /// Parses the contents of a file.
 pub(super) fn read(parsed: &mut Parsed, bytes: Vec<u8>) -> Result<(), Refused> {
-    let one = |error: String| Refused::Errors(vec![error]);
+    let single_error = |error: String| Refused::Errors(vec![error]);
     let root = yaml::decode(bytes)
         .and_then(|text| yaml::parse(&text))
-        .map_err(|e| one(format!("error converting YAML to JSON: {e}")))?;
-    let decoding = |e: String| format!("error unmarshaling JSON: while decoding JSON: json: {e}");
+        .map_err(|e| single_error(format!("error converting YAML to JSON: {e}")))?;
+    let json_error = |e: String| format!("error unmarshaling JSON: while decoding JSON: json: {e}");
     match &root {
         Node::Null => return Ok(()),
         Node::Map(_) => {}
         other => {
-            return Err(one(decoding(format!(
+            return Err(single_error(json_error(format!(
                 "cannot unmarshal {} into Go value of type embed.configYAML",
                 kind(other)
             ))));
         }
     }
     let mut errors = Vec::new();
-    let mut plain = None;
+    let mut url_error = None;
     // Old names are read first, so that the new name takes precedence if both are given.
     for flag in OLD_FLAGS
         .iter()
@@ -75,12 +75,12 @@ pub(super) fn read(parsed: &mut Parsed, bytes: Vec<u8>) -> Result<(), Refused> {
                 }
                 Err(FieldError::Type(what, target)) => {
                     let target = target.unwrap_or_else(|| go_type(flag));
-                    errors.push((flag.key, decoding(mismatch(&what, flag.key, target))));
+                    errors.push((flag.key, json_error(mismatch(&what, flag.key, target))));
                 }
                 Err(FieldError::Value(error)) => errors.push((flag.key, error)),
-                Err(FieldError::Url(error)) => plain = plain.or(Some(format!("{error}\n"))),
+                Err(FieldError::Url(error)) => url_error = url_error.or(Some(format!("{error}\n"))),
             },
-            Err((what, at)) => errors.push((at, decoding(mismatch(what, at, map_type(at))))),
+            Err((what, at)) => errors.push((at, json_error(mismatch(what, at, map_type(at))))),
         }
     }
     let peer_tls = "peer-transport-security";
@@ -92,7 +92,7 @@ pub(super) fn read(parsed: &mut Parsed, bytes: Vec<u8>) -> Result<(), Refused> {
         errors.dedup();
         return Err(Refused::Errors(errors.into_iter().map(|(_, e)| e).collect()));
     }
-    plain.map_or(Ok(()), |text| Err(Refused::Unprefixed(text)))
+    url_error.map_or(Ok(()), |text| Err(Refused::Unprefixed(text)))
 }
 
 enum FieldError {
@@ -102,8 +102,8 @@ enum FieldError {
     Url(String),
 }
 
-/// Finds the value of a key such as `socket-options.reuse-port`. Returns an error with the type and the key of a parent
-/// that is no map.
+/// Finds the value of a key such as `socket-options.reuse-port`. If a parent is not a map, returns its type and its key
+/// as the error.
 fn find<'a>(root: &'a Node, key: &'static str) -> Result<Option<&'a Node>, (&'static str, &'static str)> {
     let mut node = root;
     let mut at = 0;
@@ -123,20 +123,20 @@ fn find<'a>(root: &'a Node, key: &'static str) -> Result<Option<&'a Node>, (&'st
 }
 
 fn put(draft: &mut Draft, flag: &Flag, node: &Node) -> Result<(), FieldError> {
-    let wrong = || FieldError::Type(kind(node).into(), None);
+    let wrong_type = || FieldError::Type(kind(node).into(), None);
     let text = || match node {
         Node::Text(text) => Ok(text),
-        _ => Err(wrong()),
+        _ => Err(wrong_type()),
     };
-    let url = |e: String| {
-        // The error of etcd has a wrong key here.
+    let url_error = |e: String| {
+        // For this key, the error text of etcd names the wrong key.
         let key = if flag.key == "advertise-client-urls" { "advertise-peer-urls" } else { flag.key };
         FieldError::Url(format!("unexpected error setting up {key}: {e}"))
     };
     match &flag.field {
         Field::Bool(at) => match node {
             Node::Bool(value) => *at(draft) = *value,
-            _ => return Err(wrong()),
+            _ => return Err(wrong_type()),
         },
         Field::Uint(at) | Field::Uint64(at) => *at(draft) = number(node)?,
         Field::Uint32(at) => *at(draft) = number(node)?,
@@ -152,8 +152,8 @@ fn put(draft: &mut Draft, flag: &Flag, node: &Node) -> Result<(), FieldError> {
         }
         Field::Set(_) | Field::Origins(_) | Field::Urls(_) if text()?.is_empty() => {}
         Field::Set(at) => *at(draft) = set(text()?),
-        Field::Origins(at) => *at(draft) = origins(text()?).map_err(url)?,
-        Field::Urls(at) => *at(draft) = golang::Url::parse_list(text()?).map_err(url)?,
+        Field::Origins(at) => *at(draft) = origins(text()?).map_err(url_error)?,
+        Field::Urls(at) => *at(draft) = golang::Url::parse_list(text()?).map_err(url_error)?,
         Field::Ignored => {}
     }
     Ok(())

@@ -89,11 +89,11 @@ pub(super) enum Status {
     Supported,
     /// Works with this restriction.
     Partial(&'static str),
-    /// Accepted and validated, but this feature is not implemented yet.
+    /// Accepted and validated, but the named feature is not implemented yet.
     Unimplemented(&'static str),
     /// Accepted without effect, for this reason.
     NoEffect(&'static str),
-    /// An old name of this flag.
+    /// An old name. The text is the flag that replaces it.
     Old(&'static str),
     /// The feature was removed. The text explains what to use instead.
     Removed(&'static str),

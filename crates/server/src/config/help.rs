@@ -94,10 +94,10 @@ fn format_default(flag: &Flag) -> String {
 fn note(flag: &Flag) -> Option<String> {
     match flag.status {
         Status::Supported | Status::Ignored => None,
-        Status::Partial(but) => Some(format!("works, but {but}")),
-        Status::Unimplemented(part) => Some(format!("accepted; takes effect with {part}")),
+        Status::Partial(restriction) => Some(format!("works, but {restriction}")),
+        Status::Unimplemented(feature) => Some(format!("accepted; takes effect with {feature}")),
         Status::NoEffect(reason) => Some(format!("accepted without effect: {reason}")),
-        Status::Old(now) => Some(format!("use {now}")),
+        Status::Old(new_name) => Some(format!("use {new_name}")),
         Status::Removed(advice) => Some(advice.into()),
     }
 }

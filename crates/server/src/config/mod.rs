@@ -185,7 +185,7 @@ fn report_problems(mut lines: Vec<Line>, problems: Vec<Problem>) -> Exit {
     for problem in problems {
         match problem {
             Problem::Flags(error) => lines.push(failed_to_verify(error)),
-            // Etcd detects these errors only if the flags have no others.
+            // Etcd reaches these errors only if no other check of the flags has failed.
             Problem::Start(error) if at_start_only => {
                 lines.push(log::line!(Fatal, logger: "", "discovery failed", "error" = error));
             }

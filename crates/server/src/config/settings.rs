@@ -41,7 +41,7 @@ pub struct Config {
     pub listen_client_http_urls: Vec<Url>,
     /// Additional URLs to listen on, which serve only metrics and health checks.
     pub listen_metrics_urls: Vec<Url>,
-    /// Lock the pages of the database in memory.
+    /// Lock the pages of the database in memory. Has no effect yet.
     pub memory_mlock: bool,
     /// Size of the database at which a NOSPACE alarm is raised. 0 means 2 GiB, a negative value disables the quota.
     pub quota_backend_bytes: i64,
@@ -65,9 +65,9 @@ pub struct Config {
     pub grpc_keepalive_timeout: Duration,
     /// Set `SO_REUSEPORT` on listeners.
     pub socket_reuse_port: bool,
-    /// Set `SO_REUSEADDR` on listeners.
+    /// Has no effect, because `SO_REUSEADDR` is always set on listeners, as in etcd.
     pub socket_reuse_address: bool,
-    /// Serve the JSON gateway under `/v3/`.
+    /// Serve the JSON gateway under `/v3/`. The gateway is not implemented yet.
     pub enable_grpc_gateway: bool,
     /// Read timeout of peer connections, at least 5 s.
     pub raft_read_timeout: Duration,
@@ -137,7 +137,7 @@ pub struct Config {
     pub bcrypt_cost: u64,
 
     // --- monitoring ---
-    /// Serve `/debug/pprof/`.
+    /// Serve `/debug/pprof/`. Not implemented yet.
     pub enable_pprof: bool,
     /// Which metrics are collected.
     pub metrics: Metrics,
@@ -149,7 +149,7 @@ pub struct Config {
     pub warning_unary_request_duration: Duration,
     /// Entries that take longer to apply are logged as a warning.
     pub warning_apply_duration: Duration,
-    /// OpenTelemetry traces.
+    /// OpenTelemetry traces. Not implemented yet.
     pub tracing: Tracing,
 
     // --- maintenance ---

@@ -146,8 +146,8 @@ impl Parsed {
                      default value is enforced, ignoring user input."
                         .to_string()
                 }
-                (_, Some(Status::Old(now))) => format!(
-                    "--{name} is deprecated in 3.6 and was decommissioned in 3.7; it still works here. Use '{now}' instead."
+                (_, Some(Status::Old(new_name))) => format!(
+                    "--{name} is deprecated in 3.6 and was decommissioned in 3.7; it still works here. Use '{new_name}' instead."
                 ),
                 (_, Some(Status::Removed(advice))) => format!("--{name} has no effect: {advice}."),
                 _ => continue,
@@ -167,15 +167,15 @@ const REMOVED: &str = "<value removed>";
 
 /// Returns the arguments without secrets. `args` does not contain the program name.
 pub(super) fn without_secrets(args: &[String]) -> Vec<String> {
-    let mut is_secret = false;
+    let mut next_is_secret = false;
     let redacted = args.iter().map(|arg| {
-        if std::mem::take(&mut is_secret) {
+        if std::mem::take(&mut next_is_secret) {
             return REMOVED.to_owned();
         }
         let body = arg.trim_start_matches('-');
         let (name, value) = body.split_once('=').map_or((body, None), |(name, value)| (name, Some(value)));
         if arg.starts_with('-') && flags_list::find(name).is_some_and(|f| f.is_secret()) {
-            is_secret = value.is_none();
+            next_is_secret = value.is_none();
             return value.map_or_else(|| arg.clone(), |_| format!("--{name}={REMOVED}"));
         }
         without_passwords(arg)

@@ -8,19 +8,19 @@ use super::flags_list;
 use super::*;
 use crate::log::{Format, Level};
 
-fn load_words(args: &[&str], env: &[(&str, &str)]) -> Result<Config, Exit> {
+fn load_with(args: &[&str], env: &[(&str, &str)]) -> Result<Config, Exit> {
     load(args.iter().map(OsString::from), env.iter().map(|(n, v)| (OsString::from(n), OsString::from(v))))
 }
 
 fn load_valid(args: &[&str]) -> Config {
-    load_words(args, &[]).unwrap_or_else(|exit| panic!("{args:?}: {exit:?}"))
+    load_with(args, &[]).unwrap_or_else(|exit| panic!("{args:?}: {exit:?}"))
 }
 
 fn from_file(text: &str) -> Result<Config, Exit> {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("etcd.yaml");
     std::fs::write(&path, text).unwrap();
-    load_words(&["--config-file", path.to_str().unwrap(), "--name=ignored"], &[("ETCD_MAX_WALS", "77")])
+    load_with(&["--config-file", path.to_str().unwrap(), "--name=ignored"], &[("ETCD_MAX_WALS", "77")])
 }
 
 /// Returns the log line with the reason of an exit, as `message: error`.
@@ -40,6 +40,7 @@ fn warnings(config: &Config) -> Vec<String> {
     config.log_lines.iter().filter(|l| l.level == Level::Warn).map(|l| l.message.to_string()).collect()
 }
 
+/// Runs `run` on the input of each row of a table, and compares exit status and error text with those of etcd.
 fn golden(text: &str, run: impl Fn(&str) -> Result<Config, Exit>) {
     let mut wrong = Vec::new();
     for row in text.lines().filter(|l| !l.starts_with('#')) {
@@ -62,7 +63,7 @@ fn invalid_arguments_fail_as_in_etcd() {
         let words: Vec<_> = words.split(' ').collect();
         let split = words.iter().position(|w| !w.starts_with("ETCD_")).unwrap_or(words.len());
         let env: Vec<_> = words[..split].iter().filter_map(|w| w.split_once('=')).collect();
-        load_words(&words[split..], &env)
+        load_with(&words[split..], &env)
     });
 }
 
@@ -76,14 +77,14 @@ fn defaults_are_those_of_etcd() {
     let config = load_valid(&[]);
     assert_eq!(config.initial_cluster, "default=http://localhost:2380");
     assert_eq!(config.data_dir, "default.etcd");
-    let same = Config {
+    let expected = Config {
         data_dir: config.data_dir.clone(),
         initial_cluster: config.initial_cluster.clone(),
         log_lines: config.log_lines.clone(),
         redacted_flags: config.redacted_flags.clone(),
         ..Config::default()
     };
-    assert_eq!(config, same);
+    assert_eq!(config, expected);
 }
 
 #[test]
@@ -109,7 +110,7 @@ fn default_initial_cluster_is_derived_from_name_and_peer_urls() {
     assert_eq!(load_valid(&["--discovery-srv=example.com"]).initial_cluster, "");
     assert_eq!(load_valid(&["--discovery-srv-name=a"]).initial_cluster, "");
     let both = ["--discovery-srv=example.com", "--initial-cluster=default=http://localhost:2380"];
-    assert!(reason(&load_words(&both, &[]).unwrap_err()).contains("multiple discovery or bootstrap flags"));
+    assert!(reason(&load_with(&both, &[]).unwrap_err()).contains("multiple discovery or bootstrap flags"));
 }
 
 #[test]
@@ -144,7 +145,7 @@ fn arguments_of_kubeadm_are_accepted() {
 fn environment_variables_set_flags_and_unknown_ones_are_reported() {
     let env =
         [("ETCD_NAME", "a"), ("ETCD_ENABLE_V2", ""), ("ETCD_FOO", "b"), ("ETCD_VERSION", "1"), ("X", "y")];
-    let config = load_words(&[], &env).unwrap();
+    let config = load_with(&[], &env).unwrap();
     assert_eq!(config.name, "a");
     let lines: Vec<_> = config.log_lines.iter().map(|l| l.render(Format::Json, UNIX_EPOCH)).collect();
     let find = |text: &str| lines.iter().any(|l| l.contains(text));
@@ -167,7 +168,7 @@ fn passwords_are_not_logged() {
             vec![("ETCD_DISCOVERY_PASSWORD", "s3cret")],
         ),
     ] {
-        let config = load_words(&args, &env).unwrap();
+        let config = load_with(&args, &env).unwrap();
         assert!(!format!("{:?}", config.log_lines).contains("s3cret"), "{:?}", config.log_lines);
     }
 }
@@ -189,7 +190,7 @@ fn shown_configuration_has_the_values_of_all_sources_without_secrets() {
         ("ETCD_DISCOVERY_PASSWORD", "s3cret"),
         ("ETCD_DISCOVERY_ENDPOINTS", endpoints),
     ];
-    let by_variables = load_words(&[], &env).unwrap();
+    let by_variables = load_with(&[], &env).unwrap();
     let mut by_file = from_file(&format!(
         "name: a\nheartbeat-interval: 50\ndiscovery-config: {{token: t, client: {{endpoints: ['{endpoints}'], auth: \
          {{password: s3cret}}}}}}\n"
@@ -236,9 +237,9 @@ fn old_flag_names_work_with_a_warning() {
 
 #[test]
 fn flags_of_removed_features_are_refused_if_they_change_the_start() {
-    let exit = load_words(&["--discovery=https://discovery.etcd.io/x"], &[]).unwrap_err();
+    let exit = load_with(&["--discovery=https://discovery.etcd.io/x"], &[]).unwrap_err();
     assert!(exit.status == 1 && reason(&exit).contains("--discovery-token"), "{exit:?}");
-    assert_eq!(load_words(&["--proxy=on"], &[]).unwrap_err().status, 1);
+    assert_eq!(load_with(&["--proxy=on"], &[]).unwrap_err().status, 1);
     load_valid(&["--proxy=off", "--discovery="]);
 }
 
@@ -278,7 +279,7 @@ fn auto_tls_is_refused_with_settings_that_it_would_ignore() {
         ("--peer-auto-tls", "--peer-cert-allowed-cn=a"),
         ("--peer-auto-tls", "--peer-cert-allowed-hostname=a"),
     ] {
-        let error_text = reason(&load_words(&[auto_tls, dropped], &[]).unwrap_err());
+        let error_text = reason(&load_with(&[auto_tls, dropped], &[]).unwrap_err());
         let name = dropped.split('=').next().unwrap();
         assert!(
             error_text.starts_with("failed to verify flags") && error_text.contains(name),
@@ -305,13 +306,13 @@ fn revocation_lists_can_be_configured_in_a_file() {
 
 #[test]
 fn all_errors_are_reported_together() {
-    let exit = load_words(&["--heartbeat-interval=0", "--auto-compaction-mode=x"], &[]).unwrap_err();
+    let exit = load_with(&["--heartbeat-interval=0", "--auto-compaction-mode=x"], &[]).unwrap_err();
     assert_eq!(exit.lines.iter().filter(|l| l.message == "failed to verify flags").count(), 2);
 }
 
 #[test]
 fn retention_is_parsed_as_hours_duration_or_revisions() {
-    let of = |mode: &str, text: &str| {
+    let parse = |mode: &str, text: &str| {
         let config = Config {
             auto_compaction_mode: mode.into(),
             auto_compaction_retention: text.into(),
@@ -319,31 +320,31 @@ fn retention_is_parsed_as_hours_duration_or_revisions() {
         };
         config.auto_compaction()
     };
-    assert_eq!(of("periodic", "0"), Ok(AutoCompaction::Off));
-    assert_eq!(of("periodic", "2"), Ok(AutoCompaction::Periodic(Duration::from_secs(7200))));
-    assert_eq!(of("periodic", "5m"), Ok(AutoCompaction::Periodic(Duration::from_secs(300))));
-    assert_eq!(of("revision", "1000"), Ok(AutoCompaction::Revision(1000)));
+    assert_eq!(parse("periodic", "0"), Ok(AutoCompaction::Off));
+    assert_eq!(parse("periodic", "2"), Ok(AutoCompaction::Periodic(Duration::from_secs(7200))));
+    assert_eq!(parse("periodic", "5m"), Ok(AutoCompaction::Periodic(Duration::from_secs(300))));
+    assert_eq!(parse("revision", "1000"), Ok(AutoCompaction::Revision(1000)));
     // With a negative duration, etcd compacted continuously (GHSA-pm3m-32r3-7mfh).
     for (mode, bad) in [("periodic", "x"), ("periodic", "-1"), ("periodic", "-5m"), ("revision", "-1")] {
-        assert!(of(mode, bad).is_err(), "{mode} {bad}");
+        assert!(parse(mode, bad).is_err(), "{mode} {bad}");
     }
 }
 
 #[test]
 fn audit_log_is_configured_by_flags_or_environment_variables() {
-    let by_flags = load_words(&["--audit-log=a.log", "--audit-log-mode=best-effort"], &[]).unwrap();
+    let by_flags = load_with(&["--audit-log=a.log", "--audit-log-mode=best-effort"], &[]).unwrap();
     let audit =
         Audit { path: "a.log".into(), mode: AuditMode::BestEffort, max_size_mb: 100, ..Audit::default() };
     assert_eq!(by_flags.audit, audit);
     let by_variables = [("ETCD_AUDIT_LOG", "a.log"), ("ETCD_AUDIT_LOG_MAXBACKUPS", "3")];
     let expected = Audit { max_backups: 3, mode: AuditMode::Blocking, ..audit };
-    assert_eq!(load_words(&[], &by_variables).unwrap().audit, expected);
-    assert!(load_words(&["--audit-log-policy=p.yaml"], &[]).is_err(), "there is no log for it");
+    assert_eq!(load_with(&[], &by_variables).unwrap().audit, expected);
+    assert!(load_with(&["--audit-log-policy=p.yaml"], &[]).is_err(), "a policy requires --audit-log");
 }
 
 #[test]
 fn version_starts_with_the_lines_of_etcd() {
-    let exit = load_words(&["--config-file=/nope", "--version"], &[]).unwrap_err();
+    let exit = load_with(&["--config-file=/nope", "--version"], &[]).unwrap_err();
     assert_eq!(exit.status, 0);
     let keys: Vec<_> = exit.stdout.lines().filter_map(|l| l.split(": ").next()).collect();
     assert_eq!(keys, ["etcd Version", "Git SHA", "Go Version", "Go OS/Arch", "Balsa Version"]);
@@ -352,7 +353,7 @@ fn version_starts_with_the_lines_of_etcd() {
 
 #[test]
 fn help_lists_all_current_flags() {
-    let exit = load_words(&["-h"], &[]).unwrap_err();
+    let exit = load_with(&["-h"], &[]).unwrap_err();
     assert!(exit.status == 0 && exit.stderr.starts_with("Usage:"));
     for flag in flags_list::sorted().iter().filter(|f| f.group != flags::Group::Old) {
         assert!(exit.stdout.contains(&format!("\n  --{}", flag.name)), "{}", flag.name);
@@ -360,19 +361,19 @@ fn help_lists_all_current_flags() {
 }
 
 /// Returns the rows of the table of etcd's flags.
-fn surface() -> Vec<Vec<&'static str>> {
+fn etcd_flags() -> Vec<Vec<&'static str>> {
     let table = include_str!("../../testdata/surface/flags.tsv");
     table.lines().map(|l| l.split('\t').collect()).filter(|r: &Vec<&str>| r[0].starts_with("--")).collect()
 }
 
 #[test]
 fn flag_list_has_all_flags_of_etcd() {
-    let rows = surface();
+    let rows = etcd_flags();
     let listed: BTreeSet<_> = rows.iter().map(|r| &r[0][2..]).collect();
     let ours: BTreeSet<_> = flags_list::sorted().iter().map(|f| f.name).collect();
-    let balsas: Vec<_> =
+    let only_in_balsa: Vec<_> =
         ours.difference(&listed).copied().filter(|name| !name.starts_with("audit-log")).collect();
-    assert_eq!(balsas, ["emulated-version", "slow-disk-handover"]);
+    assert_eq!(only_in_balsa, ["emulated-version", "slow-disk-handover"]);
     assert_eq!(listed.difference(&ours).collect::<Vec<_>>(), [""; 0].iter().collect::<Vec<_>>());
     let mut wrong = Vec::new();
     for row in &rows {
@@ -390,7 +391,7 @@ fn flag_list_has_all_flags_of_etcd() {
             k if k.starts_with("none") || k == "n/a" || flag.name == "discovery-fallback" => "",
             k => k,
         };
-        // In etcd, these cannot be set in a file.
+        // The file keys of the revocation list flags exist only in Balsa.
         if !flag.name.ends_with("-crl-file") {
             check("file key", flag.key.into(), key);
         }
@@ -411,8 +412,8 @@ fn flag_list_has_all_flags_of_etcd() {
 
 #[test]
 fn invalid_bcrypt_cost_is_replaced_by_the_default() {
-    for (given, taken) in [("3", 10), ("4", 4), ("12", 12), ("31", 31), ("32", 10), ("99999999999", 10)] {
-        assert_eq!(load_valid(&[&format!("--bcrypt-cost={given}")]).bcrypt_cost(), taken, "{given}");
+    for (given, effective) in [("3", 10), ("4", 4), ("12", 12), ("31", 31), ("32", 10), ("99999999999", 10)] {
+        assert_eq!(load_valid(&[&format!("--bcrypt-cost={given}")]).bcrypt_cost(), effective, "{given}");
     }
 }
 
@@ -431,7 +432,7 @@ fn flags_md_is_fresh() {
 
 /// Returns exit status and error text of a first start with these flags.
 fn first_start(args: &[&str]) -> (String, String) {
-    match load_words(args, &[]) {
+    match load_with(args, &[]) {
         Ok(config) => {
             let tokens = crate::tokens::Tokens::new(&config).map(|_| ()).map_err(|error| error.to_string());
             let members =
@@ -447,7 +448,7 @@ fn first_start(args: &[&str]) -> (String, String) {
 
 #[test]
 fn flags_accept_the_same_values_as_in_etcd() {
-    let place = [
+    let url_flags = [
         ("listen-client-urls", "http://127.0.0.1:23791"),
         ("advertise-client-urls", "http://127.0.0.1:23791"),
         ("listen-peer-urls", "http://127.0.0.1:23801"),
@@ -459,7 +460,7 @@ fn flags_accept_the_same_values_as_in_etcd() {
         let cells: Vec<_> = row.split('\t').collect();
         let [value, status, text, flags] = cells[..] else { panic!("{row}") };
         for flag in flags.split(' ') {
-            let others = place.iter().filter(|(name, _)| *name != flag);
+            let others = url_flags.iter().filter(|(name, _)| *name != flag);
             let mut args: Vec<String> = others.map(|(name, value)| format!("--{name}={value}")).collect();
             args.push(format!("--{flag}={value}"));
             let (got, error_text) = first_start(&args.iter().map(String::as_str).collect::<Vec<_>>());
@@ -475,14 +476,14 @@ fn flags_accept_the_same_values_as_in_etcd() {
 
 /// Returns the text of a file that sets one key, such as `socket-options.reuse-port`.
 fn file_with(key: &str, value: &str) -> String {
-    let place = [
+    let url_keys = [
         ("listen-client-urls", "http://127.0.0.1:23792"),
         ("advertise-client-urls", "http://127.0.0.1:23792"),
         ("listen-peer-urls", "http://127.0.0.1:23802"),
         ("initial-advertise-peer-urls", "http://127.0.0.1:23802"),
         ("initial-cluster", "default=http://127.0.0.1:23802"),
     ];
-    let others = place.iter().filter(|(name, _)| *name != key);
+    let others = url_keys.iter().filter(|(name, _)| *name != key);
     let mut text: String = others.map(|(name, url)| format!("{name}: \"{url}\"\n")).collect();
     for (depth, part) in key.split('.').enumerate() {
         text += &format!("{}{part}:\n", "  ".repeat(depth));

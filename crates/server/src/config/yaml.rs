@@ -47,7 +47,9 @@ pub(super) fn parse(text: &str) -> Result<Node, String> {
 
 struct Reader<'a> {
     parser: Parser<'a, saphyr_parser::StrInput<'a>>,
+    /// By anchor id: the value, and the number of values that it expands to.
     anchors: HashMap<usize, (Node, usize)>,
+    /// Number of values read so far, with aliases expanded.
     nodes: usize,
 }
 
@@ -109,6 +111,7 @@ impl<'a> Reader<'a> {
         let mut entries = BTreeMap::new();
         let mut merged = Vec::new();
         loop {
+            // A borrowed key stands for the merge key `<<`.
             let key = match self.expect_event()? {
                 Event::MappingEnd => break,
                 Event::Scalar(key, ScalarStyle::Plain, _, _) if key == "<<" => Cow::Borrowed(""),
@@ -231,9 +234,9 @@ mod tests {
 
     #[test]
     fn utf_16_is_decoded() {
-        let of = |bytes: fn(u16) -> [u8; 2]| "\u{feff}name: é".encode_utf16().flat_map(bytes).collect();
-        assert_eq!(decode(of(u16::to_le_bytes)).unwrap(), "name: é");
-        assert_eq!(decode(of(u16::to_be_bytes)).unwrap(), "name: é");
+        let encode = |bytes: fn(u16) -> [u8; 2]| "\u{feff}name: é".encode_utf16().flat_map(bytes).collect();
+        assert_eq!(decode(encode(u16::to_le_bytes)).unwrap(), "name: é");
+        assert_eq!(decode(encode(u16::to_be_bytes)).unwrap(), "name: é");
         assert_eq!(decode("name: é".into()).unwrap(), "name: é");
         assert!(decode(vec![b'a', 0xe9]).is_err());
     }

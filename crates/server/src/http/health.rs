@@ -75,11 +75,11 @@ impl Parameters {
                 Some((unescape(key)?, unescape(value)?))
             })
             .collect();
-        let all = |key: &'static str| pairs.iter().filter(move |(k, _)| k == key).map(|(_, v)| v);
+        let values_of = |key: &'static str| pairs.iter().filter(move |(k, _)| k == key).map(|(_, v)| v);
         Parameters {
-            exclude: all("exclude").filter(|name| !name.is_empty()).cloned().collect(),
-            serializable: all("serializable").next().is_some_and(|v| v == "true"),
-            verbose: all("verbose").next().is_some(),
+            exclude: values_of("exclude").filter(|name| !name.is_empty()).cloned().collect(),
+            serializable: values_of("serializable").next().is_some_and(|v| v == "true"),
+            verbose: values_of("verbose").next().is_some(),
         }
     }
 

@@ -76,8 +76,8 @@ fn identity(metrics: &Metrics, member: &Member) {
     }
 }
 
-/// Returns those variables of Go's `expvar` that apply to this server, and two of Balsa: the configuration from all
-/// sources, because the command line lacks variables and files, and the last slow requests.
+/// Returns the variables of Go's `expvar` that apply to this server. Balsa adds `slow_requests` and `config`; unlike
+/// `cmdline`, `config` includes the values from environment variables and the configuration file.
 pub fn vars(member: &Arc<Member>) -> Response<Body> {
     let soft = member.leadership.soft_state();
     let state = match soft.role {

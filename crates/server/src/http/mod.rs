@@ -85,7 +85,7 @@ fn request_of(head: &http2::Head) -> Request<()> {
     request
 }
 
-/// Handles plain HTTP requests of clients: checks the host name and adds CORS headers.
+/// Handles client requests that are not gRPC: checks the host name and adds CORS headers.
 async fn handle_with_cors(member: &Arc<Member>, request: Request<()>) -> Response<Body> {
     if !host_allowed(member, &request) {
         return misdirected(&request);
@@ -97,9 +97,9 @@ async fn handle_with_cors(member: &Arc<Member>, request: Request<()>) -> Respons
         handle(member, request).await
     };
     let allowed = &member.config.cors;
-    let any = allowed.is_empty() || allowed.iter().any(|o| o == "*");
+    let allows_any = allowed.is_empty() || allowed.iter().any(|o| o == "*");
     let listed = origin.as_ref().filter(|o| allowed.iter().any(|a| a.as_bytes() == o.as_bytes()));
-    if let Some(value) = if any { Some(HeaderValue::from_static("*")) } else { listed.cloned() } {
+    if let Some(value) = if allows_any { Some(HeaderValue::from_static("*")) } else { listed.cloned() } {
         let headers = response.headers_mut();
         headers.insert(
             header::ACCESS_CONTROL_ALLOW_METHODS,
@@ -147,7 +147,7 @@ pub fn version(member: &Member, method: &Method) -> Response<Body> {
     typed_response(StatusCode::OK, "application/json", body)
 }
 
-/// Checks the host name against `--host-whitelist`, to prevent DNS rebinding. TLS prevents it by itself.
+/// Checks the host name against `--host-whitelist`, to prevent DNS rebinding. Requests over TLS are not checked.
 fn host_allowed(member: &Member, request: &Request<()>) -> bool {
     let allowed = &member.config.host_whitelist;
     let is_encrypted = request.extensions().get::<Encrypted>().is_some();
@@ -186,7 +186,7 @@ pub fn typed_response(status: StatusCode, kind: &'static str, body: impl Into<By
     response
 }
 
-/// Returns an error in the format of Go's `http.Error`.
+/// Returns a plain text response with the headers of Go's `http.Error`.
 pub fn text_response(status: StatusCode, body: impl Into<Bytes>) -> Response<Body> {
     let mut response = typed_response(status, "text/plain; charset=utf-8", body);
     response.headers_mut().insert("x-content-type-options", HeaderValue::from_static("nosniff"));

@@ -131,11 +131,11 @@ async fn promote(member: &Arc<Member>, request: &Request<Incoming>, id: &str) ->
     if request.method() != Method::POST {
         return method_not_allowed("POST");
     }
-    let Ok(number) = id.parse::<u64>() else {
+    let Ok(member_id) = id.parse::<u64>() else {
         return refuse(StatusCode::NOT_FOUND, &format!("member {id} not found in cluster"));
     };
     let token = request.headers().get(header::AUTHORIZATION).and_then(|token| token.to_str().ok());
-    match promote_as(member, token, number).await {
+    match promote_as(member, token, member_id).await {
         Ok(members) => {
             let list = store::members_to_json(&members);
             typed_response(StatusCode::OK, "application/json", list)
@@ -143,7 +143,7 @@ async fn promote(member: &Arc<Member>, request: &Request<Incoming>, id: &str) ->
         Err(status) => {
             log::warning!(
                 "failed to promote a member",
-                "member-id" = format!("{number:x}"),
+                "member-id" = format!("{member_id:x}"),
                 "error" = status.message.as_ref()
             );
             refuse_promotion(&status)

@@ -106,16 +106,16 @@ mod tests {
         assert!(start.elapsed() < Duration::from_secs(20), "{:?}", start.elapsed());
 
         let mut lines = BufReader::new(reader).lines().map(Result::unwrap);
-        let (mut kept, mut missing, mut next, mut has_ended) = (0, 0, 0, false);
+        let (mut kept, mut missing, mut next, mut saw_fatal) = (0, 0, 0, false);
         // Depending on when the writer has taken the first lines, there are one or two reports.
-        while kept + missing < LINES || !has_ended {
+        while kept + missing < LINES || !saw_fatal {
             let text = lines.next().unwrap();
             if let Some(line) = text.strip_prefix("line ") {
                 let number: usize = line.split(' ').next().unwrap().parse().unwrap();
                 assert!(number >= next, "{number} before {next}");
                 (kept, next) = (kept + 1, number + 1);
             } else if text == "the end" {
-                has_ended = true;
+                saw_fatal = true;
             } else {
                 let report: serde_json::Value = serde_json::from_str(&text).unwrap();
                 missing += usize::try_from(report["dropped-lines"].as_u64().unwrap()).unwrap();

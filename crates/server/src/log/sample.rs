@@ -53,12 +53,12 @@ mod tests {
     #[test]
     fn first_hundred_equal_lines_and_then_every_hundredth_are_written_each_second() {
         let sampler = Sampler::new();
-        let pass = |message: &str, now, n: usize| {
+        let admitted = |message: &str, now, n: usize| {
             (0..n).filter(|_| sampler.admits(Level::Warn, message, now)).count()
         };
         let now = UNIX_EPOCH + Duration::from_secs(5);
-        assert_eq!(pass("again", now, 1000), 109);
-        assert_eq!(pass("other", now, 1), 1);
-        assert_eq!(pass("again", now + Duration::from_secs(1), 100), 100);
+        assert_eq!(admitted("again", now, 1000), 109);
+        assert_eq!(admitted("other", now, 1), 1);
+        assert_eq!(admitted("again", now + Duration::from_secs(1), 100), 100);
     }
 }

@@ -87,7 +87,7 @@ impl Sink {
 
     /// Writes a line. Blocks while the output blocks.
     pub(super) fn write(&mut self, level: Level, line: &str) -> io::Result<()> {
-        // This does not use the locked handles of std, because other threads that print would block, too.
+        // The locks of std's handles are not taken, because a blocked write would then block every thread that prints.
         match &mut self.output {
             Output::Stderr => write_line(std::io::stderr(), line, &mut self.is_torn),
             Output::Stdout => write_line(std::io::stdout(), line, &mut self.is_torn),
@@ -124,8 +124,8 @@ fn write_line(output: impl AsFd, line: &str, is_torn: &mut bool) -> io::Result<(
     Ok(())
 }
 
-/// Encodes an entry in the native protocol of the journal. Newlines within the message are replaced, because the
-/// protocol does not allow them in this form.
+/// Encodes an entry in the native protocol of the journal. Newlines within the message become spaces, because a
+/// `KEY=value` field cannot contain them.
 fn journal_entry(level: Level, line: &str) -> String {
     let priority = match level {
         Level::Debug => 7,

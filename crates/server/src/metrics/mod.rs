@@ -1,8 +1,9 @@
 //! Metrics with etcd's names, in the Prometheus text format.
 //!
-//! [`Metrics`] has one field per metric, with the name of the metric. [`Metrics::text`] returns the page. All updates
-//! are atomic and never block. `names.rs` lists all metrics; to add one, add a row there. Label values are passed in
-//! the order of the label names in that row: `metrics.etcd_server_version.with(&["3.7.1"]).set(1.0)`.
+//! [`Metrics`] has one field per metric, with the name of the metric. [`Metrics::text`] returns the page. Updates are
+//! atomic; only the lookup by label values takes a lock. `names.rs` lists all metrics; to add one, add a row there.
+//! Label values are passed in the order of the label names in that row:
+//! `metrics.etcd_server_version.with(&["3.7.1"]).set(1.0)`.
 mod grpc;
 mod names;
 mod process;

@@ -3,8 +3,9 @@ use std::fs;
 
 use super::Metrics;
 
-/// Size of a page and length of a clock tick on all supported platforms.
+/// Assumed size of a memory page.
 const PAGE_BYTES: f64 = 4096.0;
+/// Clock ticks per second in `/proc` (`USER_HZ`).
 const TICKS_PER_SECOND: f64 = 100.0;
 
 /// Updates the metrics of the process. Values that cannot be read are not changed.

@@ -85,7 +85,7 @@ fn metrics_are_those_of_etcd_3_7() {
         })
         .collect();
     wanted.sort();
-    let mut ours: Vec<String> = page_rows().into_iter().filter(|row| !is_new(row)).collect();
+    let mut ours: Vec<String> = page_rows().into_iter().filter(|row| !is_balsa_only(row)).collect();
     ours.sort();
     let only = |a: &[String], b: &[String]| a.iter().filter(|r| !b.contains(r)).cloned().collect::<Vec<_>>();
     assert_eq!(only(&ours, &wanted), [""; 0], "only in Balsa");
@@ -93,7 +93,7 @@ fn metrics_are_those_of_etcd_3_7() {
 }
 
 /// Whether a metric exists only in Balsa.
-fn is_new(row: &str) -> bool {
+fn is_balsa_only(row: &str) -> bool {
     row.starts_with("balsa_") || row.starts_with("etcd_tls_certificate_expiry_seconds\t")
 }
 

@@ -28,13 +28,13 @@ thread_local! {
     static SHARD: Cell<usize> = const { Cell::new(0) };
 }
 
-/// Makes this thread count as event loop `at`.
+/// Assigns the shard of event loop `at` to this thread.
 pub fn enter_event_loop(at: usize) {
     SHARD.set((at + 1) % SHARDS);
 }
 
-/// A value with a shard for each event loop, and one for all other threads. If event loops changed the same memory for
-/// each request, their cores would wait for each other.
+/// A value that is split into shards, so that event loops do not contend for one cache line on each request. Threads
+/// that are not event loops use shard 0.
 #[derive(Debug, Default)]
 struct Sharded<T>([CacheLine<T>; SHARDS]);
 
@@ -176,8 +176,8 @@ impl<T> Family<T> {
         Arc::clone(self.members.write().entry(key).or_insert_with(|| Arc::new((self.make)())))
     }
 
-    /// Like [`Family::with`], for label values that clients choose. If there are already `members_max` members, a new
-    /// one is replaced by the member with the label values `others`.
+    /// Like [`Family::with`], for label values that clients choose. Once there are `members_max` members, unknown
+    /// label values are mapped to the member with the label values `others`.
     pub fn with_at_most(&self, members_max: usize, values: &[&str], others: &[&str]) -> Arc<T> {
         let is_known = |values: &[&str]| self.members.read().keys().any(|key| key.iter().eq(values));
         if self.members.read().len() < members_max || is_known(values) {
@@ -208,15 +208,15 @@ impl Collect for Gauge {
 impl Collect for Histogram {
     fn lines(&self, name: &str, labels: &str, out: &mut String) {
         let comma = if labels.is_empty() { "" } else { "," };
-        let mut below = 0;
+        let mut cumulative = 0;
         for n in 0..=self.bounds.len() {
-            below += self.count_at(n);
+            cumulative += self.count_at(n);
             let bound = self.bounds.get(n).map_or("+Inf".into(), |b| golang::float(*b));
-            line(name, "_bucket", &format!("{labels}{comma}le=\"{bound}\""), &below.to_string(), out);
+            line(name, "_bucket", &format!("{labels}{comma}le=\"{bound}\""), &cumulative.to_string(), out);
         }
         let sum = self.observed.iter().map(|observed| f64::from_bits(observed.sum.load(Relaxed))).sum();
         line(name, "_sum", labels, &golang::float(sum), out);
-        line(name, "_count", labels, &below.to_string(), out);
+        line(name, "_count", labels, &cumulative.to_string(), out);
     }
 }
 

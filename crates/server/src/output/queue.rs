@@ -152,7 +152,7 @@ mod tests {
         queue.record_drop();
         let deadline = Instant::now() + Duration::from_millis(20);
         queue.flush(deadline);
-        assert!(Instant::now() >= deadline, "no writer has taken the number");
+        assert!(Instant::now() >= deadline, "flush returned before the drop count was reported");
     }
 
     #[test]

@@ -89,17 +89,17 @@ impl RotatingFile {
     fn remove_old(&self, now: SystemTime) -> io::Result<()> {
         let (stem, _) = name_parts(&self.path);
         let age = Duration::from_secs(self.limits.max_age_days.saturating_mul(86_400));
-        // An age that goes back beyond the range of times is no limit, like 0.
+        // An age that is too large to subtract from `now` means no limit, like 0.
         let oldest = match now.checked_sub(age) {
             Some(oldest) if !age.is_zero() => format!("{stem}-{}", stamp(oldest)),
             _ => String::new(),
         };
-        let kept = match self.limits.max_backups {
+        let keep_max = match self.limits.max_backups {
             0 => usize::MAX,
             n => usize::try_from(n).unwrap_or(usize::MAX),
         };
         for (n, name) in backups(&self.path)?.iter().enumerate() {
-            if n >= kept || *name < oldest {
+            if n >= keep_max || *name < oldest {
                 fs::remove_file(self.path.with_file_name(name))?;
             }
         }
@@ -157,10 +157,10 @@ mod tests {
         fs::write(dir.path().join("etcd-other.log"), "not ours").unwrap();
         let limits = Rotation { max_size_mb: 1, max_age_days: 0, max_backups: 2 };
         let mut file = RotatingFile::open(&path, limits, 0o666).unwrap();
-        let half = "x".repeat(600 * 1024);
+        let chunk = "x".repeat(600 * 1024);
         for n in 0..5 {
-            let mut open = file.file_for_write(half.len(), UNIX_EPOCH + Duration::from_secs(n));
-            open.write_all(half.as_bytes()).unwrap();
+            let mut current = file.file_for_write(chunk.len(), UNIX_EPOCH + Duration::from_secs(n));
+            current.write_all(chunk.as_bytes()).unwrap();
         }
         let mut names: Vec<_> = fs::read_dir(dir.path())
             .unwrap()

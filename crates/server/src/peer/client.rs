@@ -71,7 +71,7 @@ pub struct Dialer {
     tls: Arc<Tls>,
     timeout: Duration,
     read_timeout: Duration,
-    /// By URL.
+    /// Idle connections, by URL.
     idle: Arc<Mutex<HashMap<String, Vec<Sender<Body>>>>>,
 }
 
@@ -322,24 +322,24 @@ pub(super) mod tests {
     pub async fn serve_once(response: &'static [u8]) -> (String, tokio::task::JoinHandle<String>) {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
-        let served = tokio::spawn(async move {
+        let server = tokio::spawn(async move {
             let (mut socket, _) = listener.accept().await.unwrap();
             let mut request = vec![0; 4096];
             let len = socket.read(&mut request).await.unwrap();
             socket.write_all(response).await.unwrap();
             String::from_utf8_lossy(&request[..len]).into_owned()
         });
-        (url, served)
+        (url, server)
     }
 
     #[tokio::test]
     async fn request_returns_headers_and_body() {
-        let (url, served) = serve_once(b"HTTP/1.1 200 OK\r\nX-A: b\r\nContent-Length: 3\r\n\r\nabc").await;
+        let (url, server) = serve_once(b"HTTP/1.1 200 OK\r\nX-A: b\r\nContent-Length: 3\r\n\r\nabc").await;
         let dialer = Dialer::new(&Config::default()).unwrap();
         let request = Request::get("/members").body(Bytes::new()).unwrap();
         let response = dialer.request(&url, request, 3, Duration::from_secs(5)).await.unwrap();
         assert_eq!((response.headers()["x-a"].as_bytes(), &response.body()[..]), (&b"b"[..], &b"abc"[..]));
-        let request = served.await.unwrap();
+        let request = server.await.unwrap();
         assert!(request.starts_with("GET /members HTTP/1.1\r\n"), "{request}");
         assert!(request.contains(&format!("host: {}\r\n", url.trim_start_matches("http://"))), "{request}");
     }
@@ -349,7 +349,7 @@ pub(super) mod tests {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         // The server closes each connection after two responses.
-        let served = tokio::spawn(async move {
+        let server = tokio::spawn(async move {
             for _ in 0..3 {
                 let (mut socket, _) = listener.accept().await.unwrap();
                 for _ in 0..2 {
@@ -363,13 +363,13 @@ pub(super) mod tests {
             let request = Request::get("/version").body(Bytes::new()).unwrap();
             let response = dialer.request(&url, request, 10, Duration::from_secs(5)).await.unwrap();
             assert_eq!(&response.body()[..], b"ok");
-            // The task of the connection must notice that it was closed.
+            // After every second response, wait until the client has noticed that the connection is closed.
             let is_closed = || dialer.idle.lock()[&url].iter().all(Sender::is_closed);
             while count % 2 == 0 && !is_closed() {
                 tokio::task::yield_now().await;
             }
         }
-        served.await.unwrap();
+        server.await.unwrap();
     }
 
     #[tokio::test]
@@ -377,8 +377,8 @@ pub(super) mod tests {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         let dialer = Dialer::new(&Config::default()).unwrap();
-        // The server responds once on each of two connections, then never again on these.
-        let served = tokio::spawn(async move {
+        // The server responds once on each of two connections, then only on a new, third one.
+        let server = tokio::spawn(async move {
             let (mut one, _) = listener.accept().await.unwrap();
             let (mut two, _) = listener.accept().await.unwrap();
             for socket in [&mut one, &mut two] {
@@ -400,12 +400,12 @@ pub(super) mod tests {
         let timed_out = send(Duration::from_millis(1)).await;
         assert!(matches!(timed_out, Err(Error::Timeout)), "{timed_out:?}");
         assert_eq!(&send(long).await.unwrap().body()[..], b"new");
-        served.await.unwrap();
+        server.await.unwrap();
     }
 
     #[tokio::test]
     async fn too_long_response_is_an_error() {
-        let (url, _served) = serve_once(b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nabcd").await;
+        let (url, _server) = serve_once(b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nabcd").await;
         let request = Request::get("/").body(Bytes::new()).unwrap();
         let dialer = Dialer::new(&Config::default()).unwrap();
         let response = dialer.request(&url, request, 3, Duration::from_secs(5)).await;

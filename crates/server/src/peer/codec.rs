@@ -63,8 +63,8 @@ struct Position {
 }
 
 impl Position {
-    /// Returns whether `message` is an append that continues here.
-    fn is_before(self, message: &Message) -> bool {
+    /// Returns whether `message` is an append that starts at this position, in the same term.
+    fn is_continued_by(self, message: &Message) -> bool {
         message.kind == MessageKind::App
             && self.index == message.index
             && self.term == message.log_term
@@ -80,7 +80,9 @@ impl Position {
 /// Output buffer that holds long byte strings without copying them.
 #[derive(Default, Debug)]
 pub struct ChunkBuffer {
+    /// Chunks that are ready to be sent.
     done: VecDeque<Bytes>,
+    /// The chunk into which short byte strings are copied. It follows those in `done`.
     open: BytesMut,
     len: usize,
 }
@@ -139,15 +141,15 @@ impl ChunkBuffer {
 /// the last index and the last term identify a range of entries.
 #[derive(Default, Debug)]
 pub struct LastEntries {
-    ends: Option<(Index, Index, Term)>,
+    bounds: Option<(Index, Index, Term)>,
     bytes: Bytes,
 }
 
 impl LastEntries {
     fn encoded(&mut self, entries: &[Entry]) -> Bytes {
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return Bytes::new() };
-        let ends = Some((first.index, last.index, last.term));
-        if self.ends != ends {
+        let bounds = Some((first.index, last.index, last.term));
+        if self.bounds != bounds {
             let heads: Vec<_> = entries.iter().map(codec::entry_head).collect();
             let len =
                 |(head, entry): (&codec::FieldBuffer, &Entry)| 8 + head.bytes().len() + entry.data.len();
@@ -157,7 +159,7 @@ impl LastEntries {
                 out.put_slice(head.bytes());
                 out.put_slice(&entry.data);
             }
-            self.ends = ends;
+            self.bounds = bounds;
             self.bytes = out.freeze();
         }
         self.bytes.clone()
@@ -180,7 +182,7 @@ impl Encoder {
     /// Appends a message to `out`.
     pub fn put(&mut self, message: &Message, last: &mut LastEntries, out: &mut ChunkBuffer) {
         if self.kind == Kind::MsgApp {
-            if self.position.is_before(message) {
+            if self.position.is_continued_by(message) {
                 out.byte(ENTRIES);
                 out.number(message.entries.len() as u64);
                 out.add(&last.encoded(&message.entries));
@@ -254,8 +256,8 @@ pub struct Decoder {
     remote: MemberId,
     position: Position,
     state: State,
-    /// Received part of an incomplete unit.
-    begun: BytesMut,
+    /// Received part of an incomplete unit. A unit is a frame type, a number, an entry or a message.
+    partial: BytesMut,
     /// Received bytes that are not decoded yet.
     rest: Bytes,
 }
@@ -264,12 +266,12 @@ impl Decoder {
     /// Creates the decoder of a new stream from `remote` to `local`.
     pub fn new(kind: Kind, local: MemberId, remote: MemberId) -> Decoder {
         let (position, state) = Default::default();
-        Decoder { kind, local, remote, position, state, begun: BytesMut::new(), rest: Bytes::new() }
+        Decoder { kind, local, remote, position, state, partial: BytesMut::new(), rest: Bytes::new() }
     }
 
     /// Adds received bytes. Call this only after [`Decoder::next_message`] has returned `None`.
     pub fn push(&mut self, piece: Bytes) {
-        self.begun.extend_from_slice(&self.rest);
+        self.partial.extend_from_slice(&self.rest);
         self.rest = piece;
     }
 
@@ -286,15 +288,15 @@ impl Decoder {
     /// Returns the bytes for the next step. Copies them only if they were received in several parts.
     fn take_unit(&mut self) -> Option<Bytes> {
         let wanted = self.next_unit_len();
-        if self.begun.is_empty() && self.rest.len() >= wanted {
+        if self.partial.is_empty() && self.rest.len() >= wanted {
             return Some(self.rest.split_to(wanted));
         }
-        let missing = wanted.saturating_sub(self.begun.len()).min(self.rest.len());
-        if self.begun.is_empty() {
-            self.begun.reserve(wanted.min(RESERVE_BYTES));
+        let missing = wanted.saturating_sub(self.partial.len()).min(self.rest.len());
+        if self.partial.is_empty() {
+            self.partial.reserve(wanted.min(RESERVE_BYTES));
         }
-        self.begun.extend_from_slice(&self.rest.split_to(missing));
-        (self.begun.len() >= wanted).then(|| self.begun.split_to(wanted).freeze())
+        self.partial.extend_from_slice(&self.rest.split_to(missing));
+        (self.partial.len() >= wanted).then(|| self.partial.split_to(wanted).freeze())
     }
 
     /// Returns the length of the next unit.
@@ -317,13 +319,13 @@ impl Decoder {
                     other => return Err(Error::UnknownType(other)),
                 };
             }
-            State::Begin | State::Size => self.state = State::FullMessage(size(unit.get_u64(), 0)?),
+            State::Begin | State::Size => self.state = State::FullMessage(checked_len(unit.get_u64(), 0)?),
             State::FullMessage(_) => {
                 let message = codec::decode_message(unit)?;
                 if self.kind == Kind::MsgApp {
                     self.position = Position::after(&message);
                 }
-                return Ok(Some(message).filter(|message| !is_heartbeat(message)));
+                return Ok(Some(message).filter(|message| !is_keep_alive(message)));
             }
             State::Count => {
                 let left = unit.get_u64();
@@ -333,7 +335,7 @@ impl Decoder {
                 return Ok(Some(self.append(append.entries, Index(unit.get_u64()))));
             }
             State::EntrySize(mut append) => {
-                let len = size(unit.get_u64(), append.bytes)?;
+                let len = checked_len(unit.get_u64(), append.bytes)?;
                 append.bytes += len as u64 + ENTRY_BYTES;
                 self.state = State::Entry(len, append);
             }
@@ -370,14 +372,14 @@ impl Decoder {
 }
 
 /// Checks a received length: together with the `before` bytes of the same message, it must not exceed the limit.
-fn size(size: u64, before: u64) -> Result<usize, Error> {
+fn checked_len(size: u64, before: u64) -> Result<usize, Error> {
     let all = size.saturating_add(before);
     usize::try_from(size).ok().filter(|_| all <= MESSAGE_BYTES_MAX).ok_or(Error::TooLong(all))
 }
 
 /// Returns whether a message is a keep-alive of the stream, and not a heartbeat of a leader: it has neither sender nor
 /// receiver.
-fn is_heartbeat(message: &Message) -> bool {
+fn is_keep_alive(message: &Message) -> bool {
     message.kind == MessageKind::Heartbeat && message.from.is_none() && message.to.is_none()
 }
 

@@ -232,9 +232,9 @@ impl Peers {
     }
 
     /// Checks sender and receiver of a message. Returns false if the message must be dropped without an error: its type
-    /// is only valid within a member, or too many jobs wait for the raft thread. `others` is the number of messages
+    /// is only valid within a member, or too many jobs wait for the raft thread. `unqueued` is the number of messages
     /// that the caller has accepted, but not queued yet.
-    fn accepts(&self, message: &Message, others: usize) -> Result<bool, Rejected> {
+    fn accepts(&self, message: &Message, unqueued: usize) -> Result<bool, Rejected> {
         if self.is_removed(message.from) {
             log::warning!(
                 "rejected Raft message from removed member",
@@ -254,7 +254,7 @@ impl Peers {
         if message.kind.is_local() {
             return Ok(false);
         }
-        if self.0.deps.raft.queue_len() + others >= RECEIVED_MAX {
+        if self.0.deps.raft.queue_len() + unqueued >= RECEIVED_MAX {
             let from = self.log_name(Some(message.from));
             METRICS.etcd_network_peer_received_failures_total.with(&[&from]).inc();
             log::warning!(

@@ -64,11 +64,11 @@ async fn post(peers: &Peers, peer: &Peer, message: &Message, url: &str) -> Resul
 }
 
 /// Creates a POST request with the identity of this member.
-pub(super) fn request<B>(peers: &Peers, path: &'static str, kind: &'static str, body: B) -> Request<B> {
+pub(super) fn request<B>(peers: &Peers, path: &'static str, mime_type: &'static str, body: B) -> Request<B> {
     let mut request = Request::new(body);
     *request.method_mut() = Method::POST;
     *request.uri_mut() = http::Uri::from_static(path);
-    request.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));
+    request.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(mime_type));
     peers.identity().add_headers(request.headers_mut());
     request
 }

@@ -19,7 +19,7 @@ const RESPONSE_BYTES_MAX: usize = 4096;
 
 /// Probes a peer. Never returns.
 pub(super) async fn run(peers: Peers, peer: Arc<Peer>) {
-    let took = METRICS.etcd_network_peer_round_trip_time_seconds.with(&[&peer.id.to_string()]);
+    let histogram = METRICS.etcd_network_peer_round_trip_time_seconds.with(&[&peer.id.to_string()]);
     let mut reported: Option<Instant> = None;
     let mut round_trip = Duration::ZERO;
     loop {
@@ -31,7 +31,7 @@ pub(super) async fn run(peers: Peers, peer: Arc<Peer>) {
             let reason = match response {
                 Ok(response) if response.status() == StatusCode::OK => {
                     round_trip = start.elapsed();
-                    took.observe_time(round_trip);
+                    histogram.observe_time(round_trip);
                     continue;
                 }
                 Ok(response) => format!("unexpected http status {}", response.status()),

@@ -267,7 +267,7 @@ fn none_if_not_found<T>(result: Result<T, RequestError>) -> Result<Option<T>, Re
     }
 }
 
-/// Requests the leader to promote a learner, with the auth token of the caller. Returns the members after it.
+/// Requests the leader to promote a learner, with the auth token of the caller. Returns the new member list.
 pub async fn promote(
     dialer: &Dialer,
     urls: &[String],
@@ -332,16 +332,16 @@ mod tests {
         let fresh =
             b"HTTP/1.1 200 OK\r\nX-Etcd-Cluster-Id: 7\r\nContent-Length: 19\r\n\r\n[{\"id\":2},{\"id\":1}]";
         let dialer = Dialer::new(&Config::default()).unwrap();
-        let none = b"HTTP/1.1 200 OK\r\nX-Etcd-Cluster-Id: 7\r\nContent-Length: 2\r\n\r\n[]";
-        for (fitting, then, expected) in
-            [(2, &fresh[..], &[1, 2][..]), (3, &fresh[..], &[1]), (2, &none[..], &[1])]
+        let empty = b"HTTP/1.1 200 OK\r\nX-Etcd-Cluster-Id: 7\r\nContent-Length: 2\r\n\r\n[]";
+        for (fitting_len, second, expected) in
+            [(2, &fresh[..], &[1, 2][..]), (3, &fresh[..], &[1]), (2, &empty[..], &[1])]
         {
-            let urls = [serve(stale).await, serve(then).await];
-            let fits = |cluster: &Cluster| cluster.members.len() == fitting;
+            let urls = [serve(stale).await, serve(second).await];
+            let fits = |cluster: &Cluster| cluster.members.len() == fitting_len;
             let found = cluster(&dialer, &urls, Duration::from_secs(5), true, fits).await.unwrap();
             assert_eq!(found.members.iter().map(|member| member.id).collect::<Vec<_>>(), expected);
         }
-        let urls = [serve(none).await, serve(fresh).await];
+        let urls = [serve(empty).await, serve(fresh).await];
         cluster(&dialer, &urls, Duration::from_secs(5), true, |_| true)
             .await
             .expect_err("a response without members ends the search");

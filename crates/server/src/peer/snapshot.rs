@@ -41,7 +41,7 @@ const BYTES_PER_SECOND: u64 = 128 << 20;
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// See [`STALL_TIMEOUT`].
 const STALL_BYTES: u64 = 1 << 20;
-/// Time within which the receiver must respond after it has received everything.
+/// Time within which the receiver must respond after the whole database was sent.
 const STORE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Limit on the length of a response.
 const RESPONSE_BYTES_MAX: usize = 64 * 1024;
@@ -236,8 +236,8 @@ impl Peers {
         Ok(())
     }
 
-    /// Steps the node with a snapshot that is older than its state. The node does not install it, but sends its last
-    /// index to the leader.
+    /// Steps the node with a snapshot that is older than its state. The node does not install the snapshot, but sends
+    /// its commit index to the leader. Returns the error for the sender of the snapshot.
     fn refuse_old(&self, message: Message) -> ReceiveError {
         self.process(message).err().unwrap_or(Rejected::InvalidSnapshot).into()
     }
@@ -326,15 +326,15 @@ impl Peers {
         }
         let received = run_blocking(move || received.publish().map(|()| received)).await?;
         METRICS.etcd_snap_db_save_total_duration_seconds.observe_time(start.elapsed());
-        let (len, taken) = (received.size(), self.process(message));
-        if taken.is_err() || !self.has_committed(&received).await {
+        let (len, processed) = (received.size(), self.process(message));
+        if processed.is_err() || !self.has_committed(&received).await {
             let removed = run_blocking(move || {
                 received.remove();
                 Ok(())
             });
             removed.await?;
         }
-        Ok(taken.map(|()| len)?)
+        Ok(processed.map(|()| len)?)
     }
 
     /// Returns whether the node has committed all entries that the snapshot covers, after it has processed all inputs
@@ -470,14 +470,14 @@ pub enum ReceiveError {
 /// Reads the message that precedes the database. Also returns the part of the database that was received with it.
 async fn read_head(body: &mut Incoming) -> Result<(Message, Bytes), ReceiveError> {
     let failed = |reason: &dyn std::fmt::Display| ReceiveError::Head(reason.to_string());
-    let mut begun = BytesMut::new();
+    let mut buffered = BytesMut::new();
     loop {
-        if let Some(len) = begun.first_chunk().map(|len| u64::from_be_bytes(*len)) {
+        if let Some(len) = buffered.first_chunk().map(|len| u64::from_be_bytes(*len)) {
             if len > HEAD_BYTES_MAX {
                 return Err(failed(&"raftsnap: error message too long"));
             }
-            if begun.len() as u64 - 8 >= len {
-                let mut all = begun.freeze();
+            if buffered.len() as u64 - 8 >= len {
+                let mut all = buffered.freeze();
                 let _ = all.split_to(8);
                 let head = all.split_to(usize::try_from(len).unwrap_or(0));
                 return Ok((codec::decode_message(head).map_err(|error| failed(&error))?, all));
@@ -485,7 +485,7 @@ async fn read_head(body: &mut Incoming) -> Result<(Message, Bytes), ReceiveError
         }
         let piece = tokio::time::timeout(STALL_TIMEOUT, client::next_chunk(body)).await;
         match piece.map_err(|_| failed(&"i/o timeout"))? {
-            Some(piece) => begun.extend_from_slice(&piece.map_err(|error| failed(&error))?),
+            Some(piece) => buffered.extend_from_slice(&piece.map_err(|error| failed(&error))?),
             None => return Err(failed(&"unexpected EOF")),
         }
     }
@@ -521,7 +521,7 @@ mod tests {
 
     const DIR: &str = "/snap";
 
-    fn empty(seed: u64) -> MemDisk {
+    fn empty_disk(seed: u64) -> MemDisk {
         let disk = MemDisk::new(seed);
         disk.create_dir_all(Path::new(DIR), 0o700).unwrap();
         disk.sync_dir(Path::new("/")).unwrap();
@@ -562,7 +562,7 @@ mod tests {
         let bytes = database();
         let path = Path::new(DIR).join("000000000000001f.snap.db");
         for op in 1.. {
-            let disk = empty(op);
+            let disk = empty_disk(op);
             disk.crash_at_op(op);
             let done = receive(&disk, &bytes, true).is_ok();
             let after = disk.crash(op);
@@ -581,7 +581,7 @@ mod tests {
 
     #[test]
     fn interrupted_and_invalid_databases_are_removed() {
-        let (disk, bytes) = (empty(0), database());
+        let (disk, bytes) = (empty_disk(0), database());
         for (bytes, is_complete) in [(&bytes, false), (&bytes.slice(..8192), true), (&Bytes::new(), true)] {
             assert!(receive(&disk, bytes, is_complete).is_err());
         }

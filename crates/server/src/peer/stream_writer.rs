@@ -138,8 +138,8 @@ impl StreamQueue {
         self.0.lock().streams.clear();
     }
 
-    /// Removes a stream that was closed. Returns `None` if it was ended by this queue or if another stream is open;
-    /// otherwise whether messages were lost.
+    /// Removes a stream that was closed. Returns `None` if this queue had already ended the stream, or if another
+    /// stream is open. Otherwise returns whether messages were lost.
     fn detach(&self, stream: u64) -> Option<bool> {
         let mut state = self.0.lock();
         let at = state.streams.iter().position(|queue| queue.stream == stream)?;
@@ -301,7 +301,7 @@ mod tests {
             if n % 5000 < 3 {
                 queue.attach(true);
             }
-            // None of them is ever read.
+            // The additional streams are never read.
             assert!(queue.push(message(n)).is_ok());
             assert_eq!(take_queued(&queue, stream), Some(vec![n]));
         }
@@ -310,14 +310,14 @@ mod tests {
     #[test]
     fn streams_from_other_addresses_do_not_end_the_new_stream_of_the_peer() {
         let queue = StreamQueue::default();
-        let (lost, stranger) = (queue.attach(true), queue.attach(false));
-        let again = queue.attach(true);
+        let (lost, other_host) = (queue.attach(true), queue.attach(false));
+        let reconnected = queue.attach(true);
         for n in 0..100 {
             let (between, newest) = (queue.attach(false), queue.attach(false));
             assert!(queue.push(message(n)).is_ok());
-            assert_eq!(take_queued(&queue, again), Some(vec![n]));
+            assert_eq!(take_queued(&queue, reconnected), Some(vec![n]));
             assert_eq!(take_queued(&queue, between), None);
-            assert_eq!(take_queued(&queue, stranger), Some(vec![n]));
+            assert_eq!(take_queued(&queue, other_host), Some(vec![n]));
             assert_eq!(take_queued(&queue, newest), Some(vec![n]));
         }
         assert_eq!(take_queued(&queue, lost).map(|all| all.len()), Some(100));
@@ -333,7 +333,7 @@ mod tests {
         assert_eq!(take_queued(&queue, stream).unwrap().len(), WAITING_MAX);
         let long = raft::Entry { data: Bytes::from(vec![0; WAITING_BYTES_MAX]), ..Default::default() };
         let long = Message { entries: vec![long], ..message(1) };
-        assert!(queue.push(long.clone()).is_ok(), "a single one may be longer");
+        assert!(queue.push(long.clone()).is_ok(), "a single message may exceed the size limit");
         assert!(matches!(queue.push(long), Err(Refused::Full)));
         queue.close();
         assert_eq!(take_queued(&queue, stream), None);

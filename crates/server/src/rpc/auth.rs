@@ -200,16 +200,16 @@ async fn check_password(call: &Call, request: &pb::AuthenticateRequest) -> Resul
         return Err(status::AUTH_FAILED);
     }
     let given = request.password.clone();
-    let right = run_hash(call, move || bcrypt::verify(given, &stored)).await?;
-    if right.unwrap_or(false) {
+    let verified = run_hash(call, move || bcrypt::verify(given, &stored)).await?;
+    if verified.unwrap_or(false) {
         return Ok(auth.revision);
     }
     log::info!("invalid password", "user-name" = &request.name);
     Err(status::AUTH_FAILED)
 }
 
-/// Maximum cost of hashes that logins compute, which takes some seconds, unless `--bcrypt-cost` is greater. A user who
-/// may change passwords could otherwise store a hash that occupies a thread for days at each login.
+/// Maximum bcrypt cost that a login checks, unless `--bcrypt-cost` is greater. A check at this cost takes some seconds.
+/// Without a limit, a user who may change passwords could store a hash that occupies a thread for days at each login.
 const HASH_COST_MAX: u32 = 16;
 
 /// Returns the cost of a bcrypt hash like `$2a$10$...`.

@@ -78,12 +78,12 @@ impl AuthLog for pb::AuthUserChangePasswordRequest {
 
 impl AuthLog for pb::AuthUserGrantRoleRequest {
     fn log_applied(&self, before: &AuthState, now: &AuthState) {
-        let had = roles(before, &self.user);
-        if had.contains(&self.role) {
+        let old_roles = roles(before, &self.user);
+        if old_roles.contains(&self.role) {
             log::warning!(
                 "ignored grant role request to a user",
                 "user-name" = &self.user,
-                "user-roles" = had,
+                "user-roles" = old_roles,
                 "duplicate-role-name" = &self.role
             );
         } else {

@@ -72,8 +72,8 @@ impl<C: ClaimClient> Claim<C> {
     pub async fn new(client: &C, name: &[u8], value: Option<Bytes>, lease: i64) -> Result<Claim<C>, Status> {
         let (to, from) = oneshot::channel();
         let (client, prefix) = (client.clone(), prefix(name));
-        // Run the transactions in a separate task. A call that is canceled during a transaction would not know whether it
-        // has to withdraw the claim.
+        // Run the transactions in a separate task. A call that is canceled during a transaction would not know whether
+        // it has to withdraw the claim.
         client.clone().spawn(async move {
             let claim = Claim::create(client, prefix, value, lease, || to.is_closed()).await;
             drop(to.send(claim));
@@ -89,8 +89,8 @@ impl<C: ClaimClient> Claim<C> {
         is_canceled: impl Fn() -> bool,
     ) -> Result<Claim<C>, Status> {
         let key: Bytes = [&prefix[..], format!("{lease:x}").as_bytes()].concat().into();
-        let first = value.clone().unwrap_or_default();
-        let put = pb::PutRequest { key: key.clone(), value: first, lease, ..Default::default() };
+        let initial_value = value.clone().unwrap_or_default();
+        let put = pb::PutRequest { key: key.clone(), value: initial_value, lease, ..Default::default() };
         let get = pb::RangeRequest { key: key.clone(), ..Default::default() };
         let count = pb::RangeRequest {
             key: prefix.clone(),
@@ -105,17 +105,17 @@ impl<C: ClaimClient> Claim<C> {
         };
         loop {
             let response = client.txn(request.clone()).await?;
-            let now = response.header.map_or(0, |h| h.revision);
+            let txn_revision = response.header.map_or(0, |h| h.revision);
             let mut ranges = response.responses.into_iter().filter_map(range_of);
             let claims = ranges.next_back().map_or(0, |range| range.count);
             let mut claim = Claim {
                 client: client.clone(),
                 prefix: prefix.clone(),
                 key: key.clone(),
-                revision: now,
+                revision: txn_revision,
                 header: response.header,
                 lease,
-                written: now,
+                written: txn_revision,
                 // All other claims are older than a new one.
                 granted: claims == 1,
             };
@@ -281,7 +281,7 @@ pub fn prefix_end(prefix: &[u8]) -> Bytes {
     Bytes::from_static(b"\0")
 }
 
-/// Returns the response if it belongs to a range.
+/// Returns the response of a range operation, or `None` for other operations.
 fn range_of(response: pb::ResponseOp) -> Option<pb::RangeResponse> {
     match response.response? {
         pb::response_op::Response::ResponseRange(range) => Some(range),

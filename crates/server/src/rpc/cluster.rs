@@ -149,7 +149,7 @@ pub async fn promote(
     Ok(pb::MemberPromoteResponse { header: member.bare_header(), members: list_to_proto(&members) })
 }
 
-/// Promotes a learner. Only the leader can do so, because only it knows the progress of the learner.
+/// Promotes a learner. Fails unless this member is the leader, the only member that knows the learner's progress.
 pub async fn promote_local(member: &Member, id: u64) -> Result<Vec<store::Member>, Status> {
     if !member.leadership.is_leader() {
         return Err(status::NOT_LEADER);
@@ -286,8 +286,8 @@ fn has_quorum_without(member: &Member, members: &Members, id: u64) -> bool {
 /// Counts the voters, including this member, that have been connected for `at_least`.
 fn count_connected_voters(member: &Member, members: &Members, at_least: Duration) -> usize {
     let since = |id: u64| member.peers.active_since(MemberId(id));
-    let long = |id: u64| id == member.id || since(id).is_some_and(|since| since.elapsed() >= at_least);
-    members.voters().filter(|voter| long(*voter)).count()
+    let is_stable = |id: u64| id == member.id || since(id).is_some_and(|since| since.elapsed() >= at_least);
+    members.voters().filter(|voter| is_stable(*voter)).count()
 }
 
 /// Converts a member to its API message.

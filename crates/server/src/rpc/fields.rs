@@ -7,7 +7,7 @@ const BYTES_MAX: usize = 32 * 1024;
 /// Longer messages are quick to decode if they have at most this many fields.
 const FIELDS_MAX: usize = 2048;
 
-/// Kind of a message. It determines which fields contain messages whose fields are counted, too.
+/// Kind of a message. It determines which fields are nested messages, whose own fields are also counted.
 #[derive(Clone, Copy)]
 pub enum Part {
     /// A `TxnRequest`.
@@ -27,14 +27,15 @@ fn has_few_fields(part: Part, message: &[u8]) -> bool {
     count_fields(part, message, FIELDS_MAX).is_some()
 }
 
-/// Subtracts the number of fields of `message` from `left`. Returns `None` if it has more.
+/// Subtracts the number of fields of `message` from `left`. Returns `None` if `message` has more than `left`
+/// fields, or a field that cannot be skipped.
 fn count_fields(part: Part, mut message: &[u8], mut left: usize) -> Option<usize> {
     while !message.is_empty() {
         left = left.checked_sub(1)?;
         // Decoding stops at malformed data, too.
         let Ok((tag, wire_type)) = encoding::decode_key(&mut message) else { return Some(left) };
         if wire_type != WireType::LengthDelimited {
-            // No request contains groups, so they are rejected.
+            // Groups only occur as unknown fields. They can nest deeply, so they never count as quick to decode.
             let is_skipped = wire_type != WireType::StartGroup
                 && encoding::skip_field(wire_type, tag, &mut message, DecodeContext::default()).is_ok();
             if !is_skipped {

@@ -307,16 +307,16 @@ mod tests {
 
     #[test]
     fn only_short_messages_are_decompressed_on_the_event_loop() {
-        let here = |compressed: &[u8]| {
+        let inline_len = |compressed: &[u8]| {
             decompress_inline(compressed, usize::MAX).map(|message| message.map(|m| m.len()))
         };
         assert_eq!(
-            here(&gzip::compress(&[7; DECOMPRESSED_INLINE_BYTES])),
+            inline_len(&gzip::compress(&[7; DECOMPRESSED_INLINE_BYTES])),
             Ok(Some(DECOMPRESSED_INLINE_BYTES))
         );
-        assert_eq!(here(&gzip::compress(&[7; DECOMPRESSED_INLINE_BYTES + 1])), Ok(None));
-        assert_eq!(here(&gzip::compress(b"").repeat(100)), Ok(Some(0)));
-        assert_eq!(here(&gzip::compress(b"").repeat(1000)), Ok(None));
+        assert_eq!(inline_len(&gzip::compress(&[7; DECOMPRESSED_INLINE_BYTES + 1])), Ok(None));
+        assert_eq!(inline_len(&gzip::compress(b"").repeat(100)), Ok(Some(0)));
+        assert_eq!(inline_len(&gzip::compress(b"").repeat(1000)), Ok(None));
     }
 
     #[test]

@@ -24,7 +24,7 @@ pub enum Conditions {
     /// The conditions from the metadata and the method.
     Checked {
         /// Counts requests by the API version of the client.
-        client: Arc<Counter>,
+        client_requests: Arc<Counter>,
         /// Whether learners serve the method.
         served_by_learner: bool,
         /// Whether the call requires a leader.
@@ -40,7 +40,7 @@ impl Conditions {
         }
         let version = metadata(fields, "client-api-version")?;
         Ok(Conditions::Checked {
-            client: crate::stats::client_requests(method, version.unwrap_or("unknown")),
+            client_requests: crate::stats::client_requests(method, version.unwrap_or("unknown")),
             served_by_learner: served_by_learner(path),
             requires_leader: requires_leader(fields),
         })
@@ -48,8 +48,10 @@ impl Conditions {
 
     /// Rejects calls that this member cannot serve at the moment.
     pub fn admit(&self, member: &Member) -> Result<(), Status> {
-        let Conditions::Checked { client, served_by_learner, requires_leader } = self else { return Ok(()) };
-        client.inc();
+        let Conditions::Checked { client_requests, served_by_learner, requires_leader } = self else {
+            return Ok(());
+        };
+        client_requests.inc();
         if !served_by_learner && member.is_learner() {
             return Err(status::NOT_FOR_LEARNER);
         }
@@ -68,7 +70,8 @@ fn served_by_learner(path: &str) -> bool {
     )
 }
 
-/// Waits until the cluster has had no leader for too long, if the client requires one.
+/// Waits until there has been no leader for `LEADERLESS_ELECTIONS` election timeouts. Never returns if the client
+/// does not require a leader.
 pub async fn leader_lost(call: &Call) {
     if !requires_leader(&call.head.fields) {
         return std::future::pending().await;

@@ -111,7 +111,8 @@ fn encode_parts(header: Option<pb::ResponseHeader>, found: RangeOutput) -> (Byte
 
 /// Maximum number of keys that a request visits on the event loop. They take about 100 µs.
 pub const KEYS_PER_LOOP_MAX: usize = 512;
-/// The limit for a Txn. It is lower, because a Txn copies the records, and each may be as large as a request.
+/// Like [`KEYS_PER_LOOP_MAX`], for a read-only Txn. The limit is lower because a Txn copies the records, each of which
+/// may be as large as a request.
 const TXN_KEYS_PER_LOOP_MAX: usize = 16;
 /// Number of keys in the first chunk of a RangeStream.
 const STREAM_CHUNK_FIRST: i64 = 10;
@@ -231,7 +232,7 @@ pub async fn txn(call: Call, bytes: Bytes) -> Result<Message, Status> {
     run_txn(&call.member, &auth_info, &request).await.map(|response| Message::of(&response))
 }
 
-/// Decodes and checks a Txn, on a background thread if that takes long. Frees the buffer that it was received in.
+/// Decodes and checks a Txn, on a background thread if that takes long. Frees the receive buffer.
 async fn decode_txn(call: &Call, bytes: Bytes) -> Result<pb::TxnRequest, Status> {
     if fields::is_quick_to_decode(Part::Txn, &bytes) {
         return checked_txn(&call.member, &call.audited, &bytes);

@@ -62,7 +62,8 @@ pub fn keep_alive(
     call: Call,
     mut messages: Messages,
 ) -> impl FnMut(&mut Context<'_>) -> Poll<Option<Result<Message, Status>>> + Send + 'static {
-    // A renewal in progress, and the end of the stream, which must follow the responses before it.
+    // `pending` is a renewal in progress. `ended` holds back the end of the stream, with its error if there is one,
+    // until all earlier responses are sent.
     let mut pending: Option<PendingRenewal> = None;
     let mut ended: Option<Option<Status>> = None;
     move |cx| {
@@ -138,8 +139,8 @@ fn renew_or_wait(call: &Call, bytes: Bytes) -> KeepAlive {
         let header = member.header();
         let renewal = member.leases.renew(id);
         // This member may not have applied the grant of a new lease yet.
-        let is_sure = !matches!(renewal, Renewal::NotFound) || !member.is_behind();
-        if let Some(ttl) = renewed_ttl(&renewal).filter(|_| is_sure) {
+        let is_conclusive = !matches!(renewal, Renewal::NotFound) || !member.is_behind();
+        if let Some(ttl) = renewed_ttl(&renewal).filter(|_| is_conclusive) {
             return KeepAlive::Ready(Ok(pb::LeaseKeepAliveResponse { header, id, ttl }));
         }
     }
@@ -194,7 +195,7 @@ pub async fn renew_local(member: &Member, id: i64) -> Result<LocalRenewal, Statu
         }
         match renewal {
             Renewal::Renewed { .. } | Renewal::NotFound => {}
-            Renewal::Expired => member.leases.revocation(RETRY).await,
+            Renewal::Expired => member.leases.wait_for_revocation(RETRY).await,
             Renewal::ClearCheckpointFirst => clear_checkpoint(member, id).await?,
             Renewal::NotPrimary => return Ok(LocalRenewal::NotPrimary),
         }

@@ -163,7 +163,7 @@ pub async fn snapshot(call: Call, _: pb::SnapshotRequest, sink: Sink) -> Result<
     let auth_info = call.require_admin().await?;
     let member = &call.member;
     let caller = member.store.begin_admin_session(auth_info.identity())?;
-    let permitted = || -> Result<(), Status> {
+    let check_permission = || -> Result<(), Status> {
         Ok(member.store.check_session(&caller, |permission| permission.admin())?)
     };
     let transfer = member.snapshots.begin().ok_or(status::TOO_MANY_REQUESTS)?;
@@ -179,7 +179,7 @@ pub async fn snapshot(call: Call, _: pb::SnapshotRequest, sink: Sink) -> Result<
         "storage-version" = version.clone()
     );
     tokio::select! {
-        sent = send_database(member, source.clone(), &version, &sink, &transfer, permitted) => sent?,
+        sent = send_database(member, source.clone(), &version, &sink, &transfer, check_permission) => sent?,
         () = transfer.wait_evicted() => return Err(status::SNAPSHOT_TOO_SLOW),
         () = approaches_quota(member, &source, &transfer) => return Err(status::SNAPSHOT_TOO_SLOW),
     }
@@ -194,7 +194,7 @@ pub async fn snapshot(call: Call, _: pb::SnapshotRequest, sink: Sink) -> Result<
     Ok(())
 }
 
-/// Waits until a slow download keeps so many pages that the database approaches its quota.
+/// Waits until a slow download pins so many pages that the database approaches its quota.
 async fn approaches_quota(member: &Member, source: &SnapshotSource, transfer: &Transfer) {
     loop {
         tokio::time::sleep(Duration::from_secs(1)).await;
@@ -212,11 +212,11 @@ async fn send_database(
     version: &str,
     sink: &Sink,
     transfer: &Transfer,
-    permitted: impl Fn() -> Result<(), Status>,
+    check_permission: impl Fn() -> Result<(), Status>,
 ) -> Result<(), Status> {
     let (total, mut offset, mut sum) = (source.len(), 0, Sha256::new());
     while offset < total {
-        permitted()?;
+        check_permission()?;
         let source = source.clone();
         // Read one chunk at a time, so that no thread has to wait for the client.
         let read = member.background.run(move || {

@@ -160,7 +160,7 @@ pub fn serve(
     body: RequestBody,
     client: &Client,
 ) -> StreamResponseFuture {
-    let cached = head.extension.get().cloned().and_then(|note| note.downcast::<ResolvedMethod>().ok());
+    let cached = head.extension.get().cloned().and_then(|any| any.downcast::<ResolvedMethod>().ok());
     let resolved = match cached.map_or_else(|| ResolvedMethod::of(member, &head).map(Arc::new), Ok) {
         Ok(resolved) => resolved,
         Err(response) => return Box::pin(ready(*response)),
@@ -293,7 +293,7 @@ where
     })
 }
 
-/// Runs a unary handler that decodes the request itself, and describes it for the audit log.
+/// Runs a unary handler that takes the encoded request. The handler must decode it and describe it for the audit log.
 fn unary_bytes<A, F, W>(call: Call, messages: Messages, handler: F) -> StreamResponseFuture
 where
     A: Reply,
@@ -313,17 +313,17 @@ fn receive_then(
     begin: impl FnOnce(Call, Bytes) -> StreamResponseFuture + Send + 'static,
 ) -> StreamResponseFuture {
     // The message has usually been received together with the headers, so that no future is needed to wait for it.
-    if let Poll::Ready(one) = messages.poll_one(&mut Context::from_waker(Waker::noop())) {
-        return match one {
+    if let Poll::Ready(received) = messages.poll_one(&mut Context::from_waker(Waker::noop())) {
+        return match received {
             Ok(bytes) => begin(call, bytes),
             Err(status) => Box::pin(ready(StreamResponse::Status(status))),
         };
     }
     Box::pin(async move {
-        let one = receive_one(&mut messages).await;
+        let received = receive_one(&mut messages).await;
         // Free the request body before a handler that may take long.
         drop(messages);
-        match one {
+        match received {
             Ok(bytes) => begin(call, bytes).await,
             Err(status) => StreamResponse::Status(status),
         }
@@ -377,11 +377,11 @@ where
     let mut handler = begin(call, messages);
     let source = move |cx: &mut Context<'_>| {
         // Check the limit first, because a busy handler may never be pending.
-        let over = match &mut limit {
+        let limit_reached = match &mut limit {
             Some(limit) => limit.as_mut().poll(cx),
             None => Poll::Pending,
         };
-        let next = match over {
+        let next = match limit_reached {
             Poll::Ready(status) => Some(Err(status)),
             Poll::Pending => ready!(handler(cx)),
         };

@@ -64,7 +64,7 @@ pub fn watch(call: Call, messages: Messages) -> impl FnMut(&mut Context<'_>) -> 
     }
 }
 
-/// Handles everything except the responses. Returns when the stream must end.
+/// Reads the requests of a stream and triggers its periodic progress notifications. Returns when the stream must end.
 async fn handle_requests(
     call: Call,
     messages: Messages,

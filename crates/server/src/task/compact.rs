@@ -39,8 +39,8 @@ pub async fn run(member: Arc<Member>) {
 
 /// Compacts while this member leads. Never returns.
 async fn compact_regularly(member: &Arc<Member>, retain: RetainedRevisions) {
-    let begun = Instant::now();
-    let now_ms = || u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX);
+    let started = Instant::now();
+    let now_ms = || u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
     let mut clock = replica::AutoCompaction::new(retain, 0, member.store.revision());
     let pause = Duration::from_millis(clock.interval_ms());
     // Log lines of etcd, and the name of their field for the retention.
@@ -121,18 +121,18 @@ fn log_finished(member: &Member, done: FinishedCompaction, took: Duration) {
         "compact-revision" = done.revision,
         "took" = took,
         "number-of-keys-compacted" = done.deleted,
-        "hash" = done.hash.map_or(0, |taken| taken.hash),
+        "hash" = done.hash.map_or(0, |computed| computed.hash),
         "current-db-size-bytes" = size,
         "current-db-size" = golang::size(size),
         "current-db-size-in-use-bytes" = in_use,
         "current-db-size-in-use" = golang::size(in_use)
     );
     match done.hash {
-        Some(taken) => log::info!(
+        Some(computed) => log::info!(
             "storing new hash",
-            "hash" = taken.hash,
-            "revision" = taken.hash_revision,
-            "compact-revision" = taken.compact_revision
+            "hash" = computed.hash,
+            "revision" = computed.hash_revision,
+            "compact-revision" = computed.compact_revision
         ),
         None => log::info!("previous compaction was interrupted, skip storing compaction hash value"),
     }

@@ -24,7 +24,7 @@ struct Peer {
     hash: Option<Hash>,
 }
 
-/// Member id of an alarm if no majority determines which members are corrupt.
+/// Member id in the alarm if no majority agrees on a hash, so that the corrupt members are unknown.
 const ALL_MEMBERS: u64 = 0;
 
 /// Compares hashes with the other members before the first request is served.
@@ -76,7 +76,7 @@ pub async fn run(member: Arc<Member>) {
         log::info!("enabled corruption checking", "local-member-id" = hex(member.id), "interval" = interval);
     }
     tokio::join!(run_periodically(&member, periodic, periodic_check), async {
-        let mut checked = 0;
+        let mut checked_revision = 0;
         let mut stopping = std::pin::pin!(member.wait_stopping());
         let Some(interval) = compact else { return };
         loop {
@@ -85,7 +85,7 @@ pub async fn run(member: Arc<Member>) {
                 () = &mut stopping => return,
             }
             if member.leadership.is_leader() {
-                compact_check(&member, &mut checked).await;
+                compact_check(&member, &mut checked_revision).await;
             }
         }
     });
@@ -158,16 +158,16 @@ fn find_corrupt_member(
     })
 }
 
-/// Compares the hashes that were stored by compactions, from the newest back to the last one that was equal on all
-/// members.
-async fn compact_check(member: &Member, checked: &mut i64) {
+/// Compares the hashes that were stored by compactions, newest first, until one is equal on all members or differs.
+/// `checked_revision` is the newest revision whose hash was equal on all members. Hashes up to it are skipped.
+async fn compact_check(member: &Member, checked_revision: &mut i64) {
     log::info!(
         "starting compact hash check",
         "local-member-id" = hex(member.id),
         "timeout" = member.request_timeout
     );
     let mut hashes = member.store.kv().compaction_hashes();
-    hashes.retain(|hash| hash.hash_revision > *checked);
+    hashes.retain(|hash| hash.hash_revision > *checked_revision);
     hashes.sort_by_key(|hash| std::cmp::Reverse(hash.hash_revision));
     let mut compared = 0;
     for own in &hashes {
@@ -184,7 +184,7 @@ async fn compact_check(member: &Member, checked: &mut i64) {
                     "revision" = own.hash_revision,
                     "compactRevision" = own.compact_revision
                 );
-                *checked = own.hash_revision;
+                *checked_revision = own.hash_revision;
                 break;
             }
             HashComparison::Incomplete => log::warning!(

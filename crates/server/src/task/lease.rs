@@ -34,9 +34,9 @@ pub async fn run(member: Arc<Member>) {
             _ = ticks.tick() => {}
         }
         more = false;
-        let (due, is_due) = member.leases.collect_due(member.leadership.soft_state().term);
+        let (due, has_more_due) = member.leases.collect_due(member.leadership.soft_state().term);
         let Some(due) = due else {
-            more = is_due;
+            more = has_more_due;
             continue;
         };
         if member.linearize().await.is_err() {
@@ -45,10 +45,10 @@ pub async fn run(member: Arc<Member>) {
         let applied = Index(member.applied.index());
         let confirmed = member.leases.confirm(due, member.leadership.soft_state().term, applied);
         let Some(due) = confirmed else { continue };
-        more = is_due;
+        more = has_more_due;
         crate::metrics::METRICS.etcd_debugging_server_lease_expired_total.add(due.expired.len() as u64);
         if let Some((request, precondition)) = due.checkpoints {
-            // If this fails, the next leader gives the leases more time (decision 26).
+            // If this fails, the next leader gives the leases more time (docs/decisions/0026).
             let _ = member
                 .propose_as_leader(precondition, &AuthInfo::default(), Field::LeaseCheckpoint, &request)
                 .await;

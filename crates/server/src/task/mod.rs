@@ -1,4 +1,4 @@
-//! Background tasks of a member, one per file.
+//! Background tasks of a member.
 
 pub mod advance;
 pub mod certificates;

@@ -46,8 +46,8 @@ pub async fn run(member: Arc<Member>, sync_timer: Arc<SyncTimer>) {
 fn faster_voter(status: &node::Status) -> Option<u64> {
     let own = status.peers.iter().find(|peer| peer.id == status.id)?.matched;
     let others = status.peers.iter().filter(|peer| peer.id != status.id);
-    let able = others.filter(|peer| !peer.is_learner && peer.recent_active && peer.matched > own);
-    able.max_by_key(|peer| peer.matched).map(|peer| peer.id.0)
+    let candidates = others.filter(|peer| !peer.is_learner && peer.recent_active && peer.matched > own);
+    candidates.max_by_key(|peer| peer.matched).map(|peer| peer.id.0)
 }
 
 #[cfg(test)]

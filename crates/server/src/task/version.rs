@@ -125,7 +125,7 @@ async fn update_cluster_version(member: &Member) {
 /// Updates the storage version in the database to the cluster version.
 async fn migrate(member: &Member) {
     let (cluster, storage) = (member.store.members().cluster_version, member.store.storage_version());
-    // etcd 3.5 can read all entries in the WAL, so 3.5 is the lowest storage version that they permit.
+    // etcd 3.5 can read all entries in the WAL, so the WAL permits any storage version from 3.5 on.
     let done = member.with_store(|store| store.migrate_storage(Version::V3_5)).await;
     match done {
         Ok(Ok(Some(version))) => {

@@ -83,7 +83,7 @@ pub struct State {
     next_step: Option<Instant>,
     /// Start of the current compaction.
     compaction_begun: Option<Instant>,
-    /// Functions to call when the write buffer of a number is committed.
+    /// Callbacks of flushes, each with the number of the write buffer whose commit it waits for.
     flushes: Vec<(u64, jobs::FlushCallback)>,
 }
 
@@ -114,7 +114,7 @@ impl Apply {
     }
 
     /// Executes a job on the caller's thread while the apply thread sleeps. `jobs` is the queue of the apply thread.
-    /// Returns the job if it might have to wait for a commit.
+    /// Returns the job without executing it if it might have to wait for a commit.
     pub fn apply_on_caller(&mut self, job: ApplyJob, jobs: &Sender<jobs::Apply>) -> Option<ApplyJob> {
         if self.applier.may_block(&job) {
             return Some(job);

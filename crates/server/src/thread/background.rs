@@ -18,7 +18,8 @@ use crate::transport::listener::Remote;
 /// Nice value of the threads. With 5, a busy thread gets a third of the CPU time that a busy event loop gets. A higher
 /// value could delay hashes until the members that requested them time out.
 const NICE: i32 = 5;
-/// Maximum number of concurrent hashes of the store, each for clients and for peers. Each hash reads the whole store.
+/// Maximum number of concurrent hashes of the store. Clients and peers have separate limits. Each hash reads the
+/// whole store.
 const HASHES_MAX: usize = 2;
 /// Maximum number of concurrent password hashes. They are slow by design, and clients can request them before they are
 /// authenticated.
@@ -40,7 +41,7 @@ pub struct Background {
 /// Limits the concurrency of one kind of work: in total, and to one request per connection.
 pub struct WorkLimit {
     slots: Arc<Semaphore>,
-    /// A semaphore with one permit for each connection whose work this limit applies to.
+    /// For each connection with running or waiting work, a semaphore with a single permit.
     connections: Mutex<HashMap<Remote, Arc<Semaphore>>>,
 }
 
@@ -159,14 +160,14 @@ mod tests {
                 })
             })
             .collect();
-        let served = background.run_for(Some(other), &background.reads, |_| 7);
-        assert_eq!(tokio::time::timeout(Duration::from_secs(30), served).await, Ok(Some(7)));
+        let other_request = background.run_for(Some(other), &background.reads, |_| 7);
+        assert_eq!(tokio::time::timeout(Duration::from_secs(30), other_request).await, Ok(Some(7)));
         (0..50).for_each(|_| finish.send(()).unwrap());
         for work in work {
             assert_eq!(work.await.unwrap(), Some(true));
         }
         drop(background.reads.connection(Remote::Unix(3)));
-        assert_eq!(background.reads.connections.lock().len(), 1, "connections without work are forgotten");
+        assert_eq!(background.reads.connections.lock().len(), 1, "idle connections are removed");
     }
 
     #[tokio::test]

@@ -45,7 +45,7 @@ pub enum Apply {
     Task(Task),
     /// Call this when everything applied so far is committed to the database.
     Flush(FlushCallback),
-    /// A compaction has started.
+    /// Wakes the thread so that it schedules the next compaction step, after another thread has applied entries.
     Compact,
     /// Commit and end the thread.
     Stop,

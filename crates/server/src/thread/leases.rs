@@ -91,7 +91,7 @@ impl Leases {
     }
 
     /// Waits for the next revocation, but not longer than `timeout`.
-    pub async fn revocation(&self, timeout: Duration) {
+    pub async fn wait_for_revocation(&self, timeout: Duration) {
         let _ = tokio::time::timeout(timeout, self.0.revoked.notified()).await;
     }
 }

@@ -11,7 +11,7 @@ use crate::log;
 /// Runs the snapshot thread until it receives [`jobs::Snap::Stop`]. Sends records of saved snapshots to the WAL thread.
 pub fn run(mut files: SnapshotFiles, work: Receiver<jobs::Snap>, wal: Sender<jobs::Wal>) {
     let (mut jobs, mut stop) = (Vec::new(), false);
-    let mut encoding = Instant::now();
+    let mut encoding_start = Instant::now();
     loop {
         // New jobs are taken between two steps, because snapshots are more urgent than purges.
         match files.next_step() {
@@ -32,9 +32,9 @@ pub fn run(mut files: SnapshotFiles, work: Receiver<jobs::Snap>, wal: Sender<job
         };
         let start = Instant::now();
         match (step, files.step()) {
-            (FileStep::EncodeSnapshot, _) => encoding = start,
+            (FileStep::EncodeSnapshot, _) => encoding_start = start,
             (FileStep::SaveSnapshot, Ok(output)) => {
-                crate::stats::observe_snap_save(encoding, start, Instant::now());
+                crate::stats::observe_snap_save(encoding_start, start, Instant::now());
                 if let Some(record) = output.record {
                     let _ = wal.push(jobs::Wal::Log(LogJob::RecordSnapshot(record)));
                 }

@@ -75,7 +75,7 @@ impl Log {
         let metrics = &crate::metrics::METRICS;
         let mut persisted = None;
         let mut start = Instant::now();
-        let mut encoding = start;
+        let mut encoding_start = start;
         while let Some(step) = self.writer.next_step() {
             let done = match step {
                 LogStep::Sync => self.sync_timer.measure(|| self.writer.step()),
@@ -90,8 +90,8 @@ impl Log {
             match step {
                 LogStep::Append => metrics.etcd_disk_wal_write_duration_seconds.observe_time(end - start),
                 LogStep::Sync => crate::stats::observe_wal_sync(end - start),
-                LogStep::EncodeSnapshot => encoding = start,
-                LogStep::SaveSnapshot => crate::stats::observe_snap_save(encoding, start, end),
+                LogStep::EncodeSnapshot => encoding_start = start,
+                LogStep::SaveSnapshot => crate::stats::observe_snap_save(encoding_start, start, end),
                 LogStep::Flush | LogStep::RecordSnapshot | LogStep::Acknowledge => {}
             }
             start = end;

@@ -63,7 +63,7 @@ struct Shared {
     /// Number of streams opened so far, from which stream ids are taken.
     streams: AtomicU64,
     events: Mutex<EventQueue<Arc<EventBatch>>>,
-    /// By event loop.
+    /// One queue per event loop.
     queues: Vec<Queue>,
 }
 
@@ -115,7 +115,7 @@ impl Hub {
             queues,
         });
         let hub = Hub { jobs, shared: shared.clone() };
-        let owner = WatchThread {
+        let state = WatchThread {
             hub: WatchHub::new(store.revision()),
             reader: store.kv().clone(),
             auth: store.auth(),
@@ -125,12 +125,12 @@ impl Hub {
             yields: YieldBudget::default(),
         };
         let thread =
-            std::thread::Builder::new().name("watch".into()).spawn(move || owner.run(&taken, &shared))?;
+            std::thread::Builder::new().name("watch".into()).spawn(move || state.run(&taken, &shared))?;
         Ok((hub, thread))
     }
 
-    /// Queues the events of applied entries, and clears `batches`. Never blocks: if the queue is full, watchers read the
-    /// events from the store. Must be called after the revisions of the events were published.
+    /// Queues the events of applied entries, and clears `batches`. Never blocks: if the queue is full, watchers read
+    /// the events from the store. Must be called after the revisions of the events were published.
     pub fn notify(&self, batches: &mut Vec<Arc<EventBatch>>) {
         let Some(last) = batches.last() else { return };
         let revision = last.revision;
@@ -147,8 +147,8 @@ impl Hub {
         }
     }
 
-    /// Wakes the watch thread after a change of users, roles or the auth status. It cancels watchers without
-    /// permission.
+    /// Wakes the watch thread after a change of users, roles or the auth status. The thread then cancels watchers
+    /// that have lost their permission.
     pub fn auth_changed(&self) {
         self.push(Job::Wake);
     }
@@ -258,7 +258,7 @@ impl WatchSender {
         self.request(Job::Progress(self.id));
     }
 
-    /// Sends progress notifications to idle watchers, because the interval for them has passed.
+    /// Sends progress notifications to idle watchers. Called once per progress interval.
     pub fn send_periodic_progress(&self) {
         self.hub.push(Job::Periodic(self.id));
     }
@@ -399,7 +399,8 @@ impl WatchThread {
         }
     }
 
-    /// Distributes the events that were taken from the queue. Watchers read the others up to `missed` from the store.
+    /// Distributes the events that were taken from the queue. `missed` is the newest revision whose events
+    /// were not queued. Watchers read such events from the store.
     fn distribute(&mut self, batches: &mut Vec<Arc<EventBatch>>, missed: Option<i64>) {
         for batch in batches.drain(..) {
             if let Err(error) = self.hub.notify(&batch, &self.reader) {

@@ -160,7 +160,7 @@ fn signature_only(method: Algorithm) -> Validation {
     validation
 }
 
-/// The library cannot verify signatures of shorter keys.
+/// Minimum length of an RSA key. The library cannot verify signatures of shorter keys.
 const RSA_BITS_MIN: usize = 2048;
 const RSA_TOO_SHORT: &str = "--auth-token: RSA keys below 2048 bits are not supported";
 
@@ -194,17 +194,17 @@ impl Settings {
     /// Returns the signing key, if there is one, and the verifying key. If both files are given, the keys must match.
     fn keys(&self) -> Result<(Option<EncodingKey>, DecodingKey), String> {
         let family = self.method.family();
-        let bad = |half: &str| format!("key is not a valid {} {half} key", name(family));
+        let invalid_key = |kind: &str| format!("key is not a valid {} {kind} key", name(family));
         let signing_key = match self.private.as_slice() {
             [] => None,
-            pem => Some(private_key(self.method, pem).ok_or_else(|| bad("private"))?),
+            pem => Some(private_key(self.method, pem).ok_or_else(|| invalid_key("private"))?),
         };
-        let own = match &signing_key {
+        let derived = match &signing_key {
             None => None,
             Some(key) => {
                 Some(Jwk::from_encoding_key(key, self.method).map_err(|error| match error.kind() {
                     ErrorKind::InvalidRsaKey(reason) if reason == "TooSmall" => RSA_TOO_SHORT.into(),
-                    _ => bad("private"),
+                    _ => invalid_key("private"),
                 })?)
             }
         };
@@ -212,19 +212,19 @@ impl Settings {
             [] => None,
             // HMAC has a shared secret instead of a public key.
             _ if family == AlgorithmFamily::Hmac => None,
-            pem => Some(public_key(self.method, pem).ok_or_else(|| bad("public"))?),
+            pem => Some(public_key(self.method, pem).ok_or_else(|| invalid_key("public"))?),
         };
         if family == AlgorithmFamily::Rsa && rsa_bits(&self.public).is_some_and(|bits| bits < RSA_BITS_MIN) {
             return Err(RSA_TOO_SHORT.into());
         }
-        let jwk = match (own, given) {
+        let jwk = match (derived, given) {
             (None, None) => return Err("auth: missing key data".into()),
-            (Some(own), Some(given)) if own.algorithm != given.algorithm => {
+            (Some(derived), Some(given)) if derived.algorithm != given.algorithm => {
                 return Err("auth: public and private keys don't match".into());
             }
             (Some(jwk), _) | (None, Some(jwk)) => jwk,
         };
-        let verifying_key = DecodingKey::from_jwk(&jwk).map_err(|_| bad("public"))?;
+        let verifying_key = DecodingKey::from_jwk(&jwk).map_err(|_| invalid_key("public"))?;
         Ok((signing_key, verifying_key))
     }
 }
@@ -267,12 +267,12 @@ fn public_key(method: Algorithm, pem: &[u8]) -> Option<Jwk> {
         AlgorithmFamily::Ed => DecodingKey::from_ed_pem(pem),
     };
     let jwk = Jwk::from_decoding_key(&key.ok()?, Some(method)).ok()?;
-    let fits = match (&jwk.algorithm, method) {
+    let curve_matches = match (&jwk.algorithm, method) {
         (AlgorithmParameters::EllipticCurve(key), Algorithm::ES256) => key.curve == EllipticCurve::P256,
         (AlgorithmParameters::EllipticCurve(key), _) => key.curve == EllipticCurve::P384,
         _ => true,
     };
-    fits.then_some(jwk)
+    curve_matches.then_some(jwk)
 }
 
 /// Returns the length of a public RSA key in bits.

@@ -17,7 +17,7 @@ use crate::status::{self, Status};
 /// Length of a token's fingerprint in log lines, in hex digits.
 const FINGERPRINT_DIGITS: usize = 12;
 
-/// The user of a request, with etcd's name for this type. An owned [`Identity`].
+/// The user of a request: an owned [`Identity`]. The type is named as in etcd.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AuthInfo {
     /// User name. Empty if the request is not authenticated.
@@ -74,16 +74,16 @@ impl Tokens {
     }
 
     /// Returns the token of an authenticated user. `revision` is the auth revision at which the password was checked,
-    /// and `applied` is the simple token that the applied entry has created. Signing is slow, see [`Tokens::signs`].
-    pub fn issue(&self, user: &str, revision: u64, applied: String) -> Result<String, Status> {
+    /// and `simple_token` is the token that the applied entry has created. Signing is slow, see [`Tokens::signs`].
+    pub fn issue(&self, user: &str, revision: u64, simple_token: String) -> Result<String, Status> {
         match self {
             Tokens::None => Err(status::AUTH_FAILED),
-            Tokens::Simple(_) => Ok(applied),
+            Tokens::Simple(_) => Ok(simple_token),
             Tokens::Jwt(jwt) => jwt.sign(user, revision, SystemTime::now()),
         }
     }
 
-    /// Applies a change of tokens by an applied entry.
+    /// Adds or removes simple tokens as an applied entry requires.
     pub fn observe(&self, change: &TokenChange) {
         let Tokens::Simple(simple) = self else { return };
         match change {

@@ -14,7 +14,7 @@ const PREFIX_LETTERS: usize = 16;
 /// Time within which the entry that created a token must be applied here.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(7);
 
-/// Longer lifetimes are shortened to this, because the clock cannot represent every time.
+/// Longer lifetimes are shortened to this, so that the expiry time does not overflow `Instant`.
 const TTL_MAX: Duration = Duration::from_secs(100 * 365 * 86_400);
 
 struct Token {

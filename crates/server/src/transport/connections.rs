@@ -152,8 +152,8 @@ impl ConnectionTracker {
         open.by_id.values().for_each(|state| state.notify(Notice::Shutdown));
     }
 
-    /// Asks several idle connections to close, so that a burst of new connections does not have to wait. Spares
-    /// connections that made requests while others that made none are still closing.
+    /// Asks several idle connections to close, so that a burst of new connections does not have to wait. While
+    /// connections that never made a request are still closing, no connection that has made one is asked.
     fn close_idle(&self) {
         let open = self.open.lock();
         let is_closing_unused = open.by_id.values().any(|state| {
@@ -176,7 +176,7 @@ impl ConnectionTracker {
         }
     }
 
-    /// Closes the connection that has held memory for longest. Ignores connections with less than half of the average.
+    /// Closes the connection that has held memory for longest. Ignores those that hold less than half of the average.
     fn free_memory(&self) {
         let open = self.open.lock();
         let holders: Vec<(u64, usize, &Arc<State>)> = open
@@ -338,7 +338,7 @@ mod tests {
     }
 
     async fn with_timeout<T>(what: impl Future<Output = T>) -> T {
-        tokio::time::timeout(Duration::from_secs(10), what).await.expect("in time")
+        tokio::time::timeout(Duration::from_secs(10), what).await.expect("timed out")
     }
 
     #[tokio::test]
@@ -348,13 +348,13 @@ mod tests {
             [tracker.admit().await, tracker.admit().await, tracker.admit().await, tracker.admit().await];
         busy.set_busy();
         idle.set_idle(Instant::now());
-        for leaves in [fresh, newer, idle] {
+        for evicted in [fresh, newer, idle] {
             let next = tokio::spawn({
                 let tracker = tracker.clone();
                 async move { tracker.admit().await }
             });
-            with_timeout(leaves.close_requested()).await;
-            drop(leaves);
+            with_timeout(evicted.close_requested()).await;
+            drop(evicted);
             with_timeout(next).await.expect("a handle").set_busy_forever();
         }
         assert_eq!(notice(&busy), Notice::None);
@@ -426,11 +426,11 @@ mod tests {
     async fn connection_that_has_held_memory_for_longest_is_closed() {
         const MB: usize = 1 << 20;
         let tracker = ConnectionTracker::new(9, 10 * MB);
-        let [small, modest, old, young] =
+        let [small, medium, old, young] =
             [tracker.admit().await, tracker.admit().await, tracker.admit().await, tracker.admit().await];
-        let notices = || [&small, &modest, &old, &young].map(notice);
+        let notices = || [&small, &medium, &old, &young].map(notice);
         small.set_memory_bytes(1000);
-        modest.set_memory_bytes(MB);
+        medium.set_memory_bytes(MB);
         tokio::time::advance(Duration::from_secs(1)).await;
         old.set_memory_bytes(4 * MB);
         tokio::time::advance(Duration::from_secs(1)).await;

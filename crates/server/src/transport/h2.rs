@@ -45,8 +45,8 @@ const WRITE_SLICES: usize = 64;
 /// `LOOP_OUTPUT_BYTES`. A few large writes cost both sides less than many small ones.
 const CONNECTION_OUTPUT_BYTES: usize = 1 << 20;
 const LOOP_OUTPUT_BYTES: usize = 8 << 20;
-/// Output that counts as one step of the yield budget. It takes about a microsecond to copy, by this process and by the
-/// kernel.
+/// Number of output bytes that count as one step of the yield budget. This process and the kernel take about a
+/// microsecond to copy them.
 const BYTES_PER_STEP: usize = 4 << 10;
 
 /// Maximum capacity that the vector `released` keeps between polls.
@@ -261,9 +261,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
             }
         }
         self.done = done;
-        let cleared = self.connection.take_drained();
-        let has_progress = woken || !cleared.is_empty();
-        for stream in cleared {
+        let drained = self.connection.take_drained();
+        let has_progress = woken || !drained.is_empty();
+        for stream in drained {
             let Some(open) = self.streams.get_mut(&stream) else { continue };
             self.unread_bytes -= std::mem::take(&mut open.unread_bytes);
             if let Some(body) = open.blocked_body.take() {
@@ -290,7 +290,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
 
     fn send_response(&mut self, stream: StreamId, response: StreamResponse) {
         self.keepalive.on_send();
-        let status = match response {
+        let trailers = match response {
             StreamResponse::Body(body) => {
                 self.connection.send_headers(stream, header_blocks::response_headers());
                 return self.send_body(stream, body);
@@ -316,7 +316,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
             StreamResponse::Status(status) => header_blocks::trailers_only(StatusCode::OK, &status),
             StreamResponse::Rejected(http, status) => header_blocks::trailers_only(http, &status),
         };
-        self.connection.send_trailers(stream, status);
+        self.connection.send_trailers(stream, trailers);
         self.streams.remove(&stream);
     }
 
@@ -514,8 +514,9 @@ impl StreamTask {
 /// Returns the request body if it was received together with the headers, which is usual for small requests. The
 /// handler then need not wait for it.
 fn complete_body(stream: StreamId, rest: &mut Peekable<Drain<'_, Event>>) -> Option<Bytes> {
-    let is_all = |event: &Event| matches!(event, Event::Data { stream: of, end: true, .. } if *of == stream);
-    match rest.next_if(is_all) {
+    let is_whole_body =
+        |event: &Event| matches!(event, Event::Data { stream: id, end: true, .. } if *id == stream);
+    match rest.next_if(is_whole_body) {
         Some(Event::Data { bytes, .. }) => Some(bytes),
         _ => None,
     }

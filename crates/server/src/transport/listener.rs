@@ -138,11 +138,11 @@ fn bind_tcp(url: &Url, reuse_port: bool) -> Result<Listener, String> {
 
 /// Replaces an existing socket file, as etcd does.
 fn bind_unix(path: &Path) -> Result<Listener, String> {
-    let named = |doing: &str, e: &io::Error| format!("{doing}: {}", golang::io_error(e));
+    let error_text = |doing: &str, e: &io::Error| format!("{doing}: {}", golang::io_error(e));
     if let Err(e) = std::fs::remove_file(path)
         && e.kind() != io::ErrorKind::NotFound
     {
-        return Err(named(&format!("remove {}", path.display()), &e));
+        return Err(error_text(&format!("remove {}", path.display()), &e));
     }
     let listen = || -> io::Result<Listener> {
         let socket = UnixSocket::new_stream()?;
@@ -150,7 +150,7 @@ fn bind_unix(path: &Path) -> Result<Listener, String> {
         let file = SocketFile(path.to_owned());
         Ok(Listener::Unix(socket.listen(BACKLOG)?, file))
     };
-    listen().map_err(|e| named(&format!("listen unix {}: bind", path.display()), &e))
+    listen().map_err(|e| error_text(&format!("listen unix {}: bind", path.display()), &e))
 }
 
 /// An accepted connection that is not yet registered with a runtime.
@@ -305,7 +305,7 @@ mod tests {
             listener.set_user_timeout(after).expect("a limit");
             let _client =
                 TcpStream::connect(listener.local_addr().expect("a port")).await.expect("a connection");
-            let Ok(AcceptedSocket::Tcp(socket, _)) = listener.accept().await else { panic!("none came") };
+            let Ok(AcceptedSocket::Tcp(socket, _)) = listener.accept().await else { panic!("accept failed") };
             assert_eq!(sockopt::tcp_user_timeout(&socket).expect("the limit"), after_ms);
             assert!(sockopt::socket_keepalive(&socket).expect("the option"));
             assert_eq!(sockopt::tcp_keepidle(&socket).expect("the time"), KEEPALIVE_IDLE);
@@ -332,15 +332,17 @@ mod tests {
             async move {
                 let port = listener.local_addr().expect("a port").port();
                 let _client = TcpStream::connect(("127.0.0.1", port)).await.expect("a connection");
-                let Ok(AcceptedSocket::Tcp(socket, _)) = listener.accept().await else { panic!("none came") };
+                let Ok(AcceptedSocket::Tcp(socket, _)) = listener.accept().await else {
+                    panic!("accept failed")
+                };
                 sockopt::tcp_congestion(&socket).expect("a name")
             }
         };
-        let kernel =
-            |name: &str| std::fs::read_to_string(format!("/proc/sys/net/ipv4/{name}")).expect("names");
-        let usual = kernel("tcp_congestion_control");
-        let allowed = kernel("tcp_allowed_congestion_control").split_whitespace().any(|name| name == "reno");
-        assert_eq!(congestion("127.0.0.1").await, if allowed { "reno" } else { usual.trim() });
-        assert_eq!(congestion("0.0.0.0").await, usual.trim());
+        let sysctl =
+            |name: &str| std::fs::read_to_string(format!("/proc/sys/net/ipv4/{name}")).expect("a sysctl");
+        let system_default = sysctl("tcp_congestion_control");
+        let allowed = sysctl("tcp_allowed_congestion_control").split_whitespace().any(|name| name == "reno");
+        assert_eq!(congestion("127.0.0.1").await, if allowed { "reno" } else { system_default.trim() });
+        assert_eq!(congestion("0.0.0.0").await, system_default.trim());
     }
 }

@@ -63,7 +63,7 @@ impl BodySender {
     }
 
     fn update(&self, change: impl FnOnce(&mut Buffer)) -> bool {
-        let (is_wanted, waker) = {
+        let (has_reader, waker) = {
             let body = &mut *self.0.lock();
             change(body);
             (!body.is_dropped, body.waker.take())
@@ -71,7 +71,7 @@ impl BodySender {
         if let Some(waker) = waker {
             waker.wake();
         }
-        is_wanted
+        has_reader
     }
 }
 
@@ -247,7 +247,7 @@ mod tests {
         assert_eq!((poll(), poll()), (Poll::Pending, Poll::Pending));
         sender.push(bytes("ab"), false);
         sender.push(bytes("c"), false);
-        assert_eq!(task.0.load(Ordering::Relaxed), 1, "once for both");
+        assert_eq!(task.0.load(Ordering::Relaxed), 1, "one wake-up for both");
         assert_eq!(poll(), Poll::Ready(Some(Some(bytes("ab")))));
         assert_eq!((poll(), poll()), (Poll::Ready(Some(Some(bytes("c")))), Poll::Pending));
         drop(sender);
@@ -314,7 +314,7 @@ mod tests {
             assert_eq!(taken(&released, Some(&waker)), []);
             released.add(1, 10);
             released.add(3, 5);
-            assert_eq!(woken(), nth + 1, "once for both");
+            assert_eq!(woken(), nth + 1, "one wake-up for both");
             assert_eq!(taken(&released, Some(&waker)), [(1, 10), (3, 5)]);
             released.add(1, 1);
             assert_eq!(woken(), nth + 1, "the task is running");

@@ -449,16 +449,16 @@ impl Unary {
     /// Returns whether the message is in memory and small enough to be compressed on the event loop.
     fn is_compressible(&self) -> bool {
         let ready: usize = self.ready.iter().map(Bytes::len).sum();
-        let is_all = self.partial_chunk.is_empty() && self.records.is_empty() && self.tail.is_empty();
-        is_all && self.error.is_none() && self.first.len() + ready <= COMPRESS_MAX_BYTES
+        let is_encoded = self.partial_chunk.is_empty() && self.records.is_empty() && self.tail.is_empty();
+        is_encoded && self.error.is_none() && self.first.len() + ready <= COMPRESS_MAX_BYTES
     }
 
     fn next(&mut self) -> Option<Bytes> {
         if !self.first.is_empty() {
             return Some(std::mem::take(&mut self.first));
         }
-        let is_all = self.partial_chunk.is_empty() && self.records.is_empty() && self.tail.is_empty();
-        if self.ready.is_empty() && !is_all {
+        let is_encoded = self.partial_chunk.is_empty() && self.records.is_empty() && self.tail.is_empty();
+        if self.ready.is_empty() && !is_encoded {
             let mut out = BytesMut::with_capacity(CHUNK_BYTES + ZERO_COPY_MIN_BYTES);
             out.put_slice(&self.partial_chunk);
             self.partial_chunk.clear();
@@ -676,11 +676,11 @@ mod tests {
             let records = Records::Lazy(Box::new(kv.reader(&backend).lazy_range(&query).unwrap()));
             let message =
                 Message::List { head: Bytes::new(), records, tail: Bytes::from_static(b"\x20\x01") };
-            let promised = FRAME_HEADER_BYTES + message.encoded_len();
+            let announced = FRAME_HEADER_BYTES + message.encoded_len();
             let mut body = Body::unary(message);
             let sent: usize = std::iter::from_fn(|| body.next_chunk()).map(|piece| piece.len()).sum();
-            assert_eq!(sent == promised, !lost);
-            assert!(0 < sent && sent <= promised);
+            assert_eq!(sent == announced, !lost);
+            assert!(0 < sent && sent <= announced);
             let status = body.error_trailers().map(|trailers| trailers["grpc-status"].clone());
             assert_eq!(status, lost.then(|| HeaderValue::from_static("2")));
         }

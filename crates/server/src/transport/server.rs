@@ -149,10 +149,10 @@ impl Server {
 }
 
 async fn dispatch(loops: &[EventLoop], socket: AcceptedSocket, service: &Service, handle: ConnectionHandle) {
-    let Some(least) = loops.iter().min_by_key(|l| l.connections.load(Ordering::Relaxed)) else { return };
-    least.connections.fetch_add(1, Ordering::Relaxed);
-    if least.sockets.send((socket, service.clone(), handle)).await.is_err() {
-        least.connections.fetch_sub(1, Ordering::Relaxed);
+    let Some(least_busy) = loops.iter().min_by_key(|l| l.connections.load(Ordering::Relaxed)) else { return };
+    least_busy.connections.fetch_add(1, Ordering::Relaxed);
+    if least_busy.sockets.send((socket, service.clone(), handle)).await.is_err() {
+        least_busy.connections.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -277,7 +277,7 @@ async fn serve_http1(
         .header_read_timeout(limits.header_read_timeout)
         .serve_connection(TokioIo::new(socket), service);
     tokio::pin!(connection);
-    let served = async {
+    let serving = async {
         // An error means that the client disconnected or violated the protocol. hyper has already sent a response if
         // possible.
         tokio::select! {
@@ -292,7 +292,7 @@ async fn serve_http1(
         }
     };
     tokio::select! {
-        () = served => {}
+        () = serving => {}
         () = handle.force_close_requested() => {}
     }
 }
@@ -349,7 +349,7 @@ mod tests {
         socket.set_nonblocking(true).unwrap();
         std::io::Write::write_all(&mut client, b"GET / HTTP/1.1\r\nHost: x\r\n\r\n").unwrap();
         let (socket, remote) = AcceptedSocket::Unix(socket).into_socket().unwrap();
-        let served = serve_http1(socket, BytesMut::new(), remote, handler, LIMITS, handle);
-        tokio::time::timeout(Duration::from_secs(10), served).await.expect("it is closed");
+        let serving = serve_http1(socket, BytesMut::new(), remote, handler, LIMITS, handle);
+        tokio::time::timeout(Duration::from_secs(10), serving).await.expect("the connection is closed");
     }
 }

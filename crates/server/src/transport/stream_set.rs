@@ -71,7 +71,7 @@ impl<T> StreamSet<T> {
         }
     }
 
-    /// Removes the waker that an unsuccessful [`poll`](Self::poll) has registered. The task is running, and calls
+    /// Removes the waker that [`poll`](Self::poll) registered when it found no woken future. The caller must call
     /// `poll` again before it sleeps.
     pub fn clear_waker(&self) {
         self.ready.0.lock().1 = None;
@@ -195,7 +195,7 @@ mod tests {
         run.wake(b);
         run.wake(a);
         run.wake(a);
-        assert_eq!(run.woken(), 1, "only the first wakes the task");
+        assert_eq!(run.woken(), 1, "only the first wake-up reaches the task");
         assert!(run.poll());
         assert_eq!((&run.polled[..], &run.done()[..]), ("abbaa", "ba"));
         assert!(!run.poll());

@@ -134,7 +134,7 @@ async fn idle_connections_are_closed_for_new_ones_and_leave_descriptors_for_file
     })
     .await;
     assert!(descriptors(&member) <= LIMIT - 80, "{} of {LIMIT} are open", descriptors(&member));
-    // The log continues in its next file.
+    // Writes more than one segment, so that the WAL has to open a new file.
     let mut puts = etcd_client::Client::connect([member.ports.endpoint()], None).await.expect("an endpoint");
     for _ in 0..66 {
         puts.put("a", vec![0; 1 << 20], None).await.expect("a put");
@@ -160,12 +160,12 @@ fn start_fails_if_the_limit_on_open_files_leaves_none_for_connections() {
 fn idle_connection_to_the_peer_port_is_closed_after_the_read_timeout() {
     let (_dir, member) = start(&balsa(), &[]);
     let begin = Instant::now();
-    let begun = [&b""[..], b"GET /version", b"PRI * HTTP/2.0"].map(|bytes| {
+    let sockets = [&b""[..], b"GET /version", b"PRI * HTTP/2.0"].map(|bytes| {
         let mut socket = TcpStream::connect(("127.0.0.1", member.ports.peer)).expect("connect");
         socket.write_all(bytes).expect("some bytes");
         socket
     });
-    for mut socket in begun {
+    for mut socket in sockets {
         socket.set_read_timeout(Some(Duration::from_secs(60))).expect("a timeout");
         // The connection may also be reset.
         assert!(
@@ -182,16 +182,19 @@ fn connection_with_a_stalled_tls_handshake_is_closed() {
     let (_member, ports) = start_with_tls(&balsa(), dir.path());
     let mut open = Vec::new();
     for port in ports {
-        for begun in [&b""[..], &[22, 3, 1, 2, 0, 1]] {
+        for partial_handshake in [&b""[..], &[22, 3, 1, 2, 0, 1]] {
             let mut socket = TcpStream::connect(("127.0.0.1", port)).expect("connect");
-            socket.write_all(begun).expect("some bytes");
+            socket.write_all(partial_handshake).expect("some bytes");
             open.push(socket);
         }
     }
     for mut socket in open {
         socket.set_read_timeout(Some(Duration::from_secs(30))).expect("a timeout");
         let ended = socket.read_to_end(&mut Vec::new());
-        assert!(!matches!(ended, Err(e) if e.kind() == std::io::ErrorKind::WouldBlock), "it is still open");
+        assert!(
+            !matches!(ended, Err(e) if e.kind() == std::io::ErrorKind::WouldBlock),
+            "the connection is still open"
+        );
     }
 }
 
@@ -216,27 +219,27 @@ async fn highly_compressed_request_heads_use_little_memory() {
     let (_dir, member) = start(&balsa(), &[]);
     // Adds a field that fills most of the table, and then refers to it: once, or as often as possible in a head of 64
     // KiB.
-    let mut long = vec![0x40, 1, b'x', 0x7f, 0x80, 0x1e];
-    long.extend([b'v'; 127 + (0x1e << 7)]);
-    let mut bytes = frame(HEADERS, END_HEADERS, 1, &head("/etcdserverpb.KV/Range", &long));
+    let mut long_field = vec![0x40, 1, b'x', 0x7f, 0x80, 0x1e];
+    long_field.extend([b'v'; 127 + (0x1e << 7)]);
+    let mut bytes = frame(HEADERS, END_HEADERS, 1, &head("/etcdserverpb.KV/Range", &long_field));
     for n in 1..STREAMS {
         let mut more = vec![0xbe; if n % 2 == 0 { 1 } else { 15 }];
         put_literal(&mut more, b"n", n.to_string().as_bytes());
         bytes.extend(frame(HEADERS, END_HEADERS, 1 + 2 * n, &head("/etcdserverpb.KV/Range", &more)));
     }
     let before = memory_mb(&member);
-    let mut most = 0;
-    // An optimised server is within the usual limit.
+    let mut peak = 0;
+    // Unoptimised builds need more than the default allowance.
     assert_served_within(member.ports.client, Duration::from_millis(250), async || {
         let client = RawConnection::open(member.ports.client, &bytes);
         for _ in 0..20 {
             tokio::time::sleep(Duration::from_millis(20)).await;
-            most = memory_mb(&member).max(most);
+            peak = memory_mb(&member).max(peak);
         }
         client
     })
     .await;
-    assert!(most - before < 15, "{} MB", most - before);
+    assert!(peak - before < 15, "{} MB", peak - before);
 }
 
 type Sender = h2::client::SendRequest<Bytes>;
@@ -353,15 +356,15 @@ async fn incomplete_puts_use_little_memory_and_can_be_completed() {
     assert_served_during(port, async || Uploads::begin(port, COUNT, &body).await).await;
     let uploads = Uploads::begin(port, COUNT, &body).await;
     // On a busy machine, it takes some time until the client cannot send more data.
-    let (mut most, mut grown) = (0, Instant::now());
-    while grown.elapsed() < Duration::from_secs(2) {
+    let (mut peak, mut peak_at) = (0, Instant::now());
+    while peak_at.elapsed() < Duration::from_secs(2) {
         tokio::time::sleep(Duration::from_millis(20)).await;
         let now = memory_mb(&member);
-        if now > most {
-            (most, grown) = (now, Instant::now());
+        if now > peak {
+            (peak, peak_at) = (now, Instant::now());
         }
     }
-    assert!(most - before < 100, "{} MB for {COUNT} puts of 1.9 MB", most - before);
+    assert!(peak - before < 100, "{} MB for {COUNT} puts of 1.9 MB", peak - before);
     let statuses = uploads.finish(&body).await;
     assert_eq!(statuses, vec!["3"; COUNT], "all are too large, but none was refused earlier");
 }
@@ -386,7 +389,7 @@ async fn large_requests_that_wait_for_a_quorum_are_limited_to_a_gibibyte() {
         let mut client =
             etcd_client::Client::connect([format!("127.0.0.1:{port}")], None).await.expect("an endpoint");
         puts.push(tokio::spawn(async move { client.put("a", vec![0; LEN], None).await }));
-        // Incomplete requests have another limit.
+        // Lets the upload complete, because a separate limit applies to incomplete requests.
         tokio::time::sleep(Duration::from_millis(400)).await;
     }
     let mut answers = Vec::new();
@@ -415,20 +418,20 @@ async fn unread_responses_are_limited_to_half_a_gibibyte() {
         frame(HEADERS, END_HEADERS, 1, &head("/etcdserverpb.KV/Txn", b"")),
         frame(DATA, END_STREAM, 1, &call),
     ];
-    let (before, mut most) = (memory_mb(&member), 0);
+    let (before, mut peak) = (memory_mb(&member), 0);
     assert_served_during(port, async || {
         let open: Vec<_> = (0..CONNECTIONS).map(|_| RawConnection::open(port, &bytes.concat())).collect();
         let start = Instant::now();
         while open.iter().filter(|raw| raw.is_closed()).count() < CONNECTIONS / 2 {
             assert!(start.elapsed() < Duration::from_secs(60), "the connections stay open");
             tokio::time::sleep(Duration::from_millis(20)).await;
-            most = memory_mb(&member).max(most);
+            peak = memory_mb(&member).max(peak);
         }
         open
     })
     .await;
     // Responses that are being created also need memory.
-    assert!(most - before < 1000, "{} MB", most - before);
+    assert!(peak - before < 1000, "{} MB", peak - before);
 }
 
 /// The member needs half a gigabyte of memory for this test.

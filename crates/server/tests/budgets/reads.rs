@@ -95,14 +95,14 @@ async fn leave_unread(unread: &mut UnreadCalls) {
     unread.call(WATCH, &watch_from_the_start("long")).await;
 }
 
-/// Rewrites 4 MB of data many times, while responses with each state are left unread.
+/// Rewrites 4 MB of data many times, and leaves responses unread after each rewrite.
 #[tokio::test]
 async fn unread_responses_do_not_make_the_database_grow_to_its_quota() {
     const QUOTA: u64 = 64 << 20;
     let (_dir, server) =
         start(&[("quota-backend-bytes", &QUOTA.to_string()), ("backend-batch-interval", "10ms")]);
     let mut client = client(&server).await;
-    let quiet = Baseline::measure(server.ports.client).await;
+    let baseline = Baseline::measure(server.ports.client).await;
     let mut unread = [
         UnreadCalls::connect(server.ports.client, 0).await,
         UnreadCalls::connect(server.ports.client, 70_000).await,
@@ -122,7 +122,7 @@ async fn unread_responses_do_not_make_the_database_grow_to_its_quota() {
     }
     let status = client.status().await.expect("a status");
     assert!(status.db_size() < QUOTA as i64 / 2, "{} bytes", status.db_size());
-    quiet.assert_served_as_before().await;
+    baseline.assert_served_as_before().await;
 }
 
 /// The client reads slowly, and must receive the state at the time of its request.
@@ -203,7 +203,7 @@ async fn long_reads_do_not_delay_other_requests() {
     .await;
 }
 
-/// All keys are older claims to the name.
+/// All existing keys have the name of the lock as prefix, so they count as earlier waiters.
 #[tokio::test]
 async fn locks_and_campaigns_below_many_keys_do_not_delay_other_requests() {
     let (_dir, server) = start(&[]);
@@ -235,7 +235,7 @@ async fn unread_snapshots_do_not_block_threads_or_other_snapshots() {
         client.put(format!("key/{n}"), vec![n; 1_000_000], None).await.expect("a put");
     }
     let port = server.ports.client;
-    // An optimised server is within the usual limit.
+    // Unoptimised builds need more than the default allowance.
     assert_served_within(port, Duration::from_millis(250), async || {
         let mut unread = UnreadCalls::connect(port, 0).await;
         for _ in 0..600 {
@@ -244,7 +244,7 @@ async fn unread_snapshots_do_not_block_threads_or_other_snapshots() {
         let hashed = tokio::time::timeout(Duration::from_secs(20), client.hash_kv(0)).await;
         hashed.expect("a thread for a hash").expect("a hash");
         tokio::time::sleep(Duration::from_secs(1)).await;
-        let whole = async {
+        let read_snapshot = async {
             let mut snapshot = client.snapshot().await.expect("a snapshot");
             let mut len = 0;
             while let Some(part) = snapshot.message().await.expect("a part") {
@@ -252,7 +252,7 @@ async fn unread_snapshots_do_not_block_threads_or_other_snapshots() {
             }
             len
         };
-        let len = tokio::time::timeout(Duration::from_secs(20), whole).await.expect("a new snapshot");
+        let len = tokio::time::timeout(Duration::from_secs(20), read_snapshot).await.expect("a new snapshot");
         assert!(len > 8_000_000, "{len}");
         unread
     })
@@ -281,13 +281,13 @@ fn snapshot_head(member: u64) -> Vec<u8> {
 /// Starts to send a snapshot, except for the last `missing` bytes. Returns the response if `missing` is 0.
 fn upload(server: &Server, cluster: u64, head: &[u8], missing: usize) -> (TcpStream, String) {
     let mut socket = TcpStream::connect(("127.0.0.1", server.ports.peer)).expect("the peer port");
-    let fields = format!(
+    let http_head = format!(
         "POST /raft/snapshot HTTP/1.1\r\nHost: x\r\nConnection: close\r\nX-Server-From: abc\r\nX-Server-Version: 3.7.0\r\n\
          X-Min-Cluster-Version: 3.0.0\r\nX-Etcd-Cluster-ID: {cluster:x}\r\nContent-Length: {}\r\n\r\n",
         head.len() + missing
     );
     // If the upload is refused, the connection may be closed before all is sent.
-    let _ = socket.write_all(&[fields.as_bytes(), head].concat());
+    let _ = socket.write_all(&[http_head.as_bytes(), head].concat());
     let mut answer = String::new();
     if missing == 0 {
         socket.set_read_timeout(Some(Duration::from_secs(5))).expect("a timeout");

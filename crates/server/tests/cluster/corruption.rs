@@ -18,9 +18,9 @@ const KEY: &str = "altered";
 /// Modifies the value of a key in the database of a stopped member. The second call restores the value.
 fn alter(data_dir: &Path) {
     let file = data_dir.join("member/snap/db");
-    let mut backend = Backend::open(Arc::new(OsDisk), &file, Options::default()).expect("its file");
+    let mut backend = Backend::open(Arc::new(OsDisk), &file, Options::default()).expect("the database file");
     let records: Vec<(Bytes, Bytes)> =
-        backend.range(Bucket::Key, b"", None).collect::<Result<_, _>>().expect("its records");
+        backend.range(Bucket::Key, b"", None).collect::<Result<_, _>>().expect("the records");
     let of_key = |(revision, record): (Bytes, Bytes)| {
         let kv = KeyValue::decode(record).expect("a record");
         (kv.key == KEY.as_bytes()).then_some((revision, kv))
@@ -49,10 +49,10 @@ fn alter_stopped(cluster: &mut Cluster, at: usize) {
 
 #[test]
 fn member_with_corrupt_data_does_not_start() {
-    let mut kinds = vec![balsa()];
-    // Etcd 3.5 does not perform this check: it does not know the other members before it has read its log.
-    kinds.extend(reference_or_skip().filter(|go| go.version() != "3.5").map(|go| go.etcd.clone()));
-    for binary in kinds {
+    let mut binaries = vec![balsa()];
+    // Etcd 3.5 does not perform this check: it does not know the other members before it has read its WAL.
+    binaries.extend(reference_or_skip().filter(|go| go.version() != "3.5").map(|go| go.etcd.clone()));
+    for binary in binaries {
         let (mut cluster, follower) =
             cluster_with_key(&binary, &["--feature-gates=InitialCorruptCheck=true"]);
         alter_stopped(&mut cluster, follower);
@@ -114,7 +114,7 @@ fn check_after_a_compaction_detects_corrupt_data() {
     let revision = |cluster: &Cluster| cluster.wait_converged().to_string();
     cluster.ctl(0, &["compaction", &revision(&cluster)]);
     let checked = "successfully checked hash on whole cluster";
-    eventually("it is compared", || cluster.log(cluster.leader()).contains(checked));
+    eventually("the hashes are compared", || cluster.log(cluster.leader()).contains(checked));
     alter_stopped(&mut cluster, follower);
     // The member is unhealthy once the corruption has been detected.
     cluster.spawn(follower);
@@ -122,6 +122,8 @@ fn check_after_a_compaction_detects_corrupt_data() {
     cluster.put_many(leader, "l", 50);
     let newest = cluster.hash(leader).expect("a response of the leader").0.to_string();
     cluster.ctl(leader, &["compaction", &newest]);
-    eventually("it differs", || cluster.log(leader).contains("Detected compaction hash mismatch"));
+    eventually("the hash mismatch is detected", || {
+        cluster.log(leader).contains("Detected compaction hash mismatch")
+    });
     check_alarm(cluster, follower);
 }

@@ -87,8 +87,8 @@ fn key(name: &str) -> String {
     format!("/_etcd/registry/{TOKEN}/{name}")
 }
 
-/// Waits for the end of a member that must not start. Returns its log.
-fn refused(cluster: &mut Cluster, at: usize) -> String {
+/// Starts a member that must exit with status 1. Returns its log.
+fn expect_start_failure(cluster: &mut Cluster, at: usize) -> String {
     cluster.spawn(at);
     assert_eq!(cluster.wait_exit(at), Some(1), "{}", cluster.log(at));
     cluster.log(at)
@@ -105,27 +105,28 @@ fn check_registry_discovery(mut registry: Registry, binaries: &[&Path; 3]) {
     assert_eq!(cluster.ctl(0, &["member", "list"]).lines().count(), 3);
     assert_eq!(registry.members().len(), 3);
     let log = cluster.wait_log(2, BOOTSTRAP_LOG_LINE);
-    let begins = |line: &str| line.contains(r#""level":"info""#) && line.contains(BOOTSTRAP_LOG_LINE);
-    assert!(log.lines().any(begins), "{log}");
+    let is_bootstrap_line =
+        |line: &str| line.contains(r#""level":"info""#) && line.contains(BOOTSTRAP_LOG_LINE);
+    assert!(log.lines().any(is_bootstrap_line), "{log}");
 
     let fourth = cluster.add_node(&ours);
     cluster.nodes[fourth].flags = registry.flags();
-    let log = refused(&mut cluster, fourth);
+    let log = expect_start_failure(&mut cluster, fourth);
     assert!(log.contains("failed to join discovery cluster (discovery: cluster is full)"), "{log}");
     assert!(log.contains("do not reuse discovery token; generate a new one to bootstrap a cluster"), "{log}");
     assert_eq!(registry.members().len(), 3, "the fourth member is not registered");
     cluster.nodes.pop();
 
     cluster.kill(2);
-    let (data_dir, aside) = (cluster.nodes[2].data_dir.clone(), cluster.dir.path().join("aside"));
-    std::fs::rename(&data_dir, &aside).expect("renamed");
-    let log = refused(&mut cluster, 2);
+    let (data_dir, backup) = (cluster.nodes[2].data_dir.clone(), cluster.dir.path().join("aside"));
+    std::fs::rename(&data_dir, &backup).expect("renamed");
+    let log = expect_start_failure(&mut cluster, 2);
     assert!(
         log.contains("has already been bootstrapped"),
         "a member that has lost its votes must not start\n{log}"
     );
     std::fs::remove_dir_all(&data_dir).expect("removed");
-    std::fs::rename(&aside, &data_dir).expect("renamed");
+    std::fs::rename(&backup, &data_dir).expect("renamed");
     cluster.restart(2);
 
     registry.kill_member();
@@ -160,8 +161,8 @@ fn bootstrap_succeeds_after_restarts_of_a_member_and_of_the_discovery_service() 
     cluster.wait_log(0, "waiting for peers from discovery service");
     cluster.kill(0);
     cluster.spawn(0);
-    let waits = || cluster.log(0).matches("waiting for peers from discovery service").count() == 2;
-    eventually("it finds itself on the list", waits);
+    let is_waiting_again = || cluster.log(0).matches("waiting for peers from discovery service").count() == 2;
+    eventually("the restarted member waits for peers again", is_waiting_again);
     assert_eq!(registry.members().len(), 1);
 
     registry.kill_member();
@@ -202,7 +203,7 @@ fn members_register_over_tls_and_show_certificates() {
     };
     let mut cluster = Cluster::unstarted(&[ours.as_path(); 2], &[]);
     cluster.nodes[0].flags = flags("missing.pem");
-    let log = refused(&mut cluster, 0);
+    let log = expect_start_failure(&mut cluster, 0);
     assert!(
         log.contains("failed to join discovery cluster (open missing.pem: no such file or directory)"),
         "{log}"
@@ -235,7 +236,7 @@ fn start_with_an_empty_log_contacts_the_discovery_service_again() {
     let list: serde_json::Value = serde_json::from_str(&list).expect("JSON");
     let cluster_id = list["header"]["cluster_id"].as_u64().expect("a number");
     cluster.kill(0);
-    // Creates a log without entries.
+    // Creates a WAL without entries.
     let log_dir = cluster.nodes[0].data_dir.join("member/wal");
     std::fs::remove_dir_all(cluster.nodes[0].data_dir.join("member")).expect("removed");
     std::fs::create_dir(cluster.nodes[0].data_dir.join("member")).expect("a directory");
@@ -252,15 +253,15 @@ fn errors_of_the_discovery_service_are_those_of_etcd() {
     let ours = balsa();
     let registry = Registry::start(&ours);
     let mut cluster = registry.cluster(&[ours.as_path()]);
-    let log = refused(&mut cluster, 0);
+    let log = expect_start_failure(&mut cluster, 0);
     assert!(log.contains("failed to join discovery cluster (discovery: size key not found)"), "{log}");
     registry.ctl(&["put", &key("_config/size"), "three"]);
-    let log = refused(&mut cluster, 0);
+    let log = expect_start_failure(&mut cluster, 0);
     assert!(log.contains("failed to join discovery cluster (discovery: size key is bad)"), "{log}");
     assert!(registry.members().is_empty());
     registry.ctl(&["put", &key("_config/size"), "1"]);
     cluster.nodes[0].flags.push("--initial-cluster-state=existing".into());
-    let log = refused(&mut cluster, 0);
+    let log = expect_start_failure(&mut cluster, 0);
     assert!(log.contains("discovery URL should not be set when joining existing initial cluster"), "{log}");
     cluster.nodes[0].flags.pop();
 
@@ -268,7 +269,7 @@ fn errors_of_the_discovery_service_are_those_of_etcd() {
     registry.ctl(&["user", "grant-role", "root", "root"]);
     registry.ctl(&["auth", "enable"]);
     cluster.nodes[0].flags.push("--discovery-user=root:wrong".into());
-    let log = refused(&mut cluster, 0);
+    let log = expect_start_failure(&mut cluster, 0);
     assert!(log.contains("etcdserver: authentication failed, invalid user ID or password)"), "{log}");
     cluster.nodes[0].flags.pop();
     cluster.nodes[0].flags.extend(["--discovery-user=root".into(), "--discovery-password=secret".into()]);

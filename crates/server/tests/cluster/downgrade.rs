@@ -10,7 +10,7 @@ use DowngradeOptions::{Cancel, Enable, Validate};
 use etcd_client::{Client, DowngradeOptions};
 
 /// Makes the leader detect the end of the downgrade early.
-const CHECK: &str = "--downgrade-check-time=500ms";
+const CHECK_TIME_FLAG: &str = "--downgrade-check-time=500ms";
 
 /// Calls `call` with a client of one member.
 fn with_client<T>(cluster: &Cluster, at: usize, call: impl AsyncFnOnce(Client) -> T) -> T {
@@ -25,22 +25,22 @@ fn with_client<T>(cluster: &Cluster, at: usize, call: impl AsyncFnOnce(Client) -
 fn versions(cluster: &Cluster, at: usize) -> (String, String, String) {
     let page = http_get(cluster.nodes[at].ports.client, "/version").unwrap_or_default();
     let found: serde_json::Value = serde_json::from_str(&page).unwrap_or_default();
-    let of_cluster = found["etcdcluster"].as_str().unwrap_or_default().to_owned();
+    let cluster_version = found["etcdcluster"].as_str().unwrap_or_default().to_owned();
     let status = with_client(cluster, at, async |mut client| client.status().await.expect("a status"));
     let downgrade = status.downgrade_info().filter(|info| info.enabled());
     let target = downgrade.map(|info| info.target_version().to_owned()).unwrap_or_default();
-    (of_cluster, status.storage_version().to_owned(), target)
+    (cluster_version, status.storage_version().to_owned(), target)
 }
 
 /// Sends a downgrade request: validate, enable or cancel.
-fn downgrade(cluster: &Cluster, at: usize, what: DowngradeOptions) -> Result<String, String> {
-    let answer = with_client(cluster, at, async |client| client.maintenance_client().downgrade(what).await);
+fn downgrade(cluster: &Cluster, at: usize, action: DowngradeOptions) -> Result<String, String> {
+    let answer = with_client(cluster, at, async |client| client.maintenance_client().downgrade(action).await);
     answer.map(|answer| answer.version().to_owned()).map_err(|error| error.to_string())
 }
 
 /// Waits until all members report the given versions.
-fn wait_versions(cluster: &Cluster, of_cluster: &str, of_storage: &str, target: &str) {
-    let wanted = (of_cluster.to_owned(), of_storage.to_owned(), target.to_owned());
+fn wait_versions(cluster: &Cluster, cluster_version: &str, storage_version: &str, target: &str) {
+    let wanted = (cluster_version.to_owned(), storage_version.to_owned(), target.to_owned());
     let start = Instant::now();
     loop {
         let found: Vec<_> = (0..cluster.nodes.len()).map(|at| versions(cluster, at)).collect();
@@ -64,13 +64,13 @@ fn downgrade_all(cluster: &mut Cluster, load: &Load, from: &str, to: &str) {
     assert_eq!(downgrade(cluster, 1, Enable(to.into())).as_deref(), Ok(from));
     wait_versions(cluster, &target, &target, &target);
     assert_refused(downgrade(cluster, 2, Enable(to.into())), "invalid downgrade target version");
-    replace_all(cluster, load, &balsa(), &[format!("--emulated-version={to}"), CHECK.into()]);
+    replace_all(cluster, load, &balsa(), &[format!("--emulated-version={to}"), CHECK_TIME_FLAG.into()]);
     wait_versions(cluster, &target, &target, "");
 }
 
 #[test]
 fn cluster_is_downgraded_to_go_etcd_3_5_and_upgraded_again() {
-    let mut cluster = Cluster::start_balsa(3, &[CHECK]);
+    let mut cluster = Cluster::start_balsa(3, &[CHECK_TIME_FLAG]);
     let load = Load::paced(&cluster.endpoints(), Duration::from_millis(20));
     wait_versions(&cluster, "3.7.0", "3.7.0", "");
     assert_refused(downgrade(&cluster, 0, Validate("3.5".into())), "invalid downgrade target version");

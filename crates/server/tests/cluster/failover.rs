@@ -22,7 +22,7 @@ fn failover(cluster: &mut Cluster) -> Duration {
     let others = (0..cluster.nodes.len()).filter(|at| *at != leader);
     let endpoints: Vec<String> = others.map(|at| cluster.nodes[at].ports.endpoint()).collect();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-    let taken = runtime.block_on(async {
+    let elapsed = runtime.block_on(async {
         let mut clients = Vec::new();
         for endpoint in &endpoints {
             let mut client = Client::connect([endpoint], None).await.expect("a client");
@@ -41,21 +41,22 @@ fn failover(cluster: &mut Cluster) -> Duration {
                     }
                 });
             }
-            if let Ok(Some(taken)) = tokio::time::timeout(WRITE_INTERVAL, first.recv()).await {
-                return taken;
+            if let Ok(Some(elapsed)) = tokio::time::timeout(WRITE_INTERVAL, first.recv()).await {
+                return elapsed;
             }
             assert!(killed.elapsed() < FAILOVER_MAX, "no write is acknowledged\n{}", cluster.logs());
         }
     });
     cluster.restart(leader);
     cluster.wait_converged();
-    taken
+    elapsed
 }
 
 /// Returns median, 90th percentile and maximum in seconds.
-fn percentiles(mut taken: Vec<Duration>) -> [f64; 3] {
-    taken.sort();
-    let at = |part: usize| taken[(taken.len() * part / 100).min(taken.len() - 1)].as_secs_f64();
+fn percentiles(mut durations: Vec<Duration>) -> [f64; 3] {
+    durations.sort();
+    let at =
+        |percent: usize| durations[(durations.len() * percent / 100).min(durations.len() - 1)].as_secs_f64();
     [at(50), at(90), at(100)]
 }
 
@@ -64,18 +65,18 @@ fn failover_takes_seconds_and_not_longer_than_in_go_etcd() {
     let Some(go) = reference_or_skip() else { return };
     let (ours, theirs) = (balsa(), go.etcd.clone());
     let mut clusters = [ours, theirs].map(|binary| Cluster::start(&[binary.as_path(); 3], &[]));
-    let mut taken = [Vec::new(), Vec::new()];
+    let mut durations = [Vec::new(), Vec::new()];
     for _ in 0..rounds() {
-        for (cluster, taken) in clusters.iter_mut().zip(&mut taken) {
-            taken.push(failover(cluster));
+        for (cluster, durations) in clusters.iter_mut().zip(&mut durations) {
+            durations.push(failover(cluster));
         }
     }
     println!("{} leaders killed each; seconds to the next acknowledged write:", rounds());
     let go_version = format!("Go etcd {}", go.version());
-    let [balsa, go] = taken.map(percentiles);
+    let [balsa, go] = durations.map(percentiles);
     for (name, [median, p90, max]) in [("Balsa", balsa), (go_version.as_str(), go)] {
         println!("{name:12} median {median:.2}  p90 {p90:.2}  max {max:.2}");
     }
     // A few elections are not enough to compare medians.
-    assert!(!long_tests_enabled() || balsa[0] < 1.5 * go[0], "{balsa:?} beside {go:?}");
+    assert!(!long_tests_enabled() || balsa[0] < 1.5 * go[0], "{balsa:?} compared with {go:?}");
 }

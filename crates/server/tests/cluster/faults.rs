@@ -16,8 +16,8 @@ const FLAGS: [&str; 3] =
 /// A fault, and how to end it.
 type Fault = (&'static str, fn(&mut Cluster), fn(&mut Cluster));
 
-fn choose_member(cluster: &Cluster, leads: bool) -> usize {
-    if leads { cluster.leader() } else { cluster.follower() }
+fn choose_member(cluster: &Cluster, want_leader: bool) -> usize {
+    if want_leader { cluster.leader() } else { cluster.follower() }
 }
 
 const FAULTS: &[Fault] = &[
@@ -114,11 +114,11 @@ const DISK_FAULTS: &[Fault] = &[
 fn fill(cluster: &mut Cluster) {
     cluster.nodes[SMALL_DISK_MEMBER].disk.as_ref().expect("a small disk").fill();
     // Writes that fit into allocated space still succeed.
-    let long = "x".repeat(64 << 10);
+    let large_value = "x".repeat(64 << 10);
     let until = Instant::now() + Duration::from_secs(20);
     while cluster.is_running(SMALL_DISK_MEMBER) && Instant::now() < until {
         // Fails if the leader has ended.
-        cluster.ctl_of(&[SMALL_DISK_MEMBER + 1], &["put", "long", &long]);
+        cluster.ctl_of(&[SMALL_DISK_MEMBER + 1], &["put", "long", &large_value]);
     }
     assert_eq!(cluster.wait_exit(SMALL_DISK_MEMBER), Some(1), "{}", cluster.log(SMALL_DISK_MEMBER));
     let log = cluster.log(SMALL_DISK_MEMBER);
@@ -133,9 +133,9 @@ fn free_disk(cluster: &mut Cluster) {
 }
 
 fn restart_all(cluster: &mut Cluster) {
-    let away: Vec<usize> = (0..3).filter(|at| cluster.nodes[*at].member.is_none()).collect();
-    away.iter().for_each(|at| cluster.spawn(*at));
-    away.iter().for_each(|at| cluster.wait(*at));
+    let stopped: Vec<usize> = (0..3).filter(|at| cluster.nodes[*at].member.is_none()).collect();
+    stopped.iter().for_each(|at| cluster.spawn(*at));
+    stopped.iter().for_each(|at| cluster.wait(*at));
 }
 
 fn heal(cluster: &mut Cluster) {

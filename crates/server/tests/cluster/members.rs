@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use crate::harness::balsa;
 use crate::harness::cluster::Cluster;
 
-/// Repeats a command until it succeeds. Members must have been connected for some time, and learners must have caught
-/// up.
+/// Repeats a command until it succeeds. A membership change is refused until the members have been connected for some
+/// time, and a promotion until the learner has caught up.
 fn eventually(cluster: &Cluster, at: usize, args: &[&str]) -> String {
     let start = Instant::now();
     loop {
@@ -59,7 +59,7 @@ fn change_members(initial_count: usize) {
     let id = cluster.member_id(leader);
     eventually(&cluster, leader, &["member", "remove", &id]);
     assert_eq!(cluster.wait_exit(leader), Some(0), "{}", cluster.log(leader));
-    cluster.nodes[leader].left = true;
+    cluster.nodes[leader].is_removed = true;
     let next = cluster.leader();
     cluster.put_many(next, "m", 50);
 
@@ -68,16 +68,16 @@ fn change_members(initial_count: usize) {
     let id = cluster.member_id(dead);
     cluster.kill(dead);
     eventually(&cluster, next, &["member", "remove", &id]);
-    cluster.nodes[dead].left = true;
+    cluster.nodes[dead].is_removed = true;
     let sixth = join(&mut cluster);
     cluster.put_many(sixth, "n", 50);
     cluster.wait_converged();
 
-    // Removes several members at the same time.
+    // Kills all members at the same time.
     let running: Vec<usize> =
         (0..cluster.nodes.len()).filter(|at| cluster.nodes[*at].member.is_some()).collect();
     running.iter().for_each(|at| cluster.kill(*at));
-    // The removed members must end, although the others are not running.
+    // The removed leader must exit after its start, although no other member is running.
     cluster.spawn(leader);
     assert_eq!(cluster.wait_exit(leader), Some(0), "{}", cluster.log(leader));
     running.iter().for_each(|at| cluster.spawn(*at));
@@ -140,10 +140,10 @@ fn leadership_transfer_does_not_cause_failed_writes() {
     std::thread::sleep(Duration::from_secs(1));
     stops.iter().for_each(|stop| stop.store(true, Ordering::Relaxed));
     written.extend(writers.into_iter().flat_map(join));
-    assert!(written.iter().all(|of_one| *of_one > 10), "{written:?}");
+    assert!(written.iter().all(|count| *count > 10), "{written:?}");
     let written: usize = written.iter().sum();
     println!(
-        "{written} writes, none tried twice, while leadership moved three times and its holder was stopped"
+        "{written} writes, none tried twice, while leadership moved three times and the leader was stopped"
     );
     assert!(written > 200, "only {written} writes");
 }

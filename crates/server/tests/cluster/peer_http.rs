@@ -1,4 +1,4 @@
-//! Responses of the peer port to invalid requests. They must match those of etcd, because members of Go etcd end on
+//! Responses of the peer port to invalid requests. They must match those of etcd, because members of Go etcd exit on
 //! some of them.
 
 use std::io::{BufRead, BufReader, Read, Write};
@@ -18,7 +18,7 @@ struct Request<'a> {
 
 /// Sends a request. Returns head and body of the response.
 fn send_request(server: &Server, request: &Request<'_>) -> (String, String) {
-    let mut stream = TcpStream::connect(("127.0.0.1", server.ports.peer)).expect("its peer port");
+    let mut stream = TcpStream::connect(("127.0.0.1", server.ports.peer)).expect("the peer port");
     stream.set_read_timeout(Some(Duration::from_secs(5))).expect("a timeout");
     let Request { method, path, headers, body } = request;
     let mut head = format!("{method} {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n");
@@ -55,46 +55,46 @@ fn invalid_requests_have_the_same_responses_as_in_etcd() {
     let dir = tempfile::tempdir().unwrap();
     let server = Server::start(&dir.path().join("m"), &[]);
     let cluster = cluster_id(&server);
-    let known = || peer_headers(&cluster);
+    let valid_headers = || peer_headers(&cluster);
     let case = |method, path, headers, body: &'static [u8], status: &str, text: &str| {
         let (head, answer) = send_request(&server, &Request { method, path, headers, body });
         assert!(head.starts_with(&format!("http/1.1 {status} ")), "{method} {path}: {head}\n{answer}");
         assert_eq!(answer.trim_end(), text, "{method} {path}");
         head
     };
-    let head = case("GET", "/raft", known(), b"", "405", "Method Not Allowed");
+    let head = case("GET", "/raft", valid_headers(), b"", "405", "Method Not Allowed");
     assert!(
         head.contains("allow: post") && head.contains(&format!("x-etcd-cluster-id: {cluster}")),
         "{head}"
     );
     case("POST", "/raft", vec![], b"", "412", "incompatible version");
     case("POST", "/raft", peer_headers("1"), b"", "412", "cluster ID mismatch");
-    case("POST", "/raft", known(), b"\xff\xff", "400", "error unmarshalling raft message");
-    let to_another = b"\x08\x08\x10\x05\x18\x07\x20\x01";
-    case("POST", "/raft", known(), to_another, "500", "error processing raft message");
-    let snapshot_alone = b"\x08\x07\x10\x05\x18\x07\x20\x01";
-    case("POST", "/raft", known(), snapshot_alone, "500", "error processing raft message");
+    case("POST", "/raft", valid_headers(), b"\xff\xff", "400", "error unmarshalling raft message");
+    let for_another_member = b"\x08\x08\x10\x05\x18\x07\x20\x01";
+    case("POST", "/raft", valid_headers(), for_another_member, "500", "error processing raft message");
+    let snapshot_without_database = b"\x08\x07\x10\x05\x18\x07\x20\x01";
+    case("POST", "/raft", valid_headers(), snapshot_without_database, "500", "error processing raft message");
 
-    case("POST", "/raft/stream/message/abc", known(), b"", "405", "Method Not Allowed");
+    case("POST", "/raft/stream/message/abc", valid_headers(), b"", "405", "Method Not Allowed");
     case("GET", "/raft/stream/message/abc", vec![], b"", "412", "incompatible version");
-    case("GET", "/raft/stream/other/abc", known(), b"", "404", "invalid path");
-    case("GET", "/raft/stream/message/xyz", known(), b"", "404", "invalid from");
-    let head = case("GET", "/raft/stream/msgapp/abc", known(), b"", "404", "error sender not found");
+    case("GET", "/raft/stream/other/abc", valid_headers(), b"", "404", "invalid path");
+    case("GET", "/raft/stream/message/xyz", valid_headers(), b"", "404", "invalid from");
+    let head = case("GET", "/raft/stream/msgapp/abc", valid_headers(), b"", "404", "error sender not found");
     assert!(head.contains("x-server-version: 3.7.1"), "{head}");
 
-    case("GET", "/raft/snapshot", known(), b"", "405", "Method Not Allowed");
+    case("GET", "/raft/snapshot", valid_headers(), b"", "405", "Method Not Allowed");
     case("POST", "/raft/snapshot", peer_headers("1"), b"", "412", "cluster ID mismatch");
     let (head, answer) = send_request(
         &server,
-        &Request { method: "POST", path: "/raft/snapshot", headers: known(), body: b"\0\0" },
+        &Request { method: "POST", path: "/raft/snapshot", headers: valid_headers(), body: b"\0\0" },
     );
     assert!(
         head.starts_with("http/1.1 400 ") && answer.starts_with("failed to decode raft message ("),
         "{answer}"
     );
-    let wrong = b"\0\0\0\0\0\0\0\x02\x08\x03";
-    case("POST", "/raft/snapshot", known(), wrong, "400", "wrong raft message type");
-    case("GET", "/members/x", known(), b"", "404", "404 page not found");
+    let wrong_type = b"\0\0\0\0\0\0\0\x02\x08\x03";
+    case("POST", "/raft/snapshot", valid_headers(), wrong_type, "400", "wrong raft message type");
+    case("GET", "/members/x", valid_headers(), b"", "404", "404 page not found");
     assert!(server.ctl_ok(&["put", "a", "b"]).contains("OK"), "the member still works");
 }
 
@@ -106,7 +106,7 @@ fn stalled_message_is_aborted_and_slow_one_is_not() {
     // Sends a message in the given number of parts, one every two seconds. Returns the time from the last part to the
     // response.
     let send = |pieces: usize| {
-        let mut stream = TcpStream::connect(("127.0.0.1", server.ports.peer)).expect("its peer port");
+        let mut stream = TcpStream::connect(("127.0.0.1", server.ports.peer)).expect("the peer port");
         stream.set_read_timeout(Some(Duration::from_secs(60))).expect("a timeout");
         let mut head = "POST /raft HTTP/1.1\r\nHost: x\r\nContent-Length: 4\r\n".to_owned();
         peer_headers(&cluster).iter().for_each(|(name, value)| head += &format!("{name}: {value}\r\n"));
@@ -121,11 +121,11 @@ fn stalled_message_is_aborted_and_slow_one_is_not() {
         (String::from_utf8_lossy(&answer[..len]).into_owned(), sent.elapsed())
     };
     std::thread::scope(|scope| {
-        let whole = scope.spawn(|| send(4));
+        let complete = scope.spawn(|| send(4));
         let (answer, silence) = send(1);
         assert!(answer.contains("error reading raft message"), "{answer}");
         assert!(silence > Duration::from_secs(4) && silence < Duration::from_secs(20), "{silence:?}");
-        let (answer, _) = whole.join().expect("an answer");
+        let (answer, _) = complete.join().expect("an answer");
         assert!(answer.contains("error unmarshalling raft message"), "{answer}");
     });
 }
@@ -175,14 +175,17 @@ fn unusable_snapshot_is_refused_before_it_is_written() {
         change(message.snapshot.as_mut().expect("a snapshot"));
         message
     };
-    let useless = [
+    let unusable = [
         ("to another member", Message { to: MemberId(5), ..good.clone() }),
-        ("of a cluster without it", with(&|snapshot| snapshot.conf_state.voters = vec![MemberId(7)])),
-        ("older than its own state", with(&|snapshot| snapshot.index = Index(1))),
+        (
+            "of a cluster without this member",
+            with(&|snapshot| snapshot.conf_state.voters = vec![MemberId(7)]),
+        ),
+        ("older than the state of this member", with(&|snapshot| snapshot.index = Index(1))),
         ("of an index that no log has", with(&|snapshot| snapshot.index = Index(u64::MAX))),
         ("of a later term than its sender", with(&|snapshot| snapshot.term = Term(9))),
     ];
-    for (what, message) in useless {
+    for (what, message) in unusable {
         let answer = post_invalid_snapshot(&server, &message);
         assert!(answer.starts_with("failed to process raft message ("), "{what}: {answer}");
     }
@@ -246,7 +249,7 @@ fn sender_of_an_outdated_snapshot_receives_the_current_index() {
     assert!(answered.index >= Index(1) && !answered.reject, "{answered:?}");
 }
 
-/// Go etcd ends after such a response, as if it had been removed from the cluster.
+/// Go etcd exits when a peer responds that it was removed from the cluster (403 to a POST, 410 to a stream request).
 #[test]
 fn response_410_of_an_unknown_host_does_not_end_the_member() {
     let dir = tempfile::tempdir().unwrap();
@@ -304,15 +307,16 @@ fn snapshot_that_exceeds_the_free_space_is_refused_before_it_is_sent() {
     let dir = tempfile::tempdir().unwrap();
     let server = Server::start(&dir.path().join("m"), &[]);
     let message = wal::codec::encode_message(&snapshot_for(member_id(&server)));
-    let mut stream = TcpStream::connect(("127.0.0.1", server.ports.peer)).expect("its peer port");
+    let mut stream = TcpStream::connect(("127.0.0.1", server.ports.peer)).expect("the peer port");
     stream.set_read_timeout(Some(Duration::from_secs(5))).expect("a timeout");
     let mut head = "POST /raft/snapshot HTTP/1.1\r\nHost: x\r\nConnection: close\r\n".to_owned();
     for (name, value) in peer_headers(&cluster_id(&server)) {
         head += &format!("{name}: {value}\r\n");
     }
     head += &format!("Content-Length: {}\r\n\r\n", 1_u64 << 60);
-    let begun = [head.as_bytes(), &(message.len() as u64).to_be_bytes(), &message, &[7; 1000]].concat();
-    stream.write_all(&begun).expect("request sent");
+    let partial_request =
+        [head.as_bytes(), &(message.len() as u64).to_be_bytes(), &message, &[7; 1000]].concat();
+    stream.write_all(&partial_request).expect("request sent");
     let mut answer = String::new();
     let _ = stream.read_to_string(&mut answer);
     assert!(answer.contains("no space left on device"), "{answer}");
@@ -337,7 +341,7 @@ fn stream_without_keep_alives_is_closed_after_raft_read_timeout() {
     peer.set_nonblocking(true).unwrap();
     loop {
         let mut accepted = None;
-        eventually("it dials", || {
+        eventually("the member connects", || {
             accepted = peer.accept().ok();
             accepted.is_some()
         });
@@ -355,7 +359,7 @@ fn stream_without_keep_alives_is_closed_after_raft_read_timeout() {
         assert_eq!(stream.read(&mut request).expect("the end of the stream"), 0);
         let silence = from.elapsed();
         assert!(silence > Duration::from_millis(5900) && silence < Duration::from_secs(20), "{silence:?}");
-        eventually("the loss is counted", || {
+        eventually("the receive failure is counted", || {
             let page = http_get(metrics_port, "/metrics").unwrap_or_default();
             let line =
                 page.lines().find(|l| l.starts_with("etcd_network_peer_received_failures_total{From="));

@@ -110,7 +110,7 @@ fn messages_of_unknown_members_are_ignored_and_terms_are_limited() {
     assert!(after > before && after < 1 << 40, "{after}");
 }
 
-/// Measures puts at the leader of two members, which need the follower.
+/// Times puts at the leader of a two-member cluster, where each commit needs the follower.
 fn time_puts(cluster: &Cluster, leader: usize, prefix: &str) -> Duration {
     let start = Instant::now();
     cluster.put_many(leader, prefix, 600);
@@ -201,7 +201,7 @@ fn lock_is_not_granted_to_an_expired_session_and_survives_a_new_leader() {
         };
         let held = lock(1).await.expect("the lock");
         let second = tokio::spawn(lock(2));
-        let waiting = |count| {
+        let wait_for_keys = |count| {
             let mut client = client.clone();
             async move {
                 let options = || Some(etcd_client::GetOptions::new().with_prefix().with_count_only());
@@ -210,9 +210,9 @@ fn lock_is_not_granted_to_an_expired_session_and_survives_a_new_leader() {
                 }
             }
         };
-        waiting(2).await;
+        wait_for_keys(2).await;
         let third = tokio::spawn(lock(3));
-        waiting(3).await;
+        wait_for_keys(3).await;
         client.lease_revoke(2).await.expect("revoked");
         // The error is returned before the session would get the lock.
         let error = second.await.expect("a result").expect_err("an error").to_string();

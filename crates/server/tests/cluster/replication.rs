@@ -54,7 +54,7 @@ fn new_leader_is_elected_when_the_leader_is_killed() {
     cluster.wait_converged();
     assert!(cluster.ctl(first, &["get", "a"]).contains('2'));
     for at in 0..3 {
-        assert_eq!(cluster.stop(at), None, "SIGTERM ends it by that signal");
+        assert_eq!(cluster.stop(at), None, "the signal ended the process");
     }
     (0..3).for_each(|at| cluster.spawn(at));
     (0..3).for_each(|at| cluster.wait(at));
@@ -106,8 +106,8 @@ fn watch_receives_each_event_once_while_its_member_applies_a_snapshot() {
     cluster.ctl(0, &["put", "a", "1"]);
     let (follower, leader) = (cluster.follower(), cluster.leader());
     let endpoint = cluster.nodes[follower].ports.endpoint();
-    let seen = std::thread::spawn(move || watch_revisions(&endpoint, 300));
-    eventually("the watch is there", || {
+    let watcher = std::thread::spawn(move || watch_revisions(&endpoint, 300));
+    eventually("the watch is registered", || {
         let page =
             crate::harness::http_get(cluster.nodes[follower].ports.client, "/metrics").unwrap_or_default();
         page.contains("etcd_debugging_mvcc_watcher_total 1\n")
@@ -123,7 +123,7 @@ fn watch_receives_each_event_once_while_its_member_applies_a_snapshot() {
     });
     cluster.signal(follower, "-CONT");
     cluster.put_many(leader, "l", 100);
-    let revisions = seen.join().expect("every event");
+    let revisions = watcher.join().expect("every event");
     assert!(revisions.windows(2).all(|pair| pair[1] == pair[0] + 1), "{revisions:?}");
     cluster.wait_log(follower, "applied snapshot");
     cluster.wait_converged();

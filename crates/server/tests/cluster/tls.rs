@@ -189,7 +189,7 @@ fn certificates_authority_and_revocations_are_renewed_under_load() {
     let clients: Vec<_> = (0..3)
         .map(|at| runtime.spawn(reconnect_until_stopped(options(at), stop.clone(), done.clone())))
         .collect();
-    let served = |what: &str| {
+    let wait_for_requests = |what: &str| {
         let before = done.load(Ordering::Relaxed);
         let start = std::time::Instant::now();
         while done.load(Ordering::Relaxed) < before + 30 {
@@ -201,10 +201,10 @@ fn certificates_authority_and_revocations_are_renewed_under_load() {
             std::thread::sleep(Duration::from_millis(10));
         }
     };
-    let refused =
+    let get_exit_code =
         |caller: &Identity| ctl(&cluster, &old, Some(caller), &["--command-timeout=2s", "get", "k"]).code;
-    served("the start");
-    assert_eq!(refused(&bad), Some(0));
+    wait_for_requests("the start");
+    assert_eq!(get_exit_code(&bad), Some(0));
 
     // First the new CA is added, then all certificates are replaced by ones of the new CA, and finally the old CA is
     // removed.
@@ -212,15 +212,15 @@ fn certificates_authority_and_revocations_are_renewed_under_load() {
     let read = |path: &Path| std::fs::read_to_string(path).expect("a file");
     let both = read(&bundle) + &read(Path::new(&new.file()));
     replace(&bundle, &both);
-    served("the second authority");
+    wait_for_requests("the second authority");
     renew(&member, &new.issue("new-member", Usage::Both));
     renew(&good, &new.issue("new-good", Usage::Client));
-    served("the new certificates");
+    wait_for_requests("the new certificates");
     old.revoke(&bad, &crl);
-    served("the revocation");
-    assert_eq!(refused(&bad), Some(1), "the certificate is revoked");
+    wait_for_requests("the revocation");
+    assert_eq!(get_exit_code(&bad), Some(1), "the certificate is revoked");
     replace(&bundle, &read(Path::new(&new.file())));
-    served("the end of the old authority");
+    wait_for_requests("the removal of the old authority");
 
     stop.store(true, Ordering::Relaxed);
     for client in clients {

@@ -9,9 +9,9 @@ use std::time::Duration;
 /// Results of all calls, in their debug format.
 struct Transcript {
     answers: Vec<(String, String)>,
-    /// The test runs with etcd 3.7. Older versions accept watches from a negative revision and permissions with an
-    /// empty range, refuse watches with an existing id, and do not return `hash_revision`.
-    newest: bool,
+    /// Whether the reference is etcd 3.7. Older versions accept watches from a negative revision and permissions with
+    /// an empty range, and do not return `hash_revision`.
+    is_3_7: bool,
 }
 
 impl Transcript {
@@ -29,7 +29,7 @@ impl Transcript {
             Err(Error::GRpcStatus(status)) => format!("{:?}: {}", status.code(), status.message()),
             Err(error) => format!("{error:?}"),
         };
-        let text = if self.newest { text } else { without_hash_revision(&text) };
+        let text = if self.is_3_7 { text } else { without_hash_revision(&text) };
         self.answers.push((call.to_string(), text));
         answer.ok()
     }
@@ -203,10 +203,10 @@ async fn watch(client: &mut Client, t: &mut Transcript) -> Result<(), Error> {
     read(&mut stream, t, "two more", 2).await;
     stream.watch("named again", Some(WatchOptions::new().with_watch_id(77))).await?;
     stream.watch("b", Some(WatchOptions::new().with_range("a"))).await?;
-    if t.newest {
+    if t.is_3_7 {
         stream.watch("b", Some(WatchOptions::new().with_start_revision(-1))).await?;
     }
-    let refused = if t.newest { 3 } else { 2 };
+    let refused = if t.is_3_7 { 3 } else { 2 };
     read(&mut stream, t, "refused", refused).await;
     stream.cancel(77).await?;
     stream.cancel(12_345).await?;
@@ -324,14 +324,14 @@ async fn recipes(client: &mut Client, t: &mut Transcript) -> Result<(), Error> {
 
 async fn maintenance(client: &mut Client, t: &mut Transcript) -> Result<(), Error> {
     let status = client.status().await?;
-    let facts = (
+    let status_fields = (
         status.leader(),
         status.raft_term(),
         status.errors().to_vec(),
         status.is_learner(),
         status.db_size() > 0,
     );
-    t.note("status", async { Ok(facts) }).await;
+    t.note("status", async { Ok(status_fields) }).await;
     t.note("hash kv", async { client.hash_kv(0).await }).await;
     t.note("hash kv old", async { client.hash_kv(9).await }).await;
     t.note("hash kv future", async { client.hash_kv(1_000_000).await }).await;
@@ -351,8 +351,8 @@ async fn maintenance(client: &mut Client, t: &mut Transcript) -> Result<(), Erro
     t.note("hash kv compacted", async { client.hash_kv(4).await }).await;
     t.note("defragment", async { client.defragment().await }).await;
     t.note("hash kv after defragment", async { client.hash_kv(0).await }).await;
-    let stop = WatchOptions::new().with_start_revision(3);
-    let mut stream = client.watch("b", Some(stop)).await?;
+    let from_compacted = WatchOptions::new().with_start_revision(3);
+    let mut stream = client.watch("b", Some(from_compacted)).await?;
     read(&mut stream, t, "compacted", 1).await;
     t.note("alarms", async { client.alarm(AlarmAction::Get, AlarmType::None, None).await }).await;
     let raise = || AlarmAction::Activate;
@@ -371,12 +371,12 @@ async fn maintenance(client: &mut Client, t: &mut Transcript) -> Result<(), Erro
     t.note("put with space", async { client.put("full", "1", None).await }).await;
     t.note("move leader", async { client.move_leader(1).await }).await;
     let mut snapshot = client.snapshot().await?;
-    let (mut bytes, mut promised) = (0, None);
+    let (mut bytes, mut announced) = (0, None);
     while let Some(chunk) = snapshot.message().await? {
-        promised.get_or_insert(chunk.remaining_bytes() + chunk.blob().len() as u64);
+        announced.get_or_insert(chunk.remaining_bytes() + chunk.blob().len() as u64);
         bytes += chunk.blob().len() as u64;
     }
-    t.note("snapshot has its hash at the end", async { Ok(bytes - promised.unwrap_or(0)) }).await;
+    t.note("snapshot has its hash at the end", async { Ok(bytes - announced.unwrap_or(0)) }).await;
     t.note("members", async { client.member_list().await }).await;
     t.note("remove unknown member", async { client.member_remove(5).await }).await;
     t.note("add member without url", async { client.member_add(["no url"], None).await.map(|_| ()) }).await;
@@ -398,7 +398,7 @@ async fn auth(client: &mut Client, endpoint: &str, t: &mut Transcript) -> Result
         client.role_grant_permission("reader", Permission::read("open/").with_prefix()).await
     })
     .await;
-    if t.newest {
+    if t.is_3_7 {
         t.note("permission bad", async {
             client.role_grant_permission("reader", Permission::read("b").with_range_end("a")).await
         })
@@ -422,7 +422,7 @@ async fn auth(client: &mut Client, endpoint: &str, t: &mut Transcript) -> Result
     t.note("own user", async { reader.user_get("reader").await }).await;
     t.note("other user", async { reader.user_get("root").await }).await;
     t.note("users denied", async { reader.user_list().await }).await;
-    if t.newest {
+    if t.is_3_7 {
         let mut denied = reader.watch("a", None).await?;
         read(&mut denied, t, "denied", 1).await;
     }
@@ -443,11 +443,11 @@ async fn auth(client: &mut Client, endpoint: &str, t: &mut Transcript) -> Result
     Ok(())
 }
 
-fn transcript(server: &Path, ports: Ports, more: &[String], newest: bool) -> Vec<(String, String)> {
+fn transcript(server: &Path, ports: Ports, more: &[String], is_3_7: bool) -> Vec<(String, String)> {
     let dir = tempfile::tempdir().expect("temporary directory");
     let member = Member::start(server, &dir.path().join("data"), ports, more);
     let runtime = tokio::runtime::Runtime::new().expect("runtime");
-    let mut t = Transcript { answers: Vec::new(), newest };
+    let mut t = Transcript { answers: Vec::new(), is_3_7 };
     runtime.block_on(async {
         let endpoint = ports.endpoint();
         let mut client = Client::connect([&endpoint], None).await.expect("connect");
@@ -483,9 +483,9 @@ fn without_hash_revision(text: &str) -> String {
 fn etcd_client_gets_the_same_answers_as_from_go_etcd() {
     let Some(reference) = reference_or_skip() else { return };
     let ports = Ports::free();
-    let newest = reference.version() == "3.7";
-    let expected = transcript(&reference.etcd, ports, &[], newest);
-    let answered = transcript(&balsa(), ports, &reference.emulation_flags(), newest);
+    let is_3_7 = reference.version() == "3.7";
+    let expected = transcript(&reference.etcd, ports, &[], is_3_7);
+    let answered = transcript(&balsa(), ports, &reference.emulation_flags(), is_3_7);
     assert_eq!(expected.len(), answered.len());
     let differences: Vec<String> = expected
         .iter()

@@ -122,8 +122,8 @@ async fn query_state(server: &Path, dir: &Path, ports: Ports, more: &[String]) -
     let hash = client.hash_kv(revision).await.expect("hash");
     let mut leases = Vec::new();
     for lease in client.leases().await.expect("leases").leases() {
-        let left = client.lease_time_to_live(lease.id(), None).await.expect("time to live");
-        leases.push((lease.id(), left.granted_ttl()));
+        let time_to_live = client.lease_time_to_live(lease.id(), None).await.expect("time to live");
+        leases.push((lease.id(), time_to_live.granted_ttl()));
     }
     leases.sort_unstable();
     member.kill();
@@ -145,10 +145,10 @@ async fn assert_same_data(
     ports: Ports,
     acknowledged: i64,
 ) {
-    let left = query_state(from.0, dir, ports, from.1).await;
-    assert!(left.revision >= acknowledged, "{} lost acknowledged writes", from.0.display());
+    let written = query_state(from.0, dir, ports, from.1).await;
+    assert!(written.revision >= acknowledged, "{} lost acknowledged writes", from.0.display());
     let found = query_state(to.0, dir, ports, to.1).await;
-    assert_eq!(found, left, "{} finds other than {} left", to.0.display(), from.0.display());
+    assert_eq!(found, written, "{} finds different data than {} wrote", to.0.display(), from.0.display());
 }
 
 /// Runs `snapshot status` of Go's etcdutl on the database of the stopped member, which also checks all pages.

@@ -320,10 +320,10 @@ fn mask_cell(cell: &str) -> String {
     if number || size { "MASKED".into() } else { cell.into() }
 }
 
-fn compare(reference: &Reference, ours: &[String]) {
+fn compare(reference: &Reference, balsa_flags: &[String]) {
     let ports = Ports::free();
     let expected = transcript(&reference.etcd, reference, ports, &[]);
-    let printed = transcript(&balsa(), reference, ports, ours);
+    let printed = transcript(&balsa(), reference, ports, balsa_flags);
     let mut differences = Vec::new();
     for ((name, go), (_, balsa)) in expected.iter().zip(&printed) {
         if go != balsa {
@@ -363,7 +363,9 @@ fn perf(server: &Path, tools: &Reference, more: &[String]) -> Vec<(String, Strin
     let text = String::from_utf8_lossy(&printed.out).into_owned();
     // The first result may follow the progress bar on the same line. The result for the slowest request is not PASS or
     // FAIL.
-    let subject = |line: &str| ["Throughput", "Slowest", "Stddev"].into_iter().find(|of| line.contains(of));
+    let subject = |line: &str| {
+        ["Throughput", "Slowest", "Stddev"].into_iter().find(|criterion| line.contains(criterion))
+    };
     let verdicts: Vec<(String, String)> = text
         .split(['\r', '\n'])
         .filter(|line| subject(line).is_some() || matches!(*line, "PASS" | "FAIL"))
@@ -378,8 +380,8 @@ fn perf(server: &Path, tools: &Reference, more: &[String]) -> Vec<(String, Strin
     let expected = ["Error", " p/s"];
     let unexpected = |line: &&str| !expected.iter().any(|text| line.contains(text));
     assert_eq!(printed.err.lines().find(unexpected), None, "on standard error");
-    let left = run(&tools.etcdctl, &[&endpoint, "get", "--prefix", "--keys-only", "/"], "");
-    assert_eq!(String::from_utf8_lossy(&left.out), "", "the check has deleted its keys");
+    let remaining = run(&tools.etcdctl, &[&endpoint, "get", "--prefix", "--keys-only", "/"], "");
+    assert_eq!(String::from_utf8_lossy(&remaining.out), "", "the check has deleted its keys");
     verdicts
 }
 
@@ -392,9 +394,10 @@ fn check_perf_has_the_same_result_for_throughput_as_with_go_etcd() {
         let ours = perf(&balsa(), reference, &reference.emulation_flags());
         (go.join().expect("the run against Go etcd"), ours)
     });
-    let judged = |all: &[(String, String)]| all.iter().map(|(_, of)| of.clone()).collect::<Vec<_>>();
-    assert_eq!(judged(&ours), ["Throughput", "Slowest", "Stddev", ""], "{ours:?}");
-    assert_eq!(judged(&ours), judged(&go));
+    let criteria =
+        |all: &[(String, String)]| all.iter().map(|(_, criterion)| criterion.clone()).collect::<Vec<_>>();
+    assert_eq!(criteria(&ours), ["Throughput", "Slowest", "Stddev", ""], "{ours:?}");
+    assert_eq!(criteria(&ours), criteria(&go));
     // If the machine is too busy for one server, it may be too busy for both.
-    assert!(ours[0].0 == "PASS" || go[0].0 != "PASS", "{ours:?} beside {go:?}");
+    assert!(ours[0].0 == "PASS" || go[0].0 != "PASS", "{ours:?} compared with {go:?}");
 }

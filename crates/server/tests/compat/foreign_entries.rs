@@ -178,14 +178,14 @@ fn random_entries_have_the_same_result_at_each_start() {
                 &["role", "list"],
                 &["user", "list"],
             ]
-            .map(|args| without_header(&server.ctl(args, "").out))
+            .map(|args| without_term(&server.ctl(args, "").out))
         };
         assert_eq!(state(), state(), "seed {seed}, round {round}");
     }
 }
 
-/// The term increases with each start.
-fn without_header(out: &[u8]) -> String {
+/// Removes the Raft term from the output, because it increases with each start.
+fn without_term(out: &[u8]) -> String {
     let text = String::from_utf8_lossy(out);
     text.lines().filter(|line| !line.starts_with("\"RaftTerm\"")).map(|line| format!("{line}\n")).collect()
 }
@@ -239,7 +239,7 @@ fn forward(cluster: &Cluster, ids: &[u64], (from, to): (usize, usize), entries: 
     let body = message.encode_to_vec();
     let port = cluster.nodes[to].ports.peer;
     let send = |head: String, body: &[u8]| {
-        let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("its peer port");
+        let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("the peer port");
         stream.set_read_timeout(Some(Duration::from_secs(20))).expect("a timeout");
         stream.write_all(head.as_bytes()).and_then(|()| stream.write_all(body)).expect("request sent");
         let mut answer = String::new();

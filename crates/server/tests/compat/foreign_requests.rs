@@ -19,12 +19,13 @@ fn nested(depth: usize) -> Vec<u8> {
     nested_txn(depth, &put.encode_to_vec())
 }
 
-/// Returns initial requests for all methods whose responses are deterministic and that do not end the member.
+/// Returns the requests that are mutated, for all methods whose responses are deterministic and that do not crash the
+/// member.
 fn seeds() -> Vec<(&'static str, Vec<u8>)> {
     let op = |op| pb::RequestOp { request: Some(op) };
     let put = pb::PutRequest { key: "b".into(), value: "v".into(), prev_kv: true, ..Default::default() };
     let leased = pb::PutRequest { lease: 7, key: "c".into(), ..put.clone() };
-    let kept = pb::PutRequest { ignore_lease: true, ..put.clone() };
+    let ignoring_lease = pb::PutRequest { ignore_lease: true, ..put.clone() };
     let delete = pb::DeleteRangeRequest { key: "b".into(), range_end: "c".into(), prev_kv: true };
     let range = pb::RangeRequest { key: "a".into(), range_end: "z".into(), limit: 3, ..Default::default() };
     let compare = pb::Compare {
@@ -63,7 +64,7 @@ fn seeds() -> Vec<(&'static str, Vec<u8>)> {
         ("/etcdserverpb.KV/Range", range.encode_to_vec()),
         ("/etcdserverpb.KV/Put", put.encode_to_vec()),
         ("/etcdserverpb.KV/Put", leased.encode_to_vec()),
-        ("/etcdserverpb.KV/Put", kept.encode_to_vec()),
+        ("/etcdserverpb.KV/Put", ignoring_lease.encode_to_vec()),
         ("/etcdserverpb.KV/DeleteRange", delete.encode_to_vec()),
         ("/etcdserverpb.KV/Txn", txn.encode_to_vec()),
         ("/etcdserverpb.KV/Txn", txn.encode_to_vec()),
@@ -128,10 +129,10 @@ fn request(
     let count = random.random_range(0..4);
     let bytes = mutate_message(&mut || random.random(), seed, count, change);
     // Prevents leases from expiring, because servers would do this at different times.
-    let ends = |r: pb::LeaseGrantRequest| r.ttl < 600;
-    let is_brief =
-        *method == "/etcdserverpb.Lease/LeaseGrant" && lenient::decode(bytes.clone().into()).is_ok_and(ends);
-    (method, if is_brief { seed.clone() } else { bytes })
+    let has_short_ttl = |r: pb::LeaseGrantRequest| r.ttl < 600;
+    let is_short_lease = *method == "/etcdserverpb.Lease/LeaseGrant"
+        && lenient::decode(bytes.clone().into()).is_ok_and(has_short_ttl);
+    (method, if is_short_lease { seed.clone() } else { bytes })
 }
 
 /// Returns all data that is visible to clients, without differences that are expected.
@@ -163,16 +164,16 @@ async fn contents(connection: &Connection) -> String {
 }
 
 fn start(binary: &Path, dir: &Path, ports: Ports, more: &[String]) -> Member {
-    let cheap = ["--bcrypt-cost=4".to_owned()];
-    Member::start(binary, dir, ports, &[&cheap, more].concat())
+    let low_bcrypt_cost = ["--bcrypt-cost=4".to_owned()];
+    Member::start(binary, dir, ports, &[&low_bcrypt_cost, more].concat())
 }
 
-/// Runs both servers without data. Returns the number of compared responses.
+/// Sends the same random requests to both servers, which start empty. Returns the number of compared responses.
 #[allow(clippy::print_stdout, reason = "shown if the test fails")]
 async fn compare_run(reference: &Reference, seed: u64, requests: usize) -> usize {
-    let newest = reference.version() == "3.7";
+    let is_3_7 = reference.version() == "3.7";
     // Older versions refuse unexpected wire types.
-    let change = if newest { Change::Encoding } else { Change::Values };
+    let change = if is_3_7 { Change::Encoding } else { Change::Values };
     let dir = tempfile::tempdir().expect("a directory");
     let go_etcd = start(&reference.etcd, &dir.path().join("go"), Ports::free(), &[]);
     let ours = start(&balsa(), &dir.path().join("balsa"), Ports::free(), &reference.emulation_flags());
@@ -182,20 +183,20 @@ async fn compare_run(reference: &Reference, seed: u64, requests: usize) -> usize
     for compared in 0..requests {
         let (method, bytes) = request(&mut random, &seeds, change);
         // Versions differ in the ranges that a permission can have.
-        if !newest && method.ends_with("/RoleGrantPermission") {
+        if !is_3_7 && method.ends_with("/RoleGrantPermission") {
             continue;
         }
         let describe = || format!("seed {seed}, request {compared}: {method} {}", shorten(&bytes));
         let answered = connection.try_bytes(method, &bytes).await;
         let answered = answered.unwrap_or_else(|| panic!("{}: no answer\n{}", describe(), ours.log_tail()));
         let Some(expected) = call(&go_connection, method, &bytes).await else {
-            // Some requests end Go etcd.
+            // Some requests crash Go etcd.
             println!("{}: Go etcd does not answer, Balsa {answered:?}", describe());
             contents(&connection).await;
             return compared;
         };
         let same = |a: &CallResult, b: &CallResult| {
-            a.end.code == b.end.code && (a.end.text == b.end.text || !newest)
+            a.end.code == b.end.code && (a.end.text == b.end.text || !is_3_7)
         };
         assert!(same(&answered, &expected), "{}\nBalsa: {answered:?}\nGo: {expected:?}", describe());
     }
@@ -290,7 +291,8 @@ fn assert_members_stay_consistent(
                     );
                 }
             }
-            // Groups that are at the nesting limit of a decoder, but exceed it within an entry, have ended clusters.
+            // Protobuf groups that are within the nesting limit in a request, but exceed it in a Raft entry, used to
+            // crash clusters.
             let delete = pb::DeleteRangeRequest { key: "k".into(), ..Default::default() }.encode_to_vec();
             for depth in [99, 100, 5000] {
                 let message = [&delete[..], &groups(depth)].concat();
@@ -332,7 +334,7 @@ fn member_in_a_go_cluster_stays_consistent_with_random_requests() {
     cluster.nodes[0].flags.extend(reference.emulation_flags());
     (0..3).for_each(|at| cluster.spawn(at));
     (0..3).for_each(|at| cluster.wait(at));
-    // Invalid alarms and long names end members of Go etcd, and a compaction to revision 0 makes them return an old
+    // Invalid alarms and long names crash members of Go etcd, and a compaction to revision 0 makes them return an old
     // hash.
     let skips = |method: &str, bytes: &[u8]| {
         method.ends_with("/Alarm") || method.ends_with("/Compact") || bytes.len() > 32_768

@@ -194,8 +194,8 @@ fn answers(binary: &Path, dir: &Path, ports: Ports, more: &[String], old: bool) 
     all
 }
 
-/// Waits until the versions of the cluster and of its storage are set. The second follows the first, and stays unknown in
-/// an `old` cluster, of version 3.5.
+/// Waits until the cluster version and the storage version are set. The storage version is set second, and stays
+/// unknown in an `old` cluster (version 3.5).
 fn wait_cluster_version(port: u16, old: bool) {
     let missing = if old { &["not_decided"][..] } else { &["not_decided", "unknown"] };
     for _ in 0..500 {
@@ -422,16 +422,16 @@ fn metrics_that_change_in_go_etcd_also_change_in_balsa() {
     let ports = Ports::free();
     let dir = tempfile::tempdir().expect("temporary directory");
     let flags = ["--snapshot-count=20", "--watch-progress-notify-interval=200ms"];
-    let still = |binary: &Path, name: &str| {
+    let unchanged_metrics = |binary: &Path, name: &str| {
         let dir = dir.path().join(name);
         let _member = Member::start(binary, &dir, ports, &flags);
         wait_cluster_version(ports.client, false);
         let page = thorough_workload(ports, &dir);
         CHANGED_IN_GO.iter().filter(|family| !page.changed.contains(**family)).copied().collect::<Vec<_>>()
     };
-    assert_eq!(still(&balsa(), "ours"), [""; 0], "metrics without a change");
+    assert_eq!(unchanged_metrics(&balsa(), "ours"), [""; 0], "metrics without a change");
     if let Some(reference) = reference_3_7_or_skip() {
-        assert_eq!(still(&reference.etcd, "go"), [""; 0], "metrics without a change in Go etcd");
+        assert_eq!(unchanged_metrics(&reference.etcd, "go"), [""; 0], "metrics without a change in Go etcd");
     }
 }
 

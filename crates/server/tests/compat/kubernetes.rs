@@ -16,13 +16,13 @@ const WRITERS: usize = 12;
 const OBJECTS: u64 = 40;
 
 /// Duration of the test: a minute, or ten with `BALSA_LONG`.
-fn length() -> Duration {
+fn test_duration() -> Duration {
     Duration::from_secs(if std::env::var_os("BALSA_LONG").is_some() { 600 } else { 60 })
 }
 
 /// All objects at a revision: mod revision and checksum of the value by key.
 #[derive(Clone, Default)]
-struct World {
+struct State {
     revision: i64,
     objects: BTreeMap<Vec<u8>, (i64, u32)>,
 }
@@ -30,8 +30,8 @@ struct World {
 /// State of the watch, with previous states for comparison with lists at older revisions.
 #[derive(Default)]
 struct Cache {
-    current: World,
-    history: BTreeMap<i64, World>,
+    current: State,
+    history: BTreeMap<i64, State>,
     events: u64,
     progress: u64,
 }
@@ -68,9 +68,9 @@ async fn write(mut client: Client, shared: Arc<Shared>, mut random: StdRng) -> R
         let key =
             format!("{PREFIX}pods/ns-{}/pod-{}", random.random_range(0..4), random.random_range(0..OBJECTS));
         let read = client.get(key.clone(), None).await?;
-        let known = read.kvs().first().map_or(0, |kv| kv.mod_revision());
-        let guard = Compare::mod_revision(key.clone(), CompareOp::Equal, known);
-        let change = match (known, random.random_range(0..5)) {
+        let read_revision = read.kvs().first().map_or(0, |kv| kv.mod_revision());
+        let guard = Compare::mod_revision(key.clone(), CompareOp::Equal, read_revision);
+        let change = match (read_revision, random.random_range(0..5)) {
             (0, _) => TxnOp::put(key.clone(), value(&mut random), None),
             (_, 0) => TxnOp::delete(key.clone(), None),
             _ => TxnOp::put(key.clone(), value(&mut random), None),
@@ -86,7 +86,7 @@ async fn write(mut client: Client, shared: Arc<Shared>, mut random: StdRng) -> R
             panic!("a response to the get");
         };
         let now = now.kvs().first().map_or(0, |kv| kv.mod_revision());
-        assert_ne!(now, known, "{key}: refused although nothing had changed");
+        assert_ne!(now, read_revision, "{key}: refused although nothing had changed");
     }
     Ok(())
 }
@@ -136,8 +136,8 @@ async fn watch(mut client: Client, shared: Arc<Shared>) -> Result<(), Error> {
             };
             cache.current.revision = revision;
             cache.events += 1;
-            let world = cache.current.clone();
-            cache.history.insert(revision, world);
+            let state = cache.current.clone();
+            cache.history.insert(revision, state);
         }
         while cache.history.len() > 2000 {
             cache.history.pop_first();
@@ -185,11 +185,11 @@ async fn assert_matches_cache(shared: &Shared, revision: i64, found: &BTreeMap<V
     for _ in 0..100 {
         {
             let cache = shared.cache.lock().expect("not poisoned");
-            let world = cache.history.range(..=revision).next_back().map(|(_, world)| world);
-            let passed = cache.current.revision >= revision;
-            if let Some(world) = world.filter(|world| passed && world.revision == revision) {
+            let state = cache.history.range(..=revision).next_back().map(|(_, state)| state);
+            let has_reached = cache.current.revision >= revision;
+            if let Some(state) = state.filter(|state| has_reached && state.revision == revision) {
                 assert!(
-                    world.objects == *found,
+                    state.objects == *found,
                     "the list at {revision} differs from the state of the watch"
                 );
                 shared.lists.fetch_add(1, Ordering::Relaxed);
@@ -247,7 +247,7 @@ fn kubernetes_workload_has_consistent_results() {
             )));
         }
         let start = Instant::now();
-        while start.elapsed() < length() && tasks.iter().all(|task| !task.is_finished()) {
+        while start.elapsed() < test_duration() && tasks.iter().all(|task| !task.is_finished()) {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
         shared.stop.store(true, Ordering::Relaxed);

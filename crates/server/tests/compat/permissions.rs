@@ -1,8 +1,8 @@
 //! Permissions: the result of each method for each kind of user, compared with a table.
 //!
 //! The table contains the results of etcd 3.7.1. Balsa must have the same results on the leader and on followers, with
-//! signed and with simple tokens. The table is also compared with Go etcd: version 3.7 must match it completely, older
-//! versions except for results that are marked as stricter.
+//! signed and with simple tokens. The table is also compared with Go etcd: version 3.7 must match it, and older
+//! versions must match the results of 3.5 where the table lists them.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -20,9 +20,9 @@ use proto::{v3electionpb as election, v3lockpb as lock};
 
 /// Kinds of users; each is a column of the table.
 ///
-/// `old` and `old root` were authenticated before the last change of a role, and `gone` has been deleted. The others
-/// have a role with permissions for the keys from `k` to `l`, except: `all` has all keys from `k` on, `one` only `k1`,
-/// and `bare` none.
+/// `none` sends no token, and `bad` an invalid one. `old` and `old root` logged in before the last change of the auth
+/// store, and the user `gone` has been deleted. `read`, `write` and `both` have these permissions for the keys from `k`
+/// to `l`. `all` may read and write all keys from `k` on, `one` only `k1`, and `bare` has no role.
 const CALLERS: [&str; 12] =
     ["none", "bad", "old", "gone", "bare", "read", "write", "both", "all", "one", "old root", "root"];
 
@@ -38,10 +38,10 @@ const ERROR_LETTERS: [(&str, char); 5] = [
     (" is old", 'o'),
 ];
 
-/// This request ends Go etcd: 3.7.1 if root sends it, 3.5 for all users.
+/// This request crashes Go etcd: 3.7.1 if root sends it, 3.5 for all users.
 const KILLS_GO: &str = "Maintenance/Alarm unknown action";
 
-/// A request without permanent changes, or whose changes [`prepare`] reverts.
+/// A request without permanent changes, or whose changes [`Calls::restore`] reverts.
 struct Case {
     name: String,
     path: &'static str,
@@ -241,17 +241,17 @@ fn cases(peer_url: &str) -> Vec<Case> {
     let unknown =
         pb::AuthUserChangePasswordRequest { name: user("x"), password: "p".into(), ..Default::default() };
     case!("/etcdserverpb.Auth/UserChangePassword", "", unknown);
-    let held = pb::AuthUserGrantRoleRequest { user: user("both"), role: "both".into() };
-    case!("/etcdserverpb.Auth/UserGrantRole", "", held);
-    let needed = pb::AuthUserRevokeRoleRequest { name: user("root"), role: "root".into() };
-    case!("/etcdserverpb.Auth/UserRevokeRole", "", needed);
+    let already_granted = pb::AuthUserGrantRoleRequest { user: user("both"), role: "both".into() };
+    case!("/etcdserverpb.Auth/UserGrantRole", "", already_granted);
+    let root_role = pb::AuthUserRevokeRoleRequest { name: user("root"), role: "root".into() };
+    case!("/etcdserverpb.Auth/UserRevokeRole", "", root_role);
     case!("/etcdserverpb.Auth/RoleAdd", "", pb::AuthRoleAddRequest { name: "both".into() });
     case!("/etcdserverpb.Auth/RoleGet", "both", pb::AuthRoleGetRequest { role: "both".into() });
     case!("/etcdserverpb.Auth/RoleGet", "root", pb::AuthRoleGetRequest { role: "root".into() });
     case!("/etcdserverpb.Auth/RoleList", "", pb::AuthRoleListRequest {});
     case!("/etcdserverpb.Auth/RoleDelete", "", pb::AuthRoleDeleteRequest { role: "root".into() });
-    let nothing = pb::AuthRoleGrantPermissionRequest { name: "both".into(), perm: None };
-    case!("/etcdserverpb.Auth/RoleGrantPermission", "", nothing);
+    let no_permission = pb::AuthRoleGrantPermissionRequest { name: "both".into(), perm: None };
+    case!("/etcdserverpb.Auth/RoleGrantPermission", "", no_permission);
     let absent =
         pb::AuthRoleRevokePermissionRequest { role: "both".into(), key: "x".into(), range_end: "".into() };
     case!("/etcdserverpb.Auth/RoleRevokePermission", "", absent);
@@ -307,7 +307,7 @@ impl Calls {
     async fn prepare(&self) {
         let grant = |id| async move {
             let granted = pb::LeaseGrantRequest { id, ttl: 6000 };
-            // Most of them still exist.
+            // Fails if the lease still exists.
             let _ = self.root("/etcdserverpb.Lease/LeaseGrant", &granted).await;
         };
         join_all((1..=7).map(grant)).await;
@@ -322,7 +322,7 @@ impl Calls {
         let connection = Connection::open(port).await;
         let mut calls = Calls { connection, is_go, tokens: BTreeMap::new() };
         calls.prepare().await;
-        // The holder of the lock and the leader. Calls with the same lease count as the same holder.
+        // Acquires the locks and wins the elections. The cases use the same leases, so they do not block.
         for (name, lease) in LOCKS {
             let locked = lock::LockRequest { name: name.into(), lease };
             calls.root("/v3lockpb.Lock/Lock", &locked).await.expect("locked");
@@ -377,7 +377,7 @@ impl Calls {
         calls
     }
 
-    /// Returns the result as in the table, or `?` if there is none.
+    /// Returns the letter of the result: `?` after a timeout, and `None` if the server does not implement the method.
     async fn result(&self, case: &Case, caller: &str) -> Option<char> {
         if self.is_go && case.name == KILLS_GO && caller.ends_with("root") {
             return Some('.');
@@ -471,12 +471,12 @@ fn compare(binary: &Path, members: usize, token: &str, is_old: bool) {
     cases.retain(|case| !(is_go && case.path.ends_with("/Observe") || is_old && case.name == KILLS_GO));
     let mut expected = expected(is_old);
     if token == "--auth-token=simple" {
-        // Signed tokens do not expire with a change of users.
+        // Simple tokens stay valid when the auth store changes, and become invalid when their user is deleted.
         let column = |name| CALLERS.iter().position(|caller| *caller == name).expect("a caller");
         for row in expected.values_mut() {
             let mut letters: Vec<char> = row.chars().collect();
-            for (of, like) in [("old", "both"), ("old root", "root"), ("gone", "bad")] {
-                letters[column(of)] = letters[column(like)];
+            for (stale_caller, same_as) in [("old", "both"), ("old root", "root"), ("gone", "bad")] {
+                letters[column(stale_caller)] = letters[column(same_as)];
             }
             *row = letters.into_iter().collect();
         }
@@ -507,7 +507,7 @@ fn every_method_is_in_the_table() {
     assert_eq!(names.len(), expected.len(), "a row has no case, or a name is there twice");
 }
 
-fn signed(dir: &tempfile::TempDir) -> String {
+fn signed_token_flag(dir: &tempfile::TempDir) -> String {
     let secret = dir.path().join("secret");
     std::fs::write(&secret, "a secret of the members").expect("a key file");
     format!("--auth-token=jwt,sign-method=HS256,ttl=1h,priv-key={}", secret.display())
@@ -522,7 +522,7 @@ fn permissions_with_simple_tokens_match_the_table() {
 #[test]
 fn permissions_with_signed_tokens_match_the_table() {
     let dir = tempfile::tempdir().expect("a directory");
-    compare(&balsa(), 3, &signed(&dir), false);
+    compare(&balsa(), 3, &signed_token_flag(&dir), false);
 }
 
 #[test]
@@ -531,11 +531,11 @@ fn permissions_of_go_etcd_match_the_table() {
     let Some(go) = reference_or_skip() else { return };
     let is_old = go.version() != "3.7";
     let members = if is_old { 1 } else { 3 };
-    compare(&go.etcd, members, &signed(&dir), is_old);
+    compare(&go.etcd, members, &signed_token_flag(&dir), is_old);
 }
 
 /// Starts a member with auth enabled, and connects to it. The user `root` exists, but cannot log in.
-async fn closed(dir: &Path, flag: &str) -> (Member, Connection) {
+async fn start_with_auth(dir: &Path, flag: &str) -> (Member, Connection) {
     let member = Member::start(&balsa(), &dir.join("d"), Ports::free(), &["--unsafe-no-fsync", flag]);
     let connection = Connection::open(member.ports.client).await;
     let options = Some(UserAddOptions { no_password: true });
@@ -555,24 +555,24 @@ async fn closed(dir: &Path, flag: &str) -> (Member, Connection) {
 async fn password_is_only_hashed_if_the_request_is_permitted() {
     let dir = tempfile::tempdir().expect("a directory");
     // A hash with this cost takes days.
-    let (_member, connection) = closed(dir.path(), "--bcrypt-cost=31").await;
-    let nobody = Err(CallStatus { code: 3, text: "etcdserver: user name is empty".into() });
+    let (_member, connection) = start_with_auth(dir.path(), "--bcrypt-cost=31").await;
+    let no_user_error = Err(CallStatus { code: 3, text: "etcdserver: user name is empty".into() });
     let (name, password) = ("root".to_owned(), "p".to_owned());
     let added =
         pb::AuthUserAddRequest { name: name.clone(), password: password.clone(), ..Default::default() };
     let answer =
         connection.unary::<pb::AuthUserAddResponse>("/etcdserverpb.Auth/UserAdd", None, &added).await;
-    assert_eq!(answer.map(|_| ()), nobody);
+    assert_eq!(answer.map(|_| ()), no_user_error);
     let changed = pb::AuthUserChangePasswordRequest { name, password, ..Default::default() };
     let path = "/etcdserverpb.Auth/UserChangePassword";
     let answer = connection.unary::<pb::AuthUserChangePasswordResponse>(path, None, &changed).await;
-    assert_eq!(answer.map(|_| ()), nobody);
+    assert_eq!(answer.map(|_| ()), no_user_error);
 }
 
 #[tokio::test]
 async fn only_permitted_writes_raise_the_nospace_alarm() {
     let dir = tempfile::tempdir().expect("a directory");
-    let (member, connection) = closed(dir.path(), "--quota-backend-bytes=1000000").await;
+    let (member, connection) = start_with_auth(dir.path(), "--quota-backend-bytes=1000000").await;
     let long = pb::PutRequest { key: "k".into(), value: vec![b'v'; 1_200_000].into(), ..Default::default() };
     let answer = connection.unary::<pb::PutResponse>("/etcdserverpb.KV/Put", None, &long).await;
     assert_eq!(

@@ -28,19 +28,19 @@ const NEWER_KEYS: i64 = 20;
 impl Fixture {
     /// Creates the states with Go etcd, which also writes `.snap` files.
     async fn new(go: &Reference) -> Fixture {
-        let lab = Fixture { dir: tempfile::tempdir().expect("a directory"), ports: Ports::free() };
-        let live = lab.path("live");
+        let fixture = Fixture { dir: tempfile::tempdir().expect("a directory"), ports: Ports::free() };
+        let live = fixture.path("live");
         for (state, from, to) in [("older", 0, OLDER_KEYS), ("newer", OLDER_KEYS, NEWER_KEYS)] {
-            let member = Member::start(&go.etcd, &live, lab.ports, &["--snapshot-count=5"]);
-            let mut client = Client::connect([lab.ports.endpoint()], None).await.expect("connect");
+            let member = Member::start(&go.etcd, &live, fixture.ports, &["--snapshot-count=5"]);
+            let mut client = Client::connect([fixture.ports.endpoint()], None).await.expect("connect");
             for n in from..to {
                 client.put(format!("k{n:02}"), "v", None).await.expect("put");
             }
             assert_eq!(member.stop(), None, "ended by the signal");
-            lab.copy("live", &lab.path(state));
+            fixture.copy("live", &fixture.path(state));
         }
-        let peer = format!("http://127.0.0.1:{}", lab.ports.peer);
-        let (source, target) = (lab.path("newer").join(DB), lab.path("restored"));
+        let peer = format!("http://127.0.0.1:{}", fixture.ports.peer);
+        let (source, target) = (fixture.path("newer").join(DB), fixture.path("restored"));
         let (source, target) = (source.display().to_string(), target.display().to_string());
         let cluster = format!("default={peer}");
         let flags =
@@ -48,7 +48,7 @@ impl Fixture {
         let args = [&["snapshot", "restore", "--skip-hash-check", &source][..], &flags].concat();
         let printed = run(&go.etcdutl, &args, "");
         assert_eq!(printed.code, Some(0), "{}", printed.err);
-        lab
+        fixture
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -113,7 +113,7 @@ fn combinations() -> Vec<Combination> {
         (
             "an older database",
             "newer",
-            |lab, dir| copy_database(lab, "older", dir),
+            |fixture, dir| copy_database(fixture, "older", dir),
             false,
             Refuses(NO_DATABASE),
         ),
@@ -129,7 +129,7 @@ fn combinations() -> Vec<Combination> {
         (
             "a newer database",
             "older",
-            |lab, dir| copy_database(lab, "newer", dir),
+            |fixture, dir| copy_database(fixture, "newer", dir),
             false,
             Refuses("entries were lost"),
         ),
@@ -158,8 +158,8 @@ fn combinations() -> Vec<Combination> {
         (
             "newer snapshot files",
             "older",
-            |lab, dir| {
-                for file in snap_files(&lab.path("newer")) {
+            |fixture, dir| {
+                for file in snap_files(&fixture.path("newer")) {
                     let name = file.file_name().expect("a name");
                     fs::copy(&file, dir.join("member/snap").join(name)).expect("copied");
                 }
@@ -185,14 +185,14 @@ fn combinations() -> Vec<Combination> {
     ]
 }
 
-fn copy_database(lab: &Fixture, from: &str, to: &Path) {
-    fs::copy(lab.path(from).join(DB), to.join(DB)).expect("copied");
+fn copy_database(fixture: &Fixture, from: &str, to: &Path) {
+    fs::copy(fixture.path(from).join(DB), to.join(DB)).expect("copied");
 }
 
 /// Waits until the member is healthy. Returns false if it ends or does not become healthy.
-fn becomes_healthy(member: &mut Member, patience: Duration) -> bool {
+fn becomes_healthy(member: &mut Member, timeout: Duration) -> bool {
     let start = Instant::now();
-    while start.elapsed() < patience && !member.has_exited() {
+    while start.elapsed() < timeout && !member.has_exited() {
         if http_get(member.ports.client, "/health").is_some_and(|body| body.contains("\"health\":\"true\"")) {
             return true;
         }
@@ -213,32 +213,32 @@ async fn keys_served(endpoint: String) -> Option<i64> {
 #[tokio::test]
 async fn combinations_of_files_are_accepted_if_go_etcd_accepts_them() {
     let Some(go) = reference_or_skip() else { return };
-    let lab = Fixture::new(go).await;
+    let fixture = Fixture::new(go).await;
     let mut binaries = vec![(balsa(), go.emulation_flags())];
     if long_tests_enabled() {
         binaries.push((go.etcd.clone(), Vec::new()));
     }
     let count = if long_tests_enabled() { usize::MAX } else { 5 };
-    for (name, state, change, elsewhere, expected) in combinations().into_iter().take(count) {
+    for (name, state, change, has_own_wal_dir, expected) in combinations().into_iter().take(count) {
         for (n, (binary, flags)) in binaries.iter().enumerate() {
-            let dir = lab.path("case");
-            lab.copy(state, &dir);
-            change(&lab, &dir);
+            let dir = fixture.path("case");
+            fixture.copy(state, &dir);
+            change(&fixture, &dir);
             let mut flags = flags.clone();
-            if elsewhere {
+            if has_own_wal_dir {
                 flags.push(format!("--wal-dir={}", dir.with_extension("wal").display()));
             }
             let is_go = n > 0;
-            let patience = Duration::from_secs(if is_go { 10 } else { 60 });
-            let mut member = Member::spawn(binary, &dir, lab.ports, &flags);
-            let healthy = becomes_healthy(&mut member, patience);
-            let served = if healthy { keys_served(lab.ports.endpoint()).await } else { None };
+            let timeout = Duration::from_secs(if is_go { 10 } else { 60 });
+            let mut member = Member::spawn(binary, &dir, fixture.ports, &flags);
+            let healthy = becomes_healthy(&mut member, timeout);
+            let served = if healthy { keys_served(fixture.ports.endpoint()).await } else { None };
             let log = member.log_tail();
             match expected {
                 Serves(keys) => {
                     assert_eq!(served, Some(keys), "{name}, Go: {is_go}\n{log}");
                     member.kill();
-                    let mut member = Member::spawn(binary, &dir, lab.ports, &flags);
+                    let mut member = Member::spawn(binary, &dir, fixture.ports, &flags);
                     assert!(
                         becomes_healthy(&mut member, Duration::from_secs(60)),
                         "{name}, again\n{}",
@@ -252,8 +252,8 @@ async fn combinations_of_files_are_accepted_if_go_etcd_accepts_them() {
                     member.kill();
                 }
             }
-            for left in ["case", "case.wal", "case.log"].map(|name| lab.path(name)) {
-                let _ = fs::remove_dir_all(&left).or_else(|_| fs::remove_file(&left));
+            for leftover in ["case", "case.wal", "case.log"].map(|name| fixture.path(name)) {
+                let _ = fs::remove_dir_all(&leftover).or_else(|_| fs::remove_file(&leftover));
             }
         }
     }

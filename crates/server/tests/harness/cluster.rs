@@ -31,7 +31,7 @@ pub struct Node {
     pub namespace: Option<Arc<Namespace>>,
     pub member: Option<Member>,
     /// The member has been removed from the cluster.
-    pub left: bool,
+    pub is_removed: bool,
 }
 
 /// A cluster in a temporary directory. All members are killed when it is dropped.
@@ -77,7 +77,7 @@ impl Cluster {
                 disk: None,
                 namespace: None,
                 member: None,
-                left: false,
+                is_removed: false,
             }
         };
         let nodes = binaries.iter().enumerate().map(node).collect();
@@ -113,7 +113,7 @@ impl Cluster {
     /// Returns the value of `--initial-cluster`.
     pub fn initial(&self) -> String {
         let pair = |node: &Node| format!("{}={}://127.0.0.1:{}", node.name, node.peer_scheme, node.peer_port);
-        self.nodes.iter().filter(|node| !node.left).map(pair).collect::<Vec<_>>().join(",")
+        self.nodes.iter().filter(|node| !node.is_removed).map(pair).collect::<Vec<_>>().join(",")
     }
 
     /// Starts a member without waiting.
@@ -138,13 +138,14 @@ impl Cluster {
             return;
         }
         // Members that use a discovery service do not need `--initial-cluster`.
-        let discovered = node.flags.iter().any(|flag| flag.starts_with("--discovery-"));
-        let named = if discovered { Vec::new() } else { vec!["--initial-cluster", &initial] };
+        let uses_discovery = node.flags.iter().any(|flag| flag.starts_with("--discovery-"));
+        let initial_cluster_args =
+            if uses_discovery { Vec::new() } else { vec!["--initial-cluster", &initial] };
         let child = command
             .arg("--data-dir")
             .arg(&node.data_dir)
             .args(["--name", &node.name])
-            .args(named)
+            .args(initial_cluster_args)
             .args(["--listen-client-urls", &url(node.ports.client)])
             .args(["--advertise-client-urls", &url(node.ports.client)])
             .args(["--listen-peer-urls", &peer_url(node.ports.peer)])
@@ -263,7 +264,7 @@ impl Cluster {
             binary: binary.to_owned(),
             flags: vec!["--initial-cluster-state=existing".into()],
             member: None,
-            left: false,
+            is_removed: false,
         });
         at
     }
@@ -284,8 +285,8 @@ impl Cluster {
     }
 
     /// Runs etcdctl with the endpoints of several members.
-    pub fn ctl_of(&self, of: &[usize], args: &[&str]) -> CommandOutput {
-        let endpoints: Vec<String> = of.iter().map(|at| self.nodes[*at].ports.endpoint()).collect();
+    pub fn ctl_of(&self, members: &[usize], args: &[&str]) -> CommandOutput {
+        let endpoints: Vec<String> = members.iter().map(|at| self.nodes[*at].ports.endpoint()).collect();
         let endpoints = endpoints.join(",");
         let all: Vec<&str> = ["--endpoints", &endpoints].into_iter().chain(args.iter().copied()).collect();
         run(etcdctl(), &all, "")
@@ -329,10 +330,10 @@ impl Cluster {
         self.hash_at(at, 0)
     }
 
-    /// Returns revision and hash at a given revision.
+    /// Returns the current revision of a member, and its hash at `revision`.
     pub fn hash_at(&self, at: usize, revision: i64) -> Option<(i64, i64)> {
-        let of = format!("--rev={revision}");
-        let printed = self.ctl_of(&[at], &["endpoint", "hashkv", "-w", "json", &of]);
+        let rev_flag = format!("--rev={revision}");
+        let printed = self.ctl_of(&[at], &["endpoint", "hashkv", "-w", "json", &rev_flag]);
         let parsed: serde_json::Value = serde_json::from_slice(&printed.out).ok()?;
         let hash = &parsed[0]["HashKV"];
         Some((hash["header"]["revision"].as_i64()?, hash["hash"].as_i64()?))

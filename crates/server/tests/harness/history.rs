@@ -34,16 +34,16 @@ impl History {
         for operation in &self.0 {
             by_key.entry(operation.key).or_default().push(operation);
         }
-        by_key.into_values().flat_map(|operations| violations_of_one(&operations)).collect()
+        by_key.into_values().flat_map(|operations| violations_of_key(&operations)).collect()
     }
 
     /// Returns the longest time between `from` and `until` in which no write was acknowledged.
     pub fn longest_gap(&self, from: Instant, until: Instant) -> Duration {
         let is_write =
             |operation: &&Operation| matches!(operation.kind, OperationKind::Write { revision: 1.., .. });
-        // Operations are almost ordered by their end.
-        let late = Duration::from_secs(1);
-        let is_recent = |operation: &&Operation| operation.ended.is_none_or(|end| end + late > from);
+        // Operations are only roughly ordered by their end, so the search goes back a little further than `from`.
+        let slack = Duration::from_secs(1);
+        let is_recent = |operation: &&Operation| operation.ended.is_none_or(|end| end + slack > from);
         let recent = self.0.iter().rev().take_while(is_recent);
         let ends = recent.filter(is_write).filter_map(|operation| operation.ended);
         let mut ends: Vec<Instant> = ends.filter(|end| (from..until).contains(end)).collect();
@@ -52,12 +52,12 @@ impl History {
         ends.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default()
     }
 
-    pub fn count(&self, is: impl Fn(&Operation) -> bool) -> usize {
-        self.0.iter().filter(|operation| is(operation)).count()
+    pub fn count(&self, predicate: impl Fn(&Operation) -> bool) -> usize {
+        self.0.iter().filter(|operation| predicate(operation)).count()
     }
 }
 
-fn violations_of_one(operations: &[&Operation]) -> Vec<String> {
+fn violations_of_key(operations: &[&Operation]) -> Vec<String> {
     let mut found = Vec::new();
     let mut written: HashMap<u64, &Operation> = HashMap::new();
     for operation in operations {
@@ -85,7 +85,7 @@ fn violations_of_one(operations: &[&Operation]) -> Vec<String> {
             Some(_) => {}
         }
     }
-    // The highest revision that was returned until each operation ended.
+    // Pairs the end of each operation with the highest revision returned until then.
     let mut ended: Vec<(Instant, i64)> =
         operations.iter().filter_map(|o| Some((o.ended?, o.revision()))).collect();
     ended.sort();
@@ -97,11 +97,11 @@ fn violations_of_one(operations: &[&Operation]) -> Vec<String> {
     for operation in operations.iter().filter(|operation| operation.ended.is_some()) {
         let before = ended.partition_point(|(end, _)| *end < operation.begun);
         let seen = before.checked_sub(1).map_or(0, |last| ended[last].1);
-        let fits = match operation.kind {
+        let is_ordered = match operation.kind {
             OperationKind::Write { revision, .. } => revision > seen,
             OperationKind::Read { revision, .. } => revision >= seen,
         };
-        if !fits {
+        if !is_ordered {
             found.push(format!("revision {seen} had been seen before this began: {operation:?}"));
         }
     }
@@ -168,7 +168,7 @@ mod tests {
             !history(&[(0, 1, write(1, 2)), (2, 3, read(9, 4))]).is_empty(),
             "a value that was never written"
         );
-        let back = [(0, 9, write(1, 2)), (1, 2, read(1, 2)), (3, 4, read(0, 0))];
-        assert!(!history(&back).is_empty(), "a read of an older revision");
+        let regressing = [(0, 9, write(1, 2)), (1, 2, read(1, 2)), (3, 4, read(0, 0))];
+        assert!(!history(&regressing).is_empty(), "a read of an older revision");
     }
 }

@@ -52,12 +52,12 @@ impl LatencyProbe {
     pub async fn connect(port: u16) -> LatencyProbe {
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime");
         let mut clients = Vec::new();
-        for name in 0..CONNECTIONS {
+        for index in 0..CONNECTIONS {
             let connected = runtime.spawn(async move {
                 let mut client =
                     Client::connect([format!("127.0.0.1:{port}")], None).await.expect("an endpoint");
                 // The connection is established with the first request.
-                put(&mut client, &key(name)).await;
+                put(&mut client, &key(index)).await;
                 client
             });
             clients.push(connected.await.expect("a connection"));
@@ -69,8 +69,8 @@ impl LatencyProbe {
     pub fn start(&self) -> Measurement {
         let stop = Arc::new(AtomicBool::new(false));
         let runtime = self.runtime.as_ref().expect("a runtime");
-        let start = |(name, client): (usize, &Client)| {
-            runtime.spawn(requests(client.clone(), key(name), stop.clone()))
+        let start = |(index, client): (usize, &Client)| {
+            runtime.spawn(requests(client.clone(), key(index), stop.clone()))
         };
         let connections = self.clients.iter().enumerate().map(start).collect();
         Measurement { stop, connections }
@@ -112,8 +112,8 @@ impl Measurement {
     }
 }
 
-fn key(name: usize) -> String {
-    format!("probe/{name}")
+fn key(index: usize) -> String {
+    format!("probe/{index}")
 }
 
 async fn put(client: &mut Client, key: &str) {
@@ -155,31 +155,35 @@ pub async fn assert_served_during<Load>(port: u16, begin: impl AsyncFnMut() -> L
     assert_served_within(port, SCHEDULING, begin).await;
 }
 
-/// Like [`assert_served_during`], for a load that takes much longer without compiler optimisations: permits `more`
-/// latency.
-pub async fn assert_served_within<Load>(port: u16, more: Duration, mut begin: impl AsyncFnMut() -> Load) {
+/// Like [`assert_served_during`], for a load that takes much longer without compiler optimisations. `allowance`
+/// replaces [`SCHEDULING`] as the permitted additional latency.
+pub async fn assert_served_within<Load>(
+    port: u16,
+    allowance: Duration,
+    mut begin: impl AsyncFnMut() -> Load,
+) {
     // The load of another test would affect the result.
     let _guard = MEASURING.lock().await;
     let dir = tempfile::tempdir().expect("a directory");
     let none: &[&str] = &[];
     let idle = Member::start(&balsa(), &dir.path().join("idle"), Ports::free(), none);
-    let (beside, elsewhere) =
+    let (loaded_probe, idle_probe) =
         (LatencyProbe::connect(port).await, LatencyProbe::connect(idle.ports.client).await);
     let mut rounds = Vec::new();
     for _ in 0..ROUNDS_MAX {
-        let measurements = (beside.start(), elsewhere.start());
+        let measurements = (loaded_probe.start(), idle_probe.start());
         let load = begin().await;
         tokio::time::sleep(PHASE).await;
         let (busy, quiet) = (measurements.0.finish().await, measurements.1.finish().await);
         drop(load);
-        if busy.p99 <= 2 * quiet.p99 + more {
+        if busy.p99 <= 2 * quiet.p99 + allowance {
             return;
         }
         rounds.push((busy, quiet));
         // Waits until the load has ended.
         tokio::time::sleep(PHASE).await;
     }
-    panic!("requests beside the load take too long; (loaded member, idle member): {rounds:?}");
+    panic!("requests during the load take too long; (loaded member, idle member): {rounds:?}");
 }
 
 /// Returns whether the best phase with load is close enough to the best phase without load.

@@ -23,7 +23,7 @@ use ::cluster::process;
 
 /// Returns the path of Balsa's server. The variable `BALSA_ETCD` selects another build, for example a release build.
 pub fn balsa() -> PathBuf {
-    // If the client must be built, that takes longer than the timeouts of tests that have started a server.
+    // Builds the client now if it is missing. Later, the build would exceed the timeouts of a running test.
     etcdctl();
     std::env::var_os("BALSA_ETCD").map_or_else(|| PathBuf::from(env!("CARGO_BIN_EXE_etcd")), PathBuf::from)
 }
@@ -48,8 +48,8 @@ pub fn reference_or_skip() -> Option<&'static Reference> {
     Reference::find_or_skip(env!("CARGO_TARGET_TMPDIR"))
 }
 
-/// Returns the Go etcd that `ETCD_GO` names, if it is version 3.7. Otherwise reports that the comparison is skipped, also
-/// in CI, which only has 3.5.1.
+/// Returns the Go etcd that `ETCD_GO` names, if it is version 3.7. Otherwise reports that the comparison is skipped,
+/// also in CI, which only has 3.5.1.
 pub fn reference_3_7_or_skip() -> Option<&'static Reference> {
     let reference = reference_or_skip().filter(|reference| reference.version() == "3.7");
     if reference.is_none() {
@@ -213,9 +213,9 @@ pub fn run(tool: &Path, args: &[&str], input: &str) -> CommandOutput {
     }
 }
 
-/// Runs a command that does not end by itself. Stops it with SIGINT after `enough` lines if no more follow, or after 10
-/// s.
-pub fn run_until(tool: &Path, args: &[&str], enough: usize) -> CommandOutput {
+/// Runs a command that does not end by itself. Stops it with SIGINT once it has printed `min_lines` lines and then
+/// pauses, or after ten seconds.
+pub fn run_until(tool: &Path, args: &[&str], min_lines: usize) -> CommandOutput {
     let mut child = process::capture_in_process_group(process::command(tool).args(args))
         .spawn()
         .unwrap_or_else(|e| panic!("start {}: {e}", tool.display()));
@@ -235,7 +235,7 @@ pub fn run_until(tool: &Path, args: &[&str], enough: usize) -> CommandOutput {
     });
     let deadline = Instant::now() + Duration::from_secs(10);
     while let Ok(lines) = receiver.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
-        if lines >= enough {
+        if lines >= min_lines {
             break;
         }
     }

@@ -25,13 +25,14 @@ impl NameServer {
         let socket = UdpSocket::bind(address)?;
         let address = socket.local_addr()?;
         let zone = Arc::new(Mutex::new(zone));
-        let served = zone.clone();
+        let shared_zone = zone.clone();
         let thread = std::thread::spawn(move || {
             let mut buffer = [0; 4096];
             while let Ok((length, from)) = socket.recv_from(&mut buffer)
                 && let Ok(query) = Message::from_vec(&buffer[..length])
             {
-                let answer = answer(&served.lock().expect("the zone"), &query).to_vec().expect("a message");
+                let answer =
+                    answer(&shared_zone.lock().expect("the zone"), &query).to_vec().expect("a message");
                 let _ = socket.send_to(&answer, from);
             }
         });

@@ -76,8 +76,8 @@ impl TestCa {
         let subject = if name.is_empty() { "/O=nobody".to_owned() } else { format!("/CN={name}") };
         openssl(&["ecparam", "-name", "prime256v1", "-genkey", "-noout", "-out", &key]);
         openssl(&["req", "-new", "-key", &key, "-subj", &subject, "-out", &request]);
-        let (own, own_key) = (self.file(), self.path("key"));
-        let signed = ["x509", "-req", "-in", &request, "-CA", &own, "-CAkey", &own_key, "-CAcreateserial"];
+        let (ca_cert, ca_key) = (self.file(), self.path("key"));
+        let signed = ["x509", "-req", "-in", &request, "-CA", &ca_cert, "-CAkey", &ca_key, "-CAcreateserial"];
         openssl(&[&signed[..], &["-days", "30", "-extfile", &extensions, "-out", &cert]].concat());
         Identity { cert, key }
     }
@@ -113,7 +113,7 @@ impl TestCa {
              [crl]\nauthorityKeyIdentifier=keyid\n"
         );
         std::fs::write(&config, text).expect("a file");
-        let (own, own_key) = (self.file(), self.path("key"));
-        openssl(&[&["ca", "-config", &config, "-cert", &own, "-keyfile", &own_key], args].concat());
+        let (ca_cert, ca_key) = (self.file(), self.path("key"));
+        openssl(&[&["ca", "-config", &config, "-cert", &ca_cert, "-keyfile", &ca_key], args].concat());
     }
 }

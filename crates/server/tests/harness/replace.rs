@@ -24,7 +24,7 @@ pub fn replace_all(cluster: &mut Cluster, load: &Load, by: &Path, flags: &[Strin
         std::thread::sleep(settle);
         let gap = load.longest_gap(from);
         let by = by.display();
-        println!("{at} replaced by {by} {flags:?}: {:.2} s without a write", gap.as_secs_f64());
+        println!("member {at} replaced by {by} {flags:?}: {:.2} s without a write", gap.as_secs_f64());
         assert!(gap < GAP_MAX, "no write for {gap:?}\n{}", cluster.logs());
         assert_hashes_equal(cluster);
     }
@@ -37,7 +37,9 @@ pub fn assert_hashes_equal(cluster: &Cluster) {
     let hash = |at: usize| loop {
         match cluster.hash_at(at, revision) {
             Some((_, hash)) => return hash,
-            None => assert!(start.elapsed() < Duration::from_secs(20), "{at} lags\n{}", cluster.logs()),
+            None => {
+                assert!(start.elapsed() < Duration::from_secs(20), "member {at} lags\n{}", cluster.logs())
+            }
         }
     };
     let hashes: Vec<i64> = (0..cluster.nodes.len()).map(hash).collect();

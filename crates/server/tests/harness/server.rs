@@ -161,8 +161,8 @@ impl Drop for Server {
     }
 }
 
-/// Waits until a log contains `text`, and returns it. A server writes its log on a separate thread, so a line can appear
-/// after the response to its request. Panics after ten seconds.
+/// Waits until a log contains `text`, and returns the log. A server writes its log on a separate thread, so a line can
+/// appear after the response to its request. Panics after ten seconds.
 pub(super) fn wait_for_log(text: &str, read: impl Fn() -> String) -> String {
     let start = Instant::now();
     loop {
@@ -176,18 +176,18 @@ pub(super) fn wait_for_log(text: &str, read: impl Fn() -> String) -> String {
 }
 
 /// Waits until the condition is true. Panics after ten seconds.
-pub fn eventually(what: &str, mut so: impl FnMut() -> bool) {
+pub fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
     let start = Instant::now();
-    while !so() {
+    while !condition() {
         assert!(start.elapsed() < Duration::from_secs(10), "not within ten seconds: {what}");
         std::thread::sleep(Duration::from_millis(20));
     }
 }
 
 /// Like [`eventually`], for an async condition.
-pub async fn eventually_async(what: &str, mut so: impl AsyncFnMut() -> bool) {
+pub async fn eventually_async(what: &str, mut condition: impl AsyncFnMut() -> bool) {
     let start = Instant::now();
-    while !so().await {
+    while !condition().await {
         assert!(start.elapsed() < Duration::from_secs(10), "not within ten seconds: {what}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }

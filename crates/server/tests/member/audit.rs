@@ -105,7 +105,8 @@ async fn each_request_is_recorded_without_secrets() {
     for secret in [PASSWORD, WRONG_PASSWORD, VALUE] {
         assert!(!text.contains(secret), "{text}");
     }
-    let report = audit::verify([("audit.log".to_owned(), text.as_bytes())], None).expect("a whole chain");
+    let report =
+        audit::verify([("audit.log".to_owned(), text.as_bytes())], None).expect("a valid hash chain");
     assert_eq!((report.lines, report.unfinished_bytes), (text.lines().count() as u64, 0));
     let closed = member_log.lines().find(|line| line.contains("closed the audit log")).expect("a line");
     let end = format!(r#""last-seq":{},"last-hash":"{}""#, report.last.seq, report.last.hash);
@@ -145,9 +146,10 @@ fn full_pipe(path: &Path) -> File {
     let mode = rustix::fs::Mode::RUSR | rustix::fs::Mode::WUSR;
     rustix::fs::mknodat(rustix::fs::CWD, path, rustix::fs::FileType::Fifo, mode, 0).expect("a named pipe");
     let nonblocking = rustix::fs::OFlags::NONBLOCK.bits().cast_signed();
-    let mut pipe = File::options().read(true).write(true).custom_flags(nonblocking).open(path).expect("it");
+    let mut pipe =
+        File::options().read(true).write(true).custom_flags(nonblocking).open(path).expect("the pipe");
     for piece in [4096, 1] {
-        let error = (0..).find_map(|_| pipe.write_all(&vec![b'\n'; piece]).err()).expect("a pipe has an end");
+        let error = (0..).find_map(|_| pipe.write_all(&vec![b'\n'; piece]).err()).expect("the pipe fills up");
         assert_eq!(error.kind(), ErrorKind::WouldBlock);
     }
     pipe
@@ -194,7 +196,7 @@ async fn blocking_mode_refuses_requests_that_cannot_be_recorded() {
     server.end();
     let text = reader.join().expect("all lines");
     let start = text.iter().position(|c| *c != b'\n').expect("lines");
-    let report = audit::verify([("pipe".to_owned(), &text[start..])], None).expect("a whole chain");
+    let report = audit::verify([("pipe".to_owned(), &text[start..])], None).expect("a valid hash chain");
     let lines = String::from_utf8_lossy(&text[start..]);
     let recorded = lines.lines().filter(|line| line.contains("KV/Range")).count();
     assert_eq!(recorded, done + 1, "{report:?}");

@@ -14,8 +14,8 @@ use proto::etcdserverpb as pb;
 /// Writes an RSA key pair to the files `private` and `public`.
 fn make_keys(dir: &Path) {
     let pair = RsaKeyPair::generate(KeySize::Rsa2048).expect("a key");
-    let private: Pkcs8V1Der = pair.as_der().expect("its form");
-    let public: PublicKeyX509Der = pair.public_key().as_der().expect("its public half");
+    let private: Pkcs8V1Der = pair.as_der().expect("the private key in DER");
+    let public: PublicKeyX509Der = pair.public_key().as_der().expect("the public key in DER");
     let write = |name, tag: &str, der: &[u8]| {
         std::fs::write(dir.join(name), pem::encode(&pem::Pem::new(tag, der))).expect("a key file");
     };
@@ -23,9 +23,9 @@ fn make_keys(dir: &Path) {
     write("public", "PUBLIC KEY", public.as_ref());
 }
 
-fn flags(dir: &Path, half: &str, more: &str) -> [String; 2] {
-    let option = if half == "private" { "priv-key" } else { "pub-key" };
-    let path = dir.join(half);
+fn flags(dir: &Path, key_file: &str, more: &str) -> [String; 2] {
+    let option = if key_file == "private" { "priv-key" } else { "pub-key" };
+    let path = dir.join(key_file);
     let token = format!("--auth-token=jwt,sign-method=RS256,{option}={}{more}", path.display());
     [token, "--bcrypt-cost=4".into()]
 }
@@ -86,8 +86,8 @@ async fn balsa_and_go_etcd_accept_and_refuse_the_same_tokens() {
         tokens.push(fetch_token(member, "u", "p").await.expect("a token"));
     }
     let good = tokens[0].clone();
-    let claims = good.rfind('.').expect("three parts");
-    let unsigned = good[..claims].to_owned();
+    let last_dot = good.rfind('.').expect("three parts");
+    let unsigned = good[..last_dot].to_owned();
     for member in [&ours, &theirs] {
         for token in &tokens {
             assert_eq!(use_token(member, token).await, VALID, "{}", member.log_tail());
@@ -101,14 +101,14 @@ async fn balsa_and_go_etcd_accept_and_refuse_the_same_tokens() {
         let endpoint = member.ports.endpoint();
         let args = ["--endpoints", &endpoint, "--user", "root:r", "role", "add", "more"];
         assert_eq!(run(etcdctl(), &args, "").code, Some(0));
-        let ended = use_token(member, token).await;
+        let results = use_token(member, token).await;
         // Go etcd 3.5 has another error text.
-        assert!(ended.iter().all(|text| text.ends_with(" is old")), "{ended:?}\n{}", member.log_tail());
+        assert!(results.iter().all(|text| text.ends_with(" is old")), "{results:?}\n{}", member.log_tail());
         let fresh = fetch_token(member, "u", "p").await.expect("another token");
         assert_eq!(use_token(member, &fresh).await, VALID);
     }
     assert_eq!(use_token(&ours, &good).await, OLD);
-    let log = std::fs::read_to_string(dir.path().join("ours.log")).expect("its log");
+    let log = std::fs::read_to_string(dir.path().join("ours.log")).expect("the log");
     assert!(log.contains("\"msg\":\"invalid auth token\",\"token-fingerprint\":\""), "{log}");
     let signature = good.rsplit('.').next().expect("three parts");
     assert!(!log.contains(signature), "the log contains no token");
@@ -118,12 +118,12 @@ async fn balsa_and_go_etcd_accept_and_refuse_the_same_tokens() {
 async fn member_with_only_the_public_key_verifies_tokens_but_cannot_sign_them() {
     let dir = tempfile::tempdir().expect("a directory");
     make_keys(dir.path());
-    let start = |half, more| {
+    let start = |key_file, more| {
         Member::start(
             &balsa(),
-            &dir.path().join(half).with_extension("d"),
+            &dir.path().join(key_file).with_extension("d"),
             Ports::free(),
-            &flags(dir.path(), half, more),
+            &flags(dir.path(), key_file, more),
         )
     };
     let (signer, verifier) = (start("private", ",ttl=1h"), start("public", ""));

@@ -263,7 +263,7 @@ async fn pending_locks_and_campaigns_continue_after_auth_changes_if_still_permit
         cluster.change_something_else().await;
         assert!(
             pending_lock.is_silent().await && pending_campaign.is_silent().await,
-            "they are still pending"
+            "the lock and the campaign are still pending"
         );
         revoke(1).await;
         pending_lock.next::<lock::LockResponse>().await.expect("the lock");
@@ -294,16 +294,16 @@ async fn many_logins_of_one_client_do_not_delay_those_of_another() {
     let cluster = Cluster::start(&["--unsafe-no-fsync", "--bcrypt-cost=8"]).await;
     let other = Client::connect(Options::new([cluster.member.ports.endpoint()])).await.expect("a client");
     let request = || pb::AuthenticateRequest { name: "u".into(), password: "p".into() };
-    let mut greedy = tokio::task::JoinSet::new();
+    let mut logins = tokio::task::JoinSet::new();
     for _ in 0..COUNT {
         let (client, request) = (cluster.root.clone(), request());
         // On a slow machine, the last requests may time out.
-        greedy.spawn(async move { drop(client.fetch_token(request).await) });
+        logins.spawn(async move { drop(client.fetch_token(request).await) });
     }
-    greedy.join_next().await.expect("a result").expect("a response");
+    logins.join_next().await.expect("a result").expect("a response");
     other.fetch_token(request()).await.expect("a token");
     let mut done = 1;
-    while greedy.try_join_next().is_some() {
+    while logins.try_join_next().is_some() {
         done += 1;
     }
     assert!(done < COUNT / 2, "{done} of {COUNT} logins completed before that of the other client");

@@ -119,8 +119,7 @@ fn acknowledged_writes_survive_repeated_kills() {
     let seen: ReceivedEvents = Arc::default();
     let mut highest = 0;
     for round in 0..kill_count() {
-        // Uses a small snapshot count and batches of varying size, so that kills hit snapshots, segment changes and
-        // commits.
+        // Uses a small snapshot count and a varying delay before the kill, so that kills hit snapshots and commits.
         let member = Member::start(&balsa(), &data, ports, &["--snapshot-count=500"]);
         let endpoint = ports.endpoint();
         runtime.block_on(async {

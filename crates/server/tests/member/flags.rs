@@ -80,7 +80,7 @@ fn start(dir: &Path, source: Source, metrics: u16) -> Server {
         }
     }
     let server = Server::run(&data, ports, &invocation);
-    eventually("it is healthy", || http_get(metrics, "/health").is_some());
+    eventually("the metrics listener responds", || http_get(metrics, "/health").is_some());
     server
 }
 
@@ -98,8 +98,8 @@ fn answer(server: &Server, headers: &str) -> String {
     text.to_lowercase()
 }
 
-/// Returns HTTP/2 frames of the server as (type, payload) until `enough` returns true.
-fn frames(server: &Server, enough: impl Fn(u8, &[u8]) -> bool) -> Vec<u8> {
+/// Opens an HTTP/2 connection. Returns the payload of the first frame whose type and payload satisfy `is_wanted`.
+fn wait_for_frame(server: &Server, is_wanted: impl Fn(u8, &[u8]) -> bool) -> Vec<u8> {
     let mut stream = server.connect();
     stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").expect("a preface");
     loop {
@@ -107,7 +107,7 @@ fn frames(server: &Server, enough: impl Fn(u8, &[u8]) -> bool) -> Vec<u8> {
         stream.read_exact(&mut head).expect("a frame within five seconds");
         let mut payload = vec![0; usize::from(head[1]) << 8 | usize::from(head[2])];
         stream.read_exact(&mut payload).expect("a payload");
-        if enough(head[3], &payload) {
+        if is_wanted(head[3], &payload) {
             return payload;
         }
     }
@@ -130,7 +130,7 @@ fn check_effects(source: Source) {
     refused(&["put", "big", &"v".repeat(2500)], "", "etcdserver: request is too large");
     assert!(
         server.ctl_ok(&["lease", "grant", "1"]).contains("TTL(5s)"),
-        "one and a half elections, in seconds"
+        "the minimum TTL is 1.5 election timeouts, rounded up"
     );
 
     assert!(count(&dir.join("log-of-its-own"), ".wal") > 0 && !dir.join("data/member/wal").exists());
@@ -150,9 +150,9 @@ fn check_effects(source: Source) {
 
     const SETTINGS: u8 = 4;
     const PING: u8 = 6;
-    let settings = frames(&server, |kind, payload| kind == SETTINGS && !payload.is_empty());
+    let settings = wait_for_frame(&server, |kind, payload| kind == SETTINGS && !payload.is_empty());
     assert!(settings.chunks(6).any(|s| s == [0, 3, 0, 0, 0, 7]), "--max-concurrent-streams: {settings:?}");
-    frames(&server, |kind, _| kind == PING);
+    wait_for_frame(&server, |kind, _| kind == PING);
 
     let endpoint = server.ports.endpoint();
     let watch = ["--endpoints", &endpoint, "watch", "--progress-notify", "idle"];
@@ -252,8 +252,8 @@ fn batch_limit_and_interval_determine_commits() {
         std::thread::sleep(Duration::from_millis(200));
         now() - before
     };
-    assert!(commits("1") >= 5.0, "every put");
-    assert_eq!(commits("0").max(0.0), 0.0, "not within an hour");
+    assert!(commits("1") >= 5.0, "one commit per put");
+    assert_eq!(commits("0").max(0.0), 0.0, "no commit before the interval ends");
 }
 
 #[test]
@@ -263,7 +263,10 @@ fn http_can_have_a_separate_port() {
     let url = format!("http://127.0.0.1:{http}");
     let server = Server::spawn(&data, ports, &[("listen-client-http-urls", &url)]);
     eventually("health", || http_get(http, "/health").is_some_and(|body| body.contains("true")));
-    assert!(http_get(ports.client, "/health").is_none_or(|body| !body.contains("true")), "gRPC alone");
+    assert!(
+        http_get(ports.client, "/health").is_none_or(|body| !body.contains("true")),
+        "the client port only serves gRPC"
+    );
     server.ctl_ok(&["put", "k", "v"]);
     let endpoint = format!("127.0.0.1:{http}");
     // Does not use `ctl`, because a second `--endpoints` would be added to the first one.
@@ -320,8 +323,8 @@ fn two_members_can_share_a_port_with_socket_reuse_port() {
     let ports = Ports { client: first.ports.client, peer: crate::harness::free_port() };
     let second = Server::spawn(&dir.path().join("second"), ports, &shared);
     second.wait_log("serving client traffic insecurely");
-    let alone = Ports { client: first.ports.client, peer: crate::harness::free_port() };
-    let (code, _, log) = Server::spawn(&dir.path().join("third"), alone, &[]).end();
+    let third_ports = Ports { client: first.ports.client, peer: crate::harness::free_port() };
+    let (code, _, log) = Server::spawn(&dir.path().join("third"), third_ports, &[]).end();
     assert!(code == Some(1) && log.contains("address already in use"), "{log}");
 }
 
@@ -393,7 +396,7 @@ fn invalid_flags_have_the_same_errors_as_in_etcd() {
     let (code, _, err) = run_to_exit(&["--log-level=foo"], &[]);
     assert!(code == Some(2) && err.starts_with("panic: unrecognized level: \"foo\"\n"), "{err}");
     let advertise = "--advertise-client-urls is required when --listen-client-urls is set explicitly";
-    let unverified = [
+    let invalid_settings = [
         (&["stray"][..], &[][..], r#""stray" is not a valid flag"#),
         (&[], &[("ETCD_SNAPSHOT_COUNT", "x")], r#"invalid value "x" for ETCD_SNAPSHOT_COUNT: parse error"#),
         (&["--auto-compaction-mode=foo"], &[], r#"unknown auto-compaction-mode "foo""#),
@@ -405,7 +408,7 @@ fn invalid_flags_have_the_same_errors_as_in_etcd() {
             r#"open sink "/nonexistent/x": open /nonexistent/x: no such file or directory"#,
         ),
     ];
-    for (args, env, error) in unverified {
+    for (args, env, error) in invalid_settings {
         let (code, _, err) = run_to_exit(args, env);
         let lines: Vec<serde_json::Value> = err.lines().flat_map(serde_json::from_str).collect();
         let found = lines.iter().any(|l| l["msg"] == "failed to verify flags" && l["error"] == error);

@@ -198,7 +198,7 @@ fn member_with_a_full_disk_ends_with_an_error_and_keeps_its_data() {
         skip::not_permitted("this process may not mount a tmpfs");
         return;
     };
-    // The log is stored on another file system.
+    // Only the data directory is on the small disk. Standard error goes to a file outside of it.
     let (data, ports, filler) = (dir.path().join("data"), Ports::free(), mount.join("filler"));
     std::os::unix::fs::symlink(&mount, &data).expect("a link");
     let server = Server::spawn(&data, ports, &[]).wait_healthy();

@@ -132,11 +132,11 @@ fn rows() -> Vec<Row> {
     let mut compressed = put("a", 1).to_vec();
     compressed[0] = 1;
     let compressed = Bytes::from(compressed);
-    let mut odd = put("a", 1).to_vec();
-    odd[0] = 7;
-    let odd = Bytes::from(odd);
-    let short = put("a", 100).slice(0..50);
-    let wide = Bytes::from_static(b"\0\xff\xff\xff\xff");
+    let mut reserved_format = put("a", 1).to_vec();
+    reserved_format[0] = 7;
+    let reserved_format = Bytes::from(reserved_format);
+    let truncated = put("a", 100).slice(0..50);
+    let huge_length = Bytes::from_static(b"\0\xff\xff\xff\xff");
     let mut rows = vec![
         ("a valid put", PUT, put("a", 1), vec![], ended(200, "0", "")),
         (
@@ -156,12 +156,18 @@ fn rows() -> Vec<Row> {
         (
             "a message with a length of 4 GiB",
             PUT,
-            wide,
+            huge_length,
             vec![],
             ended(200, "8", "grpc: received message larger than max (4294967295 vs. 2097152)"),
         ),
-        ("a truncated message", PUT, short.clone(), vec![], ended(200, "2", "unexpected EOF")),
-        ("a truncated message in a stream", KEEP_ALIVE, short, vec![], ended(200, "13", "unexpected EOF")),
+        ("a truncated message", PUT, truncated.clone(), vec![], ended(200, "2", "unexpected EOF")),
+        (
+            "a truncated message in a stream",
+            KEEP_ALIVE,
+            truncated,
+            vec![],
+            ended(200, "13", "unexpected EOF"),
+        ),
         (
             "a text instead of a message",
             PUT,
@@ -213,7 +219,7 @@ fn rows() -> Vec<Row> {
         (
             "a reserved payload format",
             PUT,
-            odd,
+            reserved_format,
             vec![],
             ended(200, "13", "grpc: received unexpected payload format 7"),
         ),
@@ -497,7 +503,7 @@ async fn clients_that_stop_reading_use_little_memory() {
     assert_others_served(port, 20).await;
     let grown = memory_kib(&member, "RssAnon:").saturating_sub(before) / 1024;
     // The clients have requested lists of 640 MiB and events of 1,280 MiB. The measured memory also includes current
-    // writes and the end of the log.
+    // writes and the tail of the Raft log.
     assert!(grown < 200, "{grown} MiB more");
     drop(open);
     assert_others_served(port, 5).await;
@@ -552,7 +558,7 @@ async fn watch_ends_at_its_deadline_with_pending_events() {
         let _ = body.flow_control().release_capacity(data.len());
         assert!(start.elapsed() < Duration::from_secs(4), "the watch has not ended");
     }
-    let trailers = body.trailers().await.expect("whole").expect("trailers");
+    let trailers = body.trailers().await.expect("no stream error").expect("trailers");
     assert_eq!(text(&trailers, "grpc-status"), "4");
 }
 
@@ -717,12 +723,12 @@ async fn rapid_resets_are_limited_and_do_not_affect_others() {
     let (_dir, member) = start(&[]);
     let port = member.ports.client;
     let before = resident_kib(&member);
-    let mut ended = 0;
+    let mut closed = 0;
     for _ in 0..5 {
         let sender = connect(port).await;
         for _ in 0..2000 {
             let Ok(mut ready) = sender.clone().ready().await else {
-                ended += 1;
+                closed += 1;
                 break;
             };
             let request = Request::post(format!("http://127.0.0.1{WATCH}"))
@@ -730,7 +736,7 @@ async fn rapid_resets_are_limited_and_do_not_affect_others() {
                 .body(())
                 .expect("request");
             let Ok((response, mut stream)) = ready.send_request(request, false) else {
-                ended += 1;
+                closed += 1;
                 break;
             };
             stream.send_reset(h2::Reason::CANCEL);
@@ -740,7 +746,7 @@ async fn rapid_resets_are_limited_and_do_not_affect_others() {
     }
     assert_others_served(port, 10).await;
     let grown = resident_kib(&member).saturating_sub(before);
-    assert!(grown < 64 * 1024, "{grown} KiB more; {ended} connections were ended by the server");
+    assert!(grown < 64 * 1024, "{grown} KiB more; {closed} connections were ended by the server");
 }
 
 #[tokio::test]

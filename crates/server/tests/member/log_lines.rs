@@ -66,7 +66,7 @@ fn log_of(server: &Path) -> Vec<Value> {
     std::thread::sleep(Duration::from_millis(200));
     member.stop();
     Member::start(server, &data, ports, &[] as &[&str]).stop();
-    let text = std::fs::read_to_string(data.with_extension("log")).expect("its log");
+    let text = std::fs::read_to_string(data.with_extension("log")).expect("the log");
     text.lines().filter_map(|line| serde_json::from_str(line).ok()).collect()
 }
 

@@ -17,9 +17,10 @@ fn full_pipe(path: &Path) -> File {
     let mode = rustix::fs::Mode::RUSR | rustix::fs::Mode::WUSR;
     rustix::fs::mknodat(rustix::fs::CWD, path, rustix::fs::FileType::Fifo, mode, 0).expect("a named pipe");
     let nonblocking = rustix::fs::OFlags::NONBLOCK.bits().cast_signed();
-    let mut pipe = File::options().read(true).write(true).custom_flags(nonblocking).open(path).expect("it");
+    let mut pipe =
+        File::options().read(true).write(true).custom_flags(nonblocking).open(path).expect("the pipe");
     for piece in [4096, 1] {
-        let error = (0..).find_map(|_| pipe.write_all(&vec![b'\n'; piece]).err()).expect("a pipe has an end");
+        let error = (0..).find_map(|_| pipe.write_all(&vec![b'\n'; piece]).err()).expect("the pipe fills up");
         assert_eq!(error.kind(), ErrorKind::WouldBlock);
     }
     pipe
@@ -34,7 +35,7 @@ fn run_and_count_dropped_lines(dir: &Path, more: &[(&'static str, &str)], stderr
     flags.extend(more.iter().map(|(name, value)| (*name, (*value).to_owned())));
     let server = Server::run_with_stderr(&data, ports, &Invocation::flags(&flags), stderr);
     let is_healthy = || http_get(ports.client, "/health").is_some_and(|body| body.contains("true"));
-    eventually("it is healthy", is_healthy);
+    eventually("the member is healthy", is_healthy);
 
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let slowest = runtime.block_on(async {

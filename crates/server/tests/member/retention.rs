@@ -29,7 +29,10 @@ async fn max_wals_limits_the_number_of_log_segments() {
         client.put("k", vec![b'v'; 1_500_000], None).await.unwrap_or_else(|e| panic!("put {n}: {e}"));
     }
     eventually("two segments are left", || names(&wals, ".wal").len() == 2);
-    assert!(names(&wals, ".wal").iter().all(|name| name.as_str() > "0000000000000004"), "the newest ones");
+    assert!(
+        names(&wals, ".wal").iter().all(|name| name.as_str() > "0000000000000004"),
+        "the newest segments are kept"
+    );
 }
 
 #[tokio::test]
@@ -83,10 +86,10 @@ fn full_log_file_is_rotated() {
             ("log-rotation-config-json", r#"{"maxsize":1}"#),
         ],
     );
-    let aside: Vec<String> =
+    let rotated: Vec<String> =
         names(dir.path(), ".log").into_iter().filter(|name| name.starts_with("etcd-2")).collect();
-    assert_eq!(aside.len(), 1, "{aside:?}");
-    assert_eq!(std::fs::read_to_string(dir.path().join(&aside[0])).expect("the old file"), full);
+    assert_eq!(rotated.len(), 1, "{rotated:?}");
+    assert_eq!(std::fs::read_to_string(dir.path().join(&rotated[0])).expect("the old file"), full);
     eventually("lines in the new file", || {
         std::fs::read_to_string(&file).is_ok_and(|new| new.contains("ready to serve") && !new.contains("xx"))
     });
@@ -106,8 +109,8 @@ async fn large_delete_has_an_event_for_each_key_and_is_durable() {
     }
     let options = WatchOptions::new().with_prefix().with_prev_key();
     let mut stream = client.watch("k", Some(options)).await.expect("a watch");
-    let gone = client.delete("k", Some(DeleteOptions::new().with_prefix())).await.expect("a delete");
-    assert_eq!(gone.deleted(), KEYS as i64);
+    let deleted = client.delete("k", Some(DeleteOptions::new().with_prefix())).await.expect("a delete");
+    assert_eq!(deleted.deleted(), KEYS as i64);
     client.put("k0500", "again", None).await.expect("a put");
     let mut keys = Vec::new();
     while keys.len() <= KEYS {
@@ -138,14 +141,14 @@ async fn snapshot_file_is_written_each_time_the_snapshot_count_is_exceeded() {
         client.put("k", format!("{n}"), None).await.expect("put");
     }
     // The same indexes as in etcd, regardless of the speed of the writes, because few entries are applied together.
-    let is_kept = || {
+    let has_all_snapshots = || {
         let mut names = names(&data.join("member/snap"), ".snap");
         names.sort();
         let index = |name: &String| u64::from_str_radix(name.get(17..33)?, 16).ok();
         let indexes: Vec<u64> = std::iter::once(0).chain(names.iter().filter_map(index)).collect();
         indexes.len() > 6 && indexes.windows(2).all(|pair| (6..=8).contains(&(pair[1] - pair[0])))
     };
-    eventually("a file of each", is_kept);
+    eventually("a snapshot file every 6 to 8 entries", has_all_snapshots);
 }
 
 #[tokio::test]

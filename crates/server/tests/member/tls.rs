@@ -69,9 +69,9 @@ static FILES: LazyLock<TempDir> = LazyLock::new(|| {
     openssl(&["crl", "-in", &path("crl.pem"), "-outform", "DER", "-out", &path("crl.der")]);
     openssl(&["x509", "-in", &path("member.pem"), "-outform", "DER", "-out", &path("member.der")]);
     openssl(&["genrsa", "-out", &path("rsa.key"), "2048"]);
-    let lock = ["-passout", "pass:secret", "-in", &path("member.key"), "-out"];
-    openssl(&[&["ec", "-aes256"], &lock[..], &[&path("locked.key")]].concat());
-    openssl(&[&["pkcs8", "-topk8"], &lock[..], &[&path("locked8.key")]].concat());
+    let encrypt = ["-passout", "pass:secret", "-in", &path("member.key"), "-out"];
+    openssl(&[&["ec", "-aes256"], &encrypt[..], &[&path("locked.key")]].concat());
+    openssl(&[&["pkcs8", "-topk8"], &encrypt[..], &[&path("locked8.key")]].concat());
     let read = |name| std::fs::read_to_string(path(name)).expect("a file");
     std::fs::write(path("disordered.pem"), read("ca.pem") + &read("member.pem")).expect("a file");
     std::fs::write(path("empty"), "").expect("a file");
@@ -113,7 +113,7 @@ impl Server {
 
     fn start(etcd: &Path, flags: &str) -> Server {
         let mut server = Server::spawn(etcd, flags);
-        server.wait("it serves", |line| line["msg"] == "serving client traffic securely");
+        server.wait("the server is ready", |line| line["msg"] == "serving client traffic securely");
         server
     }
 
@@ -311,27 +311,27 @@ fn check_warnings(server: &Server) {
 /// Checks that clients are refused while files are invalid, and accepted afterwards.
 fn check_bad_files(server: &Server) {
     let path = |name: &str| server.dir.path().join(name);
-    let put = |from: &str, to: &str| match from {
+    let replace_file = |from: &str, to: &str| match from {
         "-" => std::fs::remove_file(path(to)).expect("a file"),
         from => drop(std::fs::copy(path(from), path(to)).expect("a copy")),
     };
     let mut wrong = String::new();
     rows(BAD_FILES, |[file, contents, end, error]| {
-        put(contents, file);
+        replace_file(contents, file);
         let (ended, (_, logged)) = (server.connect("CLIENT", "@alice", end), server.refusal());
         if (ended.as_str(), logged.as_str()) != (end, error) {
             wrong += &format!("{contents} for {file}: {end}, {error}\n  but: {ended}, {logged}\n");
         }
-        LIVE.iter().for_each(|(original, live)| put(original, live));
+        LIVE.iter().for_each(|(original, live)| replace_file(original, live));
     });
     assert!(wrong.is_empty(), "Go: {}\n{wrong}", server.is_go);
     assert_eq!(server.connect("CLIENT", "@alice", "answer"), "answer");
     // Go etcd does not support revocation lists in PEM.
-    put("crl.pem", "live.crl");
+    replace_file("crl.pem", "live.crl");
     let end = if server.is_go { "close" } else { "answer" };
     assert_eq!(server.connect("CLIENT", "@alice", end), end);
     assert_eq!(server.connect("CLIENT", "@revoked", "close"), "close");
-    put("crl.der", "live.crl");
+    replace_file("crl.der", "live.crl");
 }
 
 /// Checks that the common name of a certificate is the user name with `--client-cert-auth`.
@@ -404,7 +404,7 @@ fn generated_certificates_are_reused_and_all_clients_are_accepted() {
         process::signal(server.child.id(), "TERM");
         server.child.wait().expect("an exit status");
         server.child = launch(etcd, server.dir.path(), server.ports, GENERATED_FLAGS);
-        server.wait("it serves again", |line| line["msg"] == "serving client traffic securely");
+        server.wait("the restarted server is ready", |line| line["msg"] == "serving client traffic securely");
         assert_eq!(server.count("created cert file"), 0);
         let found =
             server.log().into_iter().find(|line| line["msg"] == "found invalid file under data directory");

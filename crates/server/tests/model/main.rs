@@ -41,15 +41,15 @@ fn receiver_gets_every_item_of_two_senders() {
 fn urgent_item_wakes_a_receiver_that_ignores_others() {
     loom::model(|| {
         let (to, from) = mailbox();
-        let later = to.clone();
-        let later = thread::spawn(move || later.push_without_wake(1).unwrap());
+        let non_urgent = to.clone();
+        let non_urgent = thread::spawn(move || non_urgent.push_without_wake(1).unwrap());
         let urgent = thread::spawn(move || to.push(2).unwrap());
         let (mut all, mut taken) = (Vec::new(), Vec::new());
         while !all.contains(&2) {
             from.take_with_sleep(Sleep::Deep, &mut taken, None);
             all.append(&mut taken);
         }
-        later.join().unwrap();
+        non_urgent.join().unwrap();
         from.take_now(&mut taken);
         all.append(&mut taken);
         all.sort_unstable();

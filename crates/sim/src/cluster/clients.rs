@@ -150,8 +150,9 @@ impl Clients {
         let id = match reply {
             Reply::Applied { id, .. } | Reply::Read { id, .. } | Reply::Rejected { id } => *id,
         };
-        let mine = |w: &Option<PendingRequest>| w.as_ref().is_some_and(|w| w.id == id && w.member == member);
-        let Some(waiting) = self.waiting.iter_mut().find(|w| mine(w)).and_then(Option::take) else {
+        let is_answered =
+            |w: &Option<PendingRequest>| w.as_ref().is_some_and(|w| w.id == id && w.member == member);
+        let Some(waiting) = self.waiting.iter_mut().find(|w| is_answered(w)).and_then(Option::take) else {
             return Ok(false);
         };
         let Some((revision, op)) = interpret_reply(reply, waiting.register.map(|(_, op)| op))? else {
@@ -222,7 +223,8 @@ fn swap(key: Bytes, old: Value, put: pb::PutRequest) -> pb::TxnRequest {
     }
 }
 
-/// Returns the revision of a reply and what it reveals about the register, or `None` if the request had no effect.
+/// Returns the revision of a reply and what it reveals about the register. Returns `None` if the request has failed,
+/// or is not a read, put, delete or transaction.
 fn interpret_reply(reply: &Reply, requested: Option<Op>) -> Result<Option<(i64, Option<Op>)>, String> {
     let revision = |header: &Option<pb::ResponseHeader>| header.as_ref().map_or(0, |header| header.revision);
     match reply {

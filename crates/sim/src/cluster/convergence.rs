@@ -13,7 +13,7 @@ const ROUNDS_MAX: u64 = 12_000;
 /// Time after which an unanswered probe is repeated.
 const REQUEST_TIMEOUT_MS: u64 = 3000;
 /// Longer than the TTL of any lease.
-const LONG_MS: u64 = 60_000;
+const LEASE_EXPIRY_MS: u64 = 60_000;
 
 impl World {
     /// Stops all faults, checks that the cluster converges, and returns the statistics of the run.
@@ -21,7 +21,7 @@ impl World {
         self.stop_faults();
         if self.converge("after the faults", |_| true)? {
             self.check_members_equal()?;
-            self.advance_time(LONG_MS);
+            self.advance_time(LEASE_EXPIRY_MS);
             self.trace(0, || "time advances by one minute".into());
             self.converge("when leases end", |world| world.ledger.latest_model().leases.is_empty())?;
             self.check_members_equal()?;
@@ -47,8 +47,8 @@ impl World {
     }
 
     /// Runs until a probe was answered, all members have applied all committed entries, watchers have received all
-    /// events, and `enough` returns true. Returns false if the cluster has lost its quorum for good.
-    fn converge(&mut self, when: &str, enough: fn(&World) -> bool) -> Result<bool, String> {
+    /// events, and `is_done` returns true. Returns false if the cluster has lost its quorum for good.
+    fn converge(&mut self, when: &str, is_done: fn(&World) -> bool) -> Result<bool, String> {
         self.probe = None;
         let mut next_probe_ms = self.now_ms();
         for _ in 0..ROUNDS_MAX {
@@ -64,7 +64,7 @@ impl World {
                 self.send_probe();
             }
             self.reconnect_watchers()?;
-            if self.probe_answered() && self.is_settled() && enough(self) {
+            if self.probe_answered() && self.is_settled() && is_done(self) {
                 return self.watchers.check_complete(&self.ledger).map(|()| true);
             }
             self.advance_time(10);
@@ -77,17 +77,18 @@ impl World {
     }
 
     /// Returns whether none of the remaining members can win an election. This happens when a member loses its disk
-    /// while a removal is in progress and the members that knew that it was committed are gone. This is not a bug.
+    /// while a removal is in progress, and no remaining member knows that the removal is committed. This is not a bug.
     fn has_lost_quorum(&self) -> bool {
-        let log = |id: u64| {
+        let log_end = |id: u64| {
             let process = self.members.get(&id).and_then(|member| member.process.as_ref())?;
             let raft = process.node().raft();
             Some((raft.term_at(raft.last_index()), raft.last_index()))
         };
         !self.members.values().filter_map(|member| member.process.as_ref()).any(|process| {
             let (own, voters) = (process.id(), process.node().raft().conf_state().voters);
-            let votes = |id: &&MemberId| log(id.0).is_some_and(|theirs| Some(theirs) <= log(own));
-            voters.contains(&MemberId(own)) && voters.iter().filter(votes).count() > voters.len() / 2
+            let would_vote =
+                |id: &&MemberId| log_end(id.0).is_some_and(|theirs| Some(theirs) <= log_end(own));
+            voters.contains(&MemberId(own)) && voters.iter().filter(would_vote).count() > voters.len() / 2
         })
     }
 
@@ -113,11 +114,11 @@ impl World {
         if ids.is_empty() {
             return;
         }
-        let (id, number) = (*self.rng.pick(&ids), self.clients.id());
-        self.probe = Some((id, number, false));
-        self.trace(id, || format!("receives probe {number}"));
+        let (id, request_id) = (*self.rng.pick(&ids), self.clients.id());
+        self.probe = Some((id, request_id, false));
+        self.trace(id, || format!("receives probe {request_id}"));
         if let Some(process) = self.members.get_mut(&id).and_then(|m| m.process.as_mut()) {
-            process.propose(number, workload::noop_request(number));
+            process.propose(request_id, workload::noop_request(request_id));
         }
     }
 
@@ -161,9 +162,9 @@ impl World {
     fn check_members_equal(&mut self) -> Result<(), String> {
         for id in self.remaining_members() {
             let Some(process) = self.members.get_mut(&id).and_then(|m| m.process.as_mut()) else { continue };
-            let of = |what| format!("member {id}: {what}");
-            self.ledger.check_hash(process.store()).map_err(of)?;
-            self.ledger.check_equal(process.applier.store_mut()).map_err(of)?;
+            let with_member = |what| format!("member {id}: {what}");
+            self.ledger.check_hash(process.store()).map_err(with_member)?;
+            self.ledger.check_equal(process.applier.store_mut()).map_err(with_member)?;
         }
         Ok(())
     }
@@ -202,7 +203,7 @@ impl World {
             reads: self.clients.reads,
             events: self.watchers.events,
             compacted: self.watchers.compacted,
-            leases_ended: self.ledger.leases.expired,
+            leases_expired: self.ledger.leases.expired,
             leases_renewed: self.ledger.leases.renewed,
             ..self.summary
         }

@@ -17,7 +17,7 @@ impl World {
             0..=19 => self.crash_soon(id),
             20..=27 => {
                 self.trace(id, || "--- killed".into());
-                self.summary.other_ends += 1;
+                self.summary.other_exits += 1;
                 self.end_process(id);
             }
             28..=33 => return self.stop(id),
@@ -86,8 +86,8 @@ impl World {
 
     /// Schedules a power loss at one of the next disk operations.
     fn crash_soon(&mut self, id: u64) {
-        let soon = if self.rng.once_in(4) { 4 } else { 60 };
-        let op = self.rng.below(soon);
+        let ops_max = if self.rng.once_in(4) { 4 } else { 60 };
+        let op = self.rng.below(ops_max);
         self.trace(id, || format!("power loss scheduled after {op} disk operations"));
         if let Some(member) = self.members.get(&id) {
             member.disk.crash_at_op(member.disk.ops() + 1 + op);
@@ -96,7 +96,7 @@ impl World {
 
     fn stop(&mut self, id: u64) -> Result<(), String> {
         self.trace(id, || "--- stops".into());
-        self.summary.other_ends += 1;
+        self.summary.other_exits += 1;
         let Some(member) = self.members.get_mut(&id) else { return Ok(()) };
         let mut env = Env {
             rng: &mut self.rng,
@@ -123,7 +123,7 @@ impl World {
         };
         if let Ok(line) = line {
             member.has_disk_fault = true;
-            self.summary.other_ends += 1;
+            self.summary.other_exits += 1;
             self.trace(id, || line);
         }
     }

@@ -82,8 +82,8 @@ fn constrains_order(call: &Call, calls: &[Call]) -> bool {
     call.returned.is_some() || calls.iter().any(refers)
 }
 
-/// Returns all states in which the call `wanted` has taken effect, without that call. Returns `None` if there are too
-/// many states.
+/// Returns all states reachable from `states` in which the call `wanted` has taken effect, with `wanted` removed from
+/// their open calls. Returns `None` if there are too many states.
 fn with_effect(
     calls: &[Call],
     open: &[usize],
@@ -166,7 +166,7 @@ mod tests {
         let read = |called, value| call(called, called + 1, Op::Read(value));
         let write = call(4, 5, Op::Write(Some(2)));
         assert_eq!(check(&[lost, read(2, None), write, read(6, Some(1))]), Verdict::Linearizable);
-        let back = [lost, read(2, Some(1)), write, read(6, Some(2)), read(8, Some(1))];
-        assert!(matches!(check(&back), Verdict::Violation(_)));
+        let applied_twice = [lost, read(2, Some(1)), write, read(6, Some(2)), read(8, Some(1))];
+        assert!(matches!(check(&applied_twice), Verdict::Violation(_)));
     }
 }

@@ -6,8 +6,8 @@ use super::member::Departure;
 use super::world::World;
 use crate::boot::member_info;
 
-/// Maximum number of voters, and of member ids used in one run.
 const VOTERS_MAX: usize = 5;
+/// Maximum number of member ids used in one run.
 const IDS_MAX: usize = 9;
 
 impl World {
@@ -16,13 +16,13 @@ impl World {
         if !self.rng.once_in(4) {
             return;
         }
-        let Some(at) = self.random_running_member() else { return };
+        let Some(proposer) = self.random_running_member() else { return };
         let Some((kind, id, context)) = self.choose_conf_change() else { return };
-        let number = self.clients.id();
-        self.trace(at, || format!("proposes conf change: {kind:?} m{id}"));
-        let change = ConfChange { id: number, kind, node_id: MemberId(id), context: context.into() };
-        if let Some(process) = self.members.get_mut(&at).and_then(|m| m.process.as_mut()) {
-            process.propose_conf_change(number, change);
+        let request_id = self.clients.id();
+        self.trace(proposer, || format!("proposes conf change: {kind:?} m{id}"));
+        let change = ConfChange { id: request_id, kind, node_id: MemberId(id), context: context.into() };
+        if let Some(process) = self.members.get_mut(&proposer).and_then(|m| m.process.as_mut()) {
+            process.propose_conf_change(request_id, change);
         }
     }
 

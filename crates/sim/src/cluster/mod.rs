@@ -32,7 +32,7 @@ pub struct Summary {
     /// Power losses.
     pub crashes: u64,
     /// Other process exits: killed, stopped, failed fsync, full disk.
-    pub other_ends: u64,
+    pub other_exits: u64,
     /// Network partitions.
     pub partitions: u64,
     /// Terms that had a leader.
@@ -41,11 +41,11 @@ pub struct Summary {
     pub entries: u64,
     /// Applied membership changes.
     pub conf_changes: u64,
-    /// Requests that were answered.
+    /// Successful reads, puts, deletes and transactions.
     pub replies: u64,
     /// Requests without an answer.
     pub unanswered: u64,
-    /// Linearizable reads among the replies.
+    /// Linearizable reads and failed swaps among the replies. Both return the value of a register.
     pub reads: u64,
     /// Snapshots saved by members.
     pub snapshots: u64,
@@ -56,7 +56,7 @@ pub struct Summary {
     /// Watchers cancelled because their start revision was compacted.
     pub compacted: u64,
     /// Leases that expired.
-    pub leases_ended: u64,
+    pub leases_expired: u64,
     /// Successful lease keep-alives.
     pub leases_renewed: u64,
     /// Clusters that `--force-new-cluster` made from the files of one member.
@@ -96,8 +96,8 @@ impl Cluster {
     pub fn execute(&self) -> Result<Summary, Failure> {
         let mutation = self.mutation.map_or(String::new(), |mutation| format!(" --mutation {mutation:?}"));
         Failure::run_traced(self.seed, &format!("cargo xtask sim --seed {{}}{mutation}"), |traced| {
-            let start = |what| RunError { what, timeline: Vec::new() };
-            let mut world = World::new(self.seed, self.mutation, traced).map_err(start)?;
+            let start_error = |what| RunError { what, timeline: Vec::new() };
+            let mut world = World::new(self.seed, self.mutation, traced).map_err(start_error)?;
             catch_panic(|| {
                 world.run_with_faults(self.steps)?;
                 world.force_new_cluster_from_copy()?;
@@ -113,7 +113,7 @@ impl std::ops::AddAssign for Summary {
         self.steps += other.steps;
         self.seconds += other.seconds;
         self.crashes += other.crashes;
-        self.other_ends += other.other_ends;
+        self.other_exits += other.other_exits;
         self.partitions += other.partitions;
         self.leaders += other.leaders;
         self.entries += other.entries;
@@ -125,7 +125,7 @@ impl std::ops::AddAssign for Summary {
         self.restores += other.restores;
         self.events += other.events;
         self.compacted += other.compacted;
-        self.leases_ended += other.leases_ended;
+        self.leases_expired += other.leases_expired;
         self.leases_renewed += other.leases_renewed;
         self.forced_clusters += other.forced_clusters;
         self.quorum_lost += other.quorum_lost;

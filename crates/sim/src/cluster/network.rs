@@ -54,12 +54,12 @@ impl Network {
     pub fn partition(&mut self, members: &[u64], rng: &mut Rng) -> String {
         self.cut.clear();
         let one_way = rng.once_in(3);
-        let alone = *rng.pick(members);
+        let isolated = *rng.pick(members);
         let (isolate, sides) = (rng.once_in(2), rng.next());
-        let here = |id: u64| if isolate { id == alone } else { sides >> (id % 64) & 1 == 1 };
+        let on_first_side = |id: u64| if isolate { id == isolated } else { sides >> (id % 64) & 1 == 1 };
         for &from in members {
             for &to in members {
-                if here(from) && !here(to) {
+                if on_first_side(from) && !on_first_side(to) {
                     self.cut.insert((from, to));
                     if !one_way {
                         self.cut.insert((to, from));
@@ -86,8 +86,8 @@ impl Network {
         if lose_one_in > 0 && rng.once_in(lose_one_in) {
             return false;
         }
-        let far = if rng.once_in(10) { 4 } else { 1 };
-        let envelope = Envelope { due_ms: now_ms + rng.below(1 + far * delay_ms), message, db };
+        let slowdown = if rng.once_in(10) { 4 } else { 1 };
+        let envelope = Envelope { due_ms: now_ms + rng.below(1 + slowdown * delay_ms), message, db };
         // Proposals travel on a stream, which never duplicates messages. A duplicated proposal would be executed twice.
         if duplicate_one_in > 0 && envelope.message.kind != MessageKind::Prop && rng.once_in(duplicate_one_in)
         {

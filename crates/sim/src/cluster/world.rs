@@ -159,15 +159,16 @@ impl World {
         };
         self.trace(id, || format!("starts with {}", boot::describe(&started)));
         let member = self.members.get_mut(&id).ok_or("no such member")?;
-        let of = |what| format!("member {id}: {what}");
-        self.ledger.check_start(&started.restored, &started.store).map_err(of)?;
-        member.log_model.check_start(&started.restored).map_err(of)?;
+        let with_member = |what| format!("member {id}: {what}");
+        self.ledger.check_start(&started.restored, &started.store).map_err(with_member)?;
+        member.log_model.check_start(&started.restored).map_err(with_member)?;
         member.log_model.reset(&started.restored);
         member.draw_weights(&mut self.rng);
         member.next_tick_ms = self.ledger.leases.now_ms + self.rng.below(TICK_MS);
         let seed = self.rng.next() >> 24;
         member.process = Some(
-            Process::new(&disk, identity, started, seed, self.ledger.leases.now_ms, mutation).map_err(of)?,
+            Process::new(&disk, identity, started, seed, self.ledger.leases.now_ms, mutation)
+                .map_err(with_member)?,
         );
         Ok(())
     }
@@ -191,7 +192,7 @@ impl World {
     pub fn perform(&mut self, id: u64, step: Action) -> Result<(), String> {
         let Some(member) = self.members.get_mut(&id) else { return Ok(()) };
         let Some(process) = &mut member.process else { return Ok(()) };
-        let committed = leader_commit(process);
+        let commit_before = leader_commit(process);
         let done = process.step(
             step,
             &mut Env {
@@ -201,7 +202,7 @@ impl World {
                 log_model: &mut member.log_model,
             },
         );
-        let after = leader_commit(process);
+        let commit_after = leader_commit(process);
         let (out, replies) = (std::mem::take(&mut process.out), std::mem::take(&mut process.replies));
         self.summary.steps += 1;
         let line = match done {
@@ -211,11 +212,11 @@ impl World {
         if step != Action::Tick {
             self.trace(id, || line);
         }
-        if let (Some((before, term)), Some((now, still))) = (committed, after)
-            && term == still
-            && now > before
+        if let (Some((before, term_before)), Some((after, term_after))) = (commit_before, commit_after)
+            && term_before == term_after
+            && after > before
         {
-            self.check_commit(id, now)?;
+            self.check_commit(id, after)?;
         }
         for outgoing in out {
             self.send(id, outgoing);
@@ -246,9 +247,9 @@ impl World {
             ));
         }
         let voters = raft.conf_state().voters;
-        let has =
+        let has_entry =
             |id: &&MemberId| self.members.get(&id.0).is_some_and(|m| m.log_model.is_persisted(index, term));
-        let count = voters.iter().filter(has).count();
+        let count = voters.iter().filter(has_entry).count();
         // A conf change applied in the same step may have added a voter after the leader counted.
         if count < voters.len() / 2 {
             return Err(format!(
@@ -274,8 +275,8 @@ impl World {
                 self.network.send(message, Some(db), now_ms, &mut self.rng);
             }
             Outgoing::Received { from: sender, ok } => {
-                let mine = |t: &Transfer| (t.from, t.to) == (sender, from);
-                let Some(at) = self.transfers.iter().position(mine) else { return };
+                let is_received = |t: &Transfer| (t.from, t.to) == (sender, from);
+                let Some(at) = self.transfers.iter().position(is_received) else { return };
                 if self.network.is_cut(from, sender) {
                     return;
                 }
@@ -346,12 +347,12 @@ impl World {
                 process.input(Input::Cancel { id: request });
             }
         }
-        let Some((number, request, line)) = next else { return };
-        self.trace(id, || format!("client sends {number}: {line}"));
+        let Some((request_id, request, line)) = next else { return };
+        self.trace(id, || format!("client sends {request_id}: {line}"));
         let Some(process) = self.members.get_mut(&id).and_then(|m| m.process.as_mut()) else { return };
         match request {
-            Request::Propose(data) => process.propose(number, data),
-            Request::Read(key) => process.read(number, key),
+            Request::Propose(data) => process.propose(request_id, data),
+            Request::Read(key) => process.read(request_id, key),
         }
     }
 
@@ -393,21 +394,23 @@ impl World {
 
     /// Creates members that were added, and stops a member that was removed.
     fn members_may_have_changed(&mut self, id: u64) {
-        let soon_ms = self.now_ms() + 300;
+        let starts_ms = self.now_ms() + 300;
         let initial_members = self.initial_members;
         for added in self.ledger.latest_model().members.keys() {
             if !self.members.contains_key(added) {
                 let identity = Identity { member: *added, initial_members, no_fsync: false };
-                self.members.insert(*added, Member::new(identity, self.rng.next(), soon_ms));
+                self.members.insert(*added, Member::new(identity, self.rng.next(), starts_ms));
             }
         }
         // In etcd a removed member runs for another second. Here it runs until another member knows that the removal is
         // committed.
         let removed = |m: &Member| m.process.as_ref().is_some_and(|process| process.removed);
-        let knows =
+        let knows_removal =
             |m: &Member| m.process.as_ref().is_some_and(|p| p.store().members().removed.contains(&id));
-        let others = |m: &&Member| self.ledger.latest_model().members.contains_key(&m.identity.member);
-        if self.members.get(&id).is_some_and(removed) && self.members.values().filter(others).any(knows) {
+        let is_current = |m: &&Member| self.ledger.latest_model().members.contains_key(&m.identity.member);
+        if self.members.get(&id).is_some_and(removed)
+            && self.members.values().filter(is_current).any(knows_removal)
+        {
             self.trace(id, || "--- stops after its removal".into());
             self.remove_process(id, Departure::Removed);
         }

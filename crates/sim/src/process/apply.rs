@@ -1,4 +1,4 @@
-//! The apply thread, which runs the stage of the server, the commit thread and the watch thread.
+//! Simulates the apply thread, the commit thread and the watch thread.
 
 use mvcc::watch::StreamId;
 use node::Input;
@@ -163,7 +163,7 @@ impl Process {
         Ok(format!("compact {budget} records: {done:?}{}", self.dispatch_buffer()?))
     }
 
-    /// The watch thread: distributes the queued events. Watchers read those that were dropped from the store.
+    /// The watch thread: distributes the queued events. Watchers get dropped events from the store.
     pub(super) fn distribute(&mut self) -> Result<String, String> {
         self.watch_is_woken = false;
         let mut batches = Vec::new();

@@ -116,11 +116,11 @@ impl Process {
         self.dispatch_work(env)?;
         if let Some(found) = conf_state {
             // A snapshot may have arrived after the change that led to this membership.
-            let due = [self.conf_applied, self.conf_index].map(|index| env.ledger.conf_at(index));
-            if !due.contains(&Some(found.clone())) {
+            let expected = [self.conf_applied, self.conf_index].map(|index| env.ledger.conf_at(index));
+            if !expected.contains(&Some(found.clone())) {
                 let index = self.conf_index;
                 return Err(Halt::Violation(format!(
-                    "membership after entry {index} is {found:?}, expected {due:?}"
+                    "membership after entry {index} is {found:?}, expected {expected:?}"
                 )));
             }
         }
@@ -139,7 +139,7 @@ impl Process {
                         if let Some(snapshot) = &persist.snapshot {
                             self.conf_index = self.conf_index.max(snapshot.index);
                         }
-                        // Otherwise the WAL thread holds the lock.
+                        // While the log writer has work left, the WAL thread holds its lock.
                         if inline && self.log.next_step().is_none() {
                             self.writes_inline = Some(persist.seq);
                             write = Some(job);
@@ -170,8 +170,9 @@ impl Process {
     fn apply_or_queue(&mut self, mut job: ApplyJob, inline: bool, env: &mut Env<'_>) -> Result<(), Halt> {
         if let ApplyJob::Entries(batch) = &job {
             let committed = self.consensus.node().raft().committed();
-            let holds = |entry: &raft::Entry| env.log_model.is_persisted(entry.index, entry.term);
-            if let Some(entry) = batch.entries().iter().find(|entry| entry.index > committed || !holds(entry))
+            let is_durable = |entry: &raft::Entry| env.log_model.is_persisted(entry.index, entry.term);
+            if let Some(entry) =
+                batch.entries().iter().find(|entry| entry.index > committed || !is_durable(entry))
             {
                 let index = entry.index;
                 return Err(Halt::Violation(format!(

@@ -1,4 +1,4 @@
-//! The WAL thread and the snapshot thread, which run the stages of the server, and the handler that receives snapshots.
+//! Simulates the WAL thread, the snapshot thread and the handler that receives snapshots.
 
 use std::sync::Arc;
 
@@ -87,7 +87,7 @@ impl Process {
         }
     }
 
-    /// A step of the handler that receives snapshots. If one fails, the sender is informed and the process continues.
+    /// A step of the handler that receives snapshots. A failure is reported to the sender, and the process continues.
     pub(super) fn receive(&mut self) -> ActionResult {
         let from = self.installing.as_ref().map(|installing| installing.from);
         let from = from.or(self.incoming.front().map(|(message, _)| message.from.0)).unwrap_or_default();

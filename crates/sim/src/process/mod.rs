@@ -37,10 +37,10 @@ use crate::workload;
 
 /// Entries between snapshots.
 const SNAPSHOT_COUNT: u64 = 15;
-/// Entries kept in memory before the last snapshot.
+/// Applied entries kept in memory for slow followers.
 const CATCH_UP_ENTRIES: u64 = 5;
 /// Number of entries by which the log in memory is compacted at a time.
-const MEMORY_STEP: u64 = 5;
+const COMPACTION_STEP: u64 = 5;
 /// Ticks for which the log is retained while a snapshot is in flight.
 const HELD_TICKS: u64 = 10;
 /// Election timeout. Short, so that a run has many elections.
@@ -126,7 +126,7 @@ pub(crate) enum Reply {
     Applied { index: u64, id: u64, result: Box<Result<Response, ApplyError>> },
     /// Result of a linearizable read.
     Read { id: u64, kv: Option<KeyValue>, revision: i64 },
-    /// The proposal was dropped and will never be applied.
+    /// The read has failed, or the proposal was dropped and will never be applied.
     Rejected { id: u64 },
 }
 
@@ -191,7 +191,7 @@ pub(crate) struct Process {
     /// Index of the entry that led to raft's current membership.
     conf_index: Index,
     clock: LeaseClock,
-    /// The clock of this process is ahead of the simulated time by this time.
+    /// Offset of the clock of this process from the simulated time.
     ahead_ms: u64,
     compaction: AutoCompaction,
     retain: RetainedRevisions,
@@ -232,9 +232,9 @@ impl Process {
         config.snapshot_index = restored.snapshot_index;
         config.snapshot_count = SNAPSHOT_COUNT;
         config.catch_up_entries = CATCH_UP_ENTRIES;
-        config.compaction_step = MEMORY_STEP;
+        config.compaction_step = COMPACTION_STEP;
         config.held_ticks = HELD_TICKS;
-        // Some processes get limits that the few clients of a run reach, as those of a server under load do.
+        // Some processes get limits so small that the few clients of a run reach them, as on a server under load.
         let mut rng = Rng::new(seed);
         if rng.once_in(3) {
             config.applying_bytes_max = *rng.pick(&[1, 200]);
@@ -422,7 +422,7 @@ impl Process {
         Err(Halt::Violation("a step that must not block has written to the disk".into()))
     }
 
-    /// Fails unless the database file contains the entries up to `index`. `what` relies on them.
+    /// Fails unless the database file contains the entries up to `index`. `what` names the operation that needs them.
     fn check_committed(&self, what: &str, index: Index) -> Result<(), Halt> {
         let committed = boot::committed_index(self.store()).map_err(|error| self.failed_check(error))?;
         if committed < index {

@@ -1,4 +1,4 @@
-//! Linearizable reads, and the lease clock, which needs one before it revokes leases.
+//! Linearizable reads, and the lease clock, which needs such a read before it revokes leases.
 
 use bytes::Bytes;
 use mvcc::RangeQuery;
@@ -128,7 +128,7 @@ impl Process {
         !self.confirms_leases && (self.clock.is_due(now_ms) || self.clock.is_checkpoint_due(now_ms))
     }
 
-    /// Renews a lease. If its remaining time was replicated, this must be undone first.
+    /// Renews a lease. If the lease has a checkpoint, proposes to clear the checkpoint instead.
     pub fn renew(&mut self, id: i64, now_ms: u64) -> Renewal {
         let renewal = self.clock.renew(self.clock_ms(now_ms), id);
         if renewal == Renewal::ClearCheckpointFirst {

@@ -54,7 +54,7 @@ impl Run<'_> {
         if self.ledger.latest_model().removed.contains(&id) {
             return self.check_refusal(&before.restored, "was removed").map(|()| false);
         }
-        self.forces_after = Some(commit);
+        self.commit_before_force = Some(commit);
         self.run_all_lifetimes()?;
         let (members, only_voter) = (&self.ledger.latest_model().members, BTreeMap::from([(id, false)]));
         if *members != only_voter {

@@ -42,7 +42,7 @@ pub struct Report {
     /// Power losses.
     pub crashes: u64,
     /// Other process exits: killed, stopped, failed fsync, full disk.
-    pub other_ends: u64,
+    pub other_exits: u64,
     /// Steps of all processes.
     pub steps: u64,
     /// Disk operations.
@@ -124,9 +124,9 @@ impl Simulation {
     /// Returns the first violation found, with the timeline of the run.
     pub fn crash_at_every_op(seed: u64, steps: u64) -> Result<Report, Failure> {
         let short = Simulation { lifetimes: 2, steps, random_faults: false, ..Simulation::new(seed) };
-        let whole = Simulation { lifetimes: 1, ..short.clone() }.execute()?;
+        let without_crash = Simulation { lifetimes: 1, ..short.clone() }.execute()?;
         let mut sum = Report::default();
-        for at in 1..=whole.disk_ops {
+        for at in 1..=without_crash.disk_ops {
             sum += Simulation { crash_at: Some(at), ..short.clone() }.execute()?;
         }
         Ok(sum)
@@ -136,7 +136,7 @@ impl Simulation {
 impl std::ops::AddAssign for Report {
     fn add_assign(&mut self, other: Report) {
         self.crashes += other.crashes;
-        self.other_ends += other.other_ends;
+        self.other_exits += other.other_exits;
         self.steps += other.steps;
         self.disk_ops += other.disk_ops;
         self.entries += other.entries;
@@ -152,7 +152,7 @@ struct Run<'a> {
     plan: &'a Simulation,
     identity: Identity,
     /// The commit index of the member, if its next start has the flag `--force-new-cluster`.
-    forces_after: Option<Index>,
+    commit_before_force: Option<Index>,
     rng: Rng,
     disk: MemDisk,
     ledger: Ledger,
@@ -166,12 +166,12 @@ struct Run<'a> {
 impl Run<'_> {
     fn new(plan: &Simulation) -> Result<Run<'_>, RunError> {
         let ledger = Ledger::new().map_err(|what| RunError { what, timeline: Vec::new() })?;
-        // Without fsync there are only faults that end the process, not the machine.
+        // Runs without fsync only stop or kill the process; they have no power loss.
         let no_fsync = plan.random_faults && plan.mutation.is_none() && plan.seed % 8 == 7;
         Ok(Run {
             plan,
             identity: Identity { member: MEMBER, initial_members: 1, no_fsync },
-            forces_after: None,
+            commit_before_force: None,
             rng: Rng::new(plan.seed),
             disk: MemDisk::new(plan.seed),
             ledger,
@@ -231,8 +231,8 @@ impl Run<'_> {
         let fault = self.choose_fault(last);
         self.trace(|| format!("=== start; planned fault: {fault:?}"));
         if fault == Some(Fault::Crash) {
-            let soon = if self.rng.once_in(4) { 12 } else { 150 };
-            self.disk.crash_at_op(self.disk.ops() + 1 + self.rng.below(soon));
+            let ops_max = if self.rng.once_in(4) { 12 } else { 150 };
+            self.disk.crash_at_op(self.disk.ops() + 1 + self.rng.below(ops_max));
         }
         let mut process = self.start()?;
         if self.plan.random_faults && self.rng.once_in(2) {
@@ -284,7 +284,7 @@ impl Run<'_> {
     }
 
     fn start(&mut self) -> Result<Process, Halt> {
-        let wrong = |this: &Self, reason: String| {
+        let to_halt = |this: &Self, reason: String| {
             if this.disk.has_lost_power() {
                 Halt::Exited(reason)
             } else {
@@ -294,13 +294,13 @@ impl Run<'_> {
         let started = boot::boot(
             &self.disk,
             self.identity,
-            self.forces_after.is_some(),
+            self.commit_before_force.is_some(),
             &mut self.rng,
             self.plan.mutation,
         )
-        .map_err(|error| wrong(self, error.0))?;
+        .map_err(|error| to_halt(self, error.0))?;
         self.trace(|| boot::describe(&started));
-        if let Some(commit) = self.forces_after.take() {
+        if let Some(commit) = self.commit_before_force.take() {
             forced::check_discarded(&started.restored, commit).map_err(Halt::Violation)?;
         }
         self.ledger.check_single_member_start(&started.restored, &started.store).map_err(Halt::Violation)?;
@@ -433,7 +433,7 @@ impl Run<'_> {
             self.cut_power();
             return Ok(());
         }
-        self.report.other_ends += 1;
+        self.report.other_exits += 1;
         self.trace(|| format!("--- ends: {fault:?}"));
         if fault == Some(Fault::Stopped) { process.stop(&mut self.env()) } else { Ok(()) }
     }

@@ -12,26 +12,28 @@ use crate::{ApplyError, Outcome, Response, Store, TokenChange, options::TokenKin
 impl Store {
     pub(super) fn auth_request(
         &mut self,
-        a: &ApplyContext<'_>,
+        ctx: &ApplyContext<'_>,
         outcome: &mut Outcome,
     ) -> Result<Response, ApplyError> {
-        match self.auth_read(a, outcome) {
+        match self.auth_read(ctx, outcome) {
             Some(response) => response,
-            None => self.auth_change(&a.request.kind, outcome),
+            None => self.auth_change(&ctx.request.kind, outcome),
         }
     }
 
     /// Executes read requests. Returns `None` for requests that change users or roles.
     fn auth_read(
         &mut self,
-        a: &ApplyContext<'_>,
+        ctx: &ApplyContext<'_>,
         outcome: &mut Outcome,
     ) -> Option<Result<Response, ApplyError>> {
         let header = self.header();
         let auth = &self.auth;
-        let identity = a.request.identity();
-        Some(match &a.request.kind {
-            Kind::UserGet(_) | Kind::RoleGet(_) | Kind::AuthStatus if !a.needs_reply => Ok(Response::Nothing),
+        let identity = ctx.request.identity();
+        Some(match &ctx.request.kind {
+            Kind::UserGet(_) | Kind::RoleGet(_) | Kind::AuthStatus if !ctx.needs_reply => {
+                Ok(Response::Nothing)
+            }
             Kind::UserGet(r) => auth
                 .user_get(identity, &r.name)
                 .map(|roles| Response::AuthUserGet(pb::AuthUserGetResponse { header, roles })),
@@ -51,7 +53,7 @@ impl Store {
                 let roles = auth.roles.keys().cloned().collect();
                 Ok(Response::AuthRoleList(pb::AuthRoleListResponse { header, roles }))
             }
-            Kind::Authenticate(r) => self.authenticate(r, a.index, outcome),
+            Kind::Authenticate(r) => self.authenticate(r, ctx.index, outcome),
             _ => return None,
         })
     }

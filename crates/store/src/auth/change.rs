@@ -166,7 +166,7 @@ impl AuthChange<'_> {
         let first = permissions.partition_point(|p| p.key < granted.key);
         match permissions.get_mut(first).filter(|p| p.key == granted.key && p.range_end == granted.range_end)
         {
-            Some(same) => same.perm_type = granted.perm_type,
+            Some(existing) => existing.perm_type = granted.perm_type,
             None => {
                 permissions.push(Permission::clone(granted));
                 permissions.sort_by(|a, b| a.key.cmp(&b.key));

@@ -89,8 +89,8 @@ impl Intervals {
         }
     }
 
-    /// Returns whether the union covers all keys of the set. Only looks up one key for each interval, because this is
-    /// called often, for sets with many keys.
+    /// Returns whether the union covers all keys of the set. Looks up only one key per interval, because the check
+    /// runs often and the sets can be large.
     #[must_use]
     pub fn covers_keys(&self, keys: &BTreeSet<Bytes>) -> bool {
         let mut next = keys.first();

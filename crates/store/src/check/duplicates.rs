@@ -142,8 +142,8 @@ mod tests {
             ("both branches put the same", vec![txn(vec![put("k")], vec![put("k")])], true),
             ("different keys", vec![put("k"), put("l"), delete("m", "")], true),
         ];
-        for (name, ops, fits) in table {
-            assert_eq!(check(&ops).is_ok(), fits, "{name}");
+        for (name, ops, is_valid) in table {
+            assert_eq!(check(&ops).is_ok(), is_valid, "{name}");
         }
     }
 

@@ -9,8 +9,8 @@ use proto::etcdserverpb::LeaseCheckpoint;
 
 use crate::LeaseChange;
 
-/// Maximum number of leases that the leader checks in one call of [`LeaseClock::take_expired`]. The leader calls it every
-/// 500 ms, like etcd.
+/// Maximum number of leases that the leader checks in one call of [`LeaseClock::take_expired`]. The leader calls it
+/// every 500 ms, like etcd.
 pub const EXPIRED_MAX: usize = 500;
 /// Maximum number of checkpoints in one proposal.
 pub const CHECKPOINTS_MAX: usize = 1000;
@@ -115,20 +115,20 @@ impl LeaseClock {
     ) {
         self.demote();
         self.primary = true;
-        let mut ends = Vec::new();
+        let mut by_expiry = Vec::new();
         for (id, ttl, remaining_ttl) in leases {
             let mut timer = Timer { ttl, remaining_ttl, expiry_ms: 0, due_ms: 0, checkpoint_ms: None };
             timer.expiry_ms = now_ms.saturating_add(extend_ms).saturating_add(timer.lease_ms());
-            ends.push((timer.expiry_ms, id, timer));
+            by_expiry.push((timer.expiry_ms, id, timer));
         }
-        ends.sort_unstable_by_key(|&(end, id, _)| (end, id));
-        if ends.len() >= SPREAD_FROM {
-            for i in SPREAD_PER_SECOND..ends.len() {
-                let earliest = ends[i - SPREAD_PER_SECOND].2.expiry_ms.saturating_add(SECOND_MS);
-                ends[i].2.expiry_ms = ends[i].2.expiry_ms.max(earliest);
+        by_expiry.sort_unstable_by_key(|&(end, id, _)| (end, id));
+        if by_expiry.len() >= SPREAD_FROM {
+            for i in SPREAD_PER_SECOND..by_expiry.len() {
+                let earliest = by_expiry[i - SPREAD_PER_SECOND].2.expiry_ms.saturating_add(SECOND_MS);
+                by_expiry[i].2.expiry_ms = by_expiry[i].2.expiry_ms.max(earliest);
             }
         }
-        for (_, id, timer) in ends {
+        for (_, id, timer) in by_expiry {
             self.start(now_ms, id, timer);
         }
     }
@@ -178,8 +178,8 @@ impl LeaseClock {
         }
         let ttl = timer.ttl;
         timer.expiry_ms = now_ms.saturating_add(timer.lease_ms());
-        // A renewal usually postpones the expiry. Then the timer is left unchanged, and [`Self::take_expired`] corrects it
-        // when it is due.
+        // A renewal usually postpones the expiry. Then `due_ms` is left unchanged, and `take_expired` reschedules the
+        // lease at that time.
         if timer.expiry_ms < timer.due_ms || self.options.checkpoint_ms.is_some() {
             let timer = *timer;
             self.stop(id);
@@ -191,7 +191,7 @@ impl LeaseClock {
     /// Returns expired leases, oldest first. Checks at most `max` leases ([`EXPIRED_MAX`]); [`Self::is_due`] returns
     /// whether more are due. Each lease is returned once, and again after the retry time if it still exists.
     pub fn take_expired(&mut self, now_ms: u64, max: usize) -> Vec<i64> {
-        let mut ended = Vec::new();
+        let mut expired = Vec::new();
         for _ in 0..max {
             let Some(&(_, id)) = self.due.first().filter(|&&(due_ms, _)| due_ms <= now_ms) else { break };
             self.due.pop_first();
@@ -200,11 +200,11 @@ impl LeaseClock {
                 timer.due_ms = timer.expiry_ms;
             } else {
                 timer.due_ms = now_ms.saturating_add(self.options.retry_ms.max(1));
-                ended.push(id);
+                expired.push(id);
             }
             self.due.insert((timer.due_ms, id));
         }
-        ended
+        expired
     }
 
     /// Returns whether [`Self::take_expired`] has leases to check.
@@ -242,16 +242,16 @@ impl LeaseClock {
                 continue;
             }
             let remaining_ttl = ceil_seconds(timer.expiry_ms - now_ms);
-            let mut again = *timer;
+            let mut restarted = *timer;
             if remaining_ttl < timer.ttl {
                 out.push(LeaseCheckpoint { id, remaining_ttl });
-                // From now on, a renewal must clear the checkpoint first. If it did so only once the checkpoint is
-                // applied, a later leader could use the checkpoint after a renewal and expire the lease too early.
-                again.remaining_ttl = remaining_ttl;
+                // From now on, a renewal must clear the checkpoint first. Otherwise a renewal could succeed while the
+                // checkpoint is being proposed, and a later leader would use the checkpoint and expire the lease early.
+                restarted.remaining_ttl = remaining_ttl;
             }
             self.stop(id);
-            again.checkpoint_ms = None;
-            self.start_with_checkpoint(now_ms, id, again, interval_ms);
+            restarted.checkpoint_ms = None;
+            self.start_with_checkpoint(now_ms, id, restarted, interval_ms);
         }
         out
     }
@@ -429,10 +429,10 @@ mod tests {
     fn new_leader_spreads_expiry_of_many_leases() {
         const MANY: i64 = 5000;
         let mut clock = primary_clock((0..MANY).map(|id| (id, 10 + id % 2, 0)));
-        let ends: Vec<(i64, u64)> = clock.timers.iter().map(|(&id, t)| (id, t.expiry_ms)).collect();
-        assert!(ends.iter().all(|&(id, end)| end >= 1500 + 1000 * (10 + id as u64 % 2)));
+        let expiries: Vec<(i64, u64)> = clock.timers.iter().map(|(&id, t)| (id, t.expiry_ms)).collect();
+        assert!(expiries.iter().all(|&(id, end)| end >= 1500 + 1000 * (10 + id as u64 % 2)));
         for from in (11_500..20_000).step_by(100) {
-            let within = ends.iter().filter(|&&(_, end)| end >= from && end < from + 1000).count();
+            let within = expiries.iter().filter(|&&(_, end)| end >= from && end < from + 1000).count();
             assert!(within <= SPREAD_PER_SECOND, "{within} from {from}");
         }
         let all = clock.take_expired(11_500 + 1000 * (MANY as u64 / 750 + 2), usize::MAX);

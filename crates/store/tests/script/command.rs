@@ -184,8 +184,9 @@ impl Session {
         let request = range(args);
         let auth_revision = self.revision();
         let reader = self.machine.store().reader();
-        let who = Identity { user: &self.user, revision: auth_revision };
-        let checked = store::check::check_range(&request).and_then(|()| reader.check_range(who, &request));
+        let identity = Identity { user: &self.user, revision: auth_revision };
+        let checked =
+            store::check::check_range(&request).and_then(|()| reader.check_range(identity, &request));
         if let Err(error) = checked {
             return vec![format!("rejected: {error}")];
         }
@@ -198,19 +199,19 @@ impl Session {
     fn check_permission(&mut self, args: &Args<'_>) -> Vec<String> {
         let auth_revision = self.revision();
         let reader = self.machine.store().reader();
-        let who = Identity { user: &self.user, revision: auth_revision };
-        let answer = match args.at(0) {
-            "watch" => reader.begin_session(who).and_then(|s| {
+        let identity = Identity { user: &self.user, revision: auth_revision };
+        let result = match args.at(0) {
+            "watch" => reader.begin_session(identity).and_then(|s| {
                 reader.check_session(&s, |permission| {
                     permission.read(args.at(1).as_bytes(), args.at(2).as_bytes())
                 })
             }),
-            "admin" => reader.check_admin(who),
-            "see-lease" => reader.check(who, |permission| permission.lease_keys_read([args.number(1)])),
-            "keep-lease" => reader.check(who, |permission| permission.lease_keys_write(args.number(1))),
+            "admin" => reader.check_admin(identity),
+            "see-lease" => reader.check(identity, |permission| permission.lease_keys_read([args.number(1)])),
+            "keep-lease" => reader.check(identity, |permission| permission.lease_keys_write(args.number(1))),
             other => panic!("may {other}"),
         };
-        vec![answer.map_or_else(|e: ApplyError| e.to_string(), |()| "yes".to_owned())]
+        vec![result.map_or_else(|e: ApplyError| e.to_string(), |()| "yes".to_owned())]
     }
 
     fn v2(&mut self, args: &Args<'_>) -> Vec<String> {
@@ -312,7 +313,7 @@ fn op(words: &[Word]) -> pb::RequestOp {
 fn compare(words: &[Word]) -> pb::Compare {
     let args = Args::new(words);
     let n = || args.number(3);
-    let (target, with) = match args.at(0) {
+    let (target, operand) = match args.at(0) {
         "version" => (CompareTarget::Version, TargetUnion::Version(n())),
         "create" => (CompareTarget::Create, TargetUnion::CreateRevision(n())),
         "mod" => (CompareTarget::Mod, TargetUnion::ModRevision(n())),
@@ -332,7 +333,7 @@ fn compare(words: &[Word]) -> pb::Compare {
         target: target.into(),
         key: bytes(args.at(1)),
         range_end: bytes(&args.flag::<String>("end")),
-        target_union: if args.has("no-union") { None } else { Some(with) },
+        target_union: if args.has("no-union") { None } else { Some(operand) },
     }
 }
 

@@ -22,8 +22,8 @@ fn check(path: &Path) {
         if command.is_empty() || command.starts_with('#') {
             continue;
         }
-        for answer in session.run(command) {
-            writeln!(actual, "= {answer}").unwrap();
+        for output in session.run(command) {
+            writeln!(actual, "= {output}").unwrap();
         }
     }
     if std::env::var_os("BALSA_UPDATE").is_some() {

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use proto::etcdserverpb as pb;
-use proto::etcdserverpb::response_op::Response as Answer;
+use proto::etcdserverpb::response_op::Response as OpResponse;
 use proto::mvccpb::KeyValue;
 use store::{ConfChangeOutcome, Members, Outcome, Response};
 
@@ -25,7 +25,7 @@ pub fn outcome(outcome: &Outcome) -> Vec<String> {
         (outcome.cluster_version_lowered, "wants a disk snapshot"),
         (outcome.is_leader_start, "leader start"),
     ];
-    lines.extend(notes.iter().filter(|(is, _)| *is).map(|(_, note)| (*note).to_owned()));
+    lines.extend(notes.iter().filter(|(is_set, _)| *is_set).map(|(_, note)| (*note).to_owned()));
     lines.extend(outcome.cluster_version.map(|v| format!("cluster version {v}")));
     lines
 }
@@ -85,10 +85,10 @@ fn txn(r: &pb::TxnResponse) -> Vec<String> {
     let mut lines = vec![format!("{} at {}", if r.succeeded { "then" } else { "else" }, revision(&r.header))];
     for op in &r.responses {
         match &op.response {
-            Some(Answer::ResponseRange(r)) => lines.extend(range(r)),
-            Some(Answer::ResponsePut(r)) => lines.push(put(r)),
-            Some(Answer::ResponseDeleteRange(r)) => lines.push(delete(r)),
-            Some(Answer::ResponseTxn(r)) => lines.extend(txn(r)),
+            Some(OpResponse::ResponseRange(r)) => lines.extend(range(r)),
+            Some(OpResponse::ResponsePut(r)) => lines.push(put(r)),
+            Some(OpResponse::ResponseDeleteRange(r)) => lines.push(delete(r)),
+            Some(OpResponse::ResponseTxn(r)) => lines.extend(txn(r)),
             None => lines.push("nothing".to_owned()),
         }
     }

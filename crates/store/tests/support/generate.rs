@@ -73,7 +73,7 @@ fn cluster(random: &mut Rng, r: &mut pb::InternalRaftRequest) {
             r.downgrade_info_set = Some(mpb::DowngradeInfoSetRequest { enabled, ver: "3.6.0".to_owned() });
         }
         _ => {
-            // Members 1 and 2 are added by the first entries of every log and may be removed, which is allowed.
+            // The first entries of every log add members 1 and 2. The request is valid even after their removal.
             let attributes = mpb::Attributes { name: "n".into(), client_urls: vec!["http://c:1".into()] };
             r.cluster_member_attr_set = Some(mpb::ClusterMemberAttrSetRequest {
                 member_id: 1 + random.u64(..2),

@@ -127,9 +127,9 @@ pub fn contents(store: &Store) -> Vec<String> {
 pub fn visible_state(store: &Store) -> String {
     let reader = store.reader();
     let leases: Vec<_> = reader.leases().into_iter().map(|l| (l, reader.lease_keys(l.id))).collect();
-    // A restart forgets the hashes of compactions, as in etcd.
-    let fresh = reader.revision() != reader.compact_revision();
-    let hash = fresh.then(|| reader.kv().hash_kv(reader.revision()).unwrap().hash);
+    // The hash at the compact revision is skipped, because it is lost by a restart, as in etcd.
+    let is_above_compaction = reader.revision() != reader.compact_revision();
+    let hash = is_above_compaction.then(|| reader.kv().hash_kv(reader.revision()).unwrap().hash);
     format!(
         "{:?}\n{:?}\n{:?}\n{:?}\n{} {} {:?}",
         reader.auth(),

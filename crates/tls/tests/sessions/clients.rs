@@ -10,8 +10,8 @@ const UNKNOWN: &str = "tls: failed to verify certificate: x509: certificate sign
 #[tokio::test]
 async fn client_certificate_is_optional_without_ca_and_client_cert_auth() {
     let pki = TestPki::new();
-    let own = pki.issue("alice", |_| {});
-    for client in [pki.client(None), pki.client(Some(own))] {
+    let alice = pki.issue("alice", |_| {});
+    for client in [pki.client(None), pki.client(Some(alice))] {
         let session = open(&acceptor(&pki.server()), &connector(&client), "localhost").await;
         assert_eq!(session.server, Ok(None));
         assert!(session.client.is_ok());
@@ -117,8 +117,8 @@ async fn version_1_certificate_of_a_trusted_ca_is_accepted() {
     let alice = Pair { cert: testdata("version1.pem"), key: testdata("version1.key") };
     let client = pki.client(Some(alice));
     for max_version in ["TLS1.2", "TLS1.3"] {
-        let limits = Protocols { max_version: max_version.into(), ..Protocols::default() };
-        let client = Connector::new(&client, &limits, &["h2"]).unwrap();
+        let protocols = Protocols { max_version: max_version.into(), ..Protocols::default() };
+        let client = Connector::new(&client, &protocols, &["h2"]).unwrap();
         let session = open(&acceptor(&files), &client, "localhost").await;
         assert_eq!(session.server.unwrap().unwrap().common_name, "alice");
     }
@@ -133,8 +133,11 @@ async fn trusted_certificate_is_accepted_but_cannot_issue_others_unless_it_is_a_
     let key = KeyPair::generate().unwrap();
     let mut params = CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
     params.distinguished_name.push(DnType::CommonName, "own");
-    let own = params.self_signed(&key).unwrap();
-    let pair = Pair { cert: pki.write("own.pem", own.pem()), key: pki.write("own.key", key.serialize_pem()) };
+    let self_signed = params.self_signed(&key).unwrap();
+    let pair = Pair {
+        cert: pki.write("own.pem", self_signed.pem()),
+        key: pki.write("own.key", key.serialize_pem()),
+    };
     let files = Files { trusted_ca_file: pair.cert.clone(), ..pki.server() };
     let session = open(&acceptor(&files), &connector(&pki.client(Some(pair))), "localhost").await;
     assert_eq!(session.server.unwrap().unwrap().common_name, "own");
@@ -240,11 +243,11 @@ async fn certificate_of_an_expired_ca_is_refused_until_the_ca_is_renewed() {
     let (expired, renewed) = (authority(-1), authority(1));
     // webpki does not support the second kind of certificate, which `Trust::check_direct` verifies instead.
     for is_ca in [IsCa::NoCa, IsCa::Ca(BasicConstraints::Unconstrained)] {
-        let own = KeyPair::generate().unwrap();
+        let alice_key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::default();
         params.is_ca = is_ca;
-        let cert = pki.write("alice.pem", params.signed_by(&own, &expired).unwrap().pem());
-        let alice = Pair { cert, key: pki.write("alice.key", own.serialize_pem()) };
+        let cert = pki.write("alice.pem", params.signed_by(&alice_key, &expired).unwrap().pem());
+        let alice = Pair { cert, key: pki.write("alice.key", alice_key.serialize_pem()) };
         let client = connector(&pki.client(Some(alice)));
         let server = |cas: String| {
             let trusted_ca_file = pki.write("client-ca.pem", cas);

@@ -36,7 +36,7 @@ async fn send(acceptor: &Acceptor, bytes: &[u8]) {
     assert!(result.is_err());
 }
 
-/// Returns the first bytes of a client.
+/// Returns the client hello that a connector sends.
 async fn client_hello(pki: &TestPki) -> Vec<u8> {
     let (client_io, mut server_io) = tokio::io::duplex(64 * 1024);
     let connector = connector(&pki.client(None));

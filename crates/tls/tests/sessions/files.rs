@@ -6,6 +6,7 @@ use tls::{Acceptor, Connector, Files, Protocols, Role};
 
 use crate::harness::*;
 
+/// Creates an acceptor. Returns "accepted", or the text of the error.
 fn start(files: &Files) -> String {
     match Acceptor::new(files, &Protocols::default(), Role::Client) {
         Ok(_) => "accepted".into(),
@@ -13,6 +14,7 @@ fn start(files: &Files) -> String {
     }
 }
 
+/// Like [`start`], with only a certificate and a key.
 fn pair(cert: &str, key: &str) -> String {
     start(&Files { cert_file: cert.into(), key_file: key.into(), ..Files::default() })
 }
@@ -54,12 +56,12 @@ fn errors_for_invalid_key_pairs_are_those_of_go() {
 #[test]
 fn chain_must_begin_with_the_leaf() {
     let pki = TestPki::new();
-    let own = pki.issue("own", |_| {});
-    let leaf = std::fs::read_to_string(&own.cert).unwrap();
+    let issued = pki.issue("own", |_| {});
+    let leaf = std::fs::read_to_string(&issued.cert).unwrap();
     let ca = pki.authority().pem();
-    assert_eq!(pair(&pki.write("good", format!("{leaf}{ca}")), &own.key), "accepted");
+    assert_eq!(pair(&pki.write("good", format!("{leaf}{ca}")), &issued.key), "accepted");
     let text = "tls: private key does not match public key";
-    assert_eq!(pair(&pki.write("bad", format!("{ca}{leaf}")), &own.key), text);
+    assert_eq!(pair(&pki.write("bad", format!("{ca}{leaf}")), &issued.key), text);
 }
 
 #[test]
@@ -68,13 +70,13 @@ fn all_formats_of_private_keys_are_accepted() {
     assert_eq!(pair(&testdata("pkcs1.pem"), &testdata("pkcs1.key")), "accepted");
     // This file begins with a block "EC PARAMETERS".
     assert_eq!(pair(&testdata("version1.pem"), &testdata("version1.key")), "accepted");
-    let own = pki.issue("own", |_| {});
+    let issued = pki.issue("own", |_| {});
     let (cert, key) =
-        (std::fs::read_to_string(&own.cert).unwrap(), std::fs::read_to_string(&own.key).unwrap());
+        (std::fs::read_to_string(&issued.cert).unwrap(), std::fs::read_to_string(&issued.key).unwrap());
     let both = pki.write("both", format!("{key}{cert}"));
     assert_eq!(pair(&both, &both), "accepted");
     let mislabelled = pki.write("mislabelled", key.replace("PRIVATE KEY", "RSA PRIVATE KEY"));
-    assert_eq!(pair(&own.cert, &mislabelled), "accepted");
+    assert_eq!(pair(&issued.cert, &mislabelled), "accepted");
 }
 
 #[test]

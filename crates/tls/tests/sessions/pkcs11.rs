@@ -19,14 +19,14 @@ fn keys_in_a_token_sign_for_both_sides() {
     let mut test = command(std::env::current_exe().unwrap());
     test.args(["--exact", "pkcs11::in_a_process_with_a_token", "--ignored", "--nocapture"]);
     test.env("SOFTHSM2_CONF", pki.write("softhsm2.conf", settings));
-    let ended = output(&mut test, "").unwrap();
-    let printed = String::from_utf8_lossy(&[ended.stdout, ended.stderr].concat()).into_owned();
-    assert!(ended.status.success() && printed.contains("1 passed"), "{printed}");
+    let result = output(&mut test, "").unwrap();
+    let printed = String::from_utf8_lossy(&[result.stdout, result.stderr].concat()).into_owned();
+    assert!(result.status.success() && printed.contains("1 passed"), "{printed}");
 }
 
 fn softhsm(args: &[&str]) {
-    let ended = output(command("softhsm2-util").args(args), "").expect("apt-get install softhsm2");
-    assert!(ended.status.success(), "{ended:?}");
+    let result = output(command("softhsm2-util").args(args), "").expect("apt-get install softhsm2");
+    assert!(result.status.success(), "{result:?}");
 }
 
 #[tokio::test]
@@ -76,8 +76,8 @@ async fn in_a_process_with_a_token() {
         let server = acceptor(&files);
         for max_version in ["TLS1.2", "TLS1.3"] {
             let protocols = Protocols { max_version: max_version.into(), ..Protocols::default() };
-            let own = Pair { cert: cert.clone(), key: key.clone() };
-            let files: ClientFiles = pki.client(Some(own));
+            let pair = Pair { cert: cert.clone(), key: key.clone() };
+            let files: ClientFiles = pki.client(Some(pair));
             let client = Connector::new(&files, &protocols, &["h2"]).unwrap();
             for _ in 0..2 {
                 let session = open(&server, &client, "localhost").await;

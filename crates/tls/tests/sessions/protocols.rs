@@ -66,20 +66,20 @@ async fn client_below_the_minimum_version_is_refused() {
 fn http2_needs_an_aes_128_gcm_suite() {
     let pki = TestPki::new();
     let files = pki.server();
-    let limits = suites(&["TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384"]);
-    let text = Acceptor::new(&files, &limits, Role::Client).err().unwrap().to_string();
+    let protocols = suites(&["TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384"]);
+    let text = Acceptor::new(&files, &protocols, Role::Client).err().unwrap().to_string();
     assert!(
         text.starts_with("http2: TLSConfig.CipherSuites is missing an HTTP/2-required AES_128_GCM_SHA256")
     );
-    assert!(Acceptor::new(&files, &limits, Role::GrpcOnly).is_ok());
-    assert!(Acceptor::new(&files, &limits, Role::Peer).is_ok());
+    assert!(Acceptor::new(&files, &protocols, Role::GrpcOnly).is_ok());
+    assert!(Acceptor::new(&files, &protocols, Role::Peer).is_ok());
 }
 
 #[test]
 fn list_without_supported_suites_is_refused() {
     let pki = TestPki::new();
-    let limits = suites(&["TLS_RSA_WITH_AES_128_CBC_SHA"]);
-    let text = Acceptor::new(&pki.server(), &limits, Role::GrpcOnly).err().unwrap().to_string();
+    let protocols = suites(&["TLS_RSA_WITH_AES_128_CBC_SHA"]);
+    let text = Acceptor::new(&pki.server(), &protocols, Role::GrpcOnly).err().unwrap().to_string();
     assert!(text.contains("TLS_RSA_WITH_AES_128_CBC_SHA"), "{text}");
 }
 

@@ -14,13 +14,13 @@ use crate::harness::*;
 /// Returns the configuration of a client that keeps session tickets.
 fn config(
     pki: &TestPki,
-    own: &Pair,
+    pair: &Pair,
     version: &'static rustls::SupportedProtocolVersion,
 ) -> Arc<ClientConfig> {
     let mut roots = RootCertStore::empty();
     roots.add(pki.authority().der().clone()).unwrap();
-    let chain = vec![CertificateDer::from_pem_file(&own.cert).unwrap()];
-    let key = PrivateKeyDer::from_pem_file(&own.key).unwrap();
+    let chain = vec![CertificateDer::from_pem_file(&pair.cert).unwrap()];
+    let key = PrivateKeyDer::from_pem_file(&pair.key).unwrap();
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let builder = ClientConfig::builder_with_provider(provider).with_protocol_versions(&[version]).unwrap();
     Arc::new(builder.with_root_certificates(roots).with_client_auth_cert(chain, key).unwrap())

@@ -24,7 +24,7 @@ pub fn paths(code: TokenStream) -> Vec<CodePath> {
 
 fn collect_paths(prefix: &[String], code: TokenStream, in_tests: bool, found: &mut Vec<CodePath>) {
     let mut tokens = code.into_iter().peekable();
-    // Whether the current item is marked.
+    // Whether the current item is marked with `#[cfg(test)]`.
     let mut is_marked = false;
     while let Some(token) = tokens.next() {
         let is_test = in_tests || is_marked;
@@ -84,7 +84,8 @@ fn is_declared(module: &Module, files: &BTreeMap<Module, Vec<CodePath>>) -> bool
     files.get(parent).is_some_and(|code| code.windows(2).any(declares))
 }
 
-/// Returns the uses between modules with the same parent. Those between a module and its children are left out.
+/// Returns the pairs of sibling modules of which the first uses the second. A use between descendants of siblings
+/// counts for the siblings. Uses between a module and its descendants are left out.
 pub fn sibling_uses(files: &BTreeMap<Module, Vec<CodePath>>) -> BTreeSet<(Module, Module)> {
     let mut found = BTreeSet::new();
     for (module, paths) in files.iter().filter(|(module, _)| is_declared(module, files)) {

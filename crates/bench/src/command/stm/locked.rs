@@ -43,7 +43,7 @@ struct Load {
 
 struct State {
     random: Rng,
-    numbers: OperationCounter,
+    counter: OperationCounter,
     limiter: RateLimiter,
     recorder: Recorder,
 }
@@ -52,7 +52,7 @@ struct State {
 pub fn run(job: &Job<'_>, settings: Settings, lock: Lock) -> Result<Recorder> {
     let state = State {
         random: Rng::with_seed(job.count("total")),
-        numbers: OperationCounter::new("stm", job.count("total")),
+        counter: OperationCounter::new("stm", job.count("total")),
         limiter: RateLimiter::new(job.count("rate")),
         recorder: Recorder::new("stm"),
     };
@@ -77,10 +77,10 @@ impl Load {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Runs transactions until there are enough.
+    /// Runs transactions until all clients together have started `--total`.
     fn run(&self, client: Client) -> std::result::Result<(), Error> {
         let session = self.runtime.block_on(Session::open(&client, TTL))?;
-        while self.state().numbers.take().is_some() {
+        while self.state().counter.take().is_some() {
             let started = Instant::now();
             let result = self.transaction(&client, &session);
             self.state().recorder.record(started, result.map_err(|error| error.to_string()));
@@ -91,9 +91,9 @@ impl Load {
     fn transaction(&self, client: &Client, session: &Session) -> std::result::Result<(), Error> {
         let held = self.acquire(client, session)?;
         let committed = self.commit(client);
-        // Without this, a failed transaction would block all others.
+        // The lock is also released if the commit failed; otherwise all other clients would wait forever.
         let released = match held {
-            HeldLock::Client(own) => self.runtime.block_on(session.leave(&own)),
+            HeldLock::Client(queue_key) => self.runtime.block_on(session.leave(&queue_key)),
             HeldLock::Rpc(key) => self.runtime.block_on(client.unlock(UnlockRequest { key })).map(drop),
         };
         committed.and(released)
@@ -102,9 +102,9 @@ impl Load {
     fn acquire(&self, client: &Client, session: &Session) -> std::result::Result<HeldLock, Error> {
         match self.lock {
             Lock::Client => {
-                let own = self.runtime.block_on(session.join(NAME, Bytes::new()))?;
-                self.runtime.block_on(session.wait_for_turn(&own))?;
-                Ok(HeldLock::Client(own))
+                let queue_key = self.runtime.block_on(session.join(NAME, Bytes::new()))?;
+                self.runtime.block_on(session.wait_for_turn(&queue_key))?;
+                Ok(HeldLock::Client(queue_key))
             }
             Lock::Rpc => {
                 let request = LockRequest { name: NAME.into(), lease: session.lease() };

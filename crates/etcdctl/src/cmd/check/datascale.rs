@@ -91,11 +91,11 @@ async fn write(client: &Client, prefix: &Bytes, keys: u32, clients: u32) -> Resu
 }
 
 /// Returns the resident memory of the server at the first endpoint in bytes.
-async fn memory(client: &Client, time: &str) -> Result<f64, Failure> {
+async fn memory(client: &Client, phase: &str) -> Result<f64, Failure> {
     let metrics = client.http_get("/metrics").await.unwrap_or_default().into_body();
     let value = metrics.lines().find_map(|line| line.strip_prefix(METRIC)?.trim().parse::<f64>().ok());
     value.filter(|bytes| *bytes > 0.0).ok_or_else(|| {
-        println!("FAIL: Could not read {METRIC} {time} the put operations.");
+        println!("FAIL: Could not read {METRIC} {phase} the put operations.");
         Failure::silent(code::GENERAL)
     })
 }

@@ -7,7 +7,7 @@ use tokio::sync::mpsc;
 
 use crate::members::reason;
 
-/// Changes that are counted between two samples. More would not make the shares much more exact.
+/// Maximum number of changes counted between two samples. Counting more would hardly improve the estimate.
 const CHANGES_MAX: usize = 1000;
 const PREFIXES_MAX: usize = 8;
 

@@ -26,7 +26,7 @@ pub struct MemberSample {
     pub endpoint: String,
     /// When the metrics were read.
     pub time: Instant,
-    /// Why the member does not answer, or its state.
+    /// The status of the member, or why it does not respond.
     pub status: Result<StatusResponse, String>,
     pub metrics: Result<Metrics, String>,
     /// The last slow requests, oldest first. Empty for members of Go etcd, which only log them.
@@ -137,8 +137,8 @@ impl Sampler {
             self.targets = members::find(&self.client).await.0;
             return;
         }
-        let lost = self.targets.iter_mut().filter(|target| target.client.is_err());
-        join_all(lost.map(|target| target.connect(&self.client))).await;
+        let disconnected = self.targets.iter_mut().filter(|target| target.client.is_err());
+        join_all(disconnected.map(|target| target.connect(&self.client))).await;
     }
 
     /// Returns the client of a member that answers.

@@ -18,12 +18,12 @@ use crate::failure::Failure;
 
 /// Updates the screen until the user quits.
 pub async fn run(sampler: Sampler, interval: Duration) -> Result<(), Failure> {
-    let ended = match ratatui::try_init() {
+    let result = match ratatui::try_init() {
         Ok(mut terminal) => update(&mut terminal, sampler, interval).await,
         Err(error) => Err(error.into()),
     };
     ratatui::restore();
-    ended
+    result
 }
 
 async fn update(
@@ -68,7 +68,7 @@ fn events() -> mpsc::Receiver<Event> {
     receiver
 }
 
-/// Samples in the background, so that keys work while a member does not answer.
+/// Samples in the background, so that key presses are handled while a member does not answer.
 fn samples(mut sampler: Sampler, interval: Duration) -> mpsc::Receiver<Sample> {
     let (sender, receiver) = mpsc::channel(1);
     tokio::spawn(async move {

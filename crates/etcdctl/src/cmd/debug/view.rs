@@ -18,7 +18,7 @@ pub const CHANGE_HEADINGS: [&str; 2] = ["CHANGES", "BELOW"];
 
 /// Metric with the durations of requests.
 const LATENCY: &str = "etcd_server_request_duration_seconds";
-/// Slow requests take longer, in seconds. This is a bound of the histogram of the durations.
+/// Duration in seconds above which a request counts as slow. Must be a bucket bound of [`LATENCY`].
 const SLOW_S: f64 = 0.256;
 /// Number of slow requests to show for each member.
 const SLOW_REQUESTS_MAX: usize = 5;
@@ -113,8 +113,8 @@ fn changes(shares: &PrefixShares) -> Vec<Vec<String>> {
 }
 
 fn view_of(before: Option<&MemberSample>, now: &MemberSample, committed: u64) -> MemberView {
-    let none = Metrics::default();
-    let metrics = now.metrics.as_ref().unwrap_or(&none);
+    let no_metrics = Metrics::default();
+    let metrics = now.metrics.as_ref().unwrap_or(&no_metrics);
     let before = before
         .and_then(|before| Some((before.metrics.as_ref().ok()?, (now.time - before.time).as_secs_f64())));
     let methods = before.map_or(Vec::new(), |(before, interval_s)| methods(before, metrics, interval_s));
@@ -161,11 +161,11 @@ fn cells(
     let (size, used) = (status.db_size as f64, status.db_size_in_use as f64);
     let watchers = metrics.sum("etcd_debugging_mvcc_watcher_total").map(|all| {
         let slow = metrics.sum("etcd_debugging_mvcc_slow_watcher_total").unwrap_or(0.0);
-        format_with_increase(all, slow)
+        format_with_subset(all, slow)
     });
     let durations = metrics.histogram(LATENCY);
     let new = before.map_or(0.0, |before| durations.since(&before.histogram(LATENCY)).count_above(SLOW_S));
-    let slow = (durations.count() > 0.0).then(|| format_with_increase(durations.count_above(SLOW_S), new));
+    let slow = (durations.count() > 0.0).then(|| format_with_subset(durations.count_above(SLOW_S), new));
     vec![
         role.to_owned(),
         status.raft_term.to_string(),
@@ -185,8 +185,8 @@ fn empty_cell() -> String {
     "-".to_owned()
 }
 
-fn format_with_increase(all: f64, more: f64) -> String {
-    if more > 0.0 { format!("{all} +{more}") } else { all.to_string() }
+fn format_with_subset(all: f64, subset: f64) -> String {
+    if subset > 0.0 { format!("{all} +{subset}") } else { all.to_string() }
 }
 
 fn percent(part: f64, whole: f64) -> String {
@@ -205,11 +205,11 @@ struct Method {
 
 impl Method {
     fn cells(&self) -> Vec<String> {
-        let (median, most, slow) = match self.latency {
-            Some((median, most)) => (seconds(median), seconds(most), self.slow.to_string()),
+        let (median, p99, slow) = match self.latency {
+            Some((median, p99)) => (seconds(median), seconds(p99), self.slow.to_string()),
             None => (empty_cell(), empty_cell(), empty_cell()),
         };
-        vec![self.name.clone(), rate(self.rate), median, most, slow]
+        vec![self.name.clone(), rate(self.rate), median, p99, slow]
     }
 }
 
@@ -293,8 +293,8 @@ pub mod tests {
                     _ => Vec::new(),
                 },
             };
-            let lost = || "connection refused".to_owned();
-            let members = vec![member(1, Ok(status), Ok(metrics)), member(2, Err(lost()), Err(lost()))];
+            let refused = || "connection refused".to_owned();
+            let members = vec![member(1, Ok(status), Ok(metrics)), member(2, Err(refused()), Err(refused()))];
             let changes = Some(Ok(vec![("/a/".to_owned(), 0.75), ("/b/".to_owned(), 0.25)]));
             Sample { time: SystemTime::UNIX_EPOCH, members, changes }
         };

@@ -44,7 +44,7 @@ pub struct MemberReport {
 }
 
 impl MemberReport {
-    /// Returns whether the member runs, but does not answer this user.
+    /// Returns whether the member runs, but rejects this user's requests.
     pub fn is_refused(&self) -> bool {
         self.responses.as_ref().is_err_and(|error| error.starts_with("etcdserver: "))
     }
@@ -64,7 +64,7 @@ pub struct MemberResponses {
     pub clock_ahead_s: Option<f64>,
 }
 
-/// Durations of equal requests, up to the first one that failed.
+/// Durations of repeated requests, up to the first one that failed.
 #[derive(Default)]
 pub struct Latency {
     pub took: Vec<Duration>,
@@ -147,7 +147,7 @@ fn seconds_between(from: SystemTime, to: SystemTime) -> f64 {
     }
 }
 
-/// Repeats a request until it fails.
+/// Sends a request [`PROBES`] times, or until it fails.
 async fn probe<F: Future<Output = Result<(), Error>>>(request: impl Fn() -> F) -> Latency {
     let mut latency = Latency::default();
     while latency.took.len() < PROBES && latency.error.is_none() {
@@ -178,7 +178,7 @@ async fn probe_writes(client: &Client) -> Latency {
     let key = format!("etcdctl-diagnostic/{}-{}", std::process::id(), now.as_nanos());
     let put = || PutRequest { key: key.clone().into(), ..PutRequest::default() };
     let latency = probe(|| async { client.put(put()).await.map(drop) }).await;
-    // If this fails, the writes have failed as well, and are reported.
+    // Best effort. If the cluster rejects writes, `latency` already has the error.
     let _ =
         client.delete_range(DeleteRangeRequest { key: key.into(), ..DeleteRangeRequest::default() }).await;
     latency
@@ -188,8 +188,8 @@ async fn probe_writes(client: &Client) -> Latency {
 /// compacted the same revisions, so this is repeated after a compaction.
 async fn hash(report: &mut Report, targets: &[Target], timeout: Duration) {
     let responding = || report.members.iter().filter_map(|member| member.responses.as_ref().ok());
-    let full = responding().filter(|responses| !responses.status.is_learner);
-    let revisions = full.map(|responses| responses.status.header.unwrap_or_default().revision);
+    let voters = responding().filter(|responses| !responses.status.is_learner);
+    let revisions = voters.map(|responses| responses.status.header.unwrap_or_default().revision);
     let revision = revisions.min().unwrap_or(0);
     report.hash_revision = revision;
     for attempt in 1..=HASH_ATTEMPTS {

@@ -12,7 +12,7 @@ use crate::print::{alarm_name, seconds};
 const QUANTILE: f64 = 0.99;
 /// Minimum number of observations for a conclusion about the disk or the network.
 const OBSERVATIONS_MIN: f64 = 100.0;
-/// What etcd recommends for syncs of the log and commits of the database.
+/// etcd's recommended limits for the duration of WAL fsyncs and backend commits.
 const SYNC_MAX_S: f64 = 0.010;
 const COMMIT_MAX_S: f64 = 0.025;
 /// Above this round trip between members, etcd's default alerts fire.
@@ -23,11 +23,11 @@ const LAG_MAX: u64 = 1000;
 const CLOCK_DIFFERENCE_MAX_S: f64 = 2.0;
 /// Metric of Balsa: seconds until the first certificate in a file expires.
 pub const CERTIFICATE_EXPIRY: &str = "etcd_tls_certificate_expiry_seconds";
-/// From this number of days before the expiry, members log a warning.
+/// Members log a warning if a certificate expires within this number of days.
 const CERTIFICATE_DAYS_MIN: f64 = 30.0;
 const QUOTA_SHARE_MAX: f64 = 0.8;
 const UNUSED_SHARE_MAX: f64 = 0.5;
-/// Smaller files are not worth a defragmentation.
+/// Less unused space is not worth a defragmentation.
 const UNUSED_BYTES_MIN: f64 = 100e6;
 const FILES_SHARE_MAX: f64 = 0.8;
 
@@ -56,7 +56,7 @@ pub fn find(report: &Report) -> Vec<Finding> {
     const RULES: [fn(&Report) -> Vec<Finding>; 18] = [
         leader,
         unreachable,
-        reads,
+        failed_requests,
         alarms,
         hashes,
         certificates,
@@ -65,7 +65,7 @@ pub fn find(report: &Report) -> Vec<Finding> {
         round_trips,
         latency,
         lag,
-        files,
+        open_files,
         clocks,
         not_started,
         versions,
@@ -98,7 +98,7 @@ fn list_matching_members(
     Some(all.collect::<Vec<_>>().join(", ")).filter(|list| !list.is_empty())
 }
 
-/// Returns how many voting members answer, and how many have to.
+/// Returns the number of voting members that respond, and the size of a quorum.
 fn quorum(report: &Report) -> (usize, usize) {
     let voters = || report.members.iter().filter(|member| !member.member.is_learner);
     (voters().filter(|member| member.responses.is_ok()).count(), voters().count() / 2 + 1)
@@ -106,7 +106,7 @@ fn quorum(report: &Report) -> (usize, usize) {
 
 fn leader(report: &Report) -> Vec<Finding> {
     let (available, needed) = quorum(report);
-    let without: Vec<&str> = responding(report)
+    let leaderless: Vec<&str> = responding(report)
         .filter(|(_, responses)| responses.status.leader == 0)
         .map(|(member, _)| member.name.as_str())
         .collect();
@@ -118,11 +118,11 @@ fn leader(report: &Report) -> Vec<Finding> {
             "Check that the members run, that --endpoints is right, and that this machine reaches them.";
         return vec![finding(Critical, "No member answers.", advice)];
     }
-    if without.is_empty() {
+    if leaderless.is_empty() {
         return Vec::new();
     }
-    if without.len() < responding(report).count() {
-        let problem = format!("{} has no leader, although others have one.", without.join(", "));
+    if leaderless.len() < responding(report).count() {
+        let problem = format!("{} has no leader, although others have one.", leaderless.join(", "));
         let advice = "Check that it reaches the peer URLs of the others, and they reach its own.";
         return vec![finding(Critical, problem, advice)];
     }
@@ -140,7 +140,7 @@ fn leader(report: &Report) -> Vec<Finding> {
     )]
 }
 
-/// Returns why members only answer users who are logged in.
+/// Returns the finding for members that reject requests because the user is not authenticated.
 fn auth_required_finding(report: &Report) -> Finding {
     match &report.login_error {
         None => finding(
@@ -157,9 +157,9 @@ fn auth_required_finding(report: &Report) -> Finding {
 }
 
 fn unreachable(report: &Report) -> Vec<Finding> {
-    let is_lost = |member: &&MemberReport| !member.member.client_ur_ls.is_empty() && !member.is_refused();
+    let is_expected = |member: &&MemberReport| !member.member.client_ur_ls.is_empty() && !member.is_refused();
     let (available, needed) = quorum(report);
-    let silent = report.members.iter().filter(is_lost).filter_map(|member| {
+    let found = report.members.iter().filter(is_expected).filter_map(|member| {
         let reason = member.responses.as_ref().err()?;
         let problem = match member.member.id {
             0 => format!("Nothing answers at {}: {reason}.", member.endpoint),
@@ -175,10 +175,10 @@ fn unreachable(report: &Report) -> Vec<Finding> {
         }
         Some(finding(Critical, problem, advice))
     });
-    silent.collect()
+    found.collect()
 }
 
-fn reads(report: &Report) -> Vec<Finding> {
+fn failed_requests(report: &Report) -> Vec<Finding> {
     let failed = |responses: &MemberResponses| {
         let probes = [&responses.reads, &responses.writes];
         probes
@@ -315,8 +315,8 @@ fn disk(report: &Report) -> Vec<Finding> {
 /// Returns the quantile [`QUANTILE`] of a histogram if it is above `max_s`.
 fn quantile_above(responses: &MemberResponses, name: &str, max_s: f64) -> Option<String> {
     let histogram = responses.metrics.as_ref().ok()?.histogram(name);
-    let most = histogram.quantile(QUANTILE).filter(|_| histogram.count() >= OBSERVATIONS_MIN)?;
-    (most > max_s).then(|| seconds(most))
+    let p99 = histogram.quantile(QUANTILE).filter(|_| histogram.count() >= OBSERVATIONS_MIN)?;
+    (p99 > max_s).then(|| seconds(p99))
 }
 
 fn round_trips(report: &Report) -> Vec<Finding> {
@@ -356,13 +356,13 @@ fn lag(report: &Report) -> Vec<Finding> {
     problem.map(|problem| finding(Warning, problem, advice)).into_iter().collect()
 }
 
-fn files(report: &Report) -> Vec<Finding> {
-    let near = |responses: &MemberResponses| {
+fn open_files(report: &Report) -> Vec<Finding> {
+    let near_limit = |responses: &MemberResponses| {
         let metrics = responses.metrics.as_ref().ok()?;
         let (open, max) = (metrics.sum("process_open_fds")?, metrics.sum("process_max_fds")?);
         (open > max * FILES_SHARE_MAX).then(|| format!("{open} of {max}"))
     };
-    let problem = list_matching_members(report, near)
+    let problem = list_matching_members(report, near_limit)
         .map(|list| format!("Few file descriptors are left for connections: {list}."));
     let advice = "Raise the limit (`LimitNOFILE` of systemd, `ulimit -n`), or close unused connections.";
     problem.map(|problem| finding(Warning, problem, advice)).into_iter().collect()
@@ -415,8 +415,8 @@ fn versions(report: &Report) -> Vec<Finding> {
 fn unused_space(report: &Report) -> Vec<Finding> {
     let unused = |responses: &MemberResponses| {
         let (size, used) = (responses.status.db_size as f64, responses.status.db_size_in_use as f64);
-        let is_much = size - used >= UNUSED_BYTES_MIN && size - used >= size * UNUSED_SHARE_MAX;
-        is_much.then(|| format!("{:.0} of {:.0} MB", (size - used) / 1e6, size / 1e6))
+        let is_wasteful = size - used >= UNUSED_BYTES_MIN && size - used >= size * UNUSED_SHARE_MAX;
+        is_wasteful.then(|| format!("{:.0} of {:.0} MB", (size - used) / 1e6, size / 1e6))
     };
     let problem = list_matching_members(report, unused)
         .map(|list| format!("Much of the database file is unused: {list}."));
@@ -653,7 +653,7 @@ mod tests {
             slow(sync, 100),
             "Warning: The disk is slow. 1 % of the syncs of the log take longer than 10 ms: m3 (509 ms).\n"
         );
-        assert_eq!(slow(sync, 99), "", "too few");
+        assert_eq!(slow(sync, 99), "", "too few observations");
         assert_eq!(
             slow("etcd_network_peer_round_trip_time_seconds", 100),
             "Warning: The network between members is slow: m3 (509 ms).\n"

@@ -15,9 +15,9 @@ pub fn remove(page: &str) -> String {
         let mut is_secret = false;
         for argument in arguments {
             let text = argument.as_str().unwrap_or_default();
-            let (redacted, next) = without_secret(text);
+            let (redacted, next_is_secret) = without_secret(text);
             *argument = if is_secret { REMOVED.into() } else { redacted.into() };
-            is_secret = next;
+            is_secret = next_is_secret;
         }
     }
     if let Some(Value::Object(config)) = variables.get_mut("config") {
@@ -31,7 +31,7 @@ pub fn remove(page: &str) -> String {
     format!("{variables:#}\n")
 }
 
-/// Returns an argument without its secret, and whether the next argument is one.
+/// Returns an argument without its secret, and whether the next argument is a secret.
 fn without_secret(argument: &str) -> (String, bool) {
     let (name, value) =
         argument.split_once('=').map_or((argument, None), |(name, value)| (name, Some(value)));

@@ -65,11 +65,11 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
     };
     let reader = file::read(&path, flags).map_err(|error| file::backend_failure(&path, &error))?;
     let tx = reader.read();
-    let mut resident = file::PageReleaser::new(&tx);
+    let mut releaser = file::PageReleaser::new(&tx);
     let filter = Filter::new(flags);
     for bucket in buckets {
         tx.for_each(bucket, &[], None, |key, value| {
-            resident.add(key.len() + value.len());
+            releaser.add(key.len() + value.len());
             let record = match bucket {
                 Bucket::Key => filter.record(key, value)?,
                 _ => Some(describe(bucket, key, value)?),
@@ -137,7 +137,7 @@ fn bucket_record(bucket: Bucket) -> Record {
     Record::default().with("bucket", bucket.name())
 }
 
-/// Describes a record of another bucket than `key`.
+/// Describes a record of any bucket except `key`.
 pub fn describe(bucket: Bucket, key: &[u8], value: &[u8]) -> Result<Record, Problem> {
     let record = bucket_record(bucket);
     Ok(match bucket {

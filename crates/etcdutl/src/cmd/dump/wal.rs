@@ -134,7 +134,7 @@ fn print(record: &RecordAt, filter: &Filter<'_>, printer: &mut Printer) -> Resul
         let text = format!("{} is damaged at offset {}: {what}", record.file.display(), record.offset);
         Failure::new(code::GENERAL, text)
     };
-    let of = |kind: &str| Record::default().with("kind", kind);
+    let tagged = |kind: &str| Record::default().with("kind", kind);
     let (kind, line) = match record.content().map_err(damaged)? {
         Content::Entry(entry) => {
             let is_outside = entry.index.0 < filter.from
@@ -153,19 +153,19 @@ fn print(record: &RecordAt, filter: &Filter<'_>, printer: &mut Printer) -> Resul
             (kind, line)
         }
         _ if filter.only_entries => return Ok(()),
-        Content::Crc => ("crc", of("crc").with("crc", record.crc)),
+        Content::Crc => ("crc", tagged("crc").with("crc", record.crc)),
         Content::Metadata(data) => {
             let (member, cluster) =
                 codec::decode_metadata(&data).map_err(|error| damaged(error.to_string()))?;
-            let line = of("metadata").with("member", format!("{:x}", member.0));
+            let line = tagged("metadata").with("member", format!("{:x}", member.0));
             ("metadata", line.with("cluster", format!("{cluster:x}")))
         }
         Content::State(state) => {
-            let line = of("state").with("term", state.term.0).with("vote", format!("{:x}", state.vote.0));
+            let line = tagged("state").with("term", state.term.0).with("vote", format!("{:x}", state.vote.0));
             ("state", line.with("commit", state.commit.0))
         }
         Content::Snapshot(snapshot) => {
-            let line = of("snapshot").with("index", snapshot.index.0).with("term", snapshot.term.0);
+            let line = tagged("snapshot").with("index", snapshot.index.0).with("term", snapshot.term.0);
             ("snapshot", line.with("conf_state", snapshot.conf_state.as_ref().map(conf_state)))
         }
     };

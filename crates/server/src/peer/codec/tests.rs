@@ -46,8 +46,8 @@ fn read(kind: Kind, bytes: &[u8], cuts: &[usize]) -> Result<Vec<Message>, Error>
     let mut decoder = Decoder::new(kind, LOCAL, REMOTE);
     let (mut rest, mut messages) = (bytes, Vec::new());
     for cut in cuts.iter().copied().chain([usize::MAX]) {
-        let (piece, behind) = rest.split_at(cut.min(rest.len()));
-        rest = behind;
+        let (piece, after_cut) = rest.split_at(cut.min(rest.len()));
+        rest = after_cut;
         decoder.push(Bytes::copy_from_slice(piece));
         while let Some(message) = decoder.next_message()? {
             messages.push(message);
@@ -60,16 +60,16 @@ fn read(kind: Kind, bytes: &[u8], cuts: &[usize]) -> Result<Vec<Message>, Error>
 fn append_that_continues_the_last_one_has_the_short_form() {
     let first = append(2, 4, 1, vec![entry(2, 5, b"x")], 4);
     let second = append(2, 5, 2, vec![entry(2, 6, b"yz"), entry(2, 7, b"")], 5);
-    let begin = encode_all(Kind::MsgApp, std::slice::from_ref(&first));
+    let first_only = encode_all(Kind::MsgApp, std::slice::from_ref(&first));
     let whole = encode_all(Kind::MsgApp, &[first.clone(), second.clone()]);
-    assert_eq!(begin[0], FULL_MESSAGE);
+    assert_eq!(first_only[0], FULL_MESSAGE);
     let expected = [
         &[1, 0, 0, 0, 0, 0, 0, 0, 2][..],
         &[0, 0, 0, 0, 0, 0, 0, 10, 0x08, 0, 0x10, 2, 0x18, 6, 0x22, 2, b'y', b'z'],
         &[0, 0, 0, 0, 0, 0, 0, 6, 0x08, 0, 0x10, 2, 0x18, 7],
         &[0, 0, 0, 0, 0, 0, 0, 5],
     ];
-    assert_eq!(whole[begin.len()..], expected.concat());
+    assert_eq!(whole[first_only.len()..], expected.concat());
     assert_eq!(read(Kind::MsgApp, &whole, &[]).unwrap(), [first, second]);
 }
 
@@ -82,9 +82,9 @@ fn append_that_does_not_continue_the_last_one_is_a_whole_message() {
         append(3, 5, 3, vec![], 0),
     ] {
         let messages = [append(2, 4, 1, vec![entry(2, 5, b"x")], 4), other];
-        let begin = encode_all(Kind::MsgApp, &messages[..1]);
+        let first_only = encode_all(Kind::MsgApp, &messages[..1]);
         let whole = encode_all(Kind::MsgApp, &messages);
-        assert_eq!(whole[begin.len()], FULL_MESSAGE, "{:?}", messages[1]);
+        assert_eq!(whole[first_only.len()], FULL_MESSAGE, "{:?}", messages[1]);
         assert_eq!(read(Kind::MsgApp, &whole, &[]).unwrap(), messages);
     }
 }
@@ -103,21 +103,21 @@ fn keep_alives_of_all_versions_are_skipped() {
         Encoder::new(kind).put_heartbeat(&mut out);
         assert_eq!(read(kind, &drain(out), &[]).unwrap(), []);
     }
-    let real = Message {
+    let from_leader = Message {
         kind: MessageKind::Heartbeat,
         to: LOCAL,
         from: REMOTE,
         term: Term(1),
         ..Message::default()
     };
-    let bytes = encode_all(Kind::Message, std::slice::from_ref(&real));
-    assert_eq!(read(Kind::Message, &bytes, &[]).unwrap(), [real]);
+    let bytes = encode_all(Kind::Message, std::slice::from_ref(&from_leader));
+    assert_eq!(read(Kind::Message, &bytes, &[]).unwrap(), [from_leader]);
 }
 
 #[test]
 fn empty_snapshot_field_of_3_5_is_decoded_as_none() {
-    let with = b"\x08\x04\x10\x0a\x18\x0b\x20\x01\x4a\x0a\x12\x08\x0a\x02\x28\x00\x10\x00\x18\x00";
-    let bytes = [&(with.len() as u64).to_be_bytes(), &with[..]].concat();
+    let encoded = b"\x08\x04\x10\x0a\x18\x0b\x20\x01\x4a\x0a\x12\x08\x0a\x02\x28\x00\x10\x00\x18\x00";
+    let bytes = [&(encoded.len() as u64).to_be_bytes(), &encoded[..]].concat();
     let read = read(Kind::Message, &bytes, &[]).unwrap();
     assert_eq!((read[0].kind, &read[0].snapshot), (MessageKind::AppResp, &None));
 }
@@ -133,8 +133,8 @@ fn malformed_streams_are_errors() {
     out_of_order[index] = 2;
     let (expected, found) = (Index(1), Index(2));
     assert_eq!(read(Kind::MsgApp, &out_of_order, &[]), Err(Error::OutOfOrder { expected, found }));
-    let nonsense = [&3_u64.to_be_bytes()[..], &[0xff; 3]].concat();
-    assert!(matches!(read(Kind::Message, &nonsense, &[]), Err(Error::Raft(_))));
+    let garbage = [&3_u64.to_be_bytes()[..], &[0xff; 3]].concat();
+    assert!(matches!(read(Kind::Message, &garbage, &[]), Err(Error::Raft(_))));
 }
 
 #[test]
@@ -159,11 +159,11 @@ fn messages() -> impl Strategy<Value = Vec<Message>> {
             // Mostly zero, so that most appends continue the last one.
             term += rise / 2;
             index += skip / 3;
-            let at = |(n, len)| Entry {
+            let make_entry = |(n, len)| Entry {
                 data: Bytes::from(vec![n as u8; len]),
                 ..entry(term, index + 1 + n as u64, b"")
             };
-            let entries: Vec<_> = data.into_iter().enumerate().map(at).collect();
+            let entries: Vec<_> = data.into_iter().enumerate().map(make_entry).collect();
             let message = append(term, index, log_term, entries, commit);
             index += message.entries.len() as u64;
             message

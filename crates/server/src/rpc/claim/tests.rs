@@ -119,7 +119,7 @@ impl Model {
         self.apply(pb::InternalRaftRequest { lease_revoke, ..Default::default() }).expect("revoked");
     }
 
-    /// Writes another key, and compacts the store to this revision.
+    /// Writes an unrelated key, and compacts the store to the revision of that write.
     async fn compact(self) {
         self.stop_at(WaitingFor::Infallible).await;
         let put = Some(pb::PutRequest { key: "other".into(), ..Default::default() });
@@ -289,8 +289,8 @@ impl Run {
                 Event::Unlock(session) => run.add(Box::pin(model.clone().unlock(lease(session)))),
                 Event::Revoke(session) => run.add(Box::pin(model.clone().revoke(lease(session)))),
                 Event::GiveUp(session) => {
-                    let same = |h: &Event| matches!(h, Event::Lock(s) if *s == session);
-                    let call = plan.iter().position(same).expect("the call is in the plan");
+                    let is_lock_of_session = |event: &Event| matches!(event, Event::Lock(s) if *s == session);
+                    let call = plan.iter().position(is_lock_of_session).expect("the call is in the plan");
                     assert!(call < at);
                     // Other calls of the session may find the claim deleted.
                     model.state.lock().gave_up.insert(lease(session));
@@ -325,14 +325,14 @@ impl Run {
         loop {
             let spawned = std::mem::take(&mut self.model.state.lock().spawned);
             spawned.into_iter().for_each(|work| self.add(work));
-            let mut moved = false;
+            let mut has_progress = false;
             for at in 0..self.tasks.len() {
                 if matches!(self.tasks[at], Task::Work(_, WaitingFor::Task)) {
                     self.poll(at);
-                    moved |= !matches!(self.tasks[at], Task::Work(_, WaitingFor::Task));
+                    has_progress |= !matches!(self.tasks[at], Task::Work(_, WaitingFor::Task));
                 }
             }
-            if !moved && self.model.state.lock().spawned.is_empty() {
+            if !has_progress && self.model.state.lock().spawned.is_empty() {
                 return;
             }
         }
@@ -341,7 +341,7 @@ impl Run {
     /// Returns the tasks that can take a step.
     fn enabled(&self) -> Vec<usize> {
         let state = self.model.state.lock();
-        let can = |task: &Task| match task {
+        let is_enabled = |task: &Task| match task {
             Task::Work(_, WaitingFor::Deleted(keys, from)) => {
                 state.deleted.iter().any(|(key, at)| keys.contains(key) && at >= from)
             }
@@ -351,7 +351,7 @@ impl Run {
             Task::GiveUp(_) | Task::LeaderChange => true,
             Task::Done => false,
         };
-        (0..self.tasks.len()).filter(|at| can(&self.tasks[*at])).collect()
+        (0..self.tasks.len()).filter(|at| is_enabled(&self.tasks[*at])).collect()
     }
 
     fn step(&mut self, at: usize) {
@@ -394,7 +394,7 @@ impl Run {
     }
 }
 
-/// Runs a plan in all possible orders of its steps. Returns their number.
+/// Runs a plan in all possible orders of its steps. Returns the number of orders.
 fn all_orders(plan: &[Event]) -> i64 {
     let mut schedule: Vec<(usize, usize)> = Vec::new();
     let mut store = new_store();

@@ -33,7 +33,7 @@ impl Pair {
 
     fn rsa() -> Pair {
         let pair = RsaKeyPair::generate(KeySize::Rsa2048).expect("a key");
-        let public: PublicKeyX509Der = pair.public_key().as_der().expect("its public half");
+        let public: PublicKeyX509Der = pair.public_key().as_der().expect("a public key");
         Pair::new(
             ("PRIVATE KEY", AsDer::<aws_lc_rs::encoding::Pkcs8V1Der>::as_der(&pair).expect("der").as_ref()),
             public.as_ref(),
@@ -42,15 +42,15 @@ impl Pair {
 
     fn ed() -> Pair {
         let pair = Ed25519KeyPair::generate().expect("a key");
-        let public: PublicKeyX509Der = pair.public_key().as_der().expect("its public half");
+        let public: PublicKeyX509Der = pair.public_key().as_der().expect("a public key");
         let private: Pkcs8V1Der = pair.as_der().expect("der");
         Pair::new(("PRIVATE KEY", private.as_ref()), public.as_ref())
     }
 
-    fn ec(curve: &'static EcdsaSigningAlgorithm, old: bool) -> Pair {
+    fn ec(curve: &'static EcdsaSigningAlgorithm, is_sec1: bool) -> Pair {
         let pair = EcdsaKeyPair::generate(curve).expect("a key");
-        let public: PublicKeyX509Der = pair.public_key().as_der().expect("its public half");
-        if old {
+        let public: PublicKeyX509Der = pair.public_key().as_der().expect("a public key");
+        if is_sec1 {
             let private: EcPrivateKeyRfc5915Der = pair.private_key().as_der().expect("der");
             Pair::new(("EC PRIVATE KEY", private.as_ref()), public.as_ref())
         } else {
@@ -69,12 +69,12 @@ impl Pair {
     }
 
     /// Creates the provider with the private key, the public key or both.
-    fn jwt(&self, method: &str, halves: &[&str]) -> Result<Jwt, String> {
-        let paths: Vec<_> = halves
+    fn jwt(&self, method: &str, key_files: &[&str]) -> Result<Jwt, String> {
+        let paths: Vec<_> = key_files
             .iter()
-            .map(|half| {
-                let option = if *half == "private" { "priv-key" } else { "pub-key" };
-                (option, self.path(half).display().to_string())
+            .map(|file| {
+                let option = if *file == "private" { "priv-key" } else { "pub-key" };
+                (option, self.path(file).display().to_string())
             })
             .collect();
         let mut options = Options::from([("sign-method", method)]);
@@ -107,8 +107,8 @@ fn signed_tokens_are_verified_with_every_method() {
     ] {
         for method in methods {
             let both = pair.jwt(method, &["private", "public"]).unwrap_or_else(|e| panic!("{method}: {e}"));
-            let private = pair.jwt(method, &["private"]).expect("the public half is in the private one");
-            let public = pair.jwt(method, &["public"]).expect("enough to verify");
+            let private = pair.jwt(method, &["private"]).expect("the private key contains the public key");
+            let public = pair.jwt(method, &["public"]).expect("the public key suffices to verify");
             for verifier in [&both, &private, &public] {
                 assert_eq!(verifier.verify(&issue_token(&private), at(1)), Ok(alice()), "{method}");
             }
@@ -148,7 +148,7 @@ fn invalid_options_are_refused_with_the_texts_of_etcd() {
         assert_eq!(refused(options.clone()), text, "{options:?}");
     }
     assert!(refused(Options::from([("sign-method", "ES512")])).contains("ES512 is not supported"));
-    std::fs::copy(other.path("public"), rsa.path("public")).expect("another's key");
+    std::fs::copy(other.path("public"), rsa.path("public")).expect("the key is copied");
     let mismatch = rsa.jwt("RS256", &["private", "public"]).err();
     assert_eq!(mismatch.as_deref(), Some("auth: public and private keys don't match"));
     let wrong_curve = ec.jwt("ES384", &["public"]).err();
@@ -183,9 +183,9 @@ VdNm3G0NddH1am1GTwIDAQAB
 fn short_rsa_keys_are_refused_at_the_start() {
     let pair = Pair::secret(SHORT_PRIVATE);
     std::fs::write(pair.path("public"), SHORT_PUBLIC).expect("a key");
-    for halves in [&["private"][..], &["public"], &["private", "public"]] {
-        let refused = pair.jwt("RS256", halves).err();
-        assert_eq!(refused.as_deref(), Some(RSA_TOO_SHORT), "{halves:?}");
+    for key_files in [&["private"][..], &["public"], &["private", "public"]] {
+        let refused = pair.jwt("RS256", key_files).err();
+        assert_eq!(refused.as_deref(), Some(RSA_TOO_SHORT), "{key_files:?}");
     }
 }
 
@@ -196,7 +196,7 @@ fn token_expires_after_the_configured_ttl_or_five_minutes() {
     let expired = Err(Refusal::Invalid("token has invalid claims: token is expired"));
     for (ttl, seconds) in [("", 300), ("90s", 90), ("1h", 3600)] {
         let options = Options::from([("sign-method", "HS256"), ("priv-key", path.as_str()), ("ttl", ttl)]);
-        let jwt = Jwt::new(&options).expect("good options");
+        let jwt = Jwt::new(&options).expect("valid options");
         assert_eq!(jwt.verify(&issue_token(&jwt), at(seconds - 1)), Ok(alice()), "{ttl:?}");
         assert_eq!(jwt.verify(&issue_token(&jwt), at(seconds)), expired, "{ttl:?}");
     }
@@ -206,15 +206,15 @@ fn token_expires_after_the_configured_ttl_or_five_minutes() {
 fn tokens_with_another_algorithm_are_refused() {
     let pair = Pair::rsa();
     let jwt = pair.jwt("RS256", &["private"]).expect("a key");
-    let wrong = Err(Refusal::Invalid("token is unverifiable: invalid signing method"));
+    let wrong_method = Err(Refusal::Invalid("token is unverifiable: invalid signing method"));
     for method in ["RS384", "PS256"] {
         let other = pair.jwt(method, &["private"]).expect("a key");
-        assert_eq!(jwt.verify(&issue_token(&other), at(1)), wrong, "{method}");
+        assert_eq!(jwt.verify(&issue_token(&other), at(1)), wrong_method, "{method}");
     }
     // Signed with the public key as an HMAC secret.
     let public = std::fs::read_to_string(pair.path("public")).expect("the key");
     let forged = issue_token(&Pair::secret(&public).jwt("HS256", &["private"]).expect("a key"));
-    assert_eq!(jwt.verify(&forged, at(1)), wrong);
+    assert_eq!(jwt.verify(&forged, at(1)), wrong_method);
     let good = issue_token(&jwt);
     let claims = good.split('.').nth(1).expect("claims");
     // {"alg":"none","typ":"JWT"}
@@ -229,11 +229,11 @@ fn modified_token_is_refused() {
     let parts = |token: &str| token.split('.').map(str::to_owned).collect::<Vec<_>>();
     let (good, other) = (parts(&good), parts(&other));
     let mixed = format!("{}.{}.{}", good[0], other[1], good[2]);
-    let unsigned = Err(Refusal::Invalid("token signature is invalid"));
-    assert_eq!(jwt.verify(&mixed, at(1)), unsigned);
-    assert_eq!(jwt.verify(&format!("{}.{}.", good[0], good[1]), at(1)), unsigned);
-    let strangers = issue_token(&Pair::rsa().jwt("RS256", &["private"]).expect("a key"));
-    assert_eq!(jwt.verify(&strangers, at(1)), unsigned);
+    let bad_signature = Err(Refusal::Invalid("token signature is invalid"));
+    assert_eq!(jwt.verify(&mixed, at(1)), bad_signature);
+    assert_eq!(jwt.verify(&format!("{}.{}.", good[0], good[1]), at(1)), bad_signature);
+    let from_other_key = issue_token(&Pair::rsa().jwt("RS256", &["private"]).expect("a key"));
+    assert_eq!(jwt.verify(&from_other_key, at(1)), bad_signature);
     for text in ["", ".", "..", "a.b.c", "abcdefgh.12", &good[0], "\u{e9}.\u{e9}.\u{e9}"] {
         assert_eq!(jwt.verify(text, at(1)), Err(Refusal::Invalid("token is malformed")), "{text:?}");
     }

@@ -58,8 +58,8 @@ fn request(path: &str) -> Request<()> {
     Request::post(format!("http://test{path}")).body(()).unwrap()
 }
 
-async fn in_time<T>(what: impl Future<Output = T>) -> T {
-    tokio::time::timeout(Duration::from_secs(10), what).await.expect("in time")
+async fn with_timeout<T>(what: impl Future<Output = T>) -> T {
+    tokio::time::timeout(Duration::from_secs(10), what).await.expect("timed out")
 }
 
 /// Returns a streaming body with one large message, and the sender that keeps it open.
@@ -78,12 +78,12 @@ async fn only_plain_connections_are_closed_after_many_pings() {
         let mut pings = connection.ping_pong().unwrap();
         let ended = tokio::spawn(connection);
         let mut answered = 0;
-        while answered < 10 && in_time(pings.ping(h2::Ping::opaque())).await.is_ok() {
+        while answered < 10 && with_timeout(pings.ping(h2::Ping::opaque())).await.is_ok() {
             answered += 1;
         }
         assert_eq!(answered == 10, is_encrypted, "{answered} pings");
         if !is_encrypted {
-            let reason = in_time(ended).await.unwrap().unwrap_err().reason();
+            let reason = with_timeout(ended).await.unwrap().unwrap_err().reason();
             assert_eq!(reason, Some(h2::Reason::ENHANCE_YOUR_CALM));
         }
     }
@@ -92,7 +92,7 @@ async fn only_plain_connections_are_closed_after_many_pings() {
 #[tokio::test]
 async fn reset_of_a_blocked_stream_does_not_affect_others() {
     let go = Arc::new(Notify::new());
-    let (calls_go, (sink, body)) = (go.clone(), long_body());
+    let (handler_go, (sink, body)) = (go.clone(), long_body());
     let body = std::sync::Mutex::new(Some(body));
     let handler: StreamHandler = Arc::new(move |head, _, _| match &head.path[..] {
         b"/long" => {
@@ -100,7 +100,7 @@ async fn reset_of_a_blocked_stream_does_not_affect_others() {
             Box::pin(async { StreamResponse::Body(body) })
         }
         _ => {
-            let go = calls_go.clone();
+            let go = handler_go.clone();
             Box::pin(async move {
                 go.notified().await;
                 StreamResponse::Rejected(StatusCode::OK, crate::status::CANCELED)
@@ -109,28 +109,28 @@ async fn reset_of_a_blocked_stream_does_not_affect_others() {
     });
     let mut client = connect(10, handler).await;
     let (long, _) = client.send_request(request("/long"), true).unwrap();
-    let mut long = in_time(long).await.unwrap().into_body();
-    assert!(!in_time(long.data()).await.unwrap().unwrap().is_empty());
+    let mut long = with_timeout(long).await.unwrap().into_body();
+    assert!(!with_timeout(long.data()).await.unwrap().unwrap().is_empty());
     // The body is blocked by flow control and has no future. The future of the next stream reuses its slot.
     let (slow, _) = client.clone().send_request(request("/slow"), true).unwrap();
     tokio::time::sleep(Duration::from_millis(20)).await;
     drop(long);
-    in_time(sink.closed()).await;
+    with_timeout(sink.closed()).await;
     go.notify_one();
-    assert!(in_time(slow).await.unwrap().status().is_success());
+    assert!(with_timeout(slow).await.unwrap().status().is_success());
 }
 
 #[tokio::test]
 async fn handler_task_receives_a_body_larger_than_the_window() {
     const LEN: usize = 5 << 20;
-    let (got, mut gets) = mpsc::unbounded_channel();
+    let (lengths, mut received_lengths) = mpsc::unbounded_channel();
     let handler: StreamHandler = Arc::new(move |_, mut body, _| {
-        let got = got.clone();
+        let lengths = lengths.clone();
         tokio::spawn(async move {
             // The client exhausts its window, which then opens again in small steps.
             tokio::time::sleep(Duration::from_millis(50)).await;
             while let Some(bytes) = body.data().await.unwrap() {
-                got.send(bytes.len()).unwrap();
+                lengths.send(bytes.len()).unwrap();
                 body.release_capacity();
                 tokio::task::yield_now().await;
             }
@@ -138,16 +138,16 @@ async fn handler_task_receives_a_body_larger_than_the_window() {
         Box::pin(pending())
     });
     let mut client = connect(1 << 20, handler).await;
-    let (_answer, mut body) = client.send_request(request("/long"), false).unwrap();
+    let (_response, mut body) = client.send_request(request("/long"), false).unwrap();
     body.send_data(vec![1; LEN].into(), true).unwrap();
     let all = async {
         let mut all = 0;
         while all < LEN {
-            all += gets.recv().await.unwrap();
+            all += received_lengths.recv().await.unwrap();
         }
         all
     };
-    assert_eq!(in_time(all).await, LEN);
+    assert_eq!(with_timeout(all).await, LEN);
 }
 
 /// A socket with fixed input. It accepts `capacity` bytes of output.
@@ -245,11 +245,11 @@ async fn long_response_yields_between_writes() {
 #[tokio::test]
 async fn handlers_complete_while_the_client_does_not_read() {
     let (go, ended) = (Arc::new(Notify::new()), Arc::new(AtomicUsize::new(0)));
-    let (calls_go, calls_ended) = (go.clone(), ended.clone());
+    let (handler_go, handler_ended) = (go.clone(), ended.clone());
     let handler: StreamHandler = Arc::new(move |head, _, _| match &head.path[..] {
         b"/a" => Box::pin(async { StreamResponse::Body(long_list(10 << 20)) }),
         _ => {
-            let (go, ended) = (calls_go.clone(), calls_ended.clone());
+            let (go, ended) = (handler_go.clone(), handler_ended.clone());
             Box::pin(async move {
                 go.notified().await;
                 ended.fetch_add(1, Ordering::Relaxed);
@@ -307,7 +307,7 @@ fn assert_closes(connection: &mut Http2Connection<TestSocket>, woken: &Arc<Woken
     let waker = Waker::from(woken.clone());
     woken.0.store(true, Ordering::Relaxed);
     while Pin::new(&mut *connection).poll(&mut Context::from_waker(&waker)).is_pending() {
-        assert!(woken.0.swap(false, Ordering::Relaxed), "the connection stays open");
+        assert!(woken.0.swap(false, Ordering::Relaxed), "the connection was not closed");
     }
 }
 

@@ -1,7 +1,7 @@
 //! Interval tree for ranges whose end is before their start.
 //!
 //! Such a range contains no key, but it may be part of a txn, and all members, including those running Go etcd, must
-//! agree on whether the txn is permitted. Etcd stores the intervals in a red-black tree that is ordered by their start
+//! agree on whether the txn is permitted. etcd stores the intervals in a red-black tree that is ordered by their start
 //! and holds the greatest end of each subtree (Cormen et al., chapters 13 and 14). The result for an inverted range
 //! depends on the shape of the tree, so this module builds the same tree.
 
@@ -55,7 +55,7 @@ fn compare(a: Span<'_>, b: Span<'_>) -> Ordering {
 }
 
 impl Tree {
-    /// Builds the tree by inserting the intervals, with their starts and ends, in order.
+    /// Builds the tree by inserting the `(start, end)` intervals in the given order.
     pub fn new(intervals: impl Iterator<Item = (Bytes, Bytes)>) -> Tree {
         let mut tree = Tree { nodes: Vec::new(), root: NIL };
         intervals.for_each(|(start, end)| tree.insert(start, end));
@@ -65,14 +65,15 @@ impl Tree {
 
     /// Returns whether the intervals cover `range` according to etcd's algorithm.
     pub fn covers(&self, range: Span<'_>) -> bool {
-        let mut met: Option<Span<'_>> = None;
-        let is_whole = self.visit(self.root, range, &mut |(begin, end)| {
-            let (first, last) = met.unwrap_or((begin, end));
-            let is_gap = met.is_some() && order(last, begin).is_lt();
-            met = Some((first, if order(end, last).is_gt() { end } else { last }));
+        let mut covered: Option<Span<'_>> = None;
+        let has_no_gap = self.visit(self.root, range, &mut |(begin, end)| {
+            let (first, last) = covered.unwrap_or((begin, end));
+            let is_gap = covered.is_some() && order(last, begin).is_lt();
+            covered = Some((first, if order(end, last).is_gt() { end } else { last }));
             !is_gap
         });
-        is_whole && met.is_some_and(|met| order(met.1, range.1).is_ge() && order(met.0, range.0).is_le())
+        has_no_gap
+            && covered.is_some_and(|span| order(span.1, range.1).is_ge() && order(span.0, range.0).is_le())
     }
 
     /// Calls `each` for the intervals that overlap `range`, in order, until it returns false.
