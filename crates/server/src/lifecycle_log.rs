@@ -8,7 +8,9 @@ use disk::{Disk, OsDisk};
 use store::quota::QUOTA_DEFAULT_BYTES;
 
 use crate::bootstrap::{self, RestoredMember, StartDurations};
-use crate::config::{AutoCompaction, BCRYPT_COST, BCRYPT_COSTS, ClusterState, Config, Discovery};
+use crate::config::{
+    AutoCompaction, BCRYPT_COST, BCRYPT_COSTS, ClusterState, Config, Discovery, REMOVED, without_passwords,
+};
 use crate::listeners::{ClientTlsError, SelfSignedError};
 use crate::log;
 use golang::hex;
@@ -94,7 +96,9 @@ pub fn starting(config: &Config, was_initialized: bool) {
         "host-whitelist" = &config.host_whitelist,
         "initial-cluster" = if was_initialized { "" } else { config.initial_cluster.as_str() },
         "initial-cluster-state" = state,
-        "initial-cluster-token" = &config.initial_cluster_token,
+        // With a discovery service, its token is the cluster token.
+        "initial-cluster-token" =
+            if registry.token.is_empty() { &config.initial_cluster_token } else { REMOVED },
         "quota-backend-bytes" = match config.quota_backend_bytes {
             0 => QUOTA_DEFAULT_BYTES.cast_signed(),
             given => given,
@@ -109,8 +113,8 @@ pub fn starting(config: &Config, was_initialized: bool) {
         "auto-compaction-mode" = &config.auto_compaction_mode,
         "auto-compaction-retention" = retention,
         "auto-compaction-interval" = retention,
-        "discovery-token" = &registry.token,
-        "discovery-endpoints" = registry.endpoints.join(","),
+        "discovery-token" = if registry.token.is_empty() { "" } else { REMOVED },
+        "discovery-endpoints" = without_passwords(&registry.endpoints.join(",")),
         "discovery-dial-timeout" = registry.dial_timeout,
         "discovery-request-timeout" = registry.request_timeout,
         "discovery-keepalive-time" = registry.keepalive_time,
@@ -148,10 +152,11 @@ pub fn failed(error: &(dyn std::error::Error + 'static), registry: &Discovery) {
     if !matches!(error.downcast_ref(), Some(bootstrap::Error::Discovery(_))) {
         log::fatal!("discovery failed", "error" = error.to_string());
     }
+    let endpoints: Vec<String> = registry.endpoints.iter().map(|url| without_passwords(url)).collect();
     log::warning!(
         "failed to bootstrap; discovery token was already used",
-        "discovery-token" = &registry.token,
-        "discovery-endpoints" = &registry.endpoints,
+        "discovery-token" = REMOVED,
+        "discovery-endpoints" = &endpoints,
         "error" = error.to_string()
     );
     log::warning!("do not reuse discovery token; generate a new one to bootstrap a cluster");

@@ -15,7 +15,7 @@ use proto::mvccpb::KeyValue;
 use thiserror::Error;
 use tls::ClientFiles;
 
-use crate::config::Discovery;
+use crate::config::{Discovery, REMOVED, without_passwords};
 use crate::log;
 
 /// Why discovery failed. The texts are etcd's.
@@ -48,14 +48,14 @@ const MEMBERS_MAX: usize = 1000;
 /// Limit on the length of the name and the URLs of a member.
 const INFO_BYTES_MAX: usize = 64 << 10;
 
-/// Writes a log line with the token and the endpoints of the discovery service.
+/// Writes a log line with the endpoints of the discovery service. The token, which etcd logs, is a secret.
 macro_rules! log_discovery {
-    ($level:ident, $keys:expr, $message:literal $($rest:tt)*) => {
+    ($level:ident, $keys:expr, $message:expr $(, $($rest:tt)*)?) => {
         log::$level!(
             $message,
-            "discovery-token" = &$keys.token,
+            "discovery-token" = REMOVED,
             "discovery-endpoints" = &$keys.endpoints
-            $($rest)*
+            $(, $($rest)*)?
         )
     };
 }
@@ -98,7 +98,9 @@ pub(super) async fn join(registry: &Discovery, member_id: u64, own: &str) -> Res
 /// Keys in the discovery service.
 #[derive(Clone)]
 struct Keys {
-    token: String,
+    /// Prefix of all keys, which contains the token.
+    cluster: String,
+    /// Endpoints without passwords, for log lines.
     endpoints: String,
     size: String,
     /// Prefix of all members.
@@ -111,12 +113,17 @@ impl Keys {
         let cluster = path(&format!("/_etcd/registry/{}", registry.token));
         let members = format!("{cluster}/members");
         Keys {
-            token: registry.token.clone(),
-            endpoints: registry.endpoints.join(","),
+            endpoints: without_passwords(&registry.endpoints.join(",")),
             size: format!("{cluster}/_config/size"),
             own: format!("{members}/{member_id:x}"),
             members,
+            cluster,
         }
+    }
+
+    /// Returns a key without the token, for log lines.
+    fn redact(&self, key: &str) -> String {
+        key.replacen(&self.cluster, &format!("/_etcd/registry/{REMOVED}"), 1)
     }
 }
 
@@ -194,7 +201,7 @@ impl Registry {
                 warning,
                 keys,
                 "failed to get cluster size from discovery service",
-                "clusterSizeKey" = &keys.size,
+                "clusterSizeKey" = keys.redact(&keys.size),
                 "error" = error.to_string()
             );
         })?;
@@ -206,7 +213,7 @@ impl Registry {
                 warning,
                 keys,
                 "failed to get cluster members from discovery service",
-                "membersKeyPrefix" = &keys.members,
+                "membersKeyPrefix" = keys.redact(&keys.members),
                 "error" = error.to_string()
             );
         })?;
@@ -223,7 +230,7 @@ impl Registry {
                 warning,
                 self.keys,
                 "failed to register members itself to the discovery service",
-                "memberKey" = &self.keys.own,
+                "memberKey" = self.keys.redact(&self.keys.own),
                 "error" = error.to_string()
             );
             // The put can be repeated, because it does not change the create revision.
@@ -234,7 +241,7 @@ impl Registry {
             info,
             self.keys,
             "register member itself successfully",
-            "memberKey" = &self.keys.own,
+            "memberKey" = self.keys.redact(&self.keys.own),
             "memberInfo" = own
         );
     }
@@ -290,14 +297,14 @@ impl Registry {
                 info,
                 self.keys,
                 "found peer from discovery service",
-                "memberKey" = key,
+                "memberKey" = self.keys.redact(&key),
                 "memberInfo" = info
             ),
-            Err(reason) => log::warning!(
+            Err(reason) => log_discovery!(
+                warning,
+                self.keys,
                 reason,
-                "discovery-token" = &self.keys.token,
-                "discovery-endpoints" = &self.keys.endpoints,
-                "memberKey" = key,
+                "memberKey" = self.keys.redact(&key),
                 "memberInfo" = info
             ),
         }

@@ -33,6 +33,7 @@ pub use help::{BALSA_VERSION, ETCD_VERSION, GIT_SHA, GO_VERSION, flags_markdown,
 pub use settings::{
     Audit, AuditMode, AutoCompaction, ClusterState, Config, Discovery, EmulatedVersion, Metrics, Tracing,
 };
+pub use source::{REMOVED, without_passwords};
 
 use crate::log::{self, Line};
 use check::Problem;

@@ -163,7 +163,7 @@ pub(super) fn text(value: OsString) -> String {
 }
 
 /// Replaces a secret in log lines.
-const REMOVED: &str = "<value removed>";
+pub const REMOVED: &str = "<value removed>";
 
 /// Returns the arguments without secrets. `args` does not contain the program name.
 pub(super) fn without_secrets(args: &[String]) -> Vec<String> {
@@ -200,7 +200,7 @@ pub(super) fn redacted_flag_value(flag: &Flag, value: &str) -> String {
 }
 
 /// Removes passwords in URLs (`http://user:password@host`) and PINs in `pkcs11:` URIs from a text.
-fn without_passwords(text: &str) -> String {
+pub fn without_passwords(text: &str) -> String {
     let text = tls::redact_pkcs11_pin(text);
     let mut parts = text.split("://");
     let mut redacted = parts.next().unwrap_or_default().to_owned();

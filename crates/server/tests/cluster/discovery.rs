@@ -9,7 +9,7 @@ use crate::harness::name_server::{NameServer, host, srv};
 use crate::harness::namespace::Namespace;
 use crate::harness::pki::{TestCa, Usage};
 use crate::harness::server::eventually;
-use crate::harness::{Member, Ports, balsa, etcdctl, reference_or_skip, run};
+use crate::harness::{Member, Ports, balsa, etcdctl, free_port, reference_or_skip, run};
 use crate::tls::client_flags;
 use cluster::skip;
 use hickory_resolver::proto::rr::Record;
@@ -91,7 +91,9 @@ fn key(name: &str) -> String {
 fn expect_start_failure(cluster: &mut Cluster, at: usize) -> String {
     cluster.spawn(at);
     assert_eq!(cluster.wait_exit(at), Some(1), "{}", cluster.log(at));
-    cluster.log(at)
+    let log = cluster.log(at);
+    assert!(!log.contains(TOKEN), "{log}");
+    log
 }
 
 /// Three members form a cluster, and a fourth one is refused. Afterwards, the discovery service is no longer needed.
@@ -174,6 +176,20 @@ fn bootstrap_succeeds_after_restarts_of_a_member_and_of_the_discovery_service() 
     cluster.ctl(0, &["put", "a", "1"]);
     cluster.wait_converged();
     assert_eq!(registry.members().len(), 2);
+    assert!(!cluster.logs().contains(TOKEN), "{}", cluster.logs());
+}
+
+#[test]
+fn passwords_in_discovery_endpoints_are_not_logged() {
+    let mut cluster = Cluster::unstarted(&[&balsa()], &[]);
+    cluster.nodes[0].flags = vec![
+        format!("--discovery-token={TOKEN}"),
+        format!("--discovery-endpoints=http://user:s3cret@127.0.0.1:{}", free_port()),
+        "--discovery-request-timeout=100ms".into(),
+    ];
+    cluster.spawn(0);
+    let log = cluster.wait_log(0, "retry connecting to discovery service");
+    assert!(!log.contains("s3cret"), "{log}");
 }
 
 #[test]
