@@ -20,6 +20,9 @@ pub enum Error {
     /// The call timed out, on the client or on the server.
     #[error("context deadline exceeded")]
     Deadline,
+    /// The key of a session was deleted while it waited for a lock or an election.
+    #[error("session is expired")]
+    SessionExpired,
     /// A certificate or key file cannot be used.
     #[error(transparent)]
     Files(#[from] tls::Error),

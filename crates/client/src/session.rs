@@ -98,8 +98,9 @@ impl Session {
     /// Waits until all older keys of the queue are deleted, and returns the header of the last response.
     ///
     /// # Errors
-    /// A request failed.
+    /// A request failed, or [`Error::SessionExpired`] if `own` was deleted during the wait.
     pub async fn wait_for_turn(&self, own: &QueueKey) -> Result<ResponseHeader, Error> {
+        let mut has_waited = false;
         loop {
             let (key, range_end) = range::prefix(&own.prefix);
             let predecessor = RangeRequest {
@@ -114,8 +115,20 @@ impl Session {
             };
             let response = self.client.range(predecessor).await?;
             let header = response.header.unwrap_or_default();
-            let Some(previous) = response.kvs.into_iter().next() else { return Ok(header) };
+            let Some(previous) = response.kvs.into_iter().next() else {
+                return if has_waited { self.check_queued(own).await } else { Ok(header) };
+            };
             self.wait_for_delete(previous.key, header.revision + 1).await?;
+            has_waited = true;
+        }
+    }
+
+    /// Fails if `own` was deleted. The session only learns of a revoked lease with its next keep-alive.
+    async fn check_queued(&self, own: &QueueKey) -> Result<ResponseHeader, Error> {
+        let response = self.client.range(range::key(own.key.clone())).await?;
+        match response.kvs.first() {
+            Some(record) if record.create_revision == own.revision => Ok(response.header.unwrap_or_default()),
+            _ => Err(Error::SessionExpired),
         }
     }
 

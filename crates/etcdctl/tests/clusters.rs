@@ -253,6 +253,30 @@ fn offline_commands_of_version_3_5_work() {
     assert_eq!(content(&restored), "a 1");
 }
 
+#[test]
+fn lock_is_not_granted_if_the_lease_was_revoked_during_the_wait() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = start(&dir.path().join("member"));
+    ctl(&cluster, "put m/holder x");
+    // With this TTL, no keep-alive tells the client of the revocation in time.
+    let line = format!("--endpoints={} lock --ttl=600 m -- echo locked", cluster.endpoints());
+    let waiter = std::thread::spawn(move || execute(&line));
+    let is_watching = || {
+        let page = cluster::http_get(cluster.members[0].client_port, "/metrics").unwrap_or_default();
+        page.contains("etcd_debugging_mvcc_watcher_total 1\n")
+    };
+    while !is_watching() {
+        assert!(!waiter.is_finished(), "the client does not wait for the holder");
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    let leases = ctl(&cluster, "lease list");
+    ctl(&cluster, &format!("lease revoke {}", leases.lines().last().unwrap()));
+    ctl(&cluster, "del m/holder");
+    let output = waiter.join().unwrap();
+    assert_eq!((output.status.code(), &output.stdout[..]), (Some(1), &b""[..]), "{output:?}");
+    assert!(output.stderr.ends_with(b"Error: mutex: session is expired\n"), "{output:?}");
+}
+
 /// After its restart, the member no longer knows the tokens that it has issued.
 #[test]
 fn lock_and_watch_continue_after_a_restart_of_a_member_with_authentication() {

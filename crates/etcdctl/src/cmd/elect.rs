@@ -50,7 +50,7 @@ async fn campaign(connection: &call::Session, name: &[u8], proposal: Bytes) -> R
     let session = Session::open(&connection.client, TTL).await?;
     let leading = async {
         let expired = "elect: session expired";
-        let mut claim = Claim { session: &session, signals: Signals::new()?, expired };
+        let mut claim = Claim { session: &session, signals: Signals::new()?, expired, kind: "election" };
         let (own, _) = claim.acquire(name, proposal).await?;
         claim.hold(connection, &own).await
     };

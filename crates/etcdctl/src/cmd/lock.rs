@@ -58,6 +58,8 @@ pub struct Claim<'a> {
     pub signals: Signals,
     /// Error if the session expires.
     pub expired: &'static str,
+    /// Prefix of the error if the key of the session is deleted while it waits.
+    pub kind: &'static str,
 }
 
 async fn lock(mut call: Call) -> Result<(), Failure> {
@@ -67,7 +69,8 @@ async fn lock(mut call: Call) -> Result<(), Failure> {
     let connection = call.session().await?;
     let session = Session::open(&connection.client, ttl(&call)).await?;
     let holding = async {
-        let mut claim = Claim { session: &session, signals: Signals::new()?, expired: "session expired" };
+        let mut claim =
+            Claim { session: &session, signals: Signals::new()?, expired: "session expired", kind: "mutex" };
         let (own, header) = claim.acquire(&call.args[0], Bytes::new()).await?;
         match &call.args[1..] {
             [] => claim.hold(&connection, &own).await,
@@ -89,8 +92,12 @@ impl Claim<'_> {
     ) -> Result<(QueueKey, ResponseHeader), Failure> {
         let turn = async {
             let own = self.session.join(name, value).await?;
-            let header = self.session.wait_for_turn(&own).await?;
-            Ok((own, header))
+            match self.session.wait_for_turn(&own).await {
+                Err(error @ client::Error::SessionExpired) => {
+                    Err(Failure::new(code::GENERAL, format!("{}: {error}", self.kind)))
+                }
+                header => Ok((own, header?)),
+            }
         };
         tokio::select! {
             turn = turn => turn,

@@ -350,7 +350,10 @@ fn is_final(error: &client::Error) -> bool {
             "InvalidArgument" | "FailedPrecondition" | "PermissionDenied" | "Unauthenticated"
         ),
         // The certificate of the discovery service may be renewed.
-        client::Error::Tls(_) | client::Error::Deadline | client::Error::WatchRefused(_) => false,
+        client::Error::Tls(_)
+        | client::Error::Deadline
+        | client::Error::WatchRefused(_)
+        | client::Error::SessionExpired => false,
     }
 }
 
