@@ -73,7 +73,7 @@ pub(super) fn request<B>(peers: &Peers, path: &'static str, mime_type: &'static 
     request
 }
 
-/// Checks the response to a POST request. Status 410, which means that this member was removed, is an ordinary failure
+/// Checks the response to a POST request. Status 403, which means that this member was removed, is an ordinary failure
 /// here, unlike on a stream: the receiver may be a remote peer, whose identity is not verified.
 pub(super) fn check_response(
     peers: &Peers,

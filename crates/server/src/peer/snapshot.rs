@@ -159,9 +159,7 @@ impl Peers {
 
     /// Receives a snapshot from the body of a request.
     pub async fn receive_snapshot(&self, from: &str, body: Incoming) -> Result<(), ReceiveError> {
-        let start = Instant::now();
-        let in_flight = METRICS.etcd_network_snapshot_receive_inflights_total.with(&[from]);
-        in_flight.set(1.0);
+        let mut metrics = ReceiveMetrics::start(from);
         let received = match self.0.deps.files.incoming.begin_from(from) {
             None => Err(ReceiveError::Save("too many snapshots are being received".into())),
             Some(transfer) => tokio::select! {
@@ -169,16 +167,7 @@ impl Peers {
                 () = transfer.wait_evicted() => Err(ReceiveError::Save("the transfer was too slow and was replaced by another one".into())),
             },
         };
-        in_flight.set(0.0);
-        let failures = METRICS.etcd_network_snapshot_receive_failures.with(&[from]);
-        match received {
-            Ok(()) => {
-                METRICS.etcd_network_snapshot_receive_success.with(&[from]).inc();
-                let took = METRICS.etcd_network_snapshot_receive_total_duration_seconds.with(&[from]);
-                took.observe_time(start.elapsed());
-            }
-            Err(_) => failures.inc(),
-        }
+        metrics.has_succeeded = received.is_ok();
         received
     }
 
@@ -293,6 +282,34 @@ impl Peers {
             }
         }
         writing.await.unwrap_or_else(|_| Err(failed("the task that writes the database has ended".into())))
+    }
+}
+
+/// Records the metrics of a received snapshot when it is dropped, also if the sender disconnects.
+struct ReceiveMetrics<'a> {
+    from: &'a str,
+    start: Instant,
+    has_succeeded: bool,
+}
+
+impl ReceiveMetrics<'_> {
+    fn start(from: &str) -> ReceiveMetrics<'_> {
+        METRICS.etcd_network_snapshot_receive_inflights_total.with(&[from]).set(1.0);
+        ReceiveMetrics { from, start: Instant::now(), has_succeeded: false }
+    }
+}
+
+impl Drop for ReceiveMetrics<'_> {
+    fn drop(&mut self) {
+        let labels = [self.from];
+        METRICS.etcd_network_snapshot_receive_inflights_total.with(&labels).set(0.0);
+        let failures = METRICS.etcd_network_snapshot_receive_failures.with(&labels);
+        if !self.has_succeeded {
+            return failures.inc();
+        }
+        METRICS.etcd_network_snapshot_receive_success.with(&labels).inc();
+        let took = METRICS.etcd_network_snapshot_receive_total_duration_seconds.with(&labels);
+        took.observe_time(self.start.elapsed());
     }
 }
 

@@ -251,7 +251,7 @@ fn sender_of_an_outdated_snapshot_receives_the_current_index() {
 
 /// Go etcd exits when a peer responds that it was removed from the cluster (403 to a POST, 410 to a stream request).
 #[test]
-fn response_410_of_an_unknown_host_does_not_end_the_member() {
+fn response_403_of_an_unknown_host_does_not_end_the_member() {
     let dir = tempfile::tempdir().unwrap();
     let server = Server::start(&dir.path().join("m"), &[]);
     let stranger = TcpListener::bind(("127.0.0.1", free_port())).expect("a port");
@@ -279,6 +279,35 @@ fn response_410_of_an_unknown_host_does_not_end_the_member() {
     });
     server.ctl_ok(&["put", "a", "1"]);
     assert!(!server.log().contains("removed from the cluster"), "{}", server.log());
+}
+
+#[test]
+fn snapshot_of_a_sender_that_disconnects_is_counted_as_failed() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = Server::start(&dir.path().join("m"), &[]);
+    let message = wal::codec::encode_message(&snapshot_for(member_id(&server)));
+    let body = [&(message.len() as u64).to_be_bytes()[..], &message, &[7; 20_000]].concat();
+    let mut head = "POST /raft/snapshot HTTP/1.1\r\nHost: x\r\n".to_owned();
+    peer_headers(&cluster_id(&server))
+        .iter()
+        .for_each(|(name, value)| head += &format!("{name}: {value}\r\n"));
+    let metric = |name: &str| {
+        let page = http_get(server.ports.client, "/metrics").unwrap_or_default();
+        let line =
+            page.lines().find(|line| line.starts_with(&format!("etcd_network_snapshot_receive_{name}{{")));
+        line.and_then(|line| line.rsplit(' ').next()?.parse::<usize>().ok())
+    };
+    // The sender disconnects before the end of the body, then while the member checks the complete database.
+    for (failures, missing) in [(1, 1), (2, 0)] {
+        let mut stream = TcpStream::connect(("127.0.0.1", server.ports.peer)).expect("the peer port");
+        write!(stream, "{head}Content-Length: {}\r\n\r\n", body.len()).expect("the head");
+        stream.write_all(&body[..body.len() - 1]).expect("the body");
+        eventually("the transfer starts", || metric("inflights_total") == Some(1));
+        stream.write_all(&body[body.len() - 1 + missing..]).expect("the last byte");
+        drop(stream);
+        eventually("the failure is counted", || metric("failures") == Some(failures));
+        assert_eq!(metric("inflights_total"), Some(0));
+    }
 }
 
 #[test]
