@@ -100,7 +100,7 @@ impl Client {
             }
             // No request is sent on a connection that the server has refused.
             let may_repeat = policy == RetryPolicy::Repeatable || connection.is_refused();
-            if !may_repeat || attempt + 1 == ATTEMPTS_MAX {
+            if !may_repeat || attempt + 1 >= ATTEMPTS_MAX {
                 return Err(status.into());
             }
             tokio::time::sleep(PAUSE_BETWEEN_ATTEMPTS).await;

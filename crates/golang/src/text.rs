@@ -59,7 +59,9 @@ pub fn unquote(text: &str) -> Option<Vec<u8>> {
 /// Parses an escape sequence after its backslash.
 fn unescape(chars: &mut std::str::Chars<'_>, bytes: &mut Vec<u8>) -> Option<()> {
     let number = |digits: String, wanted: usize, radix: u32| {
-        if digits.len() == wanted { u32::from_str_radix(&digits, radix).ok() } else { None }
+        // `from_str_radix` also accepts a sign.
+        let is_valid = digits.len() == wanted && digits.chars().all(|digit| digit.is_digit(radix));
+        if is_valid { u32::from_str_radix(&digits, radix).ok() } else { None }
     };
     let letter = chars.next()?;
     let byte = match letter {
@@ -234,7 +236,7 @@ mod tests {
         let bytes: Vec<u8> = (0..=255).chain("é€\u{2028}".bytes()).collect();
         assert_eq!(unquote(&quote(&bytes)), Some(bytes));
         assert_eq!(unquote(r#""\101\U0001f600""#), Some("A😀".into()));
-        for bad in ["", "a", "\"", r#""\q""#, r#""\x1""#, r#""a"b""#, r#""\400""#] {
+        for bad in ["", "a", "\"", r#""\q""#, r#""\x1""#, r#""\x+1""#, r#""a"b""#, r#""\400""#] {
             assert_eq!(unquote(bad), None, "{bad}");
         }
     }

@@ -44,7 +44,8 @@ pub struct Outcome {
     pub cluster_version: Option<Version>,
     /// The cluster version was lowered. A snapshot must be taken immediately.
     pub cluster_version_lowered: bool,
-    /// The entry is the empty one with which a leader starts its term.
+    /// The entry is empty. A leader starts its term with such an entry. Raft also replaces a membership change by one if
+    /// the change is not permitted yet.
     pub is_leader_start: bool,
     /// The database already contained the changes of the entry.
     pub is_replay: bool,

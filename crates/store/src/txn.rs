@@ -251,7 +251,7 @@ fn execute<'p>(
 }
 
 fn next_branch<'p>(path: &mut impl Iterator<Item = &'p bool>) -> bool {
-    *path.next().expect("decide has visited the same txns")
+    *path.next().expect("evaluate_compares has visited the same txns")
 }
 
 /// Returns whether a compare holds for all its records. Without records, it is evaluated for a missing key.

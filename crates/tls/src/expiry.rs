@@ -16,12 +16,13 @@ pub struct Expiry {
 
 /// Returns the expiry of each configured certificate file. Skips files that cannot be read.
 pub fn certificate_expiries(files: &Files) -> Vec<Expiry> {
-    let mut paths = vec![&files.cert_file, &files.client_cert_file, &files.trusted_ca_file];
-    paths.retain(|path| !path.is_empty());
-    paths.dedup();
+    let paths = [&files.cert_file, &files.client_cert_file, &files.trusted_ca_file];
+    let is_new = |(at, path): &(usize, &String)| !path.is_empty() && !paths[..*at].contains(path);
     paths
         .into_iter()
-        .filter_map(|path| Some(Expiry { path: path.clone(), not_after: first_expiry(path)? }))
+        .enumerate()
+        .filter(is_new)
+        .filter_map(|(_, path)| Some(Expiry { path: path.clone(), not_after: first_expiry(path)? }))
         .collect()
 }
 

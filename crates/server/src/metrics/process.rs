@@ -3,8 +3,6 @@ use std::fs;
 
 use super::Metrics;
 
-/// Assumed size of a memory page.
-const PAGE_BYTES: f64 = 4096.0;
 /// Clock ticks per second in `/proc` (`USER_HZ`).
 const TICKS_PER_SECOND: f64 = 100.0;
 
@@ -13,7 +11,7 @@ pub(super) fn refresh(metrics: &Metrics) {
     if let Some(stat) = stat() {
         metrics.process_cpu_seconds_total.set((stat.user_ticks + stat.system_ticks) / TICKS_PER_SECOND);
         metrics.process_virtual_memory_bytes.set(stat.virtual_bytes);
-        let resident = stat.resident_pages * PAGE_BYTES;
+        let resident = stat.resident_pages * rustix::param::page_size() as f64;
         metrics.process_resident_memory_bytes.set(resident);
         metrics.process_start_time_seconds.set(boot_time() + stat.start_ticks / TICKS_PER_SECOND);
         metrics.go_threads.set(stat.threads);

@@ -193,4 +193,8 @@ fn expiry_of_a_file_is_that_of_its_first_expiring_certificate() {
     assert_eq!(found[0].path, files.cert_file);
     let left = found[0].not_after.duration_since(std::time::SystemTime::now()).unwrap();
     assert_eq!(left.as_secs().div_ceil(24 * 60 * 60), 10);
+
+    let (client_cert_file, trusted_ca_file) = (files.trusted_ca_file.clone(), files.cert_file.clone());
+    let used_twice = Files { client_cert_file, trusted_ca_file, ..files };
+    assert_eq!(tls::certificate_expiries(&used_twice).len(), 2, "each file is reported once");
 }
