@@ -271,7 +271,9 @@ impl Run {
             let live: Vec<_> =
                 found.iter().filter(|(k, _)| frozen.contains_key(&(bucket, k.clone()))).cloned().collect();
             assert_eq!(live, expected, "each revision is returned once");
-            assert!(found.len() == live.len() || !self.deleted_revisions.is_empty());
+            for (key, _) in &found {
+                assert!(frozen.contains_key(&(bucket, key.clone())) || self.deleted_revisions.contains(key));
+            }
         }
     }
 

@@ -33,7 +33,10 @@ fn apply(machine: &mut Machine, entry: &LogEntry, needs_reply: bool) -> String {
             assert!(!outcome.result.as_ref().is_err_and(ApplyError::is_fatal), "{:?}", outcome.result);
             format!("{:?} {:?}", outcome.result, outcome.events)
         }
-        LogEntry::Conf(change) => format!("{:?}", machine.conf_change(change)),
+        LogEntry::Conf(change) => {
+            let outcome = machine.conf_change(change);
+            format!("{:?} {outcome:?}", outcome.result)
+        }
     }
 }
 

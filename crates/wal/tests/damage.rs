@@ -12,6 +12,7 @@ use raft::{ConfState, HardState, Index, MemberId, Term};
 use wal::{Error, Options, Replay, SnapshotRecord, Wal};
 
 const OPTIONS: Options = Options { segment_bytes: 1500 };
+const METADATA: &[u8] = b"\x08\x81\x01\x10\x02";
 
 /// Creates a WAL with several segments and all record types, and without data that looks like a lost sector. Also
 /// returns the path of each segment with the approximate end of its records.
@@ -19,7 +20,7 @@ fn log() -> (MemDisk, Vec<(PathBuf, u64)>) {
     let disk = MemDisk::new(0);
     let dir = Path::new(model::DIR);
     disk.create_dir_all(Path::new("/member"), 0o700).unwrap();
-    let mut wal = Wal::create(Arc::new(disk.clone()), dir, b"\x08\x01\x10\x02", OPTIONS).unwrap();
+    let mut wal = Wal::create(Arc::new(disk.clone()), dir, METADATA, OPTIONS).unwrap();
     for at in 0..20u64 {
         let len = [5, 200, 700, 90][(at % 4) as usize];
         let data = (0..len).map(|i| 1 + (i * 7 + at) as u8 % 255).collect();
@@ -188,16 +189,16 @@ fn file_that_ends_within_the_last_record_is_repaired() {
 
 #[test]
 fn metadata_must_be_the_same_in_all_segments() {
-    // Replaces the head of one segment with that of a WAL with other ids.
+    // An XOR with the polynomial of CRC-32C does not change the checksum.
+    const POLYNOMIAL: [u8; 5] = [0xf1, 0x76, 0xec, 0x05, 0x01];
     let (disk, files) = log();
-    let other = MemDisk::new(0);
-    other.create_dir_all(Path::new("/member"), 0o700).unwrap();
-    Wal::create(Arc::new(other.clone()), Path::new(model::DIR), b"\x08\x09\x10\x02", OPTIONS).unwrap();
-    let mut head = vec![0; 512];
-    let first = other.open(&files[0].0, Open::read()).unwrap();
-    first.read_exact_at(&mut head, 0).unwrap();
-    disk.open(&files[0].0, Open::write()).unwrap().write_at(&head[..40], 0).unwrap();
-    assert!(matches!(open(&disk), Err(Error::Damaged { .. })));
+    let mut head = [0; 64];
+    disk.open(&files[1].0, Open::read()).unwrap().read_exact_at(&mut head, 0).unwrap();
+    let at = head.windows(METADATA.len()).position(|bytes| bytes == METADATA).unwrap();
+    let other: Vec<u8> = METADATA.iter().zip(POLYNOMIAL).map(|(a, b)| a ^ b).collect();
+    disk.open(&files[1].0, Open::write()).unwrap().write_at(&other, at as u64).unwrap();
+    let error = open(&disk).unwrap_err().to_string();
+    assert!(error.contains("metadata differs"), "{error}");
 }
 
 proptest! {

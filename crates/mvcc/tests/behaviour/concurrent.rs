@@ -21,6 +21,9 @@ fn write(store: &mut Store, txns: u64) {
         }
         if rng.u64(..5) == 0 {
             txn.delete_range("1".into(), "2".into()).unwrap();
+        } else {
+            // Outside the range that the readers count, but part of their hashes.
+            txn.put("150".into(), "deleted later".into(), 0).unwrap();
         }
         txn.finish();
         if rng.u64(..4) == 0 && store.backend.seal() {

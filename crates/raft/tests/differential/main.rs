@@ -170,8 +170,9 @@ impl Script {
     }
 }
 
+/// Returns the number of steps that were compared, and the highest commit index.
 #[allow(clippy::print_stderr, reason = "shown if the test fails")]
-fn compare(seed: u64, steps: u32) -> u64 {
+fn compare(seed: u64, steps: usize) -> (usize, u64) {
     let settings = Settings {
         pre_vote: seed.is_multiple_of(2),
         check_quorum: seed.is_multiple_of(3),
@@ -209,7 +210,7 @@ fn compare(seed: u64, steps: u32) -> u64 {
             }
         }
     }
-    (1..=ID_MAX).map(|id| ours.member(id).state().commit).max().unwrap_or(0)
+    (history.len(), (1..=ID_MAX).map(|id| ours.member(id).state().commit).max().unwrap_or(0))
 }
 
 /// Compares two states. Logs may start at different indexes, but the entries that both have must be equal.
@@ -232,6 +233,13 @@ fn state_equals_raft_rs_after_every_input() {
         Some(seed) => seed..seed + 1,
         None => 0..if number("BALSA_LONG").is_some_and(|n| n > 0) { 1500 } else { 60 },
     };
-    let committed: u64 = seeds.map(|seed| compare(seed, 200)).sum();
-    assert!(committed > 0, "nothing was ever committed");
+    const STEPS: usize = 200;
+    let runs: Vec<_> = seeds.map(|seed| compare(seed, STEPS)).collect();
+    assert!(runs.iter().any(|(_, committed)| *committed > 0), "nothing was ever committed");
+    let complete = runs.iter().filter(|(compared, _)| *compared == STEPS).count();
+    assert!(
+        complete >= runs.len() * 3 / 4,
+        "raft-rs has panicked in all but {complete} of {} runs",
+        runs.len()
+    );
 }

@@ -174,19 +174,24 @@ mod tests {
     async fn cancelled_work_notices_it_and_holds_its_slot_until_it_ends() {
         let background = Background::new().unwrap();
         let (begun, has_begun) = tokio::sync::oneshot::channel();
-        let (ended, has_ended) = tokio::sync::oneshot::channel();
+        let (noticed, has_noticed) = tokio::sync::oneshot::channel();
+        let (finish, wait) = mpsc::channel();
+        let slots = background.reads.slots.available_permits();
         let work = background.run_for(Some(Remote::Unix(1)), &background.reads, move |cancellation| {
             begun.send(()).unwrap();
             while !cancellation.is_canceled() {
                 std::thread::sleep(Duration::from_millis(1));
             }
-            ended.send(()).unwrap();
+            noticed.send(()).unwrap();
+            wait.recv().unwrap()
         });
         tokio::select! {
             _ = work => panic!("ended while its caller was still waiting"),
             begun = has_begun => begun.unwrap(),
         }
-        has_ended.await.unwrap();
+        has_noticed.await.unwrap();
+        assert_eq!(background.reads.slots.available_permits(), slots - 1);
+        finish.send(()).unwrap();
         assert_eq!(
             background
                 .run_for(Some(Remote::Unix(1)), &background.reads, |cancellation| cancellation.is_canceled())

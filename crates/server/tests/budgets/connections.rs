@@ -239,7 +239,7 @@ async fn highly_compressed_request_heads_use_little_memory() {
         client
     })
     .await;
-    assert!(peak - before < 15, "{} MB", peak - before);
+    assert!(peak < before + 15, "{} MB", peak - before);
 }
 
 type Sender = h2::client::SendRequest<Bytes>;
@@ -364,7 +364,7 @@ async fn incomplete_puts_use_little_memory_and_can_be_completed() {
             (peak, peak_at) = (now, Instant::now());
         }
     }
-    assert!(peak - before < 100, "{} MB for {COUNT} puts of 1.9 MB", peak - before);
+    assert!(peak < before + 100, "{} MB for {COUNT} puts of 1.9 MB", peak - before);
     let statuses = uploads.finish(&body).await;
     assert_eq!(statuses, vec!["3"; COUNT], "all are too large, but none was refused earlier");
 }
@@ -431,7 +431,7 @@ async fn unread_responses_are_limited_to_half_a_gibibyte() {
     })
     .await;
     // Responses that are being created also need memory.
-    assert!(peak - before < 1000, "{} MB", peak - before);
+    assert!(peak < before + 1000, "{} MB", peak - before);
 }
 
 /// The member needs half a gigabyte of memory for this test.

@@ -238,7 +238,7 @@ async fn wait_for_storage_version(endpoint: &str, version: &str) {
 }
 
 #[test]
-fn snapshot_of_balsa_has_the_same_hash_as_one_of_go_etcd() {
+fn snapshot_of_balsa_is_verified_and_restored_by_go_etcdutl() {
     let Some(go) = reference_or_skip() else { return };
     let directory = new_directory();
     let (dir, ports) = (directory.data.as_path(), directory.ports);

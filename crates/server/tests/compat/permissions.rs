@@ -404,7 +404,7 @@ impl Calls {
             match self.connection.unary::<Raw>(case.path, token, &request).await {
                 Ok(_) => String::new(),
                 // An older version of etcd.
-                Err(CallStatus { code: 12, .. }) => return None,
+                Err(CallStatus { code: 12, .. }) if self.is_go => return None,
                 Err(end) => end.text,
             }
         };

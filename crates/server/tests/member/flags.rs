@@ -244,7 +244,7 @@ fn batch_limit_and_interval_determine_commits() {
     let commits = |limit: &str| {
         let flags = [("backend-batch-interval", "1h"), ("backend-batch-limit", limit)];
         let server = Server::start(&dir.path().join(limit), &flags);
-        let now = || server.metric("etcd_disk_backend_commit_duration_seconds_count").unwrap_or(-1.0);
+        let now = || server.metric("etcd_disk_backend_commit_duration_seconds_count").expect("the metric");
         let before = now();
         for n in 0..5 {
             server.ctl_ok(&["put", &format!("k{n}"), "v"]);
@@ -253,7 +253,7 @@ fn batch_limit_and_interval_determine_commits() {
         now() - before
     };
     assert!(commits("1") >= 5.0, "one commit per put");
-    assert_eq!(commits("0").max(0.0), 0.0, "no commit before the interval ends");
+    assert_eq!(commits("0"), 0.0, "no commit before the interval ends");
 }
 
 #[test]

@@ -105,7 +105,7 @@ fn http_responses_are_those_of_etcd() {
 }
 
 #[test]
-fn restarted_member_keeps_its_ids_and_data() {
+fn restarted_member_keeps_its_id() {
     let dir = tempfile::tempdir().unwrap();
     let id = |member: &ServerProcess| {
         let page = request(member.client, "GET", "/metrics").2;

@@ -250,8 +250,8 @@ impl World {
         let has_entry =
             |id: &&MemberId| self.members.get(&id.0).is_some_and(|m| m.log_model.is_persisted(index, term));
         let count = voters.iter().filter(has_entry).count();
-        // A conf change applied in the same step may have added a voter after the leader counted.
-        if count < voters.len() / 2 {
+        // A conf change applied in the same step may have added or removed a voter after the leader counted.
+        if count < voters.len().div_ceil(2) {
             return Err(format!(
                 "leader {leader} commits entry {index}, which is only on {count} of {voters:?}"
             ));

@@ -83,9 +83,10 @@ async fn session_is_not_resumed_after_the_ca_has_expired() {
         let acceptor = acceptor(&Files { trusted_ca_file, ..pki.server() });
         let config = config(&pki, &alice, &rustls::version::TLS13);
         tokio::time::sleep(Duration::from_millis(60)).await;
-        if open(&acceptor, &config).await.is_err() {
+        let (Ok(_), Ok(second)) = (open(&acceptor, &config).await, open(&acceptor, &config).await) else {
             continue;
-        }
+        };
+        assert_eq!(second, HandshakeKind::Resumed);
         // Certificates are valid until the end of their last second.
         let left = end.duration_since(SystemTime::now()).unwrap_or_default();
         tokio::time::sleep(left + Duration::from_secs(1)).await;
