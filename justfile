@@ -31,7 +31,7 @@ long:
     BALSA_LONG=1 cargo test --workspace
 
 # run the tests of the memory mappings, the only unsafe code, and of the crates without I/O in Miri (needs a nightly
-# toolchain with miri); takes about ten minutes
+# toolchain with miri); takes about ten minutes. `audit` is left out, because Miri cannot run the C code of its hash
 miri:
     MIRIFLAGS=-Zmiri-disable-isolation cargo +nightly miri test --package balsa-disk --test faults --test both_disks -- map
     PROPTEST_CASES=1 MIRIFLAGS=-Zmiri-disable-isolation cargo +nightly miri test --lib \
