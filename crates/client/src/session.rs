@@ -98,9 +98,8 @@ impl Session {
     /// Waits until all older keys of the queue are deleted, and returns the header of the last response.
     ///
     /// # Errors
-    /// A request failed, or [`Error::SessionExpired`] if `own` was deleted during the wait.
+    /// A request failed, or [`Error::SessionExpired`] if `own` was deleted.
     pub async fn wait_for_turn(&self, own: &QueueKey) -> Result<ResponseHeader, Error> {
-        let mut has_waited = false;
         loop {
             let (key, range_end) = range::prefix(&own.prefix);
             let predecessor = RangeRequest {
@@ -116,10 +115,9 @@ impl Session {
             let response = self.client.range(predecessor).await?;
             let header = response.header.unwrap_or_default();
             let Some(previous) = response.kvs.into_iter().next() else {
-                return if has_waited { self.check_queued(own).await } else { Ok(header) };
+                return self.check_queued(own).await;
             };
             self.wait_for_delete(previous.key, header.revision + 1).await?;
-            has_waited = true;
         }
     }
 
