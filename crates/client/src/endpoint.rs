@@ -20,7 +20,7 @@ pub(crate) enum Security {
 }
 
 impl Endpoint {
-    /// Parses an endpoint. Ignores surrounding spaces and a path after the port.
+    /// Parses an endpoint. Ignores surrounding spaces, a user and password before the host, and a path after the port.
     pub fn parse(text: &str) -> Endpoint {
         let text = text.trim();
         if text.starts_with("unix:") {
@@ -35,6 +35,7 @@ impl Endpoint {
             _ => (Security::Unspecified, text),
         };
         let host = bare.split('/').next().filter(|host| !host.is_empty() && !bare.contains("://"));
+        let host = host.and_then(|host| host.rsplit('@').next());
         Endpoint { address: host.unwrap_or(bare).to_owned(), security }
     }
 
@@ -72,12 +73,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn scheme_spaces_and_path_are_optional() {
+    fn scheme_spaces_user_and_path_are_optional() {
         for (text, security) in [
             ("127.0.0.1:2379", Security::Unspecified),
             (" 127.0.0.1:2379 ", Security::Unspecified),
             ("http://127.0.0.1:2379", Security::Plain),
             ("https://127.0.0.1:2379/path", Security::Tls),
+            ("https://user:password@127.0.0.1:2379", Security::Tls),
         ] {
             let endpoint = Endpoint::parse(text);
             assert_eq!(

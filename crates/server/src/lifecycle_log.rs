@@ -122,7 +122,7 @@ pub fn starting(config: &Config, was_initialized: bool) {
         "discovery-insecure-transport" = registry.insecure_transport,
         "discovery-insecure-skip-tls-verify" = registry.insecure_skip_tls_verify,
         "discovery-cert" = &registry.cert,
-        "discovery-key" = &registry.key,
+        "discovery-key" = tls::redact_pkcs11_pin(&registry.key),
         "discovery-cacert" = &registry.cacert,
         // The flag may have the form `user:password`.
         "discovery-user" = registry.user.split(':').next().unwrap_or_default(),

@@ -87,7 +87,7 @@ pub fn load(
             return Err(Exit { stdout: help::flags(), stderr: help::USAGE.into(), ..Exit::default() });
         }
         Args::Invalid(text) => {
-            let stderr = format!("{text}\n{}", help::USAGE);
+            let stderr = format!("{}\n{}", without_passwords(&text), help::USAGE);
             return Err(Exit { status: 2, stderr, ..Exit::default() });
         }
     }
@@ -176,7 +176,7 @@ impl Parsed {
 }
 
 fn failed_to_verify(error: String) -> Line {
-    log::line!(Warn, logger: "", "failed to verify flags", "error" = error)
+    log::line!(Warn, logger: "", "failed to verify flags", "error" = without_passwords(&error))
 }
 
 /// Reports each problem with one log line. A [`Problem::Panic`] determines the exit status.

@@ -174,6 +174,16 @@ fn passwords_are_not_logged() {
 }
 
 #[test]
+fn passwords_in_invalid_urls_are_not_shown() {
+    let url = "http://u:s3cret@host";
+    let by_flag = load_with(&["--advertise-client-urls", url], &[]);
+    let by_variable = load_with(&[], &[("ETCD_ADVERTISE_CLIENT_URLS", url)]);
+    for exit in [by_flag, by_variable].map(|loaded| format!("{:?}", loaded.unwrap_err())) {
+        assert!(exit.contains("@host") && !exit.contains("s3cret"), "{exit}");
+    }
+}
+
+#[test]
 fn shown_configuration_has_the_values_of_all_sources_without_secrets() {
     let endpoints = "http://u:s3cret@r:1";
     let by_flags = load_valid(&[

@@ -176,7 +176,7 @@ fn bootstrap_succeeds_after_restarts_of_a_member_and_of_the_discovery_service() 
     cluster.ctl(0, &["put", "a", "1"]);
     cluster.wait_converged();
     assert_eq!(registry.members().len(), 2);
-    assert!(!cluster.logs().contains(TOKEN), "{}", cluster.logs());
+    (0..2).map(|at| cluster.log(at)).for_each(|log| assert!(!log.contains(TOKEN), "{log}"));
 }
 
 #[test]

@@ -460,6 +460,7 @@ fn passwords_in_flags_and_variables_are_not_shown() {
     let mut flags = location_flags(&dir.path().join("d"), ports);
     flags.push(("discovery-password", "s3cret".into()));
     flags.push(("discovery-user", "name:s3cret".into()));
+    flags.push(("discovery-key", "pkcs11:token=a?pin-value=s3cret".into()));
     let mut invocation = Invocation::flags(&flags);
     // Container images of etcd use such variables.
     invocation.env.push(("ETCD_ROOT_PASSWORD".into(), "s3cret".into()));
