@@ -99,11 +99,11 @@ impl Peers {
         };
         log_transfer("sending database snapshot", None);
         let in_flight = METRICS.etcd_network_snapshot_send_inflights_total.with(&[&to]);
-        in_flight.set(1.0);
+        in_flight.add(1.0);
         let start = Instant::now();
         let url = peer.url();
         let sent = self.post_snapshot(peer, &url, head, source).await;
-        in_flight.set(0.0);
+        in_flight.add(-1.0);
         match sent {
             Ok(()) => {
                 log_transfer("sent database snapshot", None);
@@ -285,7 +285,8 @@ impl Peers {
     }
 }
 
-/// Records the metrics of a received snapshot when it is dropped, also if the sender disconnects.
+/// Records the metrics of a received snapshot when it is dropped. If the sender disconnects before the response, the
+/// transfer counts as failed, as it does for the sender.
 struct ReceiveMetrics<'a> {
     from: &'a str,
     start: Instant,
@@ -294,7 +295,7 @@ struct ReceiveMetrics<'a> {
 
 impl ReceiveMetrics<'_> {
     fn start(from: &str) -> ReceiveMetrics<'_> {
-        METRICS.etcd_network_snapshot_receive_inflights_total.with(&[from]).set(1.0);
+        METRICS.etcd_network_snapshot_receive_inflights_total.with(&[from]).add(1.0);
         ReceiveMetrics { from, start: Instant::now(), has_succeeded: false }
     }
 }
@@ -302,7 +303,7 @@ impl ReceiveMetrics<'_> {
 impl Drop for ReceiveMetrics<'_> {
     fn drop(&mut self) {
         let labels = [self.from];
-        METRICS.etcd_network_snapshot_receive_inflights_total.with(&labels).set(0.0);
+        METRICS.etcd_network_snapshot_receive_inflights_total.with(&labels).add(-1.0);
         let failures = METRICS.etcd_network_snapshot_receive_failures.with(&labels);
         if !self.has_succeeded {
             return failures.inc();
@@ -606,5 +607,17 @@ mod tests {
         assert!(receive(&disk, &bytes, true).is_ok());
         assert!(receive(&disk, &bytes, true).is_ok(), "the same database can be received again");
         assert_eq!(disk.list(Path::new(DIR)).unwrap(), ["000000000000001f.snap.db"]);
+    }
+
+    #[test]
+    fn dropped_transfer_counts_as_failed_and_leaves_others_in_flight() {
+        let from = "sender in a unit test";
+        let in_flight = METRICS.etcd_network_snapshot_receive_inflights_total.with(&[from]);
+        let (first, second) = (ReceiveMetrics::start(from), ReceiveMetrics::start(from));
+        drop(first);
+        assert_eq!(in_flight.get(), 1.0);
+        drop(second);
+        assert_eq!(in_flight.get(), 0.0);
+        assert_eq!(METRICS.etcd_network_snapshot_receive_failures.with(&[from]).get(), 2);
     }
 }
