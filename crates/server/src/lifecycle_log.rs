@@ -8,11 +8,9 @@ use disk::{Disk, OsDisk};
 use store::quota::QUOTA_DEFAULT_BYTES;
 
 use crate::bootstrap::{self, RestoredMember, StartDurations};
-use crate::config::{
-    AutoCompaction, BCRYPT_COST, BCRYPT_COSTS, ClusterState, Config, Discovery, REMOVED, without_passwords,
-};
+use crate::config::{AutoCompaction, BCRYPT_COST, BCRYPT_COSTS, ClusterState, Config, Discovery};
 use crate::listeners::{ClientTlsError, SelfSignedError};
-use crate::log;
+use crate::log::{self, REMOVED};
 use golang::hex;
 
 /// A higher `--max-request-bytes` causes a warning.
@@ -114,7 +112,7 @@ pub fn starting(config: &Config, was_initialized: bool) {
         "auto-compaction-retention" = retention,
         "auto-compaction-interval" = retention,
         "discovery-token" = if registry.token.is_empty() { "" } else { REMOVED },
-        "discovery-endpoints" = without_passwords(&registry.endpoints.join(",")),
+        "discovery-endpoints" = registry.endpoints.join(","),
         "discovery-dial-timeout" = registry.dial_timeout,
         "discovery-request-timeout" = registry.request_timeout,
         "discovery-keepalive-time" = registry.keepalive_time,
@@ -122,7 +120,7 @@ pub fn starting(config: &Config, was_initialized: bool) {
         "discovery-insecure-transport" = registry.insecure_transport,
         "discovery-insecure-skip-tls-verify" = registry.insecure_skip_tls_verify,
         "discovery-cert" = &registry.cert,
-        "discovery-key" = tls::redact_pkcs11_pin(&registry.key),
+        "discovery-key" = &registry.key,
         "discovery-cacert" = &registry.cacert,
         // The flag may have the form `user:password`.
         "discovery-user" = registry.user.split(':').next().unwrap_or_default(),
@@ -152,11 +150,10 @@ pub fn failed(error: &(dyn std::error::Error + 'static), registry: &Discovery) {
     if !matches!(error.downcast_ref(), Some(bootstrap::Error::Discovery(_))) {
         log::fatal!("discovery failed", "error" = error.to_string());
     }
-    let endpoints: Vec<String> = registry.endpoints.iter().map(|url| without_passwords(url)).collect();
     log::warning!(
         "failed to bootstrap; discovery token was already used",
         "discovery-token" = REMOVED,
-        "discovery-endpoints" = &endpoints,
+        "discovery-endpoints" = &registry.endpoints,
         "error" = error.to_string()
     );
     log::warning!("do not reuse discovery token; generate a new one to bootstrap a cluster");

@@ -15,8 +15,8 @@ use proto::mvccpb::KeyValue;
 use thiserror::Error;
 use tls::ClientFiles;
 
-use crate::config::{Discovery, REMOVED, without_passwords};
-use crate::log;
+use crate::config::Discovery;
+use crate::log::{self, REMOVED};
 
 /// Why discovery failed. The texts are etcd's.
 #[derive(Debug, Error)]
@@ -100,7 +100,6 @@ pub(super) async fn join(registry: &Discovery, member_id: u64, own: &str) -> Res
 struct Keys {
     /// Prefix of all keys, which contains the token.
     cluster: String,
-    /// Endpoints without passwords, for log lines.
     endpoints: String,
     size: String,
     /// Prefix of all members.
@@ -113,7 +112,7 @@ impl Keys {
         let cluster = path(&format!("/_etcd/registry/{}", registry.token));
         let members = format!("{cluster}/members");
         Keys {
-            endpoints: without_passwords(&registry.endpoints.join(",")),
+            endpoints: registry.endpoints.join(","),
             size: format!("{cluster}/_config/size"),
             own: format!("{members}/{member_id:x}"),
             members,

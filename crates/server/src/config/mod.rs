@@ -33,7 +33,6 @@ pub use help::{BALSA_VERSION, ETCD_VERSION, GIT_SHA, GO_VERSION, flags_markdown,
 pub use settings::{
     Audit, AuditMode, AutoCompaction, ClusterState, Config, Discovery, EmulatedVersion, Metrics, Tracing,
 };
-pub use source::{REMOVED, without_passwords};
 
 use crate::log::{self, Line};
 use check::Problem;
@@ -87,7 +86,7 @@ pub fn load(
             return Err(Exit { stdout: help::flags(), stderr: help::USAGE.into(), ..Exit::default() });
         }
         Args::Invalid(text) => {
-            let stderr = format!("{}\n{}", without_passwords(&text), help::USAGE);
+            let stderr = format!("{}\n{}", log::without_passwords(&text), help::USAGE);
             return Err(Exit { status: 2, stderr, ..Exit::default() });
         }
     }
@@ -176,7 +175,7 @@ impl Parsed {
 }
 
 fn failed_to_verify(error: String) -> Line {
-    log::line!(Warn, logger: "", "failed to verify flags", "error" = without_passwords(&error))
+    log::line!(Warn, logger: "", "failed to verify flags", "error" = error)
 }
 
 /// Reports each problem with one log line. A [`Problem::Panic`] determines the exit status.

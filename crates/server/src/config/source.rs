@@ -7,7 +7,7 @@ use golang::quote;
 use super::assign::assign;
 use super::flags::{Draft, Flag, Status};
 use super::flags_list;
-use crate::log::{self, Line};
+use crate::log::{self, Line, REMOVED, without_passwords};
 
 /// The parsed values before they are validated.
 #[derive(Default)]
@@ -162,9 +162,6 @@ pub(super) fn text(value: OsString) -> String {
     value.into_string().unwrap_or_else(|v| v.to_string_lossy().into_owned())
 }
 
-/// Replaces a secret in log lines.
-pub const REMOVED: &str = "<value removed>";
-
 /// Returns the arguments without secrets. `args` does not contain the program name.
 pub(super) fn without_secrets(args: &[String]) -> Vec<String> {
     let mut next_is_secret = false;
@@ -199,46 +196,9 @@ pub(super) fn redacted_flag_value(flag: &Flag, value: &str) -> String {
     if flag.is_secret() && !value.is_empty() { REMOVED.to_owned() } else { without_passwords(value) }
 }
 
-/// Removes passwords in URLs (`http://user:password@host`) and PINs in `pkcs11:` URIs from a text.
-pub fn without_passwords(text: &str) -> String {
-    let text = tls::redact_pkcs11_pin(text);
-    let mut parts = text.split("://");
-    let mut redacted = parts.next().unwrap_or_default().to_owned();
-    for part in parts {
-        redacted.push_str("://");
-        let authority = part.split(['/', ',', '?', '#']).next().unwrap_or_default();
-        match authority.rsplit_once('@').map(|(user, _)| (user.split_once(':'), user.len())) {
-            Some((Some((name, _)), len)) => {
-                redacted.push_str(&format!("{name}:{REMOVED}{}", &part[len..]));
-            }
-            _ => redacted.push_str(part),
-        }
-    }
-    redacted
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn passwords_in_urls_are_removed() {
-        for (text, redacted) in [
-            ("--name=a:b@c", "--name=a:b@c"),
-            ("http://a:1,http://b:2", "http://a:1,http://b:2"),
-            (
-                "x=http://u:s3cret@a:1,y=https://u@b:2/p:q@r",
-                "x=http://u:<value removed>@a:1,y=https://u@b:2/p:q@r",
-            ),
-            ("http://u:s3:c@ret@a:1", "http://u:<value removed>@a:1"),
-            (
-                "--key-file=pkcs11:token=a?pin-value=1234",
-                "--key-file=pkcs11:token=a?pin-value=<value removed>",
-            ),
-        ] {
-            assert_eq!(without_passwords(text), redacted);
-        }
-    }
 
     #[test]
     fn values_of_variables_with_secret_names_are_removed() {

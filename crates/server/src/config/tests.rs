@@ -175,12 +175,8 @@ fn passwords_are_not_logged() {
 
 #[test]
 fn passwords_in_invalid_urls_are_not_shown() {
-    let url = "http://u:s3cret@host";
-    let by_flag = load_with(&["--advertise-client-urls", url], &[]);
-    let by_variable = load_with(&[], &[("ETCD_ADVERTISE_CLIENT_URLS", url)]);
-    for exit in [by_flag, by_variable].map(|loaded| format!("{:?}", loaded.unwrap_err())) {
-        assert!(exit.contains("@host") && !exit.contains("s3cret"), "{exit}");
-    }
+    let exit = load_with(&["--advertise-client-urls=http://u:s3cret@host"], &[]).unwrap_err();
+    assert!(exit.stderr.contains("@host") && !exit.stderr.contains("s3cret"), "{exit:?}");
 }
 
 #[test]

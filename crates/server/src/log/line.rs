@@ -3,7 +3,7 @@ use std::borrow::Cow;
 use std::fmt::{Display, Write};
 use std::time::{Duration, SystemTime};
 
-use super::{Format, Level};
+use super::{Format, Level, without_passwords};
 
 /// A log line.
 #[derive(Clone, Debug, PartialEq)]
@@ -129,7 +129,7 @@ impl Line {
         if !self.logger.is_empty() {
             let _ = write!(out, "{}\t", self.logger);
         }
-        let _ = write!(out, "{}\t{}", self.caller(), self.message);
+        let _ = write!(out, "{}\t{}", self.caller(), without_passwords(&self.message));
         for (n, (key, value)) in self.fields.iter().enumerate() {
             out.push_str(if n == 0 { "\t{" } else { ", " });
             field(out, key, value, ": ", ", ");
@@ -181,6 +181,7 @@ fn field(out: &mut String, key: &str, value: &Value, colon: &str, comma: &str) {
 
 /// Writes a JSON string. Unlike Go's default, characters such as `<` are not escaped.
 fn escape(out: &mut String, text: &str) {
+    let text = &without_passwords(text);
     out.push('"');
     for c in text.chars() {
         match c {
@@ -253,5 +254,15 @@ mod tests {
                 "\n"
             )
         );
+    }
+
+    #[test]
+    fn passwords_and_pins_are_removed_from_message_and_fields() {
+        let (url, uri) = ("http://u:s3cret@host:1", "pkcs11:token=a?pin-value=s3cret");
+        let fields = vec![("text".into(), Value::text(uri)), ("list".into(), Value::list([url]))];
+        let line = Line { message: url.into(), fields, ..line(Level::Error, "") };
+        for text in [Format::Json, Format::Console].map(|format| line.render(format, UNIX_EPOCH)) {
+            assert!(text.contains("@host:1") && !text.contains("s3cret"), "{text}");
+        }
     }
 }

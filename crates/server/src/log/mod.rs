@@ -9,13 +9,14 @@
 //!
 //! Field names are etcd's; they are quoted because they contain dashes. A disabled level costs one atomic load. Before
 //! `start`, lines are written to standard error as JSON. Timestamps are in UTC. Never log passwords, tokens or values
-//! of keys.
+//! of keys. Passwords in URLs and PINs in `pkcs11:` URIs are removed from every line.
 //!
 //! Each output has a bounded queue and a writer thread, so logging never blocks. Call [`flush`] before the process
 //! exits.
 mod line;
 mod options;
 mod queue;
+mod redact;
 mod sample;
 mod sink;
 
@@ -26,6 +27,7 @@ use std::time::{Instant, SystemTime};
 pub use crate::output::rotate::Rotation;
 pub use line::{Line, Value};
 pub use options::{Options, rotation};
+pub use redact::{REMOVED, without_passwords};
 
 use queue::Queue;
 use sample::Sampler;
