@@ -169,7 +169,7 @@ pub enum TokenChange {
     Granted {
         /// User name.
         user: String,
-        /// Simple token with the index as suffix.
+        /// Simple token with the index of the previous entry as suffix.
         token: String,
     },
     /// The tokens of a user are no longer valid.

@@ -24,6 +24,7 @@ struct Token {
 
 /// The table of simple tokens.
 pub struct Simple {
+    /// By the random part. The suffix differs between versions of etcd, and is not secret.
     table: Mutex<HashMap<String, Token>>,
     ttl: Duration,
 }
@@ -36,13 +37,11 @@ impl Simple {
 
     /// Adds the token of an authenticated user.
     pub fn grant(&self, user: &str, token: &str) {
-        if token.is_empty() {
-            return;
-        }
+        let Some((prefix, _)) = token.split_once('.') else { return };
         let now = Instant::now();
         let mut table = self.table.lock();
         table.retain(|_, t| t.expires > now);
-        table.insert(token.to_owned(), Token { user: user.to_owned(), expires: now + self.ttl });
+        table.insert(prefix.to_owned(), Token { user: user.to_owned(), expires: now + self.ttl });
     }
 
     /// Removes all tokens of a user.
@@ -55,21 +54,28 @@ impl Simple {
         self.table.lock().clear();
     }
 
-    /// Returns the user whom a token authenticates. The suffix of the token is the index of the entry that created it;
-    /// waits until this entry is applied here.
+    /// Returns the user whom a token authenticates. Waits until the entry that created the token is applied here. The
+    /// suffix of the token is the index before that entry; in etcd 3.5.1, it is the index of the entry itself.
     pub async fn resolve(
         &self,
         token: &str,
         applied: &AppliedState,
         auth_revision: impl Fn() -> u64 + Send,
     ) -> Option<AuthInfo> {
-        let index: u64 = token.split_once('.')?.1.parse().ok()?;
-        tokio::time::timeout(APPLY_TIMEOUT, applied.wait_for_index(index)).await.ok()?;
+        let (prefix, suffix) = token.split_once('.')?;
+        let index: u64 = suffix.parse().ok()?;
+        let created = async {
+            applied.wait_for_index(index).await;
+            if !self.table.lock().contains_key(prefix) {
+                applied.wait_for_index(index.saturating_add(1)).await;
+            }
+        };
+        tokio::time::timeout(APPLY_TIMEOUT, created).await.ok()?;
         // Read only now, because the applied entries may have changed the auth revision.
         let revision = auth_revision();
         let mut table = self.table.lock();
         let now = Instant::now();
-        let found = table.get_mut(token).filter(|t| t.expires > now)?;
+        let found = table.get_mut(prefix).filter(|t| t.expires > now)?;
         found.expires = now + self.ttl;
         Some(AuthInfo { user: found.user.clone(), revision })
     }
@@ -80,4 +86,25 @@ pub fn prefix() -> String {
     const LETTERS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
     let mut rng = rand::rng();
     (0..PREFIX_LETTERS).map(|_| char::from(LETTERS[rng.random_range(0..LETTERS.len())])).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn token_is_resolved_once_its_entry_is_applied() {
+        let (tokens, applied) = (Simple::new(Duration::from_secs(60)), AppliedState::new(12));
+        let mut early = Box::pin(tokens.resolve("abc.12", &applied, || 1));
+        assert!((&mut early).now_or_never().is_none(), "entry 13 may create the token");
+        tokens.grant("alice", "abc.12");
+        applied.publish(13, 1);
+        assert_eq!(early.await.unwrap().user, "alice");
+
+        let resolve = |token| tokens.resolve(token, &applied, || 1).now_or_never().expect("no wait");
+        assert!(resolve("abc.13").is_some(), "the form of etcd 3.5.1");
+        assert!(resolve("xyz.12").is_none());
+    }
 }

@@ -1,9 +1,11 @@
 //! Replaces the members of a Go etcd cluster by Balsa, and back, with the same data directories and under load.
 
 use crate::harness::cluster::Cluster;
+use crate::harness::grpc::Connection;
 use crate::harness::load::Load;
 use crate::harness::replace::replace_all;
 use crate::harness::{balsa, reference_or_skip};
+use proto::etcdserverpb as pb;
 
 #[test]
 fn members_of_a_go_cluster_are_replaced_by_balsa_and_back() {
@@ -17,4 +19,36 @@ fn members_of_a_go_cluster_are_replaced_by_balsa_and_back() {
     cluster.wait_converged();
     println!("{} writes acknowledged, {} reads: linearizable", done.acknowledged, done.reads);
     assert!(done.acknowledged > 500 && done.reads > 500, "too few operations");
+}
+
+#[test]
+fn simple_tokens_are_accepted_by_members_of_both_implementations() {
+    let Some(go) = reference_or_skip() else { return };
+    let cluster = Cluster::start(&[&go.etcd, &balsa()], &["--bcrypt-cost=4"]);
+    cluster.ctl(0, &["user", "add", "root:p"]);
+    cluster.ctl(0, &["user", "grant-role", "root", "root"]);
+    cluster.ctl(0, &["auth", "enable"]);
+    // Balsa issues tokens in the form of etcd 3.7, which 3.5.1 does not accept.
+    let directions: &[_] = if go.version() == "3.5" { &[(0, 1)] } else { &[(0, 1), (1, 0)] };
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    for &(issuer, verifier) in directions {
+        runtime.block_on(async {
+            let open = |at: usize| Connection::open(cluster.nodes[at].ports.client);
+            let (issuer, verifier) = (open(issuer).await, open(verifier).await);
+            // A linearizable read waits until the member has enabled auth. It is refused afterwards.
+            let read = pb::RangeRequest { key: "a".into(), ..Default::default() };
+            let range = "/etcdserverpb.KV/Range";
+            let _ = issuer.unary::<pb::RangeResponse>(range, None, &read).await;
+            let login = pb::AuthenticateRequest { name: "root".into(), password: "p".into() };
+            let path = "/etcdserverpb.Auth/Authenticate";
+            let token =
+                issuer.unary::<pb::AuthenticateResponse>(path, None, &login).await.expect("a token").token;
+            // Go etcd does not wait for the entry that creates the token.
+            let _ = verifier.unary::<pb::RangeResponse>(range, None, &read).await;
+            verifier
+                .unary::<pb::RangeResponse>(range, Some(&token), &read)
+                .await
+                .expect("the token is valid");
+        });
+    }
 }

@@ -67,7 +67,8 @@ impl Store {
     ) -> Result<Response, ApplyError> {
         self.auth.authenticate(&r.name)?;
         let token = match self.options.token_kind {
-            TokenKind::Simple => format!("{}.{index}", r.simple_token),
+            // etcd appends its consistent index, which is still that of the previous entry.
+            TokenKind::Simple => format!("{}.{}", r.simple_token, index.saturating_sub(1)),
             TokenKind::Jwt => String::new(),
         };
         outcome.tokens.push(TokenChange::Granted { user: r.name.clone(), token: token.clone() });
