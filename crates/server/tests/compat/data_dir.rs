@@ -146,7 +146,8 @@ async fn assert_same_data(
     acknowledged: i64,
 ) {
     let written = query_state(from.0, dir, ports, from.1).await;
-    assert!(written.revision >= acknowledged, "{} lost acknowledged writes", from.0.display());
+    // A single member of Go etcd 3.5.1 may respond before it has written the WAL (etcd issue 14370).
+    assert!(written.revision >= acknowledged || from.0 != balsa(), "Balsa lost acknowledged writes");
     let found = query_state(to.0, dir, ports, to.1).await;
     assert_eq!(found, written, "{} finds different data than {} wrote", to.0.display(), from.0.display());
 }
