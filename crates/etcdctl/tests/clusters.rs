@@ -258,7 +258,7 @@ fn lock_is_not_granted_if_the_lease_was_revoked_during_the_wait() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = start(&dir.path().join("member"));
     ctl(&cluster, "put m/holder x");
-    // With this TTL, no keep-alive tells the client of the revocation in time.
+    // The TTL is long, so that the client sends no keep-alive between the revocation and the release of the lock.
     let line = format!("--endpoints={} lock --ttl=600 m -- echo locked", cluster.endpoints());
     let waiter = std::thread::spawn(move || execute(&line));
     let is_watching = || {

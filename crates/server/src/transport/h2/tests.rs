@@ -91,8 +91,8 @@ async fn only_plain_connections_are_closed_after_many_pings() {
 
 #[tokio::test]
 async fn reset_of_a_blocked_stream_does_not_affect_others() {
-    let go = Arc::new(Notify::new());
-    let (handler_go, (sink, body)) = (go.clone(), long_body());
+    let proceed = Arc::new(Notify::new());
+    let (handler_proceed, (sink, body)) = (proceed.clone(), long_body());
     let body = std::sync::Mutex::new(Some(body));
     let handler: StreamHandler = Arc::new(move |head, _, _| match &head.path[..] {
         b"/long" => {
@@ -100,9 +100,9 @@ async fn reset_of_a_blocked_stream_does_not_affect_others() {
             Box::pin(async { StreamResponse::Body(body) })
         }
         _ => {
-            let go = handler_go.clone();
+            let proceed = handler_proceed.clone();
             Box::pin(async move {
-                go.notified().await;
+                proceed.notified().await;
                 StreamResponse::Rejected(StatusCode::OK, crate::status::CANCELED)
             })
         }
@@ -116,7 +116,7 @@ async fn reset_of_a_blocked_stream_does_not_affect_others() {
     tokio::time::sleep(Duration::from_millis(20)).await;
     drop(long);
     with_timeout(sink.closed()).await;
-    go.notify_one();
+    proceed.notify_one();
     assert!(with_timeout(slow).await.unwrap().status().is_success());
 }
 
@@ -244,14 +244,14 @@ async fn long_response_yields_between_writes() {
 
 #[tokio::test]
 async fn handlers_complete_while_the_client_does_not_read() {
-    let (go, ended) = (Arc::new(Notify::new()), Arc::new(AtomicUsize::new(0)));
-    let (handler_go, handler_ended) = (go.clone(), ended.clone());
+    let (proceed, ended) = (Arc::new(Notify::new()), Arc::new(AtomicUsize::new(0)));
+    let (handler_proceed, handler_ended) = (proceed.clone(), ended.clone());
     let handler: StreamHandler = Arc::new(move |head, _, _| match &head.path[..] {
         b"/a" => Box::pin(async { StreamResponse::Body(long_list(10 << 20)) }),
         _ => {
-            let (go, ended) = (handler_go.clone(), handler_ended.clone());
+            let (proceed, ended) = (handler_proceed.clone(), handler_ended.clone());
             Box::pin(async move {
-                go.notified().await;
+                proceed.notified().await;
                 ended.fetch_add(1, Ordering::Relaxed);
                 StreamResponse::Rejected(StatusCode::OK, crate::status::CANCELED)
             })
@@ -262,7 +262,7 @@ async fn handlers_complete_while_the_client_does_not_read() {
     run(&mut connection, &woken, &written);
     assert_eq!((written.load(Ordering::Relaxed), ended.load(Ordering::Relaxed)), (100_000, 0));
     for nth in 1..=3 {
-        go.notify_one();
+        proceed.notify_one();
         assert!(woken.0.load(Ordering::Relaxed), "handler {nth} is woken");
         run(&mut connection, &woken, &written);
         assert_eq!(ended.load(Ordering::Relaxed), nth);
