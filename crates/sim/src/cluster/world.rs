@@ -192,7 +192,7 @@ impl World {
     pub fn perform(&mut self, id: u64, step: Action) -> Result<(), String> {
         let Some(member) = self.members.get_mut(&id) else { return Ok(()) };
         let Some(process) = &mut member.process else { return Ok(()) };
-        let commit_before = leader_commit(process);
+        let leader_before = leader_state(process);
         let done = process.step(
             step,
             &mut Env {
@@ -202,7 +202,7 @@ impl World {
                 log_model: &mut member.log_model,
             },
         );
-        let commit_after = leader_commit(process);
+        let leader_after = leader_state(process);
         let (out, replies) = (std::mem::take(&mut process.out), std::mem::take(&mut process.replies));
         self.summary.steps += 1;
         let line = match done {
@@ -212,11 +212,11 @@ impl World {
         if step != Action::Tick {
             self.trace(id, || line);
         }
-        if let (Some((before, term_before)), Some((after, term_after))) = (commit_before, commit_after)
-            && term_before == term_after
-            && after > before
+        if let (Some(before), Some(after)) = (leader_before, leader_after)
+            && before.term == after.term
+            && after.commit > before.commit
         {
-            self.check_commit(id, after)?;
+            self.check_commit(id, &before, &after)?;
         }
         for outgoing in out {
             self.send(id, outgoing);
@@ -237,23 +237,23 @@ impl World {
 
     /// Checks that a leader only commits entries of its own term that are on the disks of a quorum of the voters it
     /// knows.
-    fn check_commit(&self, leader: u64, index: Index) -> Result<(), String> {
+    fn check_commit(&self, leader: u64, before: &LeaderState, after: &LeaderState) -> Result<(), String> {
         let Some(process) = &self.members[&leader].process else { return Ok(()) };
-        let raft = process.node().raft();
-        let Some(term) = raft.term_at(index) else { return Ok(()) };
-        if term != raft.soft_state().term {
+        let index = after.commit;
+        let Some(term) = process.node().raft().term_at(index) else { return Ok(()) };
+        if term != after.term {
             return Err(format!(
                 "leader {leader} commits entry {index} of the older term {term} by counting replicas"
             ));
         }
-        let voters = raft.conf_state().voters;
         let has_entry =
             |id: &&MemberId| self.members.get(&id.0).is_some_and(|m| m.log_model.is_persisted(index, term));
-        let count = voters.iter().filter(has_entry).count();
-        // A conf change applied in the same step may have added or removed a voter after the leader counted.
-        if count < voters.len().div_ceil(2) {
+        let has_quorum = |voters: &[MemberId]| voters.iter().filter(has_entry).count() > voters.len() / 2;
+        // If the step applied a conf change, the leader may have counted before or after it.
+        if !has_quorum(&before.voters) && !has_quorum(&after.voters) {
+            let voters = &after.voters;
             return Err(format!(
-                "leader {leader} commits entry {index}, which is only on {count} of {voters:?}"
+                "leader {leader} commits entry {index}, which is not on a quorum of {voters:?}"
             ));
         }
         Ok(())
@@ -467,9 +467,20 @@ impl World {
     }
 }
 
-/// Returns the commit index and term if the process leads.
-fn leader_commit(process: &Process) -> Option<(Index, raft::Term)> {
+/// State of a leader before or after a step.
+struct LeaderState {
+    term: raft::Term,
+    commit: Index,
+    voters: Vec<MemberId>,
+}
+
+/// Returns `None` unless the process leads.
+fn leader_state(process: &Process) -> Option<LeaderState> {
     let raft = process.node().raft();
     let soft = raft.soft_state();
-    (soft.role == Role::Leader).then_some((raft.committed(), soft.term))
+    (soft.role == Role::Leader).then(|| LeaderState {
+        term: soft.term,
+        commit: raft.committed(),
+        voters: raft.conf_state().voters,
+    })
 }
