@@ -164,7 +164,7 @@ fn decode(text: &str) -> Option<Vec<u8>> {
     let mut parts = text.split('%');
     let mut bytes = parts.next()?.as_bytes().to_vec();
     for part in parts {
-        let (digits, rest) = part.split_at_checked(2)?;
+        let (digits, rest) = part.split_at_checked(2).filter(|_| !part.starts_with('+'))?;
         bytes.push(u8::from_str_radix(digits, 16).ok()?);
         bytes.extend_from_slice(rest.as_bytes());
     }
@@ -382,6 +382,7 @@ mod tests {
             ("pkcs11:token=a", "add module-path="),
             ("pkcs11:slot=1", "slot= is unknown"),
             ("pkcs11:token=%1", "two hexadecimal digits"),
+            ("pkcs11:token=%+1", "two hexadecimal digits"),
             ("pkcs11:pin-value=1;secret", "it is a list such as"),
         ] {
             let error = Uri::parse(text).err().unwrap().to_string();
