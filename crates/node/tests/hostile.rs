@@ -496,6 +496,24 @@ fn learner_without_leader_follows_an_unknown_leader() {
 }
 
 #[test]
+fn only_voters_can_advance_the_commit_index_with_a_vote_request() {
+    let entry = Entry { term: Term(1), index: Index(1), ..Entry::default() };
+    let hard_state = HardState { term: Term(1), ..HardState::default() };
+    let mut member = node(3, 1, &Disk { hard_state, entries: vec![entry.clone()] });
+    // After this time without a leader, vote requests of non-members are accepted.
+    (0..100).for_each(|_| member.step(Input::Tick));
+    let mut committed_after_request = |from| {
+        let (kind, to, entries) = (MessageKind::PreVote, MemberId(3), vec![entry.clone()]);
+        let request =
+            Message { kind, from: MemberId(from), to, term: Term(2), entries, ..Message::default() };
+        member.step(Input::Message(request));
+        member.status().committed
+    };
+    assert_eq!(committed_after_request(100), Index(0));
+    assert_eq!(committed_after_request(2), Index(1));
+}
+
+#[test]
 fn member_that_lost_acknowledged_entries_does_not_vote_until_it_has_them_again() {
     let mut member = node(3, 1, &Disk::default());
     let mut deliver = |message: Message| {

@@ -68,6 +68,12 @@ impl Log {
         self.entries.back().map_or(self.start_term, |entry| entry.term)
     }
 
+    /// Returns the index and term of the last committed entry, as an entry without data.
+    pub(crate) fn last_committed(&self) -> Entry {
+        let term = self.term(self.committed).unwrap_or_default();
+        Entry { index: self.committed, term, ..Entry::default() }
+    }
+
     fn position(&self, index: Index) -> Option<usize> {
         index.0.checked_sub(self.start.0 + 1).and_then(|at| usize::try_from(at).ok())
     }

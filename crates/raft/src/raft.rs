@@ -244,7 +244,6 @@ impl Raft {
         let grant = can_vote && is_up_to_date && !self.has_lost_entries();
         let kind = if is_pre_vote { MessageKind::PreVoteResp } else { MessageKind::VoteResp };
         let mut response = self.message(kind, request.from);
-        response.reject = !grant;
         if grant {
             // A granted pre-vote carries the term of the intended election.
             response.term = request.term;
@@ -252,6 +251,10 @@ impl Raft {
                 self.election_elapsed = 0;
                 self.vote = request.from;
             }
+        } else {
+            response.reject = true;
+            response.entries = vec![self.log.last_committed()];
+            self.commit_from_vote(request);
         }
         self.send_after_persist(response);
     }

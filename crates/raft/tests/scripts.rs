@@ -369,6 +369,7 @@ scripts! {
     only_entries_of_the_current_term_are_committed_by_counting_replicas: "old_terms.txt",
     responses_wait_until_state_is_persisted: "persistence.txt",
     single_members_are_added_and_removed: "conf_change.txt",
+    votes_carry_the_commit_index: "commit_from_vote.txt",
     several_members_change_through_a_joint_configuration: "joint.txt",
     read_index_waits_for_quorum_confirmation: "read_index.txt",
     follower_behind_compacted_log_receives_snapshot: "snapshot.txt",

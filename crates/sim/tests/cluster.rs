@@ -6,7 +6,7 @@ use sim::{Cluster, Summary};
 
 /// Seeds that found a bug, each with a description. After changes to the simulator these seeds lead to other runs; the
 /// regression tests of the affected crates still cover the bugs.
-const REGRESSION_SEEDS: [u64; 5] = [
+const REGRESSION_SEEDS: [u64; 6] = [
     // Entries replaced by a leader's snapshot reappeared in the log. Regression test: `wal/tests/rules.rs`.
     1_753_870_004_296_714,
     // A .snap file was removed before the persisted commit index reached the next one.
@@ -18,6 +18,9 @@ const REGRESSION_SEEDS: [u64; 5] = [
     1_756_023_636_435_980,
     // A new lease got the checkpoint of a revoked lease with the same id. Regression test: `replica/src/leases.rs`.
     1_756_032_088_010_490,
+    // No leader was elected, because the member with the longest log did not know that a removal was committed.
+    // Regression test: `raft/testdata/commit_from_vote.txt`.
+    1_756_093_163_805_869,
 ];
 /// Additional seeds, starting from 0.
 const SEED_COUNT: u64 = 12;

@@ -54,10 +54,27 @@ impl Raft {
     fn vote_requests(&self, kind: MessageKind, term: Term, context: Bytes) -> Vec<Message> {
         let others = self.tracker.membership.voters.voters().into_iter().filter(|id| *id != self.id);
         let (index, log_term) = (self.log.last_index(), self.log.last_term());
-        let context = &context;
-        others
-            .map(|to| Message { term, index, log_term, context: context.clone(), ..self.message(kind, to) })
-            .collect()
+        let entries = vec![self.log.last_committed()];
+        let request =
+            Message { term, index, log_term, entries, context, ..self.message(kind, MemberId::NONE) };
+        others.map(|to| Message { to, ..request.clone() }).collect()
+    }
+
+    /// Advances the commit index to the one in a vote request or rejection, if this log contains that entry. Without a
+    /// leader, this is the only way to learn that a conf change is committed (docs/decisions/0028).
+    pub(crate) fn commit_from_vote(&mut self, message: &Message) {
+        let [committed] = message.entries.as_slice() else { return };
+        if self.role == Role::Leader
+            || !self.may_be_voter(message.from)
+            || !self.log.matches(committed.index, committed.term)
+        {
+            return;
+        }
+        self.log.commit_to(committed.index);
+        // The election was started with a membership that is now known to be outdated.
+        if self.role != Role::Follower && self.log.has_unapplied_membership() {
+            self.become_follower(self.term, MemberId::NONE);
+        }
     }
 
     pub(crate) fn step_candidate(&mut self, message: Message) {
@@ -69,6 +86,7 @@ impl Raft {
             }
             (MessageKind::VoteResp, Role::Candidate) | (MessageKind::PreVoteResp, Role::PreCandidate) => {
                 self.count_vote(message.from, !message.reject);
+                self.commit_from_vote(&message);
             }
             _ => {}
         }

@@ -150,16 +150,8 @@ impl Implementation for Member {
         }
     }
 
-    fn step(&mut self, mut message: Message) {
-        use MessageType::*;
+    fn step(&mut self, message: Message) {
         let kind = message.get_msg_type();
-        // raft-rs sends the commit index in vote requests and rejections, etcd's raft does not.
-        if matches!(
-            kind,
-            MsgRequestVote | MsgRequestVoteResponse | MsgRequestPreVote | MsgRequestPreVoteResponse
-        ) {
-            message.commit = 0;
-        }
         if message.term == self.node.raft.term && !message.reject {
             self.recover_from_probing(message.from, kind, message.index);
         }

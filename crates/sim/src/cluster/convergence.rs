@@ -1,7 +1,7 @@
 //! Phase without faults at the end of a run. The members must elect a leader, answer a request and converge to the same
 //! state; watchers must receive all events; leases without keep-alive must expire.
 
-use raft::MemberId;
+use raft::Raft;
 
 use super::Summary;
 use super::member::Member;
@@ -76,19 +76,16 @@ impl World {
         Err(format!("the members did not converge {when}: {}", self.describe_members()))
     }
 
-    /// Returns whether none of the remaining members can win an election. This happens when a member loses its disk
-    /// while a removal is in progress, and no remaining member knows that the removal is committed. This is not a bug.
+    /// Returns whether the running members are no majority of the newest membership that one of their voters knows to
+    /// be committed. This happens when a member loses its disk while a conf change is in progress, and is not a bug.
     fn has_lost_quorum(&self) -> bool {
-        let log_end = |id: u64| {
-            let process = self.members.get(&id).and_then(|member| member.process.as_ref())?;
-            let raft = process.node().raft();
-            Some((raft.term_at(raft.last_index()), raft.last_index()))
-        };
-        !self.members.values().filter_map(|member| member.process.as_ref()).any(|process| {
-            let (own, voters) = (process.id(), process.node().raft().conf_state().voters);
-            let would_vote =
-                |id: &&MemberId| log_end(id.0).is_some_and(|theirs| Some(theirs) <= log_end(own));
-            voters.contains(&MemberId(own)) && voters.iter().filter(would_vote).count() > voters.len() / 2
+        let running: Vec<&Raft> =
+            self.members.values().filter_map(|m| m.process.as_ref()).map(|p| p.node().raft()).collect();
+        // Members that are not voters take no part in elections, so they cannot pass on their commit index.
+        let is_voter = |raft: &&&Raft| raft.conf_state().voters.contains(&raft.id());
+        running.iter().filter(is_voter).max_by_key(|raft| raft.committed()).is_none_or(|newest| {
+            let voters = newest.conf_state().voters;
+            running.iter().filter(|raft| voters.contains(&raft.id())).count() <= voters.len() / 2
         })
     }
 
