@@ -496,21 +496,22 @@ fn learner_without_leader_follows_an_unknown_leader() {
 }
 
 #[test]
-fn only_voters_can_advance_the_commit_index_with_a_vote_request() {
-    let entry = Entry { term: Term(1), index: Index(1), ..Entry::default() };
+fn commit_index_of_a_pre_vote_is_only_taken_from_a_voter_and_with_its_term() {
+    // A crash has lost the hard state that was written after the entry.
+    let entry = Entry { term: Term(2), index: Index(1), ..Entry::default() };
     let hard_state = HardState { term: Term(1), ..HardState::default() };
     let mut member = node(3, 1, &Disk { hard_state, entries: vec![entry.clone()] });
     // After this time without a leader, vote requests of non-members are accepted.
     (0..100).for_each(|_| member.step(Input::Tick));
-    let mut committed_after_request = |from| {
+    let mut commit_and_term_after_request = |from| {
         let (kind, to, entries) = (MessageKind::PreVote, MemberId(3), vec![entry.clone()]);
         let request =
-            Message { kind, from: MemberId(from), to, term: Term(2), entries, ..Message::default() };
+            Message { kind, from: MemberId(from), to, term: Term(3), entries, ..Message::default() };
         member.step(Input::Message(request));
-        member.status().committed
+        (member.status().committed, member.status().term)
     };
-    assert_eq!(committed_after_request(100), Index(0));
-    assert_eq!(committed_after_request(2), Index(1));
+    assert_eq!(commit_and_term_after_request(100), (Index(0), Term(1)));
+    assert_eq!(commit_and_term_after_request(2), (Index(1), Term(2)));
 }
 
 #[test]

@@ -117,8 +117,8 @@ pub struct Message {
     pub log_term: Term,
     /// App: index before the first entry. AppResp: last matching index, or the rejected one. Votes: last index.
     pub index: Index,
-    /// App: entries to append. Prop and ReadIndex: payload of the request. Vote requests and rejections: the last
-    /// committed entry of the sender, without data; etcd neither sends nor reads it.
+    /// App: entries to append. Prop and ReadIndex: payload of the request. Vote requests, and rejections unless
+    /// the request had an older term: the sender's last committed entry, without data. etcd neither sends nor reads it.
     pub entries: Vec<Entry>,
     /// Commit index for the receiver.
     pub commit: Index,

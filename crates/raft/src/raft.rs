@@ -211,7 +211,7 @@ impl Raft {
     /// Returns whether this member may adopt `term`, which is higher than its own. If the difference exceeds
     /// [`TERM_JUMP_MAX`], the term is raised by that much only: no single message can exhaust the range of terms, and
     /// members with distant terms still converge (docs/decisions/0018).
-    fn may_adopt_term(&mut self, term: Term) -> bool {
+    pub(crate) fn may_adopt_term(&mut self, term: Term) -> bool {
         let distance = term.0 - self.term.0;
         if distance <= TERM_INCREMENT_MAX {
             return true;
@@ -242,6 +242,9 @@ impl Raft {
             || (is_pre_vote && request.term > self.term);
         let is_up_to_date = self.log.is_up_to_date(request.index, request.log_term);
         let grant = can_vote && is_up_to_date && !self.has_lost_entries();
+        if !grant {
+            self.commit_from_vote(request);
+        }
         let kind = if is_pre_vote { MessageKind::PreVoteResp } else { MessageKind::VoteResp };
         let mut response = self.message(kind, request.from);
         if grant {
@@ -254,7 +257,6 @@ impl Raft {
         } else {
             response.reject = true;
             response.entries = vec![self.log.last_committed()];
-            self.commit_from_vote(request);
         }
         self.send_after_persist(response);
     }

@@ -65,10 +65,20 @@ impl Raft {
     pub(crate) fn commit_from_vote(&mut self, message: &Message) {
         let [committed] = message.entries.as_slice() else { return };
         if self.role == Role::Leader
+            || committed.index <= self.log.committed
             || !self.may_be_voter(message.from)
             || !self.log.matches(committed.index, committed.term)
         {
             return;
+        }
+        // As with an append, the commit index is only taken together with the sender's term. Otherwise this member could
+        // acknowledge the entry to an older leader. A pre-vote request carries the term after the sender's.
+        let term = Term(message.term.0 - u64::from(message.kind == MessageKind::PreVote));
+        if term > self.term {
+            if !self.may_adopt_term(term) {
+                return;
+            }
+            self.become_follower(term, MemberId::NONE);
         }
         self.log.commit_to(committed.index);
         // The election was started with a membership that is now known to be outdated.

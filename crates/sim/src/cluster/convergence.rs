@@ -76,12 +76,12 @@ impl World {
         Err(format!("the members did not converge {when}: {}", self.describe_members()))
     }
 
-    /// Returns whether the running members are no majority of the newest membership that one of their voters knows to
-    /// be committed. This happens when a member loses its disk while a conf change is in progress, and is not a bug.
+    /// Returns whether too few voters are running to form a quorum. Uses the membership of the running voter with the
+    /// highest commit index. This happens when a member loses its disk during a conf change, and is not a bug.
     fn has_lost_quorum(&self) -> bool {
-        let running: Vec<&Raft> =
-            self.members.values().filter_map(|m| m.process.as_ref()).map(|p| p.node().raft()).collect();
-        // Members that are not voters take no part in elections, so they cannot pass on their commit index.
+        let processes = self.members.values().filter_map(|member| member.process.as_ref());
+        let running: Vec<&Raft> = processes.filter(|p| !p.removed).map(|p| p.node().raft()).collect();
+        // Only voters request votes, so only their commit index is certain to reach the others.
         let is_voter = |raft: &&&Raft| raft.conf_state().voters.contains(&raft.id());
         running.iter().filter(is_voter).max_by_key(|raft| raft.committed()).is_none_or(|newest| {
             let voters = newest.conf_state().voters;
