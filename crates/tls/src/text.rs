@@ -16,11 +16,13 @@ pub fn error_text(error: &io::Error) -> String {
 /// Removes the PIN from PKCS #11 URIs in a text.
 pub fn redact_pkcs11_pin(text: &str) -> String {
     const PIN: &str = "pin-value=";
+    const REMOVED: &str = "<value removed>";
     let mut parts = text.split(PIN);
     let mut redacted = parts.next().unwrap_or_default().to_owned();
     for part in parts {
         let end = part.find([';', '&', '?']).unwrap_or(part.len());
-        redacted.extend([PIN, "<value removed>", &part[end..]]);
+        // If the PIN is already removed, the text after it need not belong to the URI.
+        redacted.extend([PIN, REMOVED, part.strip_prefix(REMOVED).unwrap_or(&part[end..])]);
     }
     redacted
 }
@@ -98,6 +100,8 @@ mod tests {
     fn pin_is_removed() {
         let redacted = redact_pkcs11_pin("--key-file=pkcs11:token=a?pin-value=12 34&module-path=/m");
         assert_eq!(redacted, "--key-file=pkcs11:token=a?pin-value=<value removed>&module-path=/m");
-        assert_eq!(redact_pkcs11_pin("a.key"), "a.key");
+        for text in ["a.key", "key = pkcs11:token=a?pin-value=<value removed>, trusted-ca = ca.pem"] {
+            assert_eq!(redact_pkcs11_pin(text), text);
+        }
     }
 }

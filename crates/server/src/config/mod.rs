@@ -59,10 +59,10 @@ impl Exit {
         Exit { status: 1, lines: vec![failed_to_verify(error.into())], ..Exit::default() }
     }
 
-    /// Prints everything and returns the exit status.
+    /// Prints everything, without passwords, and returns the exit status.
     pub fn end(self) -> ExitCode {
         use std::io::Write;
-        let _ = std::io::stderr().write_all(self.stderr.as_bytes());
+        let _ = std::io::stderr().write_all(log::without_passwords(&self.stderr).as_bytes());
         let _ = std::io::stdout().write_all(self.stdout.as_bytes());
         self.lines.iter().for_each(log::write);
         ExitCode::from(self.status)
@@ -86,7 +86,7 @@ pub fn load(
             return Err(Exit { stdout: help::flags(), stderr: help::USAGE.into(), ..Exit::default() });
         }
         Args::Invalid(text) => {
-            let stderr = format!("{}\n{}", log::without_passwords(&text), help::USAGE);
+            let stderr = format!("{text}\n{}", help::USAGE);
             return Err(Exit { status: 2, stderr, ..Exit::default() });
         }
     }

@@ -174,12 +174,6 @@ fn passwords_are_not_logged() {
 }
 
 #[test]
-fn passwords_in_invalid_urls_are_not_shown() {
-    let exit = load_with(&["--advertise-client-urls=http://u:s3cret@host"], &[]).unwrap_err();
-    assert!(exit.stderr.contains("@host") && !exit.stderr.contains("s3cret"), "{exit:?}");
-}
-
-#[test]
 fn shown_configuration_has_the_values_of_all_sources_without_secrets() {
     let endpoints = "http://u:s3cret@r:1";
     let by_flags = load_valid(&[

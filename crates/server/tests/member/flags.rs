@@ -90,7 +90,7 @@ fn count(dir: &Path, ending: &str) -> usize {
 }
 
 /// Returns the response to an HTTP/1.1 request with these headers.
-fn answer(server: &Server, headers: &str) -> String {
+fn http_response(server: &Server, headers: &str) -> String {
     let mut stream = server.connect();
     write!(stream, "GET /version HTTP/1.1\r\nConnection: close\r\n{headers}\r\n").expect("sent");
     let mut text = String::new();
@@ -142,11 +142,11 @@ fn check_effects(source: Source) {
     assert_eq!(server.metric("etcd_disk_wal_fsync_duration_seconds_count"), Some(0.0), "--unsafe-no-fsync");
     assert!(http_get(server.ports.client, "/version").is_some_and(|v| v.contains(r#""etcdserver":"3.6."#)));
 
-    let allowed = answer(&server, "Host: 127.0.0.1\r\nOrigin: http://allowed.example:80\r\n");
+    let allowed = http_response(&server, "Host: 127.0.0.1\r\nOrigin: http://allowed.example:80\r\n");
     assert!(allowed.contains("access-control-allow-origin: http://allowed.example:80"), "{allowed}");
-    let other = answer(&server, "Host: allowed.example:80\r\nOrigin: http://other.example\r\n");
+    let other = http_response(&server, "Host: allowed.example:80\r\nOrigin: http://other.example\r\n");
     assert!(other.starts_with("http/1.1 200") && !other.contains("access-control-allow-origin"), "{other}");
-    assert!(answer(&server, "Host: evil.example\r\n").starts_with("http/1.1 421"));
+    assert!(http_response(&server, "Host: evil.example\r\n").starts_with("http/1.1 421"));
 
     const SETTINGS: u8 = 4;
     const PING: u8 = 6;
@@ -451,6 +451,17 @@ fn initial_cluster_is_ignored_for_an_existing_directory() {
     server.end();
     let server = Server::spawn(&data, ports, &[("initial-cluster-token", "another")]).wait_healthy();
     assert_eq!(server.ctl_ok(&["member", "list"]), ids, "the ids have not changed");
+}
+
+#[test]
+fn passwords_in_invalid_urls_are_not_shown() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (file, url) = (dir.path().join("config.yml"), "http://u:s3cret@host");
+    std::fs::write(&file, format!("advertise-client-urls: {url}")).expect("a file");
+    for arg in [format!("--advertise-client-urls={url}"), format!("--config-file={}", file.display())] {
+        let (_, _, stderr) = run_to_exit(&[&arg], &[]);
+        assert!(stderr.contains("@host") && !stderr.contains("s3cret"), "{arg}: {stderr}");
+    }
 }
 
 #[test]
