@@ -24,7 +24,7 @@ struct Token {
 
 /// The table of simple tokens.
 pub struct Simple {
-    /// By the random part. The suffix differs between versions of etcd, and is not secret.
+    /// Tokens, keyed by their random part. The suffix differs between versions of etcd, and is not secret.
     table: Mutex<HashMap<String, Token>>,
     ttl: Duration,
 }
@@ -37,7 +37,10 @@ impl Simple {
 
     /// Adds the token of an authenticated user.
     pub fn grant(&self, user: &str, token: &str) {
-        let Some((prefix, _)) = token.split_once('.') else { return };
+        // A member that issues JWTs proposes an empty random part, which anyone could present.
+        let Some((prefix, _)) = token.split_once('.').filter(|(prefix, _)| !prefix.is_empty()) else {
+            return;
+        };
         let now = Instant::now();
         let mut table = self.table.lock();
         table.retain(|_, t| t.expires > now);
@@ -106,5 +109,12 @@ mod tests {
         let resolve = |token| tokens.resolve(token, &applied, || 1).now_or_never().expect("no wait");
         assert!(resolve("abc.13").is_some(), "the form of etcd 3.5.1");
         assert!(resolve("xyz.12").is_none());
+    }
+
+    #[tokio::test]
+    async fn token_without_a_random_part_is_not_valid() {
+        let (tokens, applied) = (Simple::new(Duration::from_secs(60)), AppliedState::new(13));
+        tokens.grant("root", ".12");
+        assert!(tokens.resolve(".12", &applied, || 1).await.is_none());
     }
 }
