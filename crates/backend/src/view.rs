@@ -76,8 +76,8 @@ impl Reader {
     }
 
     /// Starts a read transaction, which pins the committed pages and both write buffers. Until the active write buffer
-    /// is sealed, later puts may become visible. Visible records do not disappear, except for deletes in other buckets
-    /// than `key`.
+    /// is sealed, later puts may become visible. Records of bucket `key` stay visible. In other buckets, a later delete
+    /// may hide a record.
     pub fn read(&self) -> ReadTx {
         ReadTx { view: self.current.view.read().clone() }
     }
@@ -89,12 +89,12 @@ impl Reader {
 
     /// Returns the size of all pages written or freed since the state of `source`, which limits the file space that
     /// `source` retains.
-    pub fn kept_bytes(&self, source: &SnapshotSource) -> u64 {
+    pub fn retained_bytes_max(&self, source: &SnapshotSource) -> u64 {
         self.current.view.read().committed.turnover_bytes().saturating_sub(source.turnover_bytes())
     }
 
     /// Returns the number of committed states in use, including the latest one.
-    pub fn pinned(&self) -> usize {
+    pub fn pinned_snapshot_count(&self) -> usize {
         self.current.readers.lock().pinned().len()
     }
 }
@@ -142,8 +142,8 @@ impl ReadTx {
         Lookup { buffers, bucket, pages: &committed.pages, committed: bolt::Seeker::new(committed, bucket) }
     }
 
-    /// Returns the value at a location returned by [`Committed::location`] in this transaction or a clone of it. The
-    /// result for locations from other transactions is undefined.
+    /// Returns the value at a location returned by [`Committed::location`] in this transaction or a clone of it. A
+    /// location from another transaction returns arbitrary bytes or `None`.
     pub fn value_at(&self, location: ValueLocation) -> Option<&[u8]> {
         self.view.committed.pages.value_at(location)
     }
@@ -207,13 +207,13 @@ impl ReadTx {
         self.view.committed.size()
     }
 
-    /// Returns [`ReadTx::size`] without the pages that are not part of this state.
+    /// Returns [`ReadTx::size`] without free pages, including those that older transactions still pin.
     pub fn size_in_use(&self) -> u64 {
         self.view.committed.size_in_use()
     }
 
     /// Returns the committed state as the content of a bolt file. Does not include the write buffers, so commit first.
-    pub fn copy(&self) -> SnapshotSource {
+    pub fn snapshot_source(&self) -> SnapshotSource {
         SnapshotSource::new(self.view.committed.clone())
     }
 
@@ -286,11 +286,12 @@ impl<'a> Lookup<'a> {
         mut each: impl FnMut(usize, Option<ValueRef<'a>>),
     ) -> Result<(), Error> {
         let (bucket, pages) = (self.bucket, self.pages);
-        let begins = |lowest: &Bytes| keys.partition_point(|key| key.as_ref() < &lowest[..]);
-        let buffers: Vec<_> = self.buffers.iter().map(|(buffer, lowest)| (*buffer, begins(lowest))).collect();
-        self.committed.find_all(keys, |nth, value| {
-            let in_buffer = |(buffer, begin): &(&WriteBuffer, usize)| match *begin <= nth {
-                true => buffer.get(bucket, keys[nth].as_ref()),
+        let first_index_at_or_above = |lowest: &Bytes| keys.partition_point(|key| key.as_ref() < &lowest[..]);
+        let buffers: Vec<_> =
+            self.buffers.iter().map(|(buffer, lowest)| (*buffer, first_index_at_or_above(lowest))).collect();
+        self.committed.find_all(keys, |index, value| {
+            let in_buffer = |(buffer, first_index): &(&WriteBuffer, usize)| match *first_index <= index {
+                true => buffer.get(bucket, keys[index].as_ref()),
                 false => None,
             };
             // Newer changes hide older ones.
@@ -298,7 +299,7 @@ impl<'a> Lookup<'a> {
                 Some(found) => found.map(ValueRef::Pending),
                 None => value.map(|value| ValueRef::Committed(Committed { value, pages })),
             };
-            each(nth, stored);
+            each(index, stored);
         })
     }
 }
@@ -308,9 +309,9 @@ struct Pending {
     view: Arc<View>,
     bucket: Bucket,
     /// Range that is not copied yet, or `None` at the end.
-    rest: Option<(Bytes, Option<Bytes>)>,
+    remaining_range: Option<(Bytes, Option<Bytes>)>,
     descending: bool,
-    taken: VecDeque<Change>,
+    batch: VecDeque<Change>,
 }
 
 impl Pending {
@@ -320,8 +321,8 @@ impl Pending {
         (from, to): (&[u8], Option<&[u8]>),
         descending: bool,
     ) -> Pending {
-        let rest = Some((Bytes::copy_from_slice(from), to.map(Bytes::copy_from_slice)));
-        Pending { view: view.clone(), bucket, rest, descending, taken: VecDeque::new() }
+        let remaining_range = Some((Bytes::copy_from_slice(from), to.map(Bytes::copy_from_slice)));
+        Pending { view: view.clone(), bucket, remaining_range, descending, batch: VecDeque::new() }
     }
 
     /// Calls `each` with the records below `to` and removes them.
@@ -339,44 +340,46 @@ impl Pending {
     }
 
     fn peek(&mut self) -> Option<&Change> {
-        while self.taken.is_empty() && self.rest.is_some() {
+        while self.batch.is_empty() && self.remaining_range.is_some() {
             self.refill();
         }
-        self.taken.front()
+        self.batch.front()
     }
 
     fn pop(&mut self) -> Option<Change> {
-        self.taken.pop_front()
+        self.batch.pop_front()
     }
 
     fn refill(&mut self) {
-        let Some((from, to)) = self.rest.take() else { return };
+        let Some((from, to)) = self.remaining_range.take() else { return };
         let take = |buffer: &Arc<WriteBuffer>| {
             buffer.range(self.bucket, (&from, to.as_deref()), self.descending, PENDING_MAX)
         };
         let newer = take(&self.view.active);
         let older = self.view.sealed.as_ref().map_or_else(Vec::new, take);
         let is_before = |a: &Bytes, b: &Bytes| if self.descending { a > b } else { a < b };
-        // If a write buffer has more changes than one batch, changes of the other write buffer after its last key must
-        // wait.
+        // A full batch may be followed by more changes in its buffer, so the merge is only complete up to the last key
+        // of that batch.
         let ends = [&newer, &older].into_iter().filter(|changes| changes.len() >= PENDING_MAX);
         let ends = ends.filter_map(|changes| Some(changes.last()?.0.clone()));
         let end = ends.reduce(|a, b| if is_before(&b, &a) { b } else { a });
         let mut older = older.into_iter().peekable();
         for change in newer {
             while let Some(first) = older.next_if(|o| is_before(&o.0, &change.0)) {
-                self.taken.push_back(first);
+                self.batch.push_back(first);
             }
+            // The newer change replaces the older one.
             older.next_if(|o| o.0 == change.0);
-            self.taken.push_back(change);
+            self.batch.push_back(change);
         }
-        self.taken.extend(older);
+        self.batch.extend(older);
         if let Some(end) = end {
-            while self.taken.back().is_some_and(|last| is_before(&end, &last.0)) {
-                self.taken.pop_back();
+            while self.batch.back().is_some_and(|last| is_before(&end, &last.0)) {
+                self.batch.pop_back();
             }
-            self.rest = Some(match self.descending {
+            self.remaining_range = Some(match self.descending {
                 true => (from, Some(end)),
+                // The smallest key after `end`.
                 false => ([&end[..], &[0]].concat().into(), to),
             });
         }

@@ -241,7 +241,7 @@ fn exchange(bin: &Path, data: &Path) {
 /// Checks that a copy of the committed state is a valid file with the same content.
 fn check_copy(bin: &Path, file: &Path, dir: &Path, expected: (u64, u64)) {
     let backend = open(file);
-    let source = backend.read().copy();
+    let source = backend.read().snapshot_source();
     let mut copy = vec![0; source.len() as usize];
     for (at, chunk) in copy.chunks_mut(32768).enumerate() {
         assert_eq!(source.read_at(chunk, at as u64 * 32768).unwrap(), chunk.len());

@@ -23,7 +23,7 @@ pub static FLAGS: &[Flag] = &[
     flag("debug", Kind::Bool, "false", "print the effective settings, and log attempts to connect"),
     flag("dial-timeout", Kind::Duration, "2s", "timeout of an attempt to connect"),
     short('d', flag("discovery-srv", Kind::Text, "", "domain whose SRV records name the endpoints")),
-    flag("discovery-srv-name", Kind::Text, "", "service name to ask for in SRV discovery"),
+    flag("discovery-srv-name", Kind::Text, "", "service name to query in SRV discovery"),
     flag("endpoints", Kind::List, "127.0.0.1:2379", "gRPC endpoints"),
     flag("hex", Kind::Bool, "false", "print keys and values byte by byte in hex"),
     flag("insecure-discovery", Kind::Bool, "true", "accept SRV records of plaintext endpoints"),
@@ -183,7 +183,7 @@ async fn endpoints(flags: &Flags) -> Result<Vec<String>, Failure> {
     Ok(if found.is_empty() { flags.list("endpoints") } else { found })
 }
 
-/// Returns the settings for TLS connections if a flag asks for TLS. The files are read when the client is created.
+/// Returns the settings for TLS connections if a flag enables TLS. The files are read when the client is created.
 /// `prefix` is the prefix of the names of the flags.
 fn tls_files(flags: &Flags, prefix: &str) -> Option<ClientFiles> {
     let text = |name| flags.text(&format!("{prefix}{name}")).to_owned();
@@ -194,11 +194,11 @@ fn tls_files(flags: &Flags, prefix: &str) -> Option<ClientFiles> {
         skip_verify: flags.is_on(&format!("{prefix}insecure-skip-tls-verify")),
         ..ClientFiles::default()
     };
-    let is_wanted = files != ClientFiles::default() || !flags.is_on(&format!("{prefix}insecure-transport"));
-    is_wanted.then_some(files)
+    let uses_tls = files != ClientFiles::default() || !flags.is_on(&format!("{prefix}insecure-transport"));
+    uses_tls.then_some(files)
 }
 
-/// Returns the name and the password of a user. Asks for the password if the flags lack it.
+/// Returns the name and the password of a user. Prompts for the password if the flags lack it.
 fn user(flags: &Flags, prefix: &str, question: &str) -> Result<Option<(String, String)>, Failure> {
     let (user, password) = (flags.text(&format!("{prefix}user")), flags.text(&format!("{prefix}password")));
     let (name, password) = match (user.split_once(':'), password) {

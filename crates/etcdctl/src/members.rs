@@ -114,7 +114,7 @@ pub async fn find(client: &Client) -> (Vec<Target>, Option<String>) {
         (endpoint.clone(), identify(&client).await.map(|id| (id, client)))
     });
     let given = join_all(given).await;
-    let mut list_error = "no endpoint answers".to_owned();
+    let mut list_error = "no endpoint responds".to_owned();
     for (_, client) in given.iter().filter_map(|(_, connected)| connected.as_ref().ok()) {
         // Without a leader, a linearizable list is not available.
         match client.member_list(MemberListRequest { linearizable: false }).await {
@@ -152,7 +152,7 @@ async fn targets(client: &Client, mut members: Vec<Member>, given: &[ConfiguredE
 }
 
 impl Target {
-    /// Connects to the first endpoint at which the member answers.
+    /// Connects to the first endpoint at which the member responds.
     pub async fn connect(&mut self, client: &Client) {
         let mut failed = None;
         for endpoint in &self.endpoints {
@@ -163,7 +163,7 @@ impl Target {
                     self.client = Ok(client);
                     return;
                 }
-                Ok(id) => format!("member {id:x} answers there; correct --advertise-client-urls"),
+                Ok(id) => format!("member {id:x} responds there; correct --advertise-client-urls"),
                 Err(error) => error,
             };
             failed.get_or_insert(error);

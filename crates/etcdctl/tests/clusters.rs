@@ -124,7 +124,7 @@ fn mirror_continues_after_a_compaction_if_only_other_keys_have_changed() {
 }
 
 #[test]
-fn mirror_compares_all_keys_after_a_compaction_if_asked_to() {
+fn mirror_compares_all_keys_after_a_compaction_if_requested() {
     let dir = tempfile::tempdir().unwrap();
     let (source, destination) = (start(&dir.path().join("source")), start(&dir.path().join("destination")));
     for line in ["put /a/1 x", "put /a/2 x", "put /a/4 x"] {

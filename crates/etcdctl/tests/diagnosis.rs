@@ -57,7 +57,7 @@ fn stopped_member_is_part_of_the_report() {
 
     let (printed, first, files) = archive(dir.path(), &endpoint, " --probe-writes");
     let lost = format!(
-        "CRITICAL: m3 does not answer at http://{}: connection refused.",
+        "CRITICAL: m3 does not respond at http://{}: connection refused.",
         cluster.members[2].endpoint()
     );
     assert!(printed.contains(&lost), "{printed}");
@@ -88,7 +88,7 @@ fn stopped_member_is_part_of_the_report() {
 
     let text = ctl(&endpoint, "debug --once --interval=100ms");
     let row = |name: &str| text.lines().find(|line| line.starts_with(name)).unwrap().split_whitespace();
-    assert_eq!(row("m3").collect::<Vec<_>>(), ["m3", "no", "answer"]);
+    assert_eq!(row("m3").collect::<Vec<_>>(), ["m3", "no", "reply"]);
     assert_eq!(row("m1").count(), row("m2").count());
     assert!(text.contains("METHOD"), "{text}");
 

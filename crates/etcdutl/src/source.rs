@@ -50,13 +50,13 @@ impl Source {
         let progress = progress::bytes(label, self.len);
         let (mut hash, mut offset) = (Sha256::new(), 0);
         while offset < self.len {
-            let wanted = PART_BYTES.min(usize::try_from(self.len - offset).unwrap_or(usize::MAX));
-            let mut part = BytesMut::zeroed(wanted);
+            let part_len = PART_BYTES.min(usize::try_from(self.len - offset).unwrap_or(usize::MAX));
+            let mut part = BytesMut::zeroed(part_len);
             self.read_at(&mut part, offset)?;
             hash.update(&part);
             each(part.freeze())?;
-            offset += wanted as u64;
-            progress.add(wanted as u64);
+            offset += part_len as u64;
+            progress.add(part_len as u64);
         }
         Ok(hash.finalize().into())
     }

@@ -85,9 +85,13 @@ impl Kv {
         // A hash is only comparable if it covers all records since the previous compaction. No hash is stored for
         // revision 0: requests for the hash of the current revision also contain 0, so they would receive the stored
         // hash, as in etcd.
-        let stores_hash = revision > 0 && self.scheduled_mark == self.finished_mark;
-        self.scheduled_mark = Some(revision);
-        backend.put(Bucket::Meta, Bytes::from_static(schema::meta::SCHEDULED_COMPACT), encode_mark(revision));
+        let stores_hash = revision > 0 && self.stored_scheduled_revision == self.stored_finished_revision;
+        self.stored_scheduled_revision = Some(revision);
+        backend.put(
+            Bucket::Meta,
+            Bytes::from_static(schema::meta::SCHEDULED_COMPACT),
+            encode_compact_revision(revision),
+        );
         self.shared.compacted.store(revision, Ordering::Release);
         self.compactions.push_back(Compaction::new(revision, previous, stores_hash));
         Ok(())
@@ -134,9 +138,9 @@ impl Kv {
         backend.put(
             Bucket::Meta,
             Bytes::from_static(schema::meta::FINISHED_COMPACT),
-            encode_mark(job.revision),
+            encode_compact_revision(job.revision),
         );
-        self.finished_mark = Some(job.revision);
+        self.stored_finished_revision = Some(job.revision);
         self.shared.finished.store(job.revision, Ordering::Release);
         let mut hash = None;
         if job.stores_hash {
@@ -202,6 +206,6 @@ impl From<backend::Error> for Stop {
     }
 }
 
-fn encode_mark(revision: i64) -> Bytes {
+fn encode_compact_revision(revision: i64) -> Bytes {
     Bytes::copy_from_slice(&Revision::new(revision, 0).to_bytes())
 }

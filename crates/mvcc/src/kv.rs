@@ -23,9 +23,9 @@ pub(crate) struct Shared {
     pub index: RwLock<Index>,
     /// Newest revision visible to readers.
     pub current: AtomicI64,
-    /// Newest accepted compaction; -1 if none.
+    /// Revision of the newest compaction, finished or not; -1 if none.
     pub compacted: AtomicI64,
-    /// Newest compaction that has deleted all its records; -1 if none.
+    /// Revision of the newest compaction that has deleted all its records; -1 if none.
     pub finished: AtomicI64,
     pub hashes: Mutex<StoredHashes>,
 }
@@ -51,9 +51,10 @@ pub struct Kv {
     pub(crate) shared: Arc<Shared>,
     /// Compactions in progress, oldest first.
     pub(crate) compactions: VecDeque<Compaction>,
-    /// The compaction marks stored in bucket `meta`.
-    pub(crate) scheduled_mark: Option<i64>,
-    pub(crate) finished_mark: Option<i64>,
+    /// The scheduled compact revision, as stored in bucket `meta`.
+    pub(crate) stored_scheduled_revision: Option<i64>,
+    /// The finished compact revision, as stored in bucket `meta`.
+    pub(crate) stored_finished_revision: Option<i64>,
 }
 
 impl Kv {
@@ -61,7 +62,7 @@ impl Kv {
     /// Also returns the keys attached to leases, with the lease IDs.
     ///
     /// # Errors
-    /// [`Error::Damaged`] if a record or compaction mark is malformed, [`Error::Backend`].
+    /// [`Error::Damaged`] if a record or a stored compact revision is malformed, [`Error::Backend`].
     pub fn open(backend: &mut Backend) -> Result<(Kv, Vec<(Bytes, i64)>), Error> {
         crate::restore::open(&backend.read())
     }
@@ -71,7 +72,7 @@ impl Kv {
     /// that is not compacted.
     pub fn replace(&mut self, other: Kv, backend: &mut Backend, other_backend: Backend) {
         let (shared, new) = (&self.shared, &other.shared);
-        // Set first, so that readers report compacted records as compacted and not as missing.
+        // The compact revision is raised first, so that readers report compacted records as compacted, not as missing.
         shared.compacted.fetch_max(new.compacted(), Ordering::AcqRel);
         backend.replace(other_backend);
         std::mem::swap(&mut *shared.index.write(), &mut *new.index.write());
@@ -79,8 +80,8 @@ impl Kv {
         shared.finished.store(new.finished_compact_revision(), Ordering::Release);
         shared.current.store(new.current(), Ordering::Release);
         self.compactions = other.compactions;
-        self.scheduled_mark = other.scheduled_mark;
-        self.finished_mark = other.finished_mark;
+        self.stored_scheduled_revision = other.stored_scheduled_revision;
+        self.stored_finished_revision = other.stored_finished_revision;
     }
 
     /// Returns the newest revision; 1 for an empty store.
@@ -88,7 +89,7 @@ impl Kv {
         self.shared.current()
     }
 
-    /// Returns the newest accepted compaction; -1 if there was none.
+    /// Returns the revision of the newest compaction, finished or not; -1 if there was none.
     pub fn compact_revision(&self) -> i64 {
         self.shared.compacted()
     }

@@ -22,10 +22,10 @@ use crate::{Error, Kv, Revision};
 const PARTS_MAX: usize = 32;
 
 pub(crate) fn open(backend: &ReadTx) -> Result<(Kv, Vec<(Bytes, i64)>), Error> {
-    let scheduled_mark = read_mark(backend, schema::meta::SCHEDULED_COMPACT)?;
-    let finished_mark = read_mark(backend, schema::meta::FINISHED_COMPACT)?;
-    let finished = finished_mark.unwrap_or(-1);
-    let scheduled = scheduled_mark.unwrap_or(0);
+    let stored_scheduled_revision = read_compact_revision(backend, schema::meta::SCHEDULED_COMPACT)?;
+    let stored_finished_revision = read_compact_revision(backend, schema::meta::FINISHED_COMPACT)?;
+    let finished = stored_finished_revision.unwrap_or(-1);
+    let scheduled = stored_scheduled_revision.unwrap_or(0);
     let runs = scan(backend)?;
     let newest = runs.iter().map(Run::newest).max().unwrap_or(0);
     let current = newest.max(finished).max(scheduled).max(1);
@@ -36,7 +36,7 @@ pub(crate) fn open(backend: &ReadTx) -> Result<(Kv, Vec<(Bytes, i64)>), Error> {
     let mut compactions = VecDeque::new();
     // Unlike etcd, this also resumes an interrupted compaction of revision 0, so that all members refuse the same
     // revisions.
-    let resumes = scheduled_mark.is_some_and(|scheduled| scheduled > finished);
+    let resumes = stored_scheduled_revision.is_some_and(|scheduled| scheduled > finished);
     if resumes {
         compactions.push_back(Compaction::new(scheduled, finished, false));
     }
@@ -47,7 +47,8 @@ pub(crate) fn open(backend: &ReadTx) -> Result<(Kv, Vec<(Bytes, i64)>), Error> {
         finished: AtomicI64::new(finished),
         hashes: Mutex::new(StoredHashes::default()),
     };
-    let kv = Kv { shared: Arc::new(shared), compactions, scheduled_mark, finished_mark };
+    let kv =
+        Kv { shared: Arc::new(shared), compactions, stored_scheduled_revision, stored_finished_revision };
     Ok((kv, merged.attached))
 }
 
@@ -72,7 +73,7 @@ fn scan(tx: &ReadTx) -> Result<Vec<Run>, Error> {
     run::in_parallel(&parts, |part| read(part))
 }
 
-fn read_mark(backend: &ReadTx, key: &[u8]) -> Result<Option<i64>, Error> {
+fn read_compact_revision(backend: &ReadTx, key: &[u8]) -> Result<Option<i64>, Error> {
     let Some(value) = backend.get(Bucket::Meta, key)? else { return Ok(None) };
     let revision = Revision::from_bytes(&value);
     let malformed =

@@ -38,7 +38,7 @@ impl Revision {
         out
     }
 
-    /// Decodes a revision without tombstone mark, as the compaction marks in bucket `meta` are stored.
+    /// Decodes a revision without tombstone mark, as the compact revisions in bucket `meta` are stored.
     pub fn from_bytes(bytes: &[u8]) -> Option<Revision> {
         match RecordKey::from_bytes(bytes)? {
             RecordKey { revision, tombstone: false } => Some(revision),

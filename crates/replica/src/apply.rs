@@ -166,13 +166,13 @@ impl Applier {
     fn apply_request(
         &mut self,
         next: BatchEntry<'_>,
-        needs_reply: impl FnOnce(u64) -> bool + Send,
+        needs_response: impl FnOnce(u64) -> bool + Send,
     ) -> Outcome {
         let Entry { index, term, data, .. } = next.entry;
         let entry = store::Entry { index: index.0, term: term.0, data };
         match next.decoded {
-            Some(decoded) => self.store.apply_decoded(entry, decoded, needs_reply),
-            None => self.store.apply_decoded(entry, &DecodedEntry::new(data), needs_reply),
+            Some(decoded) => self.store.apply_decoded(entry, decoded, needs_response),
+            None => self.store.apply_decoded(entry, &DecodedEntry::new(data), needs_response),
         }
     }
 
@@ -365,7 +365,7 @@ impl Applier {
             self.commit()?;
         }
         message.snapshot = Some(Box::new(self.snapshot()));
-        results.snapshots.push((message, self.store.backend().read().copy()));
+        results.snapshots.push((message, self.store.backend().read().snapshot_source()));
         Ok(())
     }
 

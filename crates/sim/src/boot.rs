@@ -152,7 +152,7 @@ pub(crate) fn check_snap_file(disk: &MemDisk) -> Result<(), BootError> {
 
 /// Returns the consistent index in the database file of a store. The write buffers do not count.
 pub(crate) fn committed_index(store: &Store) -> Result<Index, BootError> {
-    let copy = store.backend().read().copy();
+    let copy = store.backend().read().snapshot_source();
     let mut bytes = vec![0; copy.len() as usize];
     copy.read_at(&mut bytes, 0)?;
     let disk = MemDisk::new(0);

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use sim::{Cluster, Mutation};
 
-/// Running this many seeds takes much less than a minute, even with a slow dev profile.
+/// Number of seeds within which each mutation must be detected.
 const SEEDS_MAX: u64 = 400;
 
 fn assert_detected(mutation: Mutation) {

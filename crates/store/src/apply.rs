@@ -21,18 +21,18 @@ pub(crate) struct ApplyContext<'a> {
     pub request: &'a Request,
     pub index: u64,
     /// Whether a client of this member waits for the response.
-    pub needs_reply: bool,
+    pub needs_response: bool,
 }
 
 impl Store {
-    /// Applies a committed normal entry. `needs_reply` receives the id of the request and returns whether a client of
-    /// this member waits for the response; if none does, reads are skipped. `needs_reply` is not called for empty
+    /// Applies a committed normal entry. `needs_response` receives the id of the request and returns whether a client
+    /// of this member waits for the response; if none does, reads are skipped. `needs_response` is not called for empty
     /// and malformed entries. Entries up to the consistent index do not change the file again.
     ///
     /// Every entry has the same result on all members, even if its data is malformed. Rejected requests also advance
     /// the consistent index. After a fatal error the process must stop.
-    pub fn apply(&mut self, entry: Entry<'_>, needs_reply: impl FnOnce(u64) -> bool + Send) -> Outcome {
-        self.apply_decoded(entry, &DecodedEntry::new(entry.data), needs_reply)
+    pub fn apply(&mut self, entry: Entry<'_>, needs_response: impl FnOnce(u64) -> bool + Send) -> Outcome {
+        self.apply_decoded(entry, &DecodedEntry::new(entry.data), needs_response)
     }
 
     /// Like [`Store::apply`], for an entry whose data the caller has decoded.
@@ -40,17 +40,17 @@ impl Store {
         &mut self,
         entry: Entry<'_>,
         decoded: &DecodedEntry,
-        needs_reply: impl FnOnce(u64) -> bool + Send,
+        needs_response: impl FnOnce(u64) -> bool + Send,
     ) -> Outcome {
         let mut outcome = Outcome::new(0);
         outcome.is_replay = self.is_replay(entry.index);
         if entry.data.is_empty() {
             outcome.is_leader_start = true;
         } else if let Some(request) = &decoded.0 {
-            self.execute_request(request, entry.index, needs_reply, &mut outcome);
+            self.execute_request(request, entry.index, needs_response, &mut outcome);
         } else {
             nested::on_large_stack(entry.data.len(), || {
-                self.apply_leniently(entry, needs_reply, &mut outcome)
+                self.apply_leniently(entry, needs_response, &mut outcome)
             });
         }
         if !outcome.result.as_ref().is_err_and(ApplyError::is_fatal) {
@@ -63,12 +63,12 @@ impl Store {
     fn apply_leniently(
         &mut self,
         entry: Entry<'_>,
-        needs_reply: impl FnOnce(u64) -> bool,
+        needs_response: impl FnOnce(u64) -> bool,
         outcome: &mut Outcome,
     ) {
         match Request::decode_leniently(entry.data) {
             Ok(request) => {
-                self.execute_request(&request, entry.index, needs_reply, outcome);
+                self.execute_request(&request, entry.index, needs_response, outcome);
                 // A client of this member cannot send more than `CLIENT_LEVELS_MAX` levels, so no client waits for this
                 // response. It is dropped here, because dropping it on another thread could overflow the stack.
                 if matches!(&request.kind, Kind::Txn(txn) if nested::levels_exceed(txn, nested::CLIENT_LEVELS_MAX))
@@ -85,12 +85,12 @@ impl Store {
         &mut self,
         request: &Request,
         index: u64,
-        needs_reply: impl FnOnce(u64) -> bool,
+        needs_response: impl FnOnce(u64) -> bool,
         outcome: &mut Outcome,
     ) {
         outcome.id = request.id;
-        let needs_reply = needs_reply(request.id);
-        outcome.result = self.execute_entry(&ApplyContext { request, index, needs_reply }, outcome);
+        let needs_response = needs_response(request.id);
+        outcome.result = self.execute_entry(&ApplyContext { request, index, needs_response }, outcome);
     }
 
     fn execute_entry(
@@ -193,10 +193,10 @@ impl Store {
     fn dispatch(&mut self, ctx: &ApplyContext<'_>, outcome: &mut Outcome) -> Result<Response, ApplyError> {
         match &ctx.request.kind {
             Kind::Put(r) => self.put(r, outcome),
-            Kind::Range(r) if ctx.needs_reply => self.range(r),
+            Kind::Range(r) if ctx.needs_response => self.range(r),
             Kind::Range(_) => Ok(Response::Nothing),
             Kind::DeleteRange(r) => self.delete_range(r, outcome),
-            Kind::Txn(r) => self.txn(r, ctx.needs_reply, outcome),
+            Kind::Txn(r) => self.txn(r, ctx.needs_response, outcome),
             Kind::Compaction(r) => self.compact(r),
             Kind::LeaseGrant(r) => self.lease_grant(r, outcome),
             Kind::LeaseRevoke(r) => self.lease_revoke(r.id, outcome),

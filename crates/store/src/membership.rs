@@ -10,7 +10,7 @@ use bytes::Bytes;
 use proto::membershippb as mpb;
 use proto::raftpb;
 
-use crate::record::{damaged, hex_id, parse_hex_id, text};
+use crate::record::{damaged, decode_name, parse_hex_id};
 use crate::store::{Position, Store};
 use crate::{
     ApplyError, ConfChangeContext, ConfChangeOutcome, Downgrade, Error, Member, MemberChange, Members,
@@ -45,12 +45,12 @@ pub(crate) fn load(backend: &Backend) -> Result<Members, Error> {
 }
 
 fn bucket_id(bucket: Bucket, key: &[u8]) -> Result<u64, Error> {
-    let name = text(bucket, key)?;
+    let name = decode_name(bucket, key)?;
     parse_hex_id(&name).ok_or_else(|| damaged(bucket, key, "not a member id"))
 }
 
 fn put_member(backend: &mut Backend, member: &Member) {
-    backend.put(Bucket::Members, hex_id(member.id).into(), member.to_json().into());
+    backend.put(Bucket::Members, golang::hex(member.id).into(), member.to_json().into());
 }
 
 impl Store {
@@ -101,7 +101,7 @@ impl Store {
             put_member(&mut self.backend, member);
         }
         for &id in &self.members.removed {
-            self.backend.put(Bucket::MembersRemoved, hex_id(id).into(), Bytes::from_static(REMOVED));
+            self.backend.put(Bucket::MembersRemoved, golang::hex(id).into(), Bytes::from_static(REMOVED));
         }
     }
 
@@ -182,7 +182,7 @@ impl Store {
             if let Some(member) = self.members.list.get(&id) {
                 put_member(&mut self.backend, member);
             } else {
-                let key = hex_id(id);
+                let key = golang::hex(id);
                 self.backend.delete(Bucket::Members, key.as_bytes());
                 self.backend.put(Bucket::MembersRemoved, key.into(), Bytes::from_static(REMOVED));
             }

@@ -15,7 +15,7 @@ use crate::auth::{self, AuthState};
 use crate::lease::LeaseTable;
 use crate::lease::table::KeyLeases;
 use crate::reader::{FinishedCompaction, Shared};
-use crate::record::{be_u64, damaged};
+use crate::record::{damaged, decode_u64};
 use crate::{ConfState, Error, Members, Options, StoreReader, Version, membership, v2};
 
 /// The replicated state of one member.
@@ -307,7 +307,7 @@ impl Store {
 fn load_position(backend: &Backend) -> Result<Position, Error> {
     let number = |key: &'static [u8]| -> Result<u64, Error> {
         let value = backend.get(Bucket::Meta, key)?;
-        value.map_or(Ok(0), |v| be_u64(Bucket::Meta, key, &v))
+        value.map_or(Ok(0), |v| decode_u64(Bucket::Meta, key, &v))
     };
     Ok(Position { index: number(meta::CONSISTENT_INDEX)?, term: number(meta::TERM)? })
 }

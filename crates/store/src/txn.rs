@@ -20,19 +20,20 @@ impl Store {
     pub(crate) fn txn(
         &mut self,
         r: &pb::TxnRequest,
-        needs_reply: bool,
+        needs_response: bool,
         outcome: &mut Outcome,
     ) -> Result<Response, ApplyError> {
         let compact_revision = self.kv.compact_revision();
         let mut write = self.begin();
-        let mut path = Vec::new();
-        evaluate_compares(&write, r, &mut path)?;
-        check(&write, r, &mut path.iter(), compact_revision)?;
-        let mut budget = ResponseBudget::new(needs_reply);
-        let mut response = execute(&mut write, r, &mut path.iter(), &mut budget)?;
+        let mut branches = Vec::new();
+        evaluate_compares(&write, r, &mut branches)?;
+        check(&write, r, &mut branches.iter(), compact_revision)?;
+        let mut budget = ResponseBudget::new(needs_response);
+        let mut response = execute(&mut write, r, &mut branches.iter(), &mut budget)?;
         response.header = header(write.txn.revision());
         outcome.events = write.finish();
-        // The txn remains executed: other members do not read the ranges, so the state must not depend on this limit.
+        // The changes stay even if the response is too large. Other members skip the ranges and cannot reach the limit,
+        // so it must not affect the state.
         budget.check()?;
         Ok(Response::Txn(response))
     }
@@ -43,7 +44,7 @@ impl Store {
 ///
 /// # Errors
 /// Returns the same errors as a Txn applied from the log, and [`ApplyError::Fatal`] if the store is corrupt.
-pub fn read_only(
+pub fn execute_read_only(
     kv: &KvReader,
     r: &pb::TxnRequest,
     is_canceled: impl Fn() -> bool,
@@ -115,7 +116,7 @@ fn read_at(
         let query = range::query(request);
         let result = match request.revision {
             ..=0 => view.range(&query),
-            older => kv.view(older).and_then(|view| view.range(&query)),
+            revision => kv.view(revision).and_then(|view| view.range(&query)),
         };
         let mut response =
             range::response(result.map_err(kv_error)?).map_err(|e| ApplyError::Fatal(e.to_string()))?;
@@ -165,11 +166,11 @@ fn branch(r: &pb::TxnRequest, succeeded: bool) -> &[pb::RequestOp] {
 }
 
 /// Evaluates the compares of the txn and of all nested txns that will be executed, against the state before the txn.
-/// Appends the results to `path` in depth-first order.
+/// Appends the results to `branches` in depth-first order.
 fn evaluate_compares(
     write: &StoreWrite<'_>,
     r: &pb::TxnRequest,
-    path: &mut Vec<bool>,
+    branches: &mut Vec<bool>,
 ) -> Result<(), ApplyError> {
     let mut succeeded = true;
     for compare in &r.compare {
@@ -182,10 +183,10 @@ fn evaluate_compares(
             break;
         }
     }
-    path.push(succeeded);
+    branches.push(succeeded);
     for op in branch(r, succeeded) {
         if let Some(Op::RequestTxn(nested)) = &op.request {
-            evaluate_compares(write, nested, path)?;
+            evaluate_compares(write, nested, branches)?;
         }
     }
     Ok(())
@@ -195,14 +196,14 @@ fn evaluate_compares(
 fn check<'p>(
     write: &StoreWrite<'_>,
     r: &pb::TxnRequest,
-    path: &mut impl Iterator<Item = &'p bool>,
+    branches: &mut impl Iterator<Item = &'p bool>,
     compact_revision: i64,
 ) -> Result<(), ApplyError> {
-    for op in branch(r, next_branch(path)) {
+    for op in branch(r, next_branch(branches)) {
         match &op.request {
             Some(Op::RequestRange(r)) => check_revision(r.revision, write.txn.revision(), compact_revision)?,
             Some(Op::RequestPut(r)) => write.check_put(r)?,
-            Some(Op::RequestTxn(nested)) => check(write, nested, path, compact_revision)?,
+            Some(Op::RequestTxn(nested)) => check(write, nested, branches, compact_revision)?,
             Some(Op::RequestDeleteRange(_)) | None => {}
         }
     }
@@ -223,10 +224,10 @@ fn check_revision(revision: i64, current: i64, compact_revision: i64) -> Result<
 fn execute<'p>(
     write: &mut StoreWrite<'_>,
     r: &pb::TxnRequest,
-    path: &mut impl Iterator<Item = &'p bool>,
+    branches: &mut impl Iterator<Item = &'p bool>,
     budget: &mut ResponseBudget,
 ) -> Result<pb::TxnResponse, ApplyError> {
-    let succeeded = next_branch(path);
+    let succeeded = next_branch(branches);
     let ops = branch(r, succeeded);
     let mut responses = Vec::with_capacity(ops.len());
     for op in ops {
@@ -239,7 +240,7 @@ fn execute<'p>(
             Some(Op::RequestPut(r)) => Some(OpResponse::ResponsePut(write.put(r)?)),
             Some(Op::RequestDeleteRange(r)) => Some(OpResponse::ResponseDeleteRange(write.delete_range(r)?)),
             Some(Op::RequestTxn(nested)) => {
-                let mut response = execute(write, nested, path, budget)?;
+                let mut response = execute(write, nested, branches, budget)?;
                 response.header = Some(pb::ResponseHeader::default());
                 Some(OpResponse::ResponseTxn(response))
             }
@@ -250,8 +251,8 @@ fn execute<'p>(
     Ok(pb::TxnResponse { header: None, succeeded, responses })
 }
 
-fn next_branch<'p>(path: &mut impl Iterator<Item = &'p bool>) -> bool {
-    *path.next().expect("evaluate_compares has visited the same txns")
+fn next_branch<'p>(branches: &mut impl Iterator<Item = &'p bool>) -> bool {
+    *branches.next().expect("evaluate_compares has visited the same txns")
 }
 
 /// Returns whether a compare holds for all its records. Without records, it is evaluated for a missing key.
@@ -293,6 +294,7 @@ fn compare_holds_for(compare: &pb::Compare, kv: &KeyValue) -> bool {
             Some(Value(bytes)) => kv.value.cmp(bytes),
             _ => kv.value[..].cmp(&[]),
         },
+        // As in etcd, an unknown target compares as equal. Members of a mixed cluster must select the same branch.
         Err(_) => Ordering::Equal,
     };
     match CompareResult::try_from(compare.result) {
@@ -300,6 +302,7 @@ fn compare_holds_for(compare: &pb::Compare, kv: &KeyValue) -> bool {
         Ok(CompareResult::NotEqual) => ordering.is_ne(),
         Ok(CompareResult::Greater) => ordering.is_gt(),
         Ok(CompareResult::Less) => ordering.is_lt(),
+        // As in etcd, a compare with an unknown operator holds.
         Err(_) => true,
     }
 }
@@ -350,7 +353,7 @@ mod tests {
                 done.store(true, Relaxed);
             });
             while !done.load(Relaxed) {
-                let response = read_only(&reader, &txn, || false);
+                let response = execute_read_only(&reader, &txn, || false);
                 if response.is_err() {
                     done.store(true, Relaxed);
                 }

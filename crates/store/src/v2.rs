@@ -8,7 +8,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::member::go_json;
-use crate::record::{hex_id, parse_hex_id};
+use crate::record::parse_hex_id;
 use crate::{Member, Members, Version};
 
 #[derive(Serialize, Deserialize)]
@@ -73,11 +73,11 @@ impl Node {
 pub fn encode(members: &Members) -> Bytes {
     let mut list = Node::dir("/0/members");
     for member in members.list.values() {
-        list.insert(&hex_id(member.id), member_node(member));
+        list.insert(&golang::hex(member.id), member_node(member));
     }
     let mut removed = Node::dir("/0/removed_members");
     for &id in &members.removed {
-        let name = hex_id(id);
+        let name = golang::hex(id);
         removed.insert(&name, Node::leaf(format!("/0/removed_members/{name}"), String::new()));
     }
     let mut cluster = Node::dir("/0");
@@ -95,7 +95,7 @@ pub fn encode(members: &Members) -> Bytes {
 }
 
 fn member_node(member: &Member) -> Node {
-    let path = format!("/0/members/{}", hex_id(member.id));
+    let path = format!("/0/members/{}", golang::hex(member.id));
     let mut dir = Node::dir(&path);
     let raft = RaftAttributes { peer_urls: Some(member.peer_urls.clone()), is_learner: member.is_learner };
     dir.insert("raftAttributes", json_leaf(format!("{path}/raftAttributes"), &raft));

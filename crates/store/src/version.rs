@@ -18,7 +18,7 @@ impl Version {
     pub const V3_5: Self = Self::new(3, 5);
     /// The first version with a storage version in its files.
     pub const V3_6: Self = Self::new(3, 6);
-    /// The version of Balsa.
+    /// The etcd version that Balsa implements.
     pub const V3_7: Self = Self::new(3, 7);
 
     /// Returns the version with these numbers.
@@ -33,6 +33,7 @@ impl Version {
         let release = text.split(['-', '+']).next()?;
         let mut numbers = release.split('.').map(|n| n.parse::<u32>().ok());
         let version = Self::new(numbers.next()??, numbers.next()??);
+        // The patch version is optional, but must be a number.
         match (numbers.next(), numbers.next()) {
             (None | Some(Some(_)), None) => Some(version),
             _ => None,

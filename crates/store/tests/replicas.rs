@@ -26,10 +26,10 @@ fn random_log(random: &mut Rng, len: u64) -> Vec<LogEntry> {
 }
 
 /// Applies an entry and formats the outcome for comparison.
-fn apply(machine: &mut Machine, entry: &LogEntry, needs_reply: bool) -> String {
+fn apply(machine: &mut Machine, entry: &LogEntry, needs_response: bool) -> String {
     match entry {
         LogEntry::Normal(data) => {
-            let outcome = machine.apply(data.clone(), needs_reply);
+            let outcome = machine.apply(data.clone(), needs_response);
             assert!(!outcome.result.as_ref().is_err_and(ApplyError::is_fatal), "{:?}", outcome.result);
             format!("{:?} {:?}", outcome.result, outcome.events)
         }
@@ -60,9 +60,9 @@ fn state_does_not_depend_on_commits_restarts_or_skipped_reads() {
             } else {
                 accepted += 1
             }
-            let needs_reply = random.bool();
-            let actual = apply(&mut restarting, entry, needs_reply);
-            assert!(!needs_reply || expected == actual, "seed {seed}:\n{expected}\n{actual}");
+            let needs_response = random.bool();
+            let actual = apply(&mut restarting, entry, needs_response);
+            assert!(!needs_response || expected == actual, "seed {seed}:\n{expected}\n{actual}");
             match random.u64(..12) {
                 0 => restarting.store().commit().unwrap(),
                 1 => drop(restarting.store().seal()),

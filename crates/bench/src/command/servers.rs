@@ -116,7 +116,7 @@ fn token(flags: &Flags, target: &Target) -> Result<Option<String>> {
     }
     let (name, password) = match user.split_once(':') {
         Some((name, password)) => (name, password.to_owned()),
-        None => (user, ask_password().map_err(|error| format!("bad user information: {user} {error}"))?),
+        None => (user, prompt_password().map_err(|error| format!("bad user information: {user} {error}"))?),
     };
     let request = AuthenticateRequest { name: name.to_owned(), password };
     match call::<AuthenticateResponse>(target, "/etcdserverpb.Auth/Authenticate", &request) {
@@ -126,8 +126,8 @@ fn token(flags: &Flags, target: &Target) -> Result<Option<String>> {
     }
 }
 
-/// Asks for the password once, also if there are several servers.
-fn ask_password() -> Result<String> {
+/// Prompts for the password once, also if there are several servers.
+fn prompt_password() -> Result<String> {
     static PASSWORD: OnceLock<String> = OnceLock::new();
     if let Some(password) = PASSWORD.get() {
         return Ok(password.clone());

@@ -127,7 +127,7 @@ pub fn event(times: u64) -> Result<()> {
         for stream in hub.take_ready() {
             for output in hub.poll(stream, POLL_BYTES) {
                 if let Kind::Events { events, .. } = &output.kind {
-                    sent += output.responses() as u64;
+                    sent += output.response_count() as u64;
                     black_box(events.encoded());
                 }
             }

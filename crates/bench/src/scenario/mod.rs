@@ -41,8 +41,8 @@ pub const STAGES: &[Stage] =
 
 impl Stage {
     /// Returns the number of rounds. Slow stages have half as many.
-    pub fn rounds(self, wanted: usize) -> usize {
-        if matches!(self, Stage::Fresh | Stage::Cluster) { wanted } else { wanted.div_ceil(2) }
+    pub fn rounds(self, requested: usize) -> usize {
+        if matches!(self, Stage::Fresh | Stage::Cluster) { requested } else { requested.div_ceil(2) }
     }
 }
 

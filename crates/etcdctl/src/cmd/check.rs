@@ -108,7 +108,7 @@ async fn check_unused(session: &Session, prefix: &Bytes, quote: &str) -> Result<
     Err(Failure::new(code::BAD_INPUT, text))
 }
 
-/// Deletes the written keys, and compacts and defragments if the flags ask for it.
+/// Deletes the written keys, and compacts and defragments if the flags request it.
 async fn clean_up(call: &Call, session: &Session, prefix: &Bytes) -> Result<(), Failure> {
     let (key, range_end) = range::prefix(prefix);
     let no_timeout = session.client.clone().with_timeout(None);

@@ -4,7 +4,7 @@ use client::Session;
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use proto::etcdserverpb::{RangeRequest, RangeResponse, WatchCreateRequest};
 
-use super::lock::{self, Claim, Signals};
+use super::lock::{self, Contender, Signals};
 use crate::call::{self, Call};
 use crate::command::{Command, DEFAULTS};
 use crate::failure::Failure;
@@ -49,10 +49,14 @@ async fn elect(mut call: Call) -> Result<(), Failure> {
 async fn campaign(connection: &call::Session, name: &[u8], proposal: Bytes) -> Result<(), Failure> {
     let session = Session::open(&connection.client, TTL).await?;
     let leading = async {
-        let expired = "elect: session expired";
-        let mut claim = Claim { session: &session, signals: Signals::new()?, expired, kind: "election" };
-        let (own, _) = claim.acquire(name, proposal).await?;
-        claim.hold(connection, &own).await
+        let mut contender = Contender {
+            session: &session,
+            signals: Signals::new()?,
+            expired_message: "elect: session expired",
+            error_prefix: "election",
+        };
+        let (own_key, _) = contender.acquire(name, proposal).await?;
+        contender.hold(connection, &own_key).await
     };
     let outcome = leading.await;
     lock::close(connection, session).await;

@@ -15,7 +15,12 @@ pub static COMMAND: Command = Command {
     usage: "endpoint",
     group: help::MAINTENANCE,
     about: "Show the health, status or hash of each endpoint",
-    shared: &[flag("cluster", Kind::Bool, "false", "ask all members of the cluster instead of --endpoints")],
+    shared: &[flag(
+        "cluster",
+        Kind::Bool,
+        "false",
+        "query all members of the cluster instead of --endpoints",
+    )],
     subcommands: &[&HASHKV, &HEALTH, &STATUS],
     ..DEFAULTS
 };

@@ -16,7 +16,7 @@ use crate::print::Output;
 use crate::{help, log};
 
 /// TTL in seconds if the flag is invalid.
-const DEFAULT_TTL: i64 = 60;
+const FALLBACK_TTL_SECONDS: i64 = 60;
 /// Exit code if the child process was killed by a signal.
 const KILLED: i32 = 255;
 
@@ -29,7 +29,7 @@ pub static COMMAND: Command = Command {
     ..DEFAULTS
 };
 
-/// Receives SIGINT and SIGTERM, from its creation on.
+/// Listens for SIGINT and SIGTERM.
 pub struct Signals {
     interrupt: Signal,
     terminate: Signal,
@@ -52,14 +52,14 @@ impl Signals {
     }
 }
 
-/// The place of a session in the queue for a lock or an election.
-pub struct Claim<'a> {
+/// A session that competes for a lock or an election.
+pub struct Contender<'a> {
     pub session: &'a Session,
     pub signals: Signals,
     /// Error if the session expires.
-    pub expired: &'static str,
+    pub expired_message: &'static str,
     /// Prefix of the error if the key of the session is deleted while it waits.
-    pub kind: &'static str,
+    pub error_prefix: &'static str,
 }
 
 async fn lock(mut call: Call) -> Result<(), Failure> {
@@ -69,13 +69,17 @@ async fn lock(mut call: Call) -> Result<(), Failure> {
     let connection = call.session().await?;
     let session = Session::open(&connection.client, ttl(&call)).await?;
     let holding = async {
-        let mut claim =
-            Claim { session: &session, signals: Signals::new()?, expired: "session expired", kind: "mutex" };
-        let (own, header) = claim.acquire(&call.args[0], Bytes::new()).await?;
+        let mut contender = Contender {
+            session: &session,
+            signals: Signals::new()?,
+            expired_message: "session expired",
+            error_prefix: "mutex",
+        };
+        let (own_key, header) = contender.acquire(&call.args[0], Bytes::new()).await?;
         match &call.args[1..] {
-            [] => claim.hold(&connection, &own).await,
+            [] => contender.hold(&connection, &own_key).await,
             // Signals do not release the lock while the child process runs. A terminal sends them to the child too.
-            command => run(command, &own, &header).await,
+            command => run(command, &own_key, &header).await,
         }
     };
     let outcome = holding.await;
@@ -83,7 +87,7 @@ async fn lock(mut call: Call) -> Result<(), Failure> {
     outcome
 }
 
-impl Claim<'_> {
+impl Contender<'_> {
     /// Waits until the session is the first in the queue `name`, or until a signal.
     pub async fn acquire(
         &mut self,
@@ -91,27 +95,27 @@ impl Claim<'_> {
         value: Bytes,
     ) -> Result<(QueueKey, ResponseHeader), Failure> {
         let turn = async {
-            let own = self.session.join(name, value).await?;
-            match self.session.wait_for_turn(&own).await {
+            let own_key = self.session.join(name, value).await?;
+            match self.session.wait_for_turn(&own_key).await {
                 Err(error @ client::Error::SessionExpired) => {
-                    Err(Failure::new(code::GENERAL, format!("{}: {error}", self.kind)))
+                    Err(Failure::new(code::GENERAL, format!("{}: {error}", self.error_prefix)))
                 }
-                header => Ok((own, header?)),
+                header => Ok((own_key, header?)),
             }
         };
         tokio::select! {
             turn = turn => turn,
-            () = self.session.expired() => Err(Failure::new(code::GENERAL, self.expired)),
+            () = self.session.expired() => Err(Failure::new(code::GENERAL, self.expired_message)),
             () = self.signals.next() => Err(Failure::new(code::GENERAL, "context canceled")),
         }
     }
 
     /// Prints the key of the session and waits for a signal.
-    pub async fn hold(&mut self, connection: &call::Session, own: &QueueKey) -> Result<(), Failure> {
-        let response = connection.client.range(client::range::key(own.key.clone())).await?;
+    pub async fn hold(&mut self, connection: &call::Session, own_key: &QueueKey) -> Result<(), Failure> {
+        let response = connection.client.range(client::range::key(own_key.key.clone())).await?;
         connection.show(&Output::Get(&response))?;
         tokio::select! {
-            () = self.session.expired() => Err(Failure::new(code::GENERAL, self.expired)),
+            () = self.session.expired() => Err(Failure::new(code::GENERAL, self.expired_message)),
             () = self.signals.next() => Ok(()),
         }
     }
@@ -122,22 +126,22 @@ pub async fn close(connection: &call::Session, session: Session) {
     let _ = tokio::time::timeout(connection.command_timeout, session.close()).await;
 }
 
-/// Returns the TTL of the session. Logs a warning and uses the default if `--ttl` is invalid.
+/// Returns the TTL of the session. Logs a warning and uses the fallback if `--ttl` is invalid.
 fn ttl(call: &Call) -> i64 {
     match call.flags.int("ttl") {
         ttl if ttl > 0 => ttl,
         _ => {
             let text = "WithTTL(): TTL should be > 0, preserving current TTL";
-            let fields = [("current-session-ttl", DEFAULT_TTL)];
+            let fields = [("current-session-ttl", FALLBACK_TTL_SECONDS)];
             log::line("warn", Some("etcd-client"), "cmd/lock.rs", text, &fields);
-            DEFAULT_TTL
+            FALLBACK_TTL_SECONDS
         }
     }
 }
 
-async fn run(command: &[Bytes], own: &QueueKey, header: &ResponseHeader) -> Result<(), Failure> {
+async fn run(command: &[Bytes], own_key: &QueueKey, header: &ResponseHeader) -> Result<(), Failure> {
     let status = child(command)
-        .env("ETCD_LOCK_KEY", OsStr::from_bytes(&own.key))
+        .env("ETCD_LOCK_KEY", OsStr::from_bytes(&own_key.key))
         .env("ETCD_LOCK_REV", header.revision.to_string())
         .status()
         .await;

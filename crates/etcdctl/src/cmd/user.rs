@@ -111,12 +111,12 @@ fn choose_password(user: &str, interactive: bool) -> Result<String, Failure> {
         std::io::stdin().lock().read_to_string(&mut input)?;
         return Ok(input.lines().next().unwrap_or("").trim().to_owned());
     }
-    let ask = |question: String| prompt::password(&question, std::io::stdout());
-    let first = ask(format!("Password of {user}: "))?;
+    let read_password = |question: String| prompt::password(&question, std::io::stdout());
+    let first = read_password(format!("Password of {user}: "))?;
     if first.is_empty() {
         return Err(Failure::args("empty password"));
     }
-    if first != ask(format!("Type password of {user} again for confirmation: "))? {
+    if first != read_password(format!("Type password of {user} again for confirmation: "))? {
         return Err(Failure::args("given passwords are different"));
     }
     Ok(first)

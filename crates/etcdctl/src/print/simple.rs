@@ -185,14 +185,14 @@ fn write_auth(output: &Output<'_>, out: &mut dyn Write) -> io::Result<()> {
 /// Writes the permissions of a role: read access first, then write access.
 pub fn permissions(role: &str, permissions: &[Permission], out: &mut dyn Write) -> io::Result<()> {
     writeln!(out, "Role {role}")?;
-    for (title, wanted) in [("KV Read:", Type::Read), ("KV Write:", Type::Write)] {
+    for (title, section_kind) in [("KV Read:", Type::Read), ("KV Write:", Type::Write)] {
         writeln!(out, "{title}")?;
         if role == "root" && permissions.is_empty() {
             writeln!(out, "\t[, <open ended>")?;
         }
         for permission in permissions {
             let kind = permission.perm_type();
-            if kind == wanted || kind == Type::Readwrite {
+            if kind == section_kind || kind == Type::Readwrite {
                 let (key, end) = (&permission.key[..], &permission.range_end[..]);
                 out.write_all(&[b"\t", &*interval(key, end)].concat())?;
                 if !key.is_empty() && !end.is_empty() && client::range::prefix_end(key) == end {

@@ -282,8 +282,8 @@ impl Connection {
         }
     }
 
-    fn count_canceled(&mut self, unanswered: bool) -> Result<(), Error> {
-        self.canceled += u32::from(unanswered);
+    fn count_canceled(&mut self, is_response_pending: bool) -> Result<(), Error> {
+        self.canceled += u32::from(is_response_pending);
         if self.canceled > CANCELED_MAX {
             return Err(Error::new(Reason::EnhanceYourCalm, "too many canceled requests"));
         }

@@ -48,9 +48,9 @@ fn streams_are_interleaved() {
     assert_eq!(client.send(&data.concat()), ["data 3 3", "data 1 1 end", "data 3  end"]);
     client.respond(3, "three");
     client.respond(1, "one");
-    let answered: Vec<_> = client.frames().into_iter().map(|frame| (frame.kind, frame.stream)).collect();
+    let received: Vec<_> = client.frames().into_iter().map(|frame| (frame.kind, frame.stream)).collect();
     let each = |stream| [(HEADERS, stream), (DATA, stream), (HEADERS, stream)];
-    assert_eq!(answered, [each(5), each(3), each(1)].concat());
+    assert_eq!(received, [each(5), each(3), each(1)].concat());
     assert_eq!(client.server.streams(), 0);
 }
 

@@ -256,9 +256,9 @@ fn frames_on_closed_streams_cause_a_reset_unless_in_flight() {
     client.frames();
     for (stream, expects_reset) in [(1, true), (3, true), (5, false)] {
         assert!(client.send(&frame(DATA, 0, stream, b"x")).is_empty());
-        let answers: Vec<_> = client.frames().iter().map(|f| (f.kind, f.stream, f.number(0))).collect();
+        let received: Vec<_> = client.frames().iter().map(|f| (f.kind, f.stream, f.number(0))).collect();
         let expected = (RST_STREAM, stream, Reason::StreamClosed as u32);
-        assert_eq!(answers, if expects_reset { vec![expected] } else { vec![] });
+        assert_eq!(received, if expects_reset { vec![expected] } else { vec![] });
     }
     let late = |stream| frame(HEADERS, END_REQUEST, stream, &block(&[("a", "b")]));
     assert!(client.send(&late(5)).is_empty());

@@ -13,7 +13,7 @@ use super::hub::WatchHub;
 use super::key_search::KeySearch;
 use super::stream::Stream;
 use super::watcher::{Serial, State, Watcher};
-use super::{Changes, Kind, StreamId};
+use super::{EventList, Kind, StreamId};
 use crate::read_view::View;
 use crate::{Error, Event, EventKind, KvReader, Revision, record};
 
@@ -238,9 +238,9 @@ pub(super) struct Window {
     first: i64,
     last: i64,
     /// Shared with the watchers that receive all events.
-    events: Arc<Changes>,
+    events: Arc<EventList>,
     /// The same events with previous records, once a watcher has needed them.
-    with_prev: Option<Arc<Changes>>,
+    with_prev: Option<Arc<EventList>>,
     search: KeySearch,
 }
 
@@ -251,7 +251,7 @@ impl Window {
         let last = read_window(view, first, budget, |event| events.push(event))?;
         // Outboxes do not count unused capacity.
         events.shrink_to_fit();
-        let events = Arc::new(Changes::new(events));
+        let events = Arc::new(EventList::new(events));
         Ok(Window { first, last, events, with_prev: None, search: KeySearch::default() })
     }
 
@@ -267,7 +267,7 @@ impl Window {
         next: i64,
         view: &View,
         copied: &mut usize,
-    ) -> Result<Option<Arc<Changes>>, Error> {
+    ) -> Result<Option<Arc<EventList>>, Error> {
         let positions = self.search.positions(&self.events, &watcher.range);
         if positions.is_empty() {
             return Ok(None);
@@ -288,7 +288,7 @@ impl Window {
     }
 
     /// Returns all events, with previous records if `prev_kv` is set.
-    fn all(&mut self, prev_kv: bool, view: &View, copied: &mut usize) -> Result<Arc<Changes>, Error> {
+    fn all(&mut self, prev_kv: bool, view: &View, copied: &mut usize) -> Result<Arc<EventList>, Error> {
         if !prev_kv {
             return Ok(self.events.clone());
         }
@@ -300,11 +300,11 @@ impl Window {
     }
 }
 
-fn changes(mut events: Vec<Event>, prev_kv: bool, view: &View) -> Result<Arc<Changes>, Error> {
+fn changes(mut events: Vec<Event>, prev_kv: bool, view: &View) -> Result<Arc<EventList>, Error> {
     if prev_kv {
         events.iter_mut().try_for_each(|event| view.fill_prev(event))?;
     }
-    Ok(Arc::new(Changes::new(events)))
+    Ok(Arc::new(EventList::new(events)))
 }
 
 /// Passes the events from revision `first` on to `each`, whole revisions only. Returns the last revision covered.

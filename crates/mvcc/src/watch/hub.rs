@@ -21,7 +21,7 @@ use super::range_map::RangeMap;
 use super::round_robin_set::RoundRobinSet;
 use super::stream::{OutboxMax, Stream};
 use super::watcher::{Serial, State, Watcher};
-use super::{Changes, Kind, Refusal, StreamId, WatchId, WatchOutput, WatchSpec};
+use super::{EventList, Kind, Refusal, StreamId, WatchId, WatchOutput, WatchSpec};
 use crate::{Error, EventBatch, KvReader};
 
 /// Limit for the outboxes of all streams together, as long as each can hold [`OUTBOX_MIN_BYTES`].
@@ -333,7 +333,7 @@ impl WatchHub {
             return Ok(());
         }
         let all = shared.all(watcher.options.prev_kv)?;
-        let subset = || Arc::new(Changes::new(wanted.iter().map(|pos| all[*pos].clone()).collect()));
+        let subset = || Arc::new(EventList::new(wanted.iter().map(|pos| all[*pos].clone()).collect()));
         let events = if wanted.len() == all.len() { all } else { &subset() };
         watcher.is_idle = false;
         if stream.push_events(watcher.id, revision, events, watcher.options.fragment) {
@@ -390,14 +390,14 @@ impl WatchHub {
         self.answer_progress_request(stream);
     }
 
-    /// Answers the progress requests that have waited for the hub's revision.
+    /// Responds to the progress requests that have waited for the hub's revision.
     fn answer_progress_requests(&mut self) {
         for stream in std::mem::take(&mut self.progress_requests) {
             self.answer_progress_request(stream);
         }
     }
 
-    /// Answers the progress request of a stream, if there is one and all events up to its revision have been sent. If
+    /// Responds to the progress request of a stream, if there is one and all events up to its revision have been sent. If
     /// watchers lag or the outbox is full, this function is called again after a catch-up step or [`WatchHub::poll`].
     pub(super) fn answer_progress_request(&mut self, stream: StreamId) {
         let revision = self.revision;
@@ -497,8 +497,8 @@ impl WatchHub {
 struct SharedEvents<'a> {
     batch: &'a EventBatch,
     reader: &'a KvReader,
-    plain: Option<Arc<Changes>>,
-    with_prev: Option<Arc<Changes>>,
+    plain: Option<Arc<EventList>>,
+    with_prev: Option<Arc<EventList>>,
 }
 
 impl<'a> SharedEvents<'a> {
@@ -507,7 +507,7 @@ impl<'a> SharedEvents<'a> {
     }
 
     /// Returns all events, with previous records if `prev_kv` is set.
-    fn all(&mut self, prev_kv: bool) -> Result<&Arc<Changes>, Error> {
+    fn all(&mut self, prev_kv: bool) -> Result<&Arc<EventList>, Error> {
         let copy = if prev_kv { &mut self.with_prev } else { &mut self.plain };
         let all = match copy.take() {
             Some(all) => all,
@@ -517,7 +517,7 @@ impl<'a> SharedEvents<'a> {
                     let view = self.reader.view(0)?;
                     events.iter_mut().try_for_each(|event| view.fill_prev(event))?;
                 }
-                Arc::new(Changes::new(events))
+                Arc::new(EventList::new(events))
             }
         };
         Ok(copy.insert(all))

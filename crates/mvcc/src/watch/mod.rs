@@ -12,6 +12,6 @@ mod watcher;
 
 pub use catch_up::CatchUp;
 pub use hub::{HubStats, WatchHub};
-pub use response::{Changes, Kind, Refusal, WatchOutput, encode, split};
+pub use response::{EventList, Kind, Refusal, WatchOutput, encode, split};
 pub use stream::OutboxMax;
 pub use watcher::{StreamId, WatchId, WatchSpec};

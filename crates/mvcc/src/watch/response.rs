@@ -11,11 +11,15 @@ use crate::Event;
 
 /// Tag of `WatchResponse.events`: field 11, length-delimited.
 const EVENTS_TAG: u8 = 0x5a;
-/// Longer records are referenced instead of copied.
+/// Records of at least this length are referenced instead of copied.
 const COPY_BYTES_MAX: usize = 8 * 1024;
+/// Buffer capacity reserved for the tags, lengths and type of an encoded event.
+const EVENT_OVERHEAD_BYTES: usize = 24;
+/// Spare buffer capacity reserved in place of a record that is referenced.
+const REFERENCED_RECORD_BYTES: usize = 16;
 
-/// Watchers share an output until its responses reach this size, so that [`WatchHub::poll`](super::WatchHub::poll)
-/// returns a bounded amount.
+/// Limit on the total size of the responses that share one [`WatchOutput`]. The last watcher that is added may exceed
+/// it. Bounds the amount that [`WatchHub::poll`](super::WatchHub::poll) returns.
 const SHARED_BYTES_MAX: usize = 16 * 1024;
 
 /// One response of a watch stream, or several that differ only in the watch ID.
@@ -41,7 +45,7 @@ pub enum Kind {
     /// Events in order, never empty. Shared by all watchers that receive the same ones.
     Events {
         /// The events.
-        events: Arc<Changes>,
+        events: Arc<EventList>,
         /// Whether the client accepts this response in fragments (see [`split`]).
         fragment: bool,
     },
@@ -60,20 +64,20 @@ pub enum Kind {
 
 /// The events of a response and their encoding. They are encoded on first use, once for all watchers that share them.
 #[derive(Debug)]
-pub struct Changes {
+pub struct EventList {
     events: Vec<Event>,
     encoded_len: usize,
     encoded: OnceLock<Vec<Bytes>>,
 }
 
-impl Changes {
+impl EventList {
     /// Creates a list of events.
-    pub fn new(events: Vec<Event>) -> Changes {
+    pub fn new(events: Vec<Event>) -> EventList {
         let encoded_len = events.iter().map(field_len).sum();
-        Changes { events, encoded_len, encoded: OnceLock::new() }
+        EventList { events, encoded_len, encoded: OnceLock::new() }
     }
 
-    /// Returns the length of [`Changes::encoded`] in bytes.
+    /// Returns the length of [`EventList::encoded`] in bytes.
     pub fn encoded_len(&self) -> usize {
         self.encoded_len
     }
@@ -84,7 +88,7 @@ impl Changes {
     }
 }
 
-impl Deref for Changes {
+impl Deref for EventList {
     type Target = [Event];
 
     fn deref(&self) -> &[Event] {
@@ -92,19 +96,22 @@ impl Deref for Changes {
     }
 }
 
-impl PartialEq for Changes {
-    fn eq(&self, other: &Changes) -> bool {
+impl PartialEq for EventList {
+    fn eq(&self, other: &EventList) -> bool {
         self.events == other.events
     }
 }
 
-impl Eq for Changes {}
+impl Eq for EventList {}
 
 /// Encodes events as field `WatchResponse.events`, in chunks: long records are referenced, not copied.
 pub fn encode(events: &[Event]) -> Vec<Bytes> {
-    let copied = |len: usize| if len < COPY_BYTES_MAX { len } else { 16 };
-    let capacity =
-        |e: &Event| 24 + copied(e.record.len()) + e.prev_kv.as_ref().map_or(0, |prev| copied(prev.len()));
+    let copied = |len: usize| if len < COPY_BYTES_MAX { len } else { REFERENCED_RECORD_BYTES };
+    let capacity = |e: &Event| {
+        EVENT_OVERHEAD_BYTES
+            + copied(e.record.len())
+            + e.prev_kv.as_ref().map_or(0, |prev| copied(prev.len()))
+    };
     let mut out = BytesMut::with_capacity(events.iter().map(capacity).sum());
     let mut chunks = Vec::new();
     for event in events {
@@ -132,19 +139,24 @@ fn field_len(event: &Event) -> usize {
 
 impl WatchOutput {
     /// Returns the number of responses.
-    pub fn responses(&self) -> usize {
+    pub fn response_count(&self) -> usize {
         1 + self.others.len()
     }
 
     /// Returns the approximate memory use in an outbox, counted as if every response had its own copy of the events.
     pub(super) fn cost_bytes(&self) -> usize {
-        self.responses() * self.kind.cost_bytes()
+        self.response_count() * self.kind.cost_bytes()
     }
 
     /// Adds a watcher that receives the same events, if it can share this output. Returns whether it was added.
-    pub(super) fn share(&mut self, watch_id: WatchId, changes: &Arc<Changes>, fragments: bool) -> bool {
+    pub(super) fn try_add_watcher(
+        &mut self,
+        watch_id: WatchId,
+        list: &Arc<EventList>,
+        allows_fragments: bool,
+    ) -> bool {
         let same = match &self.kind {
-            Kind::Events { events, fragment } => Arc::ptr_eq(events, changes) && *fragment == fragments,
+            Kind::Events { events, fragment } => Arc::ptr_eq(events, list) && *fragment == allows_fragments,
             _ => false,
         };
         let shares = same && self.cost_bytes() < SHARED_BYTES_MAX;
@@ -189,6 +201,7 @@ impl Refusal {
         match self {
             Refusal::EmptyRange => "mvcc: watcher range is empty",
             Refusal::DuplicateId => "mvcc: duplicate watch ID provided on the WatchStream",
+            // etcd 3.7 refuses a negative start revision with this text, even if nothing has been compacted.
             Refusal::NegativeStart => "etcdserver: mvcc: required revision has been compacted",
             Refusal::Other(reason) => reason,
         }

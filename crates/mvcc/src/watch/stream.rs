@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::lagging_set::LaggingSet;
 use super::watcher::Serial;
-use super::{Changes, Kind, WatchId, WatchOutput};
+use super::{EventList, Kind, WatchId, WatchOutput};
 
 /// Capacity of a stream's outbox. When it is exceeded, the watchers of the stream start to lag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,11 +81,11 @@ impl Stream {
         &mut self,
         watch_id: WatchId,
         revision: i64,
-        events: &Arc<Changes>,
+        events: &Arc<EventList>,
         fragment: bool,
     ) -> bool {
         if let Some(last) = self.outbox.back_mut()
-            && last.share(watch_id, events, fragment)
+            && last.try_add_watcher(watch_id, events, fragment)
         {
             self.responses += 1;
             self.outbox_bytes += last.kind.cost_bytes();
@@ -110,7 +110,7 @@ impl Stream {
             output.watch_id = output.others.remove(0);
             true
         });
-        self.responses = self.outbox.iter().map(WatchOutput::responses).sum();
+        self.responses = self.outbox.iter().map(WatchOutput::response_count).sum();
         self.outbox_bytes = self.outbox.iter().map(WatchOutput::cost_bytes).sum();
     }
 
@@ -127,7 +127,7 @@ impl Stream {
             && let Some(output) = self.outbox.pop_front()
         {
             taken_bytes += output.cost_bytes();
-            self.responses -= output.responses();
+            self.responses -= output.response_count();
             taken.push(output);
         }
         self.outbox_bytes -= taken_bytes;

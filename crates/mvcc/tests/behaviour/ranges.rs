@@ -167,7 +167,11 @@ fn unread_lazy_range_releases_its_pages_and_still_returns_the_same_records() {
         store.compact(store.kv.current_revision());
         (0..3000).step_by(7).for_each(|n| drop(store.put(&format!("{n:04}"), "new")));
         force_page_reuse(&mut store);
-        assert_eq!(store.backend.reader().pinned(), 1, "only the newest transaction is pinned");
+        assert_eq!(
+            store.backend.reader().pinned_snapshot_count(),
+            1,
+            "only the newest transaction is pinned"
+        );
         assert_eq!(records_of(lazy, already_read).unwrap(), expected.kvs);
     }
 }

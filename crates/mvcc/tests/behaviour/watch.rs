@@ -360,7 +360,7 @@ fn poll_is_bounded_if_many_watchers_share_an_output() {
     w.put("a", &"x".repeat(1000));
     let polls = std::iter::from_fn(|| Some(w.hub.poll(STREAM, 1)).filter(|taken| !taken.is_empty()));
     let polls: Vec<usize> =
-        polls.map(|taken| taken.iter().map(WatchOutput::responses).sum::<usize>()).collect();
+        polls.map(|taken| taken.iter().map(WatchOutput::response_count).sum::<usize>()).collect();
     assert_eq!(polls.iter().sum::<usize>(), 100);
     assert!(polls.len() > 5 && polls.iter().all(|taken| *taken < 20), "{polls:?}");
 }

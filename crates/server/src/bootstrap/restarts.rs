@@ -134,7 +134,7 @@ fn leaders_database() -> (Index, Vec<u8>) {
     let mut leader = Member::start(&MemDisk::new(0), &new_member_config()).unwrap();
     leader.put(30).unwrap();
     leader.store.commit().unwrap();
-    let copy = leader.store.backend().read().copy();
+    let copy = leader.store.backend().read().snapshot_source();
     let mut bytes = vec![0; copy.len() as usize];
     copy.read_at(&mut bytes, 0).unwrap();
     (leader.node.status().last_index, bytes)

@@ -1,4 +1,4 @@
-//! Measures periodically whether a peer responds, and the round-trip time, for metrics and the log.
+//! Probes each peer periodically; records the round-trip time and logs failures.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -20,7 +20,7 @@ const RESPONSE_BYTES_MAX: usize = 4096;
 /// Probes a peer. Never returns.
 pub(super) async fn run(peers: Peers, peer: Arc<Peer>) {
     let histogram = METRICS.etcd_network_peer_round_trip_time_seconds.with(&[&peer.id.to_string()]);
-    let mut reported: Option<Instant> = None;
+    let mut last_warning: Option<Instant> = None;
     let mut round_trip = Duration::ZERO;
     loop {
         tokio::time::sleep(INTERVAL).await;
@@ -37,8 +37,8 @@ pub(super) async fn run(peers: Peers, peer: Arc<Peer>) {
                 Ok(response) => format!("unexpected http status {}", response.status()),
                 Err(error) => error.to_string(),
             };
-            if reported.is_none_or(|reported| reported.elapsed() >= REPORT_INTERVAL) {
-                reported = Some(Instant::now());
+            if last_warning.is_none_or(|time| time.elapsed() >= REPORT_INTERVAL) {
+                last_warning = Some(Instant::now());
                 log::warning!(
                     "prober detected unhealthy status",
                     "round-tripper-name" = "ROUND_TRIPPER_RAFT_MESSAGE",

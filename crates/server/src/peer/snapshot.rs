@@ -552,7 +552,7 @@ mod tests {
         backend.put(backend::Bucket::Key, Bytes::from_static(b"k"), Bytes::from_static(b"v"));
         backend.commit().unwrap();
         let (to, mut from) = mpsc::channel(1000);
-        read_database(Bytes::from_static(b"head"), &backend.read().copy(), &to).unwrap();
+        read_database(Bytes::from_static(b"head"), &backend.read().snapshot_source(), &to).unwrap();
         assert_eq!(from.try_recv().unwrap().unwrap(), "head");
         let mut all = BytesMut::new();
         while let Ok(chunk) = from.try_recv() {

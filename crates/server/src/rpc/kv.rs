@@ -270,7 +270,8 @@ async fn long_read_only_txn(
     }
     member.store.check(auth_info.identity(), |permission| permission.txn(&request))?;
     let read = move |cancellation: &Cancellation| {
-        let mut response = store::txn::read_only(member.store.kv(), &request, || cancellation.is_canceled())?;
+        let mut response =
+            store::txn::execute_read_only(member.store.kv(), &request, || cancellation.is_canceled())?;
         member.fill_header(&mut response.header);
         check_len(response.encoded_len())?;
         Ok::<_, Status>(Message::of(&response))
@@ -293,7 +294,7 @@ pub async fn run_txn(
             member.linearize().await?;
         }
         member.store.check(auth_info.identity(), |permission| permission.txn(request))?;
-        let mut response = store::txn::read_only(member.store.kv(), request, || false)?;
+        let mut response = store::txn::execute_read_only(member.store.kv(), request, || false)?;
         if auth_info.revision != 0 {
             member.store.check_still_current(auth_info.identity())?;
         }

@@ -168,7 +168,7 @@ pub async fn snapshot(call: Call, _: pb::SnapshotRequest, sink: Sink) -> Result<
     };
     let transfer = member.snapshots.begin().ok_or(status::TOO_MANY_REQUESTS)?;
     member.flush().await?;
-    let source = Arc::new(member.store.backend().read().copy());
+    let source = Arc::new(member.store.backend().read().snapshot_source());
     let version = member.store.storage_version().map(|v| v.to_string()).unwrap_or_default();
     let start = Instant::now();
     let (total, size) = (source.len(), golang::size(source.len()));
@@ -199,8 +199,8 @@ async fn approaches_quota(member: &Member, source: &SnapshotSource, transfer: &T
     loop {
         tokio::time::sleep(Duration::from_secs(1)).await;
         let (size, quota) = (member.store.size_bytes(), member.store.quota_bytes().unwrap_or(u64::MAX));
-        let kept = member.store.backend().kept_bytes(source);
-        if transfer.is_slow() && size > quota / 4 * 3 && kept > size / 8 {
+        let retained = member.store.backend().retained_bytes_max(source);
+        if transfer.is_slow() && size > quota / 4 * 3 && retained > size / 8 {
             return;
         }
     }

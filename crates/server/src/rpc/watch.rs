@@ -6,7 +6,7 @@ use std::task::{Context, Poll};
 use std::time::Instant;
 
 use bytes::{BufMut, Bytes};
-use mvcc::watch::{Changes, Kind, Refusal, WatchId, WatchOutput, WatchSpec, split};
+use mvcc::watch::{EventList, Kind, Refusal, WatchId, WatchOutput, WatchSpec, split};
 use prost::{Message as _, encoding};
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::watch_create_request::FilterType;
@@ -152,7 +152,7 @@ fn encode_outputs(member: &Member, outputs: Vec<WatchOutput>, limit_bytes: usize
     let (mut batches, mut events, mut controls) = (0, 0, 0);
     let header = member.bare_header().unwrap_or_default();
     for output in outputs {
-        let responses = output.responses();
+        let responses = output.response_count();
         match &output.kind {
             Kind::Events { events: sent, .. } => {
                 batches += responses;
@@ -179,7 +179,7 @@ fn buffer_bytes(output: &WatchOutput) -> usize {
         }
         _ => RESPONSE_OVERHEAD_BYTES,
     };
-    output.responses() * each
+    output.response_count() * each
 }
 
 /// Encodes the responses for an output.
@@ -238,7 +238,7 @@ fn encode_shared(
 fn encode_split(
     header: &pb::ResponseHeader,
     watch_id: WatchId,
-    events: &Changes,
+    events: &EventList,
     limit_bytes: usize,
     batch: &mut Batch,
 ) {

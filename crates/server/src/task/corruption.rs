@@ -295,8 +295,8 @@ mod tests {
         HashKv { hash, compact_revision, hash_revision: revision, revision }
     }
 
-    fn peer(id: u64, answer: Option<(u32, i64, i64)>) -> Peer {
-        let json = answer.map(|(hash, compacted, revision)| {
+    fn peer(id: u64, response: Option<(u32, i64, i64)>) -> Peer {
+        let json = response.map(|(hash, compacted, revision)| {
             format!(r#"{{"header":{{"revision":{revision}}},"hash":{hash},"compact_revision":{compacted}}}"#)
         });
         Peer { id, urls: Vec::new(), hash: json.map(|json| serde_json::from_str(&json).unwrap()) }

@@ -259,9 +259,9 @@ async fn call(sender: &Sender, method: &str, body: Bytes) -> Call {
         .header("te", "trailers");
     let request = request.body(()).expect("a request");
     let mut sender = sender.clone().ready().await.expect("ready");
-    let (answer, mut stream) = sender.send_request(request, false).expect("sent");
+    let (response, mut stream) = sender.send_request(request, false).expect("sent");
     stream.send_data(body, false).expect("a body");
-    (answer, stream)
+    (response, stream)
 }
 
 /// Returns a gRPC message, followed by an unknown field of `ignored` bytes.
@@ -293,9 +293,9 @@ async fn long_running_calls_do_not_keep_their_requests_in_memory() {
     let mut calls = Vec::new();
     for _ in 0..COUNT {
         calls.push(call(&sender, "etcdserverpb.Watch/Watch", watch.clone()).await);
-        let (answer, mut stream) = call(&sender, "v3lockpb.Lock/Lock", lock.clone()).await;
+        let (response, mut stream) = call(&sender, "v3lockpb.Lock/Lock", lock.clone()).await;
         stream.send_data(Bytes::new(), true).expect("the end");
-        calls.push((answer, stream));
+        calls.push((response, stream));
     }
     // Each lock except the first watches the keys of the previous ones.
     let watchers = || {
@@ -330,13 +330,13 @@ impl Uploads {
     /// Completes all calls, and returns their `grpc-status`.
     async fn finish(self, body: &Bytes) -> Vec<String> {
         let mut statuses = Vec::new();
-        let mut answers = Vec::new();
-        for (answer, mut stream) in self.calls {
+        let mut responses = Vec::new();
+        for (response, mut stream) in self.calls {
             stream.send_data(body.slice(body.len() - 1..), true).expect("the last byte");
-            answers.push(answer);
+            responses.push(response);
         }
-        for answer in answers {
-            let response = tokio::time::timeout(Duration::from_secs(60), answer).await.expect("in time");
+        for response in responses {
+            let response = tokio::time::timeout(Duration::from_secs(60), response).await.expect("in time");
             let response = response.expect("a response");
             statuses.push(String::from_utf8_lossy(response.headers()["grpc-status"].as_bytes()).into_owned());
         }
@@ -392,12 +392,12 @@ async fn large_requests_that_wait_for_a_quorum_are_limited_to_a_gibibyte() {
         // Lets the upload complete, because a separate limit applies to incomplete requests.
         tokio::time::sleep(Duration::from_millis(400)).await;
     }
-    let mut answers = Vec::new();
+    let mut errors = Vec::new();
     for put in puts {
-        answers.push(put.await.expect("an answer").expect_err("there is no quorum").to_string());
+        errors.push(put.await.expect("a response").expect_err("there is no quorum").to_string());
     }
-    let refused: Vec<bool> = answers.iter().map(|answer| answer.contains("too many requests")).collect();
-    assert_eq!(refused, [vec![false; REQUESTS_IN_BUDGET], vec![true; 2]].concat(), "{answers:?}");
+    let refused: Vec<bool> = errors.iter().map(|error| error.contains("too many requests")).collect();
+    assert_eq!(refused, [vec![false; REQUESTS_IN_BUDGET], vec![true; 2]].concat(), "{errors:?}");
 }
 
 /// Small requests with responses of 50 MB that the client does not read.

@@ -137,22 +137,22 @@ async fn slow_client_receives_a_consistent_response_while_all_keys_are_rewritten
     slow.call(RANGE, &all_keys()).await;
     let (response, _stream) = slow.open.pop().expect("a call");
     let mut body = response.await.expect("a response").into_body();
-    let mut answer = BytesMut::new();
+    let mut received = BytesMut::new();
     while let Some(data) = body.data().await {
         let data = data.expect("data");
-        if answer.len() / 1_000_000 < (answer.len() + data.len()) / 1_000_000 {
+        if received.len() / 1_000_000 < (received.len() + data.len()) / 1_000_000 {
             for n in 0..2 {
                 writer.put(format!("key/{n}"), vec![b'n'; 1_000_000], None).await.expect("a put");
             }
         }
-        answer.extend_from_slice(&data);
+        received.extend_from_slice(&data);
         body.flow_control().release_capacity(data.len()).expect("a window");
     }
     let trailers = body.trailers().await.expect("trailers").expect("trailers");
     assert_eq!(trailers["grpc-status"], "0");
-    let answer = pb::RangeResponse::decode(answer.split_off(5)).expect("a response");
-    assert_eq!(answer.kvs.len(), 8);
-    assert!(answer.kvs.iter().zip(0..).all(|(kv, n)| kv.value == vec![n; 1_000_000]));
+    let range = pb::RangeResponse::decode(received.split_off(5)).expect("a response");
+    assert_eq!(range.kvs.len(), 8);
+    assert!(range.kvs.iter().zip(0..).all(|(kv, n)| kv.value == vec![n; 1_000_000]));
 }
 
 async fn fill(client: &mut Client, keys: usize) {
@@ -288,12 +288,12 @@ fn upload(server: &Server, cluster: u64, head: &[u8], missing: usize) -> (TcpStr
     );
     // If the upload is refused, the connection may be closed before all is sent.
     let _ = socket.write_all(&[http_head.as_bytes(), head].concat());
-    let mut answer = String::new();
+    let mut response = String::new();
     if missing == 0 {
         socket.set_read_timeout(Some(Duration::from_secs(5))).expect("a timeout");
-        let _ = socket.read_to_string(&mut answer);
+        let _ = socket.read_to_string(&mut response);
     }
-    (socket, answer)
+    (socket, response)
 }
 
 #[tokio::test]
@@ -306,7 +306,7 @@ async fn stalled_snapshot_uploads_do_not_prevent_another_one() {
     let _stalled: Vec<_> = (0..560).map(|_| upload(&server, cluster, &head, 1 << 20)).collect();
     // The data is not a valid database, but the member only detects this after a thread has written it.
     eventually("an upload that is processed", || {
-        let (_, answer) = upload(&server, cluster, &head, 0);
-        answer.contains("failed to save KV snapshot") && !answer.contains("too many")
+        let (_, response) = upload(&server, cluster, &head, 0);
+        response.contains("failed to save KV snapshot") && !response.contains("too many")
     });
 }

@@ -50,8 +50,14 @@ fn alter_stopped(cluster: &mut Cluster, at: usize) {
 #[test]
 fn member_with_corrupt_data_does_not_start() {
     let mut binaries = vec![balsa()];
-    // Etcd 3.5 does not perform this check: it does not know the other members before it has read its WAL.
-    binaries.extend(reference_or_skip().filter(|go| go.version() != "3.5").map(|go| go.etcd.clone()));
+    match reference_or_skip() {
+        // Etcd 3.5 does not know the other members before it has read its WAL.
+        Some(go) if go.version() == "3.5" => {
+            ::cluster::skip::not_applicable("Go etcd 3.5 does not perform the initial check: set ETCD_GO");
+        }
+        Some(go) => binaries.push(go.etcd.clone()),
+        None => {}
+    }
     for binary in binaries {
         let (mut cluster, follower) =
             cluster_with_key(&binary, &["--feature-gates=InitialCorruptCheck=true"]);

@@ -34,27 +34,27 @@ fn versions(cluster: &Cluster, at: usize) -> (String, String, String) {
 
 /// Sends a downgrade request: validate, enable or cancel.
 fn downgrade(cluster: &Cluster, at: usize, action: DowngradeOptions) -> Result<String, String> {
-    let answer = with_client(cluster, at, async |client| client.maintenance_client().downgrade(action).await);
-    answer.map(|answer| answer.version().to_owned()).map_err(|error| error.to_string())
+    let result = with_client(cluster, at, async |client| client.maintenance_client().downgrade(action).await);
+    result.map(|response| response.version().to_owned()).map_err(|error| error.to_string())
 }
 
 /// Waits until all members report the given versions.
 fn wait_versions(cluster: &Cluster, cluster_version: &str, storage_version: &str, target: &str) {
-    let wanted = (cluster_version.to_owned(), storage_version.to_owned(), target.to_owned());
+    let expected = (cluster_version.to_owned(), storage_version.to_owned(), target.to_owned());
     let start = Instant::now();
     loop {
         let found: Vec<_> = (0..cluster.nodes.len()).map(|at| versions(cluster, at)).collect();
-        if found.iter().all(|found| *found == wanted) {
+        if found.iter().all(|found| *found == expected) {
             return;
         }
         let is_late = start.elapsed() > Duration::from_secs(20);
-        assert!(!is_late, "{found:?} instead of {wanted:?}\n{}", cluster.logs());
+        assert!(!is_late, "{found:?} instead of {expected:?}\n{}", cluster.logs());
         std::thread::sleep(Duration::from_millis(100));
     }
 }
 
-fn assert_refused(answer: Result<String, String>, reason: &str) {
-    assert!(answer.as_ref().is_err_and(|error| error.contains(reason)), "{answer:?} instead of {reason}");
+fn assert_refused(result: Result<String, String>, reason: &str) {
+    assert!(result.as_ref().is_err_and(|error| error.contains(reason)), "{result:?} instead of {reason}");
 }
 
 /// Enables the downgrade, restarts all members with the older version, and waits until the leader has completed it.

@@ -27,9 +27,9 @@ fn send_request(server: &Server, request: &Request<'_>) -> (String, String) {
     }
     head += &format!("Content-Length: {}\r\n\r\n", body.len());
     stream.write_all(head.as_bytes()).and_then(|()| stream.write_all(body)).expect("request sent");
-    let mut answer = Vec::new();
-    stream.read_to_end(&mut answer).expect("an answer");
-    let text = String::from_utf8_lossy(&answer).into_owned();
+    let mut response = Vec::new();
+    stream.read_to_end(&mut response).expect("a response");
+    let text = String::from_utf8_lossy(&response).into_owned();
     let (head, body) = text.split_once("\r\n\r\n").unwrap_or_else(|| panic!("{text}"));
     (head.to_lowercase(), body.to_owned())
 }
@@ -57,9 +57,9 @@ fn invalid_requests_have_the_same_responses_as_in_etcd() {
     let cluster = cluster_id(&server);
     let valid_headers = || peer_headers(&cluster);
     let case = |method, path, headers, body: &'static [u8], status: &str, text: &str| {
-        let (head, answer) = send_request(&server, &Request { method, path, headers, body });
-        assert!(head.starts_with(&format!("http/1.1 {status} ")), "{method} {path}: {head}\n{answer}");
-        assert_eq!(answer.trim_end(), text, "{method} {path}");
+        let (head, response) = send_request(&server, &Request { method, path, headers, body });
+        assert!(head.starts_with(&format!("http/1.1 {status} ")), "{method} {path}: {head}\n{response}");
+        assert_eq!(response.trim_end(), text, "{method} {path}");
         head
     };
     let head = case("GET", "/raft", valid_headers(), b"", "405", "Method Not Allowed");
@@ -84,13 +84,13 @@ fn invalid_requests_have_the_same_responses_as_in_etcd() {
 
     case("GET", "/raft/snapshot", valid_headers(), b"", "405", "Method Not Allowed");
     case("POST", "/raft/snapshot", peer_headers("1"), b"", "412", "cluster ID mismatch");
-    let (head, answer) = send_request(
+    let (head, response) = send_request(
         &server,
         &Request { method: "POST", path: "/raft/snapshot", headers: valid_headers(), body: b"\0\0" },
     );
     assert!(
-        head.starts_with("http/1.1 400 ") && answer.starts_with("failed to decode raft message ("),
-        "{answer}"
+        head.starts_with("http/1.1 400 ") && response.starts_with("failed to decode raft message ("),
+        "{response}"
     );
     let wrong_type = b"\0\0\0\0\0\0\0\x02\x08\x03";
     case("POST", "/raft/snapshot", valid_headers(), wrong_type, "400", "wrong raft message type");
@@ -116,17 +116,17 @@ fn stalled_message_is_aborted_and_slow_one_is_not() {
             stream.write_all(b"\xff").expect("a piece");
         }
         let sent = Instant::now();
-        let mut answer = [0; 2000];
-        let len = stream.read(&mut answer).expect("an answer");
-        (String::from_utf8_lossy(&answer[..len]).into_owned(), sent.elapsed())
+        let mut response = [0; 2000];
+        let len = stream.read(&mut response).expect("a response");
+        (String::from_utf8_lossy(&response[..len]).into_owned(), sent.elapsed())
     };
     std::thread::scope(|scope| {
         let complete = scope.spawn(|| send(4));
-        let (answer, silence) = send(1);
-        assert!(answer.contains("error reading raft message"), "{answer}");
+        let (response, silence) = send(1);
+        assert!(response.contains("error reading raft message"), "{response}");
         assert!(silence > Duration::from_secs(4) && silence < Duration::from_secs(20), "{silence:?}");
-        let (answer, _) = complete.join().expect("an answer");
-        assert!(answer.contains("error unmarshalling raft message"), "{answer}");
+        let (response, _) = complete.join().expect("a response");
+        assert!(response.contains("error unmarshalling raft message"), "{response}");
     });
 }
 
@@ -146,9 +146,9 @@ fn snapshot_for(to: MemberId) -> Message {
 
 /// Sends the message and an invalid database. Returns the error.
 fn post_invalid_snapshot(server: &Server, message: &Message) -> String {
-    let (head, answer) = upload(server, message, &[7; 20_000]);
+    let (head, response) = upload(server, message, &[7; 20_000]);
     assert!(head.starts_with("http/1.1 500 "), "{head}");
-    answer
+    response
 }
 
 /// Sends a snapshot: the message, followed by the database.
@@ -186,8 +186,8 @@ fn unusable_snapshot_is_refused_before_it_is_written() {
         ("of a later term than its sender", with(&|snapshot| snapshot.term = Term(9))),
     ];
     for (what, message) in unusable {
-        let answer = post_invalid_snapshot(&server, &message);
-        assert!(answer.starts_with("failed to process raft message ("), "{what}: {answer}");
+        let response = post_invalid_snapshot(&server, &message);
+        assert!(response.starts_with("failed to process raft message ("), "{what}: {response}");
     }
     assert!(!server.log().contains("receiving database snapshot"));
 }
@@ -229,24 +229,24 @@ fn sender_of_an_outdated_snapshot_receives_the_current_index() {
     let (from, to) = (id_of(&leader_url), id_of(&format!("http://127.0.0.1:{}", ports.peer)));
     let mut message = Message { from, ..snapshot_for(to) };
     message.snapshot.as_mut().expect("a snapshot").index = Index(1);
-    let answer = post_invalid_snapshot(&server, &message);
-    assert!(answer.contains("older than the state of this member"), "{answer}");
+    let response = post_invalid_snapshot(&server, &message);
+    assert!(response.contains("older than the state of this member"), "{response}");
 
     leader.set_nonblocking(true).unwrap();
-    let mut answered = None;
-    eventually("an answer to the snapshot", || {
+    let mut response = None;
+    eventually("a response to the snapshot", || {
         let Ok((mut stream, _)) = leader.accept() else { return false };
         stream.set_nonblocking(false).unwrap();
         stream.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
         // Ignores other requests: attempts to open a stream, and vote requests.
         let Some((head, body)) = read_request(&mut stream) else { return false };
         let message = head.starts_with("POST /raft ").then(|| wal::codec::decode_message(body.into()));
-        answered = message.and_then(Result::ok).filter(|message| message.kind == MessageKind::AppResp);
-        answered.is_some()
+        response = message.and_then(Result::ok).filter(|message| message.kind == MessageKind::AppResp);
+        response.is_some()
     });
-    let answered = answered.expect("an answer");
-    assert_eq!((answered.from, answered.to), (to, from));
-    assert!(answered.index >= Index(1) && !answered.reject, "{answered:?}");
+    let response = response.expect("a response");
+    assert_eq!((response.from, response.to), (to, from));
+    assert!(response.index >= Index(1) && !response.reject, "{response:?}");
 }
 
 /// Go etcd exits when a peer responds that it was removed from the cluster (403 to a POST, 410 to a stream request).
@@ -314,8 +314,8 @@ fn snapshot_of_a_sender_that_disconnects_is_counted_as_failed() {
 fn invalid_database_is_deleted() {
     let dir = tempfile::tempdir().unwrap();
     let server = Server::start(&dir.path().join("m"), &[]);
-    let answer = post_invalid_snapshot(&server, &snapshot_for(member_id(&server)));
-    assert!(answer.starts_with("failed to save KV snapshot ("), "{answer}");
+    let response = post_invalid_snapshot(&server, &snapshot_for(member_id(&server)));
+    assert!(response.starts_with("failed to save KV snapshot ("), "{response}");
     assert_eq!(files(&server), ["db"]);
 }
 
@@ -325,8 +325,8 @@ fn database_is_deleted_if_raft_ignores_its_snapshot() {
     let server = Server::start(&dir.path().join("m"), &[]);
     // The member is the leader, so it ignores snapshots.
     let database = std::fs::read(server.data_dir.join("member/snap/db")).expect("a database");
-    let (head, answer) = upload(&server, &snapshot_for(member_id(&server)), &database);
-    assert!(head.starts_with("http/1.1 204 "), "{head}\n{answer}");
+    let (head, response) = upload(&server, &snapshot_for(member_id(&server)), &database);
+    assert!(head.starts_with("http/1.1 204 "), "{head}\n{response}");
     server.wait_log("received and saved database snapshot");
     assert_eq!(files(&server), ["db"]);
 }
@@ -346,9 +346,9 @@ fn snapshot_that_exceeds_the_free_space_is_refused_before_it_is_sent() {
     let partial_request =
         [head.as_bytes(), &(message.len() as u64).to_be_bytes(), &message, &[7; 1000]].concat();
     stream.write_all(&partial_request).expect("request sent");
-    let mut answer = String::new();
-    let _ = stream.read_to_string(&mut answer);
-    assert!(answer.contains("no space left on device"), "{answer}");
+    let mut response = String::new();
+    let _ = stream.read_to_string(&mut response);
+    assert!(response.contains("no space left on device"), "{response}");
     assert_eq!(files(&server), ["db"]);
 }
 

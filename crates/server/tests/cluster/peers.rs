@@ -27,11 +27,11 @@ impl Target {
         stream
             .write_all(b"GET /members HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
             .expect("request sent");
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).expect("an answer");
-        let answer = answer.to_lowercase();
-        let cluster_id = answer.lines().find_map(|line| line.strip_prefix("x-etcd-cluster-id: "));
-        let cluster_id = cluster_id.unwrap_or_else(|| panic!("{answer}")).to_owned();
+        let mut response = String::new();
+        stream.read_to_string(&mut response).expect("a response");
+        let response = response.to_lowercase();
+        let cluster_id = response.lines().find_map(|line| line.strip_prefix("x-etcd-cluster-id: "));
+        let cluster_id = cluster_id.unwrap_or_else(|| panic!("{response}")).to_owned();
         Target { port, from: Ipv4Addr::LOCALHOST, id: cluster.member_id(at), cluster_id }
     }
 
@@ -65,7 +65,7 @@ impl Target {
         let body = wal::codec::encode_message(&message);
         let mut stream = self.send_request("POST /raft", &message.from.to_string(), &body).expect("sent");
         let mut status = [0; 12];
-        stream.read_exact(&mut status).expect("an answer");
+        stream.read_exact(&mut status).expect("a response");
         assert_eq!(&status, b"HTTP/1.1 204");
     }
 }

@@ -23,7 +23,7 @@ fn restarted_member_catches_up() {
     assert_eq!(cluster.wait_converged(), before + 200);
     assert!(
         cluster.ctl(follower, &["get", "more/7"]).contains("value"),
-        "a linearizable read at the follower"
+        "a linearizable read at the follower must return the new key"
     );
     assert!(!cluster.log(follower).contains("applied snapshot"));
 }
@@ -38,7 +38,7 @@ fn slow_network_to_the_leader_delays_linearizable_reads_but_does_not_fail_them()
     }
     let start = std::time::Instant::now();
     assert_eq!(cluster.ctl(follower, &["get", "a", "--print-value-only"]).trim(), "1");
-    assert!(start.elapsed() > Duration::from_millis(600), "the read did not need the leader");
+    assert!(start.elapsed() > Duration::from_millis(600), "the read must wait for the leader");
 }
 
 #[test]
@@ -54,11 +54,14 @@ fn new_leader_is_elected_when_the_leader_is_killed() {
     cluster.wait_converged();
     assert!(cluster.ctl(first, &["get", "a"]).contains('2'));
     for at in 0..3 {
-        assert_eq!(cluster.stop(at), None, "the signal ended the process");
+        assert_eq!(cluster.stop(at), None, "the process must end by the signal");
     }
     (0..3).for_each(|at| cluster.spawn(at));
     (0..3).for_each(|at| cluster.wait(at));
-    assert!(cluster.ctl(first, &["get", "a"]).contains('2'), "after a restart of all members");
+    assert!(
+        cluster.ctl(first, &["get", "a"]).contains('2'),
+        "the value must survive a restart of all members"
+    );
 }
 
 #[test]
@@ -91,7 +94,7 @@ fn member_killed_repeatedly_while_it_receives_a_snapshot_catches_up() {
     for round in 0..6 {
         cluster.put_many(cluster.leader(), &format!("k{round}"), 200);
         cluster.spawn(follower);
-        // The times range from before the transfer to after the member has caught up.
+        // The delays cover kills before, during and after the transfer.
         std::thread::sleep(Duration::from_millis(60 * round));
         cluster.kill(follower);
     }
@@ -113,7 +116,7 @@ fn watch_receives_each_event_once_while_its_member_applies_a_snapshot() {
         page.contains("etcd_debugging_mvcc_watcher_total 1\n")
     });
     cluster.signal(follower, "-STOP");
-    // More data than the connection buffers, so that the leader closes the stream and drops its messages.
+    // Writes more than the socket buffers hold, so that the leader closes the stream and drops its messages.
     cluster.put_long(leader, "k", 200, 64 << 10);
     eventually("the stream is lost", || {
         let log = cluster.log(leader);
@@ -138,16 +141,17 @@ fn watch_revisions(endpoint: &str, count: usize) -> Vec<i64> {
         let mut stream = client.watch("", Some(options)).await.expect("a watch");
         let mut revisions = Vec::new();
         while revisions.len() < count {
-            let answer = tokio::time::timeout(Duration::from_secs(30), stream.message()).await;
-            let answer = answer.expect("in time").expect("no error").expect("no end");
-            revisions.extend(answer.events().iter().filter_map(|event| Some(event.kv()?.mod_revision())));
+            let response = tokio::time::timeout(Duration::from_secs(30), stream.message()).await;
+            let response =
+                response.expect("watch timed out").expect("watch failed").expect("watch stream ended");
+            revisions.extend(response.events().iter().filter_map(|event| Some(event.kv()?.mod_revision())));
         }
         revisions
     })
 }
 
 #[test]
-fn member_removed_while_it_was_stopped_ends_after_its_start() {
+fn member_removed_while_stopped_exits_on_restart() {
     let mut cluster = Cluster::start_balsa(3, &[]);
     cluster.ctl(0, &["put", "a", "1"]);
     let follower = cluster.follower();
@@ -186,8 +190,8 @@ fn balsa_and_go_etcd_exchange_snapshots_and_entries() {
     cluster.wait_log(0, "applied snapshot");
 
     // Go etcd is the leader, and sends a snapshot to Balsa.
-    let go = cluster.member_id(0);
-    cluster.ctl(cluster.leader(), &["move-leader", &go]);
+    let go_member_id = cluster.member_id(0);
+    cluster.ctl(cluster.leader(), &["move-leader", &go_member_id]);
     assert_eq!(cluster.leader(), 0);
     cluster.kill(1);
     cluster.put_many(0, "l", 5500);

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 /// Results of all calls, in their debug format.
 struct Transcript {
-    answers: Vec<(String, String)>,
+    results: Vec<(String, String)>,
     /// Whether the reference is etcd 3.7. Older versions accept watches from a negative revision and permissions with
     /// an empty range, and do not return `hash_revision`.
     is_3_7: bool,
@@ -18,20 +18,20 @@ impl Transcript {
     async fn note<T: Debug>(
         &mut self,
         call: &str,
-        answer: impl Future<Output = Result<T, Error>>,
+        request: impl Future<Output = Result<T, Error>>,
     ) -> Option<T> {
-        let Ok(answer) = tokio::time::timeout(Duration::from_secs(5), answer).await else {
-            self.answers.push((call.to_string(), "no answer within 5 s".into()));
+        let Ok(result) = tokio::time::timeout(Duration::from_secs(5), request).await else {
+            self.results.push((call.to_string(), "no response within 5 s".into()));
             return None;
         };
-        let text = match &answer {
-            Ok(answer) => format!("{answer:?}"),
+        let text = match &result {
+            Ok(response) => format!("{response:?}"),
             Err(Error::GRpcStatus(status)) => format!("{:?}: {}", status.code(), status.message()),
             Err(error) => format!("{error:?}"),
         };
         let text = if self.is_3_7 { text } else { without_hash_revision(&text) };
-        self.answers.push((call.to_string(), text));
-        answer.ok()
+        self.results.push((call.to_string(), text));
+        result.ok()
     }
 }
 
@@ -231,8 +231,8 @@ async fn watch(client: &mut Client, t: &mut Transcript) -> Result<(), Error> {
 async fn read(stream: &mut WatchStream, t: &mut Transcript, name: &str, count: usize) {
     for _ in 0..count {
         match tokio::time::timeout(Duration::from_secs(3), stream.message()).await {
-            Ok(answer) => t.note(&format!("watch {name}"), async { answer }).await.map(|_| ()),
-            Err(_) => t.note(&format!("watch {name}"), async { Ok("no answer") }).await.map(|_| ()),
+            Ok(result) => t.note(&format!("watch {name}"), async { result }).await.map(|_| ()),
+            Err(_) => t.note(&format!("watch {name}"), async { Ok("no response") }).await.map(|_| ()),
         };
     }
 }
@@ -266,9 +266,9 @@ async fn lease(client: &mut Client, t: &mut Transcript) -> Result<(), Error> {
     })
     .await;
     t.note("time to live of none", async { client.lease_time_to_live(5, keys()).await }).await;
-    let (mut keeper, mut answers) = client.lease_keep_alive(LEASE).await?;
+    let (mut keeper, mut responses) = client.lease_keep_alive(LEASE).await?;
     keeper.keep_alive().await?;
-    t.note("keep alive", async { answers.message().await }).await;
+    t.note("keep alive", async { responses.message().await }).await;
     t.note("keep alive of none", async { client.lease_keep_alive(6).await.map(|(keeper, _)| keeper.id()) })
         .await;
     t.note("revoke", async { client.lease_revoke(LEASE).await }).await;
@@ -284,18 +284,18 @@ async fn recipes(client: &mut Client, t: &mut Transcript) -> Result<(), Error> {
     client.lease_grant(600, with_id(LEASE + 11)).await?;
     let hold = |id| Some(LockOptions::new().with_lease(id));
     let first =
-        t.note("lock", async { client.lock("door", hold(LEASE + 10)).await }).await.expect("the lock");
-    t.note("lock again", async { client.lock("door", hold(LEASE + 10)).await }).await;
-    t.note("lock unknown lease", async { client.lock("door", hold(12)).await }).await;
+        t.note("lock", async { client.lock("mutex", hold(LEASE + 10)).await }).await.expect("the lock");
+    t.note("lock again", async { client.lock("mutex", hold(LEASE + 10)).await }).await;
+    t.note("lock unknown lease", async { client.lock("mutex", hold(12)).await }).await;
     let waiting =
-        tokio::time::timeout(Duration::from_millis(300), client.lock("door", hold(LEASE + 11))).await;
+        tokio::time::timeout(Duration::from_millis(300), client.lock("mutex", hold(LEASE + 11))).await;
     t.note("a held lock waits", async { Ok(waiting.is_err()) }).await;
     // Both servers remove the key of the abandoned request in the background.
     tokio::time::sleep(Duration::from_millis(500)).await;
     t.note("unlock", async { client.unlock(first.key()).await }).await;
     t.note("unlock again", async { client.unlock(first.key()).await }).await;
     t.note("lock after unlock", async {
-        client.lock("door", hold(LEASE + 11)).await.map(|r| r.key().to_vec())
+        client.lock("mutex", hold(LEASE + 11)).await.map(|r| r.key().to_vec())
     })
     .await;
     t.note("no leader", async { client.leader("race").await }).await;
@@ -304,7 +304,7 @@ async fn recipes(client: &mut Client, t: &mut Transcript) -> Result<(), Error> {
         .await
         .expect("leadership");
     t.note("leader", async { client.leader("race").await }).await;
-    let mut observed = client.observe("race").await?; // answers only once there is a leader
+    let mut observed = client.observe("race").await?; // responds only once there is a leader
     t.note("observe", async { observed.message().await }).await;
     let leader = || won.leader().cloned().expect("a leader key");
     t.note("proclaim", async {
@@ -447,7 +447,7 @@ fn transcript(server: &Path, ports: Ports, more: &[String], is_3_7: bool) -> Vec
     let dir = tempfile::tempdir().expect("temporary directory");
     let member = Member::start(server, &dir.path().join("data"), ports, more);
     let runtime = tokio::runtime::Runtime::new().expect("runtime");
-    let mut t = Transcript { answers: Vec::new(), is_3_7 };
+    let mut t = Transcript { results: Vec::new(), is_3_7 };
     runtime.block_on(async {
         let endpoint = ports.endpoint();
         let mut client = Client::connect([&endpoint], None).await.expect("connect");
@@ -462,12 +462,12 @@ fn transcript(server: &Path, ports: Ports, more: &[String], is_3_7: bool) -> Vec
         };
         match tokio::time::timeout(Duration::from_secs(90), all).await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => panic!("{error} after {:?}", t.answers.last()),
-            Err(_) => panic!("stuck after {:?}", t.answers.last()),
+            Ok(Err(error)) => panic!("{error} after {:?}", t.results.last()),
+            Err(_) => panic!("stuck after {:?}", t.results.last()),
         }
     });
     drop(member);
-    t.answers
+    t.results
 }
 
 fn without_hash_revision(text: &str) -> String {
@@ -480,23 +480,23 @@ fn without_hash_revision(text: &str) -> String {
 }
 
 #[test]
-fn etcd_client_gets_the_same_answers_as_from_go_etcd() {
+fn etcd_client_gets_the_same_responses_as_from_go_etcd() {
     let Some(reference) = reference_or_skip() else { return };
     let ports = Ports::free();
     let is_3_7 = reference.version() == "3.7";
     let expected = transcript(&reference.etcd, ports, &[], is_3_7);
-    let answered = transcript(&balsa(), ports, &reference.emulation_flags(), is_3_7);
-    assert_eq!(expected.len(), answered.len());
+    let actual = transcript(&balsa(), ports, &reference.emulation_flags(), is_3_7);
+    assert_eq!(expected.len(), actual.len());
     let differences: Vec<String> = expected
         .iter()
-        .zip(&answered)
+        .zip(&actual)
         .filter(|(go, balsa)| go != balsa)
         .map(|((call, go), (_, balsa))| format!("{call}\n  etcd:  {go}\n  balsa: {balsa}"))
         .collect();
     let all = expected.len();
     assert!(
         differences.is_empty(),
-        "{} of {all} answers differ\n{}",
+        "{} of {all} results differ\n{}",
         differences.len(),
         differences.join("\n")
     );

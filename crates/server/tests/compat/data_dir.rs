@@ -76,8 +76,8 @@ async fn kill_while_writing(member: Member) -> i64 {
             tokio::spawn(async move {
                 for i in 0.. {
                     let put = client.put(format!("/registry/last/{writer:02}"), format!("{i}"), None).await;
-                    let Ok(answer) = put else { return };
-                    acknowledged.fetch_max(answer.header().expect("header").revision(), Ordering::SeqCst);
+                    let Ok(response) = put else { return };
+                    acknowledged.fetch_max(response.header().expect("header").revision(), Ordering::SeqCst);
                 }
             })
         })
@@ -226,11 +226,11 @@ fn data_directory_is_moved_from_go_3_5_through_balsa_to_the_newest_go() {
 /// The cluster version increases a few seconds after the start, and then the storage version.
 async fn wait_for_storage_version(endpoint: &str, version: &str) {
     let mut client = Client::connect([endpoint], None).await.expect("connect");
-    let wanted = if version == "3.5" { String::new() } else { format!("{version}.0") };
+    let expected = if version == "3.5" { String::new() } else { format!("{version}.0") };
     for _ in 0..150 {
         let status = client.status().await.expect("status");
         let storage = status.storage_version();
-        if storage == wanted || (version == "3.5" && storage == "3.5.0") {
+        if storage == expected || (version == "3.5" && storage == "3.5.0") {
             return;
         }
         tokio::time::sleep(Duration::from_millis(100)).await;

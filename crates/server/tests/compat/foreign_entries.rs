@@ -242,22 +242,22 @@ fn forward(cluster: &Cluster, ids: &[u64], (from, to): (usize, usize), entries: 
         let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("the peer port");
         stream.set_read_timeout(Some(Duration::from_secs(20))).expect("a timeout");
         stream.write_all(head.as_bytes()).and_then(|()| stream.write_all(body)).expect("request sent");
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).expect("an answer");
-        answer
+        let mut response = String::new();
+        stream.read_to_string(&mut response).expect("a response");
+        response
     };
     let head = "GET /members HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n".to_owned();
-    let answer = send(head, b"").to_lowercase();
+    let response = send(head, b"").to_lowercase();
     let cluster_id =
-        answer.lines().find_map(|line| line.strip_prefix("x-etcd-cluster-id: ")).expect("an id").to_owned();
+        response.lines().find_map(|line| line.strip_prefix("x-etcd-cluster-id: ")).expect("an id").to_owned();
     let head = format!(
         "POST /raft HTTP/1.1\r\nHost: x\r\nConnection: close\r\nX-Server-From: {:x}\r\nX-Server-Version: 3.7.1\r\n\
          X-Min-Cluster-Version: 3.0.0\r\nX-Etcd-Cluster-ID: {cluster_id}\r\nContent-Length: {}\r\n\r\n",
         ids[from],
         body.len()
     );
-    let answer = send(head, &body);
-    assert!(answer.starts_with("HTTP/1.1 204 "), "{answer}");
+    let response = send(head, &body);
+    assert!(response.starts_with("HTTP/1.1 204 "), "{response}");
 }
 
 #[test]

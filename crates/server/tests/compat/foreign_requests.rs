@@ -142,23 +142,23 @@ async fn contents(connection: &Connection) -> String {
     for alarm in [1, 2] {
         for member_id in [0, 1, 2, 5, 9, 10, 300] {
             let clear = pb::AlarmRequest { action: 2, member_id, alarm }.encode_to_vec();
-            connection.try_bytes("/etcdserverpb.Maintenance/Alarm", &clear).await.expect("an answer");
+            connection.try_bytes("/etcdserverpb.Maintenance/Alarm", &clear).await.expect("a response");
         }
     }
     let range = pb::RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
-    let answered =
-        connection.try_bytes("/etcdserverpb.KV/Range", &range.encode_to_vec()).await.expect("an answer");
-    let mut found: pb::RangeResponse = answered.message();
+    let response =
+        connection.try_bytes("/etcdserverpb.KV/Range", &range.encode_to_vec()).await.expect("a response");
+    let mut found: pb::RangeResponse = response.message();
     all += &format!("{} {:?}\n", found.header.take().map_or(0, |header| header.revision), found.kvs);
-    let users = connection.try_bytes("/etcdserverpb.Auth/UserList", &[]).await.expect("an answer");
+    let users = connection.try_bytes("/etcdserverpb.Auth/UserList", &[]).await.expect("a response");
     all += &format!("{:?}\n", users.message::<pb::AuthUserListResponse>().users);
-    let roles = connection.try_bytes("/etcdserverpb.Auth/RoleList", &[]).await.expect("an answer");
+    let roles = connection.try_bytes("/etcdserverpb.Auth/RoleList", &[]).await.expect("a response");
     // Only newer versions return the permissions of the role `root`.
     let roles = roles.message::<pb::AuthRoleListResponse>().roles;
     for role in roles.into_iter().filter(|role| role != "root") {
         let get = pb::AuthRoleGetRequest { role: role.clone() }.encode_to_vec();
-        let answered = connection.try_bytes("/etcdserverpb.Auth/RoleGet", &get).await.expect("an answer");
-        all += &format!("{role} {:?}\n", answered.message::<pb::AuthRoleGetResponse>().perm);
+        let response = connection.try_bytes("/etcdserverpb.Auth/RoleGet", &get).await.expect("a response");
+        all += &format!("{role} {:?}\n", response.message::<pb::AuthRoleGetResponse>().perm);
     }
     all
 }
@@ -187,18 +187,18 @@ async fn compare_run(reference: &Reference, seed: u64, requests: usize) -> usize
             continue;
         }
         let describe = || format!("seed {seed}, request {compared}: {method} {}", shorten(&bytes));
-        let answered = connection.try_bytes(method, &bytes).await;
-        let answered = answered.unwrap_or_else(|| panic!("{}: no answer\n{}", describe(), ours.log_tail()));
+        let response = connection.try_bytes(method, &bytes).await;
+        let response = response.unwrap_or_else(|| panic!("{}: no response\n{}", describe(), ours.log_tail()));
         let Some(expected) = call(&go_connection, method, &bytes).await else {
             // Some requests crash Go etcd.
-            println!("{}: Go etcd does not answer, Balsa {answered:?}", describe());
+            println!("{}: Go etcd does not respond, Balsa {response:?}", describe());
             contents(&connection).await;
             return compared;
         };
         let same = |a: &CallResult, b: &CallResult| {
             a.end.code == b.end.code && (a.end.text == b.end.text || !is_3_7)
         };
-        assert!(same(&answered, &expected), "{}\nBalsa: {answered:?}\nGo: {expected:?}", describe());
+        assert!(same(&response, &expected), "{}\nBalsa: {response:?}\nGo: {expected:?}", describe());
     }
     assert_eq!(contents(&connection).await, contents(&go_connection).await, "seed {seed}");
     requests
@@ -207,11 +207,11 @@ async fn compare_run(reference: &Reference, seed: u64, requests: usize) -> usize
 /// Sends a request to a member that may run Go etcd. Version 3.5 can drop a member change that follows another one
 /// immediately, and then never responds. Therefore such a request is repeated.
 async fn call(connection: &Connection, method: &str, bytes: &[u8]) -> Option<CallResult> {
-    let answered = connection.try_bytes(method, bytes).await;
-    if answered.is_none() && method.starts_with("/etcdserverpb.Cluster/") {
+    let response = connection.try_bytes(method, bytes).await;
+    if response.is_none() && method.starts_with("/etcdserverpb.Cluster/") {
         return connection.try_bytes(method, bytes).await;
     }
-    answered
+    response
 }
 
 fn shorten(bytes: &[u8]) -> String {
@@ -250,7 +250,7 @@ fn nested_txns_have_the_same_results_as_in_go_etcd() {
             let mut all = Vec::new();
             for depth in [1, 2, 48, 49, 100, 127, 128, 129, 256, 257, 1000, 4000] {
                 let message = nested(depth);
-                let ended = connection.try_bytes("/etcdserverpb.KV/Txn", &message).await.expect("an answer");
+                let ended = connection.try_bytes("/etcdserverpb.KV/Txn", &message).await.expect("a response");
                 let lens: Vec<usize> = ended.messages.iter().map(|message| message.len()).collect();
                 all.push((depth, ended.end.code, ended.end.text, lens));
             }
@@ -280,11 +280,11 @@ fn assert_members_stay_consistent(
             for n in 0..200 {
                 let (method, bytes) = request(&mut random, &seeds, change);
                 if !skips(method, &bytes) {
-                    let answered = call(&connections[n % 3], method, &bytes).await;
+                    let response = call(&connections[n % 3], method, &bytes).await;
                     let log = || cluster.nodes[n % 3].member.as_ref().map(Member::log_tail);
                     assert!(
-                        answered.is_some(),
-                        "round {round}, member {}: no answer to {method} {}\n{}",
+                        response.is_some(),
+                        "round {round}, member {}: no response to {method} {}\n{}",
                         n % 3,
                         shorten(&bytes),
                         log().unwrap_or_default()
@@ -296,11 +296,11 @@ fn assert_members_stay_consistent(
             let delete = pb::DeleteRangeRequest { key: "k".into(), ..Default::default() }.encode_to_vec();
             for depth in [99, 100, 5000] {
                 let message = [&delete[..], &groups(depth)].concat();
-                let answered = connections[1]
+                let response = connections[1]
                     .try_bytes("/etcdserverpb.KV/DeleteRange", &message)
                     .await
-                    .expect("an answer");
-                assert_eq!(answered.end.code, 0, "{depth} groups: {}", answered.end.text);
+                    .expect("a response");
+                assert_eq!(response.end.code, 0, "{depth} groups: {}", response.end.text);
             }
             contents(&connections[0]).await;
         });

@@ -126,12 +126,12 @@ fn send_request(port: u16, request: &str) -> String {
     write!(socket, "{method} {path} HTTP/{version}\r\nHost: localhost\r\nConnection: close\r\n\r\n")
         .expect("request sent");
     let mut all = Vec::new();
-    socket.read_to_end(&mut all).expect("answer");
+    socket.read_to_end(&mut all).expect("a response");
     String::from_utf8_lossy(&all).into_owned()
 }
 
 /// Returns the status, relevant headers, and the body with expected differences masked.
-fn answer(port: u16, request: &str) -> String {
+fn masked_response(port: u16, request: &str) -> String {
     let all = send_request(port, request);
     let (head, body) = all.split_once("\r\n\r\n").unwrap_or_else(|| panic!("{request}: {all:?}"));
     let mut lines = head.lines();
@@ -148,7 +148,7 @@ fn answer(port: u16, request: &str) -> String {
 
 fn mask_body(request: &str, body: &str) -> String {
     if body.starts_with("{\"OK\":true,\"Now\":\"") {
-        return "a probe's answer".into();
+        return "a probe response".into();
     }
     if request.contains("/metrics") && body.contains("# HELP") || request == "GET /debug/vars" {
         return "compared elsewhere".into();
@@ -162,7 +162,13 @@ fn mask_body(request: &str, body: &str) -> String {
 }
 
 /// Returns all responses of a server, in each state.
-fn answers(binary: &Path, dir: &Path, ports: Ports, more: &[String], old: bool) -> BTreeMap<String, String> {
+fn collect_responses(
+    binary: &Path,
+    dir: &Path,
+    ports: Ports,
+    more: &[String],
+    old: bool,
+) -> BTreeMap<String, String> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("runtime");
     let member = Member::start(binary, dir, ports, more);
     wait_cluster_version(ports.client, old);
@@ -170,7 +176,7 @@ fn answers(binary: &Path, dir: &Path, ports: Ports, more: &[String], old: bool) 
     let mut all = BTreeMap::new();
     let mut note = |state: &str, port: u16, requests: &[&str]| {
         for request in requests {
-            all.insert(format!("{state}: {request}"), answer(port, request));
+            all.insert(format!("{state}: {request}"), masked_response(port, request));
         }
     };
     note("healthy", ports.client, &paths);
@@ -215,8 +221,9 @@ fn http_responses_are_the_same_as_in_go_etcd() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let old = reference.version() == "3.5";
     let none: &[String] = &[];
-    let go = answers(&reference.etcd, &dir.path().join("go"), ports, none, old);
-    let ours = answers(&balsa(), &dir.path().join("ours"), ports, &reference.emulation_flags(), old);
+    let go = collect_responses(&reference.etcd, &dir.path().join("go"), ports, none, old);
+    let ours =
+        collect_responses(&balsa(), &dir.path().join("ours"), ports, &reference.emulation_flags(), old);
     let mut differing = Vec::new();
     for (request, theirs) in &go {
         let ours = &ours[request];

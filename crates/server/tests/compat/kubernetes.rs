@@ -76,13 +76,13 @@ async fn write(mut client: Client, shared: Arc<Shared>, mut random: StdRng) -> R
             _ => TxnOp::put(key.clone(), value(&mut random), None),
         };
         let txn = Txn::new().when([guard]).and_then([change]).or_else([TxnOp::get(key.clone(), None)]);
-        let answer = client.txn(txn).await?;
-        if answer.succeeded() {
+        let response = client.txn(txn).await?;
+        if response.succeeded() {
             shared.writes.fetch_add(1, Ordering::Relaxed);
             continue;
         }
         shared.conflicts.fetch_add(1, Ordering::Relaxed);
-        let Some(TxnOpResponse::Get(now)) = answer.op_responses().into_iter().next() else {
+        let Some(TxnOpResponse::Get(now)) = response.op_responses().into_iter().next() else {
             panic!("a response to the get");
         };
         let now = now.kvs().first().map_or(0, |kv| kv.mod_revision());
@@ -102,14 +102,14 @@ async fn watch(mut client: Client, shared: Arc<Shared>) -> Result<(), Error> {
             stream.request_progress().await?;
             requested_at = Instant::now();
         }
-        let Ok(answer) = tokio::time::timeout(Duration::from_millis(200), stream.message()).await else {
+        let Ok(response) = tokio::time::timeout(Duration::from_millis(200), stream.message()).await else {
             continue;
         };
-        let Some(answer) = answer? else { panic!("the watch ended") };
-        assert!(!answer.canceled(), "cancelled: {}", answer.cancel_reason());
+        let Some(response) = response? else { panic!("the watch ended") };
+        assert!(!response.canceled(), "cancelled: {}", response.cancel_reason());
         let mut cache = shared.cache.lock().expect("not poisoned");
-        let header = answer.header().expect("header").revision();
-        if answer.events().is_empty() && !answer.created() {
+        let header = response.header().expect("header").revision();
+        if response.events().is_empty() && !response.created() {
             cache.progress += 1;
             assert!(
                 header >= cache.current.revision,
@@ -117,7 +117,7 @@ async fn watch(mut client: Client, shared: Arc<Shared>) -> Result<(), Error> {
                 cache.current.revision
             );
         }
-        for event in answer.events() {
+        for event in response.events() {
             let kv = event.kv().expect("a key-value pair");
             let revision = kv.mod_revision();
             assert!(revision > cache.current.revision, "event {revision} after {}", cache.current.revision);

@@ -298,9 +298,9 @@ impl Calls {
 
     async fn log_in(&mut self, caller: &'static str, user: &str) {
         let request = pb::AuthenticateRequest { name: user.into(), password: "p".into() };
-        let answer = self.connection.unary("/etcdserverpb.Auth/Authenticate", None, &request).await;
-        let answer: pb::AuthenticateResponse = answer.unwrap_or_else(|end| panic!("{user}: {end:?}"));
-        self.tokens.insert(caller, answer.token);
+        let response = self.connection.unary("/etcdserverpb.Auth/Authenticate", None, &request).await;
+        let response: pb::AuthenticateResponse = response.unwrap_or_else(|end| panic!("{user}: {end:?}"));
+        self.tokens.insert(caller, response.token);
     }
 
     /// Creates keys and leases that the cases need, and that some of them delete.
@@ -387,8 +387,8 @@ impl Calls {
         let tries = if self.is_go { 3 } else { 1 };
         for _ in 0..tries {
             let result = self.result_without_timeout(case, caller);
-            if let Ok(answer) = tokio::time::timeout(Duration::from_secs(15), result).await {
-                return answer;
+            if let Ok(letter) = tokio::time::timeout(Duration::from_secs(15), result).await {
+                return letter;
             }
         }
         Some('?')
@@ -398,8 +398,8 @@ impl Calls {
         let token = self.tokens.get(caller).map(String::as_str);
         let request = Raw(case.request.clone());
         let text = if case.path == "/etcdserverpb.Watch/Watch" {
-            let answer = self.connection.unary::<pb::WatchResponse>(case.path, token, &request).await;
-            answer.map_or_else(|end| end.text, |answer| answer.cancel_reason)
+            let response = self.connection.unary::<pb::WatchResponse>(case.path, token, &request).await;
+            response.map_or_else(|end| end.text, |response| response.cancel_reason)
         } else {
             match self.connection.unary::<Raw>(case.path, token, &request).await {
                 Ok(_) => String::new(),
@@ -429,13 +429,13 @@ impl Calls {
             // Runs requests one after the other if their result affects the next one.
             let changes = ["/LeaseRevoke", "/AuthDisable"].iter().any(|method| case.path.ends_with(method));
             if !changes && !case.path.starts_with("/etcdserverpb.Cluster/") {
-                let answers = join_all(CALLERS.map(|caller| self.result(case, caller))).await;
-                row.extend(answers.into_iter().flatten());
+                let letters = join_all(CALLERS.map(|caller| self.result(case, caller))).await;
+                row.extend(letters.into_iter().flatten());
             } else {
                 for caller in CALLERS {
-                    let answer = self.result(case, caller).await;
-                    row.extend(answer);
-                    if changes && answer == Some('.') {
+                    let letter = self.result(case, caller).await;
+                    row.extend(letter);
+                    if changes && letter == Some('.') {
                         self.restore(case).await;
                     }
                 }
@@ -453,8 +453,8 @@ impl Calls {
 /// Returns the expected results: those of 3.7.1, or of 3.5 if `is_old`.
 fn expected(is_old: bool) -> BTreeMap<String, String> {
     let row = |line: &str| {
-        let (name, answers) = line.rsplit_once("  ").expect("two columns");
-        let (new, old) = answers.split_once('|').unwrap_or((answers, answers));
+        let (name, letters) = line.rsplit_once("  ").expect("two columns");
+        let (new, old) = letters.split_once('|').unwrap_or((letters, letters));
         (name.trim().to_owned(), (if is_old { old } else { new }).to_owned())
     };
     let table = std::fs::read_to_string(TABLE).expect("the table");
@@ -486,8 +486,8 @@ fn compare(binary: &Path, members: usize, token: &str, is_old: bool) {
     let mut different = String::new();
     for at in (0..members).filter(|at| *at == leader || *at == (leader + 1) % members) {
         let port = cluster.nodes[at].ports.client;
-        let answers = runtime.block_on(async { Calls::open(port, is_go).await.all(&cases).await });
-        for (name, row) in answers.iter().filter(|(name, row)| expected.get(*name) != Some(*row)) {
+        let actual = runtime.block_on(async { Calls::open(port, is_go).await.all(&cases).await });
+        for (name, row) in actual.iter().filter(|(name, row)| expected.get(*name) != Some(*row)) {
             let role = if at == leader { "leader" } else { "follower" };
             different.push_str(&format!("{name:<44}  {row}  {role}\n"));
         }
@@ -560,13 +560,13 @@ async fn password_is_only_hashed_if_the_request_is_permitted() {
     let (name, password) = ("root".to_owned(), "p".to_owned());
     let added =
         pb::AuthUserAddRequest { name: name.clone(), password: password.clone(), ..Default::default() };
-    let answer =
+    let response =
         connection.unary::<pb::AuthUserAddResponse>("/etcdserverpb.Auth/UserAdd", None, &added).await;
-    assert_eq!(answer.map(|_| ()), no_user_error);
+    assert_eq!(response.map(|_| ()), no_user_error);
     let changed = pb::AuthUserChangePasswordRequest { name, password, ..Default::default() };
     let path = "/etcdserverpb.Auth/UserChangePassword";
-    let answer = connection.unary::<pb::AuthUserChangePasswordResponse>(path, None, &changed).await;
-    assert_eq!(answer.map(|_| ()), no_user_error);
+    let response = connection.unary::<pb::AuthUserChangePasswordResponse>(path, None, &changed).await;
+    assert_eq!(response.map(|_| ()), no_user_error);
 }
 
 #[tokio::test]
@@ -574,17 +574,17 @@ async fn only_permitted_writes_raise_the_nospace_alarm() {
     let dir = tempfile::tempdir().expect("a directory");
     let (member, connection) = start_with_auth(dir.path(), "--quota-backend-bytes=1000000").await;
     let long = pb::PutRequest { key: "k".into(), value: vec![b'v'; 1_200_000].into(), ..Default::default() };
-    let answer = connection.unary::<pb::PutResponse>("/etcdserverpb.KV/Put", None, &long).await;
+    let response = connection.unary::<pb::PutResponse>("/etcdserverpb.KV/Put", None, &long).await;
     assert_eq!(
-        answer.map(|_| ()),
+        response.map(|_| ()),
         Err(CallStatus { code: 3, text: "etcdserver: user name is empty".into() })
     );
     let in_txn = txn(&[], &[Op::RequestPut(long)], &[]);
-    let answer = connection.unary::<pb::TxnResponse>("/etcdserverpb.KV/Txn", None, &in_txn).await;
+    let response = connection.unary::<pb::TxnResponse>("/etcdserverpb.KV/Txn", None, &in_txn).await;
     assert_eq!(
-        answer.map(|_| ()),
+        response.map(|_| ()),
         Err(CallStatus { code: 3, text: "etcdserver: user name is empty".into() })
     );
-    let health = crate::harness::http_get(member.ports.client, "/health").expect("an answer");
+    let health = crate::harness::http_get(member.ports.client, "/health").expect("a response");
     assert!(health.contains("\"health\":\"true\""), "no alarm: {health}");
 }

@@ -63,9 +63,9 @@ impl Connection {
     /// respond.
     pub async fn try_bytes(&self, path: &str, message: &[u8]) -> Option<CallResult> {
         let exchange = async {
-            let (mut answer, mut messages) = (self.send(path, None, message).await?, Vec::new());
+            let (mut response, mut messages) = (self.send(path, None, message).await?, Vec::new());
             loop {
-                match answer.receive().await? {
+                match response.receive().await? {
                     Ok(message) => messages.push(message),
                     Err(end) => return Ok::<_, h2::Error>(CallResult { end, messages }),
                 }

@@ -58,16 +58,18 @@ async fn write(client: &mut Client, shared: &Shared, key: usize) -> OperationKin
     let value = shared.values.fetch_add(1, Ordering::Relaxed) + 1;
     let put = client.put(name(key), value.to_string(), None);
     let revision = match tokio::time::timeout(OPERATION_TIMEOUT, put).await {
-        Ok(Ok(answer)) => answer.header().map_or(0, |header| header.revision()),
+        Ok(Ok(response)) => response.header().map_or(0, |header| header.revision()),
         _ => 0,
     };
     OperationKind::Write { value, revision }
 }
 
 async fn read(client: &mut Client, key: usize) -> Option<OperationKind> {
-    let answer = tokio::time::timeout(OPERATION_TIMEOUT, client.get(name(key), None)).await.ok()?.ok()?;
-    let found =
-        answer.kvs().first().map(|kv| (kv.value_str().ok().and_then(|v| v.parse().ok()), kv.mod_revision()));
+    let response = tokio::time::timeout(OPERATION_TIMEOUT, client.get(name(key), None)).await.ok()?.ok()?;
+    let found = response
+        .kvs()
+        .first()
+        .map(|kv| (kv.value_str().ok().and_then(|v| v.parse().ok()), kv.mod_revision()));
     let (value, revision) = found.map_or((0, 0), |(value, revision)| (value.expect("a number"), revision));
     Some(OperationKind::Read { value, revision })
 }
@@ -90,9 +92,9 @@ async fn watch(endpoint: String, until: Arc<Mutex<Option<i64>>>) -> Vec<i64> {
         };
         while !done(&seen) {
             match tokio::time::timeout(Duration::from_secs(1), stream.message()).await {
-                Ok(Ok(Some(answer))) => {
+                Ok(Ok(Some(response))) => {
                     let revisions =
-                        answer.events().iter().filter_map(|event| Some(event.kv()?.mod_revision()));
+                        response.events().iter().filter_map(|event| Some(event.kv()?.mod_revision()));
                     seen.extend(revisions);
                 }
                 Ok(_) => break,

@@ -31,9 +31,9 @@ impl NameServer {
             while let Ok((length, from)) = socket.recv_from(&mut buffer)
                 && let Ok(query) = Message::from_vec(&buffer[..length])
             {
-                let answer =
-                    answer(&shared_zone.lock().expect("the zone"), &query).to_vec().expect("a message");
-                let _ = socket.send_to(&answer, from);
+                let response =
+                    respond(&shared_zone.lock().expect("the zone"), &query).to_vec().expect("a message");
+                let _ = socket.send_to(&response, from);
             }
         });
         Ok(NameServer { address, zone, thread: Some(thread) })
@@ -68,17 +68,17 @@ pub fn resolver(server: &NameServer) -> TokioResolver {
     builder.build().expect("a resolver")
 }
 
-fn answer(zone: &[Record], query: &Message) -> Message {
-    let mut answer = Message::response(query.metadata.id, query.metadata.op_code);
-    let Some(question) = query.queries.first() else { return answer };
-    answer.add_query(question.clone());
+fn respond(zone: &[Record], query: &Message) -> Message {
+    let mut response = Message::response(query.metadata.id, query.metadata.op_code);
+    let Some(question) = query.queries.first() else { return response };
+    response.add_query(question.clone());
     let records: Vec<&Record> = zone.iter().filter(|record| record.name == *question.name()).collect();
     if records.is_empty() {
-        answer.metadata.response_code = ResponseCode::NXDomain;
+        response.metadata.response_code = ResponseCode::NXDomain;
     }
     let has_type = |record: &&&Record| record.record_type() == question.query_type();
-    answer.add_answers(records.iter().filter(has_type).map(|record| (*record).clone()));
-    answer
+    response.add_answers(records.iter().filter(has_type).map(|record| (*record).clone()));
+    response
 }
 
 /// Returns a fully qualified name, which ends with a dot.

@@ -99,10 +99,10 @@ impl Cluster {
 }
 
 /// Reads a Snapshot stream until its end. Returns the number of snapshot bytes and the final status.
-async fn count_snapshot_bytes(mut answer: ResponseStream) -> (usize, CallStatus) {
+async fn count_snapshot_bytes(mut stream: ResponseStream) -> (usize, CallStatus) {
     let mut len = 0;
     loop {
-        match answer.next::<pb::SnapshotResponse>().await {
+        match stream.next::<pb::SnapshotResponse>().await {
             Ok(part) => len += part.blob.len(),
             Err(end) => return (len, end),
         }
@@ -110,10 +110,10 @@ async fn count_snapshot_bytes(mut answer: ResponseStream) -> (usize, CallStatus)
 }
 
 /// Reads a RangeStream until its end. Returns the number of keys and the result.
-async fn count_keys(mut answer: ResponseStream) -> (usize, CallStatus) {
+async fn count_keys(mut stream: ResponseStream) -> (usize, CallStatus) {
     let mut keys = 0;
     loop {
-        match answer.next::<pb::RangeStreamResponse>().await {
+        match stream.next::<pb::RangeStreamResponse>().await {
             Ok(part) => keys += part.range_response.map_or(0, |part| part.kvs.len()),
             Err(end) => return (keys, end),
         }

@@ -113,14 +113,14 @@ async fn get(port: u16, path: &str, authority: &TestCa, caller: &Identity) -> St
     let connector =
         tls::Connector::new(&files, &tls::Protocols::default(), &["http/1.1"]).expect("valid files");
     let socket = tokio::net::TcpStream::connect(("127.0.0.1", port)).await.expect("a listener");
-    let mut answer = Vec::new();
+    let mut response = Vec::new();
     if let Ok(mut stream) = connector.connect(socket, "127.0.0.1").await {
         let request = format!("GET {path} HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n\r\n");
         // Fails if the member has closed the connection.
         let _ = stream.write_all(request.as_bytes()).await;
-        let _ = stream.read_to_end(&mut answer).await;
+        let _ = stream.read_to_end(&mut response).await;
     }
-    String::from_utf8_lossy(&answer).into_owned()
+    String::from_utf8_lossy(&response).into_owned()
 }
 
 /// etcd ignored the revocation list for gRPC on a separate listener (CVE-2026-59818).
@@ -145,8 +145,8 @@ fn revoked_certificate_is_refused_by_every_listener() {
     assert_ne!(ctl(ports, &authority, &revoked, &["endpoint", "status"]).code, Some(0), "gRPC");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     for (port, path) in [(http, "/health"), (metrics, "/metrics"), (ports.peer, "/version")] {
-        let answer = |caller| runtime.block_on(get(port, path, &authority, caller));
-        assert!(answer(&good).starts_with("HTTP/1.1 200 "), "{path}: {}", answer(&good));
-        assert_eq!(answer(&revoked), "", "{path}");
+        let response_for = |caller| runtime.block_on(get(port, path, &authority, caller));
+        assert!(response_for(&good).starts_with("HTTP/1.1 200 "), "{path}: {}", response_for(&good));
+        assert_eq!(response_for(&revoked), "", "{path}");
     }
 }

@@ -40,8 +40,8 @@ async fn write(endpoint: String, writer: usize, known: Arc<Mutex<Vec<KeyState>>>
             known[writer].attempted += 1;
             known[writer].attempted
         };
-        let Ok(answer) = client.put(key(writer), value.to_string(), None).await else { return };
-        let revision = answer.header().expect("header").revision();
+        let Ok(response) = client.put(key(writer), value.to_string(), None).await else { return };
+        let revision = response.header().expect("header").revision();
         let mut known = known.lock().expect("not poisoned");
         known[writer].acknowledged = value;
         known[writer].acknowledged_revision = revision;
@@ -54,9 +54,9 @@ async fn watch(endpoint: String, seen: ReceivedEvents) {
     let mut client = connect(&endpoint).await;
     let options = WatchOptions::new().with_prefix().with_start_revision(from);
     let Ok(mut stream) = client.watch("writer/", Some(options)).await else { return };
-    while let Ok(Some(answer)) = stream.message().await {
+    while let Ok(Some(response)) = stream.message().await {
         let mut seen = seen.lock().expect("not poisoned");
-        for event in answer.events() {
+        for event in response.events() {
             assert_eq!(event.event_type(), EventType::Put);
             let kv = event.kv().expect("a key-value pair");
             let value = kv.value_str().expect("digits").parse().expect("digits");
@@ -68,13 +68,13 @@ async fn watch(endpoint: String, seen: ReceivedEvents) {
 /// Checks after a restart that each key has its last acknowledged value, or the one that was being written.
 async fn check(endpoint: &str, known: &Mutex<Vec<KeyState>>, highest: &mut i64) {
     let mut client = connect(endpoint).await;
-    let answer = client.get("writer/", Some(GetOptions::new().with_prefix())).await.expect("get");
-    let revision = answer.header().expect("header").revision();
+    let response = client.get("writer/", Some(GetOptions::new().with_prefix())).await.expect("get");
+    let revision = response.header().expect("header").revision();
     assert!(revision >= *highest, "the revision decreased from {highest} to {revision}");
     *highest = revision;
     let mut known = known.lock().expect("not poisoned");
     for (writer, known) in known.iter_mut().enumerate() {
-        let found = answer.kvs().iter().find(|kv| kv.key() == key(writer).as_bytes());
+        let found = response.kvs().iter().find(|kv| kv.key() == key(writer).as_bytes());
         let value: u64 = found.map_or(0, |kv| kv.value_str().expect("digits").parse().expect("digits"));
         assert!(
             value >= known.acknowledged,

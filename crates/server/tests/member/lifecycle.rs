@@ -20,10 +20,10 @@ fn messages(log: &str) -> Vec<String> {
     log.lines().map(message).collect()
 }
 
-fn assert_in_order(messages: &[String], wanted: &[&str]) {
+fn assert_in_order(messages: &[String], expected: &[&str]) {
     let mut rest = messages.iter();
-    for want in wanted {
-        assert!(rest.any(|m| m == want), "{want:?} is missing or too early in {messages:#?}");
+    for message in expected {
+        assert!(rest.any(|m| m == message), "{message:?} is missing or too early in {messages:#?}");
     }
 }
 

@@ -370,7 +370,7 @@ fn sorted_stream(sort_order: i32, sort_target: i32) -> Row {
     ("a RangeStream in an order", path, framed(&range.encode_to_vec()), vec![], expected)
 }
 
-async fn wrong_answers(port: u16) -> Vec<String> {
+async fn unexpected_responses(port: u16) -> Vec<String> {
     let mut wrong = Vec::new();
     for (what, path, body, headers, expected) in rows() {
         let got = call(port, path, body, &headers).await;
@@ -390,7 +390,7 @@ fn start(more: &[&str]) -> (tempfile::TempDir, Member) {
 #[tokio::test]
 async fn invalid_calls_have_the_same_errors_as_in_go_etcd() {
     let (_dir, member) = start(&[]);
-    let wrong = wrong_answers(member.ports.client).await;
+    let wrong = unexpected_responses(member.ports.client).await;
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
@@ -400,7 +400,7 @@ async fn errors_in_the_table_are_those_of_go_etcd() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let none: &[&str] = &[];
     let member = Member::start(&reference.etcd, &dir.path().join("d"), Ports::free(), none);
-    let wrong = wrong_answers(member.ports.client).await;
+    let wrong = unexpected_responses(member.ports.client).await;
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
@@ -420,10 +420,10 @@ async fn responses_are_compressed_if_the_request_is() {
     let response = response.await.expect("a response");
     assert_eq!(text(response.headers(), "grpc-encoding"), "gzip");
     let mut body = response.into_body();
-    let answer = body.data().await.expect("a message").expect("a message");
-    assert!(answer[0] == 1 && answer.len() < 300, "{answer:?}");
+    let compressed = body.data().await.expect("a message").expect("a message");
+    assert!(compressed[0] == 1 && compressed.len() < 300, "{compressed:?}");
     let mut message = Vec::new();
-    flate2::read::GzDecoder::new(&answer[5..]).read_to_end(&mut message).expect("a gzip file");
+    flate2::read::GzDecoder::new(&compressed[5..]).read_to_end(&mut message).expect("a gzip file");
     let found = pb::RangeResponse::decode(&message[..]).expect("a response");
     assert_eq!(found.kvs[0].value, vec![b'v'; 1000]);
 }
@@ -520,8 +520,8 @@ async fn watchers_do_not_keep_the_buffers_of_their_requests() {
     // A long unknown field makes the buffer large.
     let other = framed(&[&[0x7a, 0xc0, 0xb8, 0x02][..], &[0; 40_000]].concat());
     let both = Bytes::from([create, other].concat());
-    let (answer, mut watch) = open_call(&sender, WATCH, both.clone()).await;
-    let mut responses = answer.await.expect("a response").into_body();
+    let (response, mut watch) = open_call(&sender, WATCH, both.clone()).await;
+    let mut responses = response.await.expect("a response").into_body();
     let before = memory_kib(&member, "RssAnon:");
     for _ in 0..400 {
         let created = responses.data().await.expect("a response").expect("a response");
@@ -765,9 +765,9 @@ async fn header_list_above_the_limit_is_refused() {
             break;
         }
     }
-    let mut answer = Vec::new();
-    let _ = socket.read_to_end(&mut answer);
-    let text = String::from_utf8_lossy(&answer);
+    let mut response = Vec::new();
+    let _ = socket.read_to_end(&mut response);
+    let text = String::from_utf8_lossy(&response);
     assert!(text.is_empty() || text.starts_with("HTTP/1.1 431"), "{text}");
     assert_others_served(port, 3).await;
 }

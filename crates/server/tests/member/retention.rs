@@ -114,8 +114,8 @@ async fn large_delete_has_an_event_for_each_key_and_is_durable() {
     client.put("k0500", "again", None).await.expect("a put");
     let mut keys = Vec::new();
     while keys.len() <= KEYS {
-        let answer = stream.message().await.expect("the stream").expect("a response");
-        for event in answer.events() {
+        let response = stream.message().await.expect("the stream").expect("a response");
+        for event in response.events() {
             let (kv, before) = (event.kv().expect("a key"), event.prev_kv());
             assert_eq!(before.is_some(), event.event_type() == EventType::Delete);
             keys.push(kv.key_str().expect("text").to_owned());

@@ -10,9 +10,9 @@ fn get(socket: &Path, path: &str) -> String {
     let mut stream = UnixStream::connect(socket).expect("connect");
     write!(stream, "GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
         .expect("request sent");
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).expect("answer");
-    answer
+    let mut response = String::new();
+    stream.read_to_string(&mut response).expect("a response");
+    response
 }
 
 /// Returns the results of a client that uses a Unix socket, before and after the member is killed and restarted.
@@ -25,7 +25,7 @@ fn transcript(server: &Path, dir: &Path, ports: Ports, more: &[String]) -> Vec<S
         let printed = run(etcdctl(), &[&[endpoint.as_str()], args].concat(), "");
         format!("{args:?}: {} {:?}", String::from_utf8_lossy(&printed.out), printed.code)
     };
-    let first_line = |answer: String| answer.lines().next().unwrap_or_default().to_owned();
+    let first_line = |response: String| response.lines().next().unwrap_or_default().to_owned();
     let mut results = Vec::new();
     let member = Member::start(server, &dir.join("data"), ports, &flags);
     results.push(ctl(&["put", "a", "1"]));

@@ -159,7 +159,7 @@ impl Server {
     }
 
     /// Connects with `openssl s_client`. Returns the result in the notation of `connections.tsv`.
-    fn connect(&self, to: &str, args: &str, wanted: &str) -> String {
+    fn connect(&self, to: &str, args: &str, expected: &str) -> String {
         let address = match to {
             "SOCKET" => format!("-unix localhost:{}", self.port("CLIENT")),
             port => format!("-connect 127.0.0.1:{}", self.port(port)),
@@ -172,15 +172,15 @@ impl Server {
             };
         }
         // If the server closes the connection while a request is being sent, the alert may be lost.
-        let request = match wanted {
-            "answer" | "h2" => "GET /version HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n",
+        let request = match expected {
+            "response" | "h2" => "GET /version HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n",
             _ => "",
         };
         let output = self.run("timeout", &all.split_whitespace().collect::<Vec<_>>(), request);
         match output.split_once("SSL alert number ") {
             Some((_, alert)) => alert.lines().next().unwrap_or_default(),
             None if output.contains("ALPN protocol: h2") => "h2",
-            None if output.contains("HTTP/1.1 ") => "answer",
+            None if output.contains("HTTP/1.1 ") => "response",
             None => "close",
         }
         .into()
@@ -325,10 +325,10 @@ fn check_bad_files(server: &Server) {
         LIVE.iter().for_each(|(original, live)| replace_file(original, live));
     });
     assert!(wrong.is_empty(), "Go: {}\n{wrong}", server.is_go);
-    assert_eq!(server.connect("CLIENT", "@alice", "answer"), "answer");
+    assert_eq!(server.connect("CLIENT", "@alice", "response"), "response");
     // Go etcd does not support revocation lists in PEM.
     replace_file("crl.pem", "live.crl");
-    let end = if server.is_go { "close" } else { "answer" };
+    let end = if server.is_go { "close" } else { "response" };
     assert_eq!(server.connect("CLIENT", "@alice", end), end);
     assert_eq!(server.connect("CLIENT", "@revoked", "close"), "close");
     replace_file("crl.der", "live.crl");
@@ -349,7 +349,7 @@ fn check_users(server: &Server) {
     ] {
         server.ctl("alice", command);
     }
-    for (caller, args, answer) in [
+    for (caller, args, expected) in [
         ("alice", "get a", "a\n1\n"),
         ("alice", "get b", "etcdserver: permission denied"),
         ("alice", "--user=root:r put b 2", "OK\n"),
@@ -360,7 +360,7 @@ fn check_users(server: &Server) {
         ("unnamed", "--user=alice:a get a", "a\n1\n"),
     ] {
         let printed = server.ctl(caller, args);
-        assert!(printed.contains(answer), "{caller}, {args}: {printed}\nGo: {}", server.is_go);
+        assert!(printed.contains(expected), "{caller}, {args}: {printed}\nGo: {}", server.is_go);
     }
     let unknown = "cannot find a user for permission check";
     eventually(unknown, || {

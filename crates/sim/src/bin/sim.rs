@@ -42,7 +42,10 @@ fn main() -> ExitCode {
         match args.mutation.map_or(cluster.clone(), |mutation| cluster.with_mutation(mutation)).execute() {
             Ok(summary) => sum += summary,
             Err(failure) => {
-                println!("{failure}\nafter {runs} runs and {:?}: {sum:?}", begun.elapsed());
+                println!("{failure}");
+                if runs > 0 {
+                    println!("after {runs} runs and {:?}: {sum:?}", begun.elapsed());
+                }
                 return ExitCode::FAILURE;
             }
         }

@@ -43,7 +43,7 @@ pub struct Summary {
     pub conf_changes: u64,
     /// Successful reads, puts, deletes and transactions.
     pub replies: u64,
-    /// Requests without an answer.
+    /// Requests without a response.
     pub unanswered: u64,
     /// Linearizable reads and failed swaps among the replies. Both return the value of a register.
     pub reads: u64,

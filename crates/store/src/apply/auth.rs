@@ -31,7 +31,7 @@ impl Store {
         let auth = &self.auth;
         let identity = ctx.request.identity();
         Some(match &ctx.request.kind {
-            Kind::UserGet(_) | Kind::RoleGet(_) | Kind::AuthStatus if !ctx.needs_reply => {
+            Kind::UserGet(_) | Kind::RoleGet(_) | Kind::AuthStatus if !ctx.needs_response => {
                 Ok(Response::Nothing)
             }
             Kind::UserGet(r) => auth

@@ -10,7 +10,7 @@ use proto::authpb;
 
 use super::AuthState;
 use crate::Error;
-use crate::record::{be_u64, damaged, text};
+use crate::record::{damaged, decode_name, decode_u64};
 
 /// Loads the auth state. As in etcd, a new database gets auth revision 1.
 pub(crate) fn load(backend: &mut Backend) -> Result<AuthState, Error> {
@@ -18,18 +18,18 @@ pub(crate) fn load(backend: &mut Backend) -> Result<AuthState, Error> {
     for record in backend.range(Bucket::AuthRoles, b"", None) {
         let (name, value) = record?;
         let role = authpb::Role::decode(value).map_err(|e| damaged(Bucket::AuthRoles, &name, e))?;
-        state.roles.insert(text(Bucket::AuthRoles, &name)?, Arc::new(role));
+        state.roles.insert(decode_name(Bucket::AuthRoles, &name)?, Arc::new(role));
     }
     for record in backend.range(Bucket::AuthUsers, b"", None) {
         let (name, value) = record?;
-        text(Bucket::AuthUsers, &name)?;
+        decode_name(Bucket::AuthUsers, &name)?;
         let mut user = authpb::User::decode(value).map_err(|e| damaged(Bucket::AuthUsers, &name, e))?;
         user.name = name;
         state.put_user(user);
     }
     state.enabled = backend.get(Bucket::Auth, key::ENABLED)?.is_some_and(|v| v[..] == [1]);
     match backend.get(Bucket::Auth, key::REVISION)? {
-        Some(v) => state.revision = be_u64(Bucket::Auth, key::REVISION, &v)?,
+        Some(v) => state.revision = decode_u64(Bucket::Auth, key::REVISION, &v)?,
         None => {
             state.revision = 1;
             put_revision(backend, 1);

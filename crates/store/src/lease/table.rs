@@ -12,7 +12,7 @@ use prost::Message;
 use proto::leasepb;
 
 use crate::Error;
-use crate::record::{be_u64, damaged};
+use crate::record::{damaged, decode_u64};
 
 /// A lease without its attached keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -87,7 +87,7 @@ impl LeaseTable {
         let mut table = Self::default();
         for record in backend.range(Bucket::Lease, b"", None) {
             let (key, value) = record?;
-            be_u64(Bucket::Lease, &key, &key)?;
+            decode_u64(Bucket::Lease, &key, &key)?;
             let lease = leasepb::Lease::decode(value).map_err(|e| damaged(Bucket::Lease, &key, e))?;
             let entry = LeaseEntry {
                 ttl: lease.ttl.max(ttl_min),

@@ -20,7 +20,7 @@ pub struct Session {
     user: String,
     /// The auth revision of the user, or `None` for the current one.
     auth_revision: Option<u64>,
-    needs_reply: bool,
+    needs_response: bool,
 }
 
 impl Session {
@@ -30,7 +30,7 @@ impl Session {
             machine: Machine::new(options),
             user: String::new(),
             auth_revision: Some(0),
-            needs_reply: true,
+            needs_response: true,
         }
     }
 
@@ -79,7 +79,7 @@ impl Session {
                 Vec::new()
             }
             "waiter" => {
-                self.needs_reply = args.at(0) == "on";
+                self.needs_response = args.at(0) == "on";
                 Vec::new()
             }
             "get" => self.get(&args),
@@ -150,8 +150,8 @@ impl Session {
     }
 
     fn apply(&mut self, data: Bytes) -> Vec<String> {
-        let needs_reply = self.needs_reply;
-        show::outcome(&self.machine.apply(data, needs_reply))
+        let needs_response = self.needs_response;
+        show::outcome(&self.machine.apply(data, needs_response))
     }
 
     /// Validates the txn like the API, then applies it.

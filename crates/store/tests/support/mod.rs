@@ -34,7 +34,7 @@ pub fn open(disk: &MemDisk, options: &Options) -> Result<Store, store::Error> {
 /// Copies the committed database of `store` to another disk, where it replaces the existing one.
 pub fn copy(store: &Store, disk: &MemDisk) -> Backend {
     use disk::Disk;
-    let source = store.backend().read().copy();
+    let source = store.backend().read().snapshot_source();
     let mut bytes = vec![0; source.len() as usize];
     assert_eq!(source.read_at(&mut bytes, 0).unwrap(), bytes.len());
     let (received, path) = (Path::new("/data/received"), Path::new("/data/db"));
@@ -68,10 +68,10 @@ impl Machine {
     }
 
     /// Appends an entry to the log and applies it.
-    pub fn apply(&mut self, data: Bytes, needs_reply: bool) -> Outcome {
+    pub fn apply(&mut self, data: Bytes, needs_response: bool) -> Outcome {
         self.log.push(LogEntry::Normal(data.clone()));
         let (index, term) = (self.log.len() as u64, self.term);
-        self.store().apply(Entry { index, term, data: &data }, |_| needs_reply)
+        self.store().apply(Entry { index, term, data: &data }, |_| needs_response)
     }
 
     pub fn request(&mut self, request: &pb::InternalRaftRequest) -> Outcome {

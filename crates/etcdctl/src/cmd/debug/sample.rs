@@ -1,4 +1,4 @@
-//! Asks all members for their state and metrics.
+//! Queries all members for their state and metrics.
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Instant, SystemTime};
@@ -81,7 +81,7 @@ impl Sampler {
     pub async fn sample(&mut self) -> Sample {
         self.update_watch();
         self.update_targets().await;
-        // Taken before the requests, because one member may answer much later than the others.
+        // Taken before the requests, because one member may respond much later than the others.
         let time = Instant::now();
         let pages = members::metrics(&self.client, &self.targets, &self.metrics_urls).await;
         let statuses = self.targets.iter().map(|target| async move {
@@ -123,7 +123,7 @@ impl Sampler {
         }
     }
 
-    /// Finds the members again if the list has changed, and connects again to those that did not answer.
+    /// Finds the members again if the list has changed, and connects again to those that did not respond.
     async fn update_targets(&mut self) {
         let is_known = |member: &Member| self.targets.iter().any(|target| target.member == *member);
         let listed = match self.reachable_client() {
@@ -141,7 +141,7 @@ impl Sampler {
         join_all(disconnected.map(|target| target.connect(&self.client))).await;
     }
 
-    /// Returns the client of a member that answers.
+    /// Returns the client of a member that responds.
     fn reachable_client(&self) -> Option<&Client> {
         self.targets.iter().find_map(|target| target.client.as_ref().ok())
     }

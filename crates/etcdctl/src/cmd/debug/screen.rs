@@ -68,7 +68,7 @@ fn events() -> mpsc::Receiver<Event> {
     receiver
 }
 
-/// Samples in the background, so that key presses are handled while a member does not answer.
+/// Samples in the background, so that key presses are handled while a member does not respond.
 fn samples(mut sampler: Sampler, interval: Duration) -> mpsc::Receiver<Sample> {
     let (sender, receiver) = mpsc::channel(1);
     tokio::spawn(async move {
@@ -116,7 +116,7 @@ impl Screen {
 
     fn draw(&self, frame: &mut Frame<'_>) {
         let Some(view) = &self.view else {
-            frame.render_widget("Asking all members ...", frame.area());
+            frame.render_widget("Querying all members ...", frame.area());
             return;
         };
         let members = u16::try_from(view.members.len()).unwrap_or(u16::MAX).saturating_add(3);
@@ -211,7 +211,7 @@ mod tests {
     fn screen_shows_members_and_the_requests_of_the_selected_one() {
         let (before, now) = samples();
         let mut screen = Screen::default();
-        assert!(render_to_string(&screen).contains("Asking all members"));
+        assert!(render_to_string(&screen).contains("Querying all members"));
         screen.add(before);
         screen.add(now);
         let boxed = |title: &str, width: usize, lines: &[&str]| {
@@ -220,9 +220,9 @@ mod tests {
             lines.chain([format!("└{}┘", "─".repeat(width))]).collect::<Vec<_>>()
         };
         let members = [
-            "MEMBER ROLE      TERM APPLIED COMMIT LAG DB SIZE IN USE QUOTA WATCH REQ/S SLOW",
-            "m1     leader    4    117     120    3   50 MB   50 %   2 %   7 +2  300   4 +1",
-            "m2     no answer",
+            "MEMBER ROLE     TERM APPLIED COMMIT LAG DB SIZE IN USE QUOTA WATCH REQ/S SLOW",
+            "m1     leader   4    117     120    3   50 MB   50 %   2 %   7 +2  300   4 +1",
+            "m2     no reply",
         ];
         let methods = [
             "METHOD REQ/S MEDIAN 99 %   SLOW",

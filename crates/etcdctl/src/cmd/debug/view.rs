@@ -119,7 +119,7 @@ fn view_of(before: Option<&MemberSample>, now: &MemberSample, committed: u64) ->
         .and_then(|before| Some((before.metrics.as_ref().ok()?, (now.time - before.time).as_secs_f64())));
     let methods = before.map_or(Vec::new(), |(before, interval_s)| methods(before, metrics, interval_s));
     let (cells, error) = match &now.status {
-        Err(error) => (vec!["no answer".to_owned()], Some(format!("no answer: {error}"))),
+        Err(error) => (vec!["no reply".to_owned()], Some(format!("no response: {error}"))),
         Ok(status) => {
             let rate = before.map(|_| rate(methods.iter().map(|method| method.rate).sum()));
             let error =
@@ -142,7 +142,7 @@ fn slow_request(request: &SlowRequest) -> Vec<String> {
     vec![request.method.clone(), seconds(request.seconds), request.client.clone(), request.time.clone()]
 }
 
-/// Returns the cells of a member that answers, except for its name.
+/// Returns the cells of a member that responds, except for its name.
 fn cells(
     id: u64,
     status: &StatusResponse,
@@ -247,7 +247,7 @@ pub mod tests {
 
     use super::*;
 
-    /// Returns two samples of a cluster whose second member does not answer, with a second between them.
+    /// Returns two samples of a cluster whose second member does not respond, with a second between them.
     pub fn samples() -> (Sample, Sample) {
         let start = Instant::now();
         let page = |calls: u32, slow: u32| {
@@ -306,9 +306,9 @@ pub mod tests {
         let (before, now) = samples();
         let text = View::new(Some(&before), &now).text();
         let expected = "1970-01-01 00:00:00 UTC  leader m1, ALARM CORRUPT of m2\n\n\
-            MEMBER  ROLE       TERM  APPLIED  COMMIT  LAG  DB SIZE  IN USE  QUOTA  WATCH  REQ/S  SLOW\n\
-            m1      leader     4     117      120     3    50 MB    50 %    2 %    7 +2   300    4 +1\n\
-            m2      no answer\n\n\
+            MEMBER  ROLE      TERM  APPLIED  COMMIT  LAG  DB SIZE  IN USE  QUOTA  WATCH  REQ/S  SLOW\n\
+            m1      leader    4     117      120     3    50 MB    50 %    2 %    7 +2   300    4 +1\n\
+            m2      no reply\n\n\
             m1 (10.0.0.1:2379)\n\
             METHOD  REQ/S  MEDIAN  99 %    SLOW\n\
             Txn     200    -       -       -\n\
@@ -317,7 +317,7 @@ pub mod tests {
             Put           1.5 s   10.0.0.9:5  11:23:54\n\
             Txn           300 ms  10.0.0.9:5  11:23:54\n\n\
             m2 (10.0.0.2:2379)\n\
-            no answer: connection refused\n\n\
+            no response: connection refused\n\n\
             CHANGES  BELOW\n\
             75 %     /a/\n\
             25 %     /b/\n";

@@ -1,4 +1,4 @@
-//! The archive with the summary and the answers of all members.
+//! The archive with the summary and the responses of all members.
 use std::io::{self, Write};
 use std::time::SystemTime;
 
@@ -40,7 +40,9 @@ fn write_files(file: impl Write, summary: &str, report: &Report) -> io::Result<(
                     add(&format!("{directory}/{name}"), &contents)?;
                 }
             }
-            Err(error) => add(&format!("{directory}/error.txt"), format!("no answer: {error}\n").as_bytes())?,
+            Err(error) => {
+                add(&format!("{directory}/error.txt"), format!("no response: {error}\n").as_bytes())?
+            }
         }
     }
     archive.into_inner()?.finish()?.flush()
@@ -61,7 +63,7 @@ fn files(endpoint: &str, responses: &MemberResponses) -> io::Result<Vec<(&'stati
             let hash = [EndpointResponse { endpoint: endpoint.to_owned(), response: *response }];
             files.push(("hashkv.json", json(&Output::HashKv(&hash))?));
         }
-        Some(Err(error)) => files.push(("hashkv.json", format!("no answer: {error}\n").into())),
+        Some(Err(error)) => files.push(("hashkv.json", format!("no response: {error}\n").into())),
         None => {}
     }
     let latency = [("read", &responses.reads), ("write", &responses.writes)];

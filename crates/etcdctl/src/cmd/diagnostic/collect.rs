@@ -39,7 +39,7 @@ pub struct MemberReport {
     pub member: Member,
     pub name: String,
     pub endpoint: String,
-    /// The answers of the member, or why it does not answer.
+    /// The responses of the member, or why it does not respond.
     pub responses: Result<MemberResponses, String>,
 }
 
@@ -52,7 +52,7 @@ impl MemberReport {
 
 pub struct MemberResponses {
     pub status: StatusResponse,
-    /// `None` if the member was not asked.
+    /// `None` if the member was not queried.
     pub hash: Option<Result<HashKvResponse, String>>,
     /// `None` for learners, which serve no linearizable reads.
     pub reads: Option<Latency>,
@@ -113,7 +113,7 @@ async fn query_member(
         if status.is_learner { None } else { Some(probe(|| read(client)).await) }
     });
     let metrics = page.as_ref().map(|page| Metrics::parse(page)).map_err(Clone::clone);
-    pages.push(("metrics.txt", page.unwrap_or_else(|error| format!("no answer: {error}\n"))));
+    pages.push(("metrics.txt", page.unwrap_or_else(|error| format!("no response: {error}\n"))));
     let writes = if probes_writes && !status.is_learner { Some(probe_writes(client).await) } else { None };
     Ok(MemberResponses { status, hash: None, reads, writes, metrics, pages, clock_ahead_s })
 }
@@ -133,7 +133,7 @@ async fn pages(client: &Client) -> (Vec<(&'static str, String)>, Option<f64>) {
                 let body = response.into_body();
                 if path == "/debug/vars" { secrets::remove(&body) } else { body }
             }
-            Err(error) => format!("no answer: {}\n", reason(&error)),
+            Err(error) => format!("no response: {}\n", reason(&error)),
         };
         pages.push((name, page));
     }

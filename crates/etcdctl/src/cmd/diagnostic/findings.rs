@@ -82,7 +82,7 @@ fn finding(severity: Severity, problem: impl Into<String>, advice: impl Into<Str
     Finding { severity, problem: problem.into(), advice: advice.into() }
 }
 
-/// Returns the members that answer.
+/// Returns the members that respond.
 fn responding(report: &Report) -> impl Iterator<Item = (&MemberReport, &MemberResponses)> {
     report.members.iter().filter_map(|member| Some((member, member.responses.as_ref().ok()?)))
 }
@@ -116,7 +116,7 @@ fn leader(report: &Report) -> Vec<Finding> {
     if available == 0 {
         let advice =
             "Check that the members run, that --endpoints is right, and that this machine reaches them.";
-        return vec![finding(Critical, "No member answers.", advice)];
+        return vec![finding(Critical, "No member responds.", advice)];
     }
     if leaderless.is_empty() {
         return Vec::new();
@@ -128,8 +128,8 @@ fn leader(report: &Report) -> Vec<Finding> {
     }
     let advice = match available < needed {
         true => format!(
-            "Voting members that answer: {available}, needed: {needed}. Start the others. If they are lost for good, \
-             save a snapshot of a member that answers (`etcdctl snapshot save`), and restore it with `etcdutl snapshot restore`."
+            "Voting members that respond: {available}, needed: {needed}. Start the others. If they are lost for good, \
+             save a snapshot of a member that responds (`etcdctl snapshot save`), and restore it with `etcdutl snapshot restore`."
         ),
         false => "Enough members run, so check that they reach each other at their peer URLs.".to_owned(),
     };
@@ -145,13 +145,13 @@ fn auth_required_finding(report: &Report) -> Finding {
     match &report.login_error {
         None => finding(
             Critical,
-            "Authentication is enabled, and members refuse to answer.",
+            "Authentication is enabled, and members reject requests.",
             "Set --user, for example to root.",
         ),
         Some(error) => finding(
             Critical,
             format!("The cluster cannot check the password of --user: {error}."),
-            "Usually it has no leader. Name all members with --endpoints to see which of them do not answer, and start those.",
+            "Usually it has no leader. Name all members with --endpoints to see which of them do not respond, and start those.",
         ),
     }
 }
@@ -162,8 +162,8 @@ fn unreachable(report: &Report) -> Vec<Finding> {
     let found = report.members.iter().filter(is_expected).filter_map(|member| {
         let reason = member.responses.as_ref().err()?;
         let problem = match member.member.id {
-            0 => format!("Nothing answers at {}: {reason}.", member.endpoint),
-            _ => format!("{} does not answer at {}: {reason}.", member.name, member.endpoint),
+            0 => format!("No response from {}: {reason}.", member.endpoint),
+            _ => format!("{} does not respond at {}: {reason}.", member.name, member.endpoint),
         };
         let mut advice = "If it does not run, start it. If it runs, check the network and its log.".to_owned();
         // Without a majority, members cannot be replaced.
@@ -188,7 +188,7 @@ fn failed_requests(report: &Report) -> Vec<Finding> {
             .filter(|_| responses.status.leader != 0)
     };
     let problem = list_matching_members(report, failed)
-        .map(|list| format!("Members answer, but requests fail: {list}."));
+        .map(|list| format!("Members respond, but requests fail: {list}."));
     let advice = "If an alarm is raised, clear that first. Otherwise most members are down or do not reach each other: check \
                   their logs.";
     problem.map(|problem| finding(Critical, problem, advice)).into_iter().collect()
@@ -216,7 +216,7 @@ fn alarms(report: &Report) -> Vec<Finding> {
                 "Save a snapshot. Then replace the member: remove it from the cluster, delete its data directory, and add \
                  it again. Clear the alarm with `etcdctl alarm disarm`.",
             ),
-            _ => ("see the log of the member", "Clear it with `etcdctl alarm disarm` once its cause is gone."),
+            _ => ("see the log of the member", "Clear it with `etcdctl alarm disarm` once its cause is resolved."),
         };
         finding(Critical, format!("Alarm {} of {names}: {effect}.", alarm_name(alarm)), advice)
     });
@@ -426,10 +426,10 @@ fn unused_space(report: &Report) -> Vec<Finding> {
 }
 
 fn member_list_error(report: &Report) -> Vec<Finding> {
-    // If no member answers, that is reported already.
+    // If no member responds, that is reported already.
     let error = report.list_error.as_ref().filter(|_| responding(report).next().is_some());
     let problem = error
-        .map(|error| format!("The members could not be listed, so only --endpoints were asked: {error}."));
+        .map(|error| format!("The members could not be listed, so only --endpoints were queried: {error}."));
     problem
         .map(|problem| finding(Note, problem, "Add the endpoints of the other members."))
         .into_iter()
@@ -437,7 +437,7 @@ fn member_list_error(report: &Report) -> Vec<Finding> {
 }
 
 fn not_checked(report: &Report) -> Vec<Finding> {
-    // If members refuse to answer, that is reported already.
+    // If members reject requests, that is reported already.
     let login = report.login_error.as_ref().filter(|_| responding(report).next().is_some()).map(|error| {
         let problem = format!("The password of --user could not be checked, so less was looked at: {error}.");
         finding(Note, problem, "This works again when the cluster has a leader.")
@@ -538,7 +538,7 @@ mod tests {
     #[test]
     fn lost_members_and_leaders_are_found() {
         let stop = |member: &mut MemberReport| member.responses = Err("connection refused".to_owned());
-        let m3 = "Critical: m3 does not answer at http://m3:2379: connection refused.\n";
+        let m3 = "Critical: m3 does not respond at http://m3:2379: connection refused.\n";
         assert_eq!(findings_after(|report| stop(&mut report.members[2])), m3);
         let found = findings_after(|report| {
             report.members[1..].iter_mut().for_each(stop);
@@ -552,7 +552,7 @@ mod tests {
         stop(&mut report.members[1]);
         assert!(find(&report).iter().all(|finding| !finding.advice.contains("member remove")), "no majority");
         let found = findings_after(|report| report.members.iter_mut().for_each(stop));
-        assert!(found.starts_with("Critical: No member answers."), "{found}");
+        assert!(found.starts_with("Critical: No member responds."), "{found}");
         assert_eq!(
             findings_after_response(|responses| responses.status.leader = 0),
             "Critical: m3 has no leader, although others have one.\n"
@@ -568,14 +568,14 @@ mod tests {
     }
 
     #[test]
-    fn members_that_refuse_to_answer_are_not_lost() {
+    fn members_that_reject_requests_are_not_lost() {
         let refuse = |report: &mut Report| {
             let refused = || Err("etcdserver: user name is empty".to_owned());
             report.members.iter_mut().for_each(|member| member.responses = refused());
         };
         assert_eq!(
             findings_after(refuse),
-            "Critical: Authentication is enabled, and members refuse to answer.\n"
+            "Critical: Authentication is enabled, and members reject requests.\n"
         );
         let found = findings_after(|report| {
             refuse(report);
@@ -583,7 +583,7 @@ mod tests {
             report.members[2].responses = Err("connection refused".to_owned());
         });
         let expected = "Critical: The cluster cannot check the password of --user: timeout.\n\
-                        Critical: m3 does not answer at http://m3:2379: connection refused.\n";
+                        Critical: m3 does not respond at http://m3:2379: connection refused.\n";
         assert_eq!(found, expected);
     }
 
@@ -663,7 +663,7 @@ mod tests {
                 responses.reads = Some(Latency { took: vec![Duration::from_millis(250)], error: None });
                 responses.writes = Some(Latency { took: Vec::new(), error: Some("timeout".to_owned()) });
             }),
-            "Critical: Members answer, but requests fail: m3 (timeout).\nWarning: Reads are slow: m3 (250 ms).\n"
+            "Critical: Members respond, but requests fail: m3 (timeout).\nWarning: Reads are slow: m3 (250 ms).\n"
         );
         let expiry = CERTIFICATE_EXPIRY;
         assert_eq!(
@@ -679,7 +679,7 @@ mod tests {
     }
 
     #[test]
-    fn missing_answers_are_reported_last() {
+    fn missing_responses_are_reported_last() {
         let found = findings_after(|report| {
             report.login_error = Some("timeout".to_owned());
             report.list_error = Some("timeout".to_owned());

@@ -22,15 +22,15 @@ pub static COMMAND: Command = Command {
     group: help::MAINTENANCE,
     about: "Find out what is wrong with the cluster",
     details: "Find out what is wrong with the cluster, and what to do about it.\n\n\
-              Asks every member of the cluster that --endpoints belong to, and prints a summary. Members that do not\n\
-              answer are part of it. With --output-file, the summary and all answers are saved, without passwords,\n\
-              tokens and keys, for example to attach them to a report:\n\n  \
+              Queries every member of the cluster that --endpoints belong to, and prints a summary. Members that do\n\
+              not respond are included. With --output-file, the summary and all responses are saved, without\n\
+              passwords, tokens and keys, for example to attach them to a report:\n\n  \
               etcdctl diagnostic --endpoints=10.0.0.1:2379 --output-file=report.tar.gz\n\n\
               Nothing is written to the cluster, unless --probe-writes is set. If authentication is enabled, the user\n\
               needs the role root, otherwise the members' data is not compared.",
     flags: &[
         members::METRICS_URL,
-        flag("output-file", Kind::Text, "", "save the summary and all answers to this file (.tar.gz)"),
+        flag("output-file", Kind::Text, "", "save the summary and all responses to this file (.tar.gz)"),
         flag(
             "probe-writes",
             Kind::Bool,
@@ -55,7 +55,7 @@ async fn diagnose(mut call: Call) -> Result<(), Failure> {
     let (client, login_error) = members::connect(&mut call).await?;
     let path = call.flags.text("output-file");
     let failed = |text: String| Failure::new(code::GENERAL, text);
-    // A wrong path is reported before the members are asked.
+    // A wrong path is reported before the members are queried.
     let file = if path.is_empty() { None } else { Some(NewFile::create(path).map_err(failed)?) };
     let own_timeout = call.flags.changed("command-timeout").then(|| call.flags.duration("command-timeout"));
     let options = collect::Options {
@@ -63,7 +63,7 @@ async fn diagnose(mut call: Call) -> Result<(), Failure> {
         probes_writes: call.flags.is_on("probe-writes"),
         hash_timeout: (!call.flags.is_on("skip-hash")).then(|| own_timeout.unwrap_or(HASH_TIMEOUT)),
     };
-    let progress = cli::progress::spinner("asking all members");
+    let progress = cli::progress::spinner("querying all members");
     let report = collect::collect(&client, &options, login_error).await;
     drop(progress);
     let summary = summary::text(&report, &findings::find(&report));
@@ -72,7 +72,7 @@ async fn diagnose(mut call: Call) -> Result<(), Failure> {
     print!("{summary}");
     if let Some(saved) = saved {
         saved.map_err(failed)?;
-        println!("\nAll answers saved at {path}");
+        println!("\nAll responses saved at {path}");
     }
     Ok(())
 }

@@ -33,7 +33,7 @@ pub fn text(report: &Report, findings: &[Finding]) -> String {
 fn row(member: &MemberReport) -> Vec<String> {
     let names = [member.name.clone(), member.endpoint.clone()];
     let Ok(responses) = &member.responses else {
-        let reason = if member.is_refused() { "refused" } else { "no answer" };
+        let reason = if member.is_refused() { "refused" } else { "no response" };
         let empty = std::iter::repeat_n(String::new(), HEADINGS.len() - 3);
         return names.into_iter().chain([reason.to_owned()]).chain(empty).collect();
     };

@@ -120,7 +120,7 @@ impl<'a> Filter<'a> {
     }
 
     fn matches_kind(&self, kind: &str) -> bool {
-        self.kinds.is_empty() || self.kinds.iter().any(|wanted| wanted == kind)
+        self.kinds.is_empty() || self.kinds.iter().any(|selected| selected == kind)
     }
 
     fn matches_keys(&self, ranges: &[Range]) -> bool {
