@@ -53,5 +53,7 @@ pub use log::{LogJob, LogOutput, LogStep, LogWriter};
 pub use mutation::Mutation;
 pub use reads::{ReadQueue, ReadRound};
 pub use received::ReceivedDatabase;
-pub use results::{AppliedEntry, ApplyJob, ApplyResponse, ApplyResults, ControlJob, EntryOutcome, Fatal};
+pub use results::{
+    AppliedEntry, ApplyJob, ApplyResponse, ApplyResult, ApplyResults, ControlJob, EntryOutcome, Fatal,
+};
 pub use start::{DataDir, DataDirError, Ids, RestartOptions, StartEnv, StartEvent, StartedMember};

@@ -1,5 +1,6 @@
 //! Jobs and results of the [`Applier`](crate::Applier).
 
+use std::mem::take;
 use std::sync::Arc;
 
 use backend::SnapshotSource;
@@ -95,31 +96,48 @@ pub enum ApplyResponse {
     ConfChange(Result<Vec<Member>, ApplyError>),
 }
 
-/// Results of one or more jobs. Must be passed on in the order of the fields, because clients that receive a response
-/// rely on everything before it.
+/// Results of one or more jobs, until [`ApplyResults::drain`] returns them.
 pub struct ApplyResults<C> {
+    inputs: Vec<Input>,
+    pub(crate) members_changed: bool,
+    removed: bool,
+    pub(crate) cluster_version: Option<Version>,
+    leader_start: Option<Term>,
+    pub(crate) applied: Option<(Index, Term)>,
+    responses: Vec<(C, ApplyResponse)>,
+    events: Vec<Arc<EventBatch>>,
+    pub(crate) restored: Option<i64>,
+    auth_changed: bool,
+    pub(crate) snapshots: Vec<(Message, SnapshotSource)>,
+}
+
+/// A result that the caller must pass on before the next one. Lists are borrowed so that their memory is reused; the
+/// caller must empty them.
+pub enum ApplyResult<'a, C> {
     /// Inputs for the node.
-    pub inputs: Vec<Input>,
+    Inputs(&'a mut Vec<Input>),
     /// The membership has changed: connect to new members.
-    pub members_changed: bool,
+    MembersChanged,
     /// This member was removed from the cluster and must stop.
-    pub removed: bool,
+    Removed,
     /// The new cluster version.
-    pub cluster_version: Option<Version>,
+    ClusterVersion(Version),
     /// A leader has started this term.
-    pub leader_start: Option<Term>,
-    /// Index and term of the last applied entry. Also report [`Input::Applied`], after everything else.
-    pub applied: Option<(Index, Term)>,
+    LeaderStart(Term),
+    /// Index and term of the last applied entry: publish them for reads.
+    Publish(Index, Term),
     /// Responses, with the clients that wait for them.
-    pub responses: Vec<(C, ApplyResponse)>,
+    Responses(&'a mut Vec<(C, ApplyResponse)>),
     /// Events for the watch hub.
-    pub events: Vec<Arc<EventBatch>>,
+    Events(&'a mut Vec<Arc<EventBatch>>),
     /// Revision of the snapshot that has replaced the store. Watchers read earlier events from the store.
-    pub restored: Option<i64>,
+    Restored(i64),
     /// Users, roles or the auth status have changed: cancel watchers that no longer have permission.
-    pub auth_changed: bool,
+    AuthChanged,
     /// Messages with snapshots for other members, each with the database to send.
-    pub snapshots: Vec<(Message, SnapshotSource)>,
+    Snapshots(&'a mut Vec<(Message, SnapshotSource)>),
+    /// Report [`Input::Applied`] with this index. The node need not be woken for it.
+    Applied(Index),
 }
 
 impl<C> ApplyResults<C> {
@@ -160,6 +178,31 @@ impl<C> ApplyResults<C> {
     pub fn must_dispatch(&self) -> bool {
         self.restored.is_some()
     }
+
+    /// Removes all results, and returns them in the order in which they must be passed on. A client that receives a
+    /// response relies on everything before it: its next read, for example, uses the published index.
+    pub fn drain(&mut self) -> impl Iterator<Item = ApplyResult<'_, C>> {
+        let applied = self.applied.take();
+        let results = [
+            non_empty(&mut self.inputs).map(ApplyResult::Inputs),
+            take(&mut self.members_changed).then_some(ApplyResult::MembersChanged),
+            take(&mut self.removed).then_some(ApplyResult::Removed),
+            self.cluster_version.take().map(ApplyResult::ClusterVersion),
+            self.leader_start.take().map(ApplyResult::LeaderStart),
+            applied.map(|(index, term)| ApplyResult::Publish(index, term)),
+            non_empty(&mut self.responses).map(ApplyResult::Responses),
+            non_empty(&mut self.events).map(ApplyResult::Events),
+            self.restored.take().map(ApplyResult::Restored),
+            take(&mut self.auth_changed).then_some(ApplyResult::AuthChanged),
+            non_empty(&mut self.snapshots).map(ApplyResult::Snapshots),
+            applied.map(|(index, _)| ApplyResult::Applied(index)),
+        ];
+        results.into_iter().flatten()
+    }
+}
+
+fn non_empty<T>(list: &mut Vec<T>) -> Option<&mut Vec<T>> {
+    (!list.is_empty()).then_some(list)
 }
 
 impl<C> Default for ApplyResults<C> {

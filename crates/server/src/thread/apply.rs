@@ -11,7 +11,8 @@ use ::raft::{Entry, Snapshot};
 use node::Input;
 use parking_lot::Mutex;
 use replica::{
-    Applier, ApplyJob, ApplyResults, Compaction, ControlJob, EntryBatch, EntryOutcome, Fatal, FileJob,
+    Applier, ApplyJob, ApplyResult, ApplyResults, Compaction, ControlJob, EntryBatch, EntryOutcome, Fatal,
+    FileJob,
 };
 use store::{ApplyError, ConfChangeOutcome};
 
@@ -246,44 +247,38 @@ impl Apply {
 
     /// Passes on the results of all jobs since the last call.
     fn dispatch_results(&mut self) {
-        let results = &mut self.state.results;
-        for input in results.inputs.drain(..) {
-            let _ = self.raft.push(jobs::Raft::Input(input));
-        }
-        if std::mem::take(&mut results.members_changed) {
-            self.peers.set_members(self.applier.store().members());
-        }
-        if std::mem::take(&mut results.removed) {
-            (self.removed)();
-        }
-        if let Some(version) = results.cluster_version.take() {
-            self.applied.publish_cluster_version(version);
-        }
-        if let Some(term) = results.leader_start.take() {
-            self.applied.publish_leader_start(term.0);
-        }
-        let applied = results.applied.take();
-        if let Some((index, term)) = applied {
-            self.applied.publish(index.0, term.0);
-        }
-        let mut batch = self.waiters.batch_in(std::mem::take(&mut self.state.buffers));
-        for (waiter, response) in results.responses.drain(..) {
-            batch.push(waiter, RequestResult::Applied(response));
-        }
-        results.responses.shrink_to(BUFFERED_MAX);
-        self.state.buffers = batch.finish();
-        self.hub.notify(&mut results.events);
-        if let Some(revision) = results.restored.take() {
-            self.hub.notify_restored(revision);
-        }
-        if std::mem::take(&mut results.auth_changed) {
-            self.hub.auth_changed();
-        }
-        for (message, database) in results.snapshots.drain(..) {
-            self.peers.send_snapshot(message, database);
-        }
-        if let Some((index, _)) = applied {
-            let _ = self.raft.push_without_wake(jobs::Raft::Input(Input::Applied { index }));
+        for result in self.state.results.drain() {
+            match result {
+                ApplyResult::Inputs(inputs) => {
+                    for input in inputs.drain(..) {
+                        let _ = self.raft.push(jobs::Raft::Input(input));
+                    }
+                }
+                ApplyResult::MembersChanged => self.peers.set_members(self.applier.store().members()),
+                ApplyResult::Removed => (self.removed)(),
+                ApplyResult::ClusterVersion(version) => self.applied.publish_cluster_version(version),
+                ApplyResult::LeaderStart(term) => self.applied.publish_leader_start(term.0),
+                ApplyResult::Publish(index, term) => self.applied.publish(index.0, term.0),
+                ApplyResult::Responses(responses) => {
+                    let mut batch = self.waiters.batch_in(std::mem::take(&mut self.state.buffers));
+                    for (waiter, response) in responses.drain(..) {
+                        batch.push(waiter, RequestResult::Applied(response));
+                    }
+                    responses.shrink_to(BUFFERED_MAX);
+                    self.state.buffers = batch.finish();
+                }
+                ApplyResult::Events(events) => self.hub.notify(events),
+                ApplyResult::Restored(revision) => self.hub.notify_restored(revision),
+                ApplyResult::AuthChanged => self.hub.auth_changed(),
+                ApplyResult::Snapshots(snapshots) => {
+                    for (message, database) in snapshots.drain(..) {
+                        self.peers.send_snapshot(message, database);
+                    }
+                }
+                ApplyResult::Applied(index) => {
+                    let _ = self.raft.push_without_wake(jobs::Raft::Input(Input::Applied { index }));
+                }
+            }
         }
         if self.state.next_step.is_none() && self.applier.store().needs_maintenance() {
             self.state.next_step = Some(Instant::now());

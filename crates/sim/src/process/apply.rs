@@ -3,7 +3,9 @@
 use mvcc::watch::StreamId;
 use node::Input;
 use raft::Index;
-use replica::{ApplyJob, ApplyResponse, Compaction, ControlJob, EntryBatch, FileJob, LeaseUpdate};
+use replica::{
+    ApplyJob, ApplyResponse, ApplyResult, Compaction, ControlJob, EntryBatch, FileJob, LeaseUpdate,
+};
 use store::Response;
 
 use super::{ActionResult, Env, Halt, LEASE_EXTEND_MS, Outgoing, Process, Reply, exit_with_context};
@@ -101,33 +103,59 @@ impl Process {
 
     fn dispatch_results(&mut self, env: &mut Env<'_>) -> Result<(), Halt> {
         let mut results = std::mem::take(&mut self.results);
-        results.inputs.into_iter().for_each(|input| self.push(input));
-        self.removed |= results.removed;
-        self.replies.extend(results.responses.into_iter().map(|(client, response)| {
-            let result = match response {
-                ApplyResponse::Request { result, .. } => result,
-                ApplyResponse::ConfChange(result) => result.map(|_| Response::Nothing),
-            };
-            Reply::Applied { index: client.index.0, id: client.id, result: Box::new(result) }
-        }));
-        if let Some(last) = results.events.last() {
-            let revision = last.revision;
-            self.watch_is_woken |= self.events.push(&mut results.events, revision);
+        results.drain().try_for_each(|result| self.dispatch_result(result, env))?;
+        self.results = results;
+        Ok(())
+    }
+
+    fn dispatch_result(&mut self, result: ApplyResult<'_, Client>, env: &mut Env<'_>) -> Result<(), Halt> {
+        match result {
+            ApplyResult::Inputs(inputs) => inputs.drain(..).for_each(|input| self.push(input)),
+            ApplyResult::Removed => self.removed = true,
+            ApplyResult::Publish(index, _) => self.published = index,
+            ApplyResult::Responses(responses) => {
+                responses.drain(..).try_for_each(|(client, response)| self.respond(&client, response))?;
+            }
+            ApplyResult::Events(events) => {
+                let revision = events.last().map_or(0, |last| last.revision);
+                self.watch_is_woken |= self.events.push(events, revision);
+                events.clear();
+            }
+            ApplyResult::Restored(revision) => {
+                let found = Model::from_store(&self.store().reader()).map_err(Halt::Violation)?;
+                env.ledger.check_model(self.applier.index().0, &found).map_err(Halt::Violation)?;
+                self.restores += 1;
+                self.watch_is_woken |= self.events.push_missed(revision);
+            }
+            ApplyResult::Snapshots(snapshots) => {
+                for (message, source) in snapshots.drain(..) {
+                    let mut database = vec![0; source.len() as usize];
+                    source.read_at(&mut database, 0).map_err(exit_with_context("copy the database"))?;
+                    self.out.push(Outgoing::Snapshot(message, database.into()));
+                }
+            }
+            ApplyResult::Applied(index) => _ = self.to_node.push_without_wake(Input::Applied { index }),
+            // These concern connections and the validation of requests, which are not simulated.
+            ApplyResult::MembersChanged
+            | ApplyResult::ClusterVersion(_)
+            | ApplyResult::LeaderStart(_)
+            | ApplyResult::AuthChanged => {}
         }
-        if let Some(revision) = results.restored {
-            let found = Model::from_store(&self.store().reader()).map_err(Halt::Violation)?;
-            env.ledger.check_model(self.applier.index().0, &found).map_err(Halt::Violation)?;
-            self.restores += 1;
-            self.watch_is_woken |= self.events.push_missed(revision);
+        Ok(())
+    }
+
+    fn respond(&mut self, client: &Client, response: ApplyResponse) -> Result<(), Halt> {
+        let Client { id, index } = *client;
+        if index > self.published {
+            return Err(Halt::Violation(format!(
+                "entry {index} is acknowledged before its index is published"
+            )));
         }
-        for (message, copy) in results.snapshots {
-            let mut database = vec![0; copy.len() as usize];
-            copy.read_at(&mut database, 0).map_err(exit_with_context("copy the database"))?;
-            self.out.push(Outgoing::Snapshot(message, database.into()));
-        }
-        if let Some((index, _)) = results.applied {
-            let _ = self.to_node.push_without_wake(Input::Applied { index });
-        }
+        let result = match response {
+            ApplyResponse::Request { result, .. } => result,
+            ApplyResponse::ConfChange(result) => result.map(|_| Response::Nothing),
+        };
+        self.replies.push(Reply::Applied { index: index.0, id, result: Box::new(result) });
         Ok(())
     }
 

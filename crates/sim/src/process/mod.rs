@@ -180,6 +180,8 @@ pub(crate) struct Process {
     is_interval_running: bool,
     /// Results of the applier that were not passed on yet.
     results: ApplyResults<apply::Client>,
+    /// The applied index that reads see.
+    published: Index,
     /// Sequence number of the write that the thread that steps the node is executing.
     writes_inline: Option<u64>,
     /// Requests that the node has received while it knew no leader.
@@ -299,6 +301,7 @@ impl Process {
             flushes: Vec::new(),
             is_interval_running: false,
             results: ApplyResults::default(),
+            published: applier.index(),
             writes_inline: None,
             unsent: BTreeSet::new(),
             replies: Vec::new(),

@@ -37,7 +37,7 @@ impl Process {
     }
 
     fn linearize(&mut self, read: Read) {
-        if self.local_reads.is_some_and(|index| index <= self.applier.index()) {
+        if self.local_reads.is_some_and(|index| index <= self.published) {
             self.readable.push_back(read);
         } else {
             self.reads.push(read);
@@ -59,7 +59,7 @@ impl Process {
 
     fn has_ended(&self, round: &Round) -> bool {
         match round.required {
-            Some(index) => index <= self.applier.index(),
+            Some(index) => index <= self.published,
             None => round.reads.has_lost_leader(self.soft_state().leader),
         }
     }
