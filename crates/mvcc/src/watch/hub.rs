@@ -397,8 +397,8 @@ impl WatchHub {
         }
     }
 
-    /// Responds to the progress request of a stream, if there is one and all events up to its revision have been sent. If
-    /// watchers lag or the outbox is full, this function is called again after a catch-up step or [`WatchHub::poll`].
+    /// Responds to the progress request of a stream, if there is one and all events up to its revision have been sent.
+    /// If watchers lag or the outbox is full, this is called again after a catch-up step or [`WatchHub::poll`].
     pub(super) fn answer_progress_request(&mut self, stream: StreamId) {
         let revision = self.revision;
         let Some(slot) = self.streams.get_mut(&stream) else { return };
