@@ -6,7 +6,7 @@ use sim::{Cluster, Summary};
 
 /// Seeds that found a bug, each with a description. After changes to the simulator these seeds lead to other runs; the
 /// regression tests of the affected crates still cover the bugs.
-const REGRESSION_SEEDS: [u64; 6] = [
+const REGRESSION_SEEDS: [u64; 7] = [
     // Entries replaced by a leader's snapshot reappeared in the log. Regression test: `wal/tests/rules.rs`.
     1_753_870_004_296_714,
     // A .snap file was removed before the persisted commit index reached the next one.
@@ -21,6 +21,8 @@ const REGRESSION_SEEDS: [u64; 6] = [
     // No leader was elected, because the member with the longest log did not know that a removal was committed.
     // Regression test: `raft/testdata/commit_from_vote.txt`.
     1_756_093_163_805_869,
+    // A second snapshot at the same index truncated the .snap file of the first. Regression test: `wal/tests/snap.rs`.
+    1_756_105_035_289_170,
 ];
 /// Additional seeds, starting from 0.
 const SEED_COUNT: u64 = 12;

@@ -33,9 +33,13 @@ pub fn save(disk: &dyn Disk, dir: &Path, snapshot: &Snapshot) -> Result<PathBuf,
 /// Like [`save`], for a snapshot that is already encoded.
 pub fn write(disk: &dyn Disk, dir: &Path, snapshot: &Snapshot, encoded: &[u8]) -> Result<PathBuf, Error> {
     let path = dir.join(file_name(snapshot.term, snapshot.index));
-    let file = disk.open(&path, Open::truncate(0o666)).map_err(Error::io("create", &path))?;
-    file.write_at(encoded, 0).map_err(Error::io("write", &path))?;
-    file.sync().map_err(Error::io("sync", &path))?;
+    // The WAL may already refer to a file of this name, so it is replaced atomically. The next start removes files with
+    // the prefix `tmp`.
+    let temporary = dir.join(format!("tmp{:016x}-{:016x}", snapshot.term.0, snapshot.index.0));
+    let file = disk.open(&temporary, Open::truncate(0o666)).map_err(Error::io("create", &temporary))?;
+    file.write_at(encoded, 0).map_err(Error::io("write", &temporary))?;
+    file.sync().map_err(Error::io("sync", &temporary))?;
+    disk.rename(&temporary, &path).map_err(Error::io("rename", &temporary))?;
     disk.sync_dir(dir).map_err(Error::io("sync", dir))?;
     Ok(path)
 }

@@ -106,6 +106,19 @@ fn saved_file_is_durable() {
 }
 
 #[test]
+fn power_loss_while_a_snapshot_is_saved_again_keeps_its_file() {
+    for (op, seed) in (1..=6).flat_map(|op| (0..20).map(move |seed| (op, seed))) {
+        let disk = disk();
+        disk.sync_dir(Path::new("/")).unwrap();
+        snap::save(&disk, Path::new(DIR), &snapshot(1, 1)).unwrap();
+        disk.crash_at_op(disk.ops() + op);
+        let _ = snap::save(&disk, Path::new(DIR), &snapshot(1, 1));
+        let loaded = snap::load_newest(&disk.crash(seed), Path::new(DIR), &[record(1, 1)]).unwrap();
+        assert_eq!(loaded, Some(snapshot(1, 1)), "operation {op}, seed {seed}");
+    }
+}
+
+#[test]
 fn purge_removes_oldest_files_and_keeps_received_databases() {
     let disk = disk();
     let files = [
