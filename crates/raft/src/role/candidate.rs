@@ -96,7 +96,9 @@ impl Raft {
             }
             (MessageKind::VoteResp, Role::Candidate) | (MessageKind::PreVoteResp, Role::PreCandidate) => {
                 self.count_vote(message.from, !message.reject);
-                self.commit_from_vote(&message);
+                if message.reject {
+                    self.commit_from_vote(&message);
+                }
             }
             _ => {}
         }
