@@ -25,6 +25,8 @@ pub struct ReceivedDatabase {
     file: Arc<dyn File>,
     len: u64,
     is_published: bool,
+    /// Whether the file has replaced that of an earlier transfer, to which the WAL may refer. It is then never removed.
+    has_replaced: bool,
     mutation: InjectedMutation,
 }
 
@@ -41,8 +43,17 @@ impl ReceivedDatabase {
         // The next start removes files with this prefix.
         let path = dir.join(format!("tmp{number:016x}"));
         let file = disk.open(&path, Open::create_new(0o600))?;
-        let (is_published, mutation) = (false, InjectedMutation::default());
-        let received = ReceivedDatabase { disk, dir, index, path, file, len: 0, is_published, mutation };
+        let received = ReceivedDatabase {
+            disk,
+            dir,
+            index,
+            path,
+            file,
+            len: 0,
+            is_published: false,
+            has_replaced: false,
+            mutation: InjectedMutation::default(),
+        };
         received.check_space(announced)?;
         Ok(received)
     }
@@ -80,8 +91,9 @@ impl ReceivedDatabase {
         // The received file will replace the database of this member, so it must be valid.
         backend::ReadTx::open(self.disk.as_ref(), &self.path).map_err(io::Error::other)?;
         let name = self.dir.join(wal::snap::received_db_name(self.index));
+        let exists = self.disk.exists(&name);
         self.disk.rename(&self.path, &name)?;
-        self.path = name;
+        (self.path, self.has_replaced) = (name, exists);
         self.disk.sync_dir(&self.dir)?;
         self.is_published = true;
         Ok(())
@@ -94,7 +106,7 @@ impl ReceivedDatabase {
         committed >= self.index
     }
 
-    /// Removes the file even if it was published.
+    /// Removes the file even if it was published, unless it has replaced that of an earlier transfer.
     pub fn remove(mut self) {
         self.is_published = false;
     }
@@ -107,9 +119,41 @@ impl ReceivedDatabase {
 
 impl Drop for ReceivedDatabase {
     fn drop(&mut self) {
-        if !self.is_published {
+        if !self.is_published && !self.has_replaced {
             // If this fails, the file is left behind. The next start removes temporary files.
             let _ = self.disk.remove(&self.path);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use disk::MemDisk;
+
+    use super::*;
+    use crate::Database;
+
+    #[test]
+    fn rejected_transfer_keeps_the_file_of_an_earlier_one() {
+        let (disk, dir): (Arc<dyn Disk>, PathBuf) = (Arc::new(MemDisk::new(0)), "/snap".into());
+        let options =
+            backend::Options { growth_bytes: 32 << 10, map_min_bytes: 256 << 10, ..Default::default() };
+        let database = Database::new(disk.clone(), dir.clone(), options);
+        database.create_dir().unwrap();
+        let source = database.open().unwrap().reader().read().snapshot_source();
+        let mut bytes = vec![0; source.len() as usize];
+        source.read_at(&mut bytes, 0).unwrap();
+        let publish = || {
+            let mut received = ReceivedDatabase::create(disk.clone(), dir.clone(), Index(7), 1, 0).unwrap();
+            received.write(&bytes).unwrap();
+            received.publish().unwrap();
+            received
+        };
+        let path = dir.join(wal::snap::received_db_name(Index(7)));
+        publish().remove();
+        assert!(!disk.exists(&path));
+        drop(publish());
+        publish().remove();
+        assert!(disk.exists(&path));
     }
 }

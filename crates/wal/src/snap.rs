@@ -104,8 +104,8 @@ pub fn remove_received_below(disk: &dyn Disk, dir: &Path, index: Index) -> Resul
     Ok(old)
 }
 
-/// Removes the files of incomplete snapshot transfers (`tmp*`). Called at startup. Returns the names of the removed
-/// files.
+/// Removes incomplete `.snap` files and received databases (`tmp*`). Called at startup. Returns the names of the
+/// removed files.
 pub fn remove_leftovers(disk: &dyn Disk, dir: &Path) -> Result<Vec<String>, Error> {
     let mut leftovers = names(disk, dir, "")?;
     leftovers.retain(|name| name.starts_with("tmp"));
