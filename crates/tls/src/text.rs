@@ -20,7 +20,7 @@ pub fn redact_pkcs11_pin(text: &str) -> String {
     let mut parts = text.split(PIN);
     let mut redacted = parts.next().unwrap_or_default().to_owned();
     for part in parts {
-        let end = part.find([';', '&', '?']).unwrap_or(part.len());
+        let end = part.find([';', '&', '?', '\n']).unwrap_or(part.len());
         // If the PIN is already removed, the text after it need not belong to the URI.
         redacted.extend([PIN, REMOVED, part.strip_prefix(REMOVED).unwrap_or(&part[end..])]);
     }
@@ -100,6 +100,7 @@ mod tests {
     fn pin_is_removed() {
         let redacted = redact_pkcs11_pin("--key-file=pkcs11:token=a?pin-value=12 34&module-path=/m");
         assert_eq!(redacted, "--key-file=pkcs11:token=a?pin-value=<value removed>&module-path=/m");
+        assert_eq!(redact_pkcs11_pin("pin-value=1\nUsage:"), "pin-value=<value removed>\nUsage:");
         for text in ["a.key", "key = pkcs11:token=a?pin-value=<value removed>, trusted-ca = ca.pem"] {
             assert_eq!(redact_pkcs11_pin(text), text);
         }
