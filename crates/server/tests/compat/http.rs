@@ -221,17 +221,17 @@ fn http_responses_are_the_same_as_in_go_etcd() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let old = reference.version() == "3.5";
     let none: &[String] = &[];
-    let go = collect_responses(&reference.etcd, &dir.path().join("go"), ports, none, old);
+    let go_responses = collect_responses(&reference.etcd, &dir.path().join("go"), ports, none, old);
     let ours =
         collect_responses(&balsa(), &dir.path().join("ours"), ports, &reference.emulation_flags(), old);
     let mut differing = Vec::new();
-    for (request, theirs) in &go {
+    for (request, theirs) in &go_responses {
         let ours = &ours[request];
         if ours != theirs && !(old && differs_only_in_3_5_1(request)) {
             differing.push(format!("== {request}\n-- Go\n{theirs}\n-- Balsa\n{ours}"));
         }
     }
-    assert!(differing.is_empty(), "{} of {}\n{}", differing.len(), go.len(), differing.join("\n"));
+    assert!(differing.is_empty(), "{} of {}\n{}", differing.len(), go_responses.len(), differing.join("\n"));
     assert!(SKIPPED_REQUESTS.iter().all(|(request, _)| !CLIENT.contains(request) && !PEER.contains(request)));
 }
 
