@@ -20,6 +20,7 @@
 //! | [`DueLeases`] | decides which leases to revoke |
 //! | [`AutoCompaction`] | decides when to compact old revisions |
 //! | [`ReceivedDatabase`] | saves the database that a leader sends with a snapshot |
+//! | [`Installation`] | passes a received snapshot to the node, and keeps its database if the node accepts it |
 //!
 //! [`DataDir`] creates or reads the files when a member starts.
 
@@ -52,7 +53,7 @@ pub use log::{LogJob, LogOutput, LogStep, LogWriter};
 #[doc(hidden)]
 pub use mutation::Mutation;
 pub use reads::{ReadQueue, ReadRound};
-pub use received::ReceivedDatabase;
+pub use received::{InstallOutput, Installation, ReceivedDatabase};
 pub use results::{
     AppliedEntry, ApplyJob, ApplyResponse, ApplyResult, ApplyResults, ControlJob, EntryOutcome, Fatal,
 };

@@ -54,6 +54,8 @@ pub enum Mutation {
     SnapshotAheadOfItsCopy,
     /// A database received with a snapshot is not synced.
     ReceivedDatabaseUnsynced,
+    /// A database received with a snapshot is removed although the node has accepted the snapshot.
+    InstalledDatabaseRemoved,
     /// Entries are applied on the thread that steps the node although earlier ones are queued for the apply thread.
     AppliedOutOfOrder,
     /// Entries are applied both on the thread that steps the node and on the apply thread.
@@ -71,7 +73,7 @@ pub enum Mutation {
 
 impl Mutation {
     /// All mutations.
-    pub const ALL: [Mutation; 30] = [
+    pub const ALL: [Mutation; 31] = [
         Mutation::AcknowledgedBeforeSync,
         Mutation::SealedWithoutIndex,
         Mutation::LastEntrySkipped,
@@ -96,6 +98,7 @@ impl Mutation {
         Mutation::SnapshotWithoutNewestMember,
         Mutation::SnapshotAheadOfItsCopy,
         Mutation::ReceivedDatabaseUnsynced,
+        Mutation::InstalledDatabaseRemoved,
         Mutation::SnapFilesPurgedByNumber,
         Mutation::AppliedOutOfOrder,
         Mutation::AppliedTwice,

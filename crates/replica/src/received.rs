@@ -1,11 +1,11 @@
-//! Saves the database that a leader sends with a snapshot.
+//! Saves the database that a leader sends with a snapshot, and passes the snapshot to the node.
 
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use disk::{Disk, File, Open};
-use raft::Index;
+use raft::{Index, Message};
 
 use crate::Mutation;
 use crate::mutation::InjectedMutation;
@@ -13,10 +13,7 @@ use crate::mutation::InjectedMutation;
 /// Disk space that received databases must leave free for the next WAL segment.
 const DISK_RESERVE_BYTES: u64 = 64 << 20;
 
-/// A database that is being received with a snapshot. The file is removed on drop unless it was published.
-///
-/// Write and sync the file, publish it, and only then step the node with the message that contains the snapshot. From
-/// that moment the file is needed, because the node may record the snapshot in the WAL at any time.
+/// A database that is being received with a snapshot. The file is removed on drop unless the node may use it.
 pub struct ReceivedDatabase {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
@@ -24,7 +21,8 @@ pub struct ReceivedDatabase {
     path: PathBuf,
     file: Arc<dyn File>,
     len: u64,
-    is_published: bool,
+    /// Whether the node may use the file: it is published, and the node has not rejected its snapshot.
+    is_needed: bool,
     /// Whether the file has replaced that of an earlier transfer, to which the WAL may refer. It is then never removed.
     has_replaced: bool,
     mutation: InjectedMutation,
@@ -50,7 +48,7 @@ impl ReceivedDatabase {
             path,
             file,
             len: 0,
-            is_published: false,
+            is_needed: false,
             has_replaced: false,
             mutation: InjectedMutation::default(),
         };
@@ -80,14 +78,17 @@ impl ReceivedDatabase {
         Err(io::Error::new(io::ErrorKind::StorageFull, "no space left on device"))
     }
 
-    /// Syncs the complete database.
-    pub fn sync(&self) -> io::Result<()> {
-        if self.mutation.is(Mutation::ReceivedDatabaseUnsynced) { Ok(()) } else { self.file.sync() }
+    /// Syncs the complete database. `message` contains its snapshot.
+    pub fn sync(self, message: Message) -> io::Result<Installation> {
+        if !self.mutation.is(Mutation::ReceivedDatabaseUnsynced) {
+            self.file.sync()?;
+        }
+        Ok(Installation { database: self, message: Some(message) })
     }
 
     /// Validates the database and renames it to its final name ([`wal::snap::received_db_name`]). Replaces the file of
     /// an earlier transfer.
-    pub fn publish(&mut self) -> io::Result<()> {
+    fn publish(&mut self) -> io::Result<()> {
         // The received file will replace the database of this member, so it must be valid.
         backend::ReadTx::open(self.disk.as_ref(), &self.path).map_err(io::Error::other)?;
         let name = self.dir.join(wal::snap::received_db_name(self.index));
@@ -95,33 +96,65 @@ impl ReceivedDatabase {
         self.disk.rename(&self.path, &name)?;
         (self.path, self.has_replaced) = (name, exists);
         self.disk.sync_dir(&self.dir)?;
-        self.is_published = true;
+        self.is_needed = true;
         Ok(())
-    }
-
-    /// Returns whether the commit index of the node includes the snapshot. If this is true before the node receives the
-    /// message, the snapshot is outdated. If it is false afterwards, the node has rejected the snapshot, and the file
-    /// can be removed.
-    pub fn is_covered_by(&self, committed: Index) -> bool {
-        committed >= self.index
-    }
-
-    /// Removes the file even if it was published, unless it has replaced that of an earlier transfer.
-    pub fn remove(mut self) {
-        self.is_published = false;
-    }
-
-    /// Returns the size in bytes.
-    pub fn size(&self) -> u64 {
-        self.len
     }
 }
 
 impl Drop for ReceivedDatabase {
     fn drop(&mut self) {
-        if !self.is_published && !self.has_replaced {
+        if !self.is_needed && !self.has_replaced {
             // If this fails, the file is left behind. The next start removes temporary files.
             let _ = self.disk.remove(&self.path);
+        }
+    }
+}
+
+/// A received snapshot whose database is synced. Its steps publish the database, pass the snapshot to the node, and
+/// remove the database if the node has rejected the snapshot.
+///
+/// A member must complete one installation before the first step of the next, because both may use the same file name.
+pub struct Installation {
+    database: ReceivedDatabase,
+    /// `None` once the message was returned for the node.
+    message: Option<Message>,
+}
+
+/// Result of [`Installation::step`].
+#[expect(clippy::large_enum_variant, reason = "snapshots are rare")]
+pub enum InstallOutput {
+    /// The database has its final name. Step the node with the message, then continue the installation.
+    Published(Message, Installation),
+    /// The node has already committed the entries of the snapshot, so the database was removed. Step the node with the
+    /// message, so that it sends its commit index to the leader, and report a failure to the sender.
+    Outdated(Message),
+    /// The node has accepted or rejected the snapshot. Report success to the sender in both cases.
+    Finished,
+}
+
+impl Installation {
+    /// Returns the size of the database in bytes.
+    pub fn size(&self) -> u64 {
+        self.database.len
+    }
+
+    /// Executes the next step, which may block. `committed` is the commit index of the node after it has processed the
+    /// message of the previous step, or `None` if the node has stopped. After an error, report a failure to the sender.
+    pub fn step(self, committed: Option<Index>) -> io::Result<InstallOutput> {
+        let Installation { mut database, message } = self;
+        // A node that has stopped needs no new snapshot, but it may have accepted the one that it was given.
+        let is_covered = committed.is_none_or(|committed| committed >= database.index);
+        match message {
+            Some(message) if is_covered => Ok(InstallOutput::Outdated(message)),
+            Some(message) => {
+                // The node may record the snapshot in the WAL as soon as it has the message.
+                database.publish()?;
+                Ok(InstallOutput::Published(message, Installation { database, message: None }))
+            }
+            None => {
+                database.is_needed = is_covered && !database.mutation.is(Mutation::InstalledDatabaseRemoved);
+                Ok(InstallOutput::Finished)
+            }
         }
     }
 }
@@ -133,27 +166,56 @@ mod tests {
     use super::*;
     use crate::Database;
 
+    const INDEX: Index = Index(7);
+
+    struct Receiver {
+        disk: Arc<dyn Disk>,
+        database: Vec<u8>,
+    }
+
+    impl Receiver {
+        fn new() -> Receiver {
+            let disk: Arc<dyn Disk> = Arc::new(MemDisk::new(0));
+            let options =
+                backend::Options { growth_bytes: 32 << 10, map_min_bytes: 256 << 10, ..Default::default() };
+            let own = Database::new(disk.clone(), "/snap".into(), options);
+            own.create_dir().unwrap();
+            let source = own.open().unwrap().reader().read().snapshot_source();
+            let mut database = vec![0; source.len() as usize];
+            source.read_at(&mut database, 0).unwrap();
+            Receiver { disk, database }
+        }
+
+        /// Receives a snapshot at [`INDEX`] while the node has the commit index `before`, and later `after`. Returns
+        /// whether the database of the snapshot exists in the end.
+        fn receive(&self, before: Option<Index>, after: Option<Index>) -> bool {
+            let mut received =
+                ReceivedDatabase::create(self.disk.clone(), "/snap".into(), INDEX, 1, 0).unwrap();
+            received.write(&self.database).unwrap();
+            let first = received.sync(Message::default()).unwrap().step(before).unwrap();
+            if let InstallOutput::Published(_, installation) = first {
+                assert!(matches!(installation.step(after), Ok(InstallOutput::Finished)));
+            }
+            let names = self.disk.list("/snap".as_ref()).unwrap();
+            assert!(!names.iter().any(|name| name.starts_with("tmp")), "{names:?}");
+            names.contains(&wal::snap::received_db_name(INDEX))
+        }
+    }
+
+    #[test]
+    fn database_is_kept_only_if_the_node_may_have_accepted_the_snapshot() {
+        let behind = Some(Index(6));
+        assert!(!Receiver::new().receive(Some(INDEX), Some(INDEX)), "outdated");
+        assert!(!Receiver::new().receive(None, None), "stopped before");
+        assert!(!Receiver::new().receive(behind, behind), "rejected");
+        assert!(Receiver::new().receive(behind, Some(INDEX)), "accepted");
+        assert!(Receiver::new().receive(behind, None), "stopped afterwards");
+    }
+
     #[test]
     fn rejected_transfer_keeps_the_file_of_an_earlier_one() {
-        let (disk, dir): (Arc<dyn Disk>, PathBuf) = (Arc::new(MemDisk::new(0)), "/snap".into());
-        let options =
-            backend::Options { growth_bytes: 32 << 10, map_min_bytes: 256 << 10, ..Default::default() };
-        let database = Database::new(disk.clone(), dir.clone(), options);
-        database.create_dir().unwrap();
-        let source = database.open().unwrap().reader().read().snapshot_source();
-        let mut bytes = vec![0; source.len() as usize];
-        source.read_at(&mut bytes, 0).unwrap();
-        let publish = || {
-            let mut received = ReceivedDatabase::create(disk.clone(), dir.clone(), Index(7), 1, 0).unwrap();
-            received.write(&bytes).unwrap();
-            received.publish().unwrap();
-            received
-        };
-        let path = dir.join(wal::snap::received_db_name(Index(7)));
-        publish().remove();
-        assert!(!disk.exists(&path));
-        drop(publish());
-        publish().remove();
-        assert!(disk.exists(&path));
+        let (receiver, behind) = (Receiver::new(), Some(Index(6)));
+        assert!(receiver.receive(behind, Some(INDEX)));
+        assert!(receiver.receive(behind, behind));
     }
 }

@@ -131,3 +131,8 @@ fn premature_snap_file_purge_is_detected() {
 fn unsynced_received_database_is_detected() {
     assert_detected(Mutation::ReceivedDatabaseUnsynced);
 }
+
+#[test]
+fn removed_database_of_an_accepted_snapshot_is_detected() {
+    assert_detected(Mutation::InstalledDatabaseRemoved);
+}

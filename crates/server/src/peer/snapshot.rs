@@ -18,7 +18,7 @@ use http_body::{Body as _, Frame, SizeHint};
 use hyper::body::Incoming;
 use node::Input;
 use raft::{Index, Message, MessageKind};
-use replica::ReceivedDatabase;
+use replica::{InstallOutput, Installation, ReceivedDatabase};
 use thiserror::Error;
 use tokio::sync::{mpsc, oneshot};
 use wal::codec;
@@ -315,8 +315,7 @@ impl Drop for ReceiveMetrics<'_> {
 }
 
 impl Peers {
-    /// Saves a database, then steps the node with its message. Removes the file if the node does not install the
-    /// snapshot.
+    /// Saves a database, then executes the steps of its [`Installation`]. Returns the length of the database in bytes.
     async fn install(
         self,
         message: Message,
@@ -328,41 +327,29 @@ impl Peers {
         let start = Instant::now();
         let saved = run_blocking({
             let (disk, dir) = (disk.clone(), dir.clone());
-            move || save(ReceivedDatabase::create(disk, dir, index, rand::random(), announced)?, chunks)
+            move || {
+                save(ReceivedDatabase::create(disk, dir, index, rand::random(), announced)?, chunks, message)
+            }
         });
-        let mut received = saved.await?;
+        let mut installation = saved.await?;
+        let mut result = Ok(installation.size());
         let _guard = installing.lock().await;
-        if self.has_committed(&received).await {
-            // The node has committed the entries of the snapshot in the meantime, so the snapshot is no longer needed.
-            // Remove the file on a blocking thread, because this takes long for a large file.
-            run_blocking(move || {
-                drop(received);
-                Ok(())
-            })
-            .await?;
-            return Err(self.refuse_old(message));
+        loop {
+            let committed = self.commit_index().await;
+            match run_blocking(move || installation.step(committed)).await? {
+                InstallOutput::Published(message, rest) => {
+                    METRICS.etcd_snap_db_save_total_duration_seconds.observe_time(start.elapsed());
+                    result = self.process(message).and(result);
+                    installation = rest;
+                }
+                InstallOutput::Outdated(message) => return Err(self.refuse_old(message)),
+                InstallOutput::Finished => return Ok(result?),
+            }
         }
-        let received = run_blocking(move || received.publish().map(|()| received)).await?;
-        METRICS.etcd_snap_db_save_total_duration_seconds.observe_time(start.elapsed());
-        let (len, processed) = (received.size(), self.process(message));
-        if processed.is_err() || !self.has_committed(&received).await {
-            let removed = run_blocking(move || {
-                received.remove();
-                Ok(())
-            });
-            removed.await?;
-        }
-        Ok(processed.map(|()| len)?)
     }
 
-    /// Returns whether the node has committed all entries that the snapshot covers, after it has processed all inputs
-    /// that were queued before. Also returns true if the member is stopping, because the node may have accepted the
-    /// snapshot.
-    async fn has_committed(&self, received: &ReceivedDatabase) -> bool {
-        self.commit_index().await.is_none_or(|committed| received.is_covered_by(committed))
-    }
-
-    /// Returns the commit index, after the node has processed all inputs that were queued before.
+    /// Returns the commit index, after the node has processed all inputs that were queued before. Returns `None` if
+    /// the node has stopped.
     async fn commit_index(&self) -> Option<Index> {
         let (to, from) = oneshot::channel();
         self.0.deps.raft.push(jobs::Raft::Status(to));
@@ -514,7 +501,8 @@ async fn read_head(body: &mut Incoming) -> Result<(Message, Bytes), ReceiveError
 fn save(
     mut received: ReceivedDatabase,
     mut chunks: mpsc::Receiver<Option<Bytes>>,
-) -> std::io::Result<ReceivedDatabase> {
+    message: Message,
+) -> std::io::Result<Installation> {
     loop {
         match chunks.blocking_recv() {
             Some(Some(chunk)) => received.write(&chunk)?,
@@ -523,9 +511,9 @@ fn save(
         }
     }
     let start = Instant::now();
-    received.sync()?;
+    let installation = received.sync(message)?;
     METRICS.etcd_snap_db_fsync_duration_seconds.observe_time(start.elapsed());
-    Ok(received)
+    Ok(installation)
 }
 
 #[cfg(test)]
@@ -572,7 +560,8 @@ mod tests {
         }
         drop(to);
         let (disk, len) = (Arc::new(disk.clone()), bytes.len() as u64);
-        save(ReceivedDatabase::create(disk, DIR.into(), Index(31), 1, len)?, from)?.publish()
+        let received = ReceivedDatabase::create(disk, DIR.into(), Index(31), 1, len)?;
+        save(received, from, Message::default())?.step(Some(Index(0))).map(drop)
     }
 
     #[test]

@@ -102,8 +102,10 @@ impl Process {
                 self.conf_applied = self.conf_applied.max(*index);
                 self.conf_index = self.conf_index.max(*index);
             }
-            if let (Input::Message(message), Some(installing)) = (input, &mut self.installing) {
-                installing.is_stepped |= message.kind == MessageKind::Snap;
+            if let (Input::Message(message), Some(installing)) = (input, &mut self.installing)
+                && message.kind == MessageKind::Snap
+            {
+                installing.waits_for_node = false;
             }
         }
     }

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use node::Input;
-use raft::Message;
-use replica::{FileJob, FileStep, LogJob, LogStep, ReceivedDatabase};
+use raft::Index;
+use replica::{FileJob, FileStep, InstallOutput, Installation, LogJob, LogStep, ReceivedDatabase};
 
 use super::{ActionResult, Env, Halt, Outgoing, Process, exit_with_context};
 use crate::boot::{SNAP_DIR, check_snap_file};
@@ -13,11 +13,9 @@ use crate::boot::{SNAP_DIR, check_snap_file};
 pub(super) struct PendingInstall {
     /// The sender.
     from: u64,
-    /// The message, until it is passed to the node.
-    message: Option<Message>,
-    database: ReceivedDatabase,
-    /// Whether the node has processed the message.
-    pub is_stepped: bool,
+    installation: Installation,
+    /// Whether the message with the snapshot is queued for the node.
+    pub waits_for_node: bool,
 }
 
 impl Process {
@@ -82,16 +80,17 @@ impl Process {
     /// Returns whether a snapshot has arrived, or can be processed further.
     pub(super) fn can_receive(&self) -> bool {
         match &self.installing {
-            Some(installing) => installing.message.is_some() || installing.is_stepped,
+            Some(installing) => !installing.waits_for_node,
             None => !self.incoming.is_empty(),
         }
     }
 
     /// A step of the handler that receives snapshots. A failure is reported to the sender, and the process continues.
-    pub(super) fn receive(&mut self) -> ActionResult {
+    /// `committed` is the commit index of the node, or `None` if the node has stopped.
+    pub(super) fn receive(&mut self, committed: Option<Index>) -> ActionResult {
         let from = self.installing.as_ref().map(|installing| installing.from);
         let from = from.or(self.incoming.front().map(|(message, _)| message.from.0)).unwrap_or_default();
-        self.receive_step(from).or_else(|error| {
+        self.receive_step(from, committed).or_else(|error| {
             if self.disk.has_lost_power() {
                 return Err(exit_with_context("receive")(error));
             }
@@ -100,27 +99,27 @@ impl Process {
         })
     }
 
-    fn receive_step(&mut self, from: u64) -> std::io::Result<String> {
-        let committed = self.node().raft().committed();
-        let Some(PendingInstall { message, mut database, .. }) = self.installing.take() else {
+    fn receive_step(&mut self, from: u64, committed: Option<Index>) -> std::io::Result<String> {
+        let Some(PendingInstall { installation, .. }) = self.installing.take() else {
             return self.save_database();
         };
-        let Some(message) = message else {
-            let is_installed = database.is_covered_by(committed);
-            if !is_installed {
-                database.remove();
+        let line = match installation.step(committed)? {
+            InstallOutput::Published(message, installation) => {
+                self.push(Input::Message(message));
+                self.installing = Some(PendingInstall { from, installation, waits_for_node: true });
+                "published the database of a snapshot"
             }
-            self.out.push(Outgoing::Received { from, ok: true });
-            return Ok(format!("received a snapshot, installed: {is_installed}"));
+            InstallOutput::Outdated(message) => {
+                self.push(Input::Message(message));
+                self.out.push(Outgoing::Received { from, ok: false });
+                "received an outdated snapshot"
+            }
+            InstallOutput::Finished => {
+                self.out.push(Outgoing::Received { from, ok: true });
+                "received a snapshot"
+            }
         };
-        if database.is_covered_by(committed) {
-            self.out.push(Outgoing::Received { from, ok: false });
-        } else {
-            database.publish()?;
-            self.installing = Some(PendingInstall { from, message: None, database, is_stepped: false });
-        }
-        self.push(Input::Message(message));
-        Ok("the node gets a snapshot".into())
+        Ok(line.into())
     }
 
     fn save_database(&mut self) -> std::io::Result<String> {
@@ -131,9 +130,9 @@ impl Process {
         let mut database = ReceivedDatabase::create(disk, SNAP_DIR.into(), index, self.next_id, len)?;
         database.inject(self.mutation);
         database.write(&bytes)?;
-        database.sync()?;
         let from = message.from.0;
-        self.installing = Some(PendingInstall { from, message: Some(message), database, is_stepped: false });
+        let installation = database.sync(message)?;
+        self.installing = Some(PendingInstall { from, installation, waits_for_node: false });
         Ok(format!("saved the database of a snapshot at {index}"))
     }
 

@@ -478,7 +478,7 @@ impl Process {
             Action::Call => self.call_node(env),
             Action::Log => self.write_log(env),
             Action::Snap => self.snap(),
-            Action::Receive => self.receive(),
+            Action::Receive => self.receive(Some(self.node().raft().committed())),
             Action::Apply => self.apply(env),
             Action::Interval => {
                 self.is_interval_running = false;
