@@ -23,6 +23,8 @@ pub enum FileJob {
     Release(Index),
     /// Remove old `.snap` files and WAL segments beyond the numbers to keep.
     Purge,
+    /// The member stops: save the queued snapshots, but skip all purges, because they can take long.
+    Stop,
 }
 
 /// A step of [`SnapshotFiles`].
@@ -46,7 +48,7 @@ impl FileStep {
         self != FileStep::EncodeSnapshot
     }
 
-    /// Returns whether the step only frees disk space. Such a step can be skipped, and its errors can be ignored.
+    /// Returns whether the step only frees disk space. The errors of such a step can be ignored.
     pub fn is_purge(self) -> bool {
         !matches!(self, FileStep::EncodeSnapshot | FileStep::SaveSnapshot)
     }
@@ -102,6 +104,7 @@ pub struct SnapshotFiles {
     remove_received_below: Option<Index>,
     purges_log: bool,
     purges_snapshots: bool,
+    is_stopping: bool,
     mutation: InjectedMutation,
 }
 
@@ -125,6 +128,7 @@ impl SnapshotFiles {
             remove_received_below: None,
             purges_log: false,
             purges_snapshots: false,
+            is_stopping: false,
             mutation: InjectedMutation::default(),
         }
     }
@@ -144,7 +148,13 @@ impl SnapshotFiles {
                 self.purges_log = true;
             }
             FileJob::Purge => (self.purges_log, self.purges_snapshots) = (true, true),
+            FileJob::Stop => self.is_stopping = true,
         }
+    }
+
+    /// Returns whether [`FileJob::Stop`] was queued.
+    pub fn is_stopping(&self) -> bool {
+        self.is_stopping
     }
 
     /// Returns the next step, or `None` if everything queued is done.
@@ -153,6 +163,8 @@ impl SnapshotFiles {
             Some(FileStep::SaveSnapshot)
         } else if !self.snapshots.is_empty() {
             Some(FileStep::EncodeSnapshot)
+        } else if self.is_stopping {
+            None
         } else if self.remove_received_below.is_some() {
             Some(FileStep::RemoveReceived)
         } else if self.purges_log {

@@ -22,7 +22,7 @@
 //! | [`ReceivedDatabase`] | saves the database that a leader sends with a snapshot |
 //! | [`Installation`] | passes a received snapshot to the node, and keeps its database if the node accepts it |
 //!
-//! [`DataDir`] creates or reads the files when a member starts.
+//! [`DataDir`] creates or reads the files when a member starts. [`Stage::STOP_ORDER`] is the order in which it stops.
 
 mod apply;
 mod batch;
@@ -38,6 +38,7 @@ mod mutation;
 mod reads;
 mod received;
 mod results;
+mod stage;
 mod start;
 
 pub use apply::{Applier, ApplyOutput, BufferLimits, Compaction, conf_state};
@@ -57,4 +58,5 @@ pub use received::{InstallOutput, Installation, ReceivedDatabase};
 pub use results::{
     AppliedEntry, ApplyJob, ApplyResponse, ApplyResult, ApplyResults, ControlJob, EntryOutcome, Fatal,
 };
+pub use stage::Stage;
 pub use start::{DataDir, DataDirError, Ids, RestartOptions, StartEnv, StartEvent, StartedMember};

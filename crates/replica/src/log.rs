@@ -215,8 +215,8 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Syncs and closes the WAL.
-    pub fn close(self) -> Result<(), wal::Error> {
-        self.wal.close()
+    /// Syncs the WAL, including a commit index that needed no sync of its own. Call this after the last step.
+    pub fn stop(&mut self) -> Result<(), wal::Error> {
+        self.wal.sync()
     }
 }

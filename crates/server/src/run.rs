@@ -1,5 +1,6 @@
 //! Starts a member (files, threads, tasks, listeners) and stops it in order.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::thread::JoinHandle;
@@ -7,7 +8,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use disk::{Disk, OsDisk};
 use node::{Input, Node};
-use replica::{Applier, BufferLimits, Consensus, LogWriter, Retention, SnapshotFiles};
+use replica::{Applier, BufferLimits, Consensus, FileJob, LogWriter, Retention, SnapshotFiles, Stage};
 use store::lease::ClockOptions;
 use tokio::sync::watch;
 
@@ -60,13 +61,14 @@ struct RunningMember {
     started: lifecycle_log::StartTimes,
 }
 
+/// The threads of the stages, and their queues.
 struct Threads {
-    raft: (Sender<jobs::Raft>, JoinHandle<()>),
-    wal: (Sender<jobs::Wal>, JoinHandle<()>),
-    snap: (Sender<jobs::Snap>, JoinHandle<()>),
-    apply: (Sender<jobs::Apply>, JoinHandle<()>),
-    commit: (Sender<jobs::Commit>, JoinHandle<()>),
-    watch: JoinHandle<()>,
+    handles: HashMap<Stage, JoinHandle<()>>,
+    raft: Sender<jobs::Raft>,
+    wal: Sender<jobs::Wal>,
+    snap: Sender<FileJob>,
+    apply: Sender<jobs::Apply>,
+    commit: Sender<jobs::Commit>,
     sync_timer: Arc<SyncTimer>,
 }
 
@@ -202,7 +204,7 @@ impl RunningMember {
         tokio::spawn(task::certificates::run(member.clone()));
         tokio::spawn(task::corruption::run(member.clone()));
         tokio::spawn(task::slow_disk::run(member.clone(), self.threads.sync_timer.clone()));
-        tokio::spawn(task::purge(member.clone(), self.threads.snap.0.clone()));
+        tokio::spawn(task::purge(member.clone(), self.threads.snap.clone()));
         task::publish::run(member.clone()).await;
         log::info!("ready to serve client requests");
         lifecycle_log::ready(&self.started);
@@ -264,20 +266,21 @@ impl RunningMember {
 }
 
 impl Threads {
-    /// Stops the threads in the order of the pipeline, so that each stage completes the work of the stage before it.
-    fn stop(self, member: &Member) {
-        let _ = self.raft.0.push(jobs::Raft::Stop);
-        let _ = self.raft.1.join();
-        let _ = self.snap.0.push(jobs::Snap::Stop);
-        let _ = self.snap.1.join();
-        let _ = self.wal.0.push(jobs::Wal::Stop);
-        let _ = self.wal.1.join();
-        let _ = self.apply.0.push(jobs::Apply::Stop);
-        let _ = self.apply.1.join();
-        let _ = self.commit.0.push(jobs::Commit::Stop);
-        let _ = self.commit.1.join();
-        member.hub.stop();
-        let _ = self.watch.join();
+    /// Stops each thread, and waits for it before the next one.
+    fn stop(mut self, member: &Member) {
+        for stage in Stage::STOP_ORDER {
+            match stage {
+                Stage::Consensus => drop(self.raft.push(jobs::Raft::Stop)),
+                Stage::SnapshotFiles => drop(self.snap.push(FileJob::Stop)),
+                Stage::LogWriter => drop(self.wal.push(jobs::Wal::Stop)),
+                Stage::Applier => drop(self.apply.push(jobs::Apply::Stop)),
+                Stage::Committer => drop(self.commit.push(jobs::Commit::Stop)),
+                Stage::Watch => member.hub.stop(),
+            }
+            if let Some(thread) = self.handles.remove(&stage) {
+                let _ = thread.join();
+            }
+        }
     }
 }
 
@@ -430,16 +433,21 @@ fn assemble(
     }
     let interval = config.commit_interval();
     let (to_apply, to_wal, to_raft) = (apply_tx.clone(), wal_tx.clone(), raft_handle.clone());
+    let handles = HashMap::from([
+        (Stage::Committer, spawn("commit", move || commit::run(committer, interval, commit_jobs, to_apply))?),
+        (Stage::SnapshotFiles, spawn("snap", move || snap::run(files, snap_jobs, to_wal))?),
+        (Stage::LogWriter, spawn("wal", move || wal::run(log, |input| to_raft.step(vec![input]), wal_jobs))?),
+        (Stage::Applier, spawn("apply", move || apply::run(apply, apply_jobs))?),
+        (Stage::Consensus, spawn("raft", move || raft::run(&raft_handle, raft_thread, raft_jobs))?),
+        (Stage::Watch, watch_thread),
+    ]);
     let threads = Threads {
-        commit: (
-            commit_tx,
-            spawn("commit", move || commit::run(committer, interval, commit_jobs, to_apply))?,
-        ),
-        snap: (snap_tx, spawn("snap", move || snap::run(files, snap_jobs, to_wal))?),
-        wal: (wal_tx, spawn("wal", move || wal::run(log, |input| to_raft.step(vec![input]), wal_jobs))?),
-        apply: (apply_tx, spawn("apply", move || apply::run(apply, apply_jobs))?),
-        raft: (raft_tx, spawn("raft", move || raft::run(&raft_handle, raft_thread, raft_jobs))?),
-        watch: watch_thread,
+        handles,
+        raft: raft_tx,
+        wal: wal_tx,
+        snap: snap_tx,
+        apply: apply_tx,
+        commit: commit_tx,
         sync_timer,
     };
     Ok((member, threads))

@@ -12,10 +12,11 @@ pub mod version;
 use std::sync::Arc;
 use std::time::Duration;
 
+use replica::FileJob;
+
 use crate::config::Config;
 use crate::log;
 use crate::member::Member;
-use crate::thread::jobs;
 use crate::thread::mailbox::Sender;
 
 /// Interval at which old snapshots and WAL segments are purged.
@@ -36,14 +37,14 @@ pub async fn return_memory() {
 }
 
 /// Purges old WAL segments and snapshots periodically, until the member stops.
-pub async fn purge(member: Arc<Member>, snap: Sender<jobs::Snap>) {
+pub async fn purge(member: Arc<Member>, snap: Sender<FileJob>) {
     log_purging(&member.config, PURGE_INTERVAL);
     loop {
         tokio::select! {
             () = tokio::time::sleep(PURGE_INTERVAL) => {}
             () = member.wait_stopping() => return,
         }
-        if snap.push(jobs::Snap::Files(replica::FileJob::Purge)).is_err() {
+        if snap.push(FileJob::Purge).is_err() {
             return;
         }
     }

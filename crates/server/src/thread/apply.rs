@@ -39,7 +39,7 @@ pub struct Apply {
     /// The raft thread.
     pub raft: Sender<jobs::Raft>,
     /// Saves snapshots.
-    pub snap: Sender<jobs::Snap>,
+    pub snap: Sender<FileJob>,
     /// Writes sealed write buffers to the database.
     pub commit: Sender<jobs::Commit>,
     /// Clients that wait for responses.
@@ -296,7 +296,7 @@ impl Apply {
             let _ = self.commit.push(jobs::Commit::StartInterval);
         }
         for snapshot in output.snapshots {
-            let _ = self.snap.push(jobs::Snap::Files(FileJob::Save(snapshot)));
+            let _ = self.snap.push(FileJob::Save(snapshot));
         }
         for (_, flushed) in
             self.state.flushes.extract_if(.., |(number, _)| self.applier.is_committed(*number))

@@ -1,7 +1,7 @@
 //! The jobs of the threads. They are defined here, because most threads pass jobs to each other.
 
 use node::Input;
-use replica::{ApplyJob, FileJob, LogJob};
+use replica::{ApplyJob, LogJob};
 use store::Store;
 
 /// A function that runs on the apply thread with write access to the store.
@@ -26,14 +26,6 @@ pub enum Wal {
     /// A job of the [`replica::LogWriter`].
     Log(LogJob),
     /// End the thread.
-    Stop,
-}
-
-/// A job of the snapshot thread.
-pub enum Snap {
-    /// Write or remove files.
-    Files(FileJob),
-    /// Save the remaining snapshots and end the thread.
     Stop,
 }
 

@@ -2,34 +2,25 @@
 
 use std::time::Instant;
 
-use replica::{FileStep, LogJob, SnapshotFiles};
+use replica::{FileJob, FileStep, LogJob, SnapshotFiles};
 
 use super::jobs;
 use super::mailbox::{Receiver, Sender};
 use crate::log;
 
-/// Runs the snapshot thread until it receives [`jobs::Snap::Stop`]. Sends records of saved snapshots to the WAL thread.
-pub fn run(mut files: SnapshotFiles, work: Receiver<jobs::Snap>, wal: Sender<jobs::Wal>) {
-    let (mut jobs, mut stop) = (Vec::new(), false);
+/// Runs the snapshot thread until it receives [`FileJob::Stop`]. Sends records of saved snapshots to the WAL thread.
+pub fn run(mut files: SnapshotFiles, work: Receiver<FileJob>, wal: Sender<jobs::Wal>) {
+    let mut jobs = Vec::new();
     let mut encoding_start = Instant::now();
     loop {
         // New jobs are taken between two steps, because snapshots are more urgent than purges.
         match files.next_step() {
-            None if !stop => work.take(&mut jobs, None),
-            _ => work.take_now(&mut jobs),
+            None if files.is_stopping() => return,
+            None => work.take(&mut jobs, None),
+            Some(_) => work.take_now(&mut jobs),
         }
-        for job in jobs.drain(..) {
-            match job {
-                jobs::Snap::Files(job) => files.push(job),
-                jobs::Snap::Stop => stop = true,
-            }
-        }
-        let Some(step) = files.next_step().filter(|step| !stop || !step.is_purge()) else {
-            if stop {
-                return;
-            }
-            continue;
-        };
+        jobs.drain(..).for_each(|job| files.push(job));
+        let Some(step) = files.next_step() else { continue };
         let start = Instant::now();
         match (step, files.step()) {
             (FileStep::EncodeSnapshot, _) => encoding_start = start,

@@ -25,7 +25,7 @@ pub struct Log {
     /// Writes the log.
     pub writer: LogWriter,
     /// The snapshot thread, which removes files that the log no longer needs.
-    pub snap: Sender<jobs::Snap>,
+    pub snap: Sender<FileJob>,
     /// The raft thread.
     pub raft: Sender<jobs::Raft>,
     /// Sends messages that had to wait for a sync.
@@ -51,10 +51,7 @@ pub fn run(log: Arc<Mutex<Log>>, step: impl Fn(Input), work: Receiver<jobs::Wal>
         drop(log);
         persisted.into_iter().for_each(|seq| step(Input::Persisted { seq }));
     }
-    // The raft thread has already ended, so this is the last reference to the log.
-    if let Some(log) = Arc::into_inner(log)
-        && let Err(error) = log.into_inner().writer.close()
-    {
+    if let Err(error) = log.lock().writer.stop() {
         super::fatal("failed to close the WAL", &error);
     }
 }
@@ -107,7 +104,7 @@ impl Log {
         }
         if let Some(index) = output.released {
             let _ = self.raft.push(jobs::Raft::Input(Input::SnapshotSaved { index }));
-            let _ = self.snap.push(jobs::Snap::Files(FileJob::Release(index)));
+            let _ = self.snap.push(FileJob::Release(index));
         }
         if !output.send.is_empty() {
             self.outbox.send(output.send);

@@ -135,27 +135,4 @@ impl Process {
         self.installing = Some(PendingInstall { from, installation, waits_for_node: false });
         Ok(format!("saved the database of a snapshot at {index}"))
     }
-
-    /// Stops the process gracefully: finishes queued writes, closes the WAL and commits the write buffer.
-    pub fn stop(mut self, env: &mut Env<'_>) -> Result<(), Halt> {
-        while self.writes_inline.is_some() {
-            self.run_raft(env)?;
-        }
-        self.push(Input::Stop);
-        self.run_raft(env)?;
-        while self.writes_inline.is_some() {
-            self.run_raft(env)?;
-        }
-        while self.files.next_step().is_some_and(|step| !step.is_purge()) {
-            self.snap()?;
-        }
-        while self.can_log() {
-            self.write_log(env)?;
-        }
-        while !self.to_apply.is_empty() {
-            self.apply(env)?;
-        }
-        self.log.close().map_err(exit_with_context("close"))?;
-        self.applier.commit().map_err(exit_with_context("commit"))
-    }
 }

@@ -5,6 +5,7 @@ mod apply;
 mod consensus;
 mod log;
 mod reads;
+mod stop;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
