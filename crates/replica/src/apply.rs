@@ -2,7 +2,7 @@
 //!
 //! [`Applier::apply`] executes an entry and [`Applier::control`] any other job. Their results are collected in
 //! [`ApplyResults`]. After one or more jobs, the caller passes on the results and calls [`Applier::take_output`]. It
-//! also passes them on before a job that may block, and if [`ApplyResults::must_dispatch`] returns true.
+//! also passes them on before a job for which [`Applier::must_dispatch_before`] returns true.
 //!
 //! The store collects changes in a write buffer. The buffer is sealed when the commit interval has passed, when it is
 //! full, or when a snapshot or a flush needs its content in the database. Sealed buffers are numbered. The commit
@@ -42,6 +42,8 @@ pub struct ApplyOutput {
     pub starts_interval: bool,
     /// Snapshots whose data is completely in the database. The caller passes them on as [`crate::FileJob::Save`].
     pub snapshots: Vec<Snapshot>,
+    /// Number of calls of [`Applier::flush`] that have completed. They complete in the order of the calls.
+    pub flushed: usize,
 }
 
 /// Result of [`Applier::compact`].
@@ -72,13 +74,15 @@ pub struct Applier {
     sealed: u64,
     /// Number of the newest buffer that the database contains.
     committed: u64,
-    /// Latest number returned by [`Applier::flush`]. The buffer with this number is sealed as soon as possible.
+    /// Number of the newest buffer that a flush or a snapshot waits for. It is sealed as soon as possible.
     flush_target: u64,
     /// Number of the sealed buffer that was not passed to the commit thread yet.
     to_commit: Option<u64>,
     is_interval_running: bool,
     /// Snapshots that wait for a commit, oldest first, each with the number of the buffer that must be committed.
     snapshots: Vec<(u64, Snapshot)>,
+    /// For each flush that is not complete, oldest first, the number of the buffer that must be committed.
+    flushes: Vec<u64>,
     mutation: InjectedMutation,
 }
 
@@ -100,6 +104,7 @@ impl Applier {
             to_commit: None,
             is_interval_running: false,
             snapshots: Vec::new(),
+            flushes: Vec::new(),
             mutation: InjectedMutation::default(),
         }
     }
@@ -240,6 +245,12 @@ impl Applier {
         }
     }
 
+    /// Returns whether the caller must pass on `results` before it executes `job`. Clients should not wait for a job
+    /// that blocks, and watchers must learn of a restored snapshot before they receive later events.
+    pub fn must_dispatch_before<C>(&self, job: &ApplyJob, results: &ApplyResults<C>) -> bool {
+        results.restored.is_some() || self.may_block(job)
+    }
+
     fn has_space_for(&self, entries: &[Entry]) -> bool {
         let bytes: usize = entries.iter().map(|entry| entry.data.len()).sum();
         !self.is_full()
@@ -272,18 +283,18 @@ impl Applier {
         }
     }
 
+    /// Starts a flush. It completes ([`ApplyOutput::flushed`]) when the database contains everything applied so far.
+    pub fn flush(&mut self) {
+        let number = self.seal_soon();
+        self.flushes.push(number);
+    }
+
     /// Seals the write buffer as soon as possible. Returns the number of the buffer after whose commit the database
-    /// contains everything applied so far. [`Applier::is_committed`] returns whether it is committed.
-    pub fn flush(&mut self) -> u64 {
+    /// contains everything applied so far.
+    fn seal_soon(&mut self) -> u64 {
         self.seal();
         self.flush_target = if self.store.pending_ops() > 0 { self.sealed + 1 } else { self.sealed };
         self.flush_target
-    }
-
-    /// Returns whether the database contains the write buffer with this number.
-    pub fn is_committed(&self, number: u64) -> bool {
-        let early = self.mutation.is(Mutation::FlushedBeforeCommit) && number <= self.sealed;
-        number <= self.committed || early
     }
 
     /// Commits everything applied so far. Blocks on disk I/O. After an error the process must exit.
@@ -293,8 +304,8 @@ impl Applier {
         Ok(())
     }
 
-    /// Records that everything applied so far is committed. Uses up one buffer number, because [`Applier::flush`] may
-    /// have returned the number of the buffer that would have been sealed next.
+    /// Records that everything applied so far is committed. Uses up one buffer number, because a flush or a snapshot may
+    /// wait for the buffer that would have been sealed next.
     fn all_committed(&mut self) {
         self.unsealed = 0;
         self.sealed += 1;
@@ -317,7 +328,9 @@ impl Applier {
         self.is_interval_running |= starts_interval;
         let committed = self.committed;
         let snapshots = self.snapshots.extract_if(.., |(number, _)| *number <= committed);
+        let flushed = if self.mutation.is(Mutation::FlushedBeforeCommit) { self.sealed } else { committed };
         Ok(ApplyOutput {
+            flushed: self.flushes.extract_if(.., |number| *number <= flushed).count(),
             snapshots: snapshots.map(|(_, snapshot)| snapshot).collect(),
             sealed: self.to_commit.take(),
             starts_interval,
@@ -349,7 +362,7 @@ impl Applier {
         if self.snapshots.len() < SNAPSHOTS_MAX {
             let snapshot = self.snapshot();
             let early = self.mutation.is(Mutation::SnapshotBeforeCommit);
-            let number = if early { 0 } else { self.flush() };
+            let number = if early { 0 } else { self.seal_soon() };
             self.snapshots.push((number, snapshot));
         }
     }

@@ -21,8 +21,8 @@ pub enum Work {
     Persist {
         /// The write.
         job: LogJob,
-        /// Whether the thread that steps the node may execute the write instead of the WAL thread. It must lock the WAL
-        /// immediately, but write only after it has processed the remaining work of the same output.
+        /// Whether the thread that steps the node may execute the write instead of the WAL thread. Such a write is the last
+        /// work item of its output, so that the apply thread works during the sync.
         inline: bool,
     },
     /// Write events to the log output.
@@ -168,9 +168,8 @@ impl Consensus {
         if !output.send.is_empty() {
             return Some(Work::Send(std::mem::take(&mut output.send)));
         }
-        if let Some(persist) = output.persist.take() {
-            self.unpersisted = Some(persist.seq);
-            return Some(Work::Persist { job: LogJob::Persist(persist), inline: self.writes_inline });
+        if !self.writes_inline && output.persist.is_some() {
+            return self.next_write();
         }
         if !output.events.is_empty() || output.suspicious.is_some() {
             let events = std::mem::take(&mut output.events);
@@ -189,7 +188,16 @@ impl Consensus {
             return Some(Work::Respond { reads, failed });
         }
         let sleep = if self.node.waits_for_apply() { Sleep::Light } else { Sleep::Deep };
-        (std::mem::replace(&mut self.sleep, sleep) != sleep).then_some(Work::Sleep(sleep))
+        if std::mem::replace(&mut self.sleep, sleep) != sleep {
+            return Some(Work::Sleep(sleep));
+        }
+        self.next_write()
+    }
+
+    fn next_write(&mut self) -> Option<Work> {
+        let persist = self.output.persist.take()?;
+        self.unpersisted = Some(persist.seq);
+        Some(Work::Persist { job: LogJob::Persist(persist), inline: self.writes_inline })
     }
 
     /// Returns the next job for the applier, and whether it may be executed on the thread that steps the node.

@@ -173,12 +173,6 @@ impl<C> ApplyResults<C> {
         lease_changes.into_iter().map(LeaseUpdate::Changed).chain(lease_clock_start)
     }
 
-    /// Returns whether the results must be passed on before the next job: watchers must learn of a restored snapshot
-    /// before they receive later events.
-    pub fn must_dispatch(&self) -> bool {
-        self.restored.is_some()
-    }
-
     /// Removes all results, and returns them in the order in which they must be passed on. A client that receives a
     /// response relies on everything before it: its next read, for example, uses the published index.
     pub fn drain(&mut self) -> impl Iterator<Item = ApplyResult<'_, C>> {

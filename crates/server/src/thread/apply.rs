@@ -84,8 +84,8 @@ pub struct State {
     next_step: Option<Instant>,
     /// Start of the current compaction.
     compaction_begun: Option<Instant>,
-    /// Callbacks of flushes, each with the number of the write buffer whose commit it waits for.
-    flushes: Vec<(u64, jobs::FlushCallback)>,
+    /// Callbacks of the flushes that are not complete, oldest first.
+    flushes: Vec<jobs::FlushCallback>,
 }
 
 /// Runs the apply thread until it receives [`jobs::Apply::Stop`].
@@ -141,7 +141,10 @@ impl Apply {
                         let _ = self.commit.push(jobs::Commit::Defragment);
                     }
                 }
-                jobs::Apply::Flush(flushed) => self.state.flushes.push((self.applier.flush(), flushed)),
+                jobs::Apply::Flush(flushed) => {
+                    self.applier.flush();
+                    self.state.flushes.push(flushed);
+                }
                 jobs::Apply::Compact => {}
                 jobs::Apply::Stop => stop = true,
             }
@@ -155,7 +158,7 @@ impl Apply {
         if matches!(job, ApplyJob::Control(ControlJob::TakeSnapshot)) {
             crate::stats::count_v2_store_operations(self.applier.store().members());
         }
-        if self.applier.may_block(&job) {
+        if self.applier.must_dispatch_before(&job, &self.state.results) {
             self.dispatch_results();
         }
         match job {
@@ -165,9 +168,6 @@ impl Apply {
                     self.leases.update(update);
                 }
             }
-        }
-        if self.state.results.must_dispatch() {
-            self.dispatch_results();
         }
     }
 
@@ -298,11 +298,7 @@ impl Apply {
         for snapshot in output.snapshots {
             let _ = self.snap.push(FileJob::Save(snapshot));
         }
-        for (_, flushed) in
-            self.state.flushes.extract_if(.., |(number, _)| self.applier.is_committed(*number))
-        {
-            flushed();
-        }
+        self.state.flushes.drain(..output.flushed).for_each(|flushed| flushed());
     }
 
     /// Replaces the store with a snapshot from the leader.

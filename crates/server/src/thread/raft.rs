@@ -255,15 +255,17 @@ impl Raft {
 
     /// Dispatches one output of the node. Returns the sequence number of its write if this thread has persisted it.
     fn dispatch(&mut self) -> Option<u64> {
-        let log = self.log.clone();
-        let mut write = None;
+        let mut persisted = None;
         self.consensus.take_output();
         while let Some(work) = self.consensus.next_work() {
             match work {
                 Work::LocalReads(index) => self.leadership.set_local_reads_min_index(index),
                 Work::Send(messages) => self.outbox.send(messages),
-                Work::Persist { job, inline } => match log.try_lock().filter(|_| inline) {
-                    Some(log) => write = Some((log, job)),
+                Work::Persist { job, inline } => match self.log.try_lock().filter(|_| inline) {
+                    Some(mut log) => {
+                        log.push(job);
+                        persisted = log.finish();
+                    }
                     None => drop(self.wal.push(jobs::Wal::Log(job))),
                 },
                 Work::Log { events, suspicious } => {
@@ -296,9 +298,6 @@ impl Raft {
                 Work::Sleep(sleep) => self.jobs.change_sleep(sleep),
             }
         }
-        // Write last, so that the apply thread works during the sync.
-        let (mut log, job) = write?;
-        log.push(job);
-        log.finish()
+        persisted
     }
 }

@@ -45,7 +45,8 @@ impl Process {
         line += &format!(", up to {}", self.applier.index());
         // Like a request that waits for a commit, such as a physical compaction.
         if env.rng.once_in(FLUSH_ROUNDS) {
-            self.flushes.push((self.applier.flush(), self.applier.index()));
+            self.applier.flush();
+            self.flushes.push(self.applier.index());
         }
         line += &self.dispatch_buffer()?;
         Ok(line)
@@ -61,17 +62,16 @@ impl Process {
                 "the snapshot at {index} is older than the applied {applied}"
             )));
         }
-        let (may_block, ops) = (self.applier.may_block(&job), self.disk.ops());
-        if may_block {
+        if self.applier.must_dispatch_before(&job, &self.results) {
             self.dispatch_results(env)?;
         }
+        let (may_block, ops) = (self.applier.may_block(&job), self.disk.ops());
         let done = match job {
             ApplyJob::Entries(batch) => self.apply_entries(&batch, env),
             ApplyJob::Control(job) => self.control(job, env),
         };
         self.check_blocking(may_block, ops)?;
-        done?;
-        if self.results.must_dispatch() { self.dispatch_results(env) } else { Ok(()) }
+        done
     }
 
     /// Applies entries, and checks each of them.
@@ -165,8 +165,8 @@ impl Process {
         self.to_commit.extend(output.sealed);
         self.is_interval_running |= output.starts_interval;
         output.snapshots.into_iter().for_each(|snapshot| self.files.push(FileJob::Save(snapshot)));
-        let flushed = self.flushes.extract_if(.., |(number, _)| self.applier.is_committed(*number));
-        if let Some(index) = flushed.map(|(_, index)| index).max() {
+        let flushed = self.flushes.drain(..output.flushed).max();
+        if let Some(index) = flushed {
             self.check_committed("a flush", index)?;
         }
         Ok(output.sealed.map_or(String::new(), |number| format!(", sealed buffer {number}")))

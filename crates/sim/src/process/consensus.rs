@@ -130,7 +130,6 @@ impl Process {
     }
 
     fn dispatch_work(&mut self, env: &mut Env<'_>) -> Result<(), Halt> {
-        let mut write = None;
         while let Some(work) = self.consensus.next_work() {
             match work {
                 Work::LocalReads(index) => self.local_reads = index,
@@ -144,7 +143,7 @@ impl Process {
                         // While the log writer has work left, the WAL thread holds its lock.
                         if inline && self.log.next_step().is_none() {
                             self.writes_inline = Some(persist.seq);
-                            write = Some(job);
+                            self.log.push(job);
                             continue;
                         }
                     }
@@ -165,7 +164,6 @@ impl Process {
                 Work::Sleep(sleep) => _ = self.to_node.change_sleep(sleep),
             }
         }
-        write.into_iter().for_each(|job| self.log.push(job));
         Ok(())
     }
 

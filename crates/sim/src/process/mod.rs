@@ -175,8 +175,8 @@ pub(crate) struct Process {
     to_apply: VecDeque<ApplyJob>,
     /// Numbers of sealed write buffers.
     to_commit: VecDeque<u64>,
-    /// Requests that wait for a commit: the number of the write buffer, and the index that was applied.
-    flushes: Vec<(u64, Index)>,
+    /// Requests that wait for a commit: the index that was applied when each was made.
+    flushes: Vec<Index>,
     /// The commit interval is running. It may end at any step.
     is_interval_running: bool,
     /// Results of the applier that were not passed on yet.
