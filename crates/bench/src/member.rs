@@ -2,11 +2,11 @@
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::{Read, Write};
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use cluster::free_port;
 use nix::sys::signal::{Signal, kill};
 use nix::time::{ClockId, clock_gettime};
 use nix::unistd::Pid;
@@ -50,9 +50,9 @@ struct Identity {
 
 impl Identity {
     /// Creates a member on free ports, in a cluster of its own.
-    fn on_free_ports(name: String) -> Result<Identity> {
-        let (port, peer_port) = (free_port()?, free_port()?);
-        Ok(Identity { cluster: format!("{name}={}", url(peer_port)), name, port, peer_port })
+    fn on_free_ports(name: String) -> Identity {
+        let (port, peer_port) = (free_port(), free_port());
+        Identity { cluster: format!("{name}={}", url(peer_port)), name, port, peer_port }
     }
 }
 
@@ -80,7 +80,7 @@ impl std::ops::Add for Cost {
 impl Member {
     /// Starts `program` with its data below `dir` and waits until it is healthy.
     pub fn start(program: Program, dir: &Path) -> Result<Member> {
-        let mut member = Member::start_process(program, dir, Identity::on_free_ports("default".into())?)?;
+        let mut member = Member::start_process(program, dir, Identity::on_free_ports("default".into()))?;
         member.wait_healthy()?;
         Ok(member)
     }
@@ -88,8 +88,7 @@ impl Member {
     /// Starts a cluster of `count` members, each in a directory of its own below `dir`, and waits until all are
     /// healthy.
     pub fn start_cluster(program: &Program, dir: &Path, count: usize) -> Result<Vec<Member>> {
-        let identities =
-            (0..count).map(|nth| Identity::on_free_ports(format!("m{nth}"))).collect::<Result<Vec<_>>>()?;
+        let identities = (0..count).map(|nth| Identity::on_free_ports(format!("m{nth}"))).collect::<Vec<_>>();
         let cluster =
             identities.iter().map(|identity| identity.cluster.as_str()).collect::<Vec<_>>().join(",");
         let started = identities.into_iter().map(|identity| {
@@ -214,10 +213,6 @@ fn spawn(program: &Program, dir: &Path, identity: &Identity) -> Result<Child> {
 fn url(port: u16) -> String {
     let scheme = if certificates::client().is_some() { "https" } else { "http" };
     format!("{scheme}://127.0.0.1:{port}")
-}
-
-fn free_port() -> Result<u16> {
-    Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?.port())
 }
 
 /// Returns the response to GET /health, if there is one.

@@ -42,8 +42,8 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "bench",
         &[
-            "cli", "client", "golang", "http2", "tls", "node", "store", "mvcc", "backend", "wal", "disk",
-            "raft", "proto",
+            "cli", "client", "cluster", "golang", "http2", "tls", "node", "store", "mvcc", "backend", "wal",
+            "disk", "raft", "proto",
         ],
     ),
     ("cluster", &[]),
