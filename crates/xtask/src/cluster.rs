@@ -59,7 +59,7 @@ pub fn run(mut args: impl Iterator<Item = String>) -> Result<(), Error> {
 fn build(root: &Path) -> Result<(), Error> {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut build = Command::new(cargo);
-    build.args(["build", "--release", "--quiet", "-p", "balsa-server", "-p", "balsa-etcdctl"]);
+    build.args(["build", "--release", "-p", "balsa-server", "-p", "balsa-etcdctl"]);
     let status = build.current_dir(root).status()?;
     if status.success() { Ok(()) } else { Err(format!("the build failed: {status}").into()) }
 }
