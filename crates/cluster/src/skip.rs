@@ -34,11 +34,6 @@ pub fn not_permitted(reason: impl Display) {
     report(reason);
 }
 
-/// Reports that the current test, or a part of it, is skipped because it does not apply to the installed programs.
-pub fn not_applicable(reason: impl Display) {
-    report(reason);
-}
-
 fn report(reason: impl Display) {
     let thread = std::thread::current();
     let test = thread.name().unwrap_or("a test");

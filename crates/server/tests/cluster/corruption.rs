@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use crate::harness::cluster::Cluster;
 use crate::harness::server::eventually;
-use crate::harness::{balsa, reference_or_skip};
+use crate::harness::{balsa, servers_3_7};
 use backend::{Backend, Bucket, Options};
 use bytes::Bytes;
 use disk::OsDisk;
@@ -49,16 +49,7 @@ fn alter_stopped(cluster: &mut Cluster, at: usize) {
 
 #[test]
 fn member_with_corrupt_data_does_not_start() {
-    let mut binaries = vec![balsa()];
-    match reference_or_skip() {
-        // Etcd 3.5 does not know the other members before it has read its WAL.
-        Some(go) if go.version() == "3.5" => {
-            ::cluster::skip::not_applicable("Go etcd 3.5 does not perform the initial check: set ETCD_GO");
-        }
-        Some(go) => binaries.push(go.etcd.clone()),
-        None => {}
-    }
-    for binary in binaries {
+    for binary in servers_3_7() {
         let (mut cluster, follower) =
             cluster_with_key(&binary, &["--feature-gates=InitialCorruptCheck=true"]);
         alter_stopped(&mut cluster, follower);

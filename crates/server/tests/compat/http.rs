@@ -3,9 +3,7 @@
 //!
 //! Both servers use the same ports, so that member and cluster ids are equal.
 use crate::harness::server::eventually;
-use crate::harness::{
-    Member, Ports, balsa, etcdctl, reference_3_7_or_skip, reference_or_skip, run, run_until,
-};
+use crate::harness::{Member, Ports, balsa, etcdctl, reference_or_skip, run, run_until, servers_3_7};
 use etcd_client::{AlarmAction, AlarmType, Client, ConnectOptions};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
@@ -259,10 +257,10 @@ fn debug_vars_has_the_entries_of_go() {
     assert_eq!(keys(&reference.etcd, "go"), keys(&balsa(), "ours"));
 }
 
-/// The families of the metrics page with type and help, and the series whose value is not zero.
+/// The families of the metrics page with help and type, and the series whose value is not zero.
 #[derive(Default)]
 struct Page {
-    families: BTreeMap<String, String>,
+    families: BTreeMap<String, Vec<String>>,
     labels: BTreeMap<String, BTreeSet<String>>,
     changed: BTreeSet<String>,
     /// Lines of the families in [`EQUAL_TO_GO`].
@@ -282,10 +280,9 @@ impl Page {
         for line in body.lines() {
             if let Some(rest) = line.strip_prefix("# ") {
                 let mut words = rest.splitn(3, ' ');
-                let (_, name, help) = (words.next(), words.next(), words.next());
+                let (_, name, text) = (words.next(), words.next(), words.next());
                 family = name.unwrap_or_default().to_string();
-                page.families.entry(family.clone()).or_default().push_str(help.unwrap_or_default());
-                page.families.entry(family.clone()).or_default().push('|');
+                page.families.entry(family.clone()).or_default().push(text.unwrap_or_default().to_owned());
                 continue;
             }
             if EQUAL_TO_GO.contains(&family.as_str()) {
@@ -300,6 +297,17 @@ impl Page {
             }
         }
         page
+    }
+
+    /// Returns the page in the format of `metrics-page.tsv`.
+    fn rows(&self) -> BTreeSet<String> {
+        let families = self.families.iter().filter(|(family, _)| is_common_metric(family));
+        let families = families.map(|(family, help_and_type)| {
+            let labels: Vec<&str> =
+                self.labels.get(family).into_iter().flatten().map(String::as_str).collect();
+            format!("{family}\t{}\t{}", labels.join(","), help_and_type.join("\t"))
+        });
+        families.chain(self.equal.iter().cloned()).collect()
     }
 }
 
@@ -403,6 +411,21 @@ const CHANGED_IN_GO: &[&str] = &[
     "etcd_server_request_duration_seconds",
     "etcd_server_version",
     "etcd_snap_fsync_duration_seconds",
+    "grpc_server_handled_total",
+    "grpc_server_msg_received_total",
+    "grpc_server_msg_sent_total",
+    "grpc_server_started_total",
+    "os_fd_limit",
+    "os_fd_used",
+    "process_cpu_seconds_total",
+    "process_max_fds",
+    "process_open_fds",
+    "process_resident_memory_bytes",
+    "process_start_time_seconds",
+    "process_virtual_memory_bytes",
+    "process_virtual_memory_max_bytes",
+    "promhttp_metric_handler_requests_in_flight",
+    "promhttp_metric_handler_requests_total",
 ];
 
 /// Runs [`workload`], and also slow operations: an expired lease, progress of a watch, snapshots, and a failed
@@ -426,66 +449,38 @@ fn thorough_workload(ports: Ports, dir: &Path) -> Page {
 
 #[test]
 fn metrics_that_change_in_go_etcd_also_change_in_balsa() {
-    let ports = Ports::free();
-    let dir = tempfile::tempdir().expect("temporary directory");
     let flags = ["--snapshot-count=20", "--watch-progress-notify-interval=200ms"];
-    let unchanged_metrics = |binary: &Path, name: &str| {
-        let dir = dir.path().join(name);
-        let _member = Member::start(binary, &dir, ports, &flags);
+    for server in servers_3_7() {
+        let (ports, dir) = (Ports::free(), tempfile::tempdir().expect("temporary directory"));
+        let data = dir.path().join("data");
+        let _member = Member::start(&server, &data, ports, &flags);
         wait_cluster_version(ports.client, false);
-        let page = thorough_workload(ports, &dir);
-        CHANGED_IN_GO.iter().filter(|family| !page.changed.contains(**family)).copied().collect::<Vec<_>>()
-    };
-    assert_eq!(unchanged_metrics(&balsa(), "ours"), [""; 0], "metrics without a change");
-    if let Some(reference) = reference_3_7_or_skip() {
-        assert_eq!(unchanged_metrics(&reference.etcd, "go"), [""; 0], "metrics without a change in Go etcd");
+        let page = thorough_workload(ports, &data);
+        let unchanged: Vec<_> =
+            CHANGED_IN_GO.iter().filter(|family| !page.changed.contains(**family)).collect();
+        assert!(unchanged.is_empty(), "{} does not change {unchanged:?}", server.display());
     }
 }
 
-/// Returns whether the metric belongs to the Go runtime. Balsa only has those that other programs use.
-fn is_go_runtime_metric(family: &str) -> bool {
-    family.starts_with("go_") || family.starts_with("process_network_")
+/// Returns whether the metric exists in both servers. Of the metrics of the Go runtime, Balsa only has those that other
+/// programs use.
+fn is_common_metric(family: &str) -> bool {
+    !["go_", "process_network_", "balsa_"].iter().any(|prefix| family.starts_with(prefix))
 }
 
 #[test]
 fn metrics_have_the_same_type_help_and_labels_as_in_go_etcd() {
-    // Names and help lines are those of 3.7.
-    let Some(reference) = reference_3_7_or_skip() else { return };
-    let ports = Ports::free();
-    let dir = tempfile::tempdir().expect("temporary directory");
-    let page = |binary: &Path, name: &str| {
-        let none: &[String] = &[];
-        let dir = dir.path().join(name);
-        let _member = Member::start(binary, &dir, ports, none);
+    let recorded = include_str!("../../testdata/surface/metrics-page.tsv");
+    let expected: BTreeSet<String> =
+        recorded.lines().filter(|row| !row.starts_with('#')).map(String::from).collect();
+    for server in servers_3_7() {
+        let (ports, dir) = (Ports::free(), tempfile::tempdir().expect("temporary directory"));
+        let data = dir.path().join("data");
+        let _member = Member::start(&server, &data, ports, &[] as &[&str]);
         wait_cluster_version(ports.client, false);
-        workload(ports, &dir)
-    };
-    let (go, ours) = (page(&reference.etcd, "go"), page(&balsa(), "ours"));
-    let mut wrong = Vec::new();
-    for (family, help) in &go.families {
-        if is_go_runtime_metric(family) {
-            continue;
-        }
-        match ours.families.get(family) {
-            None => wrong.push(format!("{family} is missing")),
-            Some(mine) if mine != help => wrong.push(format!("{family}: Go {help:?}, ours {mine:?}")),
-            Some(_) => {}
-        }
-        if ours.labels.get(family) != go.labels.get(family) {
-            wrong.push(format!(
-                "{family}: labels {:?}, ours {:?}",
-                go.labels.get(family),
-                ours.labels.get(family)
-            ));
-        }
-        if go.changed.contains(family) && !ours.changed.contains(family) {
-            wrong.push(format!("{family} does not change"));
-        }
+        let found = workload(ports, &data).rows();
+        let missing: Vec<_> = expected.difference(&found).collect();
+        let unexpected: Vec<_> = found.difference(&expected).collect();
+        assert!(found == expected, "{}: missing {missing:#?}, unexpected {unexpected:#?}", server.display());
     }
-    if ours.equal != go.equal {
-        wrong.push(format!("Go {:#?}, ours {:#?}", go.equal, ours.equal));
-    }
-    let mine = ours.families.keys().filter(|f| f.starts_with("etcd_") || f.starts_with("grpc_"));
-    wrong.extend(mine.filter(|f| !go.families.contains_key(*f)).map(|f| format!("{f} exists only in Balsa")));
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }

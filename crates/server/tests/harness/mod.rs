@@ -48,14 +48,11 @@ pub fn reference_or_skip() -> Option<&'static Reference> {
     Reference::find_or_skip(env!("CARGO_TARGET_TMPDIR"))
 }
 
-/// Returns the Go etcd that `ETCD_GO` names, if it is version 3.7. Otherwise reports that the comparison is skipped,
-/// also in CI, which only has 3.5.1.
-pub fn reference_3_7_or_skip() -> Option<&'static Reference> {
-    let reference = reference_or_skip().filter(|reference| reference.version() == "3.7");
-    if reference.is_none() {
-        ::cluster::skip::not_applicable("only comparable with Go etcd 3.7: set ETCD_GO");
-    }
-    reference
+/// Returns the servers on which a test checks recorded results of etcd 3.7: Balsa, and the Go etcd that `ETCD_GO` names
+/// if it has that version. The second one verifies the recording (docs/decisions/0029).
+pub fn servers_3_7() -> Vec<PathBuf> {
+    let reference = Reference::from_env().filter(|reference| reference.version() == "3.7");
+    std::iter::once(balsa()).chain(reference.map(|reference| reference.etcd.clone())).collect()
 }
 
 /// Returns Go etcd 3.5.1, which is downloaded once into `target/reference`. If this fails, reports that the comparison

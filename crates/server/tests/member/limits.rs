@@ -3,7 +3,7 @@
 //!
 //! If `ETCD_GO` names a Go etcd 3.7, it is compared with the same table.
 use crate::harness::grpc::with_plain_spaces;
-use crate::harness::{Member, Ports, balsa, reference_3_7_or_skip};
+use crate::harness::{Member, Ports, balsa, servers_3_7};
 use bytes::{BufMut, Bytes, BytesMut};
 use h2::client::SendRequest;
 use http::{HeaderMap, Request};
@@ -389,19 +389,12 @@ fn start(more: &[&str]) -> (tempfile::TempDir, Member) {
 
 #[tokio::test]
 async fn invalid_calls_have_the_same_errors_as_in_go_etcd() {
-    let (_dir, member) = start(&[]);
-    let wrong = unexpected_responses(member.ports.client).await;
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
-}
-
-#[tokio::test]
-async fn errors_in_the_table_are_those_of_go_etcd() {
-    let Some(reference) = reference_3_7_or_skip() else { return };
-    let dir = tempfile::tempdir().expect("temporary directory");
-    let none: &[&str] = &[];
-    let member = Member::start(&reference.etcd, &dir.path().join("d"), Ports::free(), none);
-    let wrong = unexpected_responses(member.ports.client).await;
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    for server in servers_3_7() {
+        let dir = tempfile::tempdir().expect("temporary directory");
+        let member = Member::start(&server, &dir.path().join("d"), Ports::free(), &[] as &[&str]);
+        let wrong = unexpected_responses(member.ports.client).await;
+        assert!(wrong.is_empty(), "{}:\n{}", server.display(), wrong.join("\n"));
+    }
 }
 
 #[tokio::test]

@@ -1,7 +1,7 @@
 //! Checks that Balsa writes the log lines of etcd that programs and operators search for, with the same level, text and
 //! fields. They are listed in `testdata/surface/log-lines.tsv`. If `ETCD_GO` names a Go etcd 3.7, it is compared with
 //! the same table.
-use crate::harness::{Member, Ports, balsa, etcdctl, http_get, reference_3_7_or_skip, run};
+use crate::harness::{Member, Ports, etcdctl, http_get, run, servers_3_7};
 use serde_json::Value;
 use std::path::Path;
 use std::time::Duration;
@@ -109,8 +109,7 @@ fn missing(log: &[Value]) -> Vec<&'static str> {
 
 #[test]
 fn log_contains_the_lines_of_etcd_with_their_fields() {
-    assert_eq!(missing(&log_of(&balsa())), [""; 0]);
-    if let Some(go) = reference_3_7_or_skip() {
-        assert_eq!(missing(&log_of(&go.etcd)), [""; 0], "Go etcd itself");
+    for server in servers_3_7() {
+        assert_eq!(missing(&log_of(&server)), [""; 0], "{}", server.display());
     }
 }

@@ -1,5 +1,5 @@
 //! Listeners on Unix sockets.
-use crate::harness::{Member, Ports, balsa, etcdctl, reference_3_7_or_skip, run};
+use crate::harness::{Member, Ports, balsa, etcdctl, run, servers_3_7};
 use cluster::process;
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
@@ -16,14 +16,13 @@ fn get(socket: &Path, path: &str) -> String {
 }
 
 /// Returns the results of a client that uses a Unix socket, before and after the member is killed and restarted.
-fn transcript(server: &Path, dir: &Path, ports: Ports, more: &[String]) -> Vec<String> {
-    let client = dir.join("client.sock");
+fn transcript(server: &Path, dir: &Path) -> Vec<String> {
+    let (ports, client) = (Ports::free(), dir.join("client.sock"));
     let flags = [format!("--listen-client-urls=http://{},unix://{}", ports.endpoint(), client.display())];
-    let flags = [&flags[..], more].concat();
     let endpoint = format!("--endpoints=unix://{}", client.display());
     let ctl = |args: &[&str]| {
         let printed = run(etcdctl(), &[&[endpoint.as_str()], args].concat(), "");
-        format!("{args:?}: {} {:?}", String::from_utf8_lossy(&printed.out), printed.code)
+        format!("{args:?}: {:?} {:?}", String::from_utf8_lossy(&printed.out), printed.code)
     };
     let first_line = |response: String| response.lines().next().unwrap_or_default().to_owned();
     let mut results = Vec::new();
@@ -42,17 +41,17 @@ fn transcript(server: &Path, dir: &Path, ports: Ports, more: &[String]) -> Vec<S
 
 #[test]
 fn results_over_a_unix_socket_are_the_same_as_in_go_etcd() {
-    let ports = Ports::free();
-    let dir = tempfile::tempdir().expect("temporary directory");
-    let [ours, go] = ["ours", "go"].map(|name| dir.path().join(name));
-    std::fs::create_dir(&ours).and_then(|()| std::fs::create_dir(&go)).expect("directories");
-    let of_balsa = transcript(&balsa(), &ours, ports, &[]);
-    assert_eq!(of_balsa[1], "[\"get\", \"a\"]: a\n1\n Some(0)");
-    assert_eq!(of_balsa[2], "HTTP/1.1 200 OK");
-    assert_eq!(of_balsa.last().map(String::as_str), Some("left behind: false"));
-    // Older versions do not support a path after `unix://`.
-    if let Some(reference) = reference_3_7_or_skip() {
-        assert_eq!(of_balsa, transcript(&reference.etcd, &go, ports, &[]));
+    let expected = [
+        r#"["put", "a", "1"]: "OK\n" Some(0)"#,
+        r#"["get", "a"]: "a\n1\n" Some(0)"#,
+        "HTTP/1.1 200 OK",
+        "left behind: true",
+        r#"["get", "a"]: "a\n1\n" Some(0)"#,
+        "left behind: false",
+    ];
+    for server in servers_3_7() {
+        let dir = tempfile::tempdir().expect("temporary directory");
+        assert_eq!(transcript(&server, dir.path()), expected, "{}", server.display());
     }
 }
 

@@ -15,7 +15,7 @@ use tempfile::TempDir;
 
 use crate::harness::pki::{TestCa, Usage, openssl};
 use crate::harness::server::eventually;
-use crate::harness::{balsa, etcdctl, free_port, http_get, reference_3_7_or_skip};
+use crate::harness::{balsa, etcdctl, free_port, http_get, servers_3_7};
 
 const CONNECTIONS: &str = include_str!("../../testdata/tls/connections.tsv");
 const BAD_FILES: &str = include_str!("../../testdata/tls/bad-files.tsv");
@@ -260,13 +260,13 @@ fn launch(etcd: &Path, dir: &Path, ports: [u16; PORTS.len()], flags: &str) -> Ch
     command.env("SSL_CERT_FILE", "ca.pem").stdout(Stdio::null()).stderr(log).spawn().expect("a server")
 }
 
-/// Runs a test with Balsa, and at the same time with Go etcd if it is version 3.7.
+/// Runs a test on all [`servers_3_7`] at the same time.
 fn with_each(test: impl Fn(&Path) + Sync) {
+    let servers = servers_3_7();
     std::thread::scope(|scope| {
-        if let Some(go) = reference_3_7_or_skip() {
-            scope.spawn(|| test(&go.etcd));
+        for server in &servers {
+            scope.spawn(|| test(server));
         }
-        test(&balsa());
     });
 }
 
