@@ -515,6 +515,19 @@ fn commit_index_of_a_pre_vote_is_only_taken_from_a_voter_and_with_its_term() {
 }
 
 #[test]
+fn commit_index_of_a_granted_pre_vote_is_ignored() {
+    let entry = Entry { term: Term(1), index: Index(1), ..Entry::default() };
+    let hard_state = HardState { term: Term(1), ..HardState::default() };
+    let mut member = node(3, 1, &Disk { hard_state, entries: vec![entry.clone()] });
+    (0..100).for_each(|_| member.step(Input::Tick));
+    let (kind, from, to) = (MessageKind::PreVoteResp, MemberId(2), MemberId(3));
+    let grant = Message { kind, from, to, term: Term(2), entries: vec![entry], ..Message::default() };
+    member.step(Input::Message(grant));
+    assert_eq!(member.status().term, Term(2), "the pre-vote was not counted");
+    assert_eq!(member.status().committed, Index(0));
+}
+
+#[test]
 fn member_that_lost_acknowledged_entries_does_not_vote_until_it_has_them_again() {
     let mut member = node(3, 1, &Disk::default());
     let mut deliver = |message: Message| {
