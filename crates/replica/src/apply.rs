@@ -40,9 +40,12 @@ pub struct ApplyOutput {
     pub sealed: Option<u64>,
     /// Whether the caller must report [`ControlJob::IntervalPassed`] after the commit interval.
     pub starts_interval: bool,
+    /// Whether the caller must start to call [`Applier::compact`] at intervals.
+    pub starts_compaction: bool,
     /// Snapshots whose data is completely in the database. The caller passes them on as [`crate::FileJob::Save`].
     pub snapshots: Vec<Snapshot>,
-    /// Number of calls of [`Applier::flush`] that have completed. They complete in the order of the calls.
+    /// Number of calls of [`Applier::flush`] that have completed since the last output. They complete in the order of
+    /// the calls.
     pub flushed: usize,
 }
 
@@ -53,8 +56,10 @@ pub enum Compaction {
     Delayed,
     /// More records must be processed.
     Unfinished,
-    /// The compaction is complete.
+    /// The compaction is complete. No further step is needed.
     Finished,
+    /// A snapshot has replaced the store that was being compacted. No further step is needed.
+    Canceled,
 }
 
 /// Applies committed entries to the store and passes its write buffers to the commit thread.
@@ -79,6 +84,8 @@ pub struct Applier {
     /// Number of the sealed buffer that was not passed to the commit thread yet.
     to_commit: Option<u64>,
     is_interval_running: bool,
+    /// Whether the caller calls [`Applier::compact`] at intervals.
+    is_compaction_scheduled: bool,
     /// Snapshots that wait for a commit, oldest first, each with the number of the buffer that must be committed.
     snapshots: Vec<(u64, Snapshot)>,
     /// For each flush that is not complete, oldest first, the number of the buffer that must be committed.
@@ -103,6 +110,7 @@ impl Applier {
             flush_target: 0,
             to_commit: None,
             is_interval_running: false,
+            is_compaction_scheduled: false,
             snapshots: Vec::new(),
             flushes: Vec::new(),
             mutation: InjectedMutation::default(),
@@ -215,6 +223,8 @@ impl Applier {
                 let wrong = self.mutation.is(Mutation::CommitOfWrongBuffer);
                 self.committed = self.committed.max(if wrong { self.sealed } else { number });
             }
+            ControlJob::Stop if self.mutation.is(Mutation::StoppedWithoutCommit) => {}
+            ControlJob::Stop => self.commit()?,
         }
         Ok(None)
     }
@@ -236,7 +246,7 @@ impl Applier {
         match job {
             ApplyJob::Entries(batch) => !self.has_space_for(batch.entries()),
             ApplyJob::Control(job) => match job {
-                ControlJob::Restore(_) | ControlJob::SendSnapshot(_) => true,
+                ControlJob::Restore(_) | ControlJob::SendSnapshot(_) | ControlJob::Stop => true,
                 ControlJob::Leadership(_)
                 | ControlJob::TakeSnapshot
                 | ControlJob::IntervalPassed
@@ -298,14 +308,14 @@ impl Applier {
     }
 
     /// Commits everything applied so far. Blocks on disk I/O. After an error the process must exit.
-    pub fn commit(&mut self) -> Result<(), Fatal> {
+    fn commit(&mut self) -> Result<(), Fatal> {
         self.store.commit().map_err(Fatal::with_context("failed to commit to the backend"))?;
         self.all_committed();
         Ok(())
     }
 
-    /// Records that everything applied so far is committed. Uses up one buffer number, because a flush or a snapshot may
-    /// wait for the buffer that would have been sealed next.
+    /// Records that everything applied so far is committed. Uses up one buffer number, because a flush or a snapshot
+    /// may wait for the buffer that would have been sealed next.
     fn all_committed(&mut self) {
         self.unsealed = 0;
         self.sealed += 1;
@@ -313,8 +323,9 @@ impl Applier {
         self.to_commit = None;
     }
 
-    /// Returns the work that results from the entries applied since the last call. Blocks on a commit if entries are
-    /// applied much faster than they are committed. After an error the process must exit.
+    /// Returns the work that results from the entries applied since the last call. Also call this before the first job,
+    /// to resume an interrupted compaction. Blocks on a commit if entries are applied much faster than they are
+    /// committed. After an error the process must exit.
     pub fn take_output(&mut self) -> Result<ApplyOutput, Fatal> {
         if self.is_full() || self.flush_target > self.sealed {
             self.seal();
@@ -326,23 +337,33 @@ impl Applier {
         let starts_interval =
             self.store.pending_ops() > 0 && !self.is_interval_running && !self.is_committing();
         self.is_interval_running |= starts_interval;
+        let starts_compaction = self.store.needs_maintenance()
+            && !self.is_compaction_scheduled
+            && !self.mutation.is(Mutation::CompactionNotScheduled);
+        self.is_compaction_scheduled |= starts_compaction;
         let committed = self.committed;
         let snapshots = self.snapshots.extract_if(.., |(number, _)| *number <= committed);
-        let flushed = if self.mutation.is(Mutation::FlushedBeforeCommit) { self.sealed } else { committed };
+        let durable = if self.mutation.is(Mutation::FlushedBeforeCommit) { self.sealed } else { committed };
         Ok(ApplyOutput {
-            flushed: self.flushes.extract_if(.., |number| *number <= flushed).count(),
+            flushed: self.flushes.extract_if(.., |number| *number <= durable).count(),
             snapshots: snapshots.map(|(_, snapshot)| snapshot).collect(),
             sealed: self.to_commit.take(),
             starts_interval,
+            starts_compaction,
         })
     }
 
     /// Processes at most `budget` records of a compaction. After an error the process must exit.
     pub fn compact(&mut self, budget: usize) -> Result<Compaction, Fatal> {
+        if !self.store.needs_maintenance() {
+            self.is_compaction_scheduled = false;
+            return Ok(Compaction::Canceled);
+        }
         if self.is_committing() && self.store.pending_ops() >= self.ops_max() {
             return Ok(Compaction::Delayed);
         }
         let more = self.store.maintain(budget).map_err(Fatal::with_context("failed to compact"))?;
+        self.is_compaction_scheduled = more;
         Ok(if more { Compaction::Unfinished } else { Compaction::Finished })
     }
 

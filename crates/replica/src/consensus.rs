@@ -4,7 +4,7 @@ use node::{Input, Node, Output, ProposalError, ReadState, SuspiciousMessage};
 use raft::{Event, Index, Message, SoftState};
 
 use crate::mutation::InjectedMutation;
-use crate::{ApplyJob, ControlJob, EntryBatch, LogJob, Mutation, Sleep};
+use crate::{Applier, ApplyJob, ControlJob, EntryBatch, LogJob, Mutation, Sleep};
 
 /// Maximum number of entries that may be applied at once on the thread that steps the node.
 const ENTRIES_MAX: usize = 8;
@@ -21,8 +21,8 @@ pub enum Work {
     Persist {
         /// The write.
         job: LogJob,
-        /// Whether the thread that steps the node may execute the write instead of the WAL thread. Such a write is the last
-        /// work item of its output, so that the apply thread works during the sync.
+        /// Whether the thread that steps the node may execute the write instead of the WAL thread. Such a write is the
+        /// last work item of its output, so that the apply thread works during the sync.
         inline: bool,
     },
     /// Write events to the log output.
@@ -225,9 +225,17 @@ impl Consensus {
     }
 
     /// Returns whether the thread that steps the node may execute this job. This is the case if it takes less time than
-    /// waking the apply thread. `is_free` returns whether the apply thread sleeps and its queue is empty.
-    /// Entries that are decoded for this decision stay decoded in `job`.
-    pub fn may_apply_inline(&self, job: &mut ApplyJob, is_free: impl FnOnce() -> bool) -> bool {
+    /// waking the apply thread. `is_free` returns whether the apply thread sleeps, and neither it nor the raft thread
+    /// has queued jobs. Entries that are decoded for this decision stay decoded in `job`.
+    pub fn may_apply_inline(
+        &self,
+        job: &mut ApplyJob,
+        applier: &Applier,
+        is_free: impl FnOnce() -> bool,
+    ) -> bool {
+        if applier.may_block(job) {
+            return false;
+        }
         let ApplyJob::Entries(batch) = job else { return false };
         if batch.entries().len() > ENTRIES_MAX
             || !(is_free() || self.mutation.is(Mutation::AppliedOutOfOrder))

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use node::{Precondition, ReadSet};
 use prost::Message;
-use proto::etcdserverpb::{LeaseCheckpointRequest, LeaseGrantRequest};
+use proto::etcdserverpb::{LeaseCheckpoint, LeaseCheckpointRequest, LeaseGrantRequest};
 use raft::{Entry, Index, Term};
 use store::LeaseChange;
 use store::lease::LeaseClock;
@@ -42,9 +42,8 @@ pub struct DueLeases {
     /// Remaining TTLs to replicate, and the condition under which they are still correct. `None` until
     /// [`DueLeases::confirm`], because a lease may be renewed before that.
     pub checkpoints: Option<(LeaseCheckpointRequest, Precondition)>,
-    /// Term in which this member is the leader. The proposals must only be valid in this term, because a later leader
-    /// may have renewed the leases.
-    pub term: Term,
+    /// Term in which this member is the leader.
+    term: Term,
 }
 
 impl DueLeases {
@@ -79,6 +78,17 @@ impl DueLeases {
         }
         Some(self)
     }
+
+    /// Returns the condition for the proposals that revoke the expired leases. They are only valid in this term,
+    /// because a later leader may have renewed the leases.
+    pub fn revocation_precondition(&self) -> Precondition {
+        Precondition::leader_in(self.term)
+    }
+}
+
+/// Returns the request that removes the checkpoint of a lease. It must be applied before the lease is renewed.
+pub fn clear_checkpoint_request(id: i64) -> LeaseCheckpointRequest {
+    LeaseCheckpointRequest { checkpoints: vec![LeaseCheckpoint { id, remaining_ttl: 0 }] }
 }
 
 /// Leases whose remaining TTL was read for a checkpoint. Two kinds of entries can make that TTL too short: a grant that
@@ -114,7 +124,7 @@ impl ReadSet for CheckpointedLeases {
 
 #[cfg(test)]
 mod tests {
-    use proto::etcdserverpb::{InternalRaftRequest, LeaseCheckpoint, PutRequest};
+    use proto::etcdserverpb::{InternalRaftRequest, PutRequest};
     use store::lease::clock::ClockOptions;
 
     use super::*;
@@ -138,8 +148,7 @@ mod tests {
         for (id, expected) in [(1, true), (2, false)] {
             let lease_grant = Some(LeaseGrantRequest { id, ttl: 150 });
             assert_eq!(conflicts(InternalRaftRequest { lease_grant, ..Default::default() }), expected);
-            let checkpoints = vec![LeaseCheckpoint { id, remaining_ttl: 0 }];
-            let lease_checkpoint = Some(LeaseCheckpointRequest { checkpoints });
+            let lease_checkpoint = Some(clear_checkpoint_request(id));
             assert_eq!(conflicts(InternalRaftRequest { lease_checkpoint, ..Default::default() }), expected);
         }
         let put = Some(PutRequest { lease: 1, ..Default::default() });

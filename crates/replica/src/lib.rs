@@ -49,12 +49,12 @@ pub use database::Database;
 pub use event_queue::EventQueue;
 pub use files::{FileJob, FileOutput, FileStep, Retention, SnapshotFiles};
 pub use inbox::{Inbox, Sleep};
-pub use leases::{DueLeases, LeaseUpdate};
+pub use leases::{DueLeases, LeaseUpdate, clear_checkpoint_request};
 pub use log::{LogJob, LogOutput, LogStep, LogWriter};
 #[doc(hidden)]
 pub use mutation::Mutation;
 pub use reads::{ReadQueue, ReadRound};
-pub use received::{InstallOutput, Installation, ReceivedDatabase};
+pub use received::{InstallOutput, Installation, ReceivedDatabase, SnapshotError, check_snapshot};
 pub use results::{
     AppliedEntry, ApplyJob, ApplyResponse, ApplyResult, ApplyResults, ControlJob, EntryOutcome, Fatal,
 };

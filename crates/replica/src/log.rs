@@ -20,6 +20,8 @@ pub enum LogJob {
     /// Record a snapshot of this member. Its `.snap` file must be durable, and the database must contain all data that
     /// it covers. The record is written after the current group.
     RecordSnapshot(SnapshotRecord),
+    /// The member stops: execute the queued jobs, then [`LogStep::FinalSync`].
+    Stop,
 }
 
 /// A step of a [`LogWriter`].
@@ -39,6 +41,8 @@ pub enum LogStep {
     Flush,
     /// Acknowledges the synced writes and returns the messages that depend on them.
     Acknowledge,
+    /// Syncs the WAL at a stop, because a change of the commit index alone is not synced before.
+    FinalSync,
 }
 
 impl LogStep {
@@ -83,6 +87,7 @@ pub struct LogWriter {
     group: Group,
     /// Queued records of snapshots of this member.
     records: VecDeque<SnapshotRecord>,
+    needs_final_sync: bool,
     mutation: InjectedMutation,
 }
 
@@ -100,6 +105,7 @@ impl LogWriter {
             received: None,
             group: Group::default(),
             records: VecDeque::new(),
+            needs_final_sync: false,
             mutation: InjectedMutation::default(),
         }
     }
@@ -114,6 +120,7 @@ impl LogWriter {
         match job {
             LogJob::Persist(persist) => self.writes.push_back(persist),
             LogJob::RecordSnapshot(record) => self.records.push_back(record),
+            LogJob::Stop => self.needs_final_sync = true,
         }
     }
 
@@ -133,8 +140,10 @@ impl LogWriter {
             Some(if self.no_sync { LogStep::Flush } else { LogStep::Sync })
         } else if self.group.seq.is_some() {
             Some(LogStep::Acknowledge)
+        } else if !self.records.is_empty() {
+            Some(LogStep::RecordSnapshot)
         } else {
-            self.records.front().map(|_| LogStep::RecordSnapshot)
+            self.needs_final_sync.then_some(LogStep::FinalSync)
         }
     }
 
@@ -170,6 +179,10 @@ impl LogWriter {
                 output.persisted = group.seq;
                 output.send = group.send;
                 output.released = self.wal.release();
+            }
+            Some(LogStep::FinalSync) => {
+                self.wal.sync()?;
+                self.needs_final_sync = false;
             }
             None => {}
         }
@@ -213,10 +226,5 @@ impl LogWriter {
             self.group.send.append(&mut write.send);
         }
         Ok(())
-    }
-
-    /// Syncs the WAL, including a commit index that needed no sync of its own. Call this after the last step.
-    pub fn stop(&mut self) -> Result<(), wal::Error> {
-        self.wal.sync()
     }
 }

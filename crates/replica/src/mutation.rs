@@ -23,6 +23,10 @@ pub enum Mutation {
     CommitOfWrongBuffer,
     /// A flush is reported as complete when its write buffer is sealed, not when it is committed.
     FlushedBeforeCommit,
+    /// A graceful stop does not commit the write buffer.
+    StoppedWithoutCommit,
+    /// A compaction that an entry has started is never scheduled.
+    CompactionNotScheduled,
     /// The directories of the WAL and the database are never synced.
     DirectoriesUnsynced,
     /// Messages that acknowledge entries or votes are sent before the sync.
@@ -73,7 +77,7 @@ pub enum Mutation {
 
 impl Mutation {
     /// All mutations.
-    pub const ALL: [Mutation; 31] = [
+    pub const ALL: [Mutation; 33] = [
         Mutation::AcknowledgedBeforeSync,
         Mutation::SealedWithoutIndex,
         Mutation::LastEntrySkipped,
@@ -83,6 +87,8 @@ impl Mutation {
         Mutation::SnapshotBeforeCommit,
         Mutation::CommitOfWrongBuffer,
         Mutation::FlushedBeforeCommit,
+        Mutation::StoppedWithoutCommit,
+        Mutation::CompactionNotScheduled,
         Mutation::DirectoriesUnsynced,
         Mutation::MessagesBeforeSync,
         Mutation::VoteForgotten,

@@ -5,13 +5,39 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use disk::{Disk, File, Open};
-use raft::{Index, Message};
+use raft::{Index, MemberId, Message};
 
 use crate::Mutation;
 use crate::mutation::InjectedMutation;
 
 /// Disk space that received databases must leave free for the next WAL segment.
 const DISK_RESERVE_BYTES: u64 = 64 << 20;
+
+/// Why a member does not save the database of a snapshot. Report a failure to the sender.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum SnapshotError {
+    /// The configuration of the snapshot does not contain this member.
+    NotInConfiguration,
+    /// The member has applied the entries of the snapshot. Step the node with the message, so that it sends its commit
+    /// index to the leader.
+    Outdated,
+    /// The snapshot is missing, or has an impossible index or term.
+    Invalid,
+}
+
+/// Checks the snapshot in `message` before its database is received. `applied` is the applied index of `member`.
+pub fn check_snapshot(message: &Message, member: MemberId, applied: Index) -> Result<(), SnapshotError> {
+    let snapshot = message.snapshot.as_ref().ok_or(SnapshotError::Invalid)?;
+    if !snapshot.conf_state.contains(member) {
+        Err(SnapshotError::NotInConfiguration)
+    } else if snapshot.index <= applied {
+        Err(SnapshotError::Outdated)
+    } else if snapshot.index > Index::MAX || snapshot.term > message.term {
+        Err(SnapshotError::Invalid)
+    } else {
+        Ok(())
+    }
+}
 
 /// A database that is being received with a snapshot. The file is removed on drop unless the node may use it.
 pub struct ReceivedDatabase {
@@ -125,8 +151,8 @@ pub struct Installation {
 pub enum InstallOutput {
     /// The database has its final name. Step the node with the message, then continue the installation.
     Published(Message, Installation),
-    /// The node has already committed the entries of the snapshot, so the database was removed. Step the node with the
-    /// message, so that it sends its commit index to the leader, and report a failure to the sender.
+    /// The node has committed the entries of the snapshot or has stopped, so the database was removed. Continue as for
+    /// [`SnapshotError::Outdated`].
     Outdated(Message),
     /// The node has accepted or rejected the snapshot. Report success to the sender in both cases.
     Finished,

@@ -35,6 +35,8 @@ pub enum ControlJob {
     IntervalPassed,
     /// The database contains the write buffer with this number.
     Committed(u64),
+    /// The member stops: commit everything applied so far, so that the next start need not apply it again.
+    Stop,
 }
 
 impl From<ControlJob> for ApplyJob {

@@ -7,9 +7,9 @@ pub enum Stage {
     Consensus,
     /// [`crate::SnapshotFiles`]. Its last job is [`crate::FileJob::Stop`].
     SnapshotFiles,
-    /// [`crate::LogWriter`]. It ends with [`crate::LogWriter::stop`].
+    /// [`crate::LogWriter`]. Its last job is [`crate::LogJob::Stop`].
     LogWriter,
-    /// [`crate::Applier`]. It ends with [`crate::Applier::commit`].
+    /// [`crate::Applier`]. Its last job is [`crate::ControlJob::Stop`].
     Applier,
     /// Commits sealed write buffers to the database.
     Committer,

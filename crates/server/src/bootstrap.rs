@@ -13,10 +13,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use ::raft::{Entry, EntryKind, RestoredState};
+use ::raft::RestoredState;
 use disk::{Disk, Open};
-use prost::Message as _;
-use proto::etcdserverpb as pb;
 use replica::{DataDir, DataDirError, Database, Ids, RestartOptions, StartedMember};
 use store::{Store, Version};
 use thiserror::Error;
@@ -61,8 +59,12 @@ pub struct RestoredMember {
     pub restored: RestoredState,
     /// Whether the log existed before this start.
     pub was_initialized: bool,
-    /// Whether the log contains v2 requests, which etcd 3.7 cannot read. A new snapshot makes them obsolete.
-    pub has_v2_requests: bool,
+    /// See [`StartedMember::is_removed`].
+    pub is_removed: bool,
+    /// See [`StartedMember::needs_snapshot`].
+    pub needs_snapshot: bool,
+    /// See [`StartedMember::initial_ticks`].
+    pub initial_ticks: u32,
     /// Members of a cluster that this member joins. Messages can be sent to them before the log with the membership has
     /// arrived.
     pub remotes: Vec<store::Member>,
@@ -128,7 +130,7 @@ pub fn boot(disk: &Arc<dyn Disk>, config: &Config, joined: Option<Cluster>) -> R
     let env = Env::new(config);
     let was_initialized = dir.is_initialized();
     let mut remotes = Vec::new();
-    let StartedMember { ids, wal, store, restored } = if was_initialized {
+    let started = if was_initialized {
         restart(&dir, &env, config)?
     } else if let Some(cluster) = joined {
         let initial = initial_members(config)?;
@@ -141,12 +143,14 @@ pub fn boot(disk: &Arc<dyn Disk>, config: &Config, joined: Option<Cluster>) -> R
         dir.create(&env, Ids { member, cluster: initial::cluster_id(&initial) }, &initial)?
     };
     Ok(RestoredMember {
-        member_id: ids.member,
-        cluster_id: ids.cluster,
-        has_v2_requests: restored.entries.iter().any(is_v2_request),
-        wal,
-        store,
-        restored,
+        member_id: started.ids.member,
+        cluster_id: started.ids.cluster,
+        is_removed: started.is_removed(),
+        needs_snapshot: started.needs_snapshot(),
+        initial_ticks: started.initial_ticks(config.election_ticks()),
+        wal: started.wal,
+        store: started.store,
+        restored: started.restored,
         was_initialized,
         remotes,
         took: env.took.get(),
@@ -249,19 +253,12 @@ pub fn unix_seconds() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |d| d.as_secs())
 }
 
-/// Returns whether an entry is a request to the v2 store, as etcd 3.5 writes them. Etcd 3.7 panics on such an entry.
-fn is_v2_request(entry: &Entry) -> bool {
-    entry.kind == EntryKind::Normal
-        && !entry.data.is_empty()
-        && pb::InternalRaftRequest::decode(entry.data.clone())
-            .map_or(true, |request| request.header.is_none() && request.id == 0)
-}
-
 #[cfg(test)]
 pub(crate) mod tests {
-    use ::raft::{ConfState, HardState, Index, MemberId, Term};
+    use ::raft::{ConfState, Entry, EntryKind, HardState, Index, MemberId, Term};
     use backend::{Bucket, schema};
     use bytes::Bytes;
+    use prost::Message as _;
     use proto::raftpb;
 
     use super::*;

@@ -8,7 +8,9 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use disk::{Disk, OsDisk};
 use node::{Input, Node};
-use replica::{Applier, BufferLimits, Consensus, FileJob, LogWriter, Retention, SnapshotFiles, Stage};
+use replica::{
+    Applier, BufferLimits, Consensus, ControlJob, FileJob, LogJob, LogWriter, Retention, SnapshotFiles, Stage,
+};
 use store::lease::ClockOptions;
 use tokio::sync::watch;
 
@@ -65,7 +67,7 @@ struct RunningMember {
 struct Threads {
     handles: HashMap<Stage, JoinHandle<()>>,
     raft: Sender<jobs::Raft>,
-    wal: Sender<jobs::Wal>,
+    wal: Sender<LogJob>,
     snap: Sender<FileJob>,
     apply: Sender<jobs::Apply>,
     commit: Sender<jobs::Commit>,
@@ -272,8 +274,8 @@ impl Threads {
             match stage {
                 Stage::Consensus => drop(self.raft.push(jobs::Raft::Stop)),
                 Stage::SnapshotFiles => drop(self.snap.push(FileJob::Stop)),
-                Stage::LogWriter => drop(self.wal.push(jobs::Wal::Stop)),
-                Stage::Applier => drop(self.apply.push(jobs::Apply::Stop)),
+                Stage::LogWriter => drop(self.wal.push(LogJob::Stop)),
+                Stage::Applier => drop(self.apply.push(jobs::Apply::Step(ControlJob::Stop.into()))),
                 Stage::Committer => drop(self.commit.push(jobs::Commit::Stop)),
                 Stage::Watch => member.hub.stop(),
             }
@@ -313,8 +315,7 @@ fn assemble(
         let removed = removed.clone();
         move || removed.notify_one()
     };
-    if booted.store.members().removed.contains(&booted.member_id) {
-        // The removal was applied before the restart. There may be no other member left to report it.
+    if booted.is_removed {
         removed.notify_one();
     }
     let raft_handle = Arc::new(raft::RaftHandle::new(raft_tx.clone()));
@@ -365,8 +366,16 @@ fn assemble(
         defragmenting: AtomicBool::new(false),
         config: config.clone(),
     });
-    let RestoredMember { wal: log_file, store, restored, has_v2_requests, member_id, cluster_id, .. } =
-        booted;
+    let RestoredMember {
+        wal: log_file,
+        store,
+        restored,
+        needs_snapshot,
+        initial_ticks,
+        member_id,
+        cluster_id,
+        ..
+    } = booted;
     let committer = store.committer();
     let limits = BufferLimits { ops: config.commit_ops_max(), bytes: BUFFER_BYTES };
     let database = bootstrap::database(&disk, config);
@@ -402,7 +411,6 @@ fn assemble(
     };
     let files =
         SnapshotFiles::new(disk, config.wal_path(), config.snap_path(), retention, restored.snapshot_index);
-    let initial_ticks = election_ticks_to_skip(config, &restored);
     if initial_ticks > 0 {
         lifecycle_log::fast_forwarded(config, member.id, initial_ticks);
     }
@@ -428,7 +436,7 @@ fn assemble(
         outbox: Box::new(peers),
         leadership: member.leadership.clone(),
     };
-    if has_v2_requests {
+    if needs_snapshot {
         let _ = raft_tx.push(jobs::Raft::Input(Input::ForceSnapshot));
     }
     let interval = config.commit_interval();
@@ -460,16 +468,6 @@ const SNAPSHOT_HELD: std::time::Duration = std::time::Duration::from_secs(30);
 fn ticks(config: &Config, time: std::time::Duration) -> u64 {
     let ticks = time.as_nanos().div_ceil(config.tick().as_nanos().max(1));
     u64::try_from(ticks).unwrap_or(u64::MAX)
-}
-
-/// Returns the number of election ticks to skip at the start. The only voter of a cluster has no leader to wait for, so
-/// it campaigns at the first tick, as in etcd.
-fn election_ticks_to_skip(config: &Config, restored: &::raft::RestoredState) -> u32 {
-    let is_sole_voter = match restored.conf_state.voters.len() {
-        0 => restored.entries.iter().filter(|e| e.changes_members()).count() == 1,
-        voters => voters == 1,
-    };
-    if is_sole_voter { config.election_ticks().saturating_sub(1) } else { 0 }
 }
 
 fn spawn(name: &str, run: impl FnOnce() + Send + 'static) -> std::io::Result<JoinHandle<()>> {

@@ -26,7 +26,7 @@
 //! | fatal errors of apply, such as an unsupported cluster version | all simulated members have the same version | `store/testdata` |
 //! | fixed limits of queued proposals, reads and snapshots | a run has too few requests to reach them | `node/tests/limits.rs`, `replica/src/apply.rs` |
 //! | users and tokens | they belong to client connections | `store/tests`, `server/tests` |
-//! | the loops and tasks of `server` that call the stages, with the order of a snapshot transfer and of a stop | they use threads and sockets; [`process`] makes the same calls | `server/tests/cluster`, `server/tests/member` |
+//! | the threads and tasks of `server` that pass jobs and results between the stages, and their timers | they use threads, clocks and sockets; [`process`] passes the same values | `server/tests/cluster`, `server/tests/member` |
 //! | data races within a step | steps are atomic here | `loom` for the mailbox and the queues of watch events, in `server/tests/model`; tests with threads for other locks and atomics |
 //!
 //! Runs reach all other code of `replica`, apart from injected bugs, default implementations and accessors.

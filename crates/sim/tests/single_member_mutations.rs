@@ -94,6 +94,16 @@ fn ignored_report_of_the_apply_thread_is_detected() {
 }
 
 #[test]
+fn stop_without_a_commit_is_detected() {
+    assert_detected(Mutation::StoppedWithoutCommit);
+}
+
+#[test]
+fn compaction_that_is_never_scheduled_is_detected() {
+    assert_detected(Mutation::CompactionNotScheduled);
+}
+
+#[test]
 fn failures_are_reproducible() {
     let run = |seed| {
         Simulation::new(seed).with_mutation(Mutation::LastEntrySkipped).execute().map_err(|f| f.timeline)

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use prost::Message;
+use proto::etcdserverpb::InternalRaftRequest;
 use raft::{ConfChangeKind, ConfState, Entry, EntryKind, Index, MemberId};
 use store::{Members, Store, Version};
 use wal::codec;
@@ -100,6 +102,14 @@ fn check_members(store: &Store, record: Option<&ConfState>, entries: &[Entry]) -
         return Ok(());
     }
     refused("the members in the database differ from those in the log")
+}
+
+/// Returns whether an entry is a request to the v2 store, as etcd 3.5 writes them. Etcd 3.7 panics on such an entry.
+pub(super) fn is_v2_request(entry: &Entry) -> bool {
+    entry.kind == EntryKind::Normal
+        && !entry.data.is_empty()
+        && InternalRaftRequest::decode(entry.data.clone())
+            .map_or(true, |request| request.header.is_none() && request.id == 0)
 }
 
 #[cfg(test)]

@@ -114,6 +114,30 @@ pub struct StartedMember {
     pub restored: RestoredState,
 }
 
+impl StartedMember {
+    /// Returns whether the member has applied its own removal before this start. It must then stop, because there may
+    /// be no other member left to report the removal.
+    pub fn is_removed(&self) -> bool {
+        self.store.members().removed.contains(&self.ids.member)
+    }
+
+    /// Returns whether the node must get [`node::Input::ForceSnapshot`]. This is the case if the log contains v2
+    /// requests, which etcd 3.7 cannot read. A new snapshot makes them obsolete.
+    pub fn needs_snapshot(&self) -> bool {
+        self.restored.entries.iter().any(etcd_3_5::is_v2_request)
+    }
+
+    /// Returns the number of ticks with which the node is stepped at once. The only voter of a cluster has no leader to
+    /// wait for, so it campaigns at the next tick, as in etcd.
+    pub fn initial_ticks(&self, election_ticks: u32) -> u32 {
+        let is_sole_voter = match self.restored.conf_state.voters.len() {
+            0 => self.restored.entries.iter().filter(|entry| entry.changes_members()).count() == 1,
+            voters => voters == 1,
+        };
+        if is_sole_voter { election_ticks.saturating_sub(1) } else { 0 }
+    }
+}
+
 /// The flags that affect a restart.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RestartOptions<'a> {

@@ -18,7 +18,7 @@ use http_body::{Body as _, Frame, SizeHint};
 use hyper::body::Incoming;
 use node::Input;
 use raft::{Index, Message, MessageKind};
-use replica::{InstallOutput, Installation, ReceivedDatabase};
+use replica::{InstallOutput, Installation, ReceivedDatabase, SnapshotError};
 use thiserror::Error;
 use tokio::sync::{mpsc, oneshot};
 use wal::codec;
@@ -191,11 +191,13 @@ impl Peers {
             Some(snapshot) if message.kind == MessageKind::Snap => snapshot.index,
             _ => return Err(ReceiveError::WrongType),
         };
-        match self.check_snapshot(&message) {
-            Err(Rejected::InvalidSnapshot) if index.0 <= self.0.deps.store.applied_index() => {
-                return Err(self.refuse_old(message));
-            }
-            checked => checked?,
+        self.accepts(&message, 0)?;
+        let applied = Index(self.0.deps.store.applied_index());
+        match replica::check_snapshot(&message, self.identity().id, applied) {
+            Ok(()) => {}
+            Err(SnapshotError::NotInConfiguration) => return Err(Rejected::NotInConfiguration.into()),
+            Err(SnapshotError::Outdated) => return Err(self.refuse_old(message)),
+            Err(SnapshotError::Invalid) => return Err(Rejected::InvalidSnapshot.into()),
         }
         log::info!(
             "receiving database snapshot",
@@ -229,20 +231,6 @@ impl Peers {
     /// its commit index to the leader. Returns the error for the sender of the snapshot.
     fn refuse_old(&self, message: Message) -> ReceiveError {
         self.process(message).err().unwrap_or(Rejected::InvalidSnapshot).into()
-    }
-
-    /// Rejects a snapshot that this member cannot use, before anything is written.
-    fn check_snapshot(&self, message: &Message) -> Result<(), Rejected> {
-        self.accepts(message, 0)?;
-        let Some(snapshot) = &message.snapshot else { return Err(Rejected::SnapshotWithoutDatabase) };
-        if !snapshot.conf_state.contains(self.identity().id) {
-            return Err(Rejected::NotInConfiguration);
-        }
-        let applied = self.0.deps.store.applied_index();
-        if snapshot.index.0 <= applied || snapshot.index > Index::MAX || snapshot.term > message.term {
-            return Err(Rejected::InvalidSnapshot);
-        }
-        Ok(())
     }
 
     /// Writes the received database to a file and steps the node with `message`. `first` is the part of the database

@@ -232,8 +232,7 @@ async fn wait_for_retry(member: &Member, deadline: Instant) -> Result<(), Status
 }
 
 async fn clear_checkpoint(member: &Member, id: i64) -> Result<(), Status> {
-    let request =
-        pb::LeaseCheckpointRequest { checkpoints: vec![pb::LeaseCheckpoint { id, remaining_ttl: 0 }] };
+    let request = replica::clear_checkpoint_request(id);
     member.propose(&Default::default(), Field::LeaseCheckpoint, &request).await.map(|_| ())
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use node::Precondition;
 use proto::etcdserverpb as pb;
-use raft::{Index, Term};
+use raft::Index;
 use tokio::sync::Semaphore;
 
 use crate::log;
@@ -47,6 +47,7 @@ pub async fn run(member: Arc<Member>) {
         let Some(due) = confirmed else { continue };
         more = has_more_due;
         crate::metrics::METRICS.etcd_debugging_server_lease_expired_total.add(due.expired.len() as u64);
+        let revocation = due.revocation_precondition();
         if let Some((request, precondition)) = due.checkpoints {
             // If this fails, the next leader gives the leases more time (docs/decisions/0026).
             let _ = member
@@ -55,28 +56,19 @@ pub async fn run(member: Arc<Member>) {
         }
         for id in due.expired {
             let Ok(slot) = slots.clone().acquire_owned().await else { return };
-            let member = member.clone();
+            let (member, precondition) = (member.clone(), revocation.clone());
             tokio::spawn(async move {
-                revoke(&member, id, due.term).await;
+                revoke(&member, id, precondition).await;
                 drop(slot);
             });
         }
     }
 }
 
-/// Proposes to revoke a lease, as `root`, because any key may be attached to it. The proposal is valid only in `term`,
-/// because a later leader may have renewed the lease.
-async fn revoke(member: &Member, id: i64, term: Term) {
+/// Proposes to revoke a lease, as `root`, because any key may be attached to it.
+async fn revoke(member: &Member, id: i64, precondition: Precondition) {
     let request = pb::LeaseRevokeRequest { id };
-    match member
-        .propose_as_leader(
-            Precondition::leader_in(term),
-            &member.own_identity(),
-            Field::LeaseRevoke,
-            &request,
-        )
-        .await
-    {
+    match member.propose_as_leader(precondition, &member.own_identity(), Field::LeaseRevoke, &request).await {
         Ok(_) => {}
         Err(status) if status == status::LEASE_NOT_FOUND || status == status::PROPOSAL_DROPPED => {}
         Err(status) => {

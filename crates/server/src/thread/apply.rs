@@ -88,18 +88,18 @@ pub struct State {
     flushes: Vec<jobs::FlushCallback>,
 }
 
-/// Runs the apply thread until it receives [`jobs::Apply::Stop`].
+/// Runs the apply thread until it receives [`ControlJob::Stop`].
 pub fn run(apply: Arc<Mutex<Apply>>, work: Receiver<jobs::Apply>) {
     let mut jobs = Vec::new();
-    let mut next_step = apply.lock().first_step();
     loop {
-        work.take(&mut jobs, next_step);
-        let mut apply = apply.lock();
-        apply.compact_step();
-        if apply.round(jobs.drain(..)) {
-            return unwrap_or_exit(apply.applier.commit());
+        let mut locked = apply.lock();
+        locked.compact_step();
+        if locked.round(jobs.drain(..)) {
+            return;
         }
-        next_step = apply.state.next_step;
+        let next_step = locked.state.next_step;
+        drop(locked);
+        work.take(&mut jobs, next_step);
     }
 }
 
@@ -109,29 +109,20 @@ fn unwrap_or_exit<T>(done: Result<T, Fatal>) -> T {
 }
 
 impl Apply {
-    fn first_step(&mut self) -> Option<Instant> {
-        self.state.next_step = self.applier.store().needs_maintenance().then(Instant::now);
-        self.state.next_step
-    }
-
     /// Executes a job on the caller's thread while the apply thread sleeps. `jobs` is the queue of the apply thread.
-    /// Returns the job without executing it if it might have to wait for a commit.
-    pub fn apply_on_caller(&mut self, job: ApplyJob, jobs: &Sender<jobs::Apply>) -> Option<ApplyJob> {
-        if self.applier.may_block(&job) {
-            return Some(job);
-        }
+    pub fn apply_on_caller(&mut self, job: ApplyJob, jobs: &Sender<jobs::Apply>) {
         let before = self.state.next_step;
         self.round([jobs::Apply::Step(job)]);
         if self.state.next_step != before {
             let _ = jobs.push(jobs::Apply::Compact);
         }
-        None
     }
 
     /// Processes jobs, then passes on all results. Returns whether the thread must end.
     fn round(&mut self, jobs: impl IntoIterator<Item = jobs::Apply>) -> bool {
         let mut stop = false;
         for job in jobs {
+            stop |= matches!(job, jobs::Apply::Step(ApplyJob::Control(ControlJob::Stop)));
             match job {
                 jobs::Apply::Step(ApplyJob::Control(ControlJob::Restore(snapshot))) => self.restore(snapshot),
                 jobs::Apply::Step(job) => self.step(job),
@@ -146,7 +137,6 @@ impl Apply {
                     self.state.flushes.push(flushed);
                 }
                 jobs::Apply::Compact => {}
-                jobs::Apply::Stop => stop = true,
             }
         }
         self.dispatch_results();
@@ -231,12 +221,12 @@ impl Apply {
         let (budget, pause) = self.compaction;
         let pause = if pause.is_zero() { COMPACTION_PAUSE } else { pause };
         let start = Instant::now();
-        let compacted = unwrap_or_exit(self.applier.compact(budget));
-        if compacted == Compaction::Delayed {
-            self.state.next_step = Some(start + COMPACTION_PAUSE);
-            return;
-        }
-        let is_finished = compacted == Compaction::Finished;
+        let is_finished = match unwrap_or_exit(self.applier.compact(budget)) {
+            Compaction::Delayed => return self.state.next_step = Some(start + COMPACTION_PAUSE),
+            Compaction::Canceled => return self.state.next_step = None,
+            Compaction::Unfinished => false,
+            Compaction::Finished => true,
+        };
         let begun = *self.state.compaction_begun.get_or_insert(start);
         crate::stats::observe_compaction_step(start.elapsed(), begun, is_finished);
         if is_finished {
@@ -280,13 +270,10 @@ impl Apply {
                 }
             }
         }
-        if self.state.next_step.is_none() && self.applier.store().needs_maintenance() {
-            self.state.next_step = Some(Instant::now());
-        }
     }
 
-    /// Sends the sealed write buffer to the commit thread, and completes the snapshots and flushes that waited for a
-    /// commit.
+    /// Sends the sealed write buffer to the commit thread, starts timers, and completes the snapshots and flushes that
+    /// waited for a commit.
     fn dispatch_buffer(&mut self) {
         let output = unwrap_or_exit(self.applier.take_output());
         if let Some(number) = output.sealed {
@@ -294,6 +281,9 @@ impl Apply {
         }
         if output.starts_interval {
             let _ = self.commit.push(jobs::Commit::StartInterval);
+        }
+        if output.starts_compaction {
+            self.state.next_step = Some(Instant::now());
         }
         for snapshot in output.snapshots {
             let _ = self.snap.push(FileJob::Save(snapshot));
@@ -318,7 +308,6 @@ impl Apply {
         let metrics = &crate::metrics::METRICS;
         metrics.etcd_server_snapshot_apply_in_progress_total.set(1.0);
         self.state.compaction_begun = None;
-        self.state.next_step = None;
         self.step(ControlJob::Restore(snapshot).into());
         metrics.etcd_debugging_mvcc_keys_total.set_int(key_count(&self.applier.store().reader()));
         metrics.etcd_server_snapshot_apply_in_progress_total.set(0.0);

@@ -1,7 +1,7 @@
 //! The jobs of the threads. They are defined here, because most threads pass jobs to each other.
 
 use node::Input;
-use replica::{ApplyJob, LogJob};
+use replica::ApplyJob;
 use store::Store;
 
 /// A function that runs on the apply thread with write access to the store.
@@ -20,15 +20,6 @@ pub enum Raft {
     Stop,
 }
 
-/// A job of the WAL thread.
-#[expect(clippy::large_enum_variant, reason = "the small variant is used once")]
-pub enum Wal {
-    /// A job of the [`replica::LogWriter`].
-    Log(LogJob),
-    /// End the thread.
-    Stop,
-}
-
 /// A job of the apply thread.
 pub enum Apply {
     /// A job of the [`replica::Applier`].
@@ -39,8 +30,6 @@ pub enum Apply {
     Flush(FlushCallback),
     /// Wakes the thread so that it schedules the next compaction step, after another thread has applied entries.
     Compact,
-    /// Commit and end the thread.
-    Stop,
 }
 
 /// A job of the commit thread.

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use node::Input;
 use parking_lot::Mutex;
 use raft::{ConfState, Event, MemberId, Role, SoftState};
-use replica::{ApplyJob, Consensus, Work};
+use replica::{ApplyJob, Consensus, LogJob, Work};
 
 use super::jobs;
 use super::mailbox::{Receiver, Sender};
@@ -109,7 +109,7 @@ pub struct Raft {
     /// The WAL writer, for writes on this thread.
     pub log: Arc<Mutex<wal::Log>>,
     /// The WAL thread.
-    pub wal: Sender<jobs::Wal>,
+    pub wal: Sender<LogJob>,
     /// Reusable buffer for reports of the apply thread.
     pub reports: Vec<jobs::Raft>,
     /// The applier, for applying entries on this thread.
@@ -236,13 +236,15 @@ impl Raft {
     /// longer. Otherwise passes it to the apply thread.
     fn apply(&mut self, mut job: ApplyJob, inline: bool) {
         let is_free = || self.jobs.is_empty() && self.apply.is_idle();
-        let mut may_apply = || inline && self.consensus.may_apply_inline(&mut job, is_free);
-        let job = match self.store.try_lock().filter(|_| may_apply()) {
-            Some(mut store) => store.apply_on_caller(job, &self.apply),
-            None => Some(job),
-        };
-        if let Some(job) = job {
-            let _ = self.apply.push(jobs::Apply::Step(job));
+        match self.store.try_lock().filter(|_| inline) {
+            Some(mut store) if self.consensus.may_apply_inline(&mut job, &store.applier, is_free) => {
+                store.apply_on_caller(job, &self.apply);
+            }
+            store => {
+                // The apply thread needs the lock as soon as it wakes.
+                drop(store);
+                let _ = self.apply.push(jobs::Apply::Step(job));
+            }
         }
     }
 
@@ -266,7 +268,7 @@ impl Raft {
                         log.push(job);
                         persisted = log.finish();
                     }
-                    None => drop(self.wal.push(jobs::Wal::Log(job))),
+                    None => drop(self.wal.push(job)),
                 },
                 Work::Log { events, suspicious } => {
                     let id = self.consensus.node().status().id;

@@ -4,12 +4,11 @@ use std::time::Instant;
 
 use replica::{FileJob, FileStep, LogJob, SnapshotFiles};
 
-use super::jobs;
 use super::mailbox::{Receiver, Sender};
 use crate::log;
 
 /// Runs the snapshot thread until it receives [`FileJob::Stop`]. Sends records of saved snapshots to the WAL thread.
-pub fn run(mut files: SnapshotFiles, work: Receiver<FileJob>, wal: Sender<jobs::Wal>) {
+pub fn run(mut files: SnapshotFiles, work: Receiver<FileJob>, wal: Sender<LogJob>) {
     let mut jobs = Vec::new();
     let mut encoding_start = Instant::now();
     loop {
@@ -27,10 +26,10 @@ pub fn run(mut files: SnapshotFiles, work: Receiver<FileJob>, wal: Sender<jobs::
             (FileStep::SaveSnapshot, Ok(output)) => {
                 crate::stats::observe_snap_save(encoding_start, start, Instant::now());
                 if let Some(record) = output.record {
-                    let _ = wal.push(jobs::Wal::Log(LogJob::RecordSnapshot(record)));
+                    let _ = wal.push(LogJob::RecordSnapshot(record));
                 }
             }
-            (FileStep::SaveSnapshot, Err(error)) => super::fatal("failed to save Raft snapshot", &error),
+            (_, Err(error)) if !step.is_purge() => super::fatal("failed to save Raft snapshot", &error),
             (FileStep::RemoveReceived, Err(error)) => {
                 log::warning!("failed to remove old databases of snapshots", "error" = error.to_string());
             }

@@ -34,25 +34,20 @@ pub struct Log {
     pub sync_timer: Arc<SyncTimer>,
 }
 
-/// Runs the WAL thread until it receives [`jobs::Wal::Stop`]. Passes inputs for the node to `step`.
-pub fn run(log: Arc<Mutex<Log>>, step: impl Fn(Input), work: Receiver<jobs::Wal>) {
+/// Runs the WAL thread until it receives [`LogJob::Stop`]. Passes inputs for the node to `step`.
+pub fn run(log: Arc<Mutex<Log>>, step: impl Fn(Input), work: Receiver<LogJob>) {
     let mut jobs = Vec::new();
     let mut stop = false;
     while !stop {
         work.take(&mut jobs, None);
         let mut log = log.lock();
         for job in jobs.drain(..) {
-            match job {
-                jobs::Wal::Log(job) => log.push(job),
-                jobs::Wal::Stop => stop = true,
-            }
+            stop |= matches!(job, LogJob::Stop);
+            log.push(job);
         }
         let persisted = log.finish();
         drop(log);
         persisted.into_iter().for_each(|seq| step(Input::Persisted { seq }));
-    }
-    if let Err(error) = log.lock().writer.stop() {
-        super::fatal("failed to close the WAL", &error);
     }
 }
 
@@ -79,7 +74,8 @@ impl Log {
                 _ => self.writer.step(),
             };
             let output = done.unwrap_or_else(|error| {
-                let is_write = matches!(step, LogStep::Append | LogStep::Sync | LogStep::Flush);
+                let is_write =
+                    matches!(step, LogStep::Append | LogStep::Sync | LogStep::Flush | LogStep::FinalSync);
                 let what = if is_write { "hard state and entries" } else { "snapshot" };
                 super::fatal(&format!("failed to save Raft {what}"), &error)
             });
@@ -89,7 +85,7 @@ impl Log {
                 LogStep::Sync => crate::stats::observe_wal_sync(end - start),
                 LogStep::EncodeSnapshot => encoding_start = start,
                 LogStep::SaveSnapshot => crate::stats::observe_snap_save(encoding_start, start, end),
-                LogStep::Flush | LogStep::RecordSnapshot | LogStep::Acknowledge => {}
+                LogStep::Flush | LogStep::RecordSnapshot | LogStep::Acknowledge | LogStep::FinalSync => {}
             }
             start = end;
             persisted = output.persisted.or(persisted);

@@ -164,6 +164,7 @@ impl Process {
         let output = self.applier.take_output().map_err(exit_with_context("commit"))?;
         self.to_commit.extend(output.sealed);
         self.is_interval_running |= output.starts_interval;
+        self.is_compaction_scheduled |= output.starts_compaction;
         output.snapshots.into_iter().for_each(|snapshot| self.files.push(FileJob::Save(snapshot)));
         let flushed = self.flushes.drain(..output.flushed).max();
         if let Some(index) = flushed {
@@ -187,7 +188,8 @@ impl Process {
     /// A step of a compaction.
     pub(super) fn compact(&mut self, env: &mut Env<'_>) -> ActionResult {
         let budget = 1 + env.rng.below(12) as usize;
-        let done: Compaction = self.applier.compact(budget).map_err(exit_with_context("compact"))?;
+        let done = self.applier.compact(budget).map_err(exit_with_context("compact"))?;
+        self.is_compaction_scheduled = matches!(done, Compaction::Delayed | Compaction::Unfinished);
         Ok(format!("compact {budget} records: {done:?}{}", self.dispatch_buffer()?))
     }
 

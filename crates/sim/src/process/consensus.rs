@@ -181,8 +181,7 @@ impl Process {
             }
         }
         let is_free = self.to_node.is_empty() && self.to_apply.is_empty();
-        let inline = inline && self.consensus.may_apply_inline(&mut job, || is_free);
-        if inline && !self.applier.may_block(&job) {
+        if inline && self.consensus.may_apply_inline(&mut job, &self.applier, || is_free) {
             self.apply_jobs(vec![job], env)?;
         } else {
             self.to_apply.push_back(job);

@@ -3,8 +3,10 @@
 use std::sync::Arc;
 
 use node::Input;
-use raft::Index;
-use replica::{FileJob, FileStep, InstallOutput, Installation, LogJob, LogStep, ReceivedDatabase};
+use raft::{Index, MemberId};
+use replica::{
+    FileJob, FileStep, InstallOutput, Installation, LogJob, LogStep, ReceivedDatabase, SnapshotError,
+};
 
 use super::{ActionResult, Env, Halt, Outgoing, Process, exit_with_context};
 use crate::boot::{SNAP_DIR, check_snap_file};
@@ -124,13 +126,20 @@ impl Process {
 
     fn save_database(&mut self) -> std::io::Result<String> {
         let Some((message, bytes)) = self.incoming.pop_front() else { return Ok(String::new()) };
+        let from = message.from.0;
+        if let Err(error) = replica::check_snapshot(&message, MemberId(self.id()), self.applier.index()) {
+            if error == SnapshotError::Outdated {
+                self.push(Input::Message(message));
+            }
+            self.out.push(Outgoing::Received { from, ok: false });
+            return Ok(format!("refused a snapshot: {error:?}"));
+        }
         let index = message.snapshot.as_ref().map(|snapshot| snapshot.index).unwrap_or_default();
         self.next_id += 1;
         let (disk, len) = (Arc::new(self.disk.clone()), bytes.len() as u64);
         let mut database = ReceivedDatabase::create(disk, SNAP_DIR.into(), index, self.next_id, len)?;
         database.inject(self.mutation);
         database.write(&bytes)?;
-        let from = message.from.0;
         let installation = database.sync(message)?;
         self.installing = Some(PendingInstall { from, installation, waits_for_node: false });
         Ok(format!("saved the database of a snapshot at {index}"))

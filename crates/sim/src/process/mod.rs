@@ -179,6 +179,8 @@ pub(crate) struct Process {
     flushes: Vec<Index>,
     /// The commit interval is running. It may end at any step.
     is_interval_running: bool,
+    /// The timer for steps of a compaction is running.
+    is_compaction_scheduled: bool,
     /// Results of the applier that were not passed on yet.
     results: ApplyResults<apply::Client>,
     /// The applied index that reads see.
@@ -229,6 +231,10 @@ impl Process {
         now_ms: u64,
         mutation: Option<Mutation>,
     ) -> Result<Self, String> {
+        let removed = started.is_removed();
+        let mut calls: VecDeque<Input> =
+            (0..started.initial_ticks(ELECTION_TICKS)).map(|_| Input::Tick).collect();
+        calls.extend(started.needs_snapshot().then_some(Input::ForceSnapshot));
         let StartedMember { wal, store, restored, .. } = started;
         let mut config = Config::new(MemberId(identity.member), seed);
         config.election_ticks = ELECTION_TICKS;
@@ -276,6 +282,7 @@ impl Process {
         let compaction = AutoCompaction::new(retain, now_ms, store.revision());
         let mut applier = Applier::new(store, boot::database(disk), limits, restored.applied);
         applier.inject(mutation);
+        let first = applier.take_output().map_err(|error| error.to_string())?;
         let node =
             Node::new(config, restored).map_err(|error| format!("the node does not start: {error}"))?;
         let mut consensus = Consensus::new(node);
@@ -293,14 +300,15 @@ impl Process {
             hub,
             to_node,
             tick_due: false,
-            calls: VecDeque::new(),
+            calls,
             to_log: VecDeque::new(),
             incoming: VecDeque::new(),
             installing: None,
             to_apply: VecDeque::new(),
-            to_commit: VecDeque::new(),
+            to_commit: first.sealed.into_iter().collect(),
             flushes: Vec::new(),
-            is_interval_running: false,
+            is_interval_running: first.starts_interval,
+            is_compaction_scheduled: first.starts_compaction,
             results: ApplyResults::default(),
             published: applier.index(),
             writes_inline: None,
@@ -325,7 +333,7 @@ impl Process {
             events: EventQueue::new(1 + seed as usize % 20),
             watch_is_woken: false,
             next_id: LEASE_CLOCK_REQUEST | seed << 20,
-            removed: false,
+            removed,
             snapshots_saved: 0,
             restores: 0,
             consensus,
@@ -382,7 +390,7 @@ impl Process {
             Action::Apply => !self.to_apply.is_empty(),
             Action::Interval => self.is_interval_running,
             Action::Commit => self.can_commit(),
-            Action::Compact => self.store().needs_maintenance(),
+            Action::Compact => self.is_compaction_scheduled,
             Action::Distribute => self.watch_is_woken,
             Action::CatchUp => self.hub.has_lagging(),
             Action::Deliver => watchers.streams().any(|stream| self.hub.outbox_len(stream) > 0),
@@ -445,7 +453,7 @@ impl Process {
     /// Returns whether all work is finished and all replies are sent.
     pub fn is_idle(&self, watchers: &Watchers, now_ms: u64) -> bool {
         let busy = |step: &Action| *step != Action::Tick && self.can_run(*step, watchers, now_ms);
-        !Action::ALL.iter().any(busy) && self.flushes.is_empty()
+        !Action::ALL.iter().any(busy) && self.flushes.is_empty() && !self.store().needs_maintenance()
     }
 
     /// Executes one action and returns a description of it.

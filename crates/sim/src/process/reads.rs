@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use mvcc::RangeQuery;
-use node::{Input, Precondition, ReadState};
+use node::{Input, ReadState};
 use prost::Message as _;
 use proto::etcdserverpb as pb;
 use proto::mvccpb::KeyValue;
@@ -132,8 +132,7 @@ impl Process {
     pub fn renew(&mut self, id: i64, now_ms: u64) -> Renewal {
         let renewal = self.clock.renew(self.clock_ms(now_ms), id);
         if renewal == Renewal::ClearCheckpointFirst {
-            let checkpoints = vec![pb::LeaseCheckpoint { id, remaining_ttl: 0 }];
-            let (id, data) = self.encode_checkpoints(pb::LeaseCheckpointRequest { checkpoints });
+            let (id, data) = self.encode_checkpoints(replica::clear_checkpoint_request(id));
             self.propose(id, data);
         }
         renewal
@@ -163,6 +162,7 @@ impl Process {
         let Some(due) = due.confirm(&mut self.clock, now_ms, term, self.applier.index()) else {
             return "no longer leader: the expired leases are kept".into();
         };
+        let revocation = due.revocation_precondition();
         if let Some((request, precondition)) = due.checkpoints {
             let (id, data) = self.encode_checkpoints(request);
             self.propose_as_leader(id, data, precondition);
@@ -172,7 +172,7 @@ impl Process {
             env.ledger.leases.revocation_proposed(self.next_id, self.applier.index().0);
             let revoke = pb::LeaseRevokeRequest { id: *id };
             let data = workload::encode(self.next_id, |request| request.lease_revoke = Some(revoke));
-            self.propose_as_leader(self.next_id, data, Precondition::leader_in(due.term));
+            self.propose_as_leader(self.next_id, data, revocation.clone());
         }
         format!("propose to revoke {:?}", due.expired)
     }

@@ -1,12 +1,12 @@
 //! Simulates a graceful stop.
 
 use node::Input;
-use replica::{ApplyJob, FileJob, Stage};
+use replica::{ApplyJob, ControlJob, FileJob, LogJob, Stage};
 
-use super::{Env, Halt, Process, exit_with_context};
+use super::{Env, Halt, Process};
 
 impl Process {
-    /// Stops the stages, then checks that the log and the database are complete.
+    /// Stops the stages, then checks that no queued write was dropped and that the database has all applied entries.
     pub fn stop(mut self, env: &mut Env<'_>) -> Result<(), Halt> {
         for stage in Stage::STOP_ORDER {
             self.stop_stage(stage, env)?;
@@ -35,16 +35,16 @@ impl Process {
                 }
             }
             Stage::LogWriter => {
+                self.to_log.push_back(LogJob::Stop);
                 while self.can_log() {
                     self.write_log(env)?;
                 }
-                self.log.stop().map_err(exit_with_context("close"))?;
             }
             Stage::Applier => {
+                self.to_apply.push_back(ControlJob::Stop.into());
                 while !self.to_apply.is_empty() {
                     self.apply(env)?;
                 }
-                self.applier.commit().map_err(exit_with_context("commit"))?;
             }
             Stage::Committer => {
                 while !self.to_commit.is_empty() {
