@@ -79,8 +79,8 @@ impl DueLeases {
         Some(self)
     }
 
-    /// Returns the condition for the proposals that revoke the expired leases. They are only valid in this term,
-    /// because a later leader may have renewed the leases.
+    /// Returns the condition for the proposals that revoke the expired leases. The proposals are only valid in this
+    /// term, because a later leader may have renewed the leases.
     pub fn revocation_precondition(&self) -> Precondition {
         Precondition::leader_in(self.term)
     }

@@ -41,7 +41,7 @@ pub enum LogStep {
     Flush,
     /// Acknowledges the synced writes and returns the messages that depend on them.
     Acknowledge,
-    /// Syncs the WAL at a stop, because a change of the commit index alone is not synced before.
+    /// Syncs the WAL at a stop, because a change of only the commit index is written without a sync.
     FinalSync,
 }
 
@@ -226,5 +226,35 @@ impl LogWriter {
             self.group.send.append(&mut write.send);
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use disk::MemDisk;
+    use raft::{Entry, HardState, Term};
+
+    use super::*;
+
+    #[test]
+    fn commit_index_is_durable_after_a_stop() {
+        let (disk, dir) = (MemDisk::new(0), PathBuf::from("/wal"));
+        let options = wal::Options { segment_bytes: 64 << 10 };
+        let wal = Wal::create(Arc::new(disk.clone()), &dir, b"", options).unwrap();
+        let mut writer = LogWriter::new(wal, Arc::new(disk.clone()), "/snap".into(), false);
+        let mut execute = |job| {
+            writer.push(job);
+            while writer.next_step().is_some() {
+                writer.step().unwrap();
+            }
+        };
+        let state = |commit| Some(HardState { term: Term(1), commit: Index(commit), ..HardState::default() });
+        let entries = vec![Entry { term: Term(1), index: Index(1), ..Entry::default() }];
+        let first = Persist { seq: 1, hard_state: state(0), entries, must_sync: true, ..Persist::default() };
+        execute(LogJob::Persist(first));
+        execute(LogJob::Persist(Persist { seq: 2, hard_state: state(1), ..Persist::default() }));
+        execute(LogJob::Stop);
+        let (wal, _) = Wal::open(Arc::new(disk.crash(0)), &dir, &SnapshotRecord::default(), options).unwrap();
+        assert_eq!(Some(wal.hard_state()), state(1));
     }
 }

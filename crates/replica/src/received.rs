@@ -188,6 +188,7 @@ impl Installation {
 #[cfg(test)]
 mod tests {
     use disk::MemDisk;
+    use raft::{ConfState, Snapshot, Term};
 
     use super::*;
     use crate::Database;
@@ -226,6 +227,21 @@ mod tests {
             assert!(!names.iter().any(|name| name.starts_with("tmp")), "{names:?}");
             names.contains(&wal::snap::received_db_name(INDEX))
         }
+    }
+
+    #[test]
+    fn snapshot_must_contain_the_member_and_be_newer_than_its_state() {
+        let check = |index, term, member| {
+            let conf_state = ConfState { voters: vec![MemberId(1)], ..ConfState::default() };
+            let snapshot = Snapshot { index, term: Term(term), conf_state, ..Snapshot::default() };
+            let message = Message { term: Term(2), snapshot: Some(Box::new(snapshot)), ..Message::default() };
+            check_snapshot(&message, MemberId(member), Index(6))
+        };
+        assert_eq!(check(Index(7), 2, 1), Ok(()));
+        assert_eq!(check(Index(7), 2, 2), Err(SnapshotError::NotInConfiguration));
+        assert_eq!(check(Index(6), 2, 1), Err(SnapshotError::Outdated));
+        assert_eq!(check(Index(7), 3, 1), Err(SnapshotError::Invalid));
+        assert_eq!(check(Index(u64::MAX), 2, 1), Err(SnapshotError::Invalid));
     }
 
     #[test]

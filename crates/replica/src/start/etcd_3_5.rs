@@ -1,4 +1,4 @@
-//! Restores the members of a data directory in the format of etcd 3.5, which keeps them in the v2 store.
+//! Reads what etcd 3.5 keeps in its v2 store: the members, and requests in the log.
 
 use std::collections::BTreeSet;
 
@@ -205,5 +205,15 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn v2_requests_are_recognized() {
+        let is_v2 = |data: &[u8]| is_v2_request(&Entry { data: data.to_vec().into(), ..Entry::default() });
+        // `etcdserverpb.Request` with the id 1 and the method PUT.
+        assert!(is_v2(b"\x08\x01\x12\x03PUT\x1a\x02/0"));
+        let request = InternalRaftRequest { header: Some(Default::default()), ..Default::default() };
+        assert!(!is_v2(&request.encode_to_vec()));
+        assert!(!is_v2(b""));
     }
 }

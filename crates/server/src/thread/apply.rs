@@ -222,8 +222,14 @@ impl Apply {
         let pause = if pause.is_zero() { COMPACTION_PAUSE } else { pause };
         let start = Instant::now();
         let is_finished = match unwrap_or_exit(self.applier.compact(budget)) {
-            Compaction::Delayed => return self.state.next_step = Some(start + COMPACTION_PAUSE),
-            Compaction::Canceled => return self.state.next_step = None,
+            Compaction::Delayed => {
+                self.state.next_step = Some(start + COMPACTION_PAUSE);
+                return;
+            }
+            Compaction::Canceled => {
+                self.state.next_step = None;
+                return;
+            }
             Compaction::Unfinished => false,
             Compaction::Finished => true,
         };

@@ -74,10 +74,14 @@ impl Log {
                 _ => self.writer.step(),
             };
             let output = done.unwrap_or_else(|error| {
-                let is_write =
-                    matches!(step, LogStep::Append | LogStep::Sync | LogStep::Flush | LogStep::FinalSync);
-                let what = if is_write { "hard state and entries" } else { "snapshot" };
-                super::fatal(&format!("failed to save Raft {what}"), &error)
+                let what = match step {
+                    LogStep::Append | LogStep::Sync | LogStep::Flush => {
+                        "failed to save Raft hard state and entries"
+                    }
+                    LogStep::FinalSync => "failed to close the WAL",
+                    _ => "failed to save Raft snapshot",
+                };
+                super::fatal(what, &error)
             });
             let end = Instant::now();
             match step {

@@ -417,7 +417,6 @@ const CHANGED_IN_GO: &[&str] = &[
     "grpc_server_started_total",
     "os_fd_limit",
     "os_fd_used",
-    "process_cpu_seconds_total",
     "process_max_fds",
     "process_open_fds",
     "process_resident_memory_bytes",
