@@ -445,20 +445,63 @@ pub fn conf_state(store: &Store) -> ConfState {
 mod tests {
     use std::sync::Arc;
 
-    use disk::MemDisk;
+    use disk::{MemDisk, Open};
+    use prost::Message as _;
+    use proto::etcdserverpb as pb;
 
     use super::*;
 
-    #[test]
-    fn snapshots_beyond_the_limit_are_skipped() {
+    fn new_applier() -> Applier {
         let options =
             backend::Options { growth_bytes: 32 << 10, map_min_bytes: 256 << 10, ..Default::default() };
         let database = Database::new(Arc::new(MemDisk::new(0)), "/snap".into(), options);
         database.create_dir().unwrap();
         let store = Store::open(database.open().unwrap(), store::Options::default()).unwrap();
-        let mut applier = Applier::new(store, database, BufferLimits { ops: 10, bytes: 1000 }, Index(0));
+        Applier::new(store, database, BufferLimits { ops: 10, bytes: 1000 }, Index(0))
+    }
+
+    fn apply(applier: &mut Applier, request: pb::InternalRaftRequest) {
+        let header = Some(pb::RequestHeader { id: 1, ..Default::default() });
+        let data = pb::InternalRaftRequest { header, ..request }.encode_to_vec().into();
+        let entry = Entry { term: Term(1), index: applier.index().next(), data, ..Entry::default() };
+        let _ = applier.apply(BatchEntry { entry: &entry, decoded: None }, |_| None::<()>).unwrap();
+    }
+
+    fn put_and_compact(applier: &mut Applier) {
+        let put = Some(pb::PutRequest { key: "k".into(), ..Default::default() });
+        apply(applier, pb::InternalRaftRequest { put, ..Default::default() });
+        let compaction =
+            Some(pb::CompactionRequest { revision: applier.store().revision(), physical: false });
+        apply(applier, pb::InternalRaftRequest { compaction, ..Default::default() });
+    }
+
+    #[test]
+    fn snapshots_beyond_the_limit_are_skipped() {
+        let mut applier = new_applier();
         (0..=SNAPSHOTS_MAX).for_each(|_| applier.take_snapshot());
         applier.commit().unwrap();
         assert_eq!(applier.take_output().unwrap().snapshots.len(), SNAPSHOTS_MAX);
+    }
+
+    #[test]
+    fn snapshot_cancels_a_compaction_and_the_next_one_is_scheduled() {
+        let (mut leader, mut applier) = (new_applier(), new_applier());
+        put_and_compact(&mut leader);
+        while leader.compact(1).unwrap() == Compaction::Unfinished {}
+        leader.commit().unwrap();
+        let source = leader.store().backend().read().snapshot_source();
+        let mut bytes = vec![0; source.len() as usize];
+        source.read_at(&mut bytes, 0).unwrap();
+        let path = applier.database.dir.join(wal::snap::received_db_name(Index(7)));
+        let received = applier.database.disk.open(&path, Open::create_new(0o600)).unwrap();
+        received.write_at(&bytes, 0).unwrap();
+
+        put_and_compact(&mut applier);
+        assert!(applier.take_output().unwrap().starts_compaction);
+        let snapshot = Snapshot { index: Index(7), term: Term(1), ..Snapshot::default() };
+        applier.control(ControlJob::Restore(snapshot), &mut ApplyResults::<()>::default()).unwrap();
+        assert_eq!(applier.compact(1).unwrap(), Compaction::Canceled);
+        put_and_compact(&mut applier);
+        assert!(applier.take_output().unwrap().starts_compaction);
     }
 }

@@ -24,6 +24,7 @@
 //! | starts after an operator has moved, deleted or restored files | the checkers assume that only members change files | `replica/src/start`, `server/src/bootstrap` |
 //! | `--force-new-cluster` with a peer URL that is taken | simulated members have no default URLs | `replica/src/start/force.rs` |
 //! | logs with v2 requests | only etcd 3.5 writes them | `replica/src/start/etcd_3_5.rs`, `server/tests/compat/data_dir.rs` |
+//! | a snapshot that cancels a compaction; `--force-new-cluster` with an uncommitted snapshot, or on a sole member with uncommitted entries | the fault model permits these, but a coverage run of ten minutes did not reach them | `replica/src/apply.rs`, `replica/src/start/force.rs` |
 //! | fatal errors of apply, such as an unsupported cluster version | all simulated members have the same version | `store/testdata` |
 //! | fixed limits of queued proposals, reads and snapshots | a run has too few requests to reach them | `node/tests/limits.rs`, `replica/src/apply.rs` |
 //! | users and tokens | they belong to client connections | `store/tests`, `server/tests` |
