@@ -8,14 +8,14 @@ use super::{Member, Ports, balsa};
 use etcd_client::Client;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::Mutex;
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, timeout};
 
 /// Number of connections. They are distributed over the server's event loops, so that a single blocked event loop is
 /// noticed.
 const CONNECTIONS: usize = 4;
-/// Interval between two requests of a connection.
-const PERIOD: Duration = Duration::from_millis(10);
+/// Interval between two requests of a connection. In unoptimised builds, a higher rate can saturate two slow cores.
+const PERIOD: Duration = Duration::from_millis(20);
 /// Minimum duration of a phase, with and without load.
 const PHASE: Duration = Duration::from_millis(800);
 /// Maximum number of phases with load. If the latency is too high in all of them, the test fails.
@@ -121,28 +121,32 @@ async fn put(client: &mut Client, key: &str) {
     timeout(REQUEST_MAX, put).await.expect("a put in time").expect("a put");
 }
 
-/// Sends puts and gets. Latencies are measured from the scheduled time of a request, so that a stall increases the
-/// latencies of all requests that were due during it.
-async fn requests(mut client: Client, key: String, stop: Arc<AtomicBool>) -> Vec<Duration> {
-    let mut latencies = Vec::new();
+async fn get(client: &mut Client, key: &str) {
+    let got = timeout(REQUEST_MAX, client.get(key, None)).await.expect("a get in time");
+    assert_eq!(got.expect("a get").count(), 1);
+}
+
+/// Sends puts and gets, and returns their latencies, measured from their scheduled times.
+///
+/// A request does not wait for the previous one. Otherwise requests that take slightly longer than [`PERIOD`] would
+/// accumulate in the client, and look like a stall of the member.
+async fn requests(client: Client, key: String, stop: Arc<AtomicBool>) -> Vec<Duration> {
+    let mut sent = JoinSet::new();
     let mut due = Instant::now();
     while !stop.load(Ordering::Relaxed) {
         tokio::time::sleep_until(due).await;
-        if latencies.len() % 2 == 0 {
-            put(&mut client, &key).await;
-        } else {
-            let got = timeout(REQUEST_MAX, client.get(&*key, None)).await.expect("a get in time");
-            assert_eq!(got.expect("a get").count(), 1);
-        }
-        latencies.push(due.elapsed());
+        let (mut client, key, is_put) = (client.clone(), key.clone(), sent.len() % 2 == 0);
+        sent.spawn(async move {
+            if is_put {
+                put(&mut client, &key).await;
+            } else {
+                get(&mut client, &key).await;
+            }
+            due.elapsed()
+        });
         due += PERIOD;
     }
-    // Requests that were due but not sent count as waiting until now.
-    while due.elapsed() > PERIOD {
-        latencies.push(due.elapsed());
-        due += PERIOD;
-    }
-    latencies
+    sent.join_all().await
 }
 
 /// Asserts that the p99 latency of requests to the member on `port` is at most twice that of an idle member at the same
