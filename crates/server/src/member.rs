@@ -51,7 +51,7 @@ fn reserve(budget: &Semaphore, bytes: usize) -> Result<Option<SemaphorePermit<'_
     if bytes < LARGE_PROPOSAL_BYTES {
         return Ok(None);
     }
-    let kib = u32::try_from(bytes / 1024).unwrap_or(u32::MAX);
+    let kib = u32::try_from(bytes.div_ceil(1024)).unwrap_or(u32::MAX);
     budget.try_acquire_many(kib).map(Some).map_err(|_| status::TOO_MANY_REQUESTS)
 }
 
@@ -698,7 +698,7 @@ mod tests {
         assert!(matches!(reserve(&budget, LARGE_PROPOSAL_BYTES - 1), Ok(None)));
         reserved.pop();
         assert!(matches!(reserve(&budget, 1 << 20), Ok(Some(_))));
-        assert!(reserve(&budget, (1 << 20) + 1024).is_err());
+        assert!(reserve(&budget, (1 << 20) + 1).is_err());
     }
 
     #[test]
