@@ -26,9 +26,10 @@ fix:
 test:
     cargo test --workspace
 
-# run the randomized tests longer
+# run the randomized tests longer, and the tests that need much memory
 long:
     BALSA_LONG=1 cargo test --workspace
+    cargo test --workspace --test budgets -- --ignored
 
 # run the tests of the memory mappings, the only unsafe code, and of the crates without I/O in Miri (needs a nightly
 # toolchain with miri); takes about ten minutes. `audit` is left out, because Miri cannot run the C code of its hash

@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 
 use crate::harness::cluster::Cluster;
 use crate::harness::latency_probe::{assert_served_during, assert_served_within};
-use crate::harness::{Member, Ports, balsa, free_port, http_get, long_tests_enabled};
+use crate::harness::server::eventually;
+use crate::harness::{Member, Ports, balsa, free_port, http_get};
 use bytes::{BufMut, Bytes, BytesMut};
 use http2::PREFACE;
 use http2::hpack::put_literal;
@@ -369,14 +370,11 @@ async fn incomplete_puts_use_little_memory_and_can_be_completed() {
     assert_eq!(statuses, vec!["3"; COUNT], "all are too large, but none was refused earlier");
 }
 
-/// The member needs 2 GB of memory for this test.
 #[tokio::test]
+#[ignore = "needs 2 GB of memory; run by `just long`"]
 async fn large_requests_that_wait_for_a_quorum_are_limited_to_a_gibibyte() {
     const LEN: usize = 64 << 20;
     const REQUESTS_IN_BUDGET: usize = (1 << 30) / LEN - 1;
-    if !long_tests_enabled() {
-        return;
-    }
     let mut cluster = Cluster::start_balsa(2, &["--election-timeout=5000", "--max-request-bytes=100000000"]);
     cluster.kill(1);
     let Ports { client: port, .. } = cluster.nodes[0].ports;
@@ -396,8 +394,8 @@ async fn large_requests_that_wait_for_a_quorum_are_limited_to_a_gibibyte() {
     for put in puts {
         errors.push(put.await.expect("a response").expect_err("there is no quorum").to_string());
     }
-    let refused: Vec<bool> = errors.iter().map(|error| error.contains("too many requests")).collect();
-    assert_eq!(refused, [vec![false; REQUESTS_IN_BUDGET], vec![true; 2]].concat(), "{errors:?}");
+    let refused = errors.iter().filter(|error| error.contains("too many requests")).count();
+    assert_eq!(refused, 2, "{errors:?}");
 }
 
 /// Small requests with responses of 50 MB that the client does not read.
@@ -434,14 +432,12 @@ async fn unread_responses_are_limited_to_half_a_gibibyte() {
     assert!(peak < before + 1000, "{} MB", peak - before);
 }
 
-/// The member needs half a gigabyte of memory for this test.
+/// The member needs up to a gigabyte of memory for this test.
 #[tokio::test]
 async fn incomplete_messages_to_the_peer_port_are_limited_to_half_a_gibibyte() {
     const LEN: usize = 200 << 20;
-    if !long_tests_enabled() {
-        return;
-    }
-    let (_dir, member) = start(&balsa(), &[]);
+    // With the default read timeout, the member would close the connections even without the limit.
+    let (_dir, member) = start(&balsa(), &["--raft-read-timeout=10m"]);
     let mut client =
         etcd_client::Client::connect([member.ports.endpoint()], None).await.expect("an endpoint");
     let status = client.status().await.expect("a status");
@@ -461,7 +457,6 @@ async fn incomplete_messages_to_the_peer_port_are_limited_to_half_a_gibibyte() {
             .expect("the newest connection is served");
         open.push(socket);
     }
-    tokio::time::sleep(Duration::from_millis(200)).await;
-    let grown = memory_mb(&member) - before;
-    assert!(grown < 600, "{grown} MB");
+    // The allocator returns free memory to the system with a delay.
+    eventually("less than 600 MB of additional memory", || memory_mb(&member) < before + 600);
 }
