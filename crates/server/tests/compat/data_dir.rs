@@ -1,11 +1,18 @@
 //! Moves a data directory from Go etcd to Balsa and back. Each server is killed while it writes, and no data may be
 //! lost or changed.
 use crate::harness::{Member, Ports, Reference, balsa, reference_or_skip, run, wheel_or_skip};
-use etcd_client::{Client, CompactionOptions, DeleteOptions, GetOptions, LeaseGrantOptions, PutOptions};
+use etcd_client::{
+    Client, CompactionOptions, DeleteOptions, GetOptions, LeaseGrantOptions, PutOptions, Txn, TxnOp,
+};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
+
+/// With single puts, the tests would spend most of their time in the unoptimised client.
+const PUTS_PER_TXN: usize = 16;
+/// Low enough that each server takes a snapshot while it is filled.
+const SNAPSHOT_COUNT: &str = "--snapshot-count=5000";
 
 /// What a server reports about a data directory.
 #[derive(Debug, PartialEq)]
@@ -27,6 +34,27 @@ fn key(i: usize) -> String {
     format!("/registry/pods/namespace-{:03}/pod-{i:07}", i % 100)
 }
 
+/// Creates the keys with these numbers in one transaction, and then changes and deletes some. Some keys have leases,
+/// whose ids start at `first_lease`.
+async fn write_keys(client: &mut Client, numbers: &[usize], first_lease: i64) {
+    let options = |i: usize| {
+        let lease = if i.is_multiple_of(20) { first_lease + (i % 50) as i64 } else { 0 };
+        Some(PutOptions::new().with_lease(lease))
+    };
+    let create = |&i: &usize| TxnOp::put(key(i), vec![b'a' + (i % 26) as u8; 200], options(i));
+    client.txn(Txn::new().and_then(numbers.iter().map(create).collect::<Vec<_>>())).await.expect("txn");
+    for &i in numbers {
+        if i % 7 == 0 {
+            // Half of the keys with a lease lose it.
+            let options = options(i).filter(|_| i.is_multiple_of(40));
+            client.put(key(i), format!("second value of {i}"), options).await.expect("put");
+        }
+        if i % 11 == 0 {
+            client.delete(key(i), None).await.expect("delete");
+        }
+    }
+}
+
 /// Creates keys, deletions, leases and compactions like those of Kubernetes.
 async fn fill(endpoint: &str, from: usize, count: usize) {
     let client = Client::connect([endpoint], None).await.expect("connect");
@@ -41,16 +69,9 @@ async fn fill(endpoint: &str, from: usize, count: usize) {
         .map(|writer| {
             let mut client = client.clone();
             tokio::spawn(async move {
-                for i in (from + writer..from + count).step_by(writers) {
-                    let lease = if i % 20 == 0 { base + (i % 50) as i64 } else { 0 };
-                    let options = PutOptions::new().with_lease(lease);
-                    client.put(key(i), vec![b'a' + (i % 26) as u8; 200], Some(options)).await.expect("put");
-                    if i % 7 == 0 {
-                        client.put(key(i), format!("second value of {i}"), None).await.expect("put");
-                    }
-                    if i % 11 == 0 {
-                        client.delete(key(i), None).await.expect("delete");
-                    }
+                let numbers: Vec<usize> = (from + writer..from + count).step_by(writers).collect();
+                for part in numbers.chunks(PUTS_PER_TXN) {
+                    write_keys(&mut client, part, base).await;
                 }
             })
         })
@@ -62,7 +83,7 @@ async fn fill(endpoint: &str, from: usize, count: usize) {
     let prefix = format!("{}{}", key(from).rsplit_once('/').expect("a path").0, "/pod-00000");
     client.delete(prefix, Some(DeleteOptions::new().with_prefix())).await.expect("delete range");
     let now = client.get("x", None).await.expect("get").header().expect("header").revision();
-    client.compact(now - 1000, Some(CompactionOptions::new().with_physical())).await.expect("compact");
+    client.compact(now - 250, Some(CompactionOptions::new().with_physical())).await.expect("compact");
     client.lease_revoke(base).await.expect("revoke");
 }
 
@@ -182,13 +203,12 @@ fn data_directory_is_moved_from_go_etcd_to_balsa_and_back() {
     let directory = new_directory();
     let (dir, ports, ours) = (directory.data.as_path(), directory.ports, balsa());
     block_on(async {
-        let member = Member::start(&go.etcd, dir, ports, &["--snapshot-count=20000"]);
+        let member = Member::start(&go.etcd, dir, ports, &[SNAPSHOT_COUNT]);
         fill(&ports.endpoint(), 0, keys_written()).await;
         let acknowledged = kill_while_writing(member).await;
         assert_same_data((&go.etcd, &[]), (&ours, &flags), dir, ports, acknowledged).await;
 
-        let member =
-            Member::start(&ours, dir, ports, &[&flags[..], &["--snapshot-count=20000".into()]].concat());
+        let member = Member::start(&ours, dir, ports, &[&flags[..], &[SNAPSHOT_COUNT.into()]].concat());
         fill(&ports.endpoint(), 1_000_000, keys_written() / 4).await;
         let acknowledged = kill_while_writing(member).await;
         assert_same_data((&ours, &flags), (&go.etcd, &[]), dir, ports, acknowledged).await;

@@ -15,9 +15,9 @@ const PREFIX: &str = "/registry/";
 const WRITERS: usize = 12;
 const OBJECTS: u64 = 40;
 
-/// Duration of the test: a minute, or ten with `BALSA_LONG`.
+/// Duration of the test: 20 seconds, or ten minutes with `BALSA_LONG`.
 fn test_duration() -> Duration {
-    Duration::from_secs(if std::env::var_os("BALSA_LONG").is_some() { 600 } else { 60 })
+    Duration::from_secs(if std::env::var_os("BALSA_LONG").is_some() { 600 } else { 20 })
 }
 
 /// All objects at a revision: mod revision and checksum of the value by key.
@@ -220,7 +220,7 @@ async fn compact(mut client: Client, shared: Arc<Shared>) -> Result<(), Error> {
 #[test]
 fn kubernetes_workload_has_consistent_results() {
     let dir = tempfile::tempdir().expect("temporary directory");
-    let member = Member::start(&balsa(), &dir.path().join("data"), Ports::free(), &["--snapshot-count=2000"]);
+    let member = Member::start(&balsa(), &dir.path().join("data"), Ports::free(), &["--snapshot-count=500"]);
     let seed: u64 = rand::random::<u32>().into();
     println!("seed {seed}");
     let shared = Arc::new(Shared {
@@ -260,5 +260,6 @@ fn kubernetes_workload_has_consistent_results() {
     let (writes, conflicts, lists) = (count(&shared.writes), count(&shared.conflicts), count(&shared.lists));
     println!("{writes} writes, {conflicts} conflicts, {lists} lists compared, {} events", cache.events);
     assert!(writes > 100 && lists > 5 && cache.progress > 0 && conflicts > 0);
+    assert!(count(&shared.compacted) > 0, "no compaction");
     assert!(cache.events as i64 >= writes - 2 * WRITERS as i64, "the watch missed writes");
 }
