@@ -280,7 +280,8 @@ pub fn free_port() -> u16 {
     0
 }
 
-/// Sends a GET request on loopback and returns the body, or `None` after two seconds without response.
+/// Sends a GET request on loopback and returns the body, or `None` if the server closes the connection or does not
+/// respond within two seconds.
 #[must_use]
 pub fn http_get(port: u16, path: &str) -> Option<String> {
     let timeout = Duration::from_secs(2);
@@ -291,7 +292,7 @@ pub fn http_get(port: u16, path: &str) -> Option<String> {
     let (mut response, mut length) = (BufReader::new(socket), None);
     loop {
         let mut line = String::new();
-        response.read_line(&mut line).ok()?;
+        response.read_line(&mut line).ok().filter(|&read| read > 0)?;
         match line.trim_end().to_ascii_lowercase().split_once(':') {
             Some(("content-length", value)) => length = value.trim().parse::<u64>().ok(),
             None if line.len() <= 2 => break,

@@ -207,11 +207,13 @@ async fn compare_run(reference: &Reference, seed: u64, requests: usize) -> usize
 /// Sends a request to a member that may run Go etcd. Version 3.5 can drop a member change that follows another one
 /// immediately, and then never responds. Therefore such a request is repeated.
 async fn call(connection: &Connection, method: &str, bytes: &[u8]) -> Option<CallResult> {
-    let response = connection.try_bytes(method, bytes).await;
-    if response.is_none() && method.starts_with("/etcdserverpb.Cluster/") {
-        return connection.try_bytes(method, bytes).await;
+    if method.starts_with("/etcdserverpb.Cluster/")
+        && let Ok(Some(response)) =
+            tokio::time::timeout(Duration::from_secs(10), connection.try_bytes(method, bytes)).await
+    {
+        return Some(response);
     }
-    response
+    connection.try_bytes(method, bytes).await
 }
 
 fn shorten(bytes: &[u8]) -> String {

@@ -121,8 +121,9 @@ fn send_request(port: u16, request: &str) -> String {
     socket.set_read_timeout(Some(Duration::from_secs(10))).expect("timeout");
     // Go sends long responses in chunks, except to HTTP/1.0 clients.
     let version = if path == "/metrics" { "1.0" } else { "1.1" };
-    write!(socket, "{method} {path} HTTP/{version}\r\nHost: localhost\r\nConnection: close\r\n\r\n")
-        .expect("request sent");
+    // If a request to the peer port arrives in several parts, Go may close the connection five seconds late.
+    let head = format!("{method} {path} HTTP/{version}\r\nHost: localhost\r\nConnection: close\r\n\r\n");
+    socket.write_all(head.as_bytes()).expect("request sent");
     let mut all = Vec::new();
     socket.read_to_end(&mut all).expect("a response");
     String::from_utf8_lossy(&all).into_owned()
@@ -338,8 +339,8 @@ fn workload(ports: Ports, dir: &Path) -> Page {
     ctl(&["endpoint", "hashkv"], "");
     ctl(&["defrag"], "");
     ctl(&["snapshot", "save", &dir.with_extension("snap").to_string_lossy()], "");
-    crate::harness::http_get(ports.client, "/health");
-    crate::harness::http_get(ports.client, "/readyz");
+    crate::harness::http_get(ports.client, "/health").expect("a response");
+    crate::harness::http_get(ports.client, "/readyz").expect("a response");
     std::thread::sleep(Duration::from_millis(600));
     Page::read(ports.client);
     Page::read(ports.client)

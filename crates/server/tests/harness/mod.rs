@@ -12,8 +12,7 @@ pub mod replace;
 pub mod server;
 pub mod small_disk;
 
-use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
 use std::sync::OnceLock;
@@ -39,8 +38,8 @@ pub fn long_tests_enabled() -> bool {
     std::env::var_os("BALSA_LONG").is_some()
 }
 
-pub use ::cluster::free_port;
 pub use ::cluster::reference::Reference;
+pub use ::cluster::{free_port, http_get};
 
 /// Returns the Go etcd to compare with: the one that `ETCD_GO` names, or 3.5.1. If there is none, reports that the
 /// comparison is skipped.
@@ -178,17 +177,6 @@ impl Drop for Member {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
-}
-
-/// Returns the body of `GET path` if the server responds within two seconds.
-pub fn http_get(port: u16, path: &str) -> Option<String> {
-    let mut stream = TcpStream::connect(("127.0.0.1", port)).ok()?;
-    stream.set_read_timeout(Some(Duration::from_secs(2))).ok()?;
-    write!(stream, "GET {path} HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n\r\n").ok()?;
-    let mut response = Vec::new();
-    stream.read_to_end(&mut response).ok()?;
-    let text = String::from_utf8_lossy(&response).into_owned();
-    text.split_once("\r\n\r\n").map(|(_, body)| body.to_string())
 }
 
 /// Output and exit code of a command.

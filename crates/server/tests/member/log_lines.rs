@@ -61,7 +61,7 @@ fn log_of(server: &Path) -> Vec<Value> {
     }
     let saved = dir.path().join("saved");
     ctl(&["snapshot", "save", &saved.display().to_string()]);
-    http_get(ports.client, "/readyz?exclude=nonsense");
+    http_get(ports.client, "/readyz?exclude=nonsense").expect("a response");
     // The line about the compaction is written after the response.
     std::thread::sleep(Duration::from_millis(200));
     member.stop();
