@@ -59,4 +59,6 @@ pub use results::{
     AppliedEntry, ApplyJob, ApplyResponse, ApplyResult, ApplyResults, ControlJob, EntryOutcome, Fatal,
 };
 pub use stage::Stage;
-pub use start::{DataDir, DataDirError, Ids, RestartOptions, StartEnv, StartEvent, StartedMember};
+pub use start::{
+    DataDir, DataDirError, FirstStart, Ids, RestartOptions, StartEnv, StartEvent, StartedMember,
+};

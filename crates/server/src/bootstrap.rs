@@ -15,7 +15,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use ::raft::RestoredState;
 use disk::{Disk, Open};
-use replica::{DataDir, DataDirError, Database, Ids, RestartOptions, StartedMember};
+use replica::{DataDir, DataDirError, Database, FirstStart, Ids, RestartOptions};
 use store::{Store, Version};
 use thiserror::Error;
 use wal::Wal;
@@ -59,11 +59,11 @@ pub struct RestoredMember {
     pub restored: RestoredState,
     /// Whether the log existed before this start.
     pub was_initialized: bool,
-    /// See [`StartedMember::is_removed`].
+    /// See [`replica::StartedMember::is_removed`].
     pub is_removed: bool,
-    /// See [`StartedMember::needs_snapshot`].
+    /// See [`replica::StartedMember::needs_snapshot`].
     pub needs_snapshot: bool,
-    /// See [`StartedMember::initial_ticks`].
+    /// See [`replica::StartedMember::initial_ticks`].
     pub initial_ticks: u32,
     /// Members of a cluster that this member joins. Messages can be sent to them before the log with the membership has
     /// arrived.
@@ -129,18 +129,16 @@ pub fn boot(disk: &Arc<dyn Disk>, config: &Config, joined: Option<Cluster>) -> R
     let dir = DataDir::new(database(disk, config), config.wal_path(), wal::Options::default());
     let env = Env::new(config);
     let was_initialized = dir.is_initialized();
-    let mut remotes = Vec::new();
-    let started = if was_initialized {
-        restart(&dir, &env, config)?
-    } else if let Some(cluster) = joined {
-        let initial = initial_members(config)?;
-        own_member(&initial, config)?;
-        let member = join::match_members(&initial, &cluster, &config.name)?.id;
-        remotes = cluster.members;
-        dir.join(&env, Ids { member, cluster: cluster.id })?
-    } else {
-        let (initial, member) = new_cluster(config)?;
-        dir.create(&env, Ids { member, cluster: initial::cluster_id(&initial) }, &initial)?
+    let initial = initial_members(config);
+    let is_new = config.initial_cluster_state == ClusterState::New;
+    let options = RestartOptions {
+        initial_members: is_new.then(|| initial.as_deref().unwrap_or_default()),
+        force_new_cluster: config.force_new_cluster,
+    };
+    let started = match (dir.start(&env, options, || first_start(config, joined.as_ref())), initial) {
+        // A restart only needs a valid `--initial-cluster` if the first start was interrupted.
+        (Err(Error::DataDir(DataDirError::Unseeded(_))), Err(invalid)) => return Err(invalid),
+        (started, _) => started?,
     };
     Ok(RestoredMember {
         member_id: started.ids.member,
@@ -152,23 +150,21 @@ pub fn boot(disk: &Arc<dyn Disk>, config: &Config, joined: Option<Cluster>) -> R
         store: started.store,
         restored: started.restored,
         was_initialized,
-        remotes,
+        remotes: joined.map(|cluster| cluster.members).unwrap_or_default(),
         took: env.took.get(),
     })
 }
 
-/// Starts the member from its files. An invalid `--initial-cluster` is only an error if the first start was interrupted.
-fn restart(dir: &DataDir, env: &Env<'_>, config: &Config) -> Result<StartedMember, Error> {
-    let initial = initial_members(config);
-    let is_new = config.initial_cluster_state == ClusterState::New;
-    let options = RestartOptions {
-        initial_members: is_new.then(|| initial.as_deref().unwrap_or_default()),
-        force_new_cluster: config.force_new_cluster,
+/// Determines the ids of a member that has no files yet. Fails if its flags do not match the cluster.
+fn first_start(config: &Config, joined: Option<&Cluster>) -> Result<FirstStart, Error> {
+    let Some(cluster) = joined else {
+        let (initial, member) = new_cluster(config)?;
+        return Ok(FirstStart::Create(Ids { member, cluster: initial::cluster_id(&initial) }, initial));
     };
-    match (dir.restart(env, options), initial) {
-        (Err(DataDirError::Unseeded(_)), Err(invalid)) => Err(invalid),
-        (started, _) => Ok(started?),
-    }
+    let initial = initial_members(config)?;
+    own_member(&initial, config)?;
+    let member = join::match_members(&initial, cluster, &config.name)?.id;
+    Ok(FirstStart::Join(Ids { member, cluster: cluster.id }))
 }
 
 /// Creates the directories and checks that they are writable.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use backend::Backend;
 use disk::{Disk, MemDisk, Open};
 use raft::{HardState, Index};
-use replica::{DataDir, Database, Ids, RestartOptions, StartEnv, StartedMember};
+use replica::{DataDir, Database, FirstStart, Ids, RestartOptions, StartEnv, StartedMember};
 use store::Store;
 
 use crate::Mutation;
@@ -127,13 +127,10 @@ pub(crate) fn boot(
     let ids = Ids { member: identity.member, cluster: CLUSTER };
     let initial: Option<Vec<_>> = (identity.member <= identity.initial_members)
         .then(|| (1..=identity.initial_members).map(member_info).collect());
-    let started = match initial.as_deref() {
-        initial_members if dir.is_initialized() => {
-            dir.restart(&env, RestartOptions { initial_members, force_new_cluster })?
-        }
-        Some(members) => dir.create(&env, ids, members)?,
-        None => dir.join(&env, ids)?,
-    };
+    let options = RestartOptions { initial_members: initial.as_deref(), force_new_cluster };
+    let first_start =
+        initial.clone().map_or(FirstStart::Join(ids), |members| FirstStart::Create(ids, members));
+    let started = dir.start::<BootError>(&env, options, || Ok(first_start))?;
     check_snap_file(disk)?;
     Ok(started)
 }

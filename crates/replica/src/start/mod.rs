@@ -148,8 +148,16 @@ pub struct RestartOptions<'a> {
     pub force_new_cluster: bool,
 }
 
-/// The database and the WAL of a member that has not started yet. All methods that start the member block on disk I/O,
-/// and need the directory of [`Database::create_dir`].
+/// How a member starts if it has no WAL yet.
+#[derive(Clone, Debug)]
+pub enum FirstStart {
+    /// It creates a cluster with these members.
+    Create(Ids, Vec<Member>),
+    /// It joins a running cluster.
+    Join(Ids),
+}
+
+/// The database and the WAL of a member that has not started yet.
 pub struct DataDir {
     database: Database,
     log: LogFiles,
@@ -172,9 +180,29 @@ impl DataDir {
         self.log.mutation = InjectedMutation::new(mutation);
     }
 
-    /// Returns whether the WAL exists. If so, the member must start with [`DataDir::restart`].
+    /// Returns whether the WAL exists.
     pub fn is_initialized(&self) -> bool {
         Wal::exists(self.log.disk.as_ref(), &self.log.dir)
+    }
+
+    /// Starts the member from its existing files. If there is no WAL, calls `first_start` and creates the files. Blocks
+    /// on disk I/O, and needs the directory of [`Database::create_dir`].
+    ///
+    /// # Errors
+    /// `first_start` fails, or the files cannot be created or used.
+    pub fn start<E: From<DataDirError>>(
+        &self,
+        env: &impl StartEnv,
+        options: RestartOptions<'_>,
+        first_start: impl FnOnce() -> Result<FirstStart, E>,
+    ) -> Result<StartedMember, E> {
+        if self.is_initialized() {
+            return Ok(self.restart(env, options)?);
+        }
+        Ok(match first_start()? {
+            FirstStart::Create(ids, members) => self.create(env, ids, &members)?,
+            FirstStart::Join(ids) => self.join(env, ids)?,
+        })
     }
 
     /// Starts a member of a new cluster. The first entries of its log add `members`.
@@ -184,7 +212,7 @@ impl DataDir {
     /// # Errors
     /// Fails if that database has applied more entries than the new log begins with. It then belongs to another log,
     /// which may contain writes that are missing in the database.
-    pub fn create(&self, env: &impl StartEnv, ids: Ids, members: &[Member]) -> Result<StartedMember> {
+    fn create(&self, env: &impl StartEnv, ids: Ids, members: &[Member]) -> Result<StartedMember> {
         let mut backend = self.open_backend(env)?;
         let applied = consistent_index(&backend)?;
         if applied > Index(members.len() as u64) {
@@ -205,7 +233,7 @@ impl DataDir {
 
     /// Starts a member that joins a running cluster. Its log and database are empty, because the leader replicates all
     /// data. The database of an earlier member is renamed and kept.
-    pub fn join(&self, env: &impl StartEnv, ids: Ids) -> Result<StartedMember> {
+    fn join(&self, env: &impl StartEnv, ids: Ids) -> Result<StartedMember> {
         let mut backend = self.open_backend(env)?;
         if consistent_index(&backend)? > Index(0) || backend.range(Bucket::Key, b"", None).next().is_some() {
             drop(backend);
@@ -217,7 +245,7 @@ impl DataDir {
     }
 
     /// Starts a member from its existing files.
-    pub fn restart(&self, env: &impl StartEnv, options: RestartOptions<'_>) -> Result<StartedMember> {
+    fn restart(&self, env: &impl StartEnv, options: RestartOptions<'_>) -> Result<StartedMember> {
         let ids = self.log.ids()?;
         let backend = self.open_backend(env)?;
         let applied = consistent_index(&backend)?;
