@@ -42,6 +42,9 @@ pub struct ApplyOutput {
     pub starts_interval: bool,
     /// Whether the caller must start to call [`Applier::compact`] at intervals.
     pub starts_compaction: bool,
+    /// Whether the commit thread must start to commit at intervals, even without a sealed write buffer. It continues
+    /// while [`backend::Committer::is_defragmenting`] returns true.
+    pub starts_defragmentation: bool,
     /// Snapshots whose data is completely in the database. The caller passes them on as [`crate::FileJob::Save`].
     pub snapshots: Vec<Snapshot>,
     /// Number of calls of [`Applier::flush`] that have completed since the last output. They complete in the order of
@@ -86,6 +89,8 @@ pub struct Applier {
     is_interval_running: bool,
     /// Whether the caller calls [`Applier::compact`] at intervals.
     is_compaction_scheduled: bool,
+    /// Whether a defragmentation was started since the last output.
+    starts_defragmentation: bool,
     /// Snapshots that wait for a commit, oldest first, each with the number of the buffer that must be committed.
     snapshots: Vec<(u64, Snapshot)>,
     /// For each flush that is not complete, oldest first, the number of the buffer that must be committed.
@@ -111,6 +116,7 @@ impl Applier {
             to_commit: None,
             is_interval_running: false,
             is_compaction_scheduled: false,
+            starts_defragmentation: false,
             snapshots: Vec::new(),
             flushes: Vec::new(),
             mutation: InjectedMutation::default(),
@@ -215,6 +221,10 @@ impl Applier {
             ControlJob::Restore(snapshot) => self.restore(&snapshot, results)?,
             ControlJob::SendSnapshot(message) => self.attach_snapshot(message, results)?,
             ControlJob::TakeSnapshot => self.take_snapshot(),
+            ControlJob::Defragment => {
+                self.store.start_defragment();
+                self.starts_defragmentation = !self.mutation.is(Mutation::DefragmentationNotScheduled);
+            }
             ControlJob::IntervalPassed => {
                 self.is_interval_running = false;
                 self.seal();
@@ -249,6 +259,7 @@ impl Applier {
                 ControlJob::Restore(_) | ControlJob::SendSnapshot(_) | ControlJob::Stop => true,
                 ControlJob::Leadership(_)
                 | ControlJob::TakeSnapshot
+                | ControlJob::Defragment
                 | ControlJob::IntervalPassed
                 | ControlJob::Committed(_) => false,
             },
@@ -350,6 +361,7 @@ impl Applier {
             sealed: self.to_commit.take(),
             starts_interval,
             starts_compaction,
+            starts_defragmentation: std::mem::take(&mut self.starts_defragmentation),
         })
     }
 

@@ -27,6 +27,8 @@ pub enum Mutation {
     StoppedWithoutCommit,
     /// A compaction that an entry has started is never scheduled.
     CompactionNotScheduled,
+    /// The commit thread does not learn of a defragmentation.
+    DefragmentationNotScheduled,
     /// The directories of the WAL and the database are never synced.
     DirectoriesUnsynced,
     /// Messages that acknowledge entries or votes are sent before the sync.
@@ -77,7 +79,7 @@ pub enum Mutation {
 
 impl Mutation {
     /// All mutations.
-    pub const ALL: [Mutation; 33] = [
+    pub const ALL: [Mutation; 34] = [
         Mutation::AcknowledgedBeforeSync,
         Mutation::SealedWithoutIndex,
         Mutation::LastEntrySkipped,
@@ -89,6 +91,7 @@ impl Mutation {
         Mutation::FlushedBeforeCommit,
         Mutation::StoppedWithoutCommit,
         Mutation::CompactionNotScheduled,
+        Mutation::DefragmentationNotScheduled,
         Mutation::DirectoriesUnsynced,
         Mutation::MessagesBeforeSync,
         Mutation::VoteForgotten,

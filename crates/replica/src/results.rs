@@ -31,6 +31,8 @@ pub enum ControlJob {
     SendSnapshot(Message),
     /// Take a snapshot of the applied state.
     TakeSnapshot,
+    /// Start a defragmentation of the database.
+    Defragment,
     /// The commit interval has passed.
     IntervalPassed,
     /// The database contains the write buffer with this number.

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use prost::Message as _;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
 use proto::etcdserverpb as pb;
-use replica::{ApplyResponse, ReadQueue, ReadRound};
+use replica::{ApplyResponse, ControlJob, ReadQueue, ReadRound};
 use store::{Identity, Response, Session, Store, StoreReader};
 use tokio::sync::{Notify, Semaphore, SemaphorePermit, oneshot, watch};
 
@@ -304,6 +304,15 @@ impl Member {
         });
         self.apply.push(jobs::Apply::Task(task)).map_err(|_| status::STOPPED)?;
         receiver.await.map_err(|_| status::STOPPED)
+    }
+
+    /// Defragments the database, and waits for the last step. Writes continue in the meantime.
+    pub async fn defragment(&self) -> Result<(), Status> {
+        self.apply.push(jobs::Apply::Step(ControlJob::Defragment.into())).map_err(|_| status::STOPPED)?;
+        while self.with_store(|store| store.is_defragmenting()).await? {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        Ok(())
     }
 
     /// Waits until everything that is applied now is committed to the database. The apply thread is not blocked.

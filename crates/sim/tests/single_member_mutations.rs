@@ -104,6 +104,11 @@ fn compaction_that_is_never_scheduled_is_detected() {
 }
 
 #[test]
+fn defragmentation_that_is_never_scheduled_is_detected() {
+    assert_detected(Mutation::DefragmentationNotScheduled);
+}
+
+#[test]
 fn failures_are_reproducible() {
     let run = |seed| {
         Simulation::new(seed).with_mutation(Mutation::LastEntrySkipped).execute().map_err(|f| f.timeline)

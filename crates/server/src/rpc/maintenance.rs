@@ -102,10 +102,7 @@ pub async fn defragment(call: Call, _: pb::DefragmentRequest) -> Result<pb::Defr
         "current-db-size-in-use-bytes" = in_use_before,
         "current-db-size-in-use" = golang::size(in_use_before)
     );
-    member.with_store(|store| store.start_defragment()).await?;
-    while member.with_store(|store| store.is_defragmenting()).await? {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    member.defragment().await?;
     let (after, in_use) = (member.store.size_bytes(), member.store.size_in_use_bytes());
     log::info!(
         "finished defragmenting directory",

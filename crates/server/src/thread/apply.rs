@@ -126,12 +126,7 @@ impl Apply {
             match job {
                 jobs::Apply::Step(ApplyJob::Control(ControlJob::Restore(snapshot))) => self.restore(snapshot),
                 jobs::Apply::Step(job) => self.step(job),
-                jobs::Apply::Task(task) => {
-                    task(self.applier.store_mut());
-                    if self.applier.store().is_defragmenting() {
-                        let _ = self.commit.push(jobs::Commit::Defragment);
-                    }
-                }
+                jobs::Apply::Task(task) => task(self.applier.store_mut()),
                 jobs::Apply::Flush(flushed) => {
                     self.applier.flush();
                     self.state.flushes.push(flushed);
@@ -287,6 +282,9 @@ impl Apply {
         }
         if output.starts_interval {
             let _ = self.commit.push(jobs::Commit::StartInterval);
+        }
+        if output.starts_defragmentation {
+            let _ = self.commit.push(jobs::Commit::Defragment);
         }
         if output.starts_compaction {
             self.state.next_step = Some(Instant::now());

@@ -55,7 +55,7 @@ impl Member {
             .iter()
             .map(|step| match step {
                 Action::Tick => 0,
-                Action::Log | Action::Snap | Action::Commit if slow_disk => 1,
+                Action::Log | Action::Snap | Action::Commit | Action::Defragment if slow_disk => 1,
                 Action::Node | Action::Call => 24,
                 _ => *rng.pick(&[4, 8, 16, 16]),
             })

@@ -165,6 +165,7 @@ impl Process {
         self.to_commit.extend(output.sealed);
         self.is_interval_running |= output.starts_interval;
         self.is_compaction_scheduled |= output.starts_compaction;
+        self.is_defragmentation_scheduled |= output.starts_defragmentation;
         output.snapshots.into_iter().for_each(|snapshot| self.files.push(FileJob::Save(snapshot)));
         let flushed = self.flushes.drain(..output.flushed).max();
         if let Some(index) = flushed {
@@ -173,16 +174,19 @@ impl Process {
         Ok(output.sealed.map_or(String::new(), |number| format!(", sealed buffer {number}")))
     }
 
-    pub(super) fn can_commit(&self) -> bool {
-        !self.to_commit.is_empty() || self.store().is_defragmenting()
-    }
-
-    /// The commit thread: commits a sealed write buffer, or executes a step of a defragmentation.
+    /// The commit thread: commits a sealed write buffer.
     pub(super) fn commit(&mut self) -> ActionResult {
-        self.store().committer().commit_sealed().map_err(exit_with_context("commit"))?;
-        let Some(number) = self.to_commit.pop_front() else { return Ok("defragment".into()) };
+        let Some(number) = self.to_commit.pop_front() else { return Ok(String::new()) };
+        self.committer.commit_sealed().map_err(exit_with_context("commit"))?;
         self.to_apply.push_back(ControlJob::Committed(number).into());
         Ok(format!("committed buffer {number}"))
+    }
+
+    /// A step of a defragmentation. It also commits a sealed write buffer whose number is still queued.
+    pub(super) fn defragment(&mut self) -> ActionResult {
+        self.committer.commit_sealed().map_err(exit_with_context("defragment"))?;
+        self.is_defragmentation_scheduled = self.committer.is_defragmenting();
+        Ok("defragment".into())
     }
 
     /// A step of a compaction.

@@ -91,6 +91,8 @@ pub(crate) enum Action {
     /// The commit interval has passed.
     Interval,
     Commit,
+    /// The commit thread executes a step of a defragmentation.
+    Defragment,
     Compact,
     /// The watch thread takes events.
     Distribute,
@@ -101,7 +103,7 @@ pub(crate) enum Action {
 }
 
 impl Action {
-    pub const ALL: [Action; 15] = [
+    pub const ALL: [Action; 16] = [
         Action::Tick,
         Action::Node,
         Action::Call,
@@ -111,6 +113,7 @@ impl Action {
         Action::Apply,
         Action::Interval,
         Action::Commit,
+        Action::Defragment,
         Action::Compact,
         Action::Distribute,
         Action::CatchUp,
@@ -173,6 +176,8 @@ pub(crate) struct Process {
     /// The received snapshot that is being installed.
     installing: Option<PendingInstall>,
     to_apply: VecDeque<ApplyJob>,
+    /// Created once, as in the server. It must continue to work after a snapshot has replaced the database.
+    committer: backend::Committer,
     /// Numbers of sealed write buffers.
     to_commit: VecDeque<u64>,
     /// Requests that wait for a commit: the index that was applied when each was made.
@@ -181,6 +186,8 @@ pub(crate) struct Process {
     is_interval_running: bool,
     /// The timer for steps of a compaction is running.
     is_compaction_scheduled: bool,
+    /// The timer for steps of a defragmentation is running.
+    is_defragmentation_scheduled: bool,
     /// Results of the applier that were not passed on yet.
     results: ApplyResults<apply::Client>,
     /// The applied index that reads see.
@@ -305,10 +312,12 @@ impl Process {
             incoming: VecDeque::new(),
             installing: None,
             to_apply: VecDeque::new(),
+            committer: applier.store().committer(),
             to_commit: first.sealed.into_iter().collect(),
             flushes: Vec::new(),
             is_interval_running: first.starts_interval,
             is_compaction_scheduled: first.starts_compaction,
+            is_defragmentation_scheduled: first.starts_defragmentation,
             results: ApplyResults::default(),
             published: applier.index(),
             writes_inline: None,
@@ -389,7 +398,8 @@ impl Process {
             Action::Receive => self.can_receive(),
             Action::Apply => !self.to_apply.is_empty(),
             Action::Interval => self.is_interval_running,
-            Action::Commit => self.can_commit(),
+            Action::Commit => !self.to_commit.is_empty(),
+            Action::Defragment => self.is_defragmentation_scheduled,
             Action::Compact => self.is_compaction_scheduled,
             Action::Distribute => self.watch_is_woken,
             Action::CatchUp => self.hub.has_lagging(),
@@ -453,7 +463,8 @@ impl Process {
     /// Returns whether all work is finished and all replies are sent.
     pub fn is_idle(&self, watchers: &Watchers, now_ms: u64) -> bool {
         let busy = |step: &Action| *step != Action::Tick && self.can_run(*step, watchers, now_ms);
-        !Action::ALL.iter().any(busy) && self.flushes.is_empty() && !self.store().needs_maintenance()
+        let is_unfinished = self.store().needs_maintenance() || self.store().is_defragmenting();
+        !Action::ALL.iter().any(busy) && self.flushes.is_empty() && !is_unfinished
     }
 
     /// Executes one action and returns a description of it.
@@ -472,7 +483,7 @@ impl Process {
                     self.push(Input::ForceSnapshot);
                 }
                 if env.rng.once_in(MAINTENANCE_TICKS) {
-                    self.applier.store_mut().start_defragment();
+                    self.to_apply.push_back(ControlJob::Defragment.into());
                 }
                 if env.rng.once_in(MIGRATION_TICKS) {
                     self.applier
@@ -495,6 +506,7 @@ impl Process {
                 Ok("the commit interval has passed".into())
             }
             Action::Commit => self.commit(),
+            Action::Defragment => self.defragment(),
             Action::Compact => self.compact(env),
             Action::Distribute => self.distribute().map_err(Halt::Violation),
             Action::CatchUp => {

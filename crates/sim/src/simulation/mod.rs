@@ -378,6 +378,7 @@ impl Run<'_> {
         self.propose_noop(process);
         let quick = [Action::Log, Action::Snap, Action::Apply, Action::Interval, Action::Commit];
         let slow = [
+            Action::Defragment,
             Action::Compact,
             Action::Distribute,
             Action::CatchUp,
