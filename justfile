@@ -28,7 +28,7 @@ test:
 
 # run the randomized tests longer, and the tests that need much memory
 long:
-    BALSA_LONG=1 cargo test --workspace
+    BALSA_LONG=1 cargo test --workspace --no-fail-fast
     cargo test --workspace --test budgets -- --ignored
 
 # run the tests of the memory mappings, the only unsafe code, and of the crates without I/O in Miri (needs a nightly
