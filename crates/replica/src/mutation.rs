@@ -27,7 +27,7 @@ pub enum Mutation {
     StoppedWithoutCommit,
     /// A compaction that an entry has started is never scheduled.
     CompactionNotScheduled,
-    /// The commit thread does not learn of a defragmentation.
+    /// A defragmentation that was started is never scheduled.
     DefragmentationNotScheduled,
     /// The directories of the WAL and the database are never synced.
     DirectoriesUnsynced,

@@ -160,7 +160,7 @@ impl Process {
     }
 
     /// Passes on the write buffer, and completes the snapshots and flushes that have waited for a commit.
-    fn dispatch_buffer(&mut self) -> ActionResult {
+    pub(super) fn dispatch_buffer(&mut self) -> ActionResult {
         let output = self.applier.take_output().map_err(exit_with_context("commit"))?;
         self.to_commit.extend(output.sealed);
         self.is_interval_running |= output.starts_interval;
@@ -184,7 +184,9 @@ impl Process {
 
     /// A step of a defragmentation. It also commits a sealed write buffer whose number is still queued.
     pub(super) fn defragment(&mut self) -> ActionResult {
-        self.committer.commit_sealed().map_err(exit_with_context("defragment"))?;
+        if self.committer.is_defragmenting() {
+            self.committer.commit_sealed().map_err(exit_with_context("defragment"))?;
+        }
         self.is_defragmentation_scheduled = self.committer.is_defragmenting();
         Ok("defragment".into())
     }

@@ -48,8 +48,6 @@ const HELD_TICKS: u64 = 10;
 const ELECTION_TICKS: u32 = 5;
 /// Average number of ticks between purges of old files.
 const PURGE_TICKS: u64 = 20;
-/// Average number of ticks after which an unanswered read index request is repeated.
-const READ_RETRY_TICKS: u64 = 5;
 /// Time by which a new leader extends every lease.
 const LEASE_EXTEND_MS: u64 = 1000;
 /// Interval at which the remaining time of leases is replicated.
@@ -176,7 +174,7 @@ pub(crate) struct Process {
     /// The received snapshot that is being installed.
     installing: Option<PendingInstall>,
     to_apply: VecDeque<ApplyJob>,
-    /// Created once, as in the server. It must continue to work after a snapshot has replaced the database.
+    /// Commits sealed write buffers. As in the server, it is kept when a snapshot replaces the database.
     committer: backend::Committer,
     /// Numbers of sealed write buffers.
     to_commit: VecDeque<u64>,
@@ -476,9 +474,6 @@ impl Process {
                 if env.rng.once_in(PURGE_TICKS) {
                     self.files.push(FileJob::Purge);
                 }
-                if env.rng.once_in(READ_RETRY_TICKS) {
-                    self.request_read_index();
-                }
                 if env.rng.once_in(MAINTENANCE_TICKS) {
                     self.push(Input::ForceSnapshot);
                 }
@@ -490,6 +485,7 @@ impl Process {
                         .store_mut()
                         .migrate_storage(store::Version::V3_5)
                         .map_err(exit_with_context("migrate"))?;
+                    self.dispatch_buffer()?;
                 }
                 self.compact_automatically(env).map_err(Halt::Violation)?;
                 Ok("tick".into())

@@ -74,11 +74,7 @@ impl Process {
                     self.reject(round);
                 }
             }
-            None if !self.reads.is_empty() => {
-                let reads = self.reads.start_round(self.soft_state().leader);
-                self.round = reads.map(|reads| Round { reads, request: 0, required: None });
-                self.request_read_index();
-            }
+            None => self.start_round(),
             round => self.round = round,
         }
         match self.readable.pop_front() {
@@ -88,16 +84,15 @@ impl Process {
         }
     }
 
-    /// Sends the read index request of the current round. Repeats it if there was no response.
-    pub(super) fn request_read_index(&mut self) {
-        if let Some(round) = self.round.as_mut().filter(|round| round.required.is_none()) {
-            self.next_id += 1;
-            round.request = self.next_id;
-            self.push(Input::ReadIndex { id: self.next_id });
-        }
+    /// Sends the read index request of a new round. The node repeats it until there is a response.
+    fn start_round(&mut self) {
+        let Some(reads) = self.reads.start_round(self.soft_state().leader) else { return };
+        self.next_id += 1;
+        self.round = Some(Round { reads, request: self.next_id, required: None });
+        self.push(Input::ReadIndex { id: self.next_id });
     }
 
-    /// Processes the response to a read index request. Only the latest request counts.
+    /// Processes the response to a read index request, unless its round has failed.
     pub(super) fn read_confirmed(&mut self, read: &ReadState) {
         if let Some(round) = self.round.as_mut().filter(|round| round.request == read.id) {
             round.required = Some(round.reads.required_index(read.index));
