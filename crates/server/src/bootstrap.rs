@@ -100,7 +100,7 @@ pub async fn start(
     dialer: &Dialer,
 ) -> Result<RestoredMember, Error> {
     if !Wal::exists(disk.as_ref(), &config.wal_path()) {
-        let joined = join::find(disk.as_ref(), config, dialer).await?;
+        let joined = join::find(config, dialer).await?;
         // The directories are checked first, so that a member that cannot write them does not register with the
         // discovery service.
         prepare_dirs(disk, config)?;
@@ -135,7 +135,7 @@ pub fn boot(disk: &Arc<dyn Disk>, config: &Config, joined: Option<Cluster>) -> R
         initial_members: is_new.then(|| initial.as_deref().unwrap_or_default()),
         force_new_cluster: config.force_new_cluster,
     };
-    let started = match (dir.start(&env, options, || first_start(config, joined.as_ref())), initial) {
+    let started = match (dir.start(&env, options, || plan_first_start(config, joined.as_ref())), initial) {
         // A restart only needs a valid `--initial-cluster` if the first start was interrupted.
         (Err(Error::DataDir(DataDirError::Unseeded(_))), Err(invalid)) => return Err(invalid),
         (started, _) => started?,
@@ -155,8 +155,8 @@ pub fn boot(disk: &Arc<dyn Disk>, config: &Config, joined: Option<Cluster>) -> R
     })
 }
 
-/// Determines the ids of a member that has no files yet. Fails if its flags do not match the cluster.
-fn first_start(config: &Config, joined: Option<&Cluster>) -> Result<FirstStart, Error> {
+/// Determines how a member without a WAL starts, and its ids. Fails if its flags do not match the cluster.
+fn plan_first_start(config: &Config, joined: Option<&Cluster>) -> Result<FirstStart, Error> {
     let Some(cluster) = joined else {
         let (initial, member) = new_cluster(config)?;
         return Ok(FirstStart::Create(Ids { member, cluster: initial::cluster_id(&initial) }, initial));

@@ -3,10 +3,8 @@
 
 use std::time::Duration;
 
-use disk::Disk;
 use initial::same_urls;
 use store::{Member, Version};
-use wal::Wal;
 
 use super::{Error, initial_members, own_version};
 use crate::config::{ClusterState, Config};
@@ -24,10 +22,7 @@ const NEW_CLUSTER_TIMEOUT: Duration = Duration::from_secs(1);
 /// # Errors
 /// No member of the cluster responds, the cluster differs from `--initial-cluster` or has an incompatible version, or
 /// this member has been started in the new cluster before.
-pub async fn find(disk: &dyn Disk, config: &Config, dialer: &Dialer) -> Result<Option<Cluster>, Error> {
-    if Wal::exists(disk, &config.wal_path()) {
-        return Ok(None);
-    }
+pub async fn find(config: &Config, dialer: &Dialer) -> Result<Option<Cluster>, Error> {
     let local = initial_members(config)?;
     let others = other_urls(&local, &config.name);
     if config.initial_cluster_state == ClusterState::New {
