@@ -280,14 +280,14 @@ pub fn free_port() -> u16 {
     0
 }
 
-/// Sends a GET request on loopback and returns the body, or `None` if the server closes the connection or does not
-/// respond within two seconds.
+/// Sends a GET request on loopback and returns the body, or `None` if there is no response within two seconds.
 #[must_use]
 pub fn http_get(port: u16, path: &str) -> Option<String> {
     let timeout = Duration::from_secs(2);
     let mut socket = TcpStream::connect_timeout(&loopback_addr(port), timeout).ok()?;
     socket.set_read_timeout(Some(timeout)).ok()?;
-    write!(socket, "GET {path} HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n\r\n").ok()?;
+    let request = format!("GET {path} HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n\r\n");
+    socket.write_all(request.as_bytes()).ok()?;
     // Go etcd 3.7 does not always close the connection, so the length has to be known.
     let (mut response, mut length) = (BufReader::new(socket), None);
     loop {
