@@ -28,8 +28,8 @@ test:
 
 # run the randomized tests longer, and the tests that need much memory
 long:
-    BALSA_LONG=1 cargo test --workspace --no-fail-fast
     cargo test --workspace --test budgets -- --ignored
+    BALSA_LONG=1 cargo test --workspace --no-fail-fast
 
 # run the tests of the memory mappings, the only unsafe code, and of the crates without I/O in Miri (needs a nightly
 # toolchain with miri); takes about ten minutes. `audit` is left out, because Miri cannot run the C code of its hash
