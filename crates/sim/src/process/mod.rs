@@ -462,7 +462,8 @@ impl Process {
     pub fn is_idle(&self, watchers: &Watchers, now_ms: u64) -> bool {
         let busy = |step: &Action| *step != Action::Tick && self.can_run(*step, watchers, now_ms);
         let is_unfinished = self.store().needs_maintenance() || self.store().is_defragmenting();
-        !Action::ALL.iter().any(busy) && self.flushes.is_empty() && !is_unfinished
+        let is_waiting = !self.flushes.is_empty() || self.round.is_some();
+        !Action::ALL.iter().any(busy) && !is_unfinished && !is_waiting
     }
 
     /// Executes one action and returns a description of it.
