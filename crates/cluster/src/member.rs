@@ -280,12 +280,14 @@ pub fn free_port() -> u16 {
     0
 }
 
-/// Sends a GET request on loopback and returns the body, or `None` if there is no response within two seconds.
+/// Sends a GET request on loopback and returns the body, or `None` if the server closes the connection without a
+/// response, or does not respond within two seconds.
 #[must_use]
 pub fn http_get(port: u16, path: &str) -> Option<String> {
     let timeout = Duration::from_secs(2);
     let mut socket = TcpStream::connect_timeout(&loopback_addr(port), timeout).ok()?;
     socket.set_read_timeout(Some(timeout)).ok()?;
+    // Go etcd may keep the connection open if the request arrives in several parts.
     let request = format!("GET {path} HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n\r\n");
     socket.write_all(request.as_bytes()).ok()?;
     // Go etcd 3.7 does not always close the connection, so the length has to be known.

@@ -42,8 +42,8 @@ pub struct ApplyOutput {
     pub starts_interval: bool,
     /// Whether the caller must start to call [`Applier::compact`] at intervals.
     pub starts_compaction: bool,
-    /// Whether the commit thread must start to run defragmentation steps. It continues while
-    /// [`backend::Committer::is_defragmenting`] returns true.
+    /// Whether the commit thread must run defragmentation steps until
+    /// [`backend::Committer::is_defragmenting`] returns false.
     pub starts_defragmentation: bool,
     /// Snapshots whose data is completely in the database. The caller passes them on as [`crate::FileJob::Save`].
     pub snapshots: Vec<Snapshot>,

@@ -151,9 +151,9 @@ pub struct RestartOptions<'a> {
 /// How a member starts if it has no WAL yet.
 #[derive(Clone, Debug)]
 pub enum FirstStart {
-    /// It creates a cluster with these members.
+    /// Creates a cluster with these members.
     Create(Ids, Vec<Member>),
-    /// It joins a running cluster.
+    /// Joins a running cluster.
     Join(Ids),
 }
 

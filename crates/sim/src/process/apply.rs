@@ -182,7 +182,7 @@ impl Process {
         Ok(format!("committed buffer {number}"))
     }
 
-    /// A step of a defragmentation. It also commits a sealed write buffer whose number is still queued.
+    /// A step of a defragmentation. If a write buffer is sealed, the step commits it before [`Process::commit`] does.
     pub(super) fn defragment(&mut self) -> ActionResult {
         if self.committer.is_defragmenting() {
             self.committer.commit_sealed().map_err(exit_with_context("defragment"))?;
