@@ -264,10 +264,12 @@ fn nested_txns_have_the_same_results_as_in_go_etcd() {
     assert_eq!(transcript(&balsa(), &reference.emulation_flags()), go);
 }
 
-/// Sends random requests to all members of a cluster, which must stay consistent and be able to restart.
+/// Sends random requests to all members of a cluster, which must stay consistent and be able to restart. After each
+/// round, one of the first `restartable` members is killed and restarted.
 fn assert_members_stay_consistent(
     mut cluster: Cluster,
     rounds: usize,
+    restartable: usize,
     change: Change,
     skips: impl Fn(&str, &[u8]) -> bool,
 ) {
@@ -309,7 +311,7 @@ fn assert_members_stay_consistent(
         // As in etcd, the hash at a revision that was just compacted differs after a restart.
         cluster.ctl(0, &["put", "last", "1"]);
         cluster.wait_converged();
-        let at = round % 3;
+        let at = round % restartable;
         cluster.kill(at);
         cluster.restart(at);
         cluster.ctl(0, &["put", "last", "2"]);
@@ -323,6 +325,7 @@ fn three_members_stay_consistent_with_random_requests() {
     assert_members_stay_consistent(
         Cluster::start_balsa(3, &["--bcrypt-cost=4"]),
         rounds,
+        3,
         Change::Encoding,
         |_, _| false,
     );
@@ -342,5 +345,8 @@ fn member_in_a_go_cluster_stays_consistent_with_random_requests() {
         method.ends_with("/Alarm") || method.ends_with("/Compact") || bytes.len() > 32_768
     };
     let change = if reference.version() == "3.7" { Change::Encoding } else { Change::Values };
-    assert_members_stay_consistent(cluster, if long_tests_enabled() { 20 } else { 1 }, change, skips);
+    // With these requests, a restarted member of Go etcd 3.5.1 diverges, even in a cluster without Balsa.
+    let restartable = if reference.version() == "3.7" { 3 } else { 1 };
+    let rounds = if long_tests_enabled() { 20 } else { 1 };
+    assert_members_stay_consistent(cluster, rounds, restartable, change, skips);
 }
