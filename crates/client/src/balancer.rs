@@ -122,6 +122,10 @@ impl Balancer {
         }
     }
 
+    pub fn first_dialer(&self) -> &Dialer {
+        &self.dialers[0]
+    }
+
     /// Returns why the last attempt to connect failed, or `None` if it succeeded.
     pub fn last_failure(&self) -> Option<String> {
         self.state.lock().last_failure.clone()

@@ -4,7 +4,7 @@ use std::future::{Ready, ready};
 use std::io;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use http::Uri;
 use hyper_util::rt::TokioIo;
@@ -109,6 +109,16 @@ impl Dialer {
             .map_err(|text| DialError::Temporary(format!("transport: Error while dialing: {text}")))?;
         let socket = if self.uses_tls { self.handshake(socket).await? } else { socket };
         Ok(CheckedSocket::new(socket))
+    }
+
+    /// See [`crate::Client::certificate_expiry`].
+    pub async fn certificate_expiry(&self) -> Option<SystemTime> {
+        if !self.uses_tls {
+            return None;
+        }
+        let handshake =
+            self.settings.connector().ok()?.connect(self.socket().await.ok()?, self.endpoint.host());
+        tls::server_expiry(timeout(self.timeout, handshake).await.ok()?.ok()?)
     }
 
     async fn socket(&self) -> Result<Box<dyn Socket>, String> {

@@ -31,7 +31,7 @@ mod unary;
 mod watch;
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 pub use error::{Error, code_name};
 pub use lease::KeepAlive;
@@ -63,19 +63,27 @@ impl Client {
     /// [`Error::NoEndpoints`], [`Error::Files`], or an error of the authentication, except "authentication is not
     /// enabled".
     pub async fn connect(options: Options) -> Result<Client, Error> {
+        let client = Client::connect_lazily(options)?;
+        client.authenticate().await?;
+        Ok(client)
+    }
+
+    /// Creates a client that connects with the first call, and authenticates when a server asks for a user.
+    ///
+    /// # Errors
+    /// [`Error::NoEndpoints`] or [`Error::Files`].
+    pub fn connect_lazily(options: Options) -> Result<Client, Error> {
         if options.endpoints.is_empty() {
             return Err(Error::NoEndpoints);
         }
         let tls = Arc::new(TlsSettings::new(&options)?);
-        let client = Client {
+        Ok(Client {
             balancer: Arc::new(Balancer::new(&options, &tls)),
             tls,
             token: Arc::new(parking_lot::RwLock::new(options.token.clone())),
             timeout: options.dial_limit(),
             options: Arc::new(options),
-        };
-        client.authenticate().await?;
-        Ok(client)
+        })
     }
 
     /// Sets the timeout of each call. Without one, calls wait until the server responds.
@@ -110,6 +118,12 @@ impl Client {
     /// The endpoint does not accept the connection.
     pub async fn check_connection(&self) -> Result<(), Error> {
         Balancer::new(&self.options, &self.tls).open_first().await.map(drop)
+    }
+
+    /// Connects to the first endpoint, and returns the time at which the first certificate that it presents expires.
+    /// Returns `None` without TLS, or if the handshake fails.
+    pub async fn certificate_expiry(&self) -> Option<SystemTime> {
+        self.balancer.first_dialer().certificate_expiry().await
     }
 
     async fn authenticate(&self) -> Result<(), Error> {

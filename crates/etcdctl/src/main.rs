@@ -13,7 +13,6 @@ mod global;
 mod help;
 mod log;
 mod members;
-mod metrics;
 mod new_file;
 mod print;
 mod words;

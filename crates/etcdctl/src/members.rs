@@ -1,15 +1,11 @@
-//! The members of a cluster, each with a client of its own.
-use std::collections::{BTreeMap, BTreeSet};
-
-use client::{Client, Error, Options};
-use futures_util::future::join_all;
-use proto::etcdserverpb::{AlarmMember, AlarmType, Member, MemberListRequest, StatusRequest, StatusResponse};
+//! The connection and the flag of the commands that query all members.
+use client::{Client, Options};
+use diagnosis::members::{is_unavailable, reason};
 
 use crate::call::{self, Call};
 use crate::failure::Failure;
 use crate::flag::{Flag, Kind, flag};
 use crate::global::Global;
-use crate::metrics::Metrics;
 
 /// Flag of the commands that read metrics.
 pub const METRICS_URL: Flag = flag(
@@ -19,235 +15,22 @@ pub const METRICS_URL: Flag = flag(
     "URLs of --listen-metrics-urls, if members do not serve metrics at their client URLs",
 );
 
-/// A member and how to reach it.
-pub struct Target {
-    pub member: Member,
-    /// The endpoint at which the member responds, or else the first one that was tried.
-    pub endpoint: String,
-    /// Client for this member alone, or the reason why it cannot be reached.
-    pub client: Result<Client, String>,
-    endpoints: Vec<String>,
-}
-
 /// Connects without logging failed attempts. If the cluster cannot check the user's password, for example without a
 /// leader, connects without a user and returns the reason.
 pub async fn connect(call: &mut Call) -> Result<(Client, Option<String>), Failure> {
     let global = Global::resolve(&mut call.flags, "client", false).await?;
     let options = Options { on_failed_attempt: None, ..global.options };
-    let failure = |error| {
-        let Failure { code, text } = call::connection_failure(error);
-        Failure { code, text: text.as_deref().map(cli::printable) }
-    };
     let (client, login_error) = match Client::connect(options.clone()).await {
         Err(error) if options.user.is_some() && is_unavailable(&error) => {
             (call::connect(Options { user: None, ..options }).await?, Some(reason(&error)))
         }
-        connected => (connected.map_err(failure)?, None),
+        connected => (connected.map_err(connection_failure)?, None),
     };
     Ok((client.with_timeout(Some(global.command_timeout)), login_error))
 }
 
-/// Returns whether a call has timed out, or the cluster cannot serve it at the moment.
-pub fn is_unavailable(error: &Error) -> bool {
-    match error {
-        Error::Deadline => true,
-        Error::Server(status) => client::code_name(status.code()) == "Unavailable",
-        _ => false,
-    }
-}
-
-/// Returns the text of an error without the prefixes of gRPC.
-pub fn reason(error: &Error) -> String {
-    if matches!(error, Error::Deadline) {
-        return "timeout".to_owned();
-    }
-    let text = error.to_string();
-    if text == "etcdserver: user name is empty" {
-        return format!("{text}; set --user");
-    }
-    let text = text.split_once(" desc = ").map_or(text.as_str(), |(_, text)| text);
-    text.rsplit_once(": connect: ").map_or(text, |(_, text)| text).to_owned()
-}
-
-/// Shown instead of a name for an alarm without a member, which has the id 0.
-pub const ALL_MEMBERS: &str = "all members";
-
-/// Returns the raised alarms with the names of their members, from the statuses of members. Unlike a request for
-/// alarms, this works without a leader.
-pub fn alarms<'a>(
-    statuses: impl Iterator<Item = &'a StatusResponse>,
-    name_of: impl Fn(u64) -> Option<String>,
-) -> BTreeMap<i32, BTreeSet<String>> {
-    let mut raised: BTreeMap<i32, BTreeSet<String>> = BTreeMap::new();
-    for alarm in statuses.flat_map(alarms_of) {
-        let name = match alarm.member_id {
-            0 => ALL_MEMBERS.to_owned(),
-            id => name_of(id).unwrap_or_else(|| format!("{id:x}")),
-        };
-        raised.entry(alarm.alarm).or_default().insert(name);
-    }
-    raised
-}
-
-fn alarms_of(status: &StatusResponse) -> Vec<AlarmMember> {
-    let parse = |text: &String| {
-        // Go omits the id if it is 0.
-        let (member_id, alarm) = match text.trim().strip_prefix("memberID:") {
-            Some(rest) => rest.split_once(' ').and_then(|(id, alarm)| Some((id.parse().ok()?, alarm)))?,
-            None => (0, text.as_str()),
-        };
-        let alarm = AlarmType::from_str_name(alarm.trim().strip_prefix("alarm:")?)?;
-        Some(AlarmMember { member_id, alarm: alarm.into() })
-    };
-    status.errors.iter().filter_map(parse).collect()
-}
-
-/// Returns the size of the database as a share of its quota.
-#[allow(clippy::cast_precision_loss)] // sizes are far below 2^52
-pub fn quota_share(status: &StatusResponse, metrics: Option<&Metrics>) -> Option<f64> {
-    let reported = status.db_size_quota as f64;
-    // Members before version 3.6 only show the quota in their metrics.
-    let quota = if reported > 0.0 { Some(reported) } else { metrics?.sum("etcd_server_quota_backend_bytes") };
-    quota.filter(|quota| *quota > 0.0).map(|quota| status.db_size as f64 / quota)
-}
-
-/// Finds all members of the cluster that the endpoints of `client` belong to. If no endpoint returns the member list,
-/// the result has a member for each endpoint, and the reason.
-pub async fn find(client: &Client) -> (Vec<Target>, Option<String>) {
-    let given = client.endpoints().iter().map(|endpoint| async move {
-        let client = client.for_endpoint(endpoint);
-        (endpoint.clone(), identify(&client).await.map(|id| (id, client)))
-    });
-    let given = join_all(given).await;
-    let mut list_error = "no endpoint responds".to_owned();
-    for (_, client) in given.iter().filter_map(|(_, connected)| connected.as_ref().ok()) {
-        // Without a leader, a linearizable list is not available.
-        match client.member_list(MemberListRequest { linearizable: false }).await {
-            Ok(list) => return (targets(client, list.members, &given).await, None),
-            Err(error) => list_error = reason(&error),
-        }
-    }
-    let unlisted = given.into_iter().map(|(endpoint, connected)| {
-        let id = connected.as_ref().map_or(0, |(id, _)| *id);
-        let member = Member { id, client_ur_ls: vec![endpoint.clone()], ..Member::default() };
-        let endpoints = vec![endpoint.clone()];
-        Target { member, endpoint, client: connected.map(|(_, client)| client), endpoints }
-    });
-    (unlisted.collect(), Some(list_error))
-}
-
-/// An endpoint from the flags, with the id of its member.
-type ConfiguredEndpoint = (String, Result<(u64, Client), String>);
-
-async fn targets(client: &Client, mut members: Vec<Member>, given: &[ConfiguredEndpoint]) -> Vec<Target> {
-    members.sort_by(|left, right| left.name.cmp(&right.name));
-    let targets = members.into_iter().map(|member| async move {
-        let is_own = |connected: &Result<(u64, Client), String>| {
-            connected.as_ref().is_ok_and(|(id, _)| *id == member.id)
-        };
-        // Advertised URLs may not be reachable from here, for example behind a forwarded port.
-        let own = given.iter().filter(|(_, connected)| is_own(connected)).map(|(endpoint, _)| endpoint);
-        let endpoints: Vec<String> = own.chain(&member.client_ur_ls).cloned().collect();
-        let endpoint = endpoints.first().cloned().unwrap_or_default();
-        let mut target = Target { member, endpoint, client: Err(String::new()), endpoints };
-        target.connect(client).await;
-        target
-    });
-    join_all(targets).await
-}
-
-impl Target {
-    /// Connects to the first endpoint at which the member responds.
-    pub async fn connect(&mut self, client: &Client) {
-        let mut failed = None;
-        for endpoint in &self.endpoints {
-            let client = client.for_endpoint(endpoint);
-            let error = match identify(&client).await {
-                Ok(id) if id == self.member.id || self.member.id == 0 => {
-                    self.endpoint.clone_from(endpoint);
-                    self.client = Ok(client);
-                    return;
-                }
-                Ok(id) => format!("member {id:x} responds there; correct --advertise-client-urls"),
-                Err(error) => error,
-            };
-            failed.get_or_insert(error);
-        }
-        self.client = Err(failed.unwrap_or_else(|| "it has not started yet".to_owned()));
-    }
-
-    /// Returns the name of the member, or what else identifies it.
-    pub fn name(&self) -> String {
-        match (&*self.member.name, self.member.id) {
-            ("", 0) => self.endpoint.clone(),
-            ("", id) => format!("{id:x}"),
-            (name, _) => name.to_owned(),
-        }
-    }
-}
-
-/// Returns the id of the member at the first endpoint of `client`.
-async fn identify(client: &Client) -> Result<u64, String> {
-    client.check_connection().await.map_err(|error| reason(&error))?;
-    let status = client.status(StatusRequest {}).await.map_err(|error| reason(&error))?;
-    Ok(status.header.unwrap_or_default().member_id)
-}
-
-/// Returns the metrics of each member: from the pages at `urls`, or from the client URLs if there are none.
-pub async fn metrics(client: &Client, targets: &[Target], urls: &[String]) -> Vec<Result<String, String>> {
-    let fetch = |client: Client| async move {
-        let response = client.http_get("/metrics").await.map_err(|error| reason(&error))?;
-        match response.status().is_success() {
-            true => Ok(response.into_body()),
-            false => Err(format!("GET /metrics: {}", response.status())),
-        }
-    };
-    if urls.is_empty() {
-        let pages = targets.iter().map(|target| async move { fetch(target.client.clone()?).await });
-        return join_all(pages).await;
-    }
-    let pages = join_all(urls.iter().map(|url| fetch(client.for_endpoint(url)))).await;
-    let page_of = |target: &Target| {
-        let id = format!("{:x}", target.member.id);
-        let is_own =
-            |page: &&String| Metrics::parse(page).by_label("etcd_server_id", "server_id") == [(&*id, 1.0)];
-        let own = pages.iter().flatten().find(is_own).cloned();
-        own.ok_or_else(|| {
-            let errors: Vec<&str> =
-                pages.iter().filter_map(|page| page.as_ref().err().map(String::as_str)).collect();
-            match errors.is_empty() {
-                true => "no page of --metrics-url belongs to this member".to_owned(),
-                false => format!("no page of --metrics-url belongs to this member: {}", errors.join("; ")),
-            }
-        })
-    };
-    targets.iter().map(page_of).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn alarms_are_read_from_the_errors_of_statuses() {
-        let status = |errors: &[&str]| {
-            let errors = errors.iter().map(|error| (*error).to_owned()).collect();
-            StatusResponse { errors, ..StatusResponse::default() }
-        };
-        let all = [
-            status(&["etcdserver: no leader", "memberID:12 alarm:NOSPACE"]),
-            status(&[
-                "memberID:12 alarm:NOSPACE",
-                "memberID:7  alarm:NOSPACE ",
-                "memberID:7 alarm:CORRUPT",
-                "alarm:CORRUPT ",
-            ]),
-        ];
-        let raised = alarms(all.iter(), |id| (id == 7).then(|| "m7".to_owned()));
-        let names = |alarm: AlarmType| raised[&alarm.into()].iter().map(String::as_str).collect::<Vec<_>>();
-        assert_eq!(
-            (names(AlarmType::Nospace), names(AlarmType::Corrupt)),
-            (vec!["c", "m7"], vec![ALL_MEMBERS, "m7"])
-        );
-    }
+/// Like [`call::connection_failure`], without control characters from the server.
+pub fn connection_failure(error: client::Error) -> Failure {
+    let Failure { code, text } = call::connection_failure(error);
+    Failure { code, text: text.as_deref().map(cli::printable) }
 }

@@ -1,4 +1,6 @@
 //! Splits input lines of `watch -i` and `txn` into words.
+use golang::quoted_len;
+
 use crate::failure::{Failure, code};
 
 /// Splits a line into words. Words are separated by ASCII white space or enclosed in `"…"` (with Go's escapes) or
@@ -26,22 +28,6 @@ pub fn words(line: &[u8]) -> Result<Vec<Vec<u8>>, Failure> {
         rest = after;
     }
     Ok(words)
-}
-
-/// Returns the length of the quoted string at the start of `text`, with both quotes. The first byte is the quote. A
-/// double quote after a backslash does not end the string.
-pub fn quoted_len(text: &[u8]) -> Option<usize> {
-    let quote = *text.first()?;
-    let mut escaped = false;
-    for (at, byte) in text.iter().enumerate().skip(1) {
-        match byte {
-            _ if escaped => escaped = false,
-            b'\\' if quote == b'"' => escaped = true,
-            _ if *byte == quote => return Some(at + 1),
-            _ => {}
-        }
-    }
-    None
 }
 
 #[cfg(test)]

@@ -41,6 +41,22 @@ fn push_quoted(text: &mut String, c: char) {
     };
 }
 
+/// Returns the length of the quoted string at the start of `text`, with both quotes. The first byte is the quote. A
+/// double quote after a backslash does not end the string.
+pub fn quoted_len(text: &[u8]) -> Option<usize> {
+    let quote = *text.first()?;
+    let mut escaped = false;
+    for (at, byte) in text.iter().enumerate().skip(1) {
+        match byte {
+            _ if escaped => escaped = false,
+            b'\\' if quote == b'"' => escaped = true,
+            _ if *byte == quote => return Some(at + 1),
+            _ => {}
+        }
+    }
+    None
+}
+
 /// Parses a double-quoted Go string, for example one created by [`quote`]. Returns `None` if it is malformed.
 pub fn unquote(text: &str) -> Option<Vec<u8>> {
     let inner = text.strip_prefix('"')?.strip_suffix('"')?;

@@ -15,7 +15,7 @@ use std::fmt;
 use golang::quote;
 use serde_json::Value;
 
-pub use text::printable_line;
+pub use text::{is_line, printable_line};
 
 const PROTOBUF_PREFIX: &[u8] = b"k8s\0";
 /// Followed by `PROVIDER:VERSION:KEY_NAME:` and the ciphertext.

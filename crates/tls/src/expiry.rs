@@ -2,8 +2,10 @@
 
 use std::time::{Duration, SystemTime};
 
+use rustls::pki_types::CertificateDer;
+
 use crate::certificate::parse;
-use crate::{Files, pem};
+use crate::{ClientStream, Files, pem};
 
 /// Expiry of a certificate file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,7 +30,15 @@ pub fn certificate_expiries(files: &Files) -> Vec<Expiry> {
 
 /// Returns the time at which the first certificate of a file expires, or `None` if there is no certificate.
 pub(crate) fn first_expiry(path: &str) -> Option<SystemTime> {
-    let certificates = pem::certificates(path).ok()?;
+    earliest_end(&pem::certificates(path).ok()?)
+}
+
+/// Closes a session, and returns the time at which the first certificate that the server has presented expires.
+pub fn server_expiry<S>(session: ClientStream<S>) -> Option<SystemTime> {
+    earliest_end(session.into_unchecked().get_ref().1.peer_certificates()?)
+}
+
+fn earliest_end(certificates: &[CertificateDer<'_>]) -> Option<SystemTime> {
     let ends = certificates.iter().filter_map(|der| Some(parse(der).ok()?.validity().not_after.timestamp()));
     let seconds = u64::try_from(ends.min()?).unwrap_or(0);
     SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(seconds))

@@ -35,7 +35,7 @@ pub use self::pem::first_pem_block;
 pub use accept::{Acceptor, ClientCertificate, Rejected, Role, ServerStream};
 pub use certificate::common_name;
 pub use connect::{ClientStream, Connector};
-pub use expiry::{Expiry, certificate_expiries};
+pub use expiry::{Expiry, certificate_expiries, server_expiry};
 pub use files::{ClientFiles, Files};
 pub use generate::{SelfSignedCert, generate_self_signed};
 pub use revocation::{RevocationEvent, report_revocations};

@@ -43,7 +43,8 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("http2", &[]),
     ("json", &["proto"]),
     ("kubernetes", &["golang"]),
-    ("etcdctl", &["cli", "golang", "client", "etcdutl", "kubernetes", "tls", "proto"]),
+    ("diagnosis", &["client", "golang", "proto", "tls"]),
+    ("etcdctl", &["cli", "golang", "client", "diagnosis", "etcdutl", "kubernetes", "tls", "proto"]),
     (
         "etcdutl",
         &[
@@ -94,12 +95,26 @@ const MEMBER_LAYERS: &[&[&str]] = &[
 ];
 
 /// Crates in which `async` is allowed.
-const ASYNC: &[&str] = &["server", "balsa", "member", "proxy", "grpc", "client", "tls", "etcdctl", "objects"];
+const ASYNC: &[&str] =
+    &["server", "balsa", "member", "proxy", "grpc", "client", "tls", "etcdctl", "objects", "diagnosis"];
 
 /// Crates that may read the clock.
 const CLOCKS: &[&str] = &[
-    "server", "member", "proxy", "grpc", "logging", "client", "tls", "etcdctl", "etcdutl", "objects",
-    "bench", "cluster", "sim", "xtask",
+    "server",
+    "member",
+    "proxy",
+    "grpc",
+    "logging",
+    "client",
+    "tls",
+    "etcdctl",
+    "etcdutl",
+    "objects",
+    "diagnosis",
+    "bench",
+    "cluster",
+    "sim",
+    "xtask",
 ];
 
 /// Crates that may use `std::fs` directly.

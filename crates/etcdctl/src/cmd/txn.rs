@@ -2,6 +2,7 @@
 use std::io::BufRead;
 
 use bytes::Bytes;
+use golang::quoted_len;
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{Compare, RequestOp, TxnRequest};
@@ -13,7 +14,7 @@ use crate::failure::{Failure, code};
 use crate::flag::{Flags, HELP, Kind, flag, short};
 use crate::help;
 use crate::print::Output;
-use crate::words::{quoted_len, words};
+use crate::words::words;
 
 pub static COMMAND: Command = Command {
     usage: "txn [options]",

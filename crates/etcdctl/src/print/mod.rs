@@ -12,6 +12,7 @@ use std::time::{Duration, SystemTime};
 
 use cli::Format;
 use cli::output::Stdout;
+pub use diagnosis::text::{alarm_name, seconds};
 use proto::etcdserverpb::*;
 
 use crate::failure::{Failure, code};
@@ -179,22 +180,8 @@ fn hash_row(hash: &EndpointResponse<HashKvResponse>) -> Vec<String> {
     vec![hash.endpoint.clone(), hash.response.hash.to_string(), hash.response.hash_revision.to_string()]
 }
 
-/// Returns the name of an alarm type, or its number if it is unknown.
-pub fn alarm_name(alarm: i32) -> String {
-    AlarmType::try_from(alarm).map_or_else(|_| alarm.to_string(), |alarm| alarm.as_str_name().to_owned())
-}
-
 /// Formats a time like `2026-11-21 20:04:43 UTC`.
 pub fn date(at: SystemTime) -> String {
     let time = golang::timestamp(at).replace('T', " ");
     format!("{} UTC", time.split('.').next().unwrap_or_default())
-}
-
-/// Formats a short time in seconds.
-pub fn seconds(seconds: f64) -> String {
-    match seconds {
-        s if s >= 1.0 => format!("{s:.1} s"),
-        s if s >= 0.01 => format!("{:.0} ms", s * 1000.0),
-        s => format!("{:.1} ms", s * 1000.0),
-    }
 }

@@ -1,18 +1,17 @@
 //! `etcdctl debug`: a live view of the load, latency and replication of all members.
-mod changes;
-mod sample;
 mod screen;
 mod view;
 
 use std::io::IsTerminal;
 use std::time::Duration;
 
+use diagnosis::sample::Sampler;
+
 use crate::call::Call;
 use crate::command::{Command, DEFAULTS};
 use crate::failure::Failure;
 use crate::flag::{Kind, flag};
 use crate::{help, members};
-use sample::Sampler;
 use view::View;
 
 /// Request timeout unless `--command-timeout` is set. It is short because an unresponsive member delays each update.

@@ -3,6 +3,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
+use diagnosis::sample::{Sample, Sampler};
 use ratatui::Frame;
 use ratatui::crossterm::event::{self, Event, KeyCode, KeyEvent, KeyEventKind, KeyModifiers};
 use ratatui::layout::{Constraint, Layout, Rect};
@@ -12,7 +13,6 @@ use ratatui::widgets::{Block, Paragraph, Row, Table, TableState};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
-use super::sample::{Sample, Sampler};
 use super::view::{CHANGE_HEADINGS, MEMBER_HEADINGS, METHOD_HEADINGS, SLOW_HEADINGS, View};
 use crate::failure::Failure;
 

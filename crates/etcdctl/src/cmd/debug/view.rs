@@ -1,11 +1,12 @@
 //! Computes what `debug` shows from two samples.
 use cli::table::columns;
+use diagnosis::changes::PrefixShares;
+use diagnosis::load::{LATENCY, Method, SLOW_S, methods};
+use diagnosis::members;
+use diagnosis::metrics::Metrics;
+use diagnosis::sample::{MemberSample, Sample, SlowRequest};
 use proto::etcdserverpb::StatusResponse;
 
-use super::changes::PrefixShares;
-use super::sample::{MemberSample, Sample, SlowRequest};
-use crate::members;
-use crate::metrics::Metrics;
 use crate::print::{alarm_name, date, seconds};
 
 pub const MEMBER_HEADINGS: [&str; 12] = [
@@ -16,15 +17,8 @@ pub const METHOD_HEADINGS: [&str; 5] = ["METHOD", "REQ/S", "MEDIAN", "99 %", "SL
 pub const SLOW_HEADINGS: [&str; 4] = ["SLOW REQUEST", "TOOK", "CLIENT", "TIME"];
 pub const CHANGE_HEADINGS: [&str; 2] = ["CHANGES", "BELOW"];
 
-/// Metric with the durations of requests.
-const LATENCY: &str = "etcd_server_request_duration_seconds";
-/// Duration in seconds above which a request counts as slow. Must be a bucket bound of [`LATENCY`].
-const SLOW_S: f64 = 0.256;
 /// Number of slow requests to show for each member.
 const SLOW_REQUESTS_MAX: usize = 5;
-
-/// gRPC methods whose latency has other names in the metrics.
-const LATENCY_NAMES: [(&str, &[&str]); 2] = [("Txn", &["Txn", "ReadonlyTxn"]), ("Compact", &["Compaction"])];
 
 /// Texts to show, on the screen or as plain text. They have no control characters.
 pub struct View {
@@ -148,7 +142,7 @@ fn view_of(before: Option<&MemberSample>, now: &MemberSample, committed: u64) ->
         endpoint: now.endpoint.clone(),
         cells: cells.chain(std::iter::repeat(String::new())).take(MEMBER_HEADINGS.len()).collect(),
         error,
-        methods: methods.iter().map(Method::cells).collect(),
+        methods: methods.iter().map(method_cells).collect(),
         slow_requests: now.slow_requests.iter().rev().take(SLOW_REQUESTS_MAX).map(slow_request).collect(),
     }
 }
@@ -166,12 +160,6 @@ fn cells(
     rate: Option<String>,
     committed: u64,
 ) -> Vec<String> {
-    let role = match status.leader {
-        _ if status.is_learner => "learner",
-        leader if leader == id => "leader",
-        0 => "no leader",
-        _ => "follower",
-    };
     #[allow(clippy::cast_precision_loss)] // sizes are far below 2^52
     let (size, used) = (status.db_size as f64, status.db_size_in_use as f64);
     let watchers = metrics.sum("etcd_debugging_mvcc_watcher_total").map(|all| {
@@ -182,7 +170,7 @@ fn cells(
     let new = before.map_or(0.0, |before| durations.since(&before.histogram(LATENCY)).count_above(SLOW_S));
     let slow = (durations.count() > 0.0).then(|| format_with_subset(durations.count_above(SLOW_S), new));
     vec![
-        role.to_owned(),
+        members::role(id, status).to_owned(),
         status.raft_term.to_string(),
         status.raft_applied_index.to_string(),
         status.raft_index.to_string(),
@@ -208,52 +196,16 @@ fn percent(part: f64, whole: f64) -> String {
     if whole > 0.0 { format!("{:.0} %", part / whole * 100.0) } else { empty_cell() }
 }
 
-/// Load of a gRPC method in an interval.
-struct Method {
-    name: String,
-    /// Requests per second; messages for streams.
-    rate: f64,
-    /// Median and 99th percentile in seconds.
-    latency: Option<(f64, f64)>,
-    slow: f64,
-}
-
-impl Method {
-    fn cells(&self) -> Vec<String> {
-        let (median, p99, slow) = match self.latency {
-            Some((median, p99)) => (seconds(median), seconds(p99), self.slow.to_string()),
-            None => (empty_cell(), empty_cell(), empty_cell()),
-        };
-        vec![self.name.clone(), rate(self.rate), median, p99, slow]
-    }
+fn method_cells(method: &Method) -> Vec<String> {
+    let (median, p99, slow) = match method.latency {
+        Some((median, p99)) => (seconds(median), seconds(p99), method.slow.to_string()),
+        None => (empty_cell(), empty_cell(), empty_cell()),
+    };
+    vec![method.name.clone(), rate(method.rate), median, p99, slow]
 }
 
 fn rate(per_second: f64) -> String {
     if per_second < 10.0 { format!("{per_second:.1}") } else { format!("{per_second:.0}") }
-}
-
-fn methods(before: &Metrics, now: &Metrics, interval_s: f64) -> Vec<Method> {
-    const RECEIVED: &str = "grpc_server_msg_received_total";
-    let earlier = before.by_label(RECEIVED, "grpc_method");
-    let mut methods = Vec::new();
-    for (name, count) in now.by_label(RECEIVED, "grpc_method") {
-        let count_before = earlier.iter().find(|(known, _)| *known == name).map_or(0.0, |(_, count)| *count);
-        // A counter below its earlier value started again from zero.
-        let new = if count < count_before { count } else { count - count_before };
-        if new == 0.0 {
-            continue;
-        }
-        let own = [name];
-        let types =
-            LATENCY_NAMES.iter().find(|(method, _)| *method == name).map_or(&own[..], |(_, types)| types);
-        let histogram =
-            now.histogram_of(LATENCY, "type", types).since(&before.histogram_of(LATENCY, "type", types));
-        let latency = histogram.quantile(0.5).zip(histogram.quantile(0.99));
-        let slow = histogram.count_above(SLOW_S);
-        methods.push(Method { name: name.to_owned(), rate: new / interval_s, latency, slow });
-    }
-    methods.sort_by(|left, right| right.rate.total_cmp(&left.rate).then_with(|| left.name.cmp(&right.name)));
-    methods
 }
 
 #[cfg(test)]

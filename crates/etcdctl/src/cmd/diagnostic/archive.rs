@@ -3,11 +3,11 @@ use std::io::{self, Write};
 use std::time::SystemTime;
 
 use cli::Format;
+use diagnosis::collect::{Latency, MemberReport, MemberResponses, Report};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use proto::etcdserverpb::MemberListResponse;
 
-use super::collect::{Latency, MemberReport, MemberResponses, Report};
 use crate::new_file::NewFile;
 use crate::print::{EndpointResponse, Output, PrintError, Style};
 

@@ -1,11 +1,9 @@
 //! `etcdctl diagnostic`: reports the problems of a cluster, and saves the responses of its members.
 mod archive;
-mod collect;
-mod findings;
-mod secrets;
 mod summary;
 
-use std::time::Duration;
+use diagnosis::collect::{self, HASH_TIMEOUT};
+use diagnosis::findings;
 
 use crate::call::Call;
 use crate::command::{Command, DEFAULTS};
@@ -13,9 +11,6 @@ use crate::failure::{Failure, code};
 use crate::flag::{Kind, flag};
 use crate::new_file::NewFile;
 use crate::{help, members};
-
-/// Time to hash the data of a member, unless `--command-timeout` is set.
-const HASH_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub static COMMAND: Command = Command {
     usage: "diagnostic",

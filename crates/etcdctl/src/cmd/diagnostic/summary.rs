@@ -1,9 +1,8 @@
 //! Formats the summary of a report.
 use cli::printable;
+use diagnosis::collect::{Latency, MemberReport, Report};
+use diagnosis::findings::{Finding, Severity, compact_revisions, quota_share};
 
-use super::collect::{Latency, MemberReport, Report};
-use super::findings::{CERTIFICATE_EXPIRY, Finding, Severity, compact_revisions, quota_share};
-use crate::metrics::Metrics;
 use crate::print::{date, seconds};
 
 const HEADINGS: [&str; 9] =
@@ -79,8 +78,7 @@ fn checks(report: &Report) -> String {
     if responding().any(|responses| responses.metrics.is_ok()) {
         parts.extend(["disk and network latency", "open files"]);
     }
-    let has_certificates = |metrics: &Metrics| metrics.sum(CERTIFICATE_EXPIRY).is_some();
-    if responding().flat_map(|responses| &responses.metrics).any(has_certificates) {
+    if responding().any(|responses| !responses.certificates.is_empty()) {
         parts.push("expiry of certificates");
     }
     if responding().any(|responses| responses.clock_ahead_s.is_some()) {

@@ -3,12 +3,12 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use client::{Client, Error};
+use diagnosis::members::reason;
 use futures_util::future::{join_all, try_join_all};
 use prost::Message;
 use proto::etcdserverpb::{HashKvRequest, HashKvResponse, RangeRequest, StatusRequest};
 
 use super::diff::{self, Difference};
-use crate::members::reason;
 
 /// Size of a page that the number of requested keys aims for.
 const PAGE_BYTES: usize = 4 << 20;

@@ -2,12 +2,12 @@
 use std::collections::BTreeMap;
 
 use client::{Client, Error};
+use diagnosis::members::{self, Target};
 use futures_util::future::join_all;
 use proto::etcdserverpb::{MemberListRequest, StatusRequest};
 use serde_json::Value;
 
 use super::plan::{Cluster, Obstacle};
-use crate::members::{self, Target};
 
 /// Errors of a change that comes too early, or that an earlier request has made already.
 const TEMPORARY_ERRORS: [&str; 6] = [

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use proto::etcdserverpb::AlarmType;
 
-use super::collect::{Latency, MemberReport, MemberResponses, Report};
+use crate::collect::{Latency, MemberReport, MemberResponses, Report};
 use crate::members;
-use crate::print::{alarm_name, seconds};
+use crate::text::{alarm_name, seconds};
 
 /// Quantile of durations and round trips that is compared with the limits below.
 const QUANTILE: f64 = 0.99;
@@ -21,10 +21,10 @@ const PROBE_MAX: Duration = Duration::from_millis(100);
 /// Entries that a follower may be behind while the cluster is busy.
 const LAG_MAX: u64 = 1000;
 const CLOCK_DIFFERENCE_MAX_S: f64 = 2.0;
-/// Metric of Balsa: seconds until the first certificate in a file expires.
-pub const CERTIFICATE_EXPIRY: &str = "etcd_tls_certificate_expiry_seconds";
 /// Members log a warning if a certificate expires within this number of days.
 const CERTIFICATE_DAYS_MIN: f64 = 30.0;
+/// The threshold of the alert `EtcdBackupLagging`.
+pub const BACKUP_LAG_MAX_S: f64 = 300.0;
 const QUOTA_SHARE_MAX: f64 = 0.8;
 const UNUSED_SHARE_MAX: f64 = 0.5;
 /// Less unused space is not worth a defragmentation.
@@ -260,13 +260,11 @@ fn damage(report: &Report) -> Vec<Finding> {
 }
 
 fn backup(report: &Report) -> Vec<Finding> {
-    /// The threshold of the alert `EtcdBackupLagging`.
-    const LAG_MAX_S: f64 = 300.0;
     let advice = "Look for \"failed to write the backup\" in its log. Save a snapshot meanwhile.";
     let lagging = responding(report).filter_map(|(member, responses)| {
         let lag_s = responses.metrics.as_ref().ok()?.sum("balsa_backup_lag_seconds")?;
         let problem = format!("{} reports that the backup is {lag_s:.0} s behind.", member.name);
-        (lag_s > LAG_MAX_S).then(|| finding(Warning, problem, advice))
+        (lag_s > BACKUP_LAG_MAX_S).then(|| finding(Warning, problem, advice))
     });
     lagging.collect()
 }
@@ -308,8 +306,7 @@ pub fn compact_revisions(report: &Report) -> BTreeSet<i64> {
 fn certificates(report: &Report) -> Vec<Finding> {
     let mut found = Vec::new();
     for (member, responses) in responding(report) {
-        let Ok(metrics) = &responses.metrics else { continue };
-        for (file, left_s) in metrics.by_label(CERTIFICATE_EXPIRY, "file") {
+        for (file, left_s) in &responses.certificates {
             let days = left_s / 86400.0;
             let (severity, when) = match days {
                 days if days < 0.0 => (Critical, "has expired".to_owned()),
@@ -511,242 +508,4 @@ fn not_checked(report: &Report) -> Vec<Finding> {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::time::SystemTime;
-
-    use proto::etcdserverpb::{HashKvResponse, Member, ResponseHeader, StatusResponse};
-
-    use super::*;
-    use crate::metrics::Metrics;
-
-    fn member(id: u64) -> MemberReport {
-        let name = format!("m{id}");
-        let urls = vec![format!("http://{name}:2379")];
-        let status = StatusResponse {
-            header: Some(ResponseHeader { member_id: id, revision: 9, ..ResponseHeader::default() }),
-            version: "3.7.1".to_owned(),
-            leader: 1,
-            raft_index: 5000,
-            raft_applied_index: 5000,
-            db_size: 1_000_000_000,
-            db_size_in_use: 900_000_000,
-            db_size_quota: 2_000_000_000,
-            ..StatusResponse::default()
-        };
-        let responses = MemberResponses {
-            status,
-            hash: Some(Ok(HashKvResponse { hash: 7, ..HashKvResponse::default() })),
-            reads: Some(Latency { took: vec![Duration::from_millis(1)], error: None }),
-            writes: None,
-            metrics: Ok(Metrics::default()),
-            pages: Vec::new(),
-            clock_ahead_s: Some(-0.5),
-        };
-        MemberReport {
-            member: Member { id, name: name.clone(), client_ur_ls: urls.clone(), ..Member::default() },
-            name,
-            endpoint: urls[0].clone(),
-            responses: Ok(responses),
-        }
-    }
-
-    fn healthy_report() -> Report {
-        let members = (1..=3).map(member).collect();
-        Report {
-            time: SystemTime::UNIX_EPOCH,
-            members,
-            list_error: None,
-            login_error: None,
-            hash_revision: 9,
-        }
-    }
-
-    /// Returns the severities and problems that are found in a healthy cluster after a change.
-    fn findings_after(change: impl Fn(&mut Report)) -> String {
-        let mut report = healthy_report();
-        change(&mut report);
-        let found = find(&report);
-        found.iter().map(|finding| format!("{:?}: {}\n", finding.severity, finding.problem)).collect()
-    }
-
-    /// As [`findings_after`], for a change of the responses of member 3.
-    fn findings_after_response(change: impl Fn(&mut MemberResponses)) -> String {
-        findings_after(|report| report.members[2].responses.iter_mut().for_each(&change))
-    }
-
-    fn metrics(page: &str) -> String {
-        findings_after_response(|responses| responses.metrics = Ok(Metrics::parse(page)))
-    }
-
-    #[test]
-    fn nothing_is_found_in_a_healthy_cluster() {
-        assert_eq!(findings_after(|_| {}), "");
-    }
-
-    #[test]
-    fn lagging_backup_is_found() {
-        assert_eq!(metrics("balsa_backup_lag_seconds 40"), "");
-        assert_eq!(
-            metrics("balsa_backup_lag_seconds 400"),
-            "Warning: m3 reports that the backup is 400 s behind.\n"
-        );
-    }
-
-    #[test]
-    fn lost_members_and_leaders_are_found() {
-        let stop = |member: &mut MemberReport| member.responses = Err("connection refused".to_owned());
-        let m3 = "Critical: m3 does not respond at http://m3:2379: connection refused.\n";
-        assert_eq!(findings_after(|report| stop(&mut report.members[2])), m3);
-        let found = findings_after(|report| {
-            report.members[1..].iter_mut().for_each(stop);
-            report.members[0].responses.iter_mut().for_each(|responses| responses.status.leader = 0);
-        });
-        assert!(found.starts_with("Critical: The cluster has no leader"), "{found}");
-        assert!(found.ends_with(m3), "{found}");
-        let mut report = healthy_report();
-        stop(&mut report.members[2]);
-        assert!(find(&report)[0].advice.contains("`etcdctl member remove 3`"));
-        stop(&mut report.members[1]);
-        assert!(find(&report).iter().all(|finding| !finding.advice.contains("member remove")), "no majority");
-        let found = findings_after(|report| report.members.iter_mut().for_each(stop));
-        assert!(found.starts_with("Critical: No member responds."), "{found}");
-        assert_eq!(
-            findings_after_response(|responses| responses.status.leader = 0),
-            "Critical: m3 has no leader, although others have one.\n"
-        );
-        assert_eq!(
-            findings_after(|report| {
-                report.members[2] = MemberReport { responses: Err(String::new()), ..member(3) };
-                report.members[2].member.client_ur_ls.clear();
-                report.members[2].member.peer_ur_ls.push("http://m3:2380".to_owned());
-            }),
-            "Warning: A member was added for http://m3:2380, but has not started yet.\n"
-        );
-    }
-
-    #[test]
-    fn members_that_reject_requests_are_not_lost() {
-        let refuse = |report: &mut Report| {
-            let refused = || Err("etcdserver: user name is empty".to_owned());
-            report.members.iter_mut().for_each(|member| member.responses = refused());
-        };
-        assert_eq!(
-            findings_after(refuse),
-            "Critical: Authentication is enabled, and members reject requests.\n"
-        );
-        let found = findings_after(|report| {
-            refuse(report);
-            report.login_error = Some("timeout".to_owned());
-            report.members[2].responses = Err("connection refused".to_owned());
-        });
-        let expected = "Critical: The cluster cannot check the password of --user: timeout.\n\
-                        Critical: m3 does not respond at http://m3:2379: connection refused.\n";
-        assert_eq!(found, expected);
-    }
-
-    #[test]
-    fn damaged_data_and_alarms_are_found() {
-        assert_eq!(
-            findings_after_response(|responses| responses.hash =
-                Some(Ok(HashKvResponse { hash: 8, ..HashKvResponse::default() }))),
-            "Critical: The data up to revision 9 differs: m1, m2 (hash 7) and m3 (hash 8).\n"
-        );
-        let compacted = HashKvResponse { hash: 8, compact_revision: 5, ..HashKvResponse::default() };
-        assert_eq!(
-            findings_after_response(|responses| responses.hash = Some(Ok(compacted))),
-            "Note: The data was not compared: members have compacted different revisions.\n"
-        );
-        let mut report = healthy_report();
-        report.members.truncate(2);
-        report.members[1].responses.iter_mut().for_each(|responses| {
-            responses.hash = Some(Ok(HashKvResponse { hash: 8, ..HashKvResponse::default() }));
-            responses.status.errors.push("alarm:CORRUPT ".to_owned());
-        });
-        let found = find(&report);
-        assert_eq!(found.len(), 2);
-        assert!(found.iter().all(|finding| finding.advice.contains("emove no member")), "{found:?}");
-        assert_eq!(
-            findings_after(|report| {
-                let responses = report.members.iter_mut().flat_map(|member| &mut member.responses);
-                responses.for_each(|responses| {
-                    responses.status.errors.push("memberID:2 alarm:NOSPACE".to_owned())
-                });
-            }),
-            "Critical: Alarm NOSPACE of m2: the database has reached its quota, and the cluster refuses writes.\n"
-        );
-    }
-
-    #[test]
-    fn sizes_versions_lag_and_clocks_are_compared() {
-        assert_eq!(
-            findings_after_response(|responses| responses.status.db_size = 1_700_000_000),
-            "Warning: The database is near its quota or above: m3 (85 %).\n"
-        );
-        assert_eq!(
-            findings_after_response(|responses| responses.status.db_size_in_use = 400_000_000),
-            "Note: Much of the database file is unused: m3 (600 of 1000 MB).\n"
-        );
-        assert_eq!(
-            findings_after_response(|responses| responses.status.raft_applied_index = 3000),
-            "Warning: Members are behind the others: m3 (2000 entries).\n"
-        );
-        assert_eq!(
-            findings_after_response(|responses| responses.status.version = "3.6.0".to_owned()),
-            "Note: Members have different versions: m1 (3.7.1), m2 (3.7.1), m3 (3.6.0).\n"
-        );
-        assert_eq!(
-            findings_after_response(|responses| responses.clock_ahead_s = Some(9.5)),
-            "Warning: The clock of m3 is 10 s ahead of that of m1.\n"
-        );
-    }
-
-    #[test]
-    fn slow_disks_and_networks_and_old_certificates_are_found() {
-        let slow = |name: &str, count: u32| {
-            metrics(&format!("{name}_bucket{{le=\"0.256\"}} 0\n{name}_bucket{{le=\"0.512\"}} {count}\n"))
-        };
-        let sync = "etcd_disk_wal_fsync_duration_seconds";
-        assert_eq!(
-            slow(sync, 100),
-            "Warning: The disk is slow. 1 % of the syncs of the log take longer than 10 ms: m3 (509 ms).\n"
-        );
-        assert_eq!(slow(sync, 99), "", "too few observations");
-        assert_eq!(
-            slow("etcd_network_peer_round_trip_time_seconds", 100),
-            "Warning: The network between members is slow: m3 (509 ms).\n"
-        );
-        assert_eq!(
-            findings_after_response(|responses| {
-                responses.reads = Some(Latency { took: vec![Duration::from_millis(250)], error: None });
-                responses.writes = Some(Latency { took: Vec::new(), error: Some("timeout".to_owned()) });
-            }),
-            "Critical: Members respond, but requests fail: m3 (timeout).\nWarning: Reads are slow: m3 (250 ms).\n"
-        );
-        let expiry = CERTIFICATE_EXPIRY;
-        assert_eq!(
-            metrics(&format!(
-                "{expiry}{{file=\"a\"}} 172800\n{expiry}{{file=\"b\"}} -5\n{expiry}{{file=\"c\"}} 1e8\n"
-            )),
-            "Critical: A certificate in b of m3 has expired.\nWarning: A certificate in a of m3 expires in 2 days.\n"
-        );
-        assert_eq!(
-            metrics("process_open_fds 900\nprocess_max_fds 1000\n"),
-            "Warning: Few file descriptors are left for connections: m3 (900 of 1000).\n"
-        );
-    }
-
-    #[test]
-    fn missing_responses_are_reported_last() {
-        let found = findings_after(|report| {
-            report.login_error = Some("timeout".to_owned());
-            report.list_error = Some("timeout".to_owned());
-            for responses in report.members.iter_mut().flat_map(|member| &mut member.responses) {
-                responses.hash = Some(Err("permission denied".to_owned()));
-                responses.metrics = Err("404".to_owned());
-                responses.status.raft_applied_index = 0;
-            }
-        });
-        let severities: Vec<&str> = found.lines().filter_map(|line| line.split(':').next()).collect();
-        assert_eq!(severities, ["Warning", "Note", "Note", "Note", "Note"], "{found}");
-    }
-}
+mod tests;

@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use proto::etcdserverpb::{Member, MemberListRequest, StatusRequest, StatusResponse};
 use serde_json::Value;
 
-use super::changes::{Changes, PrefixShares};
+use crate::changes::{Changes, PrefixShares};
 use crate::members::{self, Target, reason};
 use crate::metrics::Metrics;
 
@@ -64,6 +64,8 @@ pub struct Sampler {
     client: Client,
     metrics_urls: Vec<String>,
     targets: Vec<Target>,
+    /// Why the members could never be listed.
+    list_error: Option<String>,
     changes: Option<Changes>,
     /// Whether to watch the changes. Can be switched between two samples.
     pub watches_changes: Arc<AtomicBool>,
@@ -72,8 +74,14 @@ pub struct Sampler {
 impl Sampler {
     pub fn new(client: Client, metrics_urls: Vec<String>, watches_changes: bool) -> Sampler {
         let watches_changes = Arc::new(AtomicBool::new(watches_changes));
-        let mut sampler =
-            Sampler { client, metrics_urls, targets: Vec::new(), changes: None, watches_changes };
+        let mut sampler = Sampler {
+            client,
+            metrics_urls,
+            targets: Vec::new(),
+            list_error: None,
+            changes: None,
+            watches_changes,
+        };
         sampler.update_watch();
         sampler
     }
@@ -114,6 +122,11 @@ impl Sampler {
         Sample { time: SystemTime::now(), members, changes: self.changes.as_mut().map(Changes::take) }
     }
 
+    /// Returns the members of the last sample in its order, as [`members::find`] does.
+    pub fn members(&self) -> (Vec<Target>, Option<String>) {
+        (self.targets.clone(), self.list_error.clone())
+    }
+
     /// Starts or ends the watch on all keys.
     fn update_watch(&mut self) {
         if !self.watches_changes.load(Relaxed) {
@@ -134,8 +147,12 @@ impl Sampler {
             list.members.len() == self.targets.len() && list.members.iter().all(is_known)
         });
         if !is_same {
-            self.targets = members::find(&self.client).await.0;
-            return;
+            let (found, error) = members::find_again(&self.client, &self.targets).await;
+            // Members that were listed once keep their names while the whole cluster is down.
+            if error.is_none() || self.list_error.is_some() || self.targets.is_empty() {
+                (self.targets, self.list_error) = (found, error);
+                return;
+            }
         }
         let disconnected = self.targets.iter_mut().filter(|target| target.client.is_err());
         join_all(disconnected.map(|target| target.connect(&self.client))).await;

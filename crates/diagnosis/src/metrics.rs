@@ -1,5 +1,5 @@
 //! Metrics of a member, in the Prometheus text format.
-use crate::words::quoted_len;
+use golang::quoted_len;
 
 /// The samples of a `/metrics` page.
 #[derive(Default)]

@@ -7,12 +7,16 @@ use proto::etcdserverpb::{
     DeleteRangeRequest, HashKvRequest, HashKvResponse, Member, PutRequest, StatusRequest, StatusResponse,
 };
 
-use super::secrets;
 use crate::members::{self, Target, reason};
 use crate::metrics::Metrics;
+use crate::secrets;
 
+/// Time to hash the data of a member, unless `--command-timeout` is set.
+pub const HASH_TIMEOUT: Duration = Duration::from_secs(60);
 /// Number of reads, and of writes, that measure the latency of a member.
 const PROBES: usize = 10;
+/// Metric of Balsa: seconds until the first certificate in a file expires.
+const CERTIFICATE_EXPIRY: &str = "etcd_tls_certificate_expiry_seconds";
 /// Attempts to hash the data of all members between two compactions.
 const HASH_ATTEMPTS: usize = 3;
 const PAUSE_AFTER_COMPACTION: Duration = Duration::from_secs(1);
@@ -62,6 +66,8 @@ pub struct MemberResponses {
     pub pages: Vec<(&'static str, String)>,
     /// How far the clock of the member is ahead of the local one, in seconds.
     pub clock_ahead_s: Option<f64>,
+    /// Where the member has certificates, each with the seconds until the first of them expires.
+    pub certificates: Vec<(String, f64)>,
 }
 
 /// Durations of repeated requests, up to the first one that failed.
@@ -80,8 +86,16 @@ impl Latency {
 }
 
 pub async fn collect(client: &Client, options: &Options, login_error: Option<String>) -> Report {
+    Report { login_error, ..collect_from(client, members::find(client).await, options).await }
+}
+
+/// Like [`collect`], with a result of [`members::find`].
+pub async fn collect_from(
+    client: &Client,
+    (targets, list_error): (Vec<Target>, Option<String>),
+    options: &Options,
+) -> Report {
     let time = SystemTime::now();
-    let (targets, list_error) = members::find(client).await;
     let pages = members::metrics(client, &targets, &options.metrics_urls).await;
     let members = targets.iter().zip(pages).map(|(target, page)| async move {
         let responses = match &target.client {
@@ -96,7 +110,7 @@ pub async fn collect(client: &Client, options: &Options, login_error: Option<Str
         }
     });
     let members = join_all(members).await;
-    let mut report = Report { time, members, list_error, login_error, hash_revision: 0 };
+    let mut report = Report { time, members, list_error, login_error: None, hash_revision: 0 };
     if let Some(timeout) = options.hash_timeout {
         hash(&mut report, &targets, timeout).await;
     }
@@ -115,7 +129,18 @@ async fn query_member(
     let metrics = page.as_ref().map(|page| Metrics::parse(page)).map_err(Clone::clone);
     pages.push(("metrics.txt", page.unwrap_or_else(|error| format!("no response: {error}\n"))));
     let writes = if probes_writes && !status.is_learner { Some(probe_writes(client).await) } else { None };
-    Ok(MemberResponses { status, hash: None, reads, writes, metrics, pages, clock_ahead_s })
+    let certificates = certificates(client, metrics.as_ref().ok()).await;
+    Ok(MemberResponses { status, hash: None, reads, writes, metrics, pages, clock_ahead_s, certificates })
+}
+
+/// Balsa reports all its certificate files. Of Go etcd, only the certificates that it presents to clients are known.
+async fn certificates(client: &Client, metrics: Option<&Metrics>) -> Vec<(String, f64)> {
+    let files = metrics.map_or(Vec::new(), |metrics| metrics.by_label(CERTIFICATE_EXPIRY, "file"));
+    if !files.is_empty() {
+        return files.into_iter().map(|(file, left_s)| (file.to_owned(), left_s)).collect();
+    }
+    let end = client.certificate_expiry().await;
+    end.map(|end| ("--cert-file".to_owned(), seconds_between(SystemTime::now(), end))).into_iter().collect()
 }
 
 /// Returns the HTTP pages of a member, and how far its clock is ahead of the local one, in seconds.
@@ -160,7 +185,8 @@ async fn probe<F: Future<Output = Result<(), Error>>>(request: impl Fn() -> F) -
     latency
 }
 
-async fn read(client: &Client) -> Result<(), Error> {
+/// Sends a linearizable read, for which the user needs no permission.
+pub async fn read(client: &Client) -> Result<(), Error> {
     match client.range(client::range::key("health")).await {
         // These errors also prove that a quorum has responded.
         Err(Error::Server(status))

@@ -1,0 +1,17 @@
+//! Samples the members of a cluster and finds its problems, for `etcdctl diagnostic`, `debug` and `console`.
+//!
+//! This crate is internal to Balsa. Its API may change in any release.
+//!
+//! [`collect`] queries all members once, and [`findings`] judges the result. [`sample`] queries them repeatedly, and
+//! [`load`] computes rates from two samples. All of it also works with members of Go etcd.
+#![allow(missing_docs, reason = "internal crate")]
+
+pub mod changes;
+pub mod collect;
+pub mod findings;
+pub mod load;
+pub mod members;
+pub mod metrics;
+pub mod sample;
+mod secrets;
+pub mod text;
