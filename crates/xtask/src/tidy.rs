@@ -44,7 +44,25 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("json", &["proto"]),
     ("kubernetes", &["golang"]),
     ("diagnosis", &["client", "golang", "proto", "tls"]),
-    ("etcdctl", &["cli", "golang", "client", "diagnosis", "etcdutl", "kubernetes", "tls", "proto"]),
+    (
+        "console",
+        &[
+            "client",
+            "diagnosis",
+            "golang",
+            "kubernetes",
+            "restore",
+            "store",
+            "mvcc",
+            "backend",
+            "disk",
+            "proto",
+        ],
+    ),
+    (
+        "etcdctl",
+        &["cli", "golang", "client", "console", "diagnosis", "etcdutl", "kubernetes", "tls", "proto"],
+    ),
     (
         "etcdutl",
         &[
@@ -95,11 +113,23 @@ const MEMBER_LAYERS: &[&[&str]] = &[
 ];
 
 /// Crates in which `async` is allowed.
-const ASYNC: &[&str] =
-    &["server", "balsa", "member", "proxy", "grpc", "client", "tls", "etcdctl", "objects", "diagnosis"];
+const ASYNC: &[&str] = &[
+    "server",
+    "balsa",
+    "member",
+    "proxy",
+    "grpc",
+    "client",
+    "tls",
+    "etcdctl",
+    "objects",
+    "diagnosis",
+    "console",
+];
 
 /// Crates that may read the clock.
 const CLOCKS: &[&str] = &[
+    "console",
     "server",
     "member",
     "proxy",
@@ -256,7 +286,7 @@ fn sources(dir: &Path, files: &mut Vec<PathBuf>) -> std::io::Result<()> {
     for entry in std::fs::read_dir(dir)? {
         let path = entry?.path();
         if path.is_dir() {
-            if !path.ends_with("gen") && !path.ends_with("target") {
+            if !["gen", "target", "node_modules"].iter().any(|name| path.ends_with(name)) {
                 sources(&path, files)?;
             }
         } else if path.extension().is_some_and(|e| e == "rs") {

@@ -4,6 +4,7 @@ mod auth;
 mod check;
 mod compaction;
 mod completion;
+mod console;
 mod debug;
 mod defrag;
 mod del;
@@ -66,6 +67,7 @@ pub static ROOT: Command = Command {
         &options::COMMAND,
         &diagnostic::COMMAND,
         &debug::COMMAND,
+        &console::COMMAND,
         &help::COMMAND,
     ],
     ..DEFAULTS

@@ -1,0 +1,38 @@
+//! Users and roles with their permissions.
+use proto::authpb::Permission;
+use serde_json::{Value, json};
+
+use crate::key::Key;
+use crate::problem::Result;
+use crate::source::Source;
+
+pub async fn show(source: &Source) -> Result<Value> {
+    let access = source.access().await?;
+    // Names get the escapes of keys, so that invisible characters cannot disguise them.
+    let text = |name: &String| Key::copy(name.as_bytes()).to_string();
+    let users = access
+        .users
+        .iter()
+        .map(|(name, roles)| json!({"name": text(name), "roles": Value::from_iter(roles.iter().map(text))}));
+    let roles = access.roles.iter().map(|(name, permissions)| {
+        json!({"name": text(name), "permissions": Value::from_iter(permissions.iter().map(permission))})
+    });
+    Ok(json!({
+        "isEnabled": access.is_enabled,
+        "isPartial": access.is_partial,
+        "users": Value::from_iter(users),
+        "roles": Value::from_iter(roles),
+    }))
+}
+
+fn permission(permission: &Permission) -> Value {
+    let (key, end) = (&permission.key[..], &permission.range_end[..]);
+    let scope = match (key, end) {
+        (_, b"") => "key",
+        (b"" | b"\0", b"\0") => "all",
+        _ if client::range::prefix_end(key) == end => "prefix",
+        (_, b"\0") => "from",
+        _ => "range",
+    };
+    json!({"type": permission.perm_type().as_str_name(), "scope": scope, "key": Key::copy(key), "end": Key::copy(end)})
+}

@@ -1,0 +1,100 @@
+//! Live changes below a prefix: as a list, or added up by prefix.
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+
+use futures_util::stream::{self, LocalBoxStream, StreamExt};
+use http::StatusCode;
+use proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
+use proto::mvccpb::KeyValue;
+use serde_json::{Value, json};
+
+use super::stream::Output;
+use crate::key::Key;
+use crate::problem::{Problem, Result};
+use crate::source::Source;
+use crate::usage::{Tree, Usage};
+
+const EVENTS_INTERVAL: Duration = Duration::from_millis(500);
+/// Of more changes in an interval, only the latest are listed.
+const EVENTS_MAX: usize = 200;
+const ACTIVITY_INTERVAL: Duration = Duration::from_secs(2);
+
+pub async fn events(source: &Source, prefix: Key, output: &Output) -> Result<()> {
+    let mut watch = Watch::start(source, prefix).await?;
+    let (mut events, mut total) = (VecDeque::<Value>::new(), 0_u64);
+    loop {
+        output.send(json!({"events": std::mem::take(&mut events), "total": total})).await;
+        let list = |kv: KeyValue| {
+            total += 1;
+            events.truncate(EVENTS_MAX - 1);
+            events.push_front(json!({"key": Key(kv.key), "revision": kv.mod_revision, "version": kv.version, "size": kv.value.len()}));
+        };
+        watch.receive(EVENTS_INTERVAL, output, list).await?;
+    }
+}
+
+pub async fn activity(source: &Source, prefix: Key, output: &Output) -> Result<()> {
+    let mut watch = Watch::start(source, prefix.clone()).await?;
+    let (start, mut tree) = (Instant::now(), Tree::new(prefix));
+    loop {
+        output.send(json!({"tree": tree.summary(), "seconds": start.elapsed().as_secs_f64()})).await;
+        let count = |kv: KeyValue| tree.add(&kv.key, Usage { writes: 1, ..Usage::default() });
+        watch.receive(ACTIVITY_INTERVAL, output, count).await?;
+    }
+}
+
+struct Watch<'a> {
+    source: &'a Source,
+    prefix: Key,
+    /// A stream, because waiting for its next item can be canceled without losing progress.
+    responses: LocalBoxStream<'static, std::result::Result<WatchResponse, client::Error>>,
+}
+
+impl<'a> Watch<'a> {
+    async fn start(source: &'a Source, prefix: Key) -> Result<Watch<'a>> {
+        let (key, range_end) = client::range::prefix(&prefix.0);
+        let start_revision = source.revision(&key).await?.saturating_add(1);
+        let request = WatchCreateRequest {
+            key,
+            range_end,
+            start_revision,
+            progress_notify: true,
+            ..WatchCreateRequest::default()
+        };
+        let watcher = source.cluster()?.client.watch(request);
+        let responses = stream::unfold(watcher, |mut watcher| async {
+            Some((watcher.next().await.transpose()?, watcher))
+        });
+        Ok(Watch { source, prefix, responses: responses.boxed_local() })
+    }
+
+    /// Passes the changes of one interval to `each`. Deletions have version 0.
+    async fn receive(
+        &mut self,
+        interval: Duration,
+        output: &Output,
+        mut each: impl FnMut(KeyValue),
+    ) -> Result<()> {
+        let (end, mut is_idle) = (Instant::now() + interval, true);
+        while Instant::now() < end
+            && let Ok(response) = tokio::time::timeout_at(end.into(), self.responses.next()).await
+        {
+            let Some(response) = response.transpose()?.filter(|response| !response.canceled) else {
+                let problem = "The cluster has ended the watch, so changes are missing.";
+                return Err(Problem::new(
+                    StatusCode::GONE,
+                    problem,
+                    "Try again to continue with new changes.",
+                ));
+            };
+            is_idle = false;
+            response.events.into_iter().filter_map(|event| event.kv).for_each(&mut each);
+        }
+        // A watch reconnects silently, but an unreachable cluster must not look like an idle one.
+        while is_idle && let Err(problem) = self.source.revision(&self.prefix.0).await {
+            output.send(json!(problem)).await;
+            tokio::time::sleep(interval).await;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,67 @@
+//! Leases with their time left and their keys.
+use futures_util::{StreamExt, TryStreamExt, stream};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::key::Key;
+use crate::problem::{Problem, Result};
+use crate::source::Source;
+
+const LEASES_MAX: usize = 50;
+const KEYS_IN_LIST_MAX: usize = 3;
+const KEYS_MAX: usize = 200;
+const CONCURRENT_CALLS: usize = 4;
+
+#[derive(Deserialize)]
+pub struct ListRequest {
+    #[serde(default)]
+    offset: usize,
+}
+
+#[derive(Deserialize)]
+pub struct Request {
+    id: String,
+    /// Number of keys to skip.
+    #[serde(default)]
+    offset: usize,
+}
+
+/// Formats an id as `etcdctl lease` does. JavaScript would round it as a number.
+pub fn id_text(id: i64) -> String {
+    if id < 0 { format!("-{:015x}", id.unsigned_abs()) } else { format!("{id:016x}") }
+}
+
+pub async fn list(source: &Source, request: ListRequest) -> Result<Value> {
+    let mut ids = source.lease_ids().await?;
+    ids.sort_unstable();
+    let page =
+        ids.iter().skip(request.offset).take(LEASES_MAX).map(|id| describe(source, *id, 0, KEYS_IN_LIST_MAX));
+    let mut leases: Vec<Value> = stream::iter(page).buffered(CONCURRENT_CALLS).try_collect().await?;
+    leases.retain(|lease| !lease.is_null());
+    Ok(json!({"leases": leases, "total": ids.len(), "pageSize": LEASES_MAX}))
+}
+
+pub async fn show(source: &Source, request: Request) -> Result<Value> {
+    let id = golang::parse_int(request.id.trim(), 16)
+        .map_err(|_| Problem::bad_request("the id of a lease is a hexadecimal number"))?;
+    Ok(json!({"lease": describe(source, id, request.offset, KEYS_MAX).await?, "pageSize": KEYS_MAX}))
+}
+
+/// Returns `null` for a lease that has ended.
+async fn describe(source: &Source, id: i64, offset: usize, limit: usize) -> Result<Value> {
+    let (lease, problem) = match source.lease(id, true).await {
+        Err(problem) if problem.status.is_client_error() => (source.lease(id, false).await?, Some(problem)),
+        result => (result?, None),
+    };
+    let Some(mut lease) = lease else { return Ok(Value::Null) };
+    lease.keys.sort_unstable();
+    let keys: Vec<Key> = lease.keys.iter().skip(offset).take(limit).cloned().map(Key).collect();
+    Ok(json!({
+        "id": id_text(id),
+        "left": lease.ttl,
+        "granted": lease.granted_ttl,
+        "count": lease.keys.len(),
+        "keys": keys,
+        "keysProblem": problem,
+    }))
+}

@@ -1,0 +1,86 @@
+//! The calls of the page. `web/src/api.ts` has the types of their requests and responses.
+mod access;
+mod changes;
+mod history;
+mod keys;
+mod leases;
+mod overview;
+mod space;
+mod stream;
+mod value;
+mod write;
+
+use std::rc::Rc;
+
+use http::StatusCode;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use tokio::sync::mpsc;
+
+use self::stream::Streams;
+use crate::monitor::Monitor;
+use crate::problem::{Problem, Result};
+use crate::source::Source;
+
+pub struct Api {
+    source: Rc<Source>,
+    monitor: Rc<Monitor>,
+    streams: Streams,
+}
+
+pub enum Reply {
+    Single(Value),
+    Stream(mpsc::Receiver<Value>),
+}
+
+impl Api {
+    /// Must be called within a `LocalSet`.
+    pub fn start(source: Source) -> Api {
+        let api = Api { source: Rc::new(source), monitor: Rc::default(), streams: Streams::new() };
+        let (source, monitor) = (Rc::clone(&api.source), Rc::clone(&api.monitor));
+        tokio::task::spawn_local(async move {
+            if let Source::Cluster(cluster) = &*source {
+                monitor.run(cluster).await;
+            }
+        });
+        api
+    }
+
+    pub async fn call(&self, name: &str, body: &[u8]) -> Result<Reply> {
+        let Api { source, monitor, streams } = self;
+        Ok(Reply::Single(match name {
+            "session" => session(source),
+            "overview" => overview::show(source, monitor).await?,
+            "compare" => overview::compare(source.cluster()?).await,
+            "keys" => keys::list(source, parse(body)?).await?,
+            "value" => value::show(source, parse(body)?).await?,
+            "history" => history::list(source, parse(body)?).await?,
+            "write" => write::write(source.cluster()?, parse(body)?).await?,
+            "leases" => leases::list(source, parse(body)?).await?,
+            "lease" => leases::show(source, parse(body)?).await?,
+            "access" => access::show(source).await?,
+            "changes" => return streams.start(source, parse(body)?, changes::events),
+            "activity" => return streams.start(source, parse(body)?, changes::activity),
+            "space" => return streams.start(source, parse(body)?, space::measure),
+            _ => {
+                return Err(Problem::new(StatusCode::NOT_FOUND, "There is no such call.", "Reload the page."));
+            }
+        }))
+    }
+}
+
+fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T> {
+    serde_json::from_slice(body).map_err(Problem::bad_request)
+}
+
+fn session(source: &Source) -> Value {
+    match source {
+        Source::Cluster(cluster) => {
+            let mode = if cluster.allows_writes { "writable" } else { "read-only" };
+            json!({"mode": mode, "source": cluster.client.endpoints().join(", "), "user": cluster.user})
+        }
+        Source::Snapshot(snapshot) => {
+            json!({"mode": "snapshot", "source": snapshot.path.to_string_lossy(), "user": null})
+        }
+    }
+}

@@ -1,0 +1,119 @@
+//! The value of a key in all its forms. No other call returns values, so this one alone withholds Secrets.
+use std::fmt::{self, Display, Write};
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use kubernetes::Decoded;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::leases;
+use crate::key::Key;
+use crate::problem::Result;
+use crate::source::Source;
+
+/// A longer form is left out. Indentation makes a deeply nested value a hundred times as long.
+const FORM_BYTES_MAX: usize = 16 << 20;
+
+#[derive(Deserialize)]
+pub struct Request {
+    key: Key,
+    #[serde(default)]
+    revision: i64,
+    #[serde(default)]
+    reveal: bool,
+}
+
+pub async fn show(source: &Source, request: Request) -> Result<Value> {
+    let Some(kv) = source.get(&request.key.0, request.revision).await? else { return Ok(Value::Null) };
+    let decoded = kubernetes::decode(&kv.value);
+    let (kind, is_secret) = match &decoded {
+        Decoded::Object(object) | Decoded::UnknownKind(object) => {
+            (Some(format!("{} {}", object.kind, object.api_version)), object.is_secret())
+        }
+        Decoded::Encrypted { .. } => (None, false),
+        // The kind is not known, for example because the value is damaged or in CBOR.
+        _ => (None, kv.key.split(|byte| *byte == b'/').rev().skip(1).any(|folder| folder == b"secrets")),
+    };
+    Ok(json!({
+        "revision": kv.mod_revision,
+        "created": kv.create_revision,
+        "version": kv.version,
+        "lease": (kv.lease != 0).then(|| leases::id_text(kv.lease)),
+        "size": kv.value.len(),
+        "kind": kind,
+        "note": decoded.note(),
+        "isSecret": is_secret,
+        "content": (request.reveal || !is_secret).then(|| forms(&kv.value, &decoded)),
+    }))
+}
+
+fn forms(value: &[u8], decoded: &Decoded<'_>) -> Value {
+    let json = decoded.content().and_then(|content| match std::str::from_utf8(value) {
+        Ok(text) if text.trim_start().starts_with(['{', '[']) => bounded(Indented(text)),
+        _ => bounded(format_args!("{content:#}")),
+    });
+    json!({"base64": BASE64_STANDARD.encode(value), "json": json, "yaml": decoded.content().and_then(|_| bounded(decoded))})
+}
+
+fn bounded(form: impl Display) -> Option<String> {
+    struct Bounded(String);
+    impl Write for Bounded {
+        fn write_str(&mut self, text: &str) -> fmt::Result {
+            if self.0.len() + text.len() > FORM_BYTES_MAX { Err(fmt::Error) } else { self.0.write_str(text) }
+        }
+    }
+    let mut text = Bounded(String::new());
+    write!(text, "{form}").ok().map(|()| text.0)
+}
+
+/// Valid JSON with new white space. Parsing it would reorder fields, drop duplicates and round long numbers.
+struct Indented<'a>(&'a str);
+
+impl Display for Indented<'_> {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (mut rest, mut previous, mut indent) = (self.0.trim(), "", 0_usize);
+        while !rest.is_empty() {
+            let len = if rest.starts_with('"') { golang::quoted_len(rest.as_bytes()) } else { Some(1) };
+            let (token, after) = len.and_then(|len| rest.split_at_checked(len)).ok_or(fmt::Error)?;
+            let (has_opened, closes) = (matches!(previous, "{" | "["), matches!(token, "}" | "]"));
+            indent = (indent + 2 * usize::from(has_opened)).saturating_sub(2 * usize::from(closes));
+            if has_opened != closes || previous == "," {
+                write!(out, "\n{:indent$}", "")?;
+            }
+            out.write_str(if token == ":" { ": " } else { token })?;
+            (previous, rest) = (token, after.trim_start());
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn forms_of(value: &str) -> Value {
+        forms(value.as_bytes(), &kubernetes::decode(value.as_bytes()))
+    }
+
+    #[test]
+    fn json_keeps_its_order_numbers_and_duplicates() {
+        let forms = forms_of(r#" {"z":[ 1.0, {} ],"a":"ä\",{","a":123456789012345678901234567890}"#);
+        let lines = [
+            "{",
+            r#"  "z": ["#,
+            "    1.0,",
+            "    {}",
+            "  ],",
+            r#"  "a": "ä\",{","#,
+            r#"  "a": 123456789012345678901234567890"#,
+            "}",
+        ];
+        assert_eq!(forms["json"], lines.join("\n"));
+    }
+
+    #[test]
+    fn forms_that_would_be_huge_are_left_out() {
+        let forms = forms_of(&format!("{}{}0{}", "[".repeat(120), "0,".repeat(80_000), "]".repeat(120)));
+        assert!(forms["json"].is_null() && forms["yaml"].is_null() && forms["base64"].is_string());
+    }
+}

@@ -1,0 +1,17 @@
+//! The web server of `etcdctl console`, with the page from `web/` embedded.
+//!
+//! This crate is internal to Balsa. Its API may change in any release, as may the API between the server and its page.
+//!
+//! A request passes `web` (who may ask), a module of `api` (one for each question of the page), and `source` (a cluster
+//! or a snapshot). All tasks run on the calling thread.
+
+mod api;
+mod key;
+mod monitor;
+mod problem;
+mod source;
+mod usage;
+mod web;
+
+pub use source::{Cluster, Snapshot, Source};
+pub use web::Server;

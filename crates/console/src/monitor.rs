@@ -1,0 +1,161 @@
+//! Samples and diagnoses the cluster in the background, so that all open pages together cause the load of one.
+use std::collections::VecDeque;
+use std::time::{Duration, Instant, SystemTime};
+
+use diagnosis::collect::{self, Options, Report};
+use diagnosis::load::{self, LATENCY};
+use diagnosis::members::Target;
+use diagnosis::sample::{MemberSample, Sample, Sampler};
+use futures_util::future::join_all;
+use serde::Serialize;
+use tokio::sync::watch;
+
+use crate::source::Cluster;
+
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
+/// The cluster is also diagnosed when a member, the leader or an alarm comes or goes.
+const DIAGNOSIS_INTERVAL: Duration = Duration::from_secs(15);
+/// Time that the plots cover. Sampling stops if no page has asked for this long.
+const HISTORY: Duration = Duration::from_secs(600);
+
+const READS: &[&str] = &["Range", "RangeStream"];
+const WRITES: &[&str] = &["Put", "DeleteRange", "Txn"];
+
+#[derive(Default)]
+pub struct Monitor {
+    asked: watch::Sender<Option<Instant>>,
+    state: watch::Sender<Option<State>>,
+}
+
+pub struct State {
+    pub sample: Sample,
+    pub report: Report,
+    pub points: VecDeque<Point>,
+}
+
+/// The load of the members between two samples.
+#[derive(Serialize)]
+pub struct Point {
+    /// Seconds since 1970.
+    pub time: f64,
+    members: Vec<Load>,
+}
+
+/// Rates per second, and 99th percentiles in seconds.
+#[derive(Serialize)]
+struct Load {
+    id: String,
+    reads: f64,
+    writes: f64,
+    others: f64,
+    latency: Option<f64>,
+    /// Duration of a read of the console, if the member has no metric for `latency`.
+    probe: Option<f64>,
+    sync: Option<f64>,
+    commit: Option<f64>,
+}
+
+impl Monitor {
+    /// Starts sampling if it has stopped, and passes the latest state to `read`.
+    pub async fn read<T>(&self, read: impl FnOnce(&State) -> T) -> Option<T> {
+        self.asked.send_replace(Some(Instant::now()));
+        self.state.subscribe().wait_for(Option::is_some).await.ok()?.as_ref().map(read)
+    }
+
+    pub async fn run(&self, cluster: &Cluster) {
+        let is_recent = |asked: &Option<Instant>| asked.is_some_and(|time| time.elapsed() < HISTORY);
+        let options =
+            Options { metrics_urls: cluster.metrics_urls.clone(), probes_writes: false, hash_timeout: None };
+        let mut sampler = Sampler::new(cluster.client.clone(), cluster.metrics_urls.clone(), false);
+        while self.asked.subscribe().wait_for(is_recent).await.is_ok() {
+            let sample = sampler.sample().await;
+            let report = collect::collect_from(&cluster.client, sampler.members(), &options).await;
+            self.state.send_replace(Some(State { sample, report, points: VecDeque::new() }));
+            while is_recent(&self.asked.borrow()) {
+                tokio::time::sleep(SAMPLE_INTERVAL).await;
+                let sample = sampler.sample().await;
+                let members = sampler.members();
+                let probes = join_all(
+                    members.0.iter().zip(&sample.members).map(|(target, member)| probe(target, member)),
+                )
+                .await;
+                let is_due =
+                    self.state.borrow().as_ref().is_some_and(|state| state.is_diagnosis_due(&sample));
+                let report = if is_due {
+                    Some(collect::collect_from(&cluster.client, members, &options).await)
+                } else {
+                    None
+                };
+                self.state.send_modify(|state| {
+                    if let Some(state) = state {
+                        state.update(sample, probes, report);
+                    }
+                });
+            }
+            self.state.send_replace(None);
+        }
+    }
+}
+
+impl State {
+    fn is_diagnosis_due(&self, sample: &Sample) -> bool {
+        let health = |member: &MemberSample| {
+            member.status.as_ref().ok().map(|status| (status.leader, status.errors.clone()))
+        };
+        !self.report.time.elapsed().is_ok_and(|age| age < DIAGNOSIS_INTERVAL)
+            || self.sample.members.iter().map(health).ne(sample.members.iter().map(health))
+    }
+
+    fn update(&mut self, sample: Sample, probes: Vec<Option<f64>>, report: Option<Report>) {
+        let time = unix_seconds(sample.time);
+        let members = sample.members.iter().zip(probes).filter_map(|(now, probe)| {
+            Load::between(self.sample.members.iter().find(|before| before.id == now.id)?, now, probe)
+        });
+        self.points.retain(|point| (time - HISTORY.as_secs_f64()..time).contains(&point.time));
+        self.points.push_back(Point { time, members: members.collect() });
+        self.sample = sample;
+        if let Some(report) = report {
+            self.report = report;
+        }
+    }
+}
+
+impl Load {
+    fn between(before: &MemberSample, now: &MemberSample, probe: Option<f64>) -> Option<Load> {
+        let (old, new) = (before.metrics.as_ref().ok()?, now.metrics.as_ref().ok()?);
+        let p99 = |name: &str| new.histogram(name).since(&old.histogram(name)).quantile(0.99);
+        let (mut reads, mut writes, mut others) = (0.0, 0.0, 0.0);
+        for method in load::methods(old, new, (now.time - before.time).as_secs_f64()) {
+            match method.name.as_str() {
+                name if READS.contains(&name) => reads += method.rate,
+                name if WRITES.contains(&name) => writes += method.rate,
+                _ => others += method.rate,
+            }
+        }
+        Some(Load {
+            id: format!("{:x}", now.id),
+            reads,
+            writes,
+            others,
+            latency: p99(LATENCY),
+            probe,
+            sync: p99("etcd_disk_wal_fsync_duration_seconds"),
+            commit: p99("etcd_disk_backend_commit_duration_seconds"),
+        })
+    }
+}
+
+/// Times a read on a member that does not report the latency of its requests, such as one of etcd 3.5.
+async fn probe(target: &Target, member: &MemberSample) -> Option<f64> {
+    let serves_reads = member.status.as_ref().is_ok_and(|status| status.leader != 0 && !status.is_learner);
+    if !serves_reads || member.metrics.as_ref().ok()?.histogram(LATENCY).count() > 0.0 {
+        return None;
+    }
+    let start = Instant::now();
+    collect::read(target.client.as_ref().ok()?).await.ok()?;
+    Some(start.elapsed().as_secs_f64())
+}
+
+pub fn unix_seconds(time: SystemTime) -> f64 {
+    time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs_f64()
+}

@@ -1,0 +1,139 @@
+//! Errors as the page shows them: what has happened, and what to do.
+use diagnosis::members::{is_unavailable, reason};
+use http::StatusCode;
+use serde::Serialize;
+
+pub type Result<T> = std::result::Result<T, Problem>;
+
+#[derive(Clone, Debug, Serialize)]
+pub struct Problem {
+    /// Callers distinguish `FORBIDDEN`, `GONE` for a compacted revision, `PAYLOAD_TOO_LARGE` and `GATEWAY_TIMEOUT`.
+    #[serde(skip)]
+    pub status: StatusCode,
+    pub problem: String,
+    pub advice: &'static str,
+}
+
+impl Problem {
+    pub fn new(status: StatusCode, problem: impl Into<String>, advice: &'static str) -> Problem {
+        Problem { status, problem: problem.into(), advice }
+    }
+
+    pub fn bad_request(cause: impl std::fmt::Display) -> Problem {
+        Problem::new(
+            StatusCode::BAD_REQUEST,
+            format!("The request is invalid: {cause}."),
+            "Check the address, or reload the page.",
+        )
+    }
+
+    pub fn damaged(cause: impl std::fmt::Display) -> Problem {
+        let advice = "Check the file with `etcdutl snapshot status`, or use another backup.";
+        Problem::new(
+            StatusCode::INTERNAL_SERVER_ERROR,
+            format!("The snapshot cannot be read: {cause}."),
+            advice,
+        )
+    }
+
+    pub fn is_compacted(&self) -> bool {
+        self.status == StatusCode::GONE
+    }
+
+    pub fn is_denied(&self) -> bool {
+        self.status == StatusCode::FORBIDDEN
+    }
+
+    fn known(error: &str) -> Option<Problem> {
+        let (_, status, problem, advice) = KNOWN.iter().find(|(part, ..)| error.contains(part))?;
+        Some(Problem::new(*status, *problem, advice))
+    }
+}
+
+/// Parts of the errors of etcd, with their explanations.
+const KNOWN: &[(&str, StatusCode, &str, &str)] = &[
+    (
+        "permission denied",
+        StatusCode::FORBIDDEN,
+        "This user has no permission for that.",
+        "Choose a prefix that the roles of the user cover (see Access), or restart the console with another `--user`.",
+    ),
+    (
+        "user name is empty",
+        StatusCode::FORBIDDEN,
+        "The cluster requires a user.",
+        "Restart the console with `--user`, or with `--cert` and `--key`.",
+    ),
+    (
+        "authentication failed",
+        StatusCode::FORBIDDEN,
+        "The cluster rejects the password.",
+        "Restart the console with the current password.",
+    ),
+    (
+        "invalid auth token",
+        StatusCode::FORBIDDEN,
+        "The cluster rejects the token.",
+        "Restart the console with a new `--auth-jwt-token`.",
+    ),
+    (
+        "has been compacted",
+        StatusCode::GONE,
+        "This revision has been compacted.",
+        "Choose a later one, or open an older backup with `--snapshot`.",
+    ),
+    ("future revision", StatusCode::NOT_FOUND, "This revision does not exist yet.", "Choose an earlier one."),
+    (
+        "database space exceeded",
+        StatusCode::INSUFFICIENT_STORAGE,
+        "The database has reached its quota.",
+        "Follow the advice in the overview.",
+    ),
+    (
+        "request is too large",
+        StatusCode::BAD_REQUEST,
+        "The value is too large for the cluster.",
+        "Shorten it, or raise `--max-request-bytes` of the members.",
+    ),
+    (
+        "larger than max",
+        StatusCode::PAYLOAD_TOO_LARGE,
+        "A request or a response is too large.",
+        "Raise `--max-request-bytes` or `--max-recv-bytes`.",
+    ),
+];
+
+impl From<client::Error> for Problem {
+    fn from(error: client::Error) -> Problem {
+        let reason = reason(&error);
+        let advice = "The overview shows which members respond. Check that `--endpoints` names one of them.";
+        Problem::known(&reason).unwrap_or_else(|| match is_unavailable(&error) {
+            true => Problem::new(
+                StatusCode::GATEWAY_TIMEOUT,
+                format!("The cluster does not respond: {reason}."),
+                advice,
+            ),
+            false => {
+                Problem::new(StatusCode::BAD_GATEWAY, format!("The request has failed: {reason}."), advice)
+            }
+        })
+    }
+}
+
+impl From<mvcc::Error> for Problem {
+    fn from(error: mvcc::Error) -> Problem {
+        Problem::known(&error.to_string()).unwrap_or_else(|| Problem::damaged(error))
+    }
+}
+
+impl From<backend::Error> for Problem {
+    fn from(error: backend::Error) -> Problem {
+        Problem::damaged(error)
+    }
+}
+
+impl From<prost::DecodeError> for Problem {
+    fn from(error: prost::DecodeError) -> Problem {
+        Problem::damaged(error)
+    }
+}

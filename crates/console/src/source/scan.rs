@@ -1,0 +1,157 @@
+//! Reads the keys with a prefix page by page.
+//!
+//! Go etcd counts all keys of a range, whatever the limit is, and delays writes meanwhile. If each request extended to
+//! the end of the prefix, a scan would take quadratic time. Requests therefore end with a *window*: a prefix of the last
+//! key, which gets longer while it has too many keys, and shorter when it has none left.
+use bytes::Bytes;
+use client::range;
+use http::StatusCode;
+use mvcc::key_after;
+use proto::etcdserverpb::{RangeRequest, RangeResponse};
+use proto::mvccpb::KeyValue;
+
+use super::Source;
+use crate::problem::Result;
+
+const PAGE_KEYS_MAX: usize = 1000;
+/// The limit adapts, so that a page has about this size.
+const PAGE_BYTES: usize = 4 << 20;
+/// A window with more keys is narrowed.
+const WINDOW_KEYS_MAX: i64 = 20_000;
+/// Bytes by which a window may be longer than the prefix. Each of them can cost a request.
+const WINDOW_DEPTH_MAX: usize = 64;
+
+/// The position of a scan. Each page shows the revision that is current when it is read.
+pub struct Scan {
+    prefix_len: usize,
+    window: Vec<u8>,
+    /// The first key of the next page, or `None` at the end.
+    cursor: Option<Bytes>,
+    limit: usize,
+    keys_only: bool,
+    /// Number of keys from the start of the scan to the end of the prefix. Known after the first page.
+    pub total: Option<i64>,
+}
+
+impl Scan {
+    pub fn keys(prefix: &[u8]) -> Scan {
+        let (window, cursor) = (prefix.to_vec(), Some(range::from_key(prefix).0));
+        Scan { prefix_len: prefix.len(), window, cursor, limit: PAGE_KEYS_MAX, keys_only: true, total: None }
+    }
+
+    pub fn values(prefix: &[u8]) -> Scan {
+        Scan { limit: 16, keys_only: false, ..Scan::keys(prefix) }
+    }
+
+    pub fn cursor(&self) -> Option<&Bytes> {
+        self.cursor.as_ref()
+    }
+
+    /// Returns the next page, which may be empty, or `None` at the end.
+    pub async fn next(&mut self, source: &Source) -> Result<Option<Vec<KeyValue>>> {
+        while let Some(request) = self.request() {
+            match source.range(request).await {
+                Ok(response) => return Ok(Some(self.advance(response))),
+                Err(problem) if problem.status == StatusCode::PAYLOAD_TOO_LARGE && self.limit > 1 => {
+                    self.limit = 1
+                }
+                Err(problem) => return Err(problem),
+            }
+        }
+        Ok(None)
+    }
+
+    /// Skips the keys before `key`.
+    pub fn skip_to(&mut self, key: Bytes) {
+        self.cursor = self.cursor.take().map(|cursor| cursor.max(key));
+        let Some(cursor) = &self.cursor else { return };
+        self.window.truncate(common_len(&self.window, cursor));
+        if self.window.len() < self.prefix_len {
+            self.cursor = None;
+        }
+    }
+
+    /// Skips the keys up to the end of a prefix.
+    pub fn skip_prefix(&mut self, prefix: &[u8]) {
+        match range::prefix_end(prefix) {
+            end if end[..] == [0] => self.cursor = None,
+            end => self.skip_to(end),
+        }
+    }
+
+    fn request(&self) -> Option<RangeRequest> {
+        let (range_end, limit) = (range::prefix_end(&self.window), self.limit as i64);
+        Some(RangeRequest { range_end, limit, keys_only: self.keys_only, ..range::key(self.cursor.clone()?) })
+    }
+
+    fn advance(&mut self, RangeResponse { kvs, more, count, .. }: RangeResponse) -> Vec<KeyValue> {
+        self.total.get_or_insert(count);
+        let (Some(first), Some(last), true) = (kvs.first(), kvs.last(), more) else {
+            self.skip_prefix(&self.window.clone());
+            return kvs;
+        };
+        if count > WINDOW_KEYS_MAX {
+            let len =
+                self.window.len().midpoint(common_len(&first.key, &last.key)).max(self.window.len() + 1);
+            self.window =
+                last.key.iter().take(len.min(self.prefix_len + WINDOW_DEPTH_MAX)).copied().collect();
+        }
+        self.skip_to(key_after(&last.key));
+        let bytes: usize = kvs.iter().map(|kv| kv.key.len() + kv.value.len()).sum();
+        self.limit = (kvs.len() * PAGE_BYTES / bytes.max(1)).clamp(1, PAGE_KEYS_MAX.min(self.limit * 4));
+        kvs
+    }
+}
+
+fn common_len(left: &[u8], right: &[u8]) -> usize {
+    left.iter().zip(right).take_while(|(left, right)| left == right).count()
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn respond(keys: &[Bytes], request: &RangeRequest) -> RangeResponse {
+        let keys = &keys[keys.partition_point(|key| *key < request.key)..];
+        let keys =
+            &keys[..keys.partition_point(|key| request.range_end[..] == [0] || *key < request.range_end)];
+        let page = keys.iter().take(request.limit as usize);
+        let kvs = page.map(|key| KeyValue { key: key.clone(), ..KeyValue::default() }).collect();
+        RangeResponse { header: None, kvs, more: keys.len() as i64 > request.limit, count: keys.len() as i64 }
+    }
+
+    #[test]
+    fn server_counts_each_of_a_million_keys_only_a_few_times() {
+        let keys: Vec<Bytes> = (0..1_000_000)
+            .map(|n| format!("/registry/pods/team-{:04}/pod-{n:07}", n / 1500).into())
+            .collect();
+        let (mut scan, mut read, mut counted, mut requests) = (Scan::keys(b""), 0, 0, 0);
+        while let Some(request) = scan.request() {
+            let response = respond(&keys, &request);
+            (counted, requests) = (counted + response.count, requests + 1);
+            read += scan.advance(response).len();
+        }
+        assert_eq!((read, scan.total), (1_000_000, Some(1_000_000)));
+        // Without windows, the server would count 500 million keys for 1,000 requests.
+        assert!(counted < 30_000_000 && requests < 2000, "{counted} keys for {requests} requests");
+    }
+
+    fn key(len: std::ops::Range<usize>) -> impl Strategy<Value = Bytes> {
+        prop::collection::vec(prop::sample::select(&b"\0a\xfe\xff"[..]), len).prop_map(Bytes::from)
+    }
+
+    proptest! {
+        #[test]
+        fn windows_neither_skip_nor_repeat_keys(keys in prop::collection::btree_set(key(1..6), 0..80), prefix in key(0..3)) {
+            let (mut keys, mut scan, mut read) = (Vec::from_iter(keys), Scan::keys(&prefix), Vec::new());
+            while let Some(request) = scan.request() {
+                let response = RangeResponse { count: i64::MAX, ..respond(&keys, &RangeRequest { limit: 2, ..request }) };
+                read.extend(scan.advance(response).into_iter().map(|kv| kv.key));
+            }
+            keys.retain(|key| key.starts_with(&prefix));
+            prop_assert_eq!(read, keys);
+        }
+    }
+}

@@ -1,0 +1,162 @@
+// The calls of the server (`src/api` of the crate). Keys are text, with `\xNN` for bytes that are not printable.
+// Sizes are in bytes, durations in seconds, and times in seconds since 1970.
+
+export interface Problem {
+  problem: string;
+  advice: string;
+}
+
+export interface Finding extends Problem {
+  severity: "critical" | "warning" | "note";
+}
+
+export interface Session {
+  mode: "read-only" | "writable" | "snapshot";
+  source: string;
+  user: string | null;
+}
+
+export interface Status {
+  role: string;
+  product: string | null;
+  version: string;
+  term: number;
+  revision: number;
+  lag: number;
+  size: number;
+  used: number;
+  quota: number | null;
+  certificate: { file: string; end: number } | null;
+}
+
+export interface Member {
+  id: string;
+  name: string;
+  endpoint: string;
+  status: Status | null;
+  error: string | null;
+}
+
+export type Rate = "reads" | "writes" | "others";
+export type Latency = "latency" | "probe" | "sync" | "commit";
+
+export interface Point {
+  time: number;
+  members: ({ id: string } & Record<Rate, number> & Record<Latency, number | null>)[];
+}
+
+export interface Backup {
+  state: "unknown" | "unsupported" | "off" | "starting" | "running" | "failing";
+  lag: number;
+  base: number;
+  failures: number;
+}
+
+export interface ClusterState {
+  kind: "cluster";
+  members: Member[];
+  findings: Finding[];
+  backup: Backup;
+  points: Point[];
+}
+
+export interface SnapshotState {
+  kind: "snapshot";
+  isIntact: boolean | null;
+  revision: number;
+  oldestRevision: number;
+  keys: number;
+  size: number;
+  used: number;
+  members: { id: string; name: string; peerUrls: string[]; isLearner: boolean }[];
+}
+
+export interface Entry {
+  key: string;
+  /** Number of keys in a folder, or null for a key. */
+  count: number | null;
+}
+
+export interface Content {
+  base64: string;
+  json: string | null;
+  yaml: string | null;
+}
+
+export interface Change {
+  revision: number;
+  /** 0 for a deletion. */
+  version: number;
+  size: number;
+}
+
+export interface Version extends Change {
+  /** A revision at which this version can be read. */
+  until: number;
+}
+
+export interface Value extends Change {
+  created: number;
+  lease: string | null;
+  kind: string | null;
+  note: string | null;
+  isSecret: boolean;
+  /** Null for a Secret that is not revealed. */
+  content: Content | null;
+}
+
+export type Measure = "keys" | "bytes" | "storedBytes" | "writes";
+
+export interface Usage extends Record<Measure, number> {
+  key: string;
+  isFolder: boolean;
+  /** Only the largest ones. */
+  children: Usage[];
+}
+
+export interface Lease {
+  id: string;
+  left: number;
+  granted: number;
+  count: number;
+  keys: string[];
+  keysProblem: Problem | null;
+}
+
+export interface Permission {
+  type: "READ" | "WRITE" | "READWRITE";
+  scope: "key" | "prefix" | "from" | "range" | "all";
+  key: string;
+  end: string;
+}
+
+export interface Access {
+  isEnabled: boolean;
+  isPartial: boolean;
+  users: { name: string; roles: string[] }[];
+  roles: { name: string; permissions: Permission[] }[];
+}
+
+/** The request and the response of each call. */
+export interface Calls {
+  session: [object, Session];
+  overview: [object, ClusterState | SnapshotState];
+  compare: [object, { revision: number; members: number; findings: Finding[] }];
+  keys: [{ prefix: string; from?: string }, { entries: Entry[]; total: number; next: string | null }];
+  value: [{ key: string; revision: number; reveal: boolean }, Value | null];
+  history: [
+    { key: string; before?: number; search: boolean },
+    { versions: Version[]; end: "more" | "searchable" | "compacted" | "complete"; before: number },
+  ];
+  write: [{ key: string; revision: number; change: { put: string } | "delete" }, { revision: number }];
+  leases: [{ offset: number }, { leases: Lease[]; total: number; pageSize: number }];
+  lease: [{ id: string; offset: number }, { lease: Lease | null; pageSize: number }];
+  access: [object, Access];
+}
+
+/** The messages of each stream about a prefix. */
+export interface Streams {
+  changes: { events: (Change & { key: string })[]; total: number };
+  activity: { tree: Usage; seconds: number };
+  space: { tree: Usage; total: number; isDone: boolean };
+}

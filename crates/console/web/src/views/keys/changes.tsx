@@ -1,0 +1,81 @@
+// Live changes below a prefix.
+import type { JSX } from "preact";
+import { useState } from "preact/hooks";
+import type { Change, Streams } from "../../api";
+import { count, relative, size } from "../../lib/format";
+import { useStream } from "../../lib/hooks";
+import { link } from "../../lib/route";
+import { Badge, Empty, Path, Table } from "../../parts/basics";
+import { Await } from "../../parts/notice";
+
+const ROWS_MAX = 200;
+
+type Batch = Streams["changes"];
+
+function merge(old: Batch, next: Batch): Batch {
+  return { total: next.total, events: [...next.events, ...old.events].slice(0, ROWS_MAX) };
+}
+
+export function ChangeBadge({ version }: Pick<Change, "version">): JSX.Element {
+  if (version === 0) return <Badge tone="critical">deleted</Badge>;
+  return version === 1 ? <Badge tone="good">created</Badge> : <Badge>version {version}</Badge>;
+}
+
+export function Changes({ folder, prefix }: { folder: string; prefix: string }): JSX.Element {
+  const loaded = useStream("changes", folder, merge);
+  const [paused, setPaused] = useState<Batch>();
+  return (
+    <>
+      <div class="bar">
+        <h2>
+          Live changes
+          {folder && (
+            <>
+              {" "}
+              below <Path path={folder} href={(folder) => link("keys", { folder })} />
+            </>
+          )}
+        </h2>
+        <a class="button" href={link("space", { prefix: folder })}>
+          Measure space
+        </a>
+        <button onClick={() => setPaused(paused ? undefined : loaded.data)}>
+          {paused ? "Resume" : "Pause"}
+        </button>
+      </div>
+      <Await loaded={{ ...loaded, data: paused ?? loaded.data }}>
+        {({ events, total }) =>
+          total ? (
+            <>
+              <Table label="Changes" columns={["Revision", "Change", "Key", "Size"]}>
+                {events.map(({ key, revision, version, size: bytes }, at) => (
+                  <tr key={total - at}>
+                    <td>{revision}</td>
+                    <td>
+                      <ChangeBadge version={version} />
+                    </td>
+                    <td class="wide">
+                      <a
+                        class="data"
+                        href={link("keys", { prefix, key, tab: "history", from: revision - 1, to: revision })}
+                      >
+                        {relative(key, folder)}
+                      </a>
+                    </td>
+                    <td>{version > 0 && size(bytes)}</td>
+                  </tr>
+                ))}
+              </Table>
+              <p class="foot">
+                {total > events.length && `The latest ${events.length} of `}
+                {count(total, "change")}
+              </p>
+            </>
+          ) : (
+            !loaded.problem && <Empty>Waiting for changes. Choose a key to see its value and history.</Empty>
+          )
+        }
+      </Await>
+    </>
+  );
+}

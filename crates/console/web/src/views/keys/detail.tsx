@@ -1,0 +1,115 @@
+// One key: its value or its history, and the buttons that change it.
+import type { JSX } from "preact";
+import { useState } from "preact/hooks";
+import type { Value } from "../../api";
+import { size, whole } from "../../lib/format";
+import { useCall } from "../../lib/hooks";
+import { integer, link, type ViewProps } from "../../lib/route";
+import { Choice, Empty, Path } from "../../parts/basics";
+import { Await } from "../../parts/notice";
+import { History } from "./history";
+import { Viewer } from "./viewer";
+import { Deletion, Editor } from "./write";
+
+interface Props extends ViewProps {
+  name: string;
+  epoch: number;
+  refresh: () => void;
+}
+
+export function Detail({ name, params, session, epoch, refresh }: Props): JSX.Element {
+  const { prefix = "", format } = params;
+  const tab = params.tab === "history" ? "history" : "value";
+  const revision = integer(params.revision);
+  const [reveal, setReveal] = useState(false);
+  // A dialog keeps the version that the user has seen.
+  const [dialog, setDialog] = useState<{ Dialog: typeof Deletion; value: Value }>();
+  const loaded = useCall("value", tab === "value" ? { key: name, revision, reveal } : null, { epoch });
+  const value = loaded.data;
+  const href = (tab: string): string =>
+    link("keys", { prefix, key: name, format, tab: tab === "value" ? "" : tab });
+  const folderHref = (folder: string): string =>
+    link("keys", { prefix: folder.startsWith(prefix) ? prefix : "", folder });
+  const viewer = { params, reveal, setReveal };
+  const close = (): void => {
+    setDialog(undefined);
+    refresh();
+  };
+  return (
+    <>
+      <div class="bar">
+        <a class="button back" href={link("keys", { prefix })}>
+          Back
+        </a>
+        <h2>
+          <Path path={name} href={folderHref} />
+        </h2>
+        {session.mode === "writable" && value && !revision && (
+          <>
+            {value.content && <button onClick={() => setDialog({ Dialog: Editor, value })}>Edit</button>}
+            <button onClick={() => setDialog({ Dialog: Deletion, value })}>Delete</button>
+          </>
+        )}
+      </div>
+      <Choice
+        look="tabs"
+        label="Key"
+        options={[
+          ["value", "Value"],
+          ["history", "History"],
+        ]}
+        current={tab}
+        href={href}
+      />
+      {tab === "value" && revision > 0 && (
+        <div class="notice note">
+          <p>This is the key at revision {revision}.</p>
+          <a href={href("value")}>Show the latest</a>
+        </div>
+      )}
+      {tab === "history" ? (
+        <History name={name} epoch={epoch} {...viewer} />
+      ) : (
+        <Await loaded={loaded}>
+          {(value) =>
+            value ? (
+              <>
+                <Facts {...value} />
+                <Viewer after={value} {...viewer} />
+              </>
+            ) : (
+              <Empty>
+                This key does not exist. <a href={href("history")}>Look at its history</a>
+              </Empty>
+            )
+          }
+        </Await>
+      )}
+      {dialog && <dialog.Dialog name={name} value={dialog.value} onClose={close} />}
+    </>
+  );
+}
+
+function Facts(value: Value): JSX.Element {
+  const facts = {
+    Kind: value.kind,
+    Size: size(value.size),
+    Version: whole(value.version),
+    Modified: `revision ${value.revision}`,
+    Created: `revision ${value.created}`,
+    Lease: value.lease && <a href={link("leases", { id: value.lease })}>{value.lease}</a>,
+  };
+  return (
+    <dl class="facts">
+      {Object.entries(facts).map(
+        ([name, fact]) =>
+          fact && (
+            <div key={name}>
+              <dt>{name}</dt>
+              <dd>{fact}</dd>
+            </div>
+          ),
+      )}
+    </dl>
+  );
+}

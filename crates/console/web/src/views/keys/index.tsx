@@ -1,0 +1,84 @@
+// The tree of keys, beside the selected key or the changes in the selected folder.
+import type { JSX } from "preact";
+import { useEffect, useRef, useState } from "preact/hooks";
+import { link, type ViewProps } from "../../lib/route";
+import { Empty, IconButton } from "../../parts/basics";
+import { Changes } from "./changes";
+import { Detail } from "./detail";
+import { Tree } from "./tree";
+import { Editor } from "./write";
+
+const TYPING_PAUSE_MS = 250;
+
+export function Keys({ params, session }: ViewProps): JSX.Element {
+  const { prefix = "", key, folder = prefix } = params;
+  const [epoch, setEpoch] = useState(0);
+  const [isCreating, setCreating] = useState(false);
+  const refresh = (): void => setEpoch((old) => old + 1);
+  const onCreated = (created?: string): void => {
+    setCreating(false);
+    if (!created) return;
+    refresh();
+    location.assign(link("keys", { prefix, key: created }));
+  };
+  return (
+    <div class={key ? "browser has-key" : "browser"}>
+      <section class="card sidebar" aria-label="Keys">
+        <div class="bar">
+          <Search prefix={prefix} />
+          {session.mode !== "snapshot" && <IconButton icon="refresh" label="Refresh" onClick={refresh} />}
+          {session.mode === "writable" && (
+            <IconButton icon="plus" label="New key" onClick={() => setCreating(true)} />
+          )}
+        </div>
+        <Tree key={prefix} root={prefix} params={params} epoch={epoch} />
+      </section>
+      <section class="card detail">
+        {key ? (
+          <Detail key={key} name={key} params={params} session={session} epoch={epoch} refresh={refresh} />
+        ) : session.mode === "snapshot" ? (
+          <Empty>Choose a key to see its value and history.</Empty>
+        ) : (
+          <Changes key={folder} folder={folder} prefix={prefix} />
+        )}
+      </section>
+      {isCreating && <Editor name={key?.replace(/[^/]*$/, "") ?? folder} onClose={onCreated} />}
+    </div>
+  );
+}
+
+function Search({ prefix }: { prefix: string }): JSX.Element {
+  const input = useRef<HTMLInputElement>(null);
+  const [typed, setTyped] = useState<string>();
+  useEffect(() => {
+    if (typed === prefix) return setTyped(undefined);
+    if (typed === undefined) return;
+    const timer = setTimeout(() => location.replace(link("keys", { prefix: typed })), TYPING_PAUSE_MS);
+    return () => clearTimeout(timer);
+  }, [typed, prefix]);
+  useEffect(() => {
+    const focus = (event: KeyboardEvent): void => {
+      if (event.key !== "/" || (event.target as Element).closest("input, dialog")) return;
+      event.preventDefault();
+      input.current?.focus();
+    };
+    addEventListener("keydown", focus);
+    return () => removeEventListener("keydown", focus);
+  }, []);
+  return (
+    <input
+      ref={input}
+      type="search"
+      aria-label="Search by prefix"
+      aria-keyshortcuts="/"
+      placeholder="Search by prefix"
+      spellcheck={false}
+      autocapitalize="off"
+      value={typed ?? prefix}
+      onInput={(event) => setTyped(event.currentTarget.value)}
+      onKeyDown={({ key }) =>
+        key === "ArrowDown" && document.querySelector<HTMLElement>("[role=treeitem]")?.focus()
+      }
+    />
+  );
+}

@@ -1,0 +1,202 @@
+// Which prefixes fill the database, and which are written most.
+import type { JSX } from "preact";
+import { useRef } from "preact/hooks";
+import type { Streams, Usage } from "../../api";
+import { clock, count, duration, percent, rate, relative, size, whole } from "../../lib/format";
+import { type Loaded, useStream } from "../../lib/hooks";
+import { link, type ViewProps } from "../../lib/route";
+import { Choice, Empty, Meter, Path, Table } from "../../parts/basics";
+import { Await } from "../../parts/notice";
+import { colour } from "../../parts/plot";
+import { find, shares } from "./shares";
+import { type Picture, Treemap } from "./treemap";
+
+const MODES = [
+  { id: "size", title: "Size", measure: "bytes", format: size, hint: "Keys with their current values." },
+  {
+    id: "history",
+    title: "With history",
+    measure: "storedBytes",
+    format: size,
+    hint: "An estimate: the current size of each key, times its versions that are not compacted. Deleted keys are missing.",
+  },
+  { id: "keys", title: "Keys", measure: "keys", format: whole, hint: "The number of keys." },
+  {
+    id: "writes",
+    title: "Writes",
+    measure: "writes",
+    format: whole,
+    hint: "Puts of each key since it was created.",
+  },
+] as const;
+
+type Measurement = Streams["space"] & { time?: number };
+
+const KEPT_MAX = 20;
+/** Finished measurements, newest first. They outlast the view, because each one reads all values. */
+let kept: Measurement[] = [];
+
+function useMeasurement(prefix: string): Loaded<Measurement> {
+  const known = useRef(kept);
+  const [found] = known.current.flatMap((all) => {
+    const tree = find(all.tree, prefix);
+    return tree ? [{ ...all, tree }] : [];
+  });
+  const loaded = useStream("space", found ? null : prefix);
+  const { data } = loaded;
+  if (data?.isDone && kept[0]?.tree !== data.tree)
+    kept = [{ ...data, time: Date.now() / 1000 }, ...kept].slice(0, KEPT_MAX);
+  const retry = (): void => {
+    known.current = kept = [];
+    loaded.retry();
+  };
+  return { ...loaded, data: found ?? (data?.isDone ? kept[0] : data), retry };
+}
+
+export function Space({ params: { prefix = "", by }, session }: ViewProps): JSX.Element {
+  const mode = MODES.find(({ id }) => id === by) ?? MODES[0];
+  const options = MODES.map(({ id, title }): [string, string] => [id, title]);
+  if (session.mode !== "snapshot") options.push(["live", "Writes now"]);
+  const folderHref = (prefix: string): string => link("space", { prefix, by });
+  const href = ({ key, isFolder }: Usage): string => (isFolder ? folderHref(key) : link("keys", { key }));
+  return (
+    <section class="card">
+      <div class="bar">
+        <h2>
+          {prefix ? (
+            <>
+              <a href={folderHref("")}>All keys</a> › <Path path={prefix} href={folderHref} />
+            </>
+          ) : (
+            "All keys"
+          )}
+        </h2>
+        <Choice
+          label="Measure"
+          options={options}
+          current={by === "live" ? by : mode.id}
+          href={(by) => link("space", { prefix, by })}
+        />
+        <a class="button" href={link("keys", { prefix })}>
+          Browse
+        </a>
+      </div>
+      {by === "live" ? (
+        <Activity prefix={prefix} href={href} />
+      ) : (
+        <Stored key={prefix} prefix={prefix} href={href} mode={mode} />
+      )}
+    </section>
+  );
+}
+
+interface Props extends Pick<Picture, "href"> {
+  prefix: string;
+}
+
+function Stored({ prefix, href, mode }: Props & { mode: (typeof MODES)[number] }): JSX.Element {
+  const loaded = useMeasurement(prefix);
+  return (
+    <Await loaded={loaded}>
+      {({ tree, total, time }) => (
+        <>
+          <div class="bar tools">
+            <p>
+              <strong>
+                {size(tree.bytes)} in {count(tree.keys, "key")}.
+              </strong>{" "}
+              <span class="muted">{mode.hint}</span>
+            </p>
+            {time ? (
+              <>
+                <span class="muted">Measured at {clock(time)}</span>
+                <button onClick={loaded.retry}>Measure again</button>
+              </>
+            ) : (
+              <label>
+                Reading {count(total, "key")} <progress value={tree.keys} max={total} />
+              </label>
+            )}
+          </div>
+          {tree.keys ? (
+            <Shares node={tree} measure={mode.measure} format={mode.format} href={href} columns={MODES} />
+          ) : (
+            <Empty>There are no keys here.</Empty>
+          )}
+        </>
+      )}
+    </Await>
+  );
+}
+
+function Activity({ prefix, href }: Props): JSX.Element {
+  return (
+    <Await loaded={useStream("activity", prefix)}>
+      {({ tree, seconds }) => {
+        const format = (writes: number): string => rate(writes / seconds);
+        return (
+          <>
+            <div class="bar tools">
+              <p>
+                <strong>
+                  {count(tree.writes, "change")} in {duration(seconds)}.
+                </strong>{" "}
+                <span class="muted">Puts and deletions since this view was opened.</span>
+              </p>
+            </div>
+            {tree.writes ? (
+              <Shares
+                node={tree}
+                measure="writes"
+                format={format}
+                href={href}
+                columns={[
+                  { title: "Changes", measure: "writes", format: whole },
+                  { title: "Rate", measure: "writes", format },
+                ]}
+              />
+            ) : (
+              <Empty>Waiting for changes.</Empty>
+            )}
+          </>
+        );
+      }}
+    </Await>
+  );
+}
+
+type Column = Pick<Picture, "measure" | "format"> & { title: string };
+
+function Shares({ columns, ...picture }: Picture & { columns: readonly Column[] }): JSX.Element {
+  const { node, measure, href } = picture;
+  const rows = shares(node, measure);
+  const rest = ({ measure }: Column): number =>
+    rows.reduce((left, { usage }) => left - (usage?.[measure] ?? 0), node[measure]);
+  return (
+    <div class="shares">
+      <Treemap {...picture} />
+      <Table label="Shares" columns={["Prefix or key", "Share", ...columns.map(({ title }) => title)]}>
+        {rows.map(({ usage, value }, at) => (
+          <tr key={usage?.key ?? ""}>
+            <td class="wide">
+              <i style={{ background: usage && colour(at) }} />{" "}
+              {usage ? (
+                <a class="data" href={href(usage)}>
+                  {relative(usage.key, node.key)}
+                </a>
+              ) : (
+                "everything else"
+              )}
+            </td>
+            <td>
+              {percent(value / node[measure])} <Meter share={value / node[measure]} />
+            </td>
+            {columns.map((column) => (
+              <td key={column.title}>{column.format(usage?.[column.measure] ?? rest(column))}</td>
+            ))}
+          </tr>
+        ))}
+      </Table>
+    </div>
+  );
+}

@@ -1,0 +1,42 @@
+// Selects from a tree of usage what the picture and the table show.
+import type { Measure, Usage } from "../../api";
+
+const SHARES_MAX = 40;
+/** A folder with more of its parent is replaced by its content, which says more. */
+const DOMINANT = 0.9;
+
+export interface Share {
+  /** Missing for the sum of all that is too small to be shown. */
+  usage?: Usage;
+  value: number;
+}
+
+function parts(node: Usage, measure: Measure): Usage[] {
+  return node.children.flatMap((child) => {
+    const isDominant = child[measure] > node[measure] * DOMINANT;
+    const inner = isDominant ? parts(child, measure) : [];
+    return sum(largest(inner, measure)) > child[measure] / 2 ? inner : [child];
+  });
+}
+
+function largest(nodes: Usage[], measure: Measure): Share[] {
+  return nodes
+    .map((usage) => ({ usage, value: usage[measure] }))
+    .sort((a, b) => b.value - a.value)
+    .slice(0, SHARES_MAX);
+}
+
+const sum = (shares: Share[]): number => shares.reduce((sum, { value }) => sum + value, 0);
+
+/** Returns the largest parts of a folder, followed by the rest. */
+export function shares(node: Usage, measure: Measure): Share[] {
+  const shown = largest(parts(node, measure), measure);
+  return [...shown, { value: node[measure] - sum(shown) }].filter(({ value }) => value > 0);
+}
+
+/** Returns the folder `prefix`, if the tree has its content. */
+export function find(node: Usage, prefix: string): Usage | undefined {
+  if (node.key === prefix) return node.children.length ? node : undefined;
+  const child = node.children.find(({ key, isFolder }) => isFolder && prefix.startsWith(key));
+  return child && find(child, prefix);
+}
