@@ -13,7 +13,7 @@ const CHILDREN_MAX: usize = 40;
 /// A folder loses its children if it has less than this fraction of the total in each measure.
 const DETAIL_DIVISOR: u64 = 50;
 /// The tree is pruned each time it has grown by this much.
-const GROWTH_BYTES_MAX: usize = 8 << 20;
+const GROWTH_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -130,7 +130,7 @@ mod tests {
                 Usage { keys: 1, bytes, stored_bytes: bytes, writes },
             );
         }
-        assert!(len(&tree.root) < 100_000);
+        assert!(len(&tree.root) < 20_000);
         let root = tree.summary();
         assert!(len(&root) < 400, "{}", len(&root));
         assert_eq!(

@@ -63,7 +63,11 @@ impl Api {
             "activity" => return streams.start(source, parse(body)?, changes::activity),
             "space" => return streams.start(source, parse(body)?, space::measure),
             _ => {
-                return Err(Problem::new(StatusCode::NOT_FOUND, "There is no such call.", "Reload the page."));
+                return Err(Problem::new(
+                    StatusCode::NOT_FOUND,
+                    "There is no such call.",
+                    "Reload the page.",
+                ));
             }
         }))
     }

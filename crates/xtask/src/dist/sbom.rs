@@ -1,4 +1,4 @@
-//! Lists the crates in the programs: as an SBOM in the format CycloneDX, and with the texts of their licences.
+//! Lists the libraries in the programs: as an SBOM in the format CycloneDX, and with the texts of their licences.
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
@@ -16,10 +16,14 @@ pub fn write_all(build: &Build<'_>, metadata: &Value) -> Result<()> {
     let tree = ["tree", "--edges=normal,no-proc-macro", "--prefix=depth", "--target", &build.arch.target()];
     let tree = output(cargo().args(tree).args(SELECTION).current_dir(build.source))?;
     let (roots, graph) = parse_tree(&tree);
-    let mut components = Vec::new();
+    let mut components = npm_components(build.source)?;
     let mut notices: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for text in licence_texts(&build.source.join("crates/kubernetes/schema"))? {
-        notices.entry(text).or_default().push("Kubernetes".to_owned());
+    for (name, dir) in
+        [("Kubernetes", "crates/kubernetes/schema"), ("etcdctl console", "crates/console/web/dist")]
+    {
+        for text in licence_texts(&build.source.join(dir))? {
+            notices.entry(text).or_default().push(name.to_owned());
+        }
     }
     for &(name, version) in graph.keys() {
         let mut packages = metadata["packages"].as_array().into_iter().flatten();
@@ -68,6 +72,21 @@ pub fn write_all(build: &Build<'_>, metadata: &Value) -> Result<()> {
     write(build.work.join("manual/THIRD-PARTY-NOTICES"), notices.collect::<String>())
 }
 
+/// Returns the packages that are bundled in the page of the console.
+fn npm_components(source: &Path) -> Result<Vec<Value>> {
+    let lock: Value =
+        serde_json::from_slice(&std::fs::read(source.join("crates/console/web/package-lock.json"))?)?;
+    let bundled =
+        lock["packages"].as_object().into_iter().flatten().filter(|(_, package)| package["dev"] != true);
+    let components = bundled.filter_map(|(dir, package)| {
+        let (name, version) = (dir.rsplit_once("node_modules/")?.1, package["version"].as_str()?);
+        let purl = format!("pkg:npm/{}@{version}", name.replace('@', "%40"));
+        let licenses = json!([{"expression": package["license"]}]);
+        Some(json!({"type": "library", "bom-ref": purl, "purl": purl, "name": name, "version": version, "licenses": licenses}))
+    });
+    Ok(components.collect())
+}
+
 fn reference((name, version): Crate<'_>) -> String {
     format!("{name}@{version}")
 }
@@ -113,6 +132,13 @@ fn licence_texts(dir: &Path) -> Result<Vec<String>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_bundled_npm_packages_are_listed() {
+        let components = npm_components(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")).unwrap();
+        let names: Vec<&Value> = components.iter().map(|component| &component["name"]).collect();
+        assert_eq!(names, ["d3-hierarchy", "diff", "preact", "uplot"]);
+    }
 
     #[test]
     fn tree_keeps_the_dependencies_of_crates_that_are_listed_twice() {

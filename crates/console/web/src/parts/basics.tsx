@@ -131,6 +131,7 @@ export function Path({ path, href }: { path: string; href: (prefix: string) => s
       {parts.slice(0, -1).map((part, at) => (
         <a key={at} href={href(parts.slice(0, at + 1).join(""))}>
           {part}
+          <wbr />
         </a>
       ))}
       {parts.at(-1)}

@@ -62,7 +62,7 @@ export function Code({ text, format }: { text: string; format: Format }): JSX.El
   const lines = text
     .replace(/\n$/, "")
     .split("\n")
-    .map((line, at) => ({ gutter: at + 1, text: line }));
+    .map((line, at) => ({ gutter: format === "hex" ? "" : at + 1, text: line }));
   return <Lines label="Value" lines={lines} format={format} />;
 }
 

@@ -10,6 +10,7 @@ import { Await } from "../../parts/notice";
 
 /** Down to this level, a folder opens by itself if it is the only one. */
 const AUTO_OPEN_LEVEL_MAX = 6;
+const ENTRIES_MIN = 100;
 
 interface TreeProps {
   root: string;
@@ -41,7 +42,7 @@ export function Tree(tree: TreeProps): JSX.Element {
               onFocusIn={() => setFocus(true)}
               onFocusOut={() => setFocus(false)}
             >
-              <Level tree={tree} prefix={tree.root} level={1} pages={{ ...pages, problem: undefined }} />
+              <Level tree={tree} prefix={tree.root} level={1} pages={pages} />
             </div>
             <p class="foot" role="status">
               {count(first.total, "key")}
@@ -119,6 +120,10 @@ function Level({ pages, ...place }: LevelProps & { pages: Pages<"keys"> }): JSX.
   const row = (entry: Entry): JSX.Element => (
     <Row key={entry.key} {...place} entry={entry} isAlone={isAlone} />
   );
+  // The server ends a page early if the cluster is slow.
+  useLayoutEffect(() => {
+    if (from && !problem && entries.length < ENTRIES_MIN) pages.more({ prefix, from });
+  });
   const more = (event: MouseEvent): void => {
     // The new rows follow the focused one.
     ((event.currentTarget as HTMLElement).previousElementSibling as HTMLElement | null)?.focus();
@@ -127,7 +132,7 @@ function Level({ pages, ...place }: LevelProps & { pages: Pages<"keys"> }): JSX.
   return (
     <>
       {entries.map(row)}
-      {problem && (
+      {problem && level > 1 && (
         <button {...item(level)} class="critical" onClick={pages.retry}>
           <span>
             {problem.problem} <Prose text={problem.advice} /> <u>Try again</u>

@@ -63,7 +63,7 @@ function BackupStat({ state, lag, base, failures }: Backup): JSX.Element {
     starting: ["Starting", "The first base is being written", "note"],
     running: [
       "Running",
-      `${duration(lag)} behind, base ${duration(Date.now() / 1000 - base)} old${failed}`,
+      `Up to ${duration(lag)} behind, base ${duration(Date.now() / 1000 - base)} old${failed}`,
       "good",
     ],
     failing: ["Failing", `${duration(lag)} behind${failed}; see the leader's log`, "critical"],

@@ -43,7 +43,7 @@ export function Members({ members }: { members: Member[] }): JSX.Element {
 function Cells(status: Status): JSX.Element {
   const { role, quota, lag, certificate } = status;
   const share = quota ? status.size / quota : 0;
-  const days = Math.floor(((certificate?.end ?? 0) - Date.now() / 1000) / 86400);
+  const days = ((certificate?.end ?? 0) - Date.now() / 1000) / 86400;
   return (
     <>
       <td>
@@ -66,7 +66,7 @@ function Cells(status: Status): JSX.Element {
         {certificate ? (
           <>
             {date(certificate.end)}
-            <small>{days < 0 ? "expired" : `in ${count(days, "day")}`}</small>
+            <small>{days < 0 ? "expired" : `in ${count(Math.round(days), "day")}`}</small>
           </>
         ) : (
           <span class="muted">none seen</span>

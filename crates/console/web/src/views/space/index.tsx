@@ -2,7 +2,7 @@
 import type { JSX } from "preact";
 import { useRef } from "preact/hooks";
 import type { Streams, Usage } from "../../api";
-import { clock, count, duration, percent, rate, relative, size, whole } from "../../lib/format";
+import { clock, count, duration, percent, rate, size, whole } from "../../lib/format";
 import { type Loaded, useStream } from "../../lib/hooks";
 import { link, type ViewProps } from "../../lib/route";
 import { Choice, Empty, Meter, Path, Table } from "../../parts/basics";
@@ -176,16 +176,16 @@ function Shares({ columns, ...picture }: Picture & { columns: readonly Column[] 
     <div class="shares">
       <Treemap {...picture} />
       <Table label="Shares" columns={["Prefix or key", "Share", ...columns.map(({ title }) => title)]}>
-        {rows.map(({ usage, value }, at) => (
+        {rows.map(({ usage, value, name }, at) => (
           <tr key={usage?.key ?? ""}>
             <td class="wide">
               <i style={{ background: usage && colour(at) }} />{" "}
               {usage ? (
                 <a class="data" href={href(usage)}>
-                  {relative(usage.key, node.key)}
+                  {name}
                 </a>
               ) : (
-                "everything else"
+                name
               )}
             </td>
             <td>

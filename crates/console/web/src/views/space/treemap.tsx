@@ -2,12 +2,13 @@
 import { hierarchy, treemap } from "d3-hierarchy";
 import type { JSX } from "preact";
 import type { Measure, Usage } from "../../api";
-import { relative } from "../../lib/format";
+import { segments } from "../../lib/format";
 import { useWidth } from "../../lib/hooks";
 import { colour } from "../../parts/plot";
 import { type Share, shares } from "./shares";
 
 const HEIGHT = 400;
+const CHARACTER_WIDTH = 7.5;
 const TITLE_HEIGHT = 26;
 
 export interface Picture {
@@ -39,16 +40,18 @@ function Tiles({
   ...picture
 }: Picture & { width: number; height: number; isTop?: boolean }): JSX.Element {
   const { node, measure, format, href } = picture;
-  const root = hierarchy<Share & { children?: Share[] }>({ value: 0, children: shares(node, measure) }).sum(
-    ({ value }) => value,
-  );
+  const root = hierarchy<Share & { children?: Share[] }>({
+    name: "",
+    value: 0,
+    children: shares(node, measure),
+  }).sum(({ value }) => value);
   const { children = [] } = treemap<Share>()
     .size([width, height])
     .paddingInner(isTop ? 3 : 2)
     .round(true)(root);
-  const tiles = children.map(({ x0, x1, y0, y1, data: { usage, value } }, at) => {
+  const tiles = children.map(({ x0, x1, y0, y1, data: { usage, value, name } }, at) => {
     const [width, height] = [x1 - x0, y1 - y0];
-    const name = usage ? relative(usage.key, node.key) : "everything else";
+    const label = `${name} ${format(value)}`.length * CHARACTER_WIDTH < width ? name : segments(name).at(-1);
     const open = (event: MouseEvent): void => {
       if (!usage) return;
       event.stopPropagation();
@@ -71,7 +74,7 @@ function Tiles({
       >
         {width > 50 && height >= TITLE_HEIGHT && (
           <p>
-            <b>{name}</b> {format(value)}
+            <b>{label}</b> {format(value)}
           </p>
         )}
         {isTop && !!usage?.children.length && width > 90 && height > 70 && (

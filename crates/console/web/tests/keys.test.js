@@ -1,0 +1,137 @@
+// The tree, values, history and live changes.
+import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
+import { ctl, numbered, object, put, putAll, scenario } from "./harness.js";
+
+const ROWS = "[role=treeitem]";
+
+scenario("the tree counts folders, pages and searches", async (tab) => {
+  await tab.open("keys");
+  await tab.shows("There are no keys.");
+  putAll([
+    "/t/a",
+    "/t/big/",
+    ...numbered(2500, (n) => `/t/big/${n}`),
+    "/t/big0",
+    ...numbered(150, (n) => `/t/dirs/${n}/x`),
+  ]);
+  await tab.click("button", "Refresh");
+  await tab.lists(ROWS, ["/t/ 2,653", "a", "big/ 2,501", "big0", "dirs/ 150"]);
+  await tab.audit();
+  await tab.click("treeitem", "dirs/ 150");
+  await tab.click("treeitem", "Show more 50 keys left");
+  await tab.lists(
+    "[aria-level='3']",
+    numbered(150, (n) => `${n}/ 1`),
+  );
+  await tab.go("keys?key=/t/big/2400");
+  await tab.lists("[aria-selected=true]", ["2400"]);
+  await tab.find("searchbox").fill("/t/big/249");
+  await tab.lists(ROWS, numbered(2500, String).slice(2490));
+  await tab.page.reload();
+  await tab.lists(".sidebar .foot", ["10 keys"]);
+});
+
+scenario("the keyboard reaches a value", async (tab) => {
+  putAll(["/k/a/1", "/k/b/2"], "found");
+  await tab.open("keys?prefix=/k/");
+  await tab.lists(ROWS, ["a/ 1", "b/ 1"]);
+  const press = async (...keys) => {
+    for (const key of keys) await tab.page.keyboard.press(key);
+  };
+  await press("/", "Tab", "Tab", "End", "ArrowRight");
+  await tab.lists(ROWS, ["a/ 1", "b/ 1", "2"]);
+  await press("ArrowDown", "Enter");
+  await tab.lists(".code", ["found"]);
+  await press("ArrowLeft", "ArrowLeft", "Shift+Tab");
+  await tab.lists(ROWS, ["a/ 1", "b/ 1"]);
+  assert.equal(await tab.page.locator(":focus").getAttribute("aria-label"), "Refresh");
+});
+
+scenario("values are shown in four formats, and as what they are", async (tab) => {
+  const map = object("ConfigMap", "mode", "fast");
+  put("/v/map", map);
+  put("/v/unknown", object("Gadget", "a", "b"));
+  put("/v/encrypted", "k8s:enc:aescbc:v1:key1:\x01\x02");
+  put("/v/custom", '{"apiVersion":"example.com/v1","kind":"Widget","spec":{"size":3}}');
+  await tab.open("keys?prefix=/v/&key=/v/map");
+  await tab.lists(".code", ["apiVersion: v1 data: mode: fast kind: ConfigMap metadata: name: web"]);
+  await tab.audit();
+  await tab.click("checkbox", "Managed fields");
+  await tab.shows("managedFields: - manager: kubectl");
+  for (const [format, text] of [
+    ["JSON", '"mode": "fast"'],
+    ["Text", "k8s‹00›"],
+    ["Hex", "000000 6b 38 73 00"],
+  ]) {
+    await tab.click("link", format);
+    await tab.shows(text);
+  }
+  const [download] = await Promise.all([tab.page.waitForEvent("download"), tab.click("button", "Download")]);
+  assert.deepEqual(readFileSync(await download.path()), map);
+  for (const [key, text] of [
+    ["unknown", /Gadget v1.*Unknown kind.*unknownFields/],
+    ["encrypted", 'Encrypted by the API server: provider "aescbc:v1", key "key1".'],
+    ["custom", "kind: Widget spec: size: 3"],
+  ]) {
+    await tab.click("treeitem", key);
+    await tab.shows(text);
+  }
+});
+
+scenario("any two revisions are compared, across deletions and compactions", async (tab) => {
+  const first = put("/h/key", "same\none");
+  ctl("del", "/h/key");
+  const second = put("/h/key", "same\ntwo");
+  const between = put("/other", "x");
+  put("/h/key", "same\nthree");
+  const differs = (...lines) => tab.lists(".removed, .added", lines);
+  await tab.open("keys?prefix=/h/&key=/h/key");
+  await tab.click("link", "History");
+  await differs("two", "three");
+  await tab.click("button", "Search the history");
+  await tab.lists("td .badge", ["version 2", "created", "deleted", "created"]);
+  await tab.click("radio", `From ${first}`);
+  await differs("one", "three");
+  await tab.audit();
+  await tab.click("radio", `To ${second}`);
+  await tab.page.reload();
+  await differs("one", "two");
+
+  ctl("compact", "--physical", String(between));
+  await tab.page.reload();
+  await tab.shows(/Older revisions have been compacted.*This revision has been compacted/);
+  await tab.click("link", String(second));
+  await tab.lists(".code", ["same two"]);
+
+  ctl("del", "/h/key");
+  await tab.click("link", "History");
+  await tab.click("button", "Search the history");
+  await tab.lists(".removed", ["same", "three"]);
+});
+
+scenario("a long history is paged", async (tab) => {
+  const revisions = numbered(55, (n) => String(put("/long", n))).reverse();
+  await tab.open("keys?prefix=/long&key=/long&tab=history");
+  await tab.click("button", "Show older");
+  await tab.lists("td a", revisions);
+});
+
+scenario("changes below a prefix appear live", async (tab) => {
+  await tab.open("keys?prefix=/live/");
+  await tab.shows("Waiting for changes");
+  put("/elsewhere", "x");
+  const revision = put("/live/a", "gone");
+  ctl("del", "/live/a");
+  await tab.lists("tbody tr", [`${revision + 1} deleted a`, `${revision} created a 4 B`]);
+  await tab.audit();
+  await tab.click("link", "a");
+  await tab.lists(".removed", ["gone"]);
+  // Views that were left do not count for the limit of streams.
+  for (const folder of numbered(8, (n) => `/live/${n}/`)) {
+    await tab.go(`keys?prefix=/live/&folder=${folder}`);
+    await tab.shows(new RegExp(`below ${folder}.*Waiting for changes`));
+  }
+  putAll(numbered(300, (n) => `/live/0007/${n}`));
+  await tab.shows("The latest 200 of 300 changes");
+});

@@ -1,0 +1,110 @@
+// Space, leases, users and roles, of a cluster and of its snapshot.
+import assert from "node:assert/strict";
+import { readFileSync, writeFileSync } from "node:fs";
+import { CLUSTER, ctl, grant, numbered, put, putAll, scenario } from "./harness.js";
+
+const ROWS = "tbody tr";
+const SPACE = ["big/ 75 % 300 B 300 B 3 3", "hot/ 25 % 100 B 300 B 1 5"];
+const USERS = ["ann reader read prefix /s/big/", "root root everything"];
+const ROLES = ["reader ann read prefix /s/big/", "root root everything"];
+
+// Each key has 100 bytes with its value. Three of the five versions of the hot key remain.
+putAll(["/s/big/1", "/s/big/2", "/s/big/3"], "x".repeat(92));
+ctl("compact", String(numbered(5, () => put("/s/hot/1", "x".repeat(92)))[2]));
+const lease = grant(7200);
+["a", "b", "c", "d", "deleted", "detached"].forEach((name) => put(`/l/${name}`, "old", `--lease=${lease}`));
+ctl("del", "/l/deleted");
+put("/l/detached", "v");
+
+scenario("space shows what is large and what is written", async (tab) => {
+  await tab.open("space");
+  await tab.click("link", "/s/hot/");
+  await tab.click("link", "/s/");
+  await tab.lists(ROWS, SPACE);
+  await tab.audit();
+  await tab.click("link", "Writes");
+  await tab.lists(".treemap > .tile > p", ["hot/ 5", "big/ 3"]);
+  await tab.page.getByTitle("/s/hot/1: 5").click();
+  await tab.shows("Version 5");
+
+  await tab.go("space?prefix=/w/");
+  await tab.shows("There are no keys here.");
+  await tab.click("link", "Writes now");
+  await tab.shows("Waiting for changes");
+  putAll([...numbered(1500, (n) => `/w/a/${n}`), ...numbered(500, (n) => `/w/b/${n}`)]);
+  await tab.shows(/2,000 changes.*a\/ 75 % 1,500 .*b\/ 25 % 500 /);
+  await tab.click("link", "Keys");
+  await tab.click("link", "Space");
+  await tab.click("button", "Measure again");
+  await tab.shows(/in 2,009 keys.*Measured at/);
+});
+
+scenario("leases have their time left and their keys", async (tab) => {
+  await tab.open("keys?key=/l/a");
+  await tab.click("link", lease);
+  await tab.lists(ROWS, ["/l/a", "/l/b", "/l/c", "/l/d"]);
+  await tab.click("link", "Leases");
+  await tab.shows(new RegExp(`${lease} 1 h \\d+ min of 2 h /l/a /l/b /l/c and 1 more`));
+  await tab.audit();
+  await tab.find("searchbox").fill("1234");
+  await tab.page.keyboard.press("Enter");
+  await tab.shows("This lease has ended");
+});
+
+scenario("users and roles have their permissions, and missing ones are explained", async (tab) => {
+  await tab.open("access");
+  await tab.shows(/Authentication is disabled.*no users/);
+  for (const line of [
+    "user add root:pw",
+    "role add root",
+    "user grant-role root root",
+    "user add ann:pw",
+    "role add reader",
+    "role grant-permission reader read /s/big/ --prefix",
+    "user grant-role ann reader",
+    "auth enable",
+  ])
+    ctl(...line.split(" "));
+  await tab.click("link", "Space");
+  await tab.shows("The cluster requires a user. Restart the console with --user");
+
+  await tab.open("access", [...CLUSTER, "--user=root:pw"]);
+  await tab.lists(ROWS, [...USERS, ...ROLES]);
+  await tab.audit();
+
+  await tab.open("keys", [...CLUSTER, "--user=ann:pw"]);
+  await tab.shows("This user has no permission");
+  await tab.audit();
+  await tab.click("link", "Access");
+  await tab.lists(ROWS, [USERS[0], ROLES[0]]);
+  await tab.click("link", "/s/big/");
+  await tab.lists("[role=treeitem]", ["1", "2", "3"]);
+  await tab.click("link", "Measure space");
+  await tab.shows("300 B in 3 keys");
+});
+
+scenario("a snapshot has the same views, and stays unchanged", async (tab) => {
+  ctl("--user=root:pw", "snapshot", "save", "saved.db");
+  const bytes = readFileSync("saved.db");
+  await tab.open("overview", ["--snapshot=saved.db"]);
+  await tab.shows(/Checksum Correct.*Keys 2,009.*m1 .*m2 .*m3 /);
+  await tab.audit();
+  await tab.go("space?prefix=/s/");
+  await tab.lists(ROWS, SPACE);
+  await tab.click("link", "Leases");
+  await tab.lists(ROWS, [`${lease} 2 h of 2 h /l/a /l/b /l/c and 1 more`]);
+  await tab.click("link", "Access");
+  await tab.lists(ROWS, [...USERS, ...ROLES]);
+  await tab.click("link", "Keys");
+  await tab.lists("[role=treeitem]", ["/l/ 5", "/s/ 4", "/w/ 2,000"]);
+  await tab.find("searchbox").fill("/l/deleted");
+  await tab.click("link", "Look for a deleted key of this name");
+  await tab.click("button", "Search the history");
+  await tab.lists(".removed", ["old"]);
+  assert(readFileSync("saved.db").equals(bytes));
+
+  bytes[bytes.indexOf("x".repeat(92))] ^= 1;
+  writeFileSync("flipped.db", bytes);
+  await tab.open("overview", ["--snapshot=flipped.db"]);
+  await tab.shows("does not match its checksum");
+});
