@@ -38,7 +38,7 @@ impl fmt::Display for Key {
             for (at, c) in chunk.valid().char_indices() {
                 let rest = &chunk.valid()[at..];
                 let character = &rest[..c.len_utf8()];
-                if kubernetes::is_line(character) && escaped_byte(rest.as_bytes()).is_none() {
+                if golang::is_print(c) && escaped_byte(rest.as_bytes()).is_none() {
                     out.write_str(character)?;
                 } else {
                     escape(out, character.as_bytes())?;

@@ -7,6 +7,7 @@ mod url;
 
 pub use number::{NumberError, parse_bool, parse_duration, parse_int, parse_uint};
 pub use text::{
-    duration, escape_json, float, hex, io_error, parse_timestamp, quote, quoted_len, size, timestamp, unquote,
+    duration, escape_json, float, hex, io_error, is_print, parse_timestamp, quote, quoted_len, size,
+    timestamp, unquote,
 };
 pub use url::{Scheme, Url};

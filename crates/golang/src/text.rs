@@ -21,6 +21,12 @@ pub fn quote(text: impl AsRef<[u8]>) -> String {
     text
 }
 
+/// Returns whether a character is printable, like Go's `strconv.IsPrint`.
+pub fn is_print(c: char) -> bool {
+    // Rust escapes the same characters. The preceding letter prevents it from escaping combining marks.
+    matches!(c, ' '..='~') || format!("a{c}").escape_debug().count() == 2
+}
+
 fn push_quoted(text: &mut String, c: char) {
     let code = u32::from(c);
     let _ = match c {
@@ -34,8 +40,7 @@ fn push_quoted(text: &mut String, c: char) {
         '\r' => write!(text, "\\r"),
         '\t' => write!(text, "\\t"),
         '\0'..='\u{7f}' => write!(text, "\\x{code:02x}"),
-        // Rust's `Debug` escapes the same characters. The preceding letter prevents it from escaping combining marks.
-        _ if format!("{:?}", format!("a{c}")) == format!("\"a{c}\"") => write!(text, "{c}"),
+        _ if is_print(c) => write!(text, "{c}"),
         '\0'..='\u{ffff}' => write!(text, "\\u{code:04x}"),
         _ => write!(text, "\\U{code:08x}"),
     };
@@ -225,6 +230,11 @@ pub fn escape_json(json: String) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn combining_marks_are_not_escaped() {
+        assert_eq!(quote("नमस्ते e\u{301}\u{a0}\u{202e}"), "\"नमस्ते e\u{301}\\u00a0\\u202e\"");
+    }
 
     #[test]
     fn numbers_are_formatted_as_in_go() {

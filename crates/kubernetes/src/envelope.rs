@@ -30,7 +30,10 @@ pub fn decode(bytes: &[u8]) -> Result<Decoded<'_>, DecodeError> {
     };
     let parse = |descriptor| DynamicMessage::decode(descriptor, raw.as_slice());
     Ok(match schema::kind(&api_version, &kind) {
-        Some(descriptor) => Decoded::Object(object(api_version, kind, &parse(descriptor)?)),
+        Some(descriptor) => match parse(descriptor) {
+            Ok(parsed) => Decoded::Object(object(api_version, kind, &parsed)),
+            Err(error) => Decoded::Damaged(format!("{error} (kind {})", golang::quote(kind))),
+        },
         None => {
             let parsed = parse(schema::only_metadata()).or_else(|_| parse(schema::no_fields()))?;
             Decoded::UnknownKind(object(api_version, kind, &parsed))

@@ -15,7 +15,7 @@ use std::fmt;
 use golang::quote;
 use serde_json::Value;
 
-pub use text::{is_line, printable_line};
+pub use text::printable_line;
 
 const PROTOBUF_PREFIX: &[u8] = b"k8s\0";
 /// Followed by `PROVIDER:VERSION:KEY_NAME:` and the ciphertext.
@@ -108,6 +108,15 @@ impl Decoded<'_> {
             Self::Object(object) | Self::UnknownKind(object) => Some(&object.content),
             Self::Json(content) => Some(content),
             Self::Encrypted { .. } | Self::Cbor | Self::Damaged(_) | Self::Plain(_) => None,
+        }
+    }
+
+    /// Like [`content`](Self::content), without a copy.
+    pub fn into_content(self) -> Option<Value> {
+        match self {
+            Self::Object(object) | Self::UnknownKind(object) => Some(object.content),
+            Self::Json(content) => Some(content),
+            _ => None,
         }
     }
 

@@ -6,7 +6,7 @@ use golang::quote;
 
 /// Returns whether all characters are printable, by the rules of Go's quoted strings.
 pub fn is_line(text: &str) -> bool {
-    text.chars().all(|c| matches!(c, ' '..='~') || quote(c.to_string()).contains(c))
+    text.chars().all(golang::is_print)
 }
 
 /// Returns whether all characters are printable, line feeds or tabs.

@@ -32,6 +32,10 @@ pub fn write(value: &Value, indent: usize, out: &mut Formatter<'_>) -> Result {
         }),
         Value::String(text) if fits_block(text) => block(text, indent, out),
         Value::String(text) => writeln!(out, "{}", quote_unless(is_plain, text.as_bytes())),
+        // YAML 1.1 reads an exponent without a decimal point as a string.
+        Value::Number(number) if number.is_f64() && !number.to_string().contains('.') => {
+            writeln!(out, "{}", number.to_string().replace('e', ".0e"))
+        }
         _ => writeln!(out, "{value}"),
     }
 }

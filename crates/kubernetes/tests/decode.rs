@@ -145,6 +145,7 @@ fn other_values_are_shown_as_what_they_are() {
         (b"k8s\0", "# damaged Kubernetes value: the kind or the object is missing"),
         (b"\xd9\xd9\xf7\xa0", "# CBOR, not decoded"),
         (b"[[1,null],[],{}]", "- - 1\n  - null\n- []\n- {}"),
+        (b"[1e-7,1e21,1.5e21]", "- 1.0e-7\n- 1.0e+21\n- 1.5e+21"),
         (b"1.50", "1.50"),
         (b"two\n\tlines", "two\n\tlines"),
         (b"\x1b[2J\xff", r#""\x1b[2J\xff""#),
@@ -157,7 +158,8 @@ fn other_values_are_shown_as_what_they_are() {
 
 #[test]
 fn strings_are_quoted_if_yaml_would_change_them() {
-    for text in ["10.0.0.1", "1Gi", "--v=2", "nginx:1.27", "a#b", "0b1c-22", "größe"] {
+    for text in ["10.0.0.1", "1Gi", "--v=2", "nginx:1.27", "a#b", "0b1c-22", "größe", "नमस्ते"]
+    {
         assert_eq!(yaml(&json!({text: text})), format!("{text}: {text}\n"));
     }
     let types = ["", "~", "No", "<<", "1", "-1e3", ".5", "1_000", "0x1F", "1:30", "-.inf", "2001-02-03"];
@@ -181,6 +183,11 @@ fn lines_form_a_block_if_it_preserves_them() {
     ] {
         assert_eq!(yaml(&json!({"k": text})), format!("k: {expected}\n"));
     }
+}
+
+#[test]
+fn damaged_object_names_its_kind() {
+    assert!(decode(&stored("v1", "Pod", &[int(2, 1)])).to_string().ends_with("(kind \"Pod\")\n"));
 }
 
 #[test]

@@ -108,8 +108,8 @@ impl Record {
             Some(note) => self.with("value_note", note),
             None => self,
         };
-        match decoded.content() {
-            Some(content) => record.with("value", content.clone()),
+        match decoded.into_content() {
+            Some(content) => record.with("value", content),
             None => record.with_bytes("value", value),
         }
     }
