@@ -126,7 +126,18 @@ impl Client {
         self.balancer.first_dialer().certificate_expiry().await
     }
 
-    async fn authenticate(&self) -> Result<(), Error> {
+    /// Returns a client that uses the same connection without a password or a token.
+    #[must_use]
+    pub fn without_user(&self) -> Client {
+        let options = Arc::new(Options { user: None, token: None, ..(*self.options).clone() });
+        Client { options, token: Arc::default(), ..self.clone() }
+    }
+
+    /// Exchanges the password for a new token, if there is one. Calls do this by themselves when they need to.
+    ///
+    /// # Errors
+    /// An error of the authentication, except "authentication is not enabled".
+    pub async fn authenticate(&self) -> Result<(), Error> {
         let Some((name, password)) = self.options.user.clone() else { return Ok(()) };
         // Some versions of etcd reject even this call if it has an expired token.
         let anonymous = Client { token: Arc::default(), ..self.clone() };

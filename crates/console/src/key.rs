@@ -38,7 +38,8 @@ impl fmt::Display for Key {
             for (at, c) in chunk.valid().char_indices() {
                 let rest = &chunk.valid()[at..];
                 let character = &rest[..c.len_utf8()];
-                if golang::is_print(c) && escaped_byte(rest.as_bytes()).is_none() {
+                let is_trailing_space = rest == " " || rest.starts_with(" /");
+                if golang::is_print(c) && !is_trailing_space && escaped_byte(rest.as_bytes()).is_none() {
                     out.write_str(character)?;
                 } else {
                     escape(out, character.as_bytes())?;
@@ -75,7 +76,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_unprintable_bytes_and_ambiguous_backslashes_are_escaped() {
+    fn only_unprintable_bytes_and_ambiguous_characters_are_escaped() {
+        assert_eq!(Key::copy(b"a b /c ").to_string(), r"a b\x20/c\x20");
         assert_eq!(Key::copy("C:\\größe <b>".as_bytes()).to_string(), "C:\\größe <b>");
         assert_eq!(Key::copy(b"\xff\n\\x41\xe2\x80\xae").to_string(), r"\xff\x0a\x5cx41\xe2\x80\xae");
     }

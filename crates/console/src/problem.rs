@@ -53,10 +53,16 @@ impl Problem {
 /// Parts of the errors of etcd, with their explanations.
 const KNOWN: &[(&str, StatusCode, &str, &str)] = &[
     (
+        "not supported for learner",
+        StatusCode::BAD_GATEWAY,
+        "A learner does not serve this.",
+        "Restart the console with a voting member in `--endpoints`.",
+    ),
+    (
         "permission denied",
         StatusCode::FORBIDDEN,
         "This user has no permission for that.",
-        "Choose a prefix that the roles of the user cover (see Access), or restart the console with another `--user`.",
+        "Access shows which keys it may use. For more, restart the console with another `--user`.",
     ),
     (
         "user name is empty",
@@ -87,7 +93,7 @@ const KNOWN: &[(&str, StatusCode, &str, &str)] = &[
         "database space exceeded",
         StatusCode::INSUFFICIENT_STORAGE,
         "The database has reached its quota.",
-        "Follow the advice in the overview.",
+        "Follow the advice in the overview. With etcd 3.5, delete keys with `etcdctl del`.",
     ),
     (
         "request is too large",
@@ -106,7 +112,7 @@ const KNOWN: &[(&str, StatusCode, &str, &str)] = &[
 impl From<client::Error> for Problem {
     fn from(error: client::Error) -> Problem {
         let reason = reason(&error);
-        let advice = "The overview shows which members respond. Check that `--endpoints` names one of them.";
+        let advice = "The member at `--endpoints` may be down, or have no leader. The overview shows which.";
         Problem::known(&reason).unwrap_or_else(|| match is_unavailable(&error) {
             true => Problem::new(
                 StatusCode::GATEWAY_TIMEOUT,

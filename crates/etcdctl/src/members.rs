@@ -1,10 +1,12 @@
 //! The connection and the flag of the commands that query all members.
+use std::time::Duration;
+
 use client::{Client, Options};
 use diagnosis::members::{is_unavailable, reason};
 
 use crate::call::{self, Call};
 use crate::failure::Failure;
-use crate::flag::{Flag, Kind, flag};
+use crate::flag::{Flag, Flags, Kind, flag};
 use crate::global::Global;
 
 /// Flag of the commands that read metrics.
@@ -14,6 +16,11 @@ pub const METRICS_URL: Flag = flag(
     "",
     "URLs of --listen-metrics-urls, if members do not serve metrics at their client URLs",
 );
+
+/// Returns the timeout of requests for samples. Its default is short, because an unresponsive member delays each update.
+pub fn sample_timeout(flags: &Flags) -> Duration {
+    if flags.changed("command-timeout") { flags.duration("command-timeout") } else { Duration::from_secs(2) }
+}
 
 /// Connects without logging failed attempts. If the cluster cannot check the user's password, for example without a
 /// leader, connects without a user and returns the reason.

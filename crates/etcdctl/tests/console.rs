@@ -4,7 +4,6 @@
 use std::net::TcpListener;
 use std::path::Path;
 use std::process::Command;
-use std::sync::{Mutex, PoisonError};
 
 use cluster::reference::{Reference, balsa};
 use cluster::{Cluster, Setup, free_port, process, skip};
@@ -19,15 +18,12 @@ fn succeed(command: &mut Command) {
 
 /// Runs each file of tests against a new cluster of three members.
 fn click_through(etcd: &Path, product: &str) {
-    /// One browser keeps a small machine busy.
-    static BROWSER: Mutex<()> = Mutex::new(());
     if skip::is_missing("node", "nodejs") || skip::is_missing("chromium", "chromium") {
         return;
     }
     if !Path::new(WEB).join("node_modules").exists() {
         return skip::missing("the packages of the console (npm ci --prefix crates/console/web)");
     }
-    let _browser = BROWSER.lock().unwrap_or_else(PoisonError::into_inner);
     for file in ["keys", "views", "safety", "overview"] {
         let dir = tempfile::tempdir().unwrap();
         let mut setup = Setup::new(etcd, 3, &dir.path().join("cluster"));
@@ -39,7 +35,7 @@ fn click_through(etcd: &Path, product: &str) {
         let cluster = Cluster::start(setup).unwrap();
         let first = &cluster.members[0];
         let settings = serde_json::json!({
-            "etcdctl": ETCDCTL, "etcd": etcd, "product": product, "endpoint": first.endpoint(), "pid": first.pid(),
+            "etcdctl": ETCDCTL, "etcd": etcd, "product": product, "endpoint": first.endpoint(), "pids": Vec::from_iter(cluster.members.iter().map(cluster::Member::pid)),
             "freePorts": [free_port(), free_port()],
         });
         let mut node = process::command("node");

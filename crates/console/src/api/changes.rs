@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::stream::{self, LocalBoxStream, StreamExt};
 use http::StatusCode;
-use proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
+use proto::etcdserverpb::{RangeRequest, WatchCreateRequest, WatchResponse};
 use proto::mvccpb::KeyValue;
 use serde_json::{Value, json};
 
@@ -44,8 +44,9 @@ pub async fn activity(source: &Source, prefix: Key, output: &Output) -> Result<(
 }
 
 struct Watch<'a> {
-    source: &'a Source,
-    prefix: Key,
+    client: &'a client::Client,
+    /// A linearizable read that the user is permitted.
+    probe: RangeRequest,
     /// A stream, because waiting for its next item can be canceled without losing progress.
     responses: LocalBoxStream<'static, std::result::Result<WatchResponse, client::Error>>,
 }
@@ -54,6 +55,7 @@ impl<'a> Watch<'a> {
     async fn start(source: &'a Source, prefix: Key) -> Result<Watch<'a>> {
         let (key, range_end) = client::range::prefix(&prefix.0);
         let start_revision = source.revision(&key).await?.saturating_add(1);
+        let probe = RangeRequest { count_only: true, ..client::range::key(key.clone()) };
         let request = WatchCreateRequest {
             key,
             range_end,
@@ -61,11 +63,12 @@ impl<'a> Watch<'a> {
             progress_notify: true,
             ..WatchCreateRequest::default()
         };
-        let watcher = source.cluster()?.client.watch(request);
+        let client = &source.cluster()?.client;
+        let watcher = client.watch(request);
         let responses = stream::unfold(watcher, |mut watcher| async {
             Some((watcher.next().await.transpose()?, watcher))
         });
-        Ok(Watch { source, prefix, responses: responses.boxed_local() })
+        Ok(Watch { client, probe, responses: responses.boxed_local() })
     }
 
     /// Passes the changes of one interval to `each`. Deletions have version 0.
@@ -90,9 +93,9 @@ impl<'a> Watch<'a> {
             is_idle = false;
             response.events.into_iter().filter_map(|event| event.kv).for_each(&mut each);
         }
-        // A watch reconnects silently, but an unreachable cluster must not look like an idle one.
-        while is_idle && let Err(problem) = self.source.revision(&self.prefix.0).await {
-            output.send(json!(problem)).await;
+        // A watch reconnects silently, but a member that is down or has no leader must not look idle.
+        while is_idle && let Err(error) = self.client.range(self.probe.clone()).await {
+            output.send(json!(Problem::from(error))).await;
             tokio::time::sleep(interval).await;
         }
         Ok(())

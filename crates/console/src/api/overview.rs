@@ -34,6 +34,7 @@ pub async fn show(source: &Source, monitor: &Monitor) -> Result<Value> {
 fn cluster(state: &State) -> Value {
     json!({
         "kind": "cluster",
+        "age": state.sample.time.elapsed().unwrap_or_default().as_secs(),
         "members": Value::from_iter(state.sample.members.iter().map(|sample| member(state, sample))),
         "findings": Value::from_iter(findings::find(&state.report).iter().map(finding)),
         "backup": backup(&state.sample),

@@ -26,13 +26,15 @@ pub struct Request {
 pub async fn show(source: &Source, request: Request) -> Result<Value> {
     let Some(kv) = source.get(&request.key.0, request.revision).await? else { return Ok(Value::Null) };
     let decoded = kubernetes::decode(&kv.value);
+    // The kind does not tell if the value is damaged, in CBOR, or not from Kubernetes.
+    let is_below_secrets =
+        kv.key.split(|byte| *byte == b'/').rev().skip(1).any(|folder| folder == b"secrets");
     let (kind, is_secret) = match &decoded {
         Decoded::Object(object) | Decoded::UnknownKind(object) => {
-            (Some(format!("{} {}", object.kind, object.api_version)), object.is_secret())
+            (Some(format!("{} {}", object.kind, object.api_version)), object.is_secret() || is_below_secrets)
         }
         Decoded::Encrypted { .. } => (None, false),
-        // The kind is not known, for example because the value is damaged or in CBOR.
-        _ => (None, kv.key.split(|byte| *byte == b'/').rev().skip(1).any(|folder| folder == b"secrets")),
+        _ => (None, is_below_secrets),
     };
     Ok(json!({
         "revision": kv.mod_revision,

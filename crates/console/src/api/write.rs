@@ -66,7 +66,7 @@ pub async fn write(cluster: &Cluster, Request { key: Key(key), revision, change 
         Ok(_) => Err(Problem::new(
             StatusCode::CONFLICT,
             "The key has changed meanwhile. Nothing was written.",
-            "Cancel to see its current value, and start again.",
+            "Cancel to see its current value. To keep an edit, go back and copy it first.",
         )),
         Err(problem) if problem.status == StatusCode::GATEWAY_TIMEOUT => Err(Problem {
             advice: "The change may still take effect. Look at the key before you try again.",

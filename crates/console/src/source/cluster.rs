@@ -26,6 +26,8 @@ pub struct Cluster {
     pub client: Client,
     /// Name of the user who has logged in with a password.
     pub user: Option<String>,
+    /// Timeout of the calls that sample the members.
+    pub sample_timeout: Duration,
     /// Where members serve metrics, if not at their client URLs.
     pub metrics_urls: Vec<String>,
     /// Whether keys may be put and deleted.
@@ -33,7 +35,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    pub(super) async fn deletions(&self, key: &Bytes) -> Result<Vec<i64>> {
+    pub(super) async fn deletions(&self, key: &Bytes, current: i64) -> Result<Vec<i64>> {
         let watch = |start_revision: i64| {
             let (key, filters) = (key.clone(), vec![FilterType::Noput.into()]);
             self.client.watch(WatchCreateRequest {
@@ -43,9 +45,8 @@ impl Cluster {
                 ..WatchCreateRequest::default()
             })
         };
-        let header = self.client.range(client::range::key(key.clone())).await?.header.unwrap_or_default();
         let (mut watcher, mut revisions) = (watch(1), Vec::new());
-        while revisions.last() < Some(&header.revision) {
+        while revisions.last() < Some(&current) {
             match next_or_progress(&mut watcher).await? {
                 Some(response) if response.compact_revision > 0 => watcher = watch(response.compact_revision),
                 Some(response) if response.canceled => {

@@ -91,7 +91,7 @@ impl Source {
     /// Returns the revisions below `before` that have deleted a key, in ascending order. Reads the whole history.
     pub(crate) async fn deletions(&self, key: &Bytes, before: i64) -> Result<Vec<i64>> {
         let mut revisions = match self {
-            Source::Cluster(cluster) => cluster.deletions(key).await?,
+            Source::Cluster(cluster) => cluster.deletions(key, self.revision(key).await?).await?,
             Source::Snapshot(snapshot) => snapshot.deletions(key.clone()).await?,
         };
         revisions.retain(|revision| *revision < before);

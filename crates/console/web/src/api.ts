@@ -54,6 +54,8 @@ export interface Backup {
 
 export interface ClusterState {
   kind: "cluster";
+  /** Time since the last sample. */
+  age: number;
   members: Member[];
   findings: Finding[];
   backup: Backup;

@@ -26,6 +26,9 @@ scenario("the tree counts folders, pages and searches", async (tab) => {
   );
   await tab.go("keys?key=/t/big/2400");
   await tab.lists("[aria-selected=true]", ["2400"]);
+  ctl("del", "/t/big/2400");
+  await tab.click("button", "Refresh");
+  await tab.lists("[aria-selected=true]", []);
   await tab.find("searchbox").fill("/t/big/249");
   await tab.lists(ROWS, numbered(2500, String).slice(2490));
   await tab.page.reload();
@@ -115,6 +118,10 @@ scenario("a long history is paged", async (tab) => {
   await tab.open("keys?prefix=/long&key=/long&tab=history");
   await tab.click("button", "Show older");
   await tab.lists("td a", revisions);
+  ctl("compact", revisions[0]);
+  await tab.click("button", "Refresh");
+  await tab.shows(/No earlier version.*0054/);
+  await tab.lists(".added", []);
 });
 
 scenario("changes below a prefix appear live", async (tab) => {

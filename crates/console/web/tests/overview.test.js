@@ -21,7 +21,7 @@ scenario("the overview shows members, plots and the backup", async (tab) => {
 scenario("a lost member is explained, although it is the only endpoint", async (tab) => {
   await tab.open("overview", [...CLUSTER, "--command-timeout=2s"]);
   await tab.shows("3 of 3 members responding");
-  process.kill(settings.pid, "SIGKILL");
+  process.kill(settings.pids[0], "SIGKILL");
   await tab.shows(
     /Needs attention 2 of 3 members.*m1 does not respond at .*If it does not run, start it.*no response connection refused/,
   );

@@ -82,6 +82,7 @@ scenario("Secrets do not reach the page until they are revealed", async (tab) =>
   put("/hidden/a", object("Secret", "password", "hunter2"));
   put("/hidden/b", '{"apiVersion":"v1","kind":"Secret","stringData":{"password":"hunter2"}}');
   put("/registry/secrets/default/damaged", "k8s\0hunter2");
+  put("/secrets/unknown", object("Secreu", "", ""));
   await tab.open("access");
   for (const query of [
     "/hidden/a&tab=history",
@@ -98,7 +99,10 @@ scenario("Secrets do not reach the page until they are revealed", async (tab) =>
     await tab.shows(query.includes("history") ? btoa("hunter2") : "hunter2");
   }
   await tab.click("button", "Hide");
-  await tab.shows("This is a Secret");
+  await tab.lists(".code", []);
+  await tab.go("keys?key=/secrets/unknown");
+  await tab.shows("Secreu");
+  await tab.shows("Secrets are not loaded");
   await tab.lists(".code", []);
 });
 
@@ -126,6 +130,7 @@ scenario("writes ask first, and fail if the key has changed", async (tab) => {
   await tab.lists("[role=treeitem]", ["a"]);
   assert.equal(stored("/w/a"), "one");
 
+  tab.page.on("dialog", (dialog) => dialog.accept());
   for (const [verb, begin] of [
     ["Write", () => edit(tab, () => "mine")],
     ["Delete", () => tab.click("button", "Delete")],
@@ -161,3 +166,19 @@ scenario("an edit keeps the lease and all other bytes", async (tab) => {
     assert.equal(stored(key), value.replace("x", "y"));
   }
 });
+
+scenario(
+  "the review shows a small change of compact JSON, and Escape asks before it is lost",
+  async (tab) => {
+    put("compact", JSON.stringify({ a: "x".repeat(300), size: 1, z: 0 }));
+    await tab.open("keys?key=compact", WRITABLE);
+    await edit(tab, (text) => text.replace("1", "2"));
+    await tab.lists(".removed, .added", ['"size":1,', '"size":2,']);
+    await Promise.all([
+      tab.page.waitForEvent("dialog").then((dialog) => dialog.dismiss()),
+      tab.page.keyboard.press("Escape"),
+    ]);
+    await confirm(tab, "Back");
+    assert.match(await tab.page.locator("textarea:focus").inputValue(), /"size":2/);
+  },
+);

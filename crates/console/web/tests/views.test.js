@@ -1,7 +1,7 @@
 // Space, leases, users and roles, of a cluster and of its snapshot.
 import assert from "node:assert/strict";
 import { readFileSync, writeFileSync } from "node:fs";
-import { CLUSTER, ctl, grant, numbered, put, putAll, scenario } from "./harness.js";
+import { CLUSTER, ctl, grant, numbered, put, putAll, scenario, settings } from "./harness.js";
 
 const ROWS = "tbody tr";
 const SPACE = ["big/ 75 % 300 B 300 B 3 3", "hot/ 25 % 100 B 300 B 1 5"];
@@ -107,4 +107,11 @@ scenario("a snapshot has the same views, and stays unchanged", async (tab) => {
   writeFileSync("flipped.db", bytes);
   await tab.open("overview", ["--snapshot=flipped.db"]);
   await tab.shows("does not match its checksum");
+});
+
+scenario("a login without a quorum is not mistaken for a stopped member", async (tab) => {
+  settings.pids.slice(1).forEach((pid) => process.kill(pid, "SIGKILL"));
+  await tab.open("overview", [...CLUSTER, "--user=root:pw", "--dial-timeout=100ms", "--command-timeout=1s"]);
+  // Early releases of etcd 3.5 report their status without a user.
+  await tab.shows(/cannot check the password of --user|The cluster has no leader/);
 });

@@ -135,6 +135,7 @@ async fn connect(flags: &mut Flags) -> Result<Cluster, Failure> {
     Ok(Cluster {
         client: client.map_err(members::connection_failure)?.with_timeout(Some(global.command_timeout)),
         user,
+        sample_timeout: members::sample_timeout(flags),
         metrics_urls: flags.list("metrics-url"),
         allows_writes: flags.is_on("allow-writes"),
     })

@@ -14,8 +14,6 @@ use crate::flag::{Kind, flag};
 use crate::{help, members};
 use view::View;
 
-/// Request timeout unless `--command-timeout` is set. It is short because an unresponsive member delays each update.
-const DEFAULT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Rates over a shorter interval would be too inaccurate.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 
@@ -60,11 +58,7 @@ async fn debug(mut call: Call) -> Result<(), Failure> {
         return Err(Failure::args("--interval must be at least 100ms"));
     }
     let (client, _) = members::connect(&mut call).await?;
-    let client = if call.flags.changed("command-timeout") {
-        client
-    } else {
-        client.with_timeout(Some(DEFAULT_TIMEOUT))
-    };
+    let client = client.with_timeout(Some(members::sample_timeout(&call.flags)));
     let sampler = Sampler::new(client, call.flags.list("metrics-url"), call.flags.is_on("changes"));
     let once = call.flags.is_on("once");
     if !once && std::io::stdout().is_terminal() {

@@ -7,6 +7,7 @@ import { useStream } from "../../lib/hooks";
 import { link } from "../../lib/route";
 import { Badge, Empty, Path, Table } from "../../parts/basics";
 import { Await } from "../../parts/notice";
+import { forgetMeasurements } from "../space/measurement";
 
 const ROWS_MAX = 200;
 
@@ -36,7 +37,7 @@ export function Changes({ folder, prefix }: { folder: string; prefix: string }):
             </>
           )}
         </h2>
-        <a class="button" href={link("space", { prefix: folder })}>
+        <a class="button" href={link("space", { prefix: folder })} onClick={forgetMeasurements}>
           Measure space
         </a>
         <button onClick={() => setPaused(paused ? undefined : loaded.data)}>

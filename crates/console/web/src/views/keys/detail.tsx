@@ -24,16 +24,20 @@ export function Detail({ name, params, session, epoch, refresh }: Props): JSX.El
   const [reveal, setReveal] = useState(false);
   // A dialog keeps the version that the user has seen.
   const [dialog, setDialog] = useState<{ Dialog: typeof Deletion; value: Value }>();
-  const loaded = useCall("value", tab === "value" ? { key: name, revision, reveal } : null, { epoch });
+  const [cancellations, setCancellations] = useState(0);
+  const loaded = useCall("value", tab === "value" ? { key: name, revision, reveal } : null, {
+    epoch: epoch + cancellations,
+  });
   const value = loaded.data;
   const href = (tab: string): string =>
     link("keys", { prefix, key: name, format, tab: tab === "value" ? "" : tab });
   const folderHref = (folder: string): string =>
     link("keys", { prefix: folder.startsWith(prefix) ? prefix : "", folder });
   const viewer = { params, reveal, setReveal };
-  const close = (): void => {
+  const close = (written?: string): void => {
     setDialog(undefined);
-    refresh();
+    if (written) refresh();
+    else setCancellations(cancellations + 1);
   };
   return (
     <>
@@ -41,7 +45,7 @@ export function Detail({ name, params, session, epoch, refresh }: Props): JSX.El
         <a class="button back" href={link("keys", { prefix })}>
           Back
         </a>
-        <h2>
+        <h2 title={name}>
           <Path path={name} href={folderHref} />
         </h2>
         {session.mode === "writable" && value && !revision && (
@@ -61,7 +65,7 @@ export function Detail({ name, params, session, epoch, refresh }: Props): JSX.El
         current={tab}
         href={href}
       />
-      {tab === "value" && revision > 0 && (
+      {value !== undefined && revision > 0 && (
         <div class="notice note">
           <p>This is the key at revision {revision}.</p>
           <a href={href("value")}>Show the latest</a>

@@ -106,7 +106,16 @@ export function History({
                 <Await loaded={from ? before : { ...before, data: null }}>
                   {(old) => (
                     <Await loaded={after}>
-                      {(value) => <Viewer before={old} after={value} {...viewer} />}
+                      {(value) =>
+                        from ? (
+                          <Viewer before={old} after={value} {...viewer} />
+                        ) : (
+                          <>
+                            <p class="foot">No earlier version is listed to compare with.</p>
+                            {value && <Viewer after={value} {...viewer} />}
+                          </>
+                        )
+                      }
                     </Await>
                   )}
                 </Await>

@@ -25,7 +25,7 @@ export function Keys({ params, session }: ViewProps): JSX.Element {
     <div class={key ? "browser has-key" : "browser"}>
       <section class="card sidebar" aria-label="Keys">
         <div class="bar">
-          <Search prefix={prefix} />
+          <Search prefix={prefix} hasKey={Boolean(key)} />
           {session.mode !== "snapshot" && <IconButton icon="refresh" label="Refresh" onClick={refresh} />}
           {session.mode === "writable" && (
             <IconButton icon="plus" label="New key" onClick={() => setCreating(true)} />
@@ -47,15 +47,18 @@ export function Keys({ params, session }: ViewProps): JSX.Element {
   );
 }
 
-function Search({ prefix }: { prefix: string }): JSX.Element {
+function Search({ prefix, hasKey }: { prefix: string; hasKey: boolean }): JSX.Element {
   const input = useRef<HTMLInputElement>(null);
   const [typed, setTyped] = useState<string>();
   useEffect(() => {
     if (typed === prefix) return setTyped(undefined);
     if (typed === undefined) return;
-    const timer = setTimeout(() => location.replace(link("keys", { prefix: typed })), TYPING_PAUSE_MS);
+    const timer = setTimeout(
+      () => location[hasKey ? "assign" : "replace"](link("keys", { prefix: typed })),
+      TYPING_PAUSE_MS,
+    );
     return () => clearTimeout(timer);
-  }, [typed, prefix]);
+  }, [typed, prefix, hasKey]);
   useEffect(() => {
     const focus = (event: KeyboardEvent): void => {
       if (event.key !== "/" || (event.target as Element).closest("input, dialog")) return;

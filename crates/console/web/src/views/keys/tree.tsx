@@ -3,7 +3,7 @@ import type { JSX } from "preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import type { Entry } from "../../api";
 import { count, relative, whole } from "../../lib/format";
-import { type Pages, usePages } from "../../lib/hooks";
+import { type Pages, useCall, usePages } from "../../lib/hooks";
 import { link, type Params } from "../../lib/route";
 import { Empty, Icon, Prose } from "../../parts/basics";
 import { Await } from "../../parts/notice";
@@ -117,6 +117,10 @@ function Level({ pages, ...place }: LevelProps & { pages: Pages<"keys"> }): JSX.
     entries.length <= 2 &&
     entries.filter(({ count }) => count).length === 1;
   const selected = towardsSelection(prefix, tree.params);
+  // A selection beyond the loaded pages is shown after them, if it exists.
+  const beyond = from && selected && !entries.some(({ key }) => key === selected.key) ? selected : undefined;
+  const found = useCall("keys", beyond ? { prefix: beyond.key } : null, { epoch: tree.epoch }).data
+    ?.entries[0];
   const row = (entry: Entry): JSX.Element => (
     <Row key={entry.key} {...place} entry={entry} isAlone={isAlone} />
   );
@@ -151,11 +155,7 @@ function Level({ pages, ...place }: LevelProps & { pages: Pages<"keys"> }): JSX.
           {left > 0 && <span class="count">{count(left, "key")} left</span>}
         </button>
       )}
-      {from &&
-        selected &&
-        selected.key >= from &&
-        !entries.some(({ key }) => key === selected.key) &&
-        row(selected)}
+      {beyond && found && (beyond.count !== null || found.key === beyond.key) && row(beyond)}
     </>
   );
 }

@@ -47,7 +47,7 @@ export function Viewer({ before, after, params, reveal, setReveal }: Props): JSX
     return (
       <Empty>
         <Icon name="lock" />
-        This is a Secret. Its value is not loaded until you ask.
+        Secrets are not loaded until you ask.
         <button onClick={() => setReveal(true)}>Reveal</button>
       </Empty>
     );

@@ -32,8 +32,14 @@ function Dialog({
     dialog?.showModal();
     return () => dialog?.close();
   }, []);
+  // Escape acts like the button, which may ask first or be disabled.
+  const escape = (event: KeyboardEvent): void => {
+    if (event.key !== "Escape") return;
+    event.preventDefault();
+    ref.current?.querySelector<HTMLElement>("[name=cancel]")?.click();
+  };
   return (
-    <dialog ref={ref} class="card" aria-label={title} onCancel={() => onClose()}>
+    <dialog ref={ref} class="card" aria-label={title} onCancel={() => onClose()} onKeyDown={escape}>
       <h2>{title}</h2>
       {children}
     </dialog>
@@ -62,7 +68,7 @@ function Confirm({
       {state.problem && <Notice problem={state.problem} />}
       <div ref={buttons} class="actions">
         {children}
-        <button disabled={state.isBusy} onClick={() => onClose()}>
+        <button name="cancel" disabled={state.isBusy} onClick={() => onClose()}>
           Cancel
         </button>
         <button
@@ -114,6 +120,11 @@ function editable(value?: Value): {
   return { text, isHex: false, encode: (text) => new TextEncoder().encode(text.replaceAll("\n", lineBreak)) };
 }
 
+/** Breaks long lines after their commas, so that a small change of compact JSON is easy to see. */
+function unfold(text: string): string {
+  return text.replace(/^.{200,}/gm, (line) => line.replaceAll(",", ",\n"));
+}
+
 function isJson(text: string): boolean {
   try {
     JSON.parse(text);
@@ -129,6 +140,18 @@ export function Editor({ name, value, onClose }: Props): JSX.Element {
   const [text, setText] = useState(original.text);
   /** The bytes under review, or null if the text is invalid. */
   const [bytes, setBytes] = useState<Uint8Array | null>();
+  const isChanged = text !== original.text;
+  const close = (written?: string): void => {
+    if (written ?? (!isChanged || confirm("Discard your edit?"))) onClose(written);
+  };
+  useLayoutEffect(() => {
+    if (!isChanged) return;
+    const ask = (event: Event): void => event.preventDefault();
+    addEventListener("beforeunload", ask);
+    return () => removeEventListener("beforeunload", ask);
+  }, [isChanged]);
+  const form = useRef<HTMLFormElement>(null);
+  useLayoutEffect(() => form.current?.querySelector<HTMLElement>("input, textarea")?.focus(), [bytes]);
   const review = (event: Event): void => {
     event.preventDefault();
     setBytes(original.encode(text));
@@ -139,20 +162,20 @@ export function Editor({ name, value, onClose }: Props): JSX.Element {
       <Bypass value={value} />
       {bytes ? (
         <>
-          <Diff before={original.text} after={text} format="text" />
+          <Diff before={unfold(original.text)} after={unfold(text)} format="text" />
           {value?.content?.json && !original.isHex && !isJson(text) && (
             <p class="notice warning">The value is no longer valid JSON.</p>
           )}
           <Confirm
             verb="Write"
             request={{ key, revision: value?.revision ?? 0, change: { put: toBase64(bytes) } }}
-            onClose={onClose}
+            onClose={close}
           >
             <button onClick={() => setBytes(undefined)}>Back</button>
           </Confirm>
         </>
       ) : (
-        <form onSubmit={review}>
+        <form ref={form} onSubmit={review}>
           {!value && (
             <label>
               Key{" "}
@@ -175,7 +198,7 @@ export function Editor({ name, value, onClose }: Props): JSX.Element {
           </label>
           {bytes === null && <Notice problem={BAD_HEX} />}
           <div class="actions">
-            <button type="button" onClick={() => onClose()}>
+            <button type="button" name="cancel" onClick={() => close()}>
               Cancel
             </button>
             <button class="primary good">Review</button>

@@ -11,6 +11,9 @@ import { Findings } from "./findings";
 import { Members } from "./members";
 import { Snapshot } from "./snapshot";
 
+/** An older sample means that a member hangs. */
+const SAMPLE_AGE_MAX_S = 5;
+
 export function Overview({ session }: ViewProps): JSX.Element {
   const loaded = useCall("overview", {}, { intervalMs: session.mode === "snapshot" ? 0 : 2000 });
   return (
@@ -31,17 +34,23 @@ export function Overview({ session }: ViewProps): JSX.Element {
   );
 }
 
-function Summary({ members, findings, backup }: ClusterState): JSX.Element {
+function Summary({ age, members, findings, backup }: ClusterState): JSX.Element {
   const up = members.flatMap(({ name, status }) => (status ? [{ name, ...status }] : []));
   // A leader that is cut off does not know that the others have a new one.
   const [leader] = up.filter(({ role }) => role === "leader").sort((a, b) => b.term - a.term);
   const [largest] = up.toSorted((a, b) => b.size - a.size);
   const worst = findings[0]?.severity ?? "note";
+  const isUnknown = worst === "note" && (age > SAMPLE_AGE_MAX_S || !leader);
   const health = { critical: "Needs attention", warning: "Has warnings", note: "Healthy" }[worst];
   return (
     <dl class="stats">
-      <Stat label="Cluster" value={health} tone={worst === "note" ? "good" : worst}>
+      <Stat
+        label="Cluster"
+        value={isUnknown ? "Unknown" : health}
+        tone={isUnknown ? "plain" : worst === "note" ? "good" : worst}
+      >
         {up.length} of {count(members.length, "member")} responding
+        {age > SAMPLE_AGE_MAX_S && ` ${duration(age)} ago`}
       </Stat>
       <Stat label="Leader" value={leader?.name ?? "–"}>
         {leader ? `Term ${whole(leader.term)}, revision ${leader.revision}` : "No leader responds"}

@@ -1,14 +1,14 @@
 // Which prefixes fill the database, and which are written most.
 import type { JSX } from "preact";
-import { useRef } from "preact/hooks";
-import type { Streams, Usage } from "../../api";
+import type { Usage } from "../../api";
 import { clock, count, duration, percent, rate, size, whole } from "../../lib/format";
-import { type Loaded, useStream } from "../../lib/hooks";
+import { useStream } from "../../lib/hooks";
 import { link, type ViewProps } from "../../lib/route";
 import { Choice, Empty, Meter, Path, Table } from "../../parts/basics";
 import { Await } from "../../parts/notice";
 import { colour } from "../../parts/plot";
-import { find, shares } from "./shares";
+import { useMeasurement } from "./measurement";
+import { shares } from "./shares";
 import { type Picture, Treemap } from "./treemap";
 
 const MODES = [
@@ -29,29 +29,6 @@ const MODES = [
     hint: "Puts of each key since it was created.",
   },
 ] as const;
-
-type Measurement = Streams["space"] & { time?: number };
-
-const KEPT_MAX = 20;
-/** Finished measurements, newest first. They outlast the view, because each one reads all values. */
-let kept: Measurement[] = [];
-
-function useMeasurement(prefix: string): Loaded<Measurement> {
-  const known = useRef(kept);
-  const [found] = known.current.flatMap((all) => {
-    const tree = find(all.tree, prefix);
-    return tree ? [{ ...all, tree }] : [];
-  });
-  const loaded = useStream("space", found ? null : prefix);
-  const { data } = loaded;
-  if (data?.isDone && kept[0]?.tree !== data.tree)
-    kept = [{ ...data, time: Date.now() / 1000 }, ...kept].slice(0, KEPT_MAX);
-  const retry = (): void => {
-    known.current = kept = [];
-    loaded.retry();
-  };
-  return { ...loaded, data: found ?? (data?.isDone ? kept[0] : data), retry };
-}
 
 export function Space({ params: { prefix = "", by }, session }: ViewProps): JSX.Element {
   const mode = MODES.find(({ id }) => id === by) ?? MODES[0];

@@ -1,15 +1,16 @@
 //! Samples and diagnoses the cluster in the background, so that all open pages together cause the load of one.
+mod observer;
+
 use std::collections::VecDeque;
 use std::time::{Duration, Instant, SystemTime};
 
-use diagnosis::collect::{self, Options, Report};
+use diagnosis::collect::Report;
 use diagnosis::load::{self, LATENCY};
-use diagnosis::members::Target;
-use diagnosis::sample::{MemberSample, Sample, Sampler};
-use futures_util::future::join_all;
+use diagnosis::sample::{MemberSample, Sample};
 use serde::Serialize;
 use tokio::sync::watch;
 
+use self::observer::Observer;
 use crate::source::Cluster;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
@@ -64,28 +65,17 @@ impl Monitor {
 
     pub async fn run(&self, cluster: &Cluster) {
         let is_recent = |asked: &Option<Instant>| asked.is_some_and(|time| time.elapsed() < HISTORY);
-        let options =
-            Options { metrics_urls: cluster.metrics_urls.clone(), probes_writes: false, hash_timeout: None };
-        let mut sampler = Sampler::new(cluster.client.clone(), cluster.metrics_urls.clone(), false);
+        let mut observer = Observer::new(cluster);
         while self.asked.subscribe().wait_for(is_recent).await.is_ok() {
-            let sample = sampler.sample().await;
-            let report = collect::collect_from(&cluster.client, sampler.members(), &options).await;
+            let (sample, report) = (observer.sample().await, observer.diagnose().await);
             self.state.send_replace(Some(State { sample, report, points: VecDeque::new() }));
             while is_recent(&self.asked.borrow()) {
                 tokio::time::sleep(SAMPLE_INTERVAL).await;
-                let sample = sampler.sample().await;
-                let members = sampler.members();
-                let probes = join_all(
-                    members.0.iter().zip(&sample.members).map(|(target, member)| probe(target, member)),
-                )
-                .await;
+                let sample = observer.sample().await;
+                let probes = observer.probe(&sample).await;
                 let is_due =
                     self.state.borrow().as_ref().is_some_and(|state| state.is_diagnosis_due(&sample));
-                let report = if is_due {
-                    Some(collect::collect_from(&cluster.client, members, &options).await)
-                } else {
-                    None
-                };
+                let report = if is_due { Some(observer.diagnose().await) } else { None };
                 self.state.send_modify(|state| {
                     if let Some(state) = state {
                         state.update(sample, probes, report);
@@ -143,17 +133,6 @@ impl Load {
             commit: p99("etcd_disk_backend_commit_duration_seconds"),
         })
     }
-}
-
-/// Times a read on a member that does not report the latency of its requests, such as one of etcd 3.5.
-async fn probe(target: &Target, member: &MemberSample) -> Option<f64> {
-    let serves_reads = member.status.as_ref().is_ok_and(|status| status.leader != 0 && !status.is_learner);
-    if !serves_reads || member.metrics.as_ref().ok()?.histogram(LATENCY).count() > 0.0 {
-        return None;
-    }
-    let start = Instant::now();
-    collect::read(target.client.as_ref().ok()?).await.ok()?;
-    Some(start.elapsed().as_secs_f64())
 }
 
 pub fn unix_seconds(time: SystemTime) -> f64 {
