@@ -50,7 +50,9 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
         mark = replay.mark();
         replay.finish()
     };
-    execute(&options, Some(&mut |db| replay(db).map(drop).map_err(|error| error.to_string())))?;
+    let build: restore::Build<'_> = &mut |db| replay(db).map(drop).map_err(|error| error.to_string());
+    // The optimizer would move this closure into `execute`, and so link the S3 client into etcdctl, which slows its start.
+    execute(&options, Some(std::hint::black_box(build)))?;
     let (text, mut json) = moment::describe(span, mark);
     json["bump_revision"] = bump.into();
     if is_json {
