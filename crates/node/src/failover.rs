@@ -7,6 +7,36 @@ use raft::{MemberId, Message, MessageKind, Raft, Term};
 /// before it asks for votes, and a second candidate could split them.
 const YIELDED_TURNS: u32 = 5;
 
+/// Limit on the factor by which repeated false evidence extends [`crate::Config::distrust_ticks`].
+const DISTRUST_FACTOR_MAX: u64 = 24;
+
+/// Whether refused connections count as evidence. False evidence comes from the network, for example from a proxy that
+/// restarts, so it lowers the trust in evidence about all peers.
+#[derive(Default, Debug)]
+pub(crate) struct Trust {
+    /// Whether there was evidence since the last refutation. One piece can be refuted in several ways.
+    has_evidence: bool,
+    refutations: u64,
+    /// Tick from which evidence counts.
+    resumes_at: u64,
+}
+
+impl Trust {
+    /// Records new evidence, and returns whether it counts.
+    pub(crate) fn admit(&mut self, now: u64) -> bool {
+        self.has_evidence = true;
+        now >= self.resumes_at
+    }
+
+    /// Records that the last evidence was false.
+    pub(crate) fn refute(&mut self, now: u64, distrust_ticks: u64) {
+        if std::mem::take(&mut self.has_evidence) {
+            self.refutations += 1;
+            self.resumes_at = now + distrust_ticks * self.refutations.min(DISTRUST_FACTOR_MAX);
+        }
+    }
+}
+
 /// The time from the evidence that the leader is down until the store has applied an entry of its successor.
 #[derive(Debug)]
 pub(crate) struct Failover {

@@ -119,6 +119,18 @@ pub enum Input {
         /// for an election timeout.
         turn: u32,
     },
+    /// The process that an [`Input::PeerDown`] was about has turned out to be alive.
+    PeerSurvived,
+    /// Reports whether the data of this member is damaged or disputed. Such a member does not lead while another can.
+    Suspect {
+        /// The new state.
+        is_suspect: bool,
+    },
+    /// Reports the state of the commit thread before a tick.
+    Committing {
+        /// A number that identifies the running commit of the database, or `None` if there is none.
+        commit: Option<u64>,
+    },
     /// Reports what a snapshot for a follower would cost.
     DatabaseSize {
         /// Size of the database file.

@@ -1,25 +1,31 @@
 //! Logic of a cluster member around the consensus algorithm in [`raft`]: batching of proposals and linearizable reads,
-//! validation of peer messages, early elections, conf changes, and when to take snapshots and compact the log.
+//! validation of peer messages, early elections, resigning, conf changes, and when to take snapshots and compact the
+//! log.
 //!
 //! [`Node`] is a deterministic state machine: the caller passes in an [`Input`] for every event and carries out the
 //! resulting [`Output`]. The crate does no I/O, reads no clock and never blocks.
 //!
 //! Tests: `tests/`; the crate `sim` tests whole clusters.
 
+mod backlog;
 mod compaction;
 mod failover;
+mod fitness;
 mod input;
 mod message_filter;
 mod node;
 mod output;
 mod proposals;
 mod reads;
+mod stalls;
 
+pub use fitness::{Resignation, Unfit};
 pub use input::{Input, Precondition, Proposal, ReadSet};
 pub use message_filter::SuspiciousMessage;
 pub use node::Node;
 pub use output::{Output, PeerStatus, ProposalError, ReadState, Status};
 pub use raft::{Persist, RestoredState, Role, SoftState};
+pub use stalls::Stall;
 
 use raft::{Index, MemberId};
 
@@ -58,6 +64,15 @@ pub struct Config {
     pub proposal_ticks: u64,
     /// Proposals are rejected while the commit index is further ahead of the applied index than this.
     pub apply_gap_max: u64,
+    /// A leader resigns if its WAL makes no progress for this many ticks, or a later [`Stall`] for a multiple of them.
+    /// 0 turns this off.
+    pub stall_ticks: u64,
+    /// [`Input::PeerDown`] is ignored for this many ticks after it has first proved false.
+    pub distrust_ticks: u64,
+    /// A follower accepts no appends while its committed and unapplied entries are larger than this.
+    pub backlog_bytes_max: usize,
+    /// See [`raft::Config::uncommitted_bytes_max`].
+    pub uncommitted_bytes_max: usize,
     /// See [`raft::Config::message_bytes_max`].
     pub message_bytes_max: usize,
     /// See [`raft::Config::inflight_count_max`].
@@ -90,6 +105,10 @@ impl Config {
             // 5 s plus two election timeouts, at the default tick of 100 ms.
             proposal_ticks: 70,
             apply_gap_max: 5000,
+            stall_ticks: 10,
+            distrust_ticks: 36_000,
+            backlog_bytes_max: 256 << 20,
+            uncommitted_bytes_max: 2 << 30,
             message_bytes_max,
             inflight_count_max,
             applying_bytes_max,

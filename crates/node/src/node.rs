@@ -7,8 +7,10 @@ use raft::{
     SoftState,
 };
 
+use crate::backlog;
 use crate::compaction::Compaction;
-use crate::failover::{Failover, Progress};
+use crate::failover::{Failover, Progress, Trust};
+use crate::fitness::{Fitness, Resignation};
 use crate::message_filter::MessageFilter;
 use crate::proposals::Proposals;
 use crate::reads::Reads;
@@ -27,7 +29,11 @@ pub struct Node {
     proposals: Proposals,
     reads: Reads,
     compaction: Compaction,
+    fitness: Fitness,
+    /// See [`Output::resignation`].
+    resignation: Option<Resignation>,
     failover: Option<Failover>,
+    trust: Trust,
     /// See [`Output::elects_early`].
     elects_early: bool,
     /// Conf change entries passed to the store for which no [`Input::ConfChangeApplied`] has arrived. Raft must not
@@ -55,6 +61,7 @@ impl Node {
             omits_repeated_acks: true,
             inflight_bytes_max: INFLIGHT_BYTES_MAX,
             applying_bytes_max: config.applying_bytes_max,
+            uncommitted_bytes_max: config.uncommitted_bytes_max,
             #[cfg(feature = "mutations")]
             mutation: config.mutation,
             ..raft::Config::new(config.id, config.seed)
@@ -65,7 +72,10 @@ impl Node {
             proposals: Proposals::default(),
             reads: Reads::new(config.seed << 20),
             compaction: Compaction::new(&config),
+            fitness: Fitness::new(&config),
+            resignation: None,
             failover: None,
+            trust: Trust::default(),
             elects_early: false,
             conf_changes: VecDeque::new(),
             applied: raft.applied_index(),
@@ -112,6 +122,13 @@ impl Node {
             {
                 self.proposals.add_forwarded(message.entries, self.leader_deadline());
             }
+            Input::Message(message) if backlog::refuses(&self.config, &self.raft, &message) => {}
+            // A transfer to the leader itself cancels the pending one, also in Go etcd.
+            Input::Message(message)
+                if message.kind == MessageKind::TimeoutNow && self.fitness.declines(&message, self.now) =>
+            {
+                self.raft.transfer_leader(message.from);
+            }
             Input::Message(message) => {
                 if let Some(failover) = &mut self.failover {
                     failover.observe(&mut self.raft, &message);
@@ -119,6 +136,9 @@ impl Node {
                 self.raft.step(message);
             }
             Input::PeerDown { peer, turn } => self.peer_down(peer, turn),
+            Input::PeerSurvived => self.trust.refute(self.now, self.config.distrust_ticks),
+            Input::Suspect { is_suspect } => self.fitness.is_suspect = is_suspect,
+            Input::Committing { commit } => self.fitness.stalls.running_commit = commit,
             Input::DatabaseSize { bytes } => self.compaction.set_database_bytes(bytes),
             Input::Persisted { seq } => self.raft.on_persisted(seq),
             Input::Applied { index } => {
@@ -148,6 +168,7 @@ impl Node {
 
     fn tick(&mut self) {
         self.now += 1;
+        self.resignation = self.fitness.tick(&mut self.raft, self.now).or(self.resignation);
         self.raft.tick();
         self.message_filter.tick(&self.raft, self.now);
         self.raft.flush_commit();
@@ -156,7 +177,7 @@ impl Node {
 
     fn peer_down(&mut self, peer: MemberId, turn: u32) {
         // Without pre-votes, one member with false evidence could depose the leader.
-        if turn == 0 && self.config.pre_vote {
+        if turn == 0 && self.config.pre_vote && self.trust.admit(self.now) {
             if let Some(failover) = Failover::start(&mut self.raft, peer) {
                 self.end_failover();
                 (self.failover, self.elects_early) = (Some(failover), true);
@@ -179,7 +200,10 @@ impl Node {
     pub fn take_output(&mut self) -> Output {
         match self.failover.as_ref().map(|failover| failover.progress(&self.raft)) {
             Some(Progress::Complete) => self.end_failover(),
-            Some(Progress::Refuted) => self.failover = None,
+            Some(Progress::Refuted) => {
+                self.failover = None;
+                self.trust.refute(self.now, self.config.distrust_ticks);
+            }
             Some(Progress::Pending) | None => {}
         }
         self.proposals.flush(&mut self.raft);
@@ -201,6 +225,10 @@ impl Node {
             ready.messages.into_iter().partition(|m| m.kind == MessageKind::Snap);
         send_snapshot.iter().for_each(|message| self.compaction.hold(message.to));
         keep_last_ack(&mut send);
+        self.fitness.mark_offers(&mut send);
+        if backlog::is_silent(&self.config, &self.raft, &self.fitness.stalls) {
+            send.retain(|message| message.kind != MessageKind::HeartbeatResp);
+        }
         let mut persist = ready.persist;
         if let Some(persist) = &mut persist {
             keep_last_ack(&mut persist.send);
@@ -212,6 +240,7 @@ impl Node {
             reads,
             failed: self.proposals.take_failed(),
             elects_early: std::mem::take(&mut self.elects_early),
+            resignation: self.resignation.take(),
             leadership: ready.soft_state,
             conf_state: self.conf_state.take(),
             restore: ready.restore,

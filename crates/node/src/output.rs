@@ -1,6 +1,6 @@
 //! Output of a node: work for the caller and status information.
 
-use crate::SuspiciousMessage;
+use crate::{Resignation, SuspiciousMessage};
 use raft::{ConfState, Entry, Event, Index, MemberId, Message, Persist, Role, Snapshot, SoftState, Term};
 
 /// Result of a read index request. The batch `id` may be served once `index` is applied.
@@ -47,6 +47,8 @@ pub struct Output {
     pub failed: Vec<(u64, ProposalError)>,
     /// Whether this member has given up its leader before the election timeout ([`crate::Input::PeerDown`]).
     pub elects_early: bool,
+    /// Set if this member tries to give up its leadership.
+    pub resignation: Option<Resignation>,
     /// Set if leader, role or term changed.
     pub leadership: Option<SoftState>,
     /// New membership after an [`crate::Input::ConfChangeApplied`] or a restored snapshot.

@@ -19,6 +19,8 @@ pub(crate) struct Log {
     pub(crate) applied: Index,
     /// Size of the entries in `(applied, applying]`.
     applying_bytes: usize,
+    /// Size of the entries in `(applied, committed]`.
+    pub(crate) unapplied_bytes: usize,
     pub(crate) unstable: Unstable,
 }
 
@@ -44,7 +46,9 @@ impl Log {
         }
         // The persisted commit index may be outdated, as it is not synced on its own. Applied entries are committed.
         let committed = hard_state.commit.max(applied).min(last);
+        let unapplied = entries.iter().filter(|entry| entry.index > applied && entry.index <= committed);
         Ok(Log {
+            unapplied_bytes: unapplied.map(Entry::size).sum(),
             start,
             start_term: restored.snapshot_term,
             entries: entries.into(),
@@ -171,6 +175,7 @@ impl Log {
         }
         let last = self.last_index();
         assert!(index <= last, "commit index {index} is beyond the last index {last}: {CORRUPTED}");
+        self.unapplied_bytes += self.iter(self.committed, index).map(Entry::size).sum::<usize>();
         self.committed = index;
         true
     }
@@ -206,6 +211,7 @@ impl Log {
         }
         self.applied = index;
         self.applying_bytes = self.applying_bytes.saturating_sub(bytes);
+        self.unapplied_bytes = self.unapplied_bytes.saturating_sub(bytes);
         payload
     }
 
@@ -234,6 +240,7 @@ impl Log {
         self.committed = snapshot.index;
         self.applying = snapshot.index;
         self.applying_bytes = 0;
+        self.unapplied_bytes = 0;
         self.unstable.restore(snapshot);
     }
 

@@ -81,6 +81,8 @@ pub struct Raft {
     pub(crate) election_elapsed: u32,
     pub(crate) heartbeat_elapsed: u32,
     election_timeout: u32,
+    /// See [`Raft::set_abstaining`].
+    is_abstaining: bool,
     random: fastrand::Rng,
 
     pub(crate) messages: Vec<Message>,
@@ -123,6 +125,7 @@ impl Raft {
             election_elapsed: 0,
             heartbeat_elapsed: 0,
             election_timeout: 0,
+            is_abstaining: false,
             random: fastrand::Rng::with_seed(config.seed),
             messages: Vec::new(),
             messages_after_persist: Vec::new(),
@@ -144,7 +147,10 @@ impl Raft {
         self.ticks_since_term_jump = self.ticks_since_term_jump.saturating_add(1);
         if self.role == Role::Leader {
             self.tick_leader();
-        } else if self.election_elapsed >= self.election_timeout && self.is_promotable() {
+        } else if self.election_elapsed >= self.election_timeout
+            && self.is_promotable()
+            && !self.is_abstaining
+        {
             self.election_elapsed = 0;
             self.campaign();
         }
@@ -311,7 +317,20 @@ impl Raft {
 
     /// Starts an election immediately if this member is allowed to.
     pub fn campaign(&mut self) {
-        self.start_election(false);
+        if !self.is_abstaining {
+            self.start_election(false);
+        }
+    }
+
+    /// Sets whether this member leaves elections to other voters, if there are any. It still votes, and follows a
+    /// leadership transfer.
+    pub fn set_abstaining(&mut self, abstains: bool) {
+        self.is_abstaining = abstains && !self.is_single_voter();
+    }
+
+    /// Gives up the leadership without a successor.
+    pub fn step_down(&mut self) {
+        self.become_follower(self.term, MemberId::NONE);
     }
 
     /// Proposes a batch of entries. The leader assigns term and index; a follower forwards the batch to the leader.
@@ -445,6 +464,28 @@ impl Raft {
     #[must_use]
     pub fn committed(&self) -> Index {
         self.log.committed
+    }
+
+    /// Returns the index of the last entry that this member has persisted.
+    #[must_use]
+    pub fn persisted_index(&self) -> Index {
+        self.log.unstable.stable
+    }
+
+    /// Returns the sequence numbers of the writes that are not persisted yet, oldest first.
+    pub fn pending_writes(&self) -> impl ExactSizeIterator<Item = u64> {
+        self.log.unstable.pending_writes()
+    }
+
+    /// Returns the size of the committed entries that are not applied yet.
+    #[must_use]
+    pub fn unapplied_bytes(&self) -> usize {
+        self.log.unapplied_bytes
+    }
+
+    /// Returns the committed entries in memory that follow `index`.
+    pub fn committed_after(&self, index: Index) -> impl Iterator<Item = &Entry> {
+        self.log.iter(index, self.log.committed)
     }
 
     /// Returns the applied index.

@@ -47,6 +47,10 @@ impl Unstable {
         !self.writes.is_empty()
     }
 
+    pub(crate) fn pending_writes(&self) -> impl ExactSizeIterator<Item = u64> {
+        self.writes.iter().map(|write| write.seq)
+    }
+
     /// Returns whether a received snapshot is not persisted yet.
     pub(crate) fn has_pending_snapshot(&self) -> bool {
         self.snapshot.is_some() || self.writes.iter().any(|write| write.restore.is_some())

@@ -1,0 +1,155 @@
+//! Keeps the leadership away from a member that stalls or whose data is suspect, as long as another member is better off
+//! (docs/decisions/0010). Each member judges only itself: the leader offers its leadership, and a voter may decline.
+
+use bytes::Bytes;
+use raft::{MemberId, Message, MessageKind, Raft, Role};
+
+use crate::Config;
+use crate::stalls::{Stall, Stalls};
+
+/// Context of a `TimeoutNow` from a leader that is unfit. Go etcd ignores the context, and never declines.
+const UNFIT: &[u8] = b"unfit";
+/// Context of a `TimeoutNow` from a leader that hangs. Any member that makes progress is a better leader.
+const HUNG: &[u8] = b"hung";
+/// A stage hangs if it stalls for this multiple of its limit.
+const HUNG_FACTOR: u64 = 3;
+/// Election timeouts for which a member remembers that it was slow. If all disks are slow, an election would only add
+/// an outage.
+const SLOW_TIMEOUTS: u64 = 10;
+/// Election timeouts for which an unfit member leaves an election to the others. It may have the only complete log, so
+/// it must campaign in the end.
+const ABSTAIN_TIMEOUTS: u64 = 2;
+/// Longest pause after all voters have declined, in election timeouts. Proposals wait during each offer.
+const PAUSE_TIMEOUTS_MAX: u64 = 16;
+
+/// Why a member should not lead.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Unfit {
+    /// A stage has made no progress for this number of ticks.
+    Stalled(Stall, u64),
+    /// See [`crate::Input::Suspect`].
+    Suspect,
+}
+
+/// An attempt of the leader to give up its leadership.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Resignation {
+    /// The reason.
+    pub cause: Unfit,
+    /// The voter that was asked to take over, or `None` if the leader has stepped down without a successor.
+    pub to: Option<MemberId>,
+}
+
+/// The offers of a leader since it became unfit.
+#[derive(Default, Debug)]
+struct Offers {
+    /// Voters that were asked in the current round.
+    asked: Vec<MemberId>,
+    /// Rounds in which nobody took over.
+    rounds: u64,
+    /// Tick at which the last round ended.
+    ended_at: u64,
+}
+
+#[derive(Default, Debug)]
+pub(crate) struct Fitness {
+    election_ticks: u64,
+    stall_ticks: u64,
+    pub(crate) stalls: Stalls,
+    pub(crate) is_suspect: bool,
+    /// Tick until which this member counts as recently slow.
+    slow_until: u64,
+    leaderless_ticks: u64,
+    offers: Offers,
+}
+
+impl Fitness {
+    pub(crate) fn new(config: &Config) -> Fitness {
+        let (election_ticks, stall_ticks) = (config.election_ticks.into(), config.stall_ticks);
+        Fitness { election_ticks, stall_ticks, ..Fitness::default() }
+    }
+
+    fn cause(&self) -> Option<Unfit> {
+        let stall = self.stalls.exceeding(self.stall_ticks);
+        let stalled = stall.map(|stall| Unfit::Stalled(stall, self.stalls.ticks(stall)));
+        stalled.or(self.is_suspect.then_some(Unfit::Suspect))
+    }
+
+    /// Returns whether a stage has used half of its limit. A stall that all members share begins a little later on the
+    /// followers.
+    fn is_slow(&self) -> bool {
+        self.stalls.exceeding(self.stall_ticks.div_ceil(2)).is_some()
+    }
+
+    /// Returns whether clients have long been waiting for a stage.
+    fn hangs(&self) -> bool {
+        let stall = self.stalls.exceeding(self.stall_ticks.saturating_mul(HUNG_FACTOR));
+        matches!(stall, Some(Stall::Log | Stall::Apply))
+    }
+
+    pub(crate) fn tick(&mut self, raft: &mut Raft, now: u64) -> Option<Resignation> {
+        self.stalls.tick(raft);
+        if self.is_slow() {
+            self.slow_until = now + SLOW_TIMEOUTS * self.election_ticks;
+        }
+        self.leaderless_ticks = if raft.has_active_leader() { 0 } else { self.leaderless_ticks + 1 };
+        let cause = self.cause();
+        raft.set_abstaining(
+            cause.is_some() && self.leaderless_ticks < ABSTAIN_TIMEOUTS * self.election_ticks,
+        );
+        let Some(cause) = cause.filter(|_| raft.soft_state().role == Role::Leader) else {
+            self.offers = Offers::default();
+            return None;
+        };
+        self.resign(raft, cause, now)
+    }
+
+    fn resign(&mut self, raft: &mut Raft, cause: Unfit, now: u64) -> Option<Resignation> {
+        if let Unfit::Stalled(Stall::Log, ticks) = cause {
+            // This member cannot vote. A commit that it has no part in shows that the others can do without it.
+            if raft.committed() <= raft.persisted_index() {
+                return None;
+            }
+            if self.hangs() && ticks > self.stall_ticks * HUNG_FACTOR + 2 * self.election_ticks {
+                raft.step_down();
+                return Some(Resignation { cause, to: None });
+            }
+        }
+        let pause_timeouts = self.offers.rounds.min(if self.hangs() { 1 } else { PAUSE_TIMEOUTS_MAX });
+        let offers = &mut self.offers;
+        if !raft.transferee().is_none() || now < offers.ended_at + pause_timeouts * self.election_ticks {
+            return None;
+        }
+        let active = || raft.progress().filter(|peer| !peer.is_learner && peer.recent_active);
+        let successor = active()
+            .filter(|peer| peer.id != raft.id() && peer.matched.next() >= raft.first_index())
+            .filter(|peer| !offers.asked.contains(&peer.id))
+            .max_by_key(|peer| peer.matched);
+        let Some(successor) = successor else {
+            if !offers.asked.is_empty() {
+                *offers = Offers { asked: Vec::new(), rounds: offers.rounds + 1, ended_at: now };
+            }
+            return None;
+        };
+        offers.asked.push(successor.id);
+        raft.transfer_leader(successor.id);
+        Some(Resignation { cause, to: Some(successor.id) })
+    }
+
+    /// Marks the transfers among `messages` that this member has begun because it is unfit.
+    pub(crate) fn mark_offers(&self, messages: &mut [Message]) {
+        let Some(&to) = self.offers.asked.last() else { return };
+        for offer in messages.iter_mut().filter(|m| m.kind == MessageKind::TimeoutNow && m.to == to) {
+            offer.context = Bytes::from_static(if self.hangs() { HUNG } else { UNFIT });
+        }
+    }
+
+    /// Returns whether this member declines a `TimeoutNow`.
+    pub(crate) fn declines(&self, offer: &Message, now: u64) -> bool {
+        match &offer.context[..] {
+            HUNG => self.is_slow(),
+            UNFIT => self.is_suspect || now < self.slow_until,
+            _ => self.cause().is_some(),
+        }
+    }
+}

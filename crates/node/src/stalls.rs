@@ -1,0 +1,75 @@
+//! Measures for how long the stages after the node have had work without completing any. This covers every way in which
+//! a disk can hang, whichever system call it happens in.
+
+use raft::Raft;
+
+/// A stage whose progress the node watches.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Stall {
+    /// Writes to the WAL.
+    Log,
+    /// Applying committed entries.
+    Apply,
+    /// Commits of the database.
+    Commit,
+}
+
+impl Stall {
+    /// Returns the multiple of [`crate::Config::stall_ticks`] that the stage may take. One entry can delete a million
+    /// keys, and no client waits for a commit.
+    fn patience(self) -> u64 {
+        match self {
+            Stall::Log => 1,
+            Stall::Apply => 2,
+            Stall::Commit => 10,
+        }
+    }
+}
+
+#[derive(Default, Debug)]
+struct Timer {
+    /// The position of the stage at the last tick, or `None` if it had no work.
+    position: Option<u64>,
+    ticks: u64,
+}
+
+impl Timer {
+    fn tick(&mut self, position: Option<u64>) {
+        self.ticks = if position.is_some() && position == self.position { self.ticks + 1 } else { 0 };
+        self.position = position;
+    }
+}
+
+#[derive(Default, Debug)]
+pub(crate) struct Stalls {
+    log: Timer,
+    apply: Timer,
+    commit: Timer,
+    /// See [`crate::Input::Committing`].
+    pub(crate) running_commit: Option<u64>,
+}
+
+impl Stalls {
+    pub(crate) fn tick(&mut self, raft: &Raft) {
+        let applied = raft.applied_index();
+        self.log.tick(raft.pending_writes().next());
+        self.apply.tick((applied < raft.committed().min(raft.persisted_index())).then_some(applied.0));
+        self.commit.tick(self.running_commit);
+    }
+
+    /// Returns the number of ticks since the stage has completed work or was idle.
+    pub(crate) fn ticks(&self, stall: Stall) -> u64 {
+        match stall {
+            Stall::Log => self.log.ticks,
+            Stall::Apply => self.apply.ticks,
+            Stall::Commit => self.commit.ticks,
+        }
+    }
+
+    /// Returns the first stage that has stalled for its multiple of `ticks`. Returns `None` if `ticks` is 0.
+    pub(crate) fn exceeding(&self, ticks: u64) -> Option<Stall> {
+        [Stall::Log, Stall::Apply, Stall::Commit]
+            .into_iter()
+            .find(|stall| ticks > 0 && self.ticks(*stall) / stall.patience() >= ticks)
+    }
+}
