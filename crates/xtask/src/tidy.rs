@@ -83,7 +83,11 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
             "proto",
         ],
     ),
-    ("sim", &["backup", "replica", "node", "store", "mvcc", "backend", "wal", "disk", "raft", "proto"]),
+    ("history", &[]),
+    (
+        "sim",
+        &["backup", "history", "replica", "node", "store", "mvcc", "backend", "wal", "disk", "raft", "proto"],
+    ),
     (
         "bench",
         &[

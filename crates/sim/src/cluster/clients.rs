@@ -2,6 +2,7 @@
 //! Other requests exercise the rest of the store.
 
 use bytes::Bytes;
+use history::linearizability::{self, Call, Op, Value, Verdict};
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use proto::etcdserverpb::request_op::Request as RequestOp;
@@ -9,7 +10,6 @@ use proto::etcdserverpb::response_op::Response as ResponseOp;
 use proto::mvccpb::KeyValue;
 use store::Response;
 
-use super::linearizability::{self, Call, Op, Value, Verdict};
 use crate::process::Reply;
 use crate::rng::Rng;
 use crate::workload;

@@ -8,7 +8,6 @@ mod convergence;
 mod damage;
 mod evidence;
 mod faults;
-mod linearizability;
 mod member;
 mod membership;
 mod network;

@@ -7,31 +7,39 @@
 use std::collections::BTreeSet;
 
 /// Value of the register. Each value is written at most once.
-pub(super) type Value = Option<u64>;
+pub type Value = Option<u64>;
 
 /// An operation with its observed result, if it has one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Op {
+pub enum Op {
     /// Writes a value, or deletes the key.
     Write(Value),
     /// Writes `new` if the register holds `old`. The swap succeeded, or its outcome is unknown.
-    Swap { old: Value, new: u64 },
+    Swap {
+        /// The expected value.
+        old: Value,
+        /// The written value.
+        new: u64,
+    },
     /// Reads a value. A failed swap is recorded as a read.
     Read(Value),
 }
 
 /// An operation with the logical times of its call and return.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Call {
+pub struct Call {
+    /// Time of the call.
     pub called: u64,
     /// `None` if there was no reply.
     pub returned: Option<u64>,
+    /// The operation.
     pub op: Op,
 }
 
 /// Result of a check.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Verdict {
+pub enum Verdict {
+    /// Some order of the calls explains all results.
     Linearizable,
     /// The result of this call contradicts the history before it.
     Violation(Call),
@@ -46,7 +54,7 @@ const STATES_MAX: usize = 5000;
 type State = (Value, Vec<usize>);
 
 /// Checks a history that starts with an empty register.
-pub(super) fn check(calls: &[Call]) -> Verdict {
+pub fn check(calls: &[Call]) -> Verdict {
     let calls: Vec<Call> = calls.iter().copied().filter(|call| constrains_order(call, calls)).collect();
     let mut moments: Vec<(u64, usize, bool)> = Vec::new();
     for (at, call) in calls.iter().enumerate() {
