@@ -83,6 +83,7 @@ impl AppliedState {
 pub struct Leadership {
     soft: watch::Sender<SoftState>,
     committed: AtomicU64,
+    access_index: AtomicU64,
     /// See [`Leadership::allows_local_reads`].
     local_reads_min_index: AtomicU64,
     /// Number of leader changes.
@@ -99,6 +100,7 @@ impl Leadership {
         Leadership {
             soft: watch::Sender::new(SoftState::default()),
             committed: AtomicU64::new(0),
+            access_index: AtomicU64::new(0),
             local_reads_min_index: AtomicU64::new(u64::MAX),
             changes: AtomicU64::new(0),
             since: Mutex::new(Instant::now()),
@@ -118,6 +120,16 @@ impl Leadership {
     /// Publishes the commit index.
     pub fn publish_commit_index(&self, index: u64) {
         self.committed.store(index, Ordering::Release);
+    }
+
+    /// Publishes a [`replica::Work::AccessChange`].
+    pub fn publish_access_index(&self, index: u64) {
+        self.access_index.store(index, Ordering::Release);
+    }
+
+    /// Returns the index of the last [`replica::Work::AccessChange`].
+    pub fn access_index(&self) -> u64 {
+        self.access_index.load(Ordering::Acquire)
     }
 
     /// Sets the lowest applied index at which linearizable reads need no quorum. With `None`, they always need one.

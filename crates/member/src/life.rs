@@ -224,7 +224,6 @@ impl Life {
         self.failure.spawn_task(task::corruption::run(member.clone()));
         let database = bootstrap::database(&(Arc::new(OsDisk) as _), &member.config);
         self.failure.spawn_task(task::integrity::run(member.clone(), database));
-        self.failure.spawn_task(task::slow_disk::run(member.clone()));
         self.failure.spawn_task(task::purge(member.clone(), self.threads.snap.clone()));
         task::publish::run(member.clone()).await;
         if let Some(backup) = &mut self.backup {

@@ -2,6 +2,7 @@
 
 mod assemble;
 mod backup;
+mod freshness;
 mod integrity;
 mod reads;
 mod transfer;
@@ -10,7 +11,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use ::raft::Term;
 use bytes::Bytes;
 use golang::hex;
 use node::{Input, Precondition, Proposal, ProposalError};
@@ -264,6 +264,9 @@ impl Member {
         token: impl FnOnce() -> Option<&'a str>,
         certificate: Option<&tls::ClientCertificate>,
     ) -> Result<AuthInfo, Status> {
+        if self.applied.index() < self.leadership.access_index() {
+            Box::pin(self.apply_as_leader(self.leadership.access_index())).await?;
+        }
         if !self.store.is_auth_enabled() {
             return Ok(AuthInfo::default());
         }
@@ -316,39 +319,6 @@ impl Member {
             Ok(Err(_)) => Err(status::STOPPED),
             Err(_) => Err(status::TIMEOUT),
         }
-    }
-
-    /// Asks a quorum whether this member still leads, and returns the term of this member afterwards. That term is a
-    /// later one if the member was deposed. Unlike a linearizable read, this does not wait for the apply thread.
-    pub async fn ask_quorum(&self) -> Result<Term, Status> {
-        let mut changes = self.leadership.subscribe();
-        if !self.leadership.allows_local_reads(self.applied.index()) {
-            let pending = self.waiters.register(&self.ids).ok_or(status::TOO_MANY_REQUESTS)?;
-            self.push(Input::ReadIndex { id: pending.id() })?;
-            tokio::select! {
-                result = pending.wait() => match result {
-                    RequestResult::ReadAt(_) => {}
-                    RequestResult::Stopped => return Err(status::STOPPED),
-                    RequestResult::Refused(_) => return Err(status::TOO_MANY_REQUESTS),
-                    RequestResult::TimedOut => return Err(status::TIMEOUT),
-                    RequestResult::Applied(_) => return Err(status::UNEXPECTED_RESULT),
-                },
-                _ = changes.wait_for(|soft| soft.leader.0 != self.id) => return Err(status::LEADER_CHANGED),
-            }
-        }
-        Ok(self.leadership.soft_state().term)
-    }
-
-    /// Waits until this member has applied all entries that it knows to be committed, but not longer than `within`.
-    pub async fn catch_up(&self, within: Duration) {
-        let reached = self.applied.wait_for_index(self.leadership.commit_index());
-        // After a timeout the caller continues with the state applied so far.
-        let _ = tokio::time::timeout(within, reached).await;
-    }
-
-    /// Whether this member has committed entries that it has not applied yet.
-    pub fn is_behind(&self) -> bool {
-        self.applied.index() < self.leadership.commit_index()
     }
 
     /// Runs `task` on the apply thread and returns its result.

@@ -15,6 +15,9 @@ struct Cluster {
     nodes: BTreeMap<u64, Node>,
     network: VecDeque<Message>,
     isolated: Option<u64>,
+    /// Members that complete no write, and members that apply nothing.
+    hung_logs: Vec<u64>,
+    hung_stores: Vec<u64>,
     /// All outputs by member.
     out: BTreeMap<u64, Vec<Output>>,
 }
@@ -40,6 +43,8 @@ impl Cluster {
             nodes: (1..=3).map(|id| (id, node(id))).collect(),
             network: VecDeque::new(),
             isolated: None,
+            hung_logs: Vec::new(),
+            hung_stores: Vec::new(),
             out: BTreeMap::new(),
         }
     }
@@ -58,11 +63,11 @@ impl Cluster {
                 return;
             }
             self.network.extend(std::mem::take(&mut output.send));
-            if let Some(persist) = output.persist.take() {
+            if let Some(persist) = output.persist.take().filter(|_| !self.hung_logs.contains(&id)) {
                 self.network.extend(persist.send);
                 node.step(Input::Persisted { seq: persist.seq });
             }
-            if let Some(last) = output.apply.last() {
+            if let Some(last) = output.apply.last().filter(|_| !self.hung_stores.contains(&id)) {
                 node.step(Input::Applied { index: last.index });
             }
             self.out.entry(id).or_default().push(output);
@@ -87,6 +92,10 @@ impl Cluster {
             self.feed(id, [Input::Tick]);
             self.settle();
         }
+    }
+
+    fn tick_all(&mut self, count: usize) {
+        (0..count).for_each(|_| (1..=3).for_each(|id| self.tick(id, 1)));
     }
 
     fn elect(&mut self, id: u64) {
@@ -496,4 +505,72 @@ fn evidence_after_the_election_still_fails_forwarded_requests() {
     cluster.feed(3, [proposal(8)]);
     cluster.feed(3, first_is_down(0));
     assert_eq!(cluster.failed(3), [(7, ProposalError::LeaderLost)]);
+}
+
+const SUSPECT: [Input; 1] = [Input::Suspect { is_suspect: true }];
+
+/// Returns a cluster in which member 1 leads and has a proposal that these logs and stores do not complete.
+fn hanging(logs: &[u64], stores: &[u64]) -> Cluster {
+    let mut cluster = Cluster::new();
+    cluster.elect(1);
+    (cluster.hung_logs, cluster.hung_stores) = (logs.to_vec(), stores.to_vec());
+    cluster.feed(1, [proposal(1)]);
+    cluster
+}
+
+#[test]
+fn leader_that_cannot_persist_apply_or_commit_resigns() {
+    let mut committing = hanging(&[], &[]);
+    committing.feed(1, [Input::Committing { commit: Some(7) }]);
+    for (mut cluster, ticks) in [(hanging(&[1], &[]), 10), (hanging(&[], &[1]), 20), (committing, 100)] {
+        cluster.tick_all(ticks);
+        assert_eq!(leaders(&cluster), [(1, 1); 2]);
+        cluster.tick_all(2);
+        assert_eq!(leaders(&cluster), [(3, 2); 2]);
+    }
+}
+
+#[test]
+fn stalled_leader_stays_if_the_others_are_no_better_off() {
+    for mut cluster in [hanging(&[1, 2, 3], &[]), hanging(&[1, 2], &[]), hanging(&[], &[1, 2, 3])] {
+        cluster.tick_all(300);
+        assert_eq!(leaders(&cluster), [(1, 1); 2]);
+    }
+}
+
+#[test]
+fn suspect_member_leads_only_if_no_other_can() {
+    for (suspects, logs, expected) in
+        [(&[1, 3][..], &[][..], (2, 2)), (&[1, 2, 3], &[], (1, 1)), (&[2, 3], &[1], (3, 2))]
+    {
+        let mut cluster = hanging(logs, &[]);
+        suspects.iter().for_each(|id| cluster.feed(*id, SUSPECT));
+        cluster.tick_all(300);
+        assert_eq!(leaders(&cluster), [expected; 2], "{suspects:?}");
+    }
+}
+
+#[test]
+fn suspect_member_with_the_only_complete_log_wins_and_hands_over() {
+    let mut cluster = hanging(&[], &[]);
+    cluster.isolated = Some(3);
+    cluster.feed(2, SUSPECT);
+    cluster.settle();
+    cluster.isolated = Some(1);
+    cluster.tick_all(100);
+    assert_eq!(leaders(&cluster), [(3, 3); 2]);
+}
+
+#[test]
+fn refuted_evidence_is_ignored_for_a_while() {
+    let mut cluster = Cluster::with_config(|config| Config { distrust_ticks: 50, ..config });
+    cluster.elect(1);
+    let believes = |cluster: &mut Cluster, ticks| {
+        cluster.feed(2, first_is_down(0));
+        let has_given_up = cluster.nodes[&2].status().leader.is_none();
+        cluster.feed(2, [Input::PeerSurvived]);
+        cluster.tick_all(ticks);
+        has_given_up
+    };
+    assert_eq!([49, 99, 150, 0].map(|ticks| believes(&mut cluster, ticks)), [true, false, false, true]);
 }

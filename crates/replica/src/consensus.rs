@@ -1,8 +1,9 @@
 //! Steps the node and splits its output into work items, in the order in which the caller must process them.
 
-use node::{Input, Node, Output, ProposalError, ReadState, SuspiciousMessage};
+use node::{Input, Node, Output, ProposalError, ReadState, Resignation, SuspiciousMessage};
 use raft::{Event, Index, Message, SoftState};
 
+use crate::access::AccessChanges;
 use crate::mutation::InjectedMutation;
 use crate::{Applier, ApplyJob, ControlJob, EntryBatch, LogJob, Mutation, Sleep};
 
@@ -17,6 +18,11 @@ pub enum Work {
     LocalReads(Option<Index>),
     /// This member has given up its leader before the election timeout. Call [`crate::Lessor::cover_early_election`].
     EarlyElection,
+    /// This leader has committed a change of users, roles or members that it cannot apply yet. Requests must wait for
+    /// this index before they are checked. Must take effect before messages are sent.
+    AccessChange(Index),
+    /// This member tries to give up its leadership. Write that to the log output.
+    Resigning(Resignation),
     /// Send messages.
     Send(Vec<Message>),
     /// Pass this to the [`crate::LogWriter`], which persists it, then report [`Input::Persisted`].
@@ -44,7 +50,7 @@ pub enum Work {
         /// [`Consensus::may_apply_inline`] also returns true.
         inline: bool,
     },
-    /// Serve confirmed reads, and report failed requests.
+    /// Serve confirmed reads, and report failed requests. Call [`crate::Lessor::observe_log`] first.
     Respond {
         /// Confirmed reads.
         reads: Vec<ReadState>,
@@ -67,6 +73,7 @@ pub struct Consensus {
     /// Latest value of [`Work::LocalReads`].
     local_reads: Option<Index>,
     local_reads_changed: bool,
+    access_changes: AccessChanges,
     /// Sequence number of the last write, until it is persisted.
     unpersisted: Option<u64>,
     /// Latest value of [`Work::Sleep`].
@@ -84,6 +91,7 @@ impl Consensus {
             leadership: None,
             local_reads: None,
             local_reads_changed: false,
+            access_changes: AccessChanges::default(),
             unpersisted: None,
             sleep: Sleep::Deep,
             mutation: InjectedMutation::default(),
@@ -170,7 +178,13 @@ impl Consensus {
         if std::mem::take(&mut output.elects_early) {
             return Some(Work::EarlyElection);
         }
+        if let Some(resignation) = output.resignation.take() {
+            return Some(Work::Resigning(resignation));
+        }
         if !output.send.is_empty() {
+            if let Some(index) = self.access_changes.find(self.node.raft()) {
+                return Some(Work::AccessChange(index));
+            }
             return Some(Work::Send(std::mem::take(&mut output.send)));
         }
         if !self.writes_inline && output.persist.is_some() {

@@ -1,17 +1,16 @@
 //! The lessor: renews leases and revokes expired ones while this member leads.
 //!
-//! A member can be deposed without knowing it. A renewal is not replicated, so the next leader must cover it: that
-//! leader gives each lease its TTL plus an election timeout. A quorum that confirms this member's leadership proves
-//! that no successor was elected before the member asked. The successor's extension therefore covers all renewals
-//! shortly after that moment, and [`Lessor::renew`] permits only those (docs/decisions/0031).
+//! A member can be deposed without knowing it, and followers can acknowledge a revocation that the leader has not
+//! applied. [`Lessor::renew`] therefore needs a [`Confirmation`] from after the request arrived. A renewal is not
+//! replicated, but any successor is elected later, and gives each lease its full TTL (docs/decisions/0031).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use node::{Precondition, ReadSet};
 use prost::Message;
 use proto::etcdserverpb::{LeaseCheckpoint, LeaseCheckpointRequest, LeaseGrantRequest, LeaseRevokeRequest};
-use raft::{Entry, Index, Term};
+use raft::{Entry, Index, Raft, Role, Term};
 use store::LeaseChange;
 use store::lease::clock::{CHECKPOINTS_MAX, EXPIRED_MAX};
 use store::lease::{ClockOptions, LeaseClock, Renewal};
@@ -30,14 +29,25 @@ pub enum LeaseUpdate {
     Stopped,
 }
 
+/// The result of a read index request that was sent after a keep-alive had arrived.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Confirmation {
+    /// The request was answered, and this is the term of this member afterwards.
+    Quorum(Term),
+    /// Its index is also applied, as for a linearizable read.
+    Applied,
+}
+
 /// The lease clock, and the rules for using it. All times are milliseconds of one monotonic clock.
 pub struct Lessor {
     clock: LeaseClock,
     election_ms: u64,
     /// Term in which the clock was started.
     term: Term,
-    /// Requests that arrive before this time need no further confirmation of the leadership.
-    confirmed_until_ms: u64,
+    /// Leases with a committed revocation that may be unapplied, each with its index.
+    revoking: BTreeMap<i64, Index>,
+    /// Index up to which the log was searched for revocations.
+    observed: Index,
     /// Earliest time at which this member could have been elected without an early election.
     regular_election_ms: u64,
     mutation: InjectedMutation,
@@ -63,7 +73,8 @@ impl Lessor {
             clock: LeaseClock::new(options),
             election_ms,
             term: Term(0),
-            confirmed_until_ms: 0,
+            revoking: BTreeMap::new(),
+            observed: Index(0),
             regular_election_ms: 0,
             mutation: InjectedMutation::default(),
         }
@@ -94,7 +105,7 @@ impl Lessor {
     pub fn update(&mut self, now_ms: u64, update: LeaseUpdate) {
         match update {
             LeaseUpdate::Started(term, leases) => {
-                (self.term, self.confirmed_until_ms) = (term, 0);
+                self.term = term;
                 let early_ms = self.regular_election_ms.saturating_sub(now_ms);
                 self.clock.promote(now_ms, self.election_ms + early_ms, leases);
             }
@@ -103,28 +114,29 @@ impl Lessor {
         }
     }
 
-    /// Returns whether the clock runs, but must not answer a request that arrived at `arrived_ms` before a quorum has
-    /// confirmed the leadership.
-    pub fn needs_confirmation(&self, arrived_ms: u64) -> bool {
-        let is_confirmed =
-            arrived_ms < self.confirmed_until_ms || self.mutation.is(Mutation::LeaseRenewedWithoutQuorum);
-        self.clock.is_primary() && !is_confirmed
-    }
-
-    /// Records that a read index request has succeeded. It was made at `requested_ms`, and `term` is the term of this
-    /// member after the response. The confirmation lasts half an election timeout, so that a successor with a
-    /// shorter timeout or a faster clock covers it, too.
-    pub fn confirm_leadership(&mut self, requested_ms: u64, term: Term) {
-        if term == self.term {
-            let until_ms = requested_ms.saturating_add(self.election_ms.div_ceil(2).max(1));
-            self.confirmed_until_ms = self.confirmed_until_ms.max(until_ms);
+    /// Notes the revocations that a leader has committed but not applied. Must be called before the response to a read
+    /// index request is passed on.
+    pub fn observe_log(&mut self, raft: &Raft) {
+        self.revoking.retain(|_, index| *index > raft.applied_index());
+        if raft.soft_state().role == Role::Leader {
+            let after = std::mem::replace(&mut self.observed, raft.committed()).max(raft.applied_index());
+            let entries = raft.committed_after(after);
+            self.revoking.extend(entries.filter_map(|entry| Some((revoked_lease(entry)?, entry.index))));
         }
     }
 
-    /// Renews a lease for a request that arrived at `arrived_ms`. Returns `None` if the leadership [must be
-    /// confirmed](Lessor::needs_confirmation) first.
-    pub fn renew(&mut self, now_ms: u64, arrived_ms: u64, id: i64) -> Option<Renewal> {
-        (!self.needs_confirmation(arrived_ms)).then(|| self.clock.renew(now_ms, id))
+    /// Renews a lease. Returns `None` if unapplied entries may change the result, so that it needs
+    /// [`Confirmation::Applied`]. Other keep-alives do not wait for a slow disk.
+    pub fn renew(&mut self, now_ms: u64, id: i64, confirmation: Confirmation) -> Option<Renewal> {
+        let renewal = self.clock.renew(now_ms, id);
+        let Confirmation::Quorum(term) = confirmation else { return Some(renewal) };
+        let is_certain = match renewal {
+            Renewal::Renewed { .. } => {
+                !self.revoking.contains_key(&id) || self.mutation.is(Mutation::RevokedLeaseRenewed)
+            }
+            _ => self.mutation.is(Mutation::UnappliedLeaseNotFound),
+        };
+        (is_certain && term == self.term).then_some(renewal)
     }
 
     /// Collects the expired leases. Returns `None` if there are none and no checkpoint is due, or if the clock does not
@@ -220,9 +232,12 @@ impl ReadSet for ExpiredLease {
     }
 
     fn conflicts_with(&self, entry: &Entry) -> bool {
-        let revoke = LeaseFields::decode(&entry.data[..]).ok().and_then(|fields| fields.lease_revoke);
-        revoke.is_some_and(|revoke| revoke.id == self.id)
+        revoked_lease(entry) == Some(self.id)
     }
+}
+
+fn revoked_lease(entry: &Entry) -> Option<i64> {
+    Some(LeaseFields::decode(&entry.data[..]).ok()?.lease_revoke?.id)
 }
 
 #[cfg(test)]
@@ -241,21 +256,14 @@ mod tests {
     }
 
     #[test]
-    fn renewal_needs_a_recent_confirmation_in_the_term_of_the_clock() {
-        let mut lessor = leading(None);
-        assert_eq!(lessor.renew(100, 100, 1), None);
-        assert_eq!(lessor.renew(100, 100, 2), None, "a successor may have granted this lease");
-        lessor.confirm_leadership(100, Term(2));
-        assert_eq!(lessor.renew(110, 100, 1), None, "a successor has answered");
-        lessor.confirm_leadership(100, Term(1));
-        assert_eq!(lessor.renew(599, 599, 1), RENEWED);
-        assert_eq!(lessor.renew(600, 600, 1), None);
-        assert_eq!(lessor.renew(5000, 100, 1), RENEWED, "a slow quorum serves the request that waits for it");
-
+    fn quorum_alone_confirms_only_a_known_lease_in_the_term_of_the_clock() {
+        let (mut lessor, quorum) = (leading(None), |term| Confirmation::Quorum(Term(term)));
+        assert_eq!(lessor.renew(100, 1, quorum(1)), RENEWED);
+        assert_eq!(lessor.renew(100, 1, quorum(2)), None, "a successor has answered");
+        assert_eq!(lessor.renew(100, 2, quorum(1)), None, "the grant may be unapplied");
+        assert_eq!(lessor.renew(100, 2, Confirmation::Applied), Some(Renewal::NotFound));
         lessor.update(200, LeaseUpdate::Stopped);
-        assert_eq!(lessor.renew(200, 200, 1), Some(Renewal::NotPrimary));
-        lessor.update(300, LeaseUpdate::Started(Term(3), vec![(1, 150, 0)]));
-        assert_eq!(lessor.renew(300, 300, 1), None);
+        assert_eq!(lessor.renew(200, 1, Confirmation::Applied), Some(Renewal::NotPrimary));
     }
 
     #[test]

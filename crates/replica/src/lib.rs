@@ -27,6 +27,7 @@
 //!
 //! [`DataDir`] creates or reads the files when a member starts. [`Stage::STOP_ORDER`] is the order in which it stops.
 
+mod access;
 mod apply;
 mod batch;
 mod compaction;
@@ -55,7 +56,7 @@ pub use database::Database;
 pub use event_queue::EventQueue;
 pub use files::{FileJob, FileOutput, FileStep, Retention, SnapshotFiles};
 pub use inbox::{Inbox, Sleep};
-pub use leases::{DueLeases, LeaseUpdate, Lessor, clear_checkpoint_request};
+pub use leases::{Confirmation, DueLeases, LeaseUpdate, Lessor, clear_checkpoint_request};
 pub use log::{LogJob, LogOutput, LogStep, LogWriter};
 #[doc(hidden)]
 pub use mutation::{InjectedMutation, Mutation};

@@ -51,6 +51,16 @@ pub enum Mutation {
     LeaseExpiredByFollower,
     /// A leader renews leases without asking a quorum whether it still leads.
     LeaseRenewedWithoutQuorum,
+    /// A leader renews a lease whose revocation is committed, but not applied on the leader.
+    RevokedLeaseRenewed,
+    /// A leader reports a lease as ended whose grant is committed, but not applied on the leader.
+    UnappliedLeaseNotFound,
+    /// A leader that cannot persist or apply keeps its leadership.
+    StalledLeaderStays,
+    /// A member that cannot persist or apply accepts any amount of entries.
+    BacklogUnbounded,
+    /// Evidence that a leader is down counts although it has proved false before.
+    FalseEvidenceTrusted,
     /// A watcher that has caught up misses the next revision.
     CatchUpSkipsRevision,
     /// Watchers do not read the events that the watch hub has missed, for example after a snapshot has replaced the
@@ -101,7 +111,7 @@ pub enum Mutation {
 
 impl Mutation {
     /// All mutations.
-    pub const ALL: [Mutation; 45] = [
+    pub const ALL: &[Mutation] = &[
         Mutation::AcknowledgedBeforeSync,
         Mutation::SealedWithoutIndex,
         Mutation::LastEntrySkipped,
@@ -125,6 +135,11 @@ impl Mutation {
         Mutation::CancelForgotten,
         Mutation::LeaseExpiredByFollower,
         Mutation::LeaseRenewedWithoutQuorum,
+        Mutation::RevokedLeaseRenewed,
+        Mutation::UnappliedLeaseNotFound,
+        Mutation::StalledLeaderStays,
+        Mutation::BacklogUnbounded,
+        Mutation::FalseEvidenceTrusted,
         Mutation::CatchUpSkipsRevision,
         Mutation::MissedEventsForgotten,
         Mutation::ConfChangeTwice,

@@ -179,7 +179,10 @@ fn open_stream(member: &Arc<Member>, request: &Request<Incoming>, remote: Remote
         );
         return error_response(StatusCode::PRECONDITION_FAILED, "to field mismatch");
     }
-    Response::new(Body::Boxed(Box::pin(Stream::attach(peers, peer, kind, Host(remote.ip())))))
+    let mut response =
+        Response::new(Body::Boxed(Box::pin(Stream::attach(peers, peer, kind, Host(remote.ip())))));
+    response.headers_mut().insert(identity::INCARNATION, peers.incarnation().into());
+    response
 }
 
 /// Returns the stream type and the sender from the path of a stream.

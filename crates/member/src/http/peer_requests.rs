@@ -23,8 +23,6 @@ use crate::status::{self, OrStatus, Status};
 const BODY_BYTES_MAX: usize = 64 << 10;
 /// Time within which the whole request body must arrive.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum time to wait until all committed entries are applied, before a request about leases is served.
-const APPLY_WAIT: Duration = Duration::from_secs(1);
 
 /// Serves `request`. Responds with 404 if the path is unknown.
 pub async fn serve(member: &Arc<Member>, request: Request<Incoming>) -> Response<Body> {
@@ -66,25 +64,13 @@ async fn body(request: Request<Incoming>) -> Result<Bytes, Response<Body>> {
     }
 }
 
-/// Decodes a request about leases, and waits until this member has applied all entries that it knows to be committed.
-async fn lease_request<M: prost::Message + Default>(
-    member: &Member,
-    request: Request<Incoming>,
-) -> Result<M, Response<Body>> {
+/// Decodes a request about leases.
+async fn lease_request<M: prost::Message + Default>(request: Request<Incoming>) -> Result<M, Response<Body>> {
     if request.method() != Method::POST {
         return Err(refuse(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed"));
     }
     let body = body(request).await?;
-    let decoded =
-        M::decode(body).map_err(|_| refuse(StatusCode::BAD_REQUEST, "error unmarshalling request"))?;
-    let reached = member.applied.wait_for_index(member.leadership.commit_index());
-    match tokio::time::timeout(APPLY_WAIT, reached).await {
-        Ok(()) => Ok(decoded),
-        Err(_) => {
-            let text = "waiting for node to catch up its applied index has timed out";
-            Err(refuse(StatusCode::REQUEST_TIMEOUT, text))
-        }
-    }
+    M::decode(body).map_err(|_| refuse(StatusCode::BAD_REQUEST, "error unmarshalling request"))
 }
 
 fn protobuf(message: &impl prost::Message) -> Response<Body> {
@@ -92,11 +78,12 @@ fn protobuf(message: &impl prost::Message) -> Response<Body> {
 }
 
 async fn renew(member: &Arc<Member>, request: Request<Incoming>) -> Response<Body> {
-    let request: pb::LeaseKeepAliveRequest = match lease_request(member, request).await {
+    let request: pb::LeaseKeepAliveRequest = match lease_request(request).await {
         Ok(request) => request,
         Err(refused) => return refused,
     };
-    match lease::renew_local(member, request.id).await {
+    let renewal = async { lease::renew_local(member, request.id, member.ask_quorum().await?).await };
+    match renewal.await {
         Ok(LocalRenewal::Ttl(0)) => refuse(StatusCode::NOT_FOUND, "lease not found"),
         Ok(LocalRenewal::Ttl(ttl)) => {
             protobuf(&pb::LeaseKeepAliveResponse { header: None, id: request.id, ttl })
@@ -109,15 +96,15 @@ async fn renew(member: &Arc<Member>, request: Request<Incoming>) -> Response<Bod
 }
 
 async fn time_to_live(member: &Arc<Member>, request: Request<Incoming>) -> Response<Body> {
-    let request: leasepb::LeaseInternalRequest = match lease_request(member, request).await {
+    let request: leasepb::LeaseInternalRequest = match lease_request(request).await {
         Ok(request) => request,
         Err(refused) => return refused,
     };
     let Some(request) = request.lease_time_to_live_request else {
         return refuse(StatusCode::BAD_REQUEST, "error unmarshalling request");
     };
-    let is_primary = lease::is_confirmed_primary(member).await == Ok(true);
-    if member.store.lease(request.id).is_none() {
+    let is_primary = member.linearize_as_leader().await == Ok(true);
+    if is_primary && member.store.lease(request.id).is_none() {
         return refuse(StatusCode::NOT_FOUND, "lease not found");
     }
     let Some(mut response) = is_primary.then(|| lease::local_time_to_live(member, &request)).flatten() else {

@@ -44,6 +44,8 @@ use crate::waiters::{RequestIds, Waiters};
 const SNAPSHOTS_MAX: usize = 64;
 /// After a snapshot was sent to a member, the log entries that follow it are kept for this time.
 const SNAPSHOT_HELD: Duration = Duration::from_secs(30);
+/// After refused connections have proved to be false evidence, they start no early election for this time.
+const DISTRUST: Duration = Duration::from_secs(3600);
 
 /// What exists before the threads of a member start.
 pub struct Parts {
@@ -145,6 +147,7 @@ pub fn assemble(mut parts: Parts, restored: RestoredMember) -> Result<(Arc<Membe
         consensus: Consensus::new(node),
         tick: parts.config.tick(),
         election_timeout: Duration::from_millis(parts.config.election_ms),
+        slow_disk_handover: parts.config.slow_disk_handover,
         initial_ticks,
         jobs: threads.raft.clone(),
         log: log.clone(),
@@ -326,6 +329,7 @@ fn node_config(config: &Config, id: u64, snapshot_index: Index) -> node::Config 
     let ticks = |time: Duration| {
         u64::try_from(time.as_nanos().div_ceil(config.tick().as_nanos().max(1))).unwrap_or(u64::MAX)
     };
+    let budgets = Budgets::new(config);
     node::Config {
         election_ticks: config.election_ticks(),
         pre_vote: config.pre_vote,
@@ -335,7 +339,12 @@ fn node_config(config: &Config, id: u64, snapshot_index: Index) -> node::Config 
         snapshot_count: config.snapshot_count,
         catch_up_entries: config.snapshot_catchup_entries,
         keeps_missing_entries: config.keeps_missing_entries(),
-        log_bytes_max: Budgets::new(config).log,
+        log_bytes_max: budgets.log,
+        stall_ticks: ticks(config.slow_disk_handover),
+        distrust_ticks: ticks(DISTRUST),
+        backlog_bytes_max: budgets.backlog,
+        // The second half is for the proposals that followers forward.
+        uncommitted_bytes_max: budgets.proposals.saturating_mul(2),
         ..node::Config::new(MemberId(id), rand::random())
     }
 }

@@ -77,32 +77,41 @@ impl Member {
         }
     }
 
-    /// Transfers leadership to the best successor. Tries another voter if the successor becomes unreachable.
+    /// Transfers leadership to the best successor. Tries another voter if that one declines or becomes unreachable.
     async fn move_leadership(&self) -> Result<(), Status> {
         // Raft aborts a transfer after one election timeout.
         let timeout = Duration::from_millis(self.config.election_ms) + self.config.tick();
-        for _ in 0..self.store.members().voters().count() {
-            let Some(to) = self.best_successor().await else { break };
-            let disconnected = async {
+        let mut asked = Vec::new();
+        while let Some(to) = self.best_successor(&asked).await {
+            asked.push(to);
+            let has_declined =
+                |status: node::Status| status.leader == status.id && status.transferee.is_none();
+            let failed = async {
                 while self.peers.active_since(MemberId(to)).is_some() {
                     tokio::time::sleep(SUCCESSOR_CHECK).await;
+                    if self.node_status().await.is_ok_and(has_declined) {
+                        break;
+                    }
                 }
             };
             tokio::select! {
                 moved = self.transfer_leadership(to) => return moved,
                 () = tokio::time::sleep(timeout) => return Err(status::TIMEOUT_TRANSFER),
-                () = disconnected => {}
+                () = failed => {}
             }
         }
         Err(status::UNHEALTHY)
     }
 
     /// Returns the reachable voter with the longest log. Prefers voters that were recently active.
-    async fn best_successor(&self) -> Option<u64> {
+    async fn best_successor(&self, asked: &[u64]) -> Option<u64> {
         let status = self.node_status().await.ok()?;
         let eligible = status.peers.iter().filter(|peer| {
             peer.id.0 != self.id && !peer.is_learner && self.peers.active_since(peer.id).is_some()
         });
-        eligible.max_by_key(|peer| (peer.recent_active, peer.matched)).map(|peer| peer.id.0)
+        eligible
+            .filter(|peer| !asked.contains(&peer.id.0))
+            .max_by_key(|peer| (peer.recent_active, peer.matched))
+            .map(|peer| peer.id.0)
     }
 }

@@ -1,15 +1,16 @@
-//! Finds out that the leader's process is gone: its streams were closed, and its host refuses connections. A timeout is
-//! no evidence, so a leader that is paused, slow or cut off keeps its election timeout (docs/decisions/0033).
+//! Finds out that the leader's process is gone: the streams in both directions were closed, and its host refuses
+//! connections. A timeout is no evidence, so a leader that is paused, slow or cut off keeps its election timeout
+//! (docs/decisions/0033).
 
 use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
-use logging as log;
 use node::{Input, TURNS_PER_TICK};
 use tokio::io::AsyncReadExt;
 
 use super::client::{Dialer, Error};
+use super::codec::Kind;
 use super::{Peer, Peers};
 use crate::applied::Leadership;
 use crate::config::Config;
@@ -19,6 +20,23 @@ const ATTEMPTS_MAX: usize = 4;
 /// A process that exits closes its sockets one by one, and its listener may be the last. A connection that stays open
 /// for this time shows that the process lives.
 const EXIT_TIME: Duration = Duration::from_millis(250);
+
+/// What is known about the process of a peer.
+#[derive(Default)]
+pub(super) struct PeerProcess {
+    /// The last value of the header [`super::identity::INCARNATION`]. Go etcd sends none.
+    incarnation: String,
+    is_reported_down: bool,
+}
+
+impl PeerProcess {
+    /// Records a new stream from the peer. Returns whether it comes from the process that was reported as down.
+    pub(super) fn has_survived(&mut self, incarnation: &str) -> bool {
+        let before =
+            std::mem::replace(self, PeerProcess { incarnation: incarnation.into(), is_reported_down: false });
+        before.is_reported_down && !incarnation.is_empty() && before.incarnation == incarnation
+    }
+}
 
 /// Reports to the node that the leader is down.
 #[derive(Clone)]
@@ -53,15 +71,20 @@ impl FailureDetector {
                 return;
             }
         }
+        // A proxy before the peer's listener does not carry the streams that the peer has opened.
+        let closed = async {
+            while Kind::ALL.into_iter().all(|kind| peer.queue(kind).is_attached()) {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+        };
+        if tokio::time::timeout(EXIT_TIME, closed).await.is_err() {
+            return;
+        }
+        peer.process.lock().is_reported_down = true;
         peers.input(Input::PeerDown { peer: peer.id, turn: 0 });
         if before.leader != peer.id {
             return;
         }
-        log::warning!(
-            "the leader refuses connections; starting an election without waiting for the election timeout",
-            "local-member-id" = peers.identity().id.to_string(),
-            "leader-member-id" = peer.id.to_string()
-        );
         for turn in 1..self.turns {
             tokio::time::sleep(self.turn).await;
             if self.leadership.soft_state().term != before.term {
@@ -95,6 +118,14 @@ mod tests {
     use tokio::net::TcpSocket;
 
     use super::*;
+
+    #[test]
+    fn only_the_same_process_refutes_evidence() {
+        for (before, after, expected) in [("1", "1", true), ("1", "2", false), ("", "", false)] {
+            let mut process = PeerProcess { incarnation: before.into(), is_reported_down: true };
+            assert_eq!([process.has_survived(after), process.has_survived(after)], [expected, false]);
+        }
+    }
 
     #[tokio::test]
     async fn only_a_port_without_a_listener_is_evidence() {

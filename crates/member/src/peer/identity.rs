@@ -24,6 +24,8 @@ pub const CLUSTER_ID: &str = "x-etcd-cluster-id";
 pub const PEER_URLS: &str = "x-peerurls";
 /// Header with the member id of the intended receiver of a stream request.
 pub const RAFT_TO: &str = "x-raft-to";
+/// Header of a stream's response with a number that changes at each start of the member.
+pub const INCARNATION: &str = "x-balsa-incarnation";
 
 /// Identity of this member, as it is sent to other members.
 #[derive(Clone, Debug)]

@@ -88,6 +88,7 @@ pub struct Dependencies {
 
 struct Shared {
     deps: Dependencies,
+    incarnation: u64,
     table: RwLock<BTreeMap<MemberId, Arc<Peer>>>,
     outgoing: Mutex<Vec<Message>>,
     arrived: Notify,
@@ -117,6 +118,7 @@ impl Peers {
     pub fn start(deps: Dependencies, members: &Members) -> Peers {
         let peers = Peers(Arc::new(Shared {
             deps,
+            incarnation: rand::random(),
             table: RwLock::default(),
             outgoing: Mutex::default(),
             arrived: Notify::new(),
@@ -130,6 +132,11 @@ impl Peers {
     /// Returns the identity of this member.
     pub fn identity(&self) -> &Identity {
         &self.0.deps.identity
+    }
+
+    /// Returns the value of the header [`identity::INCARNATION`].
+    pub fn incarnation(&self) -> u64 {
+        self.0.incarnation
     }
 
     /// Returns the dialer for connections to other members.

@@ -11,6 +11,7 @@ use tokio::sync::mpsc;
 
 use super::client::Host;
 use super::codec::Kind;
+use super::failure_detector::PeerProcess;
 use super::stream_writer::{Refused, StreamQueue};
 use super::{Peers, pipeline, probe, stream_reader};
 use crate::metrics::Counter;
@@ -30,6 +31,7 @@ pub struct Peer {
     current_url: AtomicUsize,
     /// Number of open streams from the member.
     pub(super) incoming_streams: AtomicUsize,
+    pub(super) process: Mutex<PeerProcess>,
     messages: StreamQueue,
     appends: StreamQueue,
     pipeline: mpsc::Sender<Message>,
@@ -59,6 +61,7 @@ impl Peer {
             urls: Mutex::new(Arc::new(urls.to_vec())),
             current_url: AtomicUsize::new(0),
             incoming_streams: AtomicUsize::new(0),
+            process: Mutex::default(),
             messages: StreamQueue::default(),
             appends: StreamQueue::default(),
             pipeline,

@@ -53,7 +53,7 @@ pub(super) async fn run(peers: Peers, peer: Arc<Peer>, kind: Kind) {
     );
     loop {
         let url = peer.url();
-        let error = match dial(&peers, remote, kind, &url).await {
+        let error = match dial(&peers, &peer, kind, &url).await {
             Ok((body, host)) => {
                 peer.mark_active();
                 peer.set_host(host);
@@ -108,14 +108,9 @@ fn log_stream(kind: Kind, local: MemberId, remote: MemberId, error: Option<&Erro
     }
 }
 
-/// Opens a stream from `remote`. Returns the body of the response, which contains the messages.
-async fn dial(
-    peers: &Peers,
-    remote: MemberId,
-    kind: Kind,
-    url: &str,
-) -> Result<(Incoming, Option<Host>), Error> {
-    let own = peers.identity();
+/// Opens a stream from `peer`. Returns the body of the response, which contains the messages.
+async fn dial(peers: &Peers, peer: &Peer, kind: Kind, url: &str) -> Result<(Incoming, Option<Host>), Error> {
+    let (own, remote) = (peers.identity(), peer.id);
     let mut request = Request::new(Body::Empty);
     *request.uri_mut() =
         format!("/raft/stream/{}/{}", kind.path(), own.id).parse().map_err(|_| Error::Ended)?;
@@ -131,6 +126,17 @@ async fn dial(
             Err(Error::Version)
         }
         StatusCode::OK => {
+            if peer
+                .process
+                .lock()
+                .has_survived(identity::header_str(response.headers(), identity::INCARNATION))
+            {
+                log::warning!(
+                    "a peer that refused connections was running; elections wait for the election timeout for now",
+                    "remote-peer-id" = remote.to_string()
+                );
+                peers.input(node::Input::PeerSurvived);
+            }
             let host = response.extensions().get().copied();
             Ok((response.into_body(), host))
         }

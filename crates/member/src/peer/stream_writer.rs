@@ -133,6 +133,11 @@ impl StreamQueue {
         stream
     }
 
+    /// Returns whether the peer has a stream open.
+    pub fn is_attached(&self) -> bool {
+        !self.0.lock().streams.is_empty()
+    }
+
     /// Ends all streams.
     pub fn close(&self) {
         self.0.lock().streams.clear();

@@ -18,6 +18,8 @@ pub struct Budgets {
     pub peer_connections: usize,
     /// Large requests that are proposed but not yet applied.
     pub proposals: usize,
+    /// Committed entries that a follower has not applied yet.
+    pub backlog: usize,
     /// Complete JSON requests that wait for their conversion or their turn.
     pub gateway: usize,
     /// The outboxes of all watch streams.
@@ -45,6 +47,7 @@ impl Budgets {
             // Other members may have more memory, and then send more at a time.
             peer_connections: shrink(512, floor.saturating_mul(2)),
             proposals: shrink(1024, floor),
+            backlog: shrink(256, 16 * MIB),
             gateway: shrink(256, floor),
             outboxes: shrink(1024, floor),
             txn_response: shrink(512, floor),

@@ -1,15 +1,16 @@
 //! The Lease service: LeaseGrant, LeaseRevoke, LeaseKeepAlive, LeaseTimeToLive, LeaseLeases.
 
-use std::future::Future;
-use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::stream::{self, BoxStream};
+use futures_util::{FutureExt, StreamExt};
 use grpc::frame::{self, Messages};
 use grpc::response_body::{Batch, Message};
 use prost::Message as _;
 use proto::etcdserverpb as pb;
+use replica::Confirmation;
 use store::Response;
 use store::lease::Renewal;
 use tokio::time::Instant;
@@ -20,12 +21,15 @@ use crate::member::{Field, Member};
 use crate::peer::rpc_client;
 use crate::status::{self, OrStatus, Status};
 use crate::thread::background::Cancellation;
-use crate::trace::Span;
 
 /// Pause before the next attempt to reach the leader.
 const RETRY: Duration = Duration::from_millis(50);
 /// Maximum number of keep-alive responses that are sent together.
 const KEEP_ALIVES_MAX: usize = 512;
+/// Size from which no further keep-alives of a stream are taken together. A request can be padded with unknown fields.
+const KEEP_ALIVES_BYTES_MAX: usize = 16 << 10;
+/// Number of keep-alives of a stream that a follower forwards at a time: as many as it keeps idle connections.
+const FORWARDED_MAX: usize = 4;
 
 /// Lease/LeaseGrant.
 pub async fn grant(call: Call, mut request: pb::LeaseGrantRequest) -> Result<pb::LeaseGrantResponse, Status> {
@@ -69,41 +73,43 @@ pub fn keep_alive(
     call: Call,
     mut messages: Messages,
 ) -> impl FnMut(&mut Context<'_>) -> Poll<Option<Result<Message, Status>>> + Send + 'static {
-    // `pending` is a renewal in progress. `ended` holds back the end of the stream, with its error if there is one,
+    // `pending` are renewals in progress. `ended` holds back the end of the stream, with its error if there is one,
     // until all earlier responses are sent.
-    let mut pending: Option<PendingRenewal> = None;
+    let mut pending: Option<Renewals> = None;
     let mut ended: Option<Option<Status>> = None;
     move |cx| {
         let mut responses = Batch::default();
         while responses.len() < KEEP_ALIVES_MAX && ended.is_none() {
-            let result = match &mut pending {
-                Some(renewal) => renewal.as_mut().poll(cx),
+            let next = match &mut pending {
+                Some(renewals) => match renewals.poll_next_unpin(cx) {
+                    Poll::Ready(None) => {
+                        pending = None;
+                        continue;
+                    }
+                    Poll::Ready(Some(next)) => Poll::Ready(next),
+                    Poll::Pending => Poll::Pending,
+                },
                 None => match messages.poll_next(cx) {
                     Poll::Pending => Poll::Pending,
-                    Poll::Ready(Ok(Some(bytes))) => match renew_or_wait(&call, bytes) {
-                        KeepAlive::Ready(result) => Poll::Ready(result),
-                        KeepAlive::Pending(renewal) => {
-                            pending = Some(renewal);
+                    Poll::Ready(received) => match renew_alone(&call, &received) {
+                        Some(response) => Poll::Ready(Ok(Some(response))),
+                        None => {
+                            pending =
+                                Some(renew_all(call.clone(), take_arrived(received, &mut messages, cx)));
                             continue;
                         }
                     },
-                    Poll::Ready(Ok(None)) => {
-                        ended = Some(None);
-                        break;
-                    }
-                    Poll::Ready(Err(status)) => Poll::Ready(Err(log_receive_error(&call.member, status))),
                 },
             };
-            match result {
+            match next {
                 Poll::Pending if responses.is_empty() => return Poll::Pending,
                 Poll::Pending => break,
-                Poll::Ready(Ok(response)) => {
+                Poll::Ready(Ok(Some(response))) => {
                     let len = response.encoded_len();
                     responses.add(len, |out| response.encode_raw(out), &[]);
                 }
-                Poll::Ready(Err(status)) => ended = Some(Some(status)),
+                Poll::Ready(end) => ended = Some(end.err()),
             }
-            pending = None;
         }
         Poll::Ready(match ended.take_if(|_| responses.is_empty()) {
             Some(end) => end.map(Err),
@@ -117,72 +123,94 @@ fn log_receive_error(member: &Member, status: Status) -> Status {
     status
 }
 
-type KeepAliveResult = Result<pb::LeaseKeepAliveResponse, Status>;
-type PendingRenewal = Pin<Box<dyn Future<Output = KeepAliveResult> + Send>>;
+/// A message of a stream, its end, or its error.
+type Next<T> = Result<Option<T>, Status>;
+type Renewals = BoxStream<'static, Next<pb::LeaseKeepAliveResponse>>;
 
-enum KeepAlive {
-    Ready(KeepAliveResult),
-    Pending(PendingRenewal),
+/// Renews a lease at once, if this is the only member and no permission has to be checked.
+fn renew_alone(call: &Call, received: &Next<Bytes>) -> Option<pb::LeaseKeepAliveResponse> {
+    let (member, bytes) = (&call.member, received.as_ref().ok()?.as_ref()?);
+    if !member.leadership.allows_local_reads(member.applied.index())
+        || member.store.is_auth_enabled()
+        || !fields::is_quick_to_decode(Part::Plain, bytes)
+    {
+        return None;
+    }
+    let request: pb::LeaseKeepAliveRequest = frame::decode_streamed(bytes).ok()?;
+    // The header is filled before the renewal, because its revision must not be newer than the state that the renewal
+    // has seen.
+    let header = member.header();
+    let ttl = renewed_ttl(member, &member.leases.renew(request.id, Confirmation::Applied)?)?;
+    drop(call.span.child(&request));
+    Some(pb::LeaseKeepAliveResponse { header, id: request.id, ttl })
 }
 
-/// Renews a lease immediately if possible, otherwise returns a future.
-fn renew_or_wait(call: &Call, bytes: Bytes) -> KeepAlive {
-    if !fields::is_quick_to_decode(Part::Plain, &bytes) {
-        let call = call.clone();
-        return KeepAlive::Pending(Box::pin(async move {
-            let request: pb::LeaseKeepAliveRequest = call
-                .decode_streamed(bytes)
-                .await
-                .map_err(|status| log_receive_error(&call.member, status))?;
-            let span = call.span.child(&request);
-            check_and_renew(call, span, request.id).await
-        }));
-    }
-    let request: pb::LeaseKeepAliveRequest = match frame::decode_streamed(&bytes) {
-        Ok(request) => request,
-        Err(status) => return KeepAlive::Ready(Err(log_receive_error(&call.member, status))),
-    };
-    let (member, span, id) = (&call.member, call.span.child(&request), request.id);
-    if !member.store.auth().enabled {
-        // The header is filled before the renewal, because its revision must not be newer than the state that the
-        // renewal has seen.
-        let header = member.header();
-        // This member may not have applied the grant of a new lease yet.
-        let is_conclusive = |renewal: &Renewal| *renewal != Renewal::NotFound || !member.is_behind();
-        let renewal = member.leases.renew(member.leases.now_ms(), id).filter(is_conclusive);
-        if let Some(ttl) = renewal.and_then(|renewal| renewed_ttl(member, &renewal)) {
-            return KeepAlive::Ready(Ok(pb::LeaseKeepAliveResponse { header, id, ttl }));
+/// Returns `first` and the requests that have arrived with it.
+fn take_arrived(first: Next<Bytes>, messages: &mut Messages, cx: &mut Context<'_>) -> Vec<Next<Bytes>> {
+    let (mut arrived, mut bytes) = (vec![first], 0);
+    while let Some(Ok(Some(last))) = arrived.last() {
+        bytes += last.len();
+        if arrived.len() == KEEP_ALIVES_MAX || bytes >= KEEP_ALIVES_BYTES_MAX {
+            break;
         }
+        let Poll::Ready(next) = messages.poll_next(cx) else { break };
+        arrived.push(next);
     }
-    KeepAlive::Pending(Box::pin(check_and_renew(call.clone(), span, id)))
+    arrived
 }
 
-/// Checks the permissions for a renewal, and renews the lease on the leader. `_span` lasts until then.
-async fn check_and_renew(call: Call, _span: Span, id: i64) -> KeepAliveResult {
-    let header = call.member.header();
+/// Answers requests in order. On the leader, one round of heartbeats confirms all of them.
+fn renew_all(call: Call, requests: Vec<Next<Bytes>>) -> Renewals {
+    let renewals = async move {
+        let has_request = matches!(requests.first(), Some(Ok(Some(_))));
+        let confirmation = if has_request { call.member.ask_quorum().await } else { Ok(None) };
+        let answer = move |request| check_and_renew(call.clone(), request, confirmation.clone());
+        stream::iter(requests).map(answer).buffered(FORWARDED_MAX)
+    };
+    renewals.flatten_stream().boxed()
+}
+
+/// Checks the permissions for a renewal, and renews the lease on the leader.
+async fn check_and_renew(
+    call: Call,
+    received: Next<Bytes>,
+    confirmation: Result<Option<Confirmation>, Status>,
+) -> Next<pb::LeaseKeepAliveResponse> {
+    let member = &call.member;
+    let failed = |status| log_receive_error(member, status);
+    let Some(bytes) = received.map_err(failed)? else { return Ok(None) };
+    let request: pb::LeaseKeepAliveRequest = call.decode_streamed(bytes).await.map_err(failed)?;
+    let (_span, header, id) = (call.span.child(&request), member.header(), request.id);
     let auth_info = call.user().await?;
-    call.member
-        .store
-        .check(auth_info.identity(), |permission| permission.lease_keys_write(id))
-        .or_status()?;
-    let ttl = renew(&call.member, id).await?;
-    Ok(pb::LeaseKeepAliveResponse { header, id, ttl })
+    member.store.check(auth_info.identity(), |permission| permission.lease_keys_write(id)).or_status()?;
+    let ttl = renew(member, id, confirmation?).await?;
+    Ok(Some(pb::LeaseKeepAliveResponse { header, id, ttl }))
 }
 
 /// Renews a lease on the leader. Returns the new TTL in seconds, or 0 if the lease does not exist.
-async fn renew(member: &Member, id: i64) -> Result<i64, Status> {
+async fn renew(member: &Member, id: i64, mut confirmation: Option<Confirmation>) -> Result<i64, Status> {
     let deadline = Instant::now() + member.request_timeout;
     loop {
-        if let LocalRenewal::Ttl(ttl) = renew_local(member, id).await? {
+        if let LocalRenewal::Ttl(ttl) = renew_local(member, id, confirmation.take()).await? {
             return Ok(ttl);
         }
-        if let Some(urls) = member.leader_urls()
-            && let Ok(renewed) =
-                rpc_client::renew(member.peers.dialer(), &urls, id, time_left(deadline)).await
-        {
+        let ask = |urls: Vec<String>| async move {
+            rpc_client::renew(member.peers.dialer(), &urls, id, time_left(deadline)).await
+        };
+        if let Some(Ok(renewed)) = Box::pin(forward(member, ask)).await {
             return Ok(renewed.unwrap_or(0));
         }
         wait_for_retry(member, deadline).await?;
+    }
+}
+
+/// Sends a request to the peer URLs of the leader. Gives up when the leader changes, because the former one may hang.
+async fn forward<F: Future>(member: &Member, ask: impl FnOnce(Vec<String>) -> F) -> Option<F::Output> {
+    let mut changes = member.leadership.subscribe();
+    let response = ask(member.leader_urls()?);
+    tokio::select! {
+        response = response => Some(response),
+        _ = changes.changed() => None,
     }
 }
 
@@ -194,19 +222,22 @@ pub enum LocalRenewal {
     NotPrimary,
 }
 
-/// Renews a lease if this member is the leader.
-pub async fn renew_local(member: &Member, id: i64) -> Result<LocalRenewal, Status> {
-    let (arrived_ms, deadline) = (member.leases.now_ms(), Instant::now() + member.request_timeout);
+/// Renews a lease if this member is the leader. Does a linearizable read unless `confirmation` is enough.
+pub async fn renew_local(
+    member: &Member,
+    id: i64,
+    mut confirmation: Option<Confirmation>,
+) -> Result<LocalRenewal, Status> {
+    let deadline = Instant::now() + member.request_timeout;
     while Instant::now() < deadline {
-        if !confirm_leadership(member, arrived_ms, deadline).await? {
-            return Ok(LocalRenewal::NotPrimary);
-        }
-        let mut renewal = member.leases.renew(arrived_ms, id);
-        if renewal == Some(Renewal::NotFound) && member.is_behind() {
-            member.catch_up(time_left(deadline)).await;
-            renewal = member.leases.renew(arrived_ms, id);
-        }
-        let Some(renewal) = renewal else { continue };
+        let Some(renewal) = confirmation.take().and_then(|confirmed| member.leases.renew(id, confirmed))
+        else {
+            if !member.linearize_as_leader().await? {
+                return Ok(LocalRenewal::NotPrimary);
+            }
+            confirmation = Some(Confirmation::Applied);
+            continue;
+        };
         if let Some(ttl) = renewed_ttl(member, &renewal) {
             return Ok(LocalRenewal::Ttl(ttl));
         }
@@ -218,26 +249,6 @@ pub async fn renew_local(member: &Member, id: i64) -> Result<LocalRenewal, Statu
         }
     }
     Err(status::TIMEOUT)
-}
-
-/// Waits until the lease clock may answer a request that arrived at `arrived_ms`. Returns false if this member does not
-/// lead. The clock may then still run, because the apply thread stops it.
-async fn confirm_leadership(member: &Member, arrived_ms: u64, deadline: Instant) -> Result<bool, Status> {
-    let must_wait = || member.leadership.is_leader() && member.leases.needs_confirmation(arrived_ms);
-    while must_wait() {
-        let confirmation = member.leases.confirm_leadership(arrived_ms, member.ask_quorum());
-        // After a failure, this member learns of its successor, or the next attempt succeeds.
-        let _ = tokio::time::timeout_at(deadline, confirmation).await;
-        if must_wait() {
-            wait_for_retry(member, deadline).await?;
-        }
-    }
-    Ok(member.leases.is_primary() && !member.leases.needs_confirmation(arrived_ms))
-}
-
-/// Returns whether the lease clock of this member runs, and a quorum has confirmed that it may.
-pub async fn is_confirmed_primary(member: &Member) -> Result<bool, Status> {
-    confirm_leadership(member, member.leases.now_ms(), Instant::now() + member.request_timeout).await
 }
 
 /// Returns the TTL, or `None` if the renewal has to be repeated.
@@ -285,8 +296,7 @@ pub async fn time_to_live(call: Call, request: pb::LeaseTimeToLiveRequest) -> Re
     }
     let deadline = Instant::now() + member.request_timeout;
     let mut response = loop {
-        if is_confirmed_primary(member).await? {
-            member.catch_up(time_left(deadline)).await;
+        if member.linearize_as_leader().await? {
             let local = if request.keys {
                 let member = member.clone();
                 call.long_read(move |_| local_time_to_live(&member, &request)).await?
@@ -297,10 +307,10 @@ pub async fn time_to_live(call: Call, request: pb::LeaseTimeToLiveRequest) -> Re
                 break response;
             }
         }
-        if let Some(urls) = member.leader_urls()
-            && let Ok(found) =
-                rpc_client::time_to_live(member.peers.dialer(), &urls, request, time_left(deadline)).await
-        {
+        let ask = |urls: Vec<String>| async move {
+            rpc_client::time_to_live(member.peers.dialer(), &urls, request, time_left(deadline)).await
+        };
+        if let Some(Ok(found)) = forward(member, ask).await {
             break found.unwrap_or_else(|| lease_not_found(&request));
         }
         wait_for_retry(member, deadline).await?;
@@ -350,6 +360,7 @@ pub fn local_time_to_live(
 pub async fn leases(call: Call, _: pb::LeaseLeasesRequest) -> Result<Message, Status> {
     let auth_info = call.user().await?;
     let member = call.member.clone();
+    member.linearize_as_leader().await?;
     let list = move |_: &Cancellation| {
         let mut ids = member.leases.ids_by_remaining_ttl();
         if ids.is_empty() {

@@ -126,6 +126,7 @@ async fn run_defragmentation(member: Arc<Member>) -> Result<(), Status> {
 /// Maintenance/Hash.
 pub async fn hash(call: Call, _: pb::HashRequest) -> Result<pb::HashResponse, Status> {
     call.require_admin().await?;
+    call.member.catch_up_as_leader().await?;
     call.member.flush().await?;
     let kv = call.member.store.kv().clone();
     let start = Instant::now();
@@ -139,6 +140,7 @@ pub async fn hash(call: Call, _: pb::HashRequest) -> Result<pb::HashResponse, St
 /// Maintenance/HashKV.
 pub async fn hash_kv(call: Call, request: pb::HashKvRequest) -> Result<pb::HashKvResponse, Status> {
     call.require_admin().await?;
+    call.member.catch_up_as_leader().await?;
     let kv = call.member.store.kv().clone();
     let start = Instant::now();
     let background = &call.member.background;
@@ -167,6 +169,7 @@ pub async fn snapshot(call: Call, _: pb::SnapshotRequest, sink: Sink) -> Result<
         member.store.check_session(&caller, |permission| permission.admin()).or_status()
     };
     let transfer = member.snapshots.begin().ok_or(status::TOO_MANY_REQUESTS)?;
+    member.catch_up_as_leader().await?;
     member.flush().await?;
     let source = Arc::new(member.store.backend().read().snapshot_source());
     let version = member.store.storage_version().map(|v| v.to_string()).unwrap_or_default();

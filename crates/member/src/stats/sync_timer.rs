@@ -16,6 +16,8 @@ pub struct SyncTimer(Mutex<State>);
 
 struct State {
     running_since: Option<Instant>,
+    /// Number of syncs that have ended.
+    ended: u64,
     last: Option<Duration>,
     /// Recent syncs with the end of the first one in each entry, oldest first.
     recent: VecDeque<(Instant, Durations)>,
@@ -41,7 +43,7 @@ impl Durations {
 
 impl SyncTimer {
     pub(super) fn new() -> SyncTimer {
-        SyncTimer(Mutex::new(State { running_since: None, last: None, recent: VecDeque::new() }))
+        SyncTimer(Mutex::new(State { running_since: None, ended: 0, last: None, recent: VecDeque::new() }))
     }
 
     /// Runs and measures `sync`.
@@ -64,6 +66,7 @@ impl SyncTimer {
         let sync = Durations { count: 1, total: took, max: took };
         let mut state = self.0.lock();
         (state.running_since, state.last) = (None, Some(took));
+        state.ended += 1;
         match state.recent.back_mut() {
             Some((first_end, syncs)) if end - *first_end < RESOLUTION => *syncs = syncs.merge(sync),
             _ => {
@@ -72,6 +75,12 @@ impl SyncTimer {
             }
         }
         took
+    }
+
+    /// Returns the sequence number of the running sync.
+    pub fn running_number(&self) -> Option<u64> {
+        let state = self.0.lock();
+        state.running_since.map(|_| state.ended)
     }
 
     /// Returns for how long the current sync has been running.

@@ -8,7 +8,6 @@ pub mod corruption;
 pub mod integrity;
 pub mod lease;
 pub mod publish;
-pub mod slow_disk;
 pub mod space;
 pub mod version;
 

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use node::Precondition;
 use parking_lot::Mutex;
 use raft::{Index, Term};
-use replica::{DueLeases, LeaseUpdate, Lessor};
+use replica::{Confirmation, DueLeases, LeaseUpdate, Lessor};
 use store::LeaseChange;
 use store::lease::{ClockOptions, PAGE_MAX, Renewal, TimeToLive, collect_in_pages};
 use tokio::sync::Notify;
@@ -20,8 +20,6 @@ pub struct Leases(Arc<Shared>);
 struct Shared {
     lessor: Mutex<Lessor>,
     start: Instant,
-    /// Held during a confirmation of the leadership, so that one confirmation serves all waiting requests.
-    confirming: tokio::sync::Mutex<()>,
     revoked: Notify,
     stats: Arc<Stats>,
 }
@@ -33,14 +31,13 @@ impl Leases {
         Leases(Arc::new(Shared {
             lessor: Mutex::new(Lessor::new(options, millis(extend))),
             start: Instant::now(),
-            confirming: tokio::sync::Mutex::new(()),
             revoked: Notify::new(),
             stats,
         }))
     }
 
     /// Returns the time of the clock.
-    pub fn now_ms(&self) -> u64 {
+    fn now_ms(&self) -> u64 {
         millis(self.0.start.elapsed())
     }
 
@@ -83,34 +80,13 @@ impl Leases {
     }
 
     /// See [`Lessor::renew`].
-    pub fn renew(&self, arrived_ms: u64, id: i64) -> Option<Renewal> {
-        self.0.lessor.lock().renew(self.now_ms(), arrived_ms, id)
+    pub fn renew(&self, id: i64, confirmation: Confirmation) -> Option<Renewal> {
+        self.0.lessor.lock().renew(self.now_ms(), id, confirmation)
     }
 
-    /// See [`Lessor::needs_confirmation`].
-    pub fn needs_confirmation(&self, arrived_ms: u64) -> bool {
-        self.0.lessor.lock().needs_confirmation(arrived_ms)
-    }
-
-    /// Confirms the leadership for a request that arrived at `arrived_ms`, unless another request has done so.
-    /// `ask_quorum` returns the term of this member after a read index request.
-    pub async fn confirm_leadership<E>(
-        &self,
-        arrived_ms: u64,
-        ask_quorum: impl Future<Output = Result<Term, E>>,
-    ) -> Result<(), E> {
-        let _turn = self.0.confirming.lock().await;
-        if self.needs_confirmation(arrived_ms) {
-            let requested_ms = self.now_ms();
-            let term = ask_quorum.await?;
-            self.0.lessor.lock().confirm_leadership(requested_ms, term);
-        }
-        Ok(())
-    }
-
-    /// Returns whether the clock is running: this member is the primary lessor.
-    pub fn is_primary(&self) -> bool {
-        self.0.lessor.lock().clock().is_primary()
+    /// See [`Lessor::observe_log`].
+    pub fn observe_log(&self, raft: &raft::Raft) {
+        self.0.lessor.lock().observe_log(raft);
     }
 
     /// Returns the remaining time of a lease, if it exists. The outer result is `None` if the clock is not running.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use logging as log;
-use node::Input;
+use node::{Input, Resignation, Stall, Unfit};
 use parking_lot::Mutex;
 use raft::{ConfState, Event, MemberId, Role, SoftState};
 use replica::{ApplyJob, Consensus, LogJob, Work};
@@ -107,6 +107,8 @@ pub struct Raft {
     pub tick: Duration,
     /// The election timeout.
     pub election_timeout: Duration,
+    /// The value of `--slow-disk-handover`, for the log.
+    pub slow_disk_handover: Duration,
     /// Number of ticks to step at the start, which shortens the first election timeout.
     pub initial_ticks: u32,
     /// The queue of the raft thread.
@@ -173,6 +175,7 @@ pub fn run(handle: &RaftHandle, mut raft: Raft, jobs: Receiver<jobs::Raft>) {
                 );
             }
             raft.consensus.step(Input::DatabaseSize { bytes: raft.reader.size_bytes() });
+            raft.consensus.step(Input::Committing { commit: raft.stats.backend_commits.running_number() });
             raft.consensus.step(Input::Tick);
             // After a long pause, for example of the virtual machine, the missed ticks are skipped.
             next_tick = (next_tick + tick).max(now);
@@ -284,6 +287,28 @@ impl Raft {
         }
     }
 
+    fn log_resignation(&self, Resignation { cause, to }: Resignation) {
+        let action = if to.is_some() { "transferring leadership" } else { "stepping down" };
+        let (local, to) = (self.consensus.node().raft().id().to_string(), to.unwrap_or_default().to_string());
+        let Unfit::Stalled(stall, ticks) = cause else {
+            let text = format!("data is damaged or disputed, {action}");
+            log::warning!(text, "local-member-id" = local, "transferee-member-id" = to);
+            return;
+        };
+        let stage = match stall {
+            Stall::Log => "WAL fsync",
+            Stall::Apply => "apply",
+            Stall::Commit => "backend commit",
+        };
+        log::warning!(
+            format!("{stage} stalled, {action}"),
+            "local-member-id" = local,
+            "transferee-member-id" = to,
+            "sync-running" = self.tick.saturating_mul(u32::try_from(ticks).unwrap_or(u32::MAX)),
+            "slow-disk-handover" = self.slow_disk_handover
+        );
+    }
+
     /// Dispatches all outputs that result from the inputs so far.
     fn dispatch_all(&mut self) {
         while let Some(seq) = self.dispatch() {
@@ -298,7 +323,14 @@ impl Raft {
         while let Some(work) = self.consensus.next_work() {
             match work {
                 Work::LocalReads(index) => self.leadership.set_local_reads_min_index(index),
+                Work::AccessChange(index) => self.leadership.publish_access_index(index.0),
+                Work::Resigning(resignation) => self.log_resignation(resignation),
                 Work::EarlyElection => {
+                    log::warning!(
+                        "the leader refuses connections; starting an election without waiting for the election timeout",
+                        "local-member-id" = self.consensus.node().raft().id().to_string(),
+                        "leader-member-id" = self.leadership.soft_state().leader.to_string()
+                    );
                     self.leases.cover_early_election();
                     // A regular election begins after one to two election timeouts.
                     self.leadership.expect_leader_within(2 * self.election_timeout);
@@ -329,6 +361,7 @@ impl Raft {
                     self.apply(job, inline);
                 }
                 Work::Respond { reads, failed } => {
+                    self.leases.observe_log(self.consensus.node().raft());
                     let mut batch = self.waiters.batch();
                     for read in reads {
                         batch.add(read.id, RequestResult::ReadAt(read.index.0));

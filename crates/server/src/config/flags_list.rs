@@ -77,7 +77,7 @@ pub(super) static FLAGS: &[Flag] = &[
     flag("raft-write-timeout", Member, Duration(|d| &mut d.config.raft_write_timeout), Supported,
         "Write timeout of connections between members; at least 5s.").file_key(""),
     flag("slow-disk-handover", Member, Duration(|d| &mut d.config.slow_disk_handover), Supported,
-        "Duration of a sync of the write-ahead log after which a leader transfers leadership to a voter that has synced more; 0 to disable. Balsa only."),
+        "Time without progress of the write-ahead log after which a leader transfers leadership; applying may take twice as long; 0 to disable. Balsa only."),
     flag("feature-gates", Member, Gates, Supported,
         "Enable or disable features: Name=true,Other=false. The names are listed below."),
     flag("initial-advertise-peer-urls", Clustering, Urls(|d| &mut d.config.advertise_peer_urls), Supported,

@@ -40,6 +40,36 @@ fn leader_with_a_stalled_disk_transfers_leadership() {
     cluster.wait_converged();
 }
 
+#[test]
+fn leader_with_a_stalled_disk_gives_no_stale_answer_about_leases() {
+    let binary = balsa();
+    let mut cluster = Cluster::unstarted(&[binary.as_path(); 3], &["--slow-disk-handover=0"]);
+    match SmallDisk::freezable(&cluster.nodes[0].data_dir) {
+        Ok(disk) => cluster.nodes[0].disk = Some(disk),
+        Err(reason) => return skip::not_permitted(format!("no file system that can be frozen: {reason}")),
+    }
+    (0..3).for_each(|member| cluster.spawn(member));
+    (0..3).for_each(|member| cluster.wait(member));
+    cluster.move_leader(0);
+    let grant = |at| cluster.ctl(at, &["lease", "grant", "600"]).split(' ').nth(1).expect("an id").to_owned();
+    let (kept, revoked) = (grant(0), grant(0));
+    let disk = cluster.nodes[0].disk.as_ref().expect("a small disk");
+    disk.freeze();
+    cluster.ctl(1, &["lease", "revoke", &revoked]);
+    let granted = grant(1);
+    let renews = |id: &str| cluster.ctl_of(&[2], &["lease", "keep-alive", "--once", id]).code == Some(0);
+    assert!(renews(&kept), "this keep-alive does not need the disk");
+    std::thread::scope(|scope| {
+        let renewals = [&revoked, &granted].map(|id| scope.spawn(|| renews(id)));
+        let list = scope.spawn(|| cluster.ctl(0, &["lease", "list"]));
+        std::thread::sleep(Duration::from_millis(500));
+        disk.thaw();
+        assert_eq!(renewals.map(|renewal| renewal.join().expect("a result")), [false, true]);
+        let list = list.join().expect("a list");
+        assert!(list.contains(&granted) && !list.contains(&revoked), "{list}");
+    });
+}
+
 /// Puts large values until a put fails. Returns the number of successful puts.
 fn put_until_error(cluster: &Cluster) -> i64 {
     let value = "x".repeat(1 << 20);
