@@ -7,11 +7,11 @@
 //! file, its record in the WAL and the purge of old files. As in the server, a thread may do the work of another one
 //! that sleeps.
 //! - *Disk:* power loss after any write, fsync, create, rename or remove, also during startup; failed fsyncs and full
-//!   disks, on which the process must exit; slow disks.
+//!   disks, on which the process must exit; syncs and writes that are slow or hang, for each file by itself.
 //! - *Process:* killed between two steps, stopped gracefully, paused for seconds.
 //! - *Network:* lost, delayed, reordered and duplicated messages (except proposals, because a stream between members
-//!   never duplicates them); partitions in one or both directions; lost snapshots.
-//! - *Time:* ticks of uneven length, different on every member, and clock jumps.
+//!   never duplicates them); partitions in one or both directions; links that lose only large messages; lost snapshots.
+//! - *Time:* ticks of uneven length, different on every member, and clocks that jump ahead or stand still.
 //! - *Membership:* learners are added and promoted; voters are removed, or replaced after losing their disk.
 //! - *Overload:* in some processes, the limits of write buffers, of messages in flight and of unapplied entries are so
 //!   small that a few clients reach them.
@@ -39,7 +39,8 @@
 //! [`Cluster`] simulates members, network and clients. [`Simulation`] simulates a single member with more crashes. Both
 //! use the driver in [`process`]. The checkers are a ledger of all committed entries and acknowledged requests, a
 //! simple model of the store, a reference store that never crashes, a model of each member's log, watchers that resume,
-//! lease expiry, and a linearizability check of what clients observed.
+//! lease expiry, and the checks of [`history`] on what clients observed: linearizability and one holder of a lock. With
+//! [`Cluster::with_sick_minority`], a healthy majority must also serve requests and end leases, in bounded memory.
 //!
 //! The crate must not use real files, clocks or sockets, nor randomness that does not come from the seed.
 //!

@@ -216,7 +216,12 @@ impl Model {
             return false;
         }
         let holds = txn.compare.iter().all(|compare| self.holds(compare));
-        for op in if holds { &txn.success } else { &txn.failure } {
+        let ops = if holds { &txn.success } else { &txn.failure };
+        let is_unknown = |lease| lease != 0 && !self.leases.contains_key(&lease);
+        if ops.iter().any(|op| matches!(&op.request, Some(Op::RequestPut(put)) if is_unknown(put.lease))) {
+            return false;
+        }
+        for op in ops {
             match &op.request {
                 Some(Op::RequestPut(put)) => self.put(put, next, changes),
                 Some(Op::RequestDeleteRange(delete)) => self.delete(delete, next, changes),

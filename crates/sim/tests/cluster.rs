@@ -79,6 +79,16 @@ fn clusters_stay_consistent_under_faults() {
 }
 
 #[test]
+fn healthy_majority_serves_its_clients() {
+    let mut sum = Summary::default();
+    for seed in 0..SEEDS_MIN {
+        sum +=
+            Cluster::new(seed).with_sick_minority().execute().unwrap_or_else(|failure| panic!("{failure}"));
+    }
+    assert!(sum.sick_minorities > 10 && sum.delayed_files > 10 && sum.locks_acquired > 50, "{sum:?}");
+}
+
+#[test]
 fn runs_are_deterministic() {
     assert_eq!(Cluster::run(5).unwrap(), Cluster::run(5).unwrap());
 }

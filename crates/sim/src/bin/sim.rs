@@ -1,6 +1,7 @@
 //! `sim --seed N` executes one run and prints its timeline if it fails. `sim --minutes N` executes runs with new seeds
 //! for some time. `--mutation NAME` injects a bug (see `Mutation`). `--damage` flips bits in databases.
-//! `--backup` writes and restores a continuous backup.
+//! `--backup` writes and restores a continuous backup. `--sick` checks that a healthy majority serves its clients.
+//! `--minutes` without one of these three takes turns among them.
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "only developers use this program")]
 
 use std::process::ExitCode;
@@ -8,7 +9,8 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use sim::{Cluster, Mutation, Summary};
 
-const USAGE: &str = "usage: sim (--seed N [--count N] | --minutes N) [--damage | --backup] [--mutation NAME]";
+const USAGE: &str =
+    "usage: sim (--seed N [--count N] | --minutes N) [--damage] [--backup] [--sick] [--mutation NAME]";
 
 /// Interval between progress messages.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
@@ -19,8 +21,24 @@ struct Args {
     count: u64,
     has_damage: bool,
     has_backup: bool,
+    has_sick_minority: bool,
     minutes: Option<u64>,
     mutation: Option<Mutation>,
+}
+
+impl Args {
+    fn cluster(&self, seed: u64) -> Cluster {
+        let (damage, backup, sick) = match (self.has_damage, self.has_backup, self.has_sick_minority) {
+            (false, false, false) if self.minutes.is_some() => {
+                // Other settings of a run depend on the seed modulo powers of two.
+                (matches!(seed % 7, 0 | 1), matches!(seed % 7, 1 | 2), matches!(seed % 7, 3 | 4))
+            }
+            chosen => chosen,
+        };
+        let cluster = if damage { Cluster::new(seed).with_damage() } else { Cluster::new(seed) };
+        let cluster = if backup { cluster.with_backup() } else { cluster };
+        if sick { cluster.with_sick_minority() } else { cluster }
+    }
 }
 
 fn main() -> ExitCode {
@@ -41,8 +59,7 @@ fn main() -> ExitCode {
         if until.map_or(runs >= args.count.max(1), |until| Instant::now() >= until) {
             break;
         }
-        let cluster = if args.has_damage { Cluster::new(seed).with_damage() } else { Cluster::new(seed) };
-        let cluster = if args.has_backup { cluster.with_backup() } else { cluster };
+        let cluster = args.cluster(seed);
         match args.mutation.map_or(cluster.clone(), |mutation| cluster.with_mutation(mutation)).execute() {
             Ok(summary) => sum += summary,
             Err(failure) => {
@@ -77,6 +94,10 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Args, String> {
         }
         if flag == "--backup" {
             args.has_backup = true;
+            continue;
+        }
+        if flag == "--sick" {
+            args.has_sick_minority = true;
             continue;
         }
         let value = words.next().ok_or_else(|| format!("{flag} needs a value"))?;

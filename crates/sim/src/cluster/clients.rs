@@ -147,9 +147,7 @@ impl Clients {
 
     /// Processes a reply. Returns false if no client waits for it.
     pub fn receive(&mut self, member: u64, reply: &Reply) -> Result<bool, String> {
-        let id = match reply {
-            Reply::Applied { id, .. } | Reply::Read { id, .. } | Reply::Rejected { id } => *id,
-        };
+        let id = reply.id();
         let is_answered =
             |w: &Option<PendingRequest>| w.as_ref().is_some_and(|w| w.id == id && w.member == member);
         let Some(waiting) = self.waiting.iter_mut().find(|w| is_answered(w)).and_then(Option::take) else {
@@ -202,7 +200,7 @@ impl Clients {
 }
 
 /// Builds a transaction that applies `put` if the key holds `old`, and reads the key otherwise.
-fn swap(key: Bytes, old: Value, put: pb::PutRequest) -> pb::TxnRequest {
+pub(super) fn swap(key: Bytes, old: Value, put: pb::PutRequest) -> pb::TxnRequest {
     let (target, union) = match old {
         Some(old) => (CompareTarget::Value, TargetUnion::Value(old.to_string().into())),
         None => (CompareTarget::Version, TargetUnion::Version(0)),
@@ -228,7 +226,7 @@ fn swap(key: Bytes, old: Value, put: pb::PutRequest) -> pb::TxnRequest {
 fn interpret_reply(reply: &Reply, requested: Option<Op>) -> Result<Option<(i64, Option<Op>)>, String> {
     let revision = |header: &Option<pb::ResponseHeader>| header.as_ref().map_or(0, |header| header.revision);
     match reply {
-        Reply::Rejected { .. } => Ok(None),
+        Reply::Rejected { .. } | Reply::Renewed { .. } => Ok(None),
         Reply::Read { kv, revision, .. } => Ok(Some((*revision, Some(Op::Read(value(kv.as_ref())?))))),
         Reply::Applied { result, .. } => match result.as_ref() {
             Err(_) => Ok(None),

@@ -17,9 +17,14 @@ const LEASE_EXPIRY_MS: u64 = 60_000;
 
 impl World {
     /// Stops all faults, checks that the cluster converges, and returns the statistics of the run.
-    pub fn settle(&mut self) -> Result<Summary, String> {
+    pub fn settle(&mut self, has_sick_minority: bool) -> Result<Summary, String> {
         self.stop_faults();
         if self.converge("after the faults", |_| true)? {
+            if has_sick_minority {
+                self.run_with_sick_minority()?;
+                self.stop_faults();
+                self.converge("after a minority was sick", |_| true)?;
+            }
             self.check_members_equal()?;
             self.advance_time(LEASE_EXPIRY_MS);
             self.trace(0, || "time advances by one minute".into());
@@ -28,6 +33,7 @@ impl World {
             self.settle_backup()?;
         }
         self.summary.undecided += self.clients.check()?;
+        history::locks::check(&self.locks.leases(self.now_ms()))?;
         Ok(self.summarize())
     }
 
@@ -42,7 +48,7 @@ impl World {
                 self.cut_power(id);
             }
             let Some(member) = self.members.get_mut(&id) else { continue };
-            member.paused_until_ms = 0;
+            member.delays = Default::default();
             member.disk.crash_at_op(u64::MAX);
         }
     }
@@ -91,7 +97,7 @@ impl World {
         })
     }
 
-    fn step_all_members(&mut self) -> Result<bool, String> {
+    pub fn step_all_members(&mut self) -> Result<bool, String> {
         let ids: Vec<u64> = self.members.keys().copied().collect();
         let mut any = false;
         for id in ids {
@@ -204,6 +210,7 @@ impl World {
             compacted: self.watchers.compacted,
             leases_expired: self.ledger.leases.expired,
             leases_renewed: self.ledger.leases.renewed,
+            locks_acquired: self.locks.acquired,
             ..self.summary
         }
     }

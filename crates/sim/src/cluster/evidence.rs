@@ -10,6 +10,8 @@ use crate::process::ELECTION_TICKS;
 pub(super) struct Report {
     at: u64,
     peer: u64,
+    /// Whether the process runs. The member finds that out after its last turn.
+    is_false: bool,
     turn: u32,
     due_ms: u64,
 }
@@ -17,10 +19,11 @@ pub(super) struct Report {
 impl World {
     /// Gives most other members evidence that `peer` is down, each at another time. The rest act like Go etcd.
     pub fn report_down(&mut self, peer: u64) {
+        let is_false = self.members[&peer].process.is_some();
         for &at in self.members.keys().filter(|at| **at != peer) {
             if !self.rng.once_in(5) {
                 let due_ms = self.ledger.leases.now_ms + self.rng.below(TICK_MS);
-                self.reports.push(Report { at, peer, turn: 0, due_ms });
+                self.reports.push(Report { at, peer, is_false, turn: 0, due_ms });
             }
         }
     }
@@ -38,7 +41,12 @@ impl World {
             process.input(Input::PeerDown { peer, turn: report.turn });
             report.turn += 1;
             report.due_ms = now_ms + TICK_MS / u64::from(TURNS_PER_TICK);
-            report.turn < ELECTION_TICKS * TURNS_PER_TICK && (leader == peer || leader.is_none())
+            let goes_on =
+                report.turn < ELECTION_TICKS * TURNS_PER_TICK && (leader == peer || leader.is_none());
+            if !goes_on && report.is_false {
+                process.input(Input::PeerSurvived);
+            }
+            goes_on
         });
     }
 }

@@ -18,6 +18,9 @@ impl World {
             self.trace(id, || "seems to be down".into());
             self.report_down(id);
         }
+        if self.rng.once_in(4) {
+            return self.inject_ailment(id);
+        }
         match self.rng.below(100) {
             0..=19 => self.crash_soon(id),
             20..=27 => {

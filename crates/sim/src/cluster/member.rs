@@ -2,9 +2,10 @@
 
 use disk::MemDisk;
 
+use super::ailments::Delay;
 use crate::boot::Identity;
 use crate::log_model::LogModel;
-use crate::process::{Action, Process};
+use crate::process::{Action, File, Process};
 use crate::rng::Rng;
 
 /// Why a member never restarts.
@@ -28,6 +29,8 @@ pub(super) struct Member {
     pub next_tick_ms: u64,
     /// A disk fault was injected, so the process may exit.
     pub has_disk_fault: bool,
+    /// The delay of each [`File`].
+    pub delays: [Delay; File::ALL.len()],
     pub departure: Option<Departure>,
     /// Relative frequency of each action, drawn for each process. Members with a slow disk rarely write.
     pub weights: Vec<u64>,
@@ -44,6 +47,7 @@ impl Member {
             paused_until_ms: 0,
             next_tick_ms: 0,
             has_disk_fault: false,
+            delays: Default::default(),
             departure: None,
             weights: Vec::new(),
         }
@@ -64,11 +68,15 @@ impl Member {
 
     /// Returns a random action that the process can take now, or `None`.
     pub fn choose(&self, rng: &mut Rng, watchers: &crate::watchers::Watchers, now_ms: u64) -> Option<Action> {
-        let process = self.process.as_ref()?;
+        let process = self.process.as_ref().filter(|_| self.paused_until_ms <= now_ms)?;
+        let is_delayed =
+            |step| process.file_of(step).is_some_and(|file| self.delays[file as usize].blocks(now_ms));
         let possible: Vec<(Action, u64)> = Action::ALL
             .into_iter()
             .zip(self.weights.iter().copied())
-            .filter(|(step, weight)| *weight > 0 && process.can_run(*step, watchers, now_ms))
+            .filter(|(step, weight)| {
+                *weight > 0 && process.can_run(*step, watchers, now_ms) && !is_delayed(*step)
+            })
             .collect();
         let mut at = rng.below(possible.iter().map(|(_, weight)| weight).sum::<u64>().max(1));
         for (step, weight) in possible {

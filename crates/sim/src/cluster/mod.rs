@@ -1,6 +1,7 @@
 //! Simulates a cluster: a run of many steps with faults, followed by a phase without faults in which the members must
 //! converge.
 
+mod ailments;
 mod backup;
 mod bucket;
 mod clients;
@@ -8,10 +9,12 @@ mod convergence;
 mod damage;
 mod evidence;
 mod faults;
+mod locks;
 mod member;
 mod membership;
 mod network;
 mod quota;
+mod sick_minority;
 mod world;
 
 use crate::Mutation;
@@ -26,6 +29,7 @@ pub struct Cluster {
     steps: u64,
     has_damage: bool,
     has_backup: bool,
+    has_sick_minority: bool,
 }
 
 /// Statistics of one or more runs.
@@ -41,6 +45,12 @@ pub struct Summary {
     pub other_exits: u64,
     /// Network partitions.
     pub partitions: u64,
+    /// Times that a file became slow or hung.
+    pub delayed_files: u64,
+    /// Phases with a healthy majority and a sick minority.
+    pub sick_minorities: u64,
+    /// Times that a client acquired the lock.
+    pub locks_acquired: u64,
     /// Terms that had a leader.
     pub leaders: u64,
     /// Times that a member gave up its leader because of true or false evidence.
@@ -95,7 +105,14 @@ impl Cluster {
     /// Returns the configuration of a random run.
     #[must_use]
     pub fn new(seed: u64) -> Cluster {
-        Cluster { seed, mutation: None, steps: 20_000, has_damage: false, has_backup: false }
+        Cluster {
+            seed,
+            mutation: None,
+            steps: 20_000,
+            has_damage: false,
+            has_backup: false,
+            has_sick_minority: false,
+        }
     }
 
     /// Lets the members compare their data, and damages databases if a quorum remains without one member.
@@ -108,6 +125,12 @@ impl Cluster {
     #[must_use]
     pub fn with_backup(self) -> Cluster {
         Cluster { has_backup: true, ..self }
+    }
+
+    /// Shortens the random phase, and adds one in which a healthy majority must serve its clients.
+    #[must_use]
+    pub fn with_sick_minority(self) -> Cluster {
+        Cluster { has_sick_minority: true, steps: 2000, ..self }
     }
 
     /// Injects a bug.
@@ -133,7 +156,8 @@ impl Cluster {
         let mutation = self.mutation.map_or(String::new(), |mutation| format!(" --mutation {mutation:?}"));
         let damage = if self.has_damage { " --damage" } else { "" };
         let backup = if self.has_backup { " --backup" } else { "" };
-        let replay = format!("cargo xtask sim --seed {{}}{damage}{backup}{mutation}");
+        let sick = if self.has_sick_minority { " --sick" } else { "" };
+        let replay = format!("cargo xtask sim --seed {{}}{damage}{backup}{sick}{mutation}");
         Failure::run_traced(self.seed, &replay, |traced| {
             let start_error = |what| RunError { what, timeline: Vec::new() };
             let mut world = World::new(self.seed, self.mutation, traced).map_err(start_error)?;
@@ -143,7 +167,7 @@ impl Cluster {
                 world.run_with_faults(self.steps)?;
                 world.check_backup()?;
                 world.force_new_cluster_from_copy()?;
-                world.settle()
+                world.settle(self.has_sick_minority)
             })
             .map_err(|what| RunError { what, timeline: std::mem::take(&mut world.timeline) })
         })
@@ -157,6 +181,9 @@ impl std::ops::AddAssign for Summary {
         self.crashes += other.crashes;
         self.other_exits += other.other_exits;
         self.partitions += other.partitions;
+        self.delayed_files += other.delayed_files;
+        self.sick_minorities += other.sick_minorities;
+        self.locks_acquired += other.locks_acquired;
         self.leaders += other.leaders;
         self.early_elections += other.early_elections;
         self.entries += other.entries;

@@ -1,4 +1,5 @@
-//! Simulated network: loses, delays, reorders and duplicates messages. Links can be cut in one or both directions.
+//! Simulated network: loses, delays, reorders and duplicates messages. Links can be cut in one or both directions,
+//! or lose only large messages.
 
 use std::collections::BTreeSet;
 
@@ -6,6 +7,9 @@ use bytes::Bytes;
 use raft::{Message, MessageKind};
 
 use crate::rng::Rng;
+
+/// Size of the entries from which a message is large.
+const LARGE_BYTES: usize = 1200;
 
 /// A message in flight.
 #[derive(Clone)]
@@ -31,6 +35,7 @@ pub(super) struct Conditions {
 pub(super) struct Network {
     in_flight: Vec<Envelope>,
     cut: BTreeSet<(u64, u64)>,
+    loses_large: BTreeSet<(u64, u64)>,
     pub conditions: Conditions,
 }
 
@@ -47,7 +52,7 @@ impl Network {
     /// Stops all faults.
     pub fn stop_faults(&mut self) {
         self.conditions = Conditions { lose_one_in: 0, duplicate_one_in: 0, delay_ms: 2 };
-        self.cut.clear();
+        self.reconnect();
     }
 
     /// Cuts the links between two groups of members, sometimes in one direction only.
@@ -73,7 +78,16 @@ impl Network {
     /// Ends the partition.
     pub fn reconnect(&mut self) -> String {
         self.cut.clear();
+        self.loses_large.clear();
         "partition ends".into()
+    }
+
+    pub fn cut_link(&mut self, from: u64, to: u64) {
+        self.cut.insert((from, to));
+    }
+
+    pub fn lose_large(&mut self, from: u64, to: u64) {
+        self.loses_large.insert((from, to));
     }
 
     pub fn is_cut(&self, from: u64, to: u64) -> bool {
@@ -84,6 +98,11 @@ impl Network {
     pub fn send(&mut self, message: Message, db: Option<Bytes>, now_ms: u64, rng: &mut Rng) -> bool {
         let Conditions { lose_one_in, duplicate_one_in, delay_ms } = self.conditions;
         if lose_one_in > 0 && rng.once_in(lose_one_in) {
+            return false;
+        }
+        let is_large =
+            db.is_some() || message.entries.iter().map(raft::Entry::size).sum::<usize>() > LARGE_BYTES;
+        if is_large && self.loses_large.contains(&(message.from.0, message.to.0)) {
             return false;
         }
         let slowdown = if rng.once_in(10) { 4 } else { 1 };

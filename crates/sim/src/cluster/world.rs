@@ -10,6 +10,7 @@ use super::backup::Backup;
 use super::clients::{Clients, Request};
 use super::damage::Damage;
 use super::evidence::Report;
+use super::locks::Locks;
 use super::member::{Departure, Member};
 use super::network::{Envelope, Network};
 use super::quota::NoSpace;
@@ -40,6 +41,7 @@ pub(super) struct World {
     pub members: BTreeMap<u64, Member>,
     pub network: Network,
     pub clients: Clients,
+    pub locks: Locks,
     pub ledger: Ledger,
     pub watchers: Watchers,
     pub transfers: Vec<Transfer>,
@@ -76,6 +78,7 @@ impl World {
             },
             network: Network::default(),
             clients: Clients::new(),
+            locks: Locks::default(),
             ledger: Ledger::new()?,
             watchers: Watchers::new(),
             transfers: Vec::new(),
@@ -126,7 +129,8 @@ impl World {
             match self.rng.below(100) {
                 0..=37 => self.deliver(),
                 38..=91 => self.step_random_member()?,
-                92..=97 => self.send_client_request(),
+                92..=96 => self.send_client_request(),
+                97 => self.random_running_member().into_iter().for_each(|id| self.use_lock(id)),
                 98 => self.renew_lease_or_move_watcher()?,
                 _ if self.flips_bits() => {}
                 _ => self.change_membership(),
@@ -225,6 +229,9 @@ impl World {
     pub fn perform(&mut self, id: u64, step: Action) -> Result<(), String> {
         let Some(member) = self.members.get_mut(&id) else { return Ok(()) };
         let Some(process) = &mut member.process else { return Ok(()) };
+        if let Some(file) = process.file_of(step) {
+            member.delays[file as usize].restart(self.ledger.leases.now_ms);
+        }
         let leader_before = leader_state(process);
         let done = process.step(
             step,
@@ -265,6 +272,7 @@ impl World {
             {
                 *answered |= (id, *number) == (*at, *probe);
             }
+            self.locks.receive(id, &reply, self.now_ms());
             if self.clients.receive(id, &reply)? {
                 self.trace(id, || format!("client receives {reply:?}"));
             }
@@ -420,7 +428,7 @@ impl World {
         let (id, lease) = (*self.rng.pick(&lessors), *self.rng.pick(&leases));
         self.trace(id, || format!("client sends a keep-alive for lease {lease}"));
         if let Some(process) = self.members.get_mut(&id).and_then(|m| m.process.as_mut()) {
-            process.keep_alive(lease, &mut self.ledger.leases);
+            process.keep_alive(self.clients.id(), lease, &mut self.ledger.leases);
         }
         let mut processes = self.members.values().filter_map(|m| m.process.as_ref());
         processes.try_for_each(|process| process.check_lease_clock(&self.ledger.leases))

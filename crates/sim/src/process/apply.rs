@@ -15,6 +15,9 @@ use crate::watchers::Watchers;
 /// Average number of rounds of the apply thread between two requests that wait for a commit.
 const FLUSH_ROUNDS: u64 = 200;
 
+/// Limit on the jobs of one round of the apply thread.
+pub(super) const JOBS_MAX: usize = 5;
+
 /// The client of a request, with the index of its entry.
 pub(super) struct Client {
     id: u64,
@@ -24,7 +27,7 @@ pub(super) struct Client {
 impl Process {
     /// Processes some of the queued jobs.
     pub(super) fn apply(&mut self, env: &mut Env<'_>) -> ActionResult {
-        let count = (1 + env.rng.below(5) as usize).min(self.to_apply.len());
+        let count = (1 + env.rng.below(JOBS_MAX as u64) as usize).min(self.to_apply.len());
         let jobs = self.to_apply.drain(..count).collect();
         // The results must not depend on whether entries are decoded before the previous ones are applied.
         if let Some(ApplyJob::Entries(batch)) = self.to_apply.back_mut()
@@ -168,6 +171,7 @@ impl Process {
             ApplyResponse::Request { result, .. } => result,
             ApplyResponse::ConfChange(result) => result.map(|_| Response::Nothing),
         };
+        self.resume_keep_alive(id);
         self.replies.push(Reply::Applied { index: index.0, id, result: Box::new(result) });
         Ok(())
     }

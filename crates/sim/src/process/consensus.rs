@@ -40,6 +40,7 @@ impl Process {
         let mut queued = Vec::new();
         self.to_node.take(&mut queued);
         if std::mem::take(&mut self.tick_due) {
+            self.consensus.step(Input::Committing { commit: self.to_commit.front().copied() });
             self.consensus.step(Input::Tick);
         }
         let mut line = format!("node takes {} inputs", queued.len());
@@ -153,7 +154,7 @@ impl Process {
                     }
                     self.to_log.push_back(job);
                 }
-                Work::Log { .. } => {}
+                Work::Log { .. } | Work::Resigning(_) | Work::AccessChange(_) => {}
                 Work::Leadership(state) => {
                     if state.role == Role::Leader {
                         let raft = self.consensus.node().raft();
@@ -162,6 +163,7 @@ impl Process {
                 }
                 Work::Apply { job, inline } => self.apply_or_queue(job, inline, env)?,
                 Work::Respond { reads, failed } => {
+                    self.lessor.observe_log(self.consensus.node().raft());
                     for read in &reads {
                         self.read_confirmed(read);
                         self.leadership_confirmed(read, &mut env.ledger.leases);
@@ -216,6 +218,9 @@ fn describe_output(output: &Output) -> String {
         if let Some(snapshot) = &persist.snapshot {
             line += &format!(", snapshot {}", snapshot.index);
         }
+    }
+    if let Some(resignation) = &output.resignation {
+        line += &format!(", {resignation:?}");
     }
     if let Some(soft) = &output.leadership {
         line += &format!(", {:?} of {} in term {}", soft.role, soft.leader, soft.term);

@@ -3,55 +3,70 @@
 use bytes::Bytes;
 use node::{Input, ReadState};
 use proto::etcdserverpb as pb;
-use replica::DueLeases;
+use replica::{Confirmation, DueLeases};
 use store::lease::Renewal;
 
 use super::reads::Read;
-use super::{Env, Process};
+use super::{Env, Process, Reply};
 use crate::lease_checker::LeaseChecker;
-use crate::workload;
+use crate::{Mutation, workload};
 
 /// A keep-alive of a client.
 pub(super) struct KeepAlive {
+    pub id: u64,
     lease: i64,
     /// Simulated time at which the request arrived.
     arrived_ms: u64,
 }
 
 impl Process {
-    /// Renews a lease, after a read index request if the leadership must be confirmed.
-    pub fn keep_alive(&mut self, lease: i64, checker: &mut LeaseChecker) {
-        let request = KeepAlive { lease, arrived_ms: checker.now_ms };
-        if self.renew(&request, checker).is_none() {
-            self.next_id += 1;
-            self.keep_alives.insert(self.next_id, request);
-            self.push(Input::ReadIndex { id: self.next_id });
+    /// Renews a lease after a read index request.
+    pub fn keep_alive(&mut self, id: u64, lease: i64, checker: &mut LeaseChecker) {
+        let request = KeepAlive { id, lease, arrived_ms: checker.now_ms };
+        if self.mutation == Some(Mutation::LeaseRenewedWithoutQuorum) {
+            return self.renew(request, Confirmation::Quorum(self.lessor.term()), checker);
         }
+        self.next_id += 1;
+        self.keep_alives.insert(self.next_id, request);
+        self.push(Input::ReadIndex { id: self.next_id });
     }
 
     /// Processes the response to a read index request, if a keep-alive waits for it.
     pub(super) fn leadership_confirmed(&mut self, read: &ReadState, checker: &mut LeaseChecker) {
-        let Some(request) = self.keep_alives.remove(&read.id) else { return };
-        self.lessor.confirm_leadership(self.clock_ms(request.arrived_ms), self.soft_state().term);
-        self.renew(&request, checker);
+        let Some(request) = self.keep_alives.remove(&read.id).filter(|_| !self.is_damaged) else { return };
+        self.renew(request, Confirmation::Quorum(self.soft_state().term), checker);
     }
 
-    /// Renews a lease. If the lease has a checkpoint, proposes to clear the checkpoint instead.
-    fn renew(&mut self, request: &KeepAlive, checker: &mut LeaseChecker) -> Option<Renewal> {
-        let (now_ms, arrived_ms) = (self.clock_ms(checker.now_ms), self.clock_ms(request.arrived_ms));
-        let renewal = self.lessor.renew(now_ms, arrived_ms, request.lease)?;
-        match renewal {
-            Renewal::Renewed { .. } => {
-                let (term, applied) = (self.lessor.term(), self.applier.index().0);
-                checker.record_renewal(request.lease, request.arrived_ms, term, applied);
+    /// Answers a keep-alive, or tries again after a linearizable read.
+    pub(super) fn renew(
+        &mut self,
+        request: KeepAlive,
+        confirmation: Confirmation,
+        checker: &mut LeaseChecker,
+    ) {
+        let KeepAlive { id, lease, arrived_ms } = request;
+        let reply = match self.lessor.renew(self.clock_ms(checker.now_ms), lease, confirmation) {
+            None => return self.linearize(Read::KeepAlive(request)),
+            Some(Renewal::Renewed { ttl }) => {
+                checker.record_renewal(lease, arrived_ms, self.lessor.term(), self.applier.index().0);
+                Reply::Renewed { id, ttl }
             }
-            Renewal::ClearCheckpointFirst => {
-                let (id, data) = self.encode_checkpoints(replica::clear_checkpoint_request(request.lease));
-                self.propose(id, data);
+            Some(Renewal::NotFound) => Reply::Renewed { id, ttl: 0 },
+            Some(Renewal::ClearCheckpointFirst) => {
+                let (id, data) = self.encode_checkpoints(replica::clear_checkpoint_request(lease));
+                self.keep_alives.insert(id, request);
+                return self.propose(id, data);
             }
-            Renewal::Expired | Renewal::NotFound | Renewal::NotPrimary => {}
+            Some(Renewal::Expired | Renewal::NotPrimary) => Reply::Rejected { id },
+        };
+        self.replies.push(reply);
+    }
+
+    /// Repeats the keep-alive that has waited for proposal `id` to clear its checkpoint, if there is one.
+    pub(super) fn resume_keep_alive(&mut self, id: u64) {
+        if let Some(request) = self.keep_alives.remove(&id) {
+            self.linearize(Read::KeepAlive(request));
         }
-        Some(renewal)
     }
 
     /// Returns whether the lease clock runs.

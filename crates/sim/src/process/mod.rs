@@ -3,6 +3,7 @@
 
 mod apply;
 mod consensus;
+mod files;
 mod leases;
 mod log;
 mod reads;
@@ -14,6 +15,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use disk::{Disk, MemDisk};
+pub(crate) use files::File;
 use leases::KeepAlive;
 use log::PendingInstall;
 use mvcc::EventBatch;
@@ -49,6 +51,8 @@ const COMPACTION_STEP: u64 = 5;
 const HELD_TICKS: u64 = 10;
 /// Election timeout. Short, so that a run has many elections.
 pub(crate) const ELECTION_TICKS: u32 = 5;
+/// Limit on the committed entries that a follower has not applied.
+pub(crate) const BACKLOG_BYTES_MAX: usize = 32 << 10;
 /// Average number of ticks between purges of old files.
 const PURGE_TICKS: u64 = 20;
 /// Time by which a new leader extends every lease.
@@ -133,6 +137,18 @@ pub(crate) enum Reply {
     Read { id: u64, kv: Option<KeyValue>, revision: i64 },
     /// The read has failed, or the proposal was dropped and will never be applied.
     Rejected { id: u64 },
+    /// Result of a keep-alive.
+    Renewed { id: u64, ttl: i64 },
+}
+
+impl Reply {
+    pub fn id(&self) -> u64 {
+        let (Reply::Applied { id, .. }
+        | Reply::Read { id, .. }
+        | Reply::Rejected { id }
+        | Reply::Renewed { id, .. }) = self;
+        *id
+    }
 }
 
 /// Output for other members.
@@ -204,7 +220,7 @@ pub(crate) struct Process {
     /// Index of the entry that led to raft's current membership.
     conf_index: Index,
     lessor: Lessor,
-    /// Keep-alives that wait for a confirmation of the leadership, by the id of their read index request.
+    /// Keep-alives by the id of the read index request or the proposal that they wait for.
     keep_alives: BTreeMap<u64, KeepAlive>,
     /// Offset of the clock of this process from the simulated time.
     ahead_ms: u64,
@@ -257,6 +273,13 @@ impl Process {
         config.catch_up_entries = CATCH_UP_ENTRIES;
         config.compaction_step = COMPACTION_STEP;
         config.held_ticks = HELD_TICKS;
+        (config.backlog_bytes_max, config.uncommitted_bytes_max) = (BACKLOG_BYTES_MAX, 2 * BACKLOG_BYTES_MAX);
+        match mutation {
+            Some(Mutation::StalledLeaderStays) => config.stall_ticks = 0,
+            Some(Mutation::BacklogUnbounded) => config.backlog_bytes_max = usize::MAX,
+            Some(Mutation::FalseEvidenceTrusted) => config.distrust_ticks = 0,
+            _ => {}
+        }
         // Some processes get limits so small that the few clients of a run reach them, as on a server under load.
         let mut rng = Rng::new(seed);
         if rng.once_in(3) {
@@ -342,7 +365,7 @@ impl Process {
             conf_index,
             lessor,
             keep_alives: BTreeMap::new(),
-            ahead_ms: seed % 1_000_000,
+            ahead_ms: 1_000_000 + seed % 1_000_000,
             next_compaction_ms: now_ms + compaction.interval_ms().min(COMPACTION_INTERVAL_MAX_MS),
             retain,
             space: space::new_keeper(disk),
@@ -427,6 +450,11 @@ impl Process {
     /// Returns the time of this process's own clock.
     fn clock_ms(&self, now_ms: u64) -> u64 {
         now_ms + self.ahead_ms
+    }
+
+    /// Stops the clock of this process for `ms`. The process must be paused for that time.
+    pub fn hold_clock(&mut self, ms: u64) {
+        self.ahead_ms -= ms;
     }
 
     /// Proposes a compaction if one is due. Its reply is not awaited.

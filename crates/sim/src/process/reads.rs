@@ -6,9 +6,9 @@ use node::{Input, ReadState};
 use prost::Message as _;
 use proto::mvccpb::KeyValue;
 use raft::{Index, SoftState};
-use replica::{DueLeases, ReadRound};
+use replica::{Confirmation, DueLeases, ReadRound};
 
-use super::{Env, Process, Reply};
+use super::{Env, KeepAlive, Process, Reply};
 
 /// A linearizable read.
 pub(super) enum Read {
@@ -16,6 +16,8 @@ pub(super) enum Read {
     Key { id: u64, key: Bytes },
     /// Confirms that this member may revoke leases.
     Leases(DueLeases),
+    /// A keep-alive whose result depends on unapplied entries.
+    KeepAlive(KeepAlive),
 }
 
 /// The reads that the current read index request serves.
@@ -78,6 +80,10 @@ impl Process {
             Some(_) if self.is_damaged => Ok(String::new()),
             Some(Read::Key { id, key }) => self.read_key(id, key),
             Some(Read::Leases(due)) => Ok(self.revoke(due, env)),
+            Some(Read::KeepAlive(request)) => {
+                self.renew(request, Confirmation::Applied, &mut env.ledger.leases);
+                Ok(String::new())
+            }
             None => Ok(String::new()),
         }
     }
@@ -101,7 +107,9 @@ impl Process {
     fn reject(&mut self, round: Round) {
         for read in round.reads.into_reads() {
             match read {
-                Read::Key { id, .. } => self.replies.push(Reply::Rejected { id }),
+                Read::Key { id, .. } | Read::KeepAlive(KeepAlive { id, .. }) => {
+                    self.replies.push(Reply::Rejected { id })
+                }
                 Read::Leases(_) => self.confirms_leases = false,
             }
         }

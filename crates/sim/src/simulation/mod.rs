@@ -347,7 +347,7 @@ impl Run<'_> {
                 Reply::Applied { index, .. } => self.ledger.acknowledge(index),
                 // The member is overloaded. `settle` needs a response to the last request.
                 Reply::Rejected { id } if id == self.requests => self.propose_noop(process),
-                Reply::Rejected { .. } | Reply::Read { .. } => {}
+                Reply::Rejected { .. } | Reply::Read { .. } | Reply::Renewed { .. } => {}
             }
         }
         Ok(())

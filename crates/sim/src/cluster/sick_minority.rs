@@ -1,0 +1,134 @@
+//! A phase in which a majority is healthy and connected, while the other members have several lasting faults. The clients
+//! of the majority must be served, expired leases must end, and the memory of all members must stay bounded.
+//!
+//! Unlike in the random phase, each member gets all the CPU time that it needs, so that latencies have a meaning.
+
+use history::liveness::{self, Period};
+use proto::etcdserverpb as pb;
+use raft::Role;
+
+use super::world::World;
+use crate::process::BACKLOG_BYTES_MAX;
+
+const PHASE_MS: u64 = 24_000;
+const ROUND_MS: u64 = 20;
+/// Limit on the steps of each member in a round.
+const STEPS_MAX: usize = 40;
+/// Time for the faults to be noticed, and for the elections that follow.
+const GRACE_MS: u64 = 10_000;
+/// Size of the value that is written in every tenth round. In a phase, they add up to several times the backlog's limit.
+const VALUE_BYTES: usize = 2000;
+/// Time between two restarts of a proxy.
+const PROXY_MS: u64 = 1000;
+
+impl World {
+    /// Runs the phase in a cluster that has converged.
+    pub fn run_with_sick_minority(&mut self) -> Result<(), String> {
+        let members = &self.ledger.latest_model().members;
+        let quorum = members.values().filter(|is_learner| !**is_learner).count() / 2 + 1;
+        let mut healthy = self.running_members();
+        healthy.retain(|id| members.get(id) == Some(&false));
+        let Some(leader) = self.leader_among(&healthy).filter(|_| healthy.len() > quorum) else {
+            return Ok(());
+        };
+        self.trace(0, || "=== a minority falls sick".into());
+        self.summary.sick_minorities += 1;
+        if self.rng.once_in(6) {
+            return self.restart_proxies(&healthy);
+        }
+        while healthy.len() > quorum {
+            let hits_leader = healthy.contains(&leader) && !self.rng.once_in(4);
+            let id = if hits_leader { leader } else { *self.rng.pick(&healthy) };
+            healthy.retain(|other| *other != id);
+            (0..=self.rng.below(3)).try_for_each(|_| self.sicken(id))?;
+        }
+        let from = self.now_ms();
+        self.serve_clients(&healthy, PHASE_MS)?;
+        let periods = [Period { from, to: self.now_ms(), members: healthy }];
+        let leases = self.locks.leases(self.now_ms());
+        liveness::check_leases(&periods, GRACE_MS, &leases)?;
+        liveness::check_requests(&periods, GRACE_MS, &self.locks.requests)
+    }
+
+    fn leader_among(&self, ids: &[u64]) -> Option<u64> {
+        let role =
+            |id| self.members[id].process.as_ref().map(|process| process.node().raft().soft_state().role);
+        ids.iter().find(|id| role(id) == Some(Role::Leader)).copied()
+    }
+
+    /// Gives a member a fault for the whole phase.
+    fn sicken(&mut self, id: u64) -> Result<(), String> {
+        let (kind, others) = (self.rng.below(12), self.running_members().into_iter());
+        match kind {
+            0 => others.for_each(|other| self.network.cut_link(id, other)),
+            1 => others.for_each(|other| self.network.cut_link(other, id)),
+            2 => others.for_each(|other| self.network.lose_large(other, id)),
+            3 => self.jump_clock(id)?,
+            _ => self.delay_file(id, PHASE_MS),
+        }
+        if let Some(fault) =
+            ["sends nothing", "receives nothing", "receives no large messages"].get(kind as usize)
+        {
+            self.trace(id, || fault.to_string());
+        }
+        Ok(())
+    }
+
+    /// Restarts a proxy before the leader again and again. Each member may fall for the false evidence once.
+    fn restart_proxies(&mut self, voters: &[u64]) -> Result<(), String> {
+        let early_elections = |world: &World| -> u64 {
+            voters.iter().filter_map(|id| world.members[id].process.as_ref()).map(|p| p.early_elections).sum()
+        };
+        let before = early_elections(self);
+        for _ in 0..10 {
+            self.leader_among(voters).into_iter().for_each(|leader| self.report_down(leader));
+            self.serve_clients(voters, PROXY_MS)?;
+        }
+        match early_elections(self) - before {
+            count if count > voters.len() as u64 => {
+                Err(format!("members gave up a healthy leader {count} times"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn serve_clients(&mut self, healthy: &[u64], for_ms: u64) -> Result<(), String> {
+        for round in 0..for_ms / ROUND_MS {
+            self.advance_time(ROUND_MS);
+            self.run_timers()?;
+            let id = *self.rng.pick(healthy);
+            if round % 4 == 0 {
+                self.use_lock(id);
+            }
+            if round % 10 == 0 {
+                self.check_backlogs()?;
+                let put = pb::PutRequest {
+                    key: "load".into(),
+                    value: vec![0; VALUE_BYTES].into(),
+                    ..Default::default()
+                };
+                if let Some(process) = self.members.get_mut(&id).and_then(|m| m.process.as_mut()) {
+                    process.propose_unawaited(|request| request.put = Some(put));
+                }
+            }
+            for _ in 0..STEPS_MAX {
+                (0..4).for_each(|_| self.deliver());
+                if !self.step_all_members()? {
+                    break;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails if a member holds more than its limits as a leader and as a follower, and the appends in flight.
+    fn check_backlogs(&self) -> Result<(), String> {
+        let mut processes = self.members.values().filter_map(|member| member.process.as_ref());
+        match processes.find(|process| process.backlog_bytes() > 4 * BACKLOG_BYTES_MAX) {
+            Some(full) => {
+                Err(format!("member {} holds {} bytes of entries in memory", full.id(), full.backlog_bytes()))
+            }
+            None => Ok(()),
+        }
+    }
+}
