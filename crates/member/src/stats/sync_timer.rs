@@ -55,9 +55,14 @@ impl SyncTimer {
         done
     }
 
-    /// Notes that a sync is running, for a caller that reads the clock anyway.
+    /// Notes that a sync or a write is running, for a caller that reads the clock anyway.
     pub fn begin(&self, start: Instant) {
         self.0.lock().running_since = Some(start);
+    }
+
+    /// Notes the end of a write, which does not count as a sync.
+    pub fn set_idle(&self) {
+        self.0.lock().running_since = None;
     }
 
     /// Records a sync that has ended, and returns its duration.

@@ -74,7 +74,8 @@ impl Log {
         let mut start = Instant::now();
         let mut encoding_start = start;
         while let Some(step) = self.writer.next_step() {
-            if step == LogStep::Sync {
+            // A disk can also hang in a large write, or when a segment is created.
+            if step.may_block() {
                 self.stats.wal_syncs.begin(start);
             }
             let output = self.writer.step().inspect_err(|error| {
@@ -102,6 +103,7 @@ impl Log {
             persisted = output.persisted.or(persisted);
             self.dispatch_output(output);
         }
+        self.stats.wal_syncs.set_idle();
         persisted
     }
 
