@@ -35,7 +35,8 @@ impl Client {
     /// The server's error, or the client's timeout.
     pub async fn lease_keep_alive_once(&self, id: i64) -> Result<LeaseKeepAliveResponse, Error> {
         let mut responses = self.request_stream(LeaseKeepAliveRequest { id }, METHOD).await?;
-        Ok(responses.next().await?.unwrap_or_default())
+        let ended = || tonic::Status::unavailable("the stream ended before the lease was renewed; try again");
+        Ok(responses.next().await?.ok_or_else(ended)?)
     }
 
     /// Returns a handle that renews a lease. The first call of [`KeepAlive::next`] sends the first renewal.

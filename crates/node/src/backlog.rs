@@ -21,6 +21,11 @@ pub(crate) fn refuses(config: &Config, raft: &Raft, message: &Message) -> bool {
     }
 }
 
+/// Returns whether this member cannot acknowledge an append at once.
+pub(crate) fn is_busy(config: &Config, raft: &Raft) -> bool {
+    raft.pending_writes().len() > 0 || raft.unapplied_bytes() > config.backlog_bytes_max
+}
+
 /// Returns whether this member leaves heartbeats unanswered. Each response would make the leader repeat an append, or
 /// send a snapshot and keep all later entries in memory.
 pub(crate) fn is_silent(config: &Config, raft: &Raft, stalls: &Stalls) -> bool {

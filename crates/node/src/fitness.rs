@@ -2,9 +2,10 @@
 //! (docs/decisions/0010). Each member judges only itself: the leader offers its leadership, and a voter may decline.
 
 use bytes::Bytes;
-use raft::{MemberId, Message, MessageKind, Raft, Role};
+use raft::{MemberId, Message, MessageKind, Raft, Role, Term};
 
 use crate::Config;
+use crate::delivery::Delivery;
 use crate::stalls::{Stall, Stalls};
 
 /// Context of a `TimeoutNow` from a leader that is unfit. Go etcd ignores the context, and never declines.
@@ -29,6 +30,8 @@ pub enum Unfit {
     Stalled(Stall, u64),
     /// See [`crate::Input::Suspect`].
     Suspect,
+    /// Its appends do not reach a quorum.
+    Undelivered,
 }
 
 /// An attempt of the leader to give up its leadership.
@@ -56,6 +59,9 @@ pub(crate) struct Fitness {
     election_ticks: u64,
     stall_ticks: u64,
     pub(crate) stalls: Stalls,
+    pub(crate) delivery: Delivery,
+    /// The last term in which this member has led.
+    led_in: Option<Term>,
     pub(crate) is_suspect: bool,
     /// Tick until which this member counts as recently slow.
     slow_until: u64,
@@ -93,11 +99,18 @@ impl Fitness {
             self.slow_until = now + SLOW_TIMEOUTS * self.election_ticks;
         }
         self.leaderless_ticks = if raft.has_active_leader() { 0 } else { self.leaderless_ticks + 1 };
-        let cause = self.cause();
-        raft.set_abstaining(
-            cause.is_some() && self.leaderless_ticks < ABSTAIN_TIMEOUTS * self.election_ticks,
-        );
-        let Some(cause) = cause.filter(|_| raft.soft_state().role == Role::Leader) else {
+        let (cause, soft) = (self.cause(), raft.soft_state());
+        if soft.role == Role::Leader {
+            self.led_in = Some(soft.term);
+        }
+        // A leader that has lost its quorum has the longest log, and would win again despite its bad links.
+        let is_unfit = cause.is_some() || self.led_in == Some(soft.term);
+        raft.set_abstaining(is_unfit && self.leaderless_ticks < ABSTAIN_TIMEOUTS * self.election_ticks);
+        if self.delivery.tick(raft, self.election_ticks) && self.stall_ticks > 0 {
+            raft.step_down();
+            return Some(Resignation { cause: Unfit::Undelivered, to: None });
+        }
+        let Some(cause) = cause.filter(|_| soft.role == Role::Leader) else {
             self.offers = Offers::default();
             return None;
         };

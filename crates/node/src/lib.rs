@@ -9,6 +9,7 @@
 
 mod backlog;
 mod compaction;
+mod delivery;
 mod failover;
 mod fitness;
 mod input;

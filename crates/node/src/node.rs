@@ -9,6 +9,7 @@ use raft::{
 
 use crate::backlog;
 use crate::compaction::Compaction;
+use crate::delivery::Delivery;
 use crate::failover::{Failover, Progress, Trust};
 use crate::fitness::{Fitness, Resignation};
 use crate::message_filter::MessageFilter;
@@ -133,6 +134,7 @@ impl Node {
                 if let Some(failover) = &mut self.failover {
                     failover.observe(&mut self.raft, &message);
                 }
+                self.fitness.delivery.observe(&message);
                 self.raft.step(message);
             }
             Input::PeerDown { peer, turn } => self.peer_down(peer, turn),
@@ -228,6 +230,8 @@ impl Node {
         self.fitness.mark_offers(&mut send);
         if backlog::is_silent(&self.config, &self.raft, &self.fitness.stalls) {
             send.retain(|message| message.kind != MessageKind::HeartbeatResp);
+        } else if backlog::is_busy(&self.config, &self.raft) {
+            Delivery::mark_busy(&self.raft, &mut send);
         }
         let mut persist = ready.persist;
         if let Some(persist) = &mut persist {

@@ -27,14 +27,14 @@ impl Stall {
 }
 
 #[derive(Default, Debug)]
-struct Timer {
+pub(crate) struct Timer {
     /// The position of the stage at the last tick, or `None` if it had no work.
     position: Option<u64>,
-    ticks: u64,
+    pub(crate) ticks: u64,
 }
 
 impl Timer {
-    fn tick(&mut self, position: Option<u64>) {
+    pub(crate) fn tick(&mut self, position: Option<u64>) {
         self.ticks = if position.is_some() && position == self.position { self.ticks + 1 } else { 0 };
         self.position = position;
     }

@@ -532,7 +532,9 @@ fn leader_that_cannot_persist_apply_or_commit_resigns() {
 
 #[test]
 fn stalled_leader_stays_if_the_others_are_no_better_off() {
-    for mut cluster in [hanging(&[1, 2, 3], &[]), hanging(&[1, 2], &[]), hanging(&[], &[1, 2, 3])] {
+    for mut cluster in
+        [hanging(&[1, 2, 3], &[]), hanging(&[1, 2], &[]), hanging(&[2, 3], &[]), hanging(&[], &[1, 2, 3])]
+    {
         cluster.tick_all(300);
         assert_eq!(leaders(&cluster), [(1, 1); 2]);
     }

@@ -290,18 +290,15 @@ impl Raft {
     fn log_resignation(&self, Resignation { cause, to }: Resignation) {
         let action = if to.is_some() { "transferring leadership" } else { "stepping down" };
         let (local, to) = (self.consensus.node().raft().id().to_string(), to.unwrap_or_default().to_string());
-        let Unfit::Stalled(stall, ticks) = cause else {
-            let text = format!("data is damaged or disputed, {action}");
-            log::warning!(text, "local-member-id" = local, "transferee-member-id" = to);
-            return;
-        };
-        let stage = match stall {
-            Stall::Log => "WAL fsync",
-            Stall::Apply => "apply",
-            Stall::Commit => "backend commit",
+        let (what, ticks) = match cause {
+            Unfit::Stalled(Stall::Log, ticks) => ("WAL fsync stalled", ticks),
+            Unfit::Stalled(Stall::Apply, ticks) => ("apply stalled", ticks),
+            Unfit::Stalled(Stall::Commit, ticks) => ("backend commit stalled", ticks),
+            Unfit::Suspect => ("data is damaged or disputed", 0),
+            Unfit::Undelivered => ("heartbeats reach a quorum but appends do not", 0),
         };
         log::warning!(
-            format!("{stage} stalled, {action}"),
+            format!("{what}, {action}"),
             "local-member-id" = local,
             "transferee-member-id" = to,
             "sync-running" = self.tick.saturating_mul(u32::try_from(ticks).unwrap_or(u32::MAX)),

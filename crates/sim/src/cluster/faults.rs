@@ -34,7 +34,7 @@ impl World {
             46..=55 => {
                 let pause_ms = self.rng.below(2500);
                 self.trace(id, || format!("paused for {pause_ms} ms"));
-                let until_ms = self.now_ms() + pause_ms;
+                let until_ms = self.members[&id].paused_until_ms.max(self.now_ms() + pause_ms);
                 self.members.entry(id).and_modify(|member| member.paused_until_ms = until_ms);
             }
             56..=69 => {

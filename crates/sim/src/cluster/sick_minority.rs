@@ -24,6 +24,8 @@ const PROXY_MS: u64 = 1000;
 impl World {
     /// Runs the phase in a cluster that has converged.
     pub fn run_with_sick_minority(&mut self) -> Result<(), String> {
+        // A change of the membership may still be on its way.
+        self.serve_clients(&self.running_members(), PROXY_MS)?;
         let members = &self.ledger.latest_model().members;
         let quorum = members.values().filter(|is_learner| !**is_learner).count() / 2 + 1;
         let mut healthy = self.running_members();
@@ -63,11 +65,13 @@ impl World {
             0 => others.for_each(|other| self.network.cut_link(id, other)),
             1 => others.for_each(|other| self.network.cut_link(other, id)),
             2 => others.for_each(|other| self.network.lose_large(other, id)),
-            3 => self.jump_clock(id)?,
+            3 => others.for_each(|other| self.network.lose_large(id, other)),
+            4 => self.jump_clock(id)?,
             _ => self.delay_file(id, PHASE_MS),
         }
         if let Some(fault) =
-            ["sends nothing", "receives nothing", "receives no large messages"].get(kind as usize)
+            ["sends nothing", "receives nothing", "receives no large messages", "sends no large messages"]
+                .get(kind as usize)
         {
             self.trace(id, || fault.to_string());
         }
