@@ -20,8 +20,9 @@ pub(crate) const REQUESTS_MAX: usize = 16;
 
 /// A stream of responses.
 pub struct Incoming<R> {
-    /// A response that was received in advance.
-    first: Option<R>,
+    /// A response that was received in advance. Within a closure, it leaves the stream `Send`, `Sync` and `Unpin` for
+    /// every `R`.
+    first: Option<Box<dyn FnOnce() -> R + Send + Sync>>,
     rest: Streaming<R>,
 }
 
@@ -32,7 +33,7 @@ impl<R> Incoming<R> {
     /// The stream ended with an error.
     pub async fn next(&mut self) -> Result<Option<R>, Error> {
         match self.first.take() {
-            Some(first) => Ok(Some(first)),
+            Some(first) => Ok(Some(first())),
             None => Ok(self.rest.message().await?),
         }
     }
@@ -85,7 +86,8 @@ impl Client {
             let request = self.with_metadata(tokio_stream::once(request.clone()));
             async move {
                 let mut rest = self.open(connection, request, method).await?;
-                Ok(Incoming { first: rest.message().await?, rest })
+                let first: Option<R> = rest.message().await?;
+                Ok(Incoming { first: first.map(|first| Box::new(move || first) as _), rest })
             }
         };
         self.call(method, RetryPolicy::Stream, start).await
