@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 use golang::Url;
-use member::config::{ClusterState, Config, EVENT_LOOPS_MAX};
+use member::config::{ClusterState, Config, EVENT_LOOPS_MAX, Settings};
 use member::{Host, RunningMember};
 use tempfile::TempDir;
 
@@ -18,7 +18,7 @@ pub(crate) type SharedDir = Arc<OnceLock<TempDir>>;
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct Builder {
-    config: Config,
+    config: Settings,
     /// The first invalid value, which the start reports.
     invalid: Option<String>,
     temporary: SharedDir,
@@ -45,7 +45,7 @@ impl Builder {
             event_loops: 2,
             ..Config::default()
         };
-        Builder { config, invalid: None, temporary: SharedDir::default() }
+        Builder { config: config.into(), invalid: None, temporary: SharedDir::default() }
     }
 
     /// Returns the settings of a new cluster with `size` members in this process, named `m1`, `m2` and so on.
@@ -99,7 +99,7 @@ impl Builder {
             .configure(|config| config.initial_cluster_state = ClusterState::Existing)
     }
 
-    /// Changes any other setting, such as TLS or the quota. The settings of the log have no effect.
+    /// Changes the settings in [`Config`], such as TLS or the quota. The settings of the log have no effect.
     pub fn configure(mut self, change: impl FnOnce(&mut Config)) -> Builder {
         change(&mut self.config);
         self
@@ -144,7 +144,7 @@ impl Builder {
         Ok(Member::new(running, endpoints, self.temporary.clone()))
     }
 
-    fn set<T>(mut self, value: Result<T, String>, set: impl FnOnce(&mut Config, T)) -> Builder {
+    fn set<T>(mut self, value: Result<T, String>, set: impl FnOnce(&mut Settings, T)) -> Builder {
         match value {
             Ok(value) => set(&mut self.config, value),
             Err(reason) => drop(self.invalid.get_or_insert(reason)),
@@ -182,7 +182,7 @@ fn parse_url(url: &str) -> Result<Vec<Url>, String> {
 }
 
 /// Refuses the settings with which a member would start, but not work as they say.
-fn check(config: &Config) -> Result<(), String> {
+fn check(config: &Settings) -> Result<(), String> {
     if config.heartbeat_ms == 0 || config.election_ms / 5 < config.heartbeat_ms {
         return Err("heartbeat_ms must be positive, and election_ms at least five times as long".into());
     }

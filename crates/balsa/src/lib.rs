@@ -32,7 +32,9 @@ pub use member::{End, Fatal};
 pub use proto;
 pub use running::Member;
 
-/// All settings of a member, for [`Builder::configure`]. Most fields have the name of a flag of `etcd`.
+/// The settings for [`Builder::configure`]. Most fields have the name of a flag of `etcd`.
+///
+/// These types get no new fields or variants. New settings are methods of [`Builder`].
 pub mod config {
     pub use golang::{Scheme, Url};
     pub use member::config::{

@@ -23,7 +23,7 @@ use thiserror::Error;
 use wal::Wal;
 
 pub use self::env::{Env, StartDurations};
-use crate::config::{ClusterState, Config, EmulatedVersion};
+use crate::config::{ClusterState, Config, EmulatedVersion, Settings};
 use crate::peer::client::Dialer;
 use crate::peer::rpc_client::Cluster;
 use logging as log;
@@ -114,7 +114,11 @@ impl Files {
     ///
     /// # Errors
     /// The member cannot start. See also [`join::find`] and [`discovery::complete`].
-    pub async fn first_start(&self, config: &Arc<Config>, dialer: &Dialer) -> Result<RestoredMember, Error> {
+    pub async fn first_start(
+        &self,
+        config: &Arc<Settings>,
+        dialer: &Dialer,
+    ) -> Result<RestoredMember, Error> {
         let joined = join::find(config, dialer).await?;
         if let Some(cluster) = &joined {
             old_peers::refuse(&cluster.members, config, dialer).await?;
@@ -129,7 +133,7 @@ impl Files {
     ///
     /// # Errors
     /// The files cannot be used, or the cluster has members that this one would crash.
-    pub async fn restart(&self, config: &Arc<Config>, dialer: &Dialer) -> Result<RestoredMember, Error> {
+    pub async fn restart(&self, config: &Arc<Settings>, dialer: &Dialer) -> Result<RestoredMember, Error> {
         if discovery::uses_registry(config) {
             log::warning!(
                 "discovery token is ignored since cluster already initialized; valid logs are found",

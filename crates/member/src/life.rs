@@ -13,7 +13,7 @@ use tokio::sync::{Notify, watch};
 
 use crate::audit::{AuditLog, OpenLog};
 use crate::bootstrap::{self, Files, StartError};
-use crate::config::{Config, Metrics};
+use crate::config::{Config, Metrics, Settings};
 use crate::end::{End, Failure};
 use crate::host::Host;
 use crate::http::{client_service, grpc_service, http_service, metrics_service, peer};
@@ -56,7 +56,7 @@ pub struct Life {
 
 impl Life {
     /// Opens listeners and files, and starts the threads. Must be called inside a runtime.
-    pub async fn start(mut config: Config, host: Host) -> Result<Life, StartError> {
+    pub async fn start(mut config: Settings, host: Host) -> Result<Life, StartError> {
         resources::resolve(&mut config);
         let tokens = Arc::new(Tokens::new(&config)?);
         listeners::generate_certificates(&mut config)?;
@@ -69,7 +69,7 @@ impl Life {
     }
 
     async fn open(
-        config: Arc<Config>,
+        config: Arc<Settings>,
         host: Host,
         tokens: Arc<Tokens>,
         audit: Option<OpenLog>,

@@ -24,7 +24,7 @@ use tokio::sync::{Semaphore, SemaphorePermit, oneshot, watch};
 
 use crate::applied::{AppliedState, Leadership};
 use crate::audit::AuditLog;
-use crate::config::Config;
+use crate::config::Settings;
 use crate::host::Host;
 use crate::peer::Peers;
 use crate::stats::Stats;
@@ -98,7 +98,7 @@ pub enum Field {
 /// State and threads of a member that request handlers and tasks share.
 pub struct Member {
     /// Configuration.
-    pub config: Arc<Config>,
+    pub config: Arc<Settings>,
     /// Id of this member.
     pub id: u64,
     /// Id of the cluster.
@@ -613,7 +613,7 @@ mod tests {
 
     #[test]
     fn long_proposals_are_limited_to_one_gibibyte_in_total() {
-        let budget = Semaphore::new(crate::resources::Budgets::new(&Config::default()).proposals / 1024);
+        let budget = Semaphore::new(crate::resources::Budgets::new(&Settings::default()).proposals / 1024);
         let mut reserved: Vec<_> = (0..1024).map(|_| reserve(&budget, 1 << 20).unwrap()).collect();
         assert_eq!(reserve(&budget, LARGE_PROPOSAL_BYTES).err(), Some(status::TOO_MANY_REQUESTS));
         assert!(matches!(reserve(&budget, LARGE_PROPOSAL_BYTES - 1), Ok(None)));

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot, watch};
 
 use crate::bootstrap::StartError;
-use crate::config::Config;
+use crate::config::Settings;
 use crate::end::{End, Fatal};
 use crate::host::Host;
 use crate::life::Life;
@@ -58,7 +58,7 @@ impl RunningMember {
     ///
     /// # Errors
     /// The member cannot start. Nothing of it is left running.
-    pub async fn start(config: Config, host: Host) -> Result<RunningMember, StartError> {
+    pub async fn start(config: Settings, host: Host) -> Result<RunningMember, StartError> {
         // Dropped after the receivers, whose end tells the thread to stop.
         let mut thread = JoinOnDrop(None);
         let (stop, (phases, phase)) = (Arc::new(Notify::new()), watch::channel(Phase::default()));
@@ -124,7 +124,7 @@ impl Drop for RunningMember {
 
 /// Runs a member from its start to its end. For a repair, it stops and starts again.
 fn live(
-    mut config: Config,
+    mut config: Settings,
     host: Host,
     opened: oneshot::Sender<Result<Info, StartError>>,
     stop: &Notify,
@@ -193,7 +193,7 @@ fn with_runtime(
 }
 
 /// Starts the member. Repairs its database first if `damage` is known, or if the start finds some.
-async fn start_or_repair(config: &Config, host: &Host, damage: Option<String>) -> Result<Life, StartError> {
+async fn start_or_repair(config: &Settings, host: &Host, damage: Option<String>) -> Result<Life, StartError> {
     let start = || Box::pin(Life::start(config.clone(), host.clone()));
     let damage = match damage {
         Some(damage) => damage,

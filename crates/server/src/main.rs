@@ -13,7 +13,7 @@ fn main() -> ExitCode {
     if let Some(status) = run::proxy(&std::env::args_os().skip(1).collect::<Vec<_>>()) {
         return ExitCode::from(status);
     }
-    let mut config = match config::load(std::env::args_os().skip(1), std::env::vars_os()) {
+    let mut config = match config::load_settings(std::env::args_os().skip(1), std::env::vars_os()) {
         Ok(config) => config,
         Err(exit) => return exit.end(),
     };
@@ -23,7 +23,7 @@ fn main() -> ExitCode {
     std::mem::take(&mut config.log_lines).iter().for_each(log::write);
     lifecycle_log::invocation(&config);
     let registry = config.discovery.clone();
-    let ended = run::run(config);
+    let ended = run::run_settings(config);
     if let Err(error) = &ended {
         lifecycle_log::failed(error.as_ref(), &registry);
     }

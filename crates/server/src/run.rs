@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
+use member::config::Settings;
 use member::{End, Fatal, Host, RunningMember, StartError};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -16,6 +17,12 @@ pub const SIGINT: i32 = 2;
 /// Runs a member until it receives a signal or is removed from the cluster. Returns the signal, or `None` if removed.
 /// A fatal error, such as a failed sync, ends the process.
 pub fn run(config: Config) -> Result<Option<i32>, StartError> {
+    run_settings(config.into())
+}
+
+/// Like [`run`], for the result of [`config::load_settings`].
+#[doc(hidden)]
+pub fn run_settings(config: Settings) -> Result<Option<i32>, StartError> {
     log::take_over();
     system::raise_file_limit();
     let on_fatal = if config.auto_repair { exit_unless_repairable } else { exit };

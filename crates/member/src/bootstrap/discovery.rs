@@ -5,7 +5,7 @@ use std::sync::Arc;
 use logging as log;
 
 use super::{Error, check_advertised, dns, initial_members, join, own_member, registry};
-use crate::config::Config;
+use crate::config::{Config, Settings};
 use crate::peer::client::Dialer;
 
 /// Whether the members are found with DNS or with a discovery service.
@@ -23,8 +23,8 @@ pub fn uses_registry(config: &Config) -> bool {
 ///
 /// # Errors
 /// The DNS records are missing or do not contain this member.
-pub async fn prepare(config: &Arc<Config>) -> Result<Arc<Config>, Error> {
-    let mut prepared = Config::clone(config);
+pub async fn prepare(config: &Arc<Settings>) -> Result<Arc<Settings>, Error> {
+    let mut prepared = Settings::clone(config);
     if uses_registry(config) {
         let mut urls: Vec<String> = config.advertise_peer_urls.iter().map(ToString::to_string).collect();
         urls.sort();
@@ -47,7 +47,7 @@ pub async fn prepare(config: &Arc<Config>) -> Result<Arc<Config>, Error> {
 /// # Errors
 /// See [`registry::Error`]. Also fails if two members have the same URL, or if this member was started before and has
 /// lost its files.
-pub async fn complete(prepared: &Arc<Config>, dialer: &Dialer) -> Result<Arc<Config>, Error> {
+pub async fn complete(prepared: &Arc<Settings>, dialer: &Dialer) -> Result<Arc<Settings>, Error> {
     if !uses_registry(prepared) {
         return Ok(prepared.clone());
     }
@@ -67,7 +67,7 @@ pub async fn complete(prepared: &Arc<Config>, dialer: &Dialer) -> Result<Arc<Con
 }
 
 /// Returns the configuration with the members of the discovery service. `own` must be among them with the same id.
-fn with_members(prepared: &Config, own: &store::Member, cluster: String) -> Result<Config, Error> {
+fn with_members(prepared: &Settings, own: &store::Member, cluster: String) -> Result<Settings, Error> {
     let mut urls: Vec<&str> = cluster.split(',').filter_map(|pair| Some(pair.split_once('=')?.1)).collect();
     let url_count = urls.len();
     urls.sort_unstable();
@@ -75,7 +75,8 @@ fn with_members(prepared: &Config, own: &store::Member, cluster: String) -> Resu
     if urls.len() < url_count {
         return Err(Error::Config(format!("discovery cluster {cluster} has duplicate url")));
     }
-    let complete = Config { initial_cluster: cluster, ..prepared.clone() };
+    let mut complete = prepared.clone();
+    complete.initial_cluster = cluster;
     if own_member(&initial_members(&complete)?, &complete)?.id != own.id {
         return Err(Error::Config(format!(
             "discovery cluster {} has another member named {}: each needs its own --name",
@@ -89,16 +90,16 @@ fn with_members(prepared: &Config, own: &store::Member, cluster: String) -> Resu
 mod tests {
     use super::*;
 
-    async fn single_member_config() -> Arc<Config> {
+    async fn single_member_config() -> Arc<Settings> {
         let url = |text| golang::Url::parse(text).unwrap();
-        let mut config = Config { name: "a".into(), ..Config::default() };
+        let mut config = Settings::from(Config { name: "a".into(), ..Config::default() });
         config.discovery.endpoints = vec!["http://registry:2379".into()];
         config.discovery.token = "tok".into();
         config.advertise_peer_urls = vec![url("http://h:2"), url("http://h:1")];
         prepare(&Arc::new(config)).await.unwrap()
     }
 
-    fn with_cluster(prepared: &Config, cluster: &str) -> Result<Config, String> {
+    fn with_cluster(prepared: &Settings, cluster: &str) -> Result<Settings, String> {
         let members = initial_members(prepared).unwrap();
         with_members(prepared, &members[0], cluster.into()).map_err(|error| error.to_string())
     }
@@ -108,7 +109,7 @@ mod tests {
         let config = single_member_config().await;
         assert_eq!(config.initial_cluster, "a=http://h:1,a=http://h:2");
         assert_eq!(config.initial_cluster_token, "tok");
-        let untouched = Arc::new(Config::default());
+        let untouched = Arc::new(Settings::default());
         assert!(Arc::ptr_eq(&prepare(&untouched).await.unwrap(), &untouched));
     }
 

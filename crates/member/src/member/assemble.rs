@@ -22,7 +22,7 @@ use super::{GatewayLimits, Member, ReadRounds};
 use crate::applied::{AppliedState, Leadership};
 use crate::audit::OpenLog;
 use crate::bootstrap::{self, RestoredMember, StartError};
-use crate::config::Config;
+use crate::config::Settings;
 use crate::end::Failure;
 use crate::host::Host;
 use crate::peer::client::Dialer;
@@ -49,7 +49,7 @@ const DISTRUST: Duration = Duration::from_secs(3600);
 
 /// What exists before the threads of a member start.
 pub struct Parts {
-    pub config: Arc<Config>,
+    pub config: Arc<Settings>,
     pub host: Host,
     pub disk: Arc<dyn Disk>,
     pub dialer: Dialer,
@@ -325,7 +325,7 @@ fn snapshot_files(parts: &Parts, snapshot_index: Index) -> SnapshotFiles {
     SnapshotFiles::new(parts.disk.clone(), config.wal_path(), config.snap_path(), retention, snapshot_index)
 }
 
-fn node_config(config: &Config, id: u64, snapshot_index: Index) -> node::Config {
+fn node_config(config: &Settings, id: u64, snapshot_index: Index) -> node::Config {
     let ticks = |time: Duration| {
         u64::try_from(time.as_nanos().div_ceil(config.tick().as_nanos().max(1))).unwrap_or(u64::MAX)
     };

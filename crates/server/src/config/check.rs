@@ -6,7 +6,7 @@ use member::config::EVENT_LOOPS_MAX;
 
 use super::flags::Draft;
 use super::source::Parsed;
-use super::{AuditMode, ClusterState, Config, Metrics};
+use super::{AuditMode, ClusterState, Config, Metrics, Settings};
 use crate::log::{self, Format, Level};
 
 /// An error in the configuration, by how etcd reports it.
@@ -25,7 +25,7 @@ const RAFT_TIMEOUT_MIN: Duration = Duration::from_secs(5);
 const ELECTION_MS_MAX: u64 = 50_000;
 
 /// Validates the parsed values and returns the configuration. Adds warnings to `parsed.log_lines`.
-pub(super) fn validate(parsed: &mut Parsed, from_file: bool) -> Result<Config, Vec<Problem>> {
+pub(super) fn validate(parsed: &mut Parsed, from_file: bool) -> Result<Settings, Vec<Problem>> {
     let mut problems = Vec::new();
     derive_settings(parsed, from_file);
     if parsed.draft.discovery_fallback == "proxy" {
@@ -56,7 +56,7 @@ fn derive_settings(parsed: &mut Parsed, from_file: bool) {
         && parsed.given.contains("listen-client-urls")
         && !parsed.given.contains("advertise-client-urls");
     let d = &mut parsed.draft;
-    let c = &mut d.config;
+    let c = &mut d.config.exported;
     let uses_srv = !c.discovery_srv.is_empty() || (!from_file && !c.discovery_srv_name.is_empty());
     let uses_discovery = uses_srv || !c.discovery.endpoints.is_empty();
     let is_default_cluster = c.initial_cluster.is_empty() || c.initial_cluster == DEFAULT_CLUSTER;

@@ -1,10 +1,10 @@
 //! Tests of the warnings and errors about a configuration file.
 use super::tests::{load_with, reason};
-use super::{Config, Exit, flags_list};
+use super::{Exit, Settings, flags_list};
 use crate::log::{Line, Value};
 
 /// Loads a file. Returns its path as well.
-fn load(text: &str) -> (String, Result<Config, Exit>) {
+fn load(text: &str) -> (String, Result<Settings, Exit>) {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, text).unwrap();
     let path = file.path().to_str().unwrap();

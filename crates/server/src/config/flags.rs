@@ -1,18 +1,18 @@
 //! Types of the flag list (`flags_list.rs`): name, group, type, key in the file, status and description of each flag.
 //!
 //! The help page, environment variables, file keys and `docs/flags.md` are generated from the list. To add a flag, add
-//! a field to `Config` in the crate `member` and a row in the list. To update `docs/flags.md`, run
+//! a field to `Settings` in the crate `member` and a row in the list. To update `docs/flags.md`, run
 //! `BALSA_WRITE_DOCS=1 cargo test -p balsa-server flags_md`.
 use std::time::Duration;
 
 use golang::Url;
 
-use super::{Config, EmulatedVersion};
+use super::{EmulatedVersion, Settings};
 
 /// The configuration while it is being read, with values that are validated only at the end.
 #[derive(Clone, Debug)]
 pub(super) struct Draft {
-    pub config: Config,
+    pub config: Settings,
     pub log_level: String,
     pub log_format: String,
     pub logger: String,
@@ -30,7 +30,7 @@ pub(super) struct Draft {
 impl Default for Draft {
     fn default() -> Self {
         Draft {
-            config: Config::default(),
+            config: Settings::default(),
             log_level: "info".into(),
             log_format: "json".into(),
             logger: "zap".into(),

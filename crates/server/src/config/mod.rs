@@ -28,11 +28,11 @@ use std::process::ExitCode;
 use golang::quote;
 
 pub use help::{flags_markdown, version};
-use member::config::features;
 pub use member::config::{
     Audit, AuditMode, AutoCompaction, BALSA_VERSION, Backup, ClusterState, Config, Discovery, ETCD_VERSION,
     EmulatedVersion, FeatureGates, GIT_SHA, GO_VERSION, Metrics, Tracing, auth_token, go_arch,
 };
+use member::config::{Settings, features};
 
 use crate::log::{self, Line};
 use check::Problem;
@@ -74,10 +74,24 @@ impl Exit {
 ///
 /// # Errors
 /// The process must end: `--help` or `--version` was given, a flag or value is invalid, or the file cannot be read.
+/// A setting that is no field of [`Config`] must have its default.
 pub fn load(
     args: impl Iterator<Item = OsString>,
     env: impl Iterator<Item = (OsString, OsString)>,
 ) -> Result<Config, Exit> {
+    load_settings(args, env)?.into_exported().ok_or_else(|| {
+        Exit::invalid_config(
+            "this program supports only the settings in `Config`; remove newer ones, or run etcd",
+        )
+    })
+}
+
+/// Like [`load`], but also accepts the settings that are no field of [`Config`].
+#[doc(hidden)]
+pub fn load_settings(
+    args: impl Iterator<Item = OsString>,
+    env: impl Iterator<Item = (OsString, OsString)>,
+) -> Result<Settings, Exit> {
     log::take_over();
     let args: Vec<String> = args.map(source::text).collect();
     let env: Vec<(String, String)> = env.map(|(n, v)| (source::text(n), source::text(v))).collect();
@@ -124,8 +138,9 @@ pub fn load(
             "data-dir" = &config.data_dir));
     }
     parsed.draft.config = config;
-    let redacted_flags = redacted_values(&mut parsed.draft);
-    Ok(Config { log_lines: parsed.log_lines, redacted_flags, ..parsed.draft.config })
+    parsed.draft.config.redacted_flags = redacted_values(&mut parsed.draft);
+    parsed.draft.config.log_lines = parsed.log_lines;
+    Ok(parsed.draft.config)
 }
 
 /// Returns the values of all flags that have an effect, without secrets.

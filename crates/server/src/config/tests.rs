@@ -8,15 +8,18 @@ use super::flags_list;
 use super::*;
 use crate::log::{Format, Level};
 
-pub(super) fn load_with(args: &[&str], env: &[(&str, &str)]) -> Result<Config, Exit> {
-    load(args.iter().map(OsString::from), env.iter().map(|(n, v)| (OsString::from(n), OsString::from(v))))
+pub(super) fn load_with(args: &[&str], env: &[(&str, &str)]) -> Result<Settings, Exit> {
+    load_settings(
+        args.iter().map(OsString::from),
+        env.iter().map(|(n, v)| (OsString::from(n), OsString::from(v))),
+    )
 }
 
-fn load_valid(args: &[&str]) -> Config {
+fn load_valid(args: &[&str]) -> Settings {
     load_with(args, &[]).unwrap_or_else(|exit| panic!("{args:?}: {exit:?}"))
 }
 
-fn from_file(text: &str) -> Result<Config, Exit> {
+fn from_file(text: &str) -> Result<Settings, Exit> {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("etcd.yaml");
     std::fs::write(&path, text).unwrap();
@@ -41,7 +44,7 @@ fn warnings(config: &Config) -> Vec<String> {
 }
 
 /// Runs `run` on the input of each row of a table, and compares exit status and error text with those of etcd.
-fn golden(text: &str, run: impl Fn(&str) -> Result<Config, Exit>) {
+fn golden(text: &str, run: impl Fn(&str) -> Result<Settings, Exit>) {
     let mut wrong = Vec::new();
     for row in text.lines().filter(|l| !l.starts_with('#')) {
         let cells: Vec<_> = row.split('\t').collect();
@@ -100,7 +103,8 @@ fn defaults_are_those_of_etcd() {
         redacted_flags: config.redacted_flags.clone(),
         ..Config::default()
     };
-    assert_eq!(config, expected);
+    assert_eq!(config, Settings::from(expected.clone()));
+    assert_eq!(load(std::iter::empty(), std::iter::empty()).unwrap(), expected);
 }
 
 #[test]
