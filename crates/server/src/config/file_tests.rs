@@ -17,7 +17,8 @@ fn warnings(text: &str) -> Vec<String> {
         Some((_, Value::Text(text) | Value::Bare(text))) => text.clone(),
         _ => String::new(),
     };
-    let lines = load(text).1.unwrap().log_lines.into_iter().filter(|line| !field(line, "line").is_empty());
+    let lines =
+        load(text).1.unwrap().exported.log_lines.into_iter().filter(|line| !field(line, "line").is_empty());
     lines
         .map(|line| format!("{} {}: {}", field(&line, "line"), field(&line, "key"), field(&line, "hint")))
         .collect()

@@ -105,7 +105,7 @@ fn start_times(StartTimes { begun, opened, took }: StartTimes) -> impl Auto + Co
 }
 
 // Programs can neither name nor obtain the type of the second argument.
-const _: fn(&Config) = |config| drop(None.map(|restored| server::lifecycle_log::booted(config, restored)));
+const _: fn(&Config) = |config| _ = None.map(|restored| server::lifecycle_log::booted(config, restored));
 
 fn macros() -> ! {
     let _: Line = server::log::line!(Info, logger: "raft", "message", "key" = 1);
