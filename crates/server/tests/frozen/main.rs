@@ -2,6 +2,8 @@
 //!
 //! If it does not, the change breaks other programs: take the change back, and leave these lists as they are. A new
 //! export gets a new line. Items with `#[doc(hidden)]` are internal. The gRPC stubs are in `proto/tests/frozen_stubs.rs`.
+//!
+//! The error "pattern requires `..`" means that a struct has a new field.
 #![allow(dead_code, deprecated, clippy::all)]
 
 #[macro_use]
