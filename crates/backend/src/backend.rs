@@ -10,7 +10,7 @@ use disk::Disk;
 use parking_lot::{Mutex, RwLock};
 
 use crate::bolt::{self, Db, Snapshot};
-use crate::error::Error;
+use crate::error::{DefragmentError, Error};
 use crate::pruning::Pruning;
 use crate::revocable::Registry;
 use crate::schema::Bucket;
@@ -173,7 +173,12 @@ impl Backend {
         self.defragmentation.is_running()
     }
 
-    /// Runs a complete defragmentation. For tools and tests.
+    /// Returns why the last defragmentation was incomplete, if it was.
+    pub fn defragment_error(&self) -> Option<DefragmentError> {
+        self.defragmentation.error()
+    }
+
+    /// Runs a defragmentation to its end, which [`Backend::defragment_error`] then describes. For tools and tests.
     ///
     /// # Errors
     /// See [`Committer::commit_sealed`].

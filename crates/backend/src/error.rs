@@ -39,7 +39,32 @@ pub enum Error {
     Poisoned,
 }
 
+/// The reason why a defragmentation has left free pages in the file. The backend remains usable.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum DefragmentError {
+    /// A long read has kept pages from being reused.
+    #[error(
+        "defragmentation is incomplete, because a snapshot transfer or a long read still uses old pages: try again when \
+         it has ended"
+    )]
+    Pinned,
+    /// The disk is full, or would have become too full.
+    #[error(
+        "defragmentation is incomplete, because there is no space left on device for it: try again with at least {} MiB \
+         free",
+        needed_bytes.div_ceil(1 << 20)
+    )]
+    DiskFull {
+        /// Free space that the refused work needs.
+        needed_bytes: u64,
+    },
+}
+
 impl Error {
+    pub(crate) fn is_disk_full(&self) -> bool {
+        matches!(self, Error::Disk { source, .. } if disk::is_full(source))
+    }
+
     pub(crate) fn damaged(page: u64, what: &'static str) -> Error {
         Error::Damaged { page, what }
     }

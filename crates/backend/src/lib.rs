@@ -23,7 +23,7 @@ mod yield_budget;
 
 pub use backend::{Backend, Committer, Options, Phase};
 pub use bolt::{KEY_BYTES_MAX, SnapshotSource, ValueLocation};
-pub use error::Error;
+pub use error::{DefragmentError, Error};
 pub use progress::scanned_bytes;
 pub use pruning::Pruning;
 pub use revocable::RevocableTx;

@@ -212,6 +212,11 @@ impl ReadTx {
         self.view.committed.size_in_use()
     }
 
+    /// Returns the id of the transaction that has written the committed state.
+    pub fn txid(&self) -> u64 {
+        self.view.committed.txid()
+    }
+
     /// Returns the committed state as the content of a bolt file. Does not include the write buffers, so commit first.
     pub fn snapshot_source(&self) -> SnapshotSource {
         SnapshotSource::new(self.view.committed.clone())

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use backend::{Backend, Bucket, Options};
+use backend::{Backend, Bucket, DefragmentError, Options};
 use bytes::Bytes;
-use disk::MemDisk;
+use disk::{MemDisk, SpaceReport};
 use fastrand::Rng;
 
 const MIXED: Range<usize> = 700..4200;
@@ -17,6 +17,7 @@ const DELETES_PER_COMMIT: usize = 20;
 
 /// A backend with records of random sizes.
 struct Records {
+    disk: MemDisk,
     backend: Backend,
     random: Rng,
     sizes: Range<usize>,
@@ -32,10 +33,11 @@ fn key(revision: u64) -> Bytes {
 impl Records {
     fn new(sizes: Range<usize>, bytes: usize) -> Records {
         let options = Options { growth_bytes: 1 << 20, ..Options::default() };
-        let backend = Backend::open(Arc::new(MemDisk::new(0)), "/db".as_ref(), options).unwrap();
+        let disk = MemDisk::new(0);
+        let backend = Backend::open(Arc::new(disk.clone()), "/db".as_ref(), options).unwrap();
         let count = bytes / sizes.start.midpoint(sizes.end);
         let mut records =
-            Records { backend, random: Rng::with_seed(1), sizes, stored: BTreeMap::new(), revision: 0 };
+            Records { disk, backend, random: Rng::with_seed(1), sizes, stored: BTreeMap::new(), revision: 0 };
         records.put(count);
         records
     }
@@ -135,6 +137,67 @@ fn defragmentation_stops_extending_the_file_if_a_reader_pins_the_moved_pages() {
     records.put(20);
     let _reader = records.backend.read();
     assert!(records.defragment() < 8 << 20);
+    assert_eq!(records.backend.defragment_error(), Some(DefragmentError::Pinned));
+}
+
+fn half_deleted(bytes: usize) -> Records {
+    let mut records = Records::new(MIXED, bytes);
+    for revision in 1..records.revision / 2 {
+        records.stored.remove(&revision);
+        records.backend.delete(Bucket::Key, &key(revision));
+    }
+    records.backend.commit().unwrap();
+    records
+}
+
+#[test]
+fn defragmentation_in_place_works_on_a_full_disk() {
+    let mut records = half_deleted(1 << 20);
+    records.disk.leave_free(0);
+    records.defragment();
+    assert!(records.backend.defragment_error().is_none() && records.checked_ratio() < 1.4);
+}
+
+#[test]
+fn defragmentation_leaves_space_if_overwriting_takes_some() {
+    for (report, left_mib) in [(SpaceReport::Exact, 4), (SpaceReport::HidesCopies, 2)] {
+        let mut records = half_deleted(12 << 20);
+        records.disk.set_copy_on_write(true);
+        records.disk.set_space_report(report);
+        records.disk.leave_free(5 << 20);
+        for _ in 0..3 {
+            records.defragment();
+            assert!(matches!(records.backend.defragment_error(), Some(DefragmentError::DiskFull { .. })));
+        }
+        assert!(records.disk.left_bytes() > Some(left_mib << 20), "{report:?}");
+    }
+}
+
+#[test]
+fn step_that_meets_a_full_disk_is_rolled_back() {
+    let mut failures = 0;
+    // The disk fills within each page that the defragmentation writes, including the meta pages.
+    for pages in 0..70 {
+        let mut records = half_deleted(400 << 10);
+        records.disk.set_copy_on_write(true);
+        records.disk.set_space_report(SpaceReport::HidesSize);
+        records.disk.leave_free(pages * 4096 + 1024);
+        records.defragment();
+        failures += u64::from(records.backend.defragment_error().is_some());
+        records.disk.set_capacity(None);
+        let reopen =
+            |disk: MemDisk| Backend::open(Arc::new(disk), "/db".as_ref(), Options::default()).unwrap();
+        assert!(reopen(records.disk.copy_after_crash(pages)).check().is_empty());
+        records.put(10);
+        records.defragment();
+        assert!(records.backend.defragment_error().is_none() && records.checked_ratio() < 1.7, "{pages}");
+        assert_eq!(
+            reopen(records.disk.crash(pages)).size_in_use(),
+            records.backend.size_in_use(),
+            "no page is lost"
+        );
+    }
+    assert!(failures > 20, "{failures}");
 }
 
 #[test]

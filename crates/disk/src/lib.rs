@@ -10,6 +10,7 @@ mod direct;
 mod map;
 mod mem;
 mod os;
+mod space;
 mod system;
 
 use std::io::{self, IoSlice};
@@ -17,8 +18,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 pub use map::{Map, StableBorrows};
-pub use mem::MemDisk;
+pub use mem::{MemDisk, SpaceReport};
 pub use os::OsDisk;
+pub use space::{can_spare, is_full, with_reserve};
 
 /// A file system, real or simulated.
 pub trait Disk: Send + Sync + 'static {
@@ -46,8 +48,13 @@ pub trait Disk: Send + Sync + 'static {
     fn permissions(&self, path: &Path) -> io::Result<u32>;
     /// Makes all changes of names in `dir` durable.
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
-    /// Returns the free space in bytes on the file system that contains `dir`.
+    /// Returns the space in bytes that this process can use on the file system that contains `dir`, or `u64::MAX` if
+    /// the file system reports no size.
     fn free_bytes(&self, dir: &Path) -> io::Result<u64>;
+    /// Returns whether overwriting a file in `dir` is known to need free space.
+    fn copies_on_write(&self, _dir: &Path) -> bool {
+        false
+    }
 }
 
 /// Creates a directory and its missing parents durably.

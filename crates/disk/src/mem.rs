@@ -16,7 +16,8 @@
 //! - After a failed sync ([`MemDisk::fail_next_sync`]), the unsynced writes may be lost even if later syncs succeed.
 //! - A power loss at the nth change ([`MemDisk::crash_at_op`]). This change may or may not be kept, and all later calls
 //!   fail.
-//! - On a full disk ([`MemDisk::set_capacity`]), only the part of a write that fits is written.
+//! - On a full disk ([`MemDisk::set_capacity`]), only the part of a write that fits is written. Overwriting can take
+//!   space too ([`MemDisk::set_copy_on_write`]).
 //! - Bit errors ([`MemDisk::flip_bit`]).
 //!
 //! Permissions, links and misdirected reads or writes are not simulated.
@@ -37,6 +38,19 @@ use state::{Inode, State};
 #[derive(Clone)]
 pub struct MemDisk {
     state: Arc<Mutex<State>>,
+}
+
+/// What a [`MemDisk`] reveals about its space.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum SpaceReport {
+    /// Everything.
+    Exact,
+    /// The free space, but not that overwriting takes space.
+    HidesCopies,
+    /// Only the errors of writes show that the disk is full.
+    HidesSize,
+    /// Not even the errors of writes show that the disk is full.
+    HidesCause,
 }
 
 struct MemFile {
@@ -96,6 +110,27 @@ impl MemDisk {
         self.state.lock().capacity = bytes;
     }
 
+    /// Sets the capacity so that `bytes` are free.
+    pub fn leave_free(&self, bytes: u64) {
+        let mut state = self.state.lock();
+        state.capacity = Some(state.used_bytes() + bytes);
+    }
+
+    /// Returns the free space regardless of the [`SpaceReport`], or `None` if there is no limit.
+    pub fn left_bytes(&self) -> Option<u64> {
+        self.state.lock().left_bytes()
+    }
+
+    /// Lets each overwritten byte reduce the capacity, as if a snapshot of the file system kept the old one.
+    pub fn set_copy_on_write(&self, copies: bool) {
+        self.state.lock().copies_on_write = copies;
+    }
+
+    /// Sets what the disk reveals about its space.
+    pub fn set_space_report(&self, report: SpaceReport) {
+        self.state.lock().report = report;
+    }
+
     /// Flips bit `bit` (0 to 7) of the byte at `offset`.
     pub fn flip_bit(&self, path: &Path, offset: u64, bit: u8) -> io::Result<()> {
         self.state.lock().flip_bit(path, offset, bit)
@@ -143,6 +178,11 @@ impl Disk for MemDisk {
 
     fn free_bytes(&self, _dir: &Path) -> io::Result<u64> {
         self.state.lock().free_bytes()
+    }
+
+    fn copies_on_write(&self, _dir: &Path) -> bool {
+        let state = self.state.lock();
+        state.copies_on_write && state.report != SpaceReport::HidesCopies
     }
 }
 

@@ -21,6 +21,8 @@ use crate::{Disk, File, Lock, Map, Open, StableBorrows, parent, system};
 const FREE_STEP_BYTES: u64 = 4 << 20;
 /// Pause between these steps, in which other writes can proceed.
 const FREE_STEP_PAUSE: Duration = Duration::from_millis(5);
+/// ext4 counts blocks as free that not even root can use: 2 % of the device, and at most this many.
+const INTERNAL_BLOCKS_MAX: u64 = 4096;
 
 /// The file system of the operating system.
 #[derive(Clone, Copy, Debug, Default)]
@@ -111,7 +113,19 @@ impl Disk for OsDisk {
 
     fn free_bytes(&self, dir: &Path) -> io::Result<u64> {
         let stat = rustix::fs::statvfs(dir)?;
-        Ok(stat.f_bavail.saturating_mul(stat.f_frsize))
+        if stat.f_blocks == 0 {
+            return Ok(u64::MAX);
+        }
+        let mut blocks = stat.f_bavail;
+        // Root may use reserved blocks. In btrfs, the difference between the two counts is space for metadata instead.
+        if rustix::process::geteuid().is_root() && !self.copies_on_write(dir) {
+            blocks = blocks.max(stat.f_bfree.saturating_sub(INTERNAL_BLOCKS_MAX.min(stat.f_blocks / 40)));
+        }
+        Ok(blocks.saturating_mul(stat.f_frsize))
+    }
+
+    fn copies_on_write(&self, dir: &Path) -> bool {
+        system::copies_on_write(dir)
     }
 }
 

@@ -29,6 +29,12 @@ mod linux {
         rustix::fs::fallocate(file, FallocateFlags::empty(), 0, len)
     }
 
+    /// Returns whether `dir` is on btrfs, ZFS, bcachefs or NILFS.
+    pub fn copies_on_write(dir: &Path) -> bool {
+        const TYPES: [u32; 4] = [0x9123_683e, 0x2fc1_2fc1, 0xca45_1a4e, 0x3434];
+        rustix::fs::statfs(dir).is_ok_and(|stat| TYPES.contains(&(stat.f_type as u32)))
+    }
+
     /// Tries to take an open file description lock. Returns `None` if the kernel does not have these locks.
     pub fn ofd_lock(file: &File) -> Option<io::Result<bool>> {
         match set_lock(file, libc::F_WRLCK) {
@@ -63,6 +69,11 @@ mod other {
 
     pub fn allocate(_: &File, _: u64) -> rustix::io::Result<()> {
         Err(rustix::io::Errno::OPNOTSUPP)
+    }
+
+    /// APFS and ZFS are the usual file systems.
+    pub fn copies_on_write(_: &Path) -> bool {
+        true
     }
 
     pub fn ofd_lock(_: &File) -> Option<io::Result<bool>> {

@@ -77,6 +77,11 @@ pub enum Error {
 }
 
 impl Error {
+    /// Returns whether the cause is a full disk.
+    pub fn is_disk_full(&self) -> bool {
+        matches!(self, Error::Io { source, .. } if disk::is_full(source))
+    }
+
     /// Returns a conversion for `map_err` that adds the operation and the path.
     pub(crate) fn io(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error {
         move |source| Error::Io { what, path: path.to_owned(), source }

@@ -1,50 +1,66 @@
 //! Repair after a crash: removes an incomplete write at the end of the last segment.
 
-use std::ffi::OsString;
+use std::io;
+use std::ops::Range;
 use std::path::Path;
 
 use disk::{Disk, File, Open};
 
 use crate::Error;
-use crate::segment::{End, Segment, is_zeros};
+use crate::segment::{End, Segment, TEMPORARY_NAMES, is_zeros};
 
 const CHUNK: u64 = 1 << 20;
 
 /// Overwrites the last segment from `end` on with zeros and syncs it, so that old data cannot follow new records. If
 /// that removes anything but zeros, the original file is first copied to `<name>.broken`.
+///
+/// Needs no free space. On a nearly full disk, preallocated space is released, because the database may need it.
 pub(crate) fn clear_after(disk: &dyn Disk, segment: &Segment, end: &End) -> Result<(), Error> {
-    let (path, file) = (&segment.path, &*segment.file);
+    let (path, file, dir) = (&segment.path, &*segment.file, disk::parent(&segment.path));
     let len = file.len().map_err(Error::io("read", path))?;
-    if end.torn.is_none() && is_zeros(file, end.offset, len).map_err(Error::io("read", path))? {
-        // The records that were read are treated as durable, but the previous process may have been killed before it
-        // synced them.
-        return file.sync().map_err(Error::io("sync", path));
+    let is_nearly_full = !disk::can_spare(disk, dir, len / 8);
+    if is_nearly_full {
+        TEMPORARY_NAMES.iter().for_each(|name| drop(disk.remove(&dir.join(name))));
     }
-    keep_copy(disk, path, file, len)?;
-    file.set_len(end.offset).map_err(Error::io("truncate", path))?;
-    file.sync().map_err(Error::io("sync", path))?;
-    match file.allocate(len) {
-        Err(error) if error.kind() == std::io::ErrorKind::StorageFull => {} // open despite a full disk
-        other => other.map_err(Error::io("allocate", path))?,
+    let is_torn = end.torn.is_some() || !is_zeros(file, end.offset, len).map_err(Error::io("read", path))?;
+    if is_torn {
+        let from = if disk::can_spare(disk, dir, len) { 0 } else { end.offset };
+        keep_copy(disk, segment, from..len)?;
     }
+    if is_torn || is_nearly_full {
+        file.set_len(end.offset).map_err(Error::io("truncate", path))?;
+        file.sync().map_err(Error::io("sync", path))?;
+        segment.preallocate(disk, end.offset, len)?;
+    }
+    // The records that were read are treated as durable, but the previous process may have been killed before it
+    // synced them.
     file.sync().map_err(Error::io("sync", path))
 }
 
-fn keep_copy(disk: &dyn Disk, path: &Path, file: &dyn File, len: u64) -> Result<(), Error> {
-    let mut name = OsString::from(path);
-    name.push(".broken");
-    let copy_path = Path::new(&name);
-    let copy = disk.open(copy_path, Open::truncate(0o600)).map_err(Error::io("create", copy_path))?;
-    let mut at = 0;
-    let mut chunk = vec![0; CHUNK.min(len) as usize];
-    while at < len {
-        let n = chunk.len().min((len - at) as usize);
-        file.read_exact_at(&mut chunk[..n], at).map_err(Error::io("read", path))?;
-        if chunk[..n].iter().any(|b| *b != 0) {
-            copy.write_at(&chunk[..n], at).map_err(Error::io("write", copy_path))?;
+/// Copies a range of the segment to the same offsets of a sparse file, unless the disk cannot spare the space.
+fn keep_copy(disk: &dyn Disk, segment: &Segment, range: Range<u64>) -> Result<(), Error> {
+    let path = segment.path.with_extension("wal.broken");
+    match copy(disk, &*segment.file, range, &path) {
+        Err(error) if disk::is_full(&error) => {
+            let _ = disk.remove(&path);
+            Ok(())
         }
-        at += n as u64;
+        other => other.map_err(Error::io("copy the last segment to", &path)),
     }
-    copy.set_len(len).map_err(Error::io("write", copy_path))?;
-    copy.sync().map_err(Error::io("sync", copy_path))
+}
+
+fn copy(disk: &dyn Disk, file: &dyn File, range: Range<u64>, to: &Path) -> io::Result<()> {
+    let copy = disk.open(to, Open::truncate(0o600))?;
+    let mut buffer = vec![0; CHUNK.min(range.end) as usize];
+    for at in range.clone().step_by(CHUNK as usize) {
+        let chunk = &mut buffer[..CHUNK.min(range.end - at) as usize];
+        file.read_exact_at(chunk, at)?;
+        let Some(last) = chunk.iter().rposition(|byte| *byte != 0) else { continue };
+        if !disk::can_spare(disk, disk::parent(to), last as u64 + 1) {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        copy.write_at(&chunk[..=last], at)?;
+    }
+    copy.set_len(range.end)?;
+    copy.sync()
 }

@@ -14,6 +14,8 @@ use crate::record::{self, HEADER_LEN, Kind, Record};
 const SECTOR: u64 = 512;
 /// Size of the read buffer.
 const WINDOW: usize = 1 << 20;
+/// Names of segments that are being created. They alternate, as in etcd.
+pub(crate) const TEMPORARY_NAMES: [&str; 2] = ["0.tmp", "1.tmp"];
 
 /// Name of a segment: its sequence number and the index of the first entry that it may contain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -110,15 +112,28 @@ pub(crate) struct Segment {
 impl Segment {
     /// Creates, locks and preallocates a segment under a temporary name. Removes the content of an existing file.
     pub(crate) fn create(disk: &dyn Disk, dir: &Path, name: Name, len: u64) -> Result<Segment, Error> {
-        // The names `0.tmp` and `1.tmp` alternate, as in etcd.
-        let path = dir.join(format!("{}.tmp", name.seq % 2));
+        let path = dir.join(TEMPORARY_NAMES[(name.seq % 2) as usize]);
         let file =
             disk.open(&path, Open::truncate(0o600).sequential()).map_err(Error::io("create", &path))?;
         if !file.lock(Lock::Ofd).map_err(Error::io("lock", &path))? {
             return Err(Error::Locked { file: path });
         }
-        file.allocate(len).map_err(Error::io("allocate", &path))?;
-        Ok(Segment { name, path, file })
+        let segment = Segment { name, path, file };
+        segment.preallocate(disk, 0, len)?;
+        Ok(segment)
+    }
+
+    /// Extends the file from `old_len` to `len` bytes if the disk can spare them. Otherwise it grows with each write.
+    pub(crate) fn preallocate(&self, disk: &dyn Disk, old_len: u64, len: u64) -> Result<(), Error> {
+        if !disk::can_spare(disk, disk::parent(&self.path), len - old_len) {
+            return Ok(());
+        }
+        let allocated = match self.file.allocate(len) {
+            // A failed allocation can keep the blocks that it has found.
+            Err(error) if disk::is_full(&error) => self.file.set_len(old_len),
+            other => other,
+        };
+        allocated.map_err(Error::io("allocate", &self.path))
     }
 }
 

@@ -37,8 +37,9 @@ pub fn write(disk: &dyn Disk, dir: &Path, snapshot: &Snapshot, encoded: &[u8]) -
     // the prefix `tmp`.
     let temporary = dir.join(format!("tmp{:016x}-{:016x}", snapshot.term.0, snapshot.index.0));
     let file = disk.open(&temporary, Open::truncate(0o666)).map_err(Error::io("create", &temporary))?;
-    file.write_at(encoded, 0).map_err(Error::io("write", &temporary))?;
-    file.sync().map_err(Error::io("sync", &temporary))?;
+    let written = file.write_at(encoded, 0).map_err(Error::io("write", &temporary));
+    let synced = written.and_then(|()| file.sync().map_err(Error::io("sync", &temporary)));
+    synced.inspect_err(|_| drop(disk.remove(&temporary)))?;
     disk.rename(&temporary, &path).map_err(Error::io("rename", &temporary))?;
     disk.sync_dir(dir).map_err(Error::io("sync", dir))?;
     Ok(path)

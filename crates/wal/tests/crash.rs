@@ -98,8 +98,13 @@ fn full_disk_poisons_the_wal_but_keeps_acknowledged_records() {
     assert!(acknowledged > 5);
     assert!(matches!(wal.sync(), Err(Error::Poisoned)));
     drop(wal);
-    let (_, replay) = Wal::open(shared_disk(&disk), dir, &Default::default(), options).unwrap();
+    let (mut wal, replay) = Wal::open(shared_disk(&disk), dir, &Default::default(), options).unwrap();
     assert!(replay.entries.len() as u64 >= acknowledged);
+    // Even a new segment only needs the space of its records.
+    for index in (replay.entries.len() as u64 + 1..).take(20) {
+        disk.leave_free(500);
+        wal.append(None, &[model::entry(index, 1, vec![7; 300])]).and_then(|()| wal.sync()).unwrap();
+    }
 }
 
 #[test]

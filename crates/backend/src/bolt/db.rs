@@ -11,9 +11,10 @@ use disk::{Disk, File, Lock, Map, Open, StableBorrows};
 
 use super::check::used_pages;
 use super::defragmentation::{DefragmentRequest, Defragmentation};
+use super::disk_space::{DiskSpace, WriteSize};
 use super::freelist::{Extent, Freelist};
 use super::meta::Meta;
-use super::page::{FREELIST, Header, LEAF, PageId};
+use super::page::{FREELIST, Header, LEAF};
 use super::residency::ReleaseCycle;
 use super::snapshot::{Pages, Readers, Snapshot};
 use super::tx::{NewPage, Phase, Tx, TxOutput};
@@ -37,7 +38,7 @@ const RUN_PAGES: usize = 1024;
 pub struct Options {
     /// Page size of a new file in bytes: a power of two from 1024 to 65536. Existing files keep their page size.
     pub page_size: u32,
-    /// Additional space allocated when the file grows.
+    /// Additional space allocated when the file grows, if the disk can spare it.
     pub growth_bytes: u64,
     /// Minimum size of the memory mapping, which doubles as the file grows. From 2^63 on, it has no effect.
     pub map_min_bytes: u64,
@@ -62,10 +63,14 @@ impl Default for Options {
     }
 }
 
+/// The changes of a commit. They are made again if the transaction is rolled back.
+type Change<'a> = &'a dyn Fn(&mut Tx<'_>) -> Result<(), Error>;
+
 /// The database file, open for writing.
 pub struct Db {
     file: Arc<dyn File>,
     file_len: u64,
+    space: DiskSpace,
     map: Map,
     /// Length of the beginning of `map` that is locked in memory.
     locked_bytes: u64,
@@ -76,6 +81,8 @@ pub struct Db {
     snapshot: Arc<Snapshot>,
     defragmentation: Option<Defragmentation>,
     defragment_request: Arc<DefragmentRequest>,
+    /// Whether the older meta page may refer to a transaction that was rolled back.
+    has_stray_meta: bool,
     /// Set during a commit, and permanently if it fails.
     poisoned: bool,
 }
@@ -95,6 +102,7 @@ impl Db {
         let mut db = Db {
             file,
             file_len,
+            space: DiskSpace::new(disk, path),
             map,
             locked_bytes: 0,
             release_cycle: ReleaseCycle::default(),
@@ -104,6 +112,7 @@ impl Db {
             snapshot,
             defragmentation: None,
             defragment_request: Arc::default(),
+            has_stray_meta: false,
             poisoned: false,
         };
         db.lock_in_memory(needed)?;
@@ -134,12 +143,12 @@ impl Db {
             return Ok(());
         }
         let create = |tx: &mut Tx<'_>| {
-            for bucket in missing {
+            for &bucket in &missing {
                 tx.bucket(bucket);
             }
             Ok(())
         };
-        self.transaction(create, None, &mut |_| {})?;
+        self.commit(Some(&create), &mut |_| {})?;
         Ok(())
     }
 
@@ -157,7 +166,6 @@ impl Db {
         buffer: &WriteBuffer,
         phase_done: &mut dyn FnMut(Phase),
     ) -> Result<Arc<Snapshot>, Error> {
-        let defragmentation = self.next_defragmentation();
         let change = |tx: &mut Tx<'_>| {
             Bucket::ALL.into_iter().try_for_each(|bucket| {
                 buffer.for_each_change(bucket, |key, value| match value {
@@ -167,7 +175,7 @@ impl Db {
             })
         };
         self.release_cycle.count(buffer.scanned_bytes() as u64);
-        self.transaction(change, defragmentation, phase_done)
+        self.commit(Some(&change), phase_done)
     }
 
     /// Commits a defragmentation step. Returns `None` if no defragmentation is running.
@@ -175,78 +183,134 @@ impl Db {
         &mut self,
         phase_done: &mut dyn FnMut(Phase),
     ) -> Result<Option<Arc<Snapshot>>, Error> {
-        let Some(defragmentation) = self.next_defragmentation() else { return Ok(None) };
-        self.transaction(|_| Ok(()), Some(defragmentation), phase_done).map(Some)
+        self.defragment_request.is_running().then(|| self.commit(None, phase_done)).transpose()
     }
 
-    fn next_defragmentation(&mut self) -> Option<Defragmentation> {
-        if !self.defragment_request.is_running() {
-            return None;
-        }
-        Some(
-            self.defragmentation
-                .take()
-                .unwrap_or_else(|| Defragmentation::plan(self.snapshot.meta.hwm, &self.freelist)),
-        )
-    }
-
-    fn transaction(
+    /// Commits `change` together with a step of a running defragmentation, or alone if there is no space for both.
+    fn commit(
         &mut self,
-        change: impl FnOnce(&mut Tx<'_>) -> Result<(), Error>,
-        defragmentation: Option<Defragmentation>,
+        change: Option<Change<'_>>,
         phase_done: &mut dyn FnMut(Phase),
     ) -> Result<Arc<Snapshot>, Error> {
         if std::mem::replace(&mut self.poisoned, true) {
             return Err(Error::Poisoned);
         }
-        let base = self.snapshot.clone();
         self.freelist.release(&self.readers.pinned())?;
-        let pending_before = self.freelist.pending_pages();
-        let mut tx = Tx::new(base.clone(), &mut self.freelist);
-        change(&mut tx)?;
-        let defragments = defragmentation.is_some();
-        self.defragmentation = defragmentation;
-        if let Some(defragmentation) = &mut self.defragmentation {
-            defragmentation.step(&mut tx)?;
+        let txid = self.snapshot.meta.txid;
+        if self.defragment_request.is_running() {
+            let mut defragmentation =
+                self.defragmentation.take().unwrap_or_else(|| self.plan_defragmentation());
+            if self.commit_with_step(change, &mut defragmentation, phase_done)? {
+                self.defragmentation = Some(defragmentation);
+            } else {
+                self.defragment_request.finish(defragmentation.error(self.snapshot.meta.hwm, &self.freelist));
+            }
         }
-        phase_done(Phase::Change);
-        let TxOutput { pages, meta } = tx.finish(phase_done)?;
-        let written =
-            pages.iter().map(|(_, image)| image.len()).sum::<usize>() as u64 / u64::from(meta.page_size);
-        let grew = self.write(pages, &meta)?;
-        phase_done(Phase::Write);
-        let pages = Pages::new(self.map.clone(), &meta, &self.readers);
-        let freed = self.freelist.pending_pages() - pending_before;
-        let turnover = base.turnover + written + freed;
-        let unused = self.freelist.unused_pages();
-        self.snapshot = Arc::new(Snapshot::new(pages, meta, self.file.clone(), unused, turnover)?);
-        // Skipped if the defragmentation was requested during this commit, as no step is done yet.
-        if defragments {
-            self.truncate_file(base.meta.hwm.max(meta.hwm), grew)?;
-        }
-        self.release_cycle.count((written + freed) * u64::from(meta.page_size));
-        for range in self.release_cycle.advance(self.snapshot.size()) {
-            self.map.advise_dont_need(range);
+        if let Some(change) = change.filter(|_| self.snapshot.meta.txid == txid) {
+            let pending_before = self.freelist.pending_pages();
+            let mut tx = Tx::new(self.snapshot.clone(), &mut self.freelist);
+            change(&mut tx)?;
+            phase_done(Phase::Change);
+            let mut output = tx.finish(phase_done)?;
+            self.write(&mut output)?;
+            phase_done(Phase::Write);
+            self.advance(&output, pending_before)?;
         }
         self.poisoned = false;
         Ok(self.snapshot())
     }
 
+    /// Plans to move no page unless there is space to move all. Half of the work would take space and release none.
+    fn plan_defragmentation(&self) -> Defragmentation {
+        let Meta { hwm, page_size, .. } = self.snapshot.meta;
+        let mut plan = Defragmentation::plan(hwm, &self.freelist);
+        let overwritten_bytes = plan.pages_to_move(&self.freelist) * u64::from(page_size);
+        let needed_bytes = self.space.needed_bytes(WriteSize { added_bytes: 0, overwritten_bytes });
+        if needed_bytes > self.space.free_bytes() {
+            plan.give_up(needed_bytes);
+        }
+        plan
+    }
+
+    /// Commits `change` and a step, or nothing if the disk lacks space. Returns whether the defragmentation continues.
+    fn commit_with_step(
+        &mut self,
+        change: Option<Change<'_>>,
+        defragmentation: &mut Defragmentation,
+        phase_done: &mut dyn FnMut(Phase),
+    ) -> Result<bool, Error> {
+        let Meta { hwm, page_size, .. } = self.snapshot.meta;
+        let (page_size, pending_before) = (u64::from(page_size), self.freelist.pending_pages());
+        let mut tx = Tx::new(self.snapshot.clone(), &mut self.freelist);
+        change.map(|change| change(&mut tx)).transpose()?;
+        defragmentation.step(&mut tx)?;
+        let truncated = Extent { start: tx.hwm, pages: hwm - tx.hwm };
+        phase_done(Phase::Change);
+        let mut output = tx.finish(phase_done)?;
+
+        let written_bytes = (output.page_count() + 1) * page_size;
+        let added_bytes = output.meta.hwm.saturating_sub(hwm) * page_size;
+        let size = WriteSize { added_bytes, overwritten_bytes: written_bytes - added_bytes };
+        let free_bytes = self.space.free_bytes();
+        let fits = self.space.needed_bytes(size) <= free_bytes;
+        let written = if fits { unless_disk_full(self.write(&mut output))? } else { None };
+        let Some(grew) = written else {
+            self.freelist.roll_back(output.extents(), truncated)?;
+            return Ok(defragmentation.give_up(disk::with_reserve(written_bytes)));
+        };
+        phase_done(Phase::Write);
+        self.space.observe(size, free_bytes);
+        self.advance(&output, pending_before)?;
+
+        // Both meta pages must stay valid. If this commit grew the file, the new space is kept for the next writes.
+        let surplus =
+            if grew { 0 } else { self.file_len.saturating_sub(hwm.max(output.meta.hwm) * page_size) };
+        if defragmentation.is_draining()
+            && surplus > 0
+            && unless_disk_full(self.truncate_file(surplus))?.is_none()
+        {
+            return Ok(defragmentation.give_up(disk::with_reserve(written_bytes)));
+        }
+        Ok(!defragmentation.is_drained() || surplus > TRUNCATE_BYTES_MAX)
+    }
+
+    /// Makes a written transaction the committed state.
+    fn advance(&mut self, output: &TxOutput, pending_before: u64) -> Result<(), Error> {
+        let meta = output.meta;
+        self.extend_map(meta.hwm * u64::from(meta.page_size))?;
+        let pages = Pages::new(self.map.clone(), &meta, &self.readers);
+        let changed = output.page_count() + self.freelist.pending_pages() - pending_before;
+        let (turnover, unused) = (self.snapshot.turnover + changed, self.freelist.unused_pages());
+        self.snapshot = Arc::new(Snapshot::new(pages, meta, self.file.clone(), unused, turnover)?);
+        self.release_cycle.count(changed * u64::from(meta.page_size));
+        for range in self.release_cycle.advance(self.snapshot.size()) {
+            self.map.advise_dont_need(range);
+        }
+        Ok(())
+    }
+
     /// Writes a finished transaction: extends the file, writes and syncs the pages, writes and syncs the meta page.
     /// Returns whether the file was extended.
-    fn write(&mut self, mut pages: Vec<NewPage>, meta: &Meta) -> Result<bool, Error> {
+    ///
+    /// Another transaction may follow even a failed sync, because it writes all pages again that it depends on.
+    fn write(&mut self, TxOutput { pages, meta }: &mut TxOutput) -> Result<bool, Error> {
+        if self.has_stray_meta {
+            // After a crash, the stray meta page would refer to pages that this transaction overwrites.
+            self.write_meta(&Meta { txid: meta.txid, ..self.snapshot.meta })?;
+        }
         let page_size = u64::from(meta.page_size);
         let needed = meta.hwm * page_size;
         let grows = needed > self.file_len;
         if grows {
-            let len = needed + page_size + self.opts.growth_bytes;
-            self.file.set_len(len).map_err(Error::disk("grow the bolt file"))?;
-            self.sync("sync the grown bolt file")?;
-            self.file_len = len;
+            let ample = needed + page_size + self.opts.growth_bytes;
+            let can_spare = disk::with_reserve(ample - self.file_len) <= self.space.free_bytes();
+            if !can_spare || unless_disk_full(self.grow_file(ample))?.is_none() {
+                self.grow_file(needed)?;
+            }
         }
         pages.sort_unstable_by_key(|(id, _)| *id);
         let mut yields = YieldBudget::default();
-        for run in runs(&pages, page_size) {
+        for run in runs(pages, page_size) {
             yields.consume(run.iter().map(|(_, image)| image.len()).sum::<usize>() / page_size as usize);
             let slices: Vec<IoSlice<'_>> = run.iter().map(|(_, image)| IoSlice::new(image)).collect();
             let offset = run.first().map_or(0, |(id, _)| id * page_size);
@@ -257,9 +321,21 @@ impl Db {
         if !pages.is_empty() {
             self.sync("sync the pages of the bolt file")?;
         }
-        let (slot, image) = (meta.slot(), meta.page(meta.slot()));
-        self.file.write_at(&image, slot * page_size).map_err(Error::disk("write the meta page"))?;
+        self.write_meta(meta)?;
+        Ok(grows)
+    }
+
+    fn write_meta(&mut self, meta: &Meta) -> Result<(), Error> {
+        self.has_stray_meta = true;
+        let (offset, image) = (meta.slot() * u64::from(meta.page_size), meta.page(meta.slot()));
+        self.file.write_at(&image, offset).map_err(Error::disk("write the meta page"))?;
         self.sync("sync the meta page")?;
+        self.has_stray_meta = false;
+        Ok(())
+    }
+
+    /// Maps at least the first `needed` bytes.
+    fn extend_map(&mut self, needed: u64) -> Result<(), Error> {
         if needed > self.map.len() {
             // Readers may keep the old mapping, whose locks would count against the limit of the process.
             if std::mem::take(&mut self.locked_bytes) > 0 {
@@ -268,31 +344,33 @@ impl Db {
             self.map = map(&*self.file, map_len(needed, &self.opts))
                 .map_err(Error::disk("map the grown bolt file"))?;
         }
-        self.lock_in_memory(needed)?;
-        Ok(grows)
+        self.lock_in_memory(needed)
     }
 
     fn sync(&self, doing: &'static str) -> Result<(), Error> {
         if self.opts.unsafe_no_sync { Ok(()) } else { self.file.sync().map_err(Error::disk(doing)) }
     }
 
-    /// Shortens the file by one step towards `hwm`, the higher high-water mark of the two meta pages, and ends the
-    /// defragmentation when it is complete. If this commit grew the file, the new space is kept for the next writes.
-    fn truncate_file(&mut self, hwm: PageId, grew: bool) -> Result<(), Error> {
-        let surplus = self.file_len.saturating_sub(hwm * u64::from(self.snapshot.meta.page_size));
-        let draining = self.defragmentation.as_ref().is_some_and(Defragmentation::is_draining);
-        let is_last = self.defragmentation.as_ref().is_some_and(Defragmentation::is_drained)
-            && (grew || surplus <= TRUNCATE_BYTES_MAX);
-        if draining && surplus > 0 && !grew {
-            self.file_len -= surplus.min(TRUNCATE_BYTES_MAX);
-            self.file.set_len(self.file_len).map_err(Error::disk("truncate the bolt file"))?;
-            self.sync("sync the truncated bolt file")?;
-        }
-        if is_last {
-            self.defragment_request.finish();
-            self.defragmentation = None;
-        }
+    fn grow_file(&mut self, len: u64) -> Result<(), Error> {
+        self.file.set_len(len).map_err(Error::disk("grow the bolt file"))?;
+        self.sync("sync the grown bolt file")?;
+        self.file_len = len;
         Ok(())
+    }
+
+    /// Shortens the file by one step of at most `surplus` bytes.
+    fn truncate_file(&mut self, surplus: u64) -> Result<(), Error> {
+        self.file_len -= surplus.min(TRUNCATE_BYTES_MAX);
+        self.file.set_len(self.file_len).map_err(Error::disk("truncate the bolt file"))?;
+        self.sync("sync the truncated bolt file")
+    }
+}
+
+/// Converts the error of a full disk to `None`.
+fn unless_disk_full<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
+    match result {
+        Err(error) if error.is_disk_full() => Ok(None),
+        other => other.map(Some),
     }
 }
 
@@ -417,6 +495,7 @@ mod tests {
     }
 
     use crate::bolt::meta::NO_FREELIST;
+    use crate::bolt::page::PageId;
     use bytes::Bytes;
     use disk::MemDisk;
 

@@ -10,18 +10,19 @@
 //!    kept until a later defragmentation.
 //!
 //! Concurrent writes can add leaves faster than they are moved, so sweep and slide are limited to twice the number of
-//! steps needed without writes.
+//! steps needed without writes. If the disk has no space for a step, the drain follows at once.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use super::freelist::{Freelist, slack};
 use super::node::{Budget, RELOCATION_COST};
 use super::page::{DEPTH_MAX, Page, PageId};
 use super::snapshot::{Root, Snapshot};
 use super::tx::Tx;
-use crate::error::Error;
+use crate::error::{DefragmentError, Error};
 use crate::schema::Bucket;
 
 /// Cost limit of one step, in inspected pages. Relocating a page costs [`RELOCATION_COST`].
@@ -32,11 +33,14 @@ const STEPS_MIN: usize = 8;
 const GROWTH_PAGES_MAX: u64 = 1024;
 /// Number of commits that wait for readers before the defragmentation ends.
 const DRAIN_COMMITS: usize = 7;
+/// A reader is an obstacle once it has outlived this many commits.
+const LONG_READ_COMMITS: u64 = 4;
 
 /// Whether a defragmentation is requested. Shared between the requester and the committer.
 #[derive(Default)]
 pub struct DefragmentRequest {
     running: AtomicBool,
+    error: Mutex<Option<DefragmentError>>,
 }
 
 impl DefragmentRequest {
@@ -48,7 +52,12 @@ impl DefragmentRequest {
         self.running.load(Ordering::Acquire)
     }
 
-    pub(super) fn finish(&self) {
+    pub(crate) fn error(&self) -> Option<DefragmentError> {
+        *self.error.lock()
+    }
+
+    pub(super) fn finish(&self, error: Option<DefragmentError>) {
+        *self.error.lock() = error;
         self.running.store(false, Ordering::Release);
     }
 }
@@ -59,6 +68,7 @@ pub(super) struct Defragmentation {
     /// Number of steps after which the stage ends at the latest.
     steps_left: usize,
     initial_hwm: PageId,
+    obstacle: Option<DefragmentError>,
 }
 
 enum Stage {
@@ -84,7 +94,32 @@ impl Defragmentation {
         } else {
             (Stage::Sweep { bucket: 0, from: Bytes::new(), beyond }, steps_max(hwm, beyond))
         };
-        Defragmentation { stage, steps_left, initial_hwm: hwm }
+        Defragmentation { stage, steps_left, initial_hwm: hwm, obstacle: None }
+    }
+
+    /// Returns the number of pages that the planned sweep moves.
+    pub(super) fn pages_to_move(&self, freelist: &Freelist) -> u64 {
+        let Stage::Sweep { beyond, .. } = self.stage else { return 0 };
+        let free: u64 =
+            freelist.extents_from(0).map(|gap| gap.end().saturating_sub(gap.start.max(beyond))).sum();
+        (self.initial_hwm - beyond - free).min(beyond)
+    }
+
+    /// Moves no more pages, because the disk lacks space. The drain still releases the free end of the file. Returns
+    /// false if the drain has failed too.
+    pub(super) fn give_up(&mut self, needed_bytes: u64) -> bool {
+        if matches!(self.obstacle, Some(DefragmentError::DiskFull { .. })) {
+            return false;
+        }
+        self.obstacle = Some(DefragmentError::DiskFull { needed_bytes });
+        (self.stage, self.steps_left) = (Stage::Drain, DRAIN_COMMITS);
+        true
+    }
+
+    /// Returns what has kept the file from shrinking, unless it has shrunk nevertheless.
+    pub(super) fn error(&self, hwm: PageId, freelist: &Freelist) -> Option<DefragmentError> {
+        let unused = freelist.unused_pages();
+        self.obstacle.filter(|_| unused > 2 * slack(hwm.saturating_sub(unused)))
     }
 
     /// Returns whether all pages have been moved.
@@ -102,6 +137,10 @@ impl Defragmentation {
         let hwm = tx.base.meta.hwm;
         let is_blocked =
             hwm > self.initial_hwm + GROWTH_PAGES_MAX && tx.freelist.pending_pages() > GROWTH_PAGES_MAX;
+        let pinned_for = tx.freelist.oldest_pinning_reader().map(|reader| tx.base.meta.txid - reader);
+        if pinned_for >= Some(LONG_READ_COMMITS) {
+            self.obstacle.get_or_insert(DefragmentError::Pinned);
+        }
         let (left, drain) = (self.steps_left.saturating_sub(1), (Stage::Drain, DRAIN_COMMITS));
         tx.is_relocating = !self.is_draining();
         (self.stage, self.steps_left) = match &self.stage {

@@ -144,6 +144,35 @@ impl Freelist {
         self.free(extent, 0);
     }
 
+    /// Reverts the transaction that has run since the last release. `written` are its new nodes, and `truncated` the
+    /// pages by which it has lowered the high-water mark.
+    pub(crate) fn roll_back(
+        &mut self,
+        written: impl Iterator<Item = Extent>,
+        truncated: Extent,
+    ) -> Result<(), Error> {
+        for Pending { extent, written_by, freed_by } in std::mem::take(&mut self.pending) {
+            self.pending_pages -= extent.pages;
+            if freed_by == 0 {
+                self.add(extent)?;
+            } else {
+                self.written_by.insert(extent.start, written_by);
+            }
+        }
+        for extent in written {
+            self.written_by.remove(&extent.start);
+            if extent.start < truncated.start {
+                self.add(extent)?;
+            }
+        }
+        self.add(truncated)
+    }
+
+    /// Returns the oldest reader that kept pages from the last release.
+    pub(crate) fn oldest_pinning_reader(&self) -> Option<u64> {
+        self.pinned.keys().next().copied()
+    }
+
     /// Releases pending pages that no reader can access. `readers` contains the transactions of all readers in
     /// ascending order.
     pub(crate) fn release(&mut self, readers: &[u64]) -> Result<(), Error> {

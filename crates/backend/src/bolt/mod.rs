@@ -8,7 +8,7 @@
 //! - [`tx`]: a write transaction, with the changed [`node`]s, the [`image`]s of new pages and the [`freelist`]
 //! - [`packing`]: the sizes of leaves; [`max_tree`]: the search for free pages
 //! - [`db`]: the open file and its commits, which limit the [`residency`] of mapped pages
-//! - [`defragmentation`]: defragmentation in steps
+//! - [`defragmentation`]: defragmentation in steps, as far as the [`disk_space`] permits
 //!
 //! Commits are atomic, also after a power failure. Pages that a reader can access are never overwritten. Invalid files
 //! cause errors, never panics or endless loops.
@@ -17,6 +17,7 @@ mod check;
 mod cursor;
 mod db;
 mod defragmentation;
+mod disk_space;
 mod freelist;
 mod image;
 mod max_tree;

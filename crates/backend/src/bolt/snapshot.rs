@@ -240,6 +240,10 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
+    pub(crate) fn txid(&self) -> u64 {
+        self.meta.txid
+    }
+
     pub(crate) fn new(
         pages: Pages,
         meta: Meta,

@@ -27,7 +27,7 @@ pub(super) struct Tx<'a> {
     /// Whether a defragmentation moves pages. The root page then moves too, even if no bucket has changed.
     pub(super) is_relocating: bool,
     txid: u64,
-    hwm: PageId,
+    pub(super) hwm: PageId,
     out: Vec<NewPage>,
     yields: YieldBudget,
     /// Changed buckets.
@@ -51,6 +51,17 @@ pub enum Phase {
 pub(super) struct TxOutput {
     pub(super) pages: Vec<NewPage>,
     pub(super) meta: Meta,
+}
+
+impl TxOutput {
+    pub(super) fn extents(&self) -> impl Iterator<Item = Extent> {
+        let page_size = u64::from(self.meta.page_size);
+        self.pages.iter().map(move |(id, image)| Extent { start: *id, pages: image.len() as u64 / page_size })
+    }
+
+    pub(super) fn page_count(&self) -> u64 {
+        self.extents().map(|extent| extent.pages).sum()
+    }
 }
 
 impl<'a> Tx<'a> {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use fastrand::Rng;
 
 const PAGE: usize = 4096;
-const SECTOR: u64 = 512;
+pub(super) const SECTOR: u64 = 512;
 
 /// Content of a file. Pages that contain only zeros use no memory, and clones share pages.
 #[derive(Clone, Default)]

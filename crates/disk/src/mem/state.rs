@@ -8,9 +8,9 @@ use std::sync::{Arc, Weak};
 
 use fastrand::Rng;
 
-use super::content::{Content, Versions};
+use super::content::{Content, SECTOR, Versions};
 use crate::map::{FileLen, Region};
-use crate::{Lock, Map, Open, StableBorrows};
+use crate::{Lock, Map, Open, SpaceReport, StableBorrows};
 
 /// Id of a file or directory.
 pub(super) type Inode = u64;
@@ -21,6 +21,8 @@ pub(super) struct State {
     next: u64,
     seed: u64,
     pub(super) capacity: Option<u64>,
+    pub(super) copies_on_write: bool,
+    pub(super) report: SpaceReport,
     /// Number of changes so far: writes, syncs and changes of names.
     pub(super) ops: u64,
     pub(super) syncs: u64,
@@ -94,6 +96,8 @@ impl State {
             next: ROOT + 1,
             seed,
             capacity: None,
+            copies_on_write: false,
+            report: SpaceReport::Exact,
             ops: 0,
             syncs: 0,
             crash_at_op: None,
@@ -120,6 +124,7 @@ impl State {
         let mut restarted = State::new(random.u64(..));
         restarted.next = self.next;
         restarted.capacity = self.capacity;
+        (restarted.copies_on_write, restarted.report) = (self.copies_on_write, self.report);
         for (inode, node) in &self.nodes {
             let node = match node {
                 Node::Dir(dir) => Node::Dir(dir.crash(&mut random)),
@@ -151,7 +156,7 @@ impl State {
     }
 
     /// Returns the total size of all files that have a name.
-    fn used_bytes(&self) -> u64 {
+    pub(super) fn used_bytes(&self) -> u64 {
         let named = self.nodes.values().filter_map(|node| match node {
             Node::Dir(dir) => Some(dir.current.values()),
             Node::File(_) => None,
@@ -164,7 +169,31 @@ impl State {
 
     pub(super) fn free_bytes(&self) -> io::Result<u64> {
         self.check_power()?;
-        Ok(self.capacity.map_or(1 << 40, |capacity| capacity.saturating_sub(self.used_bytes())))
+        Ok(match self.report {
+            SpaceReport::Exact | SpaceReport::HidesCopies => self.left_bytes().unwrap_or(1 << 40),
+            SpaceReport::HidesSize | SpaceReport::HidesCause => u64::MAX,
+        })
+    }
+
+    pub(super) fn left_bytes(&self) -> Option<u64> {
+        self.capacity.map(|capacity| capacity.saturating_sub(self.used_bytes()))
+    }
+
+    fn full(&self) -> io::Error {
+        let kind = if self.report == SpaceReport::HidesCause {
+            io::ErrorKind::Other
+        } else {
+            io::ErrorKind::StorageFull
+        };
+        io::Error::new(kind, "no storage space")
+    }
+
+    /// Takes the space for copies of the bytes that a write replaces. Returns the end of the part for which it suffices.
+    fn copy_overwritten(&mut self, inode: Inode, offset: u64, end: u64) -> io::Result<u64> {
+        let Some(left) = self.left_bytes().filter(|_| self.copies_on_write) else { return Ok(end) };
+        let overwritten = self.file(inode)?.versions.current().len().min(end).saturating_sub(offset);
+        self.capacity = self.capacity.map(|capacity| capacity - overwritten.min(left));
+        Ok(if overwritten <= left { end } else { (offset + left) / SECTOR * SECTOR })
     }
 
     /// Returns `len`, or the largest length below it that the free space allows for the file.
@@ -423,7 +452,7 @@ impl State {
 
     pub(super) fn write_at(&mut self, inode: Inode, data: &[u8], offset: u64) -> io::Result<()> {
         self.count()?;
-        let end = offset + data.len() as u64;
+        let end = self.copy_overwritten(inode, offset, offset + data.len() as u64)?;
         let written = (self.max_len(inode, end)?.saturating_sub(offset)).min(data.len() as u64) as usize;
         let file = self.file_mut(inode)?;
         if written > 0 {
@@ -431,7 +460,7 @@ impl State {
             file.update_maps(&data[..written], offset);
         }
         self.check_power()?;
-        if written < data.len() { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
+        if written < data.len() { Err(self.full()) } else { Ok(()) }
     }
 
     pub(super) fn sync(&mut self, inode: Inode) -> io::Result<()> {
@@ -455,7 +484,7 @@ impl State {
     pub(super) fn set_len(&mut self, inode: Inode, len: u64) -> io::Result<()> {
         self.count()?;
         if self.max_len(inode, len)? < len {
-            return Err(io::ErrorKind::StorageFull.into());
+            return Err(self.full());
         }
         self.file_mut(inode)?.resize(len);
         self.check_power()

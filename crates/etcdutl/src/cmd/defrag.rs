@@ -45,6 +45,9 @@ fn defragment(data_dir: &Path, flags: &Flags) -> Result<(), Failure> {
     let progress = file::scan("defragmenting", in_use);
     backend.defragment().map_err(|error| file::backend_failure(&path, error))?;
     drop(progress);
+    if let Some(error) = backend.defragment_error() {
+        return Err(Failure::new(code::GENERAL, error.to_string()));
+    }
     let (new_size, new_in_use) = (backend.size(), backend.size_in_use());
     log::info(
         CALLER,
