@@ -5,6 +5,7 @@ mod backup;
 mod freshness;
 mod integrity;
 mod reads;
+mod space;
 mod transfer;
 
 use std::sync::Arc;
@@ -17,8 +18,7 @@ use node::{Input, Precondition, Proposal, ProposalError};
 use prost::Message as _;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
 use proto::etcdserverpb as pb;
-use proto::etcdserverpb::alarm_request::AlarmAction;
-use replica::{ApplyResponse, ControlJob};
+use replica::ApplyResponse;
 use store::{ApplyError, Identity, Response, Session, Store, StoreReader};
 use tokio::sync::{Semaphore, SemaphorePermit, oneshot, watch};
 
@@ -157,6 +157,8 @@ pub struct Member {
     stop: watch::Receiver<bool>,
     /// Number of requests whose defragmentation is running.
     defragmenting: AtomicUsize,
+    /// The state of automatic defragmentation.
+    pub space: space::Space,
 }
 
 impl Member {
@@ -335,15 +337,6 @@ impl Member {
         receiver.await.map_err(|_| status::STOPPED)
     }
 
-    /// Defragments the database, and waits for the last step. Writes continue in the meantime.
-    pub async fn defragment(&self) -> Result<(), Status> {
-        self.apply.push(jobs::Apply::Step(ControlJob::Defragment.into())).map_err(|_| status::STOPPED)?;
-        while self.with_store(|store| store.is_defragmenting()).await? {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-        Ok(())
-    }
-
     /// Waits until everything that is applied now is committed to the database. The apply thread is not blocked.
     pub async fn flush(&self) -> Result<(), Status> {
         let (sender, receiver) = oneshot::channel();
@@ -399,24 +392,6 @@ impl Member {
     /// Whether this member is a learner.
     pub fn is_learner(&self) -> bool {
         self.store.is_learner(self.id)
-    }
-
-    /// Proposes a NOSPACE alarm for this member. A failure is only logged, because the next write tries again.
-    pub async fn raise_nospace(&self) {
-        if let Err(status) = self.propose_nospace(AlarmAction::Activate).await {
-            logging::warning!("failed to raise alarm", "error" = status.message.as_ref());
-        }
-    }
-
-    /// Raises or clears the NOSPACE alarm of this member.
-    pub async fn propose_nospace(&self, action: AlarmAction) -> Result<(), Status> {
-        let request = pb::AlarmRequest {
-            member_id: self.id,
-            action: action.into(),
-            alarm: pb::AlarmType::Nospace.into(),
-        };
-        let user = AuthInfo { user: store::alarm::QUOTA_USER.to_owned(), revision: 0 };
-        Box::pin(self.propose(&user, Field::Alarm, &request)).await.map(drop)
     }
 
     /// Whether the member is stopping.

@@ -460,6 +460,8 @@ impl Applier {
     /// start completes it, because the WAL already has the record of the snapshot.
     fn restore<C>(&mut self, snapshot: &Snapshot, results: &mut ApplyResults<C>) -> Result<(), Fatal> {
         let was_defragmenting = self.store.is_defragmenting();
+        let keeps_origin =
+            self.mutation.is(Mutation::OriginKeptAfterSnapshot) && self.store.reader().owns_nospace();
         let adopted = self.database.adopt_received(snapshot.index);
         adopted.map_err(Fatal::with_context("failed to open snapshot backend"))?;
         let restored = self.database.open().map_err(store::Error::from);
@@ -467,6 +469,10 @@ impl Applier {
             .and_then(|backend| self.store.restore(backend, snapshot.index.0, snapshot.term.0))
             .map_err(Fatal::with_context("failed to restore from a snapshot"))?;
         (self.index, self.term) = (snapshot.index, snapshot.term);
+        if keeps_origin {
+            let member = self.store.options_mut().member_id;
+            self.store.claim_nospace(member);
+        }
         if was_defragmenting {
             // The received file has the free pages of the leader's.
             self.store.start_defragment();

@@ -48,9 +48,10 @@ impl FileStep {
         self != FileStep::EncodeSnapshot
     }
 
-    /// Returns whether the step only frees disk space. The errors of such a step can be ignored.
-    pub fn is_purge(self) -> bool {
-        !matches!(self, FileStep::EncodeSnapshot | FileStep::SaveSnapshot)
+    /// Returns whether the member must end after this error of the step. Without a purge or a snapshot, it only keeps
+    /// more of its log.
+    pub fn is_fatal(self, error: &wal::Error) -> bool {
+        self == FileStep::SaveSnapshot && !error.is_disk_full()
     }
 }
 
@@ -174,7 +175,7 @@ impl SnapshotFiles {
         }
     }
 
-    /// Executes the next step. If a snapshot cannot be saved, the process must exit.
+    /// Executes the next step. See [`FileStep::is_fatal`] for errors.
     pub fn step(&mut self) -> Result<FileOutput, wal::Error> {
         let mut output = FileOutput::default();
         let (disk, dir) = (self.disk.as_ref(), &self.snap_dir);

@@ -40,6 +40,7 @@ mod inbox;
 mod leases;
 mod log;
 mod mutation;
+mod own_alarm;
 mod reads;
 mod received;
 mod results;
@@ -60,12 +61,13 @@ pub use leases::{Confirmation, DueLeases, LeaseUpdate, Lessor, clear_checkpoint_
 pub use log::{LogJob, LogOutput, LogStep, LogWriter};
 #[doc(hidden)]
 pub use mutation::{InjectedMutation, Mutation};
+pub use own_alarm::{OriginFile, OwnAlarm};
 pub use reads::{ReadQueue, ReadRound};
 pub use received::{InstallOutput, Installation, ReceivedDatabase, SnapshotError, check_snapshot};
 pub use results::{
     AppliedEntry, ApplyJob, ApplyResponse, ApplyResult, ApplyResults, ControlJob, EntryOutcome, Fatal,
 };
-pub use space::{OriginFile, SpaceAction, SpaceKeeper, SpaceLimits, SpaceState};
+pub use space::{SpaceAction, SpaceKeeper, SpaceLimits, SpaceState, Turn};
 pub use stage::Stage;
 pub use start::{
     CheckedCopy, DataDir, DataDirError, FirstStart, Ids, Repair, RestartOptions, StartEnv, StartEvent,

@@ -29,6 +29,22 @@ pub enum Mutation {
     CompactionNotScheduled,
     /// A defragmentation that was started is never scheduled.
     DefragmentationNotScheduled,
+    /// Optional work does not look at the free space.
+    FreeSpaceIgnored,
+    /// A defragmentation assumes that overwriting takes no space.
+    OverwritesTakenAsFree,
+    /// A full disk is a fatal error also for optional work.
+    FullDiskEndsOptionalWork,
+    /// A start fails if there is no space for its optional files.
+    StartNeedsSpareSpace,
+    /// A member defragments during the turn of another.
+    TurnsIgnored,
+    /// The leader clears an alarm without checking the entries that its member has not applied.
+    AlarmClearedUnconditionally,
+    /// A start trusts the recorded origin of an alarm without checking the entries since.
+    OutdatedOriginTrusted,
+    /// A member takes its alarm as its own after a snapshot from the leader.
+    OriginKeptAfterSnapshot,
     /// The directories of the WAL and the database are never synced.
     DirectoriesUnsynced,
     /// Messages that acknowledge entries or votes are sent before the sync.
@@ -124,6 +140,14 @@ impl Mutation {
         Mutation::StoppedWithoutCommit,
         Mutation::CompactionNotScheduled,
         Mutation::DefragmentationNotScheduled,
+        Mutation::FreeSpaceIgnored,
+        Mutation::OverwritesTakenAsFree,
+        Mutation::FullDiskEndsOptionalWork,
+        Mutation::StartNeedsSpareSpace,
+        Mutation::TurnsIgnored,
+        Mutation::AlarmClearedUnconditionally,
+        Mutation::OutdatedOriginTrusted,
+        Mutation::OriginKeptAfterSnapshot,
         Mutation::DirectoriesUnsynced,
         Mutation::MessagesBeforeSync,
         Mutation::VoteForgotten,

@@ -1,21 +1,21 @@
 //! Decides when a member defragments, and when it clears its NOSPACE alarm (docs/operations.md#space).
 
-use std::io;
-use std::path::PathBuf;
-use std::sync::Arc;
-
-use disk::{Disk, Open};
 use proto::etcdserverpb::AlarmType;
 use store::StoreReader;
-use store::alarm::Origin;
+
+use crate::{InjectedMutation, Mutation, OwnAlarm};
 
 /// Smaller quotas serve to provoke the alarm, so the member does not react to them.
 const QUOTA_BYTES_MIN: u64 = 8 << 20;
-/// Time for which there must be room before the alarm is cleared. The other members defragment in the meantime.
+/// Time for which there must be room before the alarm is cleared. The other members claim their turns meanwhile.
 const ROOM_MS: u64 = 2000;
-/// Pauses after a defragmentation. They double while it leaves the free space in the file, because readers pin it.
+/// Pauses after a defragmentation. They double while it leaves the free space in the file.
 const RETRY_MS_MIN: u64 = 2000;
 const RETRY_MS_MAX: u64 = 120_000;
+/// Limit on the wait for a compaction. One may follow the other.
+const COMPACTION_WAIT_MS: u64 = 60_000;
+/// A defragmentation that commits nothing for this long gives up its turn.
+const STALL_MS: u64 = 10_000;
 
 /// Thresholds of a [`SpaceKeeper`].
 #[derive(Clone, Copy, Debug)]
@@ -52,99 +52,165 @@ impl SpaceLimits {
 pub struct SpaceState {
     size_bytes: u64,
     free_bytes: u64,
-    /// Whether any member has the NOSPACE alarm, and whether this one has.
+    txid: u64,
+    is_compacting: bool,
+    is_defragmenting: bool,
+    /// Whether any member has the NOSPACE alarm.
     has_alarm: bool,
-    has_own_alarm: bool,
-    origin: Option<Origin>,
+    own_alarm: Option<OwnAlarm>,
 }
 
 impl SpaceState {
-    /// Reads the state of the store of member `id`.
-    pub fn of(store: &StoreReader, id: u64) -> SpaceState {
-        let (alarms, size_bytes) = (store.alarms().list(AlarmType::Nospace.into()), store.size_bytes());
+    /// Reads the state of the store of member `id`. `is_defragmenting` includes a defragmentation that is still queued.
+    pub fn of(store: &StoreReader, id: u64, is_defragmenting: bool) -> SpaceState {
+        let size_bytes = store.size_bytes();
         SpaceState {
             size_bytes,
             free_bytes: size_bytes.saturating_sub(store.size_in_use_bytes()),
-            has_alarm: !alarms.is_empty(),
-            has_own_alarm: alarms.iter().any(|alarm| alarm.member_id == id),
-            origin: store.nospace_origin(),
+            txid: store.txid(),
+            is_compacting: store.compaction_done() < store.compact_revision(),
+            is_defragmenting,
+            has_alarm: store.alarms().is_active(AlarmType::Nospace),
+            own_alarm: OwnAlarm::of(store, id),
         }
     }
+}
+
+/// What a member tells the others about its defragmentation.
+///
+/// A member first claims the turn, then asks the others, and starts if none of them has a claim. Of two members that
+/// reach each other, at least one therefore sees the other's claim. The one with the higher id withdraws.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Turn {
+    /// No defragmentation is due.
+    #[default]
+    Idle,
+    /// The member has withdrawn its claim for now.
+    Waiting,
+    /// The member defragments, or is about to.
+    Claimed,
 }
 
 /// A decision of the [`SpaceKeeper`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SpaceAction {
-    /// Write this to the [`OriginFile`].
-    SaveOrigin(Option<Origin>),
-    /// Wait for a compaction that is running, then defragment.
+    /// Start a defragmentation.
     Defragment,
-    /// Propose to clear the NOSPACE alarm of this member.
-    ClearAlarm,
+    /// Let the leader propose [`OwnAlarm::clear_request`].
+    ClearAlarm(OwnAlarm),
 }
 
 /// Returns the space of deleted data to the quota and to the disk. All times are milliseconds of one monotonic clock.
 pub struct SpaceKeeper {
+    id: u64,
     limits: SpaceLimits,
-    /// Who has raised the alarm of this member; `None` while it has none.
-    origin: Option<Origin>,
+    turn: Turn,
+    /// The alarm that the last state permits to clear.
+    clearable: Option<OwnAlarm>,
     /// Since when much of the file has been free.
     sparse_since_ms: Option<u64>,
     /// Since when there has been room under the alarm.
     room_since_ms: Option<u64>,
-    /// Earliest time of the next defragmentation, and the pause after that one.
-    retry_at_ms: u64,
+    compacting_since_ms: Option<u64>,
+    /// The last commit, and since when a defragmentation has not added one.
+    txid: u64,
+    stalled_since_ms: Option<u64>,
+    /// When the last defragmentation ended, and the pause after it.
+    ended_ms: u64,
     retry_ms: u64,
+    mutation: InjectedMutation,
 }
 
 impl SpaceKeeper {
-    /// Creates the keeper of a member that has found `origin` in its [`OriginFile`].
-    pub fn new(limits: SpaceLimits, origin: Option<Origin>) -> SpaceKeeper {
+    /// Creates the keeper of member `id`.
+    pub fn new(id: u64, limits: SpaceLimits) -> SpaceKeeper {
         SpaceKeeper {
+            id,
             limits,
-            origin,
+            turn: Turn::Idle,
+            clearable: None,
             sparse_since_ms: None,
             room_since_ms: None,
-            retry_at_ms: 0,
-            retry_ms: RETRY_MS_MIN,
+            compacting_since_ms: None,
+            txid: 0,
+            stalled_since_ms: None,
+            ended_ms: 0,
+            retry_ms: 0,
+            mutation: InjectedMutation::default(),
         }
     }
 
-    /// Returns what to do now. Call this about once a second. Unless the caller `may_act`, only the origin is saved.
-    pub fn next_action(&mut self, now_ms: u64, state: SpaceState, may_act: bool) -> Option<SpaceAction> {
-        let (limits, SpaceState { size_bytes, free_bytes, .. }) = (self.limits, state);
-        let (is_full, has_room) = (limits.reaches(size_bytes, 100), !limits.reaches(size_bytes, 90));
-        // Nothing records the origin of an alarm that was raised while Go etcd ran on these files.
-        let presumed = if is_full { Origin::Quota } else { Origin::Operator };
-        let is_managed = state.has_own_alarm && limits.quota_bytes.is_some();
-        let origin = is_managed.then(|| state.origin.or(self.origin).unwrap_or(presumed));
-        if std::mem::replace(&mut self.origin, origin) != origin {
-            return Some(SpaceAction::SaveOrigin(origin));
-        }
-        if !may_act {
-            return None;
+    /// Injects a bug. Has no effect without the feature `mutations`.
+    pub fn inject(&mut self, mutation: Option<Mutation>) {
+        self.mutation = InjectedMutation::new(mutation);
+    }
+
+    /// Returns the answer for other members.
+    pub fn turn(&self) -> Turn {
+        self.turn
+    }
+
+    /// Takes the current state. Call this at least once a second, and then publish [`SpaceKeeper::turn`]. Returns
+    /// whether the caller must then ask the other members for their turns and call [`SpaceKeeper::decide`].
+    pub fn observe(&mut self, now_ms: u64, state: SpaceState) -> bool {
+        let is_stalled =
+            std::mem::replace(&mut self.txid, state.txid) == state.txid && state.is_defragmenting;
+        let stalled_ms = lasted_ms(&mut self.stalled_since_ms, is_stalled, now_ms);
+        if state.is_defragmenting {
+            self.turn = if stalled_ms < Some(STALL_MS) { Turn::Claimed } else { Turn::Idle };
+            self.ended_ms = now_ms;
+            return false;
         }
 
-        let may_clear = origin == Some(Origin::Quota) && has_room;
-        if lasted_ms(&mut self.room_since_ms, may_clear, now_ms) >= Some(ROOM_MS) {
-            self.room_since_ms = None;
-            return Some(SpaceAction::ClearAlarm);
-        }
+        let (limits, SpaceState { size_bytes, free_bytes, .. }) = (self.limits, state);
+        let (is_full, has_room) = (limits.reaches(size_bytes, 100), !limits.reaches(size_bytes, 90));
+        let may_clear = state.own_alarm.is_some() && limits.quota_bytes.is_some() && has_room;
+        let room_ms = lasted_ms(&mut self.room_since_ms, may_clear, now_ms);
+        self.clearable = state.own_alarm.filter(|_| room_ms >= Some(ROOM_MS));
 
         // Under the alarm of another member, this one would raise its own with the first write.
         let is_urgent = (is_full || state.has_alarm && !has_room) && free_bytes >= size_bytes / 16;
         let is_sparse = free_bytes >= (size_bytes / 4).max(limits.free_bytes_min);
-        let is_due = lasted_ms(&mut self.sparse_since_ms, is_sparse, now_ms) >= Some(limits.free_ms_min);
-        if !is_urgent && !is_due {
-            (self.retry_at_ms, self.retry_ms) = (0, RETRY_MS_MIN);
-            return None;
+        let is_due =
+            lasted_ms(&mut self.sparse_since_ms, is_sparse, now_ms) >= Some(limits.free_ms_min) || is_urgent;
+        let compacting_ms = lasted_ms(&mut self.compacting_since_ms, state.is_compacting, now_ms);
+        if !is_due {
+            self.retry_ms = 0;
         }
-        (now_ms >= self.retry_at_ms).then(|| {
-            self.sparse_since_ms = None;
-            self.retry_at_ms = now_ms + self.retry_ms;
-            self.retry_ms = (2 * self.retry_ms).min(RETRY_MS_MAX);
-            SpaceAction::Defragment
-        })
+        if !is_due || now_ms < self.ended_ms + self.retry_ms {
+            self.turn = Turn::Idle;
+            return self.clearable.is_some();
+        }
+        if compacting_ms.is_some_and(|ms| ms < COMPACTION_WAIT_MS) {
+            self.turn = Turn::Waiting;
+            return false;
+        }
+        if self.turn == Turn::Idle {
+            self.turn = Turn::Claimed;
+        }
+        true
+    }
+
+    /// Returns what to do, given the ids and turns of the other members that have answered.
+    pub fn decide(&mut self, now_ms: u64, others: &[(u64, Turn)]) -> Option<SpaceAction> {
+        let others = if self.mutation.is(Mutation::TurnsIgnored) { &[] } else { others };
+        let first_claim = others.iter().filter(|(_, turn)| *turn == Turn::Claimed).map(|(id, _)| *id).min();
+        match (self.turn, first_claim) {
+            // A member that has not had its turn would raise its alarm with the first write.
+            (Turn::Idle, _) if others.iter().any(|(_, turn)| *turn != Turn::Idle) => {}
+            (Turn::Idle, _) => {
+                self.room_since_ms = None;
+                return self.clearable.take().map(SpaceAction::ClearAlarm);
+            }
+            (_, Some(id)) if id < self.id => self.turn = Turn::Waiting,
+            (Turn::Claimed, None) => {
+                (self.sparse_since_ms, self.ended_ms) = (None, now_ms);
+                self.retry_ms = (2 * self.retry_ms).clamp(RETRY_MS_MIN, RETRY_MS_MAX);
+                return Some(SpaceAction::Defragment);
+            }
+            (Turn::Waiting | Turn::Claimed, _) => self.turn = Turn::Claimed,
+        }
+        None
     }
 }
 
@@ -154,60 +220,32 @@ fn lasted_ms(since_ms: &mut Option<u64>, holds: bool, now_ms: u64) -> Option<u64
     since_ms.map(|since_ms| now_ms - since_ms)
 }
 
-/// An empty file whose name tells the next start who has raised the NOSPACE alarm of this member.
-#[derive(Clone)]
-pub struct OriginFile {
-    disk: Arc<dyn Disk>,
-    dir: PathBuf,
-}
-
-impl OriginFile {
-    /// If a crash leaves both, the first one counts.
-    const NAMES: [(Origin, &str); 2] =
-        [(Origin::Operator, "nospace.operator"), (Origin::Quota, "nospace.quota")];
-
-    /// Describes the file in the directory `member`. Does not access the disk.
-    pub fn new(disk: Arc<dyn Disk>, dir: PathBuf) -> OriginFile {
-        OriginFile { disk, dir }
-    }
-
-    /// Returns the saved origin.
-    pub fn load(&self) -> Option<Origin> {
-        Self::NAMES
-            .into_iter()
-            .find(|(_, name)| self.disk.exists(&self.dir.join(name)))
-            .map(|(origin, _)| origin)
-    }
-
-    /// Saves the origin durably.
-    pub fn save(&self, origin: Option<Origin>) -> io::Result<()> {
-        for (named, name) in Self::NAMES {
-            let path = self.dir.join(name);
-            if origin == Some(named) {
-                self.disk.open(&path, Open::create(0o600))?.sync()?;
-            } else if self.disk.exists(&path) {
-                self.disk.remove(&path)?;
-            }
-        }
-        self.disk.sync_dir(&self.dir)
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use super::SpaceAction::{ClearAlarm, Defragment, SaveOrigin};
+    use super::SpaceAction::{ClearAlarm, Defragment};
     use super::*;
 
-    fn keeper(quota_mib: u64, saved: Option<Origin>) -> SpaceKeeper {
-        SpaceKeeper::new(SpaceLimits::new(Some(quota_mib << 20), 1 << 20), saved)
+    const OWN: OwnAlarm = OwnAlarm { member: 2, index: raft::Index(9) };
+
+    fn keeper(quota_mib: u64) -> SpaceKeeper {
+        SpaceKeeper::new(2, SpaceLimits::new(Some(quota_mib << 20), 1 << 20))
     }
 
     fn file(size_mib: u64, free_mib: u64) -> SpaceState {
         SpaceState { size_bytes: size_mib << 20, free_bytes: free_mib << 20, ..SpaceState::default() }
     }
 
-    fn alarmed(state: SpaceState, origin: Option<Origin>) -> SpaceState {
-        SpaceState { has_alarm: true, has_own_alarm: true, origin, ..state }
+    fn alarmed(state: SpaceState) -> SpaceState {
+        SpaceState { has_alarm: true, own_alarm: Some(OWN), ..state }
+    }
+
+    fn step(
+        keeper: &mut SpaceKeeper,
+        second: u64,
+        state: SpaceState,
+        others: &[(u64, Turn)],
+    ) -> Option<SpaceAction> {
+        keeper.observe(second * 1000, state).then(|| keeper.decide(second * 1000, others))?
     }
 
     fn actions(
@@ -215,12 +253,12 @@ mod tests {
         seconds: std::ops::Range<u64>,
         state: SpaceState,
     ) -> Vec<(u64, SpaceAction)> {
-        seconds.filter_map(|second| Some((second, keeper.next_action(second * 1000, state, true)?))).collect()
+        seconds.filter_map(|second| Some((second, step(keeper, second, state, &[])?))).collect()
     }
 
     #[test]
     fn space_must_be_free_for_half_an_hour_without_interruption() {
-        let mut keeper = keeper(2048, None);
+        let mut keeper = keeper(2048);
         assert_eq!(actions(&mut keeper, 0..1700, file(400, 200)), []);
         assert_eq!(actions(&mut keeper, 1700..2000, file(400, 90)), []);
         assert_eq!(actions(&mut keeper, 2000..4000, file(400, 200)), [(3800, Defragment)]);
@@ -229,49 +267,42 @@ mod tests {
 
     #[test]
     fn own_alarm_is_cleared_once_a_defragmentation_has_made_room() {
-        let (mut keeper, own) = (keeper(128, None), Some(Origin::Quota));
-        assert_eq!(actions(&mut keeper, 0..100, alarmed(file(128, 1), own)), [(0, SaveOrigin(own))]);
-        let pinned = actions(&mut keeper, 100..120, alarmed(file(128, 100), own));
+        let mut keeper = keeper(128);
+        assert_eq!(actions(&mut keeper, 0..100, alarmed(file(128, 1))), []);
+        let pinned = actions(&mut keeper, 100..120, alarmed(file(128, 100)));
         assert_eq!(pinned, [100, 102, 106, 114].map(|second| (second, Defragment)));
-        assert_eq!(actions(&mut keeper, 120..200, alarmed(file(120, 0), own)), []);
-        assert_eq!(actions(&mut keeper, 200..203, alarmed(file(28, 0), own)), [(202, ClearAlarm)]);
-        assert_eq!(actions(&mut keeper, 203..300, file(28, 0)), [(203, SaveOrigin(None))]);
+        assert_eq!(actions(&mut keeper, 120..200, alarmed(file(120, 0))), []);
+        assert_eq!(actions(&mut keeper, 200..202, alarmed(file(28, 0))), []);
+        assert_eq!(step(&mut keeper, 202, alarmed(file(28, 0)), &[(3, Turn::Waiting)]), None);
+        assert_eq!(actions(&mut keeper, 203..205, alarmed(file(28, 0))), [(203, ClearAlarm(OWN))]);
     }
 
     #[test]
-    fn alarm_of_an_operator_stays() {
-        let (own, operator) = (Some(Origin::Quota), Some(Origin::Operator));
-        for (saved, applied, size_mib, is_cleared) in [
-            (None, operator, 128, false),
-            (own, operator, 128, false),
-            (operator, None, 128, false),
-            (None, None, 28, false),
-            (None, None, 128, true),
-            (own, None, 28, true),
-        ] {
-            let mut keeper = keeper(128, saved);
-            actions(&mut keeper, 0..1, alarmed(file(size_mib, 0), applied));
-            let later = actions(&mut keeper, 1..100, alarmed(file(28, 0), applied));
-            assert_eq!(
-                later.iter().any(|(_, action)| *action == ClearAlarm),
-                is_cleared,
-                "{saved:?} {applied:?}"
+    fn member_starts_only_if_no_other_has_a_claim_after_its_own() {
+        let mut keeper = keeper(128);
+        let mut next = |other| (step(&mut keeper, 0, file(128, 100), &[other]), keeper.turn());
+        assert_eq!(next((3, Turn::Claimed)), (None, Turn::Claimed));
+        assert_eq!(next((1, Turn::Claimed)), (None, Turn::Waiting));
+        assert_eq!(next((1, Turn::Idle)), (None, Turn::Claimed));
+        assert_eq!(next((3, Turn::Waiting)), (Some(Defragment), Turn::Claimed));
+    }
+
+    #[test]
+    fn defragmentation_keeps_its_turn_only_while_it_makes_progress() {
+        let mut keeper = keeper(128);
+        for second in 0..100 {
+            keeper.observe(
+                second * 1000,
+                SpaceState { is_defragmenting: true, txid: second.min(50), ..file(128, 100) },
             );
+            assert_eq!(keeper.turn() == Turn::Claimed, second <= 60, "{second}");
         }
-    }
-
-    #[test]
-    fn origin_is_kept_current_while_the_member_may_not_act() {
-        let (mut keeper, operator) = (keeper(128, Some(Origin::Quota)), Some(Origin::Operator));
-        let state = alarmed(file(128, 100), operator);
-        assert_eq!(keeper.next_action(0, state, false), Some(SaveOrigin(operator)));
-        assert_eq!(keeper.next_action(1000, state, false), None);
     }
 
     #[test]
     fn tiny_quota_is_left_to_the_operator() {
         for state in [file(4, 3), file(1, 0)] {
-            assert_eq!(actions(&mut keeper(4, None), 0..4000, alarmed(state, Some(Origin::Quota))), []);
+            assert_eq!(actions(&mut keeper(4), 0..4000, alarmed(state)), []);
         }
     }
 }

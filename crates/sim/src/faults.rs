@@ -20,11 +20,12 @@ pub(crate) fn fail_next_sync(disk: &MemDisk, rng: &mut Rng) -> io::Result<String
 
 /// Limits the free space of the disk to a few kilobytes. Returns a description.
 pub(crate) fn fill(disk: &MemDisk, rng: &mut Rng) -> io::Result<String> {
-    // A disk of known capacity reveals how much is used.
-    const HUGE: u64 = 1 << 40;
-    disk.set_capacity(Some(HUGE));
-    let free = disk.free_bytes(Path::new("/"))?;
     let left = rng.below(20_000);
-    disk.set_capacity(Some(HUGE - free + left));
+    disk.leave_free(left);
     Ok(format!("the disk has {left} bytes left"))
+}
+
+/// Returns whether the text of an error is that of a full [`MemDisk`], whatever the member has made of its kind.
+pub(crate) fn is_disk_full(error: &str) -> bool {
+    error.contains("no storage space")
 }

@@ -14,6 +14,7 @@ use replica::{EntryOutcome, RetainedRevisions};
 use store::Store;
 use wal::codec;
 
+use crate::alarm_checker::AlarmChecker;
 use crate::boot::{SNAP_DIR, database, open_store};
 use crate::lease_checker::LeaseChecker;
 use crate::model::{Change, Effect, Model};
@@ -45,6 +46,7 @@ pub(crate) struct Ledger {
     /// A real store that applies the same entries and never crashes.
     reference: Store,
     reference_applied: usize,
+    alarms: AlarmChecker,
 }
 
 impl Ledger {
@@ -66,6 +68,7 @@ impl Ledger {
             revision_times_ms: vec![0; 2],
             reference,
             reference_applied: 0,
+            alarms: AlarmChecker::default(),
         })
     }
 
@@ -174,6 +177,7 @@ impl Ledger {
             if self.canceled.contains(&id) {
                 return Err(format!("request {id} is applied although its client had given up before"));
             }
+            self.alarms.record(&request)?;
             effect = model.apply(&request);
             if !effect.rejected {
                 self.leases.record_applied(entry.index.0, &request)?;

@@ -49,6 +49,7 @@
 //! --seed N` replays one run; `cargo xtask soak --minutes N` runs new seeds. With the feature `mutations`, injected
 //! bugs ([`Mutation`]) prove that the checkers work.
 
+mod alarm_checker;
 mod boot;
 mod cluster;
 mod failure;

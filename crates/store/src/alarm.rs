@@ -14,15 +14,6 @@ use crate::record::damaged;
 /// member checks the user of an alarm when it applies the entry.
 pub const QUOTA_USER: &str = "(quota)";
 
-/// Who has raised the NOSPACE alarm of this member.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Origin {
-    /// The member, at its quota.
-    Quota,
-    /// A client, even if the member had raised it before.
-    Operator,
-}
-
 /// The active alarms.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Alarms {

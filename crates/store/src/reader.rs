@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
@@ -12,7 +12,6 @@ use proto::etcdserverpb as pb;
 use proto::raftpb;
 
 use crate::alarm::Alarms;
-use crate::alarm::Origin;
 use crate::auth::{AuthState, Identity, Session};
 use crate::lease::{Lease, LeaseTable, PAGE_MAX, collect_in_pages};
 use crate::permission::PermissionCheck;
@@ -31,7 +30,7 @@ pub(crate) struct Shared {
     pub auth: ArcSwap<AuthState>,
     pub members: ArcSwap<Members>,
     pub alarms: ArcSwap<Alarms>,
-    pub nospace_origin: Mutex<Option<Origin>>,
+    pub owns_nospace: AtomicBool,
     pub leases: Mutex<LeaseTable>,
     pub storage_version: Mutex<Option<Version>>,
 }
@@ -202,11 +201,17 @@ impl StoreReader {
         })
     }
 
-    /// Returns who has raised the NOSPACE alarm of this member. The database does not record that, so the result is also
-    /// `None` if this process has not applied the entry.
+    /// Returns whether this member has a NOSPACE alarm that no operator has raised. The database does not record that, so
+    /// the result is false after a snapshot from the leader.
     #[must_use]
-    pub fn nospace_origin(&self) -> Option<Origin> {
-        *self.shared.nospace_origin.lock()
+    pub fn owns_nospace(&self) -> bool {
+        self.shared.owns_nospace.load(Ordering::Acquire)
+    }
+
+    /// Returns a number that changes with each commit to the file.
+    #[must_use]
+    pub fn txid(&self) -> u64 {
+        self.backend.read().txid()
     }
 
     /// Returns the size of the file in bytes, including free pages.

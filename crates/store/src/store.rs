@@ -71,7 +71,7 @@ impl Store {
             auth: ArcSwap::new(auth.clone()),
             members: ArcSwap::new(members.clone()),
             alarms: ArcSwap::new(alarms.clone()),
-            nospace_origin: Mutex::default(),
+            owns_nospace: false.into(),
             leases,
             storage_version: Mutex::new(storage_version),
         });
@@ -115,7 +115,7 @@ impl Store {
         self.key_leases = key_leases;
         std::mem::swap(&mut *self.shared.leases.lock(), &mut *shared.leases.lock());
         (self.members, self.alarms) = (members, alarms);
-        *self.shared.nospace_origin.lock() = None;
+        self.shared.owns_nospace.store(false, Ordering::Release);
         self.publish_members();
         self.publish_alarms();
         *self.shared.storage_version.lock() = *shared.storage_version.lock();

@@ -142,6 +142,10 @@ fn defragment_if_due(backend: &mut Backend, config: &Config) -> Result<(), backe
     }
     log::info!("defragmenting", "path" = log::Value::text(config.db_path().display()));
     backend.defragment()?;
+    if let Some(error) = backend.defragment_error() {
+        log::warning!("failed to defragment", "error" = error.to_string());
+        return Ok(());
+    }
     log::info!(
         "finished defragmenting directory",
         "path" = log::Value::text(config.db_path().display()),

@@ -8,6 +8,7 @@ mod metrics;
 pub mod peer;
 mod peer_requests;
 mod pprof;
+mod space;
 mod url;
 
 use std::sync::Arc;

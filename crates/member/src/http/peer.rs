@@ -20,7 +20,7 @@ use crate::peer::codec::{Kind, MESSAGE_BYTES_MAX};
 use crate::peer::identity::{self, header_str};
 use crate::peer::snapshot::ReceiveError;
 use crate::peer::stream_writer::Stream;
-use crate::peer::{client, comparison, parse_id};
+use crate::peer::{client, comparison, parse_id, space};
 
 /// Timeout for the body of a message. The timeout between two chunks is the same as on a stream.
 const BODY_TIMEOUT: Duration = Duration::from_secs(300);
@@ -54,6 +54,7 @@ async fn handle(
         path if path.starts_with(comparison::PREFIX) => {
             super::comparison::serve(member, request.into_parts().0).await
         }
+        path if path.starts_with(space::PREFIX) => super::space::serve(member, request.into_parts().0).await,
         _ => peer_requests::serve(member, request).await,
     }
 }

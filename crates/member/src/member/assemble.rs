@@ -230,6 +230,7 @@ fn new_member(
         backup: Default::default(),
         stop: parts.stop.clone(),
         defragmenting: AtomicUsize::new(0),
+        space: Default::default(),
         proposed_kib: Semaphore::new(budgets.proposals / 1024),
         gateway: GatewayLimits::new(config.max_concurrent_streams, budgets.gateway),
         stats,

@@ -18,6 +18,7 @@ mod pipeline;
 mod probe;
 pub mod rpc_client;
 pub mod snapshot;
+pub mod space;
 mod stream_reader;
 pub mod stream_writer;
 

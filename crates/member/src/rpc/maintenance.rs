@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use backend::SnapshotSource;
+use backend::{DefragmentError, SnapshotSource};
 use bytes::{Bytes, BytesMut};
 use grpc::response_body::{Batch, Message};
 use logging as log;
@@ -25,6 +25,8 @@ use crate::transfers::Transfer;
 const SNAPSHOT_CHUNK: usize = 32 * 1024;
 /// Number of bytes that are read from the database at a time. This takes about 100 µs.
 const SNAPSHOT_READ: usize = 4 * SNAPSHOT_CHUNK;
+/// Time for a read to end, before a defragmentation whose pages it has pinned is repeated once.
+const PINNED_WAIT: Duration = Duration::from_secs(2);
 
 /// Maintenance/Alarm.
 pub async fn alarm(call: Call, request: pb::AlarmRequest) -> Result<pb::AlarmResponse, Status> {
@@ -105,7 +107,15 @@ async fn run_defragmentation(member: Arc<Member>) -> Result<(), Status> {
         "current-db-size-in-use-bytes" = in_use_before,
         "current-db-size-in-use" = golang::size(in_use_before)
     );
-    member.defragment().await?;
+    let mut result = member.defragment().await?;
+    if result == Err(DefragmentError::Pinned) {
+        tokio::time::sleep(PINNED_WAIT).await;
+        result = member.defragment().await?;
+    }
+    if let Err(error) = result {
+        log::warning!("failed to defragment", "error" = error.to_string());
+        return Err(Status::unknown(error.to_string()));
+    }
     let (after, in_use) = (member.store.size_bytes(), member.store.size_in_use_bytes());
     log::info!(
         "finished defragmenting directory",

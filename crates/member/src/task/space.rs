@@ -4,18 +4,17 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use disk::OsDisk;
+use futures_util::future::join_all;
 use logging as log;
-use proto::etcdserverpb::alarm_request::AlarmAction;
-use replica::{OriginFile, SpaceAction, SpaceKeeper, SpaceLimits, SpaceState};
-use store::alarm::Origin;
+use replica::{OriginFile, OwnAlarm, SpaceAction, SpaceKeeper, SpaceLimits, SpaceState, Turn};
 use tokio::task::JoinSet;
 
 use crate::member::Member;
-use crate::status::Status;
+use crate::{peer, status};
 
 const INTERVAL: Duration = Duration::from_millis(500);
-/// Limit on the wait for a compaction. One may follow the other.
-const COMPACTION_WAIT: Duration = Duration::from_secs(60);
+/// Interval while this member waits for its turn or has it.
+const TURN_INTERVAL: Duration = Duration::from_millis(200);
 /// Share of the quota from which its use is logged, and the interval of that line.
 const REPORT_PERCENT: u64 = 80;
 const REPORT_INTERVAL: Duration = Duration::from_secs(600);
@@ -24,86 +23,114 @@ const REPORTED_PREFIXES: usize = 5;
 /// Runs until the member stops.
 pub async fn run(member: Arc<Member>) {
     tokio::select! {
-        () = keep(&member) => {}
+        () = keep(&member), if member.config.auto_defrag => {}
+        () = record_origin(&member) => {}
         () = report(&member) => {}
         () = member.wait_stopping() => {}
     }
 }
 
-/// Executes the decisions of the [`SpaceKeeper`]. The origin of the alarm is saved also during other work and without
-/// `--auto-defrag`: with an outdated record, a later start would clear the alarm of an operator.
+/// Executes the decisions of the [`SpaceKeeper`]. Never waits for the disk, so that a hung disk does not keep the turn.
 async fn keep(member: &Arc<Member>) {
-    let file = origin_file(member);
     let limits = SpaceLimits::new(member.store.quota_bytes(), member.config.max_request_bytes);
-    let (mut keeper, start, mut work) =
-        (SpaceKeeper::new(limits, file.load()), Instant::now(), JoinSet::new());
+    let (mut keeper, start, mut work) = (SpaceKeeper::new(member.id, limits), Instant::now(), JoinSet::new());
+    let now_ms = || start.elapsed().as_millis() as u64;
+    let mut last_error = None;
     loop {
-        tokio::time::sleep(INTERVAL).await;
-        if let Some(Ok(Err(Status { message, .. }))) = work.try_join_next() {
-            log::warning!(
-                "failed to defragment or to clear the alarm NOSPACE; retrying",
-                "error" = message.as_ref()
-            );
+        tokio::time::sleep(if keeper.turn() == Turn::Idle { INTERVAL } else { TURN_INTERVAL }).await;
+        work.try_join_next();
+        let is_defragmenting = !work.is_empty() || member.is_defragmenting();
+        let must_ask = keeper.observe(now_ms(), SpaceState::of(&member.store, member.id, is_defragmenting));
+        *member.space.turn.lock() = keeper.turn();
+        if !must_ask {
+            continue;
         }
-        let (now_ms, may_act) =
-            (start.elapsed().as_millis() as u64, member.config.auto_defrag && work.is_empty());
-        match keeper.next_action(now_ms, SpaceState::of(&member.store, member.id), may_act) {
+        let others = ask_turns(member).await;
+        match keeper.decide(now_ms(), &others) {
             None => {}
-            Some(SpaceAction::SaveOrigin(origin)) => {
-                let file = file.clone();
-                member.background.run(move || save(&file, origin)).await;
-            }
             Some(SpaceAction::Defragment) => drop(work.spawn(defragment(member.clone()))),
-            Some(SpaceAction::ClearAlarm) => drop(work.spawn(clear_alarm(member.clone()))),
+            Some(SpaceAction::ClearAlarm(alarm)) => {
+                let error = clear_alarm(member, alarm).await.err();
+                if let Some(error) = error.clone().filter(|_| error != last_error) {
+                    log::warning!(
+                        "the leader has not cleared this member's alarm NOSPACE; if it stays, run `etcdctl alarm disarm`",
+                        "error" = error
+                    );
+                }
+                last_error = error;
+            }
         }
     }
 }
 
-/// Saves an origin that has changed just before the stop. Blocks on disk I/O.
-pub fn finish(member: &Member) {
-    let file = origin_file(member);
-    let origin = member.store.nospace_origin();
-    if origin.is_some() && origin != file.load() {
-        save(&file, origin);
+async fn ask_turns(member: &Member) -> Vec<(u64, Turn)> {
+    let members = member.store.members();
+    let others: Vec<_> = members.list.values().filter(|other| other.id != member.id).collect();
+    let turns = join_all(others.iter().map(|other| peer::space::turn(&member.peers, other))).await;
+    others.iter().map(|other| other.id).zip(turns).collect()
+}
+
+/// Keeps the [`OriginFile`] current, also without `--auto-defrag`, which the next start may have.
+async fn record_origin(member: &Arc<Member>) {
+    let (mut saved, mut has_failed) = (None, false);
+    loop {
+        let alarm = OwnAlarm::of(&member.store, member.id);
+        if std::mem::replace(&mut saved, alarm) != alarm || has_failed {
+            let file = origin_file(member);
+            let Some(result) = member.background.run(move || file.save(alarm)).await else { return };
+            if !std::mem::replace(&mut has_failed, result.is_err()) {
+                result.unwrap_or_else(log_unsaved);
+            }
+        }
+        let _ = tokio::time::timeout(INTERVAL, member.space.raised.notified()).await;
     }
+}
+
+/// Updates the [`OriginFile`] at the stop. Blocks on disk I/O.
+pub fn finish(member: &Member) {
+    origin_file(member).save(OwnAlarm::of(&member.store, member.id)).unwrap_or_else(log_unsaved);
 }
 
 fn origin_file(member: &Member) -> OriginFile {
     OriginFile::new(Arc::new(OsDisk), member.config.member_dir())
 }
 
-fn save(file: &OriginFile, origin: Option<Origin>) {
-    if let Err(error) = file.save(origin) {
-        log::warning!("failed to record who has raised the alarm NOSPACE", "error" = error.to_string());
-    }
+fn log_unsaved(error: std::io::Error) {
+    log::warning!(
+        "failed to record who has raised the alarm NOSPACE; after a restart, it may need `etcdctl alarm disarm`",
+        "error" = error.to_string()
+    );
 }
 
-async fn clear_alarm(member: Arc<Member>) -> Result<(), Status> {
-    // An operator may have raised the alarm again in an entry that this member has not applied.
-    member.linearize().await?;
-    if member.store.nospace_origin() != Some(Origin::Operator) {
-        member.propose_nospace(AlarmAction::Deactivate).await?;
-        log::info!(
-            "cleared the alarm NOSPACE of this member, because the database has room again",
-            "current-db-size" = golang::size(member.store.size_bytes())
-        );
+async fn clear_alarm(member: &Member, alarm: OwnAlarm) -> Result<(), String> {
+    let members = member.store.members();
+    let leader =
+        members.list.get(&member.leadership.soft_state().leader.0).ok_or(status::NO_LEADER.message)?;
+    if leader.id == member.id {
+        member.clear_nospace(alarm).await.map_err(|status| status.message)?;
+    } else {
+        peer::space::clear_alarm(&member.peers, leader, alarm.index).await?;
     }
+    log::info!(
+        "cleared the alarm NOSPACE of this member, because the database has room again",
+        "current-db-size" = golang::size(member.store.size_bytes())
+    );
     Ok(())
 }
 
 /// Unlike a defragmentation that a client requests, this one is not reported to the gRPC health service.
-async fn defragment(member: Arc<Member>) -> Result<(), Status> {
-    let deadline = Instant::now() + COMPACTION_WAIT;
-    while member.with_store(|store| store.needs_maintenance()).await? && Instant::now() < deadline {
-        tokio::time::sleep(INTERVAL).await;
-    }
+async fn defragment(member: Arc<Member>) {
     let (start, before) = (Instant::now(), member.store.size_bytes());
     log::info!(
         "starting automatic defragmentation",
         "current-db-size" = golang::size(before),
         "current-db-size-in-use" = golang::size(member.store.size_in_use_bytes())
     );
-    member.defragment().await?;
+    let Ok(result) = member.defragment().await else { return };
+    if let Err(error) = result {
+        log::warning!("postponed automatic defragmentation", "error" = error.to_string());
+        return;
+    }
     member.stats.metrics.etcd_disk_backend_defrag_duration_seconds.observe_time(start.elapsed());
     let after = member.store.size_bytes();
     log::info!(
@@ -112,7 +139,6 @@ async fn defragment(member: Arc<Member>) -> Result<(), Status> {
         "released" = golang::size(before.saturating_sub(after)),
         "took" = start.elapsed()
     );
-    Ok(())
 }
 
 /// Logs what fills the database while it is close to its quota.

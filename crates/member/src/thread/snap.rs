@@ -37,7 +37,10 @@ pub fn run(
                     let _ = wal.push(LogJob::RecordSnapshot(record));
                 }
             }
-            (_, Err(error)) if !step.is_purge() => failure.set("failed to save Raft snapshot", &error),
+            (_, Err(error)) if step.is_fatal(&error) => failure.set("failed to save Raft snapshot", &error),
+            (FileStep::SaveSnapshot, Err(error)) => {
+                log::warning!("skipped a Raft snapshot; free some disk space", "error" = error.to_string());
+            }
             (FileStep::RemoveReceived, Err(error)) => {
                 log::warning!("failed to remove old databases of snapshots", "error" = error.to_string());
             }

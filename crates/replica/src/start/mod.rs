@@ -295,6 +295,9 @@ impl DataDir {
         }
         // The commit index in the WAL may be outdated, because a change of it alone is not synced.
         log.hard_state.commit = log.hard_state.commit.max(snapshot).max(Index(store.consistent_index()));
+        let origin =
+            crate::OriginFile::new(self.database.disk.clone(), disk::parent(&self.database.dir).into());
+        origin.recover(&mut store, &log.entries, self.log.mutation);
         if options.force_new_cluster {
             force::new_cluster(env, &self.database, &mut log, &store, ids.member)?;
         }

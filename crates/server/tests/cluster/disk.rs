@@ -108,10 +108,7 @@ fn member_with_a_full_wal_disk_exits_and_keeps_acknowledged_writes() {
     // The space of the current segment is already allocated, but not that of the next one.
     let acknowledged = put_until_error(&cluster);
     assert_exits_with_enospc(&mut cluster, "failed to save Raft hard state and entries");
-    // The next start fails when it creates a backup of the segment with the incomplete record.
-    cluster.spawn(0);
-    assert_exits_with_enospc(&mut cluster, ".wal.broken");
-    cluster.nodes[0].disk.as_ref().expect("a small disk").free();
+    cluster.nodes[0].disk.as_ref().expect("a small disk").free_some(2 << 20);
     cluster.restart(0);
     let output = cluster.ctl(0, &["get", "k/", "--prefix", "--count-only", "-w", "fields"]);
     let count = output.lines().find_map(|line| line.strip_prefix("\"Count\" : ")?.parse::<i64>().ok());

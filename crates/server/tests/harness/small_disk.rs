@@ -52,6 +52,12 @@ impl SmallDisk {
         fs::remove_file(self.ballast()).expect("a deleted file");
     }
 
+    /// Frees `bytes` of a disk that was filled.
+    pub fn free_some(&self, bytes: u64) {
+        let file = File::options().write(true).open(self.ballast()).expect("a filled disk");
+        file.set_len(file.metadata().expect("a length").len() - bytes).expect("a shorter file");
+    }
+
     /// Blocks all writes and syncs.
     pub fn freeze(&self) {
         assert!(self.fsfreeze("--freeze"), "fsfreeze failed");

@@ -31,6 +31,8 @@ pub(super) struct Member {
     pub has_disk_fault: bool,
     /// The delay of each [`File`].
     pub delays: [Delay; File::ALL.len()],
+    /// The disk stays nearly full until this time, also if the process ends.
+    pub full_until_ms: Option<u64>,
     pub departure: Option<Departure>,
     /// Relative frequency of each action, drawn for each process. Members with a slow disk rarely write.
     pub weights: Vec<u64>,
@@ -48,6 +50,7 @@ impl Member {
             next_tick_ms: 0,
             has_disk_fault: false,
             delays: Default::default(),
+            full_until_ms: None,
             departure: None,
             weights: Vec::new(),
         }

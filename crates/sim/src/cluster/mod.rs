@@ -9,6 +9,7 @@ mod convergence;
 mod damage;
 mod evidence;
 mod faults;
+mod full_disk;
 mod locks;
 mod member;
 mod membership;

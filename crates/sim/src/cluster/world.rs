@@ -491,6 +491,7 @@ impl World {
             return Err(format!("member {id} exited without a fault: {reason}"));
         }
         self.trace(id, || format!("--- exits: {reason}"));
+        self.check_start_with_little_space(id, &reason)?;
         self.cut_power(id);
         Ok(())
     }
@@ -501,9 +502,14 @@ impl World {
         self.end_process(id);
         let seed = self.rng.next();
         if let Some(member) = self.members.get_mut(&id) {
-            member.disk.set_capacity(None);
+            member
+                .full_until_ms
+                .take_if(|until_ms| !self.faults_enabled || *until_ms <= self.ledger.leases.now_ms);
+            if member.full_until_ms.is_none() {
+                member.disk.set_capacity(None);
+            }
             member.disk = member.disk.crash(seed);
-            member.has_disk_fault = false;
+            member.has_disk_fault = member.full_until_ms.is_some();
         }
     }
 

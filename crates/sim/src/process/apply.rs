@@ -202,7 +202,7 @@ impl Process {
     /// A step of a defragmentation. If a write buffer is sealed, the step commits it before [`Process::commit`] does.
     pub(super) fn defragment(&mut self) -> ActionResult {
         if self.committer.is_defragmenting() {
-            self.committer.commit_sealed().map_err(exit_with_context("defragment"))?;
+            self.commit_defragment_step()?;
         }
         self.is_defragmentation_scheduled = self.committer.is_defragmenting();
         Ok("defragment".into())

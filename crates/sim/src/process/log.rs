@@ -74,8 +74,8 @@ impl Process {
                 self.to_log.extend(output.record.map(LogJob::RecordSnapshot));
                 Ok(line)
             }
-            Err(error) if step.is_purge() => Ok(format!("files: {step:?} failed: {error}")),
-            Err(error) => Err(exit_with_context("save snapshot")(error)),
+            Err(error) if !step.is_fatal(&error) => Ok(format!("files: {step:?} failed: {error}")),
+            Err(error) => Err(super::space::optional_work_failed("save snapshot", error)),
         }
     }
 

@@ -226,7 +226,7 @@ pub(crate) struct Process {
     ahead_ms: u64,
     compaction: AutoCompaction,
     retain: RetainedRevisions,
-    space: replica::SpaceKeeper,
+    pub space: space::Space,
     /// Time of the next call of [`AutoCompaction::due_revision`].
     next_compaction_ms: u64,
     /// Due leases were collected and wait for a linearizable read.
@@ -368,7 +368,7 @@ impl Process {
             ahead_ms: 1_000_000 + seed % 1_000_000,
             next_compaction_ms: now_ms + compaction.interval_ms().min(COMPACTION_INTERVAL_MAX_MS),
             retain,
-            space: space::new_keeper(disk),
+            space: space::Space::new(identity.member, mutation),
             compaction,
             confirms_leases: false,
             local_reads: None,

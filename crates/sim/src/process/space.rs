@@ -2,15 +2,20 @@
 
 use std::sync::Arc;
 
-use disk::MemDisk;
+use disk::Disk;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::alarm_request::AlarmAction;
-use replica::{ControlJob, OriginFile, SpaceAction, SpaceKeeper, SpaceLimits, SpaceState};
+use replica::{
+    ApplyJob, ControlJob, OriginFile, OwnAlarm, SpaceAction, SpaceKeeper, SpaceLimits, SpaceState, Turn,
+};
+use store::alarm::QUOTA_USER;
 
 use super::{Halt, Process, exit_with_context};
 use crate::boot::SNAP_DIR;
-use crate::workload;
+use crate::{Mutation, faults, workload};
 
+/// Time for which a defragmentation must keep its turn even without progress.
+const TURN_MS: u64 = 10_000;
 /// The usual requests of a run do not reach this quota.
 pub(crate) const QUOTA_BYTES: u64 = 256 << 10;
 const LIMITS: SpaceLimits = SpaceLimits {
@@ -20,46 +25,111 @@ const LIMITS: SpaceLimits = SpaceLimits {
     free_ms_min: 5000,
 };
 
-fn origin_file(disk: &MemDisk) -> OriginFile {
-    OriginFile::new(Arc::new(disk.clone()), disk::parent(SNAP_DIR.as_ref()).into())
+pub(crate) struct Space {
+    pub keeper: SpaceKeeper,
+    /// Set while the other members must wait for an automatic defragmentation.
+    pub turn_since_ms: Option<u64>,
+    /// Content of the [`OriginFile`].
+    saved: Option<OwnAlarm>,
 }
 
-pub(super) fn new_keeper(disk: &MemDisk) -> SpaceKeeper {
-    SpaceKeeper::new(LIMITS, origin_file(disk).load())
+impl Space {
+    pub fn new(id: u64, mutation: Option<Mutation>) -> Space {
+        let mut keeper = SpaceKeeper::new(id, LIMITS);
+        keeper.inject(mutation);
+        Space { keeper, turn_since_ms: None, saved: None }
+    }
+}
+
+/// Classifies a fatal error of optional work.
+pub(super) fn optional_work_failed(what: &'static str, error: impl std::fmt::Display) -> Halt {
+    if faults::is_disk_full(&error.to_string()) {
+        return Halt::Violation(format!("optional work ends the member: {what}: {error}"));
+    }
+    exit_with_context(what)(error)
 }
 
 impl Process {
-    /// Raises the alarm at the quota, as the next write of a client would, and executes a decision of the keeper.
-    pub fn keep_space(&mut self, now_ms: u64) -> Result<Option<SpaceAction>, Halt> {
-        let reader = self.store().reader();
-        if reader.size_bytes() >= QUOTA_BYTES && !reader.alarms().is_active(pb::AlarmType::Nospace) {
-            self.propose_nospace(AlarmAction::Activate, store::alarm::QUOTA_USER);
-        }
-        let may_act = !self.store().needs_maintenance() && !self.store().is_defragmenting();
-        let action =
-            self.space.next_action(self.clock_ms(now_ms), SpaceState::of(&reader, self.id()), may_act);
-        match action {
-            Some(SpaceAction::SaveOrigin(origin)) => {
-                origin_file(&self.disk)
-                    .save(origin)
-                    .map_err(exit_with_context("save the origin of an alarm"))?;
-            }
-            Some(SpaceAction::Defragment) => self.to_apply.push_back(ControlJob::Defragment.into()),
-            Some(SpaceAction::ClearAlarm) => {
-                self.propose_nospace(AlarmAction::Deactivate, store::alarm::QUOTA_USER)
-            }
-            None => {}
-        }
-        Ok(action)
+    /// Returns whether a defragmentation is queued or running.
+    pub fn is_defragmenting(&self) -> bool {
+        let is_start = |job: &ApplyJob| matches!(job, ApplyJob::Control(ControlJob::Defragment));
+        self.store().is_defragmenting() || self.to_apply.iter().any(is_start)
     }
 
-    /// Raises or clears the NOSPACE alarm of this member as `user`.
-    pub fn propose_nospace(&mut self, action: AlarmAction, user: &str) {
-        let alarm = pb::AlarmRequest {
-            action: action.into(),
-            member_id: self.id(),
-            alarm: pb::AlarmType::Nospace.into(),
-        };
+    /// Commits a step. Unless it includes a write buffer, it must survive a full disk and leave a reserve.
+    pub(super) fn commit_defragment_step(&mut self) -> Result<(), Halt> {
+        let before = self.disk.left_bytes().unwrap_or(0);
+        let committed = self.committer.commit_sealed().map(drop);
+        if !self.to_commit.is_empty() {
+            return committed.map_err(exit_with_context("commit"));
+        }
+        committed.map_err(|error| optional_work_failed("defragment", error))?;
+        let after = self.disk.left_bytes().unwrap_or(0);
+        let has_size = self.disk.free_bytes(SNAP_DIR.as_ref()).is_ok_and(|bytes| bytes < u64::MAX);
+        if after < before / 2 && (has_size || self.mutation == Some(Mutation::FreeSpaceIgnored)) {
+            return Err(Halt::Violation(format!(
+                "a defragmentation leaves no reserve: {after} of {before} bytes"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Returns whether the [`OriginFile`] claims an alarm that is no longer the member's own.
+    pub fn has_outdated_origin(&self) -> bool {
+        self.space.saved.is_some() && !self.store().reader().owns_nospace()
+    }
+
+    /// Updates the [`OriginFile`]. Only a power loss ends the process.
+    pub fn record_origin(&mut self) -> Result<(), Halt> {
+        let alarm = OwnAlarm::of(&self.store().reader(), self.id());
+        if alarm == self.space.saved {
+            return Ok(());
+        }
+        match OriginFile::new(Arc::new(self.disk.clone()), disk::parent(SNAP_DIR.as_ref()).into()).save(alarm)
+        {
+            Ok(()) => self.space.saved = alarm,
+            Err(error) if self.disk.has_lost_power() => {
+                return Err(exit_with_context("record an alarm")(error));
+            }
+            Err(_) => {}
+        }
+        Ok(())
+    }
+
+    /// Raises the alarm at the quota, as the next write of a client would, and lets the keeper decide. The caller passes
+    /// [`SpaceAction::ClearAlarm`] to the leader.
+    pub fn keep_space(&mut self, now_ms: u64, others: &[(u64, Turn)]) -> Option<SpaceAction> {
+        let (reader, now_ms, is_defragmenting) =
+            (self.store().reader(), self.clock_ms(now_ms), self.is_defragmenting());
+        if reader.size_bytes() >= QUOTA_BYTES && !reader.alarms().is_active(pb::AlarmType::Nospace) {
+            self.propose_nospace(self.id(), AlarmAction::Activate, QUOTA_USER);
+        }
+        self.space.turn_since_ms.take_if(|since_ms| !is_defragmenting || now_ms >= *since_ms + TURN_MS);
+        let (state, keeper) = (SpaceState::of(&reader, self.id(), is_defragmenting), &mut self.space.keeper);
+        let action = keeper.observe(now_ms, state).then(|| keeper.decide(now_ms, others))??;
+        if action == SpaceAction::Defragment {
+            self.space.turn_since_ms = Some(now_ms);
+            self.to_apply.push_back(ControlJob::Defragment.into());
+        }
+        Some(action)
+    }
+
+    /// Clears the alarm of a member, if this one leads.
+    pub fn clear_nospace(&mut self, alarm: OwnAlarm) {
+        let (alarm, mut precondition) = alarm.clear_request(self.node().raft().soft_state().term);
+        precondition.read_set.take_if(|_| self.mutation == Some(Mutation::AlarmClearedUnconditionally));
+        self.next_id += 1;
+        let data = workload::encode(self.next_id, |request| {
+            request.header.get_or_insert_default().username = QUOTA_USER.into();
+            request.alarm = Some(alarm);
+        });
+        self.propose_as_leader(self.next_id, data, precondition);
+    }
+
+    /// Raises or clears the NOSPACE alarm of a member as `user`.
+    pub fn propose_nospace(&mut self, member_id: u64, action: AlarmAction, user: &str) {
+        let alarm =
+            pb::AlarmRequest { action: action.into(), member_id, alarm: pb::AlarmType::Nospace.into() };
         self.propose_unawaited(|request| {
             request.header.get_or_insert_default().username = user.into();
             request.alarm = Some(alarm);

@@ -1,14 +1,22 @@
 //! Alarm requests.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Release;
 
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 
-use crate::alarm::{Origin, QUOTA_USER};
+use crate::alarm::QUOTA_USER;
 use crate::{Outcome, Response, Store};
 
 impl Store {
+    /// Records that no operator has raised the NOSPACE alarm of `member`, if that is this member and has the alarm.
+    pub fn claim_nospace(&mut self, member: u64) {
+        let is_raised =
+            self.alarms.list(pb::AlarmType::Nospace.into()).iter().any(|alarm| alarm.member_id == member);
+        self.shared.owns_nospace.store(is_raised && member == self.options.member_id, Release);
+    }
+
     pub(super) fn alarm(&mut self, r: &pb::AlarmRequest, user: &str, outcome: &mut Outcome) -> Response {
         let member = pb::AlarmMember { member_id: r.member_id, alarm: r.alarm };
         let is_none = r.alarm == i32::from(pb::AlarmType::None);
@@ -25,11 +33,11 @@ impl Store {
             _ => Vec::new(),
         };
         if r.alarm() == pb::AlarmType::Nospace && r.member_id == self.options.member_id {
-            let mut origin = self.shared.nospace_origin.lock();
+            let owns = &self.shared.owns_nospace;
             match r.action() {
-                AlarmAction::Activate if user != QUOTA_USER => *origin = Some(Origin::Operator),
-                AlarmAction::Activate if outcome.alarms_changed => *origin = Some(Origin::Quota),
-                AlarmAction::Deactivate => *origin = None,
+                AlarmAction::Activate if user != QUOTA_USER => owns.store(false, Release),
+                AlarmAction::Activate if outcome.alarms_changed => owns.store(true, Release),
+                AlarmAction::Deactivate => owns.store(false, Release),
                 AlarmAction::Activate | AlarmAction::Get => {}
             }
         }
