@@ -59,6 +59,8 @@ pub struct ApplyOutput {
 pub enum Compaction {
     /// Records are deleted faster than they are committed. Nothing is done until [`ControlJob::Committed`].
     Delayed,
+    /// The disk has no space for the pages that a step changes. The caller tries again after a pause.
+    Postponed,
     /// More records must be processed.
     Unfinished,
     /// The compaction is complete. No further step is needed.
@@ -321,7 +323,11 @@ impl Applier {
 
     /// Returns whether a compaction has used up its share of the next commit.
     fn is_full_of_deletes(&self) -> bool {
-        self.store.backend().pending_prune_cost() >= PRUNE_COST_MAX.min(self.limits.bytes)
+        self.store.backend().pending_prune_cost() >= self.prune_cost_max()
+    }
+
+    fn prune_cost_max(&self) -> usize {
+        PRUNE_COST_MAX.min(self.limits.bytes)
     }
 
     fn ops_max(&self) -> usize {
@@ -412,10 +418,23 @@ impl Applier {
             self.is_compaction_scheduled = false;
             return Ok(Compaction::Canceled);
         }
-        if self.is_committing() && self.is_full_of_deletes() {
+        let Database { disk, dir, .. } = &self.database;
+        let (free_bytes, batch_bytes) =
+            (disk.free_bytes(dir).unwrap_or(u64::MAX), self.prune_cost_max() as u64);
+        // If space is short, each step is committed alone, so that the next one can reuse the pages that it frees.
+        let is_short = free_bytes < disk::with_reserve(2 * batch_bytes);
+        if self.is_committing()
+            && (self.is_full_of_deletes() || is_short && self.committed < self.flush_target)
+        {
             return Ok(Compaction::Delayed);
         }
+        if free_bytes < batch_bytes && disk.copies_on_write(dir) {
+            return Ok(Compaction::Postponed);
+        }
         let more = self.store.maintain(budget).map_err(Fatal::with_context("failed to compact"))?;
+        if is_short && self.store.backend().pending_prune_cost() > 0 {
+            self.seal_soon();
+        }
         self.is_compaction_scheduled = more;
         Ok(if more { Compaction::Unfinished } else { Compaction::Finished })
     }
@@ -517,9 +536,13 @@ mod tests {
     use super::*;
 
     fn new_applier() -> Applier {
+        applier_on(MemDisk::new(0))
+    }
+
+    fn applier_on(disk: MemDisk) -> Applier {
         let options =
             backend::Options { growth_bytes: 32 << 10, map_min_bytes: 256 << 10, ..Default::default() };
-        let database = Database::new(Arc::new(MemDisk::new(0)), "/snap".into(), options);
+        let database = Database::new(Arc::new(disk), "/snap".into(), options);
         database.create_dir().unwrap();
         let store = Store::open(database.open().unwrap(), store::Options::default()).unwrap();
         Applier::new(store, database, BufferLimits { ops: 10, bytes: 1000 }, Index(0))
@@ -570,6 +593,18 @@ mod tests {
         assert!(applier.store().is_defragmenting() && applier.take_output().unwrap().starts_defragmentation);
         put_and_compact(&mut applier);
         assert!(applier.take_output().unwrap().starts_compaction);
+    }
+
+    #[test]
+    fn compaction_waits_for_space_only_if_overwriting_takes_some() {
+        let disk = MemDisk::new(0);
+        let mut applier = applier_on(disk.clone());
+        put_and_compact(&mut applier);
+        disk.leave_free(0);
+        for (copies, expected) in [(true, Compaction::Postponed), (false, Compaction::Unfinished)] {
+            disk.set_copy_on_write(copies);
+            assert_eq!(applier.compact(1).unwrap(), expected);
+        }
     }
 
     #[test]

@@ -30,6 +30,8 @@ const MAP_STEP: u64 = 1 << 30;
 /// Maximum number of bytes truncated in one step. While a file system frees space, it can block other writes and page
 /// faults in the mapping (docs/decisions/0015).
 const TRUNCATE_BYTES_MAX: u64 = 4 << 20;
+/// With less free disk space, a compaction only rewrites the leaves from which it deletes.
+const REPACK_FREE_BYTES_MIN: u64 = 64 << 20;
 /// Maximum number of pages in one vectored write.
 const RUN_PAGES: usize = 1024;
 
@@ -166,7 +168,9 @@ impl Db {
         buffer: &WriteBuffer,
         phase_done: &mut dyn FnMut(Phase),
     ) -> Result<Arc<Snapshot>, Error> {
+        let repacks = buffer.prune_cost() == 0 || self.space.free_bytes() >= REPACK_FREE_BYTES_MIN;
         let change = |tx: &mut Tx<'_>| {
+            tx.repacks = repacks;
             Bucket::ALL.into_iter().try_for_each(|bucket| {
                 buffer.for_each_change(bucket, |key, value| match value {
                     Some(value) => tx.put(bucket, key.clone(), value.clone()),

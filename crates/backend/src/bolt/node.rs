@@ -93,6 +93,8 @@ pub(crate) trait PageStore {
     fn write(&mut self, image: Vec<u8>) -> Result<PageId, Error>;
     /// Returns the number of pages in the largest gap, if so many pages are free that the file should not grow.
     fn gap_to_fill(&self) -> Option<usize>;
+    /// Returns whether a leaf with much padding is packed with its neighbour, which is then written too.
+    fn repacks(&self) -> bool;
     /// Frees pages that are no longer part of the tree.
     fn free(&mut self, extent: Extent);
 }
@@ -435,6 +437,8 @@ fn rebalance(node: &mut Node, pages: &Pages, fill: Fill, store: &mut dyn PageSto
             }
             items.remove(at);
             node.needs_rebalance = true;
+        } else if fill == Fill::Packed && matches!(child.items, Items::Leaf(_)) && !store.repacks() {
+            at += 1;
         } else if items.len() == 1 {
             break;
         } else {

@@ -26,6 +26,8 @@ pub(super) struct Tx<'a> {
     pub(super) freelist: &'a mut Freelist,
     /// Whether a defragmentation moves pages. The root page then moves too, even if no bucket has changed.
     pub(super) is_relocating: bool,
+    /// See [`PageStore::repacks`].
+    pub(super) repacks: bool,
     txid: u64,
     pub(super) hwm: PageId,
     out: Vec<NewPage>,
@@ -72,6 +74,7 @@ impl<'a> Tx<'a> {
             base,
             freelist,
             is_relocating: false,
+            repacks: true,
             txid,
             hwm,
             out: Vec::new(),
@@ -187,6 +190,10 @@ impl PageStore for Tx<'_> {
         // A defragmentation closes the gaps without adding padding.
         let has_excess = !self.is_relocating && self.freelist.free_pages() > slack(self.hwm);
         has_excess.then(|| self.freelist.largest_extent() as usize)
+    }
+
+    fn repacks(&self) -> bool {
+        self.repacks
     }
 
     fn free(&mut self, extent: Extent) {

@@ -87,6 +87,8 @@ pub struct State {
     next_step: Option<Instant>,
     /// Whether that step also waits for a commit, whose report wakes the thread.
     is_step_delayed: bool,
+    /// Whether the compaction waits for disk space.
+    is_postponed: bool,
     /// Start of the current compaction.
     compaction_begun: Option<Instant>,
     /// Callbacks of the flushes that are not complete, oldest first.
@@ -243,7 +245,16 @@ impl Apply {
         let start = Instant::now();
         let progress = self.applier.compact(budget)?;
         self.state.is_step_delayed = progress == Compaction::Delayed;
+        let was_postponed =
+            std::mem::replace(&mut self.state.is_postponed, progress == Compaction::Postponed);
         let is_finished = match progress {
+            Compaction::Postponed => {
+                if !was_postponed {
+                    log::warning!("postponed a compaction, because the disk is full; free some space");
+                }
+                self.state.next_step = Some(start + Duration::from_secs(1));
+                return Ok(());
+            }
             Compaction::Delayed => return Ok(()),
             Compaction::Canceled => {
                 self.state.next_step = None;

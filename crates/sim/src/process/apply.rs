@@ -212,7 +212,8 @@ impl Process {
     pub(super) fn compact(&mut self, env: &mut Env<'_>) -> ActionResult {
         let budget = 1 + env.rng.below(12) as usize;
         let done = self.applier.compact(budget).map_err(exit_with_context("compact"))?;
-        self.is_compaction_scheduled = matches!(done, Compaction::Delayed | Compaction::Unfinished);
+        self.is_compaction_scheduled =
+            matches!(done, Compaction::Delayed | Compaction::Postponed | Compaction::Unfinished);
         Ok(format!("compact {budget} records: {done:?}{}", self.dispatch_buffer()?))
     }
 
