@@ -26,6 +26,8 @@ pub struct Stats {
     pub wal_syncs: SyncTimer,
     /// Commits of the backend, each of which writes and syncs the bolt file.
     pub backend_commits: SyncTimer,
+    /// Whether a compaction waits for disk space.
+    pub is_compaction_postponed: std::sync::atomic::AtomicBool,
     /// The expiry of each certificate file at the last check, ordered by path.
     pub certificates: Mutex<Vec<tls::Expiry>>,
     /// Whether RPCs have histograms of durations.
@@ -49,6 +51,7 @@ impl Stats {
             metrics: Metrics::new(),
             wal_syncs: SyncTimer::new(),
             backend_commits: SyncTimer::new(),
+            is_compaction_postponed: false.into(),
             certificates: Mutex::default(),
             is_extensive,
             calls: std::array::from_fn(|_| OnceLock::new()),

@@ -374,6 +374,11 @@ pub async fn compact(call: Call, request: pb::CompactionRequest) -> Result<pb::C
 /// Waits until the records of a compaction are deleted and committed to disk.
 async fn wait_for_physical_compaction(member: &Member, revision: i64) -> Result<(), Status> {
     while member.store.compaction_done() < revision {
+        if member.stats.is_compaction_postponed.load(std::sync::atomic::Ordering::Relaxed) {
+            return Err(Status::unknown(
+                "the compaction is accepted, but there is no space left on device to finish it: free some disk space",
+            ));
+        }
         tokio::select! {
             () = tokio::time::sleep(std::time::Duration::from_millis(5)) => {}
             () = member.wait_stopping() => return Err(status::STOPPED),

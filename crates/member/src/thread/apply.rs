@@ -5,6 +5,7 @@
 //! and 0012).
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use ::raft::{Entry, Snapshot};
@@ -87,8 +88,6 @@ pub struct State {
     next_step: Option<Instant>,
     /// Whether that step also waits for a commit, whose report wakes the thread.
     is_step_delayed: bool,
-    /// Whether the compaction waits for disk space.
-    is_postponed: bool,
     /// Start of the current compaction.
     compaction_begun: Option<Instant>,
     /// Callbacks of the flushes that are not complete, oldest first.
@@ -246,7 +245,7 @@ impl Apply {
         let progress = self.applier.compact(budget)?;
         self.state.is_step_delayed = progress == Compaction::Delayed;
         let was_postponed =
-            std::mem::replace(&mut self.state.is_postponed, progress == Compaction::Postponed);
+            self.stats.is_compaction_postponed.swap(progress == Compaction::Postponed, Relaxed);
         let is_finished = match progress {
             Compaction::Postponed => {
                 if !was_postponed {
