@@ -82,6 +82,7 @@ statuses! {
     TOO_MANY_REQUESTS = Unknown "etcdserver: too many requests";
     NOT_ENOUGH_STARTED = Unknown "etcdserver: re-configuration failed due to not enough started members";
     NOT_PRIMARY_LESSOR = Unknown "not a primary lessor";
+    TRANSFER_DECLINED = FailedPrecondition "etcdserver: the transferee declines to lead, because its disk stalls or its data is suspect; choose another member";
     TIMEOUT_TRANSFER = Unknown "etcdserver: request timed out, leader transfer took too long";
     PROPOSAL_DROPPED = Unknown "raft proposal dropped";
     // Not in etcd, which would panic.

@@ -120,12 +120,22 @@ impl Fitness {
     fn resign(&mut self, raft: &mut Raft, cause: Unfit, now: u64) -> Option<Resignation> {
         if let Unfit::Stalled(Stall::Log, ticks) = cause {
             // This member cannot vote. A commit that it has no part in shows that the others can do without it.
-            if raft.committed() <= raft.persisted_index() {
-                return None;
-            }
-            if self.hangs() && ticks > self.stall_ticks * HUNG_FACTOR + 2 * self.election_ticks {
+            let is_outrun = raft.committed() > raft.persisted_index();
+            let steps_down = if is_outrun {
+                self.hangs() && ticks > self.stall_ticks * HUNG_FACTOR + 2 * self.election_ticks
+            } else {
+                // A voter that this member cannot reach, or that needs a snapshot from it, may complete their quorum.
+                ticks / 2 >= self.stall_ticks
+                    && raft.progress().any(|peer| peer.matched > raft.persisted_index())
+                    && self.delivery.has_spare_quorum(raft)
+            };
+            if steps_down {
+                // Unlike a transfer, this also helps if the successor cannot be reached.
                 raft.step_down();
                 return Some(Resignation { cause, to: None });
+            }
+            if !is_outrun {
+                return None;
             }
         }
         let pause_timeouts = self.offers.rounds.min(if self.hangs() { 1 } else { PAUSE_TIMEOUTS_MAX });

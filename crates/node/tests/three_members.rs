@@ -576,3 +576,11 @@ fn refuted_evidence_is_ignored_for_a_while() {
     };
     assert_eq!([49, 99, 150, 0].map(|ticks| believes(&mut cluster, ticks)), [true, false, false, true]);
 }
+
+#[test]
+fn hung_leader_that_reaches_only_one_follower_steps_down() {
+    let mut cluster = hanging(&[1], &[]);
+    cluster.isolated = Some(3);
+    cluster.tick_all(25);
+    assert_eq!(cluster.nodes[&1].status().role, Role::Follower);
+}

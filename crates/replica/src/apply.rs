@@ -428,7 +428,15 @@ impl Applier {
         {
             return Ok(Compaction::Delayed);
         }
-        if free_bytes < batch_bytes && disk.copies_on_write(dir) {
+        let has_room = || match disk.copies_on_write(dir) {
+            true => free_bytes >= batch_bytes,
+            // A step writes about a quarter of a batch, to free pages if there are any.
+            false => {
+                let file = self.store.reader();
+                free_bytes + file.size_bytes().saturating_sub(file.size_in_use_bytes()) >= batch_bytes / 3
+            }
+        };
+        if is_short && !has_room() {
             return Ok(Compaction::Postponed);
         }
         let more = self.store.maintain(budget).map_err(Fatal::with_context("failed to compact"))?;

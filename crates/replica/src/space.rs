@@ -14,7 +14,8 @@ const RETRY_MS_MIN: u64 = 2000;
 const RETRY_MS_MAX: u64 = 120_000;
 /// Limit on the wait for a compaction. One may follow the other.
 const COMPACTION_WAIT_MS: u64 = 60_000;
-/// A defragmentation that commits nothing for this long gives up its turn.
+/// A defragmentation that commits nothing for this long gives up its turn. Under an alarm, so does one that takes this
+/// long, because all writes wait for it.
 const STALL_MS: u64 = 10_000;
 
 /// Thresholds of a [`SpaceKeeper`].
@@ -153,8 +154,8 @@ impl SpaceKeeper {
     /// Takes the current state. Call this at least once a second, and then publish [`SpaceKeeper::turn`]. Returns
     /// whether the caller must then ask the other members for their turns and call [`SpaceKeeper::decide`].
     pub fn observe(&mut self, now_ms: u64, state: SpaceState) -> bool {
-        let is_stalled =
-            std::mem::replace(&mut self.txid, state.txid) == state.txid && state.is_defragmenting;
+        let has_committed = std::mem::replace(&mut self.txid, state.txid) != state.txid;
+        let is_stalled = state.is_defragmenting && (state.has_alarm || !has_committed);
         let stalled_ms = lasted_ms(&mut self.stalled_since_ms, is_stalled, now_ms);
         if state.is_defragmenting {
             self.turn = if stalled_ms < Some(STALL_MS) { Turn::Claimed } else { Turn::Idle };
@@ -296,6 +297,16 @@ mod tests {
                 SpaceState { is_defragmenting: true, txid: second.min(50), ..file(128, 100) },
             );
             assert_eq!(keeper.turn() == Turn::Claimed, second <= 60, "{second}");
+        }
+    }
+
+    #[test]
+    fn slow_defragmentation_does_not_prolong_an_alarm() {
+        let mut keeper = keeper(128);
+        for txid in 0..20 {
+            keeper
+                .observe(txid * 1000, SpaceState { is_defragmenting: true, txid, ..alarmed(file(128, 100)) });
+            assert_eq!(keeper.turn() == Turn::Claimed, txid < 10, "{txid}");
         }
     }
 

@@ -1,7 +1,7 @@
 //! The waits before a leader answers from its own state. Followers can apply and acknowledge an entry before a leader
 //! with a slow disk has synced it, and a leader can be deposed without knowing it (docs/decisions/0031).
 //!
-//! Each wait ends when this member no longer leads, and fails after the request timeout.
+//! Each wait fails after the request timeout.
 
 use node::Input;
 use raft::Role;
@@ -60,12 +60,12 @@ impl Member {
         self.apply_as_leader(self.node_status().await?.committed.0).await
     }
 
-    /// Waits until a leader has applied the entry at `index`.
+    /// Waits until a leader has applied the entry at `index`, even if it resigns meanwhile.
     pub(super) async fn apply_as_leader(&self, index: u64) -> Result<(), Status> {
-        let applied = async {
-            self.applied.wait_for_index(index).await;
-            Ok(())
-        };
-        self.while_leading(applied).await.map(drop)
+        if !self.leadership.is_leader() {
+            return Ok(());
+        }
+        let applied = self.applied.wait_for_index(index);
+        tokio::time::timeout(self.request_timeout, applied).await.map_err(|_| status::TIMEOUT)
     }
 }

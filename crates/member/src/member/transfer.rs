@@ -16,7 +16,7 @@ const HANDOVER_TICKS: u32 = 3;
 const SUCCESSOR_CHECK: Duration = Duration::from_millis(20);
 
 impl Member {
-    /// Transfers leadership to the member `to`, and waits until it leads.
+    /// Transfers leadership to the member `to`, and waits until it leads or declines.
     pub async fn transfer_leadership(&self, to: u64) -> Result<(), Status> {
         let former = self.leadership.soft_state().leader;
         let start = Instant::now();
@@ -29,8 +29,11 @@ impl Member {
         let mut changes = self.leadership.subscribe();
         self.push(Input::TransferLeader { to: MemberId(to) })?;
         let moved = changes.wait_for(|soft| soft.leader == MemberId(to));
-        if tokio::time::timeout(self.request_timeout, moved).await.is_err() {
-            return Err(status::TIMEOUT_TRANSFER);
+        tokio::select! {
+            biased;
+            _ = moved => {}
+            () = self.wait_declined() => return Err(status::TRANSFER_DECLINED),
+            () = tokio::time::sleep(self.request_timeout) => return Err(status::TIMEOUT_TRANSFER),
         }
         logging::info!(
             "leadership transfer finished",
@@ -40,6 +43,19 @@ impl Member {
             "took" = start.elapsed()
         );
         Ok(())
+    }
+
+    /// Returns if a transfer that has just begun is canceled well before Raft would abort it.
+    async fn wait_declined(&self) {
+        let until = Instant::now() + Duration::from_millis(self.config.election_ms / 2);
+        let is_canceled = |status: node::Status| status.leader == status.id && status.transferee.is_none();
+        while Instant::now() < until {
+            tokio::time::sleep(SUCCESSOR_CHECK).await;
+            if self.node_status().await.is_ok_and(is_canceled) && Instant::now() < until {
+                return;
+            }
+        }
+        std::future::pending().await
     }
 
     /// Transfers leadership to another voter before a planned stop, so that clients do not have to wait for an
@@ -84,20 +100,17 @@ impl Member {
         let mut asked = Vec::new();
         while let Some(to) = self.best_successor(&asked).await {
             asked.push(to);
-            let has_declined =
-                |status: node::Status| status.leader == status.id && status.transferee.is_none();
-            let failed = async {
+            let disconnected = async {
                 while self.peers.active_since(MemberId(to)).is_some() {
                     tokio::time::sleep(SUCCESSOR_CHECK).await;
-                    if self.node_status().await.is_ok_and(has_declined) {
-                        break;
-                    }
                 }
             };
             tokio::select! {
-                moved = self.transfer_leadership(to) => return moved,
+                moved = self.transfer_leadership(to) => if moved != Err(status::TRANSFER_DECLINED) {
+                    return moved;
+                },
                 () = tokio::time::sleep(timeout) => return Err(status::TIMEOUT_TRANSFER),
-                () = failed => {}
+                () = disconnected => {}
             }
         }
         Err(status::UNHEALTHY)

@@ -360,7 +360,9 @@ pub fn local_time_to_live(
 pub async fn leases(call: Call, _: pb::LeaseLeasesRequest) -> Result<Message, Status> {
     let auth_info = call.user().await?;
     let member = call.member.clone();
-    member.linearize_as_leader().await?;
+    if member.leadership.is_leader() {
+        member.linearize().await?;
+    }
     let list = move |_: &Cancellation| {
         let mut ids = member.leases.ids_by_remaining_ttl();
         if ids.is_empty() {
