@@ -2,9 +2,9 @@
 
 use std::collections::HashSet;
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Stdio};
+use std::process::{Child, ExitStatus, Stdio};
 use std::sync::{LazyLock, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -24,6 +24,15 @@ pub struct Setup {
     pub flags: Vec<String>,
 }
 
+/// A network namespace in which a member listens with TLS.
+#[derive(Clone, Debug)]
+pub struct Host {
+    /// The file of the namespace.
+    pub namespace: PathBuf,
+    /// The address of the member.
+    pub address: Ipv4Addr,
+}
+
 /// A member: its addresses, its files, and its process while it is running.
 pub struct Member {
     /// `m1`, `m2`, …
@@ -40,6 +49,7 @@ pub struct Member {
     pub program: PathBuf,
     /// Port of the peer listener, to which the proxy connects.
     listen_port: u16,
+    host: Option<Host>,
     child: Option<Child>,
 }
 
@@ -103,12 +113,21 @@ impl Cluster {
                 log: setup.dir.join(format!("{name}.log")),
                 program: program.clone(),
                 listen_port,
+                host: None,
                 child: None,
                 name,
             });
         }
-        let pairs: Vec<String> = members.iter().map(|m| format!("{}={}", m.name, m.peer_url)).collect();
-        Ok(Cluster { variables: Vec::new(), initial: pairs.join(","), members, links, setup })
+        Ok(Cluster { variables: Vec::new(), initial: initial_cluster(&members), members, links, setup })
+    }
+
+    /// Moves a prepared member from loopback to `host`. The flags must name certificates. Peers then bypass [`Links`],
+    /// and methods that wait for health cannot reach the member, so start it with [`Cluster::spawn`].
+    pub fn place(&mut self, index: usize, host: Host) {
+        let member = &mut self.members[index];
+        member.host = Some(host);
+        member.peer_url = member.url(member.listen_port);
+        self.initial = initial_cluster(&self.members);
     }
 
     /// Starts member `index` on its data directory. `state` is the value of `--initial-cluster-state`.
@@ -117,14 +136,22 @@ impl Cluster {
     /// The binary cannot be started.
     pub fn spawn(&mut self, index: usize, state: &str) -> Result<(), String> {
         let member = &mut self.members[index];
-        let client = format!("http://127.0.0.1:{}", member.client_port);
+        let client = member.url(member.client_port);
         let open = std::fs::OpenOptions::new().create(true).append(true).open(&member.log);
         let log = open.map_err(|e| format!("{}: {e}", member.log.display()))?;
-        let child = process::command(&member.program)
+        let mut command = match &member.host {
+            Some(host) => {
+                let mut command = process::command("nsenter");
+                command.arg(format!("--net={}", host.namespace.display())).arg(&member.program);
+                command
+            }
+            None => process::command(&member.program),
+        };
+        let child = command
             .args(["--name", &member.name, "--data-dir"])
             .arg(&member.data_dir)
             .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
-            .args(["--listen-peer-urls", &format!("http://127.0.0.1:{}", member.listen_port)])
+            .args(["--listen-peer-urls", &member.url(member.listen_port)])
             .args(["--initial-advertise-peer-urls", &member.peer_url])
             .args(["--initial-cluster", &self.initial, "--initial-cluster-state", state])
             .args(&self.setup.flags)
@@ -170,6 +197,22 @@ impl Cluster {
 }
 
 impl Member {
+    /// Returns the URL of one of the member's ports.
+    #[must_use]
+    pub fn url(&self, port: u16) -> String {
+        match &self.host {
+            Some(host) => format!("https://{}:{port}", host.address),
+            None => format!("http://127.0.0.1:{port}"),
+        }
+    }
+
+    /// Returns the exit status, once, if the process has ended.
+    pub fn take_exit(&mut self) -> Option<ExitStatus> {
+        let status = self.child.as_mut()?.try_wait().ok()??;
+        self.child = None;
+        Some(status)
+    }
+
     /// Returns the client endpoint, `127.0.0.1:port`.
     #[must_use]
     pub fn endpoint(&self) -> String {
@@ -257,6 +300,11 @@ impl Drop for Member {
     fn drop(&mut self) {
         self.kill();
     }
+}
+
+fn initial_cluster(members: &[Member]) -> String {
+    let pairs: Vec<String> = members.iter().map(|m| format!("{}={}", m.name, m.peer_url)).collect();
+    pairs.join(",")
 }
 
 fn loopback_addr(port: u16) -> SocketAddr {

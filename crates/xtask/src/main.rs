@@ -9,24 +9,27 @@ mod generate;
 mod kubernetes_schema;
 mod sim;
 mod tidy;
+mod torture;
 
 fn main() -> std::process::ExitCode {
     let task = std::env::args().nth(1).unwrap_or_default();
-    let result =
-        match task.as_str() {
-            #[cfg(feature = "generate")]
-            "generate" => generate::run(),
-            #[cfg(feature = "generate")]
-            "kubernetes-schema" => kubernetes_schema::run(),
-            "bench" => bench::run(std::env::args().skip(2)),
-            "cluster" => cluster::run(std::env::args().skip(2)),
-            "dist" => dist::run(std::env::args().skip(2)),
-            "sim" => sim::run(std::env::args().skip(2), &["--seed"]),
-            "soak" => sim::run(std::env::args().skip(2), &["--minutes"]),
-            "tidy" => tidy::run(),
-            _ => Err("tasks: bench, cluster, dist, sim, soak, tidy; cargo generate, cargo kubernetes-schema"
-                .into()),
-        };
+    let result = match task.as_str() {
+        #[cfg(feature = "generate")]
+        "generate" => generate::run(),
+        #[cfg(feature = "generate")]
+        "kubernetes-schema" => kubernetes_schema::run(),
+        "bench" => bench::run(std::env::args().skip(2)),
+        "cluster" => cluster::run(std::env::args().skip(2)),
+        "dist" => dist::run(std::env::args().skip(2)),
+        "sim" => sim::run(std::env::args().skip(2), &["--seed"]),
+        "soak" => sim::run(std::env::args().skip(2), &["--minutes"]),
+        "tidy" => tidy::run(),
+        "torture" => torture::run(std::env::args().skip(2)),
+        _ => Err(
+            "tasks: bench, cluster, dist, sim, soak, tidy, torture; cargo generate, cargo kubernetes-schema"
+                .into(),
+        ),
+    };
     match result {
         Ok(()) => std::process::ExitCode::SUCCESS,
         Err(error) => {

@@ -96,6 +96,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
         ],
     ),
     ("cluster", &[]),
+    ("torture", &["cli", "client", "cluster", "history", "proto", "tls"]),
     ("xtask", &["cluster"]),
 ];
 
@@ -118,6 +119,7 @@ const MEMBER_LAYERS: &[&[&str]] = &[
 
 /// Crates in which `async` is allowed.
 const ASYNC: &[&str] = &[
+    "torture",
     "server",
     "balsa",
     "member",
@@ -133,6 +135,7 @@ const ASYNC: &[&str] = &[
 
 /// Crates that may read the clock.
 const CLOCKS: &[&str] = &[
+    "torture",
     "console",
     "server",
     "member",
@@ -153,8 +156,8 @@ const CLOCKS: &[&str] = &[
 
 /// Crates that may use `std::fs` directly.
 const FILES: &[&str] = &[
-    "disk", "server", "member", "proxy", "grpc", "logging", "client", "tls", "etcdctl", "etcdutl", "restore",
-    "objects", "bench", "cluster", "xtask",
+    "torture", "disk", "server", "member", "proxy", "grpc", "logging", "client", "tls", "etcdctl", "etcdutl",
+    "restore", "objects", "bench", "cluster", "xtask",
 ];
 
 /// Crates that may end the process or change how it reacts to signals and panics. The others run within other programs.
@@ -163,12 +166,13 @@ const PROGRAMS: &[&str] = &["server", "cli", "etcdctl", "etcdutl", "bench", "clu
 /// Crates that the simulator runs in one thread.
 const SINGLE_THREADED: &[&str] = &["raft", "node", "replica", "backup"];
 
-/// The files in which `unsafe` is allowed: memory mappings and their users.
+/// The files in which `unsafe` is allowed: memory mappings and their users, and the disk faults of `torture`.
 const UNSAFE: &[&str] = &[
     "crates/disk/src/map.rs",
     "crates/disk/tests/both_disks.rs",
     "crates/disk/tests/faults.rs",
     "crates/backend/src/bolt/db.rs",
+    "crates/torture/src/seccomp.rs",
 ];
 
 /// Maximum number of lines of a source file.

@@ -1,0 +1,126 @@
+//! The disk of a member. It is a tmpfs, so that other work on the machine does not slow it down.
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+
+use crate::plan::{Fault, Kind};
+use crate::seccomp::{Listener, Syscall};
+use crate::{Result, sandbox};
+
+const SIZE_BYTES: u64 = 2 << 30;
+const LARGE_WRITE_BYTES: u64 = 256 << 10;
+
+/// The key and the value of the record that gets damaged. No client uses it.
+pub const CANARY: (&str, &str) = ("canary-key", "canary-value");
+
+pub struct Disk {
+    dir: PathBuf,
+    faults: Arc<Mutex<Vec<Fault>>>,
+    pub is_full: bool,
+}
+
+impl Disk {
+    pub fn mount(dir: &Path) -> Result<Disk> {
+        std::fs::create_dir(dir)?;
+        sandbox::run(&format!("mount -t tmpfs -o size={SIZE_BYTES},mode=700 disk {}", dir.display()))?;
+        Ok(Disk { dir: dir.to_owned(), faults: Arc::default(), is_full: false })
+    }
+
+    /// Subjects the process that `spawn` starts to the faults of this disk.
+    pub fn attach(&self, spawn: impl FnOnce() -> Result + Send) -> Result {
+        let filtered = || -> Result<Listener> {
+            let listener =
+                Listener::install().map_err(|e| format!("seccomp: {e}; use Linux 5.19 or later"))?;
+            spawn().map(|()| listener)
+        };
+        // A filter cannot be removed, so it gets a thread of its own.
+        let listener =
+            std::thread::scope(|scope| scope.spawn(filtered).join()).map_err(|_| "a thread panicked")??;
+        let (dir, faults) = (self.dir.clone(), Arc::clone(&self.faults));
+        std::thread::spawn(move || serve(&listener, &dir, &faults));
+        Ok(())
+    }
+
+    /// Replaces the faults of this disk.
+    pub fn apply(&mut self, faults: Vec<Fault>) -> Result {
+        let is_full = faults.iter().any(|fault| matches!(fault.kind, Kind::FullDisk | Kind::NoOverwrite));
+        *self.faults.lock() = faults;
+        if std::mem::replace(&mut self.is_full, is_full) == is_full {
+            return Ok(());
+        }
+        // Shrinking fails if the member has written more in the meantime.
+        (0..50).fold(self.resize(), |result, _| result.or_else(|_| self.resize()))
+    }
+
+    fn resize(&self) -> Result {
+        let space = rustix::fs::statvfs(&self.dir)?;
+        let size =
+            if self.is_full { (space.f_blocks - space.f_bfree).max(1) * space.f_frsize } else { SIZE_BYTES };
+        sandbox::run(&format!("mount -o remount,size={size} {}", self.dir.display()))
+    }
+
+    /// Flips a bit in the revision, the encoding, the key or the value of [`CANARY`]. The member must not run.
+    pub fn flip(&self, variant: u64) -> Result {
+        // The key follows the revision, a tag and a length. Three numbers, a tag and a length precede the value.
+        const BEFORE_KEY: usize = 17 + 2;
+        const RECORD_BYTES: usize = BEFORE_KEY + CANARY.0.len() + 8 + CANARY.1.len();
+        let path = self.dir.join("member/snap/db");
+        let (bytes, file) = (std::fs::read(&path)?, std::fs::File::options().write(true).open(&path)?);
+        // Free pages may hold old copies of the record.
+        for key in memchr::memmem::find_iter(&bytes, CANARY.0) {
+            let at = key - BEFORE_KEY + (variant / 8) as usize % RECORD_BYTES;
+            file.write_all_at(&[bytes[at] ^ (1 << (variant % 8))], at as u64)?;
+        }
+        Ok(())
+    }
+
+    /// Deletes the files that repairs keep, as an operator would, and returns their number.
+    pub fn remove_damaged_files(&self) -> Result<usize> {
+        let mut count = 0;
+        for entry in std::fs::read_dir(self.dir.join("member/snap"))? {
+            let entry = entry?;
+            if entry.file_name().to_string_lossy().starts_with("db.damaged.") {
+                std::fs::remove_file(entry.path())?;
+                count += 1;
+            }
+        }
+        Ok(count)
+    }
+
+    pub fn erase(&self) -> Result {
+        Ok(std::fs::remove_dir_all(self.dir.join("member"))?)
+    }
+}
+
+/// Answers the calls of one process until it ends.
+fn serve(listener: &Listener, dir: &Path, faults: &Mutex<Vec<Fault>>) {
+    let mut waiting = Vec::new();
+    while let Ok(call) = listener.receive() {
+        waiting.extend(call.map(|call| (call, Instant::now())));
+        let faults = faults.lock();
+        waiting.retain(|(call, since)| {
+            let faults = if Path::new(&call.path).starts_with(dir) { &faults[..] } else { &[] };
+            let is_held = faults.iter().any(|fault| holds(fault, call, since.elapsed()));
+            if !is_held {
+                let fails = !call.is_sync && faults.iter().any(|fault| fault.kind == Kind::NoOverwrite);
+                listener.answer(call, fails.then_some(libc::ENOSPC));
+            }
+            is_held
+        });
+    }
+}
+
+fn holds(fault: &Fault, call: &Syscall, waited: Duration) -> bool {
+    let is_wal = call.path.contains("/member/wal");
+    let is_delayed = call.is_sync && waited < Duration::from_millis(fault.delay_ms());
+    match fault.kind {
+        Kind::SlowWal => is_wal && is_delayed,
+        Kind::SlowDb => !is_wal && is_delayed,
+        Kind::HungWal => is_wal && (!fault.awaits_large_write() || call.bytes >= LARGE_WRITE_BYTES),
+        Kind::HungDb => !is_wal,
+        _ => false,
+    }
+}

@@ -1,0 +1,71 @@
+//! Runs real members under faults of disks, links and processes, and checks what clients observe (docs/torture.md).
+//!
+//! The program starts itself once for each round, in new namespaces. There, `round` injects the faults of a `plan`
+//! while `load` fills a `record`, which is checked and then written by `report`.
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "only developers use this program")]
+mod clients;
+mod disk;
+mod load;
+mod members;
+mod network;
+mod options;
+mod plan;
+mod record;
+mod report;
+mod round;
+mod sandbox;
+mod seccomp;
+
+use std::process::ExitCode;
+use std::time::Instant;
+
+use options::Options;
+
+type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
+
+/// Exit code of a round that found a violation. Other failures concern the setup, and end the run.
+const VIOLATION: u8 = 3;
+
+fn main() -> ExitCode {
+    let result = Options::parse().and_then(|options| match options {
+        None => Ok(true),
+        Some(options) if sandbox::is_inside() => round::run(&options),
+        Some(options) => run_rounds(options),
+    });
+    match result {
+        Ok(true) => ExitCode::SUCCESS,
+        Ok(false) => ExitCode::from(VIOLATION),
+        Err(error) => {
+            eprintln!("torture: {error}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+/// Returns whether all rounds passed.
+fn run_rounds(mut options: Options) -> Result<bool> {
+    sandbox::check_requirements()?;
+    let (start, mut passed, mut failed) = (Instant::now(), 0, Vec::new());
+    loop {
+        println!(
+            "round {}, seed {}, minute {}",
+            passed + failed.len() + 1,
+            options.seed,
+            start.elapsed().as_secs() / 60
+        );
+        let status =
+            sandbox::command()?.args(options.round_args()).arg("--out").arg(&options.out).status()?;
+        if status.success() {
+            passed += 1;
+        } else if status.code() == Some(VIOLATION.into()) {
+            failed.push(options.seed);
+        } else {
+            return Err(format!("the round could not run ({status}); see the message above").into());
+        }
+        options.seed = options.seed.wrapping_add(1);
+        if start.elapsed().as_secs() / 60 >= options.minutes {
+            println!("rounds passed: {passed}; seeds that failed: {failed:?}");
+            return Ok(failed.is_empty());
+        }
+    }
+}

@@ -1,0 +1,221 @@
+//! The supervisor of the members: injects faults, restarts and replaces members, and watches exits and memory.
+use cluster::{Cluster, process};
+use parking_lot::Mutex;
+use proto::etcdserverpb as pb;
+
+use crate::clients::{Clients, put};
+use crate::disk::Disk;
+use crate::plan::{Fault, Kind};
+use crate::record::{Record, now_ms};
+use crate::{Result, network};
+
+const RESTART_PAUSE_MS: u64 = 1000;
+
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
+enum Membership {
+    #[default]
+    Founding,
+    Established,
+    /// The data is lost, and the member with this id has to be replaced.
+    Lost(u64),
+    /// The member is added, and has not served yet. It exits if it cannot reach its peers.
+    Joining,
+}
+
+#[derive(Clone, Default)]
+struct State {
+    id: u64,
+    membership: Membership,
+    is_paused: bool,
+    is_terminating: bool,
+    /// Whether the process has met a full disk in this episode.
+    had_full_disk: bool,
+    next_start_ms: u64,
+}
+
+pub struct Members<'a> {
+    cluster: Cluster,
+    clients: &'a Clients,
+    record: &'a Mutex<Record>,
+    disks: Vec<Disk>,
+    states: Vec<State>,
+    faults: Vec<Fault>,
+    /// The index of the leader at the last recovery.
+    pub leader: usize,
+}
+
+impl<'a> Members<'a> {
+    pub fn new(cluster: Cluster, clients: &'a Clients, record: &'a Mutex<Record>) -> Result<Self> {
+        let disks =
+            cluster.members.iter().map(|member| Disk::mount(&member.data_dir)).collect::<Result<_>>()?;
+        let states = vec![State::default(); clients.count()];
+        Ok(Members { cluster, clients, record, disks, states, faults: Vec::new(), leader: 0 })
+    }
+
+    /// Replaces the active faults, and records when each really starts and ends.
+    pub fn inject(&mut self, faults: Vec<Fault>) -> Result {
+        if faults == self.faults {
+            return Ok(());
+        }
+        let before = std::mem::replace(&mut self.faults, faults.clone());
+        network::apply(&faults)?;
+        for (at, disk) in self.disks.iter_mut().enumerate() {
+            disk.apply(faults.iter().filter(|fault| fault.member == at).cloned().collect())?;
+        }
+        for fault in faults.iter().filter(|fault| !before.contains(fault)) {
+            self.record
+                .lock()
+                .faults
+                .push(Fault { during_ms: now_ms()..fault.during_ms.end, ..fault.clone() });
+            self.begin(fault)?;
+        }
+        for recorded in &mut self.record.lock().faults {
+            if before.iter().any(|fault| fault.variant == recorded.variant) {
+                recorded.during_ms.end = now_ms();
+            }
+        }
+        Ok(())
+    }
+
+    fn begin(&mut self, fault: &Fault) -> Result {
+        let at = fault.member;
+        let (member, state) = (&mut self.cluster.members[at], &mut self.states[at]);
+        match (fault.kind, member.pid()) {
+            (Kind::Kill, _) => member.kill(),
+            (Kind::Term, Some(pid)) => {
+                state.is_terminating = true;
+                process::signal(pid, "TERM");
+            }
+            (Kind::Flip, _) => {
+                member.kill();
+                self.record.lock().damaged = Some(at);
+                self.disks[at].flip(fault.variant)?;
+            }
+            (Kind::Replace, _) => {
+                member.kill();
+                state.membership = Membership::Lost(state.id);
+                self.disks[at].erase()?;
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Brings each process into the state that the active faults ask for. Fails if one has exited without a cause.
+    pub fn supervise(&mut self) -> Result {
+        for at in 0..self.states.len() {
+            self.watch(at)?;
+            if let Membership::Lost(id) = self.states[at].membership {
+                // The change fails until enough members are healthy.
+                if self.replace(at, id).unwrap_or(false) {
+                    self.states[at].membership = Membership::Joining;
+                }
+                continue;
+            }
+            let has = |kind| self.faults.iter().any(|fault| fault.member == at && fault.kind == kind);
+            let state = &mut self.states[at];
+            if let Some(pid) = self.cluster.members[at].pid() {
+                if std::mem::replace(&mut state.is_paused, has(Kind::Pause)) != state.is_paused {
+                    process::signal(pid, if state.is_paused { "STOP" } else { "CONT" });
+                }
+            } else if !has(Kind::Kill) && !has(Kind::Term) && now_ms() >= state.next_start_ms {
+                let initial_state = if state.membership == Membership::Founding { "new" } else { "existing" };
+                self.disks[at].attach(|| Ok(self.cluster.spawn(at, initial_state)?))?;
+                (state.is_paused, state.is_terminating) = (false, false);
+                state.had_full_disk = self.disks[at].is_full;
+                state.next_start_ms = now_ms() + RESTART_PAUSE_MS;
+                self.record.lock().note(at, "started");
+            }
+        }
+        Ok(())
+    }
+
+    fn watch(&mut self, at: usize) -> Result {
+        let (member, state) = (&mut self.cluster.members[at], &mut self.states[at]);
+        let memory_bytes = member.pid().and_then(anonymous_bytes).unwrap_or(0);
+        let mut record = self.record.lock();
+        record.memory_max_bytes = record.memory_max_bytes.max(memory_bytes);
+        state.had_full_disk |= self.disks[at].is_full;
+        let Some(status) = member.take_exit() else { return Ok(()) };
+        record.note(at, format!("ended with {status}"));
+        let log = member.log_tail();
+        let has_cause =
+            state.is_terminating || state.had_full_disk || state.membership == Membership::Joining;
+        if has_cause && !log.contains("panicked at") {
+            return Ok(());
+        }
+        let last = log.lines().last().unwrap_or_default();
+        Err(format!("{} ended without a cause ({status}) at {}: {last}", member.name, now_ms()).into())
+    }
+
+    /// Takes the next step of a replacement. Returns whether the new member is in the list.
+    fn replace(&self, at: usize, id: u64) -> Result<bool> {
+        let is_healthy =
+            |other: &usize| *other != at && !self.faults.iter().any(|fault| fault.affects(*other));
+        let Some(via) = (0..self.states.len()).find(is_healthy) else { return Ok(false) };
+        let list =
+            self.clients.call(via, |c| c.member_list(pb::MemberListRequest { linearizable: true }))?.members;
+        if list.iter().any(|member| member.id == id) {
+            self.clients.call(via, |c| c.member_remove(pb::MemberRemoveRequest { id }))?;
+        } else if list.len() < self.states.len() {
+            let peer_ur_ls = vec![self.cluster.members[at].peer_url.clone()];
+            self.clients
+                .call(via, |c| c.member_add(pb::MemberAddRequest { peer_ur_ls, is_learner: false }))?;
+        } else {
+            return Ok(true);
+        }
+        Ok(false)
+    }
+
+    /// Fails unless all members accept writes and damage is repaired.
+    pub fn check_recovered(&mut self) -> Result {
+        let is_down =
+            |at: &usize| self.cluster.members[*at].pid().is_none() || self.states[*at].is_terminating;
+        if let Some(at) = (0..self.states.len()).find(is_down) {
+            return Err(format!("m{} has not stopped or started yet", at + 1).into());
+        }
+        (0..self.states.len())
+            .try_for_each(|at| self.probe(at).map_err(|e| format!("m{}: {e}", at + 1).into()))
+    }
+
+    fn probe(&mut self, at: usize) -> Result {
+        if self.record.lock().damaged == Some(at) {
+            let body = self.clients.call(at, |c| c.http_get("/health?detailed=true"))?.into_body();
+            let state = &serde_json::from_str::<serde_json::Value>(&body)?["data"]["state"];
+            if state != "intact" {
+                return Err(format!("the state of its damaged data is {state}").into());
+            }
+            let is_repaired = self.disks[at].remove_damaged_files()? > 0;
+            let mut record = self.record.lock();
+            record.note(at, if is_repaired { "repaired" } else { "intact without a repair" });
+            record.damaged = None;
+        }
+        self.clients.call(at, |c| c.put(put("probe", "", 0)))?;
+        let status = self.clients.call(at, |c| c.status(pb::StatusRequest {}))?;
+        let state = &mut self.states[at];
+        state.id = status.header.unwrap_or_default().member_id;
+        state.membership = Membership::Established;
+        if status.leader == state.id {
+            self.leader = at;
+        }
+        Ok(())
+    }
+
+    /// Ends the time in which a full disk explains an exit. Fails if a member has repaired a database without damage.
+    pub fn end_episode(&mut self) -> Result {
+        for (at, state) in self.states.iter_mut().enumerate() {
+            state.had_full_disk = false;
+            if self.disks[at].remove_damaged_files()? > 0 {
+                return Err(format!("m{} repaired a database in which no bit was flipped", at + 1).into());
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns the resident memory of a process without mapped files.
+fn anonymous_bytes(pid: u32) -> Option<u64> {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+    let kilobytes: u64 = status.split_once("RssAnon:")?.1.split_whitespace().next()?.parse().ok()?;
+    Some(kilobytes * 1024)
+}

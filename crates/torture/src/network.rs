@@ -1,0 +1,62 @@
+//! A network namespace for each member. The namespace of the round holds the clients, routes between the members, and
+//! filters their packets. Links between clients and members never fail.
+use std::net::Ipv4Addr;
+
+use cluster::{Host, process};
+
+use crate::plan::{Fault, Kind};
+use crate::{Result, sandbox};
+
+const NETWORK: &str = "192.0.2.0/24";
+const ROUTER: &str = "192.0.2.254";
+
+pub fn address(member: usize) -> Ipv4Addr {
+    Ipv4Addr::new(192, 0, 2, member as u8 + 1)
+}
+
+pub fn create(members: usize) -> Result<Vec<Host>> {
+    sandbox::run("ip link set lo up")?;
+    std::fs::write("/proc/sys/net/ipv4/ip_forward", "1")?;
+    (0..members).map(create_host).collect()
+}
+
+fn create_host(member: usize) -> Result<Host> {
+    let (name, address) = (format!("m{}", member + 1), address(member));
+    let script = format!(
+        "ip netns add {name}
+         ip link add {name} up type veth peer name eth0 netns {name}
+         ip address add {ROUTER} peer {address} dev {name}
+         ip -n {name} address add {address} peer {ROUTER} dev eth0
+         ip -n {name} link set lo up
+         ip -n {name} link set eth0 up
+         ip -n {name} route add {NETWORK} via {ROUTER}"
+    );
+    script.lines().map(str::trim).try_for_each(sandbox::run)?;
+    Ok(Host { namespace: format!("/run/netns/{name}").into(), address })
+}
+
+/// Replaces the faults of all links.
+pub fn apply(faults: &[Fault]) -> Result {
+    let mut script = String::from(
+        "add table ip torture
+         add chain ip torture links { type filter hook forward priority 0; }
+         flush chain ip torture links\n",
+    );
+    for fault in faults.iter().filter(|fault| fault.kind.is_link()) {
+        let sometimes = format!("numgen random mod 100 < {}", fault.percent());
+        let action = match fault.kind {
+            Kind::Loss => format!("{sometimes} drop"),
+            Kind::Reset => format!("ip protocol tcp {sometimes} reject with tcp reset"),
+            Kind::LargeLoss => "meta length > 1400 drop".into(),
+            _ => "drop".into(),
+        };
+        let own = address(fault.member).to_string();
+        let peers = fault.peer.map_or(NETWORK.into(), |peer| address(peer).to_string());
+        for (from, to, spared_by) in [(&own, &peers, Kind::CutIn), (&peers, &own, Kind::CutOut)] {
+            if fault.kind != spared_by {
+                script += &format!("add rule ip torture links ip saddr {from} ip daddr {to} {action}\n");
+            }
+        }
+    }
+    sandbox::output(process::command("nft").args(["-f", "-"]), &script).map(drop)
+}

@@ -1,0 +1,179 @@
+//! The faults of a round, drawn from a seed.
+use std::fmt;
+use std::ops::Range;
+
+use fastrand::Rng;
+
+/// A kind of fault; see [`KINDS`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Kind {
+    SlowWal,
+    SlowDb,
+    Loss,
+    HungWal,
+    HungDb,
+    Reset,
+    FullDisk,
+    NoOverwrite,
+    CutIn,
+    Flip,
+    CutOut,
+    Pause,
+    Cut,
+    LargeLoss,
+    Term,
+    Kill,
+    Replace,
+}
+
+/// Each kind with its name and its effect, in the order of the enum and of the tour.
+pub const KINDS: [(Kind, &str, &str); 17] = [
+    (Kind::SlowWal, "slow-wal", "each sync of the WAL takes 50 to 850 ms"),
+    (Kind::SlowDb, "slow-db", "each sync of the database or of a snapshot takes 50 to 850 ms"),
+    (Kind::Loss, "loss", "5 to 25 % of the packets from and to peers are lost"),
+    (Kind::HungWal, "hung-wal", "writes and syncs of the WAL hang, at once or from the next large write"),
+    (Kind::HungDb, "hung-db", "writes and syncs of the database and of snapshots hang"),
+    (Kind::Reset, "reset", "5 to 25 % of the packets from and to peers reset their connection"),
+    (Kind::FullDisk, "full-disk", "the disk has no free space"),
+    (Kind::NoOverwrite, "no-overwrite", "overwriting fails too, as on a full copy-on-write file system"),
+    (Kind::CutIn, "cut-in", "packets from peers are lost"),
+    (Kind::Flip, "flip", "the member restarts with a flipped bit in a record; Go etcd is spared"),
+    (Kind::CutOut, "cut-out", "packets to peers are lost"),
+    (Kind::Pause, "pause", "SIGSTOP, and later SIGCONT"),
+    (Kind::Cut, "cut", "packets from and to peers are lost"),
+    (Kind::LargeLoss, "large-loss", "packets of more than 1,400 bytes from and to peers are lost"),
+    (Kind::Term, "term", "SIGTERM, and later a restart"),
+    (Kind::Kill, "kill", "SIGKILL, and later a restart"),
+    (Kind::Replace, "replace", "the member loses its data, is removed, and joins with a new id"),
+];
+
+impl Kind {
+    pub fn name(self) -> &'static str {
+        KINDS[self as usize].1
+    }
+
+    pub fn is_link(self) -> bool {
+        matches!(self, Kind::Loss | Kind::Reset | Kind::CutIn | Kind::CutOut | Kind::Cut | Kind::LargeLoss)
+    }
+
+    fn destroys_data(self) -> bool {
+        matches!(self, Kind::Flip | Kind::Replace)
+    }
+}
+
+/// A fault. In a plan, members count from the leader, and times from the start of the episode.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Fault {
+    pub kind: Kind,
+    pub member: usize,
+    /// Limits a fault of links to the link with this peer.
+    pub peer: Option<usize>,
+    /// A random number that selects the delay, the rate or the bit.
+    pub variant: u64,
+    pub during_ms: Range<u64>,
+}
+
+impl Fault {
+    pub fn delay_ms(&self) -> u64 {
+        50 + self.variant % 801
+    }
+
+    pub fn percent(&self) -> u64 {
+        5 + self.variant % 21
+    }
+
+    pub fn awaits_large_write(&self) -> bool {
+        self.kind == Kind::HungWal && self.variant % 2 == 1
+    }
+
+    pub fn affects(&self, member: usize) -> bool {
+        self.member == member || self.peer == Some(member)
+    }
+}
+
+impl fmt::Display for Fault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} m{}", self.kind.name(), self.member + 1)?;
+        if let Some(peer) = self.peer {
+            write!(f, "/m{}", peer + 1)?;
+        }
+        match self.kind {
+            Kind::SlowWal | Kind::SlowDb => write!(f, " {} ms", self.delay_ms()),
+            Kind::Loss | Kind::Reset => write!(f, " {} %", self.percent()),
+            _ if self.awaits_large_write() => write!(f, " in a large write"),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Faults that overlap. All members must recover before the next episode starts.
+pub type Episode = Vec<Fault>;
+
+/// Length of an episode that tests liveness. It exceeds the grace time, a TTL and two timeouts.
+const LONG_MS: u64 = 32_000;
+
+pub fn end_ms(episode: &[Fault]) -> u64 {
+    episode.iter().map(|fault| fault.during_ms.end).max().unwrap_or(0)
+}
+
+/// Returns episodes that last at least `seconds`. Long ones spare a majority, and short ones spare no member.
+pub fn random(rng: &mut Rng, kinds: &[Kind], members: usize, seconds: u64) -> Vec<Episode> {
+    let (mut episodes, mut total_ms) = (Vec::new(), 0);
+    while total_ms < seconds * 1000 {
+        let is_long = rng.u8(..5) == 0;
+        let first = usize::from(rng.u8(..4) == 0);
+        let mut episode = Episode::new();
+        for at in 0..rng.usize(1..=if is_long { members - 1 } else { members + 1 }) {
+            let kind = kinds[rng.usize(..kinds.len())];
+            // With two of three copies lost, only an operator can tell which data is right.
+            if kind.destroys_data() && episode.iter().any(|fault| fault.kind.destroys_data()) {
+                continue;
+            }
+            let targets = if is_long { first..first + members / 2 } else { 0..members };
+            let member = if at == 0 { first } else { rng.usize(targets) };
+            let peer = (kind.is_link() && !is_long && rng.bool())
+                .then(|| (member + rng.usize(1..members)) % members);
+            let from = rng.u64(..2500);
+            let to = if is_long { LONG_MS } else { from + rng.u64(500..7000) };
+            episode.push(Fault { kind, member, peer, variant: rng.u64(..), during_ms: from..to });
+        }
+        total_ms += end_ms(&episode);
+        episodes.push(episode);
+    }
+    episodes
+}
+
+/// Returns short episodes that contain each kind once.
+pub fn tour(rng: &mut Rng, kinds: &[Kind]) -> Vec<Episode> {
+    let mut fault = |(at, &kind): (usize, &Kind)| Fault {
+        kind,
+        member: at / 2,
+        peer: None,
+        variant: rng.u64(..),
+        during_ms: 0..2500,
+    };
+    kinds.chunks(6).map(|kinds| kinds.iter().enumerate().map(&mut fault).collect()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn plans_repeat_cover_all_kinds_and_can_be_survived() {
+        let kinds = KINDS.map(|(kind, ..)| kind);
+        for members in [3, 5] {
+            let plan = || random(&mut Rng::with_seed(1), &kinds, members, 3600);
+            assert_eq!(plan(), plan());
+            for (kind, name, _) in KINDS {
+                assert_eq!(kind.name(), name);
+                assert!(plan().concat().iter().any(|fault| fault.kind == kind), "{name}");
+            }
+            for episode in plan() {
+                let affected = (0..members).filter(|at| episode.iter().any(|fault| fault.affects(*at)));
+                assert!(end_ms(&episode) < LONG_MS || affected.count() <= members / 2);
+                assert!(episode.iter().filter(|fault| fault.kind.destroys_data()).count() <= 1);
+            }
+        }
+    }
+}

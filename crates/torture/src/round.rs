@@ -1,0 +1,203 @@
+//! One round: a new cluster under load, episodes of faults, and the checks at the end.
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use cluster::{Cluster, Setup, process};
+use fastrand::Rng;
+use history::liveness::Period;
+use parking_lot::Mutex;
+use tls::ClientFiles;
+
+use crate::clients::{self, Clients, prefix, put};
+use crate::disk::CANARY;
+use crate::members::Members;
+use crate::options::Options;
+use crate::plan::{self, Episode, Kind};
+use crate::record::{Record, now_ms};
+use crate::sandbox::{self, DIR};
+use crate::{Result, load, network, report};
+
+const TICK: Duration = Duration::from_millis(100);
+/// Time for all members to recover without faults. After a long cut, TCP alone may wait for half a minute.
+const RECOVERY_MS: u64 = 90_000;
+const MEMORY_LIMIT_BYTES: u64 = 256 << 20;
+
+/// Runs a round inside the sandbox, and returns whether it passed.
+pub fn run(options: &Options) -> Result<bool> {
+    sandbox::mount()?;
+    let hosts = network::create(options.members)?;
+    network::apply(&[])?;
+    let is_balsa =
+        sandbox::output(process::command(&options.etcd).arg("--help"), "")?.contains("--auto-repair");
+    let backup = |args: &[&str]| {
+        let mut etcdutl = process::command(options.etcd.with_file_name("etcdutl"));
+        sandbox::output(etcdutl.arg("backup").args(args).env("TMPDIR", DIR).current_dir(DIR), "")
+    };
+    if is_balsa {
+        backup(&["keygen", "backup.key"])
+            .map_err(|error| format!("{error}; put Balsa's etcdutl beside etcd"))?;
+    }
+    let files = clients::write_certificates(options.members)?;
+    let setup = Setup::new(&options.etcd, options.members, Path::new(DIR));
+    let mut cluster = Cluster::prepare(Setup { flags: flags(&files, is_balsa), ..setup })?;
+    hosts.into_iter().enumerate().for_each(|(at, host)| cluster.place(at, host));
+
+    let mut rng = Rng::with_seed(options.seed);
+    let mut episodes = if options.is_tour {
+        plan::tour(&mut rng, &options.kinds)
+    } else {
+        plan::random(&mut rng, &options.kinds, options.members, options.seconds)
+    };
+    for episode in &mut episodes {
+        episode.retain(|fault| is_balsa || fault.kind != Kind::Flip);
+    }
+    let out = create_out_dir(options)?;
+    let (clients, record) = (Clients::new(&cluster, &files)?, Mutex::default());
+    let members = Members::new(cluster, &clients, &record)?;
+    let result = Round { members, clients: &clients, record: &record }.run(episodes, &mut rng);
+
+    let mut record = record.into_inner();
+    record.violations.extend(result.err().map(|error| error.to_string()));
+    record.check();
+    if is_balsa {
+        let verified = backup(&["verify", &format!("file://{DIR}/backup"), "--key-file=backup.key"]);
+        record.violations.extend(verified.err().map(|error| error.to_string()));
+        if record.memory_max_bytes > MEMORY_LIMIT_BYTES {
+            record.violations.push(format!("a member exceeded --memory-limit-bytes={MEMORY_LIMIT_BYTES}"));
+        }
+    }
+    report::write(&record, options, &out)?;
+    Ok(record.violations.is_empty())
+}
+
+/// Creates a new directory, so that a replay does not overwrite the logs of a failure.
+fn create_out_dir(options: &Options) -> Result<PathBuf> {
+    let mut dirs = (1..u32::MAX).map(|run| options.out.join(format!("{}-{run}", options.seed)));
+    let dir = dirs.find(|dir| !dir.exists()).ok_or("choose another --out")?;
+    std::fs::create_dir_all(&dir).map_err(|e| format!("{}: {e}; choose another --out", dir.display()))?;
+    Ok(dir)
+}
+
+fn flags(files: &ClientFiles, is_balsa: bool) -> Vec<String> {
+    let ClientFiles { ca_file, cert_file, key_file, .. } = files;
+    // A member that is down for a few seconds needs a snapshot.
+    let mut flags = String::from("--snapshot-count=200 --snapshot-catchup-entries=200");
+    for role in ["", "peer-"] {
+        flags += &format!(
+            " --{role}cert-file={cert_file} --{role}key-file={key_file} --{role}trusted-ca-file={ca_file} \
+             --{role}client-cert-auth"
+        );
+    }
+    if is_balsa {
+        flags += &format!(
+            " --auto-repair --memory-limit-bytes={MEMORY_LIMIT_BYTES} --backup-url=file://{DIR}/backup \
+             --backup-key-file={DIR}/backup.key --backup-interval=1s --backup-base-interval=1m"
+        );
+    }
+    flags.split(' ').map(str::to_owned).collect()
+}
+
+struct Round<'a> {
+    members: Members<'a>,
+    clients: &'a Clients,
+    record: &'a Mutex<Record>,
+}
+
+impl<'a> Round<'a> {
+    /// Returns the violation that ended the round early. The members are killed in any case.
+    fn run(mut self, episodes: Vec<Episode>, rng: &mut Rng) -> Result {
+        let clients = self.clients;
+        self.eventually("the cluster did not start", Members::check_recovered)?;
+        self.eventually("the first put failed", |_| clients.call(0, |c| c.put(put(CANARY.0, CANARY.1, 0))))?;
+        self.record.lock().acknowledged.insert(CANARY.0.into(), CANARY.1.into());
+        let is_done = AtomicBool::new(false);
+        std::thread::scope(|scope| {
+            load::start(scope, clients, self.record, &is_done, rng);
+            let result =
+                self.calm().and_then(|()| episodes.into_iter().try_for_each(|faults| self.episode(faults)));
+            is_done.store(true, Ordering::Relaxed);
+            result
+        })?;
+        self.eventually("leases did not end", |_| {
+            match clients.call(0, |c| c.range(prefix(load::LEASED)))?.count {
+                0 => Ok(()),
+                count => Err(format!("{count} of their keys remain").into()),
+            }
+        })?;
+        self.check_values()
+    }
+
+    fn episode(&mut self, mut faults: Episode) -> Result {
+        let (start, leader, count) = (now_ms(), self.members.leader, self.clients.count());
+        let seconds = plan::end_ms(&faults).div_ceil(1000);
+        for fault in &mut faults {
+            fault.member = (leader + fault.member) % count;
+            fault.peer = fault.peer.map(|peer| (leader + peer) % count);
+            fault.during_ms = start + fault.during_ms.start..start + fault.during_ms.end;
+        }
+        let names: Vec<String> = faults.iter().map(ToString::to_string).collect();
+        println!("{:5} s  m{} leads; for {seconds} s: {}", start / 1000, leader + 1, names.join(", "));
+        self.record.lock().note(leader, "leads");
+        let to = plan::end_ms(&faults);
+        while now_ms() < to {
+            self.members
+                .inject(faults.iter().filter(|f| f.during_ms.contains(&now_ms())).cloned().collect())?;
+            self.tick()?;
+        }
+        self.members.inject(Vec::new())?;
+        let healthy = (0..count).filter(|at| !faults.iter().any(|fault| fault.affects(*at)));
+        let members: Vec<u64> = healthy.map(|at| at as u64 + 1).collect();
+        if members.len() > count / 2 {
+            let from = faults.iter().map(|fault| fault.during_ms.start).max().unwrap_or(to);
+            self.record.lock().periods.push(Period { from, to, members });
+        }
+        self.eventually("the cluster did not recover", Members::check_recovered)?;
+        self.calm()?;
+        self.members.end_episode()
+    }
+
+    /// Leaves a second without faults, in which a member may still exit because of the last ones.
+    fn calm(&mut self) -> Result {
+        (0..10).try_for_each(|_| self.tick())?;
+        self.eventually("the cluster did not stay healthy", Members::check_recovered)
+    }
+
+    fn tick(&mut self) -> Result {
+        self.members.supervise()?;
+        std::thread::sleep(TICK);
+        Ok(())
+    }
+
+    /// Checks that each member has all acknowledged values.
+    fn check_values(&mut self) -> Result {
+        let clients = self.clients;
+        for at in 0..clients.count() {
+            let kvs =
+                self.eventually("the last read failed", |_| clients.call(at, |c| c.range(prefix(""))))?.kvs;
+            let stored: BTreeMap<&[u8], &[u8]> = kvs.iter().map(|kv| (&kv.key[..], &kv.value[..])).collect();
+            for (key, value) in &self.record.lock().acknowledged {
+                if stored.get(key.as_bytes()) != Some(&value.as_bytes()) {
+                    return Err(format!("m{} lacks the acknowledged value {value} of {key}", at + 1).into());
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn eventually<T>(&mut self, failure: &str, attempt: impl Fn(&mut Members<'a>) -> Result<T>) -> Result<T> {
+        let start = now_ms();
+        loop {
+            self.tick()?;
+            let is_last = now_ms() > start + RECOVERY_MS;
+            match attempt(&mut self.members) {
+                Ok(value) => return Ok(value),
+                Err(error) if is_last => {
+                    return Err(format!("{failure} from {start} to {}: {error}", now_ms()).into());
+                }
+                Err(_) => {}
+            }
+        }
+    }
+}
