@@ -1,4 +1,6 @@
 //! The supervisor of the members: injects faults, restarts and replaces members, and watches exits and memory.
+use std::time::Duration;
+
 use cluster::{Cluster, process};
 use parking_lot::Mutex;
 use proto::etcdserverpb as pb;
@@ -153,18 +155,21 @@ impl<'a> Members<'a> {
         let is_healthy =
             |other: &usize| *other != at && !self.faults.iter().any(|fault| fault.affects(*other));
         let Some(via) = (0..self.states.len()).find(is_healthy) else { return Ok(false) };
-        let list =
-            self.clients.call(via, |c| c.member_list(pb::MemberListRequest { linearizable: true }))?.members;
-        if list.iter().any(|member| member.id == id) {
-            self.clients.call(via, |c| c.member_remove(pb::MemberRemoveRequest { id }))?;
-        } else if list.len() < self.states.len() {
-            let peer_ur_ls = vec![self.cluster.members[at].peer_url.clone()];
-            self.clients
-                .call(via, |c| c.member_add(pb::MemberAddRequest { peer_ur_ls, is_learner: false }))?;
-        } else {
-            return Ok(true);
-        }
-        Ok(false)
+        // A long wait would delay the start and the end of other faults.
+        let limit = (!self.faults.is_empty()).then_some(Duration::from_millis(400));
+        self.clients.call(via, |client| async move {
+            let client = client.clone().with_timeout(limit);
+            let list = client.member_list(pb::MemberListRequest { linearizable: true }).await?.members;
+            if list.iter().any(|member| member.id == id) {
+                client.member_remove(pb::MemberRemoveRequest { id }).await?;
+                return Ok(false);
+            }
+            if list.len() < self.states.len() {
+                let peer_ur_ls = vec![self.cluster.members[at].peer_url.clone()];
+                client.member_add(pb::MemberAddRequest { peer_ur_ls, is_learner: false }).await?;
+            }
+            Ok(true)
+        })
     }
 
     /// Fails unless all members accept writes and damage is repaired.
