@@ -3,7 +3,7 @@
 # check format, lints, tidy rules, and that the fuzz targets compile
 check:
     cargo fmt --all --check
-    cargo clippy --workspace --all-targets --features balsa-sim/mutations -- -D warnings
+    cargo clippy --workspace --all-targets --features balsa-sim/mutations,balsa-proto/grpc -- -D warnings
     cargo xtask tidy
     cargo check --manifest-path fuzz/Cargo.toml
 
