@@ -77,6 +77,14 @@ impl Disk {
         Ok(())
     }
 
+    pub fn has_unconfirmed_copy(&self) -> bool {
+        self.dir.join("member/data.copied").exists()
+    }
+
+    pub fn request_repair(&self) -> Result {
+        Ok(std::fs::write(self.dir.join("member/snap/db.needs-repair"), "")?)
+    }
+
     /// Deletes the files that repairs keep, as an operator would, and returns their number.
     pub fn remove_damaged_files(&self) -> Result<usize> {
         let mut count = 0;

@@ -187,6 +187,11 @@ impl<'a> Members<'a> {
         if self.record.lock().damaged == Some(at) {
             let body = self.clients.call(at, |c| c.http_get("/health?detailed=true"))?.into_body();
             let state = &serde_json::from_str::<serde_json::Value>(&body)?["data"]["state"];
+            // A copy is no witness, so only an operator may be able to settle this dispute.
+            if state == "disputed" && self.disks.iter().any(Disk::has_unconfirmed_copy) {
+                self.disks[at].request_repair()?;
+                self.record.lock().note(at, "disputed, and marked as damaged");
+            }
             if state != "intact" {
                 return Err(format!("the state of its damaged data is {state}").into());
             }

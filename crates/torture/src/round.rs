@@ -20,8 +20,8 @@ use crate::sandbox::{self, DIR};
 use crate::{Result, load, network, report};
 
 const TICK: Duration = Duration::from_millis(100);
-/// Time for all members to recover without faults. After a long cut, TCP alone may wait for half a minute.
-const RECOVERY_MS: u64 = 90_000;
+/// Time for all members to recover without faults. On a busy machine, a repair takes up to a minute.
+const RECOVERY_MS: u64 = 180_000;
 const MEMORY_LIMIT_BYTES: u64 = 256 << 20;
 
 /// Runs a round inside the sandbox, and returns whether it passed.
