@@ -24,6 +24,7 @@ pub struct Backend {
     active: Arc<WriteBuffer>,
     current: Arc<CurrentView>,
     db: Arc<Mutex<Db>>,
+    first_error: Arc<std::sync::OnceLock<Error>>,
     defragmentation: Arc<bolt::DefragmentRequest>,
 }
 
@@ -49,6 +50,7 @@ impl Backend {
                 revocable: Registry::default(),
             }),
             db: Arc::new(Mutex::new(db)),
+            first_error: Arc::default(),
             defragmentation,
         })
     }
@@ -120,7 +122,11 @@ impl Backend {
 
     /// Returns a handle for the commit thread.
     pub fn committer(&self) -> Committer {
-        Committer { current: self.current.clone(), db: self.db.clone() }
+        Committer {
+            current: self.current.clone(),
+            db: self.db.clone(),
+            first_error: self.first_error.clone(),
+        }
     }
 
     /// Seals and commits all changes, after any commit in progress.
@@ -214,6 +220,7 @@ impl Backend {
 pub struct Committer {
     current: Arc<CurrentView>,
     db: Arc<Mutex<Db>>,
+    first_error: Arc<std::sync::OnceLock<Error>>,
 }
 
 impl Committer {
@@ -222,7 +229,7 @@ impl Committer {
     ///
     /// # Errors
     /// Any error is fatal, because the state on disk is unknown: the process must exit. Later calls return
-    /// [`Error::Poisoned`].
+    /// [`Error::Poisoned`] after an error of the disk, and otherwise the same error.
     pub fn commit_sealed(&self) -> Result<bool, Error> {
         self.commit_sealed_in_phases(&mut |_| {})
     }
@@ -234,9 +241,14 @@ impl Committer {
     pub fn commit_sealed_in_phases(&self, phase_done: &mut dyn FnMut(Phase)) -> Result<bool, Error> {
         let mut db = self.db.lock();
         let sealed = self.current.view.read().sealed.clone();
+        // Two threads commit, and the one that reports first must not hide damage behind `Poisoned`.
+        let first_cause = |error| match error {
+            Error::Disk { .. } => error,
+            _ => self.first_error.get_or_init(|| error).clone(),
+        };
         let committed = match &sealed {
-            Some(buffer) => db.commit_buffer(buffer, phase_done)?,
-            None => match db.commit_defragment_step(phase_done)? {
+            Some(buffer) => db.commit_buffer(buffer, phase_done).map_err(first_cause)?,
+            None => match db.commit_defragment_step(phase_done).map_err(first_cause)? {
                 Some(committed) => committed,
                 None => return Ok(false),
             },
