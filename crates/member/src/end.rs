@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
+use replica::{Cause, Classify, Database};
 use thiserror::Error;
 use tokio::sync::Notify;
 
@@ -32,16 +33,18 @@ pub struct Fatal {
     pub what: &'static str,
     /// The cause.
     pub error: String,
+    pub(crate) cause: Cause,
 }
 
 impl Fatal {
+    pub(crate) fn new(what: &'static str, error: impl std::fmt::Display, cause: Cause) -> Fatal {
+        Fatal { what, error: error.to_string(), cause }
+    }
+
     /// Returns whether the cause is a damaged page or record of the database, and not a failed write.
     #[must_use]
     pub fn is_damaged_database(&self) -> bool {
-        // The stages pass on only the texts of their errors.
-        ["bolt page ", "damaged key-value store: ", "corrupt record in bucket "]
-            .iter()
-            .any(|text| self.error.contains(text))
+        self.cause == Cause::DamagedDatabase
     }
 }
 
@@ -53,23 +56,32 @@ struct Shared {
     first: OnceLock<Fatal>,
     was_set: Notify,
     on_fatal: Option<fn(&Fatal)>,
+    database: Option<Database>,
 }
 
 impl Failure {
-    /// See [`crate::Host::on_fatal`].
-    pub fn new(on_fatal: Option<fn(&Fatal)>) -> Failure {
-        Failure(Arc::new(Shared { first: OnceLock::new(), was_set: Notify::new(), on_fatal }))
+    /// See [`crate::Host::on_fatal`]. Damage is recorded in the standing of `database`.
+    pub fn new(on_fatal: Option<fn(&Fatal)>, database: Option<Database>) -> Failure {
+        Failure(Arc::new(Shared { first: OnceLock::new(), was_set: Notify::new(), on_fatal, database }))
     }
 
     /// Ends the member. The caller must not continue its work.
-    pub fn set(&self, what: &'static str, error: &dyn std::fmt::Display) {
-        let fatal = Fatal { what, error: error.to_string() };
+    pub fn set(&self, what: &'static str, error: &dyn Classify) {
+        self.set_fatal(Fatal::new(what, error, error.classify()));
+    }
+
+    /// Like [`Failure::set`], for an error that is already classified.
+    pub fn set_fatal(&self, fatal: Fatal) {
         if self.0.first.set(fatal.clone()).is_err() {
             return;
         }
+        if let Some(database) = self.0.database.as_ref().filter(|_| fatal.is_damaged_database()) {
+            // Without the marker, the first comparison after a restart finds the damage.
+            let _ = database.mark_damaged();
+        }
         match self.0.on_fatal {
             Some(on_fatal) => on_fatal(&fatal),
-            None => logging::error!(what, "error" = fatal.error),
+            None => logging::error!(fatal.what, "error" = fatal.error),
         }
         self.0.was_set.notify_one();
     }
@@ -123,7 +135,11 @@ pub struct PanicGuard<'a> {
 impl Drop for PanicGuard<'_> {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            self.failure.set("a thread of the member has panicked", &self.work);
+            self.failure.set_fatal(Fatal::new(
+                "a thread of the member has panicked",
+                self.work,
+                Cause::Other,
+            ));
         }
     }
 }
@@ -134,9 +150,9 @@ mod tests {
 
     #[test]
     fn damage_is_told_from_a_failed_write() {
-        let is_damage =
-            |error: store::Error| Fatal { what: "", error: error.to_string() }.is_damaged_database();
+        let is_damage = |error: store::Error| Fatal::new("", &error, error.classify()).is_damaged_database();
         assert!(is_damage(backend::Error::Damaged { page: 2, what: "" }.into()));
+        assert!(is_damage(backend::Error::NestedBucket.into()));
         assert!(is_damage(mvcc::Error::Damaged(String::new()).into()));
         assert!(is_damage(store::Error::Damaged { bucket: "lease", what: String::new() }));
         let source = Arc::new(std::io::ErrorKind::StorageFull.into());
@@ -145,7 +161,7 @@ mod tests {
 
     #[tokio::test]
     async fn panic_of_a_task_ends_the_member() {
-        let failure = Failure::new(None);
+        let failure = Failure::new(None, None);
         failure.spawn_task(async { panic!("a bug") });
         assert_eq!(failure.wait().await.to_string(), "a thread of the member has panicked: task");
     }

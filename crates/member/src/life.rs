@@ -52,6 +52,8 @@ pub struct Life {
     started: StartTimes,
     /// Whether the member has ended because a comparison found its database damaged.
     pub needs_repair: bool,
+    /// Time for which the member does not stop for a repair.
+    pub repair_hold_ms: u64,
 }
 
 impl Life {
@@ -100,7 +102,10 @@ impl Life {
         let started = StartTimes { begun, opened: begun.elapsed(), took: restored.took };
 
         let (stop, stopping) = watch::channel(false);
-        let (removed, failure) = (Arc::new(Notify::new()), Failure::new(host.on_fatal));
+        let database = bootstrap::database(&disk, &config);
+        database.load_standing()?;
+        let (removed, failure) =
+            (Arc::new(Notify::new()), Failure::new(host.on_fatal, Some(database.clone())));
         let stats = Stats::new(config.metrics == Metrics::Extensive);
         stats.metrics.go_sched_gomaxprocs_threads.set(resources::cpus() as f64);
         // Peers have an event loop of their own, so that neither clients nor the disk delay messages between members.
@@ -109,6 +114,7 @@ impl Life {
             config,
             host,
             disk,
+            database,
             dialer,
             tokens,
             audit,
@@ -150,6 +156,7 @@ impl Life {
             failure,
             started,
             needs_repair: false,
+            repair_hold_ms: 0,
         })
     }
 
@@ -222,8 +229,7 @@ impl Life {
         self.failure.spawn_task(task::advance::run(member.clone()));
         self.failure.spawn_task(task::certificates::run(member.clone()));
         self.failure.spawn_task(task::corruption::run(member.clone()));
-        let database = bootstrap::database(&(Arc::new(OsDisk) as _), &member.config);
-        self.failure.spawn_task(task::integrity::run(member.clone(), database));
+        self.failure.spawn_task(task::integrity::run(member.clone(), self.repair_hold_ms));
         self.failure.spawn_task(task::purge(member.clone(), self.threads.snap.clone()));
         task::publish::run(member.clone()).await;
         if let Some(backup) = &mut self.backup {

@@ -8,6 +8,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use replica::Cause;
 use tokio::sync::{Notify, oneshot, watch};
 
 use crate::bootstrap::StartError;
@@ -15,7 +16,7 @@ use crate::config::Settings;
 use crate::end::{End, Fatal};
 use crate::host::Host;
 use crate::life::Life;
-use crate::repair;
+use crate::repair::Repairer;
 
 /// Time for lookups of host names to end when the member has stopped.
 const BLOCKING_TASKS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -108,7 +109,7 @@ impl RunningMember {
     }
 
     async fn wait_for(&self, condition: impl FnMut(&Phase) -> bool) -> Phase {
-        let panicked = Fatal { what: "a thread of the member has panicked", error: "member".into() };
+        let panicked = Fatal::new("a thread of the member has panicked", "member", Cause::Other);
         match self.phase.clone().wait_for(condition).await {
             Ok(phase) => phase.clone(),
             Err(_) => Phase { was_ready: false, end: Some(End::Failed(panicked)) },
@@ -131,7 +132,7 @@ fn live(
     phases: &watch::Sender<Phase>,
 ) {
     let (mut opened, flush_audit_log) = (Some(opened), Arc::new(Mutex::new(None)));
-    let (mut damage, must_stop) = (None, Cell::new(false));
+    let (mut repairer, must_stop) = (Repairer::new(&config), Cell::new(false));
     // The receivers are also gone if the caller has dropped the future of the start.
     let stop_requested = async || {
         tokio::select! {
@@ -141,13 +142,15 @@ fn live(
         must_stop.set(true);
     };
     let ended = loop {
+        let mut restarts = false;
         let ended = with_runtime(|runtime| {
             let mut life = runtime.block_on(async {
                 tokio::select! {
-                    started = start_or_repair(&config, &host, damage.take()) => started,
+                    started = start_or_repair(&config, &host, &mut repairer) => started,
                     () = stop_requested() => Err("the start was canceled".into()),
                 }
             })?;
+            life.repair_hold_ms = repairer.recovery.started();
             let member = life.member();
             *flush_audit_log.lock() = member.audit.as_ref().map(|audit| Arc::new(audit.flusher()) as Flusher);
             if let Some(opened) = opened.take() {
@@ -158,14 +161,17 @@ fn live(
             let may_repair = config.auto_repair && !must_stop.get() && end != End::Removed;
             let needs_repair = life.needs_repair;
             let end = life.stop(end);
-            damage = match &end {
-                End::Stopped if needs_repair => Some("a comparison has found the database damaged".into()),
-                End::Failed(fatal) if may_repair && fatal.is_damaged_database() => Some(fatal.to_string()),
-                _ => None,
+            restarts = match &end {
+                End::Stopped if needs_repair => {
+                    repairer.found_damage();
+                    true
+                }
+                End::Failed(fatal) => may_repair && repairer.member_failed(fatal),
+                End::Stopped | End::Removed | End::Inconsistent(_) => false,
             };
             Ok(end)
         });
-        if ended.is_err() || damage.is_none() {
+        if ended.is_err() || !restarts {
             break ended;
         }
         // The next start must not remove the members that were added since the first one.
@@ -175,9 +181,7 @@ fn live(
         (Ok(end), _) => end,
         (Err(error), Some(opened)) => return drop(opened.send(Err(error))),
         (Err(_), None) if must_stop.get() => End::Stopped,
-        (Err(error), None) => {
-            End::Failed(Fatal { what: "failed to restart the member", error: error.to_string() })
-        }
+        (Err(error), None) => End::Failed(Fatal::new("failed to restart the member", error, Cause::Other)),
     };
     phases.send_modify(|phase| phase.end = Some(end));
 }
@@ -192,16 +196,17 @@ fn with_runtime(
     result
 }
 
-/// Starts the member. Repairs its database first if `damage` is known, or if the start finds some.
-async fn start_or_repair(config: &Settings, host: &Host, damage: Option<String>) -> Result<Life, StartError> {
-    let start = || Box::pin(Life::start(config.clone(), host.clone()));
-    let damage = match damage {
-        Some(damage) => damage,
-        None => match start().await {
-            Err(error) => repair::repairable_damage(config, &error).ok_or(error)?,
+/// Starts the member. Tries to repair its database first if damage is known, or if the start finds some.
+async fn start_or_repair(
+    config: &Settings,
+    host: &Host,
+    repairer: &mut Repairer,
+) -> Result<Life, StartError> {
+    loop {
+        Box::pin(repairer.run(config)).await?;
+        match Box::pin(Life::start(config.clone(), host.clone())).await {
+            Err(error) if repairer.start_failed(config, &error) => {}
             started => return started,
-        },
-    };
-    Box::pin(repair::run(config, &damage)).await?;
-    start().await
+        }
+    }
 }

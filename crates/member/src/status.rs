@@ -71,6 +71,8 @@ statuses! {
     // Not in etcd, which keeps complete responses in memory. Clients retry after this code.
     COMPACTED_WHILE_SENT = Unavailable "etcdserver: the revision was compacted before the client had read the whole response";
     SNAPSHOT_TOO_SLOW = Unavailable "etcdserver: the snapshot was aborted because the client read it too slowly";
+    // Not in etcd, whose members do not judge their own data.
+    SNAPSHOT_OF_SUSPECT = FailedPrecondition "etcdserver: the data of this member is damaged or disputed; save a snapshot of another member, or run 'etcdctl diagnostic'";
     // Not in etcd, which has no audit log.
     AUDIT_BLOCKED = Unavailable "etcdserver: request refused because the audit log cannot be written";
     UNHEALTHY = Unavailable "etcdserver: unhealthy cluster";

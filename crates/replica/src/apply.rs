@@ -9,7 +9,7 @@
 //! thread writes them to the database and reports their numbers.
 
 use raft::{ConfChange, ConfState, Entry, Index, MemberId, Message, Role, Snapshot, SoftState, Term};
-use store::{ConfChangeOutcome, DecodedEntry, Outcome, Store};
+use store::{ApplyError, ConfChangeOutcome, DecodedEntry, Outcome, Store};
 
 use crate::mutation::InjectedMutation;
 use crate::results::{AppliedEntry, ApplyJob, ApplyResults, ControlJob, EntryOutcome, Fatal};
@@ -101,6 +101,8 @@ pub struct Applier {
     flushes: Vec<u64>,
     /// Requests for the state after an entry that is not applied yet, at most one for each member.
     pins: Vec<PinRequest>,
+    /// Whether the next request is the first of a new or restored cluster.
+    awaits_first_request: bool,
     mutation: InjectedMutation,
 }
 
@@ -109,6 +111,8 @@ impl Applier {
     pub fn new(store: Store, database: Database, limits: BufferLimits, applied: Index) -> Applier {
         Applier {
             index: applied,
+            // A log begins with one entry for each member, and the empty entry of the first leader.
+            awaits_first_request: applied.0 <= store.members().list.len() as u64 + 1,
             term: Term(store.consistent_term()),
             store,
             database,
@@ -133,10 +137,16 @@ impl Applier {
     /// Injects a bug. Has no effect without the feature `mutations`.
     pub fn inject(&mut self, mutation: Option<Mutation>) {
         self.mutation = InjectedMutation::new(mutation);
+        self.database.inject(mutation);
         #[cfg(feature = "mutations")]
         if self.mutation.is(Mutation::SealedWithoutIndex) {
             self.store.seal_without_index();
         }
+    }
+
+    /// Returns the database.
+    pub fn database(&self) -> &Database {
+        &self.database
     }
 
     /// Returns the store.
@@ -174,10 +184,12 @@ impl Applier {
                 client = find_client(id);
                 client.is_some()
             });
-            if let Err(error) = &outcome.result
-                && error.is_fatal()
-            {
-                return Err(Fatal::with_context("failed to apply a committed entry")(error));
+            if let Err(error @ ApplyError::Fatal(kind, _)) = &outcome.result {
+                let what = "failed to apply a committed entry";
+                return Err(Fatal { what, error: error.to_string(), cause: (*kind).into() });
+            }
+            if self.awaits_first_request && !next.entry.data.is_empty() {
+                self.begin_history(&next.entry.data);
             }
             if outcome.is_leader_start {
                 lease_clock_start = self.start_lease_clock(term);
@@ -190,6 +202,13 @@ impl Applier {
             self.deliver_pins()?;
         }
         Ok(AppliedEntry { index, term, outcome, client, conf_change, lease_clock_start })
+    }
+
+    #[cold]
+    fn begin_history(&mut self, request: &[u8]) {
+        self.awaits_first_request = false;
+        // The next comparison repeats a failed save.
+        let _ = self.database.update_standing(|own| own.history = Some(crate::standing::history_of(request)));
     }
 
     /// Pins the state as soon as the requested entry is applied. May block. After an error the process must exit.
@@ -291,7 +310,9 @@ impl Applier {
     pub fn may_block(&self, job: &ApplyJob) -> bool {
         match job {
             ApplyJob::Entries(batch) => {
-                !self.has_space_for(batch.entries()) || self.reaches_pin(batch.entries())
+                !self.has_space_for(batch.entries())
+                    || self.reaches_pin(batch.entries())
+                    || self.awaits_first_request
             }
             ApplyJob::Control(job) => match job {
                 ControlJob::Restore(_) | ControlJob::SendSnapshot(_) | ControlJob::Stop => true,
@@ -469,12 +490,16 @@ impl Applier {
     }
 
     /// Adds a snapshot to a message for a member that is too far behind, with the source for a copy of the database at
-    /// the same index.
+    /// the same index. A suspect member reports a failed transfer instead.
     fn attach_snapshot<C>(
         &mut self,
         mut message: Message,
         results: &mut ApplyResults<C>,
     ) -> Result<(), Fatal> {
+        if self.database.standing().is_suspect() && !self.mutation.is(Mutation::SuspectSendsSnapshot) {
+            results.inputs.push(node::Input::SnapshotSent { peer: message.to, ok: false });
+            return Ok(());
+        }
         if !self.mutation.is(Mutation::SnapshotAheadOfItsCopy) {
             self.commit()?;
         }
@@ -500,6 +525,7 @@ impl Applier {
             let member = self.store.options_mut().member_id;
             self.store.claim_nospace(member);
         }
+        self.awaits_first_request = false;
         if was_defragmenting {
             // The received file has the free pages of the leader's.
             self.store.start_defragment();

@@ -2,14 +2,17 @@
 //!
 //! A member chooses an index ([`Rendezvous`]). All members pin their state when they have applied exactly that entry
 //! ([`PinRequest`]), and hash it. The member then judges only itself ([`Comparison`]).
-use std::collections::BTreeMap;
+//!
+//! A *witness* is a voter whose database is neither known to be damaged nor an unconfirmed copy. Only a quorum of
+//! witnesses can show that another member is wrong.
+use std::collections::{BTreeMap, BTreeSet};
 
 use backend::SnapshotSource;
 use raft::Index;
 use store::{Digest, PinnedState};
 
-use crate::Mutation;
 use crate::mutation::InjectedMutation;
+use crate::{Mutation, Standing};
 
 /// Asks the [`crate::Applier`] for its state after one entry.
 pub struct PinRequest {
@@ -52,41 +55,99 @@ impl Rendezvous {
     }
 }
 
-/// The state that a quorum of the voters has.
+/// The members that respond, and what they say about themselves and the cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Roll {
+    pub(crate) standings: BTreeMap<u64, Standing>,
+    removed: BTreeSet<u64>,
+    /// The ids that any member lists, and none knows to be removed.
+    pub(crate) listed: BTreeSet<u64>,
+    /// The longest list of voters. It keeps a member with a damaged list from being a quorum by itself.
+    voters: Vec<u64>,
+}
+
+impl Roll {
+    /// Adds a member with its list of members. If it was added before, it keeps the doubts of both standings.
+    pub fn add<'a>(
+        &mut self,
+        id: u64,
+        mut standing: Standing,
+        list: impl IntoIterator<Item = &'a store::Member>,
+    ) {
+        if let Some(before) = self.standings.get(&id) {
+            standing.is_copy |= before.is_copy;
+            standing.is_damaged |= before.is_damaged;
+        }
+        self.standings.insert(id, standing);
+        let list = list
+            .into_iter()
+            .filter(|member| !self.removed.contains(&member.id))
+            .inspect(|member| _ = self.listed.insert(member.id));
+        let voters: Vec<u64> = list.filter(|member| !member.is_learner).map(|member| member.id).collect();
+        if voters.len() > self.voters.len() {
+            self.voters = voters;
+        }
+    }
+
+    /// Adds the ids of removed members. A member that lags still lists them.
+    pub fn add_removed(&mut self, ids: impl IntoIterator<Item = u64>) {
+        self.removed.extend(ids);
+        self.listed.retain(|id| !self.removed.contains(id));
+        self.voters.retain(|id| !self.removed.contains(id));
+    }
+
+    /// Returns the size of a quorum.
+    pub fn quorum(&self) -> usize {
+        self.voters.len() / 2 + 1
+    }
+
+    /// Returns whether a quorum still responds while `member` is stopped.
+    pub fn can_spare(&self, member: u64) -> bool {
+        self.has_quorum(|id, _| id != member)
+    }
+
+    fn has_quorum(&self, counts: impl Fn(u64, &Standing) -> bool) -> bool {
+        let voters = self.standings.iter().filter(|(id, _)| self.voters.contains(id));
+        voters.filter(|(id, standing)| counts(**id, standing)).count() >= self.quorum()
+    }
+}
+
+/// The state that is taken to be right.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Agreement {
     /// The digest of the state.
     pub digest: Digest,
-    /// The voters that have the state.
-    pub members: Vec<u64>,
+    /// The voters that have the state, and may give a copy.
+    pub sources: Vec<u64>,
+    /// Whether a copy with this state becomes a witness.
+    confirms_copies: bool,
 }
 
 /// What a member concludes about its own data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// The data equals that of a quorum.
+    /// The data is that of the [`Agreement`].
     Intact,
-    /// The data cannot be read, or differs from that of a quorum. The text says how.
+    /// The data cannot be read, or differs from the [`Agreement`]. The text says how.
     Damaged(String),
-    /// Members differ, and no quorum agrees.
-    Split,
+    /// These members differ, and nothing shows who is right.
+    Split(BTreeSet<u64>),
     /// Too few members have returned a digest.
     Undecided,
 }
 
-/// The digests of the members at one index.
+/// The digests of the members at one index. Without digests, it still ends disputes with members that have left.
 pub struct Comparison {
     index: Index,
-    known_voters: usize,
+    roll: Roll,
     digests: BTreeMap<u64, Result<Digest, String>>,
     mutation: InjectedMutation,
 }
 
 impl Comparison {
-    /// Starts a comparison. `known_voters` is the highest number of voters that any member lists. It keeps a member
-    /// with a damaged list from being a quorum by itself.
-    pub fn new(index: Index, known_voters: usize) -> Comparison {
-        Comparison { index, known_voters, digests: BTreeMap::new(), mutation: InjectedMutation::default() }
+    /// Starts a comparison. `roll` has the standings from before and after the members have pinned their state.
+    pub fn new(index: Index, roll: Roll) -> Comparison {
+        Comparison { index, roll, digests: BTreeMap::new(), mutation: InjectedMutation::default() }
     }
 
     /// Injects a bug. Has no effect without the feature `mutations`.
@@ -99,6 +160,15 @@ impl Comparison {
         self.index
     }
 
+    pub(crate) fn roll(&self) -> &Roll {
+        &self.roll
+    }
+
+    /// Returns whether `member` has read its data for this comparison.
+    pub fn has_digest(&self, member: u64) -> bool {
+        self.digests.contains_key(&member)
+    }
+
     /// Adds the digest of a member, or the damage that has prevented it. Ignores a digest at another index.
     pub fn add(&mut self, member: u64, digest: Result<Digest, String>) {
         if digest.as_ref().ok().is_none_or(|digest| digest.index == self.index.0) {
@@ -106,42 +176,136 @@ impl Comparison {
         }
     }
 
-    /// Returns the state that a quorum has, if there is one.
+    fn standing(&self, member: u64) -> Standing {
+        self.roll.standings.get(&member).cloned().unwrap_or_default()
+    }
+
+    fn is_damaged(&self, member: u64) -> bool {
+        self.standing(member).is_damaged || matches!(self.digests.get(&member), Some(Err(_)))
+    }
+
+    /// Returns the members whose digest meets `condition`, except those that are known to be damaged.
+    fn members_with(&self, condition: impl Fn(&Digest) -> bool) -> BTreeSet<u64> {
+        let found = self.digests.iter().filter(|(_, digest)| digest.as_ref().is_ok_and(&condition));
+        found.map(|(id, _)| *id).filter(|id| !self.is_damaged(*id)).collect()
+    }
+
+    /// Returns the earlier opponents of `side` that are not removed, damaged or on that side by now. The absence of an
+    /// opponent settles nothing.
+    fn open_disputes(&self, side: &BTreeSet<u64>) -> BTreeSet<u64> {
+        let earlier = side.iter().flat_map(|id| self.standing(*id).opponents);
+        earlier
+            .filter(|id| self.roll.listed.contains(id) && !self.is_damaged(*id) && !side.contains(id))
+            .collect()
+    }
+
+    /// Returns the state that a quorum of witnesses has. If nobody contradicts, any quorum is enough, and so are all
+    /// voters that are not damaged.
     pub fn agreement(&self) -> Option<Agreement> {
         let exact = self.digests.values().flatten().cloned();
         // Up to etcd 3.4, each member stored a password with its own salt.
         let without_passwords = exact.clone().map(|digest| Digest { passwords: None, ..digest });
-        exact.chain(without_passwords).find_map(|digest| {
-            let agrees =
-                |id: &u64| matches!(self.digests.get(id), Some(Ok(other)) if is_same_state(&digest, other));
-            let members: Vec<u64> =
-                self.digests.keys().copied().filter(|id| digest.voters.contains(id) && agrees(id)).collect();
-            let is_quorum = members.len() > digest.voters.len().max(self.known_voters) / 2;
-            (is_quorum || self.mutation.is(Mutation::VerdictWithoutQuorum))
-                .then_some(Agreement { digest, members })
+        exact.chain(without_passwords).find_map(|digest| self.agreement_on(digest))
+    }
+
+    fn agreement_on(&self, digest: Digest) -> Option<Agreement> {
+        let side = self.members_with(|other| is_same_state(&digest, other));
+        let dissenters = self.members_with(|other| !digest.differences(other).is_empty());
+        let voters: Vec<u64> = digest.voters.iter().copied().filter(|id| side.contains(id)).collect();
+        let size = digest.voters.len().max(self.roll.voters.len());
+        let is_witness = |witness: &Standing| {
+            (!witness.is_copy || self.mutation.is(Mutation::CopyCountedAsWitness))
+                && dissenters.iter().all(|id| can_accuse(witness, &self.standing(*id)))
+        };
+        let witnesses = voters.iter().filter(|id| is_witness(&self.standing(**id))).count();
+        let is_proven = witnesses > (size / 2).max(1) || self.mutation.is(Mutation::VerdictWithoutQuorum);
+        let damaged = digest.voters.iter().filter(|id| self.is_damaged(**id)).count();
+        let is_enough = voters.len() > size / 2 || (!voters.is_empty() && voters.len() + damaged == size);
+        let is_unopposed = dissenters.is_empty() && self.open_disputes(&side).is_empty();
+        (is_proven || (is_enough && is_unopposed)).then(|| Agreement {
+            confirms_copies: digest.passwords.is_some() && (is_proven || side.is_superset(&self.roll.listed)),
+            sources: voters.into_iter().filter(|id| !self.standing(*id).is_suspect()).collect(),
+            digest,
         })
     }
 
     /// Judges the data of `member`.
     pub fn verdict(&self, member: u64) -> Verdict {
-        let own = match self.digests.get(&member) {
-            None => return Verdict::Undecided,
-            Some(Err(damage)) => return Verdict::Damaged(damage.clone()),
-            Some(Ok(own)) => own,
-        };
-        match self.agreement().map(|agreed| own.differences(&agreed.digest)) {
-            Some(parts) if parts.is_empty() => Verdict::Intact,
-            Some(parts) => Verdict::Damaged(format!(
-                "differs from a quorum at index {} in: {}",
-                self.index,
-                parts.join(", ")
-            )),
-            None if self.digests.values().flatten().all(|other| own.differences(other).is_empty()) => {
-                Verdict::Undecided
+        let opponents = match (self.digests.get(&member), self.agreement()) {
+            (Some(Err(damage)), _) => return Verdict::Damaged(damage.clone()),
+            (Some(Ok(own)), Some(agreed)) => {
+                return match own.differences(&agreed.digest).join(", ").as_str() {
+                    "" => Verdict::Intact,
+                    parts => {
+                        Verdict::Damaged(format!("differs from a quorum at index {} in: {parts}", self.index))
+                    }
+                };
             }
-            None => Verdict::Split,
-        }
+            (Some(Ok(own)), None) => {
+                let side = self.members_with(|other| own.differences(other).is_empty());
+                &self.members_with(|other| !own.differences(other).is_empty()) | &self.open_disputes(&side)
+            }
+            (None, _) => self.open_disputes(&[member].into()),
+        };
+        if opponents.is_empty() { Verdict::Undecided } else { Verdict::Split(opponents) }
     }
+
+    /// Returns the standing of `member` that follows from its verdict.
+    pub fn standing_after(&self, member: u64) -> Standing {
+        let mut own = Standing { opponents: BTreeSet::new(), is_outvoted: false, ..self.standing(member) };
+        match self.verdict(member) {
+            Verdict::Intact => {
+                let confirms = self.agreement().is_some_and(|agreed| agreed.confirms_copies);
+                own.is_copy &= !confirms;
+                // A copy of the damaged database must not clear it.
+                own.is_damaged &= !confirms;
+                own.history = self.shared_history(member);
+            }
+            Verdict::Damaged(_) => own.is_damaged = true,
+            Verdict::Split(opponents) => {
+                own.opponents = opponents;
+                own.is_outvoted = self.is_outvoted(member, &own);
+            }
+            Verdict::Undecided => {}
+        }
+        own
+    }
+
+    /// Returns whether the others have left the dispute of a member that may lag too far to be compared again.
+    fn is_outvoted(&self, member: u64, own: &Standing) -> bool {
+        let standings = &self.roll.standings;
+        let is_witness = |id, other: &Standing| {
+            id != member && !other.is_suspect() && !other.is_copy && can_accuse(other, own)
+        };
+        let is_cleared = |id| standings.get(id).is_some_and(|other| !other.is_suspect());
+        let has_third =
+            standings.iter().any(|(id, other)| !own.opponents.contains(id) && is_witness(*id, other));
+        !self.has_digest(member)
+            && (self.roll.has_quorum(is_witness) || (has_third && own.opponents.iter().all(is_cleared)))
+    }
+
+    /// Returns the history of the other members that have the data of `member`, preferring its own.
+    fn shared_history(&self, member: u64) -> Option<u64> {
+        let (own, digest) = (self.standing(member).history, self.digests.get(&member)?.as_ref().ok()?);
+        let others =
+            self.members_with(|other| is_same_state(digest, other)).into_iter().filter(|id| *id != member);
+        others.filter_map(|id| self.standing(id).history).max_by_key(|history| Some(*history) == own).or(own)
+    }
+
+    /// Returns the members that would change their standing if they compared now.
+    pub fn unaware_members(&self) -> impl Iterator<Item = u64> {
+        let doubts = |standing: Standing| (standing.is_damaged, standing.is_disputed(), standing.is_copy);
+        self.digests
+            .keys()
+            .copied()
+            .filter(move |id| doubts(self.standing(*id)) != doubts(self.standing_after(*id)))
+    }
+}
+
+/// Returns false if `witness` has seen a cluster begin to which `accused` may never have belonged.
+fn can_accuse(witness: &Standing, accused: &Standing) -> bool {
+    let has_just_joined = accused.is_copy && accused.history.is_none();
+    witness.history.is_none() || witness.history == accused.history || has_just_joined
 }
 
 pub(crate) fn is_same_state(a: &Digest, b: &Digest) -> bool {
@@ -156,11 +320,54 @@ mod tests {
         Digest { index: 7, voters: vec![1, 2, 3], keys, passwords: Some(passwords), ..Digest::default() }
     }
 
+    fn compare<const N: usize>(members: [(u64, Standing, Digest); N]) -> Comparison {
+        let (mut roll, list) =
+            (Roll::default(), [1, 2, 3].map(|id| store::Member { id, ..Default::default() }));
+        members.iter().for_each(|(id, standing, _)| roll.add(*id, standing.clone(), &list));
+        let mut comparison = Comparison::new(Index(7), roll);
+        members.into_iter().for_each(|(id, _, digest)| comparison.add(id, Ok(digest)));
+        comparison
+    }
+
     /// Returns the verdict of member 1.
     fn verdict<const N: usize>(digests: [(u64, Digest); N]) -> Verdict {
-        let mut comparison = Comparison::new(Index(7), 3);
-        digests.into_iter().for_each(|(id, digest)| comparison.add(id, Ok(digest)));
-        comparison.verdict(1)
+        compare(digests.map(|(id, digest)| (id, Standing::default(), digest))).verdict(1)
+    }
+
+    fn member(id: u64, keys: u32, change: fn(&mut Standing)) -> (u64, Standing, Digest) {
+        let mut standing = Standing::default();
+        change(&mut standing);
+        (id, standing, digest(keys, 0))
+    }
+
+    #[test]
+    fn copy_is_no_witness_until_others_than_its_source_confirm_it() {
+        let (source, copy) = (|| member(2, 9, |_| ()), || member(3, 9, |own| own.is_copy = true));
+        assert_eq!(
+            compare([member(1, 0, |_| ()), source(), copy()]).verdict(1),
+            Verdict::Split([2, 3].into())
+        );
+        assert!(compare([source(), copy()]).standing_after(3).is_copy);
+        assert!(!compare([member(1, 9, |_| ()), source(), copy()]).standing_after(3).is_copy);
+    }
+
+    #[test]
+    fn members_that_began_another_history_accuse_nobody() {
+        let empty = |id| member(id, 9, |own| own.history = Some(2));
+        for old in [member(1, 0, |own| own.history = Some(1)), member(1, 0, |_| ())] {
+            let comparison = compare([old, empty(2), empty(3)]);
+            assert!((1..=3).all(|id| comparison.standing_after(id).is_disputed()));
+            assert!(!comparison.standing_after(1).accepts_snapshot());
+        }
+    }
+
+    #[test]
+    fn dispute_ends_when_the_opponent_is_damaged_or_removed_but_not_when_it_is_absent() {
+        let own = || member(1, 0, |own| own.opponents = [2].into());
+        let absent = compare([own(), member(3, 0, |own| own.is_copy = true)]);
+        assert!([1, 3].iter().all(|id| absent.standing_after(*id).is_disputed()));
+        assert!(!compare([own(), member(2, 9, |own| own.is_damaged = true)]).standing_after(1).is_suspect());
+        assert!(!compare([member(1, 0, |own| own.opponents = [4].into())]).standing_after(1).is_suspect());
     }
 
     fn damaged(part: &str) -> Verdict {
@@ -172,8 +379,8 @@ mod tests {
         let (own, other) = (|| (1, digest(1, 0)), || digest(2, 0));
         assert_eq!(verdict([own(), (2, other()), (3, other())]), damaged("keys"));
         assert_eq!(verdict([own(), (2, other()), (3, digest(1, 0))]), Verdict::Intact);
-        assert_eq!(verdict([own(), (2, other()), (4, other())]), Verdict::Split);
-        assert_eq!(verdict([own(), (2, Digest { voters: vec![2], ..other() })]), Verdict::Split);
+        assert_eq!(verdict([own(), (2, other()), (4, other())]), Verdict::Split([2, 4].into()));
+        assert_eq!(verdict([own(), (2, Digest { voters: vec![2], ..other() })]), Verdict::Split([2].into()));
         let later = || Digest { index: 8, ..other() };
         assert_eq!(verdict([own(), (2, later()), (3, later())]), Verdict::Undecided);
     }

@@ -10,23 +10,26 @@ use raft::Index;
 
 use crate::Mutation;
 use crate::mutation::InjectedMutation;
+use crate::standing::SharedStanding;
 
 /// Permissions of the directory.
 const DIR_PERMISSIONS: u32 = 0o700;
 
-/// Location and options of the database.
+/// Location, options and [`crate::Standing`] of the database. Clones share the standing.
+#[derive(Clone)]
 pub struct Database {
     pub(crate) disk: Arc<dyn Disk>,
     /// Directory of the database and the `.snap` files.
     pub(crate) dir: PathBuf,
     options: backend::Options,
-    mutation: InjectedMutation,
+    pub(crate) standing: Arc<SharedStanding>,
+    pub(crate) mutation: InjectedMutation,
 }
 
 impl Database {
     /// Describes the database in `dir`. Does not access the disk.
     pub fn new(disk: Arc<dyn Disk>, dir: PathBuf, options: backend::Options) -> Database {
-        Database { disk, dir, options, mutation: InjectedMutation::default() }
+        Database { disk, dir, options, standing: Arc::default(), mutation: InjectedMutation::default() }
     }
 
     /// Injects a bug. Has no effect without the feature `mutations`.
@@ -65,7 +68,9 @@ impl Database {
     /// Replaces the database with the one received with the snapshot at `index`. Afterwards, the previous [`Backend`]
     /// must not be used for writing. Open a new one with [`Database::open`].
     pub(crate) fn adopt_received(&self, index: Index) -> io::Result<()> {
-        self.disk.rename(&self.received_path(index), &self.path())?;
-        self.disk.sync_dir(&self.dir)
+        self.replace_with_copy(|| {
+            self.disk.rename(&self.received_path(index), &self.path())?;
+            self.disk.sync_dir(&self.dir)
+        })
     }
 }

@@ -23,6 +23,8 @@
 //! | [`ReceivedDatabase`] | saves the database that a leader sends with a snapshot |
 //! | [`Installation`] | passes a received snapshot to the node, and keeps its database if the node accepts it |
 //! | [`Comparison`] | decides whether the data of a member differs from that of a quorum |
+//! | [`Schedule`] | decides when to compare, and when to stop for a repair |
+//! | [`Recovery`] | decides whether a stopped member repairs, starts or ends |
 //! | [`Repair`] | replaces a damaged database with a copy from a quorum |
 //!
 //! [`DataDir`] creates or reads the files when a member starts. [`Stage::STOP_ORDER`] is the order in which it stops.
@@ -30,6 +32,7 @@
 mod access;
 mod apply;
 mod batch;
+mod cause;
 mod compaction;
 mod comparison;
 mod consensus;
@@ -43,15 +46,19 @@ mod mutation;
 mod own_alarm;
 mod reads;
 mod received;
+mod recovery;
 mod results;
+mod schedule;
 mod space;
 mod stage;
+mod standing;
 mod start;
 
 pub use apply::{Applier, ApplyOutput, BufferLimits, Compaction, apply_conf_change, conf_state};
 pub use batch::{BatchEntry, EntryBatch};
+pub use cause::{Cause, Classify};
 pub use compaction::{AutoCompaction, RetainedRevisions};
-pub use comparison::{Agreement, Comparison, PinRequest, Pinned, Rendezvous, Verdict};
+pub use comparison::{Agreement, Comparison, PinRequest, Pinned, Rendezvous, Roll, Verdict};
 pub use consensus::{Consensus, Work};
 pub use database::Database;
 pub use event_queue::EventQueue;
@@ -64,11 +71,14 @@ pub use mutation::{InjectedMutation, Mutation};
 pub use own_alarm::{OriginFile, OwnAlarm};
 pub use reads::{ReadQueue, ReadRound};
 pub use received::{InstallOutput, Installation, ReceivedDatabase, SnapshotError, check_snapshot};
+pub use recovery::{Obstacle, Recovery, RecoveryStep};
 pub use results::{
     AppliedEntry, ApplyJob, ApplyResponse, ApplyResult, ApplyResults, ControlJob, EntryOutcome, Fatal,
 };
+pub use schedule::{Duty, Schedule};
 pub use space::{SpaceAction, SpaceKeeper, SpaceLimits, SpaceState, Turn};
 pub use stage::Stage;
+pub use standing::Standing;
 pub use start::{
     CheckedCopy, DataDir, DataDirError, FirstStart, Ids, Repair, RestartOptions, StartEnv, StartEvent,
     StartedMember,

@@ -102,6 +102,20 @@ pub enum Mutation {
     RepairNotRecorded,
     /// A repair clears the vote.
     RepairForgetsVote,
+    /// A leader sends snapshots although its database is damaged or disputed.
+    SuspectSendsSnapshot,
+    /// An unconfirmed copy counts as a witness against another member.
+    CopyCountedAsWitness,
+    /// A restart forgets that the database is damaged or disputed.
+    VerdictNotSaved,
+    /// Damage that a running member meets ends it like an error of the disk.
+    DamageTakenForDiskError,
+    /// A member ends if it gets no copy for its repair.
+    FailedRepairEndsMember,
+    /// A member stops for a repair although the copy does not fit on its disk.
+    RepairIgnoresSpace,
+    /// A base of the backup is published before the member has compared its data.
+    BaseNotCompared,
     /// Entries are applied on the thread that steps the node although earlier ones are queued for the apply thread.
     AppliedOutOfOrder,
     /// Entries are applied both on the thread that steps the node and on the apply thread.
@@ -176,6 +190,13 @@ impl Mutation {
         Mutation::RepairCopyUnsynced,
         Mutation::RepairNotRecorded,
         Mutation::RepairForgetsVote,
+        Mutation::SuspectSendsSnapshot,
+        Mutation::CopyCountedAsWitness,
+        Mutation::VerdictNotSaved,
+        Mutation::DamageTakenForDiskError,
+        Mutation::FailedRepairEndsMember,
+        Mutation::RepairIgnoresSpace,
+        Mutation::BaseNotCompared,
         Mutation::SnapFilesPurgedByNumber,
         Mutation::AppliedOutOfOrder,
         Mutation::AppliedTwice,

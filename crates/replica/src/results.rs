@@ -102,7 +102,7 @@ pub enum ApplyResponse {
 
 /// Results of one or more jobs, until [`ApplyResults::drain`] returns them.
 pub struct ApplyResults<C> {
-    inputs: Vec<Input>,
+    pub(crate) inputs: Vec<Input>,
     pub(crate) members_changed: bool,
     removed: bool,
     pub(crate) cluster_version: Option<Version>,
@@ -226,13 +226,15 @@ impl<C> Default for ApplyResults<C> {
 pub struct Fatal {
     /// What has failed, as in etcd's log.
     pub what: &'static str,
-    /// The cause.
+    /// The text of the error.
     pub error: String,
+    /// The kind of the error.
+    pub cause: crate::Cause,
 }
 
 impl Fatal {
-    pub(crate) fn with_context<E: std::fmt::Display>(what: &'static str) -> impl FnOnce(E) -> Fatal {
-        move |error| Fatal { what, error: error.to_string() }
+    pub(crate) fn with_context<E: crate::Classify>(what: &'static str) -> impl FnOnce(E) -> Fatal {
+        move |error| Fatal { what, error: error.to_string(), cause: error.classify() }
     }
 }
 

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use backend::Backend;
 use disk::{Disk, MemDisk, Open};
 use raft::{HardState, Index};
-use replica::{DataDir, DataDirError, Database, FirstStart, Ids, RestartOptions, StartEnv, StartedMember};
+use replica::{
+    Classify as _, DataDir, DataDirError, Database, FirstStart, Ids, RestartOptions, StartEnv, StartedMember,
+};
 use store::Store;
 
 use crate::Mutation;
@@ -16,6 +18,8 @@ use crate::rng::Rng;
 pub(crate) const WAL_DIR: &str = "/data/member/wal";
 /// Directory of the database and the `.snap` files.
 pub(crate) const SNAP_DIR: &str = "/data/member/snap";
+/// See [`is_altered`].
+pub(crate) const ALTERED_ROLE: &[u8] = b"altered";
 const CLUSTER: u64 = 7;
 /// Small enough that each run fills several segments.
 const WAL_OPTIONS: wal::Options = wal::Options { segment_bytes: 2 << 10 };
@@ -56,6 +60,17 @@ impl<E: std::fmt::Display> From<E> for BootError {
 pub(crate) fn member_info(id: u64) -> store::Member {
     let peer_urls = vec![format!("http://127.0.0.1:{}", 2380 + id)];
     store::Member { id, peer_urls, name: format!("m{id}"), ..store::Member::default() }
+}
+
+/// Returns whether a store has a role or a peer URL that no entry has carried, which marks it as damaged.
+pub(crate) fn is_altered(store: &Store) -> bool {
+    store.backend().get(backend::Bucket::AuthRoles, ALTERED_ROLE).is_ok_and(|role| role.is_some())
+        || store
+            .members()
+            .list
+            .values()
+            .flat_map(|member| &member.peer_urls)
+            .any(|url| url.starts_with("http://3"))
 }
 
 /// Returns the database of a member, with small pages.
@@ -150,7 +165,7 @@ pub(crate) fn try_boot(
         initial.clone().map_or(FirstStart::Join(ids), |members| FirstStart::Create(ids, members));
     let started =
         if dir.is_initialized() { dir.restart(&env, options) } else { dir.first_start(&env, first_start) };
-    if started.as_ref().is_err_and(DataDirError::is_repairable) {
+    if started.as_ref().is_err_and(|error| error.classify().is_repairable()) {
         return Ok(started);
     }
     let started = started?;
@@ -169,7 +184,7 @@ pub(crate) fn repair(
     let mut dir = DataDir::new(database(disk), WAL_DIR.into(), WAL_OPTIONS);
     dir.inject(mutation);
     let repair = dir.begin_repair(now_s)?;
-    let mut file = repair.receive(Index(agreed.index))?;
+    let mut file = repair.receive(Index(agreed.index), copy.len() as u64)?;
     file.write(copy)?;
     let checked = repair.check(&Env { reads_log_first: true }, file, agreed)?;
     repair.install(checked)?;

@@ -14,8 +14,14 @@ fn damaged_members_are_repaired_and_intact_ones_are_never_accused() {
     let mut sum = Summary::default();
     for seed in 1..=10 * seeds {
         sum += run(seed);
-        let counts =
-            [sum.confirmations, sum.found_by_comparison, sum.found_by_error, sum.interrupted_repairs];
+        let counts = [
+            sum.confirmations,
+            sum.found_by_comparison,
+            sum.found_by_error,
+            sum.interrupted_repairs,
+            sum.damaged_snapshots,
+            sum.disputes,
+        ];
         if seed >= seeds && counts.iter().all(|count| *count >= 10) {
             return println!("{seed} seeds: {sum:?}");
         }
@@ -24,16 +30,12 @@ fn damaged_members_are_repaired_and_intact_ones_are_never_accused() {
 }
 
 #[test]
-#[cfg(feature = "mutations")]
-fn bugs_in_comparisons_and_repairs_are_detected() {
-    use sim::Mutation::*;
-    for mutation in
-        [VerdictWithoutQuorum, RepairCopyUnchecked, RepairCopyUnsynced, RepairNotRecorded, RepairForgetsVote]
-    {
-        let failure = (0..200)
-            .find_map(|seed| Cluster::new(seed).with_damage().with_mutation(mutation).execute().err());
-        let failure = failure.unwrap_or_else(|| panic!("{mutation:?} was not detected"));
-        println!("{mutation:?}: seed {}: {}", failure.seed, failure.what);
-        run(failure.seed);
+fn backup_of_a_cluster_with_damage_restores_the_acknowledged_values() {
+    for seed in 1..=4 {
+        Cluster::new(seed)
+            .with_damage()
+            .with_backup()
+            .execute()
+            .unwrap_or_else(|failure| panic!("{failure}"));
     }
 }

@@ -220,6 +220,6 @@ pub(crate) fn kv_error(error: mvcc::Error) -> ApplyError {
     match error {
         mvcc::Error::Compacted => ApplyError::Compacted,
         mvcc::Error::FutureRevision => ApplyError::FutureRevision,
-        other => ApplyError::Fatal(other.to_string()),
+        other => ApplyError::Fatal(crate::FatalKind::UnreadableRecord, other.to_string()),
     }
 }

@@ -137,15 +137,24 @@ pub enum ApplyError {
     InvalidEntry(String),
     /// The process must stop, because the database is corrupt or this version is too old for the cluster. Requests of
     /// clients and peers cannot cause this error. It is never sent to a client.
-    #[error("fatal: {0}")]
-    Fatal(String),
+    #[error("fatal: {1}")]
+    Fatal(FatalKind, String),
+}
+
+/// The kind of an [`ApplyError::Fatal`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FatalKind {
+    /// A page or a record of the mapped database cannot be decoded.
+    UnreadableRecord,
+    /// This version cannot execute the entry.
+    UnsupportedEntry,
 }
 
 impl ApplyError {
     /// Returns whether the process must stop.
     #[must_use]
     pub fn is_fatal(&self) -> bool {
-        matches!(self, Self::Fatal(_))
+        matches!(self, Self::Fatal(..))
     }
 }
 

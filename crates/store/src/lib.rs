@@ -38,7 +38,7 @@ mod version;
 pub use alarm::Alarms;
 pub use auth::{AuthState, Identity, Session};
 pub use digest::{Digest, PinnedState};
-pub use error::{ApplyError, Error};
+pub use error::{ApplyError, Error, FatalKind};
 pub use member::{ConfChangeContext, ConfState, Downgrade, Member, Members, members_to_json};
 pub use nested::{DecodeTxnError, decode_txn};
 pub use options::{HashPassword, Options, TokenKind};

@@ -209,7 +209,7 @@ impl Store {
         // The leader only sets versions that all members support. If this member does not support the version, its
         // binary was replaced by an older one.
         crate::store::check_cluster_version(Some(version), self.options.emulated_version)
-            .map_err(|e| ApplyError::Fatal(e.to_string()))?;
+            .map_err(|e| ApplyError::Fatal(crate::FatalKind::UnsupportedEntry, e.to_string()))?;
         let before = Arc::make_mut(&mut self.members).cluster_version.replace(version);
         self.publish_members();
         if outcome.is_replay {

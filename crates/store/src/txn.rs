@@ -126,8 +126,8 @@ fn read_at(
             ..=0 => view.range(&query),
             revision => kv.view(revision).and_then(|view| view.range(&query)),
         };
-        let mut response =
-            range::response(result.map_err(kv_error)?).map_err(|e| ApplyError::Fatal(e.to_string()))?;
+        let mut response = range::response(result.map_err(kv_error)?)
+            .map_err(|e| ApplyError::Fatal(crate::FatalKind::UnreadableRecord, e.to_string()))?;
         response.header = header(current);
         let response = budget.charge(response);
         budget.check()?;

@@ -67,7 +67,13 @@ impl Shipper {
         }
         if offset >= base.size_bytes {
             source.release_copy();
-            return self.publish_base(archive, source);
+            // A base with damage would outlive the repair of the member.
+            match source.is_copy_compared().filter(|_| !source.differs()) {
+                Some(false) if !self.mutation.is(Mutation::BaseNotCompared) => {}
+                Some(_) => return self.publish_base(archive, source),
+                None => self.cancel_base(source),
+            }
+            return Ok(false);
         }
         let mut part = vec![0; (base.size_bytes - offset).min(self.policy.object_bytes as u64) as usize];
         if let Err(reason) = read_copy(source, &mut part, offset) {

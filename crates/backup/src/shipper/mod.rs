@@ -48,6 +48,9 @@ pub trait Source {
     fn entries(&mut self, first: u64, last: Mark, bytes_max: usize) -> Result<Vec<Entry>, Error>;
     /// Pins a copy of the database that contains all entries applied so far. Replaces the previous copy.
     fn pin_copy(&mut self) -> Result<(), Error>;
+    /// Returns whether the member has tried to compare its data with the others since it pinned the copy. Returns
+    /// `None` if a snapshot has replaced its database, so that a comparison says nothing about the copy.
+    fn is_copy_compared(&self) -> Option<bool>;
     /// Returns the pinned copy. The member may release it at any time, because it prevents the reuse of pages.
     fn copy(&self) -> Option<Arc<SnapshotSource>>;
     /// Releases the pinned copy.

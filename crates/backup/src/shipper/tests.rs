@@ -74,6 +74,9 @@ impl Source for Member {
     fn pin_copy(&mut self) -> Result<(), Error> {
         Ok(())
     }
+    fn is_copy_compared(&self) -> Option<bool> {
+        Some(true)
+    }
     fn copy(&self) -> Option<Arc<SnapshotSource>> {
         None
     }

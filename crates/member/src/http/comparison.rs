@@ -9,13 +9,13 @@ use grpc::response_body::Body;
 use http::{Method, Response, StatusCode, request};
 use http_body::Frame;
 use raft::Index;
-use replica::Pinned;
+use replica::{Database, Pinned};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
 use super::{method_not_allowed, not_found, text_response, typed_response};
 use crate::member::Member;
-use crate::peer::comparison::{Local, PREFIX};
+use crate::peer::comparison::{Local, PREFIX, WEIGHS_STANDING};
 use crate::peer::identity::{SERVER_FROM, header_str};
 use crate::peer::parse_id;
 use crate::peer::snapshot::{CHUNKS_MAX, STALL_BYTES, STALL_TIMEOUT, read_database};
@@ -35,10 +35,15 @@ pub async fn serve(member: &Member, request: request::Parts) -> Response<Body> {
     };
     let path = request.uri.path().strip_prefix(PREFIX).unwrap_or_default();
     let (action, index) = path.split_once('/').unwrap_or((path, ""));
+    let standing = member.integrity.database.standing();
+    let weighs_standing = request.uri.query() == Some(WEIGHS_STANDING);
     let response = match (action, index.parse().map(Index)) {
         ("status", _) => json(&member.status()),
         ("pin", Ok(index)) => json(&member.pin_for(from, index, false).await),
         ("pin-copy", Ok(index)) => json(&member.pin_for(from, index, true).await),
+        ("compare", _) => json(&member.integrity.request_comparison()),
+        ("digest", _) if !weighs_standing && (standing.is_suspect() || standing.is_copy) => None,
+        ("copy", _) if standing.is_suspect() => None,
         ("digest", Ok(index)) => member.digest_for(from, index).await.and_then(|digest| json(&digest.ok()?)),
         ("release", _) => {
             member.integrity.release(from);
@@ -66,8 +71,9 @@ fn copy(member: &Member, to: u64, index: Index) -> Option<Response<Body>> {
         "bytes" = bytes
     );
     let (sender, chunks) = mpsc::channel(1);
+    let database = member.integrity.database.clone();
     tokio::spawn(async move {
-        send(pinned, sender).await;
+        send(pinned, database, sender).await;
         drop(permit);
     });
     Some(Response::new(Body::Boxed(Box::pin(Chunks(chunks)))))
@@ -75,9 +81,12 @@ fn copy(member: &Member, to: u64, index: Index) -> Option<Response<Body>> {
 
 /// Sends the database at the rate of a snapshot. Ends early if the receiver stalls, because the pages are pinned. The
 /// receiver finds an incomplete copy when it checks the file.
-async fn send(pinned: Arc<Pinned>, to: mpsc::Sender<Bytes>) {
+async fn send(pinned: Arc<Pinned>, database: Database, to: mpsc::Sender<Bytes>) {
     let (sender, mut chunks) = mpsc::channel(CHUNKS_MAX);
-    tokio::task::spawn_blocking(move || read_database(Bytes::new(), pinned.copy.as_ref()?, &sender).ok());
+    let is_suspect = move || database.standing().is_suspect();
+    tokio::task::spawn_blocking(move || {
+        read_database(Bytes::new(), pinned.copy.as_ref()?, is_suspect, &sender).ok()
+    });
     let (mut sent_bytes, mut deadline) = (0, Instant::now() + STALL_TIMEOUT);
     while let Some(Ok(chunk)) = chunks.recv().await {
         sent_bytes += chunk.len() as u64;

@@ -52,6 +52,7 @@ pub struct Parts {
     pub config: Arc<Settings>,
     pub host: Host,
     pub disk: Arc<dyn Disk>,
+    pub database: replica::Database,
     pub dialer: Dialer,
     pub tokens: Arc<Tokens>,
     pub audit: Option<OpenLog>,
@@ -135,6 +136,7 @@ pub fn assemble(mut parts: Parts, restored: RestoredMember) -> Result<(Arc<Membe
     if restored.is_removed {
         parts.removed.notify_one();
     }
+    member.publish_standing();
     if restored.needs_snapshot {
         let _ = threads.raft.push(jobs::Raft::Input(Input::ForceSnapshot));
     }
@@ -226,7 +228,7 @@ fn new_member(
         request_timeout: config.request_timeout(),
         background,
         snapshots: Transfers::new(SNAPSHOTS_MAX),
-        integrity: Default::default(),
+        integrity: super::integrity::Integrity::new(parts.database.clone()),
         backup: Default::default(),
         stop: parts.stop.clone(),
         defragmenting: AtomicUsize::new(0),
@@ -257,6 +259,7 @@ fn peer_dependencies(
         files: snapshot::Files {
             disk: parts.disk.clone(),
             dir: config.snap_path(),
+            database: parts.database.clone(),
             incoming: Transfers::new(snapshot::INCOMING_MAX),
             installing: tokio::sync::Mutex::default(),
         },
@@ -297,7 +300,7 @@ fn new_apply(
         stats: parts.stats.clone(),
         failure: parts.failure.clone(),
         state: apply::State::default(),
-        applier: Applier::new(store, bootstrap::database(&parts.disk, config), limits, applied),
+        applier: Applier::new(store, parts.database.clone(), limits, applied),
     }
 }
 

@@ -1,12 +1,13 @@
 //! The states that this member has pinned for comparisons, and what it knows about its own data.
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use raft::Index;
-use replica::{PinRequest, Pinned, Verdict};
+use replica::{Database, PinRequest, Pinned};
 use store::Digest;
-use tokio::sync::{Notify, Semaphore, oneshot};
+use tokio::sync::{Notify, Semaphore, oneshot, watch};
 use tokio::time::Instant;
 
 use super::Member;
@@ -15,8 +16,16 @@ use crate::thread::jobs;
 
 /// The state of comparisons and repairs.
 pub struct Integrity {
-    /// Index and result of the last comparison that had one.
-    pub verdict: Mutex<Option<(Index, Verdict)>>,
+    /// Has the standing of this member.
+    pub database: Database,
+    /// Index of the last comparison that had a result, and whether the member was intact.
+    pub compared: Mutex<Option<(Index, bool)>>,
+    /// Number of requests for a comparison.
+    pub requested: watch::Sender<u64>,
+    /// Number of those requests after which a comparison has begun and ended.
+    pub served: watch::Sender<u64>,
+    /// Whether this member is about to stop for a repair.
+    pub claims_turn: AtomicBool,
     /// Notified when the member must stop for a repair.
     pub needs_repair: Notify,
     /// Permits one copy of the database at a time.
@@ -31,14 +40,26 @@ struct Pin {
     pinned: Arc<Pinned>,
 }
 
-impl Default for Integrity {
-    fn default() -> Integrity {
-        let copies = Arc::new(Semaphore::new(1));
-        Integrity { verdict: Mutex::default(), needs_repair: Notify::new(), copies, pins: Mutex::default() }
-    }
-}
-
 impl Integrity {
+    pub fn new(database: Database) -> Integrity {
+        Integrity {
+            database,
+            compared: Mutex::default(),
+            requested: watch::Sender::new(0),
+            served: watch::Sender::new(0),
+            claims_turn: AtomicBool::new(false),
+            needs_repair: Notify::new(),
+            copies: Arc::new(Semaphore::new(1)),
+            pins: Mutex::default(),
+        }
+    }
+
+    /// Asks for a comparison. Returns the value that [`Integrity::served`] reaches afterwards.
+    pub fn request_comparison(&self) -> u64 {
+        self.requested.send_modify(|count| *count += 1);
+        *self.requested.borrow()
+    }
+
     /// Returns the state that is pinned at `index` for `member`, and releases it unless `keep` returns true.
     pub fn take(&self, member: u64, index: Index, keep: fn(&Pinned) -> bool) -> Option<Arc<Pinned>> {
         let mut pins = self.pins.lock();
@@ -61,6 +82,14 @@ impl Integrity {
 }
 
 impl Member {
+    /// Passes the standing of this member to its node and its metrics.
+    pub fn publish_standing(&self) {
+        let standing = self.integrity.database.standing();
+        self.stats.metrics.balsa_data_damaged.set_bool(standing.is_damaged);
+        self.stats.metrics.balsa_data_disputed.set_bool(standing.is_disputed());
+        self.raft.push(jobs::Raft::Input(node::Input::Suspect { is_suspect: standing.is_suspect() }));
+    }
+
     /// Pins the state at `index` for a comparison that `member` runs.
     pub async fn pin_for(&self, member: u64, index: Index, with_copy: bool) -> PinResponse {
         self.integrity.release(member);
@@ -97,7 +126,11 @@ impl Member {
         let hashed = self.background.run_for(None, &self.background.digests, move |caller| {
             pinned.state.digest(&|| caller.is_canceled() || *stop.borrow())
         });
-        hashed.await?.map_err(|error| error.to_string()).transpose()
+        let digest = hashed.await?;
+        if digest.is_err() && member != self.id && !self.integrity.database.standing().is_damaged {
+            self.integrity.request_comparison();
+        }
+        digest.map_err(|error| error.to_string()).transpose()
     }
 }
 
@@ -106,9 +139,12 @@ impl Local for Member {
         let hashes = self.store.kv().compaction_hashes().into_iter();
         Status {
             id: self.id,
+            standing: Some(self.integrity.database.standing()),
+            claims_turn: self.integrity.claims_turn.load(Ordering::SeqCst),
             applied: self.store.applied_index(),
             size_bytes: self.store.size_bytes(),
             members: self.store.members().list.values().cloned().collect(),
+            removed: self.store.members().removed.iter().copied().collect(),
             compactions: hashes.map(|kv| (kv.hash_revision, (kv.compact_revision, kv.hash))).collect(),
         }
     }

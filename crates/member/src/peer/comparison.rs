@@ -9,7 +9,7 @@ use grpc::response_body::Body;
 use http::{Request, StatusCode};
 use hyper::body::Incoming;
 use raft::Index;
-use replica::{Comparison, Rendezvous};
+use replica::{Comparison, Rendezvous, Roll, Standing};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use store::Digest;
@@ -20,6 +20,8 @@ use super::snapshot::STALL_TIMEOUT;
 
 /// Prefix of all paths. The number identifies the definition of [`Digest`].
 pub const PREFIX: &str = "/balsa/data/1/";
+/// Query of all requests. A sender without it takes every digest for that of a witness.
+pub const WEIGHS_STANDING: &str = "standing";
 /// Time for which a member waits for an entry that is not committed yet.
 pub const ENTRY_WAIT: Duration = Duration::from_secs(1);
 /// Time for which a member then waits until it has applied the committed entries.
@@ -44,8 +46,15 @@ pub struct Status {
     pub applied: u64,
     pub size_bytes: u64,
     pub members: Vec<store::Member>,
+    #[serde(default)]
+    pub removed: Vec<u64>,
     /// For the revision of each recent compaction, the previous compact revision and the hash.
     pub compactions: BTreeMap<i64, (i64, u32)>,
+    /// `None` if the member's release does not keep one.
+    pub standing: Option<Standing>,
+    /// Whether the member is about to stop for a repair.
+    #[serde(default)]
+    pub claims_turn: bool,
 }
 
 /// Response to a request to pin the state.
@@ -103,27 +112,62 @@ impl<'a> Survey<'a> {
         self.peers.values().map(|(_, status)| status)
     }
 
-    /// Lets the members hash their state at one index. Returns `None`, and nobody hashes, unless enough of them for a
-    /// quorum reach that index. Without `local`, the others keep their databases ready for [`Survey::copy`].
-    pub async fn compare(&self, local: Option<&impl Local>) -> Option<Comparison> {
+    /// Returns the size of the largest database of the others.
+    pub fn size_bytes(&self) -> u64 {
+        self.statuses().map(|status| status.size_bytes).max().unwrap_or(0)
+    }
+
+    /// Returns the roll of all members. Without the status `own`, this member is stopped for a repair.
+    pub fn roll(&self, own: Option<&Status>) -> Roll {
+        let mut roll = Roll::default();
+        if own.is_none() {
+            roll.add(self.identity.id.0, Standing { is_damaged: true, ..Standing::default() }, []);
+        }
+        // A member without a standing counts as a witness of the same history.
+        let history =
+            own.into_iter().chain(self.statuses()).find_map(|status| status.standing.as_ref()?.history);
+        for status in self.statuses().chain(own) {
+            let standing = status.standing.clone().unwrap_or(Standing { history, ..Standing::default() });
+            roll.add_removed(status.removed.iter().copied());
+            roll.add(status.id, standing, &status.members);
+        }
+        roll
+    }
+
+    /// Lets the members hash their state at one index. Nobody hashes unless enough of them for a quorum reach that
+    /// index. Without `local`, the others keep their databases ready for [`Survey::copy`].
+    pub async fn compare(&self, local: Option<&impl Local>) -> Comparison {
         let own = local.map(Local::status);
-        let highest = |value: fn(&Status) -> u64| self.statuses().chain(&own).map(value).max();
-        let voters =
-            highest(|status| status.members.iter().filter(|m| !m.is_learner).count() as u64)? as usize;
-        let index = self.pin(local, highest(|status| status.applied)?, voters / 2 + 1).await?;
+        let mut roll = self.roll(own.as_ref());
+        let highest = |value: fn(&Status) -> u64| self.statuses().chain(&own).map(value).max().unwrap_or(0);
+        let Some(index) = self.pin(local, highest(|status| status.applied), roll.quorum()).await else {
+            return Comparison::new(Index(0), roll);
+        };
         let (path, timeout) =
-            (format!("digest/{index}"), digest_timeout(highest(|status| status.size_bytes)?));
-        let (digests, own) =
+            (format!("digest/{index}"), digest_timeout(highest(|status| status.size_bytes)));
+        let (mut digests, own) =
             tokio::join!(self.call_all(&path, timeout), async { local?.digest(index).await });
-        let mut comparison = Comparison::new(index, voters);
+        // A member may have installed a snapshot since its first status.
+        let statuses = self.call_all::<Status>("status", TIMEOUT).await;
+        digests.retain(|id, _| statuses.contains_key(id));
+        for (id, Status { standing, members, .. }) in statuses {
+            standing.into_iter().for_each(|standing| roll.add(id, standing, &members));
+        }
+        let mut comparison = Comparison::new(index, roll);
         digests.into_iter().for_each(|(id, digest)| comparison.add(id, Ok(digest)));
         own.into_iter().for_each(|digest| comparison.add(self.identity.id.0, digest));
-        Some(comparison)
+        comparison
+    }
+
+    /// Asks the members to compare whose standing `comparison` has shown to be outdated.
+    pub async fn alert(&self, comparison: &Comparison) {
+        let unaware: Vec<_> = comparison.unaware_members().filter_map(|id| self.peers.get(&id)).collect();
+        join_all(unaware.iter().map(|(url, _)| self.call::<u64>(url, "compare", TIMEOUT))).await;
     }
 
     /// Returns an index at which `quorum` members or more have pinned their state.
     async fn pin(&self, local: Option<&impl Local>, mut newest: u64, quorum: usize) -> Option<Index> {
-        if self.peers.len() + usize::from(local.is_some()) < quorum {
+        if self.peers.is_empty() || self.peers.len() + usize::from(local.is_some()) < quorum {
             return None;
         }
         let mut rendezvous = Rendezvous::default();
@@ -176,7 +220,7 @@ impl<'a> Survey<'a> {
     }
 
     fn request<B>(&self, path: &str, body: B) -> Option<Request<B>> {
-        let mut request = Request::post(format!("{PREFIX}{path}")).body(body).ok()?;
+        let mut request = Request::post(format!("{PREFIX}{path}?{WEIGHS_STANDING}")).body(body).ok()?;
         self.identity.add_headers(request.headers_mut());
         Some(request)
     }

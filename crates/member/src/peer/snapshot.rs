@@ -52,6 +52,8 @@ pub struct Files {
     pub disk: Arc<dyn Disk>,
     /// The directory `member/snap`.
     pub dir: PathBuf,
+    /// Its standing decides whether snapshots are sent and accepted.
+    pub database: replica::Database,
     /// Snapshots that are being received.
     pub incoming: Arc<Transfers>,
     /// Held while a received database has its final name and the node has not decided yet whether to install it.
@@ -136,7 +138,9 @@ impl Peers {
         let (to, chunks) = mpsc::channel(CHUNKS_MAX);
         let transferred = Arc::new(AtomicU64::new(0));
         let total = head.len() as u64 + source.len();
-        let reading = tokio::task::spawn_blocking(move || read_database(head, &source, &to));
+        let database = self.0.deps.files.database.clone();
+        let is_suspect = move || database.standing().is_suspect();
+        let reading = tokio::task::spawn_blocking(move || read_database(head, &source, is_suspect, &to));
         let (sent_bytes, left) = (peer.sent_bytes.clone(), total);
         let outgoing = Outgoing { chunks, transferred: transferred.clone(), sent_bytes, left };
         let request = pipeline::request(self, "/raft/snapshot", "application/octet-stream", outgoing);
@@ -198,6 +202,9 @@ impl Peers {
             Err(SnapshotError::NotInConfiguration) => return Err(Rejected::NotInConfiguration.into()),
             Err(SnapshotError::Outdated) => return Err(self.refuse_old(message)),
             Err(SnapshotError::Invalid) => return Err(Rejected::InvalidSnapshot.into()),
+        }
+        if !self.0.deps.files.database.standing().accepts_snapshot() {
+            return Err(ReceiveError::Save(SUSPECT.into()));
         }
         log::info!(
             "receiving database snapshot",
@@ -359,6 +366,7 @@ async fn run_blocking<T: Send + 'static>(
     done.map_err(|error| ReceiveError::Save(error.to_string()))
 }
 
+const SUSPECT: &str = "the data of this member is damaged or disputed; run 'etcdctl diagnostic'";
 const STALLED: &str = "the transfer has stalled";
 
 /// Returns when a transfer has stalled. A stalled transfer must end, because it prevents the reuse of database pages.
@@ -384,10 +392,12 @@ fn encode_head(message: &Message) -> Bytes {
     head.freeze()
 }
 
-/// Sends `head` and then the database to a channel, at a rate of at most [`BYTES_PER_SECOND`].
+/// Sends `head` and then the database to a channel, at a rate of at most [`BYTES_PER_SECOND`]. Fails as soon as
+/// the database is suspect.
 pub fn read_database(
     head: Bytes,
     source: &SnapshotSource,
+    is_suspect: impl Fn() -> bool,
     to: &mpsc::Sender<std::io::Result<Bytes>>,
 ) -> std::io::Result<()> {
     let closed = |_| std::io::Error::from(std::io::ErrorKind::BrokenPipe);
@@ -395,7 +405,11 @@ pub fn read_database(
     let (mut offset, start) = (0, Instant::now());
     while offset < source.len() {
         let mut chunk = vec![0; CHUNK_BYTES];
-        let read = source.read_at(&mut chunk, offset);
+        let read = if is_suspect() {
+            Err(std::io::Error::other(SUSPECT))
+        } else {
+            source.read_at(&mut chunk, offset)
+        };
         match read {
             Ok(len) => {
                 chunk.truncate(len);
@@ -535,7 +549,7 @@ mod tests {
         backend.put(backend::Bucket::Key, Bytes::from_static(b"k"), Bytes::from_static(b"v"));
         backend.commit().unwrap();
         let (to, mut from) = mpsc::channel(1000);
-        read_database(Bytes::from_static(b"head"), &backend.read().snapshot_source(), &to).unwrap();
+        read_database(Bytes::from_static(b"head"), &backend.read().snapshot_source(), || false, &to).unwrap();
         assert_eq!(from.try_recv().unwrap().unwrap(), "head");
         let mut all = BytesMut::new();
         while let Ok(chunk) = from.try_recv() {

@@ -230,6 +230,9 @@ async fn send_database(
     let (total, mut offset, mut sum) = (source.len(), 0, Sha256::new());
     while offset < total {
         check_permission()?;
+        if member.integrity.database.standing().is_suspect() {
+            return Err(status::SNAPSHOT_OF_SUSPECT);
+        }
         let source = source.clone();
         // Read one chunk at a time, so that no thread has to wait for the client.
         let read = member.background.run(move || {

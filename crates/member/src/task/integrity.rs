@@ -1,33 +1,25 @@
 //! Compares the data of this member with that of the others: after its start, after compactions, and every hour. Unlike
 //! the checks in `corruption`, this is always on and writes nothing to the Raft log (docs/repair.md).
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use logging as log;
-use raft::Index;
-use replica::{Database, Verdict};
+use replica::{Comparison, Duty, Schedule, Verdict};
 use tokio::time::{Instant, sleep};
 
 use crate::bootstrap::unix_seconds;
 use crate::member::Member;
 use crate::peer::comparison::{Local, Survey};
 
-/// Time from the start to the first comparison, in which clients reconnect. With `--auto-repair` there is no delay.
-const START_DELAY: Duration = Duration::from_secs(10);
-const INTERVAL: Duration = Duration::from_secs(3600);
 /// Interval at which finished compactions and expired pins are noticed.
 const POLL: Duration = Duration::from_secs(1);
-/// Bounds of the pause after a comparison without a result. The pause doubles each time.
-const RETRY_MIN: Duration = Duration::from_millis(250);
-const RETRY_MAX: Duration = Duration::from_secs(30);
-/// Between two comparisons, the member pauses for at least one second for this much data.
-const PAUSE_BYTES_PER_SECOND: u64 = 20 << 20;
 /// Number of polls for which the others may still be compacting.
 const COMPACTION_POLLS: usize = 30;
 
-/// Runs comparisons until the member stops, or must stop for a repair.
-pub async fn run(member: Arc<Member>, database: Database) {
-    let last_repair_s = database.last_repair_s().unwrap_or(0);
+/// Runs comparisons until the member stops, or must stop for a repair, which it does not within `repair_hold_ms`.
+pub async fn run(member: Arc<Member>, repair_hold_ms: u64) {
+    let last_repair_s = member.integrity.database.last_repair_s().unwrap_or(0);
     member.stats.metrics.balsa_data_last_repair_timestamp_seconds.set(last_repair_s as f64);
     let release_pins = async {
         loop {
@@ -35,55 +27,98 @@ pub async fn run(member: Arc<Member>, database: Database) {
             member.integrity.release_expired();
         }
     };
+    let schedule = Schedule::new(member.id, member.config.auto_repair.then_some(repair_hold_ms));
     tokio::select! {
-        () = compare_until_marked(&member, Arc::new(database)) => member.integrity.needs_repair.notify_one(),
+        () = follow_until_repair(&member, schedule) => member.integrity.needs_repair.notify_one(),
+        () = check_compactions(&member) => {}
         () = release_pins => {}
         () = member.wait_stopping() => {}
     }
 }
 
-async fn compare_until_marked(member: &Member, database: Arc<Database>) {
-    let mut due = Instant::now() + if member.config.auto_repair { Duration::ZERO } else { START_DELAY };
-    let (mut retry, mut compacted) = (RETRY_MIN, member.store.compaction_done());
+async fn follow_until_repair(member: &Member, mut schedule: Schedule) {
+    let (integrity, started) = (&member.integrity, Instant::now());
+    let now_ms = || started.elapsed().as_millis() as u64;
+    let (mut requests, mut logged) = (integrity.requested.subscribe(), String::new());
     loop {
-        let _ = tokio::time::timeout_at(due, unconfirmed_compaction(member, compacted)).await;
-        compacted = member.store.compaction_done();
-        let begun = Instant::now();
-        retry = (2 * retry).min(INTERVAL);
-        let survey = survey(member).await;
-        let has_peers = survey.statuses().next().is_some();
-        let Some(comparison) = (if has_peers { survey.compare(Some(member)).await } else { None }) else {
-            retry = retry.min(RETRY_MAX);
-            due = Instant::now() + retry;
-            continue;
-        };
-        let (verdict, has_quorum) = (comparison.verdict(member.id), comparison.agreement().is_some());
-        report(member, comparison.index(), &verdict);
-        let is_repairable = has_quorum && matches!(verdict, Verdict::Damaged(_));
-        if is_repairable && member.config.auto_repair && mark(member, database.clone()).await {
-            return;
+        let requested = *requests.borrow_and_update();
+        if requested > *integrity.served.borrow() {
+            schedule.request();
         }
-        if has_quorum && verdict != Verdict::Undecided {
-            (due, retry) = (begun + INTERVAL, RETRY_MIN);
-        } else {
-            due = begun + retry;
+        match schedule.next(now_ms(), &integrity.database.standing()) {
+            Some(Duty::Compare) => {
+                let comparison = compare(member).await;
+                schedule.compared(now_ms(), &comparison, member.store.size_in_use_bytes());
+                integrity.served.send_replace(requested);
+            }
+            Some(Duty::Survey) => {
+                let database = integrity.database.clone();
+                // The next comparison reports an error.
+                let _ = member.background.run(move || database.load_standing()).await;
+                schedule.surveyed(&survey(member).await.roll(Some(&member.status())));
+            }
+            Some(Duty::Repair) => match prepare_repair(member).await {
+                Ok(()) => return,
+                Err(error) if error == logged => {}
+                Err(error) => {
+                    log::error!("cannot repair the database yet; the member goes on", "error" = &error);
+                    logged = error;
+                }
+            },
+            None => {
+                let pause = Duration::from_millis(schedule.next_comparison_ms().saturating_sub(now_ms()));
+                let _ = tokio::time::timeout(pause.min(POLL), requests.changed()).await;
+            }
         }
-        sleep(Duration::from_secs(member.store.size_in_use_bytes() / PAUSE_BYTES_PER_SECOND)).await;
     }
+}
+
+async fn compare(member: &Member) -> Comparison {
+    let (survey, database) = (survey(member).await, member.integrity.database.clone());
+    let before = database.standing();
+    let comparison = survey.compare(Some(member)).await;
+    let after = comparison.standing_after(member.id);
+    if let Some(Err(error)) = member.background.run(move || database.record_standing(&before, after)).await {
+        log::warning!(
+            "failed to save the result of a comparison; check the disk",
+            "error" = error.to_string()
+        );
+    }
+    member.publish_standing();
+    if comparison.has_digest(member.id) {
+        report(member, &comparison);
+    }
+    survey.alert(&comparison).await;
+    comparison
+}
+
+/// Checks that a repair can succeed, and that the cluster can do without this member.
+async fn prepare_repair(member: &Member) -> Result<(), String> {
+    let (database, size_bytes) = (member.integrity.database.clone(), survey(member).await.size_bytes());
+    let checked = member.background.run(move || database.check_repair(unix_seconds(), size_bytes)).await;
+    checked.ok_or("the member stops")?.map_err(|error| error.to_string())?;
+    // Each member claims the turn before it looks, so of two that do so at once, at least one sees the other.
+    member.integrity.claims_turn.store(true, Ordering::SeqCst);
+    let survey = survey(member).await;
+    let has_turn = survey.roll(Some(&member.status())).can_spare(member.id)
+        && !survey.statuses().any(|status| status.claims_turn);
+    member.integrity.claims_turn.store(has_turn, Ordering::SeqCst);
+    has_turn.then_some(()).ok_or_else(|| "another member is down or repairs itself; start all members".into())
 }
 
 async fn survey(member: &Member) -> Survey<'_> {
     Survey::new(member.peers.dialer(), member.peers.identity(), &member.status().members).await
 }
 
-/// Returns when a compaction after `compacted` has a hash that no quorum confirms. A compaction hashes the records
-/// anyway, so the usual case reads nothing.
-async fn unconfirmed_compaction(member: &Member, mut compacted: i64) {
+/// Requests a comparison when a compaction has a hash that no quorum confirms. A compaction hashes the records anyway,
+/// so the usual case reads nothing.
+async fn check_compactions(member: &Member) {
+    let mut compacted = member.store.compaction_done();
     loop {
         sleep(POLL).await;
         let before = std::mem::replace(&mut compacted, member.store.compaction_done());
         if compacted != before && !is_confirmed(member, compacted).await {
-            return;
+            member.integrity.request_comparison();
         }
     }
 }
@@ -105,9 +140,9 @@ async fn is_confirmed(member: &Member, revision: i64) -> bool {
     false
 }
 
-fn report(member: &Member, index: Index, verdict: &Verdict) {
-    let metrics = &member.stats.metrics;
-    match verdict {
+fn report(member: &Member, comparison: &Comparison) {
+    let (index, verdict) = (comparison.index(), comparison.verdict(member.id));
+    match &verdict {
         Verdict::Undecided => return,
         Verdict::Intact => log::info!("the data of this member equals that of a quorum", "index" = index.0),
         Verdict::Damaged(reason) => log::error!(
@@ -115,27 +150,11 @@ fn report(member: &Member, index: Index, verdict: &Verdict) {
             "reason" = reason,
             "auto-repair" = member.config.auto_repair
         ),
-        Verdict::Split => log::warning!(
+        Verdict::Split(_) => log::warning!(
             "members have different data, and no quorum agrees; start all members and run 'etcdctl diagnostic'",
             "index" = index.0
         ),
     }
-    let mut last = member.integrity.verdict.lock();
-    // Only a quorum clears a member that was found to be damaged.
-    if *verdict == Verdict::Split && matches!(*last, Some((_, Verdict::Damaged(_)))) {
-        return;
-    }
-    metrics.balsa_data_damaged.set_bool(matches!(verdict, Verdict::Damaged(_)));
-    metrics.balsa_data_disputed.set_bool(*verdict == Verdict::Split);
-    metrics.balsa_data_last_comparison_timestamp_seconds.set(unix_seconds() as f64);
-    *last = Some((index, verdict.clone()));
-}
-
-/// Marks the database for a repair. Returns false if the member must go on without one.
-async fn mark(member: &Member, database: Arc<Database>) -> bool {
-    let marked = member.background.run(move || database.mark_for_repair(unix_seconds())).await;
-    if let Some(Err(error)) = &marked {
-        log::error!("cannot repair the database", "error" = error.to_string());
-    }
-    matches!(marked, Some(Ok(())))
+    member.stats.metrics.balsa_data_last_comparison_timestamp_seconds.set(unix_seconds() as f64);
+    *member.integrity.compared.lock() = Some((index, verdict == Verdict::Intact));
 }

@@ -128,7 +128,9 @@ impl Apply {
         if self.failure.is_set() {
             return None;
         }
-        work(self).inspect_err(|fatal| self.failure.set(fatal.what, &fatal.error)).ok()
+        let result =
+            work(self).map_err(|Fatal { what, error, cause }| crate::end::Fatal { what, error, cause });
+        result.map_err(|fatal| self.failure.set_fatal(fatal)).ok()
     }
 
     /// Executes a job on the caller's thread while the apply thread sleeps. `jobs` is the queue of the apply thread.

@@ -4,35 +4,21 @@ use raft::Index;
 use store::Store;
 
 use super::{DataDirError, Log, Result};
-use crate::conf_state;
+use crate::{Cause, Classify, conf_state};
 
 /// A database that is further ahead of the WAL has a damaged index. If it is less far ahead, the WAL may have lost
 /// entries and a vote, so the member must not return with its id.
 const LOST_ENTRIES_MAX: u64 = 1 << 31;
 
 /// Replaces the errors about damaged files with those that say what to do.
-pub(super) fn classify(error: DataDirError) -> DataDirError {
-    use store::Error::{Backend, Damaged, Mvcc};
-    match &error {
-        DataDirError::Wal(wal::Error::Damaged { .. }) => DataDirError::DamagedLog(error.to_string()),
-        DataDirError::Backend(backend::Error::Damaged { .. } | backend::Error::NotBolt(_))
-        | DataDirError::Store(Backend(backend::Error::Damaged { .. }) | Mvcc(_) | Damaged { .. }) => {
-            DataDirError::DamagedDatabase(error.to_string())
-        }
-        _ => error,
+pub(super) fn with_advice(error: DataDirError) -> DataDirError {
+    if matches!(error, DataDirError::DamagedDatabase(_) | DataDirError::DamagedLog(_)) {
+        return error;
     }
-}
-
-impl DataDirError {
-    /// Returns whether a copy of another member's database may let the member start. An unsupported version may be
-    /// damage too. If it is not, the copy has the same version and is refused.
-    pub fn is_repairable(&self) -> bool {
-        use store::Error::{ClusterVersionTooHigh, UnsupportedStorageVersion};
-        matches!(
-            self,
-            DataDirError::DamagedDatabase(_)
-                | DataDirError::Store(ClusterVersionTooHigh { .. } | UnsupportedStorageVersion(_))
-        )
+    match error.classify() {
+        Cause::DamagedDatabase => DataDirError::DamagedDatabase(error.to_string()),
+        Cause::DamagedLog => DataDirError::DamagedLog(error.to_string()),
+        Cause::UnsupportedVersion | Cause::Disk | Cause::Other => error,
     }
 }
 

@@ -22,7 +22,7 @@ use wal::Wal;
 use self::log::{Log, LogFiles};
 pub use self::repair::{CheckedCopy, Repair};
 use crate::mutation::InjectedMutation;
-use crate::{Database, Mutation};
+use crate::{Database, Mutation, Standing};
 
 /// The ids of a member and of its cluster.
 #[derive(Clone, Copy, Debug)]
@@ -256,17 +256,13 @@ impl DataDir {
     /// # Errors
     /// The files cannot be used.
     pub fn restart(&self, env: &impl StartEnv, options: RestartOptions<'_>) -> Result<StartedMember> {
-        self.resume_repair(env).and_then(|()| self.load(env, options)).map_err(damage::classify)
+        self.resume_repair(env).and_then(|()| self.load(env, options)).map_err(damage::with_advice)
     }
 
     fn load(&self, env: &impl StartEnv, options: RestartOptions<'_>) -> Result<StartedMember> {
         let ids = self.log.ids()?;
         let backend = self.open_backend(env)?;
         let applied = consistent_index(&backend)?;
-        if options.repairs && self.database.is_marked_for_repair() {
-            damage::check_log_reaches(applied, &self.log.open()?)?;
-            return Err(DataDirError::DamagedDatabase("a comparison has found the database damaged".into()));
-        }
         let (log, store) = env.run_both(|| self.log.open(), || env.open_store(backend, ids));
         let mut log = log?;
         if store.is_err() {
@@ -300,6 +296,8 @@ impl DataDir {
         origin.recover(&mut store, &log.entries, self.log.mutation);
         if options.force_new_cluster {
             force::new_cluster(env, &self.database, &mut log, &store, ids.member)?;
+            // The operator has chosen this database.
+            self.forget_standing()?;
         }
         Ok(log.into_started(ids, store))
     }
@@ -318,7 +316,13 @@ impl DataDir {
     fn create_files(&self, env: &impl StartEnv, backend: Backend, ids: Ids) -> Result<(Store, Log)> {
         let mut store = env.open_store(backend, ids)?;
         store.commit()?;
+        self.forget_standing()?;
         Ok((store, self.log.create(ids)?))
+    }
+
+    fn forget_standing(&self) -> Result<()> {
+        let forgotten = self.database.update_standing(|standing| *standing = Standing::default());
+        forgotten.map_err(|error| self.database.disk_error(error))
     }
 
     fn rename_database(&self, env: &impl StartEnv) -> Result<()> {

@@ -2,17 +2,16 @@
 //!
 //! | step | after a crash |
 //! |---|---|
-//! | create the marker `db.needs-repair` | the next start repairs instead of serving |
+//! | create the marker `db.needs-repair` | the next start tries a repair first |
 //! | receive the copy, sync it and check its digest | the temporary file is removed |
 //! | rename the copy to `db.repaired.TIME` | the next start does the remaining steps, without other members |
 //! | record the copy in the WAL, like a snapshot from the leader | the same |
-//! | rename `db` to `db.damaged.TIME`, and remove the marker | the same |
+//! | rename `db` to `db.damaged.TIME`, note the copy, and remove the marker | the same |
 //! | rename the copy to `db` | the repair is complete |
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use disk::Open;
 use raft::{HardState, Index, MemberId, Snapshot, Term};
 use store::{Digest, Members, Store};
 
@@ -21,7 +20,6 @@ use crate::comparison::is_same_state;
 use crate::files::EncodedSnapshot;
 use crate::{Database, Mutation, ReceivedDatabase, conf_state};
 
-const MARKER: &str = "db.needs-repair";
 const REPAIRED: &str = "db.repaired.";
 const DAMAGED: &str = "db.damaged.";
 /// Number of damaged files that are kept, and of repairs within [`PERIOD_S`].
@@ -29,23 +27,33 @@ const REPAIRS_MAX: usize = 2;
 const PERIOD_S: u64 = 24 * 3600;
 
 impl Database {
-    /// Durably records that the database must be repaired before it is served again.
+    /// Checks, while the member still serves, that it can take a copy of `size_bytes` at the Unix time `now_s`.
     ///
     /// # Errors
-    /// The member was repaired too often before the Unix time `now_s`, or the disk fails.
-    pub fn mark_for_repair(&self, now_s: u64) -> Result<()> {
+    /// The member was repaired too often, or the copy does not fit on the disk.
+    pub fn check_repair(&self, now_s: u64, size_bytes: u64) -> Result<()> {
         self.check_repair_limit(now_s)?;
-        let created = self.disk.open(&self.dir.join(MARKER), Open::create(0o600));
-        self.synced(created.and_then(|marker| marker.sync()))
+        if self.mutation.is(Mutation::RepairIgnoresSpace) {
+            return Ok(());
+        }
+        // Only an allocation shows a quota of the file system. The file is removed on drop.
+        let probe =
+            ReceivedDatabase::create(self.disk.clone(), self.dir.clone(), Index(0), now_s, size_bytes);
+        probe.and_then(|probe| probe.file.allocate(size_bytes)).map_err(|error| {
+            let advice = format!("make room in {} for a copy of the database and 64 MiB", self.dir.display());
+            DataDirError::Disk(advice, error)
+        })
+    }
+
+    /// Returns whether an earlier process has found damage, and has left no copy that a start would install.
+    pub fn needs_copy(&self) -> bool {
+        self.load_standing().is_ok_and(|standing| standing.is_damaged)
+            && self.times(REPAIRED).is_ok_and(|copies| copies.is_empty())
     }
 
     /// Returns the Unix time of the last repair whose damaged file still exists.
     pub fn last_repair_s(&self) -> Option<u64> {
         self.times(DAMAGED).ok()?.pop_last()
-    }
-
-    pub(super) fn is_marked_for_repair(&self) -> bool {
-        self.disk.exists(&self.dir.join(MARKER))
     }
 
     fn check_repair_limit(&self, now_s: u64) -> Result<()> {
@@ -74,7 +82,7 @@ impl Database {
         change.and_then(|()| self.disk.sync_dir(&self.dir)).map_err(|error| self.disk_error(error))
     }
 
-    fn disk_error(&self, error: io::Error) -> DataDirError {
+    pub(super) fn disk_error(&self, error: io::Error) -> DataDirError {
         DataDirError::Disk(format!("cannot access {}", self.dir.display()), error)
     }
 }
@@ -88,7 +96,9 @@ impl DataDir {
         let database = &self.database;
         database.check_repair_limit(now_s)?;
         let earliest_s = database.last_repair_s().map_or(0, |last_s| last_s.saturating_add(1));
-        let repair = Repair::open(self, now_s.max(earliest_s)).map_err(damage::classify)?;
+        let repair = Repair::open(self, now_s.max(earliest_s)).map_err(damage::with_advice)?;
+        let applied = database.open().ok().and_then(|backend| super::consistent_index(&backend).ok());
+        damage::check_log_reaches(applied.unwrap_or_default(), &repair.log)?;
         wal::snap::remove_leftovers(database.disk.as_ref(), &database.dir)?;
         Ok(repair)
     }
@@ -100,7 +110,7 @@ impl DataDir {
         let (repair, path) = (Repair::open(self, time_s)?, database.timed_path(REPAIRED, time_s));
         // The process may have ended between a rename and its sync.
         database.synced(Ok(()))?;
-        match repair.open_copy(env, &path).map(|store| snapshot_of(&store)).map_err(damage::classify) {
+        match repair.open_copy(env, &path).map(|store| snapshot_of(&store)).map_err(damage::with_advice) {
             Ok(snapshot) if repair.accepts(snapshot.index) => repair.install(CheckedCopy(snapshot)).map(drop),
             // Go etcd has used the directory in the meantime, or the copy is damaged too.
             Ok(_) | Err(DataDirError::DamagedDatabase(_)) => database.synced(database.disk.remove(&path)),
@@ -141,10 +151,10 @@ impl Repair<'_> {
         index >= self.log.hard_state.commit
     }
 
-    /// Creates the file for a copy at `index`.
-    pub fn receive(&self, index: Index) -> io::Result<ReceivedDatabase> {
+    /// Creates the file for a copy at `index` with about `size_bytes`.
+    pub fn receive(&self, index: Index, size_bytes: u64) -> io::Result<ReceivedDatabase> {
         let Database { disk, dir, .. } = &self.dir.database;
-        ReceivedDatabase::create(disk.clone(), dir.clone(), index, self.time_s, 0)
+        ReceivedDatabase::create(disk.clone(), dir.clone(), index, self.time_s, size_bytes)
     }
 
     /// Loads a complete copy as a start would, and compares it with the digest of a quorum. Once this has succeeded,
@@ -160,6 +170,10 @@ impl Repair<'_> {
             return Err(DataDirError::Damaged(
                 "the copy does not have the current data of the quorum".into(),
             ));
+        }
+        // The copy of a failed installation must not be resumed after this newer one.
+        for time_s in database.times(REPAIRED)? {
+            database.synced(database.disk.remove(&database.timed_path(REPAIRED, time_s)))?;
         }
         database.synced(database.disk.rename(&copy.path, &database.timed_path(REPAIRED, self.time_s)))?;
         Ok(CheckedCopy(snapshot_of(&store)))
@@ -184,9 +198,8 @@ impl Repair<'_> {
         for time_s in database.times(DAMAGED)?.into_iter().rev().skip(REPAIRS_MAX) {
             database.synced(disk.remove(&database.timed_path(DAMAGED, time_s)))?;
         }
-        if database.is_marked_for_repair() {
-            database.synced(disk.remove(&dir.join(MARKER)))?;
-        }
+        // The old file is put aside, so its standing can end before the last step.
+        database.replace_with_copy(|| Ok(())).map_err(|error| database.disk_error(error))?;
         database.synced(disk.rename(&database.timed_path(REPAIRED, self.time_s), &database.path()))?;
         Ok(kept)
     }

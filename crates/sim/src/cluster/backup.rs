@@ -162,7 +162,8 @@ impl World {
         local.copy.take_if(|_| self.faults_enabled && self.rng.once_in(100));
         let (now_ms, before) = (now_ms + backup.clock_offset_ms, shipper.status());
         // Each member believes for a while that its database differs.
-        let differs = self.faults_enabled && (now_ms / 3000 + id).is_multiple_of(7);
+        let differs = self.faults_enabled && (now_ms / 3000 + id).is_multiple_of(7)
+            || process.applier.database().standing().is_suspect();
         let mut source = ProcessSource {
             process,
             disk: &member.disk,
@@ -267,6 +268,11 @@ impl Source for ProcessSource<'_> {
         self.halt = self.process.pin(PinRequest { member: u64::MAX, index, with_copy: true, deliver }).err();
         self.local.copy = receiver.try_recv().ok().and_then(|pinned| pinned.copy).map(Arc::new);
         Ok(())
+    }
+
+    /// Damage that no other member can show is outside of the fault model, so a damaged member waits for its verdict.
+    fn is_copy_compared(&self) -> Option<bool> {
+        Some(!self.process.is_damaged)
     }
 
     fn copy(&self) -> Option<Arc<SnapshotSource>> {

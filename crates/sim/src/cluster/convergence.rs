@@ -77,7 +77,7 @@ impl World {
             }
             self.advance_time(10);
         }
-        if self.has_lost_quorum() {
+        if self.has_lost_quorum() || self.is_beyond_repair() {
             self.summary.quorum_lost += 1;
             return Ok(false);
         }

@@ -1,244 +1,226 @@
-//! Flips bits in the database of one member at a time, lets members compare their data, and repairs that database.
+//! Damages databases, follows where the damage goes, and plays the operator who settles disputes.
 //!
-//! The damaged member takes part in Raft as usual, and its log is checked. What it serves is not: its replies are
+//! A damaged member takes part in Raft as usual, and its log is checked. What it serves is not: its replies are
 //! dropped, it has no watchers, and it neither revokes leases nor compacts. After the repair, all checks apply again.
-use std::collections::BTreeMap;
-use std::sync::mpsc;
+use std::collections::{BTreeMap, BTreeSet};
 
+use backend::Bucket;
 use disk::{Disk, MemDisk, Open};
-use raft::{Index, Term};
-use replica::{Agreement, Comparison, PinRequest, Pinned, Rendezvous, Verdict};
+use prost::Message as _;
+use proto::mvccpb::KeyValue;
+use store::Store;
 
+use super::integrity::Integrity;
 use super::world::World;
 use crate::boot::{self, BootError};
-use crate::process::Halt;
+use crate::process::Outgoing;
 use crate::rng::Rng;
 
-/// Time for which a comparison waits until the members have applied its entry.
-const PIN_TIMEOUT_MS: u64 = 500;
-/// Repairs are this far apart on the wall clock, so that their limit does not apply.
-const REPAIR_INTERVAL_S: u64 = 100_000;
+/// In a run with [`Kind::Values`], no fault takes the data of this member. So no acknowledged value may be lost.
+const KEEPER: u64 = 1;
+/// Size of a disk on which a member can serve, but cannot take a copy.
+const CRAMPED_BYTES: u64 = 16 << 20;
+
+/// The damage of a run.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    /// Intact members compare their data.
+    Nothing,
+    /// Any bits flip, in one member at a time. Raft may depend on them, so the membership stays the same.
+    Bits,
+    /// Values change. Snapshots spread them, while members lose their disks and are replaced.
+    Values,
+}
 
 /// State of the damage in a run.
-#[derive(Default)]
 pub(super) struct Damage {
-    /// Whether bits are flipped. Otherwise the membership changes, and intact members compare their data.
-    pub flips_bits: bool,
-    victim: Option<Victim>,
-    round: Option<Round>,
-    rendezvous: Rendezvous,
-}
-
-/// The member whose database is damaged.
-struct Victim {
-    id: u64,
-    /// Whether the damage was found. The member must not serve this database again.
-    is_marked: bool,
-    /// Whether the member is stopped and waits for a copy.
-    is_repairing: bool,
-}
-
-/// A running comparison.
-struct Round {
-    index: Index,
-    until_ms: u64,
-    with_copy: bool,
-    pins: BTreeMap<u64, mpsc::Receiver<Pinned>>,
+    kind: Kind,
+    /// The members whose database is damaged, whether they know it or not.
+    victims: BTreeSet<u64>,
+    /// The members that may have a damaged snapshot on their disk.
+    exposed: BTreeSet<u64>,
+    /// The member whose disk has no room for a copy.
+    cramped: Option<u64>,
+    pub members: BTreeMap<u64, Integrity>,
 }
 
 impl Damage {
-    pub fn new(flips_bits: bool) -> Damage {
-        Damage { flips_bits, ..Damage::default() }
+    pub fn new(seed: u64, members: u64) -> Damage {
+        let kind = if members < 3 { Kind::Nothing } else { [Kind::Bits, Kind::Values][seed as usize % 2] };
+        Damage {
+            kind,
+            victims: BTreeSet::new(),
+            exposed: BTreeSet::new(),
+            cramped: None,
+            members: BTreeMap::new(),
+        }
     }
 
     /// Closes the files that a process has pinned.
     pub fn process_ended(&mut self, id: u64) {
-        self.round.iter_mut().for_each(|round| drop(round.pins.remove(&id)));
+        self.members.iter_mut().for_each(|(member, integrity)| integrity.process_ended(id, *member == id));
     }
 }
 
 impl World {
+    fn has_damage(&self, kind: Kind) -> bool {
+        self.damage.as_ref().is_some_and(|damage| damage.kind == kind)
+    }
+
     pub fn flips_bits(&self) -> bool {
-        self.damage.as_ref().is_some_and(|damage| damage.flips_bits)
+        self.has_damage(Kind::Bits)
     }
 
-    /// Returns the member whose database is damaged.
+    /// Returns whether a member must neither lose its disk nor be removed.
+    pub fn keeps_good_copy(&self, id: u64) -> bool {
+        id == KEEPER && self.has_damage(Kind::Values)
+    }
+
+    /// Returns a member of the cluster whose database is damaged.
     pub fn damaged_member(&self) -> Option<u64> {
-        Some(self.damage.as_ref()?.victim.as_ref()?.id)
+        let is_listed = |id: &u64| self.flips_bits() || self.ledger.latest_model().members.contains_key(id);
+        let mut victims = self.damage.as_ref()?.victims.iter().copied();
+        victims.find(|id| is_listed(id) && self.members[id].departure.is_none())
     }
 
-    fn victim(&mut self) -> Option<&mut Victim> {
-        self.damage.as_mut()?.victim.as_mut()
+    pub fn is_damaged(&self, id: u64) -> bool {
+        self.damage.as_ref().is_some_and(|damage| damage.victims.contains(&id))
     }
 
-    pub fn is_repairing(&mut self, id: u64) -> bool {
-        self.victim().is_some_and(|victim| victim.id == id && victim.is_repairing)
+    /// Returns whether any file of a member may be damaged.
+    pub fn may_have_damage(&self, id: u64) -> bool {
+        self.is_damaged(id) || self.damage.as_ref().is_some_and(|damage| damage.exposed.contains(&id))
     }
 
-    fn wall_clock_s(&self) -> u64 {
-        (self.summary.repairs + 1) * REPAIR_INTERVAL_S
+    /// Returns whether a repair needs new members, or `--force-new-cluster` because only damaged members have the log.
+    pub fn is_beyond_repair(&self) -> bool {
+        let members = self.ledger.latest_model().members.iter();
+        let voters: Vec<u64> = members.filter(|(_, is_learner)| !**is_learner).map(|(id, _)| *id).collect();
+        let is_lost = |id: &u64| self.members[id].departure.is_some();
+        let is_current = |id: &u64| {
+            let process = self.members[id].process.as_ref().filter(|_| !self.is_damaged(*id));
+            process
+                .is_some_and(|process| process.node().raft().last_index().0 >= self.ledger.committed_count())
+        };
+        self.has_damage(Kind::Values)
+            && self.damage.as_ref().is_some_and(|damage| {
+                voters.iter().any(|id| damage.victims.contains(id)) || self.damaged_member().is_some()
+            })
+            && (voters.len() < 3 || voters.iter().any(is_lost) || !voters.iter().any(is_current))
     }
 
-    /// Damages a database, or begins or ends a comparison.
+    /// Sometimes damages a database or settles a dispute, and lets the members compare and repair.
     pub fn step_damage(&mut self) -> Result<(), String> {
-        let now_ms = self.now_ms();
         let Some(damage) = &mut self.damage else { return Ok(()) };
-        if let Some(round) = damage.round.take_if(|round| round.until_ms <= now_ms) {
-            self.finish_comparison(&round)
-        } else if damage.round.is_none() && self.rng.once_in(50) {
-            self.begin_comparison()
-        } else if damage.flips_bits
-            && damage.victim.is_none()
-            && self.faults_enabled
-            && self.rng.once_in(1000)
-        {
-            self.damage_database().map_err(|error| error.0)
-        } else {
-            Ok(())
+        if let Some(id) = damage.cramped.take_if(|_| !self.faults_enabled || self.rng.once_in(3000)) {
+            self.members[&id].disk.set_capacity(None);
+        }
+        let may_damage =
+            damage.kind != Kind::Nothing && self.faults_enabled && self.damaged_member().is_none();
+        let Some(id) = self.random_running_member() else { return self.step_integrity() };
+        if may_damage && !self.keeps_good_copy(id) && self.rng.once_in(1000) {
+            self.damage_database(id).map_err(|error| error.0)?;
+        } else if self.is_damaged(id) && self.rng.once_in(if self.faults_enabled { 2000 } else { 50 }) {
+            self.settle_dispute(id);
+        }
+        self.step_integrity()
+    }
+
+    /// Creates the marker as an operator does, if the member is disputed.
+    fn settle_dispute(&mut self, id: u64) {
+        let is_unaware = self.standing(id).is_some_and(|own| !own.is_damaged);
+        let is_disputed = self.standing(id).is_some_and(|own| own.is_disputed());
+        if is_disputed || (is_unaware && !self.faults_enabled && !self.flips_bits()) {
+            let marked = boot::database(&self.members[&id].disk).mark_damaged();
+            self.trace(id, || format!("--- the operator marks the database: {marked:?}"));
         }
     }
 
-    fn damage_database(&mut self) -> Result<(), BootError> {
-        let Some(id) = self.random_running_member() else { return Ok(()) };
+    fn damage_database(&mut self, id: u64) -> Result<(), BootError> {
         self.cut_power(id);
-        let line = flip_or_remove(&self.members[&id].disk, &mut self.rng)?;
+        let disk = self.members[&id].disk.clone();
+        let line =
+            if self.flips_bits() { flip_or_remove(&disk, &mut self.rng)? } else { change_values(&disk)? };
         self.trace(id, || format!("--- {line}"));
-        self.damage.get_or_insert_default().victim =
-            Some(Victim { id, is_marked: false, is_repairing: false });
+        self.summary.damaged_databases += 1;
+        let Some(damage) = &mut self.damage else { return Ok(()) };
+        damage.victims.insert(id);
+        // The member does not look at its data before its next compaction, as if the damage had come while it ran.
+        damage.members.entry(id).or_default().idle_until_ms =
+            self.ledger.leases.now_ms + self.rng.below(2) * 8000;
+        if damage.cramped.is_none() && self.rng.once_in(4) {
+            damage.cramped = Some(id);
+            disk.set_capacity(Some(CRAMPED_BYTES));
+        }
         Ok(())
     }
 
-    fn begin_comparison(&mut self) -> Result<(), String> {
-        let with_copy = self.victim().is_some_and(|victim| victim.is_repairing);
-        let applied =
-            self.members.values().filter_map(|member| Some(member.process.as_ref()?.applier.index().0));
-        let index = self.damage.get_or_insert_default().rendezvous.next_index(applied.max().unwrap_or(0));
-        let mut pins = BTreeMap::new();
-        for id in self.running_members() {
-            let (sender, receiver) = mpsc::channel();
-            let deliver = Box::new(move |pinned| drop(sender.send(pinned)));
-            let Some(process) = self.members.get_mut(&id).and_then(|m| m.process.as_mut()) else { continue };
-            match process.pin(PinRequest { member: 0, index, with_copy, deliver }) {
-                Ok(()) => drop(pins.insert(id, receiver)),
-                Err(halt) => self.handle_exit(id, halt)?,
-            }
+    /// Returns whether a member that has just started has a damaged database.
+    pub fn starts_damaged(&mut self, id: u64, store: &Store) -> Result<bool, String> {
+        let (source_was_good, is_changed) = (self.finish_repair(id), boot::is_altered(store));
+        if source_was_good == Some(true) && is_changed {
+            return Err(format!("member {id} is damaged after its repair"));
         }
-        let until_ms = self.now_ms() + self.rng.below(PIN_TIMEOUT_MS);
-        self.damage.get_or_insert_default().round = Some(Round { index, until_ms, with_copy, pins });
-        Ok(())
+        let is_damaged =
+            if self.flips_bits() { self.is_damaged(id) && source_was_good.is_none() } else { is_changed };
+        if let Some(damage) = &mut self.damage {
+            _ = if is_damaged { damage.victims.insert(id) } else { damage.victims.remove(&id) };
+        }
+        self.begin_schedule(id).map(|()| is_damaged)
     }
 
-    fn finish_comparison(&mut self, round: &Round) -> Result<(), String> {
-        let powered = round.pins.iter().filter(|(id, _)| !self.members[*id].disk.has_lost_power());
-        let pins: BTreeMap<u64, Pinned> =
-            powered.filter_map(|(id, pin)| Some((*id, pin.try_recv().ok()?))).collect();
-        let voters = self
-            .members
-            .values()
-            .filter_map(|m| Some(m.process.as_ref()?.store().members().voters().count()));
-        let mut comparison = Comparison::new(round.index, voters.max().unwrap_or(0));
-        comparison.inject(self.mutation);
-        for (id, pinned) in &pins {
-            let digest = pinned.state.digest(&|| false).map_err(|error| error.to_string()).transpose();
-            digest.into_iter().for_each(|digest| comparison.add(*id, digest));
+    /// Follows the damage after a step of a member, and drops the snapshots that are outside of the fault model.
+    /// Returns whether the replies of the step may be wrong.
+    pub fn follow_damage(&mut self, id: u64, out: &mut Vec<Outgoing>) -> Result<bool, String> {
+        let (Some(damage), Some(process)) =
+            (&mut self.damage, self.members.get_mut(&id).and_then(|m| m.process.as_mut()))
+        else {
+            return Ok(false);
+        };
+        let is_snapshot = |outgoing: &Outgoing| matches!(outgoing, Outgoing::Snapshot(..));
+        if out.iter().any(is_snapshot) && process.applier.database().standing().is_suspect() {
+            return Err(format!("member {id} sends a snapshot although its data is suspect"));
         }
-        let victim = self.damaged_member();
-        for id in pins.keys().filter(|id| Some(**id) != victim) {
-            match comparison.verdict(*id) {
-                Verdict::Intact => self.summary.confirmations += 1,
-                Verdict::Split if victim.is_some() => {}
-                Verdict::Undecided => {}
-                verdict => return Err(format!("the intact member {id} is accused: {verdict:?}")),
-            }
-        }
-        let (Some(id), Some(agreed)) = (victim, comparison.agreement()) else { return Ok(()) };
-        if round.with_copy && self.is_repairing(id) {
-            let source = self.rng.pick(&agreed.members);
-            return self.repair(id, &agreed, &pins[source]);
-        }
-        drop(pins);
-        let verdict = comparison.verdict(id);
-        self.trace(id, || format!("is compared at {}: {verdict:?}", round.index));
-        match (verdict, &self.members[&id].process) {
-            (Verdict::Damaged(_), _) => self.summary.found_by_comparison += 1,
-            // The database is replaced all the same, because the final checks also compare bytes without a meaning.
-            (Verdict::Intact, Some(process)) => self.ledger.check_harmless(process.store())?,
-            _ => return Ok(()),
-        }
-        self.mark_for_repair(id)
-    }
-
-    /// Ends the process of the damaged member. Its next start must ask for a repair.
-    pub fn mark_for_repair(&mut self, id: u64) -> Result<(), String> {
-        if let Err(error) = boot::database(&self.members[&id].disk).mark_for_repair(self.wall_clock_s()) {
-            return self.handle_exit(id, Halt::Exited(error.to_string()));
-        }
-        self.victim().into_iter().for_each(|victim| victim.is_marked = true);
-        self.cut_power(id);
-        Ok(())
-    }
-
-    /// Handles a start or a step of the damaged member that has failed because of the damage.
-    pub fn begin_repair(&mut self, id: u64, reason: &str) -> Result<(), String> {
-        if self.has_new_database(id) && !self.members[&id].disk.has_lost_power() {
-            return Err(format!("member {id} is damaged after its repair: {reason}"));
-        }
-        self.trace(id, || format!("--- needs a repair: {reason}"));
-        self.summary.found_by_error += u64::from(self.victim().is_some_and(|victim| !victim.is_marked));
-        self.victim().into_iter().for_each(|victim| victim.is_repairing = true);
-        self.end_process(id);
-        Ok(())
-    }
-
-    fn repair(&mut self, id: u64, agreed: &Agreement, source: &Pinned) -> Result<(), String> {
-        let copy = source.copy.as_ref().ok_or("no copy was pinned")?;
-        let mut bytes = vec![0; copy.len() as usize];
-        copy.read_at(&mut bytes, 0).map_err(|error| error.to_string())?;
-        if self.faults_enabled && self.rng.once_in(5) {
-            // Only the digest finds this change of the peer URLs.
-            positions_after(&bytes, b"http://").into_iter().for_each(|at| bytes[at] ^= 2);
-        }
-        let now_s = self.wall_clock_s();
-        let member = self.members.get_mut(&id).ok_or("no such member")?;
-        if self.faults_enabled && self.rng.once_in(2) {
-            member.disk.crash_at_op(member.disk.ops() + 1 + self.rng.below(30));
-        }
-        member.log_model.repair_begun(Index(agreed.digest.index), Term(agreed.digest.term));
-        let result = boot::repair(&member.disk, now_s, &bytes, &agreed.digest, self.mutation);
-        let has_crashed = member.disk.has_lost_power();
-        self.summary.interrupted_repairs += u64::from(has_crashed);
-        if has_crashed || member.has_disk_fault || self.rng.once_in(4) {
-            self.cut_power(id);
-        }
-        if self.faults_enabled && has_crashed && self.rng.once_in(2) {
-            self.crash_soon(id);
-        }
-        self.trace(id, || format!("repair at {}: {result:?}", agreed.digest.index));
-        self.victim().into_iter().for_each(|victim| victim.is_repairing = false);
-        Ok(())
-    }
-
-    /// Returns whether the damaged file was put aside.
-    fn has_new_database(&self, id: u64) -> bool {
-        boot::database(&self.members[&id].disk).last_repair_s() >= Some(self.wall_clock_s())
-    }
-
-    /// Returns whether a member that has just started still has its damaged database.
-    pub fn starts_damaged(&mut self, id: u64) -> Result<bool, String> {
-        if self.damaged_member() != Some(id) {
+        if !process.is_damaged {
             return Ok(false);
         }
-        if self.has_new_database(id) {
-            self.damage.get_or_insert_default().victim = None;
-            self.summary.repairs += 1;
-        }
-        match self.victim() {
-            Some(victim) if victim.is_marked => {
-                Err(format!("member {id} serves a database that it knows to be damaged"))
+        damage.victims.insert(id);
+        out.retain(|outgoing| {
+            let Outgoing::Snapshot(message, _) = outgoing else { return true };
+            let spreads = damage.kind == Kind::Values && message.to.0 != KEEPER;
+            if spreads {
+                damage.exposed.insert(message.to.0);
+                self.summary.damaged_snapshots += 1;
+            } else {
+                process.input(node::Input::SnapshotSent { peer: message.to, ok: false });
             }
-            victim => Ok(victim.is_some()),
+            spreads
+        });
+        if damage.kind == Kind::Values && !boot::is_altered(process.store()) {
+            // A snapshot has replaced the damage. The checks apply again after a start.
+            self.end_process(id);
         }
+        Ok(true)
     }
+}
+
+/// Changes all values. Also adds a role, by which [`boot::is_altered`] knows each copy of the file.
+fn change_values(disk: &MemDisk) -> Result<String, BootError> {
+    let mut backend = boot::database(disk).open()?;
+    for (key, record) in backend.range(Bucket::Key, b"", None).collect::<Result<Vec<_>, _>>()? {
+        let mut record = KeyValue::decode(record)?;
+        record.value = record.value.iter().map(|byte| byte ^ 1).collect();
+        backend.put(Bucket::Key, key.to_vec().into(), record.encode_to_vec().into());
+    }
+    let role = proto::authpb::Role { name: boot::ALTERED_ROLE.into(), ..Default::default() };
+    backend.put(Bucket::AuthRoles, boot::ALTERED_ROLE.into(), role.encode_to_vec().into());
+    backend.commit()?;
+    Ok("values changed".into())
+}
+
+/// Changes the peer URLs, which only a digest notices.
+pub(super) fn change_urls(bytes: &mut [u8]) {
+    positions_after(bytes, b"http://").into_iter().for_each(|at| bytes[at] |= 2);
 }
 
 /// Flips some bits of the database, or removes the file.

@@ -76,7 +76,7 @@ impl World {
         let survivor =
             Survivor { identity: member.identity, disk: member.disk.copy_after_crash(self.rng.next()) };
         survivor.disk.set_capacity(None);
-        if !boot::is_initialized(&survivor.disk) || self.damaged_member() == Some(survivor.identity.member) {
+        if !boot::is_initialized(&survivor.disk) || self.may_have_damage(survivor.identity.member) {
             return Ok(());
         }
         match survivor.force_new_cluster(&self.ledger, self.rng.next(), self.mutation, self.traced) {
@@ -116,7 +116,7 @@ impl World {
         let stopped = member.process.take().map_or(Ok(()), |process| process.stop(&mut env));
         self.end_process(id);
         match stopped {
-            Err(halt @ Halt::Exited(_)) => self.handle_exit(id, halt),
+            Err(halt @ (Halt::Exited(_) | Halt::Damaged(..))) => self.handle_exit(id, halt),
             Err(Halt::Violation(what)) => Err(what),
             Ok(()) => Ok(()),
         }
@@ -151,7 +151,12 @@ impl World {
         let members = &self.ledger.latest_model().members;
         let voters = members.values().filter(|is_learner| !**is_learner).count();
         let lost = |id: &u64| self.members.get(id).is_some_and(|m| m.departure == Some(Departure::DiskLost));
-        if voters < 3 || self.flips_bits() || members.get(&id) != Some(&false) || members.keys().any(lost) {
+        if voters < 3
+            || self.flips_bits()
+            || self.keeps_good_copy(id)
+            || members.get(&id) != Some(&false)
+            || members.keys().any(lost)
+        {
             return;
         }
         self.trace(id, || "--- disk lost".into());

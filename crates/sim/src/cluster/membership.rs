@@ -48,7 +48,8 @@ impl World {
             return ready.then(|| (ConfChangeKind::AddNode, *id, context.to_json()));
         }
         if voters.len() > 3 && self.rng.once_in(3) {
-            return Some((ConfChangeKind::RemoveNode, *self.rng.pick(&voters), Vec::new()));
+            let id = *self.rng.pick(&voters);
+            return (!self.keeps_good_copy(id)).then(|| (ConfChangeKind::RemoveNode, id, Vec::new()));
         }
         if voters.len() >= VOTERS_MAX || self.members.len() >= IDS_MAX {
             return None;

@@ -10,6 +10,7 @@ mod damage;
 mod evidence;
 mod faults;
 mod full_disk;
+mod integrity;
 mod locks;
 mod member;
 mod membership;
@@ -76,6 +77,12 @@ pub struct Summary {
     pub found_by_comparison: u64,
     /// Starts and steps that failed because of damage that no comparison had found.
     pub found_by_error: u64,
+    /// Times that a database was damaged.
+    pub damaged_databases: u64,
+    /// Snapshots that a leader sent before it knew of its damage.
+    pub damaged_snapshots: u64,
+    /// Comparisons that could not tell who is right.
+    pub disputes: u64,
     /// Completed repairs.
     pub repairs: u64,
     /// Power losses during repairs.
@@ -162,7 +169,7 @@ impl Cluster {
         Failure::run_traced(self.seed, &replay, |traced| {
             let start_error = |what| RunError { what, timeline: Vec::new() };
             let mut world = World::new(self.seed, self.mutation, traced).map_err(start_error)?;
-            world.damage = self.has_damage.then(|| damage::Damage::new(world.initial_members >= 3));
+            world.damage = self.has_damage.then(|| damage::Damage::new(self.seed, world.initial_members));
             catch_panic(|| {
                 world.backup = self.has_backup.then(|| backup::Backup::new(self.seed)).transpose()?;
                 world.run_with_faults(self.steps)?;
@@ -197,6 +204,9 @@ impl std::ops::AddAssign for Summary {
         self.confirmations += other.confirmations;
         self.found_by_comparison += other.found_by_comparison;
         self.found_by_error += other.found_by_error;
+        self.damaged_databases += other.damaged_databases;
+        self.damaged_snapshots += other.damaged_snapshots;
+        self.disputes += other.disputes;
         self.repairs += other.repairs;
         self.interrupted_repairs += other.interrupted_repairs;
         self.restored_states += other.restored_states;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use node::{Input, Role};
 use raft::{Index, MemberId, MessageKind};
+use replica::Classify as _;
 
 use super::Summary;
 use super::backup::Backup;
@@ -184,14 +185,13 @@ impl World {
         let (disk, identity) = (member.disk.clone(), member.identity);
         let started = match boot::try_boot(&disk, identity, false, &mut self.rng, mutation) {
             Ok(Ok(started)) => started,
-            Ok(Err(error)) if self.damaged_member() == Some(id) => {
-                return self.begin_repair(id, &error.to_string());
+            Ok(Err(error)) => {
+                return self.handle_exit(id, Halt::Damaged(error.classify(), error.to_string()));
             }
-            Ok(Err(error)) => return Err(format!("the intact member {id} is accused: {error}")),
             Err(error) => return self.handle_exit(id, Halt::Exited(format!("start: {}", error.0))),
         };
         self.trace(id, || format!("starts with {}", boot::describe(&started)));
-        let is_damaged = self.starts_damaged(id)?;
+        let is_damaged = self.starts_damaged(id, &started.store)?;
         let member = self.members.get_mut(&id).ok_or("no such member")?;
         let with_member = |what| format!("member {id}: {what}");
         if !is_damaged {
@@ -243,7 +243,7 @@ impl World {
             },
         );
         let leader_after = leader_state(process);
-        let (out, replies) = (std::mem::take(&mut process.out), std::mem::take(&mut process.replies));
+        let (mut out, replies) = (std::mem::take(&mut process.out), std::mem::take(&mut process.replies));
         self.summary.steps += 1;
         let line = match done {
             Ok(line) => line,
@@ -258,11 +258,7 @@ impl World {
         {
             self.check_commit(id, &before, &after)?;
         }
-        let is_damaged = self.damaged_member() == Some(id);
-        // A snapshot would spread the damage to a second member, which is outside of the fault model.
-        if is_damaged && out.iter().any(|outgoing| matches!(outgoing, Outgoing::Snapshot(..))) {
-            return self.mark_for_repair(id);
-        }
+        let is_damaged = self.follow_damage(id, &mut out)?;
         for outgoing in out {
             self.send(id, outgoing);
         }
@@ -481,13 +477,13 @@ impl World {
     pub fn handle_exit(&mut self, id: u64, halt: Halt) -> Result<(), String> {
         let reason = match halt {
             Halt::Violation(what) => return Err(format!("member {id}: {what}")),
-            Halt::Exited(reason) => reason,
+            Halt::Damaged(cause, reason) if !self.members[&id].disk.has_lost_power() => {
+                return self.met_damage(id, cause, &reason);
+            }
+            Halt::Exited(reason) | Halt::Damaged(_, reason) => reason,
         };
         let Some(member) = self.members.get(&id) else { return Ok(()) };
         if !member.disk.has_lost_power() && !member.has_disk_fault {
-            if self.damaged_member() == Some(id) && reason.contains("damaged") {
-                return self.begin_repair(id, &reason);
-            }
             return Err(format!("member {id} exited without a fault: {reason}"));
         }
         self.trace(id, || format!("--- exits: {reason}"));

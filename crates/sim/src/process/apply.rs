@@ -134,7 +134,9 @@ impl Process {
                 self.watch_is_woken |= self.events.push(events, revision);
                 events.clear();
             }
-            ApplyResult::Restored(revision) if self.is_damaged => {
+            ApplyResult::Restored(revision) if self.is_damaged || crate::boot::is_altered(self.store()) => {
+                self.is_damaged = true;
+                env.watchers.streams().for_each(|stream| self.disconnect_watcher(stream, env.watchers));
                 self.watch_is_woken |= self.events.push_missed(revision)
             }
             ApplyResult::Restored(revision) => {

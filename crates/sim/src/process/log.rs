@@ -134,6 +134,10 @@ impl Process {
             self.out.push(Outgoing::Received { from, ok: false });
             return Ok(format!("refused a snapshot: {error:?}"));
         }
+        if !self.applier.database().standing().accepts_snapshot() {
+            self.out.push(Outgoing::Received { from, ok: false });
+            return Ok("refused a snapshot during a dispute".into());
+        }
         let index = message.snapshot.as_ref().map(|snapshot| snapshot.index).unwrap_or_default();
         self.next_id += 1;
         let (disk, len) = (Arc::new(self.disk.clone()), bytes.len() as u64);

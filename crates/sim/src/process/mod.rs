@@ -75,6 +75,8 @@ const MIGRATION_TICKS: u64 = 10;
 pub(crate) enum Halt {
     /// An I/O error, on which the process must exit.
     Exited(String),
+    /// An error that a repair can resolve.
+    Damaged(replica::Cause, String),
     /// A bug: no injected fault explains the state.
     Violation(String),
 }
@@ -323,6 +325,8 @@ impl Process {
         let compaction = AutoCompaction::new(retain, now_ms, store.revision());
         let mut applier = Applier::new(store, boot::database(disk), limits, restored.applied);
         applier.inject(mutation);
+        let is_suspect = applier.database().load_standing().is_ok_and(|own| own.is_suspect());
+        calls.extend(is_suspect.then_some(Input::Suspect { is_suspect }));
         let first = applier.take_output().map_err(|error| error.to_string())?;
         let node =
             Node::new(config, restored).map_err(|error| format!("the node does not start: {error}"))?;
@@ -576,6 +580,9 @@ fn to_raft_mutation(mutation: Mutation) -> Option<raft::Mutation> {
     }
 }
 
-fn exit_with_context<E: std::fmt::Display>(what: &'static str) -> impl FnOnce(E) -> Halt {
-    move |error| Halt::Exited(format!("{what}: {error}"))
+fn exit_with_context<E: replica::Classify>(what: &'static str) -> impl FnOnce(E) -> Halt {
+    move |error| match error.classify() {
+        cause if cause.is_repairable() => Halt::Damaged(cause, format!("{what}: {error}")),
+        _ => Halt::Exited(format!("{what}: {error}")),
+    }
 }

@@ -216,7 +216,9 @@ impl Run<'_> {
                 self.cut_power();
                 Ok(())
             }
-            Halt::Exited(reason) => Err(format!("the process exited without a fault: {reason}")),
+            Halt::Exited(reason) | Halt::Damaged(_, reason) => {
+                Err(format!("the process exited without a fault: {reason}"))
+            }
         }
     }
 

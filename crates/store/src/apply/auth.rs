@@ -130,7 +130,12 @@ impl Store {
                 change.role_revoke(r)?;
                 Response::AuthRoleRevokePermission(pb::AuthRoleRevokePermissionResponse { header })
             }
-            _ => return Err(ApplyError::Fatal("unexpected request type".to_owned())),
+            _ => {
+                return Err(ApplyError::Fatal(
+                    crate::FatalKind::UnsupportedEntry,
+                    "unexpected request type".to_owned(),
+                ));
+            }
         };
         outcome.auth_changed = changed;
         self.publish_auth();

@@ -131,7 +131,8 @@ impl StoreWrite<'_> {
     pub fn range(&mut self, r: &pb::RangeRequest) -> Result<pb::RangeResponse, ApplyError> {
         self.reads += 1;
         let result = self.txn.range(&range::query(r)).map_err(kv_error)?;
-        range::response(result).map_err(|e| ApplyError::Fatal(e.to_string()))
+        range::response(result)
+            .map_err(|e| ApplyError::Fatal(crate::FatalKind::UnreadableRecord, e.to_string()))
     }
 
     pub fn finish(self) -> Option<Arc<EventBatch>> {
@@ -146,6 +147,7 @@ pub(crate) fn reads_previous(r: &pb::PutRequest) -> bool {
 
 /// Decodes a stored record. Key and value share its memory.
 pub(crate) fn decode(record: &Bytes) -> Result<KeyValue, ApplyError> {
-    KeyValue::decode(record.clone())
-        .map_err(|e| ApplyError::Fatal(format!("stored record does not decode: {e}")))
+    KeyValue::decode(record.clone()).map_err(|e| {
+        ApplyError::Fatal(crate::FatalKind::UnreadableRecord, format!("stored record does not decode: {e}"))
+    })
 }

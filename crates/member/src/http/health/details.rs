@@ -9,7 +9,6 @@ use std::time::{Duration, Instant, SystemTime};
 use golang::hex;
 use proto::etcdserverpb::AlarmType;
 use raft::{MemberId, Role};
-use replica::Verdict;
 use serde::Serialize;
 
 use crate::member::Member;
@@ -195,12 +194,12 @@ impl Database {
 
 impl Data {
     fn new(member: &Member) -> Data {
-        let (index, verdict) = member.integrity.verdict.lock().clone().unzip();
-        let state = match verdict {
-            None | Some(Verdict::Undecided) => "unknown",
-            Some(Verdict::Intact) => "intact",
-            Some(Verdict::Damaged(_)) => "damaged",
-            Some(Verdict::Split) => "disputed",
+        let (index, is_intact) = (*member.integrity.compared.lock()).unzip();
+        let state = match member.integrity.database.standing() {
+            standing if standing.is_damaged => "damaged",
+            standing if standing.is_disputed() => "disputed",
+            _ if is_intact == Some(true) => "intact",
+            _ => "unknown",
         };
         Data { state, compared_index: index.map(|index| index.0) }
     }

@@ -87,7 +87,13 @@ impl Backup {
 
 fn ship(member: &Member, remote: &Remote, stopping: &mpsc::Receiver<()>) -> Result<(), Error> {
     let config = &member.config.backup;
-    let mut source = MemberSource { member, remote, tail: wal::Tail::new(member.config.wal_path()) };
+    let mut source = MemberSource {
+        member,
+        remote,
+        tail: wal::Tail::new(member.config.wal_path()),
+        comparison: 0,
+        generation: 0,
+    };
     let mut shipper = Shipper::new(Policy {
         cluster_id: member.cluster_id,
         options: source.wait(member.with_store(|store| ApplyOptions::new(store.options_mut())))?,

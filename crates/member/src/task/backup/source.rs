@@ -1,7 +1,7 @@
 //! The running member as the source of a backup.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use backend::SnapshotSource;
 use backup::{Error, Mark, Source};
@@ -9,15 +9,21 @@ use disk::OsDisk;
 use objects::Remote;
 use proto::etcdserverpb::AlarmType;
 use raft::{Entry, Index, Term};
-use replica::Verdict;
 
 use crate::member::{BackupState, Member};
 use crate::status::Status;
+
+/// Time for which a complete base delays the log while it waits for a comparison.
+const COMPARISON_WAIT: Duration = Duration::from_millis(500);
 
 pub struct MemberSource<'a> {
     pub member: &'a Member,
     pub remote: &'a Remote,
     pub tail: wal::Tail,
+    /// Number of the request for a comparison that was made when the copy was pinned.
+    pub comparison: u64,
+    /// The [`replica::Standing::generation`] of the copy.
+    pub generation: u64,
 }
 
 impl MemberSource<'_> {
@@ -45,10 +51,7 @@ impl Source for MemberSource<'_> {
     fn differs(&self) -> bool {
         let alarms = self.member.store.alarms().list(AlarmType::Corrupt.into());
         alarms.iter().any(|alarm| alarm.member_id == self.member.id)
-            || matches!(
-                *self.member.integrity.verdict.lock(),
-                Some((_, Verdict::Damaged(_) | Verdict::Split))
-            )
+            || self.member.integrity.database.standing().is_suspect()
     }
 
     fn mark(&mut self) -> Result<Mark, Error> {
@@ -75,10 +78,21 @@ impl Source for MemberSource<'_> {
     }
 
     fn pin_copy(&mut self) -> Result<(), Error> {
+        self.generation = self.member.integrity.database.standing().generation;
         self.wait(self.member.flush())?;
         let copy = self.member.store.backend().read().snapshot_source();
         *self.member.backup.copy.lock() = Some((Arc::new(copy), Instant::now()));
+        self.comparison = self.member.integrity.request_comparison();
         Ok(())
+    }
+
+    fn is_copy_compared(&self) -> Option<bool> {
+        let mut served = self.member.integrity.served.subscribe();
+        let compared = served.wait_for(|served| *served >= self.comparison);
+        let is_compared = self
+            .wait(async { Ok(tokio::time::timeout(COMPARISON_WAIT, compared).await.is_ok()) })
+            .unwrap_or(false);
+        (self.member.integrity.database.standing().generation == self.generation).then_some(is_compared)
     }
 
     fn copy(&self) -> Option<Arc<SnapshotSource>> {

@@ -1,0 +1,116 @@
+//! Decides when a running member compares its data, and when it tries to stop for a repair.
+use crate::{Comparison, Roll, Standing};
+
+/// Time from the start to the first comparison, in which clients reconnect. With `--auto-repair` there is no delay.
+const START_DELAY_MS: u64 = 10_000;
+const INTERVAL_MS: u64 = 3_600_000;
+/// The pause after a comparison without a result doubles each time.
+const RETRY_MIN_MS: u64 = 250;
+/// Limit of that pause while too few members respond, so that nobody hashes.
+const RETRY_MAX_MS: u64 = 30_000;
+/// Between two comparisons, the member pauses for at least one millisecond for this much data.
+const PAUSE_BYTES_PER_MS: u64 = 20 << 10;
+/// Intervals at which a suspect member, and one with an unconfirmed copy, look for a change among the others.
+const SUSPECT_SURVEY_MS: u64 = 1000;
+const COPY_SURVEY_MS: u64 = 10_000;
+const REPAIR_RETRY_MS: u64 = 2000;
+
+/// What a member must do next.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Duty {
+    /// Compare all data, record the result, and call [`Schedule::compared`].
+    Compare,
+    /// Ask the others for their status, and call [`Schedule::surveyed`].
+    Survey,
+    /// Stop for a repair if [`crate::Database::check_repair`] and [`Roll::can_spare`] permit it.
+    Repair,
+}
+
+/// The schedule of one process. Times are milliseconds since its start.
+pub struct Schedule {
+    id: u64,
+    compare_ms: u64,
+    rests_until_ms: u64,
+    retry_ms: u64,
+    survey_ms: u64,
+    repair_ms: Option<u64>,
+    generation: u64,
+    /// The members after the last comparison.
+    roll: Roll,
+    /// Whether the last comparison has found a member that can give a copy.
+    has_source: bool,
+}
+
+impl Schedule {
+    /// Creates the schedule of member `id`. `repair_ms` is the earliest time of a repair, or `None` without repairs.
+    pub fn new(id: u64, repair_ms: Option<u64>) -> Schedule {
+        Schedule {
+            id,
+            compare_ms: if repair_ms.is_some() { 0 } else { START_DELAY_MS },
+            rests_until_ms: 0,
+            retry_ms: RETRY_MIN_MS,
+            survey_ms: 0,
+            repair_ms,
+            generation: 0,
+            roll: Roll::default(),
+            has_source: false,
+        }
+    }
+
+    /// Asks for a comparison as soon as possible.
+    pub fn request(&mut self) {
+        self.compare_ms = 0;
+    }
+
+    /// Returns what is due.
+    pub fn next(&mut self, now_ms: u64, own: &Standing) -> Option<Duty> {
+        if std::mem::replace(&mut self.generation, own.generation) != own.generation {
+            (self.compare_ms, self.retry_ms) = (0, RETRY_MIN_MS);
+        }
+        if own.is_damaged && self.has_source && self.repair_ms.is_some_and(|due_ms| due_ms <= now_ms) {
+            // Members that have given way to each other try again at different times.
+            let rank = self.roll.listed.range(..self.id).count() as u64;
+            self.repair_ms = Some(now_ms + REPAIR_RETRY_MS * (1 + rank));
+            Some(Duty::Repair)
+        } else if self.next_comparison_ms() <= now_ms {
+            self.compare_ms = now_ms + INTERVAL_MS;
+            Some(Duty::Compare)
+        } else if (own.is_suspect() || own.is_copy) && self.survey_ms <= now_ms {
+            self.survey_ms = now_ms + if own.is_suspect() { SUSPECT_SURVEY_MS } else { COPY_SURVEY_MS };
+            Some(Duty::Survey)
+        } else {
+            None
+        }
+    }
+
+    /// Returns the time of the next comparison.
+    pub fn next_comparison_ms(&self) -> u64 {
+        self.compare_ms.max(self.rests_until_ms)
+    }
+
+    /// Schedules a comparison if a member has come, gone or changed its standing since the last one.
+    pub fn surveyed(&mut self, roll: &Roll) {
+        if *roll != self.roll {
+            self.request();
+        }
+    }
+
+    /// Schedules the next comparison. `size_bytes` is the size of the data.
+    pub fn compared(&mut self, now_ms: u64, comparison: &Comparison, size_bytes: u64) {
+        let (agreement, own) = (comparison.agreement(), comparison.standing_after(self.id));
+        let has_hashed = comparison.has_digest(self.id);
+        self.roll = comparison.roll().clone();
+        let has_missed_one = !self.roll.standings.keys().all(|id| comparison.has_digest(*id));
+        let is_final = has_hashed && agreement.is_some() && !(own.is_copy && has_missed_one);
+        self.has_source = agreement.is_some_and(|agreed| !agreed.sources.is_empty());
+        self.roll.standings.insert(self.id, own);
+        self.rests_until_ms =
+            now_ms + RETRY_MIN_MS + if has_hashed { size_bytes / PAUSE_BYTES_PER_MS } else { 0 };
+        if is_final {
+            self.retry_ms = RETRY_MIN_MS;
+        } else {
+            self.retry_ms = (2 * self.retry_ms).min(if has_hashed { INTERVAL_MS } else { RETRY_MAX_MS });
+            self.compare_ms = self.compare_ms.min(now_ms + self.retry_ms);
+        }
+    }
+}

@@ -1,0 +1,175 @@
+//! What a member knows about its own database, and the empty files that preserve it. Go etcd ignores these files.
+//!
+//! An empty file appears atomically, and needs no free block. The files are listed in docs/repair.md.
+use std::collections::BTreeSet;
+use std::io;
+use std::path::PathBuf;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use disk::Open;
+use serde::{Deserialize, Serialize};
+
+use crate::{Database, Mutation};
+
+const MARKER: &str = "db.needs-repair";
+const COPY: &str = "data.copied";
+const HISTORY: &str = "data.history.";
+const DISPUTE: &str = "data.disputed.";
+
+/// How far the database of a member can be trusted.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Standing {
+    /// Whether a comparison, an error or the operator has found the database damaged.
+    pub is_damaged: bool,
+    /// The members that have other data, while it is not known who is right.
+    pub opponents: BTreeSet<u64>,
+    /// Whether the database came from another member, and has not been confirmed independently since.
+    pub is_copy: bool,
+    /// Hash of the first request in the log. It tells apart clusters that were started with the same ids.
+    pub history: Option<u64>,
+    /// Whether witnesses outside of this member's dispute have the data too. Not saved.
+    #[serde(skip)]
+    pub is_outvoted: bool,
+    /// Number of times that this process has replaced the database. Not saved.
+    #[serde(skip)]
+    pub generation: u64,
+}
+
+impl Standing {
+    /// Returns whether the member must give no copy to anybody, and should not lead.
+    pub fn is_suspect(&self) -> bool {
+        self.is_damaged || self.is_disputed()
+    }
+
+    /// Returns whether the member differs from another, and either may be right.
+    pub fn is_disputed(&self) -> bool {
+        !self.is_damaged && !self.opponents.is_empty()
+    }
+
+    /// Returns whether a snapshot may replace the database. A disputed one may be the last good copy.
+    pub fn accepts_snapshot(&self) -> bool {
+        !self.is_disputed() || self.is_outvoted
+    }
+}
+
+/// The standing that all clones of a [`Database`] share.
+#[derive(Default)]
+pub(crate) struct SharedStanding {
+    /// Never locked during disk access.
+    current: Mutex<Standing>,
+    /// Whether the marker existed after the last update, or `None` before the first. Locked during an update.
+    had_marker: Mutex<Option<bool>>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Database {
+    /// Returns the standing after the last load or update. Does not block.
+    pub fn standing(&self) -> Standing {
+        lock(&self.standing.current).clone()
+    }
+
+    /// Reads the standing. Later calls notice a marker that the operator has created or deleted, and repeat a failed
+    /// save.
+    pub fn load_standing(&self) -> io::Result<Standing> {
+        self.update_standing(|_| ()).map(|()| self.standing())
+    }
+
+    /// Records that the database is damaged.
+    pub fn mark_damaged(&self) -> io::Result<()> {
+        self.update_standing(|standing| standing.is_damaged = true)
+    }
+
+    /// Records the result of a comparison that began with the standing `before`, unless that is outdated.
+    pub fn record_standing(&self, before: &Standing, after: Standing) -> io::Result<()> {
+        self.update_standing(|standing| {
+            if standing == before {
+                *standing = after;
+            }
+        })
+    }
+
+    /// Runs `replace`, which puts a copy in the place of the database. No crash lets the copy pass for an original.
+    pub(crate) fn replace_with_copy(&self, replace: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        self.update_standing(|standing| standing.is_copy = true)?;
+        replace()?;
+        self.update_standing(|standing| {
+            let (history, generation) = (standing.history, standing.generation + 1);
+            *standing = Standing { is_copy: true, history, generation, ..Standing::default() };
+        })
+    }
+
+    /// Changes the standing and saves it. The change holds for this process even if it cannot be saved.
+    pub(crate) fn update_standing(&self, change: impl FnOnce(&mut Standing)) -> io::Result<()> {
+        let mut had_marker = lock(&self.standing.had_marker);
+        let (saved, files) = self.read_standing()?;
+        let mut standing = self.standing();
+        match *had_marker {
+            None => standing = saved,
+            Some(had) if had != saved.is_damaged => standing.is_damaged = saved.is_damaged,
+            Some(_) => {}
+        }
+        let was_marked = files.contains(&self.dir.join(MARKER));
+        change(&mut standing);
+        lock(&self.standing.current).clone_from(&standing);
+        if self.mutation.is(Mutation::VerdictNotSaved) {
+            standing = Standing { is_damaged: false, opponents: BTreeSet::new(), ..standing };
+        }
+        let result = self.change_files(&files, &self.files_of(&standing));
+        let is_unchanged = was_marked == standing.is_damaged;
+        *had_marker = Some(if is_unchanged { was_marked } else { self.disk.exists(&self.dir.join(MARKER)) });
+        result
+    }
+
+    fn read_standing(&self) -> io::Result<(Standing, BTreeSet<PathBuf>)> {
+        let names = self.disk.list(disk::parent(&self.dir))?;
+        let numbers = |prefix: &'static str| {
+            names.iter().filter_map(move |name| u64::from_str_radix(name.strip_prefix(prefix)?, 16).ok())
+        };
+        let standing = Standing {
+            is_damaged: self.disk.exists(&self.dir.join(MARKER)),
+            opponents: numbers(DISPUTE).collect(),
+            is_copy: names.iter().any(|name| name == COPY),
+            history: numbers(HISTORY).max(),
+            ..Standing::default()
+        };
+        let mut files = self.files_of(&standing);
+        // A crash can leave two of these.
+        files.extend(numbers(HISTORY).map(|history| self.numbered(HISTORY, history)));
+        Ok((standing, files))
+    }
+
+    fn files_of(&self, standing: &Standing) -> BTreeSet<PathBuf> {
+        let mut files: BTreeSet<_> =
+            standing.opponents.iter().map(|id| self.numbered(DISPUTE, *id)).collect();
+        files.extend(standing.history.map(|history| self.numbered(HISTORY, history)));
+        files.extend(standing.is_copy.then(|| self.dir.with_file_name(COPY)));
+        files.extend(standing.is_damaged.then(|| self.dir.join(MARKER)));
+        files
+    }
+
+    fn numbered(&self, prefix: &str, number: u64) -> PathBuf {
+        self.dir.with_file_name(format!("{prefix}{number:x}"))
+    }
+
+    /// Creates files before it removes others, so that a crash leaves the member no less suspect.
+    fn change_files(&self, old: &BTreeSet<PathBuf>, new: &BTreeSet<PathBuf>) -> io::Result<()> {
+        for path in new.difference(old) {
+            self.disk.open(path, Open::create(0o600))?;
+            self.disk.sync_dir(disk::parent(path))?;
+        }
+        for path in old.difference(new) {
+            self.disk.remove(path)?;
+            self.disk.sync_dir(disk::parent(path))?;
+        }
+        Ok(())
+    }
+}
+
+/// Returns the [`Standing::history`] of a log with this first request, which contains a member id and a time.
+pub(crate) fn history_of(request: &[u8]) -> u64 {
+    request.iter().fold(0, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3))
+}

@@ -1,0 +1,363 @@
+//! Runs the [`Schedule`] and the [`Recovery`] of each member, as `--auto-repair` does, and checks their decisions.
+use std::collections::BTreeMap;
+use std::sync::{Arc, mpsc};
+
+use node::Input;
+use raft::{Index, Term};
+use replica::{
+    Cause, Comparison, Duty, Obstacle, PinRequest, Pinned, ReceivedDatabase, Recovery, RecoveryStep,
+    Rendezvous, Roll, Schedule, Standing, Verdict,
+};
+
+use super::damage::change_urls;
+use super::world::World;
+use crate::boot;
+use crate::process::Process;
+
+/// Time for which a comparison waits until the members have applied its entry.
+const PIN_TIMEOUT_MS: u64 = 500;
+/// Repairs are this far apart on the wall clock, so that their limit does not apply.
+const REPAIR_INTERVAL_S: u64 = 100_000;
+
+/// The comparisons and repairs of one member.
+#[derive(Default)]
+pub(super) struct Integrity {
+    /// The member begins no comparison before this time.
+    pub idle_until_ms: u64,
+    /// With the time of the start. `None` while the member is stopped.
+    schedule: Option<(Schedule, u64)>,
+    /// `None` while there is no process. A stop for a repair does not end the process.
+    program: Option<Program>,
+    round: Option<Round>,
+    rendezvous: Rendezvous,
+    repairs: u64,
+    /// Whether a damaged member has given a copy since the last start.
+    had_bad_source: bool,
+    /// Whether the member has saved a suspect standing. Only a copy or a comparison may end that.
+    must_stay_suspect: bool,
+}
+
+struct Program {
+    recovery: Recovery,
+    step: RecoveryStep,
+    has_served: bool,
+}
+
+/// A running comparison.
+struct Round {
+    index: Index,
+    until_ms: u64,
+    roll: Roll,
+    /// The standing at the beginning, or `None` if the member is stopped for a repair.
+    own: Option<Standing>,
+    pins: BTreeMap<u64, mpsc::Receiver<Pinned>>,
+}
+
+impl Integrity {
+    pub fn process_ended(&mut self, id: u64, is_own: bool) {
+        self.round.iter_mut().for_each(|round| drop(round.pins.remove(&id)));
+        if is_own {
+            (self.schedule, self.program, self.round) = (None, None, None);
+        }
+    }
+
+    fn wall_clock_s(&self) -> u64 {
+        (self.repairs + 1) * REPAIR_INTERVAL_S
+    }
+
+    fn request(&mut self) {
+        self.schedule.iter_mut().for_each(|(schedule, _)| schedule.request());
+    }
+}
+
+impl World {
+    fn integrity(&mut self, id: u64) -> Option<&mut Integrity> {
+        Some(self.damage.as_mut()?.members.entry(id).or_default())
+    }
+
+    fn powered_process(&self, id: u64) -> Option<&Process> {
+        self.members.get(&id).filter(|member| !member.disk.has_lost_power())?.process.as_ref()
+    }
+
+    pub fn standing(&self, id: u64) -> Option<Standing> {
+        Some(self.powered_process(id)?.applier.database().standing())
+    }
+
+    /// Begins the program of a member unless it runs. Returns whether a repair comes before the start.
+    pub fn is_repairing(&mut self, id: u64) -> bool {
+        let (now_ms, mutation, disk) = (self.now_ms(), self.mutation, self.members[&id].disk.clone());
+        let Some(integrity) = self.integrity(id) else { return false };
+        let program = integrity.program.get_or_insert_with(|| {
+            let mut recovery = Recovery::default();
+            recovery.inject(mutation);
+            let needs_copy = boot::database(&disk).needs_copy();
+            let step = if needs_copy { recovery.found_damage(now_ms) } else { RecoveryStep::Start };
+            Program { recovery, step, has_served: false }
+        });
+        program.step != RecoveryStep::Start
+    }
+
+    /// If a repair has installed a copy since the last start, returns whether its source was intact.
+    pub fn finish_repair(&mut self, id: u64) -> Option<bool> {
+        let last_s = boot::database(&self.members[&id].disk).last_repair_s();
+        let integrity = self.integrity(id).filter(|integrity| last_s >= Some(integrity.wall_clock_s()))?;
+        integrity.repairs += 1;
+        let had_bad_source = std::mem::take(&mut integrity.had_bad_source);
+        self.summary.repairs += 1;
+        Some(!had_bad_source)
+    }
+
+    /// Begins the schedule of a member that has started, and checks that it remembers its verdict.
+    pub fn begin_schedule(&mut self, id: u64) -> Result<(), String> {
+        let (now_ms, saved) = (self.now_ms(), boot::database(&self.members[&id].disk).load_standing());
+        let Some(Integrity { program: Some(program), schedule, must_stay_suspect, .. }) = self.integrity(id)
+        else {
+            return Ok(());
+        };
+        if std::mem::take(must_stay_suspect) && saved.is_ok_and(|own| !own.is_suspect() && !own.is_copy) {
+            return Err(format!("member {id} has forgotten that its data is suspect"));
+        }
+        program.has_served = true;
+        *schedule = Some((Schedule::new(id, Some(program.recovery.started())), now_ms));
+        Ok(())
+    }
+
+    /// Handles a start or a step that has failed because of damage.
+    pub fn met_damage(&mut self, id: u64, cause: Cause, reason: &str) -> Result<(), String> {
+        if !self.is_damaged(id) || self.finish_repair(id).is_some() {
+            return Err(format!("the intact member {id} is accused: {reason}"));
+        }
+        self.trace(id, || format!("--- needs a repair: {reason}"));
+        self.summary.found_by_error += 1;
+        let Some(process) = &self.members[&id].process else {
+            return self.recover(id, |recovery, now_ms| recovery.start_failed(now_ms, cause));
+        };
+        let _ = process.applier.database().mark_damaged();
+        self.recover(id, |recovery, now_ms| recovery.member_failed(now_ms, cause))
+    }
+
+    /// Stops the member if it runs, and lets its [`Recovery`] decide what follows.
+    fn recover(
+        &mut self,
+        id: u64,
+        decide: impl FnOnce(&mut Recovery, u64) -> RecoveryStep,
+    ) -> Result<(), String> {
+        let Some(mut program) = self.integrity(id).and_then(|integrity| integrity.program.take()) else {
+            return Ok(());
+        };
+        self.end_process(id);
+        program.step = decide(&mut program.recovery, self.now_ms());
+        self.trace(id, || format!("--- is stopped; next: {:?}", program.step));
+        match (program.step, self.integrity(id)) {
+            (RecoveryStep::End, _) if program.has_served => {
+                return Err(format!("damage ends member {id}, which was serving"));
+            }
+            (RecoveryStep::End, _) | (_, None) => {}
+            (_, Some(integrity)) => integrity.program = Some(program),
+        }
+        Ok(())
+    }
+
+    /// Lets a random member do what is due.
+    pub fn step_integrity(&mut self) -> Result<(), String> {
+        let (id, now_ms) = (*self.rng.pick(&Vec::from_iter(self.members.keys().copied())), self.now_ms());
+        if self.members[&id].departure.is_some() || self.members[&id].paused_until_ms > now_ms {
+            return Ok(());
+        }
+        // Stands for the compactions whose hash is not confirmed, and for the hour.
+        let (own, is_requested) =
+            (self.standing(id), self.rng.once_in(if self.faults_enabled { 1500 } else { 100 }));
+        let Some(integrity) = self.integrity(id) else { return Ok(()) };
+        if is_requested {
+            integrity.request();
+        }
+        if integrity.round.is_some() {
+            let round = integrity.round.take_if(|round| round.until_ms <= now_ms);
+            return round.map_or(Ok(()), |round| self.finish_comparison(id, round));
+        }
+        let duty = match (&mut integrity.schedule, &own, &integrity.program) {
+            (Some((schedule, started_ms)), Some(own), _) if integrity.idle_until_ms <= now_ms => {
+                schedule.next(now_ms - *started_ms, own)
+            }
+            (None, _, Some(Program { step: RecoveryStep::Repair(at_ms), .. })) if *at_ms <= now_ms => {
+                Some(Duty::Compare)
+            }
+            _ => None,
+        };
+        match duty {
+            Some(Duty::Compare) => self.begin_comparison(id, own)?,
+            Some(Duty::Repair) => self.stop_for_repair(id)?,
+            Some(Duty::Survey) => {
+                let _ = self.powered_process(id).map(|process| process.applier.database().load_standing());
+                let roll = self.survey(id, Roll::default());
+                if let Some(Integrity { schedule: Some((schedule, _)), .. }) = self.integrity(id) {
+                    schedule.surveyed(&roll);
+                }
+            }
+            None => {}
+        }
+        Ok(())
+    }
+
+    /// Returns the members that respond to `id`, including itself.
+    fn responding(&self, id: u64) -> impl Iterator<Item = (u64, &Process)> {
+        let is_member = |id| self.ledger.latest_model().members.contains_key(&id);
+        let is_linked = move |other| {
+            is_member(id)
+                && is_member(other)
+                && !self.network.is_cut(id, other)
+                && !self.network.is_cut(other, id)
+        };
+        let reached = self.members.keys().filter(move |other| **other == id || is_linked(**other));
+        reached.filter_map(|other| Some((*other, self.powered_process(*other)?)))
+    }
+
+    fn survey(&self, id: u64, mut roll: Roll) -> Roll {
+        if self.members[&id].process.is_none() {
+            roll.add(id, Standing { is_damaged: true, ..Standing::default() }, []);
+        }
+        for (other, process) in self.responding(id) {
+            roll.add_removed(process.store().members().removed.iter().copied());
+            roll.add(other, process.applier.database().standing(), process.store().members().list.values());
+        }
+        roll
+    }
+
+    fn stop_for_repair(&mut self, id: u64) -> Result<(), String> {
+        let now_s = self.integrity(id).map_or(0, |integrity| integrity.wall_clock_s());
+        let Some(process) = self.powered_process(id) else { return Ok(()) };
+        let (size_bytes, disk) = (process.store().backend().size(), self.members[&id].disk.clone());
+        if process.applier.database().check_repair(now_s, size_bytes).is_err()
+            || !self.survey(id, Roll::default()).can_spare(id)
+        {
+            return Ok(());
+        }
+        let copy = ReceivedDatabase::create(Arc::new(disk), boot::SNAP_DIR.into(), Index(0), 0, size_bytes)
+            .map(drop);
+        if copy.is_err_and(|error| error.kind() == std::io::ErrorKind::StorageFull) {
+            return Err(format!("member {id} stops for a repair without room for the copy"));
+        }
+        self.recover(id, Recovery::found_damage)
+    }
+
+    fn begin_comparison(&mut self, id: u64, own: Option<Standing>) -> Result<(), String> {
+        let (ids, applied): (Vec<_>, Vec<_>) =
+            self.responding(id).map(|(id, process)| (id, process.applier.index().0)).unzip();
+        let (roll, until_ms) =
+            (self.survey(id, Roll::default()), self.now_ms() + self.rng.below(PIN_TIMEOUT_MS));
+        let Some(integrity) = self.integrity(id) else { return Ok(()) };
+        let (index, with_copy) =
+            (integrity.rendezvous.next_index(applied.into_iter().max().unwrap_or(0)), own.is_none());
+        let (senders, receivers): (Vec<_>, Vec<_>) = ids.iter().map(|_| mpsc::channel()).unzip();
+        integrity.round =
+            Some(Round { index, until_ms, roll, own, pins: ids.iter().copied().zip(receivers).collect() });
+        for (other, sender) in ids.into_iter().zip(senders) {
+            let deliver = Box::new(move |pinned| drop(sender.send(pinned)));
+            let Some(process) = self.members.get_mut(&other).and_then(|m| m.process.as_mut()) else {
+                continue;
+            };
+            if let Err(halt) = process.pin(PinRequest { member: id, index, with_copy, deliver }) {
+                self.handle_exit(other, halt)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn finish_comparison(&mut self, id: u64, round: Round) -> Result<(), String> {
+        let Round { index, roll, own, pins: receivers, .. } = round;
+        let pins: BTreeMap<u64, Pinned> = self
+            .responding(id)
+            .filter_map(|(id, _)| Some((id, receivers.get(&id)?.try_recv().ok()?)))
+            .collect();
+        drop(receivers);
+        let has_met = pins.len() >= roll.quorum().max(2) && (own.is_none() || pins.contains_key(&id));
+        let mut comparison = Comparison::new(index, self.survey(id, roll));
+        comparison.inject(self.mutation);
+        for (other, pinned) in pins.iter().filter(|_| has_met) {
+            let digest = pinned.state.digest(&|| false).map_err(|error| error.to_string()).transpose();
+            digest.into_iter().for_each(|digest| comparison.add(*other, digest));
+        }
+        for other in pins.keys().filter(|other| !self.is_damaged(**other)) {
+            if let Verdict::Damaged(reason) = comparison.verdict(*other) {
+                return Err(format!("the intact member {other} is accused: {reason}"));
+            }
+        }
+        for other in comparison.unaware_members().filter(|other| *other != id) {
+            self.integrity(other).into_iter().for_each(Integrity::request);
+        }
+        let Some(before) = own else { return self.attempt_repair(id, &comparison, &pins) };
+        drop(pins);
+        self.record_verdict(id, &before, &comparison)
+    }
+
+    fn record_verdict(&mut self, id: u64, before: &Standing, comparison: &Comparison) -> Result<(), String> {
+        let (verdict, now_ms) = (comparison.verdict(id), self.now_ms());
+        let Some(process) = self.members.get_mut(&id).and_then(|m| m.process.as_mut()) else { return Ok(()) };
+        let database = process.applier.database().clone();
+        let is_saved = database.record_standing(before, comparison.standing_after(id)).is_ok();
+        let own = database.standing();
+        process.input(Input::Suspect { is_suspect: own.is_suspect() });
+        if let Some(Integrity { schedule: Some((schedule, started_ms)), must_stay_suspect, .. }) =
+            self.integrity(id)
+        {
+            schedule.compared(now_ms - *started_ms, comparison, 0);
+            *must_stay_suspect = is_saved && own.is_suspect();
+        }
+        self.trace(id, || format!("is compared at {}: {verdict:?}, {own:?}", comparison.index()));
+        match (verdict, self.powered_process(id)) {
+            (Verdict::Intact, Some(process)) if process.is_damaged && self.flips_bits() => {
+                self.ledger.check_harmless(process.store())?;
+                // The database is replaced all the same, because the final checks also compare bytes without a meaning.
+                let _ = database.mark_damaged();
+                self.cut_power(id);
+            }
+            (Verdict::Intact, _) => self.summary.confirmations += 1,
+            (Verdict::Damaged(_), _) => self.summary.found_by_comparison += 1,
+            (Verdict::Split(_), _) if self.summary.damaged_databases == 0 => {
+                return Err(format!("member {id} is disputed without damage"));
+            }
+            (Verdict::Split(_), _) => self.summary.disputes += 1,
+            (Verdict::Undecided, _) => {}
+        }
+        Ok(())
+    }
+
+    fn attempt_repair(
+        &mut self,
+        id: u64,
+        comparison: &Comparison,
+        pins: &BTreeMap<u64, Pinned>,
+    ) -> Result<(), String> {
+        let Some(agreed) = comparison.agreement().filter(|agreed| !agreed.sources.is_empty()) else {
+            return self.recover(id, |recovery, now_ms| recovery.attempted(now_ms, Err(Obstacle::NoCopy)));
+        };
+        let source = *self.rng.pick(&agreed.sources);
+        let copy = pins[&source].copy.as_ref().ok_or("no copy was pinned")?;
+        let mut bytes = vec![0; copy.len() as usize];
+        copy.read_at(&mut bytes, 0).map_err(|error| error.to_string())?;
+        if self.faults_enabled && self.rng.once_in(5) {
+            change_urls(&mut bytes);
+        }
+        let is_bad = self.is_damaged(source);
+        let integrity = self.integrity(id).ok_or("no such member")?;
+        integrity.had_bad_source |= is_bad;
+        let now_s = integrity.wall_clock_s();
+        let member = self.members.get_mut(&id).ok_or("no such member")?;
+        if self.faults_enabled && self.rng.once_in(2) {
+            member.disk.crash_at_op(member.disk.ops() + 1 + self.rng.below(30));
+        }
+        member.log_model.repair_begun(Index(agreed.digest.index), Term(agreed.digest.term));
+        let result = boot::repair(&member.disk, now_s, &bytes, &agreed.digest, self.mutation);
+        let has_crashed = member.disk.has_lost_power();
+        let cuts_power = has_crashed || member.has_disk_fault || self.rng.once_in(4);
+        self.summary.interrupted_repairs += u64::from(has_crashed);
+        self.trace(id, || format!("repair at {} from m{source}: {result:?}", agreed.digest.index));
+        if cuts_power {
+            self.cut_power(id);
+        }
+        if self.faults_enabled && has_crashed && self.rng.once_in(2) {
+            self.crash_soon(id);
+        }
+        self.recover(id, |recovery, now_ms| recovery.attempted(now_ms, result.map_err(|_| Obstacle::NoCopy)))
+    }
+}
