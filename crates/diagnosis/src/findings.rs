@@ -31,6 +31,12 @@ const UNUSED_SHARE_MAX: f64 = 0.5;
 const UNUSED_BYTES_MIN: f64 = 100e6;
 const FILES_SHARE_MAX: f64 = 0.8;
 
+/// How the operator ends a dispute about the data.
+pub const SETTLE_DISPUTE: &str = "Remove no member yet. Start all members that have their data. If the dispute \
+    remains, find out who is right with `etcdctl endpoint hashkv --cluster --explain`. To settle it, create the empty \
+    file member/snap/db.needs-repair in the data directory of each running member that is wrong, or drop that member \
+    with `etcdctl member remove`.";
+
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Severity {
     /// Requests fail, data is damaged, or the next failure stops the cluster.
@@ -205,7 +211,7 @@ fn alarms(report: &Report) -> Vec<Finding> {
         let (effect, advice) = match AlarmType::try_from(alarm) {
             Ok(AlarmType::Corrupt) if is_unknown => (
                 "the data of members differs, and it is not known whose is right",
-                "Remove no member yet. Save a snapshot of each, and compare them to find out which members are damaged.",
+                "Remove no member yet. Run `etcdctl endpoint hashkv --cluster --explain` to find out which members are damaged.",
             ),
             Ok(AlarmType::Nospace) => (
                 "the database has reached its quota, and the cluster refuses writes",
@@ -215,7 +221,7 @@ fn alarms(report: &Report) -> Vec<Finding> {
             ),
             Ok(AlarmType::Corrupt) => (
                 "the data differs from that of other members",
-                "Save a snapshot. Then replace the member: remove it from the cluster, delete its data directory, and add \
+                "Save a snapshot of another member. Then replace the member: remove it from the cluster, delete its data directory, and add \
                  it again. Clear the alarm with `etcdctl alarm disarm`.",
             ),
             _ => ("see the log of the member", "Clear it with `etcdctl alarm disarm` once its cause is resolved."),
@@ -238,7 +244,7 @@ fn damage(report: &Report) -> Vec<Finding> {
             "balsa_data_disputed",
             Critical,
             "has other data than another member, and no quorum agrees",
-            "Remove no member yet. Start all members, and run `etcdctl endpoint hashkv --cluster --explain`.",
+            SETTLE_DISPUTE,
         ),
         (
             "balsa_data_last_repair_timestamp_seconds",
@@ -278,6 +284,8 @@ fn hashes(report: &Report) -> Vec<Finding> {
         }
     }
     let (_, majority) = quorum(report);
+    let mut metrics = responding(report).flat_map(|(_, responses)| &responses.metrics);
+    let is_disputed = metrics.any(|metrics| metrics.sum("balsa_data_disputed") > Some(0.0));
     let different = groups.into_values().filter(|hashes| hashes.len() > 1).map(|hashes| {
         let has_majority = hashes.values().any(|names| names.len() >= majority);
         let hashes: Vec<String> =
@@ -285,11 +293,12 @@ fn hashes(report: &Report) -> Vec<Finding> {
         let problem =
             format!("The data up to revision {} differs: {}.", report.hash_revision, hashes.join(" and "));
         let advice = match has_majority {
+            true if is_disputed => "The majority may share one damaged copy, so remove no member yet. Settle the dispute.",
             true => {
-                "Save a snapshot of each. Then replace the members that differ from the majority: remove them from the \
+                "Keep a copy of each database. Then replace the members that differ from the majority: remove them from the \
                  cluster, delete their data directories, and add them again."
             }
-            false => "No majority has the same data, so remove no member yet. Save a snapshot of each, and compare them.",
+            false => "No majority has the same data, so remove no member yet. Run `etcdctl endpoint hashkv --cluster --explain`.",
         };
         finding(Critical, problem, advice)
     });

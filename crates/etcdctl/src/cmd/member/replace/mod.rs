@@ -121,6 +121,7 @@ impl Replacer {
         let journal = Journal::new(self.flags.text("state-dir"), cluster.id);
         let records = journal.read().map_err(Obstacle::Permanent)?;
         let (replacement, step) = plan::next(&self.request, &cluster, &records)?;
+        cluster.check_undisputed(&step)?;
         let old_id = replacement.old_id;
         self.is_removed |= step != Step::Remove;
         match step {

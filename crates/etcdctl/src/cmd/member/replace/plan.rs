@@ -37,6 +37,8 @@ pub struct Cluster {
     pub learners_max: usize,
     /// The members to which the leader has a connection, according to its metrics.
     pub connected: Vec<u64>,
+    /// The names of the members whose data is disputed.
+    pub disputed: Vec<String>,
 }
 
 #[derive(Debug, PartialEq)]
@@ -153,6 +155,20 @@ impl Replacement {
 }
 
 impl Cluster {
+    /// Fails during a dispute: the old member may be the witness that settles it, and the new one gets no copy.
+    pub fn check_undisputed(&self, step: &Step) -> Result<(), Obstacle> {
+        let (names, advice) =
+            (self.disputed.join(", "), diagnosis::findings::SETTLE_DISPUTE.trim_end_matches('.'));
+        let text = format!("the data of {names} is disputed. {advice}");
+        match step {
+            _ if self.disputed.is_empty() => Ok(()),
+            Step::Done(_) => Ok(()),
+            // The members need a moment to notice that a dispute was settled.
+            Step::Remove => Err(Obstacle::Temporary(text)),
+            Step::Add | Step::Promote(_) => refuse(format!("{text}. Then run the command again")),
+        }
+    }
+
     fn check_remove(&self, old: &Member) -> Result<(), Obstacle> {
         let id = old.id;
         if old.is_learner {
