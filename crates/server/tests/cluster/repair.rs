@@ -11,6 +11,7 @@ use serde_json::Value;
 
 use crate::harness::cluster::Cluster;
 use crate::harness::load::Load;
+use crate::harness::server::eventually;
 use crate::harness::{WAIT_MAX, balsa, http_get, long_tests_enabled, reference_or_skip};
 
 /// With snapshots, a member cannot rebuild its database from the WAL.
@@ -174,6 +175,93 @@ fn without_an_agreeing_quorum_nothing_is_repaired() {
     [1, 2].into_iter().for_each(|at| wait_state(&cluster, at, "disputed"));
     cluster.ctl(1, &["put", "key", "value"]);
     assert!((0..3).all(|at| kept_files(&cluster, at).is_empty()));
+}
+
+/// Ends a dispute against a member, as `etcdctl diagnostic` advises.
+fn mark_as_wrong(cluster: &Cluster, at: usize) {
+    std::fs::write(database(cluster, at).with_extension("needs-repair"), "").expect("the marker");
+}
+
+fn wait_repaired(cluster: &Cluster, at: usize) {
+    cluster.wait_log(at, "repaired the database");
+    wait_state(cluster, at, "intact");
+    assert_eq!(cluster.ctl(at, &["get", "fixed"]), "fixed\nprecious\n");
+}
+
+#[test]
+fn copy_of_unnoticed_damage_causes_a_dispute_that_the_operator_settles() {
+    let mut cluster = start(&[FLAGS[0], FLAGS[1], "--snapshot-catchup-entries=5"]);
+    (0..3).for_each(|at| wait_state(&cluster, at, "intact"));
+    cluster.move_leader(0);
+    cluster.stop(2);
+    cluster.put_many(0, "later", 120);
+    cluster.ctl(0, &["defrag"]);
+    flip(&cluster, 0, 1, starts_of(b"precious"));
+    // Member 0 is the only one that can lead, and has nobody to compare with.
+    cluster.stop(1);
+    cluster.restart(2);
+    assert_eq!(cluster.ctl(2, &["get", "fixed"]), "fixed\nqrecious\n");
+    cluster.restart(1);
+    (0..3).for_each(|at| wait_state(&cluster, at, "disputed"));
+
+    // Neither a restart nor the absence of the opponent ends the dispute.
+    cluster.stop(1);
+    cluster.kill(0);
+    cluster.restart(0);
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("file").display().to_string();
+    let refused = cluster.ctl_of(&[0], &["snapshot", "save", &path]).err;
+    assert!(refused.contains("damaged or disputed"), "{refused}");
+    let replace = ["member", "replace", "m1", "--no-wait", "--command-timeout=1s", "--state-dir", &path];
+    eventually("the refusal", || cluster.ctl_of(&[0], &replace).err.contains("db.needs-repair"));
+
+    cluster.restart(1);
+    [0, 2].into_iter().for_each(|at| mark_as_wrong(&cluster, at));
+    [0, 2].into_iter().for_each(|at| wait_repaired(&cluster, at));
+    assert!(!cluster.log(1).contains("this member is damaged"));
+}
+
+#[test]
+fn two_members_that_started_empty_do_not_outvote_the_one_with_the_data() {
+    let term = |cluster: &Cluster, at| {
+        let response: Value =
+            serde_json::from_str(&cluster.ctl(at, &["put", "key", "", "-w", "json"])).unwrap();
+        response["header"]["raft_term"].as_u64().unwrap()
+    };
+    let mut cluster = start(&["--auto-repair"]);
+    let old_term = term(&cluster, 0);
+    cluster.kill(0);
+    // Raft joins the two logs only if they have the same term.
+    eventually("a new cluster in the old term", || {
+        for at in [1, 2] {
+            cluster.kill(at);
+            std::fs::remove_dir_all(&cluster.nodes[at].data_dir).unwrap();
+        }
+        [1, 2].into_iter().for_each(|at| cluster.spawn(at));
+        [1, 2].into_iter().for_each(|at| cluster.wait(at));
+        while term(&cluster, 1) < old_term {
+            cluster.move_leader(3 - cluster.leader());
+        }
+        cluster.put_many(1, "other", 150);
+        term(&cluster, 1) == old_term
+    });
+    cluster.spawn(0);
+    (0..3).for_each(|at| wait_state(&cluster, at, "disputed"));
+    assert_eq!(cluster.ctl(0, &["get", "fixed"]), "fixed\nprecious\n");
+}
+
+#[test]
+fn damaged_member_serves_until_a_quorum_can_give_a_copy() {
+    let mut cluster = start(&FLAGS);
+    cluster.stop(1);
+    cluster.stop(2);
+    mark_as_wrong(&cluster, 2);
+    flip(&cluster, 2, 1, starts_of(b"precious"));
+    cluster.restart(2);
+    wait_state(&cluster, 2, "damaged");
+    cluster.ctl(2, &["put", "key", "value"]);
+    cluster.restart(1);
+    wait_repaired(&cluster, 2);
 }
 
 #[test]
