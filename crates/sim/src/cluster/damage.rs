@@ -122,6 +122,13 @@ impl World {
             self.damage_database(id).map_err(|error| error.0)?;
         } else if self.is_damaged(id) && self.rng.once_in(if self.faults_enabled { 2000 } else { 50 }) {
             self.settle_dispute(id);
+        } else if self.faults_enabled
+            && self.is_damaged(id)
+            && !self.flips_bits()
+            && self.rng.once_in(150)
+            && self.standing(id).is_some_and(|own| !own.is_suspect())
+        {
+            self.invite_snapshot(id);
         }
         self.step_integrity()
     }
@@ -148,11 +155,34 @@ impl World {
         // The member does not look at its data before its next compaction, as if the damage had come while it ran.
         damage.members.entry(id).or_default().idle_until_ms =
             self.ledger.leases.now_ms + self.rng.below(2) * 8000;
-        if damage.cramped.is_none() && self.rng.once_in(4) {
-            damage.cramped = Some(id);
-            disk.set_capacity(Some(CRAMPED_BYTES));
+        if self.rng.once_in(3) {
+            self.cramp_disk(id);
         }
         Ok(())
+    }
+
+    /// Leaves no room for a copy on the disk of a member, for a while.
+    pub fn cramp_disk(&mut self, id: u64) {
+        if let Some(damage) = self.damage.as_mut().filter(|damage| damage.cramped.is_none()) {
+            damage.cramped = Some(id);
+            self.members[&id].disk.set_capacity(Some(CRAMPED_BYTES));
+        }
+    }
+
+    /// Makes it likely that a damaged member leads, and that another one needs its snapshot.
+    fn invite_snapshot(&mut self, id: u64) {
+        let running = self.running_members();
+        for process in self.members.values_mut().filter_map(|member| member.process.as_mut()) {
+            process.input(node::Input::TransferLeader { to: raft::MemberId(id) });
+            process.input(node::Input::ForceSnapshot);
+        }
+        let other = *self.rng.pick(&running);
+        let are_all_up = self.ledger.latest_model().members.keys().all(|id| running.contains(id));
+        if are_all_up && other != KEEPER && !self.is_damaged(other) && self.rng.once_in(2) {
+            self.trace(other, || "--- killed".into());
+            self.end_process(other);
+            self.members.entry(other).and_modify(|member| member.starts_ms += 1500);
+        }
     }
 
     /// Returns whether a member that has just started has a damaged database.

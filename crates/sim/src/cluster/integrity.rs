@@ -70,6 +70,12 @@ impl Integrity {
     }
 }
 
+fn has_room(disk: &disk::MemDisk, size_bytes: u64) -> bool {
+    let copy =
+        ReceivedDatabase::create(Arc::new(disk.clone()), boot::SNAP_DIR.into(), Index(0), 0, size_bytes);
+    !copy.is_err_and(|error| error.kind() == std::io::ErrorKind::StorageFull)
+}
+
 impl World {
     fn integrity(&mut self, id: u64) -> Option<&mut Integrity> {
         Some(self.damage.as_mut()?.members.entry(id).or_default())
@@ -232,10 +238,11 @@ impl World {
         {
             return Ok(());
         }
-        let copy = ReceivedDatabase::create(Arc::new(disk), boot::SNAP_DIR.into(), Index(0), 0, size_bytes)
-            .map(drop);
-        if copy.is_err_and(|error| error.kind() == std::io::ErrorKind::StorageFull) {
+        if !has_room(&disk, size_bytes) {
             return Err(format!("member {id} stops for a repair without room for the copy"));
+        }
+        if self.faults_enabled && self.rng.once_in(2) {
+            self.cramp_disk(id);
         }
         self.recover(id, Recovery::found_damage)
     }
@@ -343,13 +350,14 @@ impl World {
         integrity.had_bad_source |= is_bad;
         let now_s = integrity.wall_clock_s();
         let member = self.members.get_mut(&id).ok_or("no such member")?;
-        if self.faults_enabled && self.rng.once_in(2) {
+        let has_room = has_room(&member.disk, copy.len());
+        if self.faults_enabled && has_room && self.rng.once_in(2) {
             member.disk.crash_at_op(member.disk.ops() + 1 + self.rng.below(30));
         }
         member.log_model.repair_begun(Index(agreed.digest.index), Term(agreed.digest.term));
         let result = boot::repair(&member.disk, now_s, &bytes, &agreed.digest, self.mutation);
         let has_crashed = member.disk.has_lost_power();
-        let cuts_power = has_crashed || member.has_disk_fault || self.rng.once_in(4);
+        let cuts_power = has_crashed || member.has_disk_fault || (has_room && self.rng.once_in(4));
         self.summary.interrupted_repairs += u64::from(has_crashed);
         self.trace(id, || format!("repair at {} from m{source}: {result:?}", agreed.digest.index));
         if cuts_power {
