@@ -42,7 +42,7 @@ impl Space {
 }
 
 /// Classifies a fatal error of optional work.
-pub(super) fn optional_work_failed(what: &'static str, error: impl std::fmt::Display) -> Halt {
+pub(super) fn optional_work_failed(what: &'static str, error: impl replica::Classify) -> Halt {
     if faults::is_disk_full(&error.to_string()) {
         return Halt::Violation(format!("optional work ends the member: {what}: {error}"));
     }
