@@ -34,8 +34,12 @@ const FILES_SHARE_MAX: f64 = 0.8;
 /// How the operator ends a dispute about the data.
 pub const SETTLE_DISPUTE: &str = "Remove no member yet. Start all members that have their data. If the dispute \
     remains, find out who is right with `etcdctl endpoint hashkv --cluster --explain`. To settle it, create the empty \
-    file member/snap/db.needs-repair in the data directory of each running member that is wrong, or drop that member \
-    with `etcdctl member remove`.";
+    file member/snap/db.needs-repair in the data directory of each running member that is wrong. If the others \
+    are a quorum, `etcdctl member remove` of that member settles it too.";
+/// Error in the status of a member of Balsa that knows its data to be wrong.
+pub const DAMAGED: &str = "data is damaged";
+/// Error in the status of a member of Balsa that differs from another, while either may be right.
+pub const DISPUTED: &str = "data is disputed";
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Severity {
@@ -284,8 +288,9 @@ fn hashes(report: &Report) -> Vec<Finding> {
         }
     }
     let (_, majority) = quorum(report);
-    let mut metrics = responding(report).flat_map(|(_, responses)| &responses.metrics);
-    let is_disputed = metrics.any(|metrics| metrics.sum("balsa_data_disputed") > Some(0.0));
+    let has_verdict = responding(report).any(|(_, responses)| {
+        responses.status.errors.iter().any(|error| [DAMAGED, DISPUTED].contains(&error.as_str()))
+    });
     let different = groups.into_values().filter(|hashes| hashes.len() > 1).map(|hashes| {
         let has_majority = hashes.values().any(|names| names.len() >= majority);
         let hashes: Vec<String> =
@@ -293,7 +298,7 @@ fn hashes(report: &Report) -> Vec<Finding> {
         let problem =
             format!("The data up to revision {} differs: {}.", report.hash_revision, hashes.join(" and "));
         let advice = match has_majority {
-            true if is_disputed => "The majority may share one damaged copy, so remove no member yet. Settle the dispute.",
+            true if has_verdict => "The majority may share one damaged copy, so do not go by it. Follow the advice for the damaged or disputed members.",
             true => {
                 "Keep a copy of each database. Then replace the members that differ from the majority: remove them from the \
                  cluster, delete their data directories, and add them again."

@@ -83,6 +83,12 @@ impl Database {
         self.update_standing(|standing| standing.is_damaged = true)
     }
 
+    /// Ends the dispute with a member that asks for a copy, and so admits that it is damaged. It may be unable to start
+    /// and say so in a comparison.
+    pub fn record_concession(&self, opponent: u64) -> io::Result<()> {
+        self.update_standing(|standing| _ = standing.opponents.remove(&opponent))
+    }
+
     /// Records the result of a comparison that began with the standing `before`, unless that is outdated.
     pub fn record_standing(&self, before: &Standing, after: Standing) -> io::Result<()> {
         self.update_standing(|standing| {

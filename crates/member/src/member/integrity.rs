@@ -93,6 +93,12 @@ impl Member {
     /// Pins the state at `index` for a comparison that `member` runs.
     pub async fn pin_for(&self, member: u64, index: Index, with_copy: bool) -> PinResponse {
         self.integrity.release(member);
+        if with_copy && self.integrity.database.standing().opponents.contains(&member) {
+            let database = self.integrity.database.clone();
+            // The comparison reports an error, and publishes the new standing.
+            let _ = self.background.run(move || database.record_concession(member)).await;
+            self.integrity.request_comparison();
+        }
         let (sender, receiver) = oneshot::channel();
         let deliver = Box::new(move |pinned| drop(sender.send(pinned)));
         // If the member stops, the request is dropped, which ends the wait.

@@ -51,6 +51,9 @@ pub async fn status(call: Call, _: pb::StatusRequest) -> Result<pb::StatusRespon
         errors.push(status::NO_LEADER.message.into_owned());
     }
     errors.extend(member.store.alarms().list(pb::AlarmType::None.into()).iter().map(alarm_text));
+    let standing = member.integrity.database.standing();
+    errors.extend(standing.is_damaged.then(|| "data is damaged".to_owned()));
+    errors.extend(standing.is_disputed().then(|| "data is disputed".to_owned()));
     Ok(pb::StatusResponse {
         header: member.header(),
         version: member.version.to_owned(),

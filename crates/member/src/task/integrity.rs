@@ -21,6 +21,13 @@ const COMPACTION_POLLS: usize = 30;
 pub async fn run(member: Arc<Member>, repair_hold_ms: u64) {
     let last_repair_s = member.integrity.database.last_repair_s().unwrap_or(0);
     member.stats.metrics.balsa_data_last_repair_timestamp_seconds.set(last_repair_s as f64);
+    if member.integrity.database.standing().is_damaged {
+        log::error!(
+            "the data of this member is marked as damaged, so it gives no snapshot; repair or replace the member, or \
+             restore a backup. If the cause is gone, delete the marker",
+            "marker" = log::Value::text(member.config.snap_path().join("db.needs-repair").display())
+        );
+    }
     let release_pins = async {
         loop {
             sleep(POLL).await;
@@ -94,7 +101,12 @@ async fn compare(member: &Member) -> Comparison {
 
 /// Checks that a repair can succeed, and that the cluster can do without this member.
 async fn prepare_repair(member: &Member) -> Result<(), String> {
-    let (database, size_bytes) = (member.integrity.database.clone(), survey(member).await.size_bytes());
+    let before = survey(member).await;
+    if !before.roll(Some(&member.status())).can_spare(member.id) {
+        let advice = "start all members. With two voters, remove this one and add a new one";
+        return Err(format!("the others are no quorum without this member; {advice}"));
+    }
+    let (database, size_bytes) = (member.integrity.database.clone(), before.size_bytes());
     let checked = member.background.run(move || database.check_repair(unix_seconds(), size_bytes)).await;
     checked.ok_or("the member stops")?.map_err(|error| error.to_string())?;
     // Each member claims the turn before it looks, so of two that do so at once, at least one sees the other.

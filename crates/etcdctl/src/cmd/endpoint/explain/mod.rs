@@ -45,7 +45,7 @@ pub async fn run(mut call: Call) -> Result<(), Failure> {
         Ok(())
     } else if report.members_differ() {
         Err(failure(
-            "the members differ; stop those that disagree with the majority, and start them with --auto-repair (Balsa) or use `etcdctl member replace`. Run `etcdctl diagnostic` first: in a dispute, the majority may be wrong",
+            "the members differ; run `etcdctl diagnostic` to see who is damaged, because a majority can share one bad copy. Start the wrong members with --auto-repair (Balsa), or use `etcdctl member replace`",
         ))
     } else {
         Err(failure("the comparison is incomplete; correct the reported problems, and try again"))

@@ -3,7 +3,6 @@ use std::collections::BTreeMap;
 
 use client::{Client, Error};
 use diagnosis::members::{self, Target};
-use diagnosis::metrics::Metrics;
 use futures_util::future::join_all;
 use proto::etcdserverpb::{MemberListRequest, StatusRequest};
 use serde_json::Value;
@@ -55,14 +54,8 @@ pub async fn cluster(client: &Client) -> Result<(Cluster, Client), Obstacle> {
     let learners_max = variables.and_then(|response| learners_max(response.body())).unwrap_or(1);
     let metrics = client.http_get("/metrics").await.ok();
     let connected = metrics.map(|response| active_peers(response.body())).unwrap_or_default();
-    let disputed = join_all(targets.iter().map(name_if_disputed)).await.into_iter().flatten().collect();
     let id = list.header.unwrap_or_default().cluster_id;
-    Ok((Cluster { id, members: list.members, statuses, leader, learners_max, connected, disputed }, client))
-}
-
-async fn name_if_disputed(target: &Target) -> Option<String> {
-    let page = target.client.as_ref().ok()?.http_get("/metrics").await.ok()?;
-    (Metrics::parse(page.body()).sum("balsa_data_disputed")? > 0.0).then(|| target.member.name.clone())
+    Ok((Cluster { id, members: list.members, statuses, leader, learners_max, connected }, client))
 }
 
 fn no_quorum(targets: &[Target]) -> Obstacle {

@@ -1,6 +1,7 @@
 //! Decides the next step of a replacement from the state of the cluster and the journal, without I/O.
 use std::collections::BTreeMap;
 
+use diagnosis::findings::{DAMAGED, DISPUTED, SETTLE_DISPUTE};
 use proto::etcdserverpb::{Member, StatusResponse};
 
 /// A learner is not promoted while it has more committed entries than this to apply.
@@ -37,8 +38,6 @@ pub struct Cluster {
     pub learners_max: usize,
     /// The members to which the leader has a connection, according to its metrics.
     pub connected: Vec<u64>,
-    /// The names of the members whose data is disputed.
-    pub disputed: Vec<String>,
 }
 
 #[derive(Debug, PartialEq)]
@@ -155,13 +154,18 @@ impl Replacement {
 }
 
 impl Cluster {
+    fn reports(&self, id: u64, error: &str) -> bool {
+        self.statuses.get(&id).is_some_and(|status| status.errors.iter().any(|text| text == error))
+    }
+
     /// Fails during a dispute: the old member may be the witness that settles it, and the new one gets no copy.
     pub fn check_undisputed(&self, step: &Step) -> Result<(), Obstacle> {
-        let (names, advice) =
-            (self.disputed.join(", "), diagnosis::findings::SETTLE_DISPUTE.trim_end_matches('.'));
-        let text = format!("the data of {names} is disputed. {advice}");
+        let disputed = self.members.iter().filter(|member| self.reports(member.id, DISPUTED));
+        let names: Vec<_> = disputed.map(|member| member.name.as_str()).collect();
+        let text =
+            format!("the data of {} is disputed. {}", names.join(", "), SETTLE_DISPUTE.trim_end_matches('.'));
         match step {
-            _ if self.disputed.is_empty() => Ok(()),
+            _ if names.is_empty() => Ok(()),
             Step::Done(_) => Ok(()),
             // The members need a moment to notice that a dispute was settled.
             Step::Remove => Err(Obstacle::Temporary(text)),
@@ -188,6 +192,12 @@ impl Cluster {
         let others = self.members.iter().filter(|member| !member.is_learner && member.id != id);
         let has_leader = |id: &u64| self.statuses.get(id).is_some_and(|status| status.leader != 0);
         let (healthy, failed): (Vec<u64>, Vec<u64>) = others.map(|member| member.id).partition(has_leader);
+        if !healthy.is_empty() && healthy.iter().all(|id| self.reports(*id, DAMAGED)) {
+            return refuse(format!(
+                "all other voters that respond are damaged, so member {id:x} may have the only good data; start it \
+                 and repair the others, or restore a backup"
+            ));
+        }
         let voters = healthy.len() + failed.len() + 1;
         let needs_all =
             ["3.4.", "3.5.", "3.6."].iter().any(|version| self.leader.version.starts_with(version));
