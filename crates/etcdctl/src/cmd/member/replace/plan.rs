@@ -294,6 +294,15 @@ mod tests {
     }
 
     #[test]
+    fn member_that_may_have_the_only_good_data_is_not_removed() {
+        let mut cluster = cluster(3, 2);
+        cluster.statuses.values_mut().for_each(|status| status.errors = vec![DAMAGED.into()]);
+        assert_fails(next(&request("m3"), &cluster, &[]), "may have the only good data");
+        cluster.statuses.values_mut().for_each(|status| status.errors = vec![DISPUTED.into()]);
+        assert_fails(cluster.check_undisputed(&Step::Remove), "the data of m1, m2 is disputed");
+    }
+
+    #[test]
     fn same_request_continues_after_every_step_and_spares_the_new_member() {
         for given in ["m3", "3"] {
             let mut cluster = cluster(3, 2);
