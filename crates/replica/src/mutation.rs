@@ -108,7 +108,7 @@ pub enum Mutation {
     CopyCountedAsWitness,
     /// A restart forgets that the database is damaged or disputed.
     VerdictNotSaved,
-    /// Damage that a running member meets ends it like an error of the disk.
+    /// Damage that a member meets ends it like an error of the disk.
     DamageTakenForDiskError,
     /// A member ends if it gets no copy for its repair.
     FailedRepairEndsMember,

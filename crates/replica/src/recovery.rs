@@ -79,16 +79,20 @@ impl Recovery {
 
     /// A start has failed.
     pub fn start_failed(&mut self, now_ms: u64, cause: Cause) -> RecoveryStep {
-        if cause.is_repairable() { self.begin(now_ms, false) } else { RecoveryStep::End }
+        if self.repairs(cause) { self.begin(now_ms, false) } else { RecoveryStep::End }
     }
 
     /// An error has stopped the running member. It need not meet that error again, so the file gets a second chance.
     pub fn member_failed(&mut self, now_ms: u64, cause: Cause) -> RecoveryStep {
-        if !cause.is_repairable() || self.mutation.is(Mutation::DamageTakenForDiskError) {
+        if !self.repairs(cause) {
             return RecoveryStep::End;
         }
         let is_first = !std::mem::replace(&mut self.has_failed, true);
         self.begin(now_ms, is_first)
+    }
+
+    fn repairs(&self, cause: Cause) -> bool {
+        cause.is_repairable() && !self.mutation.is(Mutation::DamageTakenForDiskError)
     }
 
     fn begin(&mut self, now_ms: u64, is_usable: bool) -> RecoveryStep {

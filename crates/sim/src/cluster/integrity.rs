@@ -152,11 +152,12 @@ impl World {
             return Ok(());
         };
         self.end_process(id);
+        let has_tried = program.step != RecoveryStep::Start;
         program.step = decide(&mut program.recovery, self.now_ms());
         self.trace(id, || format!("--- is stopped; next: {:?}", program.step));
         match (program.step, self.integrity(id)) {
-            (RecoveryStep::End, _) if program.has_served => {
-                return Err(format!("damage ends member {id}, which was serving"));
+            (RecoveryStep::End, _) if program.has_served || !has_tried => {
+                return Err(format!("damage ends member {id}, which was serving or has tried no repair"));
             }
             (RecoveryStep::End, _) | (_, None) => {}
             (_, Some(integrity)) => integrity.program = Some(program),
