@@ -4,6 +4,7 @@
 use sim::Cluster;
 use sim::Mutation::{self, *};
 
+#[allow(clippy::print_stdout, reason = "shown if the test fails")]
 fn assert_detected(mutations: &[Mutation], cluster: fn(Cluster) -> Cluster) {
     for &mutation in mutations {
         let run = |seed| cluster(Cluster::new(seed));

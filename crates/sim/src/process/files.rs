@@ -45,10 +45,12 @@ impl Process {
         }
     }
 
-    /// Returns the size of the entries in memory that are not applied yet.
+    /// Returns the size of the entries in memory that are not applied yet, without the largest. Each limit admits one
+    /// entry of any size.
     pub fn backlog_bytes(&self) -> usize {
         let raft = self.node().raft();
         let unapplied = self.applier.index().next().0..=raft.last_index().0;
-        unapplied.filter_map(|index| raft.entry(raft::Index(index))).map(raft::Entry::size).sum()
+        let sizes = unapplied.filter_map(|index| raft.entry(raft::Index(index))).map(raft::Entry::size);
+        sizes.clone().sum::<usize>() - sizes.max().unwrap_or(0)
     }
 }
