@@ -146,6 +146,8 @@ impl World {
     fn damage_database(&mut self, id: u64) -> Result<(), BootError> {
         self.cut_power(id);
         let disk = self.members[&id].disk.clone();
+        // Unlike real damage, these writes need space.
+        disk.set_capacity(None);
         let line =
             if self.flips_bits() { flip_or_remove(&disk, &mut self.rng)? } else { change_values(&disk)? };
         self.trace(id, || format!("--- {line}"));
