@@ -29,7 +29,7 @@ pub(crate) fn is_busy(config: &Config, raft: &Raft) -> bool {
 /// Returns whether this member leaves heartbeats unanswered. Each response would make the leader repeat an append, or
 /// send a snapshot and keep all later entries in memory.
 pub(crate) fn is_silent(config: &Config, raft: &Raft, stalls: &Stalls) -> bool {
-    let hangs = |stall| stalls.ticks(stall) >= SILENT_TIMEOUTS * u64::from(config.election_ticks);
-    (hangs(Stall::Log) && raft.committed() > raft.persisted_index())
-        || (hangs(Stall::Apply) && raft.unapplied_bytes() > config.backlog_bytes_max)
+    let hangs = |ticks| ticks >= SILENT_TIMEOUTS * u64::from(config.election_ticks);
+    (hangs(stalls.ticks(Stall::Log)) && raft.committed() > raft.persisted_index())
+        || (hangs(stalls.apply_halt.ticks) && raft.unapplied_bytes() > config.backlog_bytes_max)
 }

@@ -43,7 +43,11 @@ impl Timer {
 #[derive(Default, Debug)]
 pub(crate) struct Stalls {
     log: Timer,
+    /// Runs until all entries are applied that were waiting when it began. A trickle of progress does not hide that
+    /// clients wait longer and longer.
     apply: Timer,
+    /// Runs until any entry is applied.
+    pub(crate) apply_halt: Timer,
     commit: Timer,
     /// See [`crate::Input::Committing`].
     pub(crate) running_commit: Option<u64>,
@@ -51,13 +55,14 @@ pub(crate) struct Stalls {
 
 impl Stalls {
     pub(crate) fn tick(&mut self, raft: &Raft) {
-        let applied = raft.applied_index();
+        let (applied, due) = (raft.applied_index().0, raft.committed().min(raft.persisted_index()).0);
         self.log.tick(raft.pending_writes().next());
-        self.apply.tick((applied < raft.committed().min(raft.persisted_index())).then_some(applied.0));
+        self.apply.tick(self.apply.position.into_iter().chain([due]).find(|target| *target > applied));
+        self.apply_halt.tick((applied < due).then_some(applied));
         self.commit.tick(self.running_commit);
     }
 
-    /// Returns the number of ticks since the stage has completed work or was idle.
+    /// Returns the number of ticks for which the stage has been busy with the same work.
     pub(crate) fn ticks(&self, stall: Stall) -> u64 {
         match stall {
             Stall::Log => self.log.ticks,

@@ -584,3 +584,14 @@ fn hung_leader_that_reaches_only_one_follower_steps_down() {
     cluster.tick_all(25);
     assert_eq!(cluster.nodes[&1].status().role, Role::Follower);
 }
+
+#[test]
+fn leader_that_applies_ever_later_resigns() {
+    let mut cluster = hanging(&[], &[1]);
+    for second in 2..8 {
+        cluster.feed(1, (0..10).map(|id| proposal(10 * second + id)));
+        cluster.tick_all(10);
+        cluster.feed(1, [Input::Applied { index: Index(second) }]);
+    }
+    assert_eq!(leaders(&cluster), [(3, 2); 2]);
+}
