@@ -106,6 +106,14 @@ impl Roll {
         self.has_quorum(|id, _| id != member)
     }
 
+    /// Returns the members that dispute the data of `member`, if they are a quorum. They send it no snapshot, so it may
+    /// lag too far to find the difference itself.
+    fn accusers(&self, member: u64) -> BTreeSet<u64> {
+        let accuses = |other: &Standing| other.is_disputed() && other.opponents.contains(&member);
+        let are_quorum = self.has_quorum(|_, other| accuses(other));
+        self.standings.iter().filter(|(_, other)| are_quorum && accuses(other)).map(|(id, _)| *id).collect()
+    }
+
     fn has_quorum(&self, counts: impl Fn(u64, &Standing) -> bool) -> bool {
         let voters = self.standings.iter().filter(|(id, _)| self.voters.contains(id));
         voters.filter(|(id, standing)| counts(**id, standing)).count() >= self.quorum()
@@ -245,7 +253,7 @@ impl Comparison {
                 let side = self.members_with(|other| own.differences(other).is_empty());
                 &self.members_with(|other| !own.differences(other).is_empty()) | &self.open_disputes(&side)
             }
-            (None, _) => self.open_disputes(&[member].into()),
+            (None, _) => &self.open_disputes(&[member].into()) | &self.roll.accusers(member),
         };
         if opponents.is_empty() { Verdict::Undecided } else { Verdict::Split(opponents) }
     }

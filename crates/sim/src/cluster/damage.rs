@@ -137,7 +137,12 @@ impl World {
     fn settle_dispute(&mut self, id: u64) {
         let is_unaware = self.standing(id).is_some_and(|own| !own.is_damaged);
         let is_disputed = self.standing(id).is_some_and(|own| own.is_disputed());
-        if is_disputed || (is_unaware && !self.faults_enabled && !self.flips_bits()) {
+        let is_accused = self
+            .members
+            .keys()
+            .filter_map(|other| self.standing(*other))
+            .any(|other| other.opponents.contains(&id));
+        if is_disputed || (is_unaware && !self.faults_enabled && (is_accused || !self.flips_bits())) {
             let marked = boot::database(&self.members[&id].disk).mark_damaged();
             self.trace(id, || format!("--- the operator marks the database: {marked:?}"));
         }
