@@ -64,6 +64,8 @@ impl Backup {
     pub fn new(seed: u64) -> Result<Backup, String> {
         let (bucket, keys) = (Bucket::new(seed), Keys::parse(&Keys::format([1; 32]).1)?);
         let mut world = World::new(!seed, None, false)?;
+        // Real request ids contain the time, so no request of two clusters is the same.
+        world.clients.next_id = 1 << 20;
         world.backup =
             Some(Backup { bucket, keys, shippers: BTreeMap::new(), clock_offset_ms: 0, earlier: None });
         world.run_with_faults(EARLIER_STEPS)?;

@@ -43,7 +43,7 @@ pub(super) enum Request {
 /// All clients and the history of what they observed.
 pub(super) struct Clients {
     waiting: Vec<Option<PendingRequest>>,
-    next_id: u64,
+    pub next_id: u64,
     time: u64,
     /// Newest revision in any reply.
     newest: i64,
