@@ -6,8 +6,9 @@
 //! stages in small steps, in an order drawn from the seed. Saving a snapshot, for example, takes separate steps for the
 //! file, its record in the WAL and the purge of old files. As in the server, a thread may do the work of another one
 //! that sleeps.
-//! - *Disk:* power loss after any write, fsync, create, rename or remove, also during startup; failed fsyncs and full
-//!   disks, on which the process must exit; syncs and writes that are slow or hang, for each file by itself.
+//! - *Disk:* power loss after any write, fsync, create, rename or remove, also during startup; failed fsyncs, on which
+//!   the process must exit; disks that fill, also by overwriting; syncs and writes that are slow or hang, for each file
+//!   by itself.
 //! - *Process:* killed between two steps, stopped gracefully, paused for seconds.
 //! - *Network:* lost, delayed, reordered and duplicated messages (except proposals, because a stream between members
 //!   never duplicates them); partitions in one or both directions; links that lose only large messages; lost snapshots.
@@ -17,7 +18,7 @@
 //!   small that a few clients reach them.
 //! - *Loss of the cluster:* when the faults of a run end, a copy of one member starts with `--force-new-cluster`.
 //! - *Damage*, with [`Cluster::with_damage`]: flipped bits in the database of one member at a time, a missing database,
-//!   changed copies, and power losses during the repair.
+//!   changed copies, and power losses during the repair; changed values that snapshots spread while members are replaced.
 //!
 //! # Not simulated
 //! | code | reason | tests |
@@ -29,11 +30,10 @@
 //! | a snapshot that cancels a compaction; `--force-new-cluster` with an uncommitted snapshot, or on a sole member with uncommitted entries | the fault model permits these, but a coverage run of ten minutes did not reach them | `replica/src/apply.rs`, `replica/src/start/force.rs` |
 //! | fatal errors of apply, such as an unsupported cluster version | all simulated members have the same version | `store/testdata` |
 //! | fixed limits of queued proposals, reads and snapshots | a run has too few requests to reach them | `node/tests/limits.rs`, `replica/src/apply.rs` |
+//! | two clusters with the same ids | the checkers know one log | `server/tests/cluster/repair.rs` |
 //! | users and tokens | they belong to client connections | `store/tests`, `server/tests` |
 //! | the threads and tasks of `member` that pass jobs and results between the stages, and their timers | they use threads, clocks and sockets; [`process`] passes the same values | `server/tests/cluster`, `server/tests/member` |
 //! | data races within a step | steps are atomic here | `loom` for the mailbox and the queues of watch events, in `member/tests/model`; tests with threads for other locks and atomics |
-//!
-//! Runs reach all other code of `replica`, apart from injected bugs, default implementations and accessors.
 //!
 //! # Structure
 //! [`Cluster`] simulates members, network and clients. [`Simulation`] simulates a single member with more crashes. Both
