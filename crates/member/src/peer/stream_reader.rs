@@ -182,6 +182,10 @@ async fn read(peers: &Peers, peer: &Peer, kind: Kind, mut body: Incoming) -> Err
             Ok(Some(Err(error))) => return error.into(),
             Ok(Some(Ok(piece))) => piece,
         };
+        // A request from before the streams were opened can fail late, and nothing else would undo its verdict.
+        if peer.incoming_streams.load(Ordering::Relaxed) == Kind::ALL.len() {
+            peer.mark_active();
+        }
         peer.received_bytes.add(piece.len() as u64);
         // Entries stay in memory for long. As slices of the read buffer, each would keep the whole buffer alive.
         decoder.push(Bytes::copy_from_slice(&piece));
