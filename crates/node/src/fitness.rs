@@ -2,7 +2,7 @@
 //! (docs/decisions/0010). Each member judges only itself: the leader offers its leadership, and a voter may decline.
 
 use bytes::Bytes;
-use raft::{MemberId, Message, MessageKind, Raft, Role, Term};
+use raft::{MemberId, Message, MessageKind, Raft, Role};
 
 use crate::Config;
 use crate::delivery::Delivery;
@@ -20,6 +20,8 @@ const SLOW_TIMEOUTS: u64 = 10;
 /// Election timeouts for which an unfit member leaves an election to the others. It may have the only complete log, so
 /// it must campaign in the end.
 const ABSTAIN_TIMEOUTS: u64 = 2;
+/// The same after its appends did not arrive. The others are known to be a quorum, but may split their votes.
+const UNDELIVERED_TIMEOUTS: u64 = 10;
 /// Longest pause after all voters have declined, in election timeouts. Proposals wait during each offer.
 const PAUSE_TIMEOUTS_MAX: u64 = 16;
 
@@ -60,8 +62,9 @@ pub(crate) struct Fitness {
     stall_ticks: u64,
     pub(crate) stalls: Stalls,
     pub(crate) delivery: Delivery,
-    /// The last term in which this member has led.
-    led_in: Option<Term>,
+    /// Election timeouts for which this member abstains because it was the last leader. It has the longest log, and would
+    /// win again despite its bad links.
+    former_leader_timeouts: u64,
     pub(crate) is_suspect: bool,
     /// Tick until which this member counts as recently slow.
     slow_until: u64,
@@ -100,13 +103,13 @@ impl Fitness {
         }
         self.leaderless_ticks = if raft.has_active_leader() { 0 } else { self.leaderless_ticks + 1 };
         let (cause, soft) = (self.cause(), raft.soft_state());
-        if soft.role == Role::Leader {
-            self.led_in = Some(soft.term);
+        if !soft.leader.is_none() {
+            self.former_leader_timeouts = if soft.role == Role::Leader { ABSTAIN_TIMEOUTS } else { 0 };
         }
-        // A leader that has lost its quorum has the longest log, and would win again despite its bad links.
-        let is_unfit = cause.is_some() || self.led_in == Some(soft.term);
-        raft.set_abstaining(is_unfit && self.leaderless_ticks < ABSTAIN_TIMEOUTS * self.election_ticks);
+        let timeouts = self.former_leader_timeouts.max(cause.map_or(0, |_| ABSTAIN_TIMEOUTS));
+        raft.set_abstaining(self.leaderless_ticks < timeouts * self.election_ticks);
         if self.delivery.tick(raft, self.election_ticks) && self.stall_ticks > 0 {
+            self.former_leader_timeouts = UNDELIVERED_TIMEOUTS;
             raft.step_down();
             return Some(Resignation { cause: Unfit::Undelivered, to: None });
         }
