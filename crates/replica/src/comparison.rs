@@ -60,6 +60,8 @@ impl Rendezvous {
 pub struct Roll {
     pub(crate) standings: BTreeMap<u64, Standing>,
     removed: BTreeSet<u64>,
+    /// Members that have replaced their database between two answers. Their digest may be that of either.
+    replaced: BTreeSet<u64>,
     /// The ids that any member lists, and none knows to be removed.
     pub(crate) listed: BTreeSet<u64>,
     /// The longest list of voters. It keeps a member with a damaged list from being a quorum by itself.
@@ -75,6 +77,7 @@ impl Roll {
         list: impl IntoIterator<Item = &'a store::Member>,
     ) {
         if let Some(before) = self.standings.get(&id) {
+            self.replaced.extend((standing.generation != before.generation).then_some(id));
             standing.is_copy |= before.is_copy;
             standing.is_damaged |= before.is_damaged;
         }
@@ -106,10 +109,27 @@ impl Roll {
         self.has_quorum(|id, _| id != member)
     }
 
+    /// Returns the opponents in a standing, except those that have replaced the disputed database since.
+    fn opponents_of(&self, standing: &Standing) -> impl Iterator<Item = u64> {
+        let is_kept = |id, generation| self.standings.get(id).is_none_or(|now| now.generation <= generation);
+        standing
+            .opponents
+            .iter()
+            .filter(move |(id, generation)| is_kept(*id, **generation))
+            .map(|(id, _)| *id)
+    }
+
+    /// Returns the newest known generation of the database of `member`.
+    fn generation_of(&self, member: u64) -> u64 {
+        let recorded = self.standings.values().filter_map(|other| other.opponents.get(&member).copied());
+        recorded.chain(self.standings.get(&member).map(|own| own.generation)).max().unwrap_or(0)
+    }
+
     /// Returns the members that dispute the data of `member`, if they are a quorum. They send it no snapshot, so it may
     /// lag too far to find the difference itself.
     fn accusers(&self, member: u64) -> BTreeSet<u64> {
-        let accuses = |other: &Standing| other.is_disputed() && other.opponents.contains(&member);
+        let accuses =
+            |other: &Standing| other.is_disputed() && self.opponents_of(other).any(|id| id == member);
         let are_quorum = self.has_quorum(|_, other| accuses(other));
         self.standings.iter().filter(|(_, other)| are_quorum && accuses(other)).map(|(id, _)| *id).collect()
     }
@@ -179,7 +199,9 @@ impl Comparison {
 
     /// Adds the digest of a member, or the damage that has prevented it. Ignores a digest at another index.
     pub fn add(&mut self, member: u64, digest: Result<Digest, String>) {
-        if digest.as_ref().ok().is_none_or(|digest| digest.index == self.index.0) {
+        if digest.as_ref().ok().is_none_or(|digest| digest.index == self.index.0)
+            && !self.roll.replaced.contains(&member)
+        {
             self.digests.insert(member, digest);
         }
     }
@@ -201,7 +223,10 @@ impl Comparison {
     /// Returns the earlier opponents of `side` that are not removed, damaged or on that side by now. The absence of an
     /// opponent settles nothing.
     fn open_disputes(&self, side: &BTreeSet<u64>) -> BTreeSet<u64> {
-        let earlier = side.iter().flat_map(|id| self.standing(*id).opponents);
+        let earlier = side
+            .iter()
+            .filter_map(|id| self.roll.standings.get(id))
+            .flat_map(|own| self.roll.opponents_of(own));
         earlier
             .filter(|id| self.roll.listed.contains(id) && !self.is_damaged(*id) && !side.contains(id))
             .collect()
@@ -260,7 +285,7 @@ impl Comparison {
 
     /// Returns the standing of `member` that follows from its verdict.
     pub fn standing_after(&self, member: u64) -> Standing {
-        let mut own = Standing { opponents: BTreeSet::new(), is_outvoted: false, ..self.standing(member) };
+        let mut own = Standing { opponents: BTreeMap::new(), is_outvoted: false, ..self.standing(member) };
         match self.verdict(member) {
             Verdict::Intact => {
                 let confirms = self.agreement().is_some_and(|agreed| agreed.confirms_copies);
@@ -271,7 +296,7 @@ impl Comparison {
             }
             Verdict::Damaged(_) => own.is_damaged = true,
             Verdict::Split(opponents) => {
-                own.opponents = opponents;
+                own.opponents = opponents.into_iter().map(|id| (id, self.roll.generation_of(id))).collect();
                 own.is_outvoted = self.is_outvoted(member, &own);
             }
             Verdict::Undecided => {}
@@ -287,9 +312,9 @@ impl Comparison {
         };
         let is_cleared = |id| standings.get(id).is_some_and(|other| !other.is_suspect());
         let has_third =
-            standings.iter().any(|(id, other)| !own.opponents.contains(id) && is_witness(*id, other));
+            standings.iter().any(|(id, other)| !own.opponents.contains_key(id) && is_witness(*id, other));
         !self.has_digest(member)
-            && (self.roll.has_quorum(is_witness) || (has_third && own.opponents.iter().all(is_cleared)))
+            && (self.roll.has_quorum(is_witness) || (has_third && own.opponents.keys().all(is_cleared)))
     }
 
     /// Returns the history of the other members that have the data of `member`, preferring its own.
@@ -371,11 +396,23 @@ mod tests {
 
     #[test]
     fn dispute_ends_when_the_opponent_is_damaged_or_removed_but_not_when_it_is_absent() {
-        let own = || member(1, 0, |own| own.opponents = [2].into());
+        let own = || member(1, 0, |own| own.opponents = [(2, 0)].into());
         let absent = compare([own(), member(3, 0, |own| own.is_copy = true)]);
         assert!([1, 3].iter().all(|id| absent.standing_after(*id).is_disputed()));
         assert!(!compare([own(), member(2, 9, |own| own.is_damaged = true)]).standing_after(1).is_suspect());
-        assert!(!compare([member(1, 0, |own| own.opponents = [4].into())]).standing_after(1).is_suspect());
+        assert!(
+            !compare([member(1, 0, |own| own.opponents = [(4, 0)].into())]).standing_after(1).is_suspect()
+        );
+    }
+
+    #[test]
+    fn dispute_with_a_lagging_member_includes_it_until_it_replaces_its_database() {
+        for (generation, is_disputed) in [(0, true), (1, false)] {
+            let lagging = (2, Standing { generation, ..Standing::default() }, Digest::default());
+            let copy = |id| member(id, 0, |own| (own.opponents, own.is_copy) = ([(2, 0)].into(), true));
+            let comparison = compare([copy(1), lagging, copy(3)]);
+            assert_eq!([1, 2, 3].map(|id| comparison.standing_after(id).is_disputed()), [is_disputed; 3]);
+        }
     }
 
     fn damaged(part: &str) -> Verdict {

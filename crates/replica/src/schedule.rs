@@ -34,7 +34,7 @@ pub struct Schedule {
     retry_ms: u64,
     survey_ms: u64,
     repair_ms: Option<u64>,
-    generation: u64,
+    generation: Option<u64>,
     /// The members after the last comparison.
     roll: Roll,
     /// Whether the last comparison has found a member that can give a copy.
@@ -51,7 +51,7 @@ impl Schedule {
             retry_ms: RETRY_MIN_MS,
             survey_ms: 0,
             repair_ms,
-            generation: 0,
+            generation: None,
             roll: Roll::default(),
             has_source: false,
         }
@@ -64,7 +64,7 @@ impl Schedule {
 
     /// Returns what is due.
     pub fn next(&mut self, now_ms: u64, own: &Standing) -> Option<Duty> {
-        if std::mem::replace(&mut self.generation, own.generation) != own.generation {
+        if self.generation.replace(own.generation).is_some_and(|before| before != own.generation) {
             (self.compare_ms, self.retry_ms) = (0, RETRY_MIN_MS);
         }
         if own.is_damaged && self.has_source && self.repair_ms.is_some_and(|due_ms| due_ms <= now_ms) {

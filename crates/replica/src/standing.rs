@@ -1,7 +1,7 @@
 //! What a member knows about its own database, and the empty files that preserve it. Go etcd ignores these files.
 //!
 //! An empty file appears atomically, and needs no free block. The files are listed in docs/repair.md.
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -14,6 +14,7 @@ use crate::{Database, Mutation};
 const MARKER: &str = "db.needs-repair";
 const COPY: &str = "data.copied";
 const HISTORY: &str = "data.history.";
+const GENERATION: &str = "data.generation.";
 const DISPUTE: &str = "data.disputed.";
 
 /// How far the database of a member can be trusted.
@@ -22,8 +23,8 @@ const DISPUTE: &str = "data.disputed.";
 pub struct Standing {
     /// Whether a comparison, an error or the operator has found the database damaged.
     pub is_damaged: bool,
-    /// The members that have other data, while it is not known who is right.
-    pub opponents: BTreeSet<u64>,
+    /// The members that have other data, while it is not known who is right, each with the generation of that data.
+    pub opponents: BTreeMap<u64, u64>,
     /// Whether the database came from another member, and has not been confirmed independently since.
     pub is_copy: bool,
     /// Hash of the first request in the log. It tells apart clusters that were started with the same ids.
@@ -31,8 +32,7 @@ pub struct Standing {
     /// Whether witnesses outside of this member's dispute have the data too. Not saved.
     #[serde(skip)]
     pub is_outvoted: bool,
-    /// Number of times that this process has replaced the database. Not saved.
-    #[serde(skip)]
+    /// Number of times that the database was replaced with a copy.
     pub generation: u64,
 }
 
@@ -122,7 +122,7 @@ impl Database {
         change(&mut standing);
         lock(&self.standing.current).clone_from(&standing);
         if self.mutation.is(Mutation::VerdictNotSaved) {
-            standing = Standing { is_damaged: false, opponents: BTreeSet::new(), ..standing };
+            standing = Standing { is_damaged: false, opponents: BTreeMap::new(), ..standing };
         }
         let result = self.change_files(&files, &self.files_of(&standing));
         let is_unchanged = was_marked == standing.is_damaged;
@@ -132,25 +132,30 @@ impl Database {
 
     fn read_standing(&self) -> io::Result<(Standing, BTreeSet<PathBuf>)> {
         let names = self.disk.list(disk::parent(&self.dir))?;
-        let numbers = |prefix: &'static str| {
-            names.iter().filter_map(move |name| u64::from_str_radix(name.strip_prefix(prefix)?, 16).ok())
-        };
+        let suffixes = |prefix: &'static str| names.iter().filter_map(move |name| name.strip_prefix(prefix));
+        let parse = |text: &str| u64::from_str_radix(text, 16).ok();
+        let disputes = suffixes(DISPUTE).filter_map(|suffix| suffix.split_once('.'));
         let standing = Standing {
             is_damaged: self.disk.exists(&self.dir.join(MARKER)),
-            opponents: numbers(DISPUTE).collect(),
+            opponents: disputes.filter_map(|(id, generation)| parse(id).zip(parse(generation))).collect(),
             is_copy: names.iter().any(|name| name == COPY),
-            history: numbers(HISTORY).max(),
+            history: suffixes(HISTORY).filter_map(parse).max(),
+            generation: suffixes(GENERATION).filter_map(parse).max().unwrap_or(0),
             ..Standing::default()
         };
         let mut files = self.files_of(&standing);
-        // A crash can leave two of these.
-        files.extend(numbers(HISTORY).map(|history| self.numbered(HISTORY, history)));
+        // A crash can leave the old and the new name.
+        let is_numbered =
+            |name: &&String| [HISTORY, GENERATION, DISPUTE].iter().any(|prefix| name.starts_with(prefix));
+        files.extend(names.iter().filter(is_numbered).map(|name| self.dir.with_file_name(name)));
         Ok((standing, files))
     }
 
     fn files_of(&self, standing: &Standing) -> BTreeSet<PathBuf> {
-        let mut files: BTreeSet<_> =
-            standing.opponents.iter().map(|id| self.numbered(DISPUTE, *id)).collect();
+        let dispute =
+            |(id, generation): (&u64, &u64)| self.numbered(&format!("{DISPUTE}{id:x}."), *generation);
+        let mut files: BTreeSet<_> = standing.opponents.iter().map(dispute).collect();
+        files.extend((standing.generation > 0).then(|| self.numbered(GENERATION, standing.generation)));
         files.extend(standing.history.map(|history| self.numbered(HISTORY, history)));
         files.extend(standing.is_copy.then(|| self.dir.with_file_name(COPY)));
         files.extend(standing.is_damaged.then(|| self.dir.join(MARKER)));

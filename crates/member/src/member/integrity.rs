@@ -93,7 +93,7 @@ impl Member {
     /// Pins the state at `index` for a comparison that `member` runs.
     pub async fn pin_for(&self, member: u64, index: Index, with_copy: bool) -> PinResponse {
         self.integrity.release(member);
-        if with_copy && self.integrity.database.standing().opponents.contains(&member) {
+        if with_copy && self.integrity.database.standing().opponents.contains_key(&member) {
             let database = self.integrity.database.clone();
             // The comparison reports an error, and publishes the new standing.
             let _ = self.background.run(move || database.record_concession(member)).await;

@@ -213,6 +213,8 @@ impl World {
         }
         match (self.check_backup()?, self.ledger.committed_count()) {
             (Some(last), committed) if last == committed => Ok(()),
+            // Disputed members give no base to a new timeline.
+            _ if self.disputes_with_lost_member() => Ok(()),
             (last, committed) => Err(format!("the backup ends at {last:?} instead of entry {committed}")),
         }
     }

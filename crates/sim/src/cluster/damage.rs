@@ -109,6 +109,13 @@ impl World {
             && (voters.len() < 3 || voters.iter().any(is_lost) || !voters.iter().any(is_current))
     }
 
+    /// Returns whether a dispute lasts until the operator removes a member that has lost its disk.
+    pub fn disputes_with_lost_member(&self) -> bool {
+        let opponents = self.members.keys().filter_map(|id| self.standing(*id)).flat_map(|own| own.opponents);
+        let mut listed = opponents.filter(|(id, _)| self.ledger.latest_model().members.contains_key(id));
+        listed.any(|(id, _)| self.members[&id].departure.is_some())
+    }
+
     /// Sometimes damages a database or settles a dispute, and lets the members compare and repair.
     pub fn step_damage(&mut self) -> Result<(), String> {
         let Some(damage) = &mut self.damage else { return Ok(()) };
@@ -141,7 +148,7 @@ impl World {
             .members
             .keys()
             .filter_map(|other| self.standing(*other))
-            .any(|other| other.opponents.contains(&id));
+            .any(|other| other.opponents.contains_key(&id));
         if is_disputed || (is_unaware && !self.faults_enabled && (is_accused || !self.flips_bits())) {
             let marked = boot::database(&self.members[&id].disk).mark_damaged();
             self.trace(id, || format!("--- the operator marks the database: {marked:?}"));

@@ -279,6 +279,10 @@ impl World {
             .collect();
         drop(receivers);
         let has_met = pins.len() >= roll.quorum().max(2) && (own.is_none() || pins.contains_key(&id));
+        // A real member tries several indexes in each attempt to repair.
+        if !has_met && own.is_none() && !self.faults_enabled && !self.rng.once_in(8) {
+            return Ok(());
+        }
         let mut comparison = Comparison::new(index, self.survey(id, roll));
         comparison.inject(self.mutation);
         for (other, pinned) in pins.iter().filter(|_| has_met) {
