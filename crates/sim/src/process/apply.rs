@@ -92,6 +92,10 @@ impl Process {
                 return Err(Halt::Violation(format!("entry {index} is applied instead of {expected}")));
             }
             let applied = self.applier.apply(next, |id| Some(Client { id, index }));
+            if applied.is_err() {
+                // The commit for a pinned copy can fail after the entry has reached the file.
+                env.ledger.check_entry(next.entry, term).map_err(Halt::Violation)?;
+            }
             let applied = applied.map_err(exit_with_context("apply"))?;
             let checked = match self.is_damaged {
                 true => env.ledger.check_entry(next.entry, term),
