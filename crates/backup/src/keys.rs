@@ -4,6 +4,9 @@ use aws_lc_rs::{aead, hkdf, hmac};
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 
+/// Length of a key in base64, without the padding.
+const KEY_CHARS: usize = 43;
+
 /// The keys of a backup. The default has none, and stands for an unencrypted backup.
 #[derive(Default)]
 pub struct Keys(pub(crate) Vec<Key>);
@@ -17,13 +20,21 @@ pub(crate) struct Key {
 impl Keys {
     /// Parses a key file. An error names the line, but never its content.
     pub fn parse(text: &str) -> Result<Keys, String> {
-        let lines = text.lines().map(|line| line.split('#').next().unwrap_or_default().trim());
-        let keys = lines.zip(1..).filter(|(line, _)| !line.is_empty()).map(|(line, number)| {
-            let secret = STANDARD_NO_PAD.decode(line.trim_end_matches('=')).ok();
-            let key = secret.and_then(|secret| secret.try_into().ok()).map(Key::new);
-            key.ok_or_else(|| format!("line {number} is not a key of 32 bytes in base64"))
-        });
-        let keys: Vec<Key> = keys.collect::<Result<_, _>>()?;
+        let mut keys = Vec::new();
+        for (line, number) in text.lines().zip(1..) {
+            let invalid = || format!("line {number} is not a key of 32 bytes in base64");
+            // If a file without a final newline is joined with another, one line has several keys.
+            let mut rest = line;
+            while !rest.is_empty() {
+                let (words, comment) = rest.split_once('#').unwrap_or((rest, ""));
+                for word in
+                    words.split(|c: char| c == '=' || c.is_whitespace()).filter(|word| !word.is_empty())
+                {
+                    keys.push(Key::decode(word).ok_or_else(invalid)?);
+                }
+                rest = joined_key(comment).unwrap_or_default();
+            }
+        }
         if keys.is_empty() { Err("the file contains no key".into()) } else { Ok(Keys(keys)) }
     }
 
@@ -39,7 +50,22 @@ impl Keys {
     }
 }
 
+/// Returns the rest of a comment, from a key that follows other text without a space. A key that stands apart was
+/// commented out.
+fn joined_key(comment: &str) -> Option<&str> {
+    let mut starts = comment.match_indices('=').filter_map(|(end, _)| end.checked_sub(KEY_CHARS));
+    let start = starts.find(|start| {
+        comment.get(*start..start + KEY_CHARS).and_then(Key::decode).is_some()
+            && comment[..*start].ends_with(|c: char| !c.is_whitespace() && c != '#')
+    })?;
+    Some(&comment[start..])
+}
+
 impl Key {
+    fn decode(text: &str) -> Option<Key> {
+        STANDARD_NO_PAD.decode(text).ok()?.try_into().ok().map(Key::new)
+    }
+
     fn new(secret: [u8; 32]) -> Key {
         let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &secret), b"balsa backup key id");
         Key { id: u64::from_be_bytes(std::array::from_fn(|at| tag.as_ref()[at])).max(1), secret }
@@ -50,5 +76,22 @@ impl Key {
         let secret = hkdf::Salt::new(hkdf::HKDF_SHA256, salt).extract(&self.secret);
         let key = secret.expand(&[b"balsa backup object"], &aead::AES_256_GCM);
         aead::LessSafeKey::new(key.expect("HKDF can produce 32 bytes").into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn joined_files_hide_no_key() {
+        let ids = |text: String| Vec::from_iter(Keys::parse(&text).unwrap().0.iter().map(|key| key.id));
+        let [(a, first), (b, second)] = [1, 2].map(|byte| Keys::format([byte; 32]));
+        for first in [first.trim(), &first[..44], &format!("{first}# März")] {
+            assert_eq!(ids(format!("{first}{second}")), [a, b]);
+        }
+        for prefix in ["#", "## ", "# old: "] {
+            assert_eq!(ids(format!("{prefix}{first}{second}")), [b]);
+        }
     }
 }

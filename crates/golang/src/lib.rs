@@ -5,7 +5,7 @@ mod number;
 mod text;
 mod url;
 
-pub use number::{NumberError, parse_bool, parse_duration, parse_int, parse_uint};
+pub use number::{NumberError, parse_bool, parse_duration, parse_int, parse_long_duration, parse_uint};
 pub use text::{
     duration, escape_json, float, hex, io_error, is_print, parse_timestamp, quote, quoted_len, size,
     timestamp, unquote,

@@ -88,6 +88,18 @@ pub fn parse_uint(text: &str, base: u32) -> Result<u64, NumberError> {
 /// # Errors
 /// Go's text for a malformed duration.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
+    parse_units(text, false)
+}
+
+/// Like [`parse_duration`], with the further units `d` for 24 hours and `w` for seven days.
+///
+/// # Errors
+/// As [`parse_duration`].
+pub fn parse_long_duration(text: &str) -> Result<Duration, String> {
+    parse_units(text, true)
+}
+
+fn parse_units(text: &str, has_days: bool) -> Result<Duration, String> {
     let invalid = || format!("time: invalid duration {}", quote(text));
     let mut rest = text.strip_prefix(['+', '-']).unwrap_or(text);
     if rest == "0" {
@@ -113,11 +125,13 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
             "s" => 1_000_000_000,
             "m" => 60_000_000_000,
             "h" => 3_600_000_000_000,
+            "d" if has_days => 86_400_000_000_000,
+            "w" if has_days => 604_800_000_000_000,
             _ => return Err(format!("time: unknown unit {} in duration {}", quote(unit), quote(text))),
         };
         let digits = |digits: &str| if digits.is_empty() { Ok(0) } else { digits.parse::<u64>() };
         total_ns += u128::from(digits(whole).map_err(|_| invalid())?) * unit_ns;
-        // Further digits are less than a nanosecond, even if the unit is an hour.
+        // Further digits are less than a nanosecond, even if the unit is a week.
         let fraction = &fraction[..fraction.len().min(18)];
         let places = u32::try_from(fraction.len()).unwrap_or(18);
         total_ns += u128::from(digits(fraction).map_err(|_| invalid())?) * unit_ns / 10u128.pow(places);

@@ -2,7 +2,7 @@
 use golang::{NumberError, Url, quote};
 
 use super::EmulatedVersion;
-use super::flags::{Draft, Field, Flag};
+use super::flags::{Draft, Field, Flag, Group};
 
 /// Sets the field of a flag. The error is the text that Go prints after `invalid value … for …: `.
 pub(super) fn assign(draft: &mut Draft, flag: &Flag, text: &str) -> Result<(), String> {
@@ -15,7 +15,11 @@ pub(super) fn assign(draft: &mut Draft, flag: &Flag, text: &str) -> Result<(), S
         }
         Field::Uint32(at) => *at(draft) = uint32(text)?,
         Field::Int(at) | Field::Int64(at) => *at(draft) = golang::parse_int(text, 0).map_err(number_error)?,
-        Field::Duration(at) => *at(draft) = golang::parse_duration(text).map_err(|_| "parse error")?,
+        Field::Duration(at) if flag.group == Group::Backup => {
+            let duration = golang::parse_long_duration(text).ok();
+            *at(draft) = duration.ok_or("parse error; write a duration such as 10s, 12h or 7d")?;
+        }
+        Field::Duration(at) => *at(draft) = golang::parse_long_duration(text).map_err(|_| "parse error")?,
         Field::Text(at) => *at(draft) = text.into(),
         Field::Choice(at, words) => *at(draft) = choice(flag.name, words, text)?,
         Field::List(at) => *at(draft) = text.split(',').map(Into::into).collect(),

@@ -236,8 +236,13 @@ fn put(draft: &mut Draft, flag: &Flag, node: &Node) -> Result<(), String> {
         Field::Uint32(at) => *at(draft) = u32::try_from(unsigned(u32::MAX.into())?).unwrap_or(u32::MAX),
         Field::Int(at) | Field::Int64(at) => *at(draft) = signed()?,
         Field::Duration(at) => {
-            let nanoseconds = signed().map_err(|_| must_be(&duration_form(node)))?;
-            *at(draft) = std::time::Duration::from_nanos(nanoseconds.max(0).unsigned_abs());
+            let duration = match node {
+                Node::Text(text) => golang::parse_long_duration(text).ok(),
+                _ => signed().ok().map(|ns| std::time::Duration::from_nanos(ns.max(0).unsigned_abs())),
+            };
+            *at(draft) = duration.ok_or_else(|| {
+                must_be("a duration such as 5s or 7d, or a number of nanoseconds without quotes")
+            })?;
         }
         Field::Text(at) | Field::Choice(at, _) => at(draft).clone_from(text()?),
         Field::List(at) => {
@@ -275,17 +280,6 @@ fn number<T: TryFrom<i128> + PartialOrd + Display>(node: &Node, min: T, max: T) 
     };
     let in_range = value.and_then(|n| T::try_from(n).ok()).filter(|n| *n <= max);
     in_range.ok_or_else(|| format!("a whole number from {min} to {max}"))
-}
-
-/// Returns the expected form of a duration. If `node` has the form of a flag's value, such as `5s`, converts it.
-fn duration_form(node: &Node) -> String {
-    let given = if let Node::Text(text) = node { golang::parse_duration(text).ok() } else { None };
-    let example = given.unwrap_or(std::time::Duration::from_secs(5));
-    format!(
-        "a number of nanoseconds without quotes, such as {} for {}",
-        example.as_nanos(),
-        golang::duration(example)
-    )
 }
 
 /// Returns the error for a value that has the right type but is invalid.

@@ -155,8 +155,8 @@ fn error_names_the_line_and_the_expected_form() {
             "socket-options must be followed by indented lines of the form `key: value`",
         ),
         (
-            "corrupt-check-time: 1m",
-            "corrupt-check-time must be a number of nanoseconds without quotes, such as 60000000000 for 1m0s",
+            "corrupt-check-time: 1 minute",
+            "corrupt-check-time must be a duration such as 5s or 7d, or a number of nanoseconds without quotes",
         ),
         (
             "ETCD_NAME=a\nETCD_DATA_DIR=d",

@@ -9,7 +9,7 @@ use super::flags_old::OLD_FLAGS;
 #[rustfmt::skip]
 pub(super) static FLAGS: &[Flag] = &[
     flag("config-file", General, Text(|d| &mut d.config_file), Supported,
-        "Read the configuration from this YAML or JSON file; all other flags and variables are then ignored. Durations in the file are integers in nanoseconds.").file_key(""),
+        "Read the configuration from this YAML or JSON file; all other flags and variables are then ignored. Durations in the file are written like 5s, or as nanoseconds, which Go etcd needs.").file_key(""),
     flag("version", General, Bool(|d| &mut d.version), Supported,
         "Print the version and exit.").file_key(""),
     flag("emulated-version", General, Emulated, Supported,
@@ -231,7 +231,7 @@ pub(super) static FLAGS: &[Flag] = &[
     flag("audit-log-maxbackups", Logging, Uint(|d| &mut d.config.audit.max_backups), Supported,
         "Number of old audit logs to keep; 0 for all."),
     flag("backup-url", Backup, Text(|d| &mut d.config.backup.url), Supported,
-        "Write a continuous backup to file:///DIR or s3://BUCKET/PREFIX (docs/backup.md). All backup flags are Balsa only."),
+        "Write a continuous backup to file:///DIR, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX (docs/backup.md). All backup flags are Balsa only."),
     flag("backup-key-file", Backup, Text(|d| &mut d.config.backup.key_file), Supported,
         "File with the keys that encrypt the backup, from 'etcdutl backup keygen'. Changes take effect without a restart."),
     flag("backup-unencrypted", Backup, Bool(|d| &mut d.config.backup.unencrypted), Supported,

@@ -155,7 +155,7 @@ const FILE_DOCS: &str = "
     data-dir: /var/lib/etcd
     quota-backend-bytes: 8589934592       # numbers and booleans have no quotes and no unit
     auto-compaction-retention: \"1\"        # a string that looks like a number needs quotes
-    grpc-keepalive-timeout: 20000000000   # durations are nanoseconds
+    grpc-keepalive-timeout: 20s   # Go etcd needs nanoseconds: 20000000000
     log-outputs: [stderr]
     peer-transport-security:
       client-cert-auth: true              # --peer-client-cert-auth
