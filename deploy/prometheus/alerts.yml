@@ -239,3 +239,22 @@ groups:
         annotations:
           summary: "{{ $labels.job }}: {{ $labels.instance }} has changes that are not in the backup."
           description: Read the log of the member, and check the backup store. Save a snapshot meanwhile.
+
+      - alert: EtcdBackupNotRestorable
+        expr: |
+          balsa_backup_restorable_timestamp_seconds
+          and (balsa_backup_problem == 1 or abs(time() - (balsa_backup_restorable_timestamp_seconds > 0)) > 1800)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.job }}: {{ $labels.instance }} knows
+            {{ if $value }}a restore to work only up to {{ $value | humanizeTimestamp }}{{ else }}of no restorable moment{{ end }}.
+          description: Read the log of the member, and check the backup store. Save a snapshot meanwhile.
+
+      - alert: EtcdBackupLostHistory
+        expr: increase(balsa_backup_losses_total[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: {{ $labels.instance }} has found a loss or a gap in the backup."
+          description: Read the log of the member, and run etcdutl backup verify.

@@ -541,3 +541,38 @@ tests:
             exp_annotations:
               summary: "etcd-a: m1 has changes that are not in the backup."
               description: Read the log of the member, and check the backup store. Save a snapshot meanwhile.
+
+  - name: a backup that is broken or no longer checked is reported, a good or disabled one is not
+    interval: 1m
+    input_series:
+      - series: balsa_backup_restorable_timestamp_seconds{job="etcd-a", instance="m1"}
+        values: 60x40
+      - series: balsa_backup_restorable_timestamp_seconds{job="etcd-a", instance="m2"}
+        values: 0x40
+      - series: balsa_backup_problem{job="etcd-a", instance="m2"}
+        values: 1x40
+      - series: balsa_backup_losses_total{job="etcd-a", instance="m2"}
+        values: 0 1x40
+      - series: balsa_backup_restorable_timestamp_seconds{job="etcd-a", instance="good"}
+        values: 0+60x40
+      - series: balsa_backup_restorable_timestamp_seconds{job="etcd-a", instance="off"}
+        values: 0x40
+    alert_rule_test:
+      - alertname: EtcdBackupNotRestorable
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: etcd-a, instance: m1}
+            exp_annotations:
+              summary: "etcd-a: m1 knows a restore to work only up to 1970-01-01 00:01:00 +0000 UTC."
+              description: Read the log of the member, and check the backup store. Save a snapshot meanwhile.
+          - exp_labels: {severity: warning, job: etcd-a, instance: m2}
+            exp_annotations:
+              summary: "etcd-a: m2 knows of no restorable moment."
+              description: Read the log of the member, and check the backup store. Save a snapshot meanwhile.
+      - alertname: EtcdBackupLostHistory
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: etcd-a, instance: m2}
+            exp_annotations:
+              summary: "etcd-a: m2 has found a loss or a gap in the backup."
+              description: Read the log of the member, and run etcdutl backup verify.

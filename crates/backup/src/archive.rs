@@ -1,11 +1,26 @@
 //! The object store, and typed access to the objects in it.
 
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::RangeInclusive;
+
 use bytes::Bytes;
 use prost::Message;
 
 use crate::name::{self, Name};
 use crate::record::{Base, Link, Log};
-use crate::{Error, Keys, envelope};
+use crate::{Error, Keys, Position, envelope};
+
+/// Log objects that a reader fetches at the same time.
+const FETCHES_MAX: usize = 32;
+
+/// An object in a listing.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Listed {
+    /// The full name.
+    pub name: String,
+    /// A hash of what the listing tells about the content, such as size and time.
+    pub stamp: u64,
+}
 
 /// A store of immutable objects. All calls block. A call that fails may still take effect, even later.
 pub trait Objects {
@@ -13,8 +28,12 @@ pub trait Objects {
     fn create(&self, name: &str, object: Bytes) -> Result<bool, Error>;
     /// Returns an object, or `None` if it does not exist.
     fn get(&self, name: &str) -> Result<Option<Bytes>, Error>;
-    /// Returns the full names of all objects below `dir` that are greater than `after`, in any order.
-    fn list(&self, dir: &str, after: &str) -> Result<Vec<String>, Error>;
+    /// Returns the result of [`Objects::get`] for each name. The requests may run concurrently.
+    fn get_many(&self, names: &[String]) -> Vec<Result<Option<Bytes>, Error>> {
+        names.iter().map(|name| self.get(name)).collect()
+    }
+    /// Returns all objects below `dir` whose names are greater than `after`, in any order.
+    fn list(&self, dir: &str, after: &str) -> Result<Vec<Listed>, Error>;
     /// Deletes objects, in any order. Ignores those that do not exist.
     fn delete(&self, names: &[String]) -> Result<(), Error>;
 }
@@ -38,14 +57,38 @@ impl Archive<'_> {
 
     /// Returns the content and the hash of an object.
     pub(crate) fn get(self, name: Name) -> Result<(Bytes, Bytes), Error> {
-        let object =
-            self.objects.get(&name.to_string())?.ok_or_else(|| Error::damaged(name, "is missing"))?;
+        self.open(name, self.objects.get(&name.to_string())?)
+    }
+
+    /// Returns the hash of an object, which needs no key.
+    pub(crate) fn hash(self, name: Name) -> Result<Option<Bytes>, Error> {
+        Ok(self.objects.get(&name.to_string())?.map(|object| envelope::hash(&[&object])))
+    }
+
+    /// Returns whether the store has the object at `position`.
+    pub fn contains(self, position: &Position) -> Result<bool, Error> {
+        Ok(self.hash(position.name())?.as_ref() == Some(&position.link.hash))
+    }
+
+    /// Fetches objects concurrently, for [`Archive::open`].
+    pub(crate) fn fetch(self, names: impl Iterator<Item = Name>) -> Fetched {
+        let names = Vec::from_iter(names);
+        let objects = self.objects.get_many(&Vec::from_iter(names.iter().map(Name::to_string)));
+        names.into_iter().zip(objects).collect()
+    }
+
+    pub(crate) fn open(self, name: Name, object: Option<Bytes>) -> Result<(Bytes, Bytes), Error> {
+        let object = object.ok_or_else(|| Error::damaged(name, "is missing"))?;
         Ok((envelope::open(self.keys, name, &object)?, envelope::hash(&[&object])))
     }
 
     pub(crate) fn log(self, timeline: u64, number: u64) -> Result<(Log, Link), Error> {
         let name = Name::Log { timeline, number };
-        let (content, hash) = self.get(name)?;
+        self.open_log(name, self.objects.get(&name.to_string())?)
+    }
+
+    pub(crate) fn open_log(self, name: Name, object: Option<Bytes>) -> Result<(Log, Link), Error> {
+        let ((content, hash), number) = (self.open(name, object)?, name.number());
         let log = Log::decode(content).ok().filter(Log::is_consistent);
         let log = log.ok_or_else(|| Error::damaged(name, "is malformed"))?;
         let index = log.fingerprint.last_index;
@@ -61,28 +104,33 @@ impl Archive<'_> {
             .ok_or_else(|| Error::damaged(name, "is malformed"))
     }
 
-    /// Returns the sorted names in a directory, without foreign ones.
-    fn names(self, dir: &str, after: &str) -> Result<Vec<Name>, Error> {
-        let mut names =
-            Vec::from_iter(self.objects.list(dir, after)?.iter().filter_map(|name| Name::parse(name)));
-        names.sort();
-        Ok(names)
+    /// Returns the names and stamps in a directory, without foreign ones.
+    pub(crate) fn stamps(self, dir: &str, after: &str) -> Result<BTreeMap<Name, u64>, Error> {
+        let objects = self.objects.list(dir, after)?.into_iter();
+        Ok(objects.filter_map(|object| Some((Name::parse(&object.name)?, object.stamp))).collect())
     }
 
     /// Returns the sorted names in a directory of a timeline.
     pub(crate) fn list(self, timeline: u64, kind: &str) -> Result<Vec<Name>, Error> {
-        self.names(&name::dir(timeline, kind), "")
+        Ok(self.stamps(&name::dir(timeline, kind), "")?.into_keys().collect())
     }
 
     pub(crate) fn timelines(self) -> Result<Vec<u64>, Error> {
-        Ok(self.names(name::TIMELINES, "")?.into_iter().map(Name::timeline).collect())
+        Ok(self.stamps(name::TIMELINES, "")?.into_keys().map(Name::timeline).collect())
     }
 
-    /// Returns the number of the last log object, which is at least `known`.
+    pub(crate) fn logs_after(self, timeline: u64, number: u64) -> Result<BTreeMap<Name, u64>, Error> {
+        let after = if number == 0 { String::new() } else { Name::Log { timeline, number }.to_string() };
+        self.stamps(&name::dir(timeline, "log"), &after)
+    }
+
+    /// Returns the number of the last log object. A `known` number shortens the listing.
     pub(crate) fn last_log(self, timeline: u64, known: u64) -> Result<u64, Error> {
-        let after =
-            if known == 0 { String::new() } else { Name::Log { timeline, number: known }.to_string() };
-        Ok(self.names(&name::dir(timeline, "log"), &after)?.pop().map_or(known, Name::number))
+        match self.logs_after(timeline, known.saturating_sub(1))?.pop_last() {
+            Some((name, _)) => Ok(name.number()),
+            None if known > 1 => self.last_log(timeline, 0),
+            None => Ok(0),
+        }
     }
 
     /// Checks that the store refuses to overwrite an object. Some servers ignore the condition.
@@ -94,6 +142,38 @@ impl Archive<'_> {
             return Err(Error::Failed(text.into()));
         }
         Ok(())
+    }
+}
+
+type Fetched = VecDeque<(Name, Result<Option<Bytes>, Error>)>;
+
+/// Reads consecutive log objects, and fetches ahead in growing batches.
+pub(crate) struct Logs<'a> {
+    archive: Archive<'a>,
+    timeline: u64,
+    numbers: RangeInclusive<u64>,
+    fetched: Fetched,
+    batch: usize,
+}
+
+impl<'a> Logs<'a> {
+    pub fn new(archive: Archive<'a>, timeline: u64, numbers: RangeInclusive<u64>) -> Logs<'a> {
+        Logs { archive, timeline, numbers, fetched: Fetched::new(), batch: 0 }
+    }
+}
+
+impl Iterator for Logs<'_> {
+    type Item = Result<(Log, Link), Error>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        if self.fetched.is_empty() {
+            // A burst of new connections would overflow the listen queue of a small server.
+            self.batch = (self.batch + 4).min(FETCHES_MAX);
+            let (timeline, numbers) = (self.timeline, self.numbers.by_ref().take(self.batch));
+            self.fetched = self.archive.fetch(numbers.map(|number| Name::Log { timeline, number }));
+        }
+        let (name, object) = self.fetched.pop_front()?;
+        Some(object.and_then(|object| self.archive.open_log(name, object)))
     }
 }
 
@@ -123,7 +203,7 @@ mod tests {
         fn get(&self, _: &str) -> Result<Option<Bytes>, Error> {
             Ok(None)
         }
-        fn list(&self, _: &str, _: &str) -> Result<Vec<String>, Error> {
+        fn list(&self, _: &str, _: &str) -> Result<Vec<Listed>, Error> {
             Ok(Vec::new())
         }
         fn delete(&self, _: &[String]) -> Result<(), Error> {

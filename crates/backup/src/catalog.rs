@@ -1,23 +1,14 @@
-//! Finds the spans that can be restored, and the one that contains a moment.
+//! Finds the spans that can be restored.
 
 use std::collections::BTreeSet;
 
-use crate::name::Name;
+use crate::clock::Clock;
+use crate::name::{self, Name};
 use crate::record::Base;
-use crate::{Archive, Error, Mark};
+use crate::{Archive, Error, Listed, Mark};
 
-/// The moment to restore.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Target {
-    /// The end of the backup.
-    Latest,
-    /// The state right after this revision was created.
-    Revision(i64),
-    /// The state after the entry with this index.
-    Index(u64),
-    /// The last state that is known to have existed at this Unix time.
-    TimeMs(u64),
-}
+/// Unusable objects at the end of a span after which the search for a usable one stops.
+const SKIPPED_LOGS_MAX: usize = 32;
 
 /// A part of a timeline that begins with a base and lacks no log object.
 #[derive(Clone, Debug)]
@@ -33,6 +24,7 @@ pub struct Span {
     /// Oldest first.
     pub(crate) bases: Vec<Base>,
     pub(crate) last_log: u64,
+    pub(crate) clock: Clock,
 }
 
 /// The content of a backup, according to its names, its bases and the last log objects.
@@ -42,6 +34,8 @@ pub struct Catalog {
     pub spans: Vec<Span>,
     /// Objects that are missing, foreign or unreadable.
     pub problems: Vec<Error>,
+    /// Timelines that need another key or are archived, but have ended before the retention period.
+    pub retired: BTreeSet<u64>,
     pub(crate) names: BTreeSet<Name>,
 }
 
@@ -50,56 +44,96 @@ impl Span {
     pub fn base_count(&self) -> usize {
         self.bases.len()
     }
-
-    fn contains(&self, target: Target) -> bool {
-        let Span { first, last, .. } = self;
-        match target {
-            Target::Latest => true,
-            Target::Revision(revision) => (first.revision..=last.revision).contains(&revision),
-            Target::Index(index) => (first.index..=last.index).contains(&index),
-            Target::TimeMs(time_ms) => (first.time_ms..=last.time_ms).contains(&time_ms),
-        }
-    }
 }
 
 impl Catalog {
     /// Lists a backup.
     pub fn read(archive: Archive<'_>) -> Result<Catalog, Error> {
         let mut catalog = Catalog::default();
-        for text in archive.objects.list("", "")? {
+        for Listed { name: text, .. } in archive.objects.list("", "")? {
             match Name::parse(&text) {
                 Some(name) => drop(catalog.names.insert(name)),
+                None if name::is_unrelated(&text) => {}
                 None => catalog.problems.push(Error::damaged(text, "is foreign: no backup has such a name")),
             }
         }
-        for name in
-            Vec::from_iter(catalog.names.iter().copied().filter(|name| matches!(name, Name::Base { .. })))
-        {
+        let bases =
+            Vec::from_iter(catalog.names.iter().copied().filter(|name| matches!(name, Name::Base { .. })));
+        // A listing is not atomic. It can have a new base without the objects that were written just before.
+        for timeline in BTreeSet::from_iter(bases.iter().map(|name| name.timeline())) {
+            catalog.names.extend(archive.logs_after(timeline, catalog.last_log(timeline))?.into_keys());
+        }
+        for name in bases {
             if let Some(base) = Error::collect(archive.base(name), &mut catalog.problems)? {
                 catalog.add(archive, base)?;
             }
         }
-        Ok(catalog)
+        let mut problems = std::mem::take(&mut catalog.problems);
+        catalog.retired = catalog.excuse(archive, &mut problems)?;
+        Ok(Catalog { problems, ..catalog })
+    }
+
+    /// Leaves out all timelines but one.
+    pub fn restrict(&mut self, timeline: u64) {
+        self.spans.retain(|span| span.timeline == timeline);
+        self.retired.retain(|number| *number == timeline);
+        self.problems.retain(|problem| name_of(problem).is_some_and(|name| name.timeline() == timeline));
+    }
+
+    /// Removes the problems of objects that retention has deleted since the listing, and those of
+    /// [`Catalog::retired`] timelines, which it returns.
+    pub(crate) fn excuse(
+        &self,
+        archive: Archive<'_>,
+        problems: &mut Vec<Error>,
+    ) -> Result<BTreeSet<u64>, Error> {
+        let mut retired = self.retired.clone();
+        for timeline in BTreeSet::from_iter(problems.iter().filter_map(name_of).map(Name::timeline)) {
+            let (first_base, first_log) = oldest_kept(archive, timeline)?;
+            let last = Name::Log { timeline, number: self.last_log(timeline) };
+            let mut ends = self.spans.iter().filter_map(|span| span.bases.last()).flat_map(|base| &base.ends);
+            let is_expired = ends.any(|end| end.is_expired && end.position.name() == last);
+            problems.retain(|problem| match name_of(problem).filter(|name| name.timeline() == timeline) {
+                Some(_) if is_expired && !matches!(problem, Error::Damaged { .. }) => {
+                    retired.insert(timeline);
+                    false
+                }
+                Some(Name::Base { number: base, .. } | Name::Part { base, .. }) => base >= first_base,
+                Some(Name::Log { number, .. }) => !(1..first_log).contains(&number),
+                Some(Name::Probe) | None => true,
+            });
+        }
+        Ok(retired)
+    }
+
+    /// Returns whether an object exists, even if the listing has missed it.
+    fn has(&self, archive: Archive<'_>, name: Name) -> Result<bool, Error> {
+        Ok(self.names.contains(&name) || archive.hash(name)?.is_some())
     }
 
     fn add(&mut self, archive: Archive<'_>, base: Base) -> Result<(), Error> {
         let timeline = base.timeline;
-        let mut parts = (0..base.parts.len()).map(|number| base.part_name(number));
-        if let Some(part) = parts.find(|part| !self.names.contains(part)) {
-            self.problems.push(Error::damaged(part, "is missing"));
-            return Ok(());
+        for part in (0..base.parts.len()).map(|number| base.part_name(number)) {
+            if !self.has(archive, part)? {
+                self.problems.push(Error::damaged(part, "is missing"));
+                return Ok(());
+            }
         }
         if let Some(span) = self.spans.last_mut()
             && span.timeline == timeline
-            && base.mark.index <= span.last.index
+            && (span.first.index..=span.last.index).contains(&base.mark.index)
+            && (span.bases[0].after.number..=span.last_log).contains(&base.after.number)
         {
-            span.last.time_ms = span.last.time_ms.max(base.mark.time_ms);
-            span.last.revision = span.last.revision.max(base.mark.revision);
+            // An earlier base may have the time of a clock that was ahead.
+            if base.mark.index == span.last.index || base.mark.revision > span.last.revision {
+                span.last.time_ms = span.last.time_ms.max(base.mark.time_ms);
+                span.last.revision = span.last.revision.max(base.mark.revision);
+            }
             span.bases.push(base);
             return Ok(());
         }
         let mut end = base.after.number;
-        while self.names.contains(&Name::Log { timeline, number: end + 1 }) {
+        while end < self.last_log(timeline) && self.has(archive, Name::Log { timeline, number: end + 1 })? {
             end += 1;
         }
         let missing = Error::damaged(Name::Log { timeline, number: end + 1 }, "is missing");
@@ -108,81 +142,44 @@ impl Catalog {
         }
         let (first, mut last, mut cluster_id, mut last_log) = (base.mark, base.mark, 0, base.after.number);
         last.index = base.after.index;
-        for number in (base.after.number..=end).rev() {
+        let mut clock = Clock::default();
+        for number in (base.after.number..=end).rev().take(SKIPPED_LOGS_MAX) {
             if let Some((log, link)) = Error::collect(archive.log(timeline, number), &mut self.problems)? {
                 (cluster_id, last_log, last.index) = (log.cluster_id, number, link.index);
-                last.time_ms = last.time_ms.max(log.reached.time_ms);
-                last.revision = last.revision.max(log.reached.revision);
+                if log.reached.index > first.index {
+                    (last.time_ms, last.revision) = (log.reached.time_ms, log.reached.revision);
+                }
+                clock = log.clock.unwrap_or_else(|| Clock::unknown(number));
                 break;
             }
         }
         if last.index >= first.index {
-            self.spans.push(Span { timeline, cluster_id, first, last, bases: vec![base], last_log });
+            self.spans.push(Span { timeline, cluster_id, first, last, bases: vec![base], last_log, clock });
         } else if last_log == self.last_log(timeline) {
             self.problems.push(missing);
         }
         Ok(())
     }
 
-    fn last_log(&self, timeline: u64) -> u64 {
+    pub(crate) fn last_log(&self, timeline: u64) -> u64 {
         let logs = Name::Log { timeline, number: 0 }..=Name::Log { timeline, number: u64::MAX };
         self.names.range(logs).next_back().map_or(0, |name| name.number())
     }
+}
 
-    /// Returns the error text for a moment that no span contains, with the flags that select the nearest states.
-    fn describe_uncovered(&self, timeline: Option<u64>, target: Target) -> String {
-        let spans = self.spans.iter().filter(|span| timeline.is_none_or(|number| number == span.timeline));
-        if spans.clone().next().is_none() {
-            return "the backup has no such timeline; choose a listed one with --timeline".into();
-        }
-        let offset = |mark: Mark| match target {
-            Target::Latest => 0,
-            Target::Revision(revision) => i128::from(mark.revision) - i128::from(revision),
-            Target::Index(index) => i128::from(mark.index) - i128::from(index),
-            Target::TimeMs(time_ms) => i128::from(mark.time_ms) - i128::from(time_ms),
-        };
-        let flags =
-            |span: &Span, mark: Mark| format!("--timeline={} --at-index={}", span.timeline, mark.index);
-        let mut lines = vec!["the backup does not cover this moment".to_owned()];
-        if let Some(span) =
-            spans.clone().filter(|span| offset(span.last) < 0).max_by_key(|span| offset(span.last))
-        {
-            lines.push(format!("For the last state before it, use instead: {}", flags(span, span.last)));
-            if matches!(target, Target::TimeMs(_)) {
-                lines.push("That state is the same if the cluster was idle or stopped in between.".into());
-            }
-        }
-        if let Some(span) = spans.filter(|span| offset(span.first) > 0).min_by_key(|span| offset(span.first))
-        {
-            lines.push(format!("For the first state after it, use instead: {}", flags(span, span.first)));
-        }
-        lines.join("\n")
-    }
+fn name_of(problem: &Error) -> Option<Name> {
+    problem.object().and_then(Name::parse)
+}
 
-    /// Returns the span that contains `target`. Never guesses between timelines, and never takes an earlier state for
-    /// the latest one.
-    pub fn select(&self, timeline: Option<u64>, target: Target) -> Result<&Span, Error> {
-        let refuse = |text: &str| Err(Error::NotCovered(text.into()));
-        let is_candidate =
-            |span: &&Span| timeline.is_none_or(|number| number == span.timeline) && span.contains(target);
-        let mut candidates = self.spans.iter().filter(is_candidate);
-        let Some(span) = candidates.next_back() else {
-            return refuse(&self.describe_uncovered(timeline, target));
-        };
-        let competes = |other: &Span| target != Target::Latest || other.last.time_ms > span.first.time_ms;
-        if candidates.any(|other| other.timeline != span.timeline && competes(other)) {
-            return refuse("several timelines cover this moment; choose one with --timeline");
+/// Returns the number of the oldest base of a timeline, and that of the log object after which its replay begins.
+fn oldest_kept(archive: Archive<'_>, timeline: u64) -> Result<(u64, u64), Error> {
+    for name in archive.list(timeline, "bases")? {
+        match archive.base(name) {
+            Ok(base) => return Ok((base.number, base.after.number)),
+            Err(error) if error == Error::damaged(name, "is missing") => {}
+            Err(error) if error.is_of_one_object() => return Ok((name.number(), 0)),
+            Err(error) => return Err(error),
         }
-        if target == Target::Latest {
-            if timeline.is_none() && self.names.iter().any(|name| name.timeline() > span.timeline) {
-                return refuse("the newest timeline has no usable base; choose another one with --timeline");
-            }
-            if span.last_log < self.last_log(span.timeline) {
-                return refuse(
-                    "the end of the backup is not usable; choose an earlier moment with --at-index",
-                );
-            }
-        }
-        Ok(span)
     }
+    Ok((0, 0))
 }

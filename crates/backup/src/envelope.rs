@@ -44,7 +44,7 @@ pub fn seal(keys: &Keys, name: Name, salt: [u8; 32], content: &[u8]) -> Bytes {
 /// Checks and decodes an object. With keys, an unencrypted object is refused, because anybody could have written it.
 pub fn open(keys: &Keys, name: Name, object: &[u8]) -> Result<Bytes, Error> {
     let changed = || Error::damaged(name, "was changed, truncated or renamed");
-    let unreadable = |what: &str| Error::Unreadable(format!("object {name} {what}"));
+    let unreadable = |what: &str| Error::Unreadable { name: name.to_string(), what: what.into() };
     let (header, body) = object.split_at_checked(HEADER_BYTES).ok_or_else(changed)?;
     let mut fields = header.strip_prefix(MAGIC).ok_or_else(changed)?;
     let (version, id, len, salt) = (fields.get_u8(), fields.get_u64(), fields.get_u64(), fields);
@@ -113,7 +113,7 @@ mod tests {
         let object = seal(&keys(&[1, 2]), NAME, [7; 32], b"secret");
         assert!(!object.windows(6).any(|bytes| bytes == b"secret"));
         assert!(open(&keys(&[3, 1]), NAME, &object).is_ok());
-        assert!(matches!(open(&keys(&[2]), NAME, &object), Err(Error::Unreadable(_))));
+        assert!(matches!(open(&keys(&[2]), NAME, &object), Err(Error::Unreadable { .. })));
         assert!(open(&keys(&[1]), NAME, &seal(&keys(&[]), NAME, [7; 32], b"forged")).is_err());
     }
 }

@@ -12,8 +12,18 @@ pub enum Error {
         what: String,
     },
     /// An object needs another key or a later release.
-    #[error("{0}")]
-    Unreadable(String),
+    #[error("object {name} {what}")]
+    Unreadable {
+        /// Name of the object.
+        name: String,
+        /// Description of the problem.
+        what: String,
+    },
+    /// The object with this name is in a storage class that cannot be read at once.
+    #[error(
+        "object {0} is archived; bring it back with the tools of the store, and check the lifecycle rules"
+    )]
+    Archived(String),
     /// The backup does not contain the requested moment, or contains it more than once.
     #[error("{0}")]
     NotCovered(String),
@@ -29,7 +39,16 @@ impl Error {
 
     /// Returns whether the error concerns only one object, so that others may still be usable.
     pub(crate) fn is_of_one_object(&self) -> bool {
-        matches!(self, Error::Damaged { .. } | Error::Unreadable(_))
+        self.object().is_some()
+    }
+
+    pub(crate) fn object(&self) -> Option<&str> {
+        match self {
+            Error::Damaged { name, .. } | Error::Unreadable { name, .. } | Error::Archived(name) => {
+                Some(name)
+            }
+            Error::NotCovered(_) | Error::Failed(_) => None,
+        }
     }
 
     /// Returns the value, or adds the error to `problems` if it concerns only one object.

@@ -9,6 +9,7 @@
 
 mod archive;
 mod catalog;
+mod clock;
 mod envelope;
 mod error;
 mod keys;
@@ -16,18 +17,19 @@ mod marks;
 mod name;
 mod record;
 mod replay;
-mod retention;
+mod selection;
 mod shipper;
 mod verify;
 
 #[doc(hidden)]
 pub use archive::fuzz;
-pub use archive::{Archive, Objects};
-pub use catalog::{Catalog, Span, Target};
+pub use archive::{Archive, Listed, Objects};
+pub use catalog::{Catalog, Span};
 pub use error::Error;
 pub use keys::Keys;
 pub use marks::Marks;
-pub use record::{ApplyOptions, Mark};
+pub use record::{ApplyOptions, Mark, Position};
 pub use replay::{Event, Replay, Scratch};
-pub use shipper::{Policy, Shipper, Source, Status};
+pub use selection::Target;
+pub use shipper::{Policy, Problem, Shipper, Source, Status, Warning};
 pub use verify::{Report, verify};

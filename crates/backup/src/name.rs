@@ -30,6 +30,19 @@ pub fn dir(timeline: u64, kind: &str) -> String {
     format!("{timeline:06}/{kind}")
 }
 
+/// Returns whether a name that is not that of an object stands for a folder of the backup, or is in another folder,
+/// which may hold the backup of another cluster.
+pub fn is_unrelated(text: &str) -> bool {
+    let is_own =
+        |dir: &str| dir == TIMELINES || dir.len() == 6 && dir.bytes().all(|byte| byte.is_ascii_digit());
+    match text.split_once('/') {
+        Some((dir, rest)) => {
+            !is_own(dir) || matches!(rest.trim_end_matches('/'), "" | "log" | "bases" | "parts")
+        }
+        None => is_own(text),
+    }
+}
+
 impl Name {
     pub fn parse(text: &str) -> Option<Name> {
         // The limit leaves room to count on.

@@ -5,6 +5,7 @@ use prost::Message;
 use proto::raftpb;
 use raft::Entry;
 
+use crate::clock::Clock;
 use crate::envelope::hash;
 use crate::name::Name;
 
@@ -119,6 +120,9 @@ pub struct Log {
     pub marks: Vec<Mark>,
     #[prost(message, repeated, tag = "8")]
     pub entries: Vec<raftpb::Entry>,
+    /// Earlier releases do not write this field.
+    #[prost(message, optional, tag = "9")]
+    pub clock: Option<Clock>,
 }
 
 impl Log {
@@ -161,6 +165,40 @@ pub struct Base {
     /// The key with which the upload began.
     #[prost(uint64, tag = "8")]
     pub key_id: u64,
+    /// The [`Clock::elapsed_ms`] of a log object that is not before `mark`. Earlier releases do not write this field.
+    #[prost(uint64, optional, tag = "9")]
+    pub elapsed_ms: Option<u64>,
+    /// What the writer has observed of all timelines, for members that start later.
+    #[prost(message, repeated, tag = "10")]
+    pub ends: Vec<End>,
+}
+
+/// A log object that a member has seen as the last one of its timeline.
+#[derive(Clone, PartialEq, Message)]
+pub struct Position {
+    #[prost(uint64, tag = "1")]
+    pub(crate) timeline: u64,
+    #[prost(message, required, tag = "2")]
+    pub(crate) link: Link,
+}
+
+impl Position {
+    pub(crate) fn name(&self) -> Name {
+        Name::Log { timeline: self.timeline, number: self.link.number }
+    }
+}
+
+/// The end of a timeline, and its age.
+#[derive(Clone, PartialEq, Message)]
+pub struct End {
+    #[prost(message, required, tag = "1")]
+    pub position: Position,
+    /// The object is at least this old.
+    #[prost(uint64, tag = "2")]
+    pub age_ms: u64,
+    /// Whether the object is older than the retention period.
+    #[prost(bool, tag = "3")]
+    pub is_expired: bool,
 }
 
 impl Base {

@@ -10,13 +10,16 @@ use mvcc::EventBatch;
 use raft::Entry;
 use store::{Digest, Store};
 
+use crate::archive::Logs;
 use crate::name::Name;
 use crate::record::{Base, Link, Log};
-use crate::{Archive, Error, Mark, Span, Target};
+use crate::{Archive, Error, Mark, Span, Target, clock};
 
 /// The write buffer is committed at this size, or at this number of changes.
 const BUFFER_BYTES: usize = 16 << 20;
 const BUFFER_OPS: usize = 50_000;
+/// Parts of a base that are fetched at the same time.
+const PARTS_MAX: usize = 4;
 
 /// The file in which a replay builds its database. The caller syncs or removes it.
 #[derive(Clone)]
@@ -35,9 +38,13 @@ pub enum Event<'a> {
     Downloading(u64),
     /// The replay of at most this many entries begins.
     Replaying(u64),
-    /// This many more bytes or entries are done.
+    /// The search for a time in this many log objects begins.
+    Scanning(u64),
+    /// The recorded times go backwards between these marks.
+    ClockSetBack(Mark, Mark),
+    /// This many more bytes, entries or objects are done.
     Advanced(u64),
-    /// A base is not usable, and an older one is tried.
+    /// A base is not usable, and another one is tried.
     SkippedBase(&'a Error),
     /// An entry has changed keys.
     Changed(Mark, &'a EventBatch),
@@ -45,7 +52,7 @@ pub enum Event<'a> {
 
 /// A database that moves forward through a span.
 pub struct Replay<'a> {
-    archive: Archive<'a>,
+    logs: Logs<'a>,
     span: &'a Span,
     scratch: Scratch,
     store: Store,
@@ -73,6 +80,12 @@ impl<'a> Replay<'a> {
         scratch: &Scratch,
         observer: &mut dyn FnMut(Event<'_>),
     ) -> Result<Replay<'a>, Error> {
+        let target = match target {
+            Target::TimeMs(time_ms) => {
+                clock::locate(archive, span, time_ms, observer)?.map_or(target, Target::Index)
+            }
+            _ => target,
+        };
         let precedes = |base: &Base| match target {
             Target::Latest => true,
             // A base with the same revision may contain later changes of leases and users.
@@ -80,16 +93,24 @@ impl<'a> Replay<'a> {
             Target::Index(index) => base.mark.index <= index,
             Target::TimeMs(time_ms) => base.mark.time_ms <= time_ms,
         };
-        let mut at = span.bases.iter().rposition(precedes).unwrap_or(0);
-        let mut replay = loop {
-            match Replay::open(archive, span, &span.bases[at], scratch, observer) {
-                Err(error) if error.is_of_one_object() && at > 0 => observer(Event::SkippedBase(&error)),
-                opened => break opened?,
-            }
-            at -= 1;
-        };
-        replay.advance(target, observer)?;
-        Ok(replay)
+        let (before, after) = span.bases.split_at(span.bases.iter().rposition(precedes).unwrap_or(0) + 1);
+        let mut before = before.iter().rev().filter(|base| precedes(base) || base.mark == span.first);
+        let mut equal = after.iter().rev().filter(|base| target == Target::Revision(base.mark.revision));
+        let mut base = before.next().unwrap_or(&span.bases[0]);
+        loop {
+            let (error, is_of_base) = match Replay::open(archive, span, base, scratch, observer) {
+                Err(error) => (error, true),
+                Ok(mut replay) => match replay.advance(target, observer) {
+                    Ok(()) => return Ok(replay),
+                    // If the end of the log was lost and written again, it does not continue this base.
+                    Err(error) => (error, replay.link == base.after),
+                },
+            };
+            let next = is_of_base.then(|| before.next()).flatten().or_else(|| equal.next());
+            let Some(next) = next.filter(|_| error.is_of_one_object()) else { return Err(error) };
+            observer(Event::SkippedBase(&error));
+            base = next;
+        }
     }
 
     /// Restores the state at the mark of a base.
@@ -113,7 +134,8 @@ impl<'a> Replay<'a> {
             return Err(Error::damaged(base.name(), "has a database of another index"));
         }
         let (scratch, link, time_ms) = (scratch.clone(), base.after.clone(), base.mark.time_ms);
-        let mut replay = Replay { archive, span, scratch, store, log: Log::default(), link, time_ms };
+        let logs = Logs::new(archive, span.timeline, link.number + 1..=span.last_log);
+        let mut replay = Replay { logs, span, scratch, store, log: Log::default(), link, time_ms };
         replay.advance(Target::Index(base.mark.index), observer)?;
         Ok(replay)
     }
@@ -159,10 +181,9 @@ impl<'a> Replay<'a> {
     }
 
     fn read_next_log(&mut self) -> Result<(), Error> {
-        let (timeline, number) = (self.span.timeline, self.link.number + 1);
-        let (log, link) = self.archive.log(timeline, number)?;
+        let name = Name::Log { timeline: self.span.timeline, number: self.link.number + 1 };
+        let (log, link) = self.logs.next().ok_or_else(|| Error::damaged(name, "is missing"))??;
         if log.previous != self.link {
-            let name = Name::Log { timeline, number };
             return Err(Error::damaged(name, "is foreign: it does not continue the object before it"));
         }
         log.options.assign_to(self.store.options_mut());
@@ -247,13 +268,12 @@ fn download(
         scratch.disk.open(&scratch.path, Open::truncate(0o600)).map_err(|error| scratch.error(error))?;
     observer(Event::Downloading(base.size_bytes));
     let mut offset = 0;
-    for (number, expected) in base.parts.iter().enumerate() {
-        let (part, hash) = archive.get(base.part_name(number))?;
+    let names = Vec::from_iter((0..base.parts.len()).map(|number| base.part_name(number)));
+    let objects = names.chunks(PARTS_MAX).flat_map(|names| archive.fetch(names.iter().copied()));
+    for ((name, object), expected) in objects.zip(&base.parts) {
+        let (part, hash) = archive.open(name, object?)?;
         if hash != expected {
-            return Err(Error::damaged(
-                base.part_name(number),
-                "is foreign: its base has another hash for it",
-            ));
+            return Err(Error::damaged(name, "is foreign: its base has another hash for it"));
         }
         file.write_at(&part, offset).map_err(|error| scratch.error(error))?;
         offset += part.len() as u64;

@@ -1,5 +1,7 @@
 //! Checks a whole backup: replays from each base to the next, and compares the two states.
 
+use std::collections::BTreeSet;
+
 use crate::name::Name;
 use crate::{Archive, Catalog, Error, Event, Replay, Scratch, Target};
 
@@ -12,6 +14,8 @@ pub struct Report {
     pub entries: u64,
     /// Objects that are missing, changed, foreign or unreadable.
     pub problems: Vec<Error>,
+    /// See [`Catalog::retired`].
+    pub retired: BTreeSet<u64>,
 }
 
 /// Checks all spans of a catalog. After a damaged object, continues with the next base.
@@ -47,5 +51,6 @@ pub fn verify(
             replayed = Error::collect(checked, &mut report.problems)?;
         }
     }
+    report.retired = catalog.excuse(archive, &mut report.problems)?;
     Ok(report)
 }

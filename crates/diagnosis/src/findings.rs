@@ -270,11 +270,15 @@ fn damage(report: &Report) -> Vec<Finding> {
 }
 
 fn backup(report: &Report) -> Vec<Finding> {
-    let advice = "Look for \"failed to write the backup\" in its log. Save a snapshot meanwhile.";
+    let advice = "Look for \"backup\" in its log. Save a snapshot meanwhile.";
     let lagging = responding(report).filter_map(|(member, responses)| {
-        let lag_s = responses.metrics.as_ref().ok()?.sum("balsa_backup_lag_seconds")?;
-        let problem = format!("{} reports that the backup is {lag_s:.0} s behind.", member.name);
-        (lag_s > BACKUP_LAG_MAX_S).then(|| finding(Warning, problem, advice))
+        let metrics = responses.metrics.as_ref().ok()?;
+        let what = match metrics.sum("balsa_backup_lag_seconds")? {
+            lag_s if lag_s > BACKUP_LAG_MAX_S => format!("is {lag_s:.0} s behind"),
+            _ if metrics.sum("balsa_backup_problem")? > 0.0 => "fails, is broken or is not shared".into(),
+            _ => return None,
+        };
+        Some(finding(Warning, format!("{} reports that the backup {what}.", member.name), advice))
     });
     lagging.collect()
 }

@@ -233,7 +233,7 @@ impl Life {
         self.failure.spawn_task(task::purge(member.clone(), self.threads.snap.clone()));
         task::publish::run(member.clone()).await;
         if let Some(backup) = &mut self.backup {
-            backup.start(member.clone(), &self.failure);
+            backup.start(member.clone(), self.threads.snap.clone(), &self.failure);
         }
         log::info!("ready to serve client requests");
         lifecycle_log::ready(&self.started);

@@ -1,9 +1,11 @@
 //! Objects as files that only their owner can read. A file gets its name when its content is durable.
 
 use std::fs::{self, File};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::io::{self, ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
 
+use backup::Listed;
 use bytes::Bytes;
 use disk::{Disk, OsDisk};
 
@@ -30,8 +32,8 @@ pub fn get(path: &Path) -> io::Result<Option<Bytes>> {
 }
 
 /// Lists the files below `dir`, except temporary and other hidden ones.
-pub fn list(root: &Path, dir: PathBuf, after: &str) -> io::Result<Vec<String>> {
-    let (mut dirs, mut names) = (vec![dir], Vec::new());
+pub fn list(root: &Path, dir: PathBuf, after: &str) -> io::Result<Vec<Listed>> {
+    let (mut dirs, mut objects) = (vec![dir], Vec::new());
     while let Some(dir) = dirs.pop() {
         for entry in if_found(fs::read_dir(root.join(&dir)))?.into_iter().flatten() {
             let entry = entry?;
@@ -39,14 +41,31 @@ pub fn list(root: &Path, dir: PathBuf, after: &str) -> io::Result<Vec<String>> {
             if name.as_encoded_bytes().starts_with(b".") || name == "lost+found" {
                 continue;
             }
-            match entry.file_type()?.is_dir() {
-                true => dirs.push(dir.join(name)),
-                false => names
-                    .extend(Some(dir.join(name).display().to_string()).filter(|name| name.as_str() > after)),
+            let path = dir.join(name);
+            let name = path.display().to_string();
+            if entry.file_type()?.is_dir() {
+                dirs.push(path);
+            } else if name.as_str() > after
+                && let Some(file) = if_found(entry.metadata())?
+            {
+                let stamp =
+                    BuildHasherDefault::<DefaultHasher>::new().hash_one((file.len(), file.modified().ok()));
+                objects.push(Listed { name, stamp });
             }
         }
     }
-    Ok(names)
+    Ok(objects)
+}
+
+/// Returns the mount point of the file system that has, or would have, `dir`. Only Linux tells.
+pub fn mount_point(dir: &Path) -> Option<PathBuf> {
+    let dir = dir.ancestors().find_map(|dir| dir.canonicalize().ok())?;
+    let table = String::from_utf8_lossy(&fs::read("/proc/self/mountinfo").ok()?).into_owned();
+    let points = table.lines().filter_map(|line| line.split(' ').nth(4));
+    points
+        .map(|point| PathBuf::from(point.replace("\\040", " ")))
+        .filter(|point| dir.starts_with(point))
+        .max()
 }
 
 pub fn delete(path: &Path) -> io::Result<()> {

@@ -1,4 +1,4 @@
-//! The I/O of backups: directories and S3 buckets as [`backup::Objects`], and the files with keys and credentials.
+//! The I/O of backups: directories and buckets as [`backup::Objects`], and the files with keys and credentials.
 
 mod credentials;
 mod directory;
@@ -8,12 +8,14 @@ mod transport;
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
-use backup::{Error, Keys, Objects};
+use backup::{Error, Keys, Listed, Objects};
 use bytes::Bytes;
+use futures_util::future::join_all;
 use tokio::runtime::{Builder, Runtime};
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 
 pub use credentials::Environment;
 use s3::Bucket;
@@ -22,12 +24,17 @@ use s3::Bucket;
 const OBJECT_BYTES_MAX: usize = 1 << 30;
 /// Time after which a thread that hangs in a file system is left behind.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
+/// Limit on one access to a directory.
+const DIRECTORY_TIMEOUT: Duration = Duration::from_secs(60);
+/// Threads that access a directory, including those that hang.
+const DIRECTORY_THREADS_MAX: usize = 16;
 
 /// A directory or bucket. Its methods block, and must not be called within an async runtime.
 pub struct Remote {
     place: Place,
     runtime: Option<Runtime>,
     canceled: watch::Sender<bool>,
+    threads: Arc<Semaphore>,
 }
 
 enum Place {
@@ -64,7 +71,14 @@ impl Remote {
         let runtime = Builder::new_current_thread().enable_all().thread_name("backup-io").build();
         let runtime =
             runtime.map_err(|error| Error::Failed(format!("{error}; raise the limit of open files")))?;
-        Ok(Remote { place, runtime: Some(runtime), canceled: watch::Sender::new(false) })
+        let threads = Arc::new(Semaphore::new(DIRECTORY_THREADS_MAX));
+        Ok(Remote { place, runtime: Some(runtime), canceled: watch::Sender::new(false), threads })
+    }
+
+    /// Returns the mount point of a directory, if it is known.
+    pub fn mount_point(&self) -> Result<Option<PathBuf>, Error> {
+        let Place::Directory(root) = &self.place else { return Ok(None) };
+        self.run(self.access(root.clone(), |root| Ok(directory::mount_point(root))))
     }
 
     /// Makes running and later calls fail at once.
@@ -87,20 +101,29 @@ impl Remote {
     }
 
     /// Accesses a directory on another thread, because a network file system can block without end.
-    fn run_in<T: Send + 'static>(
+    async fn access<T: Send + 'static>(
         &self,
         path: PathBuf,
         work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
     ) -> Result<T, Error> {
         let shown = path.display().to_string();
-        self.run(async {
-            let result = tokio::task::spawn_blocking(move || work(&path))
-                .await
-                .unwrap_or_else(|error| Err(error.into()));
-            result.map_err(|error| {
+        let access = async {
+            let permit = self.threads.clone().acquire_owned().await;
+            tokio::task::spawn_blocking(move || (work(&path), permit).0).await?
+        };
+        match tokio::time::timeout(DIRECTORY_TIMEOUT, access).await {
+            Ok(result) => result.map_err(|error| {
                 Error::Failed(format!("{shown}: {error}; check the directory's permissions and free space"))
-            })
-        })
+            }),
+            Err(_) => Err(Error::Failed(format!("{shown} does not respond; check its mount and its server"))),
+        }
+    }
+
+    async fn fetch(&self, name: &str) -> Result<Option<Bytes>, Error> {
+        match &self.place {
+            Place::Directory(root) => self.access(root.join(name), directory::get).await,
+            Place::Bucket(bucket) => bucket.get(name).await,
+        }
     }
 }
 
@@ -108,24 +131,26 @@ impl Objects for Remote {
     fn create(&self, name: &str, object: Bytes) -> Result<bool, Error> {
         match &self.place {
             Place::Directory(root) => {
-                self.run_in(root.join(name), move |path| directory::create(path, &object))
+                self.run(self.access(root.join(name), move |path| directory::create(path, &object)))
             }
             Place::Bucket(bucket) => self.run(bucket.create(name, object)),
         }
     }
 
     fn get(&self, name: &str) -> Result<Option<Bytes>, Error> {
-        match &self.place {
-            Place::Directory(root) => self.run_in(root.join(name), directory::get),
-            Place::Bucket(bucket) => self.run(bucket.get(name)),
-        }
+        self.run(self.fetch(name))
     }
 
-    fn list(&self, dir: &str, after: &str) -> Result<Vec<String>, Error> {
+    fn get_many(&self, names: &[String]) -> Vec<Result<Option<Bytes>, Error>> {
+        let objects = self.run(async { Ok(join_all(names.iter().map(|name| self.fetch(name))).await) });
+        objects.unwrap_or_else(|error| vec![Err(error); names.len()])
+    }
+
+    fn list(&self, dir: &str, after: &str) -> Result<Vec<Listed>, Error> {
         match &self.place {
             Place::Directory(root) => {
                 let (dir, after) = (PathBuf::from(dir), after.to_owned());
-                self.run_in(root.clone(), move |root| directory::list(root, dir, &after))
+                self.run(self.access(root.clone(), move |root| directory::list(root, dir, &after)))
             }
             Place::Bucket(bucket) => self.run(bucket.list(dir, after)),
         }
@@ -134,7 +159,7 @@ impl Objects for Remote {
     fn delete(&self, names: &[String]) -> Result<(), Error> {
         match &self.place {
             Place::Directory(root) => {
-                names.iter().try_for_each(|name| self.run_in(root.join(name), directory::delete))
+                names.iter().try_for_each(|name| self.run(self.access(root.join(name), directory::delete)))
             }
             Place::Bucket(bucket) => self.run(bucket.delete(names)),
         }

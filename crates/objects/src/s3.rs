@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use backup::Error;
+use backup::{Error, Listed};
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use object_store::aws::AmazonS3;
@@ -76,14 +76,14 @@ impl Bucket {
         }
     }
 
-    pub async fn list(&self, dir: &str, after: &str) -> Result<Vec<String>, Error> {
+    pub async fn list(&self, dir: &str, after: &str) -> Result<Vec<Listed>, Error> {
         let objects = match after {
             "" => self.client()?.list(Some(&dir.into())),
             _ => self.client()?.list_with_offset(Some(&dir.into()), &after.into()),
         };
-        let names = objects.map_ok(|object| String::from(object.location));
+        let names = objects.map_ok(|object| Listed { name: object.location.into(), stamp: object.size });
         // The consoles of object stores create an empty object for a folder.
-        let names = names.try_filter(|name| std::future::ready(!name.is_empty()));
+        let names = names.try_filter(|object| std::future::ready(!object.name.is_empty()));
         names.try_collect().await.map_err(|error| self.fail(&error))
     }
 

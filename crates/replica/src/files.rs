@@ -13,6 +13,11 @@ use wal::{SnapshotRecord, Wal};
 use crate::Mutation;
 use crate::mutation::InjectedMutation;
 
+/// Segments that [`FileJob::Hold`] adds at most to the number to keep.
+const HELD_SEGMENTS_MAX: usize = 64;
+/// With less free space, no segment is held.
+const HOLD_FREE_BYTES_MIN: u64 = 1 << 30;
+
 /// Work for [`SnapshotFiles`].
 #[derive(Debug)]
 pub enum FileJob {
@@ -23,6 +28,8 @@ pub enum FileJob {
     Release(Index),
     /// Remove old `.snap` files and WAL segments beyond the numbers to keep.
     Purge,
+    /// Keep the entries from this index on, for the backup, as far as there is room. Replaces the previous hold.
+    Hold(Option<Index>),
     /// The member stops: save the queued snapshots, but skip all purges, because they can take long.
     Stop,
 }
@@ -99,6 +106,7 @@ pub struct SnapshotFiles {
     keep: Retention,
     /// Index of the latest snapshot from which the WAL can be replayed.
     needed: Index,
+    held: Option<Index>,
     snapshots: VecDeque<Snapshot>,
     encoded: Option<EncodedSnapshot>,
     /// Index of the last saved snapshot, until older received databases are removed.
@@ -124,6 +132,7 @@ impl SnapshotFiles {
             snap_dir,
             keep,
             needed,
+            held: None,
             snapshots: VecDeque::new(),
             encoded: None,
             remove_received_below: None,
@@ -149,6 +158,7 @@ impl SnapshotFiles {
                 self.purges_log = true;
             }
             FileJob::Purge => (self.purges_log, self.purges_snapshots) = (true, true),
+            FileJob::Hold(index) => self.held = index,
             FileJob::Stop => self.is_stopping = true,
         }
     }
@@ -173,6 +183,14 @@ impl SnapshotFiles {
         } else {
             self.purges_snapshots.then_some(FileStep::PurgeSnapshots)
         }
+    }
+
+    fn segments_to_keep(&self) -> Result<usize, wal::Error> {
+        let keep = self.keep.segments;
+        let has_room = || self.disk.free_bytes(&self.wal_dir).is_ok_and(|bytes| bytes >= HOLD_FREE_BYTES_MIN);
+        let Some(index) = self.held.filter(|_| keep > 0 && has_room()) else { return Ok(keep) };
+        Ok(Wal::segments_from(&*self.disk, &self.wal_dir, index)?
+            .clamp(keep, keep.saturating_add(HELD_SEGMENTS_MAX)))
     }
 
     /// Executes the next step. See [`FileStep::is_fatal`] for errors.
@@ -201,7 +219,7 @@ impl SnapshotFiles {
             }
             Some(FileStep::PurgeLog) => {
                 self.purges_log = false;
-                output.removed = Wal::purge(disk, &self.wal_dir, self.keep.segments, 1)?;
+                output.removed = Wal::purge(disk, &self.wal_dir, self.segments_to_keep()?, 1)?;
                 self.purges_log = !output.removed.is_empty();
             }
             Some(FileStep::PurgeSnapshots) => {

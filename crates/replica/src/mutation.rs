@@ -137,6 +137,10 @@ pub enum Mutation {
     BackupSkipsFailedPart,
     /// Retention keeps only the log after the newest base.
     BackupPrunesNeededLog,
+    /// A member calls the backup restorable although its check has found a defect.
+    BackupIgnoresLostObject,
+    /// Retention takes the age of a base from the wall clock.
+    RetentionTrustsWallClock,
 }
 
 impl Mutation {
@@ -207,6 +211,8 @@ impl Mutation {
         Mutation::BackupJoinsForeignTimeline,
         Mutation::BackupSkipsFailedPart,
         Mutation::BackupPrunesNeededLog,
+        Mutation::BackupIgnoresLostObject,
+        Mutation::RetentionTrustsWallClock,
     ];
 }
 

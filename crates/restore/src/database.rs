@@ -8,6 +8,7 @@ use backend::{Backend, Bucket, schema};
 use bytes::Bytes;
 use disk::{Disk, Open, OsDisk};
 use mvcc::{RecordKey, Revision};
+use sha2::{Digest, Sha256};
 use store::Member;
 
 use crate::source::Source;
@@ -43,14 +44,14 @@ pub fn copy(
     if options.skip_hash_check { Ok(()) } else { source.check(hash) }
 }
 
-/// Replaces the members of the old cluster and the position in its log.
+/// Replaces the members of the old cluster and the position in its log. Returns the result of [`identify`].
 pub fn edit(
     options: &Options,
     members: &[Member],
     db: &Path,
     observer: Observer<'_>,
     cancel: &Cancel,
-) -> Result<(), Error> {
+) -> Result<(i64, u64), Error> {
     // Errors contain the path of the original file, because the copy is discarded.
     let failed = |error| Error::database(&options.snapshot, error);
     let map_min_bytes = options.map_min_bytes;
@@ -66,8 +67,9 @@ pub fn edit(
             backend.delete(bucket, &record.map_err(failed)?.0);
         }
     }
+    let (revision, hash) = identify(&backend, options.revision_bump).map_err(failed)?;
     if options.revision_bump > 0 {
-        bump_revision(options, &mut backend, observer)?;
+        bump_revision(options, revision, &mut backend, observer)?;
     }
     let cluster_id = initial::cluster_id(members);
     for member in members {
@@ -78,17 +80,40 @@ pub fn edit(
     for (key, value) in position {
         backend.put(Bucket::Meta, Bytes::from_static(key), Bytes::copy_from_slice(&value.to_be_bytes()));
     }
-    backend.commit().map_err(failed)
+    backend.commit().map_err(failed)?;
+    Ok((revision, hash))
+}
+
+/// Returns the revision of the last record, and a hash of the restored state. Snapshots of different members at one index
+/// have the same hash, so it leaves out what they may differ in: the progress of a compaction, the remaining time of
+/// leases, and the salts of passwords.
+fn identify(backend: &Backend, bump: u64) -> Result<(i64, u64), backend::Error> {
+    let (key, value) =
+        backend.read().range_rev(Bucket::Key, &[], None).next().transpose()?.unwrap_or_default();
+    let revision = RecordKey::from_bytes(&key).map_or(0, |key| key.revision.main);
+    let mut hash = Sha256::new().chain_update(bump.to_be_bytes()).chain_update(key).chain_update(value);
+    for bucket in [Bucket::Lease, Bucket::AuthUsers, Bucket::AuthRoles, Bucket::Auth, Bucket::Meta] {
+        for record in backend.range(bucket, &[], None) {
+            let (key, value) = record?;
+            match bucket {
+                Bucket::Lease | Bucket::AuthUsers => hash.update(key),
+                Bucket::Meta if key != schema::meta::SCHEDULED_COMPACT || bump > 0 => {}
+                _ => hash.update([key, value].concat()),
+            }
+        }
+    }
+    let hash = hash.finalize();
+    Ok((revision, u64::from_be_bytes(std::array::from_fn(|at| hash[at]))))
 }
 
 /// Raises the latest revision and schedules its compaction, which the member executes when it starts.
-fn bump_revision(options: &Options, backend: &mut Backend, observer: Observer<'_>) -> Result<(), Error> {
+fn bump_revision(
+    options: &Options,
+    latest: i64,
+    backend: &mut Backend,
+    observer: Observer<'_>,
+) -> Result<(), Error> {
     let bump = options.revision_bump;
-    let last = backend.read().range_rev(Bucket::Key, &[], None).next().transpose();
-    let latest = match last.map_err(|error| Error::database(&options.snapshot, error))? {
-        None => 0,
-        Some((key, _)) => RecordKey::from_bytes(&key).map_or(0, |key| key.revision.main),
-    };
     let bumped = i64::try_from(bump).ok().and_then(|bump| latest.checked_add(bump));
     // The member needs revisions for further writes.
     let bumped =

@@ -43,8 +43,8 @@ pub fn restore(options: &Options, observer: Observer<'_>, cancel: &Cancel) -> Re
     restore_with(options, None, observer, cancel)
 }
 
-/// Creates a bolt file at a path. The file need not be synced.
-pub type Build<'a> = &'a mut dyn FnMut(&Path) -> Result<(), String>;
+/// Creates a bolt file at a path. The file need not be synced. Returns the flags that select its state.
+pub type Build<'a> = &'a mut dyn FnMut(&Path) -> Result<String, String>;
 
 /// Like [`restore`]. With `build`, the database comes from that function, and [`Options::snapshot`] only names it.
 ///
@@ -80,10 +80,19 @@ fn create_files(
     let snap = target.temporary_member().join("snap");
     let db = snap.join("db");
     cancel.defer(|| temporary::create_dir(&snap))?;
-    match build {
+    let source = match build {
         Some(build) => build(&db).map_err(Error::Build)?,
-        None => database::copy(options, &Source::open(&OsDisk, &options.snapshot)?, &db, observer, cancel)?,
-    }
-    database::edit(options, members, &db, observer, cancel)?;
+        None => {
+            database::copy(options, &Source::open(&OsDisk, &options.snapshot)?, &db, observer, cancel)?;
+            "a snapshot".into()
+        }
+    };
+    let (revision, hash) = database::edit(options, members, &db, observer, cancel)?;
+    let (dir, bump) = (target.temporary_member(), options.revision_bump);
+    let description = format!("revision {revision} from {source} --bump-revision={bump}");
+    cancel.defer(|| {
+        initial::origin::write(&OsDisk, &dir, hash, &description)
+            .map_err(|error| Error::file("write", &dir, error))
+    })?;
     cancel.defer(|| log::create(members, local, &target.temporary_wal(), &snap))
 }

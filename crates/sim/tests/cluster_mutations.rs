@@ -150,9 +150,14 @@ fn early_election_that_relies_on_its_evidence_is_detected() {
 #[test]
 fn bugs_in_the_backup_are_detected() {
     use sim::Mutation::*;
-    for mutation in
-        [BackupIgnoresLostRace, BackupJoinsForeignTimeline, BackupSkipsFailedPart, BackupPrunesNeededLog]
-    {
+    for mutation in [
+        BackupIgnoresLostRace,
+        BackupJoinsForeignTimeline,
+        BackupSkipsFailedPart,
+        BackupPrunesNeededLog,
+        BackupIgnoresLostObject,
+        RetentionTrustsWallClock,
+    ] {
         let run = |seed| Cluster::new(seed).with_backup();
         let failure = (0..100).find_map(|seed| run(seed).with_mutation(mutation).execute().err());
         let failure = failure.unwrap_or_else(|| panic!("{mutation:?} was not detected"));

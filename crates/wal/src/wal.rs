@@ -221,6 +221,12 @@ impl Wal {
         Ok(removed)
     }
 
+    /// Returns the number of the last segments in `dir` that a [`crate::Tail`] needs to read from `index` on.
+    pub fn segments_from(disk: &dyn Disk, dir: &Path, index: Index) -> Result<usize, Error> {
+        let names = segment::names(disk, dir)?;
+        Ok(segment::select_for_index(dir, &names, index.0).map_or(names.len(), <[_]>::len))
+    }
+
     /// Syncs and closes the WAL.
     pub fn close(mut self) -> Result<(), Error> {
         self.sync()

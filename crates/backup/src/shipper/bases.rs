@@ -1,54 +1,61 @@
-//! Uploads bases and deletes expired objects, in steps between which entries are shipped.
-
-use std::collections::VecDeque;
+//! Uploads bases, in steps between which entries are shipped.
 
 use prost::Message;
 use replica::Mutation;
 
-use super::{RECHECK_INTERVALS, Shipper, Source, has_passed};
+use super::{Shipper, Source, Warning, conflict, has_passed};
 use crate::name::Name;
 use crate::record::Base;
-use crate::{Archive, Error, retention};
+use crate::{Archive, Error, Mark};
 
-/// Objects that one step deletes, which is S3's limit for one request.
-const DELETES_MAX: usize = 1000;
 /// Failed steps without a new part after which an upload is canceled. Its parts may be what fills the store.
 const FAILURES_MAX: u32 = 30;
-/// Retention runs after each base, and this often in a base interval.
-const PRUNES_PER_BASE: u64 = 4;
 
 #[derive(Default)]
 pub(super) struct Bases {
     /// The highest number of a base in the timeline.
     last_number: u64,
     /// The base with that number, if it is readable.
-    newest: Option<Base>,
+    pub newest: Option<Base>,
     /// The base that is being uploaded, with the parts that are complete.
     upload: Option<Base>,
     failures: u32,
-    canceled_ms: Option<u64>,
-    pruned_ms: Option<u64>,
-    /// Timelines that the current run of retention has not examined yet.
-    unpruned: Vec<u64>,
-    expired: VecDeque<Name>,
+    /// When an upload was last canceled, or a broken base replaced.
+    paused_ms: Option<u64>,
+    /// Whether the timeline needs a base, and no member seems to upload one.
+    pub is_abandoned: bool,
 }
 
 impl Bases {
     /// Forgets the bases of the previous timeline.
     pub fn forget(&mut self) {
-        (self.last_number, self.newest, self.canceled_ms) = (0, None, None);
+        (self.last_number, self.newest, self.paused_ms, self.is_abandoned) = Default::default();
     }
 }
 
 impl Shipper {
-    pub(super) fn read_newest_base(&mut self, archive: Archive<'_>) -> Result<(), Error> {
-        let name = archive.list(self.status.timeline, "bases")?.pop();
-        self.bases.newest = match name.map(|name| archive.base(name)) {
-            Some(Err(error)) if error.is_of_one_object() => None,
-            base => base.transpose()?,
-        };
-        self.bases.last_number = name.map_or(0, Name::number);
-        self.status.base_ms = self.bases.newest.as_ref().map(|base| base.mark.time_ms);
+    pub(super) fn read_newest_base(
+        &mut self,
+        archive: Archive<'_>,
+        source: &dyn Source,
+    ) -> Result<(), Error> {
+        let (timeline, mut defects) = (self.status.timeline, Vec::new());
+        let name = archive.list(timeline, "bases")?.pop();
+        let newest = name.map_or(Ok(None), |name| Error::collect(archive.base(name), &mut defects))?;
+        let known = std::mem::replace(&mut self.bases.last_number, name.map_or(0, Name::number));
+        if known > self.bases.last_number {
+            self.report_loss(Warning::Broken(Error::damaged(
+                Name::Base { timeline, number: known },
+                "is missing",
+            )));
+        }
+        if newest != self.bases.newest {
+            (self.check.due_ms, self.check.defect, self.check.stalled, self.bases.is_abandoned) =
+                Default::default();
+            newest.iter().for_each(|base| self.ends.merge(&base.ends, source.steady_ms()));
+            self.bases.newest = newest;
+        }
+        defects.into_iter().for_each(|defect| self.report_defect(defect));
         Ok(())
     }
 
@@ -83,7 +90,7 @@ impl Shipper {
             )));
         }
         let name = base.part_name(base.parts.len());
-        base.parts.push(match archive.create(name, source.random(), &part) {
+        base.parts.push(match archive.create(name, source.random()?, &part) {
             Ok(Some(hash)) => hash,
             // An attempt that seemed to fail has created the part.
             Ok(None) => archive.get(name)?.1,
@@ -95,47 +102,63 @@ impl Shipper {
     }
 
     fn begin_base(&mut self, archive: Archive<'_>, source: &mut dyn Source) -> Result<bool, Error> {
-        let Some(head) = self.head.as_ref().filter(|_| self.is_responsible(source)) else { return Ok(false) };
+        let steps_in = self.bases.is_abandoned && self.status.base_ms.is_none() && !source.differs();
+        let Some(head) = self.head.as_ref().filter(|_| self.is_responsible(source) || steps_in) else {
+            return Ok(false);
+        };
         let (now_ms, key_id) = (source.now_ms(), archive.keys.current_id());
         let is_due = self.bases.newest.as_ref().is_none_or(|newest| {
             let is_old = has_passed(Some(newest.mark.time_ms), self.policy.base_interval_ms, now_ms);
             // Retention relies on bases being in the order of the log.
             let follows = head.link.number >= newest.after.number && head.link.index > newest.mark.index;
-            follows && (is_old || newest.key_id != key_id)
+            self.check.defect.is_some() || follows && (is_old || newest.key_id != key_id)
         });
-        let pause_ms = self.policy.interval_ms.saturating_mul(RECHECK_INTERVALS);
-        if !is_due || !has_passed(self.bases.canceled_ms, pause_ms, now_ms) {
+        let is_paused =
+            !has_passed(self.bases.paused_ms, self.policy.check_interval_ms(), source.steady_ms());
+        if !is_due || is_paused {
             return Ok(false);
         }
         source.pin_copy()?;
         let Some(size_bytes) = source.copy().map(|copy| copy.len()) else { return Ok(false) };
-        let random = source.random();
+        let (random, mark) = (source.random()?, source.mark()?);
+        // If the clock was just set back, a restore to an earlier time must not begin with this base.
+        let changed = source.marks_after(head.link.index).pop().unwrap_or(head.reached);
+        let mark = Mark { time_ms: mark.time_ms.max(changed.time_ms), ..mark };
         self.bases.failures = 0;
         self.bases.upload = Some(Base {
             timeline: head.timeline,
             number: self.bases.last_number + 1,
             after: head.link.clone(),
-            mark: source.mark()?,
+            mark,
             upload: u64::from_be_bytes(std::array::from_fn(|at| random[at])),
             size_bytes,
-            parts: Vec::new(),
             key_id,
+            ..Base::default()
         });
         Ok(true)
     }
 
     /// Publishes the base once the timeline contains its entries. Until then, a clone could append other ones.
     fn publish_base(&mut self, archive: Archive<'_>, source: &mut dyn Source) -> Result<bool, Error> {
-        let index = self.head.as_ref().map_or(0, |head| head.link.index);
-        if self.bases.upload.as_ref().is_some_and(|base| base.mark.index > index) {
+        let Some((head, base)) = self.head.as_ref().zip(self.bases.upload.as_mut()) else { return Ok(false) };
+        if base.mark.index > head.link.index {
             return Ok(false);
         }
-        self.read_newest_base(archive)?;
+        (base.elapsed_ms, base.ends) = (Some(head.clock.elapsed_ms), self.ends.to_vec());
+        self.read_newest_base(archive, source)?;
         // The upload ends here even after an error. Its parts must stay, because the base may still appear.
         if let Some(base) = self.bases.upload.take().filter(|base| base.number > self.bases.last_number) {
-            archive.create(base.name(), source.random(), &base.encode_to_vec())?;
-            self.bases.pruned_ms = None;
-            self.read_newest_base(archive)?;
+            // A store that loses or refuses each base must not get one after the other.
+            let paused_ms = self.bases.paused_ms.replace(source.steady_ms());
+            archive.create(base.name(), source.random()?, &base.encode_to_vec())?;
+            self.retention.begun_ms = None;
+            self.read_newest_base(archive, source)?;
+            if self.bases.last_number < base.number {
+                return Err(conflict(base.name()));
+            }
+            if !self.check.is_broken {
+                self.bases.paused_ms = paused_ms;
+            }
         }
         Ok(true)
     }
@@ -149,33 +172,12 @@ impl Shipper {
         }
     }
 
-    fn cancel_base(&mut self, source: &mut dyn Source) {
+    pub(super) fn cancel_base(&mut self, source: &mut dyn Source) {
         source.release_copy();
-        self.bases.canceled_ms = Some(source.now_ms());
+        self.bases.paused_ms = Some(source.steady_ms());
         if let Some(base) = self.bases.upload.take().filter(|_| self.policy.retention_ms > 0) {
-            self.bases.expired.extend((0..=base.parts.len()).map(|number| base.part_name(number)));
+            self.retention.expired.extend((0..=base.parts.len()).map(|number| base.part_name(number)));
         }
-    }
-
-    /// Does one step of retention. Returns whether there is more to do.
-    pub(super) fn prune(&mut self, archive: Archive<'_>, now_ms: u64) -> Result<bool, Error> {
-        let Bases { expired, unpruned, pruned_ms, .. } = &mut self.bases;
-        let is_due = has_passed(*pruned_ms, self.policy.base_interval_ms / PRUNES_PER_BASE, now_ms);
-        if let Some(first) = expired.front() {
-            let count = if matches!(first, Name::Base { .. }) { 1 } else { expired.len().min(DELETES_MAX) };
-            let names = Vec::from_iter(expired.drain(..count).map(|name| name.to_string()));
-            // A base that may still exist needs its parts and its log. The next run finds all of them again.
-            archive.objects.delete(&names).inspect_err(|_| expired.clear())?;
-        } else if let Some(timeline) = unpruned.pop() {
-            match retention::expired(archive, timeline, now_ms, self.mutation) {
-                Err(error) if error.is_of_one_object() && timeline != self.status.timeline => {}
-                names => expired.extend(names?),
-            }
-        } else if is_due && self.policy.retention_ms > 0 && self.status.timeline != 0 {
-            *pruned_ms = Some(now_ms);
-            *unpruned = archive.timelines()?;
-        }
-        Ok(!expired.is_empty() || !unpruned.is_empty())
     }
 }
 

@@ -4,11 +4,15 @@
 //! log object. To save requests, the leader ships, and the others take over if the backup falls behind.
 
 mod bases;
+mod chain;
+mod check;
+mod ends;
+mod retention;
+mod status;
 #[cfg(test)]
 mod tests;
 mod timeline;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use backend::SnapshotSource;
@@ -16,24 +20,32 @@ use prost::Message;
 use raft::Entry;
 use replica::{InjectedMutation, Mutation};
 
+use crate::clock::Clock;
 use crate::name::Name;
 use crate::record::{Fingerprint, Link, Log};
-use crate::{ApplyOptions, Archive, Error, Mark};
+use crate::{ApplyOptions, Archive, Error, Mark, Position};
 use bases::Bases;
+use check::Check;
+use ends::Ends;
+use retention::Retention;
+pub use status::{Problem, Status, Warning};
 
 /// Intervals between two looks at the backup by a member that does not ship.
 const STANDBY_INTERVALS: u64 = 3;
 /// Intervals after which a member that does not ship expects a change to be in the backup.
 const OVERDUE_INTERVALS: u64 = 2;
-/// Intervals after which a member that ships looks for other writers.
-const RECHECK_INTERVALS: u64 = 30;
+/// Intervals between two checks of the backup, and a limit on that time.
+const CHECK_INTERVALS: u64 = 30;
+const CHECK_INTERVAL_MAX_MS: u64 = 300_000;
 
 /// The member whose data is shipped. Calls may block.
 pub trait Source {
-    /// Returns the Unix time.
+    /// Returns the time on a clock that nobody sets.
+    fn steady_ms(&self) -> u64;
+    /// Returns the Unix time, which may be wrong.
     fn now_ms(&self) -> u64;
     /// Returns unpredictable bytes.
-    fn random(&mut self) -> [u8; 32];
+    fn random(&mut self) -> Result<[u8; 32], Error>;
     /// Returns whether the member leads.
     fn is_leader(&self) -> bool;
     /// Returns whether the database is known to differ from that of another member.
@@ -42,6 +54,10 @@ pub trait Source {
     fn mark(&mut self) -> Result<Mark, Error>;
     /// Returns [`crate::Marks::after`].
     fn marks_after(&self, index: u64) -> Vec<Mark>;
+    /// Returns [`crate::Marks::changed_ms`].
+    fn changed_ms(&self, index: u64) -> Option<u64>;
+    /// Returns the name and the [`Shipper::position`] of the other members that have one and respond.
+    fn peer_positions(&mut self) -> Vec<(String, Position)>;
     /// Waits until the member has applied all entries that its cluster has committed so far.
     fn linearize(&mut self) -> Result<(), Error>;
     /// Returns the result of [`wal::Tail::read`].
@@ -58,7 +74,7 @@ pub trait Source {
 }
 
 /// Settings of a [`Shipper`].
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct Policy {
     /// Id of the cluster.
     pub cluster_id: u64,
@@ -72,19 +88,14 @@ pub struct Policy {
     pub retention_ms: u64,
     /// Size of the content at which an object ends.
     pub object_bytes: usize,
+    /// A check reads about this many bytes of the log, and as many of the base.
+    pub sample_bytes: usize,
 }
 
-/// What a member knows about the backup.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Status {
-    /// The timeline of this cluster, or 0 if it is unknown.
-    pub timeline: u64,
-    /// Index of the last entry in the timeline.
-    pub index: u64,
-    /// Unix time of the newest base. Without a base, the timeline cannot be restored.
-    pub base_ms: Option<u64>,
-    /// Whether this member has written the last log object.
-    pub is_shipping: bool,
+impl Policy {
+    fn check_interval_ms(&self) -> u64 {
+        self.interval_ms.saturating_mul(CHECK_INTERVALS).min(CHECK_INTERVAL_MAX_MS)
+    }
 }
 
 /// The end of a timeline that has the history of this member.
@@ -94,25 +105,49 @@ struct Head {
     link: Link,
     fingerprint: Fingerprint,
     reached: Mark,
+    clock: Clock,
 }
 
-/// Writes the backup of one member, in steps.
+impl Head {
+    fn new(timeline: u64, log: Log, link: Link) -> Head {
+        let clock = log.clock.unwrap_or_else(|| Clock::unknown(link.number));
+        Head { timeline, link, fingerprint: log.fingerprint, reached: log.reached, clock }
+    }
+
+    fn position(&self) -> Position {
+        Position { timeline: self.timeline, link: self.link.clone() }
+    }
+}
+
+/// Writes the backup of one member, in steps. Its times are those of the steady clock.
+#[derive(Default)]
 pub struct Shipper {
     policy: Policy,
     status: Status,
     /// `None` if the end of the timeline must be read before the next write.
     head: Option<Head>,
-    /// The highest known log number of each timeline, which shortens listings.
-    last_logs: BTreeMap<u64, u64>,
+    /// The end that was last found or written, even if this member cannot continue it.
+    end: Option<Head>,
+    /// The last object of its history that this member has seen, even before a restart. The store must not lose it.
+    position: Option<Position>,
+    ends: Ends,
     /// The state up to which the current round ships.
     goal: Option<Mark>,
-    /// A state that the backup lacked when this member looked.
-    awaited: Option<Mark>,
+    /// An index that the backup lacked when this member looked, and the time of that look.
+    awaited: Option<(u64, u64)>,
+    /// The log object whose name was taken at the last attempt.
+    refused: Option<Name>,
+    /// The index of the last [`Warning::EntriesPurged`].
+    purged: Option<u64>,
+    timeline_begun_ms: Option<u64>,
     round_ms: Option<u64>,
     looked_ms: Option<u64>,
     is_store_checked: bool,
     is_stopping: bool,
     bases: Bases,
+    check: Check,
+    retention: Retention,
+    warnings: Vec<Warning>,
     mutation: InjectedMutation,
 }
 
@@ -123,22 +158,9 @@ fn has_passed(since_ms: Option<u64>, period_ms: u64, now_ms: u64) -> bool {
 }
 
 impl Shipper {
-    /// Creates the shipper of a member that has just started. All durable state is in the backup.
-    pub fn new(policy: Policy) -> Shipper {
-        Shipper {
-            policy,
-            status: Status::default(),
-            head: None,
-            last_logs: BTreeMap::new(),
-            goal: None,
-            awaited: None,
-            round_ms: None,
-            looked_ms: None,
-            is_store_checked: false,
-            is_stopping: false,
-            bases: Bases::default(),
-            mutation: InjectedMutation::default(),
-        }
+    /// Creates the shipper of a member that has just started. `position` is that of its last run, if it is known.
+    pub fn new(policy: Policy, position: Option<Position>) -> Shipper {
+        Shipper { policy, position, ..Shipper::default() }
     }
 
     /// Injects a bug. Has no effect without the feature `mutations` of `replica`.
@@ -148,23 +170,47 @@ impl Shipper {
 
     /// Returns what this member knows about the backup.
     pub fn status(&self) -> Status {
-        self.status
+        Status { problem: self.check.problem(), ..self.status }
+    }
+
+    /// Returns the last object of its history that this member has seen.
+    pub fn position(&self) -> Option<&Position> {
+        self.position.as_ref()
+    }
+
+    /// Returns the first entry that this member needs from its WAL to continue the backup.
+    pub fn needed_index(&self) -> u64 {
+        self.end.as_ref().map_or(0, |end| end.fingerprint.first_index)
+    }
+
+    /// Returns the warnings since the last call.
+    pub fn take_warnings(&mut self) -> Vec<Warning> {
+        std::mem::take(&mut self.warnings)
+    }
+
+    /// Lets the next step begin a round, because the WAL has grown much.
+    pub fn hurry(&mut self) {
+        (self.round_ms, self.looked_ms) = (None, None);
     }
 
     /// Ships at most one object of entries and one part of a base. Returns the time until the next step, in
     /// milliseconds. After an error, the caller waits for one interval.
     pub fn step(&mut self, archive: Archive<'_>, source: &mut dyn Source) -> Result<u64, Error> {
-        let uploaded = self.ship(archive, source).and_then(|()| self.upload_base(archive, source));
+        let shipped = self.ship(archive, source);
+        // The check and retention run even if the store is full. Retention frees space.
+        let checked = self.check(archive, source);
+        let uploaded = shipped.and_then(|()| self.upload_base(archive, source));
         if uploaded.is_err() {
             self.count_failure(source);
+            self.warn_if_purged(source, self.status.index);
         }
-        // Runs even if the store is full, because retention frees space.
-        let pruned = self.prune(archive, source.now_ms());
-        let (is_uploading, is_pruning) = (uploaded?, pruned?);
+        let pruned = self.prune(archive, source);
+        let (is_uploading, (), is_pruning) = (uploaded?, checked?, pruned?);
         if is_pruning || is_uploading || self.goal.is_some() {
             return Ok(0);
         }
-        Ok(self.policy.interval_ms.saturating_sub(source.now_ms().abs_diff(self.round_ms.unwrap_or(0))))
+        let round_ms = self.round_ms.map_or(0, |last_ms| last_ms.saturating_add(self.policy.interval_ms));
+        Ok(round_ms.min(self.check.due_ms).saturating_sub(source.steady_ms()))
     }
 
     /// Ships the remaining entries of a member that stops. A follower does too, because it may be the last one running.
@@ -184,13 +230,25 @@ impl Shipper {
     /// Returns whether this member could append a change that the backup should have by now.
     fn has_overdue_change(&self, source: &dyn Source) -> bool {
         let period_ms = self.policy.interval_ms.saturating_mul(OVERDUE_INTERVALS);
-        let is_overdue = |mark: &Mark| has_passed(Some(mark.time_ms), period_ms, source.now_ms());
-        self.head.is_some() && source.marks_after(self.status.index).first().is_some_and(is_overdue)
+        let is_overdue = |changed_ms| has_passed(Some(changed_ms), period_ms, source.steady_ms());
+        self.head.is_some() && source.changed_ms(self.status.index).is_some_and(is_overdue)
+    }
+
+    /// Warns once if this member should continue the backup after `index`, and cannot.
+    fn warn_if_purged(&mut self, source: &mut dyn Source, index: u64) {
+        if self.is_responsible(source)
+            && self.purged != Some(index)
+            && let Some(now) = source.mark().ok().filter(|now| (1..now.index).contains(&index))
+            && source.entries(index + 1, now, 1).is_ok_and(|entries| entries.is_empty())
+        {
+            self.purged = Some(index);
+            self.warnings.push(Warning::EntriesPurged(index));
+        }
     }
 
     fn ship(&mut self, archive: Archive<'_>, source: &mut dyn Source) -> Result<(), Error> {
         let has_lost_race = self.goal.is_some() && self.head.is_none();
-        if has_lost_race || has_passed(self.round_ms, self.policy.interval_ms, source.now_ms()) {
+        if has_lost_race || has_passed(self.round_ms, self.policy.interval_ms, source.steady_ms()) {
             self.begin_round(archive, source)?;
         }
         let Some(goal) = self.goal.take() else { return Ok(()) };
@@ -207,26 +265,29 @@ impl Shipper {
     fn begin_round(&mut self, archive: Archive<'_>, source: &mut dyn Source) -> Result<(), Error> {
         let Policy { interval_ms, .. } = self.policy;
         let standby_ms = interval_ms.saturating_mul(STANDBY_INTERVALS);
-        (self.goal, self.round_ms) = (None, Some(source.now_ms()));
+        let steady_ms = source.steady_ms();
+        (self.goal, self.round_ms) = (None, Some(steady_ms));
         let (now, is_responsible) = (source.mark()?, self.is_responsible(source));
         if now.index == self.status.index && self.status.base_ms.is_some() {
             return Ok(());
         }
-        let is_stale = has_passed(self.looked_ms, interval_ms.saturating_mul(RECHECK_INTERVALS), now.time_ms);
-        if is_responsible && self.status.is_shipping && self.head.is_some() && !is_stale {
+        // An object must not go into another store, or after an end that was lost.
+        if let Some(head) = self.head.as_ref().filter(|_| is_responsible && self.status.is_shipping)
+            && Error::collect(archive.contains(&head.position()), &mut Vec::new())? == Some(true)
+        {
             self.goal = Some(now);
             return Ok(());
         }
         let is_urgent = (self.is_stopping || self.has_overdue_change(source)) && !source.differs();
-        if !is_responsible && !is_urgent && !has_passed(self.looked_ms, standby_ms, now.time_ms) {
+        if !is_responsible && !is_urgent && !has_passed(self.looked_ms, standby_ms, steady_ms) {
             return Ok(());
         }
         // Time in which the store has failed does not count: the other members could not ship either.
         let (awaited, known_index) = (self.awaited.take(), self.status.index);
         let found = self.find_timeline(archive, source)?;
-        self.looked_ms = Some(now.time_ms);
-        let awaited = awaited.filter(|awaited| found.index < Some(awaited.index)).unwrap_or(now);
-        self.awaited = Some(awaited);
+        self.looked_ms = Some(steady_ms);
+        let awaited = awaited.filter(|(index, _)| found.index < Some(*index));
+        let (_, awaited_ms) = *self.awaited.insert(awaited.unwrap_or((now.index, steady_ms)));
         // If the timeline has grown since the last look, another member ships.
         if is_urgent && self.head.is_some() && (self.is_stopping || self.status.index == known_index) {
             self.goal = Some(now);
@@ -234,16 +295,16 @@ impl Shipper {
         }
         // A new timeline means a gap, so members whose WAL can continue the old one go first.
         let leaves_gap = self.head.is_none() && found.index.is_some();
+        if leaves_gap {
+            self.warn_if_purged(source, found.index.unwrap_or(0));
+        }
         let turns = u64::from(!self.is_responsible(source))
             + 2 * u64::from(source.differs())
             + 4 * u64::from(leaves_gap);
-        if has_passed(Some(awaited.time_ms), standby_ms.saturating_mul(turns), now.time_ms) {
+        if has_passed(Some(awaited_ms), standby_ms.saturating_mul(turns), steady_ms) {
             match self.head {
                 Some(_) => self.goal = Some(now),
-                // If the store was emptied, the old number may have objects that were written since.
-                None => {
-                    self.begin_timeline(archive, source, found.next_timeline.max(self.status.timeline + 1))?
-                }
+                None => self.begin_timeline(archive, source, found)?,
             }
         }
         Ok(())
@@ -263,6 +324,11 @@ impl Shipper {
             archive.check_conditional_writes()?;
             self.is_store_checked = true;
         }
+        let (mut clock, steady_ms) = (head.clock.clone(), source.steady_ms());
+        if number > 0 {
+            clock.elapsed_ms =
+                clock.elapsed_ms.saturating_add(self.ends.observe(head.position(), steady_ms).age_ms);
+        }
         let (timeline, fingerprint) = (head.timeline, head.fingerprint.extended(entries));
         let index = fingerprint.last_index;
         let mut marks = source.marks_after(head.link.index);
@@ -270,6 +336,7 @@ impl Shipper {
         marks.push(goal);
         marks.truncate(marks.partition_point(|mark| mark.index < index) + 1);
         let reached = marks.iter().rfind(|mark| mark.index <= index).copied().unwrap_or(head.reached);
+        let setback_ms = clock.note(number, head.reached, &marks);
         let Policy { cluster_id, options, retention_ms, .. } = self.policy;
         let entries = entries.iter().map(wal::codec::entry_to_proto).collect();
         let log = Log {
@@ -281,27 +348,41 @@ impl Shipper {
             retention_ms,
             marks,
             entries,
+            clock: Some(clock),
         };
-        let hash = archive.create(Name::Log { timeline, number }, source.random(), &log.encode_to_vec())?;
+        let name = Name::Log { timeline, number };
+        let hash = archive.create(name, source.random()?, &log.encode_to_vec())?;
         let hash = hash.or_else(|| self.mutation.is(Mutation::BackupIgnoresLostRace).then(Default::default));
         self.status.is_shipping = hash.is_some();
-        if let Some(hash) = hash {
-            self.set_position(timeline, index);
-            self.head = Some(Head {
-                timeline,
-                link: Link { number, index, hash },
-                fingerprint: log.fingerprint,
-                reached,
-            });
-        }
+        let Some(hash) = hash else {
+            // After a lost race, the next attempt has another name.
+            return if self.refused.replace(name) == Some(name) { Err(conflict(name)) } else { Ok(()) };
+        };
+        let head = Head::new(timeline, log, Link { number, index, hash });
+        self.ends.observe(head.position(), steady_ms);
+        self.set_end(head.clone());
+        self.head = Some(head);
+        self.warnings.extend(setback_ms.map(Warning::ClockSetBack));
         Ok(())
     }
 
-    fn set_position(&mut self, timeline: u64, index: u64) {
-        if timeline != self.status.timeline {
-            self.status.base_ms = None;
-            self.bases.forget();
+    fn set_end(&mut self, end: Head) {
+        if end.timeline != self.status.timeline {
+            self.forget_timeline();
         }
-        (self.status.timeline, self.status.index) = (timeline, index);
+        (self.status.timeline, self.status.index) = (end.timeline, end.link.index);
+        (self.position, self.end) = (Some(end.position()), Some(end));
     }
+
+    fn forget_timeline(&mut self) {
+        (self.end, self.status.base_ms, self.status.restorable) = (None, None, None);
+        (self.check.chain, self.check.defect, self.check.stalled) = Default::default();
+        self.bases.forget();
+    }
+}
+
+fn conflict(name: Name) -> Error {
+    Error::Failed(format!(
+        "the store reports a conflict for {name}, but does not list it; if this lasts, check the store"
+    ))
 }

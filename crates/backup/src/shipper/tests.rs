@@ -1,12 +1,13 @@
 //! Checks when a follower ships. The simulator checks what is shipped.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use raft::{Index, Term};
 
 use super::*;
-use crate::{Keys, Objects};
+use crate::{Keys, Listed, Objects};
 
 const INTERVAL_MS: u64 = 10;
 
@@ -20,13 +21,13 @@ impl Objects for Memory {
     fn get(&self, name: &str) -> Result<Option<Bytes>, Error> {
         Ok(self.0.borrow().get(name).cloned())
     }
-    fn list(&self, dir: &str, after: &str) -> Result<Vec<String>, Error> {
+    fn list(&self, dir: &str, after: &str) -> Result<Vec<Listed>, Error> {
         Ok(self
             .0
             .borrow()
             .keys()
             .filter(|name| name.starts_with(dir) && name.as_str() > after)
-            .cloned()
+            .map(|name| Listed { name: name.clone(), stamp: 0 })
             .collect())
     }
     fn delete(&self, _: &[String]) -> Result<(), Error> {
@@ -45,11 +46,20 @@ fn mark(index: u64) -> Mark {
 }
 
 impl Source for Member {
+    fn steady_ms(&self) -> u64 {
+        self.now_ms()
+    }
+    fn changed_ms(&self, index: u64) -> Option<u64> {
+        self.marks_after(index).first().map(|mark| mark.time_ms)
+    }
+    fn peer_positions(&mut self) -> Vec<(String, Position)> {
+        Vec::new()
+    }
     fn now_ms(&self) -> u64 {
         mark(self.index).time_ms
     }
-    fn random(&mut self) -> [u8; 32] {
-        [0; 32]
+    fn random(&mut self) -> Result<[u8; 32], Error> {
+        Ok([0; 32])
     }
     fn is_leader(&self) -> bool {
         self.is_leader
@@ -92,8 +102,9 @@ fn follow(archive: Archive<'_>, last: u64) -> Shipper {
         base_interval_ms: u64::MAX,
         retention_ms: 0,
         object_bytes: 1 << 20,
+        sample_bytes: 1 << 20,
     };
-    let (mut leader, mut follower) = (Shipper::new(policy), Shipper::new(policy));
+    let (mut leader, mut follower) = (Shipper::new(policy, None), Shipper::new(policy, None));
     for index in 1..=last {
         follower.step(archive, &mut Member { index, is_leader: false }).unwrap();
         leader.step(archive, &mut Member { index, is_leader: true }).unwrap();
@@ -120,4 +131,36 @@ fn stopping_follower_ships_the_remaining_entries() {
     let mut follower = follow(archive, 10);
     follower.finish(archive, &mut Member { index: 11, is_leader: false }).unwrap();
     assert_eq!(follower.status().index, 11);
+}
+
+/// Answers each upload with a conflict, and keeps nothing.
+struct Conflicting<'a>(&'a Memory);
+
+impl Objects for Conflicting<'_> {
+    fn create(&self, _: &str, _: Bytes) -> Result<bool, Error> {
+        Ok(false)
+    }
+    fn get(&self, name: &str) -> Result<Option<Bytes>, Error> {
+        self.0.get(name)
+    }
+    fn list(&self, dir: &str, after: &str) -> Result<Vec<Listed>, Error> {
+        self.0.list(dir, after)
+    }
+    fn delete(&self, names: &[String]) -> Result<(), Error> {
+        self.0.delete(names)
+    }
+}
+
+#[test]
+fn conflict_without_a_winner_is_an_error_and_not_repeated_at_once() {
+    let (memory, keys) = (Memory::default(), &Keys::default());
+    let mut shipper = follow(Archive { objects: &memory, keys }, 10);
+    let mut step = || {
+        shipper.step(
+            Archive { objects: &Conflicting(&memory), keys },
+            &mut Member { index: 11, is_leader: true },
+        )
+    };
+    assert_eq!(step(), Ok(0));
+    assert!(step().unwrap_err().to_string().contains("conflict"));
 }

@@ -2,9 +2,10 @@
 
 use replica::Mutation;
 
-use super::{Head, Shipper, Source};
+use super::{Head, Shipper, Source, Warning, has_passed};
+use crate::name::Name;
 use crate::record::{Fingerprint, Link, Log};
-use crate::{Archive, Error};
+use crate::{Archive, Error, Position};
 
 /// Number of entries within which a new timeline looks for the last request.
 const LOOKBACK_MAX: u64 = 256;
@@ -12,7 +13,9 @@ const LOOKBACK_MAX: u64 = 256;
 pub(super) struct Found {
     /// The last index of the timeline that has, or may have, the history of this member.
     pub index: Option<u64>,
-    pub next_timeline: u64,
+    next_timeline: u64,
+    /// The highest revision in another history, and its timeline.
+    other: Option<(i64, u64)>,
 }
 
 enum History {
@@ -31,41 +34,62 @@ impl Shipper {
     ) -> Result<Found, Error> {
         self.head = None;
         let timelines = archive.timelines()?;
-        let mut found = Found { index: None, next_timeline: timelines.last().map_or(1, |last| last + 1) };
-        self.last_logs.retain(|timeline, _| timelines.contains(timeline));
+        let mut found =
+            Found { index: None, next_timeline: timelines.last().map_or(1, |last| last + 1), other: None };
+        self.ends.retain(&timelines);
+        self.report_lost_position(source, |known| !timelines.contains(&known.timeline));
         for timeline in timelines.into_iter().rev() {
-            let number = archive.last_log(timeline, self.last_logs.remove(&timeline).unwrap_or(0))?;
+            let number = archive.last_log(timeline, self.ends.number(timeline))?;
             let (log, link) = match archive.log(timeline, number) {
                 Ok(last) => last,
-                Err(Error::Damaged { .. }) => {
+                Err(error @ (Error::Damaged { .. } | Error::Archived(_))) => {
+                    if self.position.take_if(|known| known.timeline == timeline).is_some() {
+                        self.report_loss(Warning::Broken(error));
+                    }
                     found.index.get_or_insert(0);
                     continue;
                 }
                 // The key of an old timeline may be retired. Without that of the newest, this member is misconfigured.
-                Err(Error::Unreadable(_)) if timeline + 1 < found.next_timeline => continue,
+                Err(Error::Unreadable { .. }) if timeline + 1 < found.next_timeline => continue,
                 Err(error) => return Err(error),
             };
-            self.last_logs.insert(timeline, number);
-            let index = link.index;
-            match self.compare(&log, source)? {
-                History::Other => continue,
-                History::Same => {
-                    self.head =
-                        Some(Head { timeline, link, fingerprint: log.fingerprint, reached: log.reached });
+            self.report_lost_position(source, |known| {
+                known.timeline == timeline && known.link.number >= number && known.link != link
+            });
+            self.ends.observe(Position { timeline, link: link.clone() }, source.steady_ms());
+            let (index, history) = (link.index, self.compare(&log, source)?);
+            let end = Head::new(timeline, log, link);
+            match history {
+                History::Other => {
+                    found.other = found.other.max(Some((end.reached.revision, timeline)));
+                    continue;
                 }
+                History::Same => self.head = Some(end.clone()),
                 // A member that has caught up from a snapshot has nothing to add to a timeline that ends with its state.
-                History::Unknown if !log.reached.has_state_of(source.mark()?) => {
+                History::Unknown if !end.reached.has_state_of(source.mark()?) => {
                     found.index = found.index.max(Some(index));
                     continue;
                 }
                 History::Unknown => {}
             }
-            self.set_position(timeline, index);
-            self.read_newest_base(archive)?;
+            self.set_end(end);
+            self.read_newest_base(archive, source).inspect_err(|_| self.head = None)?;
             return Ok(Found { index: Some(index), ..found });
         }
         self.status.is_shipping = false;
+        self.forget_timeline();
         Ok(found)
+    }
+
+    /// Drops all that this member knows about the store if the store has lost the last object that it has seen.
+    fn report_lost_position(&mut self, source: &mut dyn Source, is_lost: impl Fn(&Position) -> bool) {
+        if let Some(known) = self.position.take_if(|known| is_lost(known)) {
+            self.cancel_base(source);
+            self.forget_timeline();
+            (self.retention, self.is_store_checked, self.round_ms) = Default::default();
+            self.status.timeline = known.timeline;
+            self.report_loss(Warning::StoreChanged(known.name().to_string()));
+        }
     }
 
     fn compare(&self, log: &Log, source: &mut dyn Source) -> Result<History, Error> {
@@ -99,9 +123,22 @@ impl Shipper {
         &mut self,
         archive: Archive<'_>,
         source: &mut dyn Source,
-        timeline: u64,
+        found: Found,
     ) -> Result<(), Error> {
+        // A store that keeps nothing must not get a new base in each round.
+        if !has_passed(self.timeline_begun_ms, self.policy.check_interval_ms(), source.steady_ms()) {
+            return Ok(());
+        }
         source.linearize()?;
+        let mut timeline = found.next_timeline.max(self.status.timeline + 1);
+        for name in archive.stamps("", "")?.into_keys() {
+            // Another member was faster.
+            if matches!(name, Name::Log { timeline, number: 0 } if timeline >= found.next_timeline) {
+                return Ok(());
+            }
+            // A timeline that has lost its object 0 keeps its number.
+            timeline = timeline.max(name.timeline() + 1);
+        }
         let now = source.mark()?;
         for first in (now.index.saturating_sub(LOOKBACK_MAX) + 1..=now.index).rev() {
             let entries = source.entries(first, now, usize::MAX)?;
@@ -111,14 +148,19 @@ impl Shipper {
             }
             if fingerprint.first_index != 0 {
                 let link = Link { index: now.index, ..Link::default() };
-                return self.append(
-                    archive,
-                    source,
-                    0,
-                    Head { timeline, link, fingerprint, reached: now },
-                    &[],
-                    now,
-                );
+                let head = Head { timeline, link, fingerprint, reached: now, ..Head::default() };
+                let is_displaced = self.position.is_some() && found.index.is_none();
+                self.append(archive, source, 0, head, &[], now)?;
+                if self.head.is_some() {
+                    self.timeline_begun_ms = Some(source.steady_ms());
+                    let other = found.other.filter(|(revision, _)| is_displaced || *revision > now.revision);
+                    self.warnings.extend(
+                        other.map(|(revision, timeline)| Warning::OtherHistory { timeline, revision }),
+                    );
+                    self.warnings
+                        .extend(found.index.map(|_| Warning::Gap { timeline, revision: now.revision }));
+                }
+                return Ok(());
             }
         }
         Err(Error::Failed("the WAL has no recent request; write any key to begin the backup".into()))

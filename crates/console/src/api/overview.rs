@@ -86,6 +86,7 @@ fn backup(sample: &Sample) -> Value {
         () if metrics().next().is_none() => "unknown",
         () if metrics().all(|metrics| metrics.sum(BACKUP_LAG).is_none()) => "unsupported",
         () if lag_s > BACKUP_LAG_MAX_S || base == 0.0 && failures > 0.0 => "failing",
+        () if max("balsa_backup_problem") > 0.0 => "failing",
         () if base > 0.0 => "running",
         () if lag_s > 0.0 => "starting",
         () => "off",

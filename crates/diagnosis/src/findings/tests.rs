@@ -68,6 +68,7 @@ fn nothing_is_found_in_a_healthy_cluster() {
 #[test]
 fn lagging_backup_is_found() {
     assert_eq!(metrics("balsa_backup_lag_seconds 40"), "");
+    assert!(metrics("balsa_backup_lag_seconds 0\nbalsa_backup_problem 1").contains("the backup fails"));
     assert_eq!(
         metrics("balsa_backup_lag_seconds 400"),
         "Warning: m3 reports that the backup is 400 s behind.\n"

@@ -9,7 +9,7 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 /// Settings of the continuous backup, which exists only in Balsa.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Backup {
-    /// `file:///DIR` or `s3://BUCKET/PREFIX`. Empty disables the backup.
+    /// `file:///DIR`, or `BUCKET/PREFIX` after `s3://`, `gs://` or `az://`. Empty disables the backup.
     pub url: String,
     /// File with the keys that encrypt the backup.
     pub key_file: String,

@@ -11,6 +11,7 @@ use grpc::server::Service;
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use logging as log;
+use prost::Message;
 
 use super::peer_requests::{self, with_cluster_id};
 use super::{method_not_allowed, text_response, typed_response, version};
@@ -20,7 +21,7 @@ use crate::peer::codec::{Kind, MESSAGE_BYTES_MAX};
 use crate::peer::identity::{self, header_str};
 use crate::peer::snapshot::ReceiveError;
 use crate::peer::stream_writer::Stream;
-use crate::peer::{client, comparison, parse_id, space};
+use crate::peer::{backup, client, comparison, parse_id, space};
 
 /// Timeout for the body of a message. The timeout between two chunks is the same as on a stream.
 const BODY_TIMEOUT: Duration = Duration::from_secs(300);
@@ -55,6 +56,7 @@ async fn handle(
             super::comparison::serve(member, request.into_parts().0).await
         }
         path if path.starts_with(space::PREFIX) => super::space::serve(member, request.into_parts().0).await,
+        backup::PATH => backup_position(member, &request),
         _ => peer_requests::serve(member, request).await,
     }
 }
@@ -199,6 +201,17 @@ fn members(member: &Member, method: &Method) -> Response<Body> {
     }
     let list = store::members_to_json(member.store.members().list.values());
     with_cluster_id(member, typed_response(StatusCode::OK, "application/json", list))
+}
+
+fn backup_position(member: &Member, request: &Request<Incoming>) -> Response<Body> {
+    if request.method() != Method::POST {
+        return method_not_allowed("POST");
+    }
+    if let Err(reason) = member.peers.identity().check(request.headers()) {
+        return error_response(StatusCode::PRECONDITION_FAILED, reason);
+    }
+    let position = member.backup.position.lock().as_ref().map(Message::encode_to_vec);
+    typed_response(StatusCode::OK, "application/protobuf", position.unwrap_or_default())
 }
 
 fn probing() -> Response<Body> {

@@ -254,6 +254,7 @@ fn peer_dependencies(
             cluster_id: ids.cluster,
             version: bootstrap::announced_version(config),
             urls: config.advertise_peer_urls.iter().map(ToString::to_string).collect(),
+            origin: initial::origin::read(&*parts.disk, &config.member_dir()),
         },
         dialer: parts.dialer.clone(),
         files: snapshot::Files {
@@ -326,7 +327,16 @@ fn snapshot_files(parts: &Parts, snapshot_index: Index) -> SnapshotFiles {
         segments: usize::try_from(config.max_wals).unwrap_or(usize::MAX),
         snapshots: usize::try_from(config.max_snapshots).unwrap_or(usize::MAX),
     };
-    SnapshotFiles::new(parts.disk.clone(), config.wal_path(), config.snap_path(), retention, snapshot_index)
+    let mut files = SnapshotFiles::new(
+        parts.disk.clone(),
+        config.wal_path(),
+        config.snap_path(),
+        retention,
+        snapshot_index,
+    );
+    // The backup starts later, and may need any entry.
+    files.push(FileJob::Hold((!config.backup.url.is_empty()).then_some(Index(0))));
+    files
 }
 
 fn node_config(config: &Settings, id: u64, snapshot_index: Index) -> node::Config {

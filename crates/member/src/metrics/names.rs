@@ -59,6 +59,12 @@ metrics! {
         "Age of the oldest change that this member does not know to be restorable from the backup, or 0.";
     balsa_backup_last_base_timestamp_seconds: Gauge = "gauge" Gauge::default(),
         "Unix time of the newest base of the backup, or 0.";
+    balsa_backup_losses_total: Counter = "counter" Counter::default(),
+        "The total number of times that this member has found objects of the backup lost or damaged, or has left a gap.";
+    balsa_backup_problem: Gauge = "gauge" Gauge::default(),
+        "1 while the backup fails, is broken, or is not shared by the members, otherwise 0.";
+    balsa_backup_restorable_timestamp_seconds: Gauge = "gauge" Gauge::default(),
+        "Unix time up to which the last check of this member has found the backup restorable, or 0.";
     balsa_data_damaged: Gauge = "gauge" Gauge::default(),
         "1 if the data of this member is unreadable or differs from that of a quorum, otherwise 0.";
     balsa_data_disputed: Gauge = "gauge" Gauge::default(),

@@ -1,4 +1,4 @@
-//! The headers with which members identify themselves in requests to each other, and their checks. Both are etcd's.
+//! The headers with which members identify themselves in requests to each other, and their checks.
 
 use http::{HeaderMap, HeaderValue};
 use raft::MemberId;
@@ -26,6 +26,8 @@ pub const PEER_URLS: &str = "x-peerurls";
 pub const RAFT_TO: &str = "x-raft-to";
 /// Header of a stream's response with a number that changes at each start of the member.
 pub const INCARNATION: &str = "x-balsa-incarnation";
+/// Header with the [`initial::origin`] of a restored sender.
+const ORIGIN: &str = "x-balsa-restored";
 
 /// Identity of this member, as it is sent to other members.
 #[derive(Clone, Debug)]
@@ -38,6 +40,8 @@ pub struct Identity {
     pub version: &'static str,
     /// Advertised peer URLs.
     pub urls: Vec<String>,
+    /// The state that a restore has given this member.
+    pub origin: Option<String>,
 }
 
 /// Why a request of another member is refused.
@@ -48,6 +52,8 @@ pub enum Incompatible {
     Version,
     #[error("cluster ID mismatch")]
     Cluster,
+    #[error("the members were restored to different states")]
+    Origin,
 }
 
 impl Identity {
@@ -60,14 +66,14 @@ impl Identity {
             (CLUSTER_ID, format!("{:x}", self.cluster_id)),
             (PEER_URLS, self.urls.join(",")),
         ];
-        for (name, value) in values {
+        for (name, value) in values.into_iter().chain(self.origin.clone().map(|origin| (ORIGIN, origin))) {
             if let Ok(value) = HeaderValue::from_str(&value) {
                 headers.insert(name, value);
             }
         }
     }
 
-    /// Checks that the sender of a request has the same cluster id and a compatible version.
+    /// Checks that the sender of a request has the same cluster id and origin, and a compatible version.
     pub fn check(&self, headers: &HeaderMap) -> Result<(), Incompatible> {
         let theirs = header_str(headers, SERVER_VERSION);
         let theirs_min = header_str(headers, MIN_VERSION);
@@ -95,6 +101,19 @@ impl Identity {
         if header_str(headers, CLUSTER_ID) != format!("{:x}", self.cluster_id) {
             log_refusal("request cluster ID mismatch");
             return Err(Incompatible::Cluster);
+        }
+        if let Some(own) =
+            self.origin.as_ref().filter(|own| initial::origin::differ(own, header_str(headers, ORIGIN)))
+        {
+            log::error!(
+                "refused a member that was restored to a different state; restore the odd one again, from the same \
+                 source and with the same flags as the others",
+                "local-member-id" = self.id.to_string(),
+                "local-member-restored" = own.clone(),
+                "remote-peer-id" = header_str(headers, SERVER_FROM).to_owned(),
+                "remote-peer-restored" = header_str(headers, ORIGIN).to_owned()
+            );
+            return Err(Incompatible::Origin);
         }
         Ok(())
     }
@@ -126,6 +145,7 @@ mod tests {
             cluster_id: 0xc,
             version,
             urls: vec!["http://a:1".into(), "http://b:2".into()],
+            origin: None,
         }
     }
 

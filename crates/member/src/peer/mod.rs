@@ -8,6 +8,7 @@
 //! The limits of all queues are in docs/bounds.md. If a queue is full, messages are dropped and the peer is reported to
 //! the node as unreachable.
 
+pub mod backup;
 pub mod client;
 pub mod codec;
 pub mod comparison;
@@ -24,9 +25,11 @@ pub mod stream_writer;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 use std::time::Instant;
 
 use backend::SnapshotSource;
+use bytes::Bytes;
 use golang::Url;
 use golang::hex;
 use logging as log;
@@ -50,6 +53,10 @@ use codec::LastEntries;
 pub use failure_detector::FailureDetector;
 use identity::Identity;
 pub use peer_state::Peer;
+
+/// Limits on [`Peers::ask`].
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+const ANSWER_BYTES_MAX: usize = 4096;
 
 /// Limit on the messages of the raft and the WAL thread that wait for [`Peers::dispatch`].
 const OUTGOING_MAX: usize = 16 * 1024;
@@ -133,6 +140,29 @@ impl Peers {
     /// Returns the identity of this member.
     pub fn identity(&self) -> &Identity {
         &self.0.deps.identity
+    }
+
+    /// Sends a short request that only Balsa serves, and returns the body of the response.
+    async fn ask(&self, to: &store::Member, path: &str) -> Result<Bytes, String> {
+        let mut failure = String::new();
+        for url in &to.peer_urls {
+            let mut request =
+                http::Request::post(path).body(Bytes::new()).map_err(|error| error.to_string())?;
+            self.identity().add_headers(request.headers_mut());
+            match self.dialer().request(url, request, ANSWER_BYTES_MAX, ANSWER_TIMEOUT).await {
+                Ok(response) => {
+                    return match response.status() {
+                        http::StatusCode::OK => Ok(response.into_body()),
+                        http::StatusCode::NOT_FOUND => {
+                            Err(format!("{url} runs Go etcd or an older version of Balsa"))
+                        }
+                        _ => Err(String::from_utf8_lossy(response.body()).trim().to_owned()),
+                    };
+                }
+                Err(error) => failure = error.to_string(),
+            }
+        }
+        Err(failure)
     }
 
     /// Returns the value of the header [`identity::INCARNATION`].

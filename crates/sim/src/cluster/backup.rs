@@ -2,14 +2,17 @@
 //!
 //! The store already has the backup of another cluster with the same cluster id, as after a restore. That backup must
 //! stay restorable too.
+//!
+//! Wall clocks jump in all runs. In half of them the store also loses data. Whenever a member calls a state restorable, the
+//! state is restored. In the other half, no member may report a loss.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, mpsc};
 
 use backend::SnapshotSource;
 use backup::{
-    ApplyOptions, Archive, Catalog, Error, Keys, Mark, Marks, Objects, Policy, Replay, Scratch, Shipper,
-    Source, Span, Target,
+    ApplyOptions, Archive, Catalog, Error, Keys, Mark, Marks, Objects, Policy, Position, Replay, Scratch,
+    Shipper, Source, Span, Target, Warning,
 };
 use disk::MemDisk;
 use raft::{Entry, Index, Role, Term};
@@ -25,6 +28,8 @@ use crate::rng::Rng;
 
 const INTERVAL_MS: u64 = 100;
 const RETENTION_MS: u64 = 6000;
+/// The Unix time at which a run begins.
+const EPOCH_MS: u64 = 1 << 40;
 /// Steps of each shipper after the faults. A base needs one for each of its small parts.
 const SETTLE_STEPS: u64 = 400;
 /// Steps of the earlier cluster.
@@ -35,7 +40,15 @@ pub(super) struct Backup {
     bucket: Bucket,
     keys: Keys,
     shippers: BTreeMap<u64, (Shipper, Local)>,
-    /// The wall clock is ahead of the simulated time by this much.
+    /// Whether the store loses data.
+    is_forgetful: bool,
+    /// The error of the wall clock of each member.
+    clock_errors_ms: BTreeMap<u64, i64>,
+    /// What each member keeps across restarts.
+    positions: BTreeMap<u64, Position>,
+    /// The time at which each entry was first seen as committed.
+    committed_ms: Vec<u64>,
+    /// The steady clock is ahead of the simulated time by this much.
     clock_offset_ms: u64,
     /// The last timeline and the history of the earlier cluster.
     earlier: Option<(u64, Ledger)>,
@@ -53,7 +66,9 @@ struct ProcessSource<'a> {
     disk: &'a MemDisk,
     local: &'a mut Local,
     rng: &'a mut Rng,
+    steady_ms: u64,
     now_ms: u64,
+    peers: Vec<(String, Position)>,
     committed: u64,
     differs: bool,
     halt: Option<Halt>,
@@ -66,8 +81,7 @@ impl Backup {
         let mut world = World::new(!seed, None, false)?;
         // Real request ids contain the time, so no request of two clusters is the same.
         world.clients.next_id = 1 << 20;
-        world.backup =
-            Some(Backup { bucket, keys, shippers: BTreeMap::new(), clock_offset_ms: 0, earlier: None });
+        world.backup = Some(Backup::with(bucket, keys));
         world.run_with_faults(EARLIER_STEPS)?;
         let backup = world.backup.take().ok_or("no backup")?;
         backup.bucket.stop_faults();
@@ -75,11 +89,55 @@ impl Backup {
         // During an outage at the start, the new cluster passes the last index of the earlier one.
         backup.bucket.failure_interval.set(seed % 2);
         Ok(Backup {
-            shippers: BTreeMap::new(),
+            is_forgetful: seed % 4 >= 2,
             clock_offset_ms: world.now_ms(),
             earlier: Some((timelines, world.ledger)),
-            ..backup
+            ..Backup::with(backup.bucket, backup.keys)
         })
+    }
+
+    fn with(bucket: Bucket, keys: Keys) -> Backup {
+        let (shippers, is_forgetful, clock_errors_ms, positions, committed_ms, clock_offset_ms, earlier) =
+            Default::default();
+        Backup {
+            bucket,
+            keys,
+            shippers,
+            is_forgetful,
+            clock_errors_ms,
+            positions,
+            committed_ms,
+            clock_offset_ms,
+            earlier,
+        }
+    }
+
+    /// Restores a state as an operator would, and compares it with the model. Returns its index.
+    fn restore(&self, ledger: &Ledger, timeline: u64, target: Target) -> Result<u64, Error> {
+        let archive = Archive { objects: &self.bucket.frozen(), keys: &self.keys };
+        let catalog = Catalog::read(archive)?;
+        let replay =
+            Replay::to(archive, catalog.select(Some(timeline), target)?, target, &scratch(), &mut |_| ())?;
+        let found = Model::from_store(&replay.store().reader());
+        found.and_then(|found| ledger.check_model(replay.mark().index, &found)).map_err(Error::Failed)?;
+        Ok(replay.mark().index)
+    }
+
+    /// Checks that retention has left all states of the period, by the true time.
+    fn check_retention(&self, now_ms: u64) -> Result<(), Error> {
+        let archive = Archive { objects: &self.bucket.frozen(), keys: &self.keys };
+        let earlier = self.earlier.as_ref().map_or(0, |(last, _)| *last);
+        for span in Catalog::read(archive)?.spans.iter().filter(|span| span.timeline > earlier) {
+            if self.committed_ms[span.first.index as usize] + RETENTION_MS > now_ms
+                && archive.objects.get(&format!("{:06}/bases/00000001", span.timeline))?.is_none()
+            {
+                return Err(Error::Failed(format!(
+                    "retention has deleted a base of timeline {} too early",
+                    span.timeline
+                )));
+            }
+        }
+        Ok(())
     }
 
     /// Drops the shipper of a process, and the files that it has pinned.
@@ -90,9 +148,7 @@ impl Backup {
     /// Checks all spans. Returns them, and the number of states that were compared.
     fn check(&self, ledger: &Ledger, rng: &mut Rng) -> Result<(Vec<Span>, u64), Error> {
         let archive = Archive { objects: &self.bucket, keys: &self.keys };
-        let scratch =
-            Scratch { disk: Arc::new(MemDisk::new(0)), path: "/db".into(), options: boot::backend_options() };
-        let catalog = Catalog::read(archive)?;
+        let (scratch, catalog) = (scratch(), Catalog::read(archive)?);
         backup::verify(archive, &catalog, &scratch, &mut |_| ())?.problems.pop().map_or(Ok(()), Err)?;
         let mut states = 0;
         for span in &catalog.spans {
@@ -126,12 +182,27 @@ impl Backup {
     }
 }
 
+fn scratch() -> Scratch {
+    Scratch { disk: Arc::new(MemDisk::new(0)), path: "/db".into(), options: boot::backend_options() }
+}
+
 impl World {
-    /// Sometimes changes the health of the store, or steps a shipper.
+    /// Sometimes changes the health of the store or a clock, or steps a shipper.
     pub fn step_backup(&mut self) -> Result<(), String> {
         let Some(backup) = &self.backup else { return Ok(()) };
         if self.rng.once_in(2000) {
             backup.bucket.failure_interval.set(*self.rng.pick(&[0, 100, 30, 10, 1]));
+        }
+        if backup.is_forgetful && self.faults_enabled && self.rng.once_in(700) {
+            let loss = backup.bucket.forget();
+            self.trace(0, || format!("backup: the store {loss}"));
+        }
+        if self.rng.once_in(500)
+            && let Some((id, backup)) = self.random_running_member().zip(self.backup.as_mut())
+        {
+            backup
+                .clock_errors_ms
+                .insert(id, *self.rng.pick(&[0, 0, 0, 300, -5000, 5000, -1 << 32, 1 << 32]));
         }
         match self.random_running_member().filter(|_| self.rng.once_in(10)) {
             Some(id) if self.members[&id].paused_until_ms <= self.now_ms() => self.step_shipper(id),
@@ -145,16 +216,22 @@ impl World {
             return Ok(());
         };
         let Some(process) = &mut member.process else { return Ok(()) };
+        let peers = backup.shippers.iter().filter(|(other, _)| **other != id);
+        let peers = peers
+            .filter_map(|(other, (shipper, _))| Some((other.to_string(), shipper.position()?.clone())))
+            .collect();
         let (shipper, local) = backup.shippers.entry(id).or_insert_with(|| {
             let options = boot::store_options(id);
-            let mut shipper = Shipper::new(Policy {
+            let policy = Policy {
                 cluster_id: options.cluster_id,
                 options: ApplyOptions::new(&options),
                 interval_ms: INTERVAL_MS,
                 base_interval_ms: RETENTION_MS / 3,
                 retention_ms: RETENTION_MS,
                 object_bytes: 16 << 10,
-            });
+                sample_bytes: 1 << 20,
+            };
+            let mut shipper = Shipper::new(policy, backup.positions.get(&id).cloned());
             shipper.inject(self.mutation);
             (
                 shipper,
@@ -163,6 +240,8 @@ impl World {
         });
         local.copy.take_if(|_| self.faults_enabled && self.rng.once_in(100));
         let (now_ms, before) = (now_ms + backup.clock_offset_ms, shipper.status());
+        backup.committed_ms.resize(committed as usize + 1, now_ms);
+        let deleted = backup.bucket.deleted.get();
         // Each member believes for a while that its database differs.
         let differs = self.faults_enabled && (now_ms / 3000 + id).is_multiple_of(7)
             || process.applier.database().standing().is_suspect();
@@ -171,16 +250,36 @@ impl World {
             disk: &member.disk,
             local,
             rng: &mut self.rng,
-            now_ms,
+            steady_ms: now_ms,
+            now_ms: (EPOCH_MS + now_ms).saturating_add_signed(*backup.clock_errors_ms.entry(id).or_default()),
+            peers,
             committed,
             differs,
             halt: None,
         };
         let result = shipper.step(Archive { objects: &backup.bucket, keys: &backup.keys }, &mut source);
-        let (halt, status) = (source.halt, shipper.status());
-        if status != before || result.is_err() {
-            self.trace(id, || format!("backup: {status:?}, {result:?}"));
+        let (halt, status, warnings) = (source.halt, shipper.status(), shipper.take_warnings());
+        let mut verdict = Ok(());
+        if let Some(claim) = status.restorable.filter(|_| status.restorable != before.restorable) {
+            backup.positions.extend(shipper.position().map(|position| (id, position.clone())));
+            verdict = backup.restore(&self.ledger, status.timeline, Target::Index(claim.index)).map(drop);
+            self.summary.restored_states += 1;
         }
+        if !backup.is_forgetful {
+            let is_false = |warning: &&Warning| {
+                matches!(warning, Warning::Unshared(_))
+                    || warning.is_loss() && !matches!(warning, Warning::Gap { .. })
+            };
+            if let Some(warning) = warnings.iter().find(is_false) {
+                verdict = Err(Error::Failed(format!("false alarm: {warning}")));
+            } else if backup.bucket.deleted.get() > deleted {
+                verdict = verdict.and(backup.check_retention(now_ms));
+            }
+        }
+        if status != before || result.is_err() || !warnings.is_empty() {
+            self.trace(id, || format!("backup: {status:?}, {result:?}, {warnings:?}"));
+        }
+        verdict.map_err(|error| format!("backup after {status:?}: {error}"))?;
         halt.map_or(Ok(()), |halt| self.handle_exit(id, halt))
     }
 
@@ -188,14 +287,11 @@ impl World {
     pub fn check_backup(&mut self) -> Result<Option<u64>, String> {
         let Some(backup) = &self.backup else { return Ok(None) };
         backup.bucket.stop_faults();
+        if backup.is_forgetful {
+            return Ok(None);
+        }
         let (spans, states) =
             backup.check(&self.ledger, &mut self.rng).map_err(|error| format!("backup: {error}"))?;
-        let now_ms = self.now_ms() + backup.clock_offset_ms;
-        for span in spans.iter().filter(|span| span.first.time_ms + RETENTION_MS > now_ms) {
-            if backup.bucket.get(&format!("{:06}/bases/00000001", span.timeline)) == Ok(None) {
-                return Err(format!("retention has deleted a base of timeline {} too early", span.timeline));
-            }
-        }
         self.summary.restored_states += states;
         self.summary.expired_objects = backup.bucket.deleted.get();
         Ok(spans.last().map(|span| span.last.index))
@@ -211,7 +307,14 @@ impl World {
                 .into_iter()
                 .try_for_each(|id| self.step_shipper(id))?;
         }
-        match (self.check_backup()?, self.ledger.committed_count()) {
+        let mut last = self.check_backup()?;
+        if let Some(backup) = self.backup.as_ref().filter(|backup| backup.is_forgetful) {
+            let statuses = backup.shippers.values().map(|(shipper, _)| shipper.status());
+            let claim = statuses.filter_map(|status| Some((status.restorable?.index, status.timeline))).max();
+            let restored = claim.map(|(_, timeline)| backup.restore(&self.ledger, timeline, Target::Latest));
+            last = restored.transpose().map_err(|error| format!("the backup has not healed: {error}"))?;
+        }
+        match (last, self.ledger.committed_count()) {
             (Some(last), committed) if last == committed => Ok(()),
             // Disputed members give no base to a new timeline.
             _ if self.disputes_with_lost_member() => Ok(()),
@@ -221,12 +324,16 @@ impl World {
 }
 
 impl Source for ProcessSource<'_> {
+    fn steady_ms(&self) -> u64 {
+        self.steady_ms
+    }
+
     fn now_ms(&self) -> u64 {
         self.now_ms
     }
 
-    fn random(&mut self) -> [u8; 32] {
-        std::array::from_fn(|_| self.rng.next() as u8)
+    fn random(&mut self) -> Result<[u8; 32], Error> {
+        Ok(std::array::from_fn(|_| self.rng.next() as u8))
     }
 
     fn is_leader(&self) -> bool {
@@ -241,12 +348,20 @@ impl Source for ProcessSource<'_> {
         let store = self.process.store();
         let (index, term) = (store.consistent_index(), store.consistent_term());
         let mark = Mark { index, term, revision: store.revision(), time_ms: self.now_ms };
-        self.local.marks.add(mark);
+        self.local.marks.add(mark, self.steady_ms);
         Ok(mark)
     }
 
     fn marks_after(&self, index: u64) -> Vec<Mark> {
-        self.local.marks.after(index).to_vec()
+        self.local.marks.after(index)
+    }
+
+    fn changed_ms(&self, index: u64) -> Option<u64> {
+        self.local.marks.changed_ms(index)
+    }
+
+    fn peer_positions(&mut self) -> Vec<(String, Position)> {
+        self.peers.clone()
     }
 
     fn linearize(&mut self) -> Result<(), Error> {

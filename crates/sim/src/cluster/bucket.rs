@@ -1,9 +1,10 @@
-//! A simulated object store. Requests fail before or after they take effect, or take effect much later.
+//! A simulated object store. Requests fail before or after they take effect, or take effect much later. The store
+//! can also lose and change objects, go back in time, and be exchanged.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
-use backup::{Error, Objects};
+use backup::{Error, Listed, Objects};
 use bytes::Bytes;
 
 use crate::rng::Rng;
@@ -13,6 +14,8 @@ pub(super) struct Bucket {
     pub failure_interval: Cell<u64>,
     pub deleted: Cell<u64>,
     objects: RefCell<BTreeMap<String, Bytes>>,
+    /// An earlier state, or another store.
+    other: RefCell<BTreeMap<String, Bytes>>,
     /// Uploads whose clients have given up.
     delayed: RefCell<Vec<(String, Bytes)>>,
     rng: RefCell<Rng>,
@@ -20,13 +23,49 @@ pub(super) struct Bucket {
 
 impl Bucket {
     pub fn new(seed: u64) -> Bucket {
-        let (failure_interval, deleted, objects, delayed) = Default::default();
-        Bucket { failure_interval, deleted, objects, delayed, rng: Rng::new(seed).into() }
+        let (failure_interval, deleted, objects, other, delayed) = Default::default();
+        Bucket { failure_interval, deleted, objects, other, delayed, rng: Rng::new(seed).into() }
     }
 
     pub fn stop_faults(&self) {
         self.failure_interval.set(0);
         self.delayed.take();
+    }
+
+    /// Returns the current objects in a store that does not fail.
+    pub fn frozen(&self) -> Bucket {
+        Bucket { objects: self.objects.clone(), ..Bucket::new(0) }
+    }
+
+    /// Injects a loss, and describes it.
+    pub fn forget(&self) -> String {
+        let (mut rng, mut objects, mut other) =
+            (self.rng.borrow_mut(), self.objects.borrow_mut(), self.other.borrow_mut());
+        let kind = *rng.pick(&["/log/", "/log/", "/parts/", "/bases/", "timelines/"]);
+        let recent = Vec::from_iter(objects.keys().rev().filter(|name| name.contains(kind)).take(4).cloned());
+        let name = if recent.is_empty() { String::new() } else { rng.pick(&recent).clone() };
+        match rng.below(8) {
+            0 => {
+                *other = std::mem::take(&mut objects);
+                "is exchanged for an empty one".into()
+            }
+            1 | 2 => {
+                std::mem::swap(&mut *objects, &mut other);
+                "goes back to its other state".into()
+            }
+            3 | 4 => {
+                other.clone_from(&objects);
+                "is copied".into()
+            }
+            5 => {
+                objects.entry(name.clone()).and_modify(|object| object.truncate(object.len() / 2));
+                format!("truncates {name}")
+            }
+            _ => {
+                objects.remove(&name);
+                format!("loses {name}")
+            }
+        }
     }
 
     fn transmit(&self) -> Result<(), Error> {
@@ -54,10 +93,13 @@ impl Objects for Bucket {
         self.transmit().map(|()| self.objects.borrow().get(name).cloned())
     }
 
-    fn list(&self, dir: &str, after: &str) -> Result<Vec<String>, Error> {
+    fn list(&self, dir: &str, after: &str) -> Result<Vec<Listed>, Error> {
         self.transmit()?;
-        let is_listed = |name: &&String| name.starts_with(dir) && name.as_str() > after;
-        Ok(self.objects.borrow().keys().rev().filter(is_listed).cloned().collect())
+        let objects = self.objects.borrow();
+        let listed = objects.iter().rev().filter(|(name, _)| name.starts_with(dir) && name.as_str() > after);
+        // An object ends with its checksum.
+        let stamp = |object: &Bytes| object.last_chunk().copied().map_or(0, u64::from_le_bytes);
+        Ok(listed.map(|(name, object)| Listed { name: name.clone(), stamp: stamp(object) }).collect())
     }
 
     fn delete(&self, names: &[String]) -> Result<(), Error> {

@@ -19,7 +19,12 @@ pub static COMMAND: Command = Command {
     about: "Prints which keys changed when, without their values",
     flags: &[
         flag("prefix", Kind::Text, "", "only keys with this prefix"),
-        flag("since", Kind::Text, "", "only changes from this time on, for example \"15m ago\""),
+        flag(
+            "since",
+            Kind::Text,
+            "",
+            "only changes from this time on, for example 15m or \"2026-03-01 17:00\"",
+        ),
         TIMELINE,
     ],
     run: Some(run),
@@ -44,7 +49,13 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
     let dir = work::temporary_dir(&std::env::temp_dir())?;
     let (scratch, start) = (work::scratch(dir.path().join("db")), Target::TimeMs(since_ms.saturating_sub(1)));
     for span in spans.iter().filter(|span| span.last.time_ms >= since_ms) {
-        let mut replay = Replay::to(backup.archive(), span, start, &scratch, &mut work::progress())?;
+        let replay_to = |start| Replay::to(backup.archive(), span, start, &scratch, &mut work::progress());
+        let first = Target::Index(span.first.index);
+        let mut replay = match replay_to(if since_ms <= span.first.time_ms { first } else { start }) {
+            // After a wrong clock, more changes are better than none.
+            Err(backup::Error::NotCovered(_)) => replay_to(first)?,
+            replay => replay?,
+        };
         // The file stays open. Its name must go now, because a closed pipe ends the process without cleanup.
         std::fs::remove_file(&scratch.path)?;
         if !is_json {

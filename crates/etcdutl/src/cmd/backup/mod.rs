@@ -9,6 +9,8 @@ mod restore;
 mod verify;
 mod work;
 
+use std::collections::BTreeSet;
+
 use backup::{Archive, Catalog, Keys, Span, Target};
 use bytes::Bytes;
 use cli::failure::{Failure, code};
@@ -71,6 +73,7 @@ impl Backup {
         for problem in self.catalog.problems.iter().take(WARNINGS_MAX) {
             eprintln!("Warning: {}", printable(&problem.to_string()));
         }
+        note_retired(&self.catalog.retired);
         if self.catalog.spans.is_empty() {
             let text = "found no usable base; check the URL and --key-file, or wait for the first upload";
             return Err(Failure::new(code::GENERAL, text));
@@ -81,9 +84,22 @@ impl Backup {
     /// Returns the span with `target`. An error lists the spans.
     fn select(&self, flags: &Flags, target: Target) -> Result<&Span, Failure> {
         let timeline = flags.changed("timeline").then(|| flags.uint("timeline"));
-        self.catalog.select(timeline, target).map_err(|error| {
+        let span = self.catalog.select(timeline, target).map_err(|error| {
             Failure::new(code::GENERAL, format!("{error}\n{}", list::columns(&self.catalog.spans).trim_end()))
-        })
+        })?;
+        if timeline.is_none() && self.catalog.spans.iter().any(|other| other.timeline != span.timeline) {
+            eprint!("Using timeline {} of these:\n{}", span.timeline, list::columns(&self.catalog.spans));
+        }
+        Ok(span)
+    }
+}
+
+fn note_retired(timelines: &BTreeSet<u64>) {
+    for timeline in timelines {
+        eprintln!(
+            "Note: timeline {timeline} needs another key or is archived. It has ended before the retention period, \
+             and is left out."
+        );
     }
 }
 

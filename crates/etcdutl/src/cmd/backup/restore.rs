@@ -38,6 +38,15 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
         options.revision_bump = default_bump(&backup.catalog.spans, span);
     }
     let bump = options.revision_bump;
+    if !flags.changed("bump-revision")
+        && options.members.len() > 1
+        && bump != default_bump(std::slice::from_ref(span), span)
+    {
+        eprintln!(
+            "Warning: another timeline has higher revisions, which changes the default of --bump-revision. If members of \
+             the new cluster already run, use the flags that their restore has printed; they refuse any other state."
+        );
+    }
     if flags.changed("mark-compacted") && flags.is_on("mark-compacted") != (bump > 0) {
         return Err(Failure::args(
             "exactly a raised revision is marked as compacted; remove --mark-compacted",
@@ -48,9 +57,9 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
         let replay =
             Replay::to(backup.archive(), span, target, &work::scratch(db.into()), &mut work::progress())?;
         mark = replay.mark();
-        replay.finish()
+        replay.finish().map(|_| format!("--timeline={} --at-index={}", span.timeline, mark.index))
     };
-    let build: restore::Build<'_> = &mut |db| replay(db).map(drop).map_err(|error| error.to_string());
+    let build: restore::Build<'_> = &mut |db| replay(db).map_err(|error| error.to_string());
     // The optimizer would move this closure into `execute`, and so link the S3 client into etcdctl, which slows its start.
     execute(&options, Some(std::hint::black_box(build)))?;
     let (text, mut json) = moment::describe(span, mark);

@@ -34,10 +34,19 @@ pub fn progress() -> impl FnMut(Event<'_>) {
     move |event| match event {
         Event::Downloading(bytes) => bar = Some(progress::bytes("downloading", bytes)),
         Event::Replaying(entries) => bar = Some(progress::steps("replaying", entries)),
+        Event::Scanning(objects) => bar = Some(progress::steps("reading times", objects)),
+        Event::ClockSetBack(before, after) => {
+            bar = None;
+            let [from, to] = [before, after].map(|mark| super::moment::utc(mark.time_ms));
+            eprintln!(
+                "Warning: a clock was wrong: at revision {}, the time goes back from {from} to {to}. Check the result.",
+                after.revision
+            );
+        }
         Event::Advanced(done) => bar.iter().for_each(|bar| bar.add(done)),
         Event::SkippedBase(error) => {
             bar = None;
-            eprintln!("Warning: {error}; trying an older base");
+            eprintln!("Warning: {error}; trying another base");
         }
         Event::Changed(..) => {}
     }

@@ -72,7 +72,16 @@ struct Data {
 }
 
 #[derive(Serialize)]
+struct Restorable {
+    time: String,
+    revision: i64,
+    index: u64,
+}
+
+#[derive(Serialize)]
 struct Backup {
+    restorable: Option<Restorable>,
+    problem: Option<String>,
     lag_seconds: f64,
     timeline: u64,
     index: u64,
@@ -207,8 +216,15 @@ impl Data {
 
 impl Backup {
     fn new(member: &Member) -> Option<Backup> {
-        let backup::Status { timeline, index, base_ms, is_shipping } = *member.backup.status.lock();
+        let backup::Status { timeline, index, base_ms, is_shipping, restorable, problem } =
+            *member.backup.status.lock();
         (!member.config.backup.url.is_empty()).then(|| Backup {
+            restorable: restorable.map(|backup::Mark { time_ms, revision, index, .. }| Restorable {
+                time: golang::timestamp(std::time::UNIX_EPOCH + Duration::from_millis(time_ms)),
+                revision,
+                index,
+            }),
+            problem: problem.map(|problem| problem.to_string()),
             lag_seconds: member.backup.lag_seconds(),
             timeline,
             index,

@@ -1,30 +1,34 @@
 //! The continuous backup: a thread that runs the [`Shipper`], and a task for all that must not wait for the store.
 
+mod note;
+mod observer;
 mod source;
 
 use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use backup::{ApplyOptions, Archive, Error, Policy, Shipper, Status};
+use backup::{ApplyOptions, Archive, Error, Policy, Problem, Shipper};
 use logging as log;
 use objects::{Environment, Remote, read_keys};
+use replica::FileJob;
 
 use crate::config;
 use crate::end::Failure;
-use crate::member::Member;
+use crate::member::{BackupState, Member};
+use crate::thread::mailbox::Sender;
+use note::Note;
 use source::MemberSource;
 
 const OBJECT_BYTES: usize = 4 << 20;
-/// Resolution of the times in a backup.
-const MARK_INTERVAL: Duration = Duration::from_millis(100);
+const SAMPLE_BYTES: usize = 1 << 20;
+/// Growth of the WAL, half a segment, at which a round begins before its time.
+const ROUND_BYTES: f64 = 32e6;
+/// Time between two looks at that growth.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Time that a stopping member has to ship its last entries.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
-/// A pinned copy is released if the upload has not read it for this time.
-const COPY_IDLE_MAX: Duration = Duration::from_secs(300);
-/// Growth of a small database that a pinned copy may cause.
-const COPY_GROWTH_MIN_BYTES: u64 = 64 << 20;
 
 /// The backup of a member.
 pub struct Backup {
@@ -54,8 +58,8 @@ impl Backup {
     }
 
     /// Starts the thread and the task.
-    pub fn start(&mut self, member: Arc<Member>, failure: &Failure) {
-        failure.spawn_task(observe(member.clone()));
+    pub fn start(&mut self, member: Arc<Member>, files: Sender<FileJob>, failure: &Failure) {
+        failure.spawn_task(observer::run(member.clone(), files));
         let ((stop, stopping), (running, ended)) = (mpsc::channel(), mpsc::channel());
         let remote = self.remote.clone();
         let spawned = crate::thread::spawn("backup", failure, move || {
@@ -94,30 +98,70 @@ fn ship(member: &Member, remote: &Remote, stopping: &mpsc::Receiver<()>) -> Resu
         comparison: 0,
         generation: 0,
     };
-    let mut shipper = Shipper::new(Policy {
+    let policy = Policy {
         cluster_id: member.cluster_id,
         options: source.wait(member.with_store(|store| ApplyOptions::new(store.options_mut())))?,
         interval_ms: config.interval.as_millis() as u64,
         base_interval_ms: config.base_interval.as_millis() as u64,
         retention_ms: config.retention.as_millis() as u64,
         object_bytes: OBJECT_BYTES,
-    });
-    let mut pause = Duration::ZERO;
-    while stopping.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
+        sample_bytes: SAMPLE_BYTES,
+    };
+    let mut note = Note::load(&member.config);
+    let (mut shipper, mut saved) = (Shipper::new(policy, note.position.clone()), note.clone());
+    let wal_bytes = || member.stats.metrics.etcd_disk_wal_write_bytes_total.get();
+    let (mut due, mut round_bytes) = (Instant::now(), ROUND_BYTES);
+    loop {
+        let pause = due.saturating_duration_since(Instant::now()).min(POLL_INTERVAL);
+        let is_stopping = stopping.recv_timeout(pause) != Err(RecvTimeoutError::Timeout);
+        if wal_bytes() >= round_bytes {
+            round_bytes = wal_bytes() + ROUND_BYTES;
+            shipper.hurry();
+        } else if Instant::now() < due && !is_stopping {
+            continue;
+        }
+        let checked = shipper.status().restorable;
+        member.backup.progress.lock().begin_step();
         // The file is read each time, so that a rotation needs no restart.
-        let stepped = read_keys(&config.key_file)
-            .and_then(|keys| shipper.step(Archive { objects: remote, keys: &keys }, &mut source));
-        publish(member, shipper.status());
-        pause = stepped.map(Duration::from_millis).unwrap_or_else(|error| {
-            member.stats.metrics.balsa_backup_failures_total.inc();
-            log::warning!("failed to write the backup; will retry", "error" = error.to_string());
-            config.interval
+        let stepped = read_keys(&config.key_file).and_then(|keys| {
+            let archive = Archive { objects: remote, keys: &keys };
+            note.check_mount(&member.config, remote, archive)?;
+            match is_stopping {
+                true => shipper.finish(archive, &mut source).map(|()| 0),
+                false => shipper.step(archive, &mut source),
+            }
         });
+        note.position = shipper.position().cloned();
+        if note != saved && (is_stopping || checked != shipper.status().restorable) {
+            match note.save(&member.config) {
+                Ok(()) => saved.clone_from(&note),
+                Err(error) => log::warning!(
+                    "failed to note the end of the backup; check the disk",
+                    "error" = error.to_string()
+                ),
+            }
+        }
+        publish(member, &mut shipper, stepped.is_ok());
+        if is_stopping {
+            return stepped.map(drop);
+        }
+        due = Instant::now()
+            + stepped.map(Duration::from_millis).unwrap_or_else(|error| {
+                member.stats.metrics.balsa_backup_failures_total.inc();
+                log::warning!("failed to write the backup; will retry", "error" = error.to_string());
+                config.interval
+            });
     }
-    shipper.finish(Archive { objects: remote, keys: &read_keys(&config.key_file)? }, &mut source)
 }
 
-fn publish(member: &Member, status: Status) {
+/// Logs the result of a step, and shares it with the rest of the member.
+fn publish(member: &Member, shipper: &mut Shipper, has_succeeded: bool) {
+    for warning in shipper.take_warnings() {
+        member.stats.metrics.balsa_backup_losses_total.add(warning.is_loss().into());
+        log::warning!("the backup needs attention", "reason" = warning.to_string());
+    }
+    let mut status = shipper.status();
+    status.problem = status.problem.or((!has_succeeded).then_some(Problem::Failing));
     let before = std::mem::replace(&mut *member.backup.status.lock(), status);
     if status.timeline != before.timeline {
         log::info!("using a timeline of the backup", "timeline" = status.timeline, "index" = status.index);
@@ -125,39 +169,10 @@ fn publish(member: &Member, status: Status) {
     if status.base_ms.is_some() && status.base_ms != before.base_ms {
         log::info!("the backup has a base", "timeline" = status.timeline);
     }
-    let base_s = status.base_ms.unwrap_or(0) / 1000;
-    member.stats.metrics.balsa_backup_last_base_timestamp_seconds.set(base_s as f64);
-}
-
-/// Records marks, updates the lag, and limits the cost of a pinned copy, until the member stops.
-async fn observe(member: Arc<Member>) {
-    let (mut marked, mut unpinned_bytes) = (0, member.store.size_bytes());
-    while !member.is_stopping() {
-        if member.store.applied_index() > marked
-            && let Ok(mark) = member.backup_mark().await
-        {
-            marked = mark.index;
-            member.backup.marks.lock().add(mark);
-        }
-        let status = *member.backup.status.lock();
-        if status.base_ms.is_some() {
-            member.backup.marks.lock().release(status.index);
-        }
-        member.stats.metrics.balsa_backup_lag_seconds.set(member.backup.lag_seconds());
-        if !keeps_copy(&member, unpinned_bytes) {
-            unpinned_bytes = member.store.size_bytes();
-        }
-        tokio::time::sleep(MARK_INTERVAL).await;
-    }
-}
-
-/// Releases the pinned copy if its upload stalls, or if the database has grown by half its size or by half the way to
-/// its quota. Returns whether a copy is still pinned.
-fn keeps_copy(member: &Member, unpinned_bytes: u64) -> bool {
-    let room_bytes = member.store.quota_bytes().unwrap_or(u64::MAX).saturating_sub(unpinned_bytes);
-    let growth_max = (unpinned_bytes / 2).max(COPY_GROWTH_MIN_BYTES).min(room_bytes / 2);
-    let has_grown = member.store.size_bytes() > unpinned_bytes + growth_max;
-    let mut copy = member.backup.copy.lock();
-    copy.take_if(|(_, read)| has_grown || read.elapsed() > COPY_IDLE_MAX);
-    copy.is_some()
+    *member.backup.position.lock() = shipper.position().filter(|_| has_succeeded).cloned();
+    let mut progress = member.backup.progress.lock();
+    (progress.needed_index, progress.busy_ms) = (shipper.needed_index(), None);
+    progress.stuck_ms.take_if(|_| has_succeeded || status.index != before.index);
+    progress.baseless_ms =
+        status.base_ms.is_none().then(|| progress.baseless_ms.unwrap_or_else(BackupState::steady_ms));
 }

@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use backend::SnapshotSource;
-use backup::{Error, Mark, Source};
+use backup::{Error, Mark, Position, Source};
 use disk::OsDisk;
 use objects::Remote;
 use proto::etcdserverpb::AlarmType;
 use raft::{Entry, Index, Term};
+use rand::TryRngCore;
 
 use crate::member::{BackupState, Member};
 use crate::status::Status;
@@ -36,12 +37,21 @@ impl MemberSource<'_> {
 }
 
 impl Source for MemberSource<'_> {
+    fn steady_ms(&self) -> u64 {
+        BackupState::steady_ms()
+    }
+
     fn now_ms(&self) -> u64 {
         BackupState::now_ms()
     }
 
-    fn random(&mut self) -> [u8; 32] {
-        rand::random()
+    /// A generator in the process would repeat itself on a machine that is restored from a memory snapshot.
+    fn random(&mut self) -> Result<[u8; 32], Error> {
+        let mut bytes = [0; 32];
+        let filled = rand::rngs::OsRng.try_fill_bytes(&mut bytes);
+        filled
+            .map(|()| bytes)
+            .map_err(|error| Error::Failed(format!("{error}; permit the system call getrandom")))
     }
 
     fn is_leader(&self) -> bool {
@@ -59,7 +69,22 @@ impl Source for MemberSource<'_> {
     }
 
     fn marks_after(&self, index: u64) -> Vec<Mark> {
-        self.member.backup.marks.lock().after(index).to_vec()
+        self.member.backup.marks.lock().after(index)
+    }
+
+    fn changed_ms(&self, index: u64) -> Option<u64> {
+        self.member.backup.marks.lock().changed_ms(index)
+    }
+
+    fn peer_positions(&mut self) -> Vec<(String, Position)> {
+        let members = self.member.store.members();
+        let others = members.list.values().filter(|other| other.id != self.member.id);
+        let asked = others.filter_map(|other| {
+            let position =
+                self.wait(async { Ok(crate::peer::backup::position(&self.member.peers, other).await) });
+            Some((other.name.clone(), position.ok()??))
+        });
+        asked.collect()
     }
 
     fn linearize(&mut self) -> Result<(), Error> {

@@ -1,0 +1,177 @@
+//! Time in a timeline, given that the wall clock of any member may be wrong.
+//!
+//! Retention uses only the time that writers have counted on their steady clocks. A restore to a time needs the wall
+//! clock, so writers note where it went backwards, and readers then look at all marks.
+
+use prost::Message;
+
+use crate::archive::Logs;
+use crate::{Archive, Error, Event, Mark, Span};
+
+/// Smaller steps backwards are the usual differences between the clocks of members.
+const SKEW_MAX_MS: u64 = 1000;
+/// Beyond this number, the oldest setbacks are merged.
+const SETBACKS_MAX: usize = 8;
+/// If the recorded times pass a moment in several steps, one is chosen only if the others are this much longer.
+const JUMP_FACTOR: u64 = 10;
+
+/// The time of a timeline, as of one log object.
+#[derive(Clone, PartialEq, Message)]
+pub struct Clock {
+    /// The difference between two objects is at most the real time between them.
+    #[prost(uint64, tag = "1")]
+    pub elapsed_ms: u64,
+    #[prost(message, repeated, tag = "2")]
+    setbacks: Vec<Setback>,
+}
+
+/// The marks up to log object `number` may be out of order between two Unix times.
+#[derive(Clone, Copy, PartialEq, Message)]
+struct Setback {
+    #[prost(uint64, tag = "1")]
+    number: u64,
+    #[prost(uint64, tag = "2")]
+    low_ms: u64,
+    #[prost(uint64, tag = "3")]
+    high_ms: u64,
+}
+
+impl Clock {
+    /// Returns the clock for a log object that has none.
+    pub fn unknown(number: u64) -> Clock {
+        Clock { elapsed_ms: 0, setbacks: vec![Setback { number, low_ms: 0, high_ms: u64::MAX }] }
+    }
+
+    /// Notes the marks of log object `number`. Returns the largest step backwards, if there is one.
+    pub fn note(&mut self, number: u64, mut before: Mark, marks: &[Mark]) -> Option<u64> {
+        let mut largest_ms = None;
+        for mark in marks {
+            if let Some(step_ms) = step_back_ms(before, *mark) {
+                // One of the two times is wrong, and so are the marks next to it.
+                let (low_ms, high_ms) =
+                    (mark.time_ms.saturating_sub(step_ms), before.time_ms.saturating_add(step_ms));
+                self.setbacks.push(Setback { number, low_ms, high_ms });
+                largest_ms = largest_ms.max(Some(step_ms));
+            }
+            before = *mark;
+        }
+        while self.setbacks.len() > SETBACKS_MAX {
+            let (oldest, next) = (self.setbacks.remove(0), &mut self.setbacks[0]);
+            (next.low_ms, next.high_ms) = (next.low_ms.min(oldest.low_ms), next.high_ms.max(oldest.high_ms));
+        }
+        largest_ms
+    }
+}
+
+fn step_back_ms(before: Mark, after: Mark) -> Option<u64> {
+    before.time_ms.checked_sub(after.time_ms).filter(|step_ms| *step_ms > SKEW_MAX_MS)
+}
+
+/// Returns the index of the last state up to a time, or `None` if the marks are in order, so that a replay finds it.
+pub fn locate(
+    archive: Archive<'_>,
+    span: &Span,
+    time_ms: u64,
+    observer: &mut dyn FnMut(Event<'_>),
+) -> Result<Option<u64>, Error> {
+    let after = span.bases[0].after.number;
+    let matters =
+        |setback: &Setback| setback.number > after && (setback.low_ms..=setback.high_ms).contains(&time_ms);
+    if !span.clock.setbacks.iter().any(matters) {
+        return Ok(None);
+    }
+    observer(Event::Scanning(span.last_log - after));
+    let mut search = Search::new(time_ms, span.first);
+    for log in Logs::new(archive, span.timeline, after + 1..=span.last_log) {
+        // If the replay needs an unusable object, it says so.
+        if let Some((log, link)) = Error::collect(log, &mut Vec::new())? {
+            let indexes = span.first.index + 1..=link.index;
+            log.marks.iter().filter(|mark| indexes.contains(&mark.index)).for_each(|mark| search.add(*mark));
+        } else {
+            search.skip();
+        }
+        observer(Event::Advanced(1));
+    }
+    let Some((before, after)) = search.setback else { return Ok(None) };
+    observer(Event::ClockSetBack(before, after));
+    search.finish().map(Some)
+}
+
+/// Finds the places where a sequence of marks passes a time.
+struct Search {
+    time_ms: u64,
+    last: Mark,
+    /// The last mark before each place, and the time to the next mark.
+    candidates: Vec<(Mark, u64)>,
+    /// Whether the time was passed, and the clock has not been set back since.
+    has_passed: bool,
+    /// Whether marks are missing after `last`.
+    has_skipped: bool,
+    is_uncertain: bool,
+    setback: Option<(Mark, Mark)>,
+}
+
+impl Search {
+    fn new(time_ms: u64, last: Mark) -> Search {
+        let (candidates, has_passed, has_skipped, is_uncertain, setback) = Default::default();
+        Search { time_ms, last, candidates, has_passed, has_skipped, is_uncertain, setback }
+    }
+
+    fn skip(&mut self) {
+        self.has_skipped = true;
+    }
+
+    fn add(&mut self, mark: Mark) {
+        if step_back_ms(self.last, mark).is_some() {
+            (self.setback, self.has_passed) = (Some((self.last, mark)), false);
+        } else if (self.last.time_ms..mark.time_ms).contains(&self.time_ms) && !self.has_passed {
+            self.candidates.push((self.last, mark.time_ms - self.last.time_ms));
+            self.has_passed = true;
+            self.is_uncertain |= self.has_skipped;
+        }
+        (self.last, self.has_skipped) = (mark, false);
+    }
+
+    fn finish(mut self) -> Result<u64, Error> {
+        if self.last.time_ms <= self.time_ms && !self.has_passed {
+            self.candidates.push((self.last, self.time_ms - self.last.time_ms));
+        }
+        self.candidates.sort_by_key(|(_, step_ms)| *step_ms);
+        match self.candidates[..] {
+            _ if self.is_uncertain => {}
+            [(only, _)] => return Ok(only.index),
+            [(best, step_ms), (_, next_ms), ..] if next_ms / JUMP_FACTOR > step_ms.max(SKEW_MAX_MS) => {
+                return Ok(best.index);
+            }
+            _ => {}
+        }
+        let text = "a clock was wrong, so this time does not identify a state; see 'etcdutl backup log', and choose one";
+        let candidates = self
+            .candidates
+            .iter()
+            .map(|(mark, _)| format!("\nCandidate: --at-index={} (revision {})", mark.index, mark.revision));
+        Err(Error::NotCovered(format!("{text}{}", String::from_iter(candidates))))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn find(time_s: u64, seconds: &[u64]) -> Result<u64, Error> {
+        let mut marks =
+            seconds.iter().zip(0..).map(|(s, index)| Mark { index, time_ms: s * 1000, ..Mark::default() });
+        let mut search = Search::new(time_s * 1000, marks.next().unwrap());
+        marks.for_each(|mark| search.add(mark));
+        search.finish()
+    }
+
+    #[test]
+    fn short_jumps_are_passed_over_and_repeated_times_are_refused() {
+        assert_eq!(find(104, &[100, 101, 9002, 103, 104, 105]), Ok(4));
+        assert_eq!(find(105, &[100, 101, 9002, 103, 104, 105]), Ok(5));
+        assert_eq!(find(101, &[100, 101, 102, 3, 104, 105]), Ok(1));
+        let error = find(101, &[100, 101, 102, 103, 100, 101, 102]).unwrap_err().to_string();
+        assert!(error.contains("--at-index=1 ") && error.contains("--at-index=5 "), "{error}");
+    }
+}

@@ -1,0 +1,117 @@
+//! Finds the span that contains a moment.
+
+use crate::name::Name;
+use crate::{Catalog, Error, Mark, Span};
+
+/// The moment to restore.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Target {
+    /// The end of the backup.
+    Latest,
+    /// The state right after this revision was created.
+    Revision(i64),
+    /// The state after the entry with this index.
+    Index(u64),
+    /// The last state that is known to have existed at this Unix time.
+    TimeMs(u64),
+}
+
+impl Span {
+    /// Returns whether this span evidently follows another one: after a gap, or after a restore that has raised the
+    /// revision. A member that has started empty by mistake does neither.
+    fn follows(&self, other: &Span) -> bool {
+        let (first, last) = (self.first, other.last);
+        // An entry creates at most one revision, and a restore begins a new log.
+        let is_restored = first.revision.unsigned_abs() > first.index;
+        let is_continued = self.cluster_id == other.cluster_id && first.index >= last.index;
+        (is_restored || is_continued) && first.revision >= last.revision && first.time_ms >= last.time_ms
+    }
+
+    fn contains(&self, target: Target) -> bool {
+        let Span { first, last, .. } = self;
+        match target {
+            Target::Latest => true,
+            Target::Revision(revision) => (first.revision..=last.revision).contains(&revision),
+            Target::Index(index) => (first.index..=last.index).contains(&index),
+            Target::TimeMs(time_ms) => (first.time_ms..=last.time_ms).contains(&time_ms),
+        }
+    }
+}
+
+impl Catalog {
+    /// Returns the error text for a moment that no span contains, with the flags that select the nearest states.
+    fn describe_uncovered(&self, timeline: Option<u64>, target: Target) -> String {
+        let spans = self.spans.iter().filter(|span| timeline.is_none_or(|number| number == span.timeline));
+        if spans.clone().next().is_none() {
+            return "the backup has no such timeline; choose a listed one with --timeline".into();
+        }
+        let offset = |mark: Mark| match target {
+            Target::Latest => 0,
+            Target::Revision(revision) => i128::from(mark.revision) - i128::from(revision),
+            Target::Index(index) => i128::from(mark.index) - i128::from(index),
+            Target::TimeMs(time_ms) => i128::from(mark.time_ms) - i128::from(time_ms),
+        };
+        let flags =
+            |span: &Span, mark: Mark| format!("--timeline={} --at-index={}", span.timeline, mark.index);
+        let mut lines = vec!["the backup does not cover this moment".to_owned()];
+        if let Some(span) =
+            spans.clone().filter(|span| offset(span.last) < 0).max_by_key(|span| offset(span.last))
+        {
+            lines.push(format!("For the last state before it, use instead: {}", flags(span, span.last)));
+            if matches!(target, Target::TimeMs(_)) {
+                lines.push("That state is the same if the cluster was idle or stopped in between.".into());
+            }
+        }
+        if let Some(span) = spans.filter(|span| offset(span.first) > 0).min_by_key(|span| offset(span.first))
+        {
+            lines.push(format!("For the first state after it, use instead: {}", flags(span, span.first)));
+        }
+        lines.join("\n")
+    }
+
+    /// Returns the span that contains `target`. Never guesses between timelines, and never takes an earlier state for
+    /// the latest one.
+    pub fn select(&self, timeline: Option<u64>, target: Target) -> Result<&Span, Error> {
+        let refuse = |text: &str| Err(Error::NotCovered(text.into()));
+        let is_candidate =
+            |span: &&Span| timeline.is_none_or(|number| number == span.timeline) && span.contains(target);
+        let mut candidates = self.spans.iter().filter(is_candidate);
+        let Some(span) = candidates.next_back() else {
+            return refuse(&self.describe_uncovered(timeline, target));
+        };
+        let competes = |other: &Span| target != Target::Latest || !span.follows(other);
+        if candidates.any(|other| other.timeline != span.timeline && competes(other)) {
+            return refuse(match target {
+                Target::Latest => {
+                    "the newest timeline does not continue the others, so it may belong to a clone or to a \
+                                   cluster that has lost its data; choose one with --timeline"
+                }
+                _ => "several timelines cover this moment; choose one with --timeline",
+            });
+        }
+        if target == Target::Latest {
+            if timeline.is_none() && self.names.iter().any(|name| name.timeline() > span.timeline) {
+                return refuse("the newest timeline has no usable base; choose another one with --timeline");
+            }
+            let is_older_base =
+                |name: &Name| matches!(name, Name::Base { timeline, .. } if *timeline < span.timeline);
+            let is_alone = self.spans.iter().all(|other| other.timeline == span.timeline);
+            if timeline.is_none()
+                && is_alone
+                && span.first.revision <= 1
+                && self.names.iter().any(is_older_base)
+            {
+                return refuse(
+                    "the newest timeline begins empty, and the older ones are not usable; see the warnings, or \
+                     choose it with --timeline",
+                );
+            }
+            if span.last_log < self.last_log(span.timeline) {
+                return refuse(
+                    "the end of the backup is not usable; choose an earlier moment with --at-index",
+                );
+            }
+        }
+        Ok(span)
+    }
+}
