@@ -1,10 +1,8 @@
 //! The I/O of backups: directories and buckets as [`backup::Objects`], and the files with keys and credentials.
 
-mod credentials;
+mod bucket;
 mod directory;
-mod s3;
 mod text_file;
-mod transport;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -17,8 +15,8 @@ use futures_util::future::join_all;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{Semaphore, watch};
 
-pub use credentials::Environment;
-use s3::Bucket;
+use bucket::Bucket;
+pub use bucket::Environment;
 
 /// Larger objects are not read. Only a single entry can make an object larger than a few megabytes.
 const OBJECT_BYTES_MAX: usize = 1 << 30;
@@ -58,15 +56,7 @@ impl Remote {
     pub fn open(url: &str, environment: Environment) -> Result<Remote, Error> {
         let place = match url.split_once("://") {
             Some(("file", path)) if path.starts_with('/') => Place::Directory(path.into()),
-            Some(("s3", path)) if !path.contains(['@', '?']) => {
-                Place::Bucket(Box::new(Bucket::new(path, environment)?))
-            }
-            // The URL is not quoted, because it may contain a password.
-            _ => {
-                let text = "invalid backup URL; use file:///ABSOLUTE/DIR or s3://BUCKET/PREFIX, with the endpoint and \
-                            the credentials in AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY";
-                return Err(Error::Failed(text.into()));
-            }
+            _ => Place::Bucket(Box::new(Bucket::new(url, environment)?)),
         };
         let runtime = Builder::new_current_thread().enable_all().thread_name("backup-io").build();
         let runtime =

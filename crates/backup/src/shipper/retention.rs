@@ -12,8 +12,8 @@ use crate::name::Name;
 use crate::record::Base;
 use crate::{Archive, Error, Position};
 
-/// Objects that one step deletes, which is S3's limit for one request.
-const DELETES_MAX: usize = 1000;
+/// Objects that one step deletes. Entries are shipped between the steps.
+const DELETES_MAX: usize = 250;
 /// Retention runs after each base, and this often in a base interval.
 const RUNS_PER_BASE: u64 = 4;
 
