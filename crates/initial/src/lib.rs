@@ -3,8 +3,6 @@
 //!
 //! Used when a member starts for the first time, and when a snapshot is restored.
 
-pub mod origin;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};

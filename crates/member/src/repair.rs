@@ -124,7 +124,7 @@ async fn replace_database(mut config: Config) -> Result<(), (Obstacle, StartErro
         cluster_id: repair.ids.cluster,
         version: bootstrap::announced_version(&config),
         urls: config.advertise_peer_urls.iter().map(ToString::to_string).collect(),
-        origin: initial::origin::read(&*disk, &config.member_dir()),
+        origin: wal::origin::read(&*disk, &config.wal_path()),
     };
     let initial = bootstrap::initial_members(&config).unwrap_or_default();
     let initial = initial.into_iter().filter(|member| member.name != config.name);

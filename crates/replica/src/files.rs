@@ -233,3 +233,39 @@ impl SnapshotFiles {
         Ok(output)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use raft::Entry;
+
+    use super::*;
+
+    #[test]
+    fn held_entries_outlast_a_purge_up_to_a_limit() {
+        let (disk, dir) = (Arc::new(disk::MemDisk::new(0)), Path::new("/wal"));
+        let mut wal = Wal::create(disk.clone(), dir, b"id", wal::Options { segment_bytes: 100 }).unwrap();
+        for index in 1..=100 {
+            wal.append(None, &[Entry { index: Index(index), data: vec![0; 100].into(), ..Entry::default() }])
+                .unwrap();
+            wal.sync().unwrap();
+        }
+        wal.close().unwrap();
+        let keep = Retention { segments: 2, snapshots: 0 };
+        let mut files = SnapshotFiles::new(disk.clone(), dir.into(), dir.into(), keep, Index(0));
+        let mut purge = |held| {
+            files.push(FileJob::Hold(held));
+            files.push(FileJob::Release(Index(100)));
+            while files.next_step().is_some() {
+                files.step().unwrap();
+            }
+            Wal::segments_from(&*disk, dir, Index(0)).unwrap()
+        };
+        assert_eq!(purge(Some(Index(1))), 2 + HELD_SEGMENTS_MAX);
+        purge(Some(Index(90)));
+        let read = |first| {
+            wal::Tail::new(dir.into()).read(&*disk, Index(first), (Index(100), raft::Term(0)), 1).unwrap()
+        };
+        assert_eq!([read(89).len(), read(90).len()], [0, 1]);
+        assert_eq!(purge(None), 2);
+    }
+}

@@ -88,11 +88,7 @@ fn create_files(
         }
     };
     let (revision, hash) = database::edit(options, members, &db, observer, cancel)?;
-    let (dir, bump) = (target.temporary_member(), options.revision_bump);
-    let description = format!("revision {revision} from {source} --bump-revision={bump}");
-    cancel.defer(|| {
-        initial::origin::write(&OsDisk, &dir, hash, &description)
-            .map_err(|error| Error::file("write", &dir, error))
-    })?;
-    cancel.defer(|| log::create(members, local, &target.temporary_wal(), &snap))
+    let description = format!("revision {revision} from {source} --bump-revision={}", options.revision_bump);
+    let origin = wal::origin::encode(hash, &description);
+    cancel.defer(|| log::create(members, local, &origin, &target.temporary_wal(), &snap))
 }

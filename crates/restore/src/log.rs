@@ -11,8 +11,14 @@ use wal::{SnapshotRecord, Wal, codec};
 use crate::Error;
 
 /// Creates a log in `dir` whose entries add the members, and a snapshot in `snap` after these entries.
-pub fn create(members: &[Member], local: MemberId, dir: &Path, snap: &Path) -> Result<(), Error> {
-    let metadata = codec::encode_metadata(local, initial::cluster_id(members));
+pub fn create(
+    members: &[Member],
+    local: MemberId,
+    origin: &[u8],
+    dir: &Path,
+    snap: &Path,
+) -> Result<(), Error> {
+    let metadata = [&codec::encode_metadata(local, initial::cluster_id(members)), origin].concat();
     let mut wal = Wal::create(Arc::new(OsDisk), dir, &metadata, wal::Options::default())?;
     let voters: Vec<MemberId> = members.iter().map(|member| MemberId(member.id)).collect();
     initial::seed(&mut wal, members, voters[0])?;

@@ -10,6 +10,7 @@
 
 pub mod codec;
 mod error;
+pub mod origin;
 mod reader;
 mod record;
 mod repair;

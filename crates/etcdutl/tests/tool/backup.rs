@@ -75,7 +75,7 @@ pub fn wait_shipped(cluster: &Cluster) {
     });
 }
 
-fn timelines(dir: &Path) -> Vec<u64> {
+pub fn timelines(dir: &Path) -> Vec<u64> {
     tool(dir, "list", &[]).as_array().unwrap().iter().map(|span| span["timeline"].as_u64().unwrap()).collect()
 }
 
@@ -159,8 +159,13 @@ fn stop_ships_the_rest_and_a_clone_gets_its_own_timeline() {
 fn old_key_is_not_needed_after_the_retention_period() {
     let scratch = tempfile::tempdir().unwrap();
     let dir = scratch.path();
-    let cluster =
+    let mut cluster =
         start(dir, 1, &[("ETCD_BACKUP_BASE_INTERVAL", "200ms"), ("ETCD_BACKUP_RETENTION", "500ms")]);
+    wait_shipped(&cluster);
+    // The first timeline keeps the old key for good.
+    cluster.members[0].kill();
+    std::fs::remove_dir_all(&cluster.members[0].data_dir).unwrap();
+    cluster.start_all().unwrap();
     wait_shipped(&cluster);
     run(etcdutl(), &["backup", "keygen", "new"], dir);
     run(Path::new("sh"), &["-c", "cat new key > both && mv both key"], dir);
@@ -168,5 +173,7 @@ fn old_key_is_not_needed_after_the_retention_period() {
         ctl(&cluster, &["put", "key", "value"]);
         try_tool(dir, "verify", &["--key-file=new"]).2 == 0
     });
-    assert_eq!(std::fs::read_dir(dir.join("backup/timelines")).unwrap().count(), 1);
+    cluster.members[0].stop().unwrap();
+    assert_eq!(tool(dir, "verify", &["--key-file=new"])["retired_timelines"][0], 1);
+    assert_eq!(timelines(dir), [1, 2]);
 }

@@ -104,3 +104,10 @@ fn older_base_replaces_a_damaged_one_but_a_damaged_end_is_not_skipped() {
     damage("log");
     assert_refused(scratch.path(), "--timeline=1", "choose an earlier moment");
 }
+
+#[test]
+fn nested_backup_is_no_damage() {
+    let scratch = copy();
+    run(Path::new("sh"), &["-c", "cp -r backup events && mv events backup"], scratch.path());
+    assert_eq!(tool(scratch.path(), "verify", &[])["bases"], 2);
+}

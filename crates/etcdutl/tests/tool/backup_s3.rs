@@ -90,7 +90,7 @@ fn check_requests(remote: &Remote) {
     names.iter().for_each(|name| assert!(remote.create(name, "first".into()).unwrap()));
     assert!(!remote.create(&names[0], "second".into()).unwrap());
     assert_eq!(remote.get(&names[0]).unwrap().unwrap(), "first");
-    assert_eq!(remote.list("dir", &names[0]).unwrap(), names[1..]);
+    assert!(remote.list("dir", &names[0]).unwrap().iter().map(|object| &object.name).eq(&names[1..]));
     remote.delete(&names).unwrap();
     assert_eq!(remote.get(&names[0]).unwrap(), None);
 }

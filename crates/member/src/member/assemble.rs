@@ -254,7 +254,7 @@ fn peer_dependencies(
             cluster_id: ids.cluster,
             version: bootstrap::announced_version(config),
             urls: config.advertise_peer_urls.iter().map(ToString::to_string).collect(),
-            origin: initial::origin::read(&*parts.disk, &config.member_dir()),
+            origin: ::wal::origin::read(&*parts.disk, &config.wal_path()),
         },
         dialer: parts.dialer.clone(),
         files: snapshot::Files {

@@ -26,7 +26,7 @@ pub const PEER_URLS: &str = "x-peerurls";
 pub const RAFT_TO: &str = "x-raft-to";
 /// Header of a stream's response with a number that changes at each start of the member.
 pub const INCARNATION: &str = "x-balsa-incarnation";
-/// Header with the [`initial::origin`] of a restored sender.
+/// Header with the [`wal::origin`] of a restored sender.
 const ORIGIN: &str = "x-balsa-restored";
 
 /// Identity of this member, as it is sent to other members.
@@ -103,7 +103,7 @@ impl Identity {
             return Err(Incompatible::Cluster);
         }
         if let Some(own) =
-            self.origin.as_ref().filter(|own| initial::origin::differ(own, header_str(headers, ORIGIN)))
+            self.origin.as_ref().filter(|own| wal::origin::differ(own, header_str(headers, ORIGIN)))
         {
             log::error!(
                 "refused a member that was restored to a different state; restore the odd one again, from the same \

@@ -1,0 +1,145 @@
+//! Continuous backups with stores that lose data, and restores that could go wrong. The simulator has the wrong clocks.
+
+use std::fs;
+use std::path::Path;
+
+use cluster::{Cluster, Setup};
+
+use super::backup::{eventually, health, prepare, start, timelines, tool, try_tool, url, wait_shipped};
+use super::fixture::{balsa, ctl, run, try_run};
+
+fn wait_logged(cluster: &Cluster, member: usize, text: &str) {
+    eventually(text, || fs::read_to_string(&cluster.members[member].log).unwrap().contains(text));
+}
+
+/// Starts a member whose revision 3 is in the backup, with a log object for each revision.
+fn start_filled(dir: &Path) -> Cluster {
+    let cluster = start(dir, 1, &[("ETCD_BACKUP_RETENTION", "7d")]);
+    wait_shipped(&cluster);
+    for key in ["a", "b"] {
+        ctl(&cluster, &["put", key, "x"]);
+        wait_shipped(&cluster);
+    }
+    cluster
+}
+
+#[test]
+fn idle_member_reports_and_heals_each_loss() {
+    let check = |damage, warning| {
+        let scratch = tempfile::tempdir().unwrap();
+        let (dir, cluster) = (scratch.path(), start_filled(scratch.path()));
+        run(Path::new("sh"), &["-c", damage], &dir.join("backup/000001"));
+        wait_logged(&cluster, 0, warning);
+        eventually(damage, || try_tool(dir, "export", &["3.db", "--at-revision=3"]).2 == 0);
+        eventually(damage, || health(&cluster, 0)["restorable"]["revision"] == 3);
+        assert_eq!(tool(dir, "export", &["latest.db"])["revision"], 3, "{damage}");
+    };
+    std::thread::scope(|scope| {
+        for (damage, warning) in [
+            ("rm log/*01", "000000000001 is missing"),
+            ("truncate -s 60 log/*01", "was changed"),
+            ("rm $(ls log/* | tail -n 1)", "emptied, reset or exchanged"),
+            ("rm parts/*", "-000000 is missing"),
+            ("rm bases/*", "bases/00000001 is missing"),
+            ("mv ../../backup ../../gone", "emptied, reset or exchanged"),
+        ] {
+            scope.spawn(move || check(damage, warning));
+        }
+    });
+}
+
+#[test]
+fn store_that_was_emptied_during_a_stop_is_reported() {
+    let scratch = tempfile::tempdir().unwrap();
+    let (dir, mut cluster) = (scratch.path(), start_filled(scratch.path()));
+    cluster.members[0].stop().unwrap();
+    fs::remove_dir_all(dir.join("backup")).unwrap();
+    cluster.restart(0).unwrap();
+    wait_logged(&cluster, 0, "emptied, reset or exchanged");
+    wait_shipped(&cluster);
+    assert_eq!(timelines(dir), [2]);
+}
+
+#[test]
+fn disk_below_a_missing_mount_gets_no_backup() {
+    let scratch = tempfile::tempdir().unwrap();
+    let dir = scratch.path();
+    if try_run(Path::new("sh"), &["-c", "unshare -rm true"], dir).2 != 0 {
+        return eprintln!("skipped: no user namespaces");
+    }
+    let (etcd, shown) = (balsa(), dir.display());
+    let script = format!(
+        "#!/bin/sh\nexec unshare -rm sh -c 'mount --bind {shown}/share {shown}/backup && exec \"$@\"' sh {} \"$@\"",
+        etcd.display()
+    );
+    run(
+        Path::new("sh"),
+        &["-c", "mkdir share backup; echo \"$0\" > mounted; chmod +x mounted", &script],
+        dir,
+    );
+    let mut cluster = prepare(dir, Setup::new(&dir.join("mounted"), 1, dir), &[]);
+    cluster.start_all().unwrap();
+    wait_shipped(&cluster);
+    cluster.members[0].kill();
+    cluster.members[0].program = etcd;
+    cluster.restart(0).unwrap();
+    wait_logged(&cluster, 0, "backup is not mounted");
+    assert!(health(&cluster, 0)["restorable"].is_null());
+    assert_eq!(fs::read_dir(dir.join("backup")).unwrap().count(), 0);
+}
+
+#[test]
+fn members_notice_that_they_do_not_share_the_directory() {
+    let scratch = tempfile::tempdir().unwrap();
+    let dir = scratch.path();
+    let mut cluster = prepare(dir, Setup::new(&balsa(), 2, dir), &[]);
+    cluster.spawn(0, "new").unwrap();
+    cluster.variables.push(("ETCD_BACKUP_URL".into(), url(&dir.join("other"))));
+    cluster.spawn(1, "new").unwrap();
+    for member in 0..2 {
+        eventually("the problem shows", || {
+            health(&cluster, member)["problem"].to_string().contains("the same store")
+        });
+    }
+}
+
+#[test]
+fn member_that_came_back_empty_is_not_the_latest() {
+    let scratch = tempfile::tempdir().unwrap();
+    let (dir, mut cluster) = (scratch.path(), start_filled(scratch.path()));
+    cluster.members[0].kill();
+    fs::remove_dir_all(&cluster.members[0].data_dir).unwrap();
+    cluster.start_all().unwrap();
+    wait_logged(&cluster, 0, "restore it with --timeline=1");
+    wait_shipped(&cluster);
+    let (_, err, code) = try_tool(dir, "export", &["s.db"]);
+    assert!(code == 1 && err.contains("choose one with --timeline") && err.contains(" 1-3 "), "{err}");
+}
+
+#[test]
+fn members_restored_to_different_states_refuse_each_other() {
+    let scratch = tempfile::tempdir().unwrap();
+    let dir = scratch.path();
+    drop(start_filled(dir));
+    let mut cluster = prepare(dir, Setup::new(&balsa(), 2, &dir.join("new")), &[]);
+    let restore = |cluster: &mut Cluster, index: usize, flag| {
+        cluster.members[index].kill();
+        let member = &cluster.members[index];
+        let _ = fs::remove_dir_all(&member.data_dir);
+        let place = ["--data-dir", member.data_dir.to_str().unwrap(), "--name", &member.name, flag];
+        let urls = ["--initial-cluster", &cluster.initial, "--initial-advertise-peer-urls", &member.peer_url];
+        tool(dir, "restore", &[&place[..], &urls].concat());
+        cluster.spawn(index, "new").unwrap();
+    };
+    restore(&mut cluster, 0, "--at-revision=3");
+    for (flag, text) in
+        [("--at-revision=2", "revision 2 from --timeline=1"), ("--bump-revision=7", "--bump-revision=7")]
+    {
+        restore(&mut cluster, 1, flag);
+        (0..2).for_each(|member| wait_logged(&cluster, member, text));
+    }
+    restore(&mut cluster, 1, "--at-revision=3");
+    cluster.members.iter_mut().for_each(|member| member.wait_healthy().unwrap());
+    wait_shipped(&cluster);
+    assert_eq!(tool(dir, "export", &["s.db"])["revision"], 1_000_000_003);
+}

@@ -1,0 +1,31 @@
+//! The field of the metadata record in which a restore describes the state that it has given a member.
+//!
+//! Restored members have equal logs whatever their data, so Raft cannot tell if they differ. Members compare this text
+//! instead. It begins with a hash of the state, and continues with a description for people. Go etcd ignores the field,
+//! and copies it to new segments.
+
+use std::path::Path;
+
+use disk::Disk;
+use prost::Message;
+
+#[derive(Message)]
+struct Metadata {
+    #[prost(string, optional, tag = "1000")]
+    origin: Option<String>,
+}
+
+/// Returns the bytes to append to the metadata.
+pub fn encode(hash: u64, description: &str) -> Vec<u8> {
+    Metadata { origin: Some(format!("{hash:016x} {description}")) }.encode_to_vec()
+}
+
+/// Returns the origin in the WAL in `dir`, or `None` for a member that Balsa has not restored.
+pub fn read(disk: &dyn Disk, dir: &Path) -> Option<String> {
+    Metadata::decode(crate::metadata(disk, dir).ok()?).ok()?.origin
+}
+
+/// Returns whether two texts describe different states. An empty text describes none.
+pub fn differ(one: &str, other: &str) -> bool {
+    one.split_once(' ').zip(other.split_once(' ')).is_some_and(|(one, other)| one.0 != other.0)
+}
