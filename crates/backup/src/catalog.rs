@@ -146,7 +146,7 @@ impl Catalog {
         for number in (base.after.number..=end).rev().take(SKIPPED_LOGS_MAX) {
             if let Some((log, link)) = Error::collect(archive.log(timeline, number), &mut self.problems)? {
                 (cluster_id, last_log, last.index) = (log.cluster_id, number, link.index);
-                if log.reached.index > first.index {
+                if (log.reached.index, log.reached.time_ms) > (first.index, first.time_ms) {
                     (last.time_ms, last.revision) = (log.reached.time_ms, log.reached.revision);
                 }
                 clock = log.clock.unwrap_or_else(|| Clock::unknown(number));

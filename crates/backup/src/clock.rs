@@ -1,17 +1,17 @@
 //! Time in a timeline, given that the wall clock of any member may be wrong.
 //!
 //! Retention uses only the time that writers have counted on their steady clocks. A restore to a time needs the wall
-//! clock, so writers note where it went backwards, and readers then look at all marks.
+//! clock, so writers note where it jumped, and readers then look at all marks.
 
 use prost::Message;
 
 use crate::archive::Logs;
 use crate::{Archive, Error, Event, Mark, Span};
 
-/// Smaller steps backwards are the usual differences between the clocks of members.
+/// Smaller steps are the usual differences between the clocks of members.
 const SKEW_MAX_MS: u64 = 1000;
-/// Beyond this number, the oldest setbacks are merged.
-const SETBACKS_MAX: usize = 8;
+/// Beyond this number, the oldest doubts are merged.
+const DOUBTS_MAX: usize = 8;
 /// If the recorded times pass a moment in several steps, one is chosen only if the others are this much longer.
 const JUMP_FACTOR: u64 = 10;
 
@@ -22,12 +22,12 @@ pub struct Clock {
     #[prost(uint64, tag = "1")]
     pub elapsed_ms: u64,
     #[prost(message, repeated, tag = "2")]
-    setbacks: Vec<Setback>,
+    doubts: Vec<Doubt>,
 }
 
-/// The marks up to log object `number` may be out of order between two Unix times.
+/// The marks up to log object `number` may be wrong between two Unix times.
 #[derive(Clone, Copy, PartialEq, Message)]
-struct Setback {
+struct Doubt {
     #[prost(uint64, tag = "1")]
     number: u64,
     #[prost(uint64, tag = "2")]
@@ -36,35 +36,67 @@ struct Setback {
     high_ms: u64,
 }
 
-impl Clock {
-    /// Returns the clock for a log object that has none.
-    pub fn unknown(number: u64) -> Clock {
-        Clock { elapsed_ms: 0, setbacks: vec![Setback { number, low_ms: 0, high_ms: u64::MAX }] }
+/// The Unix times between which a wall clock has jumped, in either direction.
+#[derive(Clone, Copy)]
+pub struct Jump {
+    low_ms: u64,
+    high_ms: u64,
+}
+
+impl Jump {
+    pub(crate) fn between(from_ms: u64, to_ms: u64) -> Option<Jump> {
+        (from_ms.abs_diff(to_ms) > SKEW_MAX_MS)
+            .then(|| Jump { low_ms: from_ms.min(to_ms), high_ms: from_ms.max(to_ms) })
     }
 
-    /// Notes the marks of log object `number`. Returns the largest step backwards, if there is one.
-    pub fn note(&mut self, number: u64, mut before: Mark, marks: &[Mark]) -> Option<u64> {
-        let mut largest_ms = None;
-        for mark in marks {
-            if let Some(step_ms) = step_back_ms(before, *mark) {
-                // One of the two times is wrong, and so are the marks next to it.
-                let (low_ms, high_ms) =
-                    (mark.time_ms.saturating_sub(step_ms), before.time_ms.saturating_add(step_ms));
-                self.setbacks.push(Setback { number, low_ms, high_ms });
-                largest_ms = largest_ms.max(Some(step_ms));
-            }
-            before = *mark;
-        }
-        while self.setbacks.len() > SETBACKS_MAX {
-            let (oldest, next) = (self.setbacks.remove(0), &mut self.setbacks[0]);
-            (next.low_ms, next.high_ms) = (next.low_ms.min(oldest.low_ms), next.high_ms.max(oldest.high_ms));
-        }
-        largest_ms
+    pub(crate) fn merge(self, other: Jump) -> Jump {
+        Jump { low_ms: self.low_ms.min(other.low_ms), high_ms: self.high_ms.max(other.high_ms) }
     }
 }
 
-fn step_back_ms(before: Mark, after: Mark) -> Option<u64> {
-    before.time_ms.checked_sub(after.time_ms).filter(|step_ms| *step_ms > SKEW_MAX_MS)
+impl Span {
+    fn doubts(&self, time_ms: u64) -> impl Iterator<Item = &Doubt> {
+        let doubts = self.clock.doubts.iter().filter(|doubt| doubt.number >= self.bases[0].after.number);
+        doubts.filter(move |doubt| (doubt.low_ms..=doubt.high_ms).contains(&time_ms))
+    }
+
+    /// Returns whether a clock is known to have jumped near a time.
+    pub(crate) fn has_jump_near(&self, time_ms: u64) -> bool {
+        self.doubts(time_ms).any(|doubt| doubt.high_ms < u64::MAX)
+    }
+}
+
+impl Clock {
+    /// Returns the clock for a log object that has none.
+    pub fn unknown(number: u64) -> Clock {
+        Clock { elapsed_ms: 0, doubts: vec![Doubt { number, low_ms: 0, high_ms: u64::MAX }] }
+    }
+
+    /// Notes the marks of log object `number`, and a jump that its writer has seen. Returns the size of all jumps.
+    pub fn note(&mut self, number: u64, before: Mark, marks: &[Mark], jump: Option<Jump>) -> Option<u64> {
+        let steps = [&before]
+            .into_iter()
+            .chain(marks)
+            .zip(marks)
+            .filter_map(|(before, after)| step_back(*before, *after));
+        let Jump { low_ms, high_ms } = steps.chain(jump).reduce(Jump::merge)?;
+        // One of the two times is wrong, and so are the marks next to it.
+        let size_ms = high_ms - low_ms;
+        self.doubts.push(Doubt {
+            number,
+            low_ms: low_ms.saturating_sub(size_ms),
+            high_ms: high_ms.saturating_add(size_ms),
+        });
+        while self.doubts.len() > DOUBTS_MAX {
+            let (oldest, next) = (self.doubts.remove(0), &mut self.doubts[0]);
+            (next.low_ms, next.high_ms) = (next.low_ms.min(oldest.low_ms), next.high_ms.max(oldest.high_ms));
+        }
+        Some(size_ms)
+    }
+}
+
+fn step_back(before: Mark, after: Mark) -> Option<Jump> {
+    Jump::between(before.time_ms, after.time_ms.min(before.time_ms))
 }
 
 /// Returns the index of the last state up to a time, or `None` if the marks are in order, so that a replay finds it.
@@ -75,9 +107,7 @@ pub fn locate(
     observer: &mut dyn FnMut(Event<'_>),
 ) -> Result<Option<u64>, Error> {
     let after = span.bases[0].after.number;
-    let matters =
-        |setback: &Setback| setback.number > after && (setback.low_ms..=setback.high_ms).contains(&time_ms);
-    if !span.clock.setbacks.iter().any(matters) {
+    if span.doubts(time_ms).next().is_none() {
         return Ok(None);
     }
     observer(Event::Scanning(span.last_log - after));
@@ -92,8 +122,10 @@ pub fn locate(
         }
         observer(Event::Advanced(1));
     }
-    let Some((before, after)) = search.setback else { return Ok(None) };
-    observer(Event::ClockSetBack(before, after));
+    if !search.is_set_back && !span.has_jump_near(time_ms) {
+        return Ok(None);
+    }
+    observer(Event::ClockJumped);
     search.finish().map(Some)
 }
 
@@ -108,13 +140,13 @@ struct Search {
     /// Whether marks are missing after `last`.
     has_skipped: bool,
     is_uncertain: bool,
-    setback: Option<(Mark, Mark)>,
+    is_set_back: bool,
 }
 
 impl Search {
     fn new(time_ms: u64, last: Mark) -> Search {
-        let (candidates, has_passed, has_skipped, is_uncertain, setback) = Default::default();
-        Search { time_ms, last, candidates, has_passed, has_skipped, is_uncertain, setback }
+        let (candidates, has_passed, has_skipped, is_uncertain, is_set_back) = Default::default();
+        Search { time_ms, last, candidates, has_passed, has_skipped, is_uncertain, is_set_back }
     }
 
     fn skip(&mut self) {
@@ -122,8 +154,8 @@ impl Search {
     }
 
     fn add(&mut self, mark: Mark) {
-        if step_back_ms(self.last, mark).is_some() {
-            (self.setback, self.has_passed) = (Some((self.last, mark)), false);
+        if step_back(self.last, mark).is_some() {
+            (self.is_set_back, self.has_passed) = (true, false);
         } else if (self.last.time_ms..mark.time_ms).contains(&self.time_ms) && !self.has_passed {
             self.candidates.push((self.last, mark.time_ms - self.last.time_ms));
             self.has_passed = true;
@@ -139,6 +171,8 @@ impl Search {
         self.candidates.sort_by_key(|(_, step_ms)| *step_ms);
         match self.candidates[..] {
             _ if self.is_uncertain => {}
+            // A time after the last mark is not covered.
+            [(best, 1..), ..] if best == self.last => {}
             [(only, _)] => return Ok(only.index),
             [(best, step_ms), (_, next_ms), ..] if next_ms / JUMP_FACTOR > step_ms.max(SKEW_MAX_MS) => {
                 return Ok(best.index);
@@ -171,6 +205,9 @@ mod tests {
         assert_eq!(find(104, &[100, 101, 9002, 103, 104, 105]), Ok(4));
         assert_eq!(find(105, &[100, 101, 9002, 103, 104, 105]), Ok(5));
         assert_eq!(find(101, &[100, 101, 102, 3, 104, 105]), Ok(1));
+        assert_eq!(find(101, &[9000, 101, 102]), Ok(1));
+        assert_eq!(find(101, &[100, 101, 102, 3]), Ok(1));
+        assert!(find(50, &[100, 101, 102, 3]).is_err());
         let error = find(101, &[100, 101, 102, 103, 100, 101, 102]).unwrap_err().to_string();
         assert!(error.contains("--at-index=1 ") && error.contains("--at-index=5 "), "{error}");
     }

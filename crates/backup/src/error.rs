@@ -42,6 +42,11 @@ impl Error {
         self.object().is_some()
     }
 
+    /// Returns whether the error concerns an object that is no part of any backup.
+    pub fn is_stray(&self) -> bool {
+        self.object().is_some_and(|name| crate::name::Name::parse(name).is_none())
+    }
+
     pub(crate) fn object(&self) -> Option<&str> {
         match self {
             Error::Damaged { name, .. } | Error::Unreadable { name, .. } | Error::Archived(name) => {

@@ -50,13 +50,13 @@ impl Keys {
     }
 }
 
-/// Returns the rest of a comment, from a key that follows other text without a space. A key that stands apart was
+/// Returns the rest of a comment, from a key that directly follows a letter or digit. A key that stands apart was
 /// commented out.
 fn joined_key(comment: &str) -> Option<&str> {
     let mut starts = comment.match_indices('=').filter_map(|(end, _)| end.checked_sub(KEY_CHARS));
     let start = starts.find(|start| {
         comment.get(*start..start + KEY_CHARS).and_then(Key::decode).is_some()
-            && comment[..*start].ends_with(|c: char| !c.is_whitespace() && c != '#')
+            && comment[..*start].ends_with(char::is_alphanumeric)
     })?;
     Some(&comment[start..])
 }
@@ -90,7 +90,7 @@ mod tests {
         for first in [first.trim(), &first[..44], &format!("{first}# März")] {
             assert_eq!(ids(format!("{first}{second}")), [a, b]);
         }
-        for prefix in ["#", "## ", "# old: "] {
+        for prefix in ["#", "## ", "# old: ", "#old:", "#old="] {
             assert_eq!(ids(format!("{prefix}{first}{second}")), [b]);
         }
     }

@@ -25,6 +25,7 @@ mod verify;
 pub use archive::fuzz;
 pub use archive::{Archive, Listed, Objects};
 pub use catalog::{Catalog, Span};
+pub use clock::Jump;
 pub use error::Error;
 pub use keys::Keys;
 pub use marks::Marks;

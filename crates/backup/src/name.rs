@@ -35,6 +35,7 @@ pub fn dir(timeline: u64, kind: &str) -> String {
 pub fn is_unrelated(text: &str) -> bool {
     let is_own =
         |dir: &str| dir == TIMELINES || dir.len() == 6 && dir.bytes().all(|byte| byte.is_ascii_digit());
+    let text = text.trim_end_matches("_$folder$");
     match text.split_once('/') {
         Some((dir, rest)) => {
             !is_own(dir) || matches!(rest.trim_end_matches('/'), "" | "log" | "bases" | "parts")

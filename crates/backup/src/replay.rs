@@ -40,8 +40,8 @@ pub enum Event<'a> {
     Replaying(u64),
     /// The search for a time in this many log objects begins.
     Scanning(u64),
-    /// The recorded times go backwards between these marks.
-    ClockSetBack(Mark, Mark),
+    /// A clock has jumped near the requested time.
+    ClockJumped,
     /// This many more bytes, entries or objects are done.
     Advanced(u64),
     /// A base is not usable, and another one is tried.

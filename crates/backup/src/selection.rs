@@ -33,7 +33,9 @@ impl Span {
             Target::Latest => true,
             Target::Revision(revision) => (first.revision..=last.revision).contains(&revision),
             Target::Index(index) => (first.index..=last.index).contains(&index),
-            Target::TimeMs(time_ms) => (first.time_ms..=last.time_ms).contains(&time_ms),
+            Target::TimeMs(time_ms) => {
+                (first.time_ms..=last.time_ms).contains(&time_ms) || self.has_jump_near(time_ms)
+            }
         }
     }
 }

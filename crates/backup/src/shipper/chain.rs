@@ -1,7 +1,8 @@
 //! Checks a *chain*: a base with its parts, and the log objects after it.
 //!
 //! Listings show that all objects exist and have not changed. Reading all of them would cost as much as a restore, so each
-//! check reads a sample: first those that it has never read, then the others in turn.
+//! check reads a sample: first those that it has never read, then the others in turn. Only the member that ships reads all of
+//! them once, between the checks.
 
 use std::collections::BTreeMap;
 
@@ -80,6 +81,13 @@ impl Chain {
         if before.is_some_and(|last| last != end) { foreign(log(end.number)) } else { Ok(()) }
     }
 
+    /// Reads one object of the last check that was never read. Returns whether there was one.
+    pub fn read_next(&mut self, archive: Archive<'_>, base: &Base) -> Result<bool, Error> {
+        let unread = self.objects.iter().rfind(|(_, seen)| seen.check == 0 && seen.stamp.is_some());
+        let Some((name, seen)) = unread else { return Ok(false) };
+        self.read(archive, base, *name, seen.stamp).map(|_| true)
+    }
+
     /// Reads and checks an object. Returns its size.
     fn read(
         &mut self,
@@ -95,7 +103,9 @@ impl Chain {
             let (Log { previous, .. }, own) = archive.open_log(name, object)?;
             // The hash shares the buffer of the whole object.
             links = Some((Link { hash: previous.hash.to_vec().into(), ..previous }, own));
-        } else if archive.open(name, object)?.1 != base.parts[name.number() as usize] {
+        } else if archive.open(name, object)?.1
+            != base.parts.get(name.number() as usize).cloned().unwrap_or_default()
+        {
             return Err(Error::damaged(name, "is foreign: its base has another hash for it"));
         }
         self.objects.insert(name, Seen { stamp, check: self.checks, links });

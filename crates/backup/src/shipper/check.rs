@@ -21,6 +21,8 @@ pub(super) struct Check {
     /// Since when another member has reported objects that this one does not see.
     unshared_ms: Option<u64>,
     is_unshared: bool,
+    /// The last timeline for which [`Shipper::outlive`] has written.
+    outlived: u64,
 }
 
 impl Check {
@@ -48,10 +50,46 @@ impl Shipper {
         result
     }
 
+    /// Reads an object of the chain for the first time, if this member ships. Returns whether there may be more.
+    pub(super) fn read_back(&mut self, archive: Archive<'_>, source: &dyn Source) -> Result<bool, Error> {
+        let is_checked = self.status.restorable.is_some() && !self.check.has_failed && self.check.due_ms > 0;
+        let base = self.bases.newest.as_ref().filter(|_| is_checked && self.is_responsible(source));
+        match base.map_or(Ok(false), |base| self.check.chain.read_next(archive, base)) {
+            Err(error) if error.is_of_one_object() => {
+                self.check.due_ms = 0;
+                Ok(true)
+            }
+            result => result,
+        }
+    }
+
+    /// Records that this idle cluster has outlived the start of a newer timeline, which is then not taken for its
+    /// successor.
+    fn outlive(
+        &mut self,
+        archive: Archive<'_>,
+        source: &mut dyn Source,
+        (timeline, last): (u64, Mark),
+    ) -> Result<(), Error> {
+        if self.check.outlived < timeline
+            && self.is_responsible(source)
+            && let Some(head) = self.head.clone().filter(|head| head.reached.time_ms <= last.time_ms)
+            && let Some(now) = current_state(source, head.link.index)
+        {
+            self.head = None;
+            self.append(archive, source, head.link.number + 1, head, &[], now)?;
+            self.check.outlived = timeline;
+            self.warnings.push(Warning::OtherHistory { timeline, revision: last.revision });
+        }
+        Ok(())
+    }
+
     fn check_restorable(&mut self, archive: Archive<'_>, source: &mut dyn Source) -> Result<(), Error> {
         let mut suspected = None;
         let defect = loop {
-            self.find_timeline(archive, source)?;
+            if let Some(newer) = self.find_timeline(archive, source)?.newer {
+                self.outlive(archive, source, newer)?;
+            }
             let Some(end) = self.end.clone() else { return Ok(()) };
             let Some(base) = &self.bases.newest else { break None };
             match self.check.chain.check(archive, base, &end.link, self.policy.sample_bytes) {

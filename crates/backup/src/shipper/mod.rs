@@ -20,7 +20,7 @@ use prost::Message;
 use raft::Entry;
 use replica::{InjectedMutation, Mutation};
 
-use crate::clock::Clock;
+use crate::clock::{Clock, Jump};
 use crate::name::Name;
 use crate::record::{Fingerprint, Link, Log};
 use crate::{ApplyOptions, Archive, Error, Mark, Position};
@@ -56,6 +56,8 @@ pub trait Source {
     fn marks_after(&self, index: u64) -> Vec<Mark>;
     /// Returns [`crate::Marks::changed_ms`].
     fn changed_ms(&self, index: u64) -> Option<u64>;
+    /// Returns [`crate::Marks::take_jump`].
+    fn take_jump(&mut self) -> Option<Jump>;
     /// Returns the name and the [`Shipper::position`] of the other members that have one and respond.
     fn peer_positions(&mut self) -> Vec<(String, Position)>;
     /// Waits until the member has applied all entries that its cluster has committed so far.
@@ -137,6 +139,10 @@ pub struct Shipper {
     awaited: Option<(u64, u64)>,
     /// The log object whose name was taken at the last attempt.
     refused: Option<Name>,
+    /// An object that is known to be damaged, although it only seems to need another key.
+    changed: Option<Name>,
+    /// Jumps of the wall clock that no log object records yet.
+    jump: Option<Jump>,
     /// The index of the last [`Warning::EntriesPurged`].
     purged: Option<u64>,
     timeline_begun_ms: Option<u64>,
@@ -206,7 +212,7 @@ impl Shipper {
         }
         let pruned = self.prune(archive, source);
         let (is_uploading, (), is_pruning) = (uploaded?, checked?, pruned?);
-        if is_pruning || is_uploading || self.goal.is_some() {
+        if is_pruning || is_uploading || self.goal.is_some() || self.read_back(archive, source)? {
             return Ok(0);
         }
         let round_ms = self.round_ms.map_or(0, |last_ms| last_ms.saturating_add(self.policy.interval_ms));
@@ -336,7 +342,8 @@ impl Shipper {
         marks.push(goal);
         marks.truncate(marks.partition_point(|mark| mark.index < index) + 1);
         let reached = marks.iter().rfind(|mark| mark.index <= index).copied().unwrap_or(head.reached);
-        let setback_ms = clock.note(number, head.reached, &marks);
+        self.jump = self.jump.into_iter().chain(source.take_jump()).reduce(Jump::merge);
+        let jump_ms = clock.note(number, head.reached, &marks, self.jump);
         let Policy { cluster_id, options, retention_ms, .. } = self.policy;
         let entries = entries.iter().map(wal::codec::entry_to_proto).collect();
         let log = Log {
@@ -362,7 +369,8 @@ impl Shipper {
         self.ends.observe(head.position(), steady_ms);
         self.set_end(head.clone());
         self.head = Some(head);
-        self.warnings.extend(setback_ms.map(Warning::ClockSetBack));
+        self.jump = None;
+        self.warnings.extend(jump_ms.map(Warning::ClockJumped));
         Ok(())
     }
 

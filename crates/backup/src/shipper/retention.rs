@@ -28,6 +28,8 @@ pub(super) struct Retention {
     pub expired: VecDeque<Name>,
     /// The last missing object of each timeline that was reported.
     missing: BTreeMap<u64, Name>,
+    /// The base of the last [`Warning::Shortened`].
+    shortened: Option<Name>,
 }
 
 impl Shipper {
@@ -108,6 +110,15 @@ impl Shipper {
         {
             self.warnings.push(Warning::HistoryLost(Error::damaged(name, "is missing")));
         }
+        if let Some(oldest) = kept.values().next().and_then(Option::as_ref)
+            && is_own
+            && !is_old(oldest)
+            && self.retention.shortened != Some(oldest.name())
+            && is_too_young(archive, oldest, period_ms.min(asked_ms), source.now_ms())?
+        {
+            self.retention.shortened = Some(oldest.name());
+            self.warnings.push(Warning::Shortened(oldest.name().to_string()));
+        }
         // An upload can only be published under a number that is still free.
         let is_unused = |name: &Name| {
             matches!(*name, Name::Part { base, upload, .. } if base <= newest
@@ -119,4 +130,17 @@ impl Shipper {
             .extend(bases.into_iter().chain(parts.into_iter().filter(is_unused)).chain(logs));
         Ok(())
     }
+}
+
+/// Returns whether retention cannot have deleted the bases before `oldest`. That needs an upper bound on its age, which
+/// only the wall clock gives. The result causes nothing but a warning.
+fn is_too_young(archive: Archive<'_>, oldest: &Base, period_ms: u64, now_ms: u64) -> Result<bool, Error> {
+    if oldest.number == 1 {
+        return Ok(false);
+    }
+    let log = Error::collect(archive.log(oldest.timeline, oldest.after.number), &mut Vec::new())?;
+    // The period may have been raised since.
+    let (time_ms, then_ms) =
+        log.map_or((oldest.mark.time_ms, period_ms), |(log, _)| (log.reached.time_ms, log.retention_ms));
+    Ok(now_ms.abs_diff(time_ms) < period_ms.min(then_ms) / 10 * 9)
 }

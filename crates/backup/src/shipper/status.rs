@@ -64,9 +64,13 @@ pub enum Warning {
     )]
     Unshared(String),
     #[error(
-        "the time in the backup goes back by {0} ms, which makes --at-time uncertain; check the clocks of the members"
+        "the time in the backup jumps by {0} ms, which makes --at-time uncertain; check the clocks of the members"
     )]
-    ClockSetBack(u64),
+    ClockJumped(u64),
+    #[error(
+        "the bases before {0} are gone before the end of the retention period; check the lifecycle rules of the store"
+    )]
+    Shortened(String),
 }
 
 impl Warning {
@@ -74,7 +78,11 @@ impl Warning {
     pub fn is_loss(&self) -> bool {
         matches!(
             self,
-            Warning::StoreChanged(_) | Warning::Broken(_) | Warning::HistoryLost(_) | Warning::Gap { .. }
+            Warning::StoreChanged(_)
+                | Warning::Broken(_)
+                | Warning::HistoryLost(_)
+                | Warning::Shortened(_)
+                | Warning::Gap { .. }
         )
     }
 }

@@ -52,6 +52,9 @@ impl Source for Member {
     fn changed_ms(&self, index: u64) -> Option<u64> {
         self.marks_after(index).first().map(|mark| mark.time_ms)
     }
+    fn take_jump(&mut self) -> Option<Jump> {
+        None
+    }
     fn peer_positions(&mut self) -> Vec<(String, Position)> {
         Vec::new()
     }

@@ -5,7 +5,7 @@ use replica::Mutation;
 use super::{Head, Shipper, Source, Warning, has_passed};
 use crate::name::Name;
 use crate::record::{Fingerprint, Link, Log};
-use crate::{Archive, Error, Position};
+use crate::{Archive, Error, Mark, Position};
 
 /// Number of entries within which a new timeline looks for the last request.
 const LOOKBACK_MAX: u64 = 256;
@@ -13,6 +13,8 @@ const LOOKBACK_MAX: u64 = 256;
 pub(super) struct Found {
     /// The last index of the timeline that has, or may have, the history of this member.
     pub index: Option<u64>,
+    /// The newest timeline of another history, and its last state.
+    pub newer: Option<(u64, Mark)>,
     next_timeline: u64,
     /// The highest revision in another history, and its timeline.
     other: Option<(i64, u64)>,
@@ -34,13 +36,17 @@ impl Shipper {
     ) -> Result<Found, Error> {
         self.head = None;
         let timelines = archive.timelines()?;
-        let mut found =
-            Found { index: None, next_timeline: timelines.last().map_or(1, |last| last + 1), other: None };
+        let mut found = Found {
+            index: None,
+            next_timeline: timelines.last().map_or(1, |last| last + 1),
+            other: None,
+            newer: None,
+        };
         self.ends.retain(&timelines);
         self.report_lost_position(source, |known| !timelines.contains(&known.timeline));
         for timeline in timelines.into_iter().rev() {
             let number = archive.last_log(timeline, self.ends.number(timeline))?;
-            let (log, link) = match archive.log(timeline, number) {
+            let (log, link) = match self.read_end(archive, Name::Log { timeline, number }) {
                 Ok(last) => last,
                 Err(error @ (Error::Damaged { .. } | Error::Archived(_))) => {
                     if self.position.take_if(|known| known.timeline == timeline).is_some() {
@@ -61,6 +67,7 @@ impl Shipper {
             let end = Head::new(timeline, log, link);
             match history {
                 History::Other => {
+                    found.newer.get_or_insert((timeline, end.reached));
                     found.other = found.other.max(Some((end.reached.revision, timeline)));
                     continue;
                 }
@@ -79,6 +86,22 @@ impl Shipper {
         self.status.is_shipping = false;
         self.forget_timeline();
         Ok(found)
+    }
+
+    /// Reads the last object of a timeline. Damage to its header looks like an unknown key, unless the object is known.
+    fn read_end(&mut self, archive: Archive<'_>, name: Name) -> Result<(Log, Link), Error> {
+        let result = archive.log(name.timeline(), name.number());
+        if let Err(Error::Unreadable { .. }) = result {
+            if let Some(known) = self.position.as_ref().filter(|known| known.name() == name)
+                && !archive.contains(known)?
+            {
+                self.changed = Some(name);
+            }
+            if self.changed == Some(name) {
+                return Err(Error::damaged(name, "was changed"));
+            }
+        }
+        result
     }
 
     /// Drops all that this member knows about the store if the store has lost the last object that it has seen.

@@ -23,6 +23,17 @@ fn start_filled(dir: &Path) -> Cluster {
     cluster
 }
 
+/// Restores a member and starts it.
+fn restore(dir: &Path, cluster: &mut Cluster, index: usize, flag: &str) {
+    cluster.members[index].kill();
+    let member = &cluster.members[index];
+    let _ = fs::remove_dir_all(&member.data_dir);
+    let place = ["--data-dir", member.data_dir.to_str().unwrap(), "--name", &member.name, flag];
+    let urls = ["--initial-cluster", &cluster.initial, "--initial-advertise-peer-urls", &member.peer_url];
+    tool(dir, "restore", &[&place[..], &urls].concat());
+    cluster.spawn(index, "new").unwrap();
+}
+
 #[test]
 fn idle_member_reports_and_heals_each_loss() {
     let check = |damage, warning| {
@@ -39,6 +50,7 @@ fn idle_member_reports_and_heals_each_loss() {
             ("rm log/*01", "000000000001 is missing"),
             ("truncate -s 60 log/*01", "was changed"),
             ("rm $(ls log/* | tail -n 1)", "emptied, reset or exchanged"),
+            ("printf 12345678 | dd bs=8 seek=1 conv=notrunc of=$(ls log/* | tail -n 1)", "was changed"),
             ("rm parts/*", "-000000 is missing"),
             ("rm bases/*", "bases/00000001 is missing"),
             ("mv ../../backup ../../gone", "emptied, reset or exchanged"),
@@ -117,28 +129,44 @@ fn member_that_came_back_empty_is_not_the_latest() {
 }
 
 #[test]
+fn drill_beside_an_idle_cluster_is_not_the_latest() {
+    let scratch = tempfile::tempdir().unwrap();
+    let (dir, cluster) = (scratch.path(), start_filled(scratch.path()));
+    let mut drill = prepare(dir, Setup::new(&balsa(), 1, &dir.join("drill")), &[]);
+    restore(dir, &mut drill, 0, "--at-revision=2");
+    wait_logged(&drill, 0, "the backup has a base");
+    wait_logged(&cluster, 0, "timeline 2 of the backup has another history");
+    assert!(try_tool(dir, "export", &["s.db"]).1.contains("choose one with --timeline"));
+    tool(dir, "verify", &[]);
+}
+
+#[test]
+fn bases_that_expire_too_early_are_reported() {
+    let scratch = tempfile::tempdir().unwrap();
+    let (dir, cluster) =
+        (scratch.path(), start(scratch.path(), 1, &[("ETCD_BACKUP_BASE_INTERVAL", "200ms")]));
+    eventually("a second base", || {
+        ctl(&cluster, &["put", "a", "x"]);
+        dir.join("backup/000001/bases/00000002").exists()
+    });
+    fs::remove_file(dir.join("backup/000001/bases/00000001")).unwrap();
+    wait_logged(&cluster, 0, "gone before the end of the retention period");
+}
+
+#[test]
 fn members_restored_to_different_states_refuse_each_other() {
     let scratch = tempfile::tempdir().unwrap();
     let dir = scratch.path();
     drop(start_filled(dir));
     let mut cluster = prepare(dir, Setup::new(&balsa(), 2, &dir.join("new")), &[]);
-    let restore = |cluster: &mut Cluster, index: usize, flag| {
-        cluster.members[index].kill();
-        let member = &cluster.members[index];
-        let _ = fs::remove_dir_all(&member.data_dir);
-        let place = ["--data-dir", member.data_dir.to_str().unwrap(), "--name", &member.name, flag];
-        let urls = ["--initial-cluster", &cluster.initial, "--initial-advertise-peer-urls", &member.peer_url];
-        tool(dir, "restore", &[&place[..], &urls].concat());
-        cluster.spawn(index, "new").unwrap();
-    };
-    restore(&mut cluster, 0, "--at-revision=3");
+    restore(dir, &mut cluster, 0, "--at-revision=3");
     for (flag, text) in
         [("--at-revision=2", "revision 2 from --timeline=1"), ("--bump-revision=7", "--bump-revision=7")]
     {
-        restore(&mut cluster, 1, flag);
+        restore(dir, &mut cluster, 1, flag);
         (0..2).for_each(|member| wait_logged(&cluster, member, text));
     }
-    restore(&mut cluster, 1, "--at-revision=3");
+    restore(dir, &mut cluster, 1, "--at-revision=3");
     cluster.members.iter_mut().for_each(|member| member.wait_healthy().unwrap());
     wait_shipped(&cluster);
     assert_eq!(tool(dir, "export", &["s.db"])["revision"], 1_000_000_003);

@@ -255,6 +255,7 @@ fn peer_dependencies(
             version: bootstrap::announced_version(config),
             urls: config.advertise_peer_urls.iter().map(ToString::to_string).collect(),
             origin: ::wal::origin::read(&*parts.disk, &config.wal_path()),
+            origin_logged: Arc::default(),
         },
         dialer: parts.dialer.clone(),
         files: snapshot::Files {

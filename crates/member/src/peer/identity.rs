@@ -1,6 +1,10 @@
 //! The headers with which members identify themselves in requests to each other, and their checks.
 
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
 use http::{HeaderMap, HeaderValue};
+use parking_lot::Mutex;
 use raft::MemberId;
 use store::Version;
 
@@ -11,6 +15,7 @@ use logging as log;
 const MIN_CLUSTER_VERSION: &str = "3.0.0";
 /// Version of a member that sends no version.
 const DEFAULT_VERSION: &str = "2.0.0";
+const ORIGIN_LOG_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Header with the member id of the sender.
 pub const SERVER_FROM: &str = "x-server-from";
@@ -42,6 +47,8 @@ pub struct Identity {
     pub urls: Vec<String>,
     /// The state that a restore has given this member.
     pub origin: Option<String>,
+    /// When another origin was last logged.
+    pub origin_logged: Arc<Mutex<Option<Instant>>>,
 }
 
 /// Why a request of another member is refused.
@@ -105,9 +112,14 @@ impl Identity {
         if let Some(own) =
             self.origin.as_ref().filter(|own| wal::origin::differ(own, header_str(headers, ORIGIN)))
         {
+            let mut logged = self.origin_logged.lock();
+            if logged.is_some_and(|time| time.elapsed() < ORIGIN_LOG_INTERVAL) {
+                return Err(Incompatible::Origin);
+            }
+            *logged = Some(Instant::now());
             log::error!(
-                "refused a member that was restored to a different state; restore the odd one again, from the same \
-                 source and with the same flags as the others",
+                "refused a member that was restored to a different state; restore one of the two again, with the \
+                 source and the flags that this line shows for the other",
                 "local-member-id" = self.id.to_string(),
                 "local-member-restored" = own.clone(),
                 "remote-peer-id" = header_str(headers, SERVER_FROM).to_owned(),
@@ -146,6 +158,7 @@ mod tests {
             version,
             urls: vec!["http://a:1".into(), "http://b:2".into()],
             origin: None,
+            origin_logged: Arc::default(),
         }
     }
 

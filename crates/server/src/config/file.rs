@@ -232,7 +232,9 @@ fn put(draft: &mut Draft, flag: &Flag, node: &Node) -> Result<(), String> {
             Node::Bool(value) => *at(draft) = *value,
             _ => return Err(must_be("true or false, without quotes")),
         },
-        Field::Uint(at) | Field::Uint64(at) => *at(draft) = unsigned(u64::MAX)?,
+        Field::Uint(at) | Field::Uint64(at) => {
+            *at(draft) = count_of_units(flag, node).map_or_else(|| unsigned(u64::MAX), Ok)?
+        }
         Field::Uint32(at) => *at(draft) = u32::try_from(unsigned(u32::MAX.into())?).unwrap_or(u32::MAX),
         Field::Int(at) | Field::Int64(at) => *at(draft) = signed()?,
         Field::Duration(at) => {
@@ -280,6 +282,18 @@ fn number<T: TryFrom<i128> + PartialOrd + Display>(node: &Node, min: T, max: T) 
     };
     let in_range = value.and_then(|n| T::try_from(n).ok()).filter(|n| *n <= max);
     in_range.ok_or_else(|| format!("a whole number from {min} to {max}"))
+}
+
+/// Converts a duration such as `1s` for a flag that counts milliseconds or seconds.
+fn count_of_units(flag: &Flag, node: &Node) -> Option<u64> {
+    let unit_ns = match flag.name {
+        "heartbeat-interval" | "election-timeout" => 1_000_000,
+        "auth-token-ttl" => 1_000_000_000,
+        _ => return None,
+    };
+    let Node::Text(text) = node else { return None };
+    let ns = u64::try_from(golang::parse_long_duration(text).ok()?.as_nanos()).ok()?;
+    (ns > 0 && ns.is_multiple_of(unit_ns)).then_some(ns / unit_ns)
 }
 
 /// Returns the error for a value that has the right type but is invalid.

@@ -184,3 +184,13 @@ fn error_names_the_line_and_the_expected_form() {
     let error = reason(&loaded.unwrap_err());
     assert!(error.contains(&format!("{path}, line 3: invalid YAML: ")), "{error}");
 }
+
+#[test]
+fn durations_may_have_units() {
+    let text = "backup-retention: 30d\ncorrupt-check-time: 720h\ngrpc-keepalive-timeout: 5000000000\n\
+                election-timeout: 2s\nauto-compaction-retention: 1w";
+    let config = load(text).1.unwrap();
+    let durations = [config.backup.retention, config.corrupt_check_time, config.grpc_keepalive_timeout];
+    assert_eq!(durations.map(|duration| duration.as_secs()), [2_592_000, 2_592_000, 5]);
+    assert_eq!(config.election_ticks(), 20);
+}

@@ -3,7 +3,7 @@
 //! The store already has the backup of another cluster with the same cluster id, as after a restore. That backup must
 //! stay restorable too.
 //!
-//! Wall clocks jump in all runs. In half of them the store also loses data. Whenever a member calls a state restorable, the
+//! Wall clocks jump in most runs. In half of all runs the store also loses data. Whenever a member calls a state restorable, the
 //! state is restored. In the other half, no member may report a loss.
 
 use std::collections::BTreeMap;
@@ -11,8 +11,8 @@ use std::sync::{Arc, mpsc};
 
 use backend::SnapshotSource;
 use backup::{
-    ApplyOptions, Archive, Catalog, Error, Keys, Mark, Marks, Objects, Policy, Position, Replay, Scratch,
-    Shipper, Source, Span, Target, Warning,
+    ApplyOptions, Archive, Catalog, Error, Jump, Keys, Mark, Marks, Objects, Policy, Position, Replay,
+    Scratch, Shipper, Source, Span, Target, Warning,
 };
 use disk::MemDisk;
 use raft::{Entry, Index, Role, Term};
@@ -42,6 +42,7 @@ pub(super) struct Backup {
     shippers: BTreeMap<u64, (Shipper, Local)>,
     /// Whether the store loses data.
     is_forgetful: bool,
+    has_wrong_clocks: bool,
     /// The error of the wall clock of each member.
     clock_errors_ms: BTreeMap<u64, i64>,
     /// What each member keeps across restarts.
@@ -90,6 +91,7 @@ impl Backup {
         backup.bucket.failure_interval.set(seed % 2);
         Ok(Backup {
             is_forgetful: seed % 4 >= 2,
+            has_wrong_clocks: !seed.is_multiple_of(3),
             clock_offset_ms: world.now_ms(),
             earlier: Some((timelines, world.ledger)),
             ..Backup::with(backup.bucket, backup.keys)
@@ -104,6 +106,7 @@ impl Backup {
             keys,
             shippers,
             is_forgetful,
+            has_wrong_clocks: true,
             clock_errors_ms,
             positions,
             committed_ms,
@@ -199,6 +202,7 @@ impl World {
         }
         if self.rng.once_in(500)
             && let Some((id, backup)) = self.random_running_member().zip(self.backup.as_mut())
+            && backup.has_wrong_clocks
         {
             backup
                 .clock_errors_ms
@@ -266,9 +270,13 @@ impl World {
             self.summary.restored_states += 1;
         }
         if !backup.is_forgetful {
-            let is_false = |warning: &&Warning| {
-                matches!(warning, Warning::Unshared(_))
-                    || warning.is_loss() && !matches!(warning, Warning::Gap { .. })
+            let is_false = |warning: &&Warning| match warning {
+                Warning::Gap { .. } | Warning::EntriesPurged(_) | Warning::OtherHistory { .. } => false,
+                Warning::ClockJumped(_) | Warning::Shortened(_) => !backup.has_wrong_clocks,
+                Warning::StoreChanged(_)
+                | Warning::Broken(_)
+                | Warning::HistoryLost(_)
+                | Warning::Unshared(_) => true,
             };
             if let Some(warning) = warnings.iter().find(is_false) {
                 verdict = Err(Error::Failed(format!("false alarm: {warning}")));
@@ -358,6 +366,10 @@ impl Source for ProcessSource<'_> {
 
     fn changed_ms(&self, index: u64) -> Option<u64> {
         self.local.marks.changed_ms(index)
+    }
+
+    fn take_jump(&mut self) -> Option<Jump> {
+        self.local.marks.take_jump()
     }
 
     fn peer_positions(&mut self) -> Vec<(String, Position)> {

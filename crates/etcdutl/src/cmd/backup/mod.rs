@@ -87,6 +87,12 @@ impl Backup {
         let span = self.catalog.select(timeline, target).map_err(|error| {
             Failure::new(code::GENERAL, format!("{error}\n{}", list::columns(&self.catalog.spans).trim_end()))
         })?;
+        let soon = chrono::Utc::now() + chrono::TimeDelta::minutes(1);
+        if matches!(target, Target::TimeMs(_)) && span.last.time_ms > soon.timestamp_millis().unsigned_abs() {
+            eprintln!(
+                "Warning: the backup ends in the future, so a clock is wrong; check with 'etcdutl backup log'"
+            );
+        }
         if timeline.is_none() && self.catalog.spans.iter().any(|other| other.timeline != span.timeline) {
             eprint!("Using timeline {} of these:\n{}", span.timeline, list::columns(&self.catalog.spans));
         }

@@ -101,25 +101,35 @@ fn parse_unix(text: &str) -> Option<i64> {
     is_valid.then(|| digits[..13].parse().ok())?
 }
 
-/// Rewrites a date with the name of a month, as `date` prints it in English, so that it begins with the year.
+/// Rewrites a date with the name of a month or a time zone, as `date` prints it in English, with numbers.
 fn reorder_date(text: &str) -> Result<Option<String>, &'static str> {
     let mut words = Vec::from_iter(text.split([' ', ',']).filter(|word| !word.is_empty()));
     words.retain(|word| word.parse::<Weekday>().is_err());
+    let has_zone_name =
+        words.last().is_some_and(|word| word.len() > 2 && word.chars().all(char::is_alphabetic));
     let mut take =
         |test: fn(&str) -> bool| words.iter().position(|word| test(word)).map(|at| words.remove(at));
-    let Some(month) = take(|word| word.parse::<Month>().is_ok()) else { return Ok(None) };
-    let year = take(|word| word.len() == 4 && word.parse::<u16>().is_ok()).ok_or(EXAMPLES)?;
-    let day = take(|word| word.len() <= 2 && word.parse::<u8>().is_ok()).ok_or(EXAMPLES)?;
+    let date = if let Some(month) = take(|word| word.parse::<Month>().is_ok()) {
+        let year = take(|word| word.len() == 4 && word.parse::<u16>().is_ok()).ok_or(EXAMPLES)?;
+        let day = take(|word| word.len() <= 2 && word.parse::<u8>().is_ok()).ok_or(EXAMPLES)?;
+        format!("{year}-{}-{day}", month.parse::<Month>().map_or(0, |month| month.number_from_month()))
+    } else if let Some(date) =
+        take(|word| word.len() == 10 && word.find('-') == Some(4)).filter(|_| has_zone_name)
+    {
+        date.into()
+    } else {
+        return Ok(None);
+    };
     let (clock, half) =
         (take(|word| word.contains(':')).ok_or(EXAMPLES)?, take(|word| matches!(word, "am" | "pm")));
-    let text = format!("{year} {month} {day} {clock} {}", half.unwrap_or_default());
-    let parse = |clock| NaiveDateTime::parse_from_str(text.trim(), &format!("%Y %B %d {clock}")).ok();
+    let text = format!("{date} {clock} {}", half.unwrap_or_default());
+    let parse = |clock| NaiveDateTime::parse_from_str(text.trim(), &format!("%F {clock}")).ok();
     let time = ["%T%.f", "%R", "%I:%M:%S %p", "%I:%M %p"].into_iter().find_map(parse).ok_or(EXAMPLES)?;
     let offset = match words[..] {
         [] => String::new(),
-        [zone] if zone.starts_with(['+', '-']) => zone.into(),
+        [zone] | [zone, _] if zone.starts_with(['+', '-']) => zone.into(),
         [zone] => zone_offset(zone, time)
-            .ok_or("the name of this time zone is not unique; write an offset such as +01:00")?,
+            .ok_or("the name of this time zone is unknown or not unique; write an offset such as +01:00")?,
         _ => return Err(EXAMPLES),
     };
     Ok(Some(format!("{time}{offset}")))
@@ -172,6 +182,8 @@ mod tests {
             "15 minutes ago",
             "15m",
             "-15m",
+            "Sun 2026-03-01 17:00:00 CET",
+            "2026-03-01 16:00:00.000 +0000 UTC",
             "1772380800",
             "@1772380800.000",
             "1772380800000",

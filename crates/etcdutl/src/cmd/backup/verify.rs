@@ -40,6 +40,9 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
         true => {
             "the backup could not be checked completely; check --key-file, the storage classes and the version of etcdutl"
         }
+        false if problems.iter().all(Error::is_stray) => {
+            "the backup is whole; move the foreign objects out of it"
+        }
         false => {
             "the backup has problems; save a snapshot now, and see 'etcdutl backup list' for what remains"
         }

@@ -35,12 +35,10 @@ pub fn progress() -> impl FnMut(Event<'_>) {
         Event::Downloading(bytes) => bar = Some(progress::bytes("downloading", bytes)),
         Event::Replaying(entries) => bar = Some(progress::steps("replaying", entries)),
         Event::Scanning(objects) => bar = Some(progress::steps("reading times", objects)),
-        Event::ClockSetBack(before, after) => {
+        Event::ClockJumped => {
             bar = None;
-            let [from, to] = [before, after].map(|mark| super::moment::utc(mark.time_ms));
             eprintln!(
-                "Warning: a clock was wrong: at revision {}, the time goes back from {from} to {to}. Check the result.",
-                after.revision
+                "Warning: the clock of a member has jumped, so this time is uncertain; check with 'etcdutl backup log'"
             );
         }
         Event::Advanced(done) => bar.iter().for_each(|bar| bar.add(done)),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use backup::Problem;
+use backup::{Mark, Problem};
 use logging as log;
 use raft::Index;
 use replica::FileJob;
@@ -33,7 +33,9 @@ pub async fn run(member: Arc<Member>, files: Sender<FileJob>) {
             && let Ok(mark) = member.backup_mark().await
         {
             marked = mark.index;
-            member.backup.marks.lock().add(mark, BackupState::steady_ms());
+            // Both clocks are read at once, so that a delay of this task does not look like a jump.
+            let (time_ms, steady_ms) = (BackupState::now_ms() + 1, BackupState::steady_ms());
+            member.backup.marks.lock().add(Mark { time_ms, ..mark }, steady_ms);
         }
         let progress = *member.backup.progress.lock();
         let [busy_ms, stuck_ms] = [progress.busy_ms, progress.stuck_ms]

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use backend::SnapshotSource;
-use backup::{Error, Mark, Position, Source};
+use backup::{Error, Jump, Mark, Position, Source};
 use disk::OsDisk;
 use objects::Remote;
 use proto::etcdserverpb::AlarmType;
@@ -74,6 +74,10 @@ impl Source for MemberSource<'_> {
 
     fn changed_ms(&self, index: u64) -> Option<u64> {
         self.member.backup.marks.lock().changed_ms(index)
+    }
+
+    fn take_jump(&mut self) -> Option<Jump> {
+        self.member.backup.marks.lock().take_jump()
     }
 
     fn peer_positions(&mut self) -> Vec<(String, Position)> {
