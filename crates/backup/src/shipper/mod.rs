@@ -341,8 +341,12 @@ impl Shipper {
         marks.retain(|mark| mark.index <= goal.index);
         marks.push(goal);
         marks.truncate(marks.partition_point(|mark| mark.index < index) + 1);
-        let reached = marks.iter().rfind(|mark| mark.index <= index).copied().unwrap_or(head.reached);
         self.jump = self.jump.into_iter().chain(source.take_jump()).reduce(Jump::merge);
+        // A member that lagged has recorded later times than this one, although no clock is wrong.
+        if self.jump.is_none() && head.reached.time_ms <= source.now_ms() {
+            marks.iter_mut().for_each(|mark| mark.time_ms = mark.time_ms.max(head.reached.time_ms));
+        }
+        let reached = marks.iter().rfind(|mark| mark.index <= index).copied().unwrap_or(head.reached);
         let jump_ms = clock.note(number, head.reached, &marks, self.jump);
         let Policy { cluster_id, options, retention_ms, .. } = self.policy;
         let entries = entries.iter().map(wal::codec::entry_to_proto).collect();
