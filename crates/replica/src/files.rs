@@ -236,7 +236,7 @@ impl SnapshotFiles {
 
 #[cfg(test)]
 mod tests {
-    use raft::Entry;
+    use raft::{Entry, Term};
 
     use super::*;
 
@@ -245,8 +245,16 @@ mod tests {
         let (disk, dir) = (Arc::new(disk::MemDisk::new(0)), Path::new("/wal"));
         let mut wal = Wal::create(disk.clone(), dir, b"id", wal::Options { segment_bytes: 100 }).unwrap();
         for index in 1..=100 {
-            wal.append(None, &[Entry { index: Index(index), data: vec![0; 100].into(), ..Entry::default() }])
-                .unwrap();
+            wal.append(
+                None,
+                &[Entry {
+                    index: Index(index),
+                    term: Term(1),
+                    data: vec![0; 100].into(),
+                    ..Entry::default()
+                }],
+            )
+            .unwrap();
             wal.sync().unwrap();
         }
         wal.close().unwrap();
@@ -262,9 +270,8 @@ mod tests {
         };
         assert_eq!(purge(Some(Index(1))), 2 + HELD_SEGMENTS_MAX);
         purge(Some(Index(90)));
-        let read = |first| {
-            wal::Tail::new(dir.into()).read(&*disk, Index(first), (Index(100), raft::Term(0)), 1).unwrap()
-        };
+        let read =
+            |first| wal::Tail::new(dir.into()).read(&*disk, Index(first), (Index(100), Term(1)), 1).unwrap();
         assert_eq!([read(89).len(), read(90).len()], [0, 1]);
         assert_eq!(purge(None), 2);
     }

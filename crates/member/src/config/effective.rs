@@ -56,7 +56,7 @@ impl Config {
             (Some(n), "revision") => return Ok(AutoCompaction::Revision(n)),
             (Some(hours), _) => Duration::from_secs(hours.unsigned_abs().saturating_mul(3600)),
             (None, _) if text.is_empty() => return Ok(AutoCompaction::Off),
-            (None, _) => match golang::parse_long_duration(text)? {
+            (None, _) => match golang::parse_duration(text)? {
                 Duration::ZERO if text.starts_with('-') => {
                     return Err(format!("time: invalid duration {}", quote(text)));
                 }

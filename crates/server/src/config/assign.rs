@@ -19,7 +19,7 @@ pub(super) fn assign(draft: &mut Draft, flag: &Flag, text: &str) -> Result<(), S
             let duration = golang::parse_long_duration(text).ok();
             *at(draft) = duration.ok_or("parse error; write a duration such as 10s, 12h or 7d")?;
         }
-        Field::Duration(at) => *at(draft) = golang::parse_long_duration(text).map_err(|_| "parse error")?,
+        Field::Duration(at) => *at(draft) = golang::parse_duration(text).map_err(|_| "parse error")?,
         Field::Text(at) => *at(draft) = text.into(),
         Field::Choice(at, words) => *at(draft) = choice(flag.name, words, text)?,
         Field::List(at) => *at(draft) = text.split(',').map(Into::into).collect(),

@@ -246,6 +246,10 @@ fn put(draft: &mut Draft, flag: &Flag, node: &Node) -> Result<(), String> {
                 must_be("a duration such as 5s or 7d, or a number of nanoseconds without quotes")
             })?;
         }
+        Field::Text(at) if flag.name == "auto-compaction-retention" && text()?.contains(['d', 'w']) => {
+            let text = text()?;
+            *at(draft) = golang::parse_long_duration(text).map_or_else(|_| text.clone(), golang::duration);
+        }
         Field::Text(at) | Field::Choice(at, _) => at(draft).clone_from(text()?),
         Field::List(at) => {
             *at(draft) = list(node).ok_or_else(|| must_be(r#"a list of strings, such as ["a", "b"]"#))?
