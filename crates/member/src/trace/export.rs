@@ -4,6 +4,7 @@
 //! reads the variables `OTEL_BSP_*` and `OTEL_EXPORTER_OTLP_*`.
 
 use std::error::Error;
+use std::net::Ipv6Addr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -20,6 +21,8 @@ use crate::config::Tracing;
 
 /// Time within which the collector must take the last spans when the member stops.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+/// The port of a gRPC target that names none.
+const DEFAULT_PORT: u16 = 443;
 
 /// Starts the threads that export the spans of the returned provider. They connect when the first batch is due.
 pub fn start(config: &Tracing) -> Result<SdkTracerProvider, Box<dyn Error>> {
@@ -50,14 +53,25 @@ pub fn close(provider: &SdkTracerProvider) {
     }
 }
 
-/// Returns a client for a target of gRPC: `host:port`, `dns:///host:port` or `unix:///path`.
-fn client(runtime: &Runtime, target: &str) -> Result<opentelemetry_otlp::SpanExporter, ExporterBuildError> {
-    let url = match target.starts_with("unix://") {
-        true => target.to_owned(),
-        false => format!("http://{}", target.trim_start_matches("dns:///")),
+/// Converts a target in the name syntax of gRPC to a URL. The name server in `dns://server/host` is ignored.
+fn url_of(target: &str) -> String {
+    let address = match target.split_once(':') {
+        Some(("unix", _)) => return target.to_owned(),
+        Some(("unix-abstract", name)) => return format!("unix:\0{name}"),
+        Some(("dns" | "passthrough", rest)) => rest.rsplit('/').next().unwrap_or(rest),
+        _ => target,
     };
+    match address.rsplit_once(':') {
+        _ if address.parse::<Ipv6Addr>().is_ok() => format!("http://[{address}]:{DEFAULT_PORT}"),
+        Some(("", port)) => format!("http://localhost:{port}"),
+        Some(_) if !address.ends_with(']') => format!("http://{address}"),
+        _ => format!("http://{address}:{DEFAULT_PORT}"),
+    }
+}
+
+fn client(runtime: &Runtime, target: &str) -> Result<opentelemetry_otlp::SpanExporter, ExporterBuildError> {
     let _context = runtime.enter();
-    let builder = opentelemetry_otlp::SpanExporter::builder().with_tonic().with_endpoint(url);
+    let builder = opentelemetry_otlp::SpanExporter::builder().with_tonic().with_endpoint(url_of(target));
     // With retries, a collector that is not running would delay the stop.
     builder.with_retry_policy(RetryPolicy::disabled()).build()
 }
@@ -89,5 +103,29 @@ impl SpanExporter for Exporter {
 
     fn set_resource(&mut self, resource: &Resource) {
         self.otlp.set_resource(resource);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_forms_of_a_grpc_target_are_understood() {
+        for (target, url) in [
+            ("otel:4317", "http://otel:4317"),
+            (":4317", "http://localhost:4317"),
+            ("passthrough:///otel:4317", "http://otel:4317"),
+            ("passthrough:///:4317", "http://localhost:4317"),
+            ("dns:otel:4317", "http://otel:4317"),
+            ("dns:///[::1]:4317", "http://[::1]:4317"),
+            ("dns://server:53/otel", "http://otel:443"),
+            ("[::1]", "http://[::1]:443"),
+            ("::1", "http://[::1]:443"),
+            ("unix:otel.sock", "unix:otel.sock"),
+            ("unix-abstract:otel", "unix:\0otel"),
+        ] {
+            assert_eq!(url_of(target), url);
+        }
     }
 }
