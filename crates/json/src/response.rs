@@ -1,7 +1,7 @@
 //! Converts gRPC messages to JSON while their bytes arrive, so that a long range is never in memory as a whole.
 //!
 //! This module follows the nesting of messages and lists. `prost-reflect` converts the fields within them, one at a
-//! time. The fields of a list must be adjacent, as all encoders write them.
+//! time. Fields must come in the order of their numbers, which is also the order of Go's JSON.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -180,6 +180,11 @@ impl OpenMessage {
         if field.is_list() && self.last.as_ref() == Some(field) {
             return out.push(b',');
         }
+        debug_assert!(
+            self.last.as_ref().is_none_or(|last| last.number() < field.number()),
+            "{} is out of order",
+            field.full_name()
+        );
         self.end_field(out);
         if self.last.replace(field.clone()).is_some() {
             out.push(b',');

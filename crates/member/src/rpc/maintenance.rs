@@ -278,18 +278,19 @@ async fn send_part(
     Ok(())
 }
 
-/// Encodes a response without copying the blob, which is therefore the last field.
+/// Encodes a response without copying the blob. The fields are in order, because the JSON gateway keeps it.
 fn snapshot_message(version: &str, remaining_bytes: u64, blob: Bytes) -> Message {
     const BLOB: u32 = 3;
-    let others = pb::SnapshotResponse { remaining_bytes, version: version.to_owned(), ..Default::default() };
-    let head_len = others.encoded_len() + key_len(BLOB) + encoded_len_varint(blob.len() as u64);
+    let before = pb::SnapshotResponse { remaining_bytes, ..Default::default() };
+    let after = pb::SnapshotResponse { version: version.to_owned(), ..Default::default() };
+    let head_len = before.encoded_len() + key_len(BLOB) + encoded_len_varint(blob.len() as u64);
     let write_head = |out: &mut BytesMut| {
-        others.encode_raw(out);
+        before.encode_raw(out);
         encode_key(BLOB, WireType::LengthDelimited, out);
         encode_varint(blob.len() as u64, out);
     };
     let mut message = Batch::default();
-    message.add(head_len, write_head, std::slice::from_ref(&blob));
+    message.add(head_len, write_head, &[blob.clone(), after.encode_to_vec().into()]);
     Message::Batch(message)
 }
 
