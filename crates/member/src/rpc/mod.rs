@@ -66,6 +66,8 @@ pub struct Call {
     pub remote: Remote,
     /// The client certificate, if it identifies the user.
     pub certificate: Option<Arc<tls::ClientCertificate>>,
+    /// Whether the call came through the JSON gateway.
+    pub uses_gateway: bool,
     /// The record of the call in the audit log.
     pub audited: AuditedCall,
     /// The span of the call in a trace.
@@ -235,6 +237,7 @@ fn run(
         stats: stats.clone(),
         remote,
         certificate: client.certificate.clone().filter(|_| !client.uses_gateway),
+        uses_gateway: client.uses_gateway,
         audited: audited.clone(),
         span,
     };

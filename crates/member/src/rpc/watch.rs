@@ -38,8 +38,12 @@ const SENT_IN_A_ROW_MAX: usize = 16;
 
 /// Watch/Watch. Runs on the task of the connection, which encodes the events of the hub directly into its output. While
 /// the client does not read responses, its requests are not read either.
+///
+/// Many clients of the JSON gateway ignore `canceled`. Their stream therefore ends with an error if a watcher is canceled
+/// or refused for a reason that Go etcd does not have.
 pub fn watch(call: Call, messages: Messages) -> impl FnMut(&mut Context<'_>) -> PollMessage + Send + 'static {
     let member = call.member.clone();
+    let uses_gateway = call.uses_gateway;
     let limit_bytes = super::message_limit(&member);
     let mut stream = member.hub.open();
     let audited = call.audited.clone().into_watches();
@@ -47,7 +51,11 @@ pub fn watch(call: Call, messages: Messages) -> impl FnMut(&mut Context<'_>) -> 
     let mut requests =
         Box::pin(handle_requests(call, messages, stream.sender(), audited.clone(), spans.clone()));
     let mut sent_in_a_row = 0;
+    let mut end = None;
     move |cx| loop {
+        if let Some(status) = end.take() {
+            return Poll::Ready(Some(Err(status)));
+        }
         let may_send = sent_in_a_row < SENT_IN_A_ROW_MAX;
         if may_send && let Poll::Ready(outputs) = stream.poll_next(cx) {
             sent_in_a_row += 1;
@@ -56,6 +64,9 @@ pub fn watch(call: Call, messages: Messages) -> impl FnMut(&mut Context<'_>) -> 
             }
             if let Some(spans) = &spans {
                 outputs.iter().flatten().for_each(|output| spans.record_response(output));
+            }
+            if uses_gateway {
+                end = outputs.iter().flatten().find_map(revocation);
             }
             let response = outputs.map(|outputs| encode_outputs(&member, outputs, limit_bytes));
             return Poll::Ready(Some(response.ok_or(status::STOPPED)));
@@ -68,6 +79,11 @@ pub fn watch(call: Call, messages: Messages) -> impl FnMut(&mut Context<'_>) -> 
             return Poll::Pending;
         }
     }
+}
+
+fn revocation(output: &WatchOutput) -> Option<Status> {
+    let Kind::Revoked(reason) = &output.kind else { return None };
+    Some(Status::from_rpc_error(reason))
 }
 
 /// Reads the requests of a stream and triggers its periodic progress notifications. Returns when the stream must end.
@@ -106,7 +122,7 @@ async fn read_requests(
                 if let Some(spans) = spans {
                     spans.record_request(&create);
                 }
-                self::create(call, create, sender, audited).await;
+                self::create(call, create, sender, audited).await?;
             }
             Some(RequestUnion::CancelRequest(cancel)) => sender.cancel(cancel.watch_id),
             Some(RequestUnion::ProgressRequest(_)) => sender.progress(),
@@ -120,13 +136,17 @@ async fn create(
     create: pb::WatchCreateRequest,
     sender: &WatchSender,
     audited: Option<&Watches>,
-) {
+) -> Result<(), Status> {
+    let refuse = |status: Status| {
+        sender.refuse(Refusal::Other(status.as_rpc_error().into()));
+        Ok(())
+    };
     let key = if create.key.is_empty() { Bytes::from_static(b"\0") } else { create.key.clone() };
     if let Some(audited) = audited
         && let Err(status) =
             audited.wait_unblocked(tokio::time::Instant::now() + call.member.request_timeout).await
     {
-        return sender.refuse(Refusal::Other(status.as_rpc_error().into()));
+        return if call.uses_gateway { Err(status) } else { refuse(status) };
     }
     let caller = session(call).await;
     if let Some(audited) = audited {
@@ -135,7 +155,7 @@ async fn create(
     }
     let caller = match caller {
         Ok((_, caller)) => caller,
-        Err(status) => return sender.refuse(Refusal::Other(status.as_rpc_error().into())),
+        Err(status) => return refuse(status),
     };
     let filtered = |kind: FilterType| create.filters.contains(&i32::from(kind));
     let spec = WatchSpec {
@@ -150,6 +170,7 @@ async fn create(
         progress_notify: create.progress_notify,
     };
     sender.add(caller, spec);
+    Ok(())
 }
 
 async fn session(call: &Call) -> Result<(AuthInfo, Session), Status> {
