@@ -56,8 +56,8 @@ pub fn close(provider: &SdkTracerProvider) {
 /// Converts a target in the name syntax of gRPC to a URL. The name server in `dns://server/host` is ignored.
 fn url_of(target: &str) -> String {
     let address = match target.split_once(':') {
-        Some(("unix", _)) => return target.to_owned(),
-        Some(("unix-abstract", name)) => return format!("unix:\0{name}"),
+        Some(("unix", path)) => return format!("unix://{}", path.strip_prefix("//").unwrap_or(path)),
+        Some(("unix-abstract", name)) => return format!("unix://\0{name}"),
         Some(("dns" | "passthrough", rest)) => rest.rsplit('/').next().unwrap_or(rest),
         _ => target,
     };
@@ -122,8 +122,9 @@ mod tests {
             ("dns://server:53/otel", "http://otel:443"),
             ("[::1]", "http://[::1]:443"),
             ("::1", "http://[::1]:443"),
-            ("unix:otel.sock", "unix:otel.sock"),
-            ("unix-abstract:otel", "unix:\0otel"),
+            ("unix:otel.sock", "unix://otel.sock"),
+            ("unix:///otel.sock", "unix:///otel.sock"),
+            ("unix-abstract:otel", "unix://\0otel"),
         ] {
             assert_eq!(url_of(target), url);
         }
