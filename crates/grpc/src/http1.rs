@@ -17,6 +17,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::connections::{ConnectionHandle, Limits};
@@ -27,6 +28,8 @@ use super::response_body::Body;
 
 /// Time for an idle connection to close after a graceful shutdown was requested.
 const IDLE_CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
+/// Time for a response to begin after the client has closed its sending side. It exceeds the default request timeout.
+const HALF_CLOSED_TIMEOUT: Duration = Duration::from_secs(10);
 /// Shorter chunks of a response are not counted as memory. hyper queues at most 16 chunks.
 const COUNTED_CHUNK_BYTES_MIN: usize = 4096;
 
@@ -43,9 +46,58 @@ pub struct Http1Connection {
     memory_bytes: AtomicUsize,
     /// The protocol that continues on the socket after the last response.
     successor: Mutex<Option<BoxFuture<'static, ()>>>,
+    has_input_ended: watch::Sender<bool>,
+    stage: Mutex<Stage>,
+}
+
+/// How far the latest request of a connection has come.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Stage {
+    #[default]
+    Handling,
+    Responding,
+    StreamingToPeer,
+}
+
+/// The end of the input of a connection. The client has either left, or only closed its sending side, and TCP does not
+/// tell which. Its request is therefore still answered, but a handler that may wait without a limit must give up.
+#[derive(Clone)]
+pub struct InputEnd(Option<Arc<Http1Connection>>);
+
+impl InputEnd {
+    /// For HTTP/2, where the handler is dropped when its client leaves.
+    pub const NEVER: InputEnd = InputEnd(None);
+
+    /// Waits until the client has closed its sending side.
+    pub async fn wait(&self) {
+        match &self.0 {
+            Some(connection) => _ = connection.has_input_ended.subscribe().wait_for(|ended| *ended).await,
+            None => std::future::pending().await,
+        }
+    }
 }
 
 impl Http1Connection {
+    /// Returns a handle to wait for the end of the input.
+    pub fn input_end(self: &Arc<Self>) -> InputEnd {
+        InputEnd(Some(self.clone()))
+    }
+
+    /// Lets `connection` answer the requests that came before the end of its input. A response that has begun needs no
+    /// time limit, because writing it fails if the client has left.
+    async fn finish(&self, mut connection: impl Future + Unpin) {
+        self.has_input_ended.send_replace(true);
+        let stage = || *self.stage.lock();
+        if stage() == Stage::StreamingToPeer {
+            return;
+        }
+        while tokio::time::timeout(HALF_CLOSED_TIMEOUT, &mut connection).await.is_err() {
+            if stage() != Stage::Responding {
+                return;
+            }
+        }
+    }
+
     /// Returns a share of the memory of this connection, of 0 bytes at first.
     pub fn memory(self: &Arc<Self>) -> Memory {
         Memory { connection: self.clone(), bytes: 0 }
@@ -179,14 +231,30 @@ pub async fn serve(
     handle: ConnectionHandle,
 ) {
     let socket = ReadAhead::new(socket, buffered);
-    let (memory_bytes, successor) = Default::default();
-    let shared = Arc::new(Http1Connection { client, handle: handle.clone(), memory_bytes, successor });
+    let (memory_bytes, successor, has_input_ended, stage) = Default::default();
+    let shared = Arc::new(Http1Connection {
+        client,
+        handle: handle.clone(),
+        memory_bytes,
+        successor,
+        has_input_ended,
+        stage,
+    });
     let service = service_fn(|request| {
         handle.set_busy();
+        *shared.stage.lock() = Stage::Handling;
         let (response, memory) = (handler(request, &shared), shared.memory());
-        async move { Ok::<_, Infallible>(response.await.map(|body| TrackedBody { body, memory })) }
+        async move {
+            let response = response.await;
+            *memory.connection.stage.lock() = match response.body() {
+                Body::Boxed(_) => Stage::StreamingToPeer,
+                _ => Stage::Responding,
+            };
+            Ok::<_, Infallible>(response.map(|body| TrackedBody { body, memory }))
+        }
     });
     let connection = http1::Builder::new()
+        .half_close(true)
         .timer(TokioTimer::new())
         .header_read_timeout(limits.header_read_timeout)
         .serve_connection(TokioIo::new(socket.clone()), service)
@@ -198,10 +266,7 @@ pub async fn serve(
         tokio::select! {
             biased;
             _ = connection.as_mut() => {}
-            // A client that has only closed its sending side can still read an error.
-            () = std::future::poll_fn(|cx| socket.poll_closed(cx)) => {
-                let _ = tokio::time::timeout(IDLE_CLOSE_TIMEOUT, connection.as_mut()).await;
-            }
+            () = std::future::poll_fn(|cx| socket.poll_closed(cx)) => shared.finish(connection.as_mut()).await,
             () = handle.close_requested() => {
                 connection.as_mut().graceful_shutdown();
                 // Requests in progress are completed. Without one, the connection only has a short time to close.

@@ -12,6 +12,7 @@ mod header_blocks;
 pub mod http1;
 mod keepalive;
 pub mod listener;
+pub mod page;
 mod read_ahead;
 pub mod request_body;
 pub mod response_body;

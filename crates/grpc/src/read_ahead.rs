@@ -1,6 +1,5 @@
-//! A socket that can be read ahead of hyper. hyper stops reading while it holds unparsed bytes, such as a line break
-//! after a request body, and after a broken body. It would then not notice that the client of a watch or of a waiting
-//! lock has left.
+//! A socket that can be read ahead of hyper. hyper does not read between the end of a request and the end of its
+//! response, so it would not notice that the client of a watch or of a waiting lock has left.
 
 use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};

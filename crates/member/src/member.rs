@@ -135,8 +135,6 @@ pub struct Member {
     pub audit: Option<AuditLog>,
     /// Creates the spans of traces, if tracing is enabled.
     pub tracer: Option<Arc<Tracer>>,
-    /// Locked while a CPU profile is recorded.
-    pub profiler: Arc<tokio::sync::Mutex<()>>,
     /// Linearizable reads that wait for a quorum.
     reads: ReadRounds,
     /// Timeout of proposals and linearizable reads.

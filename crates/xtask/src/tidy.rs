@@ -29,14 +29,34 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("objects", &["backup", "disk", "tls"]),
     ("logging", &["disk", "golang", "tls"]),
     ("grpc", &["golang", "http2", "logging", "proto", "tls"]),
+    ("introspect", &["grpc"]),
     (
         "member",
         &[
-            "audit", "backup", "objects", "client", "golang", "grpc", "http2", "initial", "json", "logging",
-            "tls", "replica", "node", "store", "mvcc", "backend", "wal", "disk", "raft", "proto",
+            "audit",
+            "backup",
+            "objects",
+            "client",
+            "golang",
+            "grpc",
+            "http2",
+            "initial",
+            "introspect",
+            "json",
+            "logging",
+            "tls",
+            "replica",
+            "node",
+            "store",
+            "mvcc",
+            "backend",
+            "wal",
+            "disk",
+            "raft",
+            "proto",
         ],
     ),
-    ("proxy", &["cli", "client", "golang", "grpc", "http2", "logging", "proto", "tls"]),
+    ("proxy", &["cli", "client", "golang", "grpc", "http2", "introspect", "logging", "proto", "tls"]),
     ("server", &["member", "proxy", "logging", "disk", "golang", "initial", "store", "tls"]),
     ("balsa", &["member", "client", "golang", "proto", "tls"]),
     ("client", &["tls", "proto"]),
@@ -119,6 +139,7 @@ const MEMBER_LAYERS: &[&[&str]] = &[
 
 /// Crates in which `async` is allowed.
 const ASYNC: &[&str] = &[
+    "introspect",
     "torture",
     "server",
     "balsa",
@@ -156,8 +177,23 @@ const CLOCKS: &[&str] = &[
 
 /// Crates that may use `std::fs` directly.
 const FILES: &[&str] = &[
-    "torture", "disk", "server", "member", "proxy", "grpc", "logging", "client", "tls", "etcdctl", "etcdutl",
-    "restore", "objects", "bench", "cluster", "xtask",
+    "torture",
+    "disk",
+    "server",
+    "member",
+    "proxy",
+    "grpc",
+    "logging",
+    "client",
+    "tls",
+    "etcdctl",
+    "etcdutl",
+    "restore",
+    "objects",
+    "introspect",
+    "bench",
+    "cluster",
+    "xtask",
 ];
 
 /// Crates that may end the process or change how it reacts to signals and panics. The others run within other programs.

@@ -5,6 +5,7 @@ mod details;
 use std::sync::Arc;
 use std::time::Instant;
 
+use grpc::page::unescape;
 use grpc::response_body::Body;
 use http::{Method, Response, StatusCode};
 use logging as log;
@@ -12,7 +13,6 @@ use mvcc::RangeQuery;
 use proto::etcdserverpb::AlarmType;
 use proto::etcdserverpb::RangeRequest;
 
-use super::url::unescape;
 use super::{method_not_allowed, text_response, typed_response};
 use crate::member::Member;
 use crate::status::{self, OrStatus, Status};

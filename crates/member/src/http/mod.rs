@@ -7,20 +7,20 @@ mod health;
 mod metrics;
 pub mod peer;
 mod peer_requests;
-mod pprof;
 mod space;
 mod url;
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-use grpc::http1::{Http1Connection, ResponseFuture};
+use grpc::http1::{Http1Connection, InputEnd, ResponseFuture};
 use grpc::listener::Client;
+use grpc::page::{text_response, typed_response};
 use grpc::request_body::RequestBody;
 use grpc::response_body::{Body, StreamResponse, StreamResponseFuture};
 use grpc::security::Security;
 use grpc::server::{Service, StreamHandler};
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
+use introspect::profile;
 
 use crate::member::Member;
 use crate::rpc;
@@ -32,6 +32,7 @@ struct HttpCall {
     client: Client,
     /// Set if the request asks for another protocol, and its connection can change to one.
     upgrade: Option<Upgrade>,
+    input_end: InputEnd,
 }
 
 /// Returns the service of a client listener: gRPC, and all other endpoints. Over TLS those are also served with HTTP/2,
@@ -84,10 +85,20 @@ fn service(handle: impl Fn(HttpCall) -> ResponseFuture + Clone + Send + Sync + '
             .contains_key(header::UPGRADE)
             .then(|| Upgrade { socket: hyper::upgrade::on(&mut request), connection: connection.clone() });
         let request = request.map(|body| connection.body(body));
-        handle(HttpCall { request, client: connection.client.clone(), upgrade })
+        handle(HttpCall {
+            request,
+            client: connection.client.clone(),
+            upgrade,
+            input_end: connection.input_end(),
+        })
     };
     let http2 = move |head: Arc<http2::Head>, body, client: &Client| -> StreamResponseFuture {
-        let call = HttpCall { request: request_of(&head, body), client: client.clone(), upgrade: None };
+        let call = HttpCall {
+            request: request_of(&head, body),
+            client: client.clone(),
+            upgrade: None,
+            input_end: InputEnd::NEVER,
+        };
         let (response, wants_body) = (handle_http2(call), head.method != Method::HEAD);
         Box::pin(async move {
             StreamResponse::Http(Box::new(
@@ -131,19 +142,24 @@ async fn handle_client(member: Arc<Member>, call: HttpCall) -> Response<Body> {
 }
 
 async fn route(member: &Arc<Member>, path: &str, call: HttpCall) -> Response<Body> {
-    let HttpCall { request, client, upgrade } = call;
+    let HttpCall { request, client, upgrade, input_end } = call;
     let has_gateway = member.config.enable_grpc_gateway;
-    let has_pprof = pprof::is_enabled(&member.config);
+    let has_pprof = member.config.enable_pprof || member.config.log.level == logging::Level::Debug;
     let lacks_slash = has_gateway && path == "/v3" || has_pprof && path == "/debug/pprof";
     if let Some(redirect) = url::redirect(request.uri(), lacks_slash) {
         return redirect;
     }
     if has_gateway && path.starts_with(gateway::PREFIX) {
-        return gateway::serve(member, path, request, &client, upgrade).await;
+        return gateway::serve(member, path, request, &client, upgrade, input_end).await;
     }
     let request = request.map(drop);
-    if has_pprof && let Some(name) = path.strip_prefix(pprof::PREFIX) {
-        return pprof::page(member, name, request.uri().query().unwrap_or("")).await;
+    if has_pprof && let Some(name) = path.strip_prefix(profile::PREFIX) {
+        let query = request.uri().query().unwrap_or("");
+        return tokio::select! {
+            biased;
+            page = profile::page(name, query, &member.host.command_line, input_end) => page,
+            () = member.wait_stopping() => profile::failure("the member is stopping"),
+        };
     }
     match request.uri().path() {
         "/version" => version(member, request.method()),
@@ -175,21 +191,6 @@ pub fn version(member: &Member, method: &Method) -> Response<Body> {
         storage.map_or_else(|| "unknown".to_owned(), |v| v.to_string()),
     );
     typed_response(StatusCode::OK, "application/json", body)
-}
-
-/// Returns a response with a content type.
-pub fn typed_response(status: StatusCode, kind: &'static str, body: impl Into<Bytes>) -> Response<Body> {
-    let mut response = Response::new(Body::from_bytes(body));
-    *response.status_mut() = status;
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));
-    response
-}
-
-/// Returns a plain text response with the headers of Go's `http.Error`.
-pub fn text_response(status: StatusCode, body: impl Into<Bytes>) -> Response<Body> {
-    let mut response = typed_response(status, "text/plain; charset=utf-8", body);
-    response.headers_mut().insert("x-content-type-options", HeaderValue::from_static("nosniff"));
-    response
 }
 
 /// Returns Go's response for unknown paths.

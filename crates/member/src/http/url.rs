@@ -2,6 +2,7 @@
 
 use http::{HeaderValue, Response, StatusCode, Uri, header};
 
+use grpc::page::unescape;
 use grpc::response_body::Body;
 
 /// Returns the decoded path. `/v3beta/` is another name for `/v3/`.
@@ -40,26 +41,6 @@ fn clean(path: &str) -> String {
     }
     let keeps_slash = path.ends_with('/') && !segments.is_empty();
     format!("/{}{}", segments.join("/"), if keeps_slash { "/" } else { "" })
-}
-
-/// Decodes a path or a part of a query string. Returns `None` if it contains an invalid escape sequence.
-pub fn unescape(part: &str) -> Option<String> {
-    let mut out = Vec::with_capacity(part.len());
-    let mut rest = part.as_bytes();
-    while let Some((first, more)) = rest.split_first() {
-        rest = more;
-        out.push(match first {
-            b'%' => {
-                let (digits, more) = more.split_at_checked(2)?;
-                rest = more;
-                let digit = |at: usize| char::from(digits[at]).to_digit(16);
-                u8::try_from(digit(0)? << 4 | digit(1)?).ok()?
-            }
-            b'+' => b' ',
-            other => *other,
-        });
-    }
-    Some(String::from_utf8_lossy(&out).into_owned())
 }
 
 #[cfg(test)]

@@ -223,7 +223,6 @@ fn new_member(
         tokens: parts.tokens.clone(),
         audit,
         tracer: parts.tracer.clone(),
-        profiler: Arc::default(),
         reads: ReadRounds::default(),
         request_timeout: config.request_timeout(),
         background,

@@ -191,3 +191,42 @@ async fn stream_ends_with_an_error_when_the_member_stops() {
         assert!(gateway.is_go || gateway.message(&mut stream).await.is_none());
     }
 }
+
+#[tokio::test]
+async fn watch_that_a_change_of_auth_cancels_ends_with_an_error() {
+    for gateway in gateways(BOTH_VERSIONS, &[]).filter(|gateway| !gateway.is_go) {
+        let mut stream = open_watch(&gateway, "k").await;
+        gateway.enable_auth().await;
+        assert_eq!(gateway.result(&mut stream).await["canceled"], true);
+        let error = json!({"error": {"code": 3, "message": "etcdserver: user name is empty"}});
+        assert_eq!(gateway.message(&mut stream).await, Some(error));
+        assert_eq!(gateway.message(&mut stream).await, None);
+    }
+}
+
+#[tokio::test]
+async fn client_that_closes_its_sending_side_gets_its_response() {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    for gateway in gateways(&[Listener::Plain, Listener::Tls], &[]).filter(|gateway| !gateway.is_go) {
+        gateway.put("k", &"v".repeat(300_000)).await;
+        gateway.call("/v3/lock/lock", json!({"name": "bA=="})).await;
+        for (request, body, expected) in [
+            ("GET /livez", "", "\r\n\r\nok"),
+            ("GET /health", "", r#""health":"true""#),
+            ("POST /v3/kv/put", r#"{"key":"YQ=="}"#, r#""revision""#),
+            ("POST /v3/kv/range", r#"{"key":"aw=="}"#, r#""count":"1"}"#),
+            ("POST /v3/lease/keepalive", r#"{"ID":7}"#, r#""ID":"7""#),
+            // The checksum, with the fields in the order of Go etcd.
+            ("POST /v3/maintenance/snapshot", "", r#"{"result":{"blob":"#),
+            ("POST /v3/lock/lock", r#"{"name":"bA=="}"#, r#"{"code":1,"#),
+            ("POST /v3/watch", &watch("k"), r#"{"error":{"code":1,"#),
+        ] {
+            let (mut socket, mut response) = (gateway.endpoint.connect().await, String::new());
+            let text = format!("{request} HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+            socket.write_all(text.as_bytes()).await.expect("a connection");
+            socket.shutdown().await.expect("a connection");
+            socket.read_to_string(&mut response).await.expect("a response");
+            assert!(response.contains(expected), "{request}: {response:.500}");
+        }
+    }
+}

@@ -11,12 +11,15 @@ mod websocket;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::{FutureExt as _, OptionFuture};
+use grpc::http1::InputEnd;
 use grpc::listener::Client;
 use grpc::request_body::RequestBody;
 use grpc::response_body::{Body, StreamResponse};
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, header};
 use json::Ignored;
 use proto::methods::{Kind, Method};
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::typed_response;
@@ -34,6 +37,8 @@ const JSON: &str = "application/json";
 const IGNORED: HeaderName = HeaderName::from_static("balsa-ignored");
 /// A stream sends its head with its first message. If the request has unknown names, it waits only this long for one.
 const HEAD_DELAY_MAX: Duration = Duration::from_secs(1);
+/// Time for which an endless stream goes on after its client has closed the sending side, for the first messages.
+const HALF_CLOSED_STREAM_TIME: Duration = Duration::from_millis(250);
 
 const NOT_FOUND: Status = Status::from_static(Code::NotFound, "Not Found");
 const METHOD_NOT_ALLOWED: Status = Status::from_static(Code::Unimplemented, "Method Not Allowed");
@@ -45,6 +50,7 @@ pub async fn serve(
     request: Request<RequestBody>,
     client: &Client,
     upgrade: Option<Upgrade>,
+    input_end: InputEnd,
 ) -> Response<Body> {
     let (head, body) = request.into_parts();
     let Some(method) = Method::of_route(path) else {
@@ -59,7 +65,8 @@ pub async fn serve(
         return error_response(&METHOD_NOT_ALLOWED, false);
     }
     let mut ignored = Ignored::default();
-    let mut response = match start_call(member, method, &head.headers, body, client, &mut ignored).await {
+    let call = start_call(member, method, &head.headers, body, client, input_end, &mut ignored);
+    let mut response = match call.await {
         Ok(responses) => respond(responses, &ignored).await,
         Err(status) => error_response(&status, false),
     };
@@ -72,36 +79,71 @@ pub async fn serve(
 }
 
 /// Reads the first request from `body` and runs the gRPC call. Its unknown names are stored in `ignored`. An error
-/// means that the call has not begun.
+/// means that the call has not begun, or was canceled.
 async fn start_call(
     member: &Arc<Member>,
     method: Method,
     headers: &HeaderMap,
     body: RequestBody,
     client: &Client,
+    input_end: InputEnd,
     ignored: &mut Ignored,
 ) -> Result<Responses, Status> {
     let deadline = metadata::timeout(headers)?.map(|timeout| Instant::now() + timeout);
     let Input { messages, refusal, memory } =
         Requests::new(member, method, body, client.remote).into_input(ignored).await?;
     // All calls share `--max-concurrent-streams`, as they share one connection in Go etcd.
-    let free_stream = member.gateway.streams.clone().acquire_owned();
+    let free_stream = unless_ended(&input_end, member.gateway.streams.clone().acquire_owned());
     let stream = match deadline {
         Some(at) => tokio::time::timeout_at(at, free_stream).await.map_err(|_| status::DEADLINE)?,
         None => free_stream.await,
     };
-    let stream = stream.map_err(|_| status::STOPPED)?;
+    let stream = stream?.map_err(|_| status::STOPPED)?;
     drop(memory);
     let head = http2::Head::post(method.info().path, metadata::of(headers, deadline));
     let client = Client { uses_gateway: true, ..client.clone() };
-    let response = match rpc::serve(member, Arc::new(head), messages, &client).await {
+    let call = rpc::serve(member, Arc::new(head), messages, &client);
+    let response = match method {
+        // A client that has left must not get the lock.
+        Method::Lock | Method::ElectionCampaign => unless_ended(&input_end, call).await?,
+        _ => call.await,
+    };
+    let response = match response {
         StreamResponse::Body(body) | StreamResponse::CompressibleBody(body) => Ok(body),
         StreamResponse::Status(status) | StreamResponse::Rejected(_, status) => Err(status),
         StreamResponse::Http(_) => {
             Err(Status::from_static(Code::Internal, "the method is not a gRPC method"))
         }
     };
-    Ok(Responses::new(method, response, (method.info().kind != Kind::Unary).then_some(stream), refusal))
+    let is_stream = method.info().kind != Kind::Unary;
+    let interruption = is_stream.then(|| interruption(method, refusal, input_end).boxed());
+    Ok(Responses::new(method, response, is_stream.then_some(stream), interruption))
+}
+
+/// Runs `work`, but does not wait for it after the client has closed its sending side.
+async fn unless_ended<T>(input_end: &InputEnd, work: impl Future<Output = T>) -> Result<T, Status> {
+    tokio::select! {
+        biased;
+        result = work => Ok(result),
+        () = input_end.wait() => Err(status::CANCELED),
+    }
+}
+
+/// Waits for a reason to end a stream early: a later request is refused, or the client of an endless stream has left.
+async fn interruption(
+    method: Method,
+    refusal: Option<oneshot::Receiver<Status>>,
+    input_end: InputEnd,
+) -> Status {
+    let left = async {
+        input_end.wait().await;
+        tokio::time::sleep(HALF_CLOSED_STREAM_TIME).await;
+    };
+    tokio::select! {
+        Some(Ok(status)) = OptionFuture::from(refusal) => status,
+        () = left, if matches!(method, Method::Watch | Method::ElectionObserve) => status::CANCELED,
+        else => std::future::pending().await,
+    }
 }
 
 /// Returns the HTTP response. Its status depends on the first message, or on the error in its place.

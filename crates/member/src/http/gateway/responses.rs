@@ -1,14 +1,14 @@
 //! Converts the response of a gRPC call to chunks of JSON, as fast as the client reads them.
 
 use std::future::poll_fn;
-use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use grpc::response_body::{Body, Chunk, Chunks};
 use json::Progress;
 use proto::methods::Method;
-use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::sync::OwnedSemaphorePermit;
 
 use crate::status::{Code, Status};
 
@@ -26,8 +26,8 @@ pub struct Responses {
     out: Vec<u8>,
     /// The place of a stream in `--max-concurrent-streams`. `None` for a unary call.
     stream: Option<OwnedSemaphorePermit>,
-    /// Receives the error of a later request, which ends the stream.
-    refusal: Option<oneshot::Receiver<Status>>,
+    /// Returns an error that ends the stream early.
+    interruption: Option<BoxFuture<'static, Status>>,
 }
 
 impl Responses {
@@ -36,7 +36,7 @@ impl Responses {
         method: Method,
         grpc: Result<Body, Status>,
         stream: Option<OwnedSemaphorePermit>,
-        refusal: Option<oneshot::Receiver<Status>>,
+        interruption: Option<BoxFuture<'static, Status>>,
     ) -> Responses {
         let unary_bytes = grpc.as_ref().map_or(0, Body::buffered_bytes);
         Responses {
@@ -45,7 +45,7 @@ impl Responses {
             converter: json::Responses::new(method),
             out: Vec::new(),
             stream,
-            refusal,
+            interruption,
         }
     }
 
@@ -73,15 +73,13 @@ impl Responses {
         let mut next = self.poll_chunk(cx);
         // The responses to the earlier requests come first, as far as they are ready.
         if matches!(next, Poll::Pending | Poll::Ready(Ok(None)))
-            && let Some(Poll::Ready(refusal)) =
-                self.refusal.as_mut().map(|refusal| Pin::new(refusal).poll(cx))
+            && let Some(Poll::Ready(status)) = self.interruption.as_mut().map(|end| end.as_mut().poll(cx))
         {
-            self.refusal = None;
-            next = refusal.map_or(next, |status| Poll::Ready(Err(status)));
+            next = Poll::Ready(Err(status));
         }
         let next = ready!(next).transpose();
         if !matches!(next, Some(Ok(_))) {
-            self.grpc = Ok(None);
+            (self.grpc, self.interruption) = (Ok(None), None);
         }
         Poll::Ready(next)
     }

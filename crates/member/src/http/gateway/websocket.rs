@@ -126,7 +126,8 @@ async fn run(member: Arc<Member>, method: Method, headers: HeaderMap, upgrade: U
     let (mut memory, mut is_within_message) = (connection.memory(), false);
     let respond = async {
         let (client, mut ignored) = (&connection.client, json::Ignored::default());
-        let mut responses = match start_call(&member, method, &headers, body, client, &mut ignored).await {
+        let call = start_call(&member, method, &headers, body, client, connection.input_end(), &mut ignored);
+        let mut responses = match call.await {
             Ok(responses) => responses,
             Err(status) => return Some(status),
         };

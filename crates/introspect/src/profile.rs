@@ -8,16 +8,13 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, UNIX_EPOCH};
 
 use grpc::gzip;
+use grpc::http1::InputEnd;
+use grpc::page::{text_response, typed_response, unescape};
 use grpc::response_body::Body;
 use http::{HeaderValue, Response, StatusCode, header};
 use pprof::{ProfilerGuard, Report};
 use prost::Message;
-use tokio::sync::oneshot;
-
-use super::url::unescape;
-use super::{text_response, typed_response};
-use crate::config::Config;
-use crate::member::Member;
+use tokio::sync::{Mutex, oneshot};
 
 /// Beginning of all paths.
 pub const PREFIX: &str = "/debug/pprof/";
@@ -42,17 +39,15 @@ const INDEX: &str = r#"<html>
 </html>
 "#;
 
-/// Returns whether clients may request profiles.
-pub fn is_enabled(config: &Config) -> bool {
-    config.enable_pprof || config.log.level == logging::Level::Debug
-}
+/// Locked while a profile is recorded.
+static RECORDING: Mutex<()> = Mutex::const_new(());
 
-/// Handles a request for the page `name` below [`PREFIX`].
-pub async fn page(member: &Member, name: &str, query: &str) -> Response<Body> {
+/// Handles a request for the page `name` below [`PREFIX`]. `command_line` must not contain secrets.
+pub async fn page(name: &str, query: &str, command_line: &[String], input_end: InputEnd) -> Response<Body> {
     let mut response = match name {
         "" => typed_response(StatusCode::OK, "text/html; charset=utf-8", INDEX),
-        "cmdline" => text_response(StatusCode::OK, member.host.command_line.join("\0")),
-        "profile" => profile(member, query).await,
+        "cmdline" => text_response(StatusCode::OK, command_line.join("\0")),
+        "profile" => profile(query, input_end).await,
         _ => error(StatusCode::NOT_FOUND, "Unknown profile"),
     };
     response.headers_mut().insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
@@ -66,22 +61,25 @@ fn error(status: StatusCode, text: &str) -> Response<Body> {
     response
 }
 
-async fn profile(member: &Member, query: &str) -> Response<Body> {
+async fn profile(query: &str, input_end: InputEnd) -> Response<Body> {
     let seconds = seconds(query);
     if seconds > SECONDS_MAX {
         return error(StatusCode::BAD_REQUEST, &format!("seconds must be at most {SECONDS_MAX}"));
     }
-    match record_on_thread(member, Duration::from_secs(seconds.unsigned_abs())).await {
+    match record_on_thread(Duration::from_secs(seconds.unsigned_abs()), input_end).await {
         Ok(profile) => {
             let mut response = typed_response(StatusCode::OK, "application/octet-stream", profile);
             let file = HeaderValue::from_static("attachment; filename=\"profile\"");
             response.headers_mut().insert(header::CONTENT_DISPOSITION, file);
             response
         }
-        Err(reason) => {
-            error(StatusCode::INTERNAL_SERVER_ERROR, &format!("Could not enable CPU profiling: {reason}"))
-        }
+        Err(reason) => failure(&reason),
     }
+}
+
+/// Returns the response for a profile that was not recorded.
+pub fn failure(reason: &str) -> Response<Body> {
+    error(StatusCode::INTERNAL_SERVER_ERROR, &format!("Could not enable CPU profiling: {reason}"))
 }
 
 /// Returns the parameter `seconds`. As in Go, anything but a positive integer means the default.
@@ -91,8 +89,8 @@ fn seconds(query: &str) -> i64 {
 }
 
 /// Returns a compressed profile. Sampling ends early if the future is dropped.
-async fn record_on_thread(member: &Member, duration: Duration) -> Result<Vec<u8>, String> {
-    let only_profile = member.profiler.clone().try_lock_owned().map_err(|_| IN_USE)?;
+async fn record_on_thread(duration: Duration, input_end: InputEnd) -> Result<Vec<u8>, String> {
+    let only_profile = RECORDING.try_lock().map_err(|_| IN_USE)?;
     let (_waiting, abandoned) = mpsc::channel();
     let (sender, result) = oneshot::channel();
     let run = move || {
@@ -108,7 +106,7 @@ async fn record_on_thread(member: &Member, duration: Duration) -> Result<Vec<u8>
     thread.spawn(run).map_err(|error| error.to_string())?;
     tokio::select! {
         result = result => result.map_err(|error| error.to_string())?.map_err(describe),
-        () = member.wait_stopping() => Err("the member is stopping".into()),
+        () = input_end.wait() => Err("keep both sides of the connection open until the profile ends".into()),
     }
 }
 
