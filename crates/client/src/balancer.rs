@@ -200,6 +200,11 @@ impl Balancer {
         }
     }
 
+    /// Returns whether new calls use this connection.
+    pub fn is_current(&self, connection: &Connection) -> bool {
+        self.state.lock().connection.as_ref().is_some_and(|open| open.serial == connection.serial)
+    }
+
     fn add_failure(&self, endpoint: usize, reason: String) {
         self.report(endpoint, &ConnectionEvent::Failed(&reason));
         let mut state = self.state.lock();

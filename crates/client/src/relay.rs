@@ -25,10 +25,11 @@ use crate::endpoint::{Endpoint, Security};
 use crate::retry::Delivery;
 use crate::{Client, Error, Options, error};
 
-/// The most that a member can send on a call whose responses are not read.
-pub const STREAM_WINDOW_BYTES: u32 = 256 << 10;
+/// The most that a member can send on a call whose responses are not read, and in one round trip. It exceeds the default
+/// limits of TCP on Linux.
+pub const STREAM_WINDOW_BYTES: u32 = 8 << 20;
 /// Capacity of the queue for the further requests of a call.
-pub const REQUESTS_MAX: usize = 16;
+const REQUESTS_MAX: usize = 16;
 /// The largest window of HTTP/2, so that calls whose responses are not read do not block the others.
 const CONNECTION_WINDOW_BYTES: u32 = (1 << 31) - 1;
 /// Time that a call waits for a connection.
@@ -56,6 +57,12 @@ struct Route {
 /// The response body of a call. Dropping it and the queue of requests cancels the call.
 pub struct Responses {
     body: Body,
+    link: Link,
+}
+
+/// The connection of a call.
+#[derive(Clone)]
+pub struct Link {
     route: Arc<Route>,
     connection: Connection,
 }
@@ -116,7 +123,7 @@ impl Relay {
             let Ok(Ok(connection)) = connected else { return Err(Status::unavailable(NO_CONNECTION)) };
             let (sender, body) = request_body(first.clone(), is_streaming);
             let status = match send(&connection, path, metadata, body).await {
-                Ok(body) => return Ok((sender, Responses { body, route, connection })),
+                Ok(body) => return Ok((sender, Responses { body, link: Link { route, connection } })),
                 Err(status) => status,
             };
             match Delivery::of(&status) {
@@ -132,8 +139,9 @@ impl Relay {
         }
     }
 
-    /// Moves to the next member unless `is_healthy`, which asks the current one, returns true.
-    pub async fn leave_unless(&self, is_healthy: impl Future<Output = bool>) {
+    /// Moves to the next member unless `is_healthy`, which asks the current one, returns true. Returns whether the
+    /// member was left.
+    pub async fn leave_unless(&self, is_healthy: impl Future<Output = bool>) -> bool {
         let route = self.route.lock().clone();
         if route.endpoints.len() > 1
             && let Ok(Ok(connection)) =
@@ -141,7 +149,14 @@ impl Relay {
             && !is_healthy.await
         {
             route.switch(&connection);
+            return !route.balancer.is_current(&connection);
         }
+        false
+    }
+
+    /// Returns whether new calls use `link`.
+    pub fn is_current(&self, link: &Link) -> bool {
+        Arc::ptr_eq(&self.route.lock(), &link.route) && link.route.balancer.is_current(&link.connection)
     }
 
     /// Returns the response of the current member to a GET request. Callers must set a timeout.
@@ -233,7 +248,19 @@ async fn send(
     }
 }
 
+impl Link {
+    /// Sends a request without metadata, and waits for any response or error. Callers must set a timeout.
+    pub async fn probe(&self, path: &'static str, request: Bytes) {
+        let _ = send(&self.connection, path, &HeaderMap::new(), Body::new(Full::new(request))).await;
+    }
+}
+
 impl Responses {
+    /// Returns the connection of the call.
+    pub fn link(&self) -> Link {
+        self.link.clone()
+    }
+
     /// Returns the next bytes, or `None` after the status OK. No data is lost if the future is dropped.
     ///
     /// # Errors
@@ -249,7 +276,7 @@ impl Responses {
             .unwrap_or_else(|| Status::unavailable("server closed the stream without sending trailers"))
         {
             status if status.code() == Code::Ok => Ok(None),
-            status => Err(self.route.on_failure(status, &self.connection)),
+            status => Err(self.link.route.on_failure(status, &self.link.connection)),
         }
     }
 }

@@ -72,7 +72,7 @@ static GRPC_PROXY_START: Command<Program> = Command {
         flag("resolver-prefix", Text, "", "key prefix under which proxies register"),
         flag("resolver-ttl", Int, "0", "time to live of the registration in seconds"),
         flag("namespace", Text, "", "prefix that is added to all keys"),
-        flag("enable-pprof", Bool, "false", "has no effect"),
+        flag("enable-pprof", Bool, "false", "serve CPU profiles to clients below /debug/pprof/"),
         flag("data-dir", Text, "default.proxy", "directory for the certificate of --auto-tls"),
         flag("max-send-bytes", Int, "1572864", "maximum size of a request to the member"),
         flag("max-recv-bytes", Int, "2147483647", "maximum size of a response of the member"),

@@ -9,7 +9,7 @@ pub struct Budgets {
     pub calls: Budget,
     /// Responses that are being received from the member.
     pub responses: Budget,
-    /// The flow-control windows of calls with a stream of responses, which fill if the client does not read.
+    /// Responses to observers and to keep-alives that their clients have not read.
     pub windows: Budget,
     /// Watch streams, watchers and upstream watches.
     pub watchers: Budget,

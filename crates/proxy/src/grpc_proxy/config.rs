@@ -20,7 +20,7 @@ const CONNECTIONS_BYTES: usize = 1 << 30;
 const PROTOCOL_TIMEOUT: Duration = Duration::from_secs(30);
 const HEAD_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Refuses or reports the flags that the proxy does not implement.
+/// Refuses the flags that the proxy does not implement.
 pub fn check_unsupported(flags: &Flags) -> Result<(), String> {
     if !flags.text("experimental-leasing-prefix").is_empty() {
         return Err(
@@ -28,9 +28,6 @@ pub fn check_unsupported(flags: &Flags) -> Result<(), String> {
                     from all proxies of the cluster"
                 .to_owned(),
         );
-    }
-    if flags.is_on("enable-pprof") {
-        logging::warning!("--enable-pprof has no effect; the gRPC proxy has no profiler");
     }
     Ok(())
 }

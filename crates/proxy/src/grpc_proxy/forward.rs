@@ -1,9 +1,9 @@
 //! Forwards all calls but watches. Nothing is cached: each call reaches a member, with the credentials of its client.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
-use client::relay;
 use futures_util::StreamExt;
 use grpc::frame::{Messages, decode_streamed};
 use grpc::response_body::{Body, Message, StreamResponse};
@@ -11,14 +11,22 @@ use grpc::status::{Code, Status};
 use prost::Message as _;
 use proto::etcdserverpb::LeaseKeepAliveRequest;
 use proto::methods::Method;
+use tokio::sync::{OwnedSemaphorePermit, watch};
+use tokio::time::timeout;
 
-use super::budget::Charge;
+use super::budget::{Budget, Charge};
 use super::call::{Call, TOO_MANY_CALLS};
-use super::upstream::{Requests, Responses, SMALL_RESPONSE_BYTES};
+use super::observer::Observer;
+use super::upstream::{Requests, Responses, SMALL_RESPONSE_BYTES, STUCK};
 use super::{members, ordering};
 
 /// Estimated memory of a call without its request and metadata.
 const CALL_BYTES: usize = SMALL_RESPONSE_BYTES + (8 << 10);
+/// Unanswered keep-alives of a stream, and the estimated memory of each.
+const RENEWALS_MAX: usize = 4096;
+const RENEWAL_BYTES: usize = 512;
+/// Time that a snapshot or a streamed range waits for its turn.
+const DOWNLOAD_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// Charges a call. Its request exists twice: as received, and with a frame header for the member.
 pub fn charge(proxy: &super::Proxy, request_bytes: usize) -> Result<Charge, Status> {
@@ -73,15 +81,24 @@ pub async fn server_stream(call: Call, messages: Messages) -> StreamResponse {
     let proxy = &call.proxy;
     let open = async {
         let (mut request, charge) = receive(&call, messages).await?;
-        let window =
-            proxy.budgets.windows.try_charge(relay::STREAM_WINDOW_BYTES as usize).ok_or(TOO_MANY_CALLS)?;
+        let turn = match call.method {
+            Method::MaintenanceSnapshot | Method::KvRangeStream => {
+                let turn = timeout(DOWNLOAD_WAIT_MAX, proxy.downloads.clone().acquire_owned()).await;
+                Some(turn.ok().and_then(Result::ok).ok_or(TOO_MANY_CALLS)?)
+            }
+            _ => None,
+        };
         if proxy.ordering.is_some() {
             // The revision of a streamed range is only known after its keys were sent.
             request = ordering::linearizable(call.method, &request).unwrap_or(request);
         }
         let (_, responses) =
             proxy.upstream.open(call.method, &call.metadata_with_timeout(), &request).await?;
-        Ok(Stream { responses, renewals: None, _charges: (charge, Some(window)) })
+        let source = match turn {
+            Some(turn) => Source::Download { responses: Box::new(responses), _turn: turn },
+            None => Source::Observer(Observer::start(responses, proxy.budgets.windows.clone())),
+        };
+        Ok(Stream { source, _charge: charge })
     };
     let opened = call.in_time(open).await;
     respond(call, opened)
@@ -93,9 +110,15 @@ pub async fn keep_alive(mut call: Call, mut messages: Messages) -> StreamRespons
         let charge = charge(&call.proxy, metadata_bytes(&call))?;
         let Some(first) = next_renewal(&mut messages).await? else { return Ok(None) };
         let (metadata, first) = (call.metadata_with_timeout(), first.encode_to_vec());
-        let (requests, responses) = call.proxy.upstream.open(call.method, &metadata, &first).await?;
-        let renewals = Some(Renewals { messages, requests, unanswered: 1 });
-        Ok(Some(Stream { responses, renewals, _charges: (charge, None) }))
+        let mut left_stuck_member = call.proxy.upstream.left_stuck_member.subscribe();
+        let (requests, responses) = tokio::select! {
+            opened = call.proxy.upstream.open(call.method, &metadata, &first) => opened?,
+            _ = left_stuck_member.changed() => return Err(STUCK),
+        };
+        let budget = call.proxy.budgets.windows.clone();
+        let (input, unanswered) = (Some((messages, requests)), vec![budget.charge(RENEWAL_BYTES)]);
+        let renewals = Renewals { input, responses, unanswered, budget, left_stuck_member };
+        Ok(Some(Stream { source: Source::Renewals(Box::new(renewals)), _charge: charge }))
     };
     let opened = call.in_time(open).await.transpose();
     let Some(opened) = opened else {
@@ -111,43 +134,63 @@ async fn next_renewal(messages: &mut Messages) -> Result<Option<LeaseKeepAliveRe
 
 /// An open call to a member.
 struct Stream {
-    responses: Responses,
-    /// The further requests of a keep-alive stream, until the client closes its side.
-    renewals: Option<Renewals>,
-    _charges: (Charge, Option<Charge>),
+    source: Source,
+    _charge: Charge,
 }
 
-struct Renewals {
-    messages: Messages,
-    requests: Requests,
-    /// Limited, so that a client that does not read cannot fill the windows of the shared connection.
-    unanswered: usize,
+enum Source {
+    Download { responses: Box<Responses>, _turn: OwnedSemaphorePermit },
+    Observer(Observer),
+    Renewals(Box<Renewals>),
 }
 
 impl Stream {
     async fn next(&mut self) -> Result<Option<Bytes>, Status> {
-        while let Some(renewals) = &mut self.renewals {
-            let has_space = renewals.unanswered < relay::REQUESTS_MAX;
+        match &mut self.source {
+            Source::Download { responses, .. } => responses.next().await,
+            Source::Observer(observer) => observer.next().await,
+            Source::Renewals(renewals) => renewals.next().await,
+        }
+    }
+}
+
+/// A keep-alive stream.
+struct Renewals {
+    /// The further requests, until the client closes its side.
+    input: Option<(Messages, Requests)>,
+    responses: Responses,
+    /// Limited, so that a client that does not read cannot fill the windows of the shared connection.
+    unanswered: Vec<Charge>,
+    budget: Budget,
+    left_stuck_member: watch::Receiver<()>,
+}
+
+impl Renewals {
+    async fn next(&mut self) -> Result<Option<Bytes>, Status> {
+        while let Some((messages, requests)) = &mut self.input {
+            let limit = if self.budget.is_exhausted() { 1 } else { RENEWALS_MAX };
             let request = tokio::select! {
                 response = self.responses.next() => {
-                    renewals.unanswered = renewals.unanswered.saturating_sub(1);
+                    self.unanswered.pop();
                     return response;
                 }
-                request = next_renewal(&mut renewals.messages), if has_space => request?,
+                request = next_renewal(messages), if self.unanswered.len() < limit => request?,
+                // The client must open a new stream before its leases expire.
+                _ = self.left_stuck_member.changed() => return Err(STUCK),
             };
             match request {
                 Some(request) => {
-                    renewals.unanswered += 1;
-                    renewals.requests.send(&request).await;
+                    self.unanswered.push(self.budget.charge(RENEWAL_BYTES));
+                    requests.send(&request).await;
                 }
-                None => self.renewals = None,
+                None => self.input = None,
             }
         }
         self.responses.next().await
     }
 }
 
-/// Returns a body that reads from the member only as fast as the client reads. Dropping it cancels the call.
+/// Returns a body that reads the stream only as fast as the client reads. Dropping it cancels the call.
 fn respond(call: Call, opened: Result<Stream, Status>) -> StreamResponse {
     let stream = match opened {
         Ok(stream) => stream,

@@ -127,7 +127,9 @@ async fn renew(proxy: &Proxy, lease: &pb::LeaseGrantResponse) {
 pub async fn leave_stuck_members(proxy: Arc<Proxy>) {
     loop {
         proxy.upstream.unanswered.notified().await;
-        proxy.upstream.relay.leave_unless(pages::member_answers(&proxy)).await;
+        if proxy.upstream.relay.leave_unless(pages::member_answers(&proxy)).await {
+            proxy.upstream.left_stuck_member.send_replace(());
+        }
         sleep(RETRY_PAUSE).await;
     }
 }

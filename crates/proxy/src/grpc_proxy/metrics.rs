@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use grpc::status::Code;
+use introspect::usage::Usage;
 use proto::methods::{Kind, Method};
 
 use super::Proxy;
@@ -82,7 +83,28 @@ pub fn page(proxy: &Proxy) -> String {
     ];
     let used = used.map(|(name, budget)| (format!("{{budget=\"{name}\"}}"), budget.used_bytes() as u64));
     family("balsa_proxy_budget_used_bytes", "gauge", "Memory that counts towards a budget.", used.into());
+    page.extend(process_families());
     page
+}
+
+fn process_families() -> impl Iterator<Item = String> {
+    let usage = Usage::read();
+    let (received, sent) = usage.network_bytes.map(|(received, sent)| (received as f64, sent as f64)).unzip();
+    let families = [
+        ("process_cpu_seconds_total", "User and system CPU time.", usage.cpu_seconds),
+        ("process_start_time_seconds", "Start, since the Unix epoch.", usage.start_seconds),
+        ("process_virtual_memory_bytes", "Size of the address space.", usage.virtual_bytes),
+        ("process_virtual_memory_max_bytes", "Limit of the address space.", usage.virtual_bytes_max),
+        ("process_resident_memory_bytes", "Resident memory.", usage.resident_bytes),
+        ("process_open_fds", "Open file descriptors.", usage.descriptors),
+        ("process_max_fds", "Limit of file descriptors.", usage.descriptors_max),
+        ("process_network_receive_bytes_total", "Bytes received over the network.", received),
+        ("process_network_transmit_bytes_total", "Bytes sent over the network.", sent),
+    ];
+    families.into_iter().filter_map(|(name, help, value)| {
+        let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
+        Some(format!("# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {}\n", value?))
+    })
 }
 
 fn labels(method: Method) -> String {

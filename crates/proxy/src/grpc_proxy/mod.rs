@@ -11,6 +11,7 @@ mod members;
 mod metadata;
 mod metrics;
 mod namespace;
+mod observer;
 mod ordering;
 mod pages;
 mod upstream;
@@ -21,6 +22,7 @@ use std::sync::Arc;
 use cli::Flags;
 use client::relay::Relay;
 use futures_util::FutureExt;
+use grpc::http1::InputEnd;
 use grpc::listener::Listener;
 use grpc::response_body::StreamResponse;
 use grpc::security::Security;
@@ -38,6 +40,8 @@ const EVENT_LOOPS_MAX: usize = 8;
 const DECOMPRESSIONS_MAX: usize = 2;
 /// Requests for the metrics of the member at the same time.
 const SCRAPES_MAX: usize = 4;
+/// Snapshots and streamed ranges at the same time. Each fills its flow-control window if its client does not read.
+const DOWNLOADS_MAX: usize = (1 << 30) / client::relay::STREAM_WINDOW_BYTES as usize;
 
 /// What all calls share.
 struct Proxy {
@@ -50,8 +54,10 @@ struct Proxy {
     budgets: Arc<Budgets>,
     decompressions: Arc<Semaphore>,
     scrapes: Semaphore,
+    downloads: Arc<Semaphore>,
     metrics: metrics::Metrics,
     logs_calls: bool,
+    has_profiles: bool,
 }
 
 /// Returns only if the proxy cannot start.
@@ -95,6 +101,9 @@ pub async fn serve(flags: &Flags, on_ready: impl FnOnce()) -> Result<(), String>
         logging::info!("gRPC proxy listening for metrics", "address" = listener.address());
         server.listen(listener, service(&proxy, security, false));
     }
+    if proxy.has_profiles {
+        logging::info!("gRPC proxy enabled pprof", "path" = "/debug/pprof");
+    }
     tokio::spawn(members::leave_stuck_members(proxy.clone()));
     if !proxy.identity.prefix.is_empty() {
         tokio::spawn(members::register(proxy.clone()));
@@ -119,6 +128,7 @@ impl Proxy {
                 .map_err(|error| error.to_string())?,
             budget: budgets.responses.clone(),
             unanswered: Default::default(),
+            left_stuck_member: tokio::sync::watch::Sender::new(()),
         };
         Ok(Proxy {
             upstream,
@@ -129,25 +139,36 @@ impl Proxy {
             budgets,
             decompressions: Arc::new(Semaphore::new(DECOMPRESSIONS_MAX)),
             scrapes: Semaphore::new(SCRAPES_MAX),
+            downloads: Arc::new(Semaphore::new(DOWNLOADS_MAX)),
             metrics: metrics::Metrics::new(),
             logs_calls: flags.is_on("experimental-enable-grpc-logging"),
+            has_profiles: flags.is_on("enable-pprof"),
         })
     }
 }
 
 /// Returns the handlers of a listener. Each listener serves the pages for health and metrics.
 fn service(proxy: &Arc<Proxy>, security: Security, serves_grpc: bool) -> Service {
+    let has_profiles = serves_grpc && proxy.has_profiles;
     let (for_http1, proxy) = (proxy.clone(), proxy.clone());
     Service {
-        http1: Arc::new(move |request, _| {
-            Box::pin(pages::serve(for_http1.clone(), request.method(), request.uri().path().as_bytes()))
+        http1: Arc::new(move |request, connection| {
+            let target = request.uri().path_and_query().map_or("", http::uri::PathAndQuery::as_str);
+            Box::pin(pages::serve(
+                for_http1.clone(),
+                request.method(),
+                target,
+                has_profiles,
+                connection.input_end(),
+            ))
         }),
         http2: Some(Arc::new(move |head, body, client| {
             let content_type = head.fields.get(http::header::CONTENT_TYPE);
             if serves_grpc && content_type.is_some_and(|value| grpc::frame::is_grpc(value.as_bytes())) {
                 return call::serve(&proxy, &head, body, client);
             }
-            let page = pages::serve(proxy.clone(), &head.method, &head.path);
+            let target = String::from_utf8_lossy(&head.path);
+            let page = pages::serve(proxy.clone(), &head.method, &target, has_profiles, InputEnd::NEVER);
             Box::pin(page.map(|response| StreamResponse::Http(Box::new(response))))
         })),
         http2_requires_tls: false,

@@ -1,61 +1,82 @@
-//! The HTTP pages for health checks and metrics, over HTTP/1.1 and HTTP/2.
+//! The HTTP pages for health checks, metrics and profiles, over HTTP/1.1 and HTTP/2.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use grpc::http1::InputEnd;
+use grpc::page::typed_response;
 use grpc::response_body::Body;
 use grpc::status::{self, Code, Status};
-use http::header::{ALLOW, CONTENT_TYPE};
+use http::header::{ALLOW, LOCATION};
 use http::{HeaderValue, Response, StatusCode};
+use introspect::profile;
 use proto::etcdserverpb::RangeResponse;
 use proto::methods::Method;
 use tokio::time::timeout;
 
+use super::upstream::{HEALTH_KEY, health_request};
 use super::{Proxy, forward, metrics, watch};
 
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(1);
 const METRICS_TIMEOUT: Duration = Duration::from_secs(5);
-/// The key that health checks read, as in etcd.
-const HEALTH_KEY: &str = "a";
 
 const TEXT: &str = "text/plain; charset=utf-8";
 const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-#[derive(Clone, Copy)]
 enum Page {
     Health,
     ProxyHealth,
     Metrics,
     ProxyMetrics,
+    Profile { name: String, query: String },
+    ProfileRedirect,
 }
 
 /// Responds to a request for `target`, a path with an optional query.
 pub fn serve(
     proxy: Arc<Proxy>,
     method: &http::Method,
-    target: &[u8],
+    target: &str,
+    has_profiles: bool,
+    input_end: InputEnd,
 ) -> impl Future<Output = Response<Body>> + use<> {
-    let page = match target.split(|byte| *byte == b'?').next().unwrap_or(target) {
-        b"/health" => Some(Page::Health),
-        b"/proxy/health" => Some(Page::ProxyHealth),
-        b"/metrics" => Some(Page::Metrics),
-        b"/proxy/metrics" => Some(Page::ProxyMetrics),
-        _ => None,
+    let (path, query) = target.split_once('?').unwrap_or((target, ""));
+    let page = match path {
+        "/health" => Some(Page::Health),
+        "/proxy/health" => Some(Page::ProxyHealth),
+        "/metrics" => Some(Page::Metrics),
+        "/proxy/metrics" => Some(Page::ProxyMetrics),
+        _ if !has_profiles => None,
+        "/debug/pprof" => Some(Page::ProfileRedirect),
+        _ => path
+            .strip_prefix(profile::PREFIX)
+            .map(|name| Page::Profile { name: name.into(), query: query.into() }),
     };
     let is_get = method == http::Method::GET;
     async move {
         match page {
-            None => response(StatusCode::NOT_FOUND, TEXT, "404 page not found\n".into()),
+            None => typed_response(StatusCode::NOT_FOUND, TEXT, "404 page not found\n"),
             Some(_) if !is_get => {
                 let mut response =
-                    response(StatusCode::METHOD_NOT_ALLOWED, TEXT, "Method Not Allowed\n".into());
+                    typed_response(StatusCode::METHOD_NOT_ALLOWED, TEXT, "Method Not Allowed\n");
                 response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET"));
                 response
             }
             Some(Page::Health) => health(check_read(&proxy).await),
             Some(Page::ProxyHealth) => health(check_read_and_watch(&proxy).await),
             Some(Page::Metrics) => member_metrics(&proxy).await,
-            Some(Page::ProxyMetrics) => response(StatusCode::OK, METRICS, metrics::page(&proxy)),
+            Some(Page::ProxyMetrics) => typed_response(StatusCode::OK, METRICS, metrics::page(&proxy)),
+            Some(Page::Profile { name, query }) => {
+                // No flag of the proxy has a secret value.
+                let args: Vec<_> =
+                    std::env::args_os().map(|arg| arg.to_string_lossy().into_owned()).collect();
+                profile::page(&name, &query, &args, input_end).await
+            }
+            Some(Page::ProfileRedirect) => {
+                let mut response = typed_response(StatusCode::TEMPORARY_REDIRECT, TEXT, "");
+                response.headers_mut().insert(LOCATION, HeaderValue::from_static(profile::PREFIX));
+                response
+            }
         }
     }
 }
@@ -74,8 +95,7 @@ async fn check_read(proxy: &Proxy) -> Result<(), String> {
 }
 
 async fn read(proxy: &Proxy) -> Result<(), Status> {
-    let mut request = client::range::key(HEALTH_KEY);
-    request.count_only = true;
+    let request = health_request();
     match proxy.upstream.own_call::<RangeResponse>(Method::KvRange, &request, HEALTH_TIMEOUT).await {
         Err(status) if !is_refusal(&status) => Err(status),
         _ => Ok(()),
@@ -96,7 +116,7 @@ async fn check_read_and_watch(proxy: &Arc<Proxy>) -> Result<(), String> {
 fn health(result: Result<(), String>) -> Response<Body> {
     let status = if result.is_ok() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     let body = serde_json::json!({ "health": result.is_ok().to_string(), "reason": result.err().unwrap_or_default() });
-    response(status, "application/json", body.to_string())
+    typed_response(status, "application/json", body.to_string())
 }
 
 async fn member_metrics(proxy: &Proxy) -> Response<Body> {
@@ -109,14 +129,7 @@ async fn member_metrics(proxy: &Proxy) -> Response<Body> {
             .ok()
     };
     match timeout(METRICS_TIMEOUT, fetch).await {
-        Ok(Some(page)) => response(page.status(), METRICS, page.into_body()),
-        _ => response(StatusCode::INTERNAL_SERVER_ERROR, TEXT, "Internal server error\n".into()),
+        Ok(Some(page)) => typed_response(page.status(), METRICS, page.into_body()),
+        _ => typed_response(StatusCode::INTERNAL_SERVER_ERROR, TEXT, "Internal server error\n"),
     }
-}
-
-fn response(status: StatusCode, content_type: &'static str, body: String) -> Response<Body> {
-    let mut response = Response::new(Body::from_bytes(body));
-    *response.status_mut() = status;
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
-    response
 }

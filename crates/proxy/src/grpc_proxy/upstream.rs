@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes};
-use client::relay::{self, Relay};
+use client::relay::{self, Link, Relay};
 use grpc::status::{Code, Status};
 use http::{HeaderMap, HeaderValue};
 use prost::Message;
+use proto::etcdserverpb::RangeRequest;
 use proto::methods::{Kind, Method};
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
 
 use super::budget::{Budget, Charge};
@@ -18,7 +19,13 @@ const FRAME_HEADER_BYTES: usize = 5;
 pub const SMALL_RESPONSE_BYTES: usize = 8 << 10;
 /// `grpc-timeout` has at most eight digits.
 const TIMEOUT_AMOUNT_MAX: u128 = 99_999_999;
+/// The key that health checks read, as in etcd.
+pub const HEALTH_KEY: &str = "a";
+/// Interval and timeout of the checks of a member that only serves earlier streams. An election takes less time.
+const PROBE_TIME: Duration = Duration::from_secs(3);
 
+pub const STUCK: Status =
+    Status::from_static(Code::Unavailable, "grpc-proxy: the member does not answer; try again");
 const NO_MEMORY: Status =
     Status::from_static(Code::Unavailable, "grpc-proxy: too many large responses at the same time");
 pub const MALFORMED: Status =
@@ -32,6 +39,8 @@ pub struct Upstream {
     pub budget: Budget,
     /// Notified when a call has ended before the member answered.
     pub unanswered: Notify,
+    /// Changes when the proxy has left a member that does not answer.
+    pub left_stuck_member: watch::Sender<()>,
 }
 
 /// Notifies [`Upstream::unanswered`] when it is dropped.
@@ -100,6 +109,18 @@ impl Upstream {
         responses.next().await?.map_or(Ok(response), |_| Err(MALFORMED))
     }
 
+    /// Returns when the member of `link` gets no new calls, which would reveal its failure, and does not answer a read.
+    pub async fn wait_stuck(&self, link: Link) {
+        let request = framed(&health_request().encode_to_vec());
+        loop {
+            tokio::time::sleep(PROBE_TIME).await;
+            let probe = link.probe(Method::KvRange.info().path, request.clone());
+            if !self.relay.is_current(&link) && tokio::time::timeout(PROBE_TIME, probe).await.is_err() {
+                return;
+            }
+        }
+    }
+
     /// Makes a call for the proxy itself, which has no credentials.
     pub async fn own_call<R: Message + Default>(
         &self,
@@ -111,6 +132,11 @@ impl Upstream {
         let response = tokio::time::timeout(timeout, self.unary(method, &metadata, &request)).await;
         decode(response.map_err(|_| grpc::status::DEADLINE)??)
     }
+}
+
+/// Returns a linearizable read that is cheap for a member.
+pub fn health_request() -> RangeRequest {
+    RangeRequest { count_only: true, ..client::range::key(HEALTH_KEY) }
 }
 
 /// Decodes the response of a member.
@@ -157,6 +183,10 @@ impl Requests {
 }
 
 impl Responses {
+    pub fn link(&self) -> Link {
+        self.source.link()
+    }
+
     /// Returns the next message, or `None` after the status OK. No data is lost if the future is dropped.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         loop {

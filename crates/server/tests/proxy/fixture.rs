@@ -47,6 +47,10 @@ impl Proxy {
         format!("127.0.0.1:{}", self.port)
     }
 
+    pub fn signal(&self, name: &str) {
+        process::signal(self.child.id(), name);
+    }
+
     pub async fn client(&self) -> Client {
         connect(Options::new([self.endpoint()])).await
     }

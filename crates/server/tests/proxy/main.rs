@@ -7,6 +7,7 @@ mod harness;
 mod auth;
 #[path = "../../../client/tests/retries/calls.rs"]
 mod client_calls;
+mod distance;
 mod fixture;
 mod forwarding;
 mod gateway;

@@ -51,6 +51,8 @@ async fn health_and_metrics_are_served_on_both_listeners() {
                 "/proxy/metrics",
                 r#"grpc_code="OK",grpc_method="Put",grpc_service="etcdserverpb.KV",grpc_type="unary"} 1"#,
             ),
+            ("/proxy/metrics", "\nprocess_resident_memory_bytes "),
+            ("/debug/pprof/", "404 page not found"),
             ("/version", "404 page not found"),
         ] {
             eventually(page, || http_get(port, page).is_some_and(|body| body.contains(text)));
@@ -61,6 +63,17 @@ async fn health_and_metrics_are_served_on_both_listeners() {
     let mut response = Endpoint::plain(port).send("GET", "/health", &[], b"").await;
     assert_eq!(response.head().await.status, 503);
     assert!(response.text().await.starts_with(r#"{"health":"false","reason":"GET ERROR:"#));
+}
+
+#[tokio::test]
+async fn profiles_are_served_to_clients_if_enabled() {
+    let port = free_port();
+    let setup = Setup::start(&["--enable-pprof", &format!("--metrics-addr=http://127.0.0.1:{port}")]);
+    for (port, status) in [(setup.proxy.port, 200), (port, 404)] {
+        let mut response =
+            Endpoint::plain(port).send("GET", "/debug/pprof/profile?seconds=1", &[], b"").await;
+        assert_eq!(response.head().await.status, status);
+    }
 }
 
 #[tokio::test]

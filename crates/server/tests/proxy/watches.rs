@@ -1,14 +1,16 @@
 //! Shared watches.
 
+use client::Options;
 use http::uri::PathAndQuery;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::*;
+use tempfile::TempDir;
 use tokio::sync::mpsc;
 use tonic::transport::Endpoint;
-use tonic::{Code, Status, Streaming};
+use tonic::{Status, Streaming};
 
-use crate::fixture::{PATIENCE, Setup, put, watch_of};
-use crate::harness::server::eventually_async;
+use crate::fixture::{PATIENCE, Proxy, Setup, connect, put, start_member, watch_of};
+use crate::harness::server::{Server, eventually_async};
 
 /// A watch stream on a connection of its own. It shows all responses, and does not resume.
 pub struct Stream {
@@ -158,9 +160,35 @@ async fn client_that_does_not_read_blocks_nobody_and_later_gets_all_events() {
 }
 
 #[tokio::test]
-async fn streams_end_as_unavailable_when_the_member_dies() {
-    let setup = Setup::start(&[]);
-    let (mut stream, _) = Stream::open(setup.proxy.port, None, watch_of("k")).await;
-    setup.member.signal("KILL");
-    assert_eq!(stream.try_next().await.unwrap_err().code(), Code::Unavailable);
+async fn watches_go_on_when_the_member_restarts() {
+    let dir = TempDir::new().unwrap();
+    let mut member = start_member(&dir, "member", &[]);
+    let (ports, proxy) = (member.ports, Proxy::start("grpc-proxy", &member.ports.endpoint(), &[]));
+    let (mut stream, _) = Stream::open(proxy.port, None, watch_of("k")).await;
+    for signal in ["KILL", "TERM"] {
+        member.signal(signal);
+        member.end();
+        member = Server::spawn(&dir.path().join("member"), ports, &[]).wait_healthy();
+        let revision = put(&connect(Options::new([ports.endpoint()])).await, "k", "").await;
+        assert_eq!(stream.revisions_until(revision).await, [revision]);
+    }
+}
+
+#[tokio::test]
+async fn old_and_new_watchers_leave_a_frozen_endpoint() {
+    let dir = TempDir::new().unwrap();
+    let member = start_member(&dir, "member", &[]);
+    let hops = [(); 2].map(|()| Proxy::start("gateway", &member.ports.endpoint(), &[]));
+    // The proxy can only connect to the first endpoint.
+    hops[1].signal("STOP");
+    let proxy = Proxy::start("grpc-proxy", &hops.each_ref().map(Proxy::endpoint).join(","), &[]);
+    let (mut old, _) = Stream::open(proxy.port, None, watch_of("k")).await;
+    hops[0].signal("STOP");
+    hops[1].signal("CONT");
+    let direct = connect(Options::new([member.ports.endpoint()])).await;
+    let missed = put(&direct, "k", "").await;
+    let (mut new, _) = Stream::open(proxy.port, None, watch_of("k")).await;
+    let last = put(&direct, "k", "").await;
+    assert_eq!(old.revisions_until(last).await, [missed, last]);
+    assert_eq!(new.revisions_until(last).await, [last]);
 }

@@ -10,7 +10,7 @@ use proto::etcdserverpb::watch_create_request::FilterType;
 use super::hub::{StreamId, WatchId};
 use crate::grpc_proxy::budget::{Budget, Charge};
 
-/// The watch id of a feed on the member. Ids increase, and are not used again.
+/// The watch id of a feed on the member. Ids increase, and are not used again on the same stream.
 pub type FeedId = i64;
 
 /// Estimated memory of a watcher or a feed without its keys.

@@ -308,7 +308,36 @@ impl Hub {
         0
     }
 
-    /// Ends all streams, because the stream to the member has ended.
+    /// Returns whether the member has yet to answer a create request.
+    pub fn awaits_member(&self) -> bool {
+        !self.unconfirmed.is_empty()
+    }
+
+    /// Prepares the requests for a new stream, to any member. Each watcher resumes after the last revision it has.
+    pub fn resume(&mut self) {
+        self.requests.clear();
+        let unconfirmed = std::mem::take(&mut self.unconfirmed);
+        let feeds: Vec<_> = self.feeds.by_id.iter().map(|(id, feed)| (*id, feed.subject.clone())).collect();
+        let groups: Vec<_> = feeds.into_iter().map(|(id, subject)| (subject, self.remove_feed(id))).collect();
+        self.feeds = Feeds::default();
+        for (subject, watchers) in groups {
+            let next =
+                watchers.iter().filter_map(|(stream, id)| Some(self.watcher(*stream, *id)?.next)).min();
+            if let Some(next) = next {
+                let feed = self.add_feed(subject, next, None);
+                watchers.into_iter().for_each(|(stream, id)| self.join(feed, stream, id));
+            }
+        }
+        for new in unconfirmed.into_iter().filter_map(|(_, new)| new) {
+            if self.streams.contains_key(&new.stream) {
+                self.add_feed(new.watcher.subject.clone(), new.watcher.next, Some(new));
+            }
+        }
+        self.progress_waiting.extend(self.progress_round.take().into_iter().flat_map(|round| round.streams));
+        self.begin_progress_round();
+    }
+
+    /// Ends all streams, because the stream to the member cannot be resumed.
     pub fn end(&mut self, status: &Status) {
         for id in self.streams.keys().copied().collect::<Vec<_>>() {
             self.end_stream(id, status.clone());

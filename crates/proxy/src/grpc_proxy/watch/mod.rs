@@ -23,13 +23,13 @@ use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{WatchCreateRequest, WatchRequest};
 use proto::methods::Method;
 use tokio::sync::Notify;
-use tokio::time::{Instant, Sleep, sleep, sleep_until, timeout_at};
+use tokio::time::{Instant, Sleep, sleep, sleep_until, timeout, timeout_at};
 
 use super::Proxy;
 use super::budget::Charge;
 use super::call::{Call, TOO_MANY_CALLS};
 use super::metadata::Credentials;
-use super::upstream::{self, Requests, Responses};
+use super::upstream::{self, Requests, Responses, STUCK};
 use hub::{Hub, StreamId};
 
 /// Estimated memory of the stream of a client, and of a hub with its stream to the member.
@@ -41,7 +41,13 @@ const PROGRESS_RETRY: Duration = Duration::from_millis(100);
 const STALL_TIME: Duration = Duration::from_secs(1);
 /// Received bytes after which the connections of clients get a turn to empty their outboxes.
 const YIELD_BYTES: usize = 64 << 10;
+/// Time for a member to accept a stream, and the pause before the next attempt.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
+const RESUME_PAUSE: Duration = Duration::from_millis(100);
+/// Time after the loss of a stream in which members may have no leader.
+const ELECTION_TIME: Duration = Duration::from_secs(5);
 
+const NO_LEADER: &str = "etcdserver: no leader";
 const ENDED: Status =
     Status::from_static(Code::Unavailable, "grpc-proxy: the member has ended the watch stream");
 
@@ -137,13 +143,15 @@ impl Drop for Subscription {
     }
 }
 
-/// Serves a hub until its last stream is closed. If the stream to the member ends, the streams of the clients end with
-/// the same status, and the clients resume their watches as they do without a proxy.
+/// Serves a hub until its last stream is closed, or until a status of a member ends the streams of all its clients.
 async fn run_hub(proxy: Arc<Proxy>, credentials: Credentials, shared: Arc<SharedHub>) {
     let unused = async {
         loop {
-            if tokio::time::timeout(STALL_TIME, shared.is_unused.notified()).await.is_err() {
+            if timeout(STALL_TIME, shared.is_unused.notified()).await.is_err() {
                 shared.update(Hub::end_stalled_streams);
+                if shared.hub.lock().awaits_member() {
+                    proxy.upstream.unanswered.notify_one();
+                }
                 continue;
             }
             let mut hubs = proxy.watches.hubs.lock();
@@ -155,7 +163,7 @@ async fn run_hub(proxy: Arc<Proxy>, credentials: Credentials, shared: Arc<Shared
     };
     tokio::select! {
         () = unused => return,
-        status = exchange(&proxy, &credentials, &shared) => {
+        status = follow_members(&proxy, &credentials, &shared) => {
             proxy.watches.hubs.lock().remove(&credentials);
             shared.hub.lock().end(&status);
         }
@@ -167,17 +175,57 @@ async fn run_hub(proxy: Arc<Proxy>, credentials: Credentials, shared: Arc<Shared
     }
 }
 
-/// Runs the stream to the member, and returns its status.
-async fn exchange(proxy: &Proxy, credentials: &Credentials, shared: &SharedHub) -> Status {
-    let first = WatchRequest { request_union: Some(shared.next_request().await) }.encode_to_vec();
-    let (requests, responses) =
-        match proxy.upstream.open(Method::Watch, &credentials.metadata(), &first).await {
-            Ok(stream) => stream,
-            Err(status) => return status,
+/// Runs one stream to a member after the other. Returns the first status that clients must see.
+async fn follow_members(proxy: &Proxy, credentials: &Credentials, shared: &SharedHub) -> Status {
+    let mut lost_at = None;
+    loop {
+        let first = WatchRequest { request_union: Some(shared.next_request().await) }.encode_to_vec();
+        let mut left_stuck_member = proxy.upstream.left_stuck_member.subscribe();
+        let stream = async {
+            let metadata = credentials.metadata();
+            let open = timeout(OPEN_TIMEOUT, proxy.upstream.open(Method::Watch, &metadata, &first));
+            let (requests, responses) = open.await.map_err(|_| STUCK)??;
+            exchange(proxy, shared, requests, responses).await
         };
+        let status = tokio::select! {
+            ended = stream => match ended {
+                Ok(()) => return ENDED,
+                Err(status) => status,
+            },
+            _ = left_stuck_member.changed() => STUCK,
+        };
+        let resumes = match status.code {
+            // Clients with `hasleader` ask for this error, but not for the election that follows the loss of a member.
+            _ if status.message == NO_LEADER => {
+                lost_at.is_some_and(|at: Instant| at.elapsed() < ELECTION_TIME)
+            }
+            // Go etcd cancels its streams when it stops.
+            Code::Unavailable | Code::Canceled => {
+                lost_at = Some(Instant::now());
+                true
+            }
+            _ => false,
+        };
+        if !resumes {
+            return status;
+        }
+        logging::debug!("resuming watches", "error" = status.to_string());
+        sleep(RESUME_PAUSE).await;
+        shared.hub.lock().resume();
+    }
+}
+
+/// Runs an open stream to a member until it ends.
+async fn exchange(
+    proxy: &Proxy,
+    shared: &SharedHub,
+    requests: Requests,
+    responses: Responses,
+) -> Result<(), Status> {
     tokio::select! {
-        status = send_requests(shared, requests) => status,
-        ended = receive_responses(proxy, shared, responses) => ended.err().unwrap_or(ENDED),
+        () = proxy.upstream.wait_stuck(responses.link()) => Err(STUCK),
+        status = send_requests(shared, requests) => Err(status),
+        ended = receive_responses(proxy, shared, responses) => ended,
     }
 }
 

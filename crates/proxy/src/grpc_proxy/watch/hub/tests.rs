@@ -349,7 +349,7 @@ impl Client {
 
 #[test]
 fn no_watcher_misses_or_repeats_an_event_in_any_order_of_steps() {
-    for seed in 0..200 {
+    for seed in 0..400 {
         println!("seed {seed}");
         let mut random = fastrand::Rng::with_seed(seed);
         // A small budget makes outboxes full.
@@ -380,6 +380,12 @@ fn no_watcher_misses_or_repeats_an_event_in_any_order_of_steps() {
                     if let Some(id) = random.choice(world.watches.keys().copied()) {
                         world.serve_watch(id);
                     }
+                }
+                30 if seed % 4 >= 2 => {
+                    // The stream to the member is lost.
+                    world.watches.clear();
+                    world.in_flight.clear();
+                    world.hub.resume();
                 }
                 _ => _ = world.in_flight.pop_front().map(|response| world.hub.on_response(response)),
             }
