@@ -118,6 +118,7 @@ pub fn load_settings(
     let file = parsed.source(&env)?;
     parsed.warn_deprecated();
     parsed.warn_without_effect();
+    parsed.warn_of_auth_variables(&env);
     parsed.log_lines.push(running);
     let is_given = parsed.given.iter().any(|name| name.ends_with("snapshot-catchup-entries"));
     parsed.draft.config.has_snapshot_catchup_entries =

@@ -134,6 +134,22 @@ impl Parsed {
         Ok(())
     }
 
+    /// Warns about the variables with which the scripts in Bitnami's image enable authentication.
+    pub fn warn_of_auth_variables(&mut self, env: &[(String, String)]) {
+        let asks_for_auth = |(name, value): &&(String, String)| match name.as_str() {
+            "ETCD_ROOT_PASSWORD" | "ETCD_ROOT_PASSWORD_FILE" => !value.is_empty(),
+            "ALLOW_NONE_AUTHENTICATION" => matches!(value.as_str(), "no" | "false"),
+            _ => false,
+        };
+        for (name, _) in env.iter().filter(asks_for_auth) {
+            let text = format!(
+                "{name} has no effect: authentication stays off unless it is enabled with `etcdctl user add root` \
+                 and `etcdctl auth enable`."
+            );
+            self.log_lines.push(log::line!(Warn, logger: "", text));
+        }
+    }
+
     /// Warns about deprecated flags.
     pub fn warn_deprecated(&mut self) {
         for name in self.given.clone() {
