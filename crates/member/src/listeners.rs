@@ -131,7 +131,36 @@ fn bind_peers(config: &Config) -> Result<Vec<BoundListener>, StartError> {
     }
     let acceptor = https_url.map(|_| Acceptor::new(files, &config.tls_protocols(), Role::Peer));
     let acceptor = acceptor.transpose()?.map(Arc::new);
+    warn_of_clients_as_peers(config);
     bind_all(&config.listen_peer_urls, config.socket_reuse_port, acceptor.as_ref(), Role::Peer)
+}
+
+/// Warns if the client port requires certificates, and their holders can also use the peer port.
+fn warn_of_clients_as_peers(config: &Config) {
+    let listens_with = |scheme| config.listen_peer_urls.iter().any(|url| url.scheme == scheme);
+    if !config.client_tls.requires_client_certificate() {
+        return;
+    }
+    let (reason, advice) = if listens_with(Scheme::Http) {
+        ("the peer port has no TLS", "use https for peers, with a separate CA in --peer-trusted-ca-file")
+    } else if !listens_with(Scheme::Https) {
+        // File permissions protect a Unix socket.
+        return;
+    } else if !config.peer_tls.requires_client_certificate() {
+        ("the peer port requires no certificate", "give peers a separate CA in --peer-trusted-ca-file")
+    } else if tls::peers_trust_client_ca(&config.peer_tls, &config.client_tls) {
+        (
+            "the peer port trusts the CA of client certificates",
+            "give peers a separate CA in --peer-trusted-ca-file, or set --peer-cert-allowed-cn",
+        )
+    } else {
+        return;
+    };
+    log::warning!(
+        "clients can use the peer port, which bypasses all permissions",
+        "reason" = reason,
+        "advice" = advice
+    );
 }
 
 fn warn_of_plain_clients(config: &Config) {

@@ -22,6 +22,7 @@ mod pem;
 #[cfg(feature = "pkcs11")]
 mod pkcs11;
 mod revocation;
+mod separation;
 mod server_name;
 mod stream;
 mod suites;
@@ -39,6 +40,7 @@ pub use expiry::{Expiry, certificate_expiries, server_expiry};
 pub use files::{ClientFiles, Files};
 pub use generate::{SelfSignedCert, generate_self_signed};
 pub use revocation::{RevocationEvent, report_revocations};
+pub use separation::peers_trust_client_ca;
 pub use stream::Revocable;
 pub use suites::Protocols;
 pub use text::{error_text, redact_pkcs11_pin};

@@ -24,13 +24,7 @@ pub(crate) struct Trust {
 impl Trust {
     /// Reads the CA file. If the path is empty, the CAs of the operating system are trusted.
     pub(crate) fn new(ca_file: &str, allowed: &AllowList, provider: &CryptoProvider) -> Result<Trust, Error> {
-        let trusted = Pool::new(match ca_file {
-            "" => {
-                let system = rustls_native_certs::load_native_certs().certs;
-                system.iter().filter_map(|der| Certificate::decode(der).ok()).collect()
-            }
-            path => pem::authorities(path)?,
-        });
+        let trusted = Pool::new(authorities(ca_file)?);
         let authorities = trusted.certificates();
         if !authorities.is_empty() && authorities.iter().all(|ca| ca.key.is_too_short()) {
             return Err(Error::new(format!(
@@ -73,6 +67,15 @@ impl Trust {
         }
         Ok(leaf.names)
     }
+}
+
+/// Returns the certificates in a CA file, or those of the operating system if the path is empty.
+pub(crate) fn authorities(ca_file: &str) -> Result<Vec<Certificate>, Error> {
+    if !ca_file.is_empty() {
+        return pem::authorities(ca_file);
+    }
+    let system = rustls_native_certs::load_native_certs().certs;
+    Ok(system.iter().filter_map(|der| Certificate::decode(der).ok()).collect())
 }
 
 /// Why a certificate was refused.

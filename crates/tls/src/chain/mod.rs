@@ -100,6 +100,12 @@ impl Certificate {
         self.signature.verify(&issuer.key).is_ok()
     }
 
+    /// Returns whether this certificate has the name and the key of `ca`, or was issued by it.
+    pub(crate) fn is_same_or_issued_by(&self, ca: &Certificate) -> bool {
+        (self.subject == ca.subject && self.key == ca.key)
+            || (self.issuer == ca.subject && self.is_signed_by(ca))
+    }
+
     /// Checks what applies to a certificate at any position of a path.
     fn check_alone(&self, now: i64) -> Result<(), Invalid> {
         if self.extensions.has_unknown_critical {
