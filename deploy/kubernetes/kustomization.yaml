@@ -1,4 +1,4 @@
-# A cluster of three members: kubectl apply -k deploy/kubernetes
+# A cluster of three members: deploy/kubernetes/cluster.sh create deploy/kubernetes
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: etcd

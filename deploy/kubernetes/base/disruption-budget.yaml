@@ -1,4 +1,4 @@
-# Draining nodes evicts a member only while the other two are ready.
+# Draining nodes and `cluster.sh roll` evict a member only while all others are ready.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

@@ -5,12 +5,16 @@ metadata:
   labels:
     app.kubernetes.io/name: etcd
 spec:
-  # Scaling does not add or remove members. That takes `etcdctl member` and a change of --initial-cluster.
+  # Scaling does not add or remove members. That takes `cluster.sh add` or `cluster.sh remove`.
   replicas: 3
   serviceName: etcd-members
-  # The first pod cannot become ready alone, so all must start at once. Updates still replace one pod at a time.
+  # The first pod cannot become ready alone, so all must start at once.
   podManagementPolicy: Parallel
-  # A replaced pod has a new address. An update waits until the old one has expired from DNS caches.
+  # With this policy, a RollingUpdate stops a pod while another is down. `cluster.sh roll` does not.
+  updateStrategy:
+    type: OnDelete
+    rollingUpdate: null
+  # A replaced pod has a new address. A rollout waits until the old one has expired from DNS caches.
   minReadySeconds: 30
   selector:
     matchLabels:
@@ -60,10 +64,6 @@ spec:
             - --listen-metrics-urls=http://0.0.0.0:2381
             - --advertise-client-urls=$(SCHEME)://$(POD_NAME).$(DOMAIN):2379
             - --initial-advertise-peer-urls=$(SCHEME)://$(POD_NAME).$(DOMAIN):2380
-            - "--initial-cluster=\
-              etcd-0=$(SCHEME)://etcd-0.$(DOMAIN):2380,\
-              etcd-1=$(SCHEME)://etcd-1.$(DOMAIN):2380,\
-              etcd-2=$(SCHEME)://etcd-2.$(DOMAIN):2380"
             - --initial-cluster-token=$(DOMAIN)
             # Raise the memory and the size of the volume together with the quota.
             - --quota-backend-bytes=2147483648
@@ -83,13 +83,10 @@ spec:
               value: etcd-members.$(POD_NAMESPACE).svc
             - name: SCHEME
               value: http
-            # This ConfigMap exists only while a member is replaced. Creating it restarts no other pod.
-            - name: ETCD_INITIAL_CLUSTER_STATE
-              valueFrom:
-                configMapKeyRef:
-                  name: etcd-join
-                  key: state
-                  optional: true
+          envFrom:
+            - configMapRef: {name: etcd-defaults}
+            # Exists only while cluster.sh creates the cluster or adds a member, and overrides the defaults.
+            - configMapRef: {name: etcd-start, optional: true}
           ports:
             - {name: client, containerPort: 2379}
             - {name: peer, containerPort: 2380}

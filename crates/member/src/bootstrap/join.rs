@@ -34,6 +34,14 @@ pub async fn find(config: &Config, dialer: &Dialer) -> Result<Option<Cluster>, E
         let reason = "discovery URL should not be set when joining existing initial cluster";
         return Err(Error::Config(reason.into()));
     }
+    if others.is_empty() {
+        log::warning!(
+            "this member has no data, and --initial-cluster names no other member to join",
+            "data-dir" = &config.data_dir,
+            "advice" = "if the data is lost, replace the member (etcdctl member replace); a new cluster needs \
+                        --initial-cluster-state=new"
+        );
+    }
     let is_acceptable = |cluster: &Cluster| is_expected(&local, cluster, &config.name);
     let found = rpc_client::cluster(dialer, &others, CLUSTER_TIMEOUT, true, is_acceptable).await;
     let cluster =

@@ -23,4 +23,5 @@ mod replication;
 mod revocation;
 mod space;
 mod stalls;
+mod statefulset;
 mod tls;
