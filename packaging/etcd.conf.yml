@@ -16,16 +16,17 @@ initial-advertise-peer-urls: http://127.0.0.1:2380
 # All members of a new cluster, by name and peer URL:
 #initial-cluster: m1=https://10.0.0.1:2380,m2=https://10.0.0.2:2380,m3=https://10.0.0.3:2380
 
-# Certificates for URLs with https. The user etcd must be able to read the files.
+# Certificates for URLs with https, from the recipe in /usr/share/doc/balsa-etcd/docs/security.md. The user etcd must be
+# able to read the files. Peers need a CA of their own, because the peer port checks no permissions.
 #client-transport-security:
-#  cert-file: /etc/etcd/member.pem
-#  key-file: /etc/etcd/member.key
+#  cert-file: /etc/etcd/m1.pem
+#  key-file: /etc/etcd/m1.key
 #  trusted-ca-file: /etc/etcd/ca.pem
 #  client-cert-auth: true
 #peer-transport-security:
-#  cert-file: /etc/etcd/member.pem
-#  key-file: /etc/etcd/member.key
-#  trusted-ca-file: /etc/etcd/ca.pem
+#  cert-file: /etc/etcd/m1-peer.pem
+#  key-file: /etc/etcd/m1-peer.key
+#  trusted-ca-file: /etc/etcd/peer-ca.pem
 #  client-cert-auth: true
 
 # Metrics and probes without certificates:
