@@ -11,6 +11,15 @@ use super::{Build, PROGRAMS, Result, VERSION};
 /// The user for containers that do not run as root. It owns the working directory, and thereby new volumes there.
 const NON_ROOT: &str = "65532";
 
+/// The version of etcd that the programs report.
+const ETCD_VERSION: &str = "3.7.1";
+
+/// Returns the tags of the image. etcd's operator and kubeadm need the second, because they read a tag as the version
+/// of etcd.
+fn tags() -> [String; 2] {
+    [VERSION.to_owned(), format!("{ETCD_VERSION}-balsa.{VERSION}")]
+}
+
 /// Downloads packages from the mirror of this machine, and returns a root file system with what the programs need.
 pub fn base(build: &Build<'_>) -> Result<PathBuf> {
     let (apt, root) = (build.work.join("apt"), build.work.join("root"));
@@ -95,21 +104,31 @@ pub fn write_image(build: &Build<'_>, root: &Path) -> Result<()> {
     let manifest = json!({"schemaVersion": 2, "mediaType": media_type, "config": config, "layers": [layer]});
     let mut manifest = json_blob(manifest, "manifest.v1+json")?;
     manifest["platform"] = json!({"os": "linux", "architecture": build.arch.name});
-    manifest["annotations"] = json!({
-        "org.opencontainers.image.ref.name": VERSION,
-        "io.containerd.image.name": format!("docker.io/library/balsa:{VERSION}"),
-    });
-    write(layout.join("index.json"), json!({"schemaVersion": 2, "manifests": [manifest]}).to_string())?;
+    write(layout.join("index.json"), index(&manifest).to_string())?;
     write(layout.join("oci-layout"), r#"{"imageLayoutVersion":"1.0.0"}"#)?;
     // `docker load` reads this file instead of the index.
     let path = |blob: &Value| blob_path(blob["digest"].as_str().unwrap_or_default());
-    let docker = json!([{"Config": path(&config), "RepoTags": [format!("balsa:{VERSION}")], "Layers": [path(&layer)]}]);
+    let names = tags().map(|tag| format!("balsa:{tag}"));
+    let docker = json!([{"Config": path(&config), "RepoTags": names, "Layers": [path(&layer)]}]);
     write(layout.join("manifest.json"), docker.to_string())?;
     run(build
         .tar(&layout)
         .arg("-cf")
         .arg(build.dist.join(format!("{}.oci.tar", build.name())))
         .args(list(&layout)?))
+}
+
+/// Returns the index of the archive, which lists the manifest once for each tag.
+fn index(manifest: &Value) -> Value {
+    let manifests = tags().map(|tag| {
+        let mut tagged = manifest.clone();
+        tagged["annotations"] = json!({
+            "org.opencontainers.image.ref.name": tag,
+            "io.containerd.image.name": format!("docker.io/library/balsa:{tag}"),
+        });
+        tagged
+    });
+    json!({"schemaVersion": 2, "manifests": manifests})
 }
 
 /// Returns the configuration of the image. kubeadm runs `etcd` from the path, as root, instead of the command.
@@ -143,4 +162,19 @@ fn digest(file: &Path) -> Result<String> {
 
 fn blob_path(digest: &str) -> String {
     format!("blobs/{}", digest.replace(':', "/"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn image_has_the_documented_tag_with_the_version_that_members_report() {
+        let reported = include_str!("../../../member/src/config/version.rs");
+        assert!(reported.contains(&format!("ETCD_VERSION: &str = {ETCD_VERSION:?}")));
+        let index = index(&json!({}));
+        let tag = index["manifests"][1]["annotations"]["org.opencontainers.image.ref.name"].as_str().unwrap();
+        assert!(tag.starts_with(ETCD_VERSION), "{tag}");
+        assert!(include_str!("../../../../docs/install.md").contains(&format!("version: {tag}\n")));
+    }
 }
