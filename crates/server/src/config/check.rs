@@ -64,6 +64,10 @@ fn derive_settings(parsed: &mut Parsed, from_file: bool) {
         c.discovery.endpoints.sort();
         c.discovery.endpoints.dedup();
     }
+    if advertise_missing {
+        c.advertise_client_urls.clear();
+    }
+    parsed.log_lines.extend(super::default_host::advertise(c, uses_discovery));
     let is_given = parsed.given.contains("initial-cluster");
     // The initial cluster is derived from name and URLs, and empty with discovery. A value that is given explicitly is
     // kept, so that it can be refused later.
@@ -78,9 +82,6 @@ fn derive_settings(parsed: &mut Parsed, from_file: bool) {
             c.initial_cluster = all.join(",");
         }
         (false, _) => {}
-    }
-    if advertise_missing {
-        c.advertise_client_urls.clear();
     }
     for (name, value) in
         [("raft-read-timeout", &mut c.raft_read_timeout), ("raft-write-timeout", &mut c.raft_write_timeout)]

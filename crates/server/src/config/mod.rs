@@ -8,6 +8,9 @@
 //! `check.rs` validates the result.
 mod assign;
 mod check;
+mod default_host;
+#[cfg(target_os = "linux")]
+mod default_route;
 mod file;
 mod file_keys;
 #[cfg(test)]
