@@ -7,7 +7,6 @@
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
-use parking_lot::Mutex;
 use prost::Message;
 use prost::encoding::{decode_key, decode_varint};
 use proto::etcdserverpb as pb;
@@ -24,8 +23,7 @@ const STACK_BYTES: usize = 4 << 20;
 const LEVEL_STACK_BYTES: usize = 52 << 10;
 /// Upper bound of the levels in an entry: `lenient` accepts 10,000 nested messages, and each level consists of two.
 const LEVELS_MAX: usize = 5_000;
-/// Number of attempts to create a thread with a large stack, and the pause between them: half a minute.
-const THREAD_ATTEMPTS: u32 = 1500;
+/// Pause between attempts to create a thread with a large stack.
 const THREAD_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 /// Minimum size of an encoded level.
 const LEVEL_BYTES: usize = 4;
@@ -153,30 +151,25 @@ pub(crate) fn delimited(rest: &mut Bytes) -> Option<Bytes> {
     (len <= rest.len()).then(|| rest.split_to(len))
 }
 
-/// Runs `work` in a thread whose stack suffices for a txn of `len` encoded bytes. Retries if the thread cannot be
-/// created: all members apply the entry, so a temporary lack of threads or memory must not stop a member.
+/// Like [`try_on_large_stack`], but waits until the thread can be created: all members apply the entry, so a lack of
+/// threads or memory must not end a member.
 pub(crate) fn on_large_stack<T: Send>(len: usize, work: impl FnOnce() -> T + Send) -> T {
-    let stack_bytes = STACK_BYTES + (len / LEVEL_BYTES).min(LEVELS_MAX) * LEVEL_STACK_BYTES;
-    let (mut failures, work) = (0, Mutex::new(Some(work)));
-    let run = || work.lock().take().map(|work| work());
-    std::thread::scope(|scope| {
-        loop {
-            let thread = std::thread::Builder::new().name("nested".to_owned()).stack_size(stack_bytes);
-            match thread.spawn_scoped(scope, run) {
-                Ok(running) => {
-                    let result = running.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-                    return result.expect("only one thread runs it");
-                }
-                Err(_) if failures < THREAD_ATTEMPTS => {
-                    failures += 1;
-                    std::thread::sleep(THREAD_RETRY_INTERVAL);
-                }
-                Err(error) => panic!(
-                    "failed to create a thread with a stack of {} MiB for a nested txn ({error}): raise the limits of the process",
-                    stack_bytes >> 20
-                ),
-            }
+    let mut work = Some(work);
+    loop {
+        match try_on_large_stack(len, || work.take().map(|work| work())) {
+            Ok(result) => return result.expect("only one thread runs it"),
+            Err(_) => std::thread::sleep(THREAD_RETRY_INTERVAL),
         }
+    }
+}
+
+/// Runs `work` in a thread whose stack suffices for a txn of `len` encoded bytes.
+pub(crate) fn try_on_large_stack<T: Send>(len: usize, work: impl FnOnce() -> T + Send) -> Result<T, String> {
+    let stack_bytes = STACK_BYTES + (len / LEVEL_BYTES).min(LEVELS_MAX) * LEVEL_STACK_BYTES;
+    let thread = std::thread::Builder::new().name("nested".to_owned()).stack_size(stack_bytes);
+    std::thread::scope(|scope| match thread.spawn_scoped(scope, work) {
+        Ok(running) => Ok(running.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))),
+        Err(error) => Err(format!("cannot start a thread ({error}); raise the limits of the process")),
     })
 }
 

@@ -198,9 +198,9 @@ fn is_cheap_txn(r: &pb::TxnRequest) -> bool {
 pub(crate) fn check_forwarded(data: &Bytes, own: Version, members: &Members) -> Result<(), String> {
     match Request::decode(data) {
         Some(request) => request.kind.check(own, members),
-        None => {
-            nested::on_large_stack(data.len(), || Request::decode_leniently(data)?.kind.check(own, members))
-        }
+        None => nested::try_on_large_stack(data.len(), || {
+            Request::decode_leniently(data)?.kind.check(own, members)
+        })?,
     }
 }
 
