@@ -2,15 +2,16 @@
 
 use hickory_resolver::TokioResolver;
 use hickory_resolver::net::NetError;
-use hickory_resolver::proto::rr::RData;
+use hickory_resolver::proto::rr::Name;
 use hickory_resolver::proto::rr::rdata::SRV;
+use tls::net::Resolver;
 
 /// Returns a resolver with the system's configuration.
 ///
 /// # Errors
 /// The configuration cannot be used.
 pub fn resolver() -> Result<TokioResolver, String> {
-    tls::net::resolver().map_err(|error| format!("cannot use /etc/resolv.conf: {error}"))
+    Resolver::of_system().into_hickory().map_err(|error| format!("cannot use /etc/resolv.conf: {error}"))
 }
 
 /// Returns the client endpoints of the cluster in `domain`, those with TLS first. `name` distinguishes several clusters
@@ -19,13 +20,13 @@ pub fn resolver() -> Result<TokioResolver, String> {
 /// # Errors
 /// There are no records.
 pub async fn endpoints(domain: &str, name: &str) -> Result<Vec<String>, String> {
-    lookup_endpoints(&resolver()?, domain, name).await
+    lookup_endpoints(&Resolver::of_system(), domain, name).await
 }
 
-async fn lookup_endpoints(resolver: &TokioResolver, domain: &str, name: &str) -> Result<Vec<String>, String> {
+async fn lookup_endpoints(resolver: &Resolver, domain: &str, name: &str) -> Result<Vec<String>, String> {
     let (mut endpoints, mut errors) = (Vec::new(), Vec::new());
     for (scheme, service) in [("https", "etcd-client-ssl"), ("http", "etcd-client")] {
-        match records(resolver, &format!("_{}._tcp.{domain}", service_name(service, name))).await {
+        match resolver.srv(&format!("_{}._tcp.{domain}", service_name(service, name))).await {
             Ok(records) => endpoints.extend(records.iter().map(|record| {
                 let target = record.target.to_ascii();
                 format!("{scheme}://{}:{}", target.trim_end_matches('.'), record.port)
@@ -51,24 +52,9 @@ pub fn service_name(service: &str, name: &str) -> String {
 /// # Errors
 /// The lookup failed, or there are no records.
 pub async fn records(resolver: &TokioResolver, name: &str) -> Result<Vec<SRV>, String> {
-    let response = async { resolver.srv_lookup(tls::net::name(name)?).await }.await;
+    let response = async { resolver.srv_lookup(Name::from_str_relaxed(name)?).await }.await;
     let response = response.map_err(|error| lookup_error(name, &error))?;
-    let srv = |data: &RData| match data {
-        RData::SRV(record) if is_host_name(&record.target.to_ascii()) => Some(record.clone()),
-        _ => None,
-    };
-    let mut records: Vec<SRV> = response.answers().iter().filter_map(|record| srv(&record.data)).collect();
-    records.sort_by_key(|record| (record.priority, record.target.to_ascii(), record.port));
-    if records.is_empty() {
-        return Err(format!("lookup {name}: no such host"));
-    }
-    Ok(records)
-}
-
-/// Returns whether `target` has only characters of host names. Targets end up in comma-separated lists.
-fn is_host_name(target: &str) -> bool {
-    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
-    target.trim_end_matches('.').chars().all(is_allowed) && target != "."
+    tls::net::srv_records(name, response.answers().iter().map(|record| &record.data))
 }
 
 /// Formats an error of the resolver in the same way as Go.
@@ -97,6 +83,8 @@ mod tests {
         let server = NameServer::start(([127, 0, 0, 1], 0).into(), vec![record]).unwrap();
         let found = lookup_endpoints(&name_server::resolver(&server), "my_net.test", "").await;
         assert_eq!(found.unwrap(), ["http://etcd_1.my_net.test:2379"]);
+        let exported = name_server::resolver(&server).into_hickory().unwrap();
+        assert_eq!(records(&exported, "_etcd-client._tcp.my_net.test").await.unwrap().len(), 1);
     }
 
     #[tokio::test]

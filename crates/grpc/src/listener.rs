@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::io;
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
@@ -16,8 +16,8 @@ use rustix::net::sockopt;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpSocket, TcpStream, UnixSocket, UnixStream};
 
-/// Maximum number of connections that wait to be accepted. Go uses the limit of the kernel, which is 4096 by default.
-const BACKLOG: u32 = 4096;
+/// Maximum number of connections that wait to be accepted. The kernel lowers it to `net.core.somaxconn`.
+const BACKLOG: u32 = i32::MAX.unsigned_abs();
 /// TCP keep-alive: idle time before the first probe, interval of the probes, and number of unanswered probes after
 /// which the connection is closed.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(30);
@@ -88,7 +88,7 @@ impl Listener {
                 let (socket, remote) = listener.accept().await?;
                 // If the client has already disconnected, the first read reports it.
                 let _ = socket.set_nodelay(true);
-                Ok(AcceptedSocket::Tcp(socket.into_std()?, remote))
+                Ok(AcceptedSocket::Tcp(socket.into_std()?, tls::net::canonical(remote)))
             }
             Listener::Unix(listener, _) => Ok(AcceptedSocket::Unix(listener.accept().await?.0.into_std()?)),
         }
@@ -102,16 +102,13 @@ fn bind_tcp(url: &Url, reuse_port: bool) -> Result<Listener, String> {
         port => port.parse().map_err(|_| format!("listen tcp: address {port}: invalid port"))?,
     };
     let addresses =
-        (host, port).to_socket_addrs().map_err(|e| format!("lookup {host}: {}", golang::io_error(&e)))?;
-    // Convert IPv4-mapped IPv6 addresses to IPv4.
-    let addresses: Vec<SocketAddr> =
-        addresses.map(|a| SocketAddr::new(a.ip().to_canonical(), port)).collect();
+        tls::net::lookup_blocking(&format!("[{host}]:{port}")).map_err(|e| format!("listen tcp: {e}"))?;
     // If a name has several addresses, use only one, preferably IPv4. The others are not used as a fallback if the port
     // is in use.
     let ipv4 = addresses.iter().find(|address| address.is_ipv4());
     let address = ipv4.or(addresses.first()).ok_or_else(|| format!("lookup {host}: no such host"))?;
     let listen = || {
-        let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+        let (socket, address) = socket_for(*address)?;
         // Go sets SO_REUSEADDR on every listener, so that a restart does not have to wait. `--socket-reuse-address`
         // therefore has no further effect.
         socket.set_reuseaddr(true)?;
@@ -124,10 +121,21 @@ fn bind_tcp(url: &Url, reuse_port: bool) -> Result<Listener, String> {
         }
         // Accepted connections inherit these options.
         set_keepalive(&socket)?;
-        socket.bind(*address)?;
+        socket.bind(address)?;
         socket.listen(BACKLOG)
     };
     listen().map(Listener::Tcp).map_err(|e| format!("listen tcp {address}: bind: {}", golang::io_error(&e)))
+}
+
+/// Returns a socket and the address to bind it to. A wildcard takes both families if the host has IPv6.
+fn socket_for(address: SocketAddr) -> io::Result<(TcpSocket, SocketAddr)> {
+    if address.ip().is_unspecified()
+        && let Ok(socket) = TcpSocket::new_v6()
+        && sockopt::set_ipv6_v6only(&socket, false).is_ok()
+    {
+        return Ok((socket, (Ipv6Addr::UNSPECIFIED, address.port()).into()));
+    }
+    Ok((if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? }, address))
 }
 
 /// Turns on the keep-alive probes of TCP.
@@ -264,7 +272,9 @@ impl Socket {
     /// Returns the local address or path. It is empty after a TLS handshake, and if the system does not know it.
     pub fn local_address(&self) -> Arc<str> {
         let address = match self {
-            Socket::Tcp(socket) => socket.local_addr().ok().map(|address| address.to_string()),
+            Socket::Tcp(socket) => {
+                socket.local_addr().ok().map(|address| tls::net::canonical(address).to_string())
+            }
             Socket::Unix(socket) => socket
                 .local_addr()
                 .ok()
@@ -357,6 +367,18 @@ mod tests {
         let [one, other] = [remote(), remote()];
         assert_ne!(one, other);
         assert_eq!(one.to_string(), "@");
+    }
+
+    #[tokio::test]
+    async fn wildcards_accept_ipv4_and_do_not_show_mapped_addresses() {
+        for host in ["0.0.0.0:0", "[::]:0", ":0"] {
+            let listener = Listener::bind(&Url { scheme: Scheme::Http, host: host.into() }, false).unwrap();
+            let client =
+                TcpStream::connect(("127.0.0.1", listener.local_addr().unwrap().port())).await.unwrap();
+            let (socket, remote) = listener.accept().await.unwrap().into_socket().unwrap();
+            assert_eq!(remote, Remote::Tcp(client.local_addr().unwrap()));
+            assert_eq!(*socket.local_address(), client.peer_addr().unwrap().to_string());
+        }
     }
 
     #[tokio::test]

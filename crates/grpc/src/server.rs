@@ -84,9 +84,10 @@ impl Server {
                     on_start(at);
                     run_event_loop(accepted_sockets, connections, limits, stop, tracker).await;
                 });
+                drop(runtime);
                 // Blocking tasks may never complete, for example when they read certificates from an unresponsive
                 // network mount.
-                runtime.shutdown_timeout(BLOCKING_TASKS_TIMEOUT);
+                tls::blocking::drain(BLOCKING_TASKS_TIMEOUT);
             };
             threads.push(std::thread::Builder::new().name(format!("{name}-{at}")).spawn(run)?);
         }

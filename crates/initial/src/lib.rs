@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use golang::Url;
@@ -64,6 +64,9 @@ pub const RESOLVE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Pause between attempts to resolve a host name.
 pub const RESOLVE_PAUSE: Duration = Duration::from_secs(1);
 
+/// Returns the addresses of `host:port`.
+pub type Lookup = fn(&str) -> io::Result<Vec<SocketAddr>>;
+
 /// Called with the URL and the error after a failed lookup. Waits, and returns whether to repeat the lookup.
 pub type Retry<'a> = &'a dyn Fn(&Url, &io::Error) -> bool;
 
@@ -71,10 +74,15 @@ pub type Retry<'a> = &'a dyn Fn(&Url, &io::Error) -> bool;
 ///
 /// # Errors
 /// Returns an error if the member advertises other URLs.
-pub fn check_advertised(member: &Member, advertised: &[Url], retry: Retry<'_>) -> Result<(), String> {
+pub fn check_advertised(
+    member: &Member,
+    advertised: &[Url],
+    lookup: Lookup,
+    retry: Retry<'_>,
+) -> Result<(), String> {
     let mut advertised: Vec<String> = advertised.iter().map(ToString::to_string).collect();
     advertised.sort();
-    let cause = match same_addresses(&advertised, &member.peer_urls, retry) {
+    let cause = match same_addresses(&advertised, &member.peer_urls, lookup, retry) {
         Ok(true) => return Ok(()),
         Ok(false) => String::new(),
         Err(unresolved) => format!(" ({unresolved})"),
@@ -96,12 +104,12 @@ pub fn same_urls(a: &[String], b: &[String]) -> bool {
 ///
 /// # Errors
 /// Returns an error if the result depends on a host name that cannot be resolved.
-pub fn same_addresses(a: &[String], b: &[String], retry: Retry<'_>) -> Result<bool, String> {
+pub fn same_addresses(a: &[String], b: &[String], lookup: Lookup, retry: Retry<'_>) -> Result<bool, String> {
     if a.len() != b.len() {
         return Ok(false);
     }
     let resolve_missing = |urls: &[String], others: &[String]| -> Result<Vec<_>, String> {
-        urls.iter().filter(|url| !others.contains(url)).map(|url| resolve(url, retry)).collect()
+        urls.iter().filter(|url| !others.contains(url)).map(|url| resolve(url, lookup, retry)).collect()
     };
     let (a, b) = (resolve_missing(a, b)?, resolve_missing(b, a)?);
     let covers = |a: &[BTreeSet<String>], b: &[BTreeSet<String>]| {
@@ -111,7 +119,7 @@ pub fn same_addresses(a: &[String], b: &[String], retry: Retry<'_>) -> Result<bo
 }
 
 /// Returns a URL once for each IP address of its host.
-fn resolve(text: &str, retry: Retry<'_>) -> Result<BTreeSet<String>, String> {
+fn resolve(text: &str, lookup: Lookup, retry: Retry<'_>) -> Result<BTreeSet<String>, String> {
     let url = Url::parse(text)?;
     if url.is_socket_file() {
         return Ok(BTreeSet::from([url.to_string()]));
@@ -121,8 +129,8 @@ fn resolve(text: &str, retry: Retry<'_>) -> Result<BTreeSet<String>, String> {
         Url { host, ..url }.to_string()
     };
     loop {
-        match url.host.to_socket_addrs() {
-            Ok(addresses) => return Ok(addresses.map(with_address).collect()),
+        match lookup(&url.host) {
+            Ok(addresses) => return Ok(addresses.into_iter().map(with_address).collect()),
             Err(error) if error.kind() != io::ErrorKind::InvalidInput && retry(&url, &error) => {}
             Err(error) => return Err(format!("failed to resolve {text:?} ({error})")),
         }
@@ -195,6 +203,10 @@ fn entries(members: &[Member]) -> Vec<Entry> {
 mod tests {
     use super::*;
 
+    fn lookup(address: &str) -> io::Result<Vec<SocketAddr>> {
+        std::net::ToSocketAddrs::to_socket_addrs(address).map(Iterator::collect)
+    }
+
     fn cluster(text: &str, token: &str) -> Vec<Member> {
         members(parse(text).unwrap(), token).unwrap()
     }
@@ -222,7 +234,7 @@ mod tests {
     #[test]
     fn member_may_advertise_the_address_of_its_host_name() {
         let one = cluster("default=http://localhost:2380", "");
-        let check = |url| check_advertised(&one[0], &[Url::parse(url).unwrap()], &|_, _| false);
+        let check = |url| check_advertised(&one[0], &[Url::parse(url).unwrap()], lookup, &|_, _| false);
         assert_eq!(check("http://127.0.0.1:2380"), Ok(()));
         assert!(check("http://127.0.0.2:2380").unwrap_err().contains("missing from"));
         assert!(check("https://127.0.0.1:2380").unwrap_err().contains("missing from"));
@@ -234,7 +246,7 @@ mod tests {
         let urls = |other: &str| ["http://a..b:1".to_owned(), other.to_owned()];
         let failures = std::cell::Cell::new(0);
         let retry = |_: &Url, _: &io::Error| failures.replace(failures.get() + 1) < 2;
-        let compare = |other| same_addresses(&urls("http://127.0.0.1:2"), &urls(other), &retry);
+        let compare = |other| same_addresses(&urls("http://127.0.0.1:2"), &urls(other), lookup, &retry);
         assert_eq!((compare("http://localhost:2"), failures.get()), (Ok(true), 0));
         let error = compare("http://c..d:2").unwrap_err();
         assert!(error.starts_with(r#"failed to resolve "http://c..d:2" ("#), "{error}");

@@ -309,7 +309,8 @@ pub fn initial_members(config: &Config) -> Result<Vec<store::Member>, Error> {
 }
 
 fn check_advertised(config: &Config, own: &store::Member) -> Result<(), Error> {
-    initial::check_advertised(own, &config.advertise_peer_urls, &wait_for_dns()).map_err(Error::Config)
+    initial::check_advertised(own, &config.advertise_peer_urls, tls::net::lookup_blocking, &wait_for_dns())
+        .map_err(Error::Config)
 }
 
 /// Returns an [`initial::Retry`] that waits for host names as long as etcd does. The name of a new pod appears in DNS

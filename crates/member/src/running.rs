@@ -192,7 +192,8 @@ fn with_runtime(
 ) -> Result<End, StartError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let result = work(&runtime);
-    runtime.shutdown_timeout(BLOCKING_TASKS_TIMEOUT);
+    drop(runtime);
+    tls::blocking::drain(BLOCKING_TASKS_TIMEOUT);
     result
 }
 

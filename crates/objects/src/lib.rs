@@ -12,6 +12,7 @@ use std::time::Duration;
 use backup::{Error, Keys, Listed, Objects};
 use bytes::Bytes;
 use futures_util::future::join_all;
+use tls::blocking::Pool;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{Semaphore, watch};
 
@@ -33,6 +34,7 @@ pub struct Remote {
     runtime: Option<Runtime>,
     canceled: watch::Sender<bool>,
     threads: Arc<Semaphore>,
+    pool: Pool,
 }
 
 enum Place {
@@ -58,11 +60,15 @@ impl Remote {
             Some(("file", path)) if path.starts_with('/') => Place::Directory(path.into()),
             _ => Place::Bucket(Box::new(Bucket::new(url, environment)?)),
         };
-        let runtime = Builder::new_current_thread().enable_all().thread_name("backup-io").build();
+        let pool = Pool::new("backup-io", || {});
+        if matches!(place, Place::Directory(_)) {
+            pool.reserve_thread().map_err(|error| Error::Failed(error.to_string()))?;
+        }
+        let runtime = Builder::new_current_thread().enable_all().build();
         let runtime =
             runtime.map_err(|error| Error::Failed(format!("{error}; raise the limit of open files")))?;
         let threads = Arc::new(Semaphore::new(DIRECTORY_THREADS_MAX));
-        Ok(Remote { place, runtime: Some(runtime), canceled: watch::Sender::new(false), threads })
+        Ok(Remote { place, runtime: Some(runtime), canceled: watch::Sender::new(false), threads, pool })
     }
 
     /// Returns the mount point of a directory, if it is known.
@@ -99,7 +105,7 @@ impl Remote {
         let shown = path.display().to_string();
         let access = async {
             let permit = self.threads.clone().acquire_owned().await;
-            tokio::task::spawn_blocking(move || (work(&path), permit).0).await?
+            self.pool.run(move || (work(&path), permit).0).await.ok_or(io::ErrorKind::Interrupted)?
         };
         match tokio::time::timeout(DIRECTORY_TIMEOUT, access).await {
             Ok(result) => result.map_err(|error| {
@@ -159,8 +165,8 @@ impl Objects for Remote {
 impl Drop for Remote {
     fn drop(&mut self) {
         let Some(runtime) = self.runtime.take() else { return };
-        // Tokio forbids waiting within another runtime. A member drops its store there only if it has never used it.
-        let may_wait = tokio::runtime::Handle::try_current().is_err();
-        runtime.shutdown_timeout(if may_wait { SHUTDOWN_TIMEOUT } else { Duration::ZERO });
+        // A plain drop of a runtime panics within another runtime.
+        runtime.shutdown_background();
+        self.pool.drain(SHUTDOWN_TIMEOUT);
     }
 }

@@ -16,7 +16,7 @@ pub fn has_port(address: &str) -> bool {
     address.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok())
 }
 
-/// Parses `--listen-addr`. An empty host stands for all IPv4 interfaces.
+/// Parses `--listen-addr`. An empty host stands for all interfaces.
 pub fn listen_url(address: &str) -> Result<Url, String> {
     if !has_port(address) || address.contains('/') {
         return Err(format!("failed to validate listen address: {address}"));
@@ -29,7 +29,7 @@ pub fn listen_url(address: &str) -> Result<Url, String> {
 /// Endpoints that cannot be resolved at the moment pass.
 pub async fn check_no_loop(endpoint: &str, listen_address: &str) -> Result<(), String> {
     let Ok(listener) = listen_address.parse() else { return Ok(()) };
-    let mut addresses = tokio::net::lookup_host(without_scheme(endpoint)).await.into_iter().flatten();
+    let mut addresses = tls::net::lookup(without_scheme(endpoint)).await.into_iter().flatten();
     match addresses.find(|address| reaches(*address, listener)) {
         Some(address) => Err(format!(
             "SRV or endpoint ({endpoint}->{address}) should not resolve to the listen addr ({listener})"

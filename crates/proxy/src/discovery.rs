@@ -43,10 +43,10 @@ pub async fn targets(flags: &Flags) -> Result<Vec<Target>, String> {
 }
 
 async fn lookup(domain: &str, name: &str) -> Result<Vec<Target>, String> {
-    let resolver = srv::resolver()?;
+    let resolver = tls::net::Resolver::of_system();
     let (mut targets, mut errors) = (Vec::new(), Vec::new());
     for (scheme, service) in [("https", "etcd-client-ssl"), ("http", "etcd-client")] {
-        match srv::records(&resolver, &format!("_{}._tcp.{domain}", srv::service_name(service, name))).await {
+        match resolver.srv(&format!("_{}._tcp.{domain}", srv::service_name(service, name))).await {
             Ok(records) => targets.extend(records.iter().map(|record| {
                 let host = record.target.to_ascii();
                 let endpoint = format!("{scheme}://{}:{}", host.trim_end_matches('.'), record.port);

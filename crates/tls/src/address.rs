@@ -2,11 +2,8 @@
 
 use std::net::IpAddr;
 
-use hickory_resolver::net::NetError;
-use hickory_resolver::proto::rr::{Name, RData, RecordType};
-
 use crate::certificate::Names;
-use crate::net::{self, Hosts};
+use crate::net::{Hosts, Resolver};
 
 /// Checks that a certificate is valid for the address of the peer. The error has etcd's text.
 ///
@@ -43,38 +40,23 @@ async fn resolves_to(dns_names: &[String], remote: IpAddr) -> Result<bool, Strin
     if is_named(&listed) {
         return Ok(true);
     }
-    let mut failure = None;
+    let (resolver, mut failure) = (Resolver::of_system(), None);
     for name in dns_names.iter().filter(|name| !name.is_empty() && !name.starts_with("*.")) {
-        match net::lookup_host(name, 0).await {
+        match resolver.addresses(name, 0).await {
             Ok(found) if found.iter().any(|address| address.ip().to_canonical() == remote) => {
                 return Ok(true);
             }
             Ok(_) => {}
-            Err(error) => failure = Some(describe(name, &forward_reason(&error))),
+            Err(reason) => failure = Some(resolver.describe(name, &reason)),
         }
     }
     if listed.is_empty() {
-        let name = Name::from(remote);
-        let reason = match reverse_lookup(name.clone()).await {
+        match resolver.names(remote).await {
             Ok(hosts) if is_named(&hosts) => return Ok(true),
-            Ok(_) => None,
-            Err(error) if error.is_no_records_found() => Some(NO_SUCH_HOST.to_owned()),
-            Err(error) => Some(error.to_string()),
-        };
-        failure = failure.or_else(|| Some(describe(&name.to_ascii(), &reason?)));
+            other => failure = failure.or(other.err()),
+        }
     }
     failure.map_or(Ok(false), Err)
-}
-
-/// Returns the host names in the PTR records of `name`.
-async fn reverse_lookup(name: Name) -> Result<Vec<String>, NetError> {
-    // The resolver is created for each check, so that changes of the system's configuration take effect.
-    let found = net::resolver()?.lookup(name, RecordType::PTR).await?;
-    let host = |data: &RData| match data {
-        RData::PTR(host) => Some(host.to_ascii().trim_end_matches('.').to_owned()),
-        _ => None,
-    };
-    Ok(found.answers().iter().filter_map(|record| host(&record.data)).collect())
 }
 
 /// Compares a name in a certificate with a host name. As in etcd, a wildcard matches any number of labels, and the
@@ -84,20 +66,6 @@ fn is_host(pattern: &str, host: &str) -> bool {
         Some(domain) => host.ends_with(domain),
         None => pattern == host,
     }
-}
-
-const NO_SUCH_HOST: &str = "no such host";
-
-/// Returns Go's text for an error of `getaddrinfo`, of which std only exposes the message.
-fn forward_reason(error: &std::io::Error) -> String {
-    let text = error.to_string();
-    let is_unknown = ["not known", "No address", "does not resolve"].iter().any(|part| text.contains(part));
-    if is_unknown { NO_SUCH_HOST.to_owned() } else { text }
-}
-
-fn describe(name: &str, reason: &str) -> String {
-    let server = net::name_server().map(|server| format!(" on {server}")).unwrap_or_default();
-    format!("lookup {name}{server}: {reason}")
 }
 
 #[cfg(test)]

@@ -192,11 +192,8 @@ impl<T: Clone + Send + 'static> Reloadable<T> {
     async fn refresh_on_thread(self: &Arc<Self>) -> Result<Loaded<T>, Error> {
         let guard = self.reading.clone().lock_owned().await;
         let this = self.clone();
-        let refresh = move || {
-            let _guard = guard;
-            this.refresh()
-        };
-        tokio::task::spawn_blocking(refresh).await.unwrap_or_else(|error| Err(Error::new(error.to_string())))
+        let refreshed = crate::blocking::run(move || (this.refresh(), guard)).await;
+        refreshed.ok_or_else(|| Error::new("the read was canceled"))?.0
     }
 
     /// Loads the value unless the files are unchanged.
@@ -219,6 +216,19 @@ impl<T: Clone + Send + 'static> Reloadable<T> {
 mod tests {
     use super::*;
 
+    /// Keeps the runtime busy while a thread reads, because a paused clock advances when the runtime is idle.
+    async fn read_paused(content: &Arc<Reloadable<Vec<u8>>>) -> Result<Vec<u8>, Error> {
+        let mut read = std::pin::pin!(content.read());
+        std::future::poll_fn(|cx| {
+            let result = read.as_mut().poll(cx);
+            if content.reading.try_lock().is_err() {
+                cx.waker().wake_by_ref();
+            }
+            result
+        })
+        .await
+    }
+
     #[tokio::test(start_paused = true)]
     async fn read_waits_for_a_replacement_and_never_returns_the_previous_value() {
         let dir = tempfile::tempdir().unwrap();
@@ -231,18 +241,22 @@ mod tests {
         let write = |text| std::fs::write(&path, text).unwrap();
         for meanwhile in [Some("invalid"), Some(""), None] {
             write("old");
-            assert_eq!(content.read().await.unwrap(), b"old");
+            assert_eq!(read_paused(&content).await.unwrap(), b"old");
             meanwhile.map_or_else(|| std::fs::remove_file(&path).unwrap(), write);
             let complete = async {
                 tokio::time::sleep(Duration::from_millis(400)).await;
                 write("new");
             };
-            assert_eq!(tokio::join!(content.read(), complete).0.unwrap(), b"new", "after {meanwhile:?}");
+            assert_eq!(
+                tokio::join!(read_paused(&content), complete).0.unwrap(),
+                b"new",
+                "after {meanwhile:?}"
+            );
         }
         write("invalid");
-        assert_eq!(content.read().await, Err(Error::new("invalid")));
+        assert_eq!(read_paused(&content).await, Err(Error::new("invalid")));
         write("");
-        assert_eq!(content.read().await.unwrap(), b"");
+        assert_eq!(read_paused(&content).await.unwrap(), b"");
     }
 
     #[tokio::test]

@@ -7,6 +7,7 @@
 mod accept;
 mod address;
 mod allow;
+pub mod blocking;
 mod certificate;
 mod chain;
 mod client_hello;

@@ -94,6 +94,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
             "audit",
             "backup",
             "objects",
+            "tls",
             "store",
             "mvcc",
             "backend",
@@ -153,6 +154,10 @@ const ASYNC: &[&str] = &[
     "diagnosis",
     "console",
 ];
+
+/// Crates with the I/O of members and proxies, which must survive a lack of threads and resolve names in one way.
+const SERVING: &[&str] =
+    &["server", "member", "proxy", "grpc", "client", "tls", "objects", "logging", "initial"];
 
 /// Crates that may read the clock.
 const CLOCKS: &[&str] = &[
@@ -377,6 +382,17 @@ fn source(name: &str, text: &str, found: &mut Vec<String>) -> Vec<CodePath> {
         let installs_handler = has("set_hook") || has("signal_hook") && !has("raise") && !has("consts");
         if !is_test && !PROGRAMS.contains(&krate) && (ends_process || installs_handler) {
             report(path, "only a program may end the process or install handlers");
+        }
+        if !is_test && SERVING.contains(&krate) {
+            if has("spawn_blocking")
+                || has("tokio") && has("fs")
+                || has("std") && has("thread") && has("spawn")
+            {
+                report(path, "this panics if no thread can be started; use tls::blocking or thread::Builder");
+            }
+            if krate != "tls" && (has("ToSocketAddrs") || has("lookup_host")) {
+                report(path, "names must be resolved with tls::net");
+            }
         }
         if !UNSAFE.contains(&name) && has("unsafe") {
             report(path, &format!("unsafe is only allowed in {}", UNSAFE.join(", ")));

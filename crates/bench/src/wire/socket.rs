@@ -1,6 +1,6 @@
 //! A TCP connection with or without TLS.
 use std::io::{ErrorKind, Read, Result, Write};
-use std::net::{TcpStream, ToSocketAddrs};
+use std::net::TcpStream;
 
 use rustls::{ClientConnection, StreamOwned};
 
@@ -102,9 +102,10 @@ impl Write for Socket {
 
 /// Opens a TCP connection to the first address that accepts one.
 fn dial(target: &Target) -> Result<TcpStream> {
-    let Some(timeout) = target.dial_timeout else { return TcpStream::connect(&target.address) };
+    let addresses = tls::net::lookup_blocking(&target.address)?;
+    let Some(timeout) = target.dial_timeout else { return TcpStream::connect(&addresses[..]) };
     let mut failure = ErrorKind::AddrNotAvailable.into();
-    for address in target.address.to_socket_addrs()? {
+    for address in addresses {
         match TcpStream::connect_timeout(&address, timeout) {
             Ok(stream) => return Ok(stream),
             Err(error) => failure = error,

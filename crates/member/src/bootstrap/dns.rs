@@ -2,10 +2,10 @@
 
 use std::net::SocketAddr;
 
-use client::srv::{lookup_error, records, service_name};
+use client::srv::service_name;
 use golang::Url;
-use hickory_resolver::TokioResolver;
 use logging as log;
+use tls::net::Resolver;
 
 use crate::config::Config;
 
@@ -14,7 +14,7 @@ use crate::config::Config;
 ///
 /// # Errors
 /// There are no records, or no record belongs to this member.
-pub(super) async fn initial_cluster(config: &Config, resolver: &TokioResolver) -> Result<String, String> {
+pub(super) async fn initial_cluster(config: &Config, resolver: &Resolver) -> Result<String, String> {
     let (mut found, mut failed) = (Vec::new(), Vec::new());
     for (scheme, service) in [("https", "etcd-server-ssl"), ("http", "etcd-server")] {
         let service = service_name(service, &config.discovery_srv_name);
@@ -62,14 +62,14 @@ fn log_lookup(config: &Config, scheme: &str, service: &str, members: &Result<Vec
 /// Returns `name=scheme://target:port` for each record of one service. Targets that cannot be resolved are skipped.
 async fn members(
     config: &Config,
-    resolver: &TokioResolver,
+    resolver: &Resolver,
     scheme: &str,
     service: &str,
 ) -> Result<Vec<String>, String> {
     let own = own_addresses(config, resolver).await?;
     let query_error = |reason: String| format!("error querying DNS SRV records for _{service} {reason}");
     let name = format!("_{service}._tcp.{}", config.discovery_srv);
-    let records = records(resolver, &name).await.map_err(query_error)?;
+    let records = resolver.srv(&name).await.map_err(query_error)?;
     let (mut members, mut next_number, mut failure) = (Vec::new(), 0, String::new());
     for record in records {
         let target = record.target.to_ascii();
@@ -105,7 +105,7 @@ async fn members(
 /// Resolves the addresses of `--initial-advertise-peer-urls`.
 async fn own_addresses<'a>(
     config: &'a Config,
-    resolver: &TokioResolver,
+    resolver: &Resolver,
 ) -> Result<Vec<(SocketAddr, &'a Url)>, String> {
     let mut own = Vec::new();
     for url in &config.advertise_peer_urls {
@@ -115,10 +115,9 @@ async fn own_addresses<'a>(
     Ok(own)
 }
 
-async fn addresses(resolver: &TokioResolver, host: &str, port: &str) -> Result<Vec<SocketAddr>, String> {
+async fn addresses(resolver: &Resolver, host: &str, port: &str) -> Result<Vec<SocketAddr>, String> {
     let port: u16 = port.parse().map_err(|_| format!("lookup tcp/{port}: unknown port"))?;
-    let ips = tls::net::lookup_ip(resolver, host).await.map_err(|error| lookup_error(host, &error))?;
-    Ok(ips.into_iter().map(|ip| SocketAddr::new(ip, port)).collect())
+    resolver.addresses(host, port).await.map_err(|reason| format!("lookup {host}: {reason}"))
 }
 
 #[cfg(test)]

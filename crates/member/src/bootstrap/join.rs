@@ -6,6 +6,7 @@ use std::time::Duration;
 use initial::{Retry, same_addresses, same_urls};
 use logging as log;
 use store::{Member, Version};
+use tls::net::lookup_blocking;
 
 use super::{Error, initial_members, own_member, own_version, wait_for_dns};
 use crate::config::{ClusterState, Config};
@@ -102,10 +103,12 @@ pub fn match_members(
     for member in &cluster.members {
         let mut cause = String::new();
         let has_same_addresses = |m: &&Member| {
-            same_addresses(&m.peer_urls, &member.peer_urls, retry).unwrap_or_else(|unresolved| {
-                cause = format!(", last resolver error ({unresolved})");
-                false
-            })
+            same_addresses(&m.peer_urls, &member.peer_urls, lookup_blocking, retry).unwrap_or_else(
+                |unresolved| {
+                    cause = format!(", last resolver error ({unresolved})");
+                    false
+                },
+            )
         };
         let literal = local.iter().find(|m| same_urls(&m.peer_urls, &member.peer_urls));
         let Some(configured) =

@@ -84,9 +84,12 @@ fn copy(member: &Member, to: u64, index: Index) -> Option<Response<Body>> {
 async fn send(pinned: Arc<Pinned>, database: Database, to: mpsc::Sender<Bytes>) {
     let (sender, mut chunks) = mpsc::channel(CHUNKS_MAX);
     let is_suspect = move || database.standing().is_suspect();
-    tokio::task::spawn_blocking(move || {
+    let reading = tls::blocking::run_alone("snapshot", move || {
         read_database(Bytes::new(), pinned.copy.as_ref()?, is_suspect, &sender).ok()
     });
+    if let Err(error) = reading {
+        logging::warning!("failed to send a copy of the database", "error" = error.to_string());
+    }
     let (mut sent_bytes, mut deadline) = (0, Instant::now() + STALL_TIMEOUT);
     while let Some(Ok(chunk)) = chunks.recv().await {
         sent_bytes += chunk.len() as u64;

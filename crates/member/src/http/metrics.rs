@@ -19,7 +19,8 @@ pub async fn page(member: &Arc<Member>, headers: &HeaderMap) -> Response<Body> {
     if !accepts_gzip(headers) {
         return typed_response(StatusCode::OK, TEXT_FORMAT, text);
     }
-    let Some(compressed) = member.background.run(move || gzip::compress(text.as_bytes())).await else {
+    let compress = move |_: &_| gzip::compress(text.as_bytes());
+    let Some(compressed) = member.background.run_for(None, &member.background.scrapes, compress).await else {
         return text_response(StatusCode::SERVICE_UNAVAILABLE, "the member is stopping\n");
     };
     let mut response = typed_response(StatusCode::OK, TEXT_FORMAT, compressed);

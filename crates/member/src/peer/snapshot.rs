@@ -140,7 +140,8 @@ impl Peers {
         let total = head.len() as u64 + source.len();
         let database = self.0.deps.files.database.clone();
         let is_suspect = move || database.standing().is_suspect();
-        let reading = tokio::task::spawn_blocking(move || read_database(head, &source, is_suspect, &to));
+        let read = move || read_database(head, &source, is_suspect, &to);
+        let reading = tls::blocking::run_alone("snapshot", read).map_err(|error| error.to_string())?;
         let (sent_bytes, left) = (peer.sent_bytes.clone(), total);
         let outgoing = Outgoing { chunks, transferred: transferred.clone(), sent_bytes, left };
         let request = pipeline::request(self, "/raft/snapshot", "application/octet-stream", outgoing);
@@ -361,8 +362,7 @@ impl Peers {
 async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> std::io::Result<T> + Send + 'static,
 ) -> Result<T, ReceiveError> {
-    let done =
-        tokio::task::spawn_blocking(work).await.unwrap_or_else(|error| Err(std::io::Error::other(error)));
+    let done = tls::blocking::run(work).await.unwrap_or_else(|| Err(std::io::ErrorKind::Interrupted.into()));
     done.map_err(|error| ReceiveError::Save(error.to_string()))
 }
 

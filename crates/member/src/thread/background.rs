@@ -10,7 +10,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
-use tokio::runtime::{Builder, Handle, Runtime};
+use tls::blocking::Pool;
 use tokio::sync::Semaphore;
 
 use grpc::listener::Remote;
@@ -30,9 +30,7 @@ const STOP_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
 
 /// Threads for long work, started on demand.
 pub struct Background {
-    /// `None` after [`Background::stop`].
-    runtime: Mutex<Option<Runtime>>,
-    handle: Handle,
+    pool: Pool,
     /// Reads that would block an event loop for too long.
     pub reads: WorkLimit,
     /// Hashes for clients.
@@ -43,6 +41,8 @@ pub struct Background {
     pub digests: WorkLimit,
     /// Password hashes and token signatures.
     pub passwords: WorkLimit,
+    /// Compression of `/metrics`.
+    pub scrapes: WorkLimit,
 }
 
 /// Limits the concurrency of one kind of work: in total, and to one request per connection.
@@ -63,10 +63,10 @@ impl Cancellation {
 }
 
 impl Background {
-    /// Creates a pool without threads.
+    /// Creates a pool with one thread, which does all work if no more can be started.
     ///
     /// # Errors
-    /// The runtime cannot be created.
+    /// The thread cannot be started.
     pub fn new() -> std::io::Result<Background> {
         let lower_priority = || {
             // On Linux the nice value belongs to the thread. If it cannot be set, the work runs with normal priority.
@@ -75,28 +75,29 @@ impl Background {
                 let _ = rustix::process::nice(NICE);
             }
         };
-        let runtime = Builder::new_current_thread().on_thread_start(lower_priority).build()?;
+        let pool = Pool::new("background", lower_priority);
+        pool.reserve_thread()?;
         Ok(Background {
-            handle: runtime.handle().clone(),
-            runtime: Mutex::new(Some(runtime)),
+            pool,
             reads: WorkLimit::new(crate::resources::threads().max(2)),
             hashes: WorkLimit::new(HASHES_MAX),
             peer_hashes: WorkLimit::new(HASHES_MAX),
             digests: WorkLimit::new(1),
             passwords: WorkLimit::new(PASSWORDS_MAX),
+            scrapes: WorkLimit::new(2),
         })
     }
 
     /// Drops the work that has not begun, and waits for the rest, but not for a disk that hangs.
     pub fn stop(&self) {
-        let runtime = self.runtime.lock().take();
-        runtime.into_iter().for_each(|runtime| runtime.shutdown_timeout(STOP_TIMEOUT));
+        self.pool.close();
+        self.pool.drain(STOP_TIMEOUT);
     }
 
     /// Runs `work` of the member itself, which may block but must not wait for a client or a peer. Returns `None` if
     /// the member is stopping.
     pub async fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
-        self.handle.spawn_blocking(work).await.ok()
+        self.pool.run(work).await
     }
 
     /// Runs `work` that was requested over the connection to `remote`, as soon as `limit` permits. If the future is
@@ -137,15 +138,6 @@ impl WorkLimit {
         let mut connections = self.connections.lock();
         connections.retain(|_, semaphore| Arc::strong_count(semaphore) > 1);
         connections.entry(remote).or_insert_with(|| Arc::new(Semaphore::new(1))).clone()
-    }
-}
-
-impl Drop for Background {
-    fn drop(&mut self) {
-        // The last reference may be dropped by a task, which must not block.
-        if let Some(runtime) = self.runtime.get_mut().take() {
-            runtime.shutdown_background();
-        }
     }
 }
 

@@ -71,7 +71,9 @@ fn url_of(target: &str) -> String {
 
 fn client(runtime: &Runtime, target: &str) -> Result<opentelemetry_otlp::SpanExporter, ExporterBuildError> {
     let _context = runtime.enter();
-    let builder = opentelemetry_otlp::SpanExporter::builder().with_tonic().with_endpoint(url_of(target));
+    let url = url_of(target);
+    let builder = opentelemetry_otlp::SpanExporter::builder().with_tonic().with_endpoint(&url);
+    let builder = super::channel::configure(builder, &url);
     // With retries, a collector that is not running would delay the stop.
     builder.with_retry_policy(RetryPolicy::disabled()).build()
 }

@@ -3,6 +3,7 @@
 //! [`Tracer::method`] reads the trace context from the metadata of a call, and [`TracedMethod::begin`] creates the span
 //! of the call. Handlers add spans for their requests with [`Span::child`]. Sampling is decided before anything is
 //! allocated: the [`Span`] of a call that is not sampled is a null pointer, as it is while tracing is off.
+mod channel;
 mod export;
 mod requests;
 mod watches;

@@ -5,9 +5,6 @@ use std::str::FromStr;
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 
-use hickory_resolver::TokioResolver;
-use hickory_resolver::config::{ConnectionConfig, NameServerConfig, ResolveHosts, ResolverConfig};
-use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use hickory_resolver::proto::op::{Message, ResponseCode};
 use hickory_resolver::proto::rr::rdata::{A, SRV};
 use hickory_resolver::proto::rr::{Name, RData, Record};
@@ -58,18 +55,13 @@ impl Drop for NameServer {
 }
 
 /// Returns a resolver that uses this server.
-pub fn resolver(server: &NameServer) -> TokioResolver {
-    let mut connection = ConnectionConfig::udp();
-    connection.port = server.address.port();
-    let server = NameServerConfig::new(server.address.ip(), true, vec![connection]);
-    let config = ResolverConfig::from_parts(None, Vec::new(), vec![server]);
-    let mut builder = TokioResolver::builder_with_config(config, TokioRuntimeProvider::default());
-    builder.options_mut().use_hosts_file = ResolveHosts::Never;
-    builder.build().expect("a resolver")
+pub fn resolver(server: &NameServer) -> tls::net::Resolver {
+    tls::net::Resolver::with_server(server.address)
 }
 
 fn respond(zone: &[Record], query: &Message) -> Message {
     let mut response = Message::response(query.metadata.id, query.metadata.op_code);
+    response.metadata.authoritative = true;
     let Some(question) = query.queries.first() else { return response };
     response.add_query(question.clone());
     let records: Vec<&Record> = zone.iter().filter(|record| record.name == *question.name()).collect();

@@ -78,7 +78,7 @@ impl Backup {
     /// Ships the last entries if the store responds in time, and ends all threads.
     pub fn stop(self) {
         let Some(Thread { stop, ended, handle }) = self.thread else { return };
-        // The thread must drop the store, because only a thread outside of a runtime can wait for the store's threads.
+        // The thread must drop the store, because that waits for the store's threads.
         let remote = Arc::downgrade(&self.remote);
         drop((self.remote, stop));
         if ended.recv_timeout(STOP_TIMEOUT) == Err(RecvTimeoutError::Timeout) {

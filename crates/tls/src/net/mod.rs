@@ -1,0 +1,169 @@
+//! Name resolution and TCP connections, as tolerant as those of Go.
+
+mod config;
+mod hosts;
+mod literal;
+mod query;
+mod resolver;
+
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::time::Duration;
+
+use tokio::net::{TcpSocket, TcpStream};
+use tokio::task::JoinSet;
+
+pub(crate) use hosts::Hosts;
+pub use literal::canonical;
+pub use resolver::{Resolver, srv_records};
+
+/// Time after which the next address of a host is tried, while earlier attempts continue.
+const FALLBACK_DELAY: Duration = Duration::from_millis(300);
+
+/// Connects to `host:port`, without a timeout. If `local` is set, it is the local address of the connection.
+///
+/// # Errors
+/// The host cannot be resolved, or all its addresses fail. The error is that of the first failure.
+pub async fn connect(address: &str, local: Option<IpAddr>) -> io::Result<TcpStream> {
+    let mut addresses = lookup(address).await?;
+    addresses.retain(|address| local.is_none_or(|local| local.is_ipv4() == address.is_ipv4()));
+    sort(&mut addresses);
+    connect_any(addresses, local).await
+}
+
+/// Orders addresses by the main rules of RFC 6724, but gives the second place to the other family.
+fn sort(addresses: &mut [SocketAddr]) {
+    if addresses.len() < 2 || addresses[0].ip().is_unspecified() {
+        return;
+    }
+    let rank = |address: SocketAddr| match address.ip() {
+        IpAddr::V6(ip) if ip.is_loopback() => 0,
+        IpAddr::V6(ip) if ip.is_unique_local() || ip.is_unicast_link_local() => 3,
+        IpAddr::V6(_) => 1,
+        IpAddr::V4(_) => 2,
+    };
+    addresses.sort_by_cached_key(|&address| {
+        // Connecting a UDP socket selects a route, and sends nothing.
+        let socket = UdpSocket::bind(literal::wildcard_for(address));
+        let source =
+            socket.and_then(|socket| socket.connect(address).and_then(|()| socket.local_addr())).ok();
+        (source.is_none(), source.map(rank) != Some(rank(address)), rank(address))
+    });
+    if let Some(other) = addresses.iter().position(|address| address.is_ipv4() != addresses[0].is_ipv4()) {
+        addresses[1..=other].rotate_right(1);
+    }
+}
+
+async fn connect_any(addresses: Vec<SocketAddr>, local: Option<IpAddr>) -> io::Result<TcpStream> {
+    let (mut addresses, mut attempts, mut failure) = (addresses.into_iter(), JoinSet::new(), None);
+    loop {
+        if let Some(address) = addresses.next() {
+            attempts.spawn(connect_one(address, local));
+        }
+        match tokio::time::timeout(FALLBACK_DELAY, attempts.join_next()).await {
+            Ok(Some(result)) => match result? {
+                Ok(socket) => return Ok(socket),
+                Err(error) => failure = failure.or(Some(error)),
+            },
+            Ok(None) => return Err(failure.unwrap_or_else(|| io::Error::other("no suitable address found"))),
+            Err(_elapsed) => {}
+        }
+    }
+}
+
+async fn connect_one(address: SocketAddr, local: Option<IpAddr>) -> io::Result<TcpStream> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+    socket.set_nodelay(true)?;
+    if let Some(local) = local {
+        socket.bind(SocketAddr::new(local, 0))?;
+    }
+    socket.connect(address).await
+}
+
+/// Returns at least one address for `host:port`. An empty host, `0.0.0.0` and `[::]` stand for the wildcards of both
+/// families, which lead to this machine when they are dialed.
+///
+/// # Errors
+/// The host cannot be resolved, or the port is invalid, which has the kind `InvalidInput`.
+pub async fn lookup(address: &str) -> io::Result<Vec<SocketAddr>> {
+    let (host, port) = literal::split(address)?;
+    if let Some(addresses) = without_lookup(&host, port) {
+        return Ok(addresses);
+    }
+    let resolver = Resolver::of_system();
+    resolver
+        .addresses(&host, port)
+        .await
+        .map_err(|reason| io::Error::other(resolver.describe(&host, &reason)))
+}
+
+/// Like [`lookup`], for the start of a program. Blocks the thread, which may belong to a runtime.
+///
+/// # Errors
+/// As for [`lookup`], or a thread cannot be started.
+pub fn lookup_blocking(address: &str) -> io::Result<Vec<SocketAddr>> {
+    let (host, port) = literal::split(address)?;
+    if let Some(addresses) = without_lookup(&host, port) {
+        return Ok(addresses);
+    }
+    let run =
+        || tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(lookup(address));
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().name("lookup".into()).spawn_scoped(scope, run)?;
+        thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
+}
+
+fn without_lookup(host: &str, port: u16) -> Option<Vec<SocketAddr>> {
+    let (ipv4, ipv6): (SocketAddr, SocketAddr) =
+        ((Ipv4Addr::UNSPECIFIED, port).into(), (Ipv6Addr::UNSPECIFIED, port).into());
+    let given = if host.is_empty() { ipv4 } else { literal::parse(host, port)? };
+    Some(match given.ip().is_unspecified() {
+        true => vec![given, if given.is_ipv4() { ipv6 } else { ipv4 }],
+        false => vec![given],
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    fn ip(text: &str) -> IpAddr {
+        text.parse().unwrap()
+    }
+
+    #[tokio::test]
+    async fn host_may_be_empty_or_end_with_a_dot() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        for host in ["", "0.0.0.0", "[::]", "[::ffff:127.0.0.1]", "127.0.0.1", "localhost", "localhost."] {
+            let socket = connect(&format!("{host}:{}", address.port()), Some(address.ip())).await;
+            assert_eq!(socket.unwrap().peer_addr().unwrap(), address, "{host}");
+        }
+    }
+
+    #[tokio::test]
+    async fn local_address_is_used_and_must_have_the_family_of_the_host() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let _socket = connect(&address, Some(ip("127.0.0.2"))).await.unwrap();
+        assert_eq!(listener.accept().await.unwrap().1.ip(), ip("127.0.0.2"));
+        let error = connect(&address, Some(ip("::1"))).await.unwrap_err();
+        assert_eq!(error.to_string(), "no suitable address found");
+    }
+
+    #[tokio::test]
+    async fn address_that_does_not_respond_does_not_block_the_next_one() {
+        // A listener with a full backlog drops connection attempts.
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let silent = socket.listen(0).unwrap();
+        let _queued = TcpStream::connect(silent.local_addr().unwrap()).await.unwrap();
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let addresses = [&silent, &listener].map(|listener| listener.local_addr().unwrap());
+        let socket = tokio::time::timeout(Duration::from_secs(30), connect_any(addresses.into(), None)).await;
+        assert_eq!(socket.unwrap().unwrap().peer_addr().unwrap(), addresses[1]);
+    }
+}
