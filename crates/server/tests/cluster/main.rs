@@ -12,6 +12,7 @@ mod failover;
 mod faults;
 mod guide;
 mod health;
+mod hosts;
 mod learners;
 mod leases;
 mod members;

@@ -27,6 +27,12 @@ impl Namespace {
         Namespace::new(script, path, &["--mount"], &["--mount"])
     }
 
+    /// Like [`Namespace::unprivileged`], with a network that has no connection to any other.
+    pub fn with_network(script: &str, path: &Path) -> Result<Namespace, String> {
+        let kinds = &["--user", "--mount", "--net", "--preserve-credentials"];
+        Namespace::new(script, path, &["--map-root-user", "--mount", "--net"], kinds)
+    }
+
     fn new(
         script: &str,
         path: &Path,
