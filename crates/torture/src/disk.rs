@@ -81,6 +81,14 @@ impl Disk {
         self.dir.join("member/data.copied").exists()
     }
 
+    /// Returns whether the member has an unconfirmed copy, and is in a dispute on the side of the member `id`.
+    pub fn has_copy_of(&self, id: u64) -> bool {
+        let files = std::fs::read_dir(self.dir.join("member")).into_iter().flatten().flatten();
+        let names = Vec::from_iter(files.filter_map(|file| file.file_name().into_string().ok()));
+        let has = |prefix: &str| names.iter().any(|name| name.starts_with(prefix));
+        self.has_unconfirmed_copy() && has("data.disputed.") && !has(&format!("data.disputed.{id:x}."))
+    }
+
     pub fn request_repair(&self) -> Result {
         Ok(std::fs::write(self.dir.join("member/snap/db.needs-repair"), "")?)
     }

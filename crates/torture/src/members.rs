@@ -32,6 +32,8 @@ struct State {
     is_terminating: bool,
     /// Whether the process has met a full disk in this episode.
     had_full_disk: bool,
+    /// Whether a snapshot has brought the flipped bit of another member, before that member knew of it.
+    has_copied_damage: bool,
     next_start_ms: u64,
 }
 
@@ -184,7 +186,7 @@ impl<'a> Members<'a> {
     }
 
     fn probe(&mut self, at: usize) -> Result {
-        if self.record.lock().damaged == Some(at) {
+        if self.record.lock().damaged == Some(at) || self.states[at].has_copied_damage {
             let body = self.clients.call(at, |c| c.http_get("/health?detailed=true"))?.into_body();
             let state = &serde_json::from_str::<serde_json::Value>(&body)?["data"]["state"];
             // A copy is no witness, so only an operator may be able to settle this dispute.
@@ -192,13 +194,23 @@ impl<'a> Members<'a> {
                 self.disks[at].request_repair()?;
                 self.record.lock().note(at, "disputed, and marked as damaged");
             }
+            for other in (0..self.states.len()).filter(|other| *other != at && state == "damaged") {
+                if self.disks[other].has_copy_of(self.states[at].id)
+                    && self.record.lock().damaged == Some(at)
+                    && !std::mem::replace(&mut self.states[other].has_copied_damage, true)
+                {
+                    self.disks[other].request_repair()?;
+                    self.record.lock().note(other, "has a copy of the damage, and is marked as damaged");
+                }
+            }
             if state != "intact" {
                 return Err(format!("the state of its damaged data is {state}").into());
             }
             let is_repaired = self.disks[at].remove_damaged_files()? > 0;
             let mut record = self.record.lock();
             record.note(at, if is_repaired { "repaired" } else { "intact without a repair" });
-            record.damaged = None;
+            record.damaged.take_if(|damaged| *damaged == at);
+            self.states[at].has_copied_damage = false;
         }
         self.clients.call(at, |c| c.put(put("probe", "", 0)))?;
         let status = self.clients.call(at, |c| c.status(pb::StatusRequest {}))?;
