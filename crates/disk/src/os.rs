@@ -112,10 +112,12 @@ impl Disk for OsDisk {
     }
 
     fn free_bytes(&self, dir: &Path) -> io::Result<u64> {
-        let stat = rustix::fs::statvfs(dir)?;
-        if stat.f_blocks == 0 {
-            return Ok(u64::MAX);
-        }
+        let stat = match rustix::fs::statvfs(dir) {
+            Ok(stat) if stat.f_blocks > 0 && stat.f_frsize > 0 => stat,
+            Err(Errno::NOENT) => return Err(Errno::NOENT.into()),
+            // The file system has no size or does not report it, or seccomp refuses the call. Writes may still work.
+            _ => return Ok(u64::MAX),
+        };
         let mut blocks = stat.f_bavail;
         // Root may use reserved blocks. In btrfs, the difference between the two counts is space for metadata instead.
         if rustix::process::geteuid().is_root() && !self.copies_on_write(dir) {
@@ -231,7 +233,7 @@ impl File for OsFile {
         let mut attempts = (0..3).map(|_| system::allocate(&self.file, len));
         match attempts.find(|result| *result != Err(Errno::INTR)).unwrap_or(Err(Errno::INTR)) {
             Ok(()) => {}
-            Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INTR) => {
+            Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::PERM | Errno::INTR) => {
                 if self.len()? < len {
                     self.file.set_len(len)?;
                 }

@@ -10,8 +10,8 @@ use raft::{Index, MemberId, Message};
 use crate::Mutation;
 use crate::mutation::InjectedMutation;
 
-/// Disk space that received databases must leave free for the next WAL segment.
-const DISK_RESERVE_BYTES: u64 = 64 << 20;
+/// Disk space that even a small database must leave free, for the entries that follow it.
+const RESERVE_BYTES_MIN: u64 = 4 << 20;
 
 /// Why a member does not save the database of a snapshot. Report a failure to the sender.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -97,11 +97,16 @@ impl ReceivedDatabase {
         Ok(())
     }
 
+    /// Checks that `bytes` more leave a reserve that suits the size of the database.
     fn check_space(&self, bytes: u64) -> io::Result<()> {
-        if self.disk.free_bytes(&self.dir)? >= DISK_RESERVE_BYTES.saturating_add(bytes) {
+        let size_bytes = self.len.saturating_add(bytes);
+        let needed_bytes = disk::with_reserve(size_bytes).max(size_bytes.saturating_add(RESERVE_BYTES_MIN));
+        let missing_bytes = (needed_bytes - self.len).saturating_sub(self.disk.free_bytes(&self.dir)?);
+        if missing_bytes == 0 {
             return Ok(());
         }
-        Err(io::Error::new(io::ErrorKind::StorageFull, "no space left on device"))
+        let text = format!("no space left on device; free at least {} MiB", missing_bytes.div_ceil(1 << 20));
+        Err(io::Error::new(io::ErrorKind::StorageFull, text))
     }
 
     /// Syncs the complete database. `message` contains its snapshot.
@@ -259,5 +264,16 @@ mod tests {
         let (receiver, behind) = (Receiver::new(), Some(Index(6)));
         assert!(receiver.receive(behind, Some(INDEX)));
         assert!(receiver.receive(behind, behind));
+    }
+
+    #[test]
+    fn reserve_grows_with_the_size_of_the_database() {
+        for (size_mib, free_mib, fits) in [(0, 3, false), (1, 6, true), (100, 131, false), (100, 133, true)] {
+            let disk = MemDisk::new(0);
+            disk.create_dir_all("/snap".as_ref(), 0o700).unwrap();
+            disk.leave_free(free_mib << 20);
+            let received = ReceivedDatabase::create(Arc::new(disk), "/snap".into(), INDEX, 1, size_mib << 20);
+            assert_eq!(received.is_ok(), fits, "{size_mib} of {free_mib} MiB");
+        }
     }
 }

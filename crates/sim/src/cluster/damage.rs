@@ -19,7 +19,7 @@ use crate::rng::Rng;
 /// In a run with [`Kind::Values`], no fault takes the data of this member. So no acknowledged value may be lost.
 const KEEPER: u64 = 1;
 /// Size of a disk on which a member can serve, but cannot take a copy.
-const CRAMPED_BYTES: u64 = 16 << 20;
+const CRAMPED_BYTES: u64 = 4 << 20;
 
 /// The damage of a run.
 #[derive(Clone, Copy, PartialEq, Eq)]
