@@ -6,6 +6,7 @@ use futures_util::future::join_all;
 use proto::etcdserverpb::{
     DeleteRangeRequest, HashKvRequest, HashKvResponse, Member, PutRequest, StatusRequest, StatusResponse,
 };
+use serde_json::Value;
 
 use crate::members::{self, Target, reason};
 use crate::metrics::Metrics;
@@ -20,6 +21,8 @@ const CERTIFICATE_EXPIRY: &str = "etcd_tls_certificate_expiry_seconds";
 /// Attempts to hash the data of all members between two compactions.
 const HASH_ATTEMPTS: usize = 3;
 const PAUSE_AFTER_COMPACTION: Duration = Duration::from_secs(1);
+/// Time in which members notice that the process of a peer has ended.
+const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(500);
 
 pub struct Options {
     pub metrics_urls: Vec<String>,
@@ -62,6 +65,8 @@ pub struct MemberResponses {
     pub reads: Option<Latency>,
     pub writes: Option<Latency>,
     pub metrics: Result<Metrics, String>,
+    /// The detailed health page of a member of Balsa, otherwise null.
+    pub details: Value,
     /// File names and contents.
     pub pages: Vec<(&'static str, String)>,
     /// How far the clock of the member is ahead of the local one, in seconds.
@@ -86,7 +91,11 @@ impl Latency {
 }
 
 pub async fn collect(client: &Client, options: &Options, login_error: Option<String>) -> Report {
-    Report { login_error, ..collect_from(client, members::find(client).await, options).await }
+    let (targets, list_error) = members::find(client).await;
+    if list_error.is_none() && targets.iter().any(|target| target.client.is_err()) {
+        tokio::time::sleep(PAUSE_AFTER_FAILURE).await;
+    }
+    Report { login_error, ..collect_from(client, (targets, list_error), options).await }
 }
 
 /// Like [`collect`], with a result of [`members::find`].
@@ -130,7 +139,27 @@ async fn query_member(
     pages.push(("metrics.txt", page.unwrap_or_else(|error| format!("no response: {error}\n"))));
     let writes = if probes_writes && !status.is_learner { Some(probe_writes(client).await) } else { None };
     let certificates = certificates(client, metrics.as_ref().ok()).await;
-    Ok(MemberResponses { status, hash: None, reads, writes, metrics, pages, clock_ahead_s, certificates })
+    // Requested last, so that it includes the syncs of the probes.
+    let details = details(client).await;
+    pages.extend(details.as_ref().map(|details| ("health-details.json", format!("{details:#}\n"))));
+    let details = details.unwrap_or_default();
+    Ok(MemberResponses {
+        status,
+        hash: None,
+        reads,
+        writes,
+        metrics,
+        details,
+        pages,
+        clock_ahead_s,
+        certificates,
+    })
+}
+
+/// Returns the detailed health page, which Go etcd lacks. The request needs no quorum.
+async fn details(client: &Client) -> Option<Value> {
+    let response = client.http_get("/health?detailed=true&serializable=true").await.ok()?;
+    serde_json::from_str::<Value>(response.body()).ok().filter(|page| page.get("syncs").is_some())
 }
 
 /// Balsa reports all its certificate files. Of Go etcd, only the certificates that it presents to clients are known.

@@ -3,6 +3,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use proto::etcdserverpb::AlarmType;
+use serde_json::Value;
 
 use crate::collect::{Latency, MemberReport, MemberResponses, Report};
 use crate::members;
@@ -15,6 +16,14 @@ const OBSERVATIONS_MIN: f64 = 100.0;
 /// etcd's recommended limits for the duration of WAL fsyncs and backend commits.
 const SYNC_MAX_S: f64 = 0.010;
 const COMMIT_MAX_S: f64 = 0.025;
+/// A single sync of this duration delays all writes noticeably. It is the bound of a bucket in etcd's histograms.
+const STALL_S: f64 = 0.256;
+/// Limit of the mean duration of the last minute's syncs, and the number of syncs from which it applies.
+const RECENT_MEAN_MAX_S: f64 = 0.050;
+const RECENT_SYNCS_MIN: u64 = 10;
+const WAL_SYNCS: &str = "etcd_disk_wal_fsync_duration_seconds";
+const DISK_ADVICE: &str = "Use a fast SSD that etcd does not share with other programs. Slow disks delay writes and can \
+    cost the leader its leadership.";
 /// Above this round trip between members, etcd's default alerts fire.
 const ROUND_TRIP_MAX_S: f64 = 0.150;
 const PROBE_MAX: Duration = Duration::from_millis(100);
@@ -63,7 +72,7 @@ use Severity::{Critical, Note, Warning};
 
 /// Returns all problems, most severe first.
 pub fn find(report: &Report) -> Vec<Finding> {
-    const RULES: [fn(&Report) -> Vec<Finding>; 20] = [
+    const RULES: [fn(&Report) -> Vec<Finding>; 22] = [
         leader,
         unreachable,
         failed_requests,
@@ -74,6 +83,8 @@ pub fn find(report: &Report) -> Vec<Finding> {
         certificates,
         quota,
         disk,
+        recent_syncs,
+        rare_stalls,
         round_trips,
         latency,
         lag,
@@ -110,10 +121,23 @@ fn list_matching_members(
     Some(all.collect::<Vec<_>>().join(", ")).filter(|list| !list.is_empty())
 }
 
-/// Returns the number of voting members that respond, and the size of a quorum.
+/// Returns whether the members that respond agree that they are connected to `peer`.
+fn is_connected(report: &Report, peer: &MemberReport) -> bool {
+    let id = golang::hex(peer.member.id);
+    let opinion = |(_, responses): (_, &MemberResponses)| {
+        let peers = responses.metrics.as_ref().ok()?.by_label("etcd_network_active_peers", "Remote");
+        Some(peers.iter().any(|(remote, active)| *remote == id && *active > 0.0))
+    };
+    responding(report).filter_map(opinion).reduce(|all, one| all && one).unwrap_or(false)
+}
+
+/// Returns the number of voting members that respond to this machine or to their peers, and the size of a quorum.
 fn quorum(report: &Report) -> (usize, usize) {
     let voters = || report.members.iter().filter(|member| !member.member.is_learner);
-    (voters().filter(|member| member.responses.is_ok()).count(), voters().count() / 2 + 1)
+    (
+        voters().filter(|member| member.responses.is_ok() || is_connected(report, member)).count(),
+        voters().count() / 2 + 1,
+    )
 }
 
 fn leader(report: &Report) -> Vec<Finding> {
@@ -173,6 +197,15 @@ fn unreachable(report: &Report) -> Vec<Finding> {
     let (available, needed) = quorum(report);
     let found = report.members.iter().filter(is_expected).filter_map(|member| {
         let reason = member.responses.as_ref().err()?;
+        if is_connected(report, member) {
+            let problem = format!(
+                "{} is connected to its peers, but was not checked, because this machine does not reach it at {}: {reason}.",
+                member.name, member.endpoint
+            );
+            let advice = "Behind a port-forward or a tunnel this is expected: forward a port for each member, and name all \
+                          with --endpoints. Otherwise check its --advertise-client-urls, the firewall and its log.";
+            return Some(finding(Warning, problem, advice));
+        }
         let problem = match member.member.id {
             0 => format!("No response from {}: {reason}.", member.endpoint),
             _ => format!("{} does not respond at {}: {reason}.", member.name, member.endpoint),
@@ -180,10 +213,11 @@ fn unreachable(report: &Report) -> Vec<Finding> {
         let mut advice = "If it does not run, start it. If it runs, check the network and its log.".to_owned();
         // Without a majority, members cannot be replaced.
         if available >= needed && member.member.id != 0 {
-            advice += &format!(
-                " If it is lost for good, replace it: `etcdctl member remove {:x}`, then `etcdctl member add`.",
-                member.member.id
-            );
+let id = member.member.id;
+advice += &match member.member.is_learner {
+    true => format!(" If it is lost for good, remove it: `etcdctl member remove {id:x}`."),
+    false => format!(" If it is lost for good, replace it: `etcdctl member replace {id:x}`."),
+};
         }
         Some(finding(Critical, problem, advice))
     });
@@ -225,8 +259,8 @@ fn alarms(report: &Report) -> Vec<Finding> {
             ),
             Ok(AlarmType::Corrupt) => (
                 "the data differs from that of other members",
-                "Save a snapshot of another member. Then replace the member: remove it from the cluster, delete its data directory, and add \
-                 it again. Clear the alarm with `etcdctl alarm disarm`.",
+                "Save a snapshot of another member. `etcdctl endpoint hashkv --cluster --explain` shows what differs. Then \
+                 stop the damaged member, and run `etcdctl member replace`. Clear the alarm with `etcdctl alarm disarm`.",
             ),
             _ => ("see the log of the member", "Clear it with `etcdctl alarm disarm` once its cause is resolved."),
         };
@@ -304,8 +338,8 @@ fn hashes(report: &Report) -> Vec<Finding> {
         let advice = match has_majority {
             true if has_verdict => "The majority may share one damaged copy, so do not go by it. Follow the advice for the damaged or disputed members.",
             true => {
-                "Keep a copy of each database. Then replace the members that differ from the majority: remove them from the \
-                 cluster, delete their data directories, and add them again."
+                "Keep a copy of each database. `etcdctl endpoint hashkv --cluster --explain` shows what differs. Then \
+                 replace the members that differ from the majority, one at a time: stop it, and run `etcdctl member replace`."
             }
             false => "No majority has the same data, so remove no member yet. Run `etcdctl endpoint hashkv --cluster --explain`.",
         };
@@ -359,7 +393,7 @@ fn disk(report: &Report) -> Vec<Finding> {
     let slow = |name: &'static str, max: f64| {
         move |responses: &MemberResponses| quantile_above(responses, name, max)
     };
-    let syncs = list_matching_members(report, slow("etcd_disk_wal_fsync_duration_seconds", SYNC_MAX_S));
+    let syncs = list_matching_members(report, slow(WAL_SYNCS, SYNC_MAX_S));
     let commits =
         list_matching_members(report, slow("etcd_disk_backend_commit_duration_seconds", COMMIT_MAX_S));
     let parts = [
@@ -370,9 +404,46 @@ fn disk(report: &Report) -> Vec<Finding> {
     if slow.is_empty() {
         return Vec::new();
     }
-    let advice = "Use a fast SSD that etcd does not share with other programs. Slow disks delay writes and can cost the \
-                  leader its leadership.";
-    vec![finding(Warning, format!("The disk is slow. {}", slow.join(" ")), advice)]
+    vec![finding(Warning, format!("The disk is slow. {}", slow.join(" ")), DISK_ADVICE)]
+}
+
+/// Finds a disk that has become slow. The quantiles since the start hide this for a long time.
+fn recent_syncs(report: &Report) -> Vec<Finding> {
+    let problem = list_matching_members(report, slow_recent_syncs)
+        .map(|list| format!("The disk is slow. Syncs of the last minute: {list}."));
+    problem.map(|problem| finding(Warning, problem, DISK_ADVICE)).into_iter().collect()
+}
+
+fn slow_recent_syncs(responses: &MemberResponses) -> Option<String> {
+    let above = |ms: &Value, max_s| ms.as_f64().map(|ms| ms / 1000.0).filter(|s| *s > max_s).map(seconds);
+    // A commit of the database may write much, and requests do not wait for it.
+    [("wal", "log", 1.0), ("database", "database", 4.0)].into_iter().find_map(|(key, file, factor)| {
+        let syncs = &responses.details["syncs"][key];
+        let recent = &syncs["last_minute"];
+        if let Some(took) = above(&syncs["running_ms"], STALL_S * factor) {
+            return Some(format!("{file}: unfinished after {took}"));
+        }
+        if let Some(took) = above(&recent["max_ms"], STALL_S * factor) {
+            return Some(format!("{file}: up to {took}"));
+        }
+        let mean = above(&recent["mean_ms"], RECENT_MEAN_MAX_S * factor)?;
+        (recent["count"].as_u64()? >= RECENT_SYNCS_MIN).then(|| format!("{file}: {mean} on average"))
+    })
+}
+
+/// Finds very slow syncs that the other rules miss. Go etcd does not report when they happened.
+fn rare_stalls(report: &Report) -> Vec<Finding> {
+    let stalls = |responses: &MemberResponses| {
+        let syncs = responses.metrics.as_ref().ok()?.histogram(WAL_SYNCS);
+        let (slow, all) = (syncs.count_above(STALL_S), syncs.count());
+        let is_reported = quantile_above(responses, WAL_SYNCS, SYNC_MAX_S).is_some()
+            || slow_recent_syncs(responses).is_some();
+        (slow > 0.0 && all >= OBSERVATIONS_MIN && !is_reported).then(|| format!("{slow} of {all}"))
+    };
+    let problem = list_matching_members(report, stalls)
+        .map(|list| format!("Some syncs of the log have taken longer than {}: {list}.", seconds(STALL_S)));
+    let advice = "If their number grows, the disk is slow now. Watch it with `etcdctl debug`.";
+    problem.map(|problem| finding(Note, problem, advice)).into_iter().collect()
 }
 
 /// Returns the quantile [`QUANTILE`] of a histogram if it is above `max_s`.
@@ -409,14 +480,24 @@ fn latency(report: &Report) -> Vec<Finding> {
 
 fn lag(report: &Report) -> Vec<Finding> {
     let newest = responding(report).map(|(_, responses)| responses.status.raft_index).max().unwrap_or(0);
-    let behind = |responses: &MemberResponses| {
-        let lag = newest.saturating_sub(responses.status.raft_applied_index);
-        (lag > LAG_MAX).then(|| format!("{lag} entries"))
-    };
-    let problem =
-        list_matching_members(report, behind).map(|list| format!("Members are behind the others: {list}."));
+    let behind = report.members.iter().filter_map(|member| {
+        let lag = match &member.responses {
+            Ok(responses) => newest.saturating_sub(responses.status.raft_applied_index),
+            Err(_) => lag_known_to_leader(report, member).filter(|_| is_connected(report, member))?,
+        };
+        (lag > LAG_MAX).then(|| format!("{} ({lag} entries)", member.name))
+    });
+    let list = behind.collect::<Vec<_>>().join(", ");
+    let problem = (!list.is_empty()).then(|| format!("Members are behind the others: {list}."));
     let advice = "They catch up by themselves, unless their disk, CPU or network is too slow. Watch them with `etcdctl debug`.";
     problem.map(|problem| finding(Warning, problem, advice)).into_iter().collect()
+}
+
+fn lag_known_to_leader(report: &Report, member: &MemberReport) -> Option<u64> {
+    let id = golang::hex(member.member.id);
+    let peers =
+        responding(report).filter_map(|(_, responses)| responses.details["peers"].as_array()).flatten();
+    peers.filter(|peer| peer["member_id"] == id).find_map(|peer| peer["lag_entries"].as_u64())
 }
 
 fn open_files(report: &Report) -> Vec<Finding> {

@@ -54,6 +54,10 @@ fn stopped_member_is_part_of_the_report() {
     let endpoint = cluster.members[0].endpoint();
     ctl(&endpoint, "put a 1");
     cluster.members[2].kill();
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while execute(&endpoint, "diagnostic --skip-hash --fail-on-critical").status.success() {
+        assert!(Instant::now() < deadline, "the others still report a connection");
+    }
 
     let (printed, first, files) = archive(dir.path(), &endpoint, " --probe-writes");
     let lost = format!(
@@ -77,6 +81,7 @@ fn stopped_member_is_part_of_the_report() {
             ("variables.json", "--initial-cluster"),
             ("variables.json", "\"max-txn-ops\": \"128\""),
             ("health.json", "\"health\":\"true\""),
+            ("health-details.json", "\"last_minute\":"),
             ("status.json", "\"raftTerm\":"),
             ("hashkv.json", "\"hash\":"),
             ("latency.txt", "write "),

@@ -26,6 +26,7 @@ fn member(id: u64) -> MemberReport {
         reads: Some(Latency { took: vec![Duration::from_millis(1)], error: None }),
         writes: None,
         metrics: Ok(Metrics::default()),
+        details: Value::Null,
         pages: Vec::new(),
         clock_ahead_s: Some(-0.5),
         certificates: Vec::new(),
@@ -88,9 +89,9 @@ fn lost_members_and_leaders_are_found() {
     assert!(found.ends_with(m3), "{found}");
     let mut report = healthy_report();
     stop(&mut report.members[2]);
-    assert!(find(&report)[0].advice.contains("`etcdctl member remove 3`"));
+    assert!(find(&report)[0].advice.contains("`etcdctl member replace 3`"));
     stop(&mut report.members[1]);
-    assert!(find(&report).iter().all(|finding| !finding.advice.contains("member remove")), "no majority");
+    assert!(find(&report).iter().all(|finding| !finding.advice.contains("etcdctl member")), "no majority");
     let found = findings_after(|report| report.members.iter_mut().for_each(stop));
     assert!(found.starts_with("Critical: No member responds."), "{found}");
     assert_eq!(
@@ -227,4 +228,39 @@ fn missing_responses_are_reported_last() {
     });
     let severities: Vec<&str> = found.lines().filter_map(|line| line.split(':').next()).collect();
     assert_eq!(severities, ["Warning", "Note", "Note", "Note", "Note"], "{found}");
+}
+
+#[test]
+fn member_that_only_its_peers_reach_is_not_lost() {
+    let forwarded = |active: u8| {
+        findings_after(|report| {
+            report.members[1..].iter_mut().for_each(|member| member.responses = Err("timeout".into()));
+            let peer =
+                |id, active| format!("etcd_network_active_peers{{Local=\"1\",Remote=\"{id}\"}} {active}\n");
+            let first = report.members[0].responses.as_mut().unwrap();
+            first.metrics = Ok(Metrics::parse(&(peer(2, 1) + &peer(3, active))));
+            first.details = serde_json::json!({"peers": [{"member_id": "2", "lag_entries": 2000}]});
+        })
+    };
+    let found = forwarded(1);
+    assert!(found.starts_with("Warning: m2 is connected") && found.contains("m2 (2000 entries)"), "{found}");
+    assert!(forwarded(0).starts_with("Critical: m3 does not respond"));
+}
+
+#[test]
+fn slow_syncs_are_found_after_many_fast_ones() {
+    for (wal, expected) in [
+        (serde_json::json!({"last_minute": {"count": 9000, "mean_ms": 1, "max_ms": 400}}), "up to 400 ms"),
+        (serde_json::json!({"last_minute": {"count": 20, "mean_ms": 90, "max_ms": 99}}), "90 ms on average"),
+        (serde_json::json!({"running_ms": 900}), "unfinished after 900 ms"),
+    ] {
+        assert_eq!(
+            findings_after_response(|responses| responses.details["syncs"]["wal"] = wal.clone()),
+            format!("Warning: The disk is slow. Syncs of the last minute: m3 (log: {expected}).\n")
+        );
+    }
+    assert_eq!(
+        metrics(&format!("{WAL_SYNCS}_bucket{{le=\"0.001\"}} 9000\n{WAL_SYNCS}_bucket{{le=\"0.512\"}} 9005")),
+        "Note: Some syncs of the log have taken longer than 256 ms: m3 (5 of 9005).\n"
+    );
 }

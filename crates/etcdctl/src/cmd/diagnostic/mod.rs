@@ -3,7 +3,7 @@ mod archive;
 mod summary;
 
 use diagnosis::collect::{self, HASH_TIMEOUT};
-use diagnosis::findings;
+use diagnosis::findings::{self, Severity};
 
 use crate::call::Call;
 use crate::command::{Command, DEFAULTS};
@@ -24,6 +24,7 @@ pub static COMMAND: Command = Command {
               Nothing is written to the cluster, unless --probe-writes is set. If authentication is enabled, the user\n\
               needs the role root, otherwise the members' data is not compared.",
     flags: &[
+        flag("fail-on-critical", Kind::Bool, "false", "exit with status 1 if a finding is critical"),
         members::METRICS_URL,
         flag("output-file", Kind::Text, "", "save the summary and all responses to this file (.tar.gz)"),
         flag(
@@ -61,13 +62,19 @@ async fn diagnose(mut call: Call) -> Result<(), Failure> {
     let progress = cli::progress::spinner("querying all members");
     let report = collect::collect(&client, &options, login_error).await;
     drop(progress);
-    let summary = summary::text(&report, &findings::find(&report));
+    let found = findings::find(&report);
+    let summary = summary::text(&report, &found);
     // The summary is shown even if the file cannot be written.
     let saved = file.map(|file| archive::write(file, &summary, &report));
     print!("{summary}");
     if let Some(saved) = saved {
         saved.map_err(failed)?;
         println!("\nAll responses saved at {path}");
+    }
+    if call.flags.is_on("fail-on-critical")
+        && found.iter().any(|finding| finding.severity == Severity::Critical)
+    {
+        return Err(failed("the cluster has critical problems; follow the advice in the summary".into()));
     }
     Ok(())
 }
