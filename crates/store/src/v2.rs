@@ -112,6 +112,13 @@ fn json_leaf<T: Serialize>(path: String, value: &T) -> Node {
     Node::leaf(path, String::from_utf8(go_json(value)).expect("JSON is UTF-8"))
 }
 
+/// Returns whether a v2 store has keys that clients have written.
+#[must_use]
+pub fn has_keys(blob: &[u8]) -> bool {
+    serde_json::from_slice::<V2Store>(blob)
+        .is_ok_and(|store| store.root.get("1").is_some_and(|keys| keys.entries().next().is_some()))
+}
+
 /// Decodes a membership. The v2 store has no downgrade state.
 ///
 /// # Errors

@@ -12,10 +12,10 @@ use crate::segment::{End, Segment, TEMPORARY_NAMES, is_zeros};
 const CHUNK: u64 = 1 << 20;
 
 /// Overwrites the last segment from `end` on with zeros and syncs it, so that old data cannot follow new records. If
-/// that removes anything but zeros, the original file is first copied to `<name>.broken`.
+/// that removes anything but zeros, the original file is first copied to `<name>.broken`, and the result is true.
 ///
 /// Needs no free space. On a nearly full disk, preallocated space is released, because the database may need it.
-pub(crate) fn clear_after(disk: &dyn Disk, segment: &Segment, end: &End) -> Result<(), Error> {
+pub(crate) fn clear_after(disk: &dyn Disk, segment: &Segment, end: &End) -> Result<bool, Error> {
     let (path, file, dir) = (&segment.path, &*segment.file, disk::parent(&segment.path));
     let len = file.len().map_err(Error::io("read", path))?;
     let is_nearly_full = !disk::can_spare(disk, dir, len / 8);
@@ -34,7 +34,8 @@ pub(crate) fn clear_after(disk: &dyn Disk, segment: &Segment, end: &End) -> Resu
     }
     // The records that were read are treated as durable, but the previous process may have been killed before it
     // synced them.
-    file.sync().map_err(Error::io("sync", path))
+    file.sync().map_err(Error::io("sync", path))?;
+    Ok(is_torn)
 }
 
 /// Copies a range of the segment to the same offsets of a sparse file, unless the disk cannot spare the space.

@@ -31,6 +31,7 @@ pub struct Wal {
     encoder: Encoder,
     /// File offset at which the buffered records will be written.
     offset: u64,
+    repaired: Option<(PathBuf, u64)>,
     state: HardState,
     /// Commit index of the last hard state that was synced, or written by [`Wal::write`] if syncs are disabled.
     durable_commit: Index,
@@ -68,12 +69,18 @@ impl Wal {
             snapshot_index: Index(0),
             released_index: Index(0),
             poisoned: false,
+            repaired: None,
         };
         wal.encoder.put_crc();
         wal.encoder.put_metadata(metadata);
         wal.save_snapshot(&SnapshotRecord::default())?;
         wal.publish_tail()?;
         Ok(wal)
+    }
+
+    /// Returns the segment and the offset at which [`Wal::open`] has removed an incomplete write, if it has.
+    pub fn repaired(&self) -> Option<(&Path, u64)> {
+        self.repaired.as_ref().map(|(path, offset)| (path.as_path(), *offset))
     }
 
     /// Locks the WAL and reads the records after the snapshot `start` (by default from the beginning). Removes an
@@ -96,9 +103,10 @@ impl Wal {
         })?;
         let (last_index, last_state) = (replayer.last_index, replayer.hard_state);
         let replay = replayer.finish()?;
-        if let Some(last) = opened.last() {
-            repair::clear_after(&*disk, last, &end)?;
-        }
+        let repaired = match opened.last() {
+            Some(last) if repair::clear_after(&*disk, last, &end)? => Some((last.path.clone(), end.offset)),
+            _ => None,
+        };
         // The next segment will reuse the sequence number of the empty one.
         if let Some(name) = empty {
             let path = dir.join(name.to_string());
@@ -113,6 +121,7 @@ impl Wal {
             segments: opened.into(),
             encoder: Encoder::new(end.chain),
             offset: end.offset,
+            repaired,
             state: last_state,
             durable_commit: last_state.commit,
             last_index,

@@ -90,6 +90,13 @@ impl StartEnv for Env<'_> {
                 "consistent-index" = applied.0,
                 "snapshot-index" = snapshot.0
             ),
+            StartEvent::RepairedLog { path, offset } => log::info!(
+                "repaired WAL",
+                "path" = log::Value::text(path.display()),
+                "offset" = offset,
+                "error" = "the last write was incomplete"
+            ),
+            StartEvent::DroppingV2Keys => crate::thread::apply::warn_of_v2_keys("data directory"),
             StartEvent::DiscardingEntries { count } => {
                 log::info!("discarding uncommitted WAL entries", "number-of-discarded-wal-entries" = count);
             }

@@ -360,7 +360,6 @@ pub async fn compact(call: Call, request: pb::CompactionRequest) -> Result<pb::C
     let span = call.span.child(&request);
     match call.member.propose_in(&span, &auth_info, Field::Compaction, &request).await? {
         Response::Compaction { mut response, physical, revision } => {
-            crate::task::compact::log_when_finished(&call.member, revision);
             if physical {
                 wait_for_physical_compaction(&call.member, revision).await?;
             }

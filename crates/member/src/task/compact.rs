@@ -6,23 +6,14 @@ use std::time::Duration;
 use logging as log;
 use proto::etcdserverpb as pb;
 use replica::RetainedRevisions;
-use store::FinishedCompaction;
 use tokio::time::Instant;
 
 use crate::config::AutoCompaction;
 use crate::member::{Field, Member};
 use crate::status::{self, Status};
 
-/// Interval at which the end of a compaction is checked. Equals the default pause between two steps of a compaction.
-const CHECK_INTERVAL: Duration = Duration::from_millis(10);
-
 /// Runs until the member stops.
 pub async fn run(member: Arc<Member>) {
-    let revision = member.store.compact_revision();
-    if member.store.compaction_done() < revision {
-        log::info!("resume scheduled compaction", "scheduled-compact-revision" = revision);
-        log_when_finished(&member, revision);
-    }
     // The configuration was checked at the start.
     let retain = match member.config.auto_compaction().unwrap_or(AutoCompaction::Off) {
         AutoCompaction::Off => return,
@@ -97,47 +88,6 @@ async fn compact_regularly(member: &Arc<Member>, retain: RetainedRevisions) {
     }
 }
 
-/// Waits in the background until a compaction has removed all old revisions, then logs this.
-pub fn log_when_finished(member: &Arc<Member>, revision: i64) {
-    log::info!("compact tree index", "revision" = revision);
-    let (member, start) = (member.clone(), Instant::now());
-    tokio::spawn(async move {
-        while member.store.compaction_done() < revision {
-            tokio::select! {
-                () = tokio::time::sleep(CHECK_INTERVAL) => {}
-                () = member.wait_stopping() => return,
-            }
-        }
-        if let Some(done) = member.store.finished_compaction(revision) {
-            log_finished(&member, done, start.elapsed());
-        }
-    });
-}
-
-fn log_finished(member: &Member, done: FinishedCompaction, took: Duration) {
-    let (size, in_use) = (member.store.size_bytes(), member.store.size_in_use_bytes());
-    log::info!(
-        "finished scheduled compaction",
-        "compact-revision" = done.revision,
-        "took" = took,
-        "number-of-keys-compacted" = done.deleted,
-        "hash" = done.hash.map_or(0, |computed| computed.hash),
-        "current-db-size-bytes" = size,
-        "current-db-size" = golang::size(size),
-        "current-db-size-in-use-bytes" = in_use,
-        "current-db-size-in-use" = golang::size(in_use)
-    );
-    match done.hash {
-        Some(computed) => log::info!(
-            "storing new hash",
-            "hash" = computed.hash,
-            "revision" = computed.hash_revision,
-            "compact-revision" = computed.compact_revision
-        ),
-        None => log::info!("previous compaction was interrupted, skip storing compaction hash value"),
-    }
-}
-
 /// Compacts to `revision`. Succeeds also if the revision is already compacted.
 async fn compact(member: &Arc<Member>, revision: i64) -> Result<(), Status> {
     let request = pb::CompactionRequest { revision, physical: false };
@@ -145,7 +95,7 @@ async fn compact(member: &Arc<Member>, revision: i64) -> Result<(), Status> {
         .propose_in(&member.root_span(&request), &Default::default(), Field::Compaction, &request)
         .await
     {
-        Ok(_) => log_when_finished(member, revision),
+        Ok(_) => {}
         Err(status) if status == status::COMPACTED => {}
         Err(status) => return Err(status),
     }

@@ -18,6 +18,7 @@ use replica::{
 };
 use store::{ApplyError, ConfChangeOutcome};
 
+use super::compaction_log::CompactionLog;
 use super::jobs;
 use super::mailbox::{Receiver, Sender};
 use crate::applied::AppliedState;
@@ -90,12 +91,14 @@ pub struct State {
     is_step_delayed: bool,
     /// Start of the current compaction.
     compaction_begun: Option<Instant>,
+    compaction_log: CompactionLog,
     /// Callbacks of the flushes that are not complete, oldest first.
     flushes: Vec<jobs::FlushCallback>,
 }
 
 /// Runs the apply thread until it receives [`ControlJob::Stop`].
 pub fn run(apply: Arc<Mutex<Apply>>, work: Receiver<jobs::Apply>) {
+    apply.lock().open_compaction_log();
     let mut jobs = Vec::new();
     loop {
         let mut locked = apply.lock();
@@ -237,6 +240,10 @@ impl Apply {
         }
     }
 
+    fn open_compaction_log(&mut self) {
+        self.state.compaction_log = CompactionLog::open(&self.applier.store().reader());
+    }
+
     /// Executes a step of a compaction, if one is due.
     fn compact_step(&mut self) -> Result<(), Fatal> {
         if self.state.next_step.is_none_or(|at| Instant::now() < at) {
@@ -244,7 +251,10 @@ impl Apply {
         }
         let (budget, pause) = self.compaction;
         let start = Instant::now();
+        let store = self.applier.store().reader();
+        self.state.compaction_log.before_step(&store);
         let progress = self.applier.compact(budget)?;
+        self.state.compaction_log.after_step(&store);
         self.state.is_step_delayed = progress == Compaction::Delayed;
         let was_postponed =
             self.stats.is_compaction_postponed.swap(progress == Compaction::Postponed, Relaxed);
@@ -351,13 +361,25 @@ impl Apply {
         let metrics = &stats.metrics;
         metrics.etcd_server_snapshot_apply_in_progress_total.set(1.0);
         self.state.compaction_begun = None;
+        if store::v2::has_keys(&snapshot.data) {
+            warn_of_v2_keys("snapshot of the leader");
+        }
         self.step(ControlJob::Restore(snapshot).into())?;
+        self.open_compaction_log();
         metrics.etcd_debugging_mvcc_keys_total.set_int(key_count(&self.applier.store().reader()));
         metrics.etcd_server_snapshot_apply_in_progress_total.set(0.0);
         log_progress("applied snapshot");
         log::info!("restored the store from a snapshot", "took" = start.elapsed());
         Ok(())
     }
+}
+
+/// Warns that `source` has keys of the v2 API.
+pub fn warn_of_v2_keys(source: &str) {
+    log::warning!(
+        "dropping keys of the v2 API; if they are needed, copy them to v3 from a member or a backup of etcd 3.5",
+        "source" = source
+    );
 }
 
 /// Returns the number of keys in the store.

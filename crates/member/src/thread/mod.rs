@@ -3,6 +3,7 @@
 pub mod apply;
 pub mod background;
 pub mod commit;
+mod compaction_log;
 pub mod jobs;
 pub mod leases;
 pub mod mailbox;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use prost::Message;
-use proto::etcdserverpb::InternalRaftRequest;
+use proto::etcdserverpb::{InternalRaftRequest, Request};
 use raft::{ConfChangeKind, ConfState, Entry, EntryKind, Index, MemberId};
 use store::{Members, Store, Version};
 use wal::codec;
@@ -102,6 +102,21 @@ fn check_members(store: &Store, record: Option<&ConfState>, entries: &[Entry]) -
         return Ok(());
     }
     refused("the members in the database differ from those in the log")
+}
+
+/// Returns whether the newest `.snap` file of etcd 3.5, or the log after it, has keys of the v2 API.
+pub(super) fn has_v2_keys(database: &Database, store: &Store, log: &Log) -> bool {
+    if store.reader().storage_version() > Some(Version::V3_5) {
+        return false;
+    }
+    let writes_key = |entry: &Entry| {
+        Request::decode(entry.data.clone()).is_ok_and(|request| {
+            matches!(request.method(), "PUT" | "POST") && request.path().starts_with("/1/")
+        })
+    };
+    log.entries.iter().any(writes_key)
+        || wal::snap::load_newest(database.disk.as_ref(), &database.dir, &log.snapshots)
+            .is_ok_and(|file| file.is_some_and(|file| store::v2::has_keys(&file.data)))
 }
 
 /// Returns whether an entry is a request to the v2 store, as etcd 3.5 writes them. Etcd 3.7 panics on such an entry.

@@ -57,7 +57,7 @@ pub trait StartEnv {
         (read_log(), load_store())
     }
 
-    /// Called before data is replaced or discarded.
+    /// Called when data is replaced or discarded.
     fn report(&self, _event: StartEvent<'_>) {}
 }
 
@@ -71,6 +71,10 @@ pub enum StartEvent<'a> {
     AdoptingSnapshot { applied: Index, snapshot: Index },
     /// `--force-new-cluster` discards `count` uncommitted entries.
     DiscardingEntries { count: usize },
+    /// An incomplete write was removed from the segment at `path`, which now ends at `offset`.
+    RepairedLog { path: &'a Path, offset: u64 },
+    /// The files of etcd 3.5 contain keys of the v2 API, which are not loaded.
+    DroppingV2Keys,
 }
 
 /// The reason why the files of a member cannot be created or used.
@@ -265,6 +269,9 @@ impl DataDir {
         let applied = consistent_index(&backend)?;
         let (log, store) = env.run_both(|| self.log.open(), || env.open_store(backend, ids));
         let mut log = log?;
+        if let Some((path, offset)) = log.wal.repaired() {
+            env.report(StartEvent::RepairedLog { path, offset });
+        }
         if store.is_err() {
             damage::check_log_reaches(applied, &log)?;
         }
@@ -279,6 +286,9 @@ impl DataDir {
             self.adopt_received(snapshot)?;
             env.open_store(self.open_backend(env)?, ids)?
         };
+        if etcd_3_5::has_v2_keys(&self.database, &store, &log) {
+            env.report(StartEvent::DroppingV2Keys);
+        }
         etcd_3_5::restore_members(&self.database, &mut store, &log)?;
         if options.repairs {
             damage::check_raft_state(&store, &log)?;

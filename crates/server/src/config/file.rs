@@ -42,15 +42,16 @@ impl File {
             }
         };
         match document.root {
-            Node::Null => {
-                file.warn_line("the configuration file has no keys", 1, "all settings have their defaults")
-            }
+            Node::Null => {}
             Node::Map(entries) => file.read_section("", &entries),
             _ => {
                 let text =
                     "the file must have lines of the form `key: value`, such as `data-dir: /var/lib/etcd`";
                 file.errors.push((document.line, text.into()));
             }
+        }
+        if file.settings.is_empty() && file.warnings.is_empty() && file.errors.is_empty() {
+            file.warn_line("the configuration file has no keys", 1, "all settings have their defaults");
         }
         if let Some(line) = document.rest_line {
             let hint = "only the first YAML document is read; it ends at `---` or at a key that is indented less than \

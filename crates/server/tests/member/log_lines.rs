@@ -1,9 +1,10 @@
 //! Checks that Balsa writes the log lines of etcd that programs and operators search for, with the same level, text and
 //! fields. They are listed in `testdata/surface/log-lines.tsv`. If `ETCD_GO` names a Go etcd 3.7, it is compared with
 //! the same table.
-use crate::harness::server::eventually;
-use crate::harness::{Member, Ports, etcdctl, http_get, run, servers_3_7};
+use crate::harness::server::{Server, eventually};
+use crate::harness::{Member, Ports, etcdctl, http_get, run, servers_3_7, wheel_or_skip};
 use serde_json::Value;
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 /// Commands that cause log lines. Some fail on purpose.
@@ -113,5 +114,47 @@ fn missing(log: &[Value]) -> Vec<&'static str> {
 fn log_contains_the_lines_of_etcd_with_their_fields() {
     for server in servers_3_7() {
         assert_eq!(missing(&log_of(&server)), [""; 0], "{}", server.display());
+    }
+}
+
+#[test]
+fn start_logs_a_repaired_wal_and_the_end_of_an_interrupted_compaction() {
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let data = dir.path().join("data");
+    let server =
+        Server::start(&data, &[("compaction-batch-limit", "1"), ("compaction-sleep-interval", "1h")]);
+    for _ in 0..5 {
+        server.ctl_ok(&["put", "a", "1"]);
+    }
+    server.ctl_ok(&["compaction", "6"]);
+    server.signal("-TERM");
+    let (_, _, log) = server.end();
+    assert!(!log.contains("finished scheduled compaction"), "{log}");
+    let segment = data.join("member/wal/0000000000000000-0000000000000000.wal");
+    let segment = std::fs::File::options().write(true).open(segment).expect("the segment");
+    segment.write_all_at(b"a later sector", 8192).expect("a write");
+
+    let log = Server::start(&data, &[]).wait_log("finished scheduled compaction");
+    assert!(log.contains("resume scheduled compaction") && log.contains("repaired WAL"), "{log}");
+}
+
+#[test]
+fn keys_of_the_v2_api_in_the_log_or_in_a_snapshot_cause_a_warning() {
+    let Some(go) = wheel_or_skip() else { return };
+    for (snapshot_count, writes_key) in [(1000, true), (1, true), (1, false)] {
+        let dir = tempfile::tempdir().expect("temporary directory");
+        let (data, ports) = (dir.path().join("data"), Ports::free());
+        let flags = ["--enable-v2", &format!("--snapshot-count={snapshot_count}")];
+        let old = Member::start(&go.etcd, &data, ports, &flags);
+        if writes_key {
+            let url = format!("http://127.0.0.1:{}/v2/keys/a", ports.client);
+            assert_eq!(run("curl".as_ref(), &["-f", "--noproxy", "*", "-XPUT", &url], "").code, Some(0));
+        }
+        for _ in 0..3 {
+            run(etcdctl(), &["--endpoints", &ports.endpoint(), "put", "a", "1"], "");
+        }
+        old.stop();
+        let log = Server::spawn(&data, ports, &[]).wait_log("ready to serve client requests");
+        assert_eq!(log.contains("dropping keys of the v2 API"), writes_key, "{log}");
     }
 }
