@@ -301,12 +301,12 @@ fn users_are_authenticated() {
 }
 
 #[test]
-fn output_that_cannot_be_written_is_ignored() {
+fn output_that_cannot_be_written_is_a_failure() {
     let full = || std::fs::File::options().write(true).open("/dev/full").unwrap();
     let run = |args: &[&str]| {
         process::command(BENCHMARK).args(args).stdout(full()).stderr(full()).status().unwrap().code()
     };
-    assert_eq!((run(&["help"]), run(&["nosuch"])), (Some(0), Some(255)));
+    assert_eq!((run(&["help"]), run(&["nosuch"])), (Some(1), Some(255)));
 }
 
 /// Returns the number of keys at a revision, or `None` if the revision is compacted.

@@ -1,9 +1,13 @@
 //! Reads passwords from stdin.
 //!
 //! Input is read byte by byte, so that the rest remains for the next reader, which may be another process.
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, IsTerminal, Read, Write};
+use std::os::fd::AsFd;
 
 use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, tcgetattr, tcsetattr};
+
+use crate::output;
+use crate::stdio::Blocking;
 
 /// Ctrl-C.
 const INTERRUPT: u8 = 3;
@@ -17,7 +21,8 @@ const INTERRUPTED: i32 = 255;
 ///
 /// # Errors
 /// stdin cannot be read or is not UTF-8.
-pub fn password(question: &str, mut out: impl Write) -> io::Result<String> {
+pub fn password(question: &str, out: impl AsFd) -> io::Result<String> {
+    let mut out = Blocking(out);
     let stdin = io::stdin();
     let saved = if stdin.is_terminal() { tcgetattr(&stdin).ok() } else { None };
     if let Some(mut no_echo) = saved.clone() {
@@ -29,13 +34,13 @@ pub fn password(question: &str, mut out: impl Write) -> io::Result<String> {
         let _ = tcsetattr(&stdin, OptionalActions::Now, &no_echo);
     }
     // As with all output of the tools, the command continues if the question cannot be written.
-    let _ = write!(out, "{question}").and_then(|()| out.flush());
+    output::record(write!(out, "{question}"));
     let line = line(saved.is_some());
     if let Some(saved) = saved {
         let _ = tcsetattr(&stdin, OptionalActions::Now, &saved);
     }
     // The newline was not echoed.
-    let _ = writeln!(out);
+    output::record(writeln!(out));
     Ok(line?.unwrap_or_else(|| std::process::exit(INTERRUPTED)).trim().to_owned())
 }
 
@@ -72,7 +77,7 @@ pub fn word() -> io::Result<(String, Option<char>)> {
 fn read_char() -> io::Result<Option<char>> {
     let mut bytes = [0; 4];
     for len in 1..=bytes.len() {
-        let read = rustix::io::retry_on_intr(|| rustix::io::read(io::stdin(), &mut bytes[len - 1..len]))?;
+        let read = Blocking(io::stdin()).read(&mut bytes[len - 1..len])?;
         match std::str::from_utf8(&bytes[..len - 1 + read]) {
             Ok(text) => return Ok(text.chars().next()),
             Err(incomplete) if read > 0 && incomplete.error_len().is_none() => {}

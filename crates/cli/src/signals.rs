@@ -1,15 +1,41 @@
-//! Lets SIGINT and SIGTERM end a tool that is process 1 of a container. The kernel gives that process no default actions.
+//! Gives signals the effect that they have on a Go program, whatever the process has inherited.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
 
-use signal_hook::consts::{SIGINT, SIGTERM};
+use nix::sys::signal::{SigSet, Signal};
+use signal_hook::consts::{SIGCHLD, SIGINT, SIGQUIT, SIGTERM};
 
 /// Whether a signal ends the process at once.
 static ENDS: LazyLock<Arc<AtomicBool>> = LazyLock::new(|| Arc::new(AtomicBool::new(true)));
 
-/// Makes the two signals end process 1, like any other process.
-pub fn end_process_one() {
+/// Signals that end the process, or that it depends on.
+const UNBLOCKED: [Signal; 8] = [
+    Signal::SIGHUP,
+    Signal::SIGINT,
+    Signal::SIGQUIT,
+    Signal::SIGABRT,
+    Signal::SIGTERM,
+    Signal::SIGCHLD,
+    Signal::SIGPROF,
+    Signal::SIGWINCH,
+];
+
+/// Restores signals that the parent has blocked or ignored. SIGHUP and SIGINT stay ignored, because `nohup` and
+/// background jobs rely on that. Must be called before any thread starts.
+pub fn reset() {
+    // If one of these calls fails, the inherited setting remains.
+    if std::process::id() != 1 {
+        let _ = signal_hook::flag::register_conditional_default(SIGTERM, ENDS.clone());
+        let _ = signal_hook::flag::register_conditional_default(SIGQUIT, Arc::new(AtomicBool::new(true)));
+    }
+    // While SIGCHLD is ignored, the kernel discards the exit statuses of children.
+    let _ = signal_hook::flag::register(SIGCHLD, Arc::default());
+    let _ = SigSet::from_iter(UNBLOCKED).thread_unblock();
+}
+
+/// Lets SIGINT and SIGTERM end process 1 of a container. The kernel gives that process no default actions.
+pub(crate) fn end_process_one() {
     if std::process::id() == 1 {
         for signal in [SIGINT, SIGTERM] {
             // If this fails, the signal stays ignored.
@@ -18,7 +44,7 @@ pub fn end_process_one() {
     }
 }
 
-/// Leaves the two signals to handlers that the command has installed.
+/// Leaves SIGINT and SIGTERM to handlers that the command has installed.
 pub fn take_over() {
     ENDS.store(false, Ordering::SeqCst);
 }

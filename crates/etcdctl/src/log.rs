@@ -12,18 +12,18 @@ pub fn line<V: Clone + Into<Value>>(
     msg: &str,
     fields: &[(&str, V)],
 ) {
-    eprintln!("{}", format(SystemTime::now(), level, logger, caller, msg, fields));
+    eprintln!("{}", format(&golang::local_timestamp(SystemTime::now()), level, logger, caller, msg, fields));
 }
 
 fn format<V: Clone + Into<Value>>(
-    now: SystemTime,
+    now: &str,
     level: &str,
     logger: Option<&str>,
     caller: &str,
     msg: &str,
     fields: &[(&str, V)],
 ) -> String {
-    let head = [("level", level.into()), ("ts", golang::timestamp(now).into())];
+    let head = [("level", level.into()), ("ts", now.into())];
     let logger = logger.map(|logger| ("logger", logger.into()));
     let place = [("caller", caller.into()), ("msg", msg.into())];
     let fields = fields.iter().map(|(name, value)| (*name, value.clone().into()));
@@ -66,7 +66,14 @@ mod tests {
     fn lines_have_the_format_of_zap() {
         let fields = [("peer", "Peer{Addr: <nil>}".into()), ("ttl", json!(60))];
         assert_eq!(
-            format(SystemTime::UNIX_EPOCH, "warn", Some("etcd-client"), "a.rs", "said \"hi\"", &fields),
+            format(
+                "1970-01-01T00:00:00.000000Z",
+                "warn",
+                Some("etcd-client"),
+                "a.rs",
+                "said \"hi\"",
+                &fields
+            ),
             "{\"level\":\"warn\",\"ts\":\"1970-01-01T00:00:00.000000Z\",\"logger\":\"etcd-client\",\
              \"caller\":\"a.rs\",\"msg\":\"said \\\"hi\\\"\",\"peer\":\"Peer{Addr: <nil>}\",\"ttl\":60}"
         );

@@ -22,7 +22,7 @@ use std::process::exit;
 use cli::{failure, flag};
 
 fn main() {
-    cli::signals::end_process_one();
+    cli::init();
     let args = std::env::args_os().skip(1).map(|arg| arg.into_encoded_bytes().into()).collect();
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
@@ -31,7 +31,7 @@ fn main() {
             exit(failure::code::GENERAL);
         }
     };
-    if let Err(failure) = runtime.block_on(command::run(args)) {
+    if let Err(failure) = runtime.block_on(command::run(args)).and_then(|()| cli::output::check()) {
         failure.exit();
     }
 }

@@ -197,7 +197,7 @@ fn backup_is_saved_although_the_reader_of_the_log_has_ended() {
     let path = dir.path().join("backup.db");
     let mut command = process::command(etcdctl());
     command.args(["snapshot", "save", "--endpoints", &cluster.endpoints()]).arg(&path);
-    assert!(command.stdout(Stdio::null()).stderr(closed).status().unwrap().success());
+    assert_eq!(command.stdout(Stdio::null()).stderr(closed).status().unwrap().code(), Some(1));
     assert!(path.exists());
 }
 
@@ -213,9 +213,12 @@ fn commands_do_their_work_although_their_output_cannot_be_written() {
     };
     // `txn` exits with 3 because its stdin is empty.
     let lines = ["defrag --cluster", "put a 1", "get a", "version", "help", "options", "completion bash"];
-    for (line, code) in lines.map(|line| (line, 0)).into_iter().chain([("txn -i", 3), ("nosuch", 1)]) {
+    for (line, code) in
+        lines.map(|line| (line, 1)).into_iter().chain([("watch a --rev=1", 1), ("txn -i", 3), ("nosuch", 1)])
+    {
         assert_eq!(run(line, full().into()), Some(code), "{line}");
     }
+    assert_eq!(run("get a", File::open("/dev/null").unwrap().into()), Some(1), "not open for writing");
     // A socket, because a pipe would stay open if another test's child process inherited its read end.
     let (closed, _reader) = std::os::unix::net::UnixStream::pair().unwrap();
     closed.shutdown(std::net::Shutdown::Write).unwrap();

@@ -20,9 +20,8 @@ pub fn error(caller: &str, msg: &str, fields: &[(&str, Value)]) {
 }
 
 fn line(level: &str, caller: &str, msg: &str, fields: &[(&str, Value)]) {
-    let now = golang::timestamp(SystemTime::now());
-    let seconds = now.split('.').next().unwrap_or(&now);
-    let mut text = format!("{seconds}Z\t{level}\t{caller}\t{msg}");
+    let now = golang::local_rfc3339(SystemTime::now());
+    let mut text = format!("{now}\t{level}\t{caller}\t{msg}");
     if !fields.is_empty() {
         let fields: Vec<String> =
             fields.iter().map(|(name, value)| format!("\"{name}\": {}", to_spaced_json(value))).collect();

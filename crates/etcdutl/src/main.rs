@@ -11,7 +11,7 @@ use cli::failure::{Failure, code};
 use cli::{Parsed, help};
 
 fn main() {
-    cli::signals::end_process_one();
+    cli::init();
     let args: Vec<Bytes> = std::env::args_os().skip(1).map(|arg| arg.into_vec().into()).collect();
     let result = match cli::parse(&etcdutl::ROOT, &args) {
         Ok(Parsed::Run(run, flags, rest)) => run(&flags, &rest),
@@ -29,7 +29,7 @@ fn main() {
             Err(Failure::new(code::GENERAL, error.text))
         }
     };
-    if let Err(failure) = result {
+    if let Err(failure) = result.and_then(|()| cli::output::check()) {
         failure.exit();
     }
 }

@@ -91,6 +91,10 @@ impl<T: Display> From<&Vec<T>> for Value {
 impl Line {
     /// Formats the line, with a newline at its end.
     pub fn render(&self, format: Format, now: SystemTime) -> String {
+        self.render_at(format, &golang::local_timestamp(now))
+    }
+
+    fn render_at(&self, format: Format, now: &str) -> String {
         let mut out = String::with_capacity(256);
         match format {
             Format::Json => self.json(&mut out, now),
@@ -110,11 +114,11 @@ impl Line {
         out + "}"
     }
 
-    fn json(&self, out: &mut String, now: SystemTime) {
+    fn json(&self, out: &mut String, now: &str) {
         out.push_str("{\"level\":\"");
         out.push_str(self.level.name());
         out.push_str("\",\"ts\":\"");
-        out.push_str(&golang::timestamp(now));
+        out.push_str(now);
         if !self.logger.is_empty() {
             out.push_str("\",\"logger\":\"");
             out.push_str(self.logger);
@@ -134,8 +138,8 @@ impl Line {
         out.push('}');
     }
 
-    fn console(&self, out: &mut String, now: SystemTime) {
-        let _ = write!(out, "{}\t{}\t", golang::timestamp(now), self.level.name());
+    fn console(&self, out: &mut String, now: &str) {
+        let _ = write!(out, "{now}\t{}\t", self.level.name());
         if !self.logger.is_empty() {
             let _ = write!(out, "{}\t", self.logger);
         }
@@ -215,6 +219,8 @@ mod tests {
 
     use super::*;
 
+    const NOW: &str = "1970-01-01T00:00:00.000000Z";
+
     fn line(level: Level, logger: &'static str) -> Line {
         Line {
             level,
@@ -235,7 +241,7 @@ mod tests {
     #[test]
     fn json_keys_have_the_order_of_zap() {
         assert_eq!(
-            line(Level::Info, "").render(Format::Json, UNIX_EPOCH),
+            line(Level::Info, "").render_at(Format::Json, NOW),
             concat!(
                 r#"{"level":"info","ts":"1970-01-01T00:00:00.000000Z","caller":"src/run.rs:7","#,
                 r#""msg":"said \"hi\"\u0001","listen-urls":["a","b"],"took":"1.5ms","n":-3,"ok":true}"#,
@@ -246,7 +252,7 @@ mod tests {
 
     #[test]
     fn json_has_the_logger_before_the_caller_and_a_stacktrace_for_errors() {
-        let text = line(Level::Error, "raft").render(Format::Json, UNIX_EPOCH);
+        let text = line(Level::Error, "raft").render_at(Format::Json, NOW);
         assert!(text.contains(r#"Z","logger":"raft","caller":"#), "{text}");
         assert!(
             text.ends_with("\"stacktrace\":\"server::run\\n\\tcrates/server/src/run.rs:7\"}\n"),
@@ -257,7 +263,7 @@ mod tests {
     #[test]
     fn console_lines_have_tabs_and_fields_as_json() {
         assert_eq!(
-            line(Level::Warn, "raft").render(Format::Console, UNIX_EPOCH),
+            line(Level::Warn, "raft").render_at(Format::Console, NOW),
             concat!(
                 "1970-01-01T00:00:00.000000Z\twarn\traft\tsrc/run.rs:7\tsaid \"hi\"\u{1}\t",
                 r#"{"listen-urls": ["a", "b"], "took": "1.5ms", "n": -3, "ok": true}"#,

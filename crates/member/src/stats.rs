@@ -181,7 +181,8 @@ impl Stats {
     /// Logs and remembers a request that took longer than `--warning-unary-request-duration`. Its content is not logged. As
     /// in etcd, -1 stands for values that were not counted.
     pub fn log_slow_request(&self, path: &str, took: Duration, remote: impl std::fmt::Display) {
-        let (time, client) = (golang::timestamp(std::time::SystemTime::now() - took), remote.to_string());
+        let (time, client) =
+            (golang::local_timestamp(std::time::SystemTime::now() - took), remote.to_string());
         let (method, seconds) = (path.trim_start_matches('/').to_owned(), took.as_secs_f64());
         let mut recent = self.slow_requests.lock();
         if recent.len() == SLOW_REQUESTS_MAX {

@@ -10,7 +10,6 @@ mod gateway;
 mod grpc_proxy;
 
 use std::ffi::OsString;
-use std::io::Write;
 
 use bytes::Bytes;
 use cli::command::UsageError;
@@ -46,8 +45,7 @@ impl Invocation {
             Ok(Parsed::Run(program, flags, _)) => serve(program, &flags, on_ready),
             Ok(Parsed::Help(path)) => {
                 let about = path.last().map_or("", |command| command.about);
-                // A reader that has closed the pipe needs no more text.
-                let _ = write!(std::io::stdout(), "{about}\n\n{}", cli::help::usage(&path));
+                cli::print!("{about}\n\n{}", cli::help::usage(&path));
                 Ok(())
             }
             Ok(Parsed::Words(_)) => Ok(()),
@@ -58,7 +56,7 @@ impl Invocation {
                 cli::eprintln!("{text}");
                 1
             },
-            |()| 0,
+            |()| cli::output::exit_status(0),
         )
     }
 }

@@ -10,6 +10,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     signals::ignore();
+    cli::signals::reset();
     if let Some(status) = run::proxy(&std::env::args_os().skip(1).collect::<Vec<_>>()) {
         return ExitCode::from(status);
     }

@@ -24,7 +24,7 @@ pub fn run(config: Config) -> Result<Option<i32>, StartError> {
 #[doc(hidden)]
 pub fn run_settings(config: Settings) -> Result<Option<i32>, StartError> {
     log::take_over();
-    system::raise_file_limit();
+    cli::file_limit::raise();
     let on_fatal = if config.auto_repair { exit_unless_repairable } else { exit };
     let host = Host { command_line: config::command_line(), waits_for_lock: true, on_fatal: Some(on_fatal) };
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
@@ -34,6 +34,7 @@ pub fn run_settings(config: Settings) -> Result<Option<i32>, StartError> {
         let (mut terminate, mut interrupt) =
             (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
         starting.store(false, Ordering::SeqCst);
+        cli::signals::take_over();
         member.audit_flusher().into_iter().for_each(log::add_flush_hook);
         tokio::spawn(system::return_memory());
         let ended = async {
@@ -82,7 +83,7 @@ pub fn proxy(args: &[std::ffi::OsString]) -> Option<u8> {
     let level = if invocation.is_debug() { log::Level::Debug } else { log::Level::Info };
     // Standard error is always open.
     let _ = log::start(&log::Options { level, ..log::Options::default() });
-    system::raise_file_limit();
+    cli::file_limit::raise();
     // A proxy has nothing to save, so a signal ends it at any time.
     signals::end_process_one();
     let status = invocation.run(system::notify_ready);

@@ -1,13 +1,9 @@
-//! What the program does for the process as a whole: the limit of open files, the allocator, systemd.
+//! What the program does for the process as a whole: the allocator and systemd.
 
 use std::time::Duration;
 
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-
 use crate::log;
 
-/// On macOS the hard limit is usually infinite, which it does not accept as a soft limit. It accepts this number.
-const MACOS_OPEN_MAX: u64 = 10_240;
 /// Interval of [`return_memory`]. It equals the time for which mimalloc keeps free memory.
 const RETURN_INTERVAL: Duration = Duration::from_secs(1);
 /// Size of an allocation for which mimalloc needs a segment of its own.
@@ -20,14 +16,6 @@ pub async fn return_memory() {
         tokio::time::sleep(RETURN_INTERVAL).await;
         drop(std::hint::black_box(Vec::<u8>::with_capacity(RETURN_BYTES)));
     }
-}
-
-/// Raises the soft limit on file descriptors to the hard limit. If that fails, the member works with the lower one.
-pub fn raise_file_limit() {
-    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
-    let wanted =
-        if cfg!(target_os = "macos") { maximum.or(current.max(Some(MACOS_OPEN_MAX))) } else { maximum };
-    let _ = setrlimit(Resource::Nofile, Rlimit { current: wanted, maximum });
 }
 
 /// Notifies systemd that the member is ready, if the unit has `Type=notify`.

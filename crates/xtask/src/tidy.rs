@@ -57,7 +57,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
         ],
     ),
     ("proxy", &["cli", "client", "golang", "grpc", "http2", "introspect", "logging", "proto", "tls"]),
-    ("server", &["member", "proxy", "logging", "disk", "golang", "initial", "store", "tls"]),
+    ("server", &["member", "proxy", "cli", "logging", "disk", "golang", "initial", "store", "tls"]),
     ("balsa", &["member", "client", "golang", "proto", "tls"]),
     ("client", &["tls", "proto"]),
     ("http2", &[]),
@@ -182,6 +182,7 @@ const CLOCKS: &[&str] = &[
 
 /// Crates that may use `std::fs` directly.
 const FILES: &[&str] = &[
+    "cli",
     "torture",
     "disk",
     "server",

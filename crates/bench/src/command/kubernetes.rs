@@ -70,6 +70,7 @@ fn run(job: &Job<'_>) -> Result<Vec<Section>> {
         signal_hook::flag::register_conditional_default(signal, must_stop.clone())?;
         signal_hook::flag::register(signal, must_stop.clone())?;
     }
+    cli::signals::take_over();
     let sections = run_with_periodic(
         SIZE_CHECK_INTERVAL,
         || check_sizes(targets, bytes_max).inspect_err(|_| must_stop.store(true, Ordering::Relaxed)),

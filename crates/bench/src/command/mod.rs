@@ -125,6 +125,7 @@ static ROOT: Command = Command {
 
 /// Runs the program with its command line.
 pub fn main() -> ExitCode {
+    cli::init();
     let args: Vec<Bytes> = std::env::args_os().skip(1).map(|arg| arg.into_encoded_bytes().into()).collect();
     let result = match cli::parse(&ROOT, &args) {
         Ok(Parsed::Run(Run::Load(load), flags, rest)) => measure(load, &flags, &rest, &args),
@@ -144,7 +145,7 @@ pub fn main() -> ExitCode {
         }
     };
     match result {
-        Ok(()) => ExitCode::SUCCESS,
+        Ok(()) => cli::output::exit_status(0).into(),
         Err(error) => {
             eprintln!("{error}");
             ExitCode::FAILURE

@@ -81,6 +81,7 @@ async fn observe(connection: &call::Session, name: &[u8]) -> Result<(), Failure>
         let leader = response.kvs.first().map(|kv| (kv.key.clone(), kv.mod_revision));
         if leader.is_some() && leader != last_leader {
             connection.show(&Output::Get(&RangeResponse { more: false, ..response }))?;
+            cli::output::check()?;
         }
         last_leader = leader;
         let request = WatchCreateRequest {

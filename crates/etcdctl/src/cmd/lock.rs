@@ -8,7 +8,7 @@ use futures_util::FutureExt;
 use proto::etcdserverpb::ResponseHeader;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use super::watch::{child, exit_text, spawn_text};
+use super::watch::{child, exit_text, run_child, spawn_text};
 use crate::call::{self, Call};
 use crate::command::{Command, DEFAULTS};
 use crate::failure::{Failure, code};
@@ -156,12 +156,11 @@ fn ttl(call: &Call) -> i64 {
 }
 
 async fn run(command: &[Bytes], own_key: &QueueKey, header: &ResponseHeader) -> Result<(), Failure> {
-    let status = child(command)
+    let mut process = child(command);
+    process
         .env("ETCD_LOCK_KEY", OsStr::from_bytes(&own_key.key))
-        .env("ETCD_LOCK_REV", header.revision.to_string())
-        .status()
-        .await;
-    match status {
+        .env("ETCD_LOCK_REV", header.revision.to_string());
+    match run_child(process).await {
         Ok(status) if status.success() => Ok(()),
         Ok(status) => Err(Failure::new(status.code().unwrap_or(KILLED), exit_text(status))),
         Err(error) => Err(Failure::new(code::GENERAL, spawn_text(&command[0], &error))),

@@ -65,6 +65,6 @@ fn too_few_args_error() -> Failure {
 
 fn value_from_stdin() -> Result<Bytes, Failure> {
     let mut value = Vec::new();
-    std::io::stdin().lock().read_to_end(&mut value)?;
+    cli::stdio::input().read_to_end(&mut value)?;
     if value.is_empty() { Err(too_few_args_error()) } else { Ok(value.into()) }
 }

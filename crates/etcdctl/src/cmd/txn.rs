@@ -61,7 +61,7 @@ fn parse_section<T>(
     let mut items = Vec::new();
     loop {
         let mut line = Vec::new();
-        std::io::stdin().lock().read_until(b'\n', &mut line).map_err(bad_input_error)?;
+        cli::stdio::input().read_until(b'\n', &mut line).map_err(bad_input_error)?;
         match std::str::from_utf8(&line).map_or(line.trim_ascii(), |text| text.trim().as_bytes()) {
             _ if !line.ends_with(b"\n") => return Err(bad_input_error("EOF")),
             [] => return Ok(items),

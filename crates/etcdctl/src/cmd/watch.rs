@@ -156,6 +156,7 @@ async fn follow(mut watcher: Watcher, style: Style, command: &[Bytes]) -> Result
                 execute(command, &header, event).await?;
             }
         }
+        cli::output::check()?;
         if reason.is_some() {
             return Ok(());
         }
@@ -177,14 +178,13 @@ fn close_reason(response: &WatchResponse) -> Option<String> {
 async fn execute(command: &[Bytes], header: &ResponseHeader, event: &Event) -> Result<(), Failure> {
     let kind = EventType::try_from(event.r#type).unwrap_or(EventType::Put).as_str_name();
     let kv = event.kv.clone().unwrap_or_default();
-    let status = child(command)
+    let mut process = child(command);
+    process
         .env("ETCD_WATCH_REVISION", header.revision.to_string())
         .env("ETCD_WATCH_EVENT_TYPE", quote(kind.as_bytes()))
         .env("ETCD_WATCH_KEY", quote(&kv.key))
-        .env("ETCD_WATCH_VALUE", quote(&kv.value))
-        .status()
-        .await;
-    let message = match status {
+        .env("ETCD_WATCH_VALUE", quote(&kv.value));
+    let message = match run_child(process).await {
         Ok(status) if status.success() => return Ok(()),
         Ok(status) => exit_text(status),
         Err(error) => spawn_text(&command[0], &error),
@@ -200,6 +200,11 @@ pub fn child(command: &[Bytes]) -> Process {
     let mut process = Process::new(os(&command[0]));
     process.args(command[1..].iter().map(os)).stdin(Stdio::null());
     process
+}
+
+/// Starts a child process and waits for its end.
+pub async fn run_child(mut process: Process) -> std::io::Result<ExitStatus> {
+    cli::file_limit::with_inherited(|| process.spawn())?.wait().await
 }
 
 /// Formats an exit status like Go.
@@ -297,7 +302,7 @@ fn start(
 async fn next_line() -> Result<Vec<u8>, Failure> {
     let read = tokio::task::spawn_blocking(|| {
         let mut line = Vec::new();
-        std::io::stdin().lock().read_until(b'\n', &mut line).map(|_| line)
+        cli::stdio::input().read_until(b'\n', &mut line).map(|_| line)
     });
     let bad =
         |error: &str| Failure::new(code::BAD_INPUT, format!("error reading watch request line: {error}"));

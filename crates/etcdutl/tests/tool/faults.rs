@@ -138,18 +138,17 @@ fn commands_do_their_work_although_their_output_cannot_be_written() {
     save(&cluster, &dir.join("snapshot.db"));
     cluster.members[0].stop().unwrap();
     let full = || std::fs::File::options().write(true).open("/dev/full").unwrap();
-    for (line, code) in [
-        ("version", 0),
-        ("snapshot restore snapshot.db --data-dir new", 0),
-        ("check new", 0),
-        ("defrag --data-dir new", 0),
-        ("migrate --data-dir new --target-version 3.6", 0),
-        // `dump` must fail, because its output is data that would be incomplete.
-        ("dump db snapshot.db", 1),
+    for line in [
+        "version",
+        "snapshot restore snapshot.db --data-dir new",
+        "check new",
+        "defrag --data-dir new",
+        "migrate --data-dir new --target-version 3.6",
+        "dump db snapshot.db",
     ] {
         let mut command = process::command(etcdutl());
         command.args(line.split(' ')).current_dir(dir).stdout(full()).stderr(full());
-        assert_eq!(command.status().unwrap().code(), Some(code), "{line}");
+        assert_eq!(command.status().unwrap().code(), Some(1), "{line}");
     }
     assert!(dir.join("new/member/snap/db").exists() && !dir.join("new/member.restoring").exists());
 }

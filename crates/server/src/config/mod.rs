@@ -65,11 +65,10 @@ impl Exit {
 
     /// Prints everything, without passwords, and returns the exit status.
     pub fn end(self) -> ExitCode {
-        use std::io::Write;
-        let _ = std::io::stderr().write_all(log::without_passwords(&self.stderr).as_bytes());
-        let _ = std::io::stdout().write_all(self.stdout.as_bytes());
+        cli::eprint!("{}", log::without_passwords(&self.stderr));
+        cli::print!("{}", self.stdout);
         self.lines.iter().for_each(log::write);
-        ExitCode::from(self.status)
+        ExitCode::from(cli::output::exit_status(self.status))
     }
 }
 

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! Field names are etcd's; they are quoted because they contain dashes. A disabled level costs one atomic load. Before
-//! `start`, lines are written to standard error as JSON. Timestamps are in UTC. Never log passwords, tokens or values
+//! `start`, lines are written to standard error as JSON. Timestamps are local. Never log passwords, tokens or values
 //! of keys. Passwords in URLs and PINs in `pkcs11:` URIs are removed from every line.
 //!
 //! Each output has a bounded queue and a writer thread, so logging never blocks. Call [`flush`] before the process
@@ -17,6 +17,7 @@ mod queue;
 mod sample;
 mod sink;
 
+use std::borrow::Cow;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Instant, SystemTime};
@@ -72,7 +73,8 @@ pub(crate) fn take_over() {
 /// An output cannot be opened. The text is etcd's.
 pub fn start(options: &Options) -> Result<(), String> {
     take_over();
-    let start = |sink| Queue::start(sink, options.format).map_err(|error| error.to_string());
+    let start =
+        |sink| Queue::start(sink, options.format).map_err(|error| format!("cannot start a thread: {error}"));
     let queues = sink::open(options)?.into_iter().map(start).collect::<Result<_, _>>()?;
     let _ = OUTPUTS.set(Outputs { format: options.format, queues });
     LEVEL.store(options.level as u8, Ordering::Relaxed);
@@ -98,6 +100,7 @@ pub fn write(line: &Line) {
     if !enabled(line.level) || !SAMPLER.admits(line.level, &line.message, now) {
         return;
     }
+    let line = with_seccomp_hint(line);
     match OUTPUTS.get() {
         Some(outputs) => {
             let text: Arc<str> = line.render(outputs.format, now).into();
@@ -107,6 +110,19 @@ pub fn write(line: &Line) {
             let _ = Sink::stderr().write(line.level, &line.render(Format::Json, now));
         }
     }
+}
+
+/// Adds a field to a warning or an error that seccomp may have caused.
+fn with_seccomp_hint(line: &Line) -> Cow<'_, Line> {
+    let errors = line.fields.iter().filter_map(|(name, value)| match value {
+        Value::Text(text) if name == "error" => Some(text.as_str()),
+        _ => None,
+    });
+    let mut explained = Cow::Borrowed(line);
+    if line.level >= Level::Warn && errors.chain([&*line.message]).any(cli::seccomp::may_have_caused) {
+        explained.to_mut().fields.push(("seccomp".into(), cli::seccomp::HINT.into()));
+    }
+    explained
 }
 
 /// Registers a function with which [`flush`] also flushes another log. Its argument is the deadline.

@@ -68,7 +68,8 @@ impl Writer {
         while let Some(dropped) = queue.take(&mut lines) {
             for (level, line) in lines.drain(..) {
                 self.report_dropped();
-                if self.sink.write(level, &line).is_err() {
+                if let Err(error) = self.sink.write(level, &line) {
+                    self.report_failure(&error);
                     self.dropped += 1;
                     self.dropped_total.fetch_add(1, Relaxed);
                 }
@@ -76,6 +77,17 @@ impl Writer {
             self.dropped += dropped;
             self.report_dropped();
         }
+    }
+
+    /// Reports the first of a series of failures on standard error, because the output may never work again.
+    fn report_failure(&self, error: &io::Error) {
+        if self.dropped > 0 || self.sink.is_stderr() {
+            return;
+        }
+        let line = super::line!(Error, logger: "",
+            "failed to write to a log output; lines are dropped until it works again, check --log-outputs",
+            "error" = golang::io_error(error));
+        let _ = Sink::stderr().write(line.level, &line.render(self.format, std::time::SystemTime::now()));
     }
 
     /// Writes a line with the number of lines that are missing at this point of the log.

@@ -1,12 +1,12 @@
 //! Log outputs: standard streams, files, the systemd journal.
 use std::fs::{File, OpenOptions};
-use std::io;
+use std::io::{self, Write};
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
-use rustix::io::Errno;
+use cli::stdio::Blocking;
 
 use super::{Level, Options};
 use logging::output::rotate::{Access, RotatingFile};
@@ -84,6 +84,10 @@ impl Sink {
         Sink::new(Output::Stderr)
     }
 
+    pub(super) fn is_stderr(&self) -> bool {
+        matches!(self.output, Output::Stderr)
+    }
+
     #[cfg(test)]
     pub(super) fn file(file: File) -> Sink {
         Sink::new(Output::File(file))
@@ -104,24 +108,13 @@ impl Sink {
     }
 }
 
-/// Pause before a write that would have blocked is repeated. Another process may have made the shared output
-/// non-blocking.
-const RETRY: Duration = Duration::from_millis(10);
-
 /// Writes a whole line. If the previous line was written only in part, writes a newline first.
 fn write_line(output: impl AsFd, line: &str, is_torn: &mut bool) -> io::Result<()> {
     for part in [if *is_torn { "\n" } else { "" }, line] {
         let mut rest = part.as_bytes();
         while !rest.is_empty() {
-            match rustix::io::write(&output, rest) {
-                Ok(written) => {
-                    *is_torn = true;
-                    rest = &rest[written..];
-                }
-                Err(Errno::INTR) => {}
-                Err(Errno::AGAIN) => std::thread::sleep(RETRY),
-                Err(error) => return Err(error.into()),
-            }
+            rest = &rest[Blocking(&output).write(rest)?..];
+            *is_torn = true;
         }
     }
     *is_torn = false;

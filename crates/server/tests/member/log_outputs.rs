@@ -81,7 +81,11 @@ fn puts_succeed_when_the_log_file_blocks() {
 #[test]
 fn puts_succeed_when_the_disk_of_the_log_file_is_full() {
     let dir = tempfile::tempdir().expect("a directory");
-    assert!(run_and_count_dropped_lines(dir.path(), &[("log-outputs", "/dev/full")], Stdio::null()) > 0.0);
+    let path = dir.path().join("stderr");
+    let stderr = File::create(&path).expect("a file");
+    assert!(run_and_count_dropped_lines(dir.path(), &[("log-outputs", "/dev/full")], stderr) > 0.0);
+    let reported = std::fs::read_to_string(path).expect("the file");
+    assert_eq!(reported.matches("failed to write to a log output").count(), 1, "{reported}");
 }
 
 #[test]

@@ -12,6 +12,7 @@ mod crash;
 mod exposure;
 mod flags;
 mod http;
+mod inherited;
 mod lifecycle;
 mod limits;
 mod log_lines;

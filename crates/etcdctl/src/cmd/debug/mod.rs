@@ -74,6 +74,7 @@ async fn print(mut sampler: Sampler, interval: Duration, once: bool) -> Result<(
         tokio::time::sleep(interval).await;
         let current = sampler.sample().await;
         println!("{}", View::new(Some(&previous), &current).text());
+        cli::output::check()?;
         if once {
             return Ok(());
         }

@@ -1,15 +1,20 @@
 //! The screen of `debug` in a terminal.
+use std::io::BufWriter;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
+use cli::output::StdoutData;
 use diagnosis::sample::{Sample, Sampler};
-use ratatui::Frame;
+use ratatui::backend::CrosstermBackend;
 use ratatui::crossterm::event::{self, Event, KeyCode, KeyEvent, KeyEventKind, KeyModifiers};
+use ratatui::crossterm::execute;
+use ratatui::crossterm::terminal::{LeaveAlternateScreen, disable_raw_mode};
 use ratatui::layout::{Constraint, Layout, Rect};
 use ratatui::style::{Style, Stylize};
 use ratatui::text::Line;
 use ratatui::widgets::{Block, Paragraph, Row, Table, TableState};
+use ratatui::{Frame, Terminal};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
@@ -19,18 +24,16 @@ use crate::failure::Failure;
 /// Updates the screen until the user quits.
 pub async fn run(sampler: Sampler, interval: Duration) -> Result<(), Failure> {
     let result = match ratatui::try_init() {
-        Ok(mut terminal) => update(&mut terminal, sampler, interval).await,
+        // That terminal writes to std's stdout, which fails if it is non-blocking.
+        Ok(_) => update(sampler, interval).await,
         Err(error) => Err(error.into()),
     };
-    ratatui::restore();
-    result
+    let restored = disable_raw_mode().and(execute!(StdoutData, LeaveAlternateScreen));
+    result.and(restored.map_err(Failure::from))
 }
 
-async fn update(
-    terminal: &mut ratatui::DefaultTerminal,
-    sampler: Sampler,
-    interval: Duration,
-) -> Result<(), Failure> {
+async fn update(sampler: Sampler, interval: Duration) -> Result<(), Failure> {
+    let mut terminal = Terminal::new(CrosstermBackend::new(BufWriter::new(StdoutData)))?;
     let mut terminated = signal(SignalKind::terminate())?;
     let mut hung_up = signal(SignalKind::hangup())?;
     let mut interrupted = signal(SignalKind::interrupt())?;
