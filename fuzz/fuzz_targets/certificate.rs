@@ -7,7 +7,7 @@ use std::sync::OnceLock;
 use libfuzzer_sys::fuzz_target;
 
 fn testdata(name: &str) -> String {
-    format!("{}/../crates/tls/testdata/{name}", env!("CARGO_MANIFEST_DIR"))
+    format!("{}/../crates/net/tls/testdata/{name}", env!("CARGO_MANIFEST_DIR"))
 }
 
 /// A certificate of the CA in `ca.pem`.

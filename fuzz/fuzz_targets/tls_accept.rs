@@ -12,7 +12,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::runtime::{Builder, Runtime};
 
 fn testdata(name: &str) -> String {
-    format!("{}/../crates/tls/testdata/{name}", env!("CARGO_MANIFEST_DIR"))
+    format!("{}/../crates/net/tls/testdata/{name}", env!("CARGO_MANIFEST_DIR"))
 }
 
 fn listener() -> &'static (Runtime, Acceptor, Vec<u8>) {

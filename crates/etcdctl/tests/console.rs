@@ -1,4 +1,4 @@
-//! Tests of `console`. Those of its page are in `crates/console/web/tests`, and are started here with a cluster.
+//! Tests of `console`. Those of its page are in `crates/tools/console/web/tests`, and are started here with a cluster.
 #![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 use std::net::TcpListener;
@@ -9,7 +9,7 @@ use cluster::reference::{Reference, balsa};
 use cluster::{Cluster, Setup, free_port, process, skip};
 
 const ETCDCTL: &str = env!("CARGO_BIN_EXE_etcdctl");
-const WEB: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../console/web");
+const WEB: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tools/console/web");
 
 fn succeed(command: &mut Command) {
     let output = process::output(command, "").unwrap();
@@ -22,7 +22,7 @@ fn click_through(etcd: &Path, product: &str) {
         return;
     }
     if !Path::new(WEB).join("node_modules").exists() {
-        return skip::missing("the packages of the console (npm ci --prefix crates/console/web)");
+        return skip::missing("the packages of the console (npm ci --prefix crates/tools/console/web)");
     }
     for file in ["keys", "views", "safety", "overview"] {
         let dir = tempfile::tempdir().unwrap();

@@ -110,7 +110,7 @@ pub fn run(args: impl Iterator<Item = String>) -> Result<()> {
     let is_wanted = |arch: &Arch| args.is_empty() || args.iter().any(|arg| arg == arch.name);
     let arches: Vec<Arch> = ARCHES.into_iter().filter(is_wanted).collect();
     tools::check(&arches)?;
-    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").canonicalize()?;
+    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..").canonicalize()?;
     let metadata =
         output(cargo().args(["metadata", "--format-version=1", "--all-features"]).current_dir(&source))?;
     let metadata: serde_json::Value = serde_json::from_str(&metadata)?;

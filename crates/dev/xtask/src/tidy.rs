@@ -210,11 +210,11 @@ const SINGLE_THREADED: &[&str] = &["raft", "node", "replica", "backup"];
 
 /// The files in which `unsafe` is allowed: memory mappings and their users, and the disk faults of `torture`.
 const UNSAFE: &[&str] = &[
-    "crates/disk/src/map.rs",
-    "crates/disk/tests/both_disks.rs",
-    "crates/disk/tests/faults.rs",
-    "crates/backend/src/bolt/db.rs",
-    "crates/torture/src/seccomp.rs",
+    "crates/core/disk/src/map.rs",
+    "crates/core/disk/tests/both_disks.rs",
+    "crates/core/disk/tests/faults.rs",
+    "crates/core/backend/src/bolt/db.rs",
+    "crates/dev/torture/src/seccomp.rs",
 ];
 
 /// Maximum number of lines of a source file.
@@ -239,7 +239,7 @@ const LICENCES: &[&str] = &[
 
 /// Checks the source tree. The error lists all findings, one per line.
 pub fn run() -> Result<(), Box<dyn std::error::Error>> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").canonicalize()?;
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..").canonicalize()?;
     let metadata = metadata(&root)?;
     let mut found = Vec::new();
     dependencies(&metadata, &mut found);
@@ -251,7 +251,7 @@ pub fn run() -> Result<(), Box<dyn std::error::Error>> {
         let text = std::fs::read_to_string(&file)?;
         let name = file.strip_prefix(&root)?.display().to_string();
         let code = source(&name, &text, &mut found);
-        if let Some(path) = name.strip_prefix("crates/member/src/") {
+        if let Some(path) = name.strip_prefix("crates/member/member/src/") {
             member.insert(paths::module_of(path), code);
         }
     }
@@ -278,14 +278,14 @@ fn dependencies(metadata: &serde_json::Value, found: &mut Vec<String>) {
         let name = package["name"].as_str().unwrap_or_default();
         let Some(krate) = name.strip_prefix("balsa-").or((name == "balsa").then_some(name)) else { continue };
         let Some(allowed_targets) = allowed.get(krate) else {
-            found.push(format!("crates/{krate}: missing in the table of dependencies in xtask/src/tidy.rs"));
+            found.push(format!("{krate}: missing in the table of dependencies in xtask/src/tidy.rs"));
             continue;
         };
         for dependency in package["dependencies"].as_array().into_iter().flatten() {
             let target = dependency["name"].as_str().and_then(|n| n.strip_prefix("balsa-"));
             let is_normal = dependency["kind"].is_null();
             if let Some(target) = target.filter(|t| is_normal && !allowed_targets.contains(t)) {
-                found.push(format!("crates/{krate}: dependency on {target} is not allowed"));
+                found.push(format!("{krate}: dependency on {target} is not allowed"));
             }
         }
     }
@@ -303,13 +303,13 @@ fn member_modules(files: &BTreeMap<Module, Vec<CodePath>>, found: &mut Vec<Strin
             (Some(_), Some(_)) => format!("module {module} must not use {used}, which is in a higher layer"),
             _ => format!("{module} or {used} is missing in MEMBER_LAYERS"),
         };
-        found.push(format!("crates/member: {finding}"));
+        found.push(format!("crates/member/member: {finding}"));
         false
     });
     paths::retain_cycles(&mut uses);
     for (module, used) in uses {
         let (module, used) = (module.join("::"), used.join("::"));
-        found.push(format!("crates/member: {module} uses {used} in a cycle; move what they share"));
+        found.push(format!("crates/member/member: {module} uses {used} in a cycle; move what they share"));
     }
 }
 
@@ -349,7 +349,8 @@ fn sources(dir: &Path, files: &mut Vec<PathBuf>) -> std::io::Result<()> {
 
 /// Checks one file. `name` is its path relative to the root. Returns the paths in its code.
 fn source(name: &str, text: &str, found: &mut Vec<String>) -> Vec<CodePath> {
-    let krate = name.split('/').nth(1).unwrap_or("");
+    let is_above_sources = |dir: &&str| !["src", "tests", "examples", "build.rs"].contains(dir);
+    let krate = name.split('/').take(3).take_while(is_above_sources).last().unwrap_or("");
     if !text.starts_with("//!") {
         found.push(format!("{name}: missing `//!` comment on the first line"));
     }
@@ -425,13 +426,13 @@ mod tests {
 
     #[test]
     fn file_without_module_comment_is_reported() {
-        assert_eq!(findings("crates/raft/src/x.rs", "fn a() {}\n").len(), 1);
+        assert_eq!(findings("crates/core/raft/src/x.rs", "fn a() {}\n").len(), 1);
     }
 
     #[test]
     fn async_in_a_sync_crate_is_reported() {
-        assert_eq!(findings("crates/raft/src/x.rs", "//! x\nasync fn a() {}\n").len(), 1);
-        assert_eq!(findings("crates/raft/src/x.rs", "//! x\n// async\n").len(), 0);
+        assert_eq!(findings("crates/core/raft/src/x.rs", "//! x\nasync fn a() {}\n").len(), 1);
+        assert_eq!(findings("crates/core/raft/src/x.rs", "//! x\n// async\n").len(), 0);
         assert_eq!(findings("crates/server/src/x.rs", "//! x\nasync fn a() {}\n").len(), 0);
     }
 
@@ -440,8 +441,8 @@ mod tests {
         let text =
             "//! x\nfn a() { std::time::Instant::now(); }\n#[cfg(test)]\nfn b() { SystemTime::now(); }\n";
         assert_eq!(
-            findings("crates/store/src/x.rs", text),
-            ["crates/store/src/x.rs:2: this crate must not read the clock"]
+            findings("crates/core/store/src/x.rs", text),
+            ["crates/core/store/src/x.rs:2: this crate must not read the clock"]
         );
         assert_eq!(findings("crates/server/src/x.rs", text).len(), 0);
     }
@@ -449,15 +450,15 @@ mod tests {
     #[test]
     fn exit_in_a_library_is_reported() {
         let text = "//! x\nfn a() { std::process::exit(1) }\n";
-        assert_eq!(findings("crates/member/src/x.rs", text).len(), 1);
+        assert_eq!(findings("crates/member/member/src/x.rs", text).len(), 1);
         assert_eq!(findings("crates/server/src/x.rs", text).len(), 0);
     }
 
     #[test]
     fn thread_in_a_simulated_crate_is_reported() {
         let text = "//! x\n// The raft thread.\nfn a() { std::thread::park(); }\n";
-        assert_eq!(findings("crates/replica/src/x.rs", text).len(), 1);
-        assert_eq!(findings("crates/store/src/x.rs", text).len(), 0);
+        assert_eq!(findings("crates/core/replica/src/x.rs", text).len(), 1);
+        assert_eq!(findings("crates/core/store/src/x.rs", text).len(), 0);
     }
 
     /// Returns the findings in the modules of a member with these files.
@@ -510,20 +511,20 @@ mod tests {
     #[test]
     fn direct_file_access_is_reported() {
         let text = "//! x\n#[cfg(test)]\nmod tests;\nuse std::{fs, io};\n";
-        assert_eq!(findings("crates/wal/src/x.rs", text).len(), 1);
+        assert_eq!(findings("crates/core/wal/src/x.rs", text).len(), 1);
     }
 
     #[test]
     fn test_that_starts_a_program_directly_is_reported() {
         let text = "//! x\nfn a() { Command::new(\"etcd\"); }\n";
-        assert_eq!(findings("crates/wal/tests/x.rs", text).len(), 1);
-        assert_eq!(findings("crates/bench/src/x.rs", text).len(), 0);
+        assert_eq!(findings("crates/core/wal/tests/x.rs", text).len(), 1);
+        assert_eq!(findings("crates/dev/bench/src/x.rs", text).len(), 0);
     }
 
     #[test]
     fn long_file_is_reported() {
         let text = format!("//! x\n{}", "\n".repeat(LINES_MAX));
-        assert_eq!(findings("crates/raft/src/x.rs", &text).len(), 1);
+        assert_eq!(findings("crates/core/raft/src/x.rs", &text).len(), 1);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //! malformed entries do not cause a panic.
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
-#[path = "../../proto/tests/mutate/mod.rs"]
+#[path = "../../../proto/tests/mutate/mod.rs"]
 mod mutate;
 mod support;
 

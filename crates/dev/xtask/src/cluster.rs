@@ -23,7 +23,7 @@ pub fn run(mut args: impl Iterator<Item = String>) -> Result<(), Error> {
         None => 3,
         Some(count) => count.parse().map_err(|_| format!("invalid number of members: {count}"))?,
     };
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").canonicalize()?;
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..").canonicalize()?;
     build(&root)?;
     let release = root.join("target/release");
     let dir = std::env::temp_dir().join(format!("balsa-cluster-{}", std::process::id()));

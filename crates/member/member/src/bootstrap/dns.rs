@@ -121,7 +121,7 @@ async fn addresses(resolver: &Resolver, host: &str, port: &str) -> Result<Vec<So
 }
 
 #[cfg(test)]
-#[path = "../../../server/tests/harness/name_server.rs"]
+#[path = "../../../../server/tests/harness/name_server.rs"]
 mod name_server;
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use protox::prost_reflect::prost::Message as _;
 
 /// Generates the code in the source tree.
 pub fn run() -> Result<(), Box<dyn std::error::Error>> {
-    let proto = Path::new(env!("CARGO_MANIFEST_DIR")).join("../proto");
+    let proto = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../proto");
     generate(&proto.join("proto"), &proto.join("src/gen"))
 }
 

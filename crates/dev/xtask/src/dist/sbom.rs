@@ -18,9 +18,10 @@ pub fn write_all(build: &Build<'_>, metadata: &Value) -> Result<()> {
     let (roots, graph) = parse_tree(&tree);
     let mut components = npm_components(build.source)?;
     let mut notices: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for (name, dir) in
-        [("Kubernetes", "crates/kubernetes/schema"), ("etcdctl console", "crates/console/web/dist")]
-    {
+    for (name, dir) in [
+        ("Kubernetes", "crates/tools/kubernetes/schema"),
+        ("etcdctl console", "crates/tools/console/web/dist"),
+    ] {
         for text in licence_texts(&build.source.join(dir))? {
             notices.entry(text).or_default().push(name.to_owned());
         }
@@ -75,7 +76,7 @@ pub fn write_all(build: &Build<'_>, metadata: &Value) -> Result<()> {
 /// Returns the packages that are bundled in the page of the console.
 fn npm_components(source: &Path) -> Result<Vec<Value>> {
     let lock: Value =
-        serde_json::from_slice(&std::fs::read(source.join("crates/console/web/package-lock.json"))?)?;
+        serde_json::from_slice(&std::fs::read(source.join("crates/tools/console/web/package-lock.json"))?)?;
     let bundled =
         lock["packages"].as_object().into_iter().flatten().filter(|(_, package)| package["dev"] != true);
     let components = bundled.filter_map(|(dir, package)| {
@@ -135,7 +136,7 @@ mod tests {
 
     #[test]
     fn only_bundled_npm_packages_are_listed() {
-        let components = npm_components(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")).unwrap();
+        let components = npm_components(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..")).unwrap();
         let names: Vec<&Value> = components.iter().map(|component| &component["name"]).collect();
         assert_eq!(names, ["d3-hierarchy", "diff", "preact", "uplot"]);
     }

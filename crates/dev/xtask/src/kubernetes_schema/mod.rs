@@ -1,5 +1,5 @@
 //! `cargo kubernetes-schema`: compiles Kubernetes' published schema into the descriptors that
-//! `crates/kubernetes/src/schema.rs` describes. Needs `go` to download the modules.
+//! `crates/tools/kubernetes/src/schema.rs` describes. Needs `go` to download the modules.
 mod go;
 
 use std::collections::BTreeMap;
@@ -42,7 +42,7 @@ pub fn run() -> Result<()> {
             }
         }
     }
-    let out = Path::new(env!("CARGO_MANIFEST_DIR")).join("../kubernetes/schema/descriptors.bin");
+    let out = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tools/kubernetes/schema/descriptors.bin");
     Ok(std::fs::write(out, set.encode_to_vec())?)
 }
 
