@@ -3,9 +3,8 @@
 # check format, lints, tidy rules, and that the fuzz targets compile
 check:
     cargo fmt --all --check
-    cargo clippy --workspace --all-targets --features balsa-sim/mutations,balsa-proto/grpc -- -D warnings
+    cargo clippy --workspace --all-targets --features balsa-sim/mutations,balsa-proto/grpc,balsa-tls/pkcs11,balsa-fuzz/check -- -D warnings
     cargo xtask tidy
-    cargo check --manifest-path fuzz/Cargo.toml
 
 # check format, lints of the changed crates, and unit tests of crates without I/O; takes less than two minutes
 quick:
@@ -13,8 +12,12 @@ quick:
     set -euo pipefail
     cargo fmt --all --check
     base=$(git merge-base HEAD main 2>/dev/null || git rev-parse HEAD)
-    changed=$({ git diff --name-only "$base"; git ls-files --others --exclude-standard; } |
-        sed -n 's|^crates/\([^/]*\)/.*|--package balsa-\1|p' | sort -u)
+    files=$(git diff --name-only "$base"; git ls-files --others --exclude-standard)
+    changed=$(for manifest in crates/*/Cargo.toml crates/*/*/Cargo.toml; do
+        if grep -q "^${manifest%Cargo.toml}" <<< "$files"; then
+            awk -F '"' '/^name = / { print "--package", $2; exit }' "$manifest"
+        fi
+    done)
     if [ -n "$changed" ]; then cargo clippy $changed --all-targets -- -D warnings; fi
     cargo test --lib --package balsa-audit --package balsa-golang --package balsa-http2 --package balsa-node \
         --package balsa-raft
@@ -47,7 +50,7 @@ deny:
 
 # run a fuzz target for some time: just fuzz wal_segment 600
 fuzz target seconds="600":
-    cd fuzz && cargo +nightly fuzz run {{target}} -- -max_total_time={{seconds}}
+    cargo +nightly fuzz run --features run {{target}} -- -max_total_time={{seconds}}
 
 # compare Balsa with another etcd: just bench put-many put-one (docs/performance.md)
 bench *args:

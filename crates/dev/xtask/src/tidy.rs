@@ -277,6 +277,9 @@ fn dependencies(metadata: &serde_json::Value, found: &mut Vec<String>) {
     for package in metadata["packages"].as_array().into_iter().flatten() {
         let name = package["name"].as_str().unwrap_or_default();
         let Some(krate) = name.strip_prefix("balsa-").or((name == "balsa").then_some(name)) else { continue };
+        if krate == "fuzz" {
+            continue;
+        }
         let Some(allowed_targets) = allowed.get(krate) else {
             found.push(format!("{krate}: missing in the table of dependencies in xtask/src/tidy.rs"));
             continue;

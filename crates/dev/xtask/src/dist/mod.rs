@@ -163,14 +163,19 @@ impl Build<'_> {
     fn compile(&self) -> Result<()> {
         execute(
             cargo()
-                .args(["zigbuild", "--release", "--target", &format!("{}.{GLIBC}", self.arch.target())])
+                .args([
+                    "zigbuild",
+                    "--profile=shipped",
+                    "--target",
+                    &format!("{}.{GLIBC}", self.arch.target()),
+                ])
                 .args(SELECTION)
                 .env("BALSA_GIT_SHA", &self.commit.sha)
                 .current_dir(self.source),
         )?;
         ["bin", "debug"].iter().try_for_each(|dir| fs::create_dir_all(self.work.join(dir)))?;
         for program in PROGRAMS {
-            let built = self.target.join(self.arch.target()).join("release").join(program);
+            let built = self.target.join(self.arch.target()).join("shipped").join(program);
             let debug = format!("debug/{program}.debug");
             let objcopy = |args: &[&str], to: &str| {
                 execute(
