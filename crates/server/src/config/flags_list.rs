@@ -59,7 +59,7 @@ pub(super) static FLAGS: &[Flag] = &[
     flag("max-request-bytes", Member, Uint(|d| &mut d.config.max_request_bytes), Supported,
         "Maximum size of a client request in bytes."),
     flag("max-concurrent-streams", Member, Uint32(|d| &mut d.config.max_concurrent_streams), Supported,
-        "Maximum number of concurrent streams of a client connection; 0 for the default."),
+        "Maximum number of concurrent streams of a client connection. The default and 0 both mean 100,000."),
     flag("grpc-keepalive-min-time", Member, Duration(|d| &mut d.config.grpc_keepalive_min_time), Supported,
         "Shortest permitted interval between pings of a client."),
     flag("grpc-keepalive-interval", Member, Duration(|d| &mut d.config.grpc_keepalive_interval), Supported,
