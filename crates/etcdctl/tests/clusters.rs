@@ -6,11 +6,11 @@ use std::fs::File;
 use std::io::{BufRead, BufReader};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
-use std::process::{Child, Output, Stdio};
+use std::process::{Output, Stdio};
 use std::time::{Duration, Instant};
 
 use cluster::reference::balsa;
-use cluster::{Cluster, Setup, process};
+use cluster::{Cluster, Process, Setup, process};
 
 fn etcdctl() -> &'static Path {
     Path::new(env!("CARGO_BIN_EXE_etcdctl"))
@@ -42,20 +42,10 @@ fn revision(cluster: &Cluster) -> u64 {
     revision.unwrap().parse().unwrap()
 }
 
-/// A running command. Dropping the value ends it.
-struct ChildGuard(Child);
-
-fn start_mirror(source: &Cluster, destination: &Cluster, flags: &str) -> ChildGuard {
+fn start_mirror(source: &Cluster, destination: &Cluster, flags: &str) -> Process {
     let mut command = process::command(etcdctl());
     command.arg("make-mirror").args(["--endpoints", &source.endpoints(), &destination.endpoints()]);
-    ChildGuard(command.args(flags.split_whitespace()).spawn().unwrap())
-}
-
-impl Drop for ChildGuard {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
+    Process::spawn(command.args(flags.split_whitespace())).unwrap()
 }
 
 fn wait_for(cluster: &Cluster, expected: &str) {
@@ -100,25 +90,25 @@ fn commands_wait_for_a_member_that_restarts() {
     let spawn = |line: &str| {
         let mut command = process::command(etcdctl());
         command.arg("--debug").args(line.split(' ')).stdout(Stdio::piped()).stderr(Stdio::piped());
-        ChildGuard(command.spawn().unwrap())
+        Process::spawn(&mut command).unwrap()
     };
-    let wait_for_refusal = |command: &mut ChildGuard| {
-        let mut log = BufReader::new(command.0.stderr.as_mut().unwrap()).lines();
+    let wait_for_refusal = |command: &mut Process| {
+        let mut log = BufReader::new(command.child.stderr.as_mut().unwrap()).lines();
         assert!(log.any(|line| line.unwrap().contains("failed to connect to endpoint")));
     };
     ctl(&source, "put a 1");
     let mut mirror = spawn(&format!("make-mirror --endpoints={} {endpoint}", source.endpoints()));
     wait_for(&destination, "a 1");
     let mut lock = spawn(&format!("lock --ttl=600 --endpoints={endpoint} m"));
-    BufReader::new(lock.0.stdout.as_mut().unwrap()).read_line(&mut String::new()).unwrap();
+    BufReader::new(lock.child.stdout.as_mut().unwrap()).read_line(&mut String::new()).unwrap();
 
     destination.members[0].stop().unwrap();
     ctl(&source, "put b 2");
-    process::signal(lock.0.id(), "TERM");
+    lock.signal("TERM");
     let mut role = spawn(&format!("role add r --endpoints={endpoint}"));
     [&mut mirror, &mut lock, &mut role].into_iter().for_each(wait_for_refusal);
     destination.restart(0).unwrap();
-    assert!(lock.0.wait().unwrap().success() && role.0.wait().unwrap().success());
+    assert!(lock.child.wait().unwrap().success() && role.child.wait().unwrap().success());
     // The key of the lock is deleted.
     wait_for(&destination, "a 1 b 2");
 }
@@ -324,9 +314,9 @@ fn lock_and_watch_continue_after_a_restart_of_a_member_with_authentication() {
     let run = |line: &str| {
         let mut command = process::command(etcdctl());
         command.args(["--user=root:pw", "--endpoints", &endpoints]).args(line.split(' '));
-        let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
-        let lines = BufReader::new(child.stdout.take().unwrap()).lines().map(Result::unwrap);
-        (ChildGuard(child), lines)
+        let mut process = Process::spawn(command.stdout(Stdio::piped())).unwrap();
+        let lines = BufReader::new(process.child.stdout.take().unwrap()).lines().map(Result::unwrap);
+        (process, lines)
     };
     let (_watch, mut events) = run("watch a");
     let (first, mut locked) = run("lock --ttl=10 m");
@@ -337,7 +327,7 @@ fn lock_and_watch_continue_after_a_restart_of_a_member_with_authentication() {
     cluster.restart(0).unwrap();
     // Long enough for the lease of the first client to expire if its renewals had stopped.
     std::thread::sleep(Duration::from_secs(13));
-    assert!(second.0.try_wait().unwrap().is_none(), "the second client must still wait");
+    assert!(second.exit_status().is_none(), "the second client must still wait");
     drop(first);
     assert_eq!(locked.next().unwrap(), "locked");
 

@@ -7,14 +7,14 @@
 //! To verify or update (`ETCDCTL_RECORD=1`) the recording, set the paths of etcd 3.7.1's programs:
 //! `ETCDCTL_GO=… ETCD_GO=… [ETCDCTL_RECORD=1] cargo test -p balsa-etcdctl --test compare -- --ignored`
 use std::fs::File;
-use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Stdio};
-use std::time::{Duration, Instant};
+use std::process::Stdio;
+use std::time::Duration;
 
-use cluster::process;
+use cluster::http::Request;
 use cluster::reference::{Reference, balsa};
+use cluster::{Process, WAIT_MAX, process};
 
 const SCRIPT: &str = include_str!("script.txt");
 const COMMON: &str = include_str!("common.txt");
@@ -41,20 +41,18 @@ fn recording_path() -> PathBuf {
 
 /// Returns whether the server responds, and has set the cluster version and the storage version.
 fn has_versions() -> bool {
-    let mut response = String::new();
-    // After an error, the response is empty or incomplete.
-    let _ = TcpStream::connect(CLIENT).and_then(|mut socket| {
+    let response = TcpStream::connect(CLIENT).and_then(|socket| {
         socket.set_read_timeout(Some(Duration::from_secs(5)))?;
-        socket.write_all(b"GET /version HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")?;
-        socket.read_to_string(&mut response)
+        Request::new("GET", "/version").send_on(socket, b"")
     });
+    let response = response.unwrap_or_default().text();
     response.contains(r#""etcdcluster":"3."#) && response.contains(r#""storage":"3."#)
 }
 
 /// A running server with its own directory. Dropping the value stops the server.
 struct Server {
-    process: Child,
-    dir: PathBuf,
+    _process: Process,
+    dir: tempfile::TempDir,
     /// Prevents other tests from using the addresses.
     _lock: File,
 }
@@ -63,28 +61,21 @@ impl Server {
     fn start(etcd: &Path) -> Server {
         let lock = File::create(std::env::temp_dir().join("etcdctl-compare.lock")).expect("a lock file");
         lock.lock().expect("the lock");
-        let dir = std::env::temp_dir().join(format!("etcdctl-compare-{}", std::process::id()));
-        let _ = std::fs::remove_dir_all(&dir);
-        std::fs::create_dir_all(&dir).expect("a scratch directory");
+        let dir = tempfile::tempdir().expect("a scratch directory");
         let (client, peer) = (format!("http://{CLIENT}"), format!("http://{PEER}"));
-        let process = process::command(etcd)
+        let mut command = process::command(etcd);
+        command
             .args(["--name", "n1", "--data-dir"])
-            .arg(dir.join("data"))
+            .arg(dir.path().join("data"))
             .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
             .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
             .args(["--initial-cluster", &format!("n1={peer}"), "--log-level", "error"])
             .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn()
-            .unwrap_or_else(|error| panic!("{}: {error}", etcd.display()));
-        let server = Server { process, dir, _lock: lock };
-        let deadline = Instant::now() + Duration::from_secs(60);
+            .stderr(Stdio::null());
+        let mut process = Process::spawn(&mut command).expect("a server");
         // Some responses differ until the versions are set.
-        while !has_versions() {
-            assert!(Instant::now() < deadline, "the server did not start");
-            std::thread::sleep(Duration::from_millis(50));
-        }
-        server
+        process.wait_until("the versions", WAIT_MAX, |_| has_versions()).expect("a server");
+        Server { _process: process, dir, _lock: lock }
     }
 
     /// Runs a command and returns stdout, stderr and exit code.
@@ -94,7 +85,7 @@ impl Server {
             .args(["-c", &format!("{FUNCTIONS}{line}")])
             .env("CTL", etcdctl)
             .env("EP", CLIENT)
-            .env("DIR", &self.dir)
+            .env("DIR", self.dir.path())
             .env("T", timeout)
             .env("ETCDCTL_ENDPOINTS", CLIENT);
         let output = process::output(&mut command, "").expect("sh runs");
@@ -104,16 +95,8 @@ impl Server {
         for line in before_usage.lines().filter(|line| !line.starts_with('{')) {
             result += &format!("stderr: {line}\n");
         }
-        normalize(&result.replace(&*self.dir.to_string_lossy(), "DIR"))
+        normalize(&result.replace(&*self.dir.path().to_string_lossy(), "DIR"))
             + &format!("exit: {}\n", output.status.code().unwrap_or(-1))
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-        let _ = std::fs::remove_dir_all(&self.dir);
     }
 }
 

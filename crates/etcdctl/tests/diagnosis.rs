@@ -8,7 +8,7 @@ use std::process::{Output, Stdio};
 use std::time::{Duration, Instant};
 
 use cluster::reference::balsa;
-use cluster::{Cluster, Setup, free_port, process};
+use cluster::{Cluster, Process, Setup, WAIT_MAX, free_port, process};
 
 fn etcdctl() -> &'static Path {
     Path::new(env!("CARGO_BIN_EXE_etcdctl"))
@@ -165,26 +165,22 @@ fn members_with_tls_are_reached() {
     let (client, metrics) =
         (format!("https://127.0.0.1:{}", free_port()), format!("http://127.0.0.1:{}", free_port()));
     let peer = format!("http://127.0.0.1:{}", free_port());
-    let mut server = process::command(balsa(etcdctl()))
+    let mut command = process::command(balsa(etcdctl()));
+    command
         .args(["--name=m1", "--auto-tls", "--data-dir"])
         .arg(dir.path().join("m1"))
         .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
         .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
         .args(["--initial-cluster", &format!("m1={peer}"), "--listen-metrics-urls", &metrics])
-        .stderr(Stdio::null())
-        .spawn()
-        .unwrap();
-    let deadline = Instant::now() + Duration::from_secs(30);
-    while !execute(&client, "endpoint health --insecure-skip-tls-verify").status.success() {
-        assert!(Instant::now() < deadline, "the server did not start");
-    }
+        .stderr(Stdio::null());
+    let mut server = Process::spawn(&mut command).unwrap();
+    let is_healthy = || execute(&client, "endpoint health --insecure-skip-tls-verify").status.success();
+    server.wait_until("health", WAIT_MAX, |_| is_healthy()).unwrap();
     let diagnosis = ctl(&client, "diagnostic --insecure-skip-tls-verify");
     let untrusted = ctl(&client, "diagnostic");
     let with_url =
         format!("debug --once --interval=100ms --insecure-skip-tls-verify --metrics-url={metrics}");
     let text = ctl(&client, &with_url);
-    server.kill().unwrap();
-    server.wait().unwrap();
     assert!(diagnosis.contains("disk and network latency") && !diagnosis.contains("CRITICAL"), "{diagnosis}");
     assert!(untrusted.contains("the server's certificate is not trusted"), "{untrusted}");
     assert!(text.contains("leader m1") && text.contains("Status"), "{text}");

@@ -4,16 +4,13 @@
 #[allow(dead_code, reason = "shared with the tests of the server")]
 #[path = "../../server/tests/harness/name_server.rs"]
 mod name_server;
-#[allow(dead_code, reason = "shared with the tests of the server")]
-#[path = "../../server/tests/harness/namespace.rs"]
-mod namespace;
 
 use std::net::SocketAddr;
 use std::path::Path;
 
+use cluster::namespace::Namespace;
 use cluster::{Cluster, Setup, process, reference, skip};
 use name_server::{NameServer, host, srv};
-use namespace::Namespace;
 
 /// Starts a DNS server for a member with this client port, and a namespace in which programs use it. The server uses
 /// port 53, because `resolv.conf` cannot contain a port. Returns an error if the system does not permit this.

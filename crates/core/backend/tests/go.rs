@@ -1,31 +1,22 @@
 //! Exchange of database files with Go etcd in both directions.
 #![allow(clippy::unwrap_used)]
 
-use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
-use std::process::{Child, Stdio};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use backend::{Backend, Bucket, Options, ReadTx};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
-use cluster::process;
+use cluster::http::{self, Request};
 use cluster::reference::Reference;
+use cluster::{Process, WAIT_MAX, eventually, process};
 use disk::OsDisk;
 
 /// A running Go etcd; killed when dropped.
 struct Etcd {
-    child: Child,
+    _process: Process,
     port: u16,
-}
-
-impl Drop for Etcd {
-    fn drop(&mut self) {
-        self.child.kill().unwrap();
-        self.child.wait().unwrap();
-    }
 }
 
 fn base64(bytes: &[u8]) -> String {
@@ -34,81 +25,39 @@ fn base64(bytes: &[u8]) -> String {
 
 impl Etcd {
     fn start(bin: &Path, data: &Path) -> Etcd {
-        let (port, peer) = (cluster::free_port(), cluster::free_port());
-        let url = |port| format!("http://127.0.0.1:{port}");
-        let mut command = process::command(bin.join("etcd"));
-        command.arg("--data-dir").arg(data);
-        command.args(["--listen-client-urls", &url(port), "--advertise-client-urls", &url(port)]);
-        command.args(["--listen-peer-urls", &url(peer), "--log-level", "error"]);
-        command.args(["--initial-advertise-peer-urls", &url(peer)]);
-        command.args(["--initial-cluster", &format!("default={}", url(peer))]);
-        let child = command.stdout(Stdio::null()).stderr(Stdio::inherit()).spawn().unwrap();
-        let mut etcd = Etcd { child, port };
-        let started = Instant::now();
-        while !etcd.healthy() {
-            assert!(started.elapsed() < Duration::from_secs(60), "etcd does not start");
-            assert!(etcd.child.try_wait().unwrap().is_none(), "etcd has ended");
-            std::thread::sleep(Duration::from_millis(100));
-        }
-        etcd
-    }
-
-    fn get(&self, path: &str) -> Option<String> {
-        let mut socket = TcpStream::connect(("127.0.0.1", self.port)).ok()?;
-        socket.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).unwrap();
-        let mut response = String::new();
-        socket.read_to_string(&mut response).ok()?;
-        Some(response)
-    }
-
-    fn healthy(&self) -> bool {
-        self.get("/health").is_some_and(|response| response.contains("\"true\""))
+        let (process, port) = cluster::start_single(&bin.join("etcd"), data, &[]).unwrap();
+        Etcd { _process: process, port }
     }
 
     /// Waits until all previous writes are in the database file.
     fn wait_committed(&self) {
         let commits = || {
-            let page = self.get("/metrics").unwrap();
+            let page = Request::new("GET", "/metrics").send(self.port, b"").unwrap().text();
             let name = "etcd_disk_backend_commit_duration_seconds_count ";
             page.lines().find_map(|line| line.strip_prefix(name)).unwrap().to_owned()
         };
-        let (before, started) = (commits(), Instant::now());
+        let before = commits();
         // Without a new write, there may be nothing left to commit.
         self.connect().put("commit", b"x");
-        while commits() == before {
-            assert!(started.elapsed() < Duration::from_secs(60), "etcd does not commit");
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        eventually("etcd commits", || commits() != before);
     }
 
     fn connect(&self) -> Gateway {
-        Gateway { socket: BufReader::new(TcpStream::connect(("127.0.0.1", self.port)).unwrap()) }
+        Gateway { socket: http::connect(self.port, WAIT_MAX).unwrap() }
     }
 }
 
 /// Connection to the JSON gateway.
 struct Gateway {
-    socket: BufReader<TcpStream>,
+    socket: TcpStream,
 }
 
 impl Gateway {
     fn call(&mut self, path: &str, body: &str) -> String {
-        let request =
-            format!("POST /v3/{path} HTTP/1.1\r\nHost: x\r\nContent-Length: {}\r\n\r\n{body}", body.len());
-        self.socket.get_mut().write_all(request.as_bytes()).unwrap();
-        let (mut line, mut len) = (String::new(), 0);
-        self.socket.read_line(&mut line).unwrap();
-        assert!(line.contains(" 200 "), "{path} {body}: {line}");
-        while line.trim() != "" {
-            line.clear();
-            self.socket.read_line(&mut line).unwrap();
-            if let Some(value) = line.to_ascii_lowercase().strip_prefix("content-length:") {
-                len = value.trim().parse().unwrap();
-            }
-        }
-        let mut response = vec![0; len];
-        self.socket.read_exact(&mut response).unwrap();
-        String::from_utf8(response).unwrap()
+        let request = Request::new("POST", &format!("/v3/{path}"));
+        let response = request.send_on(&mut self.socket, body.as_bytes()).unwrap();
+        assert_eq!(response.status, 200, "{path} {body}: {}", response.text());
+        response.text()
     }
 
     fn put(&mut self, key: &str, value: &[u8]) {

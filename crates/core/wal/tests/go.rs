@@ -2,12 +2,10 @@
 #![allow(clippy::unwrap_used)]
 
 use std::path::Path;
-use std::process::{Child, Stdio};
 use std::sync::Arc;
-use std::time::Duration;
 
-use cluster::process;
 use cluster::reference::Reference;
+use cluster::{Process, process};
 use disk::{Disk, OsDisk};
 use prost::Message;
 use proto::raftpb;
@@ -18,30 +16,13 @@ use wal::{Kind, Options, Replay, SnapshotRecord, Wal, codec, snap};
 struct Etcd {
     go: &'static Reference,
     endpoint: String,
-    process: Child,
+    _process: Process,
 }
 
 impl Etcd {
     fn start(go: &'static Reference, data: &Path) -> Etcd {
-        let [client, peer] = [(); 2].map(|()| format!("http://127.0.0.1:{}", cluster::free_port()));
-        let process = process::command(&go.etcd)
-            .arg("--data-dir")
-            .arg(data)
-            .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
-            .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
-            .args(["--initial-cluster", &format!("default={peer}")])
-            .args(["--snapshot-count", "20", "--log-level", "error"])
-            .stdout(Stdio::null())
-            .stderr(Stdio::inherit())
-            .spawn()
-            .unwrap();
-        let etcd = Etcd { go, endpoint: client, process };
-        let healthy = (0..100).any(|_| {
-            std::thread::sleep(Duration::from_millis(100));
-            etcd.ctl(&["endpoint", "health"]).is_some()
-        });
-        assert!(healthy, "etcd does not start on {}", data.display());
-        etcd
+        let (process, port) = cluster::start_single(&go.etcd, data, &["--snapshot-count=20"]).unwrap();
+        Etcd { go, endpoint: format!("http://127.0.0.1:{port}"), _process: process }
     }
 
     fn ctl(&self, args: &[&str]) -> Option<String> {
@@ -65,13 +46,6 @@ impl Etcd {
             let value = self.ctl(&["get", &name, "--print-value-only"]).expect("get");
             assert_eq!(value.trim_end().len(), key as usize * 10 + 1, "{name}");
         }
-    }
-}
-
-impl Drop for Etcd {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
     }
 }
 

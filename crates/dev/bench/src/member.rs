@@ -1,12 +1,11 @@
 //! A server process: started on free loopback ports, stopped with SIGTERM. Its resource usage is read from the kernel.
 use std::ffi::{OsStr, OsString};
-use std::fs::File;
-use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::{Command, Stdio};
+use std::time::Duration;
 
-use cluster::free_port;
+use cluster::http::Request;
+use cluster::{Process, free_port};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use prost::Message;
@@ -38,7 +37,7 @@ pub struct Member {
     dir: PathBuf,
     pub port: u16,
     identity: Identity,
-    child: Child,
+    process: Process,
 }
 
 /// Name and ports of a member.
@@ -118,14 +117,14 @@ impl Member {
     /// Starts the process without waiting until it is healthy.
     fn start_process(program: Program, dir: &Path, identity: Identity) -> Result<Member> {
         std::fs::create_dir_all(dir)?;
-        let child = spawn(&program, dir, &identity)?;
-        Ok(Member { program, dir: dir.to_owned(), port: identity.port, identity, child })
+        let process = spawn(&program, dir, &identity)?;
+        Ok(Member { program, dir: dir.to_owned(), port: identity.port, identity, process })
     }
 
     /// Starts a stopped or killed member again on the same data and ports. Does not wait until it is healthy.
     pub fn restart(&mut self) -> Result<()> {
-        self.child.wait()?;
-        self.child = spawn(&self.program, &self.dir, &self.identity)?;
+        self.process.child.wait()?;
+        self.process = spawn(&self.program, &self.dir, &self.identity)?;
         Ok(())
     }
 
@@ -134,69 +133,42 @@ impl Member {
     }
 
     pub fn wait_healthy_within(&mut self, timeout: Duration) -> Result<()> {
-        self.wait_until(timeout, "is not healthy", |member| {
-            health(member.port).is_some_and(|body| body.contains("\"health\":\"true\""))
+        self.wait_until(timeout, "health", |port| {
+            health(port).is_some_and(|body| body.contains("\"health\":\"true\""))
         })
     }
 
-    /// Waits for a condition. Fails if the process ends, or with the text `problem` after `timeout`.
+    /// Waits for a condition, which receives the client port. Fails after `timeout`, or if the process ends.
     pub fn wait_until(
         &mut self,
         timeout: Duration,
-        problem: &str,
-        condition: impl Fn(&Member) -> bool,
+        what: &str,
+        condition: impl Fn(u16) -> bool,
     ) -> Result<()> {
-        let start = Instant::now();
-        while !condition(self) {
-            if let Some(status) = self.child.try_wait()? {
-                return Err(
-                    format!("{} ended with {status}\n{}", self.program.binary.display(), self.log()).into()
-                );
-            }
-            if start.elapsed() > timeout {
-                return Err(format!("{} {problem}\n{}", self.program.binary.display(), self.log()).into());
-            }
-            std::thread::sleep(Duration::from_millis(2));
-        }
-        Ok(())
-    }
-
-    /// Returns the last lines of the log.
-    fn log(&self) -> String {
-        let text = std::fs::read_to_string(self.dir.join("log")).unwrap_or_default();
-        let lines: Vec<&str> = text.lines().collect();
-        lines[lines.len().saturating_sub(10)..].join("\n")
+        Ok(self.process.wait_until(what, timeout, |_| condition(self.port))?)
     }
 
     /// Sends SIGKILL. Does not wait for the process to end.
     pub fn kill(&mut self) -> Result<()> {
-        Ok(self.child.kill()?)
+        Ok(self.process.child.kill()?)
     }
 
     /// Sends SIGTERM and waits for the process to end.
     pub fn stop(&mut self) -> Result<()> {
-        // The id of a process that has ended may belong to another one by now.
-        if self.child.try_wait()?.is_none() {
+        // `Process::stop` runs the program `kill`, which would add to the measured time.
+        if self.process.exit_status().is_none() {
             kill(self.pid(), Signal::SIGTERM)?;
         }
-        let start = Instant::now();
-        while self.child.try_wait()?.is_none() {
-            if start.elapsed() > STOP_MAX {
-                return Err(format!("{} does not stop\n{}", self.program.binary.display(), self.log()).into());
-            }
-            std::thread::sleep(Duration::from_millis(2));
-        }
+        self.process.wait_exit(STOP_MAX)?;
         Ok(())
     }
 
     pub fn status(&self) -> Result<StatusResponse> {
-        let response =
-            Client::connect(self.port, 1, true)?.unary(request::STATUS, &StatusRequest::default())?;
-        Ok(StatusResponse::decode(&*response)?)
+        status(self.port)
     }
 
     pub fn pid(&self) -> Pid {
-        Pid::from_raw(self.child.id() as i32)
+        Pid::from_raw(self.process.pid() as i32)
     }
 
     #[cfg(not(target_os = "linux"))]
@@ -224,7 +196,7 @@ impl Member {
     /// Returns the id of each thread, and its voluntary and involuntary context switches.
     pub fn context_switches(&self) -> Result<Vec<(u32, u64)>> {
         let mut threads = Vec::new();
-        for entry in std::fs::read_dir(format!("/proc/{}/task", self.child.id()))? {
+        for entry in std::fs::read_dir(format!("/proc/{}/task", self.process.pid()))? {
             let thread: u32 = entry?.file_name().to_string_lossy().parse()?;
             let counts = ["voluntary_ctxt_switches:", "nonvoluntary_ctxt_switches:"]
                 .map(|label| self.proc_number(&format!("task/{thread}/status"), label));
@@ -237,7 +209,7 @@ impl Member {
     }
 
     fn proc_number(&self, file: &str, label: &str) -> Result<u64> {
-        let path = format!("/proc/{}/{file}", self.child.id());
+        let path = format!("/proc/{}/{file}", self.process.pid());
         let text = std::fs::read_to_string(&path)?;
         let line = text.lines().find_map(|line| line.strip_prefix(label));
         let number = line.and_then(|rest| rest.split_whitespace().next());
@@ -245,20 +217,13 @@ impl Member {
     }
 }
 
-impl Drop for Member {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
-fn spawn(program: &Program, dir: &Path, identity: &Identity) -> Result<Child> {
+fn spawn(program: &Program, dir: &Path, identity: &Identity) -> Result<Process> {
     let Identity { name, port, peer_port, cluster, is_joining } = identity;
     let binary = program.binary.as_os_str();
     let line: Vec<&OsStr> = program.wrapper.iter().map(OsString::as_os_str).chain([binary]).collect();
-    let log = File::options().create(true).append(true).open(dir.join("log"))?;
     let (client, peer) = (url(*port), url(*peer_port));
-    let child = Command::new(line[0])
+    let mut command = Command::new(line[0]);
+    command
         .args(&line[1..])
         .arg("--data-dir")
         .arg(dir.join("data"))
@@ -270,11 +235,11 @@ fn spawn(program: &Program, dir: &Path, identity: &Identity) -> Result<Child> {
         .args(program.flags)
         .args(&program.user_flags)
         .args(certificates::flags())
-        .stdin(Stdio::null())
-        .stdout(Stdio::null())
-        .stderr(log)
-        .spawn();
-    child.map_err(|e| format!("start {}: {e}", line[0].display()).into())
+        .stdin(Stdio::null());
+    let mut process = Process::spawn_logged(&mut command, &dir.join("log"))?;
+    // Scenarios measure how long a start takes.
+    process.poll_interval = Duration::from_millis(2);
+    Ok(process)
 }
 
 /// Returns the URL of a port of a member.
@@ -283,12 +248,14 @@ fn url(port: u16) -> String {
     format!("{scheme}://127.0.0.1:{port}")
 }
 
-/// Returns the response to GET /health, if there is one.
+pub fn status(port: u16) -> Result<StatusResponse> {
+    let response = Client::connect(port, 1, true)?.unary(request::STATUS, &StatusRequest::default())?;
+    Ok(StatusResponse::decode(&*response)?)
+}
+
+/// Returns the body of the response to GET /health, if there is one.
 pub fn health(port: u16) -> Option<String> {
-    let mut stream = Socket::connect(&port.into(), Protocol::Http1).ok()?;
+    let stream = Socket::connect(&port.into(), Protocol::Http1).ok()?;
     stream.stream().set_read_timeout(Some(Duration::from_secs(5))).ok()?;
-    write!(stream, "GET /health HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n\r\n").ok()?;
-    let mut response = String::new();
-    stream.read_to_string(&mut response).ok()?;
-    Some(response)
+    Some(Request::new("GET", "/health").close().send_on(stream, b"").ok()?.text())
 }

@@ -8,9 +8,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Output;
 
-use cluster::{Cluster, Setup, free_port, process, reference};
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use cluster::{Cluster, Process, Setup, WAIT_MAX, free_port, process, reference};
 use proto::etcdserverpb::{
     AuthEnableRequest, AuthRoleAddRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, PutRequest,
     RangeRequest,
@@ -257,7 +255,8 @@ fn loads_run_over_tls_with_a_client_certificate() {
     let peer = format!("http://127.0.0.1:{}", free_port());
     let metrics = free_port();
     let etcd = reference::balsa(Path::new(BENCHMARK));
-    let mut member = process::command(etcd)
+    let mut command = process::command(etcd);
+    command
         .arg("--data-dir")
         .arg(dir.path().join("data"))
         .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
@@ -266,18 +265,12 @@ fn loads_run_over_tls_with_a_client_certificate() {
         .args(["--listen-metrics-urls", &format!("http://127.0.0.1:{metrics}")])
         .args(["--cert-file", &certificate, "--key-file", &key])
         .args(["--trusted-ca-file", &ca, "--client-cert-auth"])
-        .stderr(std::process::Stdio::null())
-        .spawn()
-        .unwrap();
-    while !cluster::http_get(metrics, "/health").is_some_and(|body| body.contains("\"health\":\"true\"")) {
-        assert!(member.try_wait().unwrap().is_none(), "the member has ended");
-        std::thread::sleep(std::time::Duration::from_millis(20));
-    }
+        .stderr(std::process::Stdio::null());
+    let mut member = Process::spawn(&mut command).unwrap();
+    member.wait_healthy(metrics).unwrap();
     let line = format!("put --total=50 --clients=2 --cacert={ca} --cert={certificate} --key={key}");
     let with_certificate = run(Path::new(BENCHMARK), &line, &client);
     let without = run(Path::new(BENCHMARK), &format!("put --total=50 --cacert={ca}"), &client);
-    member.kill().unwrap();
-    member.wait().unwrap();
     assert!(text(&with_certificate.stdout).contains("Requests/sec:"), "{}", text(&with_certificate.stderr));
     assert_eq!(without.status.code(), Some(1), "{}", text(&without.stdout));
 }
@@ -349,11 +342,8 @@ fn kubernetes_stops_at_the_size_limit_and_deletes_its_keys() {
 fn kubernetes_deletes_its_keys_after_a_signal() {
     let (_dir, cluster) = start(1, &[]);
     let args = ["kubernetes", "--duration=5m", "--key-space-size=20", "--endpoints", &cluster.endpoints()];
-    let mut load = process::command(BENCHMARK).args(args).spawn().unwrap();
-    while count_keys(&cluster, 0) != Some(20) {
-        assert!(load.try_wait().unwrap().is_none(), "the load has ended");
-        std::thread::sleep(std::time::Duration::from_millis(20));
-    }
-    kill(Pid::from_raw(load.id() as i32), Signal::SIGINT).unwrap();
-    assert_eq!((load.wait().unwrap().code(), count_keys(&cluster, 0)), (Some(1), Some(0)));
+    let mut load = Process::spawn(process::command(BENCHMARK).args(args)).unwrap();
+    load.wait_until("the keys", WAIT_MAX, |_| count_keys(&cluster, 0) == Some(20)).unwrap();
+    load.signal("INT");
+    assert_eq!((load.wait_exit(WAIT_MAX).unwrap().code(), count_keys(&cluster, 0)), (Some(1), Some(0)));
 }

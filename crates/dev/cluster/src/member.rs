@@ -1,17 +1,12 @@
 //! Members as processes, and a cluster of them.
 
 use std::collections::HashSet;
-use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
-use std::process::{Child, ExitStatus, Stdio};
+use std::process::{ExitStatus, Stdio};
 use std::sync::{LazyLock, Mutex, PoisonError};
-use std::time::{Duration, Instant};
 
-use crate::{Links, process};
-
-/// Maximum time for a member to start or stop.
-const TIMEOUT: Duration = Duration::from_secs(60);
+use crate::{Links, Process, WAIT_MAX, http_get, log_tail, process};
 
 /// Configuration of a cluster.
 #[derive(Clone, Debug)]
@@ -50,7 +45,7 @@ pub struct Member {
     /// Port of the peer listener, to which the proxy connects.
     listen_port: u16,
     host: Option<Host>,
-    child: Option<Child>,
+    process: Option<Process>,
 }
 
 /// A running cluster. Dropping it kills all members.
@@ -114,7 +109,7 @@ impl Cluster {
                 program: program.clone(),
                 listen_port,
                 host: None,
-                child: None,
+                process: None,
                 name,
             });
         }
@@ -137,8 +132,6 @@ impl Cluster {
     pub fn spawn(&mut self, index: usize, state: &str) -> Result<(), String> {
         let member = &mut self.members[index];
         let client = member.url(member.client_port);
-        let open = std::fs::OpenOptions::new().create(true).append(true).open(&member.log);
-        let log = open.map_err(|e| format!("{}: {e}", member.log.display()))?;
         let mut command = match &member.host {
             Some(host) => {
                 let mut command = process::command("nsenter");
@@ -147,7 +140,7 @@ impl Cluster {
             }
             None => process::command(&member.program),
         };
-        let child = command
+        command
             .args(["--name", &member.name, "--data-dir"])
             .arg(&member.data_dir)
             .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
@@ -155,12 +148,8 @@ impl Cluster {
             .args(["--initial-advertise-peer-urls", &member.peer_url])
             .args(["--initial-cluster", &self.initial, "--initial-cluster-state", state])
             .args(&self.setup.flags)
-            .envs(self.variables.clone())
-            .stdout(Stdio::null())
-            .stderr(log)
-            .spawn()
-            .map_err(|e| format!("start {}: {e}", member.program.display()))?;
-        member.child = Some(child);
+            .envs(self.variables.clone());
+        member.process = Some(Process::spawn_logged(&mut command, &member.log)?);
         Ok(())
     }
 
@@ -208,8 +197,8 @@ impl Member {
 
     /// Returns the exit status, once, if the process has ended.
     pub fn take_exit(&mut self) -> Option<ExitStatus> {
-        let status = self.child.as_mut()?.try_wait().ok()??;
-        self.child = None;
+        let status = self.process.as_mut()?.exit_status()?;
+        self.process = None;
         Some(status)
     }
 
@@ -222,15 +211,12 @@ impl Member {
     /// Returns the process ID if the member is running.
     #[must_use]
     pub fn pid(&self) -> Option<u32> {
-        self.child.as_ref().map(Child::id)
+        self.process.as_ref().map(Process::pid)
     }
 
     /// Sends SIGKILL and waits for the process to end.
     pub fn kill(&mut self) {
-        if let Some(mut child) = self.child.take() {
-            let _ = child.kill();
-            let _ = child.wait();
-        }
+        self.process = None;
     }
 
     /// Sends SIGTERM and waits for the process to end.
@@ -238,18 +224,7 @@ impl Member {
     /// # Errors
     /// The process is still running after a minute. It is then killed.
     pub fn stop(&mut self) -> Result<(), String> {
-        self.signal("TERM");
-        let Some(mut child) = self.child.take() else { return Ok(()) };
-        let start = Instant::now();
-        while start.elapsed() < TIMEOUT {
-            if let Ok(Some(_)) = child.try_wait() {
-                return Ok(());
-            }
-            std::thread::sleep(Duration::from_millis(10));
-        }
-        let _ = child.kill();
-        let _ = child.wait();
-        Err(format!("{} did not stop\n{}", self.name, self.log_tail()))
+        self.process.take().map_or(Ok(()), |mut process| process.stop(WAIT_MAX).map(drop))
     }
 
     /// Sends SIGSTOP. Connections stay open.
@@ -263,8 +238,8 @@ impl Member {
     }
 
     fn signal(&self, name: &str) {
-        if let Some(pid) = self.pid() {
-            process::signal(pid, name);
+        if let Some(process) = &self.process {
+            process.signal(name);
         }
     }
 
@@ -273,32 +248,14 @@ impl Member {
     /// # Errors
     /// The member is not healthy after a minute, or its process has ended.
     pub fn wait_healthy(&mut self) -> Result<(), String> {
-        let start = Instant::now();
-        while start.elapsed() < TIMEOUT {
-            let healthy = http_get(self.client_port, "/health");
-            if healthy.is_some_and(|body| body.contains("\"health\":\"true\"")) {
-                return Ok(());
-            }
-            if let Some(Ok(Some(status))) = self.child.as_mut().map(Child::try_wait) {
-                return Err(format!("{} ended with {status}\n{}", self.name, self.log_tail()));
-            }
-            std::thread::sleep(Duration::from_millis(20));
-        }
-        Err(format!("{} is not healthy\n{}", self.name, self.log_tail()))
+        let process = self.process.as_mut().ok_or_else(|| format!("{} is not running", self.name))?;
+        process.wait_healthy(self.client_port)
     }
 
     /// Returns the last lines of the log.
     #[must_use]
     pub fn log_tail(&self) -> String {
-        let text = std::fs::read_to_string(&self.log).unwrap_or_default();
-        let lines: Vec<&str> = text.lines().collect();
-        lines[lines.len().saturating_sub(15)..].join("\n")
-    }
-}
-
-impl Drop for Member {
-    fn drop(&mut self) {
-        self.kill();
+        log_tail(&self.log)
     }
 }
 
@@ -331,30 +288,31 @@ pub fn free_port() -> u16 {
     0
 }
 
-/// Sends a GET request on loopback and returns the body, or `None` if the server closes the connection without a
-/// response, or does not respond within two seconds.
+/// Returns names and values of the flags for the data directory and the loopback ports of a single member.
 #[must_use]
-pub fn http_get(port: u16, path: &str) -> Option<String> {
-    let timeout = Duration::from_secs(2);
-    let mut socket = TcpStream::connect_timeout(&loopback_addr(port), timeout).ok()?;
-    socket.set_read_timeout(Some(timeout)).ok()?;
-    // Go etcd may keep the connection open if the request arrives in several parts.
-    let request = format!("GET {path} HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n\r\n");
-    socket.write_all(request.as_bytes()).ok()?;
-    // Go etcd 3.7 does not always close the connection, so the length has to be known.
-    let (mut response, mut length) = (BufReader::new(socket), None);
-    loop {
-        let mut line = String::new();
-        response.read_line(&mut line).ok().filter(|&read| read > 0)?;
-        match line.trim_end().to_ascii_lowercase().split_once(':') {
-            Some(("content-length", value)) => length = value.trim().parse::<u64>().ok(),
-            None if line.len() <= 2 => break,
-            _ => {}
-        }
-    }
-    let mut body = String::new();
-    response.take(length.unwrap_or(u64::MAX)).read_to_string(&mut body).ok()?;
-    Some(body)
+pub fn location_flags(data_dir: &Path, client: u16, peer: u16) -> Vec<(&'static str, String)> {
+    let url = |port| format!("http://127.0.0.1:{port}");
+    vec![
+        ("data-dir", data_dir.display().to_string()),
+        ("listen-client-urls", url(client)),
+        ("advertise-client-urls", url(client)),
+        ("listen-peer-urls", url(peer)),
+        ("initial-advertise-peer-urls", url(peer)),
+        ("initial-cluster", format!("default={}", url(peer))),
+    ]
+}
+
+/// Starts a single member that prints only errors, and waits until it is healthy. Also returns its client port.
+///
+/// # Errors
+/// The member does not become healthy.
+pub fn start_single(program: &Path, data_dir: &Path, flags: &[&str]) -> Result<(Process, u16), String> {
+    let (mut command, port) = (process::command(program), free_port());
+    let location = location_flags(data_dir, port, free_port());
+    command.args(location.iter().map(|(name, value)| format!("--{name}={value}")));
+    let mut process = Process::spawn(command.arg("--log-level=error").args(flags).stdout(Stdio::null()))?;
+    process.wait_healthy(port)?;
+    Ok((process, port))
 }
 
 impl Setup {

@@ -1,20 +1,11 @@
 //! Continuous backups of real clusters.
 
 use std::path::Path;
-use std::time::{Duration, Instant};
 
-use cluster::{Cluster, Setup, http_get};
+use cluster::{Cluster, Setup, eventually, http_get};
 use serde_json::Value;
 
 use super::fixture::{balsa, ctl, etcdutl, fill, hashes, reference_or_skip, run, try_run};
-
-pub fn eventually(what: &str, mut is_true: impl FnMut() -> bool) {
-    let start = Instant::now();
-    while !is_true() {
-        assert!(start.elapsed() < Duration::from_secs(60), "timeout: {what}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
-}
 
 pub fn url(dir: &Path) -> String {
     format!("file://{}/backup", dir.display())

@@ -3,9 +3,10 @@
 use std::fs;
 use std::path::Path;
 
+use cluster::eventually;
 use cluster::{Cluster, Setup};
 
-use super::backup::{eventually, health, prepare, start, timelines, tool, try_tool, url, wait_shipped};
+use super::backup::{health, prepare, start, timelines, tool, try_tool, url, wait_shipped};
 use super::fixture::{balsa, ctl, run, try_run};
 
 fn wait_logged(cluster: &Cluster, member: usize, text: &str) {

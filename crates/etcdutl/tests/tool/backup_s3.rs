@@ -3,29 +3,21 @@
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
 use std::path::Path;
-use std::process::{Child, Stdio};
+use std::process::Stdio;
 
 use backup::Objects;
-use cluster::{free_port, process, skip};
+use cluster::{Process, eventually, free_port, process, skip};
 use objects::{Environment, Remote};
 
-use super::backup::{eventually, health, start, wait_shipped};
+use super::backup::{health, start, wait_shipped};
 use super::fixture::{ctl, etcdutl, run};
 
 const URL: &str = "s3://bucket/a prefix/";
 const ID: &str = "test-access-id";
 const SECRET: &str = "test-secret-key";
 
-struct Minio(Child);
-
-impl Drop for Minio {
-    fn drop(&mut self) {
-        let _ = (self.0.kill(), self.0.wait());
-    }
-}
-
 /// Starts MinIO with TLS and one bucket. Its certificate is `dir/public.crt`.
-fn minio(dir: &Path, address: &str) -> Option<Minio> {
+fn minio(dir: &Path, address: &str) -> Option<Process> {
     if !process::is_installed("minio") || !process::is_installed("openssl") {
         skip::missing("openssl or minio is not installed (micromamba install -c conda-forge minio-server)");
         return None;
@@ -38,7 +30,7 @@ fn minio(dir: &Path, address: &str) -> Option<Minio> {
     command.args(["server", "--quiet", "--certs-dir=.", "--address", address, "minio"]).current_dir(dir);
     command.envs([("MINIO_ROOT_USER", ID), ("MINIO_ROOT_PASSWORD", SECRET)]).env("HOME", dir);
     command.envs(["MINIO_UPDATE", "MINIO_BROWSER", "MINIO_CALLHOME_ENABLE"].map(|name| (name, "off")));
-    Some(Minio(command.stdout(Stdio::null()).spawn().unwrap()))
+    Some(Process::spawn(command.stdout(Stdio::null())).unwrap())
 }
 
 fn variables(endpoint: &str) -> Vec<(&str, &str)> {
@@ -66,11 +58,11 @@ fn minio_holds_a_backup_and_its_outage_blocks_neither_writes_nor_a_stop() {
 
     let mut cluster = start(dir, 1, &variables);
     wait_shipped(&cluster);
-    process::signal(minio.0.id(), "STOP");
+    minio.signal("STOP");
     ctl(&cluster, &["put", "during", "outage"]);
     eventually("the lag grows", || health(&cluster, 0)["lag_seconds"].as_f64() > Some(0.3));
     cluster.members[0].stop().unwrap();
-    process::signal(minio.0.id(), "CONT");
+    minio.signal("CONT");
     cluster.restart(0).unwrap();
     wait_shipped(&cluster);
     for (name, expected) in [("verify", "no problems found\n"), ("log", "revision 2 put \"during\"\n")] {

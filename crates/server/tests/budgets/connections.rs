@@ -442,11 +442,8 @@ async fn incomplete_messages_to_the_peer_port_are_limited_to_half_a_gibibyte() {
         etcd_client::Client::connect([member.ports.endpoint()], None).await.expect("an endpoint");
     let status = client.status().await.expect("a status");
     let cluster = status.header().expect("a header").cluster_id();
-    let head = format!(
-        "POST /raft HTTP/1.1\r\nHost: x\r\nX-Server-From: abc\r\nX-Server-Version: 3.7.0\r\n\
-         X-Min-Cluster-Version: 3.0.0\r\nX-Etcd-Cluster-ID: {cluster:x}\r\nContent-Length: {}\r\n\r\n",
-        LEN + 1
-    );
+    let head =
+        cluster::http::Request::new("POST", "/raft").peer(&format!("{cluster:x}"), "abc").head(Some(LEN + 1));
     let (before, body) = (memory_mb(&member), vec![0; LEN]);
     let mut open = Vec::new();
     for _ in 0..6 {

@@ -282,11 +282,8 @@ fn snapshot_head(member: u64) -> Vec<u8> {
 /// Starts to send a snapshot, except for the last `missing` bytes. Returns the response if `missing` is 0.
 fn upload(server: &Server, cluster: u64, head: &[u8], missing: usize) -> (TcpStream, String) {
     let mut socket = TcpStream::connect(("127.0.0.1", server.ports.peer)).expect("the peer port");
-    let http_head = format!(
-        "POST /raft/snapshot HTTP/1.1\r\nHost: x\r\nConnection: close\r\nX-Server-From: abc\r\nX-Server-Version: 3.7.0\r\n\
-         X-Min-Cluster-Version: 3.0.0\r\nX-Etcd-Cluster-ID: {cluster:x}\r\nContent-Length: {}\r\n\r\n",
-        head.len() + missing
-    );
+    let request = cluster::http::Request::new("POST", "/raft/snapshot").peer(&format!("{cluster:x}"), "abc");
+    let http_head = request.close().head(Some(head.len() + missing));
     // If the upload is refused, the connection may be closed before all is sent.
     let _ = socket.write_all(&[http_head.as_bytes(), head].concat());
     let mut response = String::new();

@@ -1,9 +1,8 @@
 //! `/health?detailed=true`, on healthy members and on members in trouble.
 
-use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::time::Duration;
 
+use cluster::http::Request;
 use cluster::skip;
 use serde_json::{Value, json};
 
@@ -15,13 +14,8 @@ use crate::harness::{balsa, free_port, http_get};
 
 /// Returns the head and the body of a response.
 fn get(port: u16, path: &str) -> (String, String) {
-    let mut socket = TcpStream::connect(("127.0.0.1", port)).expect("a connection");
-    socket.set_read_timeout(Some(Duration::from_secs(30))).expect("a timeout");
-    write!(socket, "GET {path} HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n\r\n").expect("a request");
-    let mut response = String::new();
-    socket.read_to_string(&mut response).expect("a response");
-    let (head, body) = response.split_once("\r\n\r\n").expect("a head");
-    (head.to_owned(), body.to_owned())
+    let response = Request::new("GET", path).send(port, b"").expect("a response");
+    (response.head.clone(), response.text())
 }
 
 /// Returns the detailed page, and checks that its status code and text agree with its field `health`.

@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Stdio;
 
 use cluster::{process, skip};
 
@@ -43,12 +42,11 @@ impl Host {
 
     fn spawn(&self, binary: &Path, name: &str, flags: &str) -> Member {
         let data_dir = self.dir.path().join(format!("{name}.etcd"));
-        let log = data_dir.with_extension("log");
+        fs::write(data_dir.with_extension("log"), "").expect("an empty log");
         let mut command = self.namespace.enter(binary);
         command.args(["--name", name, "--heartbeat-interval=30", "--election-timeout=300", "--data-dir"]);
         command.arg(&data_dir).args(flags.split_whitespace()).env("RUST_MIN_STACK", STACK_BYTES.to_string());
-        let child = command.stdout(Stdio::null()).stderr(fs::File::create(&log).expect("a file")).spawn();
-        Member { child: child.expect("a process"), ports: Ports { client: 0, peer: 0 }, data_dir, log }
+        Member::run(&mut command, &data_dir, Ports { client: 0, peer: 0 })
     }
 
     /// Repeats a command until it succeeds, and returns its output.

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use crate::harness::server::{Server, eventually};
 use crate::harness::{Ports, WAIT_MAX, free_port, http_get};
+use cluster::http;
 use raft::{ConfState, Index, MemberId, Message, MessageKind, Snapshot, Term};
 
 struct Request<'a> {
@@ -18,27 +19,14 @@ struct Request<'a> {
 
 /// Sends a request. Returns head and body of the response.
 fn send_request(server: &Server, request: &Request<'_>) -> (String, String) {
-    let mut stream = TcpStream::connect(("127.0.0.1", server.ports.peer)).expect("the peer port");
-    stream.set_read_timeout(Some(WAIT_MAX)).expect("a timeout");
     let Request { method, path, headers, body } = request;
-    let mut head = format!("{method} {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n");
-    for (name, value) in headers {
-        head += &format!("{name}: {value}\r\n");
-    }
-    head += &format!("Content-Length: {}\r\n\r\n", body.len());
-    stream.write_all(head.as_bytes()).and_then(|()| stream.write_all(body)).expect("request sent");
-    let mut response = Vec::new();
-    stream.read_to_end(&mut response).expect("a response");
-    let text = String::from_utf8_lossy(&response).into_owned();
-    let (head, body) = text.split_once("\r\n\r\n").unwrap_or_else(|| panic!("{text}"));
-    (head.to_lowercase(), body.to_owned())
+    let request = http::Request::new(method, path).headers(headers);
+    let response = request.send(server.ports.peer, body).expect("a response");
+    (response.head.trim_end().to_lowercase(), response.text())
 }
 
 fn cluster_id(server: &Server) -> String {
-    let (head, _) =
-        send_request(server, &Request { method: "GET", path: "/members", headers: vec![], body: b"" });
-    let line = head.lines().find_map(|line| line.strip_prefix("x-etcd-cluster-id: "));
-    line.expect("the cluster's id").to_owned()
+    http::cluster_id(server.ports.peer).expect("the cluster's id")
 }
 
 fn peer_headers(cluster_id: &str) -> Vec<(&'static str, String)> {
@@ -109,9 +97,8 @@ fn stalled_message_is_aborted_and_slow_one_is_not() {
     let send = |pieces: usize| {
         let mut stream = TcpStream::connect(("127.0.0.1", server.ports.peer)).expect("the peer port");
         stream.set_read_timeout(Some(Duration::from_secs(60))).expect("a timeout");
-        let mut head = format!("POST /raft HTTP/1.1\r\nHost: x\r\nContent-Length: {BODY_BYTES}\r\n");
-        peer_headers(&cluster).iter().for_each(|(name, value)| head += &format!("{name}: {value}\r\n"));
-        stream.write_all(format!("{head}\r\n").as_bytes()).expect("request sent");
+        let request = http::Request::new("POST", "/raft").headers(&peer_headers(&cluster));
+        stream.write_all(request.head(Some(BODY_BYTES)).as_bytes()).expect("request sent");
         let mut sent = Instant::now();
         for _ in 0..pieces {
             std::thread::sleep(Duration::from_millis(500));
@@ -289,10 +276,7 @@ fn snapshot_of_a_sender_that_disconnects_is_counted_as_failed() {
     let server = Server::start(&dir.path().join("m"), &[]);
     let message = wal::codec::encode_message(&snapshot_for(member_id(&server)));
     let body = [&(message.len() as u64).to_be_bytes()[..], &message, &[7; 20_000]].concat();
-    let mut head = "POST /raft/snapshot HTTP/1.1\r\nHost: x\r\n".to_owned();
-    peer_headers(&cluster_id(&server))
-        .iter()
-        .for_each(|(name, value)| head += &format!("{name}: {value}\r\n"));
+    let request = http::Request::new("POST", "/raft/snapshot").headers(&peer_headers(&cluster_id(&server)));
     let metric = |name: &str| {
         let page = http_get(server.ports.client, "/metrics").unwrap_or_default();
         let line =
@@ -302,7 +286,7 @@ fn snapshot_of_a_sender_that_disconnects_is_counted_as_failed() {
     // The sender disconnects before the end of the body, then while the member checks the complete database.
     for (failures, missing) in [(1, 1), (2, 0)] {
         let mut stream = TcpStream::connect(("127.0.0.1", server.ports.peer)).expect("the peer port");
-        write!(stream, "{head}Content-Length: {}\r\n\r\n", body.len()).expect("the head");
+        stream.write_all(request.head(Some(body.len())).as_bytes()).expect("the head");
         stream.write_all(&body[..body.len() - 1]).expect("the body");
         eventually("the transfer starts", || metric("inflights_total") == Some(1));
         stream.write_all(&body[body.len() - 1 + missing..]).expect("the last byte");
@@ -340,11 +324,8 @@ fn snapshot_that_exceeds_the_free_space_is_refused_before_it_is_sent() {
     let message = wal::codec::encode_message(&snapshot_for(member_id(&server)));
     let mut stream = TcpStream::connect(("127.0.0.1", server.ports.peer)).expect("the peer port");
     stream.set_read_timeout(Some(WAIT_MAX)).expect("a timeout");
-    let mut head = "POST /raft/snapshot HTTP/1.1\r\nHost: x\r\nConnection: close\r\n".to_owned();
-    for (name, value) in peer_headers(&cluster_id(&server)) {
-        head += &format!("{name}: {value}\r\n");
-    }
-    head += &format!("Content-Length: {}\r\n\r\n", 1_u64 << 60);
+    let request = http::Request::new("POST", "/raft/snapshot").headers(&peer_headers(&cluster_id(&server)));
+    let head = request.close().head(Some(1 << 60));
     let partial_request =
         [head.as_bytes(), &(message.len() as u64).to_be_bytes(), &message, &[7; 1000]].concat();
     stream.write_all(&partial_request).expect("request sent");

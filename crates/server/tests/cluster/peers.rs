@@ -1,13 +1,14 @@
 //! Attacks through the peer port by a client that knows the cluster id, and members that stop or restart during
 //! requests. The cluster must keep its leader and its data.
 
-use std::io::{Read, Write};
+use std::io::Write;
 use std::net::{Ipv4Addr, SocketAddrV4, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::harness::cluster::Cluster;
 use crate::harness::{WAIT_MAX, long_tests_enabled};
+use cluster::http::{self, Request, Response};
 use etcd_client::{Client, LeaseGrantOptions, LockOptions};
 use raft::{Index, MemberId, Message, MessageKind, Term};
 use rustix::net::{AddressFamily, SocketType};
@@ -24,39 +25,27 @@ struct Target {
 impl Target {
     fn new(cluster: &Cluster, at: usize) -> Target {
         let port = cluster.nodes[at].ports.peer;
-        let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("a peer port");
-        stream
-            .write_all(b"GET /members HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
-            .expect("request sent");
-        let mut response = String::new();
-        stream.read_to_string(&mut response).expect("a response");
-        let response = response.to_lowercase();
-        let cluster_id = response.lines().find_map(|line| line.strip_prefix("x-etcd-cluster-id: "));
-        let cluster_id = cluster_id.unwrap_or_else(|| panic!("{response}")).to_owned();
+        let cluster_id = http::cluster_id(port).expect("the cluster's id");
         Target { port, from: Ipv4Addr::LOCALHOST, id: cluster.member_id(at), cluster_id }
     }
 
     /// Sends a request in the name of the member `from`.
-    fn send_request(&self, request: &str, from: &str, body: &[u8]) -> std::io::Result<TcpStream> {
+    fn send_request(&self, request: Request, from: &str, body: &[u8]) -> std::io::Result<TcpStream> {
         let socket = rustix::net::socket(AddressFamily::INET, SocketType::STREAM, None)?;
         rustix::net::bind(&socket, &SocketAddrV4::new(self.from, 0))?;
         rustix::net::connect(&socket, &SocketAddrV4::new(Ipv4Addr::LOCALHOST, self.port))?;
         let mut stream = TcpStream::from(socket);
         stream.set_read_timeout(Some(WAIT_MAX))?;
-        let (id, cluster, length) = (&self.id, &self.cluster_id, body.len());
-        let head = format!(
-            "{request} HTTP/1.1\r\nHost: x\r\nX-Server-From: {from}\r\nX-Server-Version: 3.7.1\r\n\
-             X-Min-Cluster-Version: 3.0.0\r\nX-Etcd-Cluster-ID: {cluster}\r\nX-Raft-To: {id}\r\n\
-             Content-Length: {length}\r\n\r\n"
-        );
-        stream.write_all(&[head.as_bytes(), body].concat())?;
+        let request = request.peer(&self.cluster_id, from).headers(&[("X-Raft-To", &self.id)]);
+        stream.write_all(&request.encode(body))?;
         Ok(stream)
     }
 
     /// Opens both kinds of streams in the name of the member `name`.
     fn dial_streams(&self, name: &str) -> [TcpStream; 2] {
         ["msgapp", "message"].map(|kind| {
-            self.send_request(&format!("GET /raft/stream/{kind}/{name}"), name, b"").expect("a stream")
+            self.send_request(Request::new("GET", &format!("/raft/stream/{kind}/{name}")), name, b"")
+                .expect("a stream")
         })
     }
 
@@ -64,10 +53,9 @@ impl Target {
     fn send(&self, message: Message) {
         let message = Message { to: parse_id(&self.id), ..message };
         let body = wal::codec::encode_message(&message);
-        let mut stream = self.send_request("POST /raft", &message.from.to_string(), &body).expect("sent");
-        let mut status = [0; 12];
-        stream.read_exact(&mut status).expect("a response");
-        assert_eq!(&status, b"HTTP/1.1 204");
+        let stream =
+            self.send_request(Request::new("POST", "/raft"), &message.from.to_string(), &body).expect("sent");
+        assert_eq!(Response::read(stream).expect("a response").status, 204);
     }
 }
 

@@ -1,11 +1,12 @@
 //! Members find damage in their databases by comparing them, and repair it with `--auto-repair`.
 
-use std::io::{Read, Write};
+use std::io::Read;
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use backend::{Backend, Bucket, schema::meta};
+use cluster::http::Request;
 use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
 use serde_json::Value;
 
@@ -294,17 +295,10 @@ fn only_members_of_the_cluster_get_a_copy() {
     let cluster = Cluster::start_balsa(2, &[]);
     let response: Value = serde_json::from_str(&cluster.ctl(0, &["get", "key", "-w", "json"])).unwrap();
     let (id, member) = (response["header"]["cluster_id"].as_u64().unwrap(), cluster.member_id(1));
-    for (id, from, status) in [(id ^ 1, &*member, " 412 "), (id, "abc", " 403 "), (id, &member, " 409 ")] {
-        let mut socket = std::net::TcpStream::connect(("127.0.0.1", cluster.nodes[0].ports.peer)).unwrap();
-        let headers =
-            format!("X-Server-Version: 3.7.1\r\nX-Etcd-Cluster-ID: {id:x}\r\nX-Server-From: {from}");
-        write!(
-            socket,
-            "POST /balsa/data/1/copy/1 HTTP/1.1\r\nHost: m0\r\nConnection: close\r\n{headers}\r\n\r\n"
-        )
-        .unwrap();
-        let response = std::io::read_to_string(socket).unwrap();
-        assert!(response.contains(status), "{response}");
+    for (id, from, status) in [(id ^ 1, &*member, 412), (id, "abc", 403), (id, &member, 409)] {
+        let request = Request::new("POST", "/balsa/data/1/copy/1").peer(&format!("{id:x}"), from);
+        let response = request.send(cluster.nodes[0].ports.peer, b"").unwrap();
+        assert_eq!(response.status, status, "{}", response.text());
     }
 }
 

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use cluster::http::Request;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -109,9 +110,8 @@ async fn open_connections_of_a_revoked_certificate_are_closed_on_every_port() {
     let member = Member::start(&balsa(), &dir.path().join("data"), ports, &flags);
     let log = || std::fs::read_to_string(&member.log).unwrap_or_default();
 
-    let get = b"GET /version HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n";
-    let watch = b"POST /v3/watch HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: 33\r\n\r\n\
-                  {\"create_request\":{\"key\":\"aw==\"}}";
+    let get = &Request::new("GET", "/version").encode(b"")[..];
+    let watch = &Request::new("POST", "/v3/watch").encode(br#"{"create_request":{"key":"aw=="}}"#)[..];
     let preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
     let mut revoked = Vec::new();
     for (port, request) in

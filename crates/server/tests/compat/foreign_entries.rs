@@ -5,17 +5,15 @@ use crate::harness::server::{Server, eventually};
 use crate::harness::{Ports, long_tests_enabled};
 use crate::mutate::{Change, groups, mutate_message, nested_txn, put_bytes};
 use bytes::Bytes;
+use cluster::http;
 use prost::Message as _;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request as Op;
 use proto::{membershippb as mpb, raftpb};
 use raft::{Entry, EntryKind, HardState, Index, MemberId};
 use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
-use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 fn internal(request: pb::InternalRaftRequest) -> Vec<u8> {
     let header = Some(pb::RequestHeader { id: 1 << 50, ..Default::default() });
@@ -238,26 +236,10 @@ fn forward(cluster: &Cluster, ids: &[u64], (from, to): (usize, usize), entries: 
     };
     let body = message.encode_to_vec();
     let port = cluster.nodes[to].ports.peer;
-    let send = |head: String, body: &[u8]| {
-        let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("the peer port");
-        stream.set_read_timeout(Some(Duration::from_secs(20))).expect("a timeout");
-        stream.write_all(head.as_bytes()).and_then(|()| stream.write_all(body)).expect("request sent");
-        let mut response = String::new();
-        stream.read_to_string(&mut response).expect("a response");
-        response
-    };
-    let head = "GET /members HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n".to_owned();
-    let response = send(head, b"").to_lowercase();
-    let cluster_id =
-        response.lines().find_map(|line| line.strip_prefix("x-etcd-cluster-id: ")).expect("an id").to_owned();
-    let head = format!(
-        "POST /raft HTTP/1.1\r\nHost: x\r\nConnection: close\r\nX-Server-From: {:x}\r\nX-Server-Version: 3.7.1\r\n\
-         X-Min-Cluster-Version: 3.0.0\r\nX-Etcd-Cluster-ID: {cluster_id}\r\nContent-Length: {}\r\n\r\n",
-        ids[from],
-        body.len()
-    );
-    let response = send(head, &body);
-    assert!(response.starts_with("HTTP/1.1 204 "), "{response}");
+    let cluster_id = http::cluster_id(port).expect("an id");
+    let request = http::Request::new("POST", "/raft").peer(&cluster_id, &format!("{:x}", ids[from]));
+    let response = request.send(port, &body).expect("a response");
+    assert_eq!(response.status, 204, "{}", response.text());
 }
 
 #[test]

@@ -1,9 +1,7 @@
 //! Starts with combinations of databases, logs and snapshot files that result from backups, restores and moved
 //! directories. Balsa must start if Go etcd does, and otherwise refuse with an error. With `BALSA_LONG=1`, the results
 //! are compared with Go etcd.
-use crate::harness::{
-    Member, Ports, Reference, WAIT_MAX, balsa, http_get, long_tests_enabled, reference_or_skip, run,
-};
+use crate::harness::{Member, Ports, Reference, WAIT_MAX, balsa, long_tests_enabled, reference_or_skip, run};
 use etcd_client::{Client, GetOptions};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -195,7 +193,7 @@ fn copy_database(fixture: &Fixture, from: &str, to: &Path) {
 fn becomes_healthy(member: &mut Member, timeout: Duration) -> bool {
     let start = Instant::now();
     while start.elapsed() < timeout && !member.has_exited() {
-        if http_get(member.ports.client, "/health").is_some_and(|body| body.contains("\"health\":\"true\"")) {
+        if cluster::http::is_healthy(member.ports.client) {
             return true;
         }
         std::thread::sleep(Duration::from_millis(10));

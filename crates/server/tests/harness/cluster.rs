@@ -1,6 +1,5 @@
 //! Clusters of real processes of Balsa or Go etcd on loopback.
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -8,7 +7,7 @@ use cluster::{Links, process, skip};
 
 use super::namespace::Namespace;
 use super::small_disk::SmallDisk;
-use super::{CommandOutput, Member, Ports, balsa, etcdctl, free_port, http_get, run};
+use super::{CommandOutput, EXIT_MAX, Member, Ports, balsa, etcdctl, free_port, http_get, or_fail, run};
 
 /// A member, running or stopped. Its settings can be changed while it is stopped.
 pub struct Node {
@@ -120,8 +119,6 @@ impl Cluster {
     pub fn spawn(&mut self, at: usize) {
         let initial = self.initial();
         let node = &mut self.nodes[at];
-        let log = node.data_dir.with_extension("log");
-        let file = std::fs::OpenOptions::new().create(true).append(true).open(&log).expect("log file");
         let url = |port| format!("http://127.0.0.1:{port}");
         let scheme = node.peer_scheme;
         let peer_url = |port| format!("{scheme}://127.0.0.1:{port}");
@@ -131,17 +128,15 @@ impl Cluster {
             None => process::command(&node.binary),
         };
         if let Some(path) = &node.config_file {
-            let child = command.arg("--config-file").arg(path).stdout(Stdio::null()).stderr(file).spawn();
-            let child = child.unwrap_or_else(|e| panic!("start {}: {e}", node.binary.display()));
-            let (ports, data_dir) = (node.ports, node.data_dir.clone());
-            node.member = Some(Member { child, ports, data_dir, log });
+            node.member =
+                Some(Member::run(command.arg("--config-file").arg(path), &node.data_dir, node.ports));
             return;
         }
         // Members that use a discovery service do not need `--initial-cluster`.
         let uses_discovery = node.flags.iter().any(|flag| flag.starts_with("--discovery-"));
         let initial_cluster_args =
             if uses_discovery { Vec::new() } else { vec!["--initial-cluster", &initial] };
-        let child = command
+        command
             .arg("--data-dir")
             .arg(&node.data_dir)
             .args(["--name", &node.name])
@@ -151,13 +146,8 @@ impl Cluster {
             .args(["--listen-peer-urls", &peer_url(node.ports.peer)])
             .args(["--initial-advertise-peer-urls", &peer_url(node.peer_port)])
             .args(&node.flags)
-            .args(&node.tls_flags)
-            .stdout(Stdio::null())
-            .stderr(file)
-            .spawn()
-            .unwrap_or_else(|e| panic!("start {}: {e}", node.binary.display()));
-        let (ports, data_dir) = (node.ports, node.data_dir.clone());
-        node.member = Some(Member { child, ports, data_dir, log });
+            .args(&node.tls_flags);
+        node.member = Some(Member::run(&mut command, &node.data_dir, node.ports));
     }
 
     /// Waits until a member is healthy.
@@ -183,26 +173,19 @@ impl Cluster {
 
     /// Returns whether a member is running.
     pub fn is_running(&mut self, at: usize) -> bool {
-        self.nodes[at].member.as_mut().is_some_and(|member| matches!(member.child.try_wait(), Ok(None)))
+        self.nodes[at].member.as_mut().is_some_and(|member| !member.has_exited())
     }
 
     /// Waits until a member exits by itself. Returns its exit code.
     pub fn wait_exit(&mut self, at: usize) -> Option<i32> {
         let mut member = self.nodes[at].member.take().expect("a running member");
-        let start = Instant::now();
-        loop {
-            if let Ok(Some(status)) = member.child.try_wait() {
-                return status.code();
-            }
-            assert!(start.elapsed() < Duration::from_secs(30), "still running\n{}", member.log_tail());
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        or_fail(member.process.wait_exit(EXIT_MAX)).code()
     }
 
     /// Sends a signal to a member.
     pub fn signal(&self, at: usize, name: &str) {
         let member = self.nodes[at].member.as_ref().expect("a running member");
-        process::signal(member.pid(), name.trim_start_matches('-'));
+        member.process.signal(name.trim_start_matches('-'));
     }
 
     /// Waits until there is a leader, and returns its number.
@@ -371,11 +354,7 @@ impl Cluster {
 
     /// Returns the last lines of all logs.
     pub fn logs(&self) -> String {
-        let tail = |at: usize| {
-            let log = self.log(at);
-            let lines: Vec<&str> = log.lines().collect();
-            format!("{}:\n{}", self.nodes[at].name, lines[lines.len().saturating_sub(15)..].join("\n"))
-        };
-        (0..self.nodes.len()).map(tail).collect::<Vec<_>>().join("\n")
+        let tail = |node: &Node| cluster::log_tail(&node.data_dir.with_extension("log"));
+        Vec::from_iter(self.nodes.iter().map(|node| format!("{}:\n{}", node.name, tail(node)))).join("\n")
     }
 }

@@ -78,13 +78,8 @@ impl Endpoint {
                 sender.send_request(request.body(()).expect("a request"), false).expect("a stream");
             Protocol::Http2 { request, head, body: None }
         } else {
-            let mut head = format!("{method} {path} HTTP/1.1\r\n");
-            if !headers.iter().any(|(name, _)| *name == "Host") {
-                head += "Host: 127.0.0.1\r\n";
-            }
-            head.extend(headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")));
-            head += &len.map_or("Transfer-Encoding: chunked".into(), |len| format!("Content-Length: {len}"));
-            socket.write_all(format!("{head}\r\n\r\n").as_bytes()).await.expect("a connection");
+            let head = cluster::http::Request::new(method, path).headers(headers).head(len);
+            socket.write_all(head.as_bytes()).await.expect("a connection");
             Protocol::Http1(Http1 { socket, received: BytesMut::new(), has_ended: method == "HEAD" })
         };
         Exchange { protocol, head: None, unread: BytesMut::new() }

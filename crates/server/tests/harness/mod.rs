@@ -8,7 +8,6 @@ pub mod http;
 pub mod latency_probe;
 pub mod load;
 pub mod name_server;
-pub mod namespace;
 pub mod pki;
 pub mod replace;
 pub mod server;
@@ -16,14 +15,19 @@ pub mod small_disk;
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Stdio};
+use std::process::Command;
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
-use ::cluster::process;
+use ::cluster::{Process, process};
 
-/// Limit of a wait for something that must happen. Only a hang exceeds it, also on a slow machine.
-pub const WAIT_MAX: Duration = Duration::from_secs(60);
+/// Time within which a member must end.
+const EXIT_MAX: Duration = Duration::from_secs(30);
+
+/// Like `unwrap`, but keeps the lines of the log in the error readable.
+pub fn or_fail<T>(result: Result<T, String>) -> T {
+    result.unwrap_or_else(|error| panic!("{error}"))
+}
 
 /// Returns the path of Balsa's server. The variable `BALSA_ETCD` selects another build, for example a release build.
 pub fn balsa() -> PathBuf {
@@ -44,7 +48,7 @@ pub fn long_tests_enabled() -> bool {
 }
 
 pub use ::cluster::reference::Reference;
-pub use ::cluster::{free_port, http_get};
+pub use ::cluster::{WAIT_MAX, free_port, http_get, namespace};
 
 /// Returns the Go etcd to compare with: the one that `ETCD_GO` names, or 3.5.1. If there is none, reports that the
 /// comparison is skipped.
@@ -84,7 +88,7 @@ impl Ports {
 
 /// A running etcd process. It is killed when this is dropped.
 pub struct Member {
-    pub child: Child,
+    process: Process,
     pub ports: Ports,
     pub data_dir: PathBuf,
     pub log: PathBuf,
@@ -110,47 +114,27 @@ impl Member {
         ports: Ports,
         more: &[impl AsRef<std::ffi::OsStr>],
     ) -> Member {
+        let location = server::Invocation::flags(&server::location_flags(data_dir, ports));
+        Member::run(process::command(binary).args(location.args).args(more), data_dir, ports)
+    }
+
+    /// Starts a command without waiting. `data_dir` and `ports` must be those that it contains.
+    pub fn run(command: &mut Command, data_dir: &Path, ports: Ports) -> Member {
         let log = data_dir.with_extension("log");
-        let file = std::fs::OpenOptions::new().create(true).append(true).open(&log).expect("log file");
-        let client = format!("http://127.0.0.1:{}", ports.client);
-        let peer = format!("http://127.0.0.1:{}", ports.peer);
-        let child = process::command(binary)
-            .arg("--data-dir")
-            .arg(data_dir)
-            .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
-            .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
-            .args(["--initial-cluster", &format!("default={peer}")])
-            .args(more)
-            .stdout(Stdio::null())
-            .stderr(file)
-            .spawn()
-            .unwrap_or_else(|e| panic!("start {}: {e}", binary.display()));
-        Member { child, ports, data_dir: data_dir.to_path_buf(), log }
+        let process = or_fail(Process::spawn_logged(command, &log));
+        Member { process, ports, data_dir: data_dir.to_path_buf(), log }
     }
 
     pub fn wait_healthy(&mut self) {
-        let start = Instant::now();
-        loop {
-            if http_get(self.ports.client, "/health").is_some_and(|body| body.contains("\"health\":\"true\""))
-            {
-                return;
-            }
-            if let Ok(Some(status)) = self.child.try_wait() {
-                panic!("the member ended with {status}\n{}", self.log_tail());
-            }
-            assert!(start.elapsed() < Duration::from_secs(60), "not healthy after 60 s\n{}", self.log_tail());
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        or_fail(self.process.wait_healthy(self.ports.client));
     }
 
     pub fn log_tail(&self) -> String {
-        let text = std::fs::read_to_string(&self.log).unwrap_or_default();
-        let lines: Vec<&str> = text.lines().collect();
-        lines[lines.len().saturating_sub(15)..].join("\n")
+        self.process.log_tail()
     }
 
     pub fn pid(&self) -> u32 {
-        self.child.id()
+        self.process.pid()
     }
 
     /// Returns a quantity of `/proc/PID/status`, such as `RssAnon:`.
@@ -161,33 +145,17 @@ impl Member {
     }
 
     pub fn has_exited(&mut self) -> bool {
-        matches!(self.child.try_wait(), Ok(Some(_)))
+        self.process.exit_status().is_some()
     }
 
     /// Kills the process with SIGKILL.
-    pub fn kill(mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+    pub fn kill(self) {
+        drop(self.process);
     }
 
     /// Sends SIGTERM and waits up to 30 s. Returns the exit code, or `None` if the signal ended the process.
     pub fn stop(mut self) -> Option<i32> {
-        process::signal(self.child.id(), "TERM");
-        let start = Instant::now();
-        while start.elapsed() < Duration::from_secs(30) {
-            if let Ok(Some(status)) = self.child.try_wait() {
-                return status.code();
-            }
-            std::thread::sleep(Duration::from_millis(10));
-        }
-        panic!("still running 30 s after SIGTERM\n{}", self.log_tail());
-    }
-}
-
-impl Drop for Member {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        or_fail(self.process.stop(EXIT_MAX)).code()
     }
 }
 

@@ -3,12 +3,13 @@ use std::ffi::OsString;
 use std::net::TcpStream;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Stdio};
+use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-use cluster::process;
+pub use cluster::eventually;
+use cluster::{Process, process};
 
-use super::{CommandOutput, Ports, WAIT_MAX, balsa, etcdctl, http_get, run};
+use super::{CommandOutput, EXIT_MAX, Ports, WAIT_MAX, balsa, etcdctl, http_get, or_fail, run};
 
 /// Arguments and environment variables of a server.
 #[derive(Clone, Debug, Default)]
@@ -27,23 +28,14 @@ impl Invocation {
 
 /// Returns the flags for data directory and ports of a single member.
 pub fn location_flags(data_dir: &Path, ports: Ports) -> Vec<(&'static str, String)> {
-    let url = |port| format!("http://127.0.0.1:{port}");
-    vec![
-        ("data-dir", data_dir.display().to_string()),
-        ("listen-client-urls", url(ports.client)),
-        ("advertise-client-urls", url(ports.client)),
-        ("listen-peer-urls", url(ports.peer)),
-        ("initial-advertise-peer-urls", url(ports.peer)),
-        ("initial-cluster", format!("default={}", url(ports.peer))),
-    ]
+    cluster::location_flags(data_dir, ports.client, ports.peer)
 }
 
 /// A running server. It is killed when this is dropped.
 pub struct Server {
-    child: Child,
+    process: Process,
     pub ports: Ports,
     pub data_dir: PathBuf,
-    stderr: PathBuf,
 }
 
 impl Server {
@@ -74,34 +66,21 @@ impl Server {
         invocation: &Invocation,
         stderr: impl Into<Stdio>,
     ) -> Server {
-        let child = process::command(balsa())
-            .args(&invocation.args)
-            .envs(invocation.env.iter().cloned())
-            .stdout(Stdio::null())
-            .stderr(stderr)
-            .spawn()
-            .expect("the server starts");
-        let stderr = data_dir.with_extension("stderr");
-        Server { child, ports, data_dir: data_dir.to_path_buf(), stderr }
+        let mut command = process::command(balsa());
+        command.args(&invocation.args).envs(invocation.env.iter().cloned());
+        let mut process = or_fail(Process::spawn(command.stdout(Stdio::null()).stderr(stderr)));
+        process.log = Some(data_dir.with_extension("stderr"));
+        Server { process, ports, data_dir: data_dir.to_path_buf() }
     }
 
     pub fn wait_healthy(mut self) -> Server {
-        let healthy =
-            |port| http_get(port, "/health").is_some_and(|body| body.contains("\"health\":\"true\""));
-        let start = Instant::now();
-        while !healthy(self.ports.client) {
-            if let Ok(Some(status)) = self.child.try_wait() {
-                panic!("the server ended with {status}\n{}", self.log());
-            }
-            assert!(start.elapsed() < Duration::from_secs(60), "not healthy after 60 s\n{}", self.log());
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        or_fail(self.process.wait_healthy(self.ports.client));
         self
     }
 
     /// Returns the standard error of the server.
     pub fn log(&self) -> String {
-        std::fs::read_to_string(&self.stderr).unwrap_or_default()
+        self.process.log()
     }
 
     /// Waits until the log contains `text`, and returns the log.
@@ -131,37 +110,21 @@ impl Server {
     }
 
     pub fn pid(&self) -> u32 {
-        self.child.id()
+        self.process.pid()
     }
 
     pub fn signal(&self, name: &str) {
-        process::signal(self.child.id(), name.trim_start_matches('-'));
+        self.process.signal(name.trim_start_matches('-'));
     }
 
     /// Waits until the server has ended. Returns its exit code or signal, and its log.
     pub fn end(mut self) -> (Option<i32>, Option<i32>, String) {
-        let start = Instant::now();
-        loop {
-            if let Ok(Some(status)) = self.child.try_wait() {
-                return (status.code(), status.signal(), self.log());
-            }
-            assert!(start.elapsed() < Duration::from_secs(30), "still running\n{}", self.log());
-            std::thread::sleep(Duration::from_millis(5));
-        }
+        let status = or_fail(self.process.wait_exit(EXIT_MAX));
+        (status.code(), status.signal(), self.log())
     }
 
     pub fn connect(&self) -> TcpStream {
-        let stream =
-            TcpStream::connect(("127.0.0.1", self.ports.client)).expect("a connection to the client port");
-        stream.set_read_timeout(Some(WAIT_MAX)).expect("a timeout");
-        stream
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        cluster::http::connect(self.ports.client, WAIT_MAX).expect("a connection to the client port")
     }
 }
 
@@ -175,15 +138,6 @@ pub(super) fn wait_for_log(text: &str, read: impl Fn() -> String) -> String {
             return log;
         }
         assert!(start.elapsed() < WAIT_MAX, "not logged within {WAIT_MAX:?}: {text}\n{log}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
-}
-
-/// Waits until the condition is true. Panics after [`WAIT_MAX`].
-pub fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
-    let start = Instant::now();
-    while !condition() {
-        assert!(start.elapsed() < WAIT_MAX, "not within {WAIT_MAX:?}: {what}");
         std::thread::sleep(Duration::from_millis(20));
     }
 }

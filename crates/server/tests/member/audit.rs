@@ -1,13 +1,12 @@
 //! The audit log of a running member: its content, and the behaviour if it cannot be written.
 
-use std::fs::File;
-use std::io::{ErrorKind, Read, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io::Read;
 use std::path::Path;
 use std::time::Duration;
 
 use crate::harness::grpc::{CallStatus, Connection, ResponseStream, Transport};
 use crate::harness::server::{Server, eventually_async};
+use crate::log_outputs::full_pipe;
 use proto::authpb::Permission;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request as Op;
@@ -344,20 +343,6 @@ fn settings_without_effect_are_logged() {
         Server::start(&dir.path().join("b"), &[("audit-log", "/dev/zero"), ("audit-log-policy", &policy)]);
     server.wait_log("a rule of the audit log policy never applies");
     server.wait_log("the audit log is a pipe, a device or a file descriptor, and is never rotated");
-}
-
-/// Returns a full named pipe that is open for reading.
-fn full_pipe(path: &Path) -> File {
-    let mode = rustix::fs::Mode::RUSR | rustix::fs::Mode::WUSR;
-    rustix::fs::mknodat(rustix::fs::CWD, path, rustix::fs::FileType::Fifo, mode, 0).expect("a named pipe");
-    let nonblocking = rustix::fs::OFlags::NONBLOCK.bits().cast_signed();
-    let mut pipe =
-        File::options().read(true).write(true).custom_flags(nonblocking).open(path).expect("the pipe");
-    for piece in [4096, 1] {
-        let error = (0..).find_map(|_| pipe.write_all(&vec![b'\n'; piece]).err()).expect("the pipe fills up");
-        assert_eq!(error.kind(), ErrorKind::WouldBlock);
-    }
-    pipe
 }
 
 /// Returns a read whose record is long, so that few of them fill the queue.

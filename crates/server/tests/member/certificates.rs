@@ -115,9 +115,9 @@ async fn get(port: u16, path: &str, authority: &TestCa, caller: &Identity) -> St
     let socket = tokio::net::TcpStream::connect(("127.0.0.1", port)).await.expect("a listener");
     let mut response = Vec::new();
     if let Ok(mut stream) = connector.connect(socket, "127.0.0.1").await {
-        let request = format!("GET {path} HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n\r\n");
+        let request = cluster::http::Request::new("GET", path).close().encode(b"");
         // Fails if the member has closed the connection.
-        let _ = stream.write_all(request.as_bytes()).await;
+        let _ = stream.write_all(&request).await;
         let _ = stream.read_to_end(&mut response).await;
     }
     String::from_utf8_lossy(&response).into_owned()

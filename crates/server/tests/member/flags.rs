@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use crate::harness::server::{Invocation, Server, eventually, location_flags};
 use crate::harness::{Member, Ports, balsa, http_get, run};
+use cluster::http::Request;
 use cluster::{process, skip};
 
 /// Returns flags with unusual values, and their type in the configuration file.
@@ -89,13 +90,10 @@ fn count(dir: &Path, ending: &str) -> usize {
     names.flatten().filter(|name| name.to_string_lossy().ends_with(ending)).count()
 }
 
-/// Returns the response to an HTTP/1.1 request with these headers.
-fn http_response(server: &Server, headers: &str) -> String {
-    let mut stream = server.connect();
-    write!(stream, "GET /version HTTP/1.1\r\nConnection: close\r\n{headers}\r\n").expect("sent");
-    let mut text = String::new();
-    stream.read_to_string(&mut text).expect("a response");
-    text.to_lowercase()
+/// Returns the head of the response, in lower case, to a request with these headers.
+fn http_response(server: &Server, headers: &[(&str, &str)]) -> String {
+    let response = Request::new("GET", "/version").headers(headers).send(server.ports.client, b"");
+    response.expect("a response").head.to_lowercase()
 }
 
 /// Opens an HTTP/2 connection. Returns the payload of the first frame whose type and payload satisfy `is_wanted`.
@@ -142,11 +140,11 @@ fn check_effects(source: Source) {
     assert_eq!(server.metric("etcd_disk_wal_fsync_duration_seconds_count"), Some(0.0), "--unsafe-no-fsync");
     assert!(http_get(server.ports.client, "/version").is_some_and(|v| v.contains(r#""etcdserver":"3.6."#)));
 
-    let allowed = http_response(&server, "Host: 127.0.0.1\r\nOrigin: http://allowed.example:80\r\n");
+    let allowed = http_response(&server, &[("Host", "127.0.0.1"), ("Origin", "http://allowed.example:80")]);
     assert!(allowed.contains("access-control-allow-origin: http://allowed.example:80"), "{allowed}");
-    let other = http_response(&server, "Host: allowed.example:80\r\nOrigin: http://other.example\r\n");
+    let other = http_response(&server, &[("Host", "allowed.example:80"), ("Origin", "http://other.example")]);
     assert!(other.starts_with("http/1.1 200") && !other.contains("access-control-allow-origin"), "{other}");
-    assert!(http_response(&server, "Host: evil.example\r\n").starts_with("http/1.1 421"));
+    assert!(http_response(&server, &[("Host", "evil.example")]).starts_with("http/1.1 421"));
 
     const SETTINGS: u8 = 4;
     const PING: u8 = 6;

@@ -15,9 +15,10 @@ use crate::harness::{Member, Ports, balsa, etcdctl};
 
 /// Starts a member through a program that executes its arguments.
 fn spawn_through(parent: &mut Command, dir: &Path) -> Member {
-    let (data_dir, log, ports) = (dir.join("data"), dir.join("log"), Ports::free());
+    let (data_dir, ports) = (dir.join("data"), Ports::free());
     parent.arg(balsa()).args(Invocation::flags(&location_flags(&data_dir, ports)).args);
-    Member { child: parent.stderr(File::create(&log).unwrap()).spawn().unwrap(), ports, data_dir, log }
+    File::create(data_dir.with_extension("log")).unwrap();
+    Member::run(parent, &data_dir, ports)
 }
 
 #[test]

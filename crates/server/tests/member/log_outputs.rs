@@ -14,7 +14,7 @@ use crate::harness::{Ports, WAIT_MAX, http_get, long_tests_enabled};
 const PUTS: usize = 30;
 
 /// Returns a full named pipe. It has a reader as long as the file is open, but is never read.
-fn full_pipe(path: &Path) -> File {
+pub fn full_pipe(path: &Path) -> File {
     let mode = rustix::fs::Mode::RUSR | rustix::fs::Mode::WUSR;
     rustix::fs::mknodat(rustix::fs::CWD, path, rustix::fs::FileType::Fifo, mode, 0).expect("a named pipe");
     let nonblocking = rustix::fs::OFlags::NONBLOCK.bits().cast_signed();

@@ -5,28 +5,26 @@ use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use cluster::http::{Request, Response, connect};
 use prost::Message;
 
 use crate::harness::server::{Invocation, Server, eventually, location_flags};
-use crate::harness::{Member, Ports, http_get, servers_3_7};
+use crate::harness::{Member, Ports, WAIT_MAX, http_get, servers_3_7};
 
 const IN_USE: &str = "Could not enable CPU profiling: cpu profiling already in use\n";
 
-/// Sends a request with HTTP/1.0, so that the response is not chunked.
+/// Sends a request without waiting for the response.
 fn send(port: u16, page: &str) -> TcpStream {
-    let mut socket = TcpStream::connect(("127.0.0.1", port)).expect("a connection");
-    socket.set_read_timeout(Some(Duration::from_secs(60))).expect("a timeout");
-    let request = format!("GET /debug/pprof{page} HTTP/1.0\r\nHost: 127.0.0.1\r\n\r\n");
-    socket.write_all(request.as_bytes()).expect("sent");
+    let mut socket = connect(port, WAIT_MAX).expect("a connection");
+    let request = Request::new("GET", &format!("/debug/pprof{page}")).close();
+    socket.write_all(&request.encode(b"")).expect("sent");
     socket
 }
 
 /// Returns the head of the response in lower case, and the body.
-fn receive(mut socket: TcpStream) -> (String, Vec<u8>) {
-    let mut response = Vec::new();
-    socket.read_to_end(&mut response).expect("a response");
-    let end = response.windows(4).position(|bytes| bytes == b"\r\n\r\n").expect("a head");
-    (String::from_utf8_lossy(&response[9..end + 2]).to_lowercase(), response.split_off(end + 4))
+fn receive(socket: TcpStream) -> (String, Vec<u8>) {
+    let response = Response::read(socket).expect("a response");
+    (response.head[9..].to_lowercase(), response.body)
 }
 
 fn get_text(port: u16, page: &str) -> (String, String) {

@@ -1,18 +1,15 @@
 //! Listeners on Unix sockets.
 use crate::harness::{Member, Ports, balsa, etcdctl, run, servers_3_7};
+use cluster::http::Request;
 use cluster::process;
-use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 
 /// Returns the response to `GET path` over a Unix socket.
 fn get(socket: &Path, path: &str) -> String {
-    let mut stream = UnixStream::connect(socket).expect("connect");
-    write!(stream, "GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
-        .expect("request sent");
-    let mut response = String::new();
-    stream.read_to_string(&mut response).expect("a response");
-    response
+    let stream = UnixStream::connect(socket).expect("connect");
+    let response = Request::new("GET", path).send_on(stream, b"").expect("a response");
+    format!("{}{}", response.head, response.text())
 }
 
 /// Returns the results of a client that uses a Unix socket, before and after the member is killed and restarted.
@@ -97,20 +94,15 @@ fn members_can_form_a_cluster_over_unix_sockets() {
     let initial = format!("a={},b={}", urls[0], urls[1]);
     let ports = [Ports::free(), Ports::free()];
     let start = |at: usize| {
-        let log = std::fs::File::create(dir.path().join(format!("{at}.log"))).expect("a log");
         let client = format!("http://{}", ports[at].endpoint());
-        let child = process::command(balsa())
+        let mut command = process::command(balsa());
+        command
             .current_dir(dir.path())
             .args(["--name", ["a", "b"][at], "--data-dir", ["da", "db"][at]])
             .args(["--initial-cluster", &initial, "--initial-advertise-peer-urls", urls[at]])
             .args(["--listen-peer-urls", urls[at]])
-            .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
-            .stdout(std::process::Stdio::null())
-            .stderr(log)
-            .spawn()
-            .expect("a member");
-        let (log, data_dir) = (dir.path().join(format!("{at}.log")), dir.path().join(["da", "db"][at]));
-        Member { child, ports: ports[at], data_dir, log }
+            .args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
+        Member::run(&mut command, &dir.path().join(["da", "db"][at]), ports[at])
     };
     let mut members = [start(0), start(1)];
     members.iter_mut().for_each(Member::wait_healthy);

@@ -5,17 +5,17 @@ use std::cell::Cell;
 use std::ffi::OsStr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::process::{Child, Stdio};
+use std::process::Stdio;
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
-use cluster::process;
+use cluster::{Process, process};
 use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::harness::pki::{TestCa, Usage, openssl};
 use crate::harness::server::eventually;
-use crate::harness::{balsa, etcdctl, free_port, http_get, servers_3_7};
+use crate::harness::{WAIT_MAX, balsa, etcdctl, free_port, http_get, or_fail, servers_3_7};
 
 const CONNECTIONS: &str = include_str!("../../testdata/tls/connections.tsv");
 const BAD_FILES: &str = include_str!("../../testdata/tls/bad-files.tsv");
@@ -92,10 +92,10 @@ fn rows<const N: usize>(table: &'static str, mut check: impl FnMut([&'static str
 
 /// A server with its own directory.
 struct Server {
+    process: Process,
     is_go: bool,
     dir: TempDir,
     ports: [u16; PORTS.len()],
-    child: Child,
     /// Number of log lines that have been checked.
     seen: Cell<usize>,
 }
@@ -107,8 +107,8 @@ impl Server {
             std::fs::copy(file.path(), dir.path().join(file.file_name())).expect("a copy");
         }
         let ports = PORTS.map(|_| free_port());
-        let child = launch(etcd, dir.path(), ports, flags);
-        Server { is_go: etcd != balsa(), dir, ports, child, seen: Cell::new(0) }
+        let process = launch(etcd, dir.path(), ports, flags);
+        Server { is_go: etcd != balsa(), dir, ports, process, seen: Cell::new(0) }
     }
 
     fn start(etcd: &Path, flags: &str) -> Server {
@@ -122,7 +122,7 @@ impl Server {
     }
 
     fn text(&self) -> String {
-        std::fs::read_to_string(self.dir.path().join("log")).unwrap_or_default()
+        self.process.log()
     }
 
     fn log(&self) -> Vec<Value> {
@@ -135,19 +135,12 @@ impl Server {
 
     /// Waits for a line of the log.
     fn wait(&mut self, what: &str, predicate: impl Fn(&Value) -> bool) -> Value {
-        let start = Instant::now();
-        loop {
-            if let Some(line) = self.log().into_iter().find(&predicate) {
-                return line;
-            }
-            let is_running = self.child.try_wait().expect("the state of the process").is_none();
-            assert!(
-                is_running && start.elapsed() < Duration::from_secs(20),
-                "not seen: {what}\n{}",
-                self.text()
-            );
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        let find =
+            |log: String| log.lines().filter_map(|line| serde_json::from_str(line).ok()).find(&predicate);
+        or_fail(
+            self.process.wait_until(what, Duration::from_secs(20), |process| find(process.log()).is_some()),
+        );
+        find(self.text()).expect("the line")
     }
 
     /// Runs a program in the server's directory until it ends, and returns its output.
@@ -240,24 +233,17 @@ impl Server {
     }
 }
 
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
 fn with_ports(text: &str, ports: [u16; PORTS.len()]) -> String {
     let replace = |text: String, (name, port): (&&str, u16)| text.replace(name, &port.to_string());
     PORTS.iter().zip(ports).fold(text.to_owned(), replace)
 }
 
-fn launch(etcd: &Path, dir: &Path, ports: [u16; PORTS.len()], flags: &str) -> Child {
-    let log = std::fs::File::create(dir.join("log")).expect("a log");
+fn launch(etcd: &Path, dir: &Path, ports: [u16; PORTS.len()], flags: &str) -> Process {
+    std::fs::write(dir.join("log"), "").expect("an empty log");
     let mut command = process::command(etcd);
     command.args(["--name=m", "--data-dir=data"]).args(with_ports(flags, ports).split_whitespace());
     command.current_dir(dir);
-    command.env("SSL_CERT_FILE", "ca.pem").stdout(Stdio::null()).stderr(log).spawn().expect("a server")
+    or_fail(Process::spawn_logged(command.env("SSL_CERT_FILE", "ca.pem"), &dir.join("log")))
 }
 
 /// Runs a test on all [`servers_3_7`] at the same time.
@@ -401,9 +387,8 @@ fn generated_certificates_are_reused_and_all_clients_are_accepted() {
             |path| std::fs::metadata(fixtures.join(path)).expect("a file").permissions().mode() & 0o777;
         assert_eq!(["client", "client/key.pem", "peer/key.pem"].map(mode), [0o700, 0o600, 0o600]);
 
-        process::signal(server.child.id(), "TERM");
-        server.child.wait().expect("an exit status");
-        server.child = launch(etcd, server.dir.path(), server.ports, GENERATED_FLAGS);
+        or_fail(server.process.stop(WAIT_MAX));
+        server.process = launch(etcd, server.dir.path(), server.ports, GENERATED_FLAGS);
         server.wait("the restarted server is ready", |line| line["msg"] == "serving client traffic securely");
         assert_eq!(server.count("created cert file"), 0);
         let found =
@@ -432,16 +417,7 @@ fn check_start(etcd: &Path, [flags, messages, error]: [&str; 3]) {
         --listen-peer-urls=http://127.0.0.1:0 --initial-advertise-peer-urls=http://127.0.0.1:1 \
         --initial-cluster=m=http://127.0.0.1:1 --heartbeat-interval=20 --election-timeout=100";
     let mut server = Server::spawn(etcd, &format!("{good} {flags}"));
-    let start = Instant::now();
-    let status = loop {
-        match server.child.try_wait().expect("the state of the process") {
-            Some(status) => break status.code(),
-            None => {
-                assert!(start.elapsed() < Duration::from_secs(20), "{flags} are accepted\n{}", server.text())
-            }
-        }
-        std::thread::sleep(Duration::from_millis(10));
-    };
+    let status = or_fail(server.process.wait_exit(Duration::from_secs(20))).code();
     let (log, error) = (server.log(), with_ports(error, server.ports));
     let mut found = log.iter().filter(|line| line["error"] == error).filter_map(|line| line["msg"].as_str());
     let is_logged = messages.split(", ").all(|message| found.any(|found| found == message));
@@ -469,7 +445,7 @@ fn failed_connections_between_members_are_logged_with_the_reason() {
     const ACCEPTOR_WARNING: &str = "rejected connection on peer endpoint";
     with_each(|etcd| {
         let mut server = Server::spawn(etcd, FLAGS);
-        let mut others = [
+        let _others = [
             ("CLIENT", "-cert outsider.pem -key outsider.key"),
             ("PAGES", "-cert member.pem -key member.key"),
             (
@@ -481,7 +457,7 @@ fn failed_connections_between_members_are_logged_with_the_reason() {
             let args = format!("s_server -quiet -accept 127.0.0.1:{} {args}", server.port(port));
             let mut command = process::command("openssl");
             command.args(args.split(' ')).current_dir(server.dir.path()).stdout(Stdio::null());
-            command.stderr(Stdio::null()).spawn().expect("openssl")
+            or_fail(Process::spawn(command.stderr(Stdio::null())))
         });
         for (message, error) in [
             (DIALER_WARNING, "x509: certificate is valid for 10.9.9.9, not 127.0.0.1"),
@@ -496,6 +472,5 @@ fn failed_connections_between_members_are_logged_with_the_reason() {
             let has_error = |line: &Value| line["error"].as_str().is_some_and(|text| text.contains(error));
             server.wait(error, |line| line["msg"] == message && line["level"] == "warn" && has_error(line));
         }
-        others.iter_mut().for_each(|other| drop(other.kill().and_then(|()| other.wait())));
     });
 }

@@ -120,19 +120,17 @@ struct Traced {
 impl Traced {
     async fn start(binary: &Path, collector: u16, flags: &[&str], env: &[(&str, &str)]) -> Traced {
         let dir = tempfile::tempdir().expect("a directory");
-        let (data_dir, log, ports) = (dir.path().join("data"), dir.path().join("log"), Ports::free());
-        let child = process::command(binary)
+        let (data_dir, ports) = (dir.path().join("data"), Ports::free());
+        let mut command = process::command(binary);
+        command
             .args(Invocation::flags(&location_flags(&data_dir, ports)).args)
             .args([
                 "--enable-distributed-tracing",
                 &format!("--distributed-tracing-address=127.0.0.1:{collector}"),
             ])
             .args(flags)
-            .envs(env.iter().copied())
-            .stderr(std::fs::File::create(&log).expect("a file"))
-            .spawn()
-            .expect("the server starts");
-        let mut member = Member { child, ports, data_dir, log };
+            .envs(env.iter().copied());
+        let mut member = Member::run(&mut command, &data_dir, ports);
         member.wait_healthy();
         let endpoint = Endpoint::from_shared(format!("http://{}", ports.endpoint())).expect("a URL");
         Traced { member, channel: endpoint.connect().await.expect("a connection"), _dir: dir }

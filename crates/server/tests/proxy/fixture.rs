@@ -1,40 +1,43 @@
 //! Starts proxies and members, and has short forms of common calls.
 
-use std::process::{Child, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use client::{Client, Options};
-use cluster::process;
+use cluster::{Process, process};
 use proto::etcdserverpb::{PutRequest, WatchCreateRequest};
 use tempfile::TempDir;
 
 use crate::harness::server::Server;
-use crate::harness::{balsa, free_port, http_get};
+use crate::harness::{balsa, free_port, http_get, or_fail};
 
 /// Time after which a step that should succeed fails the test.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A running proxy. It is killed when this is dropped.
 pub struct Proxy {
-    child: Child,
+    process: Process,
     pub port: u16,
-    dir: TempDir,
+    _dir: TempDir,
 }
 
 impl Proxy {
     /// Runs `etcd <command> start`, and waits until it listens.
     pub fn start(command: &str, endpoints: &str, flags: &[&str]) -> Proxy {
         let (dir, port) = (TempDir::new().unwrap(), free_port());
-        let child = process::command(balsa())
-            .args([command, "start", "--endpoints", endpoints, "--listen-addr", &format!("127.0.0.1:{port}")])
-            .args(flags)
-            .current_dir(dir.path())
-            .stdout(Stdio::null())
-            .stderr(std::fs::File::create(dir.path().join("log")).unwrap())
-            .spawn()
-            .unwrap();
-        let mut proxy = Proxy { child, port, dir };
+        let mut etcd = process::command(balsa());
+        etcd.args([
+            command,
+            "start",
+            "--endpoints",
+            endpoints,
+            "--listen-addr",
+            &format!("127.0.0.1:{port}"),
+        ])
+        .args(flags)
+        .current_dir(dir.path());
+        let process = or_fail(Process::spawn_logged(&mut etcd, &dir.path().join("log")));
+        let mut proxy = Proxy { process, port, _dir: dir };
         proxy.wait_log(if command == "gateway" {
             "ready to proxy client requests"
         } else {
@@ -48,7 +51,7 @@ impl Proxy {
     }
 
     pub fn signal(&self, name: &str) {
-        process::signal(self.child.id(), name);
+        self.process.signal(name);
     }
 
     pub async fn client(&self) -> Client {
@@ -57,16 +60,8 @@ impl Proxy {
 
     /// Waits until the log contains `text`, and returns the log.
     pub fn wait_log(&mut self, text: &str) -> String {
-        let start = Instant::now();
-        loop {
-            let log = std::fs::read_to_string(self.dir.path().join("log")).unwrap();
-            if log.contains(text) {
-                return log;
-            }
-            let is_running = self.child.try_wait().unwrap().is_none();
-            assert!(is_running && start.elapsed() < PATIENCE, "not logged: {text}\n{log}");
-            std::thread::sleep(Duration::from_millis(2));
-        }
+        or_fail(self.process.wait_until(text, PATIENCE, |process| process.log().contains(text)));
+        self.process.log()
     }
 
     /// Returns the value of one of the proxy's own metrics, which must have exactly the labels in `name`.
@@ -78,13 +73,6 @@ impl Proxy {
     /// Returns the number of watchers of clients, and of watchers on the member.
     pub fn watchers(&self) -> Option<(u64, u64)> {
         self.metric("balsa_proxy_watchers").zip(self.metric("balsa_proxy_upstream_watchers"))
-    }
-}
-
-impl Drop for Proxy {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 

@@ -1,15 +1,14 @@
 //! Comparison with Go etcd: the same history must have the same hash at every revision, before and after compactions,
-//! and this crate must read the file that Go etcd wrote. Requests are sent with `curl`: HashKV by gRPC, because the
-//! JSON gateway of etcd 3.5 does not offer it, and all others through the gateway.
+//! and this crate must read the file that Go etcd wrote. Requests go through the JSON gateway, except for HashKV, which
+//! the gateway of etcd 3.5 does not offer: `curl` sends it by gRPC.
 
-use std::process::{Child, Stdio};
 use std::sync::Arc;
-use std::time::Duration;
 
 use backend::{Backend, Options};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use cluster::http::Request;
 use cluster::reference::Reference;
-use cluster::{process, skip};
+use cluster::{Process, WAIT_MAX, process, skip};
 use fastrand::Rng;
 use mvcc::Kv;
 use prost::Message;
@@ -18,7 +17,7 @@ use proto::etcdserverpb as pb;
 use crate::fixture::{RandomKeys, Store};
 
 struct Etcd {
-    child: Child,
+    process: Process,
     port: u16,
     dir: tempfile::TempDir,
     /// Since etcd 3.6 the hash that a compaction computes is stored, and returned for the compacted revision.
@@ -28,32 +27,12 @@ struct Etcd {
 impl Etcd {
     fn start(go: &Reference) -> Etcd {
         let dir = tempfile::tempdir().unwrap();
-        let (port, peer_port) = (cluster::free_port(), cluster::free_port());
-        let (client, peer) = (format!("http://127.0.0.1:{port}"), format!("http://127.0.0.1:{peer_port}"));
-        let child = process::command(&go.etcd)
-            .args(["--data-dir", dir.path().to_str().unwrap(), "--unsafe-no-fsync", "--log-level", "error"])
-            .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
-            .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
-            .args(["--initial-cluster", &format!("default={peer}")])
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn()
-            .unwrap();
-        let etcd = Etcd { child, port, dir, stores_hashes: go.version() != "3.5" };
-        for _ in 0..100 {
-            if etcd.call("kv/range", "{\"key\":\"YQ==\"}").contains("revision") {
-                return etcd;
-            }
-            std::thread::sleep(Duration::from_millis(100));
-        }
-        panic!("etcd does not respond");
+        let (process, port) = cluster::start_single(&go.etcd, dir.path(), &["--unsafe-no-fsync"]).unwrap();
+        Etcd { process, port, dir, stores_hashes: go.version() != "3.5" }
     }
 
     fn call(&self, path: &str, body: &str) -> String {
-        let url = format!("http://127.0.0.1:{}/v3/{path}", self.port);
-        let mut curl = process::command("curl");
-        let output = process::output(curl.args(["-s", "-X", "POST", "-d", body, &url]), "").unwrap();
-        String::from_utf8(output.stdout).unwrap()
+        Request::new("POST", &format!("/v3/{path}")).send(self.port, body.as_bytes()).unwrap().text()
     }
 
     /// Returns the hash at a revision and its compact revision, or `None` if the request is refused.
@@ -75,8 +54,7 @@ impl Etcd {
     }
 
     fn stop(mut self) -> tempfile::TempDir {
-        process::signal(self.child.id(), "TERM");
-        self.child.wait().unwrap();
+        self.process.stop(WAIT_MAX).unwrap();
         self.dir
     }
 }

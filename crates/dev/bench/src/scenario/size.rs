@@ -164,11 +164,10 @@ fn add_member(env: &mut Env<'_>) -> Result<Vec<Figure>> {
     let (port, request) = (env.member.port, PutRequest { key: KEYS.key(0), ..PutRequest::default() });
     let put = || Client::connect(port, 1, true)?.unary(request::PUT, &request).map(drop);
     run_with_periodic(Duration::from_millis(200), put, || {
-        learner.wait_until(STEP_TIMEOUT, "has not caught up", |learner| {
+        learner.wait_until(STEP_TIMEOUT, "the learner to catch up", |port| {
             // Frequent connections would take CPU time from the learner.
             std::thread::sleep(Duration::from_millis(50));
-            learner
-                .status()
+            crate::member::status(port)
                 .is_ok_and(|status| status.header.is_some_and(|header| header.revision >= revision))
         })
     })?;

@@ -5,7 +5,7 @@ use cluster::{free_port, process, skip};
 use tempfile::tempdir;
 
 use crate::mock::{Mock, error, ok};
-use crate::{SECRET, Server, assert_fails, check_contract, names, open, run, write};
+use crate::{SECRET, assert_fails, check_contract, names, open, run, start_server, write};
 
 /// The public key of Azurite's account, and a token that it has signed.
 const KEY: &str = "Eby8vdM02xNOcqFlqUwJPLlmEtlCDXJ1OUzFT50uSRZ6IFsuFq2UVErCz4I6tq/K1SZFPTOtr/KBHBeksoGMGw==";
@@ -34,7 +34,7 @@ fn azurite_holds_objects_with_key_sas_and_connection_string() {
         "--blobPort",
         &port,
     ]);
-    let _azurite = Server::start(command.current_dir(&dir), &remote, "ContainerNotFound");
+    let _azurite = start_server(command.current_dir(&dir), &remote, "ContainerNotFound");
     let put = format!("curl -fsS --noproxy * -X PUT -H content-length:0 {endpoint}container");
     run(&dir, &format!("{put}?restype=container&{SAS}"));
 

@@ -8,11 +8,11 @@ mod mock;
 mod s3;
 mod transport;
 
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use backup::{Error, Objects};
-use cluster::process;
+use cluster::{Process, process};
 use objects::{Environment, Remote};
 use tempfile::TempDir;
 
@@ -52,25 +52,15 @@ fn run(dir: &TempDir, line: &str) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-struct Server(Child);
-
-impl Server {
-    /// Starts a server, and waits until it reports the missing bucket of `remote` with `code`.
-    fn start(command: &mut Command, remote: &Remote, code: &str) -> Server {
-        let (server, start) = (Server(command.stdout(Stdio::null()).spawn().unwrap()), Instant::now());
-        while let Some(error) = remote.get("name").err().filter(|error| !error.to_string().contains(code)) {
-            assert!(start.elapsed() < Duration::from_secs(120), "{error}");
-            std::thread::sleep(Duration::from_millis(100));
-        }
-        check_missing_bucket(remote, code);
-        server
+/// Starts a server, and waits until it reports the missing bucket of `remote` with `code`.
+fn start_server(command: &mut Command, remote: &Remote, code: &str) -> Process {
+    let (server, start) = (Process::spawn(command.stdout(Stdio::null())).unwrap(), Instant::now());
+    while let Some(error) = remote.get("name").err().filter(|error| !error.to_string().contains(code)) {
+        assert!(start.elapsed() < Duration::from_secs(120), "{error}");
+        std::thread::sleep(Duration::from_millis(100));
     }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _ = (self.0.kill(), self.0.wait());
-    }
+    check_missing_bucket(remote, code);
+    server
 }
 
 fn check_missing_bucket(remote: &Remote, code: &str) {

@@ -6,7 +6,7 @@ use objects::Remote;
 use tempfile::tempdir;
 
 use crate::mock::{Mock, error, ok};
-use crate::{SECRET, Server, Variables, assert_fails, check_contract, open, run, write};
+use crate::{SECRET, Variables, assert_fails, check_contract, open, run, start_server, write};
 
 const KEYS: &str = "aws_access_key_id = id\naws_secret_access_key = hunter22";
 
@@ -43,7 +43,7 @@ fn minio_works_through_a_proxy_with_virtual_host_kms_and_object_lock() {
     ]);
     command.env("MINIO_KMS_SECRET_KEY", format!("backup:{}=", "A".repeat(43))).env("HOME", dir.path());
     command.envs(["MINIO_UPDATE", "MINIO_BROWSER", "MINIO_CALLHOME_ENABLE"].map(|name| (name, "off")));
-    let _minio = Server::start(&mut command, &remote, "NoSuchBucket");
+    let _minio = start_server(&mut command, &remote, "NoSuchBucket");
 
     let curl = format!(
         "curl -fsS --noproxy * --cacert public.crt --aws-sigv4 aws:amz:us-east-1:s3 -u tester:{SECRET} \

@@ -2,11 +2,12 @@
 
 use std::fs::File;
 use std::io::Read;
-use std::process::{Child, Stdio};
+use std::process::Stdio;
 use std::time::{Duration, Instant};
 
+use cluster::http::Request;
 use cluster::reference::Reference;
-use cluster::{free_port, process};
+use cluster::{Process, free_port, process};
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -17,19 +18,9 @@ use crate::harness::TestPki;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A process that is killed when this is dropped.
-struct Running(Child);
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 /// A server that requires client certificates.
 pub struct Etcd {
-    _process: Running,
+    _process: Process,
     _data_dir: tempfile::TempDir,
     port: u16,
     log: File,
@@ -43,16 +34,16 @@ impl Etcd {
         let (port, files, data_dir) = (free_port(), pki.server(), tempfile::tempdir().unwrap());
         let trusted: String = chains.iter().map(|chain| chain.trusted.as_str()).collect();
         let url = format!("https://127.0.0.1:{port}");
-        let child = process::command(&reference.etcd)
+        let mut command = process::command(&reference.etcd);
+        command
             .args(["--listen-client-urls", &url, "--advertise-client-urls", &url])
             .args(["--listen-peer-urls", &format!("http://127.0.0.1:{}", free_port())])
             .args(["--cert-file", &files.cert_file, "--key-file", &files.key_file])
             .args(["--trusted-ca-file", &pki.write("all.pem", trusted + &pki.authority().pem())])
             .arg("--data-dir")
             .arg(data_dir.path())
-            .stderr(File::create(pki.path("log")).unwrap())
-            .spawn();
-        let (process, log) = (Running(child.unwrap()), File::open(pki.path("log")).unwrap());
+            .stderr(File::create(pki.path("log")).unwrap());
+        let (process, log) = (Process::spawn(&mut command).unwrap(), File::open(pki.path("log")).unwrap());
         let mut etcd = Etcd { _process: process, _data_dir: data_dir, port, log, unread: String::new() };
         etcd.wait_for(|line| line["msg"] == "serving client traffic securely").await;
         etcd
@@ -63,7 +54,7 @@ impl Etcd {
         socket.set_nodelay(true).unwrap();
         let address = socket.local_addr().unwrap().to_string();
         let mut stream = connect(chain, pki, socket).await;
-        let _ = stream.write_all(b"GET /version HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
+        let _ = stream.write_all(&Request::new("GET", "/version").encode(b"")).await;
         if stream.read_u8().await.is_ok() {
             return ACCEPTED.into();
         }
@@ -88,13 +79,13 @@ impl Etcd {
 
 pub async fn verdict_of_etcdctl(reference: &Reference, pki: &TestPki, chain: &Chain) -> &'static str {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let child = process::command(&reference.etcdctl)
+    let mut command = process::command(&reference.etcdctl);
+    command
         .args(["--endpoints", &format!("https://{}", listener.local_addr().unwrap())])
         .args(["--cacert", &pki.write("trusted.pem", &chain.trusted)])
         .args(["--dial-timeout=60s", "--command-timeout=60s", "get", "key"])
-        .stderr(Stdio::null())
-        .spawn();
-    let _etcdctl = Running(child.unwrap());
+        .stderr(Stdio::null());
+    let _etcdctl = Process::spawn(&mut command).unwrap();
     let (socket, _) = tokio::time::timeout(TIMEOUT, listener.accept()).await.unwrap().unwrap();
     if serve(chain, socket).await { ACCEPTED } else { REFUSED }
 }

@@ -2,14 +2,14 @@
 use std::ffi::OsStr;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
-use cluster::process;
+use crate::{Process, process};
 
 /// A namespace that exists until this is dropped.
 pub struct Namespace {
     /// A process that keeps the namespace while no other program uses it.
-    holder: Child,
+    holder: Process,
     /// Options for `nsenter`.
     kinds: &'static [&'static str],
 }
@@ -39,20 +39,20 @@ impl Namespace {
         unshare: &[&str],
         kinds: &'static [&'static str],
     ) -> Result<Namespace, String> {
-        let mut holder = process::command("unshare")
+        let mut command = process::command("unshare");
+        command
             .args(unshare)
             .args(["sh", "-c", &format!("{script} && echo there && exec cat"), "sh"])
             .arg(path)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .map_err(|error| format!("unshare: {error}"))?;
+            .stderr(Stdio::piped());
+        let mut holder = Process::spawn(&mut command)?;
         let mut line = String::new();
-        let _ = BufReader::new(holder.stdout.take().expect("piped")).read_line(&mut line);
+        let _ = BufReader::new(holder.child.stdout.take().expect("piped")).read_line(&mut line);
         if line != "there\n" {
-            let output = holder.wait_with_output().map_err(|error| error.to_string())?;
-            return Err(String::from_utf8_lossy(&output.stderr).trim().to_owned());
+            let error = std::io::read_to_string(holder.child.stderr.take().expect("piped"));
+            return Err(error.unwrap_or_default().trim().to_owned());
         }
         Ok(Namespace { holder, kinds })
     }
@@ -60,7 +60,7 @@ impl Namespace {
     /// Returns a command that runs `program` in the namespace.
     pub fn enter(&self, program: impl AsRef<OsStr>) -> Command {
         let mut command = process::command("nsenter");
-        let target = format!("--target={}", self.holder.id());
+        let target = format!("--target={}", self.holder.pid());
         command.args(self.kinds).arg(target).arg(program);
         command
     }
@@ -68,13 +68,6 @@ impl Namespace {
     /// Returns the path outside of the namespace for an absolute path inside.
     pub fn host_path(&self, path: &Path) -> PathBuf {
         let inside = path.strip_prefix("/").expect("an absolute path");
-        PathBuf::from(format!("/proc/{}/root", self.holder.id())).join(inside)
-    }
-}
-
-impl Drop for Namespace {
-    fn drop(&mut self) {
-        let _ = self.holder.kill();
-        let _ = self.holder.wait();
+        PathBuf::from(format!("/proc/{}/root", self.holder.pid())).join(inside)
     }
 }

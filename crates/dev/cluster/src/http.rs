@@ -1,0 +1,137 @@
+//! A blocking HTTP/1.1 client. It also returns the bytes of a request, for tests that send them slowly or in part.
+
+use std::fmt::Display;
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::net::TcpStream;
+use std::time::Duration;
+
+use crate::WAIT_MAX;
+
+/// The request line and the headers of a request.
+#[must_use]
+pub struct Request(String);
+
+impl Request {
+    /// Creates a request. `Host` is 127.0.0.1, unless it is added as a header.
+    pub fn new(method: &str, path: &str) -> Request {
+        Request(format!("{method} {path} HTTP/1.1\r\n"))
+    }
+
+    /// Adds headers.
+    pub fn headers(mut self, headers: &[(&str, impl Display)]) -> Request {
+        self.0.extend(headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")));
+        self
+    }
+
+    /// Adds the headers with which a member identifies itself to a peer. The IDs are hexadecimal.
+    pub fn peer(self, cluster_id: &str, member_id: &str) -> Request {
+        self.headers(&[("X-Etcd-Cluster-ID", cluster_id), ("X-Server-From", member_id)])
+            .headers(&[("X-Server-Version", "3.7.1"), ("X-Min-Cluster-Version", "3.0.0")])
+    }
+
+    /// Asks the server to close the connection after the response.
+    pub fn close(self) -> Request {
+        self.headers(&[("Connection", "close")])
+    }
+
+    /// Returns the text that precedes a body of `length` bytes, or a chunked body if `length` is `None`.
+    pub fn head(&self, length: Option<usize>) -> String {
+        let host = if self.0.contains("\nHost: ") { "" } else { "Host: 127.0.0.1\r\n" };
+        let framing = length.map_or("Transfer-Encoding: chunked".into(), |n| format!("Content-Length: {n}"));
+        format!("{}{host}{framing}\r\n\r\n", self.0)
+    }
+
+    /// Returns the whole request.
+    pub fn encode(&self, body: &[u8]) -> Vec<u8> {
+        [self.head(Some(body.len())).as_bytes(), body].concat()
+    }
+
+    /// Sends the request on a new connection to a port on loopback.
+    pub fn send(self, port: u16, body: &[u8]) -> io::Result<Response> {
+        self.close().send_on(connect(port, WAIT_MAX)?, body)
+    }
+
+    /// Sends the request on an existing connection.
+    pub fn send_on(&self, mut stream: impl Read + Write, body: &[u8]) -> io::Result<Response> {
+        stream.write_all(&self.encode(body))?;
+        Response::read(stream)
+    }
+}
+
+/// A complete response.
+#[derive(Default)]
+pub struct Response {
+    /// The status code.
+    pub status: u16,
+    /// The status line and the headers, as received.
+    pub head: String,
+    /// The body, without the framing of chunks.
+    pub body: Vec<u8>,
+}
+
+impl Response {
+    /// Reads a response. Follows its framing, because Go etcd does not always close a connection when asked to.
+    pub fn read(stream: impl Read) -> io::Result<Response> {
+        let (mut stream, mut response) = (BufReader::new(stream), Response::default());
+        while !response.head.ends_with("\r\n\r\n") {
+            response.head += &read_line(&mut stream)?;
+        }
+        response.status = response.head.split(' ').nth(1).unwrap_or("").parse().map_err(io::Error::other)?;
+        if let Some(length) = response.header("content-length") {
+            response.body = vec![0; length.parse().map_err(io::Error::other)?];
+            stream.read_exact(&mut response.body)?;
+        } else if response.header("transfer-encoding") == Some("chunked") {
+            while let length @ 1.. =
+                u64::from_str_radix(read_line(&mut stream)?.trim(), 16).map_err(io::Error::other)?
+            {
+                stream.by_ref().take(length).read_to_end(&mut response.body)?;
+                read_line(&mut stream)?;
+            }
+            // Skips the trailers.
+            while read_line(&mut stream)? != "\r\n" {}
+        } else if response.status != 204 {
+            stream.read_to_end(&mut response.body)?;
+        }
+        Ok(response)
+    }
+
+    /// Returns the value of a header.
+    pub fn header(&self, name: &str) -> Option<&str> {
+        let mut headers = self.head.lines().filter_map(|line| line.split_once(": "));
+        headers.find_map(|(key, value)| key.eq_ignore_ascii_case(name).then_some(value))
+    }
+
+    /// Returns the body as text.
+    pub fn text(&self) -> String {
+        String::from_utf8_lossy(&self.body).into_owned()
+    }
+}
+
+fn read_line(stream: &mut impl BufRead) -> io::Result<String> {
+    let mut line = String::new();
+    if stream.read_line(&mut line)? == 0 { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(line) }
+}
+
+/// Connects to a port on loopback. `timeout` also applies to each read.
+pub fn connect(port: u16, timeout: Duration) -> io::Result<TcpStream> {
+    let socket = TcpStream::connect_timeout(&([127, 0, 0, 1], port).into(), timeout)?;
+    socket.set_read_timeout(Some(timeout))?;
+    Ok(socket)
+}
+
+/// Sends a GET request on loopback and returns the body, or `None` if the server closes the connection without a
+/// response, or does not respond within two seconds.
+pub fn http_get(port: u16, path: &str) -> Option<String> {
+    let socket = connect(port, Duration::from_secs(2)).ok()?;
+    String::from_utf8(Request::new("GET", path).close().send_on(socket, b"").ok()?.body).ok()
+}
+
+/// Returns whether `/health` reports a healthy member.
+pub fn is_healthy(port: u16) -> bool {
+    http_get(port, "/health").is_some_and(|body| body.contains(r#""health":"true""#))
+}
+
+/// Returns the cluster ID that a peer port reports, in hexadecimal.
+pub fn cluster_id(port: u16) -> Option<String> {
+    Request::new("GET", "/members").send(port, b"").ok()?.header("x-etcd-cluster-id").map(str::to_owned)
+}
