@@ -10,8 +10,9 @@ use hickory_resolver::proto::op::{Edns, Message, MessageType, Query, ResponseCod
 use hickory_resolver::proto::rr::RData;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
+use tokio::sync::Notify;
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::config::Config;
 use super::literal::wildcard_for;
@@ -24,7 +25,9 @@ const UDP_BYTES_MAX: u16 = 1232;
 const TRUNCATED: u8 = 0b10;
 
 /// Returns the records that answer the question. There are none if a server denies that they exist.
-pub(super) async fn ask(config: &Config, question: Query) -> Result<Vec<RData>, String> {
+///
+/// The questions for one name share `found`. Once one has records, a denial of the other does not wait for silent servers.
+pub(super) async fn ask(config: &Config, question: Query, found: &Notify) -> Result<Vec<RData>, String> {
     let mut failure = String::new();
     for _ in 0..config.attempts {
         let (mut servers, mut running, mut is_denied) =
@@ -35,9 +38,17 @@ pub(super) async fn ask(config: &Config, question: Query) -> Result<Vec<RData>, 
                     timeout(config.timeout, ask_server(*server, question.clone(), config.uses_tcp));
                 running.spawn(async move { (at, response.await) });
             }
-            let Ok(ended) = timeout(NEXT_SERVER_DELAY, running.join_next()).await else { continue };
+            let ended = tokio::select! {
+                ended = running.join_next() => ended,
+                () = sleep(NEXT_SERVER_DELAY) => continue,
+                () = found.notified(), if is_denied => None,
+            };
             match ended.transpose().map_err(|error| error.to_string())? {
-                Some((at, Ok(Ok(records)))) if at == 0 || !records.is_empty() => return Ok(records),
+                Some((_, Ok(Ok(records)))) if !records.is_empty() => {
+                    found.notify_one();
+                    return Ok(records);
+                }
+                Some((0, Ok(Ok(_)))) => return Ok(Vec::new()),
                 // An earlier server that is slow may know private names.
                 Some((_, Ok(Ok(_)))) => is_denied = true,
                 Some((_, Ok(Err(error)))) => failure = error.to_string(),

@@ -9,7 +9,7 @@ use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use hickory_resolver::proto::op::Query;
 use hickory_resolver::proto::rr::rdata::SRV;
 use hickory_resolver::proto::rr::{Name, RData, RecordType};
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore};
 
 use super::config::{Config, Source};
 use super::{Hosts, literal, query};
@@ -133,7 +133,9 @@ impl Resolver {
     }
 
     async fn ask_both_families(&self, name: Name) -> Result<Vec<RData>, String> {
-        let (ipv4, ipv6) = (self.ask(name.clone(), RecordType::A), self.ask(name, RecordType::AAAA));
+        let found = Notify::new();
+        let ask = |kind| query::ask(&self.0, Query::query(name.clone(), kind), &found);
+        let (ipv4, ipv6) = (ask(RecordType::A), ask(RecordType::AAAA));
         let results = if self.0.is_sequential { (ipv4.await, ipv6.await) } else { tokio::join!(ipv4, ipv6) };
         match results {
             (Ok(ipv4), Ok(ipv6)) => Ok([ipv4, ipv6].concat()),
@@ -143,7 +145,7 @@ impl Resolver {
     }
 
     async fn ask(&self, name: Name, kind: RecordType) -> Result<Vec<RData>, String> {
-        query::ask(&self.0, Query::query(name, kind)).await
+        query::ask(&self.0, Query::query(name, kind), &Notify::new()).await
     }
 }
 
@@ -254,5 +256,17 @@ mod tests {
         let resolver = resolver(vec![wrong.await, server(|_| {}).await]);
         let found = resolver.ask(Name::from_ascii("m.good.").unwrap(), RecordType::A).await;
         assert_eq!(found.unwrap().len(), 1);
+    }
+
+    #[tokio::test]
+    async fn name_with_one_family_does_not_wait_for_a_silent_server() {
+        let silent = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        let second = server(|response| {
+            response.metadata.response_code = ResponseCode::NoError;
+            response.metadata.authoritative = true;
+        });
+        let resolver = resolver(vec![silent.local_addr().unwrap(), second.await]);
+        let found = tokio::time::timeout(resolver.0.timeout / 2, resolver.addresses("m.good", 1)).await;
+        assert_eq!(found.unwrap().unwrap().len(), 1);
     }
 }
