@@ -72,17 +72,15 @@ impl Server {
         for at in 0..count.max(1) {
             let (sockets, accepted_sockets) = mpsc::channel(ACCEPTED_MAX);
             let connections = Arc::new(AtomicUsize::new(0));
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-            loops.push(EventLoop {
-                runtime: runtime.handle().clone(),
-                sockets,
-                connections: connections.clone(),
-            });
+            // The runtime is handed over later. A thread that cannot start would drop it, which panics in a task.
+            let (hand_over, handed_over) = tokio::sync::oneshot::channel::<tokio::runtime::Runtime>();
+            let open = connections.clone();
             let (stop, on_start, tracker) = (stop.clone(), on_start.clone(), tracker.clone());
             let run = move || {
+                let Ok(runtime) = handed_over.blocking_recv() else { return };
                 runtime.block_on(async move {
                     on_start(at);
-                    run_event_loop(accepted_sockets, connections, limits, stop, tracker).await;
+                    run_event_loop(accepted_sockets, open, limits, stop, tracker).await;
                 });
                 drop(runtime);
                 // Blocking tasks may never complete, for example when they read certificates from an unresponsive
@@ -90,6 +88,9 @@ impl Server {
                 tls::blocking::drain(BLOCKING_TASKS_TIMEOUT);
             };
             threads.push(std::thread::Builder::new().name(format!("{name}-{at}")).spawn(run)?);
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+            loops.push(EventLoop { runtime: runtime.handle().clone(), sockets, connections });
+            let _ = hand_over.send(runtime);
         }
         Ok(Server { loops: Arc::new(loops), tracker, threads, stop })
     }

@@ -146,6 +146,26 @@ fn all_lines_of_the_hosts_file_count() {
 }
 
 #[test]
+fn start_without_enough_threads_fails_without_a_panic() {
+    let Some(host) = Host::new("", "true") else { return };
+    // With such stacks, each step of the limit permits one more thread.
+    let stack_bytes = 8 * STACK_BYTES;
+    for threads in 2..5 {
+        let mut command = host.namespace.enter(Path::new("prlimit"));
+        command.arg(format!("--as={}", threads * stack_bytes + stack_bytes * 3 / 4)).arg(balsa());
+        command.arg("--data-dir").arg(host.dir.path().join("m"));
+        command
+            .args(["--listen-peer-urls=http://127.0.0.1:2380", "--listen-client-urls=http://127.0.0.1:2379"]);
+        command
+            .arg("--advertise-client-urls=http://127.0.0.1:2379")
+            .env("RUST_MIN_STACK", stack_bytes.to_string());
+        let output = process::output(&mut command, "").unwrap();
+        let log = String::from_utf8_lossy(&output.stderr);
+        assert!(log.contains("temporarily unavailable") && !log.contains("panicked"), "{log}");
+    }
+}
+
+#[test]
 fn lookups_take_no_threads_and_a_member_serves_without_new_threads() {
     let Some(host) = Host::new("", LINK) else { return };
     let flags = "--listen-client-urls=http://127.0.0.1:2379,https://127.0.0.1:1 --auto-tls \
