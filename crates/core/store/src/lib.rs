@@ -40,7 +40,7 @@ pub use auth::{AuthState, Identity, Session};
 pub use digest::{Digest, PinnedState};
 pub use error::{ApplyError, Error, FatalKind};
 pub use member::{ConfChangeContext, ConfState, Downgrade, Member, Members, members_to_json};
-pub use nested::{DecodeTxnError, decode_txn};
+pub use nested::{DecodeTxnError, decode_txn, report_stalls_to};
 pub use options::{HashPassword, Options, TokenKind};
 pub use outcome::{
     ConfChangeOutcome, Entry, LeaseChange, MemberChange, Outcome, Reads, Response, TokenChange,

@@ -4,6 +4,7 @@
 //! applies entries with up to about 5,000 levels. The decoder in this module is not recursive. All other code that
 //! handles such a txn is recursive, so it must run in [`on_large_stack`].
 
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
@@ -25,8 +26,12 @@ const LEVEL_STACK_BYTES: usize = 52 << 10;
 const LEVELS_MAX: usize = 5_000;
 /// Pause between attempts to create a thread with a large stack.
 const THREAD_RETRY_INTERVAL: Duration = Duration::from_millis(20);
+/// Failed attempts per report: ten seconds.
+const ATTEMPTS_PER_REPORT: u64 = 500;
 /// Minimum size of an encoded level.
 const LEVEL_BYTES: usize = 4;
+
+static REPORT_STALL: OnceLock<fn(&str)> = OnceLock::new();
 
 /// Error of decoding a txn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
@@ -151,15 +156,25 @@ pub(crate) fn delimited(rest: &mut Bytes) -> Option<Bytes> {
     (len <= rest.len()).then(|| rest.split_to(len))
 }
 
+/// Sets the function that receives the reason while an entry waits for a thread. The first call in a process counts.
+pub fn report_stalls_to(report: fn(&str)) {
+    REPORT_STALL.get_or_init(|| report);
+}
+
 /// Like [`try_on_large_stack`], but waits until the thread can be created: all members apply the entry, so a lack of
 /// threads or memory must not end a member.
 pub(crate) fn on_large_stack<T: Send>(len: usize, work: impl FnOnce() -> T + Send) -> T {
-    let mut work = Some(work);
+    let (mut work, mut failures) = (Some(work), 0u64);
     loop {
         match try_on_large_stack(len, || work.take().map(|work| work())) {
             Ok(result) => return result.expect("only one thread runs it"),
-            Err(_) => std::thread::sleep(THREAD_RETRY_INTERVAL),
+            Err(reason) if failures.is_multiple_of(ATTEMPTS_PER_REPORT) => {
+                REPORT_STALL.get().inspect(|report| report(&reason));
+            }
+            Err(_) => {}
         }
+        failures += 1;
+        std::thread::sleep(THREAD_RETRY_INTERVAL);
     }
 }
 

@@ -59,6 +59,7 @@ pub struct Life {
 impl Life {
     /// Opens listeners and files, and starts the threads. Must be called inside a runtime.
     pub async fn start(mut config: Settings, host: Host) -> Result<Life, StartError> {
+        store::report_stalls_to(|reason| log::error!("cannot apply an entry; retrying", "error" = reason));
         resources::resolve(&mut config);
         let tokens = Arc::new(Tokens::new(&config)?);
         listeners::generate_certificates(&mut config)?;

@@ -20,6 +20,8 @@ use crate::repair::Repairer;
 
 /// Time for lookups of host names to end when the member has stopped.
 const BLOCKING_TASKS_TIMEOUT: Duration = Duration::from_secs(5);
+/// Pause before a restart that lacked a thread is repeated.
+const RESTART_PAUSE: Duration = Duration::from_secs(2);
 
 type Flusher = Arc<dyn Fn(Instant) + Send + Sync>;
 
@@ -146,7 +148,7 @@ fn live(
         let ended = with_runtime(|runtime| {
             let mut life = runtime.block_on(async {
                 tokio::select! {
-                    started = start_or_repair(&config, &host, &mut repairer) => started,
+                    started = start_or_repair(&config, &host, &mut repairer, opened.is_none()) => started,
                     () = stop_requested() => Err("the start was canceled".into()),
                 }
             })?;
@@ -202,10 +204,18 @@ async fn start_or_repair(
     config: &Settings,
     host: &Host,
     repairer: &mut Repairer,
+    is_restart: bool,
 ) -> Result<Life, StartError> {
     loop {
         Box::pin(repairer.run(config)).await?;
         match Box::pin(Life::start(config.clone(), host.clone())).await {
+            Err(error) if is_restart && tls::blocking::is_lack_of_threads(&error.to_string()) => {
+                logging::warning!(
+                    "failed to restart the member; retrying until the limit of processes (pids.max, ulimit -u) allows it",
+                    "error" = error.to_string()
+                );
+                tokio::time::sleep(RESTART_PAUSE).await;
+            }
             Err(error) if repairer.start_failed(config, &error) => {}
             started => return started,
         }

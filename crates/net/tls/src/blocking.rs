@@ -172,6 +172,12 @@ pub fn run_alone<T: Send + 'static>(
     Ok(result)
 }
 
+/// Returns whether the text of an error contains the system's refusal to start a thread.
+#[must_use]
+pub fn is_lack_of_threads(error: &str) -> bool {
+    error.contains(&io::Error::from(rustix::io::Errno::AGAIN).to_string())
+}
+
 fn spawn(name: &str, run: impl FnOnce() + Send + 'static) -> io::Result<()> {
     std::thread::Builder::new().name(name.into()).spawn(run).map(drop).map_err(|error| {
         io::Error::other(format!(
