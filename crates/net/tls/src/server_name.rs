@@ -39,7 +39,7 @@ pub(crate) fn mask(records: &[u8]) -> Option<(Vec<u8>, Hello)> {
 }
 
 /// Returns handshake messages as the client has sent them.
-fn restore(messages: &[u8]) -> Cow<'_, [u8]> {
+pub(crate) fn restore(messages: &[u8]) -> Cow<'_, [u8]> {
     let mut restored = Cow::Borrowed(messages);
     if let Some(offset) = Hello::parse_message(messages).and_then(|hello| hello.offset_of(MASKED)) {
         restored.to_mut()[offset..offset + 2].copy_from_slice(&SERVER_NAME.to_be_bytes());
