@@ -3,7 +3,7 @@ use std::io::Write;
 use std::net::SocketAddr;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use time::UtcDateTime;
+use chrono::DateTime;
 
 use crate::chain::{Chain, HEX_PAIRS, Hash};
 use crate::record::{Keys, Operation, Operations, Record, Stage, Subject};
@@ -11,6 +11,8 @@ use crate::record::{Keys, Operation, Operations, Record, Stage, Subject};
 /// Maximum length of texts and keys; longer ones are truncated. Requests may contain names and keys of up to the
 /// maximum request size, even if they are refused.
 const TEXT_BYTES_MAX: usize = 4 << 10;
+/// Unix time of the last second of the year 9999.
+const SECONDS_MAX: u64 = 253_402_300_799;
 
 /// An event of the log itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -256,15 +258,9 @@ impl Clock {
         if self.text.is_empty() || since_epoch.as_secs() != self.second {
             self.second = since_epoch.as_secs();
             self.text.clear();
-            let time = i64::try_from(self.second).ok().and_then(|s| UtcDateTime::from_unix_timestamp(s).ok());
-            let time = time.unwrap_or(UtcDateTime::MAX);
-            let (year, month, day) = (time.year(), u8::from(time.month()), time.day());
-            let (hour, minute, second) = time.as_hms();
+            let time = DateTime::from_timestamp(self.second.min(SECONDS_MAX).cast_signed(), 0);
             // Writing to a vector does not fail.
-            let _ = write!(
-                self.text,
-                ",\"time\":\"{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}."
-            );
+            let _ = write!(self.text, ",\"time\":\"{}.", time.unwrap_or_default().format("%FT%T"));
         }
         out.extend_from_slice(&self.text);
         let mut digits = [b'0'; 6];

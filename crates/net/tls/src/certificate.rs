@@ -6,7 +6,6 @@ use x509_parser::asn1_rs::{Class, Tag};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer;
 use x509_parser::public_key::PublicKey;
-use x509_parser::time::ASN1Time;
 use x509_parser::x509::{AttributeTypeAndValue, SubjectPublicKeyInfo};
 
 use crate::Error;
@@ -152,10 +151,8 @@ pub(crate) fn hex(bytes: &[u8]) -> String {
 
 /// Formats a Unix time like Go does in errors.
 pub(crate) fn rfc3339(seconds: i64) -> String {
-    let Ok(time) = ASN1Time::from_timestamp(seconds) else { return seconds.to_string() };
-    let time = time.to_datetime();
-    let (year, month, day) = (time.year(), u8::from(time.month()), time.day());
-    format!("{year:04}-{month:02}-{day:02}T{:02}:{:02}:{:02}Z", time.hour(), time.minute(), time.second())
+    let time = chrono::DateTime::from_timestamp(seconds, 0);
+    time.map_or_else(|| seconds.to_string(), |time| time.format("%FT%TZ").to_string())
 }
 
 #[cfg(test)]

@@ -4,7 +4,10 @@ use std::fmt::Write as _;
 use std::io;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use time::UtcDateTime;
+use chrono::{DateTime, SecondsFormat};
+
+/// Unix time of the last second of the year 9999.
+const SECONDS_MAX: u64 = 253_402_300_799;
 
 /// Quotes a string like Go's `%q`: escapes invalid UTF-8 and unprintable characters.
 pub fn quote(text: impl AsRef<[u8]>) -> String {
@@ -115,18 +118,13 @@ fn unescape(chars: &mut std::str::Chars<'_>, bytes: &mut Vec<u8>) -> Option<()> 
 /// year.
 pub fn timestamp(at: SystemTime) -> String {
     let since = at.duration_since(UNIX_EPOCH).unwrap_or_default();
-    let time = i64::try_from(since.as_secs()).ok().and_then(|s| UtcDateTime::from_unix_timestamp(s).ok());
-    let time = time.unwrap_or(UtcDateTime::MAX);
-    let (year, month, day) = (time.year(), u8::from(time.month()), time.day());
-    let (hour, minute, second) = time.as_hms();
-    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{:06}Z", since.subsec_micros())
+    let time = DateTime::from_timestamp(since.as_secs().min(SECONDS_MAX).cast_signed(), since.subsec_nanos());
+    time.unwrap_or_default().to_rfc3339_opts(SecondsFormat::Micros, true)
 }
 
 /// Parses a time in RFC 3339, as Go writes it in JSON.
 pub fn parse_timestamp(text: &str) -> Option<SystemTime> {
-    let at = time::OffsetDateTime::parse(text, &time::format_description::well_known::Rfc3339).ok()?;
-    let since = Duration::new(u64::try_from(at.unix_timestamp()).ok()?, at.nanosecond());
-    SystemTime::UNIX_EPOCH.checked_add(since)
+    DateTime::parse_from_rfc3339(text).ok().filter(|at| at.timestamp() >= 0).map(SystemTime::from)
 }
 
 /// Formats a duration, for example `1m0s`, `46.908µs` or `0s`.

@@ -2,15 +2,16 @@
 //! that file is compressed.
 use std::cmp::Reverse;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 use std::{fs, io};
 
-use tz::{TimeZone, UtcDateTime};
+use chrono::{DateTime, FixedOffset, Local, NaiveDateTime, Offset, TimeZone, Utc};
 
 /// Suffix of compressed files.
 const GZIP_SUFFIX: &str = ".gz";
-/// Form of the time in a name, with `0` for each digit.
-const STAMP_FORM: &str = "0000-00-00T00-00-00.000";
+/// Format of the time in a name.
+const STAMP_FORMAT: &str = "%Y-%m-%dT%H-%M-%S%.3f";
+const STAMP_BYTES: usize = "2026-11-22T03-04-05.678".len();
 
 /// The rotated files of one log.
 #[derive(Clone)]
@@ -19,7 +20,8 @@ pub struct Backups {
     /// The parts of a name before and after the time.
     prefix: String,
     extension: String,
-    zone: TimeZone,
+    /// Returns the offset of the time zone at a time in UTC.
+    offset: fn(NaiveDateTime) -> FixedOffset,
 }
 
 /// A rotated file.
@@ -35,12 +37,11 @@ impl Backups {
     pub fn new(path: &Path, local_time: bool) -> Backups {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         let (stem, extension) = name.split_at(name.rfind('.').unwrap_or(name.len()));
-        let zone = if local_time { local_zone() } else { TimeZone::utc() };
         Backups {
             dir: disk::parent(path).into(),
             prefix: format!("{stem}-"),
             extension: extension.into(),
-            zone,
+            offset: if local_time { |at| Local.offset_from_utc_datetime(&at) } else { |_| Utc.fix() },
         }
     }
 
@@ -54,7 +55,7 @@ impl Backups {
         let backup = |entry: io::Result<fs::DirEntry>| {
             let entry = entry.ok().filter(|entry| entry.file_type().is_ok_and(|kind| !kind.is_dir()))?;
             let name = entry.file_name().into_string().ok()?;
-            let (stamp, rest) = name.strip_prefix(&self.prefix)?.split_at_checked(STAMP_FORM.len())?;
+            let (stamp, rest) = name.strip_prefix(&self.prefix)?.split_at_checked(STAMP_BYTES)?;
             let is_compressed = match rest.strip_prefix(&self.extension)? {
                 "" => false,
                 GZIP_SUFFIX => true,
@@ -74,30 +75,19 @@ impl Backups {
         paths.find(|path| !path.exists() && !compressed_path(path).exists()).unwrap_or_default()
     }
 
-    /// Returns the number of milliseconds by which the time zone is ahead of UTC at the given time.
-    fn offset_ms(&self, unix_ms: i64) -> i64 {
-        let local = self.zone.find_local_time_type(unix_ms / 1000);
-        local.map_or(0, |local| i64::from(local.ut_offset()) * 1000)
-    }
-
     fn stamp(&self, at: SystemTime) -> String {
-        let unix_ms =
-            i64::try_from(at.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis()).unwrap_or(0);
-        let mut text = golang::timestamp(from_unix_ms(unix_ms + self.offset_ms(unix_ms))).replace(':', "-");
-        text.truncate(STAMP_FORM.len());
-        text
+        let at = DateTime::<Utc>::from(at).naive_utc();
+        (at + (self.offset)(at)).format(STAMP_FORMAT).to_string()
     }
 
     fn parse_stamp(&self, stamp: &str) -> Option<SystemTime> {
-        if stamp.replace(|c: char| c.is_ascii_digit(), "0") != STAMP_FORM {
+        let local = NaiveDateTime::parse_from_str(stamp, STAMP_FORMAT).ok()?;
+        // The parser also accepts blanks and numbers of other lengths, but such files are not rotated logs.
+        if local.format(STAMP_FORMAT).to_string() != stamp {
             return None;
         }
-        let part = |at: usize| stamp[at..at + 2].parse().ok();
-        let year = stamp[..4].parse().ok()?;
-        let time = UtcDateTime::new(year, part(5)?, part(8)?, part(11)?, part(14)?, part(17)?, 0).ok()?;
-        let local_ms = time.unix_time() * 1000 + stamp[20..].parse::<i64>().ok()?;
         // The offset depends on the time in UTC, which the inner call approximates.
-        Some(from_unix_ms(local_ms - self.offset_ms(local_ms - self.offset_ms(local_ms))))
+        Some((local - (self.offset)(local - (self.offset)(local))).and_utc().into())
     }
 }
 
@@ -108,18 +98,10 @@ pub(super) fn compressed_path(path: &Path) -> PathBuf {
     name.into()
 }
 
-fn from_unix_ms(unix_ms: i64) -> SystemTime {
-    UNIX_EPOCH + Duration::from_millis(u64::try_from(unix_ms).unwrap_or(0))
-}
-
-/// Returns the zone in `TZ`, or else that of the system. As in Go, a zone that cannot be read is UTC.
-fn local_zone() -> TimeZone {
-    let zone = std::env::var("TZ").map_or_else(|_| TimeZone::local(), |name| TimeZone::from_posix_tz(&name));
-    zone.unwrap_or_else(|_| TimeZone::utc())
-}
-
 #[cfg(test)]
 mod tests {
+    use std::time::UNIX_EPOCH;
+
     use super::*;
 
     #[test]
@@ -133,8 +115,11 @@ mod tests {
 
     #[test]
     fn local_times_follow_daylight_saving_time() {
-        let zone = TimeZone::from_posix_tz("CET-1CEST,M3.5.0,M10.5.0/3").unwrap();
-        let backups = Backups { zone, ..Backups::new(Path::new("etcd.log"), false) };
+        let offset = |at: NaiveDateTime| {
+            FixedOffset::east_opt(if at.and_utc().timestamp() < 1_774_746_000 { 3600 } else { 7200 }).unwrap()
+        };
+        let from_unix_ms = |unix_ms| UNIX_EPOCH + Duration::from_millis(unix_ms);
+        let backups = Backups { offset, ..Backups::new(Path::new("etcd.log"), false) };
         let rows =
             [(1_774_745_999_250, "2026-03-29T01-59-59.250"), (1_774_746_000_000, "2026-03-29T03-00-00.000")];
         for (unix_ms, stamp) in rows {
@@ -149,6 +134,7 @@ mod tests {
         let ours = ["etcd-2026-01-02T00-00-00.000.log.gz", "etcd-2026-01-01T00-00-00.000.log"];
         let others = [
             "etcd-other.log",
+            "etcd-2026- 1-01T00-00-00.000.log",
             "etcd-2026-13-01T00-00-00.000.log",
             "etcd-2026-01-01T00-00-00.000.log.bak",
             "etcd-audit-2026-01-01T00-00-00.000.log",
