@@ -20,7 +20,7 @@ impl NewFile {
         // Truncated only under the lock, because another process may be writing the file.
         let opened = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(&part);
         let file = opened.map_err(failed)?;
-        if !etcdutl::try_lock(&file, Path::new(&part)) {
+        if !offline::try_lock(&file, Path::new(&part)) {
             return Err(format!("could not open {part}: another process is writing this file"));
         }
         file.set_len(0).map_err(failed)?;

@@ -1,19 +1,25 @@
-//! The tool `etcdutl`.
+//! The tool `etcdutl`: it works on the files of a stopped member and on snapshots, without a server.
+//!
+//! One file per command in `cmd/`; those that `etcdctl` has too are in the crate `offline`. Flags, output formats,
+//! error texts and exit codes are those of etcd 3.7. `audit`, `backup`, `dump` and `check` are additions.
 
 // The macros of `cli` replace std's `print!`, `println!`, `eprint!` and `eprintln!`.
 #[macro_use]
 extern crate cli;
 
+mod cmd;
+
 use std::os::unix::ffi::OsStringExt;
 
 use bytes::Bytes;
 use cli::failure::{Failure, code};
-use cli::{Parsed, help};
+use cli::{Parsed, help, progress};
+use offline::{Command, file, log, print};
 
 fn main() {
     cli::init();
     let args: Vec<Bytes> = std::env::args_os().skip(1).map(|arg| arg.into_vec().into()).collect();
-    let result = match cli::parse(&etcdutl::ROOT, &args) {
+    let result = match cli::parse(&cmd::ROOT, &args) {
         Ok(Parsed::Run(run, flags, rest)) => run(&flags, &rest),
         Ok(Parsed::Words(list)) => {
             print!("{list}");

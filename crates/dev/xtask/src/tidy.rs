@@ -81,20 +81,20 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ),
     (
         "etcdctl",
-        &["cli", "golang", "client", "console", "diagnosis", "etcdutl", "kubernetes", "tls", "proto"],
+        &["cli", "golang", "client", "console", "diagnosis", "kubernetes", "offline", "tls", "proto"],
     ),
+    ("offline", &["cli", "golang", "initial", "restore", "tls", "store", "mvcc", "backend", "disk", "proto"]),
     (
         "etcdutl",
         &[
+            "offline",
             "cli",
             "golang",
-            "initial",
             "kubernetes",
             "restore",
             "audit",
             "backup",
             "objects",
-            "tls",
             "store",
             "mvcc",
             "backend",
@@ -172,6 +172,7 @@ const CLOCKS: &[&str] = &[
     "tls",
     "etcdctl",
     "etcdutl",
+    "offline",
     "objects",
     "diagnosis",
     "bench",
@@ -194,6 +195,7 @@ const FILES: &[&str] = &[
     "tls",
     "etcdctl",
     "etcdutl",
+    "offline",
     "restore",
     "objects",
     "introspect",
@@ -203,7 +205,8 @@ const FILES: &[&str] = &[
 ];
 
 /// Crates that may end the process or change how it reacts to signals and panics. The others run within other programs.
-const PROGRAMS: &[&str] = &["server", "cli", "etcdctl", "etcdutl", "bench", "cluster", "sim", "xtask"];
+const PROGRAMS: &[&str] =
+    &["server", "cli", "etcdctl", "etcdutl", "offline", "bench", "cluster", "sim", "xtask"];
 
 /// Crates that the simulator runs in one thread.
 const SINGLE_THREADED: &[&str] = &["raft", "node", "replica", "backup"];

@@ -23,7 +23,7 @@ pub static COMMAND: Command = Command {
             "",
             "deprecated, use `etcdutl defrag`: data directory of a stopped member",
         ),
-        etcdutl::TIMEOUT,
+        offline::TIMEOUT,
     ],
     run: Some(|call| Box::pin(defrag(call))),
     ..DEFAULTS
@@ -31,7 +31,7 @@ pub static COMMAND: Command = Command {
 
 async fn defrag(mut call: Call) -> Result<(), Failure> {
     if call.flags.changed("data-dir") {
-        return forward(call, &etcdutl::DEFRAG, "defrag");
+        return forward(call, &offline::cmd::defrag::COMMAND, "defrag");
     }
     let session = call.session().await?;
     let mut failed = false;

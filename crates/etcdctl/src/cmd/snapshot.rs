@@ -3,7 +3,8 @@ use std::path::Path;
 use std::time::Instant;
 
 use client::Client;
-use etcdutl::{SnapshotHash, Writer};
+use offline::cmd::{restore, snapshot};
+use offline::{SnapshotHash, Writer};
 
 use super::forward;
 use crate::call::Call;
@@ -33,18 +34,18 @@ static SAVE: Command = Command {
 };
 
 static RESTORE: Command = Command {
-    usage: etcdutl::SNAPSHOT_RESTORE.usage,
+    usage: restore::COMMAND.usage,
     about: "Deprecated: use `etcdutl snapshot restore`",
-    flags: etcdutl::SNAPSHOT_RESTORE.flags,
-    run: Some(|call| Box::pin(async { forward(call, &etcdutl::SNAPSHOT_RESTORE, "snapshot restore") })),
+    flags: restore::COMMAND.flags,
+    run: Some(|call| Box::pin(async { forward(call, &restore::COMMAND, "snapshot restore") })),
     ..DEFAULTS
 };
 
 static STATUS: Command = Command {
-    usage: etcdutl::SNAPSHOT_STATUS.usage,
+    usage: snapshot::STATUS.usage,
     about: "Deprecated: use `etcdutl snapshot status`",
-    flags: &[etcdutl::TIMEOUT],
-    run: Some(|call| Box::pin(async { forward(call, &etcdutl::SNAPSHOT_STATUS, "snapshot status") })),
+    flags: &[offline::TIMEOUT],
+    run: Some(|call| Box::pin(async { forward(call, &snapshot::STATUS, "snapshot status") })),
     ..DEFAULTS
 };
 

@@ -3,27 +3,18 @@ mod audit;
 mod backup;
 mod check;
 mod completion;
-mod defrag;
 mod dump;
 mod hashkv;
 mod help;
 mod migrate;
-mod restore;
-mod snapshot;
 mod version;
 
-pub use defrag::COMMAND as DEFRAG;
-pub use restore::COMMAND as SNAPSHOT_RESTORE;
-pub use snapshot::STATUS as SNAPSHOT_STATUS;
-
 use cli::Kind;
-use cli::flag::{Flag, flag, short, values};
+use cli::flag::{flag, short, values};
+use offline::TIMEOUT;
+use offline::cmd::{defrag, snapshot};
 
 use crate::Command;
-
-/// How long commands wait for a database that is in use.
-pub const TIMEOUT: Flag =
-    flag("timeout", Kind::Duration, "10s", "maximum wait for the lock of the database, 0 for no limit");
 
 /// The tool with its global flags.
 pub static ROOT: Command = Command {

@@ -5,9 +5,9 @@ use std::path::Path;
 use backup::{Mark, Replay, Span};
 use bytes::Bytes;
 use cli::{Failure, Flags};
+use offline::cmd::restore::{FLAGS, execute, options};
 
 use super::{Backup, moment, wants_json, work};
-use crate::cmd::restore::{FLAGS, execute, options};
 use crate::{Command, file};
 
 /// The default bump is a multiple of this, so that it hardly depends on when a member is restored.
@@ -59,9 +59,7 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
         mark = replay.mark();
         replay.finish().map(|_| format!("--timeline={} --at-index={}", span.timeline, mark.index))
     };
-    let build: restore::Build<'_> = &mut |db| replay(db).map_err(|error| error.to_string());
-    // The optimizer would move this closure into `execute`, and so link the S3 client into etcdctl, which slows its start.
-    execute(&options, Some(std::hint::black_box(build)))?;
+    execute(&options, Some(&mut |db| replay(db).map_err(|error| error.to_string())))?;
     let (text, mut json) = moment::describe(span, mark);
     json["bump_revision"] = bump.into();
     if is_json {

@@ -15,7 +15,7 @@ pub fn temporary_dir(parent: &Path) -> Result<TempDir, Failure> {
     let dir =
         dir.map_err(|error| Failure::new(code::GENERAL, format!("{error}; choose a writable directory")))?;
     let path = dir.path().to_owned();
-    crate::cmd::restore::cancel_on_signal(move || drop(std::fs::remove_dir_all(path)))?;
+    offline::cmd::restore::cancel_on_signal(move || drop(std::fs::remove_dir_all(path)))?;
     Ok(dir)
 }
 

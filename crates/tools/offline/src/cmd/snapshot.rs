@@ -16,6 +16,7 @@ use serde::Serialize;
 use crate::print::{Column, print};
 use crate::{Command, file, progress};
 
+/// `etcdutl snapshot`
 pub static COMMAND: Command = Command {
     usage: "snapshot <subcommand>",
     about: "Inspects and restores snapshots",

@@ -27,7 +27,8 @@ pub static COMMAND: Command = Command {
     ..Command::DEFAULTS
 };
 
-pub(super) const FLAGS: &[Flag] = &[
+/// The flags that describe the new member.
+pub const FLAGS: &[Flag] = &[
     flag("data-dir", Kind::Text, "", "data directory to create (default NAME.etcd)"),
     flag("wal-dir", Kind::Text, "", "WAL directory to create (default: in the data directory)"),
     flag(
@@ -69,7 +70,7 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
 }
 
 /// Runs a restore that a signal cancels, and reports its progress.
-pub(super) fn execute(options: &Options, build: Option<Build<'_>>) -> Result<(), Failure> {
+pub fn execute(options: &Options, build: Option<Build<'_>>) -> Result<(), Failure> {
     let cancel = Cancel::default();
     let on_signal = cancel.clone();
     let signal_thread = cancel_on_signal(move || on_signal.cancel())?;
@@ -93,7 +94,7 @@ pub(super) fn execute(options: &Options, build: Option<Build<'_>>) -> Result<(),
 }
 
 /// Converts the flags to options, and checks that they agree on the URLs of this member.
-pub(super) fn options(snapshot: PathBuf, flags: &Flags) -> Result<Options, Failure> {
+pub fn options(snapshot: PathBuf, flags: &Flags) -> Result<Options, Failure> {
     let invalid = |text: String| Failure::new(code::GENERAL, text);
     let urls = flags.text("initial-advertise-peer-urls").split(',');
     let advertised = urls.map(Url::parse).collect::<Result<Vec<Url>, _>>().map_err(invalid)?;
@@ -129,7 +130,7 @@ fn check_advertised(local: &Member, advertised: &[Url]) -> Result<(), String> {
 }
 
 /// Starts a thread that calls `cancel` and ends the process when the process is interrupted.
-pub(super) fn cancel_on_signal(cancel: impl FnOnce() + Send + 'static) -> Result<JoinHandle<()>, Failure> {
+pub fn cancel_on_signal(cancel: impl FnOnce() + Send + 'static) -> Result<JoinHandle<()>, Failure> {
     let mut signals = Signals::new([SIGINT, SIGTERM])?;
     cli::signals::take_over();
     Ok(std::thread::spawn(move || {
