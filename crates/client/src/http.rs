@@ -1,11 +1,10 @@
 //! HTTP requests to the client port, for example for metrics.
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use http::header::HOST;
-use http_body_util::{BodyExt, Empty, Limited};
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
+use http_body_util::Empty;
 use tonic::Status;
 
 use crate::balancer::Balancer;
@@ -26,18 +25,12 @@ impl Client {
             let socket = Balancer::new(&self.options, &settings).open_first().await?;
             let host = self.balancer.first_address();
             let failed = |error: &dyn std::error::Error| Error::from(Status::unavailable(error.to_string()));
-            let (mut sender, connection) =
-                http1::handshake(TokioIo::new(socket)).await.map_err(|error| failed(&error))?;
-            tokio::spawn(connection);
             let request = http::Request::get(path).header(HOST, host).body(Empty::<Bytes>::new());
             let request = request.map_err(|error| failed(&error))?;
-            let response = sender.send_request(request).await.map_err(|error| failed(&error))?;
+            let response = http1::send(Box::new(socket), request).await.map_err(|error| failed(&error))?;
             let (head, body) = response.into_parts();
-            let body = Limited::new(body, BODY_BYTES_MAX)
-                .collect()
-                .await
-                .map_err(|error| failed(&*error))?
-                .to_bytes();
+            let body = http1::collect(body, BODY_BYTES_MAX, Duration::MAX, drop).await;
+            let body = body.map_err(|error| failed(&error))?;
             Ok(http::Response::from_parts(head, String::from_utf8_lossy(&body).into_owned()))
         };
         match self.timeout {

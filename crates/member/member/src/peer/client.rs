@@ -1,23 +1,18 @@
-//! HTTP/1.1 client for requests to other members. Connections are reused, except those of streams and snapshots.
+//! Requests to other members. Connections are reused, except those of streams and snapshots.
 
-use std::collections::HashMap;
 use std::net::IpAddr;
-use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use golang::{Scheme, Url};
 use grpc::response_body::Body;
 use http::{HeaderValue, Request, Response, header};
-use http_body::Body as _;
+pub use http1::next_chunk;
+use http1::{BodyError, Payload, Pool, Stream};
 use hyper::body::Incoming;
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
 use logging as log;
-use parking_lot::Mutex;
 use thiserror::Error;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 
 use crate::config::Config;
@@ -49,11 +44,6 @@ fn http_text(error: &hyper::Error) -> String {
     }
 }
 
-/// A connection to another member, encrypted or not.
-pub trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Connection for T {}
-
 /// Timeout of a TLS handshake with a peer.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -64,8 +54,6 @@ pub struct Host(pub Option<IpAddr>);
 /// Limit on idle connections to one URL. Further ones are closed.
 const IDLE_MAX: usize = 4;
 
-type Sender<B> = http1::SendRequest<B>;
-
 /// Opens all connections to other members. Cheap to clone.
 #[derive(Clone)]
 pub struct Dialer {
@@ -75,7 +63,7 @@ pub struct Dialer {
     timeout: Duration,
     read_timeout: Duration,
     /// Idle connections, by URL.
-    idle: Arc<Mutex<HashMap<String, Vec<Sender<Body>>>>>,
+    idle: Arc<Pool<Body>>,
 }
 
 /// TLS settings for connections to peers. Without certificate files, the certificate authorities of the system are
@@ -120,7 +108,7 @@ impl Dialer {
             local_address: choose_local_address(config),
             timeout: Duration::from_millis(1000 + config.election_ms),
             read_timeout: config.raft_read_timeout,
-            idle: Arc::default(),
+            idle: Arc::new(Pool::new(IDLE_MAX, Duration::MAX)),
         })
     }
 
@@ -134,7 +122,7 @@ impl Dialer {
         &self,
         url: &str,
         send_timeout: Option<Duration>,
-    ) -> Result<(Box<dyn Connection>, Host), Error> {
+    ) -> Result<(Box<dyn Stream>, Host), Error> {
         let url = Url::parse(url).map_err(Error::Url)?;
         if url.is_socket_file() {
             // Peers do not use TLS on Unix sockets, even with the scheme `unixs`.
@@ -158,30 +146,12 @@ impl Dialer {
 
     /// Sends a request over a new connection, and returns the response while its body may still be arriving. The
     /// connection is closed after the body. The extensions of the response contain the [`Host`].
-    pub async fn send<B>(&self, url: &str, request: Request<B>) -> Result<Response<Incoming>, Error>
-    where
-        B: http_body::Body<Data = Bytes, Error: Into<Box<dyn std::error::Error + Send + Sync>>>,
-        B: Send + 'static,
-    {
+    pub async fn send(&self, url: &str, request: Request<impl Payload>) -> Result<Response<Incoming>, Error> {
         // No timeout: the receiver of a snapshot may stop reading while it waits for its disk.
-        let (mut sender, host) = self.open(url, None).await?;
-        let mut response = sender.send_request(with_host(url, request)?).await?;
+        let (stream, host) = self.connect(url, None).await?;
+        let mut response = http1::send(stream, with_host(url, request)?).await?;
         response.extensions_mut().insert(host);
         Ok(response)
-    }
-
-    async fn open<B>(&self, url: &str, send_timeout: Option<Duration>) -> Result<(Sender<B>, Host), Error>
-    where
-        B: http_body::Body<Data = Bytes, Error: Into<Box<dyn std::error::Error + Send + Sync>>>,
-        B: Send + 'static,
-    {
-        let (connection, host) = self.connect(url, send_timeout).await?;
-        let (sender, connection) = http1::handshake(TokioIo::new(connection)).await?;
-        tokio::spawn(async move {
-            // The task that waits for the response receives the error.
-            let _ = connection.await;
-        });
-        Ok((sender, host))
     }
 
     /// Sends a request to the peer URL `url` and returns the whole response. Fails if the body is longer than
@@ -196,62 +166,22 @@ impl Dialer {
         let (head, body) = request.into_parts();
         let body = if body.is_empty() { Body::Empty } else { Body::from_bytes(body) };
         let exchange = async {
-            let (response, sender) = self.send_pooled(url, Request::from_parts(head, body)).await?;
+            let request = with_host(url, Request::from_parts(head, body))?;
+            let dial =
+                async { Box::pin(self.connect(url, Some(self.timeout))).await.map(|(stream, _)| stream) };
+            let (response, connection) = self.idle.send(url, request, dial).await?;
             let (head, body) = response.into_parts();
             let body = collect(body, body_max).await?;
-            self.pool(url, sender);
+            self.idle.keep(url, connection);
             Ok(Response::from_parts(head, body))
         };
         let response = tokio::time::timeout(timeout, exchange).await.unwrap_or(Err(Error::Timeout));
         if response.is_err() {
             // The host may have failed without closing its connections. Discard all idle connections to it, so that the
             // next request opens a new one.
-            self.idle.lock().remove(url);
+            self.idle.discard(url);
         }
         response
-    }
-
-    /// Sends a request over an idle connection. Opens a new one if there is none, or if the idle ones were closed
-    /// before the request was sent.
-    async fn send_pooled(
-        &self,
-        url: &str,
-        request: Request<Body>,
-    ) -> Result<(Response<Incoming>, Sender<Body>), Error> {
-        let mut request = with_host(url, request)?;
-        while let Some(mut sender) = self.take_idle(url) {
-            match sender.try_send_request(request).await {
-                Ok(response) => return Ok((response, sender)),
-                Err(mut failed) => match failed.take_message() {
-                    Some(unsent) => request = unsent,
-                    None => return Err(failed.into_error().into()),
-                },
-            }
-        }
-        let (mut sender, _) = self.open(url, Some(self.timeout)).await?;
-        Ok((sender.send_request(request).await?, sender))
-    }
-
-    /// Removes an idle connection from the pool.
-    fn take_idle(&self, url: &str) -> Option<Sender<Body>> {
-        let mut idle = self.idle.lock();
-        let senders = idle.get_mut(url)?;
-        senders.retain(|sender| !sender.is_closed());
-        let ready = senders.iter().rposition(Sender::is_ready)?;
-        Some(senders.swap_remove(ready))
-    }
-
-    /// Adds an idle connection to the pool, and removes connections that were closed.
-    fn pool(&self, url: &str, sender: Sender<Body>) {
-        let mut idle = self.idle.lock();
-        idle.retain(|_, senders| {
-            senders.retain(|sender| !sender.is_closed());
-            !senders.is_empty()
-        });
-        let senders = idle.entry(url.to_owned()).or_default();
-        if senders.len() < IDLE_MAX {
-            senders.push(sender);
-        }
     }
 }
 
@@ -298,47 +228,23 @@ async fn dial(
     Ok(socket)
 }
 
-/// Returns the next chunk of a body, or `None` at its end.
-pub async fn next_chunk(body: &mut Incoming) -> Option<Result<Bytes, hyper::Error>> {
-    loop {
-        let frame = std::future::poll_fn(|cx| Pin::new(&mut *body).poll_frame(cx)).await?;
-        match frame.map(http_body::Frame::into_data) {
-            Ok(Ok(data)) => return Some(Ok(data)),
-            // Trailers are ignored.
-            Ok(Err(_)) => {}
-            Err(error) => return Some(Err(error)),
-        }
-    }
-}
-
 /// Reads a whole body. Fails if it is longer than `max` bytes.
 pub async fn collect(body: Incoming, max: usize) -> Result<Bytes, Error> {
     collect_within(body, max, Duration::MAX, |_| ()).await
 }
 
-/// Reads a whole body. Fails if it is longer than `max` bytes, or if no data arrives for `idle_timeout`. Whenever the
-/// buffer grows, `on_growth` is called with its capacity in bytes.
+/// Calls [`http1::collect`], and returns errors with Go's texts.
 pub async fn collect_within(
-    mut body: Incoming,
+    body: Incoming,
     max: usize,
     idle_timeout: Duration,
-    mut on_growth: impl FnMut(usize),
+    on_growth: impl FnMut(usize),
 ) -> Result<Bytes, Error> {
-    let mut all = BytesMut::new();
-    loop {
-        let piece = tokio::time::timeout(idle_timeout, next_chunk(&mut body)).await;
-        let Some(piece) = piece.map_err(|_| Error::Timeout)? else { break };
-        let piece = piece?;
-        if all.len() + piece.len() > max {
-            return Err(Error::TooLong(max));
-        }
-        if all.is_empty() && body.is_end_stream() {
-            return Ok(piece);
-        }
-        all.extend_from_slice(&piece);
-        on_growth(all.capacity());
-    }
-    Ok(all.freeze())
+    http1::collect(body, max, idle_timeout, on_growth).await.map_err(|error| match error {
+        BodyError::Http(error) => Error::Http(error),
+        BodyError::Stalled(_) => Error::Timeout,
+        BodyError::TooLong => Error::TooLong(max),
+    })
 }
 
 #[cfg(test)]
@@ -393,8 +299,7 @@ pub(super) mod tests {
             let response = dialer.request(&url, request, 10, Duration::from_secs(5)).await.unwrap();
             assert_eq!(&response.body()[..], b"ok");
             // After every second response, wait until the client has noticed that the connection is closed.
-            let is_closed = || dialer.idle.lock()[&url].iter().all(Sender::is_closed);
-            while count % 2 == 0 && !is_closed() {
+            while count % 2 == 0 && dialer.idle.open_count() > 0 {
                 tokio::task::yield_now().await;
             }
         }
@@ -425,7 +330,7 @@ pub(super) mod tests {
         let long = Duration::from_secs(5);
         let (one, two) = tokio::join!(send(long), send(long));
         assert!(one.is_ok() && two.is_ok());
-        assert_eq!(dialer.idle.lock()[&url].len(), 2);
+        assert_eq!(dialer.idle.open_count(), 2);
         let timed_out = send(Duration::from_millis(1)).await;
         assert!(matches!(timed_out, Err(Error::Timeout)), "{timed_out:?}");
         assert_eq!(&send(long).await.unwrap().body()[..], b"new");

@@ -7,20 +7,15 @@ use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, HOST};
 use http::response::Parts;
 use http::{Method, Request};
-use http_body_util::{BodyExt, Limited};
-use hyper::body::Incoming;
-use hyper::client::conn::http1::{self, SendRequest};
+use http1::{Pool, Stream};
 use hyper_util::rt::TokioIo;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody, HttpResponse,
     HttpService,
 };
 use object_store::{ClientConfigKey, ClientOptions};
-use parking_lot::Mutex;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::OnceCell;
-use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 use url::Url;
 
 use super::proxy::{Proxies, Proxy};
@@ -51,7 +46,7 @@ pub struct Server {
     pub port: u16,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Transport {
     ca_file: String,
     proxies: Proxies,
@@ -59,25 +54,18 @@ struct Transport {
     tls: OnceCell<tls::Connector>,
     dial_turn: tokio::sync::Mutex<()>,
     /// Holds at most as many connections as there were concurrent requests.
-    idle: Mutex<Vec<(Server, Instant, Connection)>>,
+    pool: Pool<HttpRequestBody>,
 }
-
-#[derive(Debug)]
-struct Connection {
-    sender: SendRequest<HttpRequestBody>,
-    /// Closes the socket when it is dropped.
-    _driver: JoinSet<hyper::Result<()>>,
-}
-
-trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
-
-impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
 
 impl Server {
     pub fn of(url: &Url) -> Option<Server> {
         let (host, port) = (url.host_str()?.into(), url.port_or_known_default()?);
         let has_tls = url.scheme() == "https";
         (has_tls || url.scheme() == "http").then_some(Server { has_tls, host, port })
+    }
+
+    fn origin(&self) -> String {
+        format!("{}://{self}", if self.has_tls { "https" } else { "http" })
     }
 }
 
@@ -99,8 +87,9 @@ impl HttpConnector for Connector {
         let is_for_metadata =
             options.get_config_value(&ClientConfigKey::AllowHttp).as_deref() == Some("true");
         let proxies = if is_for_metadata { Proxies::default() } else { self.proxies.clone() };
-        let ca_file = self.ca_file.clone();
-        Ok(HttpClient::new(Transport { ca_file, proxies, is_for_metadata, ..Default::default() }))
+        let (ca_file, pool) = (self.ca_file.clone(), Pool::new(usize::MAX, IDLE_TIMEOUT));
+        let (tls, dial_turn) = Default::default();
+        Ok(HttpClient::new(Transport { ca_file, proxies, is_for_metadata, tls, dial_turn, pool }))
     }
 }
 
@@ -114,10 +103,10 @@ impl HttpService for Transport {
         let proxy = self.proxies.select(&server).map_err(permanent)?;
         let may_issue_credentials = self.is_for_metadata || request.method() == Method::POST;
 
-        let result = timeout(REQUEST_TIMEOUT, self.send(request, server, proxy.as_ref())).await;
+        let result = timeout(REQUEST_TIMEOUT, self.send(request, &server, proxy.as_ref())).await;
         let (head, body) = result.unwrap_or_else(|error| Err(error.into())).map_err(|error| {
             // The server may have closed the other connections too, and each would use up a retry.
-            self.idle.lock().clear();
+            self.pool.discard(&server.origin());
             let route =
                 proxy.map(|proxy| format!(" (through the proxy {})", proxy.server)).unwrap_or_default();
             // Errors of this kind are retried. That is safe, because all uploads are conditional.
@@ -145,7 +134,7 @@ impl Transport {
     async fn send(
         &self,
         mut request: HttpRequest,
-        server: Server,
+        server: &Server,
         proxy: Option<&Proxy>,
     ) -> Result<(Parts, Bytes), BoxError> {
         // `HttpRequestBody::is_empty` is wrong for uploads.
@@ -160,31 +149,20 @@ impl Transport {
             (None, Some(query)) => *request.uri_mut() = format!("{}?{query}", uri.path()).parse()?,
             (None, None) => *request.uri_mut() = uri.path().parse()?,
         }
-        let mut connection = match self.take_idle(&server) {
-            Some(connection) => connection,
-            None => timeout(CONNECT_TIMEOUT, self.dial(&server, proxy)).await??,
-        };
-        let (head, body) = timeout(RESPONSE_TIMEOUT, connection.send(request)).await??.into_parts();
-        let (mut body, mut chunks) = (Limited::new(body, crate::OBJECT_BYTES_MAX), Vec::new());
-        while let Some(frame) = timeout(RESPONSE_TIMEOUT, body.frame()).await? {
-            chunks.extend(frame?.into_data().ok());
-        }
+        let origin = server.origin();
+        let dial = Box::pin(async { timeout(CONNECT_TIMEOUT, self.dial(server, proxy)).await? });
+        let (response, connection) =
+            timeout(RESPONSE_TIMEOUT, self.pool.send(&origin, request, dial)).await??;
+        let (head, body) = response.into_parts();
+        let body = http1::collect(body, crate::OBJECT_BYTES_MAX, RESPONSE_TIMEOUT, drop).await?;
         // A server may not have read a body that it refuses, and a new connection may reach a healthier server.
         if head.status.is_success() || !has_body && !head.status.is_server_error() {
-            self.idle.lock().push((server, Instant::now(), connection));
+            self.pool.keep(&origin, connection);
         }
-        Ok((head, chunks.concat().into()))
+        Ok((head, body))
     }
 
-    fn take_idle(&self, server: &Server) -> Option<Connection> {
-        let mut idle = self.idle.lock();
-        idle.retain(|(to, since, connection)| {
-            to == server && since.elapsed() < IDLE_TIMEOUT && !connection.sender.is_closed()
-        });
-        idle.pop().map(|(.., connection)| connection)
-    }
-
-    async fn dial(&self, server: &Server, proxy: Option<&Proxy>) -> Result<Connection, BoxError> {
+    async fn dial(&self, server: &Server, proxy: Option<&Proxy>) -> Result<Box<dyn Stream>, BoxError> {
         let turn = self.dial_turn.lock().await;
         sleep(DIAL_INTERVAL).await;
         drop(turn);
@@ -192,13 +170,13 @@ impl Transport {
         let first_hop = proxy.map_or(server, |proxy| &proxy.server);
         let socket = tls::net::connect(&first_hop.to_string(), None).await?;
         socket.set_nodelay(true)?;
-        let mut connection = self.handshake(Box::new(socket), first_hop).await?;
-        let Some(proxy) = proxy.filter(|_| server.has_tls) else { return Ok(connection) };
+        let stream = self.handshake(Box::new(socket), first_hop).await?;
+        let Some(proxy) = proxy.filter(|_| server.has_tls) else { return Ok(stream) };
 
         let target = server.to_string();
         let mut request = Request::connect(&target).header(HOST, &target).body(HttpRequestBody::empty())?;
         request.headers_mut().extend(proxy.headers.clone());
-        let response = connection.send(request).await?;
+        let response = http1::send(stream, request).await?;
         if !response.status().is_success() {
             return Err(format!("CONNECT was refused with status {}", response.status()).into());
         }
@@ -206,7 +184,11 @@ impl Transport {
         self.handshake(Box::new(TokioIo::new(tunnel)), server).await
     }
 
-    async fn handshake(&self, mut stream: Box<dyn Stream>, server: &Server) -> Result<Connection, BoxError> {
+    async fn handshake(
+        &self,
+        mut stream: Box<dyn Stream>,
+        server: &Server,
+    ) -> Result<Box<dyn Stream>, BoxError> {
         if server.has_tls {
             let tls = self.tls.get_or_try_init(|| async {
                 let files = tls::ClientFiles { ca_file: self.ca_file.clone(), ..Default::default() };
@@ -214,16 +196,6 @@ impl Transport {
             });
             stream = Box::new(tls.await?.connect(stream, server.host.trim_matches(['[', ']'])).await?);
         }
-        let (sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-        let mut driver = JoinSet::new();
-        driver.spawn(connection.with_upgrades());
-        Ok(Connection { sender, _driver: driver })
-    }
-}
-
-impl Connection {
-    async fn send(&mut self, request: HttpRequest) -> hyper::Result<http::Response<Incoming>> {
-        self.sender.ready().await?;
-        self.sender.send_request(request).await
+        Ok(stream)
     }
 }
