@@ -6,6 +6,7 @@
 //! signature of a TLS 1.2 client. Other handshakes use nothing of this module.
 //!
 //! Only the first client hello is masked, so the client must have sent a usable key share. Sessions are not resumed.
+//! Decision 39 describes the risk.
 
 use std::borrow::Cow;
 use std::sync::{Arc, LazyLock};
