@@ -176,6 +176,7 @@ const CLOCKS: &[&str] = &[
     "etcdctl",
     "etcdutl",
     "offline",
+    "http1",
     "objects",
     "diagnosis",
     "bench",
