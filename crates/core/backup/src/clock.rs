@@ -23,6 +23,9 @@ pub struct Clock {
     pub elapsed_ms: u64,
     #[prost(message, repeated, tag = "2")]
     doubts: Vec<Doubt>,
+    /// The newest timeline of another history that has begun while the cluster of this one was running, or 0.
+    #[prost(uint64, tag = "3")]
+    pub outlived: u64,
 }
 
 /// The marks up to log object `number` may be wrong between two Unix times.
@@ -69,7 +72,7 @@ impl Span {
 impl Clock {
     /// Returns the clock for a log object that has none.
     pub fn unknown(number: u64) -> Clock {
-        Clock { elapsed_ms: 0, doubts: vec![Doubt { number, low_ms: 0, high_ms: u64::MAX }] }
+        Clock { doubts: vec![Doubt { number, low_ms: 0, high_ms: u64::MAX }], ..Clock::default() }
     }
 
     /// Notes the marks of log object `number`, and a jump that its writer has seen. Returns the size of all jumps.

@@ -24,7 +24,8 @@ impl Span {
         // An entry creates at most one revision, and a restore begins a new log.
         let is_restored = first.revision.unsigned_abs() > first.index;
         let is_continued = self.cluster_id == other.cluster_id && first.index >= last.index;
-        (is_restored || is_continued) && first.revision >= last.revision && first.time_ms >= last.time_ms
+        let has_ended = other.clock.outlived < self.timeline && first.time_ms >= last.time_ms;
+        (is_restored || is_continued) && has_ended && first.revision >= last.revision
     }
 
     fn contains(&self, target: Target) -> bool {

@@ -21,8 +21,8 @@ pub(super) struct Check {
     /// Since when another member has reported objects that this one does not see.
     unshared_ms: Option<u64>,
     is_unshared: bool,
-    /// The last timeline for which [`Shipper::outlive`] has written.
-    outlived: u64,
+    /// See [`crate::clock::Clock::outlived`].
+    pub outlived: u64,
 }
 
 impl Check {
@@ -63,7 +63,7 @@ impl Shipper {
         }
     }
 
-    /// Records that this idle cluster has outlived the start of a newer timeline, which is then not taken for its
+    /// Records that this cluster has outlived the start of a newer timeline, which is then not taken for its
     /// successor.
     fn outlive(
         &mut self,
@@ -71,15 +71,16 @@ impl Shipper {
         source: &mut dyn Source,
         (timeline, last): (u64, Mark),
     ) -> Result<(), Error> {
-        if self.check.outlived < timeline
-            && self.is_responsible(source)
-            && let Some(head) = self.head.clone().filter(|head| head.reached.time_ms <= last.time_ms)
-            && let Some(now) = current_state(source, head.link.index)
-        {
+        let head =
+            self.head.clone().filter(|head| head.clock.outlived < timeline && self.is_responsible(source));
+        let Some(head) = head else { return Ok(()) };
+        if std::mem::replace(&mut self.check.outlived, timeline) != timeline {
+            self.warnings.push(Warning::OtherHistory { timeline, revision: last.revision });
+        }
+        // A busy cluster records it with its next entries.
+        if let Some(now) = current_state(source, head.link.index) {
             self.head = None;
             self.append(archive, source, head.link.number + 1, head, &[], now)?;
-            self.check.outlived = timeline;
-            self.warnings.push(Warning::OtherHistory { timeline, revision: last.revision });
         }
         Ok(())
     }

@@ -332,6 +332,7 @@ impl Shipper {
         }
         let (mut clock, steady_ms) = (head.clock.clone(), source.steady_ms());
         if number > 0 {
+            clock.outlived = clock.outlived.max(self.check.outlived);
             clock.elapsed_ms =
                 clock.elapsed_ms.saturating_add(self.ends.observe(head.position(), steady_ms).age_ms);
         }
