@@ -107,7 +107,7 @@ impl Client {
                     assert_eq!(len, 4);
                     self.ended.insert(stream);
                 }
-                SETTINGS => assert!(if flags & 1 != 0 { len == 0 } else { len % 6 == 0 }),
+                SETTINGS => assert!(if flags & 1 != 0 { len == 0 } else { len.is_multiple_of(6) }),
                 6 => assert_eq!(len, 8),
                 7 => assert!(len >= 8),
                 WINDOW_UPDATE => {
