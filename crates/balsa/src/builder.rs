@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 use golang::Url;
-use member::config::{ClusterState, Config, EVENT_LOOPS_MAX, Settings};
+use member::config::{ClusterState, Config, Settings, check};
 use member::{Host, RunningMember};
 use tempfile::TempDir;
 
@@ -128,7 +128,7 @@ impl Builder {
     pub async fn launch(&self) -> Result<Member, Error> {
         let mut config = self.config.clone();
         config.replace_zeros();
-        self.invalid.clone().map_or_else(|| check(&config), Err).map_err(Error::Settings)?;
+        self.invalid.clone().map_or_else(|| check::embedded(&config), Err).map_err(Error::Settings)?;
         if config.initial_cluster.is_empty()
             && config.discovery.endpoints.is_empty()
             && config.discovery_srv.is_empty()
@@ -179,19 +179,4 @@ fn parse_url(url: &str) -> Result<Vec<Url>, String> {
         None => url,
     };
     Ok(urls.into_iter().map(with_port).collect())
-}
-
-/// Refuses the settings with which a member would start, but not work as they say.
-fn check(config: &Settings) -> Result<(), String> {
-    if config.heartbeat_ms == 0 || config.election_ms / 5 < config.heartbeat_ms {
-        return Err("heartbeat_ms must be positive, and election_ms at least five times as long".into());
-    }
-    if config.compact_hash_check_time.is_zero() {
-        return Err("compact_hash_check_time must be positive".into());
-    }
-    if config.event_loops > EVENT_LOOPS_MAX {
-        return Err(format!("event_loops must be at most {EVENT_LOOPS_MAX}"));
-    }
-    config.auto_tls_conflicts().next().map_or(Ok(()), Err)?;
-    config.auto_compaction().map(drop).map_err(|reason| format!("auto_compaction_retention: {reason}"))
 }

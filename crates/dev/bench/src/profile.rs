@@ -12,9 +12,10 @@ use crate::Result;
 /// standard library.
 #[rustfmt::skip]
 const CRATES: &[(&str, &str)] = &[
-    ("grpc", "server: connections"), ("member::http", "server: connections"),
-    ("member::rpc", "server: handlers"), ("member::waiters", "server: waiters"),
-    ("member::stats", "server: metrics"), ("member::metrics", "server: metrics"), ("member", "server: other"),
+    ("grpc", "server: connections"), ("service::http", "server: connections"),
+    ("service::rpc", "server: handlers"), ("engine::waiters", "server: waiters"),
+    ("engine::stats", "server: metrics"), ("engine::metrics", "server: metrics"), ("engine", "server: other"),
+    ("service", "server: other"), ("upkeep", "server: other"), ("member", "server: other"),
     ("http2", "http2"), ("node", "node"), ("raft", "raft"), ("wal", "wal"), ("disk", "disk"), ("store", "store"),
     ("mvcc", "mvcc"), ("backend", "backend"), ("proto", "proto, prost"), ("prost", "proto, prost"),
     ("tokio", "tokio, mio"), ("mio", "tokio, mio"), ("http", "http, http-body"), ("http_body", "http, http-body"),
@@ -170,7 +171,7 @@ raft
 \t  1235 grpc::h2::Http2Connection<S>::read (/etcd)
 
 raft
-\t  1234 core::ptr::drop_in_place<member::rpc::Call> (/etcd)
+\t  1234 core::ptr::drop_in_place<service::rpc::Call> (/etcd)
 
 raft
 \t  1234 alloc::vec::Vec<T>::push (/etcd)

@@ -30,33 +30,62 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("logging", &["disk", "golang", "tls"]),
     ("grpc", &["golang", "http2", "logging", "proto", "tls"]),
     ("introspect", &["grpc"]),
+    ("settings", &["golang", "initial", "logging", "store", "tls"]),
     (
-        "member",
+        "engine",
         &[
-            "audit",
-            "backup",
-            "objects",
+            "backend",
             "client",
+            "disk",
             "golang",
             "grpc",
             "http1",
+            "initial",
+            "introspect",
+            "logging",
+            "mvcc",
+            "node",
+            "proto",
+            "raft",
+            "replica",
+            "settings",
+            "store",
+            "tls",
+            "wal",
+        ],
+    ),
+    (
+        "service",
+        &[
+            "audit",
+            "backend",
+            "engine",
+            "golang",
+            "grpc",
             "http2",
             "initial",
             "introspect",
             "json",
             "logging",
-            "tls",
-            "replica",
-            "node",
-            "store",
             "mvcc",
-            "backend",
-            "wal",
-            "disk",
-            "raft",
+            "node",
             "proto",
+            "raft",
+            "replica",
+            "settings",
+            "store",
+            "tls",
+            "wal",
         ],
     ),
+    (
+        "upkeep",
+        &[
+            "backend", "backup", "disk", "engine", "golang", "grpc", "logging", "mvcc", "objects", "proto",
+            "raft", "replica", "settings", "store", "wal",
+        ],
+    ),
+    ("member", &["engine", "logging", "replica", "service", "settings", "tls", "upkeep"]),
     ("proxy", &["cli", "client", "golang", "grpc", "http2", "introspect", "logging", "proto", "tls"]),
     ("server", &["member", "proxy", "cli", "logging", "disk", "golang", "initial", "store", "tls"]),
     ("balsa", &["member", "client", "golang", "proto", "tls"]),
@@ -123,20 +152,20 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("xtask", &["cluster"]),
 ];
 
-/// Modules of the crate `member`, in layers. A module may only use modules of its own layer and of those below.
+/// Modules of the crates in `crates/member`, in layers. A module may only use modules of its own layer and of those
+/// below. The features of `upkeep` have no order, but must not form a cycle either.
 const MEMBER_LAYERS: &[&[&str]] = &[
-    &["running"],
-    &["life", "lifecycle_log", "repair"],
+    &["life", "lifecycle_log"],
     &["http"],
     &["rpc"],
     &["task"],
-    &["bootstrap", "listeners", "member"],
+    &["bootstrap", "handle", "listeners", "member"],
     &["peer"],
     &["audit", "thread", "trace"],
-    &["tokens", "transfers", "waiters"],
+    &["copy", "tokens", "transfers", "waiters"],
     &["resources"],
-    &["applied", "config"],
-    &["stats"],
+    &["applied"],
+    &["feature", "stats"],
     &["end", "host", "metrics", "status"],
 ];
 
@@ -147,6 +176,9 @@ const ASYNC: &[&str] = &[
     "server",
     "balsa",
     "member",
+    "engine",
+    "service",
+    "upkeep",
     "proxy",
     "grpc",
     "http1",
@@ -159,8 +191,10 @@ const ASYNC: &[&str] = &[
 ];
 
 /// Crates with the I/O of members and proxies, which must survive a lack of threads and resolve names in one way.
-const SERVING: &[&str] =
-    &["server", "member", "proxy", "grpc", "client", "tls", "objects", "logging", "initial"];
+const SERVING: &[&str] = &[
+    "server", "member", "engine", "service", "upkeep", "proxy", "grpc", "client", "tls", "objects",
+    "logging", "initial",
+];
 
 /// Crates that may read the clock.
 const CLOCKS: &[&str] = &[
@@ -168,6 +202,9 @@ const CLOCKS: &[&str] = &[
     "console",
     "server",
     "member",
+    "engine",
+    "service",
+    "upkeep",
     "proxy",
     "grpc",
     "logging",
@@ -191,7 +228,8 @@ const FILES: &[&str] = &[
     "torture",
     "disk",
     "server",
-    "member",
+    "engine",
+    "service",
     "proxy",
     "grpc",
     "logging",
@@ -253,16 +291,20 @@ pub fn run() -> Result<(), Box<dyn std::error::Error>> {
     licences(&metadata, &mut found);
     let mut files = Vec::new();
     sources(&root.join("crates"), &mut files)?;
-    let mut member = BTreeMap::new();
+    let mut member: BTreeMap<String, BTreeMap<_, _>> = BTreeMap::new();
     for file in files {
         let text = std::fs::read_to_string(&file)?;
         let name = file.strip_prefix(&root)?.display().to_string();
         let code = source(&name, &text, &mut found);
-        if let Some(path) = name.strip_prefix("crates/member/member/src/") {
-            member.insert(paths::module_of(path), code);
+        if let Some((krate, path)) =
+            name.strip_prefix("crates/member/").and_then(|rest| rest.split_once("/src/"))
+        {
+            member.entry(krate.into()).or_default().insert(paths::module_of(path), code);
         }
     }
-    member_modules(&member, &mut found);
+    for krate in ["engine", "service", "upkeep"] {
+        member_modules(krate, &member[krate], &mut found);
+    }
     if found.is_empty() {
         return Ok(());
     }
@@ -301,25 +343,26 @@ fn dependencies(metadata: &serde_json::Value, found: &mut Vec<String>) {
     }
 }
 
-/// Checks the dependencies between the modules of the crate `member`: they must follow the order of the layers, and
+/// Checks the dependencies between the modules of a crate of the member: they must follow the order of the layers, and
 /// sibling modules must not form a cycle.
-fn member_modules(files: &BTreeMap<Module, Vec<CodePath>>, found: &mut Vec<String>) {
+fn member_modules(krate: &str, files: &BTreeMap<Module, Vec<CodePath>>, found: &mut Vec<String>) {
     let layer = |module: &str| MEMBER_LAYERS.iter().position(|layer| layer.contains(&module));
     let mut uses = paths::sibling_uses(files);
     uses.retain(|(module, used)| {
         let ([module], [used]) = (&module[..], &used[..]) else { return true };
         let finding = match (layer(module), layer(used)) {
+            _ if krate == "upkeep" => return true,
             (Some(own), Some(other)) if own <= other => return true,
             (Some(_), Some(_)) => format!("module {module} must not use {used}, which is in a higher layer"),
             _ => format!("{module} or {used} is missing in MEMBER_LAYERS"),
         };
-        found.push(format!("crates/member/member: {finding}"));
+        found.push(format!("crates/member/{krate}: {finding}"));
         false
     });
     paths::retain_cycles(&mut uses);
     for (module, used) in uses {
         let (module, used) = (module.join("::"), used.join("::"));
-        found.push(format!("crates/member/member: {module} uses {used} in a cycle; move what they share"));
+        found.push(format!("crates/member/{krate}: {module} uses {used} in a cycle; move what they share"));
     }
 }
 
@@ -476,7 +519,7 @@ mod tests {
         let mut found = Vec::new();
         let code = |text: &str| paths::paths(text.parse().unwrap());
         let files = files.iter().map(|(file, text)| (paths::module_of(file), code(text)));
-        member_modules(&files.collect(), &mut found);
+        member_modules("engine", &files.collect(), &mut found);
         found.join("\n")
     }
 

@@ -7,16 +7,16 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use engine::bootstrap::StartError;
+use engine::end::{End, Fatal};
+use engine::{Host, Life};
 use parking_lot::Mutex;
 use replica::Cause;
+use settings::Settings;
 use tokio::sync::{Notify, oneshot, watch};
+use upkeep::Repairer;
 
-use crate::bootstrap::StartError;
-use crate::config::Settings;
-use crate::end::{End, Fatal};
-use crate::host::Host;
-use crate::life::Life;
-use crate::repair::Repairer;
+use crate::wiring;
 
 /// Time for lookups of host names to end when the member has stopped.
 const BLOCKING_TASKS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -146,30 +146,33 @@ fn live(
     let ended = loop {
         let mut restarts = false;
         let ended = with_runtime(|runtime| {
-            let mut life = runtime.block_on(async {
+            let (mut life, member) = runtime.block_on(async {
                 tokio::select! {
                     started = start_or_repair(&config, &host, &mut repairer, opened.is_none()) => started,
                     () = stop_requested() => Err("the start was canceled".into()),
                 }
             })?;
-            life.repair_hold_ms = repairer.recovery.started();
-            let member = life.member();
-            *flush_audit_log.lock() = member.audit.as_ref().map(|audit| Arc::new(audit.flusher()) as Flusher);
+            *flush_audit_log.lock() = member.audit().map(|audit| Arc::new(audit.flusher()) as Flusher);
             if let Some(opened) = opened.take() {
-                let _ = opened.send(Ok(Info { id: member.id, flush_audit_log: flush_audit_log.clone() }));
+                let _ = opened.send(Ok(Info { id: member.id(), flush_audit_log: flush_audit_log.clone() }));
             }
             let on_ready = || phases.send_modify(|phase| phase.was_ready = true);
-            let end = runtime.block_on(life.run(on_ready, stop_requested()));
+            let mut needs_repair = false;
+            let end = runtime.block_on(life.run(service::services(&member), on_ready, async {
+                tokio::select! {
+                    () = stop_requested() => {}
+                    () = repairer.wait_needed() => needs_repair = true,
+                }
+            }));
             let may_repair = config.auto_repair && !must_stop.get() && end != End::Removed;
-            let needs_repair = life.needs_repair;
-            let end = life.stop(end);
+            let end = wiring::stop(life, &member, end);
             restarts = match &end {
                 End::Stopped if needs_repair => {
                     repairer.found_damage();
                     true
                 }
                 End::Failed(fatal) => may_repair && repairer.member_failed(fatal),
-                End::Stopped | End::Removed | End::Inconsistent(_) => false,
+                _ => false,
             };
             Ok(end)
         });
@@ -205,10 +208,10 @@ async fn start_or_repair(
     host: &Host,
     repairer: &mut Repairer,
     is_restart: bool,
-) -> Result<Life, StartError> {
+) -> Result<(Life, Arc<service::Member>), StartError> {
     loop {
         Box::pin(repairer.run(config)).await?;
-        match Box::pin(Life::start(config.clone(), host.clone())).await {
+        match Box::pin(wiring::start(config.clone(), host.clone(), repairer)).await {
             Err(error) if is_restart && tls::blocking::is_lack_of_threads(&error.to_string()) => {
                 logging::warning!(
                     "failed to restart the member; retrying until the limit of processes (pids.max, ulimit -u) allows it",

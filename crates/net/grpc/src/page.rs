@@ -20,6 +20,18 @@ pub fn text_response(status: StatusCode, body: impl Into<Bytes>) -> Response<Bod
     response
 }
 
+/// Returns Go's response for unknown paths.
+pub fn not_found() -> Response<Body> {
+    text_response(StatusCode::NOT_FOUND, "404 page not found\n")
+}
+
+/// Returns Go's response for unsupported methods.
+pub fn method_not_allowed(allow: &'static str) -> Response<Body> {
+    let mut response = text_response(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n");
+    response.headers_mut().insert(header::ALLOW, HeaderValue::from_static(allow));
+    response
+}
+
 /// Decodes a path or a part of a query string. Returns `None` if it contains an invalid escape sequence.
 pub fn unescape(part: &str) -> Option<String> {
     let mut out = Vec::with_capacity(part.len());

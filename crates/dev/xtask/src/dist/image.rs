@@ -170,7 +170,7 @@ mod tests {
 
     #[test]
     fn image_has_the_documented_tag_with_the_version_that_members_report() {
-        let reported = include_str!("../../../../member/member/src/config/version.rs");
+        let reported = include_str!("../../../../member/settings/src/version.rs");
         assert!(reported.contains(&format!("ETCD_VERSION: &str = {ETCD_VERSION:?}")));
         let index = index(&json!({}));
         let tag = index["manifests"][1]["annotations"]["org.opencontainers.image.ref.name"].as_str().unwrap();

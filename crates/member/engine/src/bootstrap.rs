@@ -1,0 +1,498 @@
+//! Determines the cluster of a member from its flags, other members or a discovery service, and starts the member with
+//! [`DataDir`].
+
+pub mod discovery;
+mod dns;
+mod env;
+pub mod join;
+mod old_peers;
+pub mod registry;
+#[cfg(test)]
+mod restarts;
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Instant, SystemTime, UNIX_EPOCH};
+
+use ::raft::RestoredState;
+use disk::{Disk, Open};
+use replica::{DataDir, DataDirError, Database, FirstStart, Ids, RestartOptions};
+use settings::{ClusterState, Config, EmulatedVersion, Settings};
+use store::{Store, Version};
+use thiserror::Error;
+use wal::Wal;
+
+pub use self::env::{Env, StartDurations};
+use crate::peer::client::Dialer;
+use crate::peer::rpc_client::Cluster;
+use logging as log;
+
+/// An error that prevents a member from starting.
+#[derive(Debug, Error)]
+#[allow(missing_docs)]
+pub enum Error {
+    #[error(transparent)]
+    DataDir(#[from] DataDirError),
+    #[error("{0}")]
+    Config(String),
+    #[error("failed to join discovery cluster ({0})")]
+    Discovery(#[from] registry::Error),
+}
+
+/// Any error of a start, including those of listeners, certificates and threads.
+pub type StartError = Box<dyn std::error::Error + Send + Sync>;
+
+/// Permissions of directories that the member creates.
+const DIR_PERMISSIONS: u32 = 0o700;
+
+/// State of a member that was restored from disk or newly created.
+pub struct RestoredMember {
+    /// Id of this member.
+    pub member_id: u64,
+    /// Id of the cluster.
+    pub cluster_id: u64,
+    /// The log, open for appending.
+    pub wal: Wal,
+    /// The applied state.
+    pub store: Store,
+    /// The Raft state.
+    pub restored: RestoredState,
+    /// Whether the log existed before this start.
+    pub was_initialized: bool,
+    /// See [`replica::StartedMember::is_removed`].
+    pub is_removed: bool,
+    /// See [`replica::StartedMember::needs_snapshot`].
+    pub needs_snapshot: bool,
+    /// See [`replica::StartedMember::initial_ticks`].
+    pub initial_ticks: u32,
+    /// Members of a cluster that this member joins. Messages can be sent to them before the log with the membership has
+    /// arrived.
+    pub remotes: Vec<store::Member>,
+    /// How long the parts of the start took.
+    pub took: StartDurations,
+}
+
+/// Returns the version that the member announces.
+pub fn announced_version(config: &Config) -> &'static str {
+    match config.emulated_version {
+        EmulatedVersion::V3_5 => "3.5.33",
+        EmulatedVersion::V3_6 => "3.6.14",
+        EmulatedVersion::V3_7 => "3.7.1",
+    }
+}
+
+/// Returns the major and minor version that the member announces.
+pub fn own_version(config: &Config) -> Version {
+    match config.emulated_version {
+        EmulatedVersion::V3_5 => Version::V3_5,
+        EmulatedVersion::V3_6 => Version::V3_6,
+        EmulatedVersion::V3_7 => Version::V3_7,
+    }
+}
+
+/// The files of a member that has not started yet.
+pub struct Files {
+    disk: Arc<dyn Disk>,
+    dir: DataDir,
+    waits_for_lock: bool,
+}
+
+impl Files {
+    /// Describes the files, without accessing the disk. See [`crate::Host::waits_for_lock`].
+    pub fn new(disk: &Arc<dyn Disk>, config: &Config, waits_for_lock: bool) -> Files {
+        let dir = DataDir::new(database(disk, config), config.wal_path(), wal::Options::default());
+        Files { disk: disk.clone(), dir, waits_for_lock }
+    }
+
+    /// Returns whether the member has been started before.
+    pub fn exist(&self) -> bool {
+        self.dir.is_initialized()
+    }
+
+    /// Determines the members of the cluster, and creates the files. `config` is that of [`discovery::prepare`].
+    ///
+    /// # Errors
+    /// The member cannot start. See also [`join::find`] and [`discovery::complete`].
+    pub async fn first_start(
+        &self,
+        config: &Arc<Settings>,
+        dialer: &Dialer,
+    ) -> Result<RestoredMember, Error> {
+        let joined = join::find(config, dialer).await?;
+        if let Some(cluster) = &joined {
+            old_peers::refuse(&cluster.members, config, dialer).await?;
+        }
+        // The directories are checked first, so that a member that cannot write them does not register with the
+        // discovery service.
+        prepare_dirs(&self.disk, config)?;
+        self.create(&*discovery::complete(config, dialer).await?, joined)
+    }
+
+    /// Restores the member from its files.
+    ///
+    /// # Errors
+    /// The files cannot be used, or the cluster has members that this one would crash.
+    pub async fn restart(&self, config: &Arc<Settings>, dialer: &Dialer) -> Result<RestoredMember, Error> {
+        if discovery::uses_registry(config) {
+            log::warning!(
+                "discovery token is ignored since cluster already initialized; valid logs are found",
+                "wal-dir" = log::Value::text(config.wal_path().display())
+            );
+        }
+        prepare_dirs(&self.disk, config)?;
+        let restored = match self.open(config) {
+            // The first start was interrupted, so the members must be discovered again.
+            Err(Error::DataDir(DataDirError::Unseeded(_))) if discovery::is_enabled(config) => {
+                let prepared = discovery::prepare(config).await?;
+                self.open(&*discovery::complete(&prepared, dialer).await?)
+            }
+            opened => opened,
+        }?;
+        let members = restored.store.members();
+        if members.cluster_version.is_some_and(|version| version < Version::V3_5) {
+            log::info!("asking the other members whether they run etcd 3.4; this may take several seconds");
+            old_peers::refuse(members.list.values(), config, dialer).await?;
+        }
+        Ok(restored)
+    }
+
+    /// Creates the files. `joined` is the running cluster that the member joins.
+    fn create(&self, config: &Config, joined: Option<Cluster>) -> Result<RestoredMember, Error> {
+        let env = Env::new(config, self.waits_for_lock);
+        let started = self.dir.first_start(&env, plan_first_start(config, joined.as_ref())?)?;
+        let remotes = joined.map(|cluster| cluster.members).unwrap_or_default();
+        Ok(RestoredMember { was_initialized: false, remotes, ..RestoredMember::new(started, config, &env) })
+    }
+
+    fn open(&self, config: &Config) -> Result<RestoredMember, Error> {
+        let (env, initial) = (Env::new(config, self.waits_for_lock), initial_members(config));
+        let is_new = config.initial_cluster_state == ClusterState::New;
+        let options = RestartOptions {
+            initial_members: is_new.then(|| initial.as_deref().unwrap_or_default()),
+            force_new_cluster: config.force_new_cluster,
+            repairs: config.auto_repair && !config.force_new_cluster,
+        };
+        match (self.dir.restart(&env, options), initial) {
+            // A restart only needs a valid `--initial-cluster` if the first start was interrupted.
+            (Err(DataDirError::Unseeded(_)), Err(invalid)) => Err(invalid),
+            (started, _) => Ok(RestoredMember::new(started?, config, &env)),
+        }
+    }
+}
+
+impl RestoredMember {
+    fn new(started: replica::StartedMember, config: &Config, env: &Env<'_>) -> RestoredMember {
+        RestoredMember {
+            member_id: started.ids.member,
+            cluster_id: started.ids.cluster,
+            is_removed: started.is_removed(),
+            needs_snapshot: started.needs_snapshot(),
+            initial_ticks: started.initial_ticks(config.election_ticks()),
+            wal: started.wal,
+            store: started.store,
+            restored: started.restored,
+            was_initialized: true,
+            remotes: Vec::new(),
+            took: env.took.get(),
+        }
+    }
+}
+
+/// Determines how a member without a WAL starts, and its ids. Fails if its flags do not match the cluster.
+fn plan_first_start(config: &Config, joined: Option<&Cluster>) -> Result<FirstStart, Error> {
+    let Some(cluster) = joined else {
+        let (initial, member) = new_cluster(config)?;
+        return Ok(FirstStart::Create(Ids { member, cluster: initial::cluster_id(&initial) }, initial));
+    };
+    let initial = initial_members(config)?;
+    own_member(&initial, config)?;
+    let member = join::match_members(&initial, cluster, &config.name, &wait_for_dns())?.id;
+    Ok(FirstStart::Join(Ids { member, cluster: cluster.id }))
+}
+
+/// Creates the directories and checks that they are writable.
+fn prepare_dirs(disk: &Arc<dyn Disk>, config: &Config) -> Result<(), Error> {
+    let database = database(disk, config);
+    let disk = disk.as_ref();
+    // The parent of an existing WAL directory need not be writable.
+    let wal_path = config.wal_path();
+    let wal_dir = if disk.exists(&wal_path) { &wal_path } else { disk::parent(&wal_path) };
+    let member_dirs = [Path::new(&config.data_dir).to_owned(), config.member_dir(), config.snap_path()];
+    member_dirs.iter().for_each(|dir| warn_if_exposed(disk, dir));
+    for dir in member_dirs.into_iter().chain([wal_dir.to_owned()]) {
+        let access_error = |error| {
+            DataDirError::Disk(format!("cannot access data directory {}", dir.display()), with_advice(error))
+        };
+        let created = match dir == config.snap_path() {
+            true => database.create_dir(),
+            false => disk::create_dir_synced(disk, &dir, DIR_PERMISSIONS),
+        };
+        created.map_err(access_error)?;
+        let probe = dir.join(".touch");
+        disk.open(&probe, Open::truncate(0o600)).map_err(access_error)?;
+        disk.remove(&probe).map_err(access_error)?;
+    }
+    Ok(())
+}
+
+/// Adds what to do about the usual reasons why a service or a container cannot write to its directory.
+fn with_advice(error: io::Error) -> io::Error {
+    let advice = match error.kind() {
+        io::ErrorKind::ReadOnlyFilesystem => {
+            "in a container, mount a volume there; under systemd, add the directory to ReadWritePaths=".into()
+        }
+        io::ErrorKind::PermissionDenied => {
+            format!(
+                "give the directory and its files to the user with the id {}",
+                rustix::process::geteuid().as_raw()
+            )
+        }
+        _ => return error,
+    };
+    io::Error::new(error.kind(), format!("{error}; {advice}"))
+}
+
+/// Warns if the permissions of an existing directory are not [`DIR_PERMISSIONS`].
+fn warn_if_exposed(disk: &dyn Disk, dir: &Path) {
+    let Ok(permissions) = disk.permissions(dir) else { return };
+    if permissions != DIR_PERMISSIONS {
+        let text = format!(
+            "directory {dir:?} exist, but the permission is \"{}\". The recommended permission is \"{}\" to prevent \
+             possible unprivileged access to the data",
+            mode_text('d', permissions),
+            mode_text('-', DIR_PERMISSIONS)
+        );
+        log::warning!("check file permission", "error" = text);
+    }
+}
+
+/// Returns permission bits in the form of `ls -l`.
+fn mode_text(kind: char, permissions: u32) -> String {
+    let letter = |(at, letter)| if permissions & (0o400_u32 >> at) == 0 { '-' } else { letter };
+    std::iter::once(kind).chain("rwxrwxrwx".chars().enumerate().map(letter)).collect()
+}
+
+/// Returns the location and the options of the database.
+pub fn database(disk: &Arc<dyn Disk>, config: &Config) -> Database {
+    let options = backend::Options {
+        unsafe_no_sync: config.unsafe_no_fsync,
+        lock_in_memory: config.memory_mlock,
+        ..backend::Options::default()
+    };
+    Database::new(disk.clone(), config.snap_path(), options)
+}
+
+/// Returns the members of a new cluster, and the id of this member. Fails unless this member is among them with the
+/// URLs that it advertises.
+pub fn new_cluster(config: &Config) -> Result<(Vec<store::Member>, u64), Error> {
+    let initial = initial_members(config)?;
+    let own = own_member(&initial, config)?;
+    check_advertised(config, own)?;
+    let own_id = own.id;
+    Ok((initial, own_id))
+}
+
+fn own_member<'a>(initial: &'a [store::Member], config: &Config) -> Result<&'a store::Member, Error> {
+    initial::find_member(initial, &config.name).map_err(Error::Config)
+}
+
+/// Returns the members of `--initial-cluster` with their ids, sorted by id.
+///
+/// # Errors
+/// A URL is invalid or given twice.
+pub fn initial_members(config: &Config) -> Result<Vec<store::Member>, Error> {
+    let named = config
+        .initial_members()
+        .map_err(|reason| Error::Config(format!("error setting up initial cluster: {reason}")))?;
+    initial::members(named, &config.initial_cluster_token).map_err(Error::Config)
+}
+
+fn check_advertised(config: &Config, own: &store::Member) -> Result<(), Error> {
+    initial::check_advertised(own, &config.advertise_peer_urls, tls::net::lookup_blocking, &wait_for_dns())
+        .map_err(Error::Config)
+}
+
+/// Returns an [`initial::Retry`] that waits for host names as long as etcd does. The name of a new pod appears in DNS
+/// only some time after its start. Blocks the thread, which has no other work during the start.
+fn wait_for_dns() -> impl Fn(&golang::Url, &std::io::Error) -> bool {
+    let deadline = Instant::now() + initial::RESOLVE_TIMEOUT;
+    move |url, error| {
+        let is_repeated = Instant::now() < deadline;
+        log::warning!(
+            if is_repeated { "failed to resolve URL Host" } else { "failed to resolve URL Host; returning" },
+            "url" = url.to_string(),
+            "host" = &url.host,
+            "retry-interval" = initial::RESOLVE_PAUSE,
+            "error" = error.to_string()
+        );
+        if is_repeated {
+            std::thread::sleep(initial::RESOLVE_PAUSE);
+        }
+        is_repeated
+    }
+}
+
+/// Returns the current time in seconds since the Unix epoch.
+pub fn unix_seconds() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |d| d.as_secs())
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use ::raft::{ConfState, Entry, EntryKind, HardState, Index, MemberId, Term};
+    use backend::{Bucket, schema};
+    use bytes::Bytes;
+    use prost::Message as _;
+    use proto::raftpb;
+
+    use super::*;
+
+    /// Opens or creates the files, without asking other members.
+    pub fn boot(
+        disk: &Arc<dyn Disk>,
+        config: &Config,
+        joined: Option<Cluster>,
+    ) -> Result<RestoredMember, Error> {
+        let files = Files::new(disk, config, false);
+        prepare_dirs(disk, config)?;
+        if files.exist() { files.open(config) } else { files.create(config, joined) }
+    }
+
+    fn config(cluster: &str, token: &str) -> Config {
+        Config { initial_cluster: cluster.into(), initial_cluster_token: token.into(), ..Config::default() }
+    }
+
+    pub fn new_member_config() -> Config {
+        Config {
+            data_dir: "/var/lib/etcd".into(),
+            advertise_peer_urls: vec![golang::Url::http("localhost", 2380)],
+            ..config("default=http://localhost:2380", "etcd-cluster")
+        }
+    }
+
+    pub fn start(disk: &disk::MemDisk) -> RestoredMember {
+        boot(&(Arc::new(disk.clone()) as Arc<dyn Disk>), &new_member_config(), None).unwrap()
+    }
+
+    #[test]
+    fn advertised_url_may_have_the_ip_address_of_the_configured_host_name() {
+        let boot_at = |host: &str| {
+            let advertise_peer_urls = vec![golang::Url::http(host, 2380)];
+            let disk = Arc::new(disk::MemDisk::new(0)) as Arc<dyn Disk>;
+            boot(&disk, &Config { advertise_peer_urls, ..new_member_config() }, None)
+        };
+        boot_at("127.0.0.1").unwrap();
+        let error = boot_at("127.0.0.2").err().unwrap().to_string();
+        assert!(
+            error.contains("missing from --initial-advertise-peer-urls=http://127.0.0.2:2380"),
+            "{error}"
+        );
+    }
+
+    #[test]
+    fn new_log_and_its_parent_directories_survive_a_crash() {
+        for seed in 0..50 {
+            let disk = disk::MemDisk::new(seed);
+            drop(start(&disk));
+            assert!(Wal::exists(&disk.crash(seed), &new_member_config().wal_path()), "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn interrupted_first_start_can_be_repeated() {
+        interrupt_first_start("");
+        interrupt_first_start("/mnt/wal");
+    }
+
+    /// Crashes at each operation of a first start. `wal_dir` is empty, or an existing directory like a mount point.
+    fn interrupt_first_start(wal_dir: &str) {
+        let lost_and_found = Path::new("/mnt/wal/lost+found");
+        let others: String = (1..=4).map(|n| format!(",m{n}=http://10.0.0.{n}:2380")).collect();
+        // With five members, the first entries are longer than a sector of the disk.
+        let config = Config {
+            initial_cluster: new_member_config().initial_cluster + &others,
+            wal_dir: wal_dir.into(),
+            ..new_member_config()
+        };
+        let boot_from = |disk: &disk::MemDisk| boot(&(Arc::new(disk.clone()) as _), &config, None);
+        for op in 1.. {
+            // The seed determines how much of the last write survives the crash.
+            for seed in 0..20 {
+                let disk = disk::MemDisk::new(seed);
+                disk::create_dir_synced(&disk, lost_and_found, 0o700).unwrap();
+                disk.crash_at_op(disk.ops() + op);
+                if boot_from(&disk).is_ok() {
+                    return assert!(op > 10, "only {op} operations");
+                }
+                let disk = disk.crash(seed);
+                let RestoredMember { restored, .. } = boot_from(&disk).unwrap();
+                assert!(disk.exists(lost_and_found));
+                let commit_and_len = (restored.hard_state.commit, restored.entries.len());
+                assert_eq!(
+                    commit_and_len,
+                    (Index(5), 5),
+                    "crash at operation {op}, seed {seed}: no leader can be elected"
+                );
+            }
+        }
+    }
+
+    fn file_bytes(disk: &dyn Disk, path: &Path) -> Vec<u8> {
+        let file = disk.open(path, Open::read()).unwrap();
+        let mut bytes = vec![0; file.len().unwrap() as usize];
+        file.read_exact_at(&mut bytes, 0).unwrap();
+        bytes
+    }
+
+    fn put_file(disk: &dyn Disk, path: &Path, bytes: &[u8]) {
+        disk.open(path, Open::truncate(0o600)).unwrap().write_at(bytes, 0).unwrap();
+    }
+
+    #[test]
+    fn database_older_than_the_snapshot_is_replaced_by_the_received_one() {
+        let disk = disk::MemDisk::new(0);
+        let (config, RestoredMember { mut wal, mut store, restored, member_id, .. }) =
+            (new_member_config(), start(&disk));
+        let change = raftpb::ConfChange::decode(restored.entries[0].data.clone()).unwrap();
+        store.apply_conf_change(1, 1, &change);
+        let mut apply = |index: u64| {
+            store.apply(store::Entry { index, term: 1, data: &Bytes::new() }, |_| true);
+            store.commit().unwrap();
+            file_bytes(&disk, &config.db_path())
+        };
+        let (old, new) = (apply(2), apply(5));
+        drop(store);
+        let entry = |index| Entry {
+            term: Term(1),
+            index: Index(index),
+            kind: EntryKind::Normal,
+            data: bytes::Bytes::new(),
+        };
+        let state = HardState { term: Term(1), vote: MemberId::NONE, commit: Index(5) };
+        wal.append(Some(&state), &(2..=5).map(entry).collect::<Vec<_>>()).unwrap();
+        let conf_state = Some(ConfState { voters: vec![MemberId(member_id)], ..ConfState::default() });
+        let snapshot = wal::SnapshotRecord { index: Index(5), term: Term(1), conf_state };
+        wal.save_snapshot(&snapshot).unwrap();
+        wal.close().unwrap();
+
+        let received = config.snap_path().join(wal::snap::received_db_name(Index(5)));
+        put_file(&disk, &config.db_path(), &old);
+        let error =
+            boot(&(Arc::new(disk.clone()) as Arc<dyn Disk>), &config, None).err().unwrap().to_string();
+        assert!(error.contains("failed to find database snapshot file"), "{error}");
+        for _ in 0..2 {
+            put_file(&disk, &received, &new);
+            assert_eq!(start(&disk).store.consistent_index(), 5);
+            assert!(!disk.exists(&received));
+            // In the second round, the old database has a version that the store does not accept.
+            put_file(&disk, &config.db_path(), &old);
+            let shared = Arc::new(disk.clone()) as Arc<dyn Disk>;
+            let mut backend = database(&shared, &config).open().unwrap();
+            let version = Bytes::from_static(b"9.9.0");
+            backend.put(Bucket::Meta, Bytes::from_static(schema::meta::STORAGE_VERSION), version);
+            backend.commit().unwrap();
+            Store::open(backend, store::Options::default()).err().unwrap();
+        }
+    }
+}

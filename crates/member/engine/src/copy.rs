@@ -1,0 +1,171 @@
+//! Sends a pinned database: to a follower, to a member that repairs itself, to a client, or to a backup.
+//!
+//! The pages of a copy cannot be reused while it exists, so a transfer that stalls must end.
+
+use std::convert::Infallible;
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use backend::SnapshotSource;
+use bytes::Bytes;
+use http_body::{Frame, SizeHint};
+use replica::Database;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, timeout_at};
+
+/// Number of bytes that are read from the database at a time.
+const CHUNK_BYTES: usize = 128 * 1024;
+/// Limit on the chunks that are buffered between file and connection.
+pub const CHUNKS_MAX: usize = 4;
+/// Limit on the rate at which a database is sent, so that replication to other followers is not slowed down.
+const BYTES_PER_SECOND: u64 = 128 << 20;
+/// The timeout of a [`StallTimer`] between members.
+pub const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+const STALL_BYTES: u64 = 1 << 20;
+
+/// Why a copy was not sent.
+#[derive(Debug, thiserror::Error)]
+pub enum CopyError {
+    #[error("the data of this member is damaged or disputed; run 'etcdctl diagnostic'")]
+    Suspect,
+    #[error("the transfer has stalled")]
+    Stalled,
+    #[error(transparent)]
+    Io(#[from] io::Error),
+}
+
+/// The rule for stalls: the receiver must take each MiB within a timeout.
+pub struct StallTimer {
+    timeout: Duration,
+    deadline: Instant,
+    bytes: u64,
+}
+
+impl StallTimer {
+    pub fn start(timeout: Duration) -> StallTimer {
+        StallTimer { timeout, deadline: Instant::now() + timeout, bytes: 0 }
+    }
+
+    /// Counts bytes that the receiver has taken.
+    pub fn record(&mut self, bytes: u64) {
+        self.bytes += bytes;
+        if self.bytes >= STALL_BYTES {
+            *self = StallTimer::start(self.timeout);
+        }
+    }
+
+    pub fn is_stalled(&self) -> bool {
+        Instant::now() > self.deadline
+    }
+
+    async fn limit<T>(&self, wait: impl Future<Output = T>) -> Result<T, CopyError> {
+        timeout_at(self.deadline, wait).await.map_err(|_| CopyError::Stalled)
+    }
+}
+
+/// The database at one commit.
+#[derive(Clone)]
+pub struct PinnedCopy {
+    source: Arc<SnapshotSource>,
+    database: Database,
+}
+
+impl PinnedCopy {
+    pub fn new(source: SnapshotSource, database: Database) -> PinnedCopy {
+        PinnedCopy { source: Arc::new(source), database }
+    }
+
+    pub fn source(&self) -> &Arc<SnapshotSource> {
+        &self.source
+    }
+
+    /// Reads the chunk at `offset`, which blocks. Fails as soon as the database is suspect.
+    pub fn read(&self, offset: u64) -> Result<Bytes, CopyError> {
+        if self.database.standing().is_suspect() {
+            return Err(CopyError::Suspect);
+        }
+        let mut chunk = vec![0; CHUNK_BYTES];
+        match self.source.read_at(&mut chunk, offset)? {
+            0 => Err(io::Error::other("unexpected EOF").into()),
+            len => Ok(Bytes::from(chunk).slice(..len)),
+        }
+    }
+
+    /// Returns a body for another member with `head` and the database, and the future that fills it at a limited rate.
+    /// After an error the body ends early. If the body is dropped, the future ends without an error.
+    pub fn send(
+        self,
+        head: Bytes,
+        on_sent: impl Fn(u64),
+    ) -> (CopyBody, impl Future<Output = Result<(), CopyError>>) {
+        let (to_body, chunks) = mpsc::channel(1);
+        let body = CopyBody { chunks, left_bytes: head.len() as u64 + self.source.len() };
+        let sending = async move {
+            let (sender, mut chunks) = mpsc::channel(CHUNKS_MAX);
+            let _reading = tls::blocking::run_alone("snapshot", move || self.read_all(head, &sender))?;
+            let mut timer = StallTimer::start(STALL_TIMEOUT);
+            while let Some(chunk) = timer.limit(chunks.recv()).await?.transpose()? {
+                let bytes = chunk.len() as u64;
+                let Ok(()) = timer.limit(to_body.send(chunk)).await? else { break };
+                timer.record(bytes);
+                on_sent(bytes);
+            }
+            Ok(())
+        };
+        (body, sending)
+    }
+
+    fn read_all(&self, head: Bytes, to: &mpsc::Sender<Result<Bytes, CopyError>>) {
+        let (mut chunk, mut offset, start) = (Ok(head), 0, Instant::now());
+        while to.blocking_send(chunk).is_ok() && offset < self.source.len() {
+            let due = Duration::from_millis(offset / (BYTES_PER_SECOND / 1000));
+            std::thread::sleep(due.saturating_sub(start.elapsed()));
+            chunk = self.read(offset);
+            offset = chunk.as_ref().map_or(self.source.len(), |chunk| offset + chunk.len() as u64);
+        }
+    }
+}
+
+/// See [`PinnedCopy::send`].
+pub struct CopyBody {
+    chunks: mpsc::Receiver<Bytes>,
+    left_bytes: u64,
+}
+
+impl http_body::Body for CopyBody {
+    type Data = Bytes;
+    type Error = Infallible;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+        let Some(chunk) = ready!(self.chunks.poll_recv(cx)) else { return Poll::Ready(None) };
+        self.left_bytes = self.left_bytes.saturating_sub(chunk.len() as u64);
+        Poll::Ready(Some(Ok(Frame::data(chunk))))
+    }
+
+    /// Announces the length, so that the receiver can refuse a database that does not fit on its disk, and notices an
+    /// early end.
+    fn size_hint(&self) -> SizeHint {
+        SizeHint::with_exact(self.left_bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_whole_mebibyte_postpones_the_stall() {
+        let mut timer = StallTimer::start(STALL_TIMEOUT);
+        for bytes in [STALL_BYTES, STALL_BYTES, STALL_BYTES - 1] {
+            timer.limit(tokio::time::sleep(STALL_TIMEOUT * 2 / 3)).await.unwrap();
+            timer.record(bytes);
+        }
+        assert!(timer.limit(tokio::time::sleep(STALL_TIMEOUT * 2 / 3)).await.is_err());
+    }
+}

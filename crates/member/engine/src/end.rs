@@ -1,0 +1,174 @@
+//! Why a member ends.
+
+use std::sync::{Arc, OnceLock};
+
+use replica::{Cause, Classify, Database};
+use thiserror::Error;
+use tokio::sync::Notify;
+
+/// The reason why a member has ended.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum End {
+    /// It was asked to stop.
+    #[error("the member was stopped")]
+    Stopped,
+    /// It was removed from its cluster. Its data directory cannot be used again.
+    #[error("the member was removed from the cluster; delete its data directory")]
+    Removed,
+    /// The check at its start found that its data differs from that of the other members.
+    #[error("{0}")]
+    Inconsistent(String),
+    /// It could not keep its guarantees, for example after a failed sync. What it has acknowledged is durable.
+    #[error(transparent)]
+    Failed(Fatal),
+}
+
+/// An error after which the state of a member is unknown until it reads its files again.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[error("{what}: {error}")]
+#[non_exhaustive]
+pub struct Fatal {
+    /// What failed, with the text of etcd's log line.
+    pub what: &'static str,
+    /// The cause.
+    pub error: String,
+    pub(crate) cause: Cause,
+}
+
+impl Fatal {
+    #[doc(hidden)]
+    pub fn cause(&self) -> Cause {
+        self.cause
+    }
+
+    #[doc(hidden)]
+    pub fn new(what: &'static str, error: impl std::fmt::Display, cause: Cause) -> Fatal {
+        Fatal { what, error: error.to_string(), cause }
+    }
+
+    /// Returns whether the cause is a damaged page or record of the database, and not a failed write.
+    #[must_use]
+    pub fn is_damaged_database(&self) -> bool {
+        self.cause == Cause::DamagedDatabase
+    }
+}
+
+/// The first fatal error of a member, shared by its threads. Once it is set, no stage writes or acknowledges anything.
+#[derive(Clone)]
+pub struct Failure(Arc<Shared>);
+
+struct Shared {
+    first: OnceLock<Fatal>,
+    was_set: Notify,
+    on_fatal: Option<fn(&Fatal)>,
+    database: Option<Database>,
+}
+
+impl Failure {
+    /// See [`crate::Host::on_fatal`]. Damage is recorded in the standing of `database`.
+    pub fn new(on_fatal: Option<fn(&Fatal)>, database: Option<Database>) -> Failure {
+        Failure(Arc::new(Shared { first: OnceLock::new(), was_set: Notify::new(), on_fatal, database }))
+    }
+
+    /// Ends the member. The caller must not continue its work.
+    pub fn set(&self, what: &'static str, error: &dyn Classify) {
+        self.set_fatal(Fatal::new(what, error, error.classify()));
+    }
+
+    /// Like [`Failure::set`], for an error that is already classified.
+    pub fn set_fatal(&self, fatal: Fatal) {
+        if self.0.first.set(fatal.clone()).is_err() {
+            return;
+        }
+        if let Some(database) = self.0.database.as_ref().filter(|_| fatal.is_damaged_database()) {
+            // Without the marker, the first comparison after a restart finds the damage.
+            let _ = database.mark_damaged();
+        }
+        match self.0.on_fatal {
+            Some(on_fatal) => on_fatal(&fatal),
+            None => logging::error!(fatal.what, "error" = fatal.error),
+        }
+        self.0.was_set.notify_one();
+    }
+
+    /// Returns a guard for work without which the member cannot go on. A panic during its lifetime ends the member.
+    pub fn on_panic(&self, work: &'static str) -> PanicGuard<'_> {
+        PanicGuard { failure: self, work }
+    }
+
+    /// Spawns a task without which the member cannot go on. Its panic ends the member.
+    pub fn spawn_task(&self, task: impl Future<Output = ()> + Send + 'static) {
+        tokio::spawn(self.guarded(task));
+    }
+
+    /// Returns `task` such that its panic ends the member.
+    pub fn guarded<F: Future<Output = ()>>(&self, task: F) -> impl Future<Output = ()> + use<F> {
+        let failure = self.clone();
+        async move {
+            let _guard = failure.on_panic("task");
+            task.await;
+        }
+    }
+
+    /// Returns whether the member has failed.
+    pub fn is_set(&self) -> bool {
+        self.get().is_some()
+    }
+
+    /// Returns the first error.
+    pub fn get(&self) -> Option<&Fatal> {
+        self.0.first.get()
+    }
+
+    /// Waits for the first error. Only one task may wait.
+    pub async fn wait(&self) -> Fatal {
+        loop {
+            self.0.was_set.notified().await;
+            if let Some(fatal) = self.get() {
+                return fatal.clone();
+            }
+        }
+    }
+}
+
+/// See [`Failure::on_panic`].
+pub struct PanicGuard<'a> {
+    failure: &'a Failure,
+    work: &'static str,
+}
+
+impl Drop for PanicGuard<'_> {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            self.failure.set_fatal(Fatal::new(
+                "a thread of the member has panicked",
+                self.work,
+                Cause::Other,
+            ));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn damage_is_told_from_a_failed_write() {
+        let is_damage = |error: store::Error| Fatal::new("", &error, error.classify()).is_damaged_database();
+        assert!(is_damage(backend::Error::Damaged { page: 2, what: "" }.into()));
+        assert!(is_damage(backend::Error::NestedBucket.into()));
+        assert!(is_damage(mvcc::Error::Damaged(String::new()).into()));
+        assert!(is_damage(store::Error::Damaged { bucket: "lease", what: String::new() }));
+        let source = Arc::new(std::io::ErrorKind::StorageFull.into());
+        assert!(!is_damage(backend::Error::Disk { doing: "sync the pages of the bolt file", source }.into()));
+    }
+
+    #[tokio::test]
+    async fn panic_of_a_task_ends_the_member() {
+        let failure = Failure::new(None, None);
+        failure.spawn_task(async { panic!("a bug") });
+        assert_eq!(failure.wait().await.to_string(), "a thread of the member has panicked: task");
+    }
+}

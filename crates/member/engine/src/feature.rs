@@ -1,0 +1,58 @@
+//! The interface through which background features take part in the life of a member.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use grpc::response_body::Body;
+use http::{Response, request};
+
+use crate::metrics::Row;
+
+/// The response to a request of a peer, or `None` if its path does not belong to the feature.
+pub type Route<'a> = Option<BoxFuture<'a, Response<Body>>>;
+
+/// Work beside the requests of clients. The first five methods are called in their order, but a member can stop at
+/// any time.
+pub trait Feature: Send + Sync {
+    /// Runs before anything is served. An error ends the member with [`crate::End::Inconsistent`].
+    fn check(&self) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(async { Ok(()) })
+    }
+
+    /// Returns the task of the feature, which starts when peers are served. Its panic ends the member.
+    fn run(self: Arc<Self>) -> BoxFuture<'static, ()> {
+        Box::pin(async {})
+    }
+
+    /// Called when the member has joined a quorum, before clients are served.
+    fn ready(self: Arc<Self>) {}
+
+    /// Called when clients are no longer served, and before the engine stops. May block.
+    fn stop(&self) {}
+
+    /// Called after the last entry was applied, unless the member has failed. May block.
+    fn finish(&self) {}
+
+    /// Serves a request on a peer listener. The feature must check the sender.
+    fn route<'a>(&'a self, _request: &'a request::Parts) -> Route<'a> {
+        None
+    }
+
+    /// Returns the feature's part of `/metrics`.
+    fn metrics(&self) -> Vec<Row<'_>> {
+        Vec::new()
+    }
+
+    /// Returns the feature's [`health_field`]. Must not block, or reveal keys, names or addresses.
+    fn health(&self) -> Option<String> {
+        None
+    }
+}
+
+/// Returns the lines of a field of `/health?detailed=true`. Unlike a JSON value, text keeps the order of nested fields.
+pub fn health_field(name: &str, value: impl serde::Serialize) -> String {
+    // Structs of strings and numbers can always be serialized.
+    let object = serde_json::to_string_pretty(&BTreeMap::from([(name, value)])).unwrap_or_default();
+    object.trim_start_matches("{\n").trim_end_matches("\n}").to_owned()
+}

@@ -1,0 +1,364 @@
+//! Connects the stages of a member with queues, and starts their threads.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::thread::JoinHandle;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use ::raft::{Index, MemberId};
+use disk::Disk;
+use node::{Input, Node};
+use parking_lot::Mutex;
+use replica::{
+    Applier, BufferLimits, Consensus, ControlJob, FileJob, Ids, LogJob, LogWriter, Retention, SnapshotFiles,
+    Stage,
+};
+use settings::Settings;
+use store::lease::ClockOptions;
+use store::{Store, StoreReader};
+use tokio::sync::{Notify, Semaphore, watch};
+
+use super::{Engine, ReadRounds};
+use crate::applied::{AppliedState, Leadership};
+use crate::bootstrap::{self, RestoredMember, StartError};
+use crate::end::Failure;
+use crate::host::Host;
+use crate::peer::client::Dialer;
+use crate::peer::identity::Identity;
+use crate::peer::{Dependencies, FailureDetector, Peers, snapshot};
+use crate::resources::Budgets;
+use crate::stats::Stats;
+use crate::thread::background::Background;
+use crate::thread::leases::Leases;
+use crate::thread::mailbox::{Sender, mailbox};
+use crate::thread::watch::Hub;
+use crate::thread::{apply, commit, jobs, raft, snap, spawn, wal};
+use crate::transfers::Transfers;
+use crate::waiters::{RequestIds, Waiters};
+
+/// After a snapshot was sent to a member, the log entries that follow it are kept for this time.
+const SNAPSHOT_HELD: Duration = Duration::from_secs(30);
+/// After refused connections have proved to be false evidence, they start no early election for this time.
+const DISTRUST: Duration = Duration::from_secs(3600);
+
+/// What the layers above need from the first applied entry on.
+pub struct Hooks {
+    /// Called when an entry grants or invalidates auth tokens, before its response is sent.
+    pub on_token_change: Arc<dyn Fn(&store::TokenChange) + Send + Sync>,
+    /// Whether the whole log is kept until the first call of [`Engine::hold_log`].
+    pub holds_log: bool,
+}
+
+/// What exists before the threads of a member start.
+pub struct Parts {
+    pub config: Arc<Settings>,
+    pub host: Host,
+    pub disk: Arc<dyn Disk>,
+    pub database: replica::Database,
+    pub dialer: Dialer,
+    pub hooks: Hooks,
+    pub stats: Arc<Stats>,
+    /// The event loop of the peers.
+    pub peer_runtime: tokio::runtime::Handle,
+    /// Becomes true when the member stops.
+    pub stop: watch::Receiver<bool>,
+    /// Notified when this member was removed from the cluster.
+    pub removed: Arc<Notify>,
+    pub failure: Failure,
+}
+
+/// The threads of the stages, and their queues.
+pub struct Threads {
+    handles: HashMap<Stage, JoinHandle<()>>,
+    raft: Sender<jobs::Raft>,
+    wal: Sender<LogJob>,
+    pub snap: Sender<FileJob>,
+    apply: Sender<jobs::Apply>,
+    commit: Sender<jobs::Commit>,
+}
+
+/// A stage, the name of its thread, and what that thread runs.
+type StageThread = (Stage, &'static str, Box<dyn FnOnce() + Send>);
+
+impl Threads {
+    /// Starts a thread for each stage. Stops all threads if one cannot be started.
+    fn start(
+        mut self,
+        stages: [StageThread; 5],
+        engine: &Engine,
+        failure: &Failure,
+    ) -> std::io::Result<Threads> {
+        for (stage, name, run) in stages {
+            match spawn(name, failure, run) {
+                Ok(thread) => drop(self.handles.insert(stage, thread)),
+                Err(error) => {
+                    self.stop(engine);
+                    return Err(error);
+                }
+            }
+        }
+        Ok(self)
+    }
+
+    /// Stops each thread, and waits for it before the next one.
+    pub fn stop(mut self, engine: &Engine) {
+        for stage in Stage::STOP_ORDER {
+            match stage {
+                Stage::Consensus => drop(self.raft.push(jobs::Raft::Stop)),
+                Stage::SnapshotFiles => drop(self.snap.push(FileJob::Stop)),
+                Stage::LogWriter => drop(self.wal.push(LogJob::Stop)),
+                Stage::Applier => drop(self.apply.push(jobs::Apply::Step(ControlJob::Stop.into()))),
+                Stage::Committer => drop(self.commit.push(jobs::Commit::Stop)),
+                Stage::Watch => engine.hub.stop(),
+            }
+            if let Some(thread) = self.handles.remove(&stage) {
+                let _ = thread.join();
+            }
+        }
+    }
+}
+
+/// Creates the handle that request handlers and tasks share, and starts the threads of the stages.
+pub fn assemble(parts: Parts, restored: RestoredMember) -> Result<(Arc<Engine>, Threads), StartError> {
+    let RestoredMember { member_id, cluster_id, wal: log_file, store, initial_ticks, .. } = restored;
+    let (applied, snapshot_index) = (restored.restored.applied, restored.restored.snapshot_index);
+    let node = Node::new(node_config(&parts.config, member_id, snapshot_index), restored.restored)
+        .map_err(|error| replica::DataDirError::DamagedLog(error.to_string()))?;
+    let ((raft, raft_jobs), (wal, wal_jobs), (snap, snap_jobs)) = (mailbox(), mailbox(), mailbox());
+    let ((apply, apply_jobs), (commit, commit_jobs)) = (mailbox(), mailbox());
+    let mut threads = Threads { handles: HashMap::new(), raft, wal, snap, apply, commit };
+
+    let ids = Ids { member: member_id, cluster: cluster_id };
+    let engine = Arc::new(new_engine(&parts, ids, &store, applied, &mut threads)?);
+    for remote in restored.remotes.iter().filter(|remote| remote.id != member_id) {
+        engine.peers.add_remote(MemberId(remote.id), &remote.peer_urls);
+    }
+    if restored.is_removed {
+        parts.removed.notify_one();
+    }
+    engine.publish_standing();
+    if restored.needs_snapshot {
+        let _ = threads.raft.push(jobs::Raft::Input(Input::ForceSnapshot));
+    }
+
+    let committer = store.committer();
+    let apply = Arc::new(Mutex::new(new_apply(&parts, &engine, &threads, store, applied)));
+    let log = Arc::new(Mutex::new(new_log(&parts, &engine, &threads, log_file)));
+    let files = snapshot_files(&parts, snapshot_index);
+    let consensus = raft::Raft {
+        consensus: Consensus::new(node),
+        tick: parts.config.tick(),
+        election_timeout: Duration::from_millis(parts.config.election_ms),
+        slow_disk_handover: parts.config.slow_disk_handover,
+        initial_ticks,
+        jobs: threads.raft.clone(),
+        log: log.clone(),
+        wal: threads.wal.clone(),
+        reports: Vec::new(),
+        store: apply.clone(),
+        apply: threads.apply.clone(),
+        waiters: engine.waiters.clone(),
+        outbox: Box::new(engine.peers.clone()),
+        leadership: engine.leadership.clone(),
+        leases: engine.leases.clone(),
+        reader: engine.store.clone(),
+        stats: parts.stats.clone(),
+    };
+
+    let (interval, to_apply) = (parts.config.commit_interval(), threads.apply.clone());
+    let (stats, failure) = (parts.stats.clone(), parts.failure.clone());
+    let run_commit = move || commit::run(committer, interval, commit_jobs, to_apply, &stats, &failure);
+    let (to_wal, stats, failure) = (threads.wal.clone(), parts.stats.clone(), parts.failure.clone());
+    let run_snap = move || snap::run(files, snap_jobs, to_wal, &stats, &failure);
+    let (handle, to_raft) = (engine.raft.clone(), engine.raft.clone());
+    let run_wal = move || wal::run(log, |input| to_raft.step(vec![input]), wal_jobs);
+    let stages: [StageThread; 5] = [
+        (Stage::Committer, "commit", Box::new(run_commit)),
+        (Stage::SnapshotFiles, "snap", Box::new(run_snap)),
+        (Stage::LogWriter, "wal", Box::new(run_wal)),
+        (Stage::Applier, "apply", Box::new(move || apply::run(apply, apply_jobs))),
+        (Stage::Consensus, "raft", Box::new(move || raft::run(&handle, consensus, raft_jobs))),
+    ];
+    let threads = threads.start(stages, &engine, &parts.failure)?;
+    Ok((engine, threads))
+}
+
+/// Creates the shared handle, and starts the peers and the watch thread.
+fn new_engine(
+    parts: &Parts,
+    ids: Ids,
+    store: &Store,
+    applied: Index,
+    threads: &mut Threads,
+) -> Result<Engine, StartError> {
+    let (config, stats, reader) = (parts.config.clone(), parts.stats.clone(), store.reader());
+    let (budgets, loops) = (Budgets::new(&config), config.event_loops as usize);
+    stats.metrics.etcd_debugging_mvcc_keys_total.set_int(apply::key_count(&reader));
+    let background = Background::new()?;
+    let (hub, watch_thread) =
+        Hub::start(reader.clone(), loops, budgets.outboxes, stats.clone(), &parts.failure)?;
+    threads.handles.insert(Stage::Watch, watch_thread);
+    let raft = Arc::new(raft::RaftHandle::new(threads.raft.clone(), parts.failure.clone()));
+    let clock = ClockOptions {
+        retry_ms: u64::try_from(config.request_timeout().as_millis()).unwrap_or(u64::MAX),
+        checkpoint_ms: config.features.lease_checkpoint.then_some(300_000),
+    };
+    let leadership = Arc::new(Leadership::new());
+    Ok(Engine {
+        id: ids.member,
+        cluster_id: ids.cluster,
+        version: bootstrap::announced_version(&config),
+        host: parts.host.clone(),
+        peers: Peers::start(peer_dependencies(parts, ids, &raft, &reader, &leadership), store.members()),
+        raft,
+        apply: threads.apply.clone(),
+        waiters: Arc::new(Waiters::new(loops)),
+        ids: RequestIds::new(ids.member, unix_ms()),
+        applied: Arc::new(AppliedState::new(applied.0)),
+        leadership,
+        store: reader,
+        hub,
+        leases: Leases::new(clock, Duration::from_millis(config.election_ms), stats.clone()),
+        reads: ReadRounds::default(),
+        request_timeout: config.request_timeout(),
+        background,
+        stop: parts.stop.clone(),
+        defragmenting: AtomicUsize::new(0),
+        nospace_raised: Notify::new(),
+        database: parts.database.clone(),
+        snap: threads.snap.clone(),
+        failure: parts.failure.clone(),
+        proposed_kib: Semaphore::new(budgets.proposals / 1024),
+        stats,
+        config,
+    })
+}
+
+fn peer_dependencies(
+    parts: &Parts,
+    ids: Ids,
+    raft: &Arc<raft::RaftHandle>,
+    store: &StoreReader,
+    leadership: &Arc<Leadership>,
+) -> Dependencies {
+    let (config, removed) = (&parts.config, parts.removed.clone());
+    Dependencies {
+        identity: Identity {
+            id: MemberId(ids.member),
+            cluster_id: ids.cluster,
+            version: bootstrap::announced_version(config),
+            urls: config.advertise_peer_urls.iter().map(ToString::to_string).collect(),
+            origin: ::wal::origin::read(&*parts.disk, &config.wal_path()),
+            origin_logged: Arc::default(),
+        },
+        dialer: parts.dialer.clone(),
+        files: snapshot::Files {
+            disk: parts.disk.clone(),
+            dir: config.snap_path(),
+            database: parts.database.clone(),
+            incoming: Transfers::new(snapshot::INCOMING_MAX),
+            installing: tokio::sync::Mutex::default(),
+        },
+        failover: FailureDetector::new(config, leadership),
+        raft: raft.clone(),
+        store: store.clone(),
+        stats: parts.stats.clone(),
+        failure: parts.failure.clone(),
+        runtime: parts.peer_runtime.clone(),
+        removed: Box::new(move || removed.notify_one()),
+    }
+}
+
+fn new_apply(
+    parts: &Parts,
+    engine: &Engine,
+    threads: &Threads,
+    store: Store,
+    applied: Index,
+) -> apply::Apply {
+    let (config, removed) = (&parts.config, parts.removed.clone());
+    let limits = BufferLimits { ops: config.commit_ops_max(), bytes: Budgets::new(config).write_buffer };
+    apply::Apply {
+        member_id: engine.id,
+        cluster_id: engine.cluster_id,
+        raft: threads.raft.clone(),
+        snap: threads.snap.clone(),
+        commit: threads.commit.clone(),
+        waiters: engine.waiters.clone(),
+        applied: engine.applied.clone(),
+        hub: engine.hub.clone(),
+        leases: engine.leases.clone(),
+        on_token_change: parts.hooks.on_token_change.clone(),
+        peers: Box::new(engine.peers.clone()),
+        removed: Box::new(move || removed.notify_one()),
+        warn_after: config.warning_apply_duration,
+        compaction: (config.compaction_batch(), config.compaction_pause()),
+        stats: parts.stats.clone(),
+        failure: parts.failure.clone(),
+        state: apply::State::default(),
+        applier: Applier::new(store, parts.database.clone(), limits, applied),
+    }
+}
+
+fn new_log(parts: &Parts, engine: &Engine, threads: &Threads, file: ::wal::Wal) -> wal::Log {
+    wal::Log {
+        writer: LogWriter::new(
+            file,
+            parts.disk.clone(),
+            parts.config.snap_path(),
+            parts.config.unsafe_no_fsync,
+        ),
+        snap: threads.snap.clone(),
+        raft: threads.raft.clone(),
+        outbox: Box::new(engine.peers.clone()),
+        stats: parts.stats.clone(),
+        failure: parts.failure.clone(),
+    }
+}
+
+fn snapshot_files(parts: &Parts, snapshot_index: Index) -> SnapshotFiles {
+    let config = &parts.config;
+    let retention = Retention {
+        segments: usize::try_from(config.max_wals).unwrap_or(usize::MAX),
+        snapshots: usize::try_from(config.max_snapshots).unwrap_or(usize::MAX),
+    };
+    let mut files = SnapshotFiles::new(
+        parts.disk.clone(),
+        config.wal_path(),
+        config.snap_path(),
+        retention,
+        snapshot_index,
+    );
+    files.push(FileJob::Hold(parts.hooks.holds_log.then_some(Index(0))));
+    files
+}
+
+fn node_config(config: &Settings, id: u64, snapshot_index: Index) -> node::Config {
+    let ticks = |time: Duration| {
+        u64::try_from(time.as_nanos().div_ceil(config.tick().as_nanos().max(1))).unwrap_or(u64::MAX)
+    };
+    let budgets = Budgets::new(config);
+    node::Config {
+        election_ticks: config.election_ticks(),
+        pre_vote: config.pre_vote,
+        proposal_ticks: ticks(config.request_timeout()),
+        held_ticks: ticks(SNAPSHOT_HELD),
+        snapshot_index,
+        snapshot_count: config.snapshot_count,
+        catch_up_entries: config.snapshot_catchup_entries,
+        keeps_missing_entries: config.keeps_missing_entries(),
+        log_bytes_max: budgets.log,
+        stall_ticks: ticks(config.slow_disk_handover),
+        distrust_ticks: ticks(DISTRUST),
+        backlog_bytes_max: budgets.backlog,
+        // The second half is for the proposals that followers forward.
+        uncommitted_bytes_max: budgets.proposals.saturating_mul(2),
+        ..node::Config::new(MemberId(id), rand::random())
+    }
+}
+
+fn unix_ms() -> u64 {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+}

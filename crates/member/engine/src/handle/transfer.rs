@@ -1,0 +1,130 @@
+//! Transfers leadership, at the request of a client or before a stop.
+
+use std::time::{Duration, Instant};
+
+use golang::hex;
+use node::Input;
+use raft::MemberId;
+
+use super::Engine;
+use crate::status::{self, Status};
+
+/// Time between a leadership transfer and the stop of the former leader, in ticks. During this time it forwards
+/// proposals to the new leader.
+const HANDOVER_TICKS: u32 = 3;
+/// Interval at which a member that transfers leadership checks that its successor is still reachable.
+const SUCCESSOR_CHECK: Duration = Duration::from_millis(20);
+
+impl Engine {
+    /// Transfers leadership to the member `to`, and waits until it leads or declines.
+    pub async fn transfer_leadership(&self, to: u64) -> Result<(), Status> {
+        let former = self.leadership.soft_state().leader;
+        let start = Instant::now();
+        logging::info!(
+            "leadership transfer starting",
+            "local-member-id" = hex(self.id),
+            "current-leader-member-id" = hex(former.0),
+            "transferee-member-id" = hex(to)
+        );
+        let mut changes = self.leadership.subscribe();
+        self.push(Input::TransferLeader { to: MemberId(to) })?;
+        let moved = changes.wait_for(|soft| soft.leader == MemberId(to));
+        tokio::select! {
+            biased;
+            _ = moved => {}
+            () = self.wait_declined() => return Err(status::TRANSFER_DECLINED),
+            () = tokio::time::sleep(self.request_timeout) => return Err(status::TIMEOUT_TRANSFER),
+        }
+        logging::info!(
+            "leadership transfer finished",
+            "local-member-id" = hex(self.id),
+            "former-leader-member-id" = hex(former.0),
+            "new-leader-member-id" = hex(to),
+            "took" = start.elapsed()
+        );
+        Ok(())
+    }
+
+    /// Returns if a transfer that has just begun is canceled well before Raft would abort it.
+    async fn wait_declined(&self) {
+        let until = Instant::now() + Duration::from_millis(self.config.election_ms / 2);
+        let is_canceled = |status: node::Status| status.leader == status.id && status.transferee.is_none();
+        while Instant::now() < until {
+            tokio::time::sleep(SUCCESSOR_CHECK).await;
+            if self.node_status().await.is_ok_and(is_canceled) && Instant::now() < until {
+                return;
+            }
+        }
+        std::future::pending().await
+    }
+
+    /// Transfers leadership to another voter before a planned stop, so that clients do not have to wait for an
+    /// election.
+    pub async fn hand_over_leadership(&self) {
+        let soft = self.leadership.soft_state();
+        let (local, leader) = (hex(self.id), hex(soft.leader.0));
+        if soft.leader.0 != self.id {
+            logging::info!(
+                "skipped leadership transfer; local server is not leader",
+                "local-member-id" = local,
+                "current-leader-member-id" = leader
+            );
+            return;
+        }
+        if self.store.members().voters().count() <= 1 {
+            logging::info!(
+                "skipped leadership transfer for single voting member cluster",
+                "local-member-id" = local,
+                "current-leader-member-id" = leader
+            );
+            return;
+        }
+        let moved = self.move_leadership().await;
+        if moved.is_ok() {
+            // Followers may have sent proposals before they knew the new leader. These are still forwarded.
+            tokio::time::sleep(self.config.tick() * HANDOVER_TICKS).await;
+        }
+        if let Err(status) = moved {
+            logging::warning!(
+                "leadership transfer failed",
+                "local-member-id" = local,
+                "error" = status.message.as_ref()
+            );
+        }
+    }
+
+    /// Transfers leadership to the best successor. Tries another voter if that one declines or becomes unreachable.
+    async fn move_leadership(&self) -> Result<(), Status> {
+        // Raft aborts a transfer after one election timeout.
+        let timeout = Duration::from_millis(self.config.election_ms) + self.config.tick();
+        let mut asked = Vec::new();
+        while let Some(to) = self.best_successor(&asked).await {
+            asked.push(to);
+            let disconnected = async {
+                while self.peers.active_since(MemberId(to)).is_some() {
+                    tokio::time::sleep(SUCCESSOR_CHECK).await;
+                }
+            };
+            tokio::select! {
+                moved = self.transfer_leadership(to) => if moved != Err(status::TRANSFER_DECLINED) {
+                    return moved;
+                },
+                () = tokio::time::sleep(timeout) => return Err(status::TIMEOUT_TRANSFER),
+                () = disconnected => {}
+            }
+        }
+        Err(status::UNHEALTHY)
+    }
+
+    /// Returns the reachable voter with the longest log. Prefers voters that were recently active.
+    async fn best_successor(&self, asked: &[u64]) -> Option<u64> {
+        let status = self.node_status().await.ok()?;
+        let eligible = status.peers.iter().filter(|peer| {
+            peer.id.0 != self.id && !peer.is_learner && self.peers.active_since(peer.id).is_some()
+        });
+        eligible
+            .filter(|peer| !asked.contains(&peer.id.0))
+            .max_by_key(|peer| (peer.recent_active, peer.matched))
+            .map(|peer| peer.id.0)
+    }
+}

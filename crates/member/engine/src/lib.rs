@@ -1,0 +1,33 @@
+//! Runs a `replica` with real threads, clocks and peers. [`Life`] starts and stops it, and [`Engine`] is the handle with
+//! which the crates above propose, read, watch and pin copies. This crate knows no request handler and no [`Feature`].
+//!
+//! Files in the data directory are opened only through `disk`. No lock is held across an `await`. ARCHITECTURE.md,
+//! "Threads", says when an event loop waits for the disk.
+//!
+//! Start reading at `life.rs`, then `handle.rs` and `thread/`.
+#![allow(missing_docs, reason = "internal crate")]
+
+pub mod applied;
+pub mod bootstrap;
+pub mod copy;
+pub mod end;
+pub mod feature;
+mod handle;
+mod host;
+mod life;
+pub mod lifecycle_log;
+pub mod listeners;
+pub mod metrics;
+pub mod peer;
+pub mod resources;
+pub mod stats;
+pub mod status;
+pub mod task;
+pub mod thread;
+pub mod transfers;
+mod waiters;
+
+pub use feature::Feature;
+pub use handle::{AuthInfo, Engine, Field, Hooks, Span};
+pub use host::Host;
+pub use life::{Life, Services};

@@ -1,0 +1,340 @@
+//! The life of a member from top to bottom: start, serve, stop.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use disk::{Disk, OsDisk};
+use golang::hex;
+use grpc::connections::Limits;
+use grpc::security::Security;
+use grpc::server::{Server, Service};
+use logging as log;
+use settings::{Config, Metrics, Settings};
+use tokio::sync::{Notify, watch};
+
+use crate::bootstrap::{self, Files, StartError};
+use crate::end::{End, Failure};
+use crate::feature::Feature;
+use crate::handle::{Engine, Hooks, Parts, ReadRounds, Threads, assemble};
+use crate::host::Host;
+use crate::lifecycle_log::{self, StartTimes};
+use crate::listeners::{self, BoundListener, Listeners};
+use crate::peer::client::Dialer;
+use crate::resources::{self, Budgets, ConnectionLimits};
+use crate::stats::Stats;
+use crate::{task, waiters};
+
+/// Time within which a client must send its first bytes, from which the protocol is detected. Etcd has no limit.
+const CLIENT_PROTOCOL_TIMEOUT: Duration = Duration::from_secs(30);
+/// Time within which an HTTP/1.1 client must send its next request, as in etcd.
+const CLIENT_HEAD_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// Time for which a removed member still runs, as in etcd, so that the client gets the response to the removal.
+const REMOVED_PAUSE: Duration = Duration::from_secs(1);
+
+/// A member with its threads and event loops.
+pub struct Life {
+    engine: Arc<Engine>,
+    stop: watch::Sender<bool>,
+    client_server: Server,
+    peer_server: Server,
+    /// Listeners that are bound but not served yet.
+    listeners: Option<Listeners>,
+    threads: Threads,
+    features: Vec<Arc<dyn Feature>>,
+    /// Notified when this member was removed from the cluster.
+    removed: Arc<Notify>,
+    failure: Failure,
+    started: StartTimes,
+}
+
+/// What each kind of listener serves.
+pub struct Services {
+    pub peer: Service,
+    pub metrics: Service,
+    /// For clients, unless gRPC and HTTP have separate listeners.
+    pub client: Service,
+    pub grpc: Service,
+    pub http: Service,
+}
+
+impl Life {
+    /// Opens listeners and files, and starts the threads. Calls `on_bound` before the files are opened. Must be called
+    /// inside a runtime.
+    pub async fn start(
+        config: Arc<Settings>,
+        host: Host,
+        hooks: Hooks,
+        on_bound: impl FnOnce(),
+    ) -> Result<Life, StartError> {
+        store::report_stalls_to(|reason| log::error!("cannot apply an entry; retrying", "error" = reason));
+        let (client_limits, peer_limits) = limits(&config, resources::connection_limits()?);
+        let listeners = Listeners::bind(&config)?;
+        if config.enable_pprof {
+            log::info!("pprof is enabled", "path" = "/debug/pprof");
+        }
+
+        let disk: Arc<dyn Disk> = Arc::new(OsDisk);
+        let files = Files::new(&disk, &config, host.waits_for_lock);
+        let is_restart = files.exist();
+        let config = if is_restart { config } else { bootstrap::discovery::prepare(&config).await? };
+        on_bound();
+        lifecycle_log::starting(&config, is_restart);
+        let begun = Instant::now();
+        let failed =
+            |error: &dyn std::fmt::Display| log::error!("bootstrap failed", "error" = error.to_string());
+        let dialer = Dialer::new(&config).inspect_err(|error| failed(error))?;
+        let restored = match is_restart {
+            true => files.restart(&config, &dialer).await,
+            false => files.first_start(&config, &dialer).await,
+        };
+        let restored = restored.inspect_err(|error| failed(error))?;
+        lifecycle_log::booted(&config, &restored);
+        let started = StartTimes { begun, opened: begun.elapsed(), took: restored.took };
+
+        let (stop, stopping) = watch::channel(false);
+        let database = bootstrap::database(&disk, &config);
+        database.load_standing()?;
+        let (removed, failure) =
+            (Arc::new(Notify::new()), Failure::new(host.on_fatal, Some(database.clone())));
+        let stats = Stats::new(config.metrics == Metrics::Extensive);
+        stats.metrics.go_sched_gomaxprocs_threads.set(resources::cpus() as f64);
+        // Peers have an event loop of their own, so that neither clients nor the disk delay messages between members.
+        let peer_server = Server::start("peer", 1, peer_limits, stopping.clone(), |_| ())?;
+        let parts = Parts {
+            config,
+            host,
+            disk,
+            database,
+            dialer,
+            hooks,
+            stats,
+            peer_runtime: peer_server.runtime().clone(),
+            stop: stopping.clone(),
+            removed: removed.clone(),
+            failure: failure.clone(),
+        };
+        if restored.initial_ticks > 0 {
+            lifecycle_log::fast_forwarded(&parts.config, restored.member_id, restored.initial_ticks);
+        }
+        let (engine, threads) = assemble(parts, restored)?;
+        let (hub, waiters, on_loop) = (engine.hub().clone(), engine.waiters().clone(), failure.clone());
+        let client_server = Server::start("client", waiters.loops(), client_limits, stopping, move |index| {
+            on_loop.spawn_task(hub.clone().deliver(index));
+            waiters::enter_event_loop(index);
+            crate::metrics::enter_event_loop(index);
+            on_loop.spawn_task(waiters.clone().deliver(index));
+        });
+        let client_server = match client_server {
+            Ok(server) => server,
+            Err(error) => {
+                threads.stop(&engine);
+                return Err(error.into());
+            }
+        };
+        let listeners = Some(listeners);
+        Ok(Life {
+            engine,
+            stop,
+            client_server,
+            peer_server,
+            listeners,
+            threads,
+            features: Vec::new(),
+            removed,
+            failure,
+            started,
+        })
+    }
+
+    /// Returns the handle that request handlers and tasks share.
+    pub fn engine(&self) -> &Arc<Engine> {
+        &self.engine
+    }
+
+    /// Adds a feature. Must be called before [`Life::run`].
+    pub fn attach(&mut self, feature: Arc<dyn Feature>) {
+        self.features.push(feature);
+    }
+
+    /// Serves until the member must end, and returns why. Calls `on_ready` when clients are served.
+    pub async fn run(
+        &mut self,
+        services: Services,
+        on_ready: impl FnOnce(),
+        stop_requested: impl Future<Output = ()>,
+    ) -> End {
+        let (engine, removed, failure) = (self.engine.clone(), self.removed.clone(), self.failure.clone());
+        let serving = async {
+            if let Err(reason) = self.serve(services).await {
+                return End::Inconsistent(reason);
+            }
+            on_ready();
+            std::future::pending().await
+        };
+        let ending = async {
+            let end = tokio::select! {
+                end = serving => end,
+                () = stop_requested => End::Stopped,
+                // A member that was removed while it was down learns this from its peers, before it serves clients.
+                () = removed.notified() => {
+                    lifecycle_log::removed();
+                    End::Removed
+                }
+            };
+            if end == End::Removed {
+                tokio::time::sleep(REMOVED_PAUSE).await;
+            }
+            lifecycle_log::closing(engine.config());
+            if end == End::Stopped {
+                engine.hand_over_leadership().await;
+            }
+            end
+        };
+        tokio::select! {
+            end = ending => end,
+            fatal = failure.wait() => End::Failed(fatal),
+        }
+    }
+
+    /// Serves peers and metrics, publishes this member to the cluster, then serves clients.
+    ///
+    /// # Errors
+    /// The check of a feature has failed.
+    async fn serve(&mut self, services: Services) -> Result<(), String> {
+        let Some(Listeners { clients, http, peers, metrics }) = self.listeners.take() else { return Ok(()) };
+        let engine = &self.engine;
+        for feature in &self.features {
+            feature.check().await?;
+        }
+        self.serve_peers_and_metrics(&services, peers, metrics);
+        self.failure.spawn_task(engine.waiters().clone().sweep(engine.request_timeout()));
+        self.failure.spawn_task(ReadRounds::run(engine.clone()));
+        self.failure.spawn_task(task::version::run(engine.clone()));
+        self.failure.spawn_task(task::advance::run(engine.clone()));
+        self.failure.spawn_task(task::certificates::run(engine.clone()));
+        self.features.iter().for_each(|feature| self.failure.spawn_task(feature.clone().run()));
+        self.failure.spawn_task(task::purge(engine.clone(), self.threads.snap.clone()));
+        task::publish::run(engine.clone()).await;
+        self.features.iter().cloned().for_each(Feature::ready);
+        log::info!("ready to serve client requests");
+        lifecycle_log::ready(&self.started);
+        self.serve_clients(&services, clients, http);
+        Ok(())
+    }
+
+    fn serve_peers_and_metrics(
+        &self,
+        services: &Services,
+        peers: Vec<BoundListener>,
+        metrics: Vec<BoundListener>,
+    ) {
+        let engine = &self.engine;
+        for BoundListener { listener, security } in peers {
+            log::info!("serving peer traffic", "address" = listener.address());
+            log::info!("cmux::serve", "address" = listener.address());
+            self.peer_server.listen(listener, Service { security, ..services.peer.clone() });
+        }
+        if !engine.config().client_tls.is_empty() {
+            log::info!(
+                "starting with client TLS",
+                "tls-info" = listeners::describe_tls(&engine.config().client_tls),
+                "cipher-suites" = &engine.config().cipher_suites
+            );
+        }
+        for BoundListener { listener, security } in metrics {
+            log::info!("serving metrics", "address" = listener.address());
+            self.client_server.listen(listener, Service { security, ..services.metrics.clone() });
+        }
+        log::info!(
+            "now serving peer/client/metrics",
+            "local-member-id" = hex(engine.id()),
+            "initial-advertise-peer-urls" = log::Value::list(&engine.config().advertise_peer_urls),
+            "listen-peer-urls" = log::Value::list(&engine.config().listen_peer_urls),
+            "advertise-client-urls" = log::Value::list(&engine.config().advertise_client_urls),
+            "listen-client-urls" = log::Value::list(&engine.config().listen_client_urls),
+            "listen-metrics-urls" = log::Value::list(&engine.config().listen_metrics_urls)
+        );
+    }
+
+    fn serve_clients(&self, services: &Services, clients: Vec<BoundListener>, http_only: Vec<BoundListener>) {
+        let (traffic, service) = match http_only.is_empty() {
+            true => ("grpc+http", &services.client),
+            false => ("grpc", &services.grpc),
+        };
+        let clients = clients.into_iter().map(|bound| (bound, traffic, service.clone()));
+        let http = http_only.into_iter().map(|bound| (bound, "http", services.http.clone()));
+        for (BoundListener { listener, security }, traffic, service) in clients.chain(http) {
+            let address = listener.address();
+            if !matches!(security, Security::Tls(..)) {
+                log::info!(
+                    "serving client traffic insecurely; this is strongly discouraged!",
+                    "traffic" = traffic,
+                    "address" = &address
+                );
+            }
+            if !matches!(security, Security::Plain) {
+                log::info!("serving client traffic securely", "traffic" = traffic, "address" = address);
+            }
+            self.client_server.listen(listener, Service { security, ..service });
+        }
+    }
+
+    /// Closes the listeners, ends requests and proposals, and commits all applied entries to the database, unless the
+    /// member has failed. Returns `end`, or the failure that has happened since.
+    pub fn stop(self, end: End) -> End {
+        let Life { engine, stop, client_server, peer_server, threads, features, failure, .. } = self;
+        for monitor in ["cluster", "storage"] {
+            log::info!(format!("server has stopped; stopping {monitor} version's monitor"));
+        }
+        let peers = &engine.config().listen_peer_urls;
+        for url in peers {
+            log::info!("stopping serving peer traffic", "address" = url.host.as_str());
+        }
+        stop.send_replace(true);
+        let mut threads = Some(threads);
+        if let Some(threads) = threads.take_if(|_| failure.is_set()) {
+            // The others must elect a leader now, and no request can complete.
+            threads.stop(&engine);
+            engine.waiters().close();
+        }
+        // Running requests may still complete while the listeners are closed.
+        client_server.join();
+        features.iter().for_each(|feature| feature.stop());
+        engine.peers().stop();
+        peer_server.join();
+        engine.waiters().close();
+        for url in peers {
+            log::info!("stopped serving peer traffic", "address" = url.host.as_str());
+        }
+        threads.into_iter().for_each(|threads| threads.stop(&engine));
+        engine.background().stop();
+        if !failure.is_set() {
+            features.iter().for_each(|feature| feature.finish());
+        }
+        failure.get().cloned().map_or(end, End::Failed)
+    }
+}
+
+/// Returns the limits for the connections of clients, and for those of peers.
+fn limits(config: &Config, connections: ConnectionLimits) -> (Limits, Limits) {
+    let budgets = Budgets::new(config);
+    let clients = Limits {
+        connections_max: connections.clients,
+        memory_max_bytes: budgets.client_connections,
+        protocol_timeout: CLIENT_PROTOCOL_TIMEOUT,
+        header_read_timeout: CLIENT_HEAD_TIMEOUT,
+        streams_max: Some(config.max_concurrent_streams).filter(|n| *n != u32::MAX),
+        keepalive_interval: config.grpc_keepalive_interval,
+        keepalive_timeout: config.grpc_keepalive_timeout,
+        ping_interval_min: config.grpc_keepalive_min_time,
+    };
+    let peers = Limits {
+        connections_max: connections.peers,
+        memory_max_bytes: budgets.peer_connections,
+        protocol_timeout: config.raft_read_timeout,
+        header_read_timeout: 2 * config.raft_read_timeout,
+        ..clients
+    };
+    (clients, peers)
+}

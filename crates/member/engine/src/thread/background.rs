@@ -1,0 +1,208 @@
+//! Thread pool for work that takes long: long reads, hashes of the whole store, hashes of passwords, snapshots.
+//!
+//! The threads have a low scheduling priority, so that they do not delay the threads that process requests.
+//!
+//! Work for clients and peers runs in a [`WorkLimit`], which limits how many requests of one kind run at a time, and
+//! runs only one request per connection at a time. So a connection with many requests does not delay the others. Work
+//! of the member itself is not limited.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
+use tls::blocking::Pool;
+use tokio::sync::Semaphore;
+
+use grpc::listener::Remote;
+
+/// Nice value of the threads. With 5, a busy thread gets a third of the CPU time that a busy event loop gets. A higher
+/// value could delay hashes until the members that requested them time out.
+const NICE: i32 = 5;
+/// Maximum number of concurrent hashes of the store. Clients and peers have separate limits. Each hash reads the
+/// whole store.
+const HASHES_MAX: usize = 2;
+/// Maximum number of concurrent password hashes. They are slow by design, and clients can request them before they are
+/// authenticated.
+const PASSWORDS_MAX: usize = 2;
+
+/// Time for running work to end when the member stops.
+const STOP_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
+
+/// Threads for long work, started on demand.
+pub struct Background {
+    pool: Pool,
+    /// Reads that would block an event loop for too long.
+    pub reads: WorkLimit,
+    /// Hashes for clients.
+    pub hashes: WorkLimit,
+    /// Hashes for other members.
+    pub peer_hashes: WorkLimit,
+    /// Password hashes and token signatures.
+    pub passwords: WorkLimit,
+    /// Compression of `/metrics`.
+    pub scrapes: WorkLimit,
+}
+
+/// Limits the concurrency of one kind of work: in total, and to one request per connection.
+pub struct WorkLimit {
+    slots: Arc<Semaphore>,
+    /// For each connection with running or waiting work, a semaphore with a single permit.
+    connections: Mutex<HashMap<Remote, Arc<Semaphore>>>,
+}
+
+/// Lets running work check whether its caller still waits for the result.
+pub struct Cancellation(Weak<()>);
+
+impl Cancellation {
+    /// Returns whether the caller no longer waits for the result.
+    pub fn is_canceled(&self) -> bool {
+        self.0.strong_count() == 0
+    }
+}
+
+impl Background {
+    /// Creates a pool with one thread, which does all work if no more can be started.
+    ///
+    /// # Errors
+    /// The thread cannot be started.
+    pub fn new() -> std::io::Result<Background> {
+        let lower_priority = || {
+            // On Linux the nice value belongs to the thread. If it cannot be set, the work runs with normal priority.
+            // Elsewhere it belongs to the whole process.
+            if cfg!(target_os = "linux") {
+                let _ = rustix::process::nice(NICE);
+            }
+        };
+        let pool = Pool::new("background", lower_priority);
+        pool.reserve_thread()?;
+        Ok(Background {
+            pool,
+            reads: WorkLimit::new(crate::resources::threads().max(2)),
+            hashes: WorkLimit::new(HASHES_MAX),
+            peer_hashes: WorkLimit::new(HASHES_MAX),
+            passwords: WorkLimit::new(PASSWORDS_MAX),
+            scrapes: WorkLimit::new(2),
+        })
+    }
+
+    /// Drops the work that has not begun, and waits for the rest, but not for a disk that hangs.
+    pub fn stop(&self) {
+        self.pool.close();
+        self.pool.drain(STOP_TIMEOUT);
+    }
+
+    /// Runs `work` of the member itself, which may block but must not wait for a client or a peer. Returns `None` if
+    /// the member is stopping.
+    pub async fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+        self.pool.run(work).await
+    }
+
+    /// Runs `work` that was requested over the connection to `remote`, as soon as `limit` permits. If the future is
+    /// dropped before the work has started, the work does not run; afterwards, the work can check
+    /// [`Cancellation::is_canceled`]. Without `remote`, only the total number of requests is limited.
+    pub async fn run_for<T: Send + 'static>(
+        &self,
+        remote: Option<Remote>,
+        limit: &WorkLimit,
+        work: impl FnOnce(&Cancellation) -> T + Send + 'static,
+    ) -> Option<T> {
+        // Neither semaphore is ever closed.
+        let connection = match remote {
+            Some(remote) => Some(limit.connection(remote).acquire_owned().await.ok()?),
+            None => None,
+        };
+        let slot = limit.slots.clone().acquire_owned().await.ok()?;
+        let waiting = Arc::new(());
+        let cancellation = Cancellation(Arc::downgrade(&waiting));
+        let done = self.run(move || {
+            // The permits are held until the work is done, even if the caller no longer waits.
+            let _permits = (connection, slot);
+            work(&cancellation)
+        });
+        let done = done.await;
+        drop(waiting);
+        done
+    }
+}
+
+impl WorkLimit {
+    pub fn new(slots: usize) -> WorkLimit {
+        WorkLimit { slots: Arc::new(Semaphore::new(slots)), connections: Mutex::default() }
+    }
+
+    /// Returns the semaphore of a connection. Removes the semaphores of connections without work.
+    fn connection(&self, remote: Remote) -> Arc<Semaphore> {
+        let mut connections = self.connections.lock();
+        connections.retain(|_, semaphore| Arc::strong_count(semaphore) > 1);
+        connections.entry(remote).or_insert_with(|| Arc::new(Semaphore::new(1))).clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+    use std::time::Duration;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn connection_with_many_requests_does_not_delay_another() {
+        let address = |port| Remote::Tcp(([127, 0, 0, 1], port).into());
+        for [busy, other] in [[address(1), address(2)], [Remote::Unix(1), Remote::Unix(2)]] {
+            assert_not_delayed(busy, other).await;
+        }
+    }
+
+    async fn assert_not_delayed(busy: Remote, other: Remote) {
+        let background = Arc::new(Background::new().unwrap());
+        let (finish, wait) = mpsc::channel::<()>();
+        let wait = Arc::new(Mutex::new(wait));
+        let work: Vec<_> = (0..50)
+            .map(|_| {
+                let (background, wait) = (background.clone(), wait.clone());
+                tokio::spawn(async move {
+                    let work = move |_: &_| wait.lock().recv().is_ok();
+                    background.run_for(Some(busy), &background.reads, work).await
+                })
+            })
+            .collect();
+        let other_request = background.run_for(Some(other), &background.reads, |_| 7);
+        assert_eq!(tokio::time::timeout(Duration::from_secs(30), other_request).await, Ok(Some(7)));
+        (0..50).for_each(|_| finish.send(()).unwrap());
+        for work in work {
+            assert_eq!(work.await.unwrap(), Some(true));
+        }
+        drop(background.reads.connection(Remote::Unix(3)));
+        assert_eq!(background.reads.connections.lock().len(), 1, "idle connections are removed");
+    }
+
+    #[tokio::test]
+    async fn cancelled_work_notices_it_and_holds_its_slot_until_it_ends() {
+        let background = Background::new().unwrap();
+        let (begun, has_begun) = tokio::sync::oneshot::channel();
+        let (noticed, has_noticed) = tokio::sync::oneshot::channel();
+        let (finish, wait) = mpsc::channel();
+        let slots = background.reads.slots.available_permits();
+        let work = background.run_for(Some(Remote::Unix(1)), &background.reads, move |cancellation| {
+            begun.send(()).unwrap();
+            while !cancellation.is_canceled() {
+                std::thread::sleep(Duration::from_millis(1));
+            }
+            noticed.send(()).unwrap();
+            wait.recv().unwrap()
+        });
+        tokio::select! {
+            _ = work => panic!("ended while its caller was still waiting"),
+            begun = has_begun => begun.unwrap(),
+        }
+        has_noticed.await.unwrap();
+        assert_eq!(background.reads.slots.available_permits(), slots - 1);
+        finish.send(()).unwrap();
+        assert_eq!(
+            background
+                .run_for(Some(Remote::Unix(1)), &background.reads, |cancellation| cancellation.is_canceled())
+                .await,
+            Some(false)
+        );
+    }
+}

@@ -1,0 +1,57 @@
+//! Starts an engine, and attaches the request handlers and the background features to it.
+
+use std::sync::Arc;
+
+use engine::bootstrap::StartError;
+use engine::end::End;
+use engine::{Hooks, Host, Life, lifecycle_log, listeners, resources};
+use service::{AuditLog, Member, Tokens, Tracer};
+use settings::Settings;
+use upkeep::{Repairer, Upkeep};
+
+/// Opens listeners and files, and starts the threads. Must be called inside a runtime.
+pub async fn start(
+    mut config: Settings,
+    host: Host,
+    repairer: &mut Repairer,
+) -> Result<(Life, Arc<Member>), StartError> {
+    resources::resolve(&mut config);
+    let tokens = Arc::new(Tokens::new(&config)?);
+    listeners::generate_certificates(&mut config)?;
+    let audit = AuditLog::open(&config.audit, service::PATHS)?;
+    let config = Arc::new(config);
+    let started = async {
+        let (upkeep, observer, mut tracer) = (Upkeep::open(&config)?, tokens.clone(), None);
+        let hooks = Hooks {
+            on_token_change: Arc::new(move |change| observer.observe(change)),
+            holds_log: upkeep.holds_log(),
+        };
+        let on_bound = || tracer = Tracer::start(&config.tracing);
+        let mut life = Life::start(config.clone(), host, hooks, on_bound).await?;
+        let engine = life.engine().clone();
+        let audit = match audit.map(|log| log.start(engine.id(), engine.stats().clone())).transpose() {
+            Ok(audit) => audit,
+            Err(error) => {
+                life.stop(End::Stopped);
+                return Err(error.into());
+            }
+        };
+        let features = upkeep.features(&engine, repairer);
+        let member = Arc::new(Member::new(engine, tokens, audit, tracer, features.clone()));
+        life.attach(member.clone());
+        features.into_iter().for_each(|feature| life.attach(feature));
+        Ok((life, member))
+    };
+    started.await.inspect_err(|_| {
+        lifecycle_log::closing(&config);
+        lifecycle_log::closed(&config);
+    })
+}
+
+/// Stops what [`start`] has returned. Returns `end`, or the failure that has happened since.
+pub fn stop(life: Life, member: &Member, end: End) -> End {
+    let end = life.stop(end);
+    member.close();
+    lifecycle_log::closed(member.config());
+    end
+}

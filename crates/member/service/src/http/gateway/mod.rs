@@ -1,0 +1,200 @@
+//! The JSON gateway: the gRPC API as JSON over HTTP, below `/v3/` (docs/http.md).
+//!
+//! A request is converted to a gRPC call and passed to [`rpc::serve`], like a call from a connection. Admission,
+//! deadlines, permissions, budgets, metrics and the audit log therefore apply unchanged. No route has its own handler.
+
+mod metadata;
+mod requests;
+mod responses;
+mod websocket;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use engine::status::{self, Code, Status};
+use futures_util::future::{FutureExt as _, OptionFuture};
+use grpc::http1::InputEnd;
+use grpc::listener::Client;
+use grpc::request_body::RequestBody;
+use grpc::response_body::{Body, StreamResponse};
+use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, header};
+use json::Ignored;
+use proto::methods::{Kind, Method};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use super::typed_response;
+use crate::member::Member;
+use crate::rpc;
+use requests::{Input, Requests};
+use responses::Responses;
+pub use websocket::Upgrade;
+
+/// Beginning of all routes.
+pub const PREFIX: &str = "/v3/";
+const JSON: &str = "application/json";
+/// The response header that names the unknown fields and enum values of a request.
+const IGNORED: HeaderName = HeaderName::from_static("balsa-ignored");
+/// A stream sends its head with its first message. If the request has unknown names, it waits only this long for one.
+const HEAD_DELAY_MAX: Duration = Duration::from_secs(1);
+/// Time for which an endless stream goes on after its client has closed the sending side, for the first messages.
+const HALF_CLOSED_STREAM_TIME: Duration = Duration::from_millis(250);
+
+const NOT_FOUND: Status = Status::from_static(Code::NotFound, "Not Found");
+const METHOD_NOT_ALLOWED: Status = Status::from_static(Code::Unimplemented, "Method Not Allowed");
+
+/// Handles a request whose `path` begins with [`PREFIX`]. `upgrade` is set if the connection can change its protocol.
+pub async fn serve(
+    member: &Arc<Member>,
+    path: &str,
+    request: Request<RequestBody>,
+    client: &Client,
+    upgrade: Option<Upgrade>,
+    input_end: InputEnd,
+) -> Response<Body> {
+    let (head, body) = request.into_parts();
+    let Some(method) = Method::of_route(path) else {
+        requests::discard(body).await;
+        return error_response(&NOT_FOUND, false);
+    };
+    if let Some(upgrade) = upgrade.filter(|_| websocket::is_requested(&head.headers)) {
+        return websocket::accept(member, method, &head, upgrade);
+    }
+    if !metadata::is_post(&head) {
+        requests::discard(body).await;
+        return error_response(&METHOD_NOT_ALLOWED, false);
+    }
+    let mut ignored = Ignored::default();
+    let call = start_call(member, method, &head.headers, body, client, input_end, &mut ignored);
+    let mut response = match call.await {
+        Ok(responses) => respond(responses, &ignored).await,
+        Err(status) => error_response(&status, false),
+    };
+    if !ignored.is_empty()
+        && let Ok(names) = HeaderValue::try_from(ignored.to_string())
+    {
+        response.headers_mut().insert(IGNORED, names);
+    }
+    response
+}
+
+/// Reads the first request from `body` and runs the gRPC call. Its unknown names are stored in `ignored`. An error
+/// means that the call has not begun, or was canceled.
+async fn start_call(
+    member: &Arc<Member>,
+    method: Method,
+    headers: &HeaderMap,
+    body: RequestBody,
+    client: &Client,
+    input_end: InputEnd,
+    ignored: &mut Ignored,
+) -> Result<Responses, Status> {
+    let deadline = metadata::timeout(headers)?.map(|timeout| Instant::now() + timeout);
+    let Input { messages, refusal, memory } =
+        Requests::new(member, method, body, client.remote).into_input(ignored).await?;
+    // All calls share `--max-concurrent-streams`, as they share one connection in Go etcd.
+    let free_stream = unless_ended(&input_end, member.gateway.streams.clone().acquire_owned());
+    let stream = match deadline {
+        Some(at) => tokio::time::timeout_at(at, free_stream).await.map_err(|_| status::DEADLINE)?,
+        None => free_stream.await,
+    };
+    let stream = stream?.map_err(|_| status::STOPPED)?;
+    drop(memory);
+    let head = http2::Head::post(method.info().path, metadata::of(headers, deadline));
+    let client = Client { uses_gateway: true, ..client.clone() };
+    let call = rpc::serve(member, Arc::new(head), messages, &client);
+    let response = match method {
+        // A client that has left must not get the lock.
+        Method::Lock | Method::ElectionCampaign => unless_ended(&input_end, call).await?,
+        _ => call.await,
+    };
+    let response = match response {
+        StreamResponse::Body(body) | StreamResponse::CompressibleBody(body) => Ok(body),
+        StreamResponse::Status(status) | StreamResponse::Rejected(_, status) => Err(status),
+        StreamResponse::Http(_) => {
+            Err(Status::from_static(Code::Internal, "the method is not a gRPC method"))
+        }
+    };
+    let is_stream = method.info().kind != Kind::Unary;
+    let interruption = is_stream.then(|| interruption(method, refusal, input_end).boxed());
+    Ok(Responses::new(method, response, is_stream.then_some(stream), interruption))
+}
+
+/// Runs `work`, but does not wait for it after the client has closed its sending side.
+async fn unless_ended<T>(input_end: &InputEnd, work: impl Future<Output = T>) -> Result<T, Status> {
+    tokio::select! {
+        biased;
+        result = work => Ok(result),
+        () = input_end.wait() => Err(status::CANCELED),
+    }
+}
+
+/// Waits for a reason to end a stream early: a later request is refused, or the client of an endless stream has left.
+async fn interruption(
+    method: Method,
+    refusal: Option<oneshot::Receiver<Status>>,
+    input_end: InputEnd,
+) -> Status {
+    let left = async {
+        input_end.wait().await;
+        tokio::time::sleep(HALF_CLOSED_STREAM_TIME).await;
+    };
+    tokio::select! {
+        Some(Ok(status)) = OptionFuture::from(refusal) => status,
+        () = left, if matches!(method, Method::Watch | Method::ElectionObserve) => status::CANCELED,
+        else => std::future::pending().await,
+    }
+}
+
+/// Returns the HTTP response. Its status depends on the first message, or on the error in its place.
+async fn respond(mut responses: Responses, ignored: &Ignored) -> Response<Body> {
+    let is_stream = responses.is_stream();
+    let first = match is_stream && !ignored.is_empty() {
+        true => tokio::time::timeout(HEAD_DELAY_MAX, responses.next()).await.ok(),
+        false => Some(responses.next().await),
+    };
+    let body = match first {
+        Some(Some(Err(status))) => return error_response(&status, is_stream),
+        Some(None) => return Response::new(Body::Empty),
+        Some(Some(Ok(all))) if responses.has_ended() => Body::from_bytes(all),
+        Some(Some(Ok(first))) => responses.into_body(Some(first)),
+        None => responses.into_body(None),
+    };
+    let mut response = Response::new(body);
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(JSON));
+    response.headers_mut().insert("grpc-metadata-content-type", HeaderValue::from_static("application/grpc"));
+    response
+}
+
+/// Returns the response for an error, in the form of a stream or of a unary call.
+fn error_response(status: &Status, is_stream: bool) -> Response<Body> {
+    let code = http_status(status.code);
+    if is_stream {
+        return typed_response(code, JSON, responses::error_line(status));
+    }
+    let mut response = typed_response(code, JSON, responses::error_object(status));
+    if status.code == Code::Unauthenticated
+        && let Ok(reason) = HeaderValue::from_str(&status.message)
+    {
+        response.headers_mut().insert(header::WWW_AUTHENTICATE, reason);
+    }
+    response
+}
+
+fn http_status(code: Code) -> StatusCode {
+    match code {
+        Code::Ok => StatusCode::OK,
+        // nginx's status for a client that has left.
+        Code::Canceled => StatusCode::from_u16(499).unwrap_or(StatusCode::BAD_REQUEST),
+        Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange => StatusCode::BAD_REQUEST,
+        Code::Unauthenticated => StatusCode::UNAUTHORIZED,
+        Code::PermissionDenied => StatusCode::FORBIDDEN,
+        Code::NotFound => StatusCode::NOT_FOUND,
+        Code::AlreadyExists | Code::Aborted => StatusCode::CONFLICT,
+        Code::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
+        Code::Unknown | Code::Internal | Code::DataLoss => StatusCode::INTERNAL_SERVER_ERROR,
+        Code::Unimplemented => StatusCode::NOT_IMPLEMENTED,
+        Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+        Code::DeadlineExceeded => StatusCode::GATEWAY_TIMEOUT,
+    }
+}

@@ -1,0 +1,164 @@
+//! Converts the response of a gRPC call to chunks of JSON, as fast as the client reads them.
+
+use std::future::poll_fn;
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+use engine::status::{Code, Status};
+use futures_util::future::BoxFuture;
+use grpc::response_body::{Body, Chunk, Chunks};
+use json::Progress;
+use proto::methods::Method;
+use tokio::sync::OwnedSemaphorePermit;
+
+/// Length of a chunk of a unary response, and of the part of a message of a stream that is converted without yielding.
+const STEP_BYTES: usize = 128 * 1024;
+
+/// The JSON of a call. A message of a stream is always one chunk with one line, because clients parse each chunk on its
+/// own. A unary response has as many chunks as it needs.
+pub struct Responses {
+    /// `Err` holds the error of a call without messages. `Ok(None)` follows the end.
+    grpc: Result<Option<Body>, Status>,
+    /// Memory that the rest of a unary `grpc` takes.
+    unary_bytes: usize,
+    converter: json::Responses,
+    out: Vec<u8>,
+    /// The place of a stream in `--max-concurrent-streams`. `None` for a unary call.
+    stream: Option<OwnedSemaphorePermit>,
+    /// Returns an error that ends the stream early.
+    interruption: Option<BoxFuture<'static, Status>>,
+}
+
+impl Responses {
+    /// `stream` must be set if the method streams its responses.
+    pub fn new(
+        method: Method,
+        grpc: Result<Body, Status>,
+        stream: Option<OwnedSemaphorePermit>,
+        interruption: Option<BoxFuture<'static, Status>>,
+    ) -> Responses {
+        let unary_bytes = grpc.as_ref().map_or(0, Body::buffered_bytes);
+        Responses {
+            grpc: grpc.map(Some),
+            unary_bytes,
+            converter: json::Responses::new(method),
+            out: Vec::new(),
+            stream,
+            interruption,
+        }
+    }
+
+    /// Returns whether the method streams its responses.
+    pub fn is_stream(&self) -> bool {
+        self.stream.is_some()
+    }
+
+    /// Returns whether nothing follows.
+    pub fn has_ended(&self) -> bool {
+        matches!(self.grpc, Ok(None))
+    }
+
+    /// Returns the next chunk, or the error that ends the call. Nothing is lost if the future is dropped.
+    pub async fn next(&mut self) -> Option<Result<Bytes, Status>> {
+        poll_fn(|cx| self.poll_next(cx)).await
+    }
+
+    /// Returns a body that consists of `first` and all further chunks.
+    pub fn into_body(self, first: Option<Bytes>) -> Body {
+        Body::Stream(Box::new(JsonBody { first, responses: self, last_chunk_bytes: 0 }))
+    }
+
+    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Status>>> {
+        let mut next = self.poll_chunk(cx);
+        // The responses to the earlier requests come first, as far as they are ready.
+        if matches!(next, Poll::Pending | Poll::Ready(Ok(None)))
+            && let Some(Poll::Ready(status)) = self.interruption.as_mut().map(|end| end.as_mut().poll(cx))
+        {
+            next = Poll::Ready(Err(status));
+        }
+        let next = ready!(next).transpose();
+        if !matches!(next, Some(Ok(_))) {
+            (self.grpc, self.interruption) = (Ok(None), None);
+        }
+        Poll::Ready(next)
+    }
+
+    fn poll_chunk(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, Status>> {
+        let is_stream = self.is_stream();
+        let Some(grpc) = self.grpc.as_mut().map_err(|status| status.clone())? else {
+            return Poll::Ready(Ok(None));
+        };
+        if is_stream && self.out.is_empty() {
+            self.out.extend_from_slice(br#"{"result":"#);
+        }
+        let len_max = self.out.len() + STEP_BYTES;
+        loop {
+            let progress = self.converter.write(&mut self.out, len_max);
+            match progress.map_err(|error| Status::new(Code::Internal, error.to_string()))? {
+                Progress::NeedsInput => match ready!(grpc.poll_chunk(cx)) {
+                    Chunk::Data(bytes) => {
+                        self.unary_bytes = self.unary_bytes.saturating_sub(bytes.len());
+                        // The chunk of a stream may contain many messages.
+                        self.out.reserve(256 + if is_stream { 0 } else { bytes.len().min(STEP_BYTES) * 2 });
+                        self.converter.push(bytes);
+                        continue;
+                    }
+                    Chunk::Status(Err(status)) => return Poll::Ready(Err(status)),
+                    Chunk::Status(Ok(())) | Chunk::End => return Poll::Ready(Ok(None)),
+                },
+                Progress::Paused if is_stream => {
+                    cx.waker().wake_by_ref();
+                    return Poll::Pending;
+                }
+                Progress::Paused => {}
+                Progress::Complete if is_stream => self.out.extend_from_slice(b"}\n"),
+                Progress::Complete => self.grpc = Ok(None),
+            }
+            return Poll::Ready(Ok(Some(std::mem::take(&mut self.out).into())));
+        }
+    }
+}
+
+/// The body of a response whose head is sent. An error becomes its last line. In a unary response, that line follows an
+/// incomplete object, so no client takes the result for whole.
+struct JsonBody {
+    first: Option<Bytes>,
+    responses: Responses,
+    last_chunk_bytes: usize,
+}
+
+impl Chunks for JsonBody {
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Chunk> {
+        self.last_chunk_bytes = 0;
+        let next = match self.first.take() {
+            Some(first) => Some(Ok(first)),
+            None => ready!(self.responses.poll_next(cx)),
+        };
+        let Some(next) = next else { return Poll::Ready(Chunk::End) };
+        let separator = if self.responses.is_stream() { "" } else { "\n" };
+        let bytes = next.unwrap_or_else(|status| format!("{separator}{}", error_line(&status)).into());
+        self.last_chunk_bytes = bytes.len();
+        Poll::Ready(Chunk::Data(bytes))
+    }
+
+    fn buffered_bytes(&self) -> usize {
+        let Responses { grpc, unary_bytes, converter, out, .. } = &self.responses;
+        let grpc_bytes =
+            if let Ok(Some(Body::Stream(stream))) = grpc { stream.buffered_bytes() } else { *unary_bytes };
+        self.last_chunk_bytes + out.len() + converter.input_len() + grpc_bytes
+    }
+}
+
+/// Returns the JSON of the error of a unary call.
+pub fn error_object(status: &Status) -> String {
+    format!(
+        r#"{{"code":{},"message":{}}}"#,
+        status.code as u8,
+        serde_json::Value::from(status.message.as_ref())
+    )
+}
+
+/// Returns the line with the error of a stream.
+pub fn error_line(status: &Status) -> String {
+    format!("{{\"error\":{}}}\n", error_object(status))
+}

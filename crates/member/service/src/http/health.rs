@@ -1,0 +1,239 @@
+//! The health endpoints: `/health`, `/livez`, `/readyz`, and a path for each check.
+
+mod details;
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use engine::status::{self, OrStatus, Status};
+use grpc::page::unescape;
+use grpc::response_body::Body;
+use http::{Method, Response, StatusCode};
+use logging as log;
+use mvcc::RangeQuery;
+use proto::etcdserverpb::AlarmType;
+use proto::etcdserverpb::RangeRequest;
+
+use super::{method_not_allowed, text_response, typed_response};
+use crate::member::Member;
+
+const TEXT: &str = "text/plain; charset=utf-8";
+const LIVE: [&str; 1] = ["serializable_read"];
+const READY: [&str; 4] = ["data_corruption", "serializable_read", "linearizable_read", "non_learner"];
+
+/// Handles requests to the health endpoints. Returns `None` for other paths.
+pub async fn handle(
+    member: &Arc<Member>,
+    method: &Method,
+    path: &str,
+    query: &str,
+) -> Option<Response<Body>> {
+    let (kind, rest) = match path.strip_prefix('/')?.split_once('/') {
+        None => (path.strip_prefix('/')?, None),
+        Some((kind, rest)) => (kind, Some(rest)),
+    };
+    let checks: &[&'static str] = match kind {
+        "health" if rest.is_none() => &[],
+        "livez" => &LIVE,
+        "readyz" => &READY,
+        _ => return None,
+    };
+    let chosen: Vec<&'static str> = match rest {
+        None => checks.to_vec(),
+        Some(name) => vec![*checks.iter().find(|check| **check == name)?],
+    };
+    if method != Method::GET {
+        let code = 405_u16;
+        match kind {
+            "health" => log::warning!("/health error", "status-code" = code),
+            _ => log::warning!("Health request error", "path" = path, "status-code" = code),
+        }
+        return Some(method_not_allowed("GET"));
+    }
+    let mut parameters = Parameters::parse(query);
+    if rest.is_some() {
+        // `exclude` does not apply to a check that is requested by its path.
+        parameters.exclude.clear();
+    }
+    Some(match kind {
+        "health" => health(member, &parameters).await,
+        _ => run(member, kind, path, chosen, &parameters).await,
+    })
+}
+
+/// The supported query parameters.
+#[derive(Debug, PartialEq)]
+struct Parameters {
+    exclude: Vec<String>,
+    serializable: bool,
+    verbose: bool,
+    detailed: bool,
+}
+
+impl Parameters {
+    /// Like Go's parser, ignores malformed pairs.
+    fn parse(query: &str) -> Parameters {
+        let pairs: Vec<(String, String)> = query
+            .split('&')
+            .filter(|pair| !pair.is_empty() && !pair.contains(';'))
+            .filter_map(|pair| {
+                let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
+                Some((unescape(key)?, unescape(value)?))
+            })
+            .collect();
+        let values_of = |key: &'static str| pairs.iter().filter(move |(k, _)| k == key).map(|(_, v)| v);
+        let is_true = |key| values_of(key).next().is_some_and(|v| v == "true");
+        Parameters {
+            exclude: values_of("exclude").filter(|name| !name.is_empty()).cloned().collect(),
+            serializable: is_true("serializable"),
+            verbose: values_of("verbose").next().is_some(),
+            detailed: is_true("detailed"),
+        }
+    }
+
+    fn excludes(&self, name: &str) -> bool {
+        self.exclude.iter().any(|excluded| excluded == name)
+    }
+
+    /// Returns the excluded names that match no check, in quotes.
+    fn unknown_excludes(&self, checks: &[&str]) -> Vec<String> {
+        let mut names: Vec<String> = Vec::new();
+        for name in self.exclude.iter().filter(|name| !checks.contains(&name.as_str())) {
+            let quoted = golang::quote(name);
+            if !names.contains(&quoted) {
+                names.push(quoted);
+            }
+        }
+        names
+    }
+}
+
+async fn health(member: &Arc<Member>, parameters: &Parameters) -> Response<Body> {
+    let reason = unhealthy(member, parameters).await;
+    member.stats().count_health_request(reason.is_none());
+    let plain = match &reason {
+        None => typed_response(StatusCode::OK, TEXT, r#"{"health":"true","reason":""}"#),
+        Some(reason) => {
+            let body = serde_json::json!({"health": "false", "reason": reason}).to_string();
+            log::warning!("/health error", "output" = body.clone(), "status-code" = 503_u16);
+            text_response(StatusCode::SERVICE_UNAVAILABLE, format!("{body}\n"))
+        }
+    };
+    if !parameters.detailed {
+        return plain;
+    }
+    let status = plain.status();
+    typed_response(status, "application/json", details::page(member, reason.as_deref()).await)
+}
+
+async fn unhealthy(member: &Arc<Member>, parameters: &Parameters) -> Option<String> {
+    for alarm in member.store().alarms().list(AlarmType::None.into()) {
+        let (name, text) = match alarm.alarm() {
+            AlarmType::Nospace => ("NOSPACE", "ALARM NOSPACE"),
+            AlarmType::Corrupt => ("CORRUPT", "ALARM CORRUPT"),
+            AlarmType::None => ("", "ALARM UNKNOWN"),
+        };
+        if !parameters.excludes(name) {
+            let alarm_text = format!("memberID:{} alarm:{name}", alarm.member_id);
+            log::warning!("serving /health false due to an alarm", "alarm" = alarm_text);
+            return Some(text.into());
+        }
+    }
+    if !parameters.serializable {
+        member.leadership().wait_for_early_election().await;
+    }
+    if !parameters.serializable && !member.leadership().expects_leader() {
+        log::warning!("serving /health false; no leader");
+        return Some("RAFT NO LEADER".into());
+    }
+    let status = read(member, !parameters.serializable).await.err()?;
+    // Unlike the other checks, this one has its own deadline in etcd, which ends first.
+    let text = if status == status::TIMEOUT { status::DEADLINE } else { status }.message.into_owned();
+    log::warning!("serving /health false; Range fails", "error" = text.clone());
+    Some(format!("RANGE ERROR:{text}"))
+}
+
+/// Reads a key without permission checks, because a denied read does not mean that the server is unhealthy.
+async fn read(member: &Arc<Member>, linearizable: bool) -> Result<(), Status> {
+    let start = Instant::now();
+    let _span = member.root_span(&RangeRequest { keys_only: true, limit: 1, ..Default::default() });
+    let result = read_key(member, linearizable).await;
+    member.stats().observe_range(start, result.is_ok());
+    result
+}
+
+async fn read_key(member: &Arc<Member>, linearizable: bool) -> Result<(), Status> {
+    if linearizable {
+        member.linearize().await?;
+    }
+    member.stats().count_reads(1);
+    let query = RangeQuery { limit: 1, ..RangeQuery::key("health") };
+    member.store().kv().range(&query).map(|_| ()).or_status()
+}
+
+async fn check(member: &Arc<Member>, name: &str) -> Result<(), String> {
+    match name {
+        "data_corruption" if member.store().alarms().is_active(AlarmType::Corrupt) => {
+            Err("alarm activated: CORRUPT".into())
+        }
+        "serializable_read" => read(member, false).await.map_err(|status| status.message.into()),
+        "linearizable_read" => read(member, true).await.map_err(|status| status.message.into()),
+        "non_learner" if member.is_learner() => Err("not supported for learner".into()),
+        _ => Ok(()),
+    }
+}
+
+async fn run(
+    member: &Arc<Member>,
+    kind: &str,
+    path: &str,
+    checks: Vec<&'static str>,
+    parameters: &Parameters,
+) -> Response<Body> {
+    let unknown = parameters.unknown_excludes(&checks);
+    if !unknown.is_empty() {
+        log::warning!("some health checks cannot be excluded", "missing-health-checks" = unknown.join(","));
+    }
+    let (mut lines, mut failed) = (String::new(), false);
+    for name in checks.into_iter().filter(|name| !parameters.excludes(name)) {
+        let result = check(member, name).await;
+        member.stats().count_health_check(kind, name, result.is_ok());
+        match result {
+            Ok(()) => lines.push_str(&format!("[+]{name} ok\n")),
+            Err(reason) => {
+                lines.push_str(&format!("[-]{name} failed: {reason}\n"));
+                failed = true;
+            }
+        }
+    }
+    if failed {
+        log::error!("Health check error", "path" = path, "reason" = lines.clone(), "status-code" = 503_u16);
+        return text_response(StatusCode::SERVICE_UNAVAILABLE, format!("{lines}\n"));
+    }
+    let detail = if parameters.verbose { lines } else { String::new() };
+    // Go sends `X-Content-Type-Options` with successful responses, too.
+    text_response(StatusCode::OK, format!("{detail}ok\n"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn query_is_unescaped_like_in_go_without_invalid_pairs() {
+        let exclude = |query| Parameters::parse(query).exclude;
+        assert_eq!(exclude("exclude=%4eOSPACE&exclude=a+b&e%78clude=%C3%A9"), ["NOSPACE", "a b", "é"]);
+        assert!(exclude("exclude=a%zz&exclude=b%4&exclude=c;d&exclude=&exclude&exclude=%+1").is_empty());
+        let parameters = Parameters::parse("verbose&serializable=%74rue&&=");
+        assert_eq!(
+            parameters,
+            Parameters { exclude: vec![], serializable: true, verbose: true, detailed: false }
+        );
+    }
+
+    #[test]
+    fn unknown_check_names_are_listed_once() {
+        let parameters = Parameters::parse("exclude=x&exclude=non_learner&exclude=y&exclude=x");
+        assert_eq!(parameters.unknown_excludes(&READY), ["\"x\"", "\"y\""]);
+    }
+}

@@ -1,0 +1,184 @@
+//! The body of `/health?detailed=true`, an addition of Balsa that docs/operations.md describes.
+//!
+//! The page is needed most when the member is in trouble, so its values come from memory and never wait for the disk or
+//! a quorum. It is served without login, so it has no keys, users, names or addresses. Programs read it: fields may be
+//! added, but not renamed or removed.
+
+use std::time::{Duration, Instant, SystemTime};
+
+use engine::feature::health_field;
+use engine::stats::sync_timer::SyncTimer;
+use engine::task::certificates;
+use golang::hex;
+use proto::etcdserverpb::AlarmType;
+use raft::{MemberId, Role};
+use serde::Serialize;
+
+use crate::member::Member;
+
+/// Maximum wait for the raft thread. After it, the page lacks the values that only that thread knows.
+const RAFT_STATUS_TIMEOUT: Duration = Duration::from_secs(1);
+
+#[derive(Serialize)]
+struct Raft {
+    committed_index: u64,
+    applied_index: u64,
+    lag_entries: u64,
+}
+
+#[derive(Serialize)]
+struct Peer {
+    member_id: String,
+    connected: bool,
+    /// Committed entries that the peer has not acknowledged. Only the leader knows this.
+    lag_entries: Option<u64>,
+}
+
+#[derive(Serialize)]
+struct Alarm {
+    alarm: &'static str,
+    member_id: String,
+}
+
+#[derive(Serialize)]
+struct Database {
+    size_bytes: u64,
+    in_use_bytes: u64,
+    quota_bytes: Option<u64>,
+    quota_used_percent: Option<f64>,
+}
+
+#[derive(Serialize)]
+struct Syncs {
+    wal: SyncLatency,
+    database: SyncLatency,
+}
+
+#[derive(Serialize)]
+struct SyncLatency {
+    running_ms: Option<f64>,
+    last_ms: Option<f64>,
+    last_minute: RecentSyncs,
+}
+
+#[derive(Serialize)]
+struct RecentSyncs {
+    count: u32,
+    mean_ms: Option<f64>,
+    max_ms: Option<f64>,
+}
+
+#[derive(Serialize)]
+struct Certificate {
+    path: String,
+    days_left: i64,
+}
+
+/// Returns the page. `reason` says why the member is unhealthy, if it is.
+pub async fn page(member: &Member, reason: Option<&str>) -> String {
+    let status = raft_status(member).await;
+    let soft = member.leadership().soft_state();
+    let role = match soft.role {
+        _ if member.is_learner() => "learner",
+        Role::Follower => "follower",
+        Role::PreCandidate | Role::Candidate => "candidate",
+        Role::Leader => "leader",
+    };
+    let mut fields = vec![
+        health_field("health", if reason.is_none() { "true" } else { "false" }),
+        health_field("reason", reason.unwrap_or_default()),
+        health_field("member_id", hex(member.id())),
+        health_field("role", role),
+        health_field("leader_id", (!soft.leader.is_none()).then(|| hex(soft.leader.0))),
+        health_field("raft", Raft::new(member, status.as_ref())),
+        health_field("peers", peers(member, status.as_ref())),
+        health_field("alarms", alarms(member)),
+        health_field("database", Database::new(member)),
+    ];
+    fields.extend(member.features.iter().filter_map(|feature| feature.health()));
+    let stats = member.stats();
+    let [wal, database] = [&stats.wal_syncs, &stats.backend_commits].map(SyncLatency::new);
+    let certificates: Vec<_> = stats.certificates.lock().iter().cloned().map(Certificate::new).collect();
+    fields
+        .extend([health_field("syncs", Syncs { wal, database }), health_field("certificates", certificates)]);
+    let text = format!("{{\n{}\n}}", fields.join(",\n"));
+    // Without a space after the names, scripts that search for `"health":"true"` work as with the plain answer.
+    text.lines().map(|line| line.replacen("\": ", "\":", 1) + "\n").collect()
+}
+
+/// Asks the raft thread for its status, unless this is the only member: then that thread syncs the WAL and may hang.
+async fn raft_status(member: &Member) -> Option<node::Status> {
+    if member.store().members().list.len() <= 1 {
+        return None;
+    }
+    tokio::time::timeout(RAFT_STATUS_TIMEOUT, member.node_status()).await.ok()?.ok()
+}
+
+impl Raft {
+    fn new(member: &Member, status: Option<&node::Status>) -> Raft {
+        // The published commit index only covers persisted entries, so it would hide the lag of a stalled disk.
+        let committed =
+            status.map_or_else(|| member.leadership().commit_index(), |status| status.committed.0);
+        let applied_index = member.applied().index();
+        let committed_index = committed.max(applied_index);
+        Raft { committed_index, applied_index, lag_entries: committed_index - applied_index }
+    }
+}
+
+fn peers(member: &Member, status: Option<&node::Status>) -> Vec<Peer> {
+    let lag_of = |id| {
+        let status = status?;
+        let peer = status.peers.iter().find(|peer| peer.id == MemberId(id))?;
+        Some(status.committed.0.saturating_sub(peer.matched.0))
+    };
+    let peer = |id| Peer {
+        member_id: hex(id),
+        connected: member.peers().active_since(MemberId(id)).is_some(),
+        lag_entries: lag_of(id),
+    };
+    member.store().members().list.keys().copied().filter(|id| *id != member.id()).map(peer).collect()
+}
+
+fn alarms(member: &Member) -> Vec<Alarm> {
+    let active = member.store().alarms().list(AlarmType::None.into()).into_iter();
+    active
+        .map(|alarm| Alarm { alarm: alarm.alarm().as_str_name(), member_id: hex(alarm.member_id) })
+        .collect()
+}
+
+impl Database {
+    fn new(member: &Member) -> Database {
+        let (size_bytes, quota_bytes) = (member.store().size_bytes(), member.store().quota_bytes());
+        let percent_of = |quota| (size_bytes as f64 / quota as f64 * 1000.0).floor() / 10.0;
+        Database {
+            size_bytes,
+            in_use_bytes: member.store().size_in_use_bytes(),
+            quota_bytes,
+            quota_used_percent: quota_bytes.map(percent_of),
+        }
+    }
+}
+
+impl SyncLatency {
+    fn new(timer: &SyncTimer) -> SyncLatency {
+        let millis = |duration: Duration| duration.as_micros() as f64 / 1000.0;
+        let recent = timer.last_minute(Instant::now());
+        SyncLatency {
+            running_ms: timer.running().map(millis),
+            last_ms: timer.last().map(millis),
+            last_minute: RecentSyncs {
+                count: recent.count,
+                mean_ms: recent.total.checked_div(recent.count).map(millis),
+                max_ms: (recent.count > 0).then(|| millis(recent.max)),
+            },
+        }
+    }
+}
+
+impl Certificate {
+    fn new(expiry: tls::Expiry) -> Certificate {
+        let days = certificates::seconds_left(&expiry, SystemTime::now()) / certificates::DAY_S as f64;
+        // Rounds down, so that the number is negative as soon as the certificate has expired.
+        Certificate { path: expiry.path, days_left: days.floor() as i64 }
+    }
+}

@@ -1,0 +1,18 @@
+//! What a member serves: the handlers of gRPC and HTTP, with auth tokens, the audit log and traces.
+//!
+//! Start reading at `rpc/mod.rs`, which has the handler of each method, and `http/mod.rs`.
+#![allow(missing_docs, reason = "internal crate")]
+
+mod audit;
+mod http;
+mod member;
+mod rpc;
+mod tokens;
+mod trace;
+
+pub use self::audit::{AuditLog, OpenLog};
+pub use self::http::services;
+pub use member::Member;
+pub use rpc::PATHS;
+pub use tokens::Tokens;
+pub use trace::Tracer;

@@ -1,0 +1,126 @@
+//! The state that request handlers share.
+
+use std::ops::Deref;
+use std::sync::Arc;
+
+use engine::resources::Budgets;
+use engine::status::{self, Status};
+use engine::transfers::Transfers;
+use engine::{AuthInfo, Engine, Feature, task};
+use futures_util::future::BoxFuture;
+use tokio::sync::Semaphore;
+
+use crate::audit::AuditLog;
+use crate::tokens::Tokens;
+use crate::trace::{Span, Traced, Tracer};
+
+/// Maximum number of snapshots that are sent to clients concurrently.
+const SNAPSHOTS_MAX: usize = 64;
+
+/// A member as its handlers see it: the [`Engine`], and what only they need.
+pub struct Member {
+    engine: Arc<Engine>,
+    pub(crate) tokens: Arc<Tokens>,
+    pub(crate) audit: Option<AuditLog>,
+    pub(crate) tracer: Option<Arc<Tracer>>,
+    /// They add routes for peers, metrics, and fields of the health page.
+    pub(crate) features: Vec<Arc<dyn Feature>>,
+    /// Snapshots that are being sent to clients.
+    pub(crate) snapshots: Arc<Transfers>,
+    pub(crate) gateway: GatewayLimits,
+}
+
+impl Deref for Member {
+    type Target = Engine;
+
+    #[inline]
+    fn deref(&self) -> &Engine {
+        &self.engine
+    }
+}
+
+/// Runs the tasks of the engine whose requests are traced like those of clients.
+impl Feature for Member {
+    fn run(self: Arc<Self>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let leases = task::lease::run(self.engine.clone(), |request| self.root_span(request));
+            let compactions = task::compact::run(self.engine.clone(), |request| self.root_span(request));
+            tokio::join!(leases, compactions);
+        })
+    }
+}
+
+impl Member {
+    pub fn new(
+        engine: Arc<Engine>,
+        tokens: Arc<Tokens>,
+        audit: Option<AuditLog>,
+        tracer: Option<Arc<Tracer>>,
+        features: Vec<Arc<dyn Feature>>,
+    ) -> Member {
+        let config = engine.config();
+        let gateway = GatewayLimits::new(config.max_concurrent_streams, Budgets::new(config).gateway);
+        Member { engine, tokens, audit, tracer, features, snapshots: Transfers::new(SNAPSHOTS_MAX), gateway }
+    }
+
+    /// Returns the audit log, if it is enabled.
+    pub fn audit(&self) -> Option<&AuditLog> {
+        self.audit.as_ref()
+    }
+
+    /// Writes the last audit records and spans.
+    pub fn close(&self) {
+        self.audit.iter().for_each(|audit| audit.close());
+        self.tracer.iter().for_each(|tracer| tracer.close());
+    }
+
+    /// Returns the user whom the token or the client certificate authenticates. Returns the default value if auth is
+    /// disabled or neither is given.
+    pub(crate) async fn auth_info<'a>(
+        &self,
+        token: impl FnOnce() -> Option<&'a str>,
+        certificate: Option<&tls::ClientCertificate>,
+    ) -> Result<AuthInfo, Status> {
+        if self.applied().index() < self.leadership().access_index() {
+            Box::pin(self.apply_as_leader(self.leadership().access_index())).await?;
+        }
+        if !self.store().is_auth_enabled() {
+            return Ok(AuthInfo::default());
+        }
+        let Some(token) = token() else {
+            let certificate = certificate.filter(|_| self.config().client_tls.client_cert_auth);
+            let Some(certificate) = certificate else { return Ok(AuthInfo::default()) };
+            let (auth, user) = (self.store().auth(), certificate.common_name.clone());
+            if !auth.users.contains_key(&user) {
+                logging::error!("cannot find a user for permission check", "user-name" = &user);
+            }
+            return Ok(AuthInfo { user, revision: auth.revision });
+        };
+        let token = token.strip_prefix("Bearer ").unwrap_or(token);
+        let revision = || self.store().auth().revision;
+        self.tokens.resolve(token, self.applied(), revision).await.ok_or(status::INVALID_AUTH_TOKEN)
+    }
+
+    /// Begins the span of a request that this member makes itself.
+    pub(crate) fn root_span(&self, request: &dyn Traced) -> Span {
+        self.tracer.as_ref().map_or(Span::NONE, |tracer| tracer.root(request))
+    }
+}
+
+/// The limits that all calls of the JSON gateway share.
+pub struct GatewayLimits {
+    /// Places for calls: `--max-concurrent-streams`.
+    pub streams: Arc<Semaphore>,
+    /// Memory in KiB for complete requests that wait for their conversion or for a place. Their connection may no longer
+    /// count them.
+    pub waiting_kib: Arc<Semaphore>,
+}
+
+impl GatewayLimits {
+    /// Permits `streams_max` concurrent calls.
+    pub fn new(streams_max: u32, waiting_bytes: usize) -> GatewayLimits {
+        let [streams, waiting_kib] =
+            [streams_max as usize, waiting_bytes / 1024].map(Semaphore::new).map(Arc::new);
+        GatewayLimits { streams, waiting_kib }
+    }
+}

@@ -1,0 +1,115 @@
+//! The service v3electionpb.Election. The oldest key with the prefix of the election belongs to the leader, and its
+//! value is the proclaimed value.
+
+use engine::status::{self, Status};
+use grpc::response_body::Message;
+use mvcc::watch::WatchSpec;
+use prost::Message as _;
+use proto::etcdserverpb as pb;
+use proto::etcdserverpb::request_op::Request as Op;
+use proto::v3electionpb as electionpb;
+
+use super::claim::{self, Claim, ClaimClient as _};
+use super::recipe::{self, LocalClient};
+use super::{Call, Sink, send_and_wait};
+
+/// Election/Campaign: responds when the caller is elected.
+pub async fn campaign(
+    call: Call,
+    request: electionpb::CampaignRequest,
+) -> Result<electionpb::CampaignResponse, Status> {
+    let client = LocalClient::new(&call).await?;
+    let lease = recipe::lease(&call, request.lease).await?;
+    let mut claim = Claim::new(&client, &request.name, Some(request.value), lease).await?;
+    claim.wait_granted().await?.ok_or_else(|| Status::unknown("election: session is expired"))?;
+    let mut header = claim.header;
+    call.member.fill_header(&mut header);
+    let (key, rev) = (claim.key.clone(), claim.revision);
+    let leader = electionpb::LeaderKey { name: request.name, key, rev, lease };
+    Ok(electionpb::CampaignResponse { header, leader: Some(leader) })
+}
+
+/// Election/Proclaim: changes the value of the leader.
+pub async fn proclaim(
+    call: Call,
+    request: electionpb::ProclaimRequest,
+) -> Result<electionpb::ProclaimResponse, Status> {
+    let leader = require_leader_key(request.leader)?;
+    let (key, lease) = (leader.key.clone(), leader.lease);
+    let put = pb::PutRequest { key, value: request.value, lease, ..Default::default() };
+    let response = if_still_leader(&call, &leader, Op::RequestPut(put)).await?;
+    if !response.succeeded {
+        return Err(Status::unknown("election: not leader"));
+    }
+    let mut header = response.header;
+    call.member.fill_header(&mut header);
+    Ok(electionpb::ProclaimResponse { header })
+}
+
+fn require_leader_key(leader: Option<electionpb::LeaderKey>) -> Result<electionpb::LeaderKey, Status> {
+    leader.ok_or_else(|| Status::unknown("\"leader\" field must be provided"))
+}
+
+/// Executes `then` if the leader still has the key with which it was elected.
+async fn if_still_leader(
+    call: &Call,
+    leader: &electionpb::LeaderKey,
+    then: Op,
+) -> Result<pb::TxnResponse, Status> {
+    if leader.key.is_empty() {
+        return Err(Status::unknown(status::EMPTY_KEY.message));
+    }
+    let condition = claim::created_at(&leader.key, leader.rev);
+    LocalClient::new(call).await?.txn(claim::only_if(condition, then)).await
+}
+
+/// Election/Leader.
+pub async fn leader(
+    call: Call,
+    request: electionpb::LeaderRequest,
+) -> Result<electionpb::LeaderResponse, Status> {
+    let (found, revision) = LocalClient::new(&call).await?.owner(&claim::prefix(&request.name)).await?;
+    let record = found.ok_or_else(|| Status::unknown("election: no leader"))?;
+    let mut header = Some(pb::ResponseHeader { revision, ..Default::default() });
+    call.member.fill_header(&mut header);
+    Ok(electionpb::LeaderResponse { header, kv: Some(record) })
+}
+
+/// Election/Observe: sends the leader, and again after each change of the leader or its value.
+pub async fn observe(call: Call, request: electionpb::LeaderRequest, sink: Sink) -> Result<(), Status> {
+    let client = LocalClient::new(&call).await?;
+    let prefix = claim::prefix(&request.name);
+    let mut last = None;
+    loop {
+        let (found, revision) = client.owner(&prefix).await?;
+        if let Some(record) = found
+            && last != Some((record.create_revision, record.mod_revision))
+        {
+            last = Some((record.create_revision, record.mod_revision));
+            let mut header = Some(pb::ResponseHeader { revision, ..Default::default() });
+            call.member.fill_header(&mut header);
+            let response = electionpb::LeaderResponse { header, kv: Some(record) };
+            send_and_wait(&sink, Message::Encoded(response.encode_to_vec().into())).await?;
+        }
+        let changes = WatchSpec {
+            key: prefix.clone(),
+            end: claim::prefix_end(&prefix),
+            start_revision: revision + 1,
+            ..WatchSpec::default()
+        };
+        client.wait_for_change([changes]).await?;
+    }
+}
+
+/// Election/Resign.
+pub async fn resign(
+    call: Call,
+    request: electionpb::ResignRequest,
+) -> Result<electionpb::ResignResponse, Status> {
+    let leader = require_leader_key(request.leader)?;
+    let delete = pb::DeleteRangeRequest { key: leader.key.clone(), ..Default::default() };
+    let response = if_still_leader(&call, &leader, Op::RequestDeleteRange(delete)).await?;
+    let mut header = response.header;
+    call.member.fill_header(&mut header);
+    Ok(electionpb::ResignResponse { header })
+}

@@ -1,0 +1,387 @@
+//! The KV service: Range, RangeStream, Put, DeleteRange, Txn, Compact.
+
+use std::cell::Cell;
+use std::time::Instant;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use engine::resources::Budgets;
+use engine::status::{self, OrStatus, Status};
+use engine::thread::background::Cancellation;
+use engine::{AuthInfo, Field};
+use grpc::response_body::{Message, Records, list_len};
+use mvcc::{MaybeLazyRange, RangeQuery, RangeResult};
+use prost::Message as _;
+use prost::encoding::{self, WireType};
+use proto::etcdserverpb as pb;
+use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
+use store::permission::PermissionCheck;
+use store::{ApplyError, DecodeTxnError, Response};
+
+use super::fields::{self, Part};
+use super::{Call, Sink, frame, send_and_wait};
+use crate::audit::AuditedCall;
+use crate::member::Member;
+use crate::trace::{Span, StreamedRange};
+
+/// The result of a range. The records may be read from the store only when they are sent.
+struct RangeOutput {
+    records: Records,
+    count: i64,
+    more: bool,
+    revision: i64,
+}
+
+impl From<RangeResult> for RangeOutput {
+    fn from(RangeResult { kvs, count, more, revision }: RangeResult) -> RangeOutput {
+        RangeOutput { records: kvs.into(), count, more, revision }
+    }
+}
+
+impl From<MaybeLazyRange> for RangeOutput {
+    fn from(range: MaybeLazyRange) -> RangeOutput {
+        match range {
+            MaybeLazyRange::InMemory(result) => result.into(),
+            MaybeLazyRange::Lazy(range) => {
+                let (count, more, revision) = (range.total(), range.more(), range.revision());
+                RangeOutput { records: super::records::of(range), count, more, revision }
+            }
+        }
+    }
+}
+
+/// Maximum size of a response message: Go's `MaxInt32`.
+const MESSAGE_BYTES_MAX: usize = i32::MAX as usize;
+
+/// KV/Range.
+pub async fn range(call: Call, request: pb::RangeRequest) -> Result<Message, Status> {
+    let _span = call.span.child(&request);
+    let start = Instant::now();
+    let result = checked_range(&call, &request).await;
+    call.member.stats().observe_range(start, result.is_ok());
+    let found = result?;
+    let mut header = Some(pb::ResponseHeader { revision: found.revision, ..Default::default() });
+    call.member.fill_header(&mut header);
+    let (head, records, tail) = encode_parts(header, found);
+    check_len(list_len(&head, &records, &tail))?;
+    Ok(Message::List { head, records, tail })
+}
+
+/// Rejects messages that are too large for gRPC.
+fn check_len(len: usize) -> Result<(), Status> {
+    if len > MESSAGE_BYTES_MAX {
+        let text = format!("grpc: trying to send message larger than max ({len} vs. {MESSAGE_BYTES_MAX})");
+        return Err(Status::new(status::Code::ResourceExhausted, text));
+    }
+    Ok(())
+}
+
+/// Checks a range request, waits until the read is linearizable, and reads.
+async fn checked_range(call: &Call, request: &pb::RangeRequest) -> Result<RangeOutput, Status> {
+    let member = &call.member;
+    if !request.serializable && member.is_learner() {
+        return Err(status::NOT_FOR_LEARNER);
+    }
+    store::check::check_range(request).or_status()?;
+    if !request.serializable {
+        member.linearize().await?;
+    }
+    let auth_info = call.auth_info().await?;
+    member.store().check_range(auth_info.identity(), request).or_status()?;
+    let found = read_range(call, store::range::query(request)).await?;
+    if auth_info.revision != 0 {
+        member.store().check_still_current(auth_info.identity()).or_status()?;
+    }
+    Ok(found)
+}
+
+/// Reads a range: short ones on the event loop, long ones on a background thread.
+async fn read_range(call: &Call, query: RangeQuery) -> Result<RangeOutput, Status> {
+    call.member.stats().count_reads(1);
+    let kv = call.member.store().kv();
+    if kv.is_short(&query, KEYS_PER_LOOP_MAX) {
+        return Ok(kv.maybe_lazy_range(&query).or_status()?.into());
+    }
+    let kv = kv.clone();
+    // Box the future of a long read, so that the future of a short read stays small.
+    Box::pin(call.long_read(move |_| kv.maybe_lazy_range(&query).map(RangeOutput::from))).await?.or_status()
+}
+
+/// Encodes the fields before and after the records of a response.
+fn encode_parts(header: Option<pb::ResponseHeader>, found: RangeOutput) -> (Bytes, Records, Bytes) {
+    let RangeOutput { records, count, more, .. } = found;
+    let head = pb::RangeResponse { header, ..Default::default() }.encode_to_vec();
+    let tail = pb::RangeResponse { more, count, ..Default::default() }.encode_to_vec();
+    (head.into(), records, tail.into())
+}
+
+/// Maximum number of keys that a request visits on the event loop. They take about 100 µs.
+pub const KEYS_PER_LOOP_MAX: usize = 512;
+/// Like [`KEYS_PER_LOOP_MAX`], for a read-only Txn. The limit is lower because a Txn copies the records, each of which
+/// may be as large as a request.
+const TXN_KEYS_PER_LOOP_MAX: usize = 16;
+/// Number of keys in the first chunk of a RangeStream.
+const STREAM_CHUNK_FIRST: i64 = 10;
+
+/// KV/RangeStream: sends a range in chunks of growing size. All are read at the revision of the first.
+pub async fn range_stream(call: Call, mut request: pb::RangeRequest, sink: Sink) -> Result<(), Status> {
+    let filters = [
+        request.min_mod_revision,
+        request.max_mod_revision,
+        request.min_create_revision,
+        request.max_create_revision,
+    ];
+    // As in etcd, a sort target without a sort order is permitted. The records are then sorted like those of Range.
+    let sort = (request.sort_target(), request.sort_order());
+    if !matches!(sort, (_, SortOrder::None) | (SortTarget::Key, SortOrder::Ascend)) {
+        return Err(status::RANGE_STREAM_SORT);
+    }
+    if filters.iter().any(|f| *f != 0) {
+        return Err(status::RANGE_STREAM_FILTER);
+    }
+    let _span = call.span.child(&StreamedRange(&request));
+    let caller = call.session().await?;
+    let first = checked_range(&call, &pb::RangeRequest { count_only: true, ..request.clone() }).await?;
+    let (count, revision) = (first.count, first.revision);
+    if request.revision <= 0 {
+        request.revision = revision;
+    }
+    let wanted = if request.limit > 0 { request.limit.min(count) } else { count };
+    let mut sent = 0;
+    let mut chunk = if request.sort_target == 0 { STREAM_CHUNK_FIRST } else { wanted };
+    let target_bytes = usize::try_from(call.member.config().max_request_bytes).unwrap_or(usize::MAX);
+    while !request.count_only && sent < wanted {
+        // Permissions may have changed since the last chunk.
+        call.member.store().check_session(&caller, |permission| permission.range(&request)).or_status()?;
+        let limit = chunk.min(wanted - sent);
+        let query = RangeQuery { limit, skip_count: true, ..store::range::query(&request) };
+        let part = read_range(&call, query).await?;
+        let bytes = part.records.encoded_len();
+        sent += part.records.len() as i64;
+        if sent >= wanted {
+            let header = stream_header(&call.member, revision);
+            let found = RangeOutput { count, more: count > wanted, revision, ..part };
+            return send_and_wait(&sink, stream_message(header, found)?).await;
+        }
+        // A readable revision fills each chunk to its limit, so there is always a last key.
+        let Some(last) = part.records.last_key() else { break };
+        request.key = mvcc::key_after(&last);
+        send_and_wait(&sink, stream_message(None, RangeOutput { count: 0, more: false, ..part })?).await?;
+        if bytes < target_bytes / 2 {
+            chunk = chunk.saturating_mul(2);
+        } else if bytes > target_bytes * 2 {
+            chunk = (chunk / 2).max(1);
+        }
+    }
+    let found = RangeResult { count, revision, ..RangeResult::default() }.into();
+    send_and_wait(&sink, stream_message(stream_header(&call.member, revision), found)?).await
+}
+
+fn stream_header(member: &Member, revision: i64) -> Option<pb::ResponseHeader> {
+    let mut header = Some(pb::ResponseHeader { revision, ..Default::default() });
+    member.fill_header(&mut header);
+    header
+}
+
+/// Encodes a RangeResponse as field 1 of a RangeStreamResponse.
+fn stream_message(header: Option<pb::ResponseHeader>, found: RangeOutput) -> Result<Message, Status> {
+    let (head, records, tail) = encode_parts(header, found);
+    let len = list_len(&head, &records, &tail);
+    check_len(len)?;
+    let mut wrapped = BytesMut::with_capacity(head.len() + 12);
+    encoding::encode_key(1, WireType::LengthDelimited, &mut wrapped);
+    encoding::encode_varint(len as u64, &mut wrapped);
+    wrapped.put_slice(&head);
+    Ok(Message::List { head: wrapped.freeze(), records, tail })
+}
+
+/// KV/Put.
+pub async fn put(call: Call, request: pb::PutRequest) -> Result<pb::PutResponse, Status> {
+    store::check::check_put(&request).or_status()?;
+    let span = call.span.child(&request);
+    let auth_info = call.auth_info().await?;
+    check_quota(&call.member, store::quota::put_cost(&request), &auth_info, |permission| {
+        permission.put(&request)
+    })
+    .await?;
+    match call.member.propose_in(&span, &auth_info, Field::Put, &request).await? {
+        Response::Put(mut response) => {
+            call.member.fill_header(&mut response.header);
+            Ok(response)
+        }
+        _ => Err(status::UNEXPECTED_RESULT),
+    }
+}
+
+/// KV/DeleteRange.
+pub async fn delete_range(
+    call: Call,
+    request: pb::DeleteRangeRequest,
+) -> Result<pb::DeleteRangeResponse, Status> {
+    store::check::check_delete_range(&request).or_status()?;
+    let span = call.span.child(&request);
+    let auth_info = call.auth_info().await?;
+    match call.member.propose_in(&span, &auth_info, Field::DeleteRange, &request).await? {
+        Response::DeleteRange(mut response) => {
+            call.member.fill_header(&mut response.header);
+            Ok(response)
+        }
+        _ => Err(status::UNEXPECTED_RESULT),
+    }
+}
+
+/// KV/Txn.
+pub async fn txn(call: Call, bytes: Bytes) -> Result<Message, Status> {
+    let request = decode_txn(&call, bytes).await?;
+    let span = call.span.child(&request);
+    let auth_info = call.auth_info().await?;
+    if store::check::is_txn_read_only(&request) && store::txn::keys_visited(&request) > TXN_KEYS_PER_LOOP_MAX
+    {
+        return long_read_only_txn(&call, &auth_info, request).await;
+    }
+    run_txn(&call.member, &span, &auth_info, &request).await.map(|response| Message::of(&response))
+}
+
+/// Decodes and checks a Txn, on a background thread if that takes long. Frees the receive buffer.
+async fn decode_txn(call: &Call, bytes: Bytes) -> Result<pb::TxnRequest, Status> {
+    if fields::is_quick_to_decode(Part::Txn, &bytes) {
+        return checked_txn(&call.member, &call.audited, &bytes);
+    }
+    let (member, audited) = (call.member.clone(), call.audited.clone());
+    Box::pin(call.long_read(move |_| checked_txn(&member, &audited, &bytes))).await?
+}
+
+/// Decodes and checks a Txn. If it is nested too deeply to be decoded, it also exceeds every reasonable
+/// `--max-txn-ops`.
+fn checked_txn(member: &Member, audited: &AuditedCall, bytes: &Bytes) -> Result<pb::TxnRequest, Status> {
+    let request = store::decode_txn(bytes).map_err(|reason| match reason {
+        DecodeTxnError::TooDeep => engine::status::TOO_MANY_OPS,
+        DecodeTxnError::Malformed(reason) => frame::malformed(reason),
+    })?;
+    let max_ops = usize::try_from(member.config().max_txn_ops).unwrap_or(usize::MAX);
+    let checked = store::check::check_txn(&request, max_ops);
+    // Do not describe requests with too many operations, because the audit record would be larger than the request.
+    if !matches!(checked, Err(store::ApplyError::TooManyOps)) {
+        audited.describe(&request);
+    }
+    checked.or_status()?;
+    Ok(request)
+}
+
+/// Runs a read-only Txn that visits many keys, on a background thread.
+async fn long_read_only_txn(
+    call: &Call,
+    auth_info: &AuthInfo,
+    request: pb::TxnRequest,
+) -> Result<Message, Status> {
+    let member = call.member.clone();
+    if !store::check::is_txn_serializable(&request) {
+        member.linearize().await?;
+    }
+    member.store().check(auth_info.identity(), |permission| permission.txn(&request)).or_status()?;
+    let read = move |cancellation: &Cancellation| {
+        let mut response = execute_read_only(&member, &request, || cancellation.is_canceled()).or_status()?;
+        member.fill_header(&mut response.header);
+        check_len(response.encoded_len())?;
+        Ok::<_, Status>(Message::of(&response))
+    };
+    let message = call.long_read(read).await??;
+    if auth_info.revision != 0 {
+        call.member.store().check_still_current(auth_info.identity()).or_status()?;
+    }
+    Ok(message)
+}
+
+/// Executes a read-only Txn, and counts its reads.
+fn execute_read_only(
+    member: &Member,
+    request: &pb::TxnRequest,
+    is_canceled: impl Fn() -> bool,
+) -> Result<pb::TxnResponse, ApplyError> {
+    let (start, reads) = (Instant::now(), Cell::new(0));
+    let response_bytes = Budgets::new(member.config()).txn_response;
+    let response = store::txn::execute_read_only(member.store().kv(), request, response_bytes, || {
+        reads.set(reads.get() + 1);
+        is_canceled()
+    });
+    member.stats().count_reads(reads.get());
+    member.stats().observe_read_only_txn(start, response.is_ok());
+    response
+}
+
+/// Runs a checked Txn. Only a Txn that writes is proposed to Raft.
+pub async fn run_txn(
+    member: &Member,
+    span: &Span,
+    auth_info: &AuthInfo,
+    request: &pb::TxnRequest,
+) -> Result<pb::TxnResponse, Status> {
+    if store::check::is_txn_read_only(request) {
+        if !store::check::is_txn_serializable(request) {
+            member.linearize().await?;
+        }
+        member.store().check(auth_info.identity(), |permission| permission.txn(request)).or_status()?;
+        let mut response = execute_read_only(member, request, || false).or_status()?;
+        if auth_info.revision != 0 {
+            member.store().check_still_current(auth_info.identity()).or_status()?;
+        }
+        member.fill_header(&mut response.header);
+        return Ok(response);
+    }
+    check_quota(member, store::quota::txn_cost(request), auth_info, |permission| permission.txn(request))
+        .await?;
+    match member.propose_in(span, auth_info, Field::Txn, request).await? {
+        Response::Txn(mut response) => {
+            member.fill_header(&mut response.header);
+            Ok(response)
+        }
+        _ => Err(status::UNEXPECTED_RESULT),
+    }
+}
+
+/// Checks that a write fits into the quota. Otherwise raises the NOSPACE alarm, which blocks the writes of all clients.
+/// Therefore the alarm is only raised if `check` permits the write.
+pub async fn check_quota(
+    member: &Member,
+    cost_bytes: u64,
+    auth_info: &AuthInfo,
+    check: impl FnOnce(&PermissionCheck<'_>) -> Result<(), ApplyError>,
+) -> Result<(), Status> {
+    if member.store().has_space(cost_bytes) {
+        return Ok(());
+    }
+    member.store().check(auth_info.identity(), check).or_status()?;
+    member.raise_nospace().await;
+    Err(status::NO_SPACE)
+}
+
+/// KV/Compact.
+pub async fn compact(call: Call, request: pb::CompactionRequest) -> Result<pb::CompactionResponse, Status> {
+    let auth_info = call.require_admin().await?;
+    let span = call.span.child(&request);
+    match call.member.propose_in(&span, &auth_info, Field::Compaction, &request).await? {
+        Response::Compaction { mut response, physical, revision } => {
+            if physical {
+                wait_for_physical_compaction(&call.member, revision).await?;
+            }
+            call.member.fill_header(&mut response.header);
+            Ok(response)
+        }
+        _ => Err(status::UNEXPECTED_RESULT),
+    }
+}
+
+/// Waits until the records of a compaction are deleted and committed to disk.
+async fn wait_for_physical_compaction(member: &Member, revision: i64) -> Result<(), Status> {
+    while member.store().compaction_done() < revision {
+        if member.stats().is_compaction_postponed.load(std::sync::atomic::Ordering::Relaxed) {
+            return Err(Status::unknown(
+                "the compaction is accepted, but there is no space left on device to finish it: free some disk space",
+            ));
+        }
+        tokio::select! {
+            () = tokio::time::sleep(std::time::Duration::from_millis(5)) => {}
+            () = member.wait_stopping() => return Err(status::STOPPED),
+        }
+    }
+    member.flush().await
+}

@@ -1,0 +1,599 @@
+//! gRPC services: the handler of each method, and the execution of unary and streaming calls.
+//!
+//! Unary handlers are async functions from request to response. Streaming handlers send messages to a channel, or are
+//! polled by the transport.
+
+mod auth;
+mod auth_log;
+mod claim;
+pub mod cluster;
+mod election;
+mod fields;
+mod health;
+pub mod intercept;
+pub mod kv;
+pub mod lease;
+mod lock;
+mod maintenance;
+mod recipe;
+mod records;
+mod watch;
+
+use std::future::{Future, poll_fn, ready};
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker, ready};
+use std::time::Duration;
+
+use bytes::Bytes;
+use engine::stats::{CallStats, MethodStats};
+use engine::status::{self, Code, Status};
+use engine::thread::background::Cancellation;
+use futures_util::FutureExt as _;
+use grpc::frame::{self, Decompressor, Messages};
+use grpc::gzip;
+use grpc::listener::{Client, Remote};
+use grpc::request_body::RequestBody;
+use grpc::response_body::{Body, Message, Reply, StreamResponse, StreamResponseFuture};
+use http2::Head;
+use proto::methods::Method;
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+use crate::audit::{self, AuditedCall, Describe};
+use crate::member::Member;
+use crate::trace::{Span, TracedMethod};
+use fields::Part;
+pub use maintenance::quota;
+pub use proto::methods::PATHS;
+
+/// Number of responses that a streaming handler may queue.
+pub const STREAM_AHEAD_MAX: usize = 4;
+/// Number of bytes by which a gRPC message may exceed `--max-request-bytes`.
+pub const GRPC_OVERHEAD_BYTES: usize = 512 * 1024;
+
+/// A gRPC call.
+#[derive(Clone)]
+pub struct Call {
+    /// The member that handles the call.
+    pub member: Arc<Member>,
+    /// Method, path and gRPC metadata.
+    pub head: Arc<Head>,
+    /// The deadline from `grpc-timeout`.
+    pub deadline: Option<Instant>,
+    /// Metrics of the call.
+    pub stats: CallStats,
+    /// The address of the client.
+    pub remote: Remote,
+    /// The client certificate, if it identifies the user.
+    pub certificate: Option<Arc<tls::ClientCertificate>>,
+    /// Whether the call came through the JSON gateway.
+    pub uses_gateway: bool,
+    /// The record of the call in the audit log.
+    pub audited: AuditedCall,
+    /// The span of the call in a trace.
+    pub span: Span,
+}
+
+impl Call {
+    /// Runs a long `read` on a background thread. Connections are served in turn.
+    async fn long_read<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Cancellation) -> T + Send + 'static,
+    ) -> Result<T, Status> {
+        let background = self.member.background();
+        background.run_for(Some(self.remote), &background.reads, read).await.ok_or(status::STOPPED)
+    }
+
+    /// Decodes a message of a streaming call, on a background thread if that takes long.
+    async fn decode_streamed<Q>(&self, bytes: Bytes) -> Result<Q, Status>
+    where
+        Q: prost::Message + prost::Name + Default + 'static,
+    {
+        // A watch request contains a single message, like an operation of a transaction.
+        if fields::is_quick_to_decode(Part::Operation, &bytes) {
+            return frame::decode_streamed(&bytes);
+        }
+        self.long_read(move |_| frame::decode_streamed(&bytes)).await?
+    }
+}
+
+type Handler = fn(Call, Messages) -> StreamResponseFuture;
+
+/// The sender for responses of a streaming handler. The stream ends when it is dropped.
+pub type Sink = mpsc::Sender<Result<Message, Status>>;
+
+/// Sends a message that may be large, and waits until the transport has taken it. This limits memory usage to one
+/// message.
+async fn send_and_wait(sink: &Sink, message: Message) -> Result<(), Status> {
+    let sent = async {
+        sink.send(Ok(message)).await.ok()?;
+        sink.reserve_many(STREAM_AHEAD_MAX).await.ok()
+    };
+    sent.await.map(drop).ok_or(status::CANCELED)
+}
+
+/// A method with the metadata of a call. It is cached with the request head, which calls with the same headers share.
+struct ResolvedMethod {
+    handler: Handler,
+    stats: Arc<MethodStats>,
+    /// How calls are recorded in the audit log. `None` if they are not.
+    audit: Option<Arc<audit::Method>>,
+    /// How calls are traced. `None` if they are never sampled.
+    trace: Option<Box<TracedMethod>>,
+    timeout: Option<Duration>,
+    /// Whether the client may compress its messages.
+    is_compressed: bool,
+    conditions: Result<intercept::Conditions, Status>,
+}
+
+impl ResolvedMethod {
+    fn of(member: &Member, head: &Head) -> Result<ResolvedMethod, Box<StreamResponse>> {
+        let timeout = frame::check_headers(&head.method, &head.fields)
+            .map_err(|(http, status)| Box::new(StreamResponse::Rejected(http, status)))?;
+        let path = path_of(head);
+        let method = Method::of_path(path).ok_or_else(|| Box::new(StreamResponse::Status(unknown(path))))?;
+        let (handler, stats) = (handler(method), MethodStats::new(member.stats(), method));
+        let conditions = intercept::Conditions::for_call(method, &head.fields, &stats);
+        let is_compressed = head.fields.get("grpc-encoding").is_some_and(|encoding| encoding == gzip::NAME);
+        let audit = member.audit.as_ref().and_then(|audit| audit.method(path));
+        let trace = member.tracer.as_ref().and_then(|tracer| tracer.method(method.info().path, &head.fields));
+        Ok(ResolvedMethod { handler, stats, audit, trace, timeout, is_compressed, conditions })
+    }
+}
+
+fn path_of(head: &Head) -> &str {
+    std::str::from_utf8(&head.path).unwrap_or("")
+}
+
+/// Handles a gRPC request.
+pub fn serve(
+    member: &Arc<Member>,
+    head: Arc<Head>,
+    body: RequestBody,
+    client: &Client,
+) -> StreamResponseFuture {
+    let cached = head.extension.get().cloned().and_then(|any| any.downcast::<ResolvedMethod>().ok());
+    let resolved = match cached.map_or_else(|| ResolvedMethod::of(member, &head).map(Arc::new), Ok) {
+        Ok(resolved) => resolved,
+        Err(response) => return Box::pin(ready(*response)),
+    };
+    // Another call may have cached the same value already.
+    let _ = head.extension.set(resolved.clone());
+    let Some(span) = resolved.trace.as_ref().and_then(|trace| trace.begin(&client.local)) else {
+        return start(member, head, body, client, resolved, Span::NONE);
+    };
+    let response = start(member, head, body, client, resolved, span.clone());
+    Box::pin(response.inspect(move |response| match response {
+        StreamResponse::Status(status) | StreamResponse::Rejected(_, status) => span.end_call(Some(status)),
+        // Streams record their own end.
+        StreamResponse::Body(Body::Stream(_)) | StreamResponse::CompressibleBody(Body::Stream(_)) => {}
+        _ => span.end_call(None),
+    }))
+}
+
+/// Starts a call, as soon as an early election is over if it needs that, and the audit log can record it.
+fn start(
+    member: &Arc<Member>,
+    head: Arc<Head>,
+    body: RequestBody,
+    client: &Client,
+    resolved: Arc<ResolvedMethod>,
+    span: Span,
+) -> StreamResponseFuture {
+    let stats = resolved.stats.start_call();
+    let deadline = resolved.timeout.map(|t| Instant::now() + t.min(Duration::from_secs(86_400 * 365)));
+    let is_blocked = resolved.audit.as_ref().is_some_and(|audit| audit.is_blocked());
+    let awaits_leader = resolved.conditions.as_ref().is_ok_and(|conditions| conditions.must_wait(member));
+    if !is_blocked && !awaits_leader {
+        return run(member, head, body, client, resolved, (stats, span), deadline);
+    }
+    let (member, client) = (member.clone(), client.clone());
+    Box::pin(async move {
+        let timeout = Instant::now() + member.request_timeout();
+        let until = deadline.map_or(timeout, |deadline| deadline.min(timeout));
+        if awaits_leader {
+            let _ = tokio::time::timeout_at(until, member.leadership().wait_for_early_election()).await;
+        }
+        if let Some(audit) = resolved.audit.as_ref().filter(|audit| audit.is_blocked())
+            && let Err(status) = audit.wait_unblocked(until).await
+        {
+            stats.count_handled(status.code as u8);
+            return StreamResponse::Status(status);
+        }
+        run(&member, head, body, &client, resolved, (stats, span), deadline).await
+    })
+}
+
+/// Runs the handler of a call.
+fn run(
+    member: &Arc<Member>,
+    head: Arc<Head>,
+    body: RequestBody,
+    client: &Client,
+    resolved: Arc<ResolvedMethod>,
+    (stats, span): (CallStats, Span),
+    deadline: Option<Instant>,
+) -> StreamResponseFuture {
+    let remote = client.remote;
+    let audited =
+        resolved.audit.as_ref().map(|audit| audit.begin(client, stats.started_at())).unwrap_or_default();
+    let admitted =
+        resolved.conditions.as_ref().map_err(Status::clone).and_then(|conditions| conditions.admit(member));
+    if let Err(status) = admitted {
+        stats.count_handled(status.code as u8);
+        audited.end(status.code, None, stats.started_at().elapsed());
+        return Box::pin(ready(StreamResponse::Status(status)));
+    }
+    let mut messages = Messages::new(body, message_limit(member), stats.messages());
+    if resolved.is_compressed {
+        messages = messages.with_gzip(decompressor(member.clone(), remote));
+    }
+    let is_compressed = resolved.is_compressed;
+    let warn_after = member.config().warning_unary_request_duration;
+    let call = Call {
+        member: member.clone(),
+        head: head.clone(),
+        deadline,
+        stats: stats.clone(),
+        remote,
+        certificate: client.certificate.clone().filter(|_| !client.uses_gateway),
+        uses_gateway: client.uses_gateway,
+        audited: audited.clone(),
+        span,
+    };
+    let end = move |response: StreamResponse| {
+        let took = stats.started_at().elapsed();
+        match &response {
+            StreamResponse::Status(status) | StreamResponse::Rejected(_, status) => {
+                stats.count_handled(status.code as u8);
+                audited.end(status.code, None, took);
+            }
+            StreamResponse::Http(_) => {}
+            // Streams record their own end.
+            StreamResponse::Body(Body::Stream(_)) | StreamResponse::CompressibleBody(Body::Stream(_)) => {}
+            StreamResponse::Body(body) | StreamResponse::CompressibleBody(body) => {
+                stats.count_handled(0);
+                audited.end(Code::Ok, Some(body), took);
+            }
+        }
+        if took > warn_after && !warn_after.is_zero() {
+            stats.member().log_slow_request(path_of(&head), took, remote);
+        }
+        match response {
+            StreamResponse::Body(body) if is_compressed => {
+                StreamResponse::CompressibleBody(body.compress_with(gzip::compress))
+            }
+            response => response,
+        }
+    };
+    let work = (resolved.handler)(call, messages);
+    match deadline {
+        None => Box::pin(work.map(end)),
+        Some(at) => Box::pin(async move {
+            let in_time = match at <= Instant::now() {
+                true => None,
+                false => tokio::time::timeout_at(at, work).await.ok(),
+            };
+            end(in_time.unwrap_or(StreamResponse::Status(status::DEADLINE)))
+        }),
+    }
+}
+
+/// Returns a function that decompresses the long messages of a client on the background threads.
+fn decompressor(member: Arc<Member>, remote: Remote) -> Decompressor {
+    Box::new(move |compressed, limit| {
+        let member = member.clone();
+        Box::pin(async move {
+            let (background, decompress) =
+                (member.background(), move |_: &_| gzip::decompress(&compressed, limit));
+            background.run_for(Some(remote), &background.reads, decompress).await.ok_or(status::CANCELED)?
+        })
+    })
+}
+
+/// Returns the maximum size of a request message in bytes.
+pub fn message_limit(member: &Member) -> usize {
+    usize::try_from(member.config().max_request_bytes)
+        .unwrap_or(usize::MAX)
+        .saturating_add(GRPC_OVERHEAD_BYTES)
+}
+
+/// Runs a unary handler.
+fn unary<Q, A, F, W>(call: Call, messages: Messages, handler: F) -> StreamResponseFuture
+where
+    Q: prost::Message + prost::Name + Default + Describe + 'static,
+    A: Reply,
+    F: FnOnce(Call, Q) -> W + Send + 'static,
+    W: Future<Output = Result<A, Status>> + Send + 'static,
+{
+    receive_then(call, messages, |call, bytes| {
+        let stats = call.stats.clone();
+        if !fields::is_quick_to_decode(Part::Plain, &bytes) {
+            return Box::pin(async move {
+                let response = async {
+                    let request = call.long_read(move |_| frame::decode_unary::<Q>(&bytes)).await??;
+                    call.audited.describe(&request);
+                    handler(call, request).await
+                };
+                reply(response.await, &stats)
+            });
+        }
+        match frame::decode_unary::<Q>(&bytes) {
+            Ok(request) => {
+                call.audited.describe(&request);
+                Box::pin(handler(call, request).map(move |response| reply(response, &stats)))
+            }
+            Err(status) => Box::pin(ready(StreamResponse::Status(status))),
+        }
+    })
+}
+
+/// Runs a unary handler that takes the encoded request. The handler must decode it and describe it for the audit log.
+fn unary_bytes<A, F, W>(call: Call, messages: Messages, handler: F) -> StreamResponseFuture
+where
+    A: Reply,
+    F: FnOnce(Call, Bytes) -> W + Send + 'static,
+    W: Future<Output = Result<A, Status>> + Send + 'static,
+{
+    receive_then(call, messages, |call, bytes| {
+        let stats = call.stats.clone();
+        Box::pin(handler(call, bytes).map(move |response| reply(response, &stats)))
+    })
+}
+
+/// Receives the request message and passes it to `begin`.
+fn receive_then(
+    call: Call,
+    mut messages: Messages,
+    begin: impl FnOnce(Call, Bytes) -> StreamResponseFuture + Send + 'static,
+) -> StreamResponseFuture {
+    // The message has usually been received together with the headers, so that no future is needed to wait for it.
+    if let Poll::Ready(received) = messages.poll_one(&mut Context::from_waker(Waker::noop())) {
+        return match received {
+            Ok(bytes) => begin(call, bytes),
+            Err(status) => Box::pin(ready(StreamResponse::Status(status))),
+        };
+    }
+    Box::pin(async move {
+        let received = receive_one(&mut messages).await;
+        // Free the request body before a handler that may take long.
+        drop(messages);
+        match received {
+            Ok(bytes) => begin(call, bytes).await,
+            Err(status) => StreamResponse::Status(status),
+        }
+    })
+}
+
+fn reply(result: Result<impl Reply, Status>, stats: &CallStats) -> StreamResponse {
+    match result {
+        Ok(reply) => {
+            let message = reply.into_message();
+            stats.count_response(message.encoded_len());
+            StreamResponse::Body(Body::unary(message))
+        }
+        Err(status) => {
+            // etcd counts an error as a sent message, too.
+            stats.count_response(0);
+            StreamResponse::Status(status)
+        }
+    }
+}
+
+/// Runs a handler that streams responses to a single request. The handler is a separate task, which is canceled when
+/// the client disconnects.
+async fn server_stream<Q, F, W>(call: Call, mut messages: Messages, handler: F) -> StreamResponse
+where
+    Q: prost::Message + prost::Name + Default + Describe + 'static,
+    F: FnOnce(Call, Q, Sink) -> W,
+    W: Future<Output = Result<(), Status>> + Send + 'static,
+{
+    let request = async { call.decode_streamed::<Q>(receive_one(&mut messages).await?).await };
+    let request = match request.await {
+        Ok(request) => request,
+        Err(status) => return StreamResponse::Status(status),
+    };
+    call.audited.describe(&request);
+    let (sink, source) = mpsc::channel(STREAM_AHEAD_MAX);
+    let stats = call.stats.clone();
+    spawn_stream(sink.clone(), call.clone(), handler(call, request, sink));
+    StreamResponse::Body(Body::from_channel(source, stats.messages()))
+}
+
+/// Runs a handler that reads and writes a stream of messages. The transport polls it directly, without a separate task.
+fn bidi_stream<H>(
+    call: Call,
+    messages: Messages,
+    begin: impl FnOnce(Call, Messages) -> H,
+) -> StreamResponseFuture
+where
+    H: FnMut(&mut Context<'_>) -> Poll<Option<Result<Message, Status>>> + Send + 'static,
+{
+    let stats = call.stats.clone();
+    let mut end = StreamEnd::of(&call);
+    let is_limited = call.deadline.is_some() || intercept::requires_leader(&call.head.fields);
+    let mut limit = is_limited.then(|| Box::pin(limit(call.clone())));
+    let mut handler = begin(call, messages);
+    let source = move |cx: &mut Context<'_>| {
+        // Check the limit first, because a busy handler may never be pending.
+        let limit_reached = match &mut limit {
+            Some(limit) => limit.as_mut().poll(cx),
+            None => Poll::Pending,
+        };
+        let next = match limit_reached {
+            Poll::Ready(status) => Some(Err(status)),
+            Poll::Pending => ready!(handler(cx)),
+        };
+        match &next {
+            Some(Ok(_)) => {}
+            Some(Err(status)) => end.set(Some(status)),
+            None => end.set(None),
+        }
+        Poll::Ready(next)
+    };
+    Box::pin(ready(StreamResponse::Body(Body::from_poll_fn(source, stats.messages()))))
+}
+
+/// Waits for the deadline of a stream, or for the loss of the leader if the client requires one.
+async fn limit(call: Call) -> Status {
+    let expired = async {
+        match call.deadline {
+            Some(at) => tokio::time::sleep_until(at).await,
+            None => std::future::pending().await,
+        }
+    };
+    tokio::select! {
+        () = expired => status::DEADLINE,
+        () = intercept::leader_lost(&call) => status::NO_LEADER,
+    }
+}
+
+/// Records the end of a stream. The code is `Canceled` if the stream is dropped before it has ended.
+struct StreamEnd {
+    stats: CallStats,
+    audited: AuditedCall,
+    span: Span,
+    code: Code,
+}
+
+impl StreamEnd {
+    fn of(call: &Call) -> StreamEnd {
+        let (audited, span) = (call.audited.clone(), call.span.clone());
+        StreamEnd { stats: call.stats.clone(), audited, span, code: Code::Canceled }
+    }
+
+    /// Sets the result of the stream.
+    fn set(&mut self, error: Option<&Status>) {
+        self.code = error.map_or(Code::Ok, |status| status.code);
+        self.span.end_call(error);
+    }
+}
+
+impl Drop for StreamEnd {
+    fn drop(&mut self) {
+        self.stats.count_handled(self.code as u8);
+        self.audited.end(self.code, None, self.stats.started_at().elapsed());
+    }
+}
+
+/// Runs a streaming handler as a task. Cancels it when the client disconnects, or when [`limit`] returns.
+fn spawn_stream<W>(sink: Sink, call: Call, work: W)
+where
+    W: Future<Output = Result<(), Status>> + Send + 'static,
+{
+    tokio::spawn(async move {
+        let mut end = StreamEnd::of(&call);
+        let ended = tokio::select! {
+            ended = work => ended,
+            () = sink.closed() => Err(status::CANCELED),
+            status = limit(call) => Err(status),
+        };
+        end.set(ended.as_ref().err());
+        drop(end);
+        if let Err(status) = ended {
+            // An error means that the client has disconnected and does not need the status.
+            let _ = sink.send(Err(status)).await;
+        }
+    });
+}
+
+/// Logs a failure to read from a stream, unless the client has disconnected.
+fn log_receive_error(member: &Member, status: &Status, api: &str) {
+    if !matches!(status.code, Code::Canceled | Code::DeadlineExceeded) {
+        let what = api.replace('-', " ");
+        logging::warning!(
+            format!("failed to receive {what} request from gRPC stream"),
+            "error" = status.message.as_ref()
+        );
+        member.stats().count_stream_failure("receive", api);
+    }
+}
+
+async fn receive_one(messages: &mut Messages) -> Result<Bytes, Status> {
+    poll_fn(|cx| messages.poll_one(cx)).await
+}
+
+fn unknown(path: &str) -> Status {
+    let text = match path.strip_prefix('/').unwrap_or(path).rsplit_once('/') {
+        None => format!("malformed method name: {path:?}"),
+        Some((service, method)) if Method::ALL.iter().any(|known| known.info().service == service) => {
+            format!("unknown method {method} for service {service}")
+        }
+        Some((service, _)) => format!("unknown service {service}"),
+    };
+    Status::new(Code::Unimplemented, text)
+}
+
+fn handler(method: Method) -> Handler {
+    match method {
+        Method::KvRange => |c, m| unary(c, m, kv::range),
+        Method::KvRangeStream => |c, m| Box::pin(server_stream(c, m, kv::range_stream)),
+        Method::KvPut => |c, m| unary(c, m, kv::put),
+        Method::KvDeleteRange => |c, m| unary(c, m, kv::delete_range),
+        Method::KvTxn => |c, m| unary_bytes(c, m, kv::txn),
+        Method::KvCompact => |c, m| unary(c, m, kv::compact),
+        Method::Watch => |c, m| bidi_stream(c, m, watch::watch),
+        Method::LeaseGrant => |c, m| unary(c, m, lease::grant),
+        Method::LeaseRevoke => |c, m| unary(c, m, lease::revoke),
+        Method::LeaseKeepAlive => |c, m| bidi_stream(c, m, lease::keep_alive),
+        Method::LeaseTimeToLive => |c, m| unary(c, m, lease::time_to_live),
+        Method::LeaseLeases => |c, m| unary(c, m, lease::leases),
+        Method::ClusterMemberAdd => |c, m| unary(c, m, cluster::add),
+        Method::ClusterMemberRemove => |c, m| unary(c, m, cluster::remove),
+        Method::ClusterMemberUpdate => |c, m| unary(c, m, cluster::update),
+        Method::ClusterMemberList => |c, m| unary(c, m, cluster::list),
+        Method::ClusterMemberPromote => |c, m| unary(c, m, cluster::promote),
+        Method::MaintenanceAlarm => |c, m| unary(c, m, maintenance::alarm),
+        Method::MaintenanceStatus => |c, m| unary(c, m, maintenance::status),
+        Method::MaintenanceDefragment => |c, m| unary(c, m, maintenance::defragment),
+        Method::MaintenanceHash => |c, m| unary(c, m, maintenance::hash),
+        Method::MaintenanceHashKv => |c, m| unary(c, m, maintenance::hash_kv),
+        Method::MaintenanceSnapshot => |c, m| Box::pin(server_stream(c, m, maintenance::snapshot)),
+        Method::MaintenanceMoveLeader => |c, m| unary(c, m, maintenance::move_leader),
+        Method::MaintenanceDowngrade => |c, m| unary(c, m, maintenance::downgrade),
+        Method::AuthEnable => |c, m| unary(c, m, auth::enable),
+        Method::AuthDisable => |c, m| unary(c, m, auth::disable),
+        Method::AuthStatus => |c, m| unary(c, m, auth::status),
+        Method::Authenticate => |c, m| unary(c, m, auth::authenticate),
+        Method::AuthUserAdd => |c, m| unary(c, m, auth::user_add),
+        Method::AuthUserGet => |c, m| unary(c, m, auth::user_get),
+        Method::AuthUserList => |c, m| unary(c, m, auth::user_list),
+        Method::AuthUserDelete => |c, m| unary(c, m, auth::user_delete),
+        Method::AuthUserChangePassword => |c, m| unary(c, m, auth::user_change_password),
+        Method::AuthUserGrantRole => |c, m| unary(c, m, auth::user_grant_role),
+        Method::AuthUserRevokeRole => |c, m| unary(c, m, auth::user_revoke_role),
+        Method::AuthRoleAdd => |c, m| unary(c, m, auth::role_add),
+        Method::AuthRoleGet => |c, m| unary(c, m, auth::role_get),
+        Method::AuthRoleList => |c, m| unary(c, m, auth::role_list),
+        Method::AuthRoleDelete => |c, m| unary(c, m, auth::role_delete),
+        Method::AuthRoleGrantPermission => |c, m| unary(c, m, auth::role_grant_permission),
+        Method::AuthRoleRevokePermission => |c, m| unary(c, m, auth::role_revoke_permission),
+        Method::Lock => |c, m| unary(c, m, recipe::as_client(lock::lock)),
+        Method::LockUnlock => |c, m| unary(c, m, recipe::as_client(lock::unlock)),
+        Method::ElectionCampaign => |c, m| unary(c, m, recipe::as_client(election::campaign)),
+        Method::ElectionProclaim => |c, m| unary(c, m, recipe::as_client(election::proclaim)),
+        Method::ElectionLeader => |c, m| unary(c, m, recipe::as_client(election::leader)),
+        Method::ElectionObserve => {
+            |c, m| Box::pin(server_stream(c, m, recipe::as_client_stream(election::observe)))
+        }
+        Method::ElectionResign => |c, m| unary(c, m, recipe::as_client(election::resign)),
+        Method::HealthCheck => |c, m| unary(c, m, health::check),
+        Method::HealthWatch => |c, m| Box::pin(server_stream(c, m, health::watch)),
+        Method::HealthList => |c, m| unary(c, m, health::list),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unknown_paths_are_rejected_with_the_error_texts_of_grpc_go() {
+        assert_eq!(
+            unknown("/etcdserverpb.KV/Nope").message,
+            "unknown method Nope for service etcdserverpb.KV"
+        );
+        assert_eq!(unknown("/foo.Bar/Baz").message, "unknown service foo.Bar");
+        assert_eq!(unknown("/foo").message, "malformed method name: \"/foo\"");
+    }
+}

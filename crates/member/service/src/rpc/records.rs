@@ -1,0 +1,84 @@
+//! The records of a long range, which are read from the store while the response is sent.
+
+use bytes::{Bytes, BytesMut};
+use engine::status::{self, Status};
+use grpc::response_body::{LazyRecords, Records};
+use mvcc::LazyRange;
+
+struct StoredRecords(Box<LazyRange>);
+
+/// Returns the records of `range` for a response.
+pub fn of(range: Box<LazyRange>) -> Records {
+    Records::Lazy(Box::new(StoredRecords(range)))
+}
+
+impl LazyRecords for StoredRecords {
+    fn remaining(&self) -> usize {
+        self.0.len()
+    }
+
+    fn encoded_len(&self) -> usize {
+        self.0.encoded_len()
+    }
+
+    fn last_key(&self) -> Option<Bytes> {
+        self.0.last_key().cloned()
+    }
+
+    fn read(&mut self, out: &mut BytesMut, until: usize) -> Result<(), Status> {
+        self.0.read(out, until).map_err(|error| read_error(&error))
+    }
+}
+
+/// Returns the status for a list that could not be read to the end.
+fn read_error(error: &mvcc::Error) -> Status {
+    match error {
+        mvcc::Error::Compacted => status::COMPACTED_WHILE_SENT,
+        error => {
+            logging::error!(
+                "failed to read a record while streaming a range response",
+                "error" = error.to_string()
+            );
+            Status::unknown(error.to_string())
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use grpc::response_body::{Body, Message};
+    use http::HeaderValue;
+
+    use super::*;
+
+    #[test]
+    fn list_with_a_read_error_ends_with_an_error_status() {
+        let disk = std::sync::Arc::new(disk::MemDisk::new(0));
+        let path = std::path::Path::new("/db");
+        let mut backend = backend::Backend::open(disk, path, backend::Options::default()).unwrap();
+        let (mut kv, _) = mvcc::Kv::open(&mut backend).unwrap();
+        for n in 0..1000 {
+            let mut txn = kv.begin(&mut backend);
+            txn.put(format!("{n:03}").into(), vec![b'v'; 300].into(), 0).unwrap();
+            txn.finish();
+        }
+        for lost in [false, true] {
+            if lost {
+                backend.commit().unwrap();
+                backend.delete(backend::Bucket::Key, &mvcc::Revision::new(502, 0).to_bytes());
+                backend.commit().unwrap();
+            }
+            let query = mvcc::RangeQuery::range("0", "\0");
+            let records = of(Box::new(kv.reader(&backend).lazy_range(&query).unwrap()));
+            let message =
+                Message::List { head: Bytes::new(), records, tail: Bytes::from_static(b"\x20\x01") };
+            let announced = 5 + message.encoded_len();
+            let mut body = Body::unary(message);
+            let sent: usize = std::iter::from_fn(|| body.next_chunk()).map(|piece| piece.len()).sum();
+            assert_eq!(sent == announced, !lost);
+            assert!(0 < sent && sent <= announced);
+            let status = body.error_trailers().map(|trailers| trailers["grpc-status"].clone());
+            assert_eq!(status, lost.then(|| HeaderValue::from_static("2")));
+        }
+    }
+}

@@ -1,0 +1,311 @@
+//! The Watch service. A stream carries many watchers.
+
+use std::future::Future;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Instant;
+
+use bytes::{BufMut, Bytes};
+use engine::AuthInfo;
+use engine::status::{self, OrStatus, Status};
+use engine::thread::watch::WatchSender;
+use grpc::frame::Messages;
+use grpc::response_body::{Batch, Message};
+use mvcc::watch::{EventList, Kind, Refusal, WatchId, WatchOutput, WatchSpec, split};
+use prost::{Message as _, encoding};
+use proto::etcdserverpb as pb;
+use proto::etcdserverpb::watch_create_request::FilterType;
+use proto::etcdserverpb::watch_request::RequestUnion;
+use rand::Rng;
+use store::Session;
+
+use super::Call;
+use crate::audit::Watches;
+use crate::member::Member;
+use crate::trace::WatchSpans;
+
+/// Field numbers of WatchResponse.
+const HEADER_TAG: u32 = 1;
+const WATCH_ID_TAG: u32 = 2;
+/// Maximum size of an encoded watch id with its tag.
+const WATCH_ID_BYTES_MAX: usize = 11;
+
+/// The result of polling a stream: a response, an error status, or the end of the stream.
+type PollMessage = Poll<Option<Result<Message, Status>>>;
+
+/// Maximum number of responses in a row before the requests of the client are read.
+const SENT_IN_A_ROW_MAX: usize = 16;
+
+/// Watch/Watch. Runs on the task of the connection, which encodes the events of the hub directly into its output. While
+/// the client does not read responses, its requests are not read either.
+///
+/// Many clients of the JSON gateway ignore `canceled`. Their stream therefore ends with an error if a watcher is canceled
+/// or refused for a reason that Go etcd does not have.
+pub fn watch(call: Call, messages: Messages) -> impl FnMut(&mut Context<'_>) -> PollMessage + Send + 'static {
+    let member = call.member.clone();
+    let uses_gateway = call.uses_gateway;
+    let limit_bytes = super::message_limit(&member);
+    let mut stream = member.hub().open();
+    let audited = call.audited.clone().into_watches();
+    let spans = WatchSpans::of(&call.span);
+    let mut requests =
+        Box::pin(handle_requests(call, messages, stream.sender(), audited.clone(), spans.clone()));
+    let mut sent_in_a_row = 0;
+    let mut end = None;
+    move |cx| loop {
+        if let Some(status) = end.take() {
+            return Poll::Ready(Some(Err(status)));
+        }
+        let may_send = sent_in_a_row < SENT_IN_A_ROW_MAX;
+        if may_send && let Poll::Ready(outputs) = stream.poll_next(cx) {
+            sent_in_a_row += 1;
+            if let Some(audited) = &audited {
+                outputs.iter().flatten().for_each(|output| audited.record_response(output));
+            }
+            if let Some(spans) = &spans {
+                outputs.iter().flatten().for_each(|output| spans.record_response(output));
+            }
+            if uses_gateway {
+                end = outputs.iter().flatten().find_map(revocation);
+            }
+            let response = outputs.map(|outputs| encode_outputs(&member, outputs, limit_bytes));
+            return Poll::Ready(Some(response.ok_or(status::STOPPED)));
+        }
+        sent_in_a_row = 0;
+        if let Poll::Ready(ended) = requests.as_mut().poll(cx) {
+            return Poll::Ready(ended.err().map(Err));
+        }
+        if may_send {
+            return Poll::Pending;
+        }
+    }
+}
+
+fn revocation(output: &WatchOutput) -> Option<Status> {
+    let Kind::Revoked(reason) = &output.kind else { return None };
+    Some(Status::from_rpc_error(reason))
+}
+
+/// Reads the requests of a stream and triggers its periodic progress notifications. Returns when the stream must end.
+async fn handle_requests(
+    call: Call,
+    messages: Messages,
+    sender: WatchSender,
+    audited: Option<Arc<Watches>>,
+    spans: Option<Arc<WatchSpans>>,
+) -> Result<(), Status> {
+    tokio::select! {
+        ended = read_requests(&call, messages, &sender, audited.as_deref(), spans.as_deref()) => ended.inspect_err(|status| super::log_receive_error(&call.member, status, "watch")),
+        () = request_progress(&call.member, &sender) => Ok(()),
+        () = call.member.wait_stopping() => Err(status::STOPPED),
+    }
+}
+
+/// Reads requests. After the client has closed its side, responses are still sent.
+async fn read_requests(
+    call: &Call,
+    mut messages: Messages,
+    sender: &WatchSender,
+    audited: Option<&Watches>,
+    spans: Option<&WatchSpans>,
+) -> Result<(), Status> {
+    loop {
+        sender.ready().await;
+        let bytes = match messages.next().await {
+            Ok(Some(bytes)) => bytes,
+            Ok(None) => return std::future::pending().await,
+            Err(status) if status == status::CANCELED => return Err(status::WATCH_CANCELED),
+            Err(status) => return Err(status),
+        };
+        match call.decode_streamed::<pb::WatchRequest>(bytes).await?.request_union {
+            Some(RequestUnion::CreateRequest(create)) => {
+                if let Some(spans) = spans {
+                    spans.record_request(&create);
+                }
+                self::create(call, create, sender, audited).await?;
+            }
+            Some(RequestUnion::CancelRequest(cancel)) => sender.cancel(cancel.watch_id),
+            Some(RequestUnion::ProgressRequest(_)) => sender.progress(),
+            None => {}
+        }
+    }
+}
+
+async fn create(
+    call: &Call,
+    create: pb::WatchCreateRequest,
+    sender: &WatchSender,
+    audited: Option<&Watches>,
+) -> Result<(), Status> {
+    let refuse = |status: Status| {
+        sender.refuse(Refusal::Other(status.as_rpc_error().into()));
+        Ok(())
+    };
+    let key = if create.key.is_empty() { Bytes::from_static(b"\0") } else { create.key.clone() };
+    if let Some(audited) = audited
+        && let Err(status) =
+            audited.wait_unblocked(tokio::time::Instant::now() + call.member.request_timeout()).await
+    {
+        return if call.uses_gateway { Err(status) } else { refuse(status) };
+    }
+    let caller = session(call).await;
+    if let Some(audited) = audited {
+        let user = caller.as_ref().map_or("", |(auth_info, _)| &auth_info.user);
+        audited.record_request(&create, user);
+    }
+    let caller = match caller {
+        Ok((_, caller)) => caller,
+        Err(status) => return refuse(status),
+    };
+    let filtered = |kind: FilterType| create.filters.contains(&i32::from(kind));
+    let spec = WatchSpec {
+        id: create.watch_id,
+        no_put: filtered(FilterType::Noput),
+        no_delete: filtered(FilterType::Nodelete),
+        key,
+        end: create.range_end,
+        start_revision: create.start_revision,
+        prev_kv: create.prev_kv,
+        fragment: create.fragment,
+        progress_notify: create.progress_notify,
+    };
+    sender.add(caller, spec);
+    Ok(())
+}
+
+async fn session(call: &Call) -> Result<(AuthInfo, Session), Status> {
+    let auth_info = call.auth_info().await?;
+    let session = call.member.store().begin_session(auth_info.identity()).or_status()?;
+    Ok((auth_info, session))
+}
+
+/// Encodes the outputs of the hub for a stream.
+fn encode_outputs(member: &Member, outputs: Vec<WatchOutput>, limit_bytes: usize) -> Message {
+    let start = Instant::now();
+    let mut batch = Batch::with_capacity(outputs.iter().map(buffer_bytes).sum());
+    let (mut batches, mut events, mut controls) = (0, 0, 0);
+    let header = member.bare_header().unwrap_or_default();
+    for output in outputs {
+        let responses = output.response_count();
+        match &output.kind {
+            Kind::Events { events: sent, .. } => {
+                batches += responses;
+                events += responses * sent.len();
+            }
+            Kind::Progress | Kind::Compacted { .. } => batches += responses,
+            Kind::Created | Kind::Refused(_) | Kind::Canceled | Kind::Revoked(_) => controls += responses,
+        }
+        let header = pb::ResponseHeader { revision: output.revision, ..header };
+        encode(header, output, limit_bytes, &mut batch);
+    }
+    member.stats().observe_watch_responses(start, batches, events, controls);
+    Message::Batch(batch)
+}
+
+/// Estimates the buffer size for an output, without large events, which are not copied.
+fn buffer_bytes(output: &WatchOutput) -> usize {
+    const RESPONSE_OVERHEAD_BYTES: usize = 64;
+    let copied = |piece: &&Bytes| piece.len() < grpc::response_body::ZERO_COPY_MIN_BYTES;
+    let each = match &output.kind {
+        Kind::Events { events, .. } => {
+            let events = events.encoded().iter().filter(copied);
+            RESPONSE_OVERHEAD_BYTES + events.map(Bytes::len).sum::<usize>()
+        }
+        _ => RESPONSE_OVERHEAD_BYTES,
+    };
+    output.response_count() * each
+}
+
+/// Encodes the responses for an output.
+fn encode(header: pb::ResponseHeader, output: WatchOutput, limit_bytes: usize, batch: &mut Batch) {
+    let WatchOutput { watch_id, others, kind, .. } = output;
+    let mut response = pb::WatchResponse { header: Some(header), watch_id, ..Default::default() };
+    match kind {
+        Kind::Events { events, fragment } => {
+            let longest = response.encoded_len() + WATCH_ID_BYTES_MAX + events.encoded_len();
+            let ids = std::iter::once(watch_id).chain(others);
+            if fragment && longest >= limit_bytes {
+                return ids.for_each(|id| encode_split(&header, id, &events, limit_bytes, batch));
+            }
+            return encode_shared(&header, ids, events.encoded(), batch);
+        }
+        Kind::Created => response.created = true,
+        Kind::Refused(refusal) => {
+            response.created = true;
+            response.canceled = true;
+            response.cancel_reason = refusal.reason().to_owned();
+        }
+        Kind::Progress => {}
+        Kind::Canceled => response.canceled = true,
+        Kind::Revoked(reason) => {
+            response.canceled = true;
+            response.cancel_reason = reason.into_owned();
+        }
+        Kind::Compacted { compact_revision } => {
+            response.canceled = true;
+            response.compact_revision = compact_revision;
+        }
+    }
+    add(batch, &response, &[]);
+}
+
+/// Adds a response for each watcher. The responses differ only in the watch id, so the events are encoded once.
+fn encode_shared(
+    header: &pb::ResponseHeader,
+    ids: impl Iterator<Item = WatchId>,
+    events: &[Bytes],
+    batch: &mut Batch,
+) {
+    let mut head = Vec::with_capacity(64);
+    encoding::message::encode(HEADER_TAG, header, &mut head);
+    let header_len = head.len();
+    for id in ids {
+        head.truncate(header_len);
+        if id != 0 {
+            encoding::int64::encode(WATCH_ID_TAG, &id, &mut head);
+        }
+        batch.add(head.len(), |out| out.put_slice(&head), events);
+    }
+}
+
+/// Adds the responses for a watcher that accepts fragments. Splits the events if they are too large.
+fn encode_split(
+    header: &pb::ResponseHeader,
+    watch_id: WatchId,
+    events: &EventList,
+    limit_bytes: usize,
+    batch: &mut Batch,
+) {
+    let mut response = pb::WatchResponse { header: Some(*header), watch_id, ..Default::default() };
+    let overhead_bytes = response.encoded_len();
+    if overhead_bytes + events.encoded_len() < limit_bytes {
+        return add(batch, &response, events.encoded());
+    }
+    let parts = split(events, overhead_bytes, limit_bytes);
+    let last = parts.len() - 1;
+    for (at, part) in parts.into_iter().enumerate() {
+        response.fragment = at < last;
+        add(batch, &response, &mvcc::watch::encode(&events[part]));
+    }
+}
+
+/// Adds a response with encoded events.
+fn add(batch: &mut Batch, response: &pb::WatchResponse, events: &[Bytes]) {
+    batch.add(response.encoded_len(), |out| response.encode_raw(out), events);
+}
+
+/// Requests progress notifications at each interval. The jitter prevents all streams from doing so at the same time.
+async fn request_progress(member: &Member, sender: &WatchSender) {
+    let jitter = rand::rng().random_range(0.0..0.1);
+    let interval = member.config().progress_interval().mul_f64(1.0 + jitter);
+    loop {
+        tokio::time::sleep(interval).await;
+        let start = Instant::now();
+        sender.send_periodic_progress();
+        member
+            .stats()
+            .metrics
+            .etcd_debugging_server_watch_send_loop_progress_duration_seconds
+            .observe_time(start.elapsed());
+    }
+}

@@ -1,0 +1,120 @@
+//! Simple tokens: random strings that each member stores in memory. Each use extends the lifetime of a token.
+
+use std::collections::HashMap;
+use std::time::{Duration, Instant};
+
+use engine::applied::AppliedState;
+use parking_lot::Mutex;
+use rand::Rng;
+
+use super::AuthInfo;
+
+/// Length of the random part of a token.
+const PREFIX_LETTERS: usize = 16;
+/// Time within which the entry that created a token must be applied here.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(7);
+
+/// Longer lifetimes are shortened to this, so that the expiry time does not overflow `Instant`.
+const TTL_MAX: Duration = Duration::from_secs(100 * 365 * 86_400);
+
+struct Token {
+    user: String,
+    expires: Instant,
+}
+
+/// The table of simple tokens.
+pub struct Simple {
+    /// Tokens, keyed by their random part. The suffix differs between versions of etcd, and is not secret.
+    table: Mutex<HashMap<String, Token>>,
+    ttl: Duration,
+}
+
+impl Simple {
+    /// Creates an empty table for tokens that expire `ttl` after their last use.
+    pub fn new(ttl: Duration) -> Simple {
+        Simple { table: Mutex::default(), ttl: ttl.min(TTL_MAX) }
+    }
+
+    /// Adds the token of an authenticated user.
+    pub fn grant(&self, user: &str, token: &str) {
+        // A member that issues JWTs proposes an empty random part, which anyone could present.
+        let Some((prefix, _)) = token.split_once('.').filter(|(prefix, _)| !prefix.is_empty()) else {
+            return;
+        };
+        let now = Instant::now();
+        let mut table = self.table.lock();
+        table.retain(|_, t| t.expires > now);
+        table.insert(prefix.to_owned(), Token { user: user.to_owned(), expires: now + self.ttl });
+    }
+
+    /// Removes all tokens of a user.
+    pub fn forget_user(&self, user: &str) {
+        self.table.lock().retain(|_, t| t.user != user);
+    }
+
+    /// Removes all tokens.
+    pub fn forget_all(&self) {
+        self.table.lock().clear();
+    }
+
+    /// Returns the user whom a token authenticates. Waits until the entry that created the token is applied here. The
+    /// suffix of the token is the index before that entry; in etcd 3.5.1, it is the index of the entry itself.
+    pub async fn resolve(
+        &self,
+        token: &str,
+        applied: &AppliedState,
+        auth_revision: impl Fn() -> u64 + Send,
+    ) -> Option<AuthInfo> {
+        let (prefix, suffix) = token.split_once('.')?;
+        let index: u64 = suffix.parse().ok()?;
+        let created = async {
+            applied.wait_for_index(index).await;
+            if !self.table.lock().contains_key(prefix) {
+                applied.wait_for_index(index.saturating_add(1)).await;
+            }
+        };
+        tokio::time::timeout(APPLY_TIMEOUT, created).await.ok()?;
+        // Read only now, because the applied entries may have changed the auth revision.
+        let revision = auth_revision();
+        let mut table = self.table.lock();
+        let now = Instant::now();
+        let found = table.get_mut(prefix).filter(|t| t.expires > now)?;
+        found.expires = now + self.ttl;
+        Some(AuthInfo { user: found.user.clone(), revision })
+    }
+}
+
+/// Returns the random part of a new token.
+pub fn prefix() -> String {
+    const LETTERS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
+    let mut rng = rand::rng();
+    (0..PREFIX_LETTERS).map(|_| char::from(LETTERS[rng.random_range(0..LETTERS.len())])).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn token_is_resolved_once_its_entry_is_applied() {
+        let (tokens, applied) = (Simple::new(Duration::from_secs(60)), AppliedState::new(12));
+        let mut early = Box::pin(tokens.resolve("abc.12", &applied, || 1));
+        assert!((&mut early).now_or_never().is_none(), "entry 13 may create the token");
+        tokens.grant("alice", "abc.12");
+        applied.publish(13, 1);
+        assert_eq!(early.await.unwrap().user, "alice");
+
+        let resolve = |token| tokens.resolve(token, &applied, || 1).now_or_never().expect("no wait");
+        assert!(resolve("abc.13").is_some(), "the form of etcd 3.5.1");
+        assert!(resolve("xyz.12").is_none());
+    }
+
+    #[tokio::test]
+    async fn token_without_a_random_part_is_not_valid() {
+        let (tokens, applied) = (Simple::new(Duration::from_secs(60)), AppliedState::new(13));
+        tokens.grant("root", ".12");
+        assert!(tokens.resolve(".12", &applied, || 1).await.is_none());
+    }
+}

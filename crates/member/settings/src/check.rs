@@ -1,0 +1,228 @@
+//! The validator of settings, with the rules, the order and the error texts of etcd.
+//!
+//! The program `etcd` refuses every [`Problem`]. The library is more lenient, see [`embedded`].
+
+use golang::{Url, quote};
+
+use super::{EVENT_LOOPS_MAX, Settings, auth_token};
+
+const ELECTION_MS_MAX: u64 = 50_000;
+
+/// A rule that the settings break.
+pub struct Problem {
+    /// The error of the program, which names flags.
+    pub text: String,
+    /// Whether etcd finds the problem only when it starts.
+    pub is_late: bool,
+    /// The error of the library, which names fields, if the library enforces the rule.
+    embedded: Option<String>,
+}
+
+impl Problem {
+    fn also_embedded(self, text: impl Into<String>) -> Problem {
+        Problem { embedded: Some(text.into()), ..self }
+    }
+}
+
+fn flags(text: impl Into<String>) -> Problem {
+    Problem { text: text.into(), is_late: false, embedded: None }
+}
+
+fn late(text: String) -> Problem {
+    Problem { is_late: true, ..flags(text) }
+}
+
+/// Returns the problems of outputs and URLs, of the bootstrap, and all others. etcd checks its command line in between.
+pub fn problems(c: &Settings) -> [Vec<Problem>; 3] {
+    let [mut first, mut bootstrap, mut others]: [Vec<_>; 3] = Default::default();
+    if c.audit.path.is_empty() && !c.audit.policy.is_empty() {
+        first.push(flags("--audit-log-policy requires --audit-log"));
+    }
+    first.extend(c.backup.problem().map(flags));
+    check_urls(c, &mut first);
+    check_bootstrap(c, &mut bootstrap);
+    for check in [check_timing, check_features, check_tls, check_start] {
+        check(c, &mut others);
+    }
+    [first, bootstrap, others]
+}
+
+/// Refuses the settings with which an embedded member would start, but not work as they say.
+pub fn embedded(c: &Settings) -> Result<(), String> {
+    problems(c).into_iter().flatten().find_map(|problem| problem.embedded).map_or(Ok(()), Err)
+}
+
+fn check_urls(c: &Settings, problems: &mut Vec<Problem>) {
+    let check_bindable = |urls: &[Url], problems: &mut Vec<Problem>| {
+        let bad = urls.iter().find(|u| !can_bind(u));
+        problems.extend(bad.map(|u| flags(format!("expected IP in URL for binding ({u})"))));
+    };
+    check_bindable(&c.listen_peer_urls, problems);
+    check_bindable(&c.listen_client_urls, problems);
+    check_bindable(&c.listen_client_http_urls, problems);
+    check_bindable(&c.listen_metrics_urls, problems);
+    let without_host = |urls: &[Url]| {
+        let bad = urls.iter().find(|u| !u.is_socket_file() && u.host_name().is_empty())?;
+        let all: Vec<_> = urls.iter().map(ToString::to_string).collect();
+        Some((quote(all.join(",")), format!("unexpected empty host ({bad})")))
+    };
+    if let Some((all, reason)) = without_host(&c.advertise_peer_urls) {
+        problems.push(flags(format!("--initial-advertise-peer-urls {all} must be \"host:port\" ({reason})")));
+    }
+    if let Some((all, reason)) = without_host(&c.advertise_client_urls) {
+        problems.push(flags(format!(
+            "--advertise-client-urls {all} must be in the format \"host:port\", \"unix:/path/to/socket\" or \
+             \"unixs:/path/to/socket\" ({reason})"
+        )));
+    }
+}
+
+/// Whether a URL can be used for listening: it must have an IP address or `localhost`, not another host name.
+fn can_bind(url: &Url) -> bool {
+    url.is_socket_file()
+        || url.host_name() == "localhost"
+        || url.host_name().parse::<std::net::IpAddr>().is_ok()
+}
+
+fn check_bootstrap(c: &Settings, problems: &mut Vec<Problem>) {
+    let methods =
+        [!c.initial_cluster.is_empty(), !c.discovery.endpoints.is_empty(), !c.discovery_srv.is_empty()];
+    if methods.iter().filter(|is_set| **is_set).count() > 1 {
+        problems.push(flags(
+            r#"multiple discovery or bootstrap flags are set. Choose one of "initial-cluster", "discovery-endpoints" or "discovery-srv""#,
+        ));
+    } else if c.discovery.endpoints.is_empty() != c.discovery.token.is_empty() {
+        problems.push(flags("both --discovery-token and --discovery-endpoints must be set"));
+    } else if c.discovery.endpoints.iter().any(|endpoint| endpoint.trim().is_empty()) {
+        problems.push(flags("--discovery-endpoints must not contain empty endpoints"));
+    }
+}
+
+fn check_timing(c: &Settings, problems: &mut Vec<Problem>) {
+    const RULE: &str = "heartbeat_ms must be positive, and election_ms at least five times as long";
+    let (heartbeat, election) = (c.heartbeat_ms, c.election_ms);
+    if heartbeat == 0 {
+        problems.push(flags("--heartbeat-interval must be >0 (set to 0ms)").also_embedded(RULE));
+    } else if election == 0 {
+        problems.push(flags("--election-timeout must be >0 (set to 0ms)").also_embedded(RULE));
+    } else if heartbeat.saturating_mul(5) > election {
+        problems.push(flags(format!(
+            "--election-timeout[{election}ms] should be at least as 5 times as --heartbeat-interval[{heartbeat}ms]"
+        )).also_embedded(RULE));
+    } else if election > ELECTION_MS_MAX {
+        problems.push(flags(format!(
+            "--election-timeout[{election}ms] is too long, and should be set less than {ELECTION_MS_MAX}ms"
+        )));
+    }
+    match c.auto_compaction_mode.as_str() {
+        "periodic" | "revision" => {}
+        "" => problems.push(flags("undefined auto-compaction-mode")),
+        other => problems.push(flags(format!("unknown auto-compaction-mode {}", quote(other)))),
+    }
+}
+
+fn check_features(c: &Settings, problems: &mut Vec<Problem>) {
+    if c.event_loops > EVENT_LOOPS_MAX {
+        let problem =
+            flags(format!("--event-loops must be at most {EVENT_LOOPS_MAX}; 0 selects the default"));
+        problems.push(problem.also_embedded(format!("event_loops must be at most {EVENT_LOOPS_MAX}")));
+    }
+    if c.tracing.enabled && !(0..=1_000_000).contains(&c.tracing.sampling_rate) {
+        let reason = if c.tracing.sampling_rate < 0 { "positive" } else { "less than 1000000" };
+        problems.push(flags(format!(
+            "distributed tracing configurition is not valid: (tracing sampling rate must be {reason})"
+        )));
+    }
+    if c.features.lease_checkpoint_persist && !c.features.lease_checkpoint {
+        problems.push(flags(
+            "enabling feature gate LeaseCheckpointPersist requires enabling feature gate LeaseCheckpoint",
+        ));
+    }
+    if c.compact_hash_check_time.is_zero() {
+        let problem = flags("--compact-hash-check-time must be >0 (set to 0s)");
+        problems.push(problem.also_embedded("compact_hash_check_time must be positive"));
+    }
+}
+
+fn check_tls(c: &Settings, problems: &mut Vec<Problem>) {
+    problems.extend(c.auto_tls_conflicts().map(|text| flags(&text).also_embedded(text)));
+    let known = |v: &str| matches!(v, "" | "TLS1.2" | "TLS1.3");
+    let bad = [&c.tls_min_version, &c.tls_max_version].into_iter().find(|v| !known(v));
+    if let Some(version) = bad {
+        let version = quote(version);
+        problems.push(flags(format!("unexpected TLS version {version} (must be one of: TLS1.2, TLS1.3)")));
+    } else if c.tls_min_version == "TLS1.3" && c.tls_max_version == "TLS1.2" {
+        problems.push(flags(format!(
+            "min version ({}) is greater than max version ({})",
+            c.tls_min_version, c.tls_max_version
+        )));
+    } else if c.tls_min_version == "TLS1.3" && !c.cipher_suites.is_empty() {
+        problems.push(flags("cipher suites cannot be configured when only TLS1.3 is enabled"));
+    }
+    for suite in c.cipher_suites.iter().filter(|s| !CIPHER_SUITES.contains(&s.as_str())) {
+        problems.push(late(format!("unexpected TLS cipher suite {}", quote(suite))));
+    }
+}
+
+/// Checks for errors that etcd detects only when it starts.
+fn check_start(c: &Settings, problems: &mut Vec<Problem>) {
+    if let Err(reason) = c.auto_compaction() {
+        let problem = late(format!("error parsing CompactionRetention: {reason}"));
+        problems.push(problem.also_embedded(format!("auto_compaction_retention: {reason}")));
+    }
+    let mut fail = |text| problems.push(late(text));
+    if auth_token::parse(&c.auth_token).is_err() {
+        fail(auth_token::INVALID_OPTIONS.into());
+    }
+    if c.max_learners < 0 {
+        fail("membership: too many learner members in cluster".into());
+    }
+    if let Some(url) = c.listen_client_http_urls.iter().find(|url| c.listen_client_urls.contains(url)) {
+        fail(format!(
+            "cannot bind both --listen-client-urls and --listen-client-http-urls on the same url {url}"
+        ));
+    }
+    let no_client_tls = c.client_tls.is_empty() && !c.client_auto_tls;
+    let clients = c.listen_client_urls.iter().chain(&c.listen_client_http_urls);
+    if let Some(url) = clients.clone().find(|u| u.scheme.is_secure()).filter(|_| no_client_tls) {
+        let scheme = if url.is_socket_file() { "unixs" } else { "HTTPS" };
+        fail(format!(
+            "TLS key/cert (--cert-file, --key-file) must be provided for client url {url} with {scheme} scheme"
+        ));
+    }
+    if no_client_tls && c.listen_metrics_urls.iter().any(|u| u.scheme.is_secure()) {
+        fail("client TLS key/cert (--cert-file, --key-file) must be provided for metrics secure url".into());
+    }
+}
+
+/// Go's names of the cipher suites that etcd accepts.
+const CIPHER_SUITES: [&str; 27] = [
+    "TLS_RSA_WITH_RC4_128_SHA",
+    "TLS_RSA_WITH_3DES_EDE_CBC_SHA",
+    "TLS_RSA_WITH_AES_128_CBC_SHA",
+    "TLS_RSA_WITH_AES_256_CBC_SHA",
+    "TLS_RSA_WITH_AES_128_CBC_SHA256",
+    "TLS_RSA_WITH_AES_128_GCM_SHA256",
+    "TLS_RSA_WITH_AES_256_GCM_SHA384",
+    "TLS_ECDHE_ECDSA_WITH_RC4_128_SHA",
+    "TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA",
+    "TLS_ECDHE_ECDSA_WITH_AES_256_CBC_SHA",
+    "TLS_ECDHE_RSA_WITH_RC4_128_SHA",
+    "TLS_ECDHE_RSA_WITH_3DES_EDE_CBC_SHA",
+    "TLS_ECDHE_RSA_WITH_AES_128_CBC_SHA",
+    "TLS_ECDHE_RSA_WITH_AES_256_CBC_SHA",
+    "TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA256",
+    "TLS_ECDHE_RSA_WITH_AES_128_CBC_SHA256",
+    "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256",
+    "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256",
+    "TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384",
+    "TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384",
+    "TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256",
+    "TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256",
+    "TLS_AES_128_GCM_SHA256",
+    "TLS_AES_256_GCM_SHA384",
+    "TLS_CHACHA20_POLY1305_SHA256",
+    // Older names, which hardening guides still use.
+    "TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305",
+    "TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305",
+];

@@ -1,0 +1,19 @@
+//! The configuration of a member. The program `etcd` fills it from flags, variables or a file.
+
+pub mod auth_token;
+mod backup;
+pub mod check;
+mod effective;
+mod exported;
+pub mod features;
+mod settings;
+mod version;
+
+pub use backup::Backup;
+pub use effective::{BCRYPT_COST, BCRYPT_COSTS, EVENT_LOOPS_MAX};
+pub use exported::{
+    Audit, AuditMode, AutoCompaction, ClusterState, Config, Discovery, EmulatedVersion, Metrics, Tracing,
+};
+pub use features::FeatureGates;
+pub use settings::Settings;
+pub use version::{BALSA_VERSION, ETCD_VERSION, GIT_SHA, GO_VERSION, go_arch};

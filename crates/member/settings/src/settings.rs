@@ -1,0 +1,48 @@
+//! The settings with which a member runs.
+
+use std::ops::{Deref, DerefMut};
+
+use super::Config;
+
+/// The exported [`Config`], which cannot get new fields, and all other settings.
+///
+/// A new setting is a field of this struct. Code reads both kinds in the same way, as in `engine.config().name`.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Settings {
+    /// The settings that other programs can name as fields.
+    pub exported: Config,
+}
+
+impl From<Config> for Settings {
+    /// Gives all other settings their defaults.
+    fn from(exported: Config) -> Settings {
+        Settings { exported }
+    }
+}
+
+impl Settings {
+    /// Returns the exported settings, or `None` if another setting differs from its default and would be lost.
+    pub fn into_exported(self) -> Option<Config> {
+        (self == Settings::from(self.exported.clone())).then_some(self.exported)
+    }
+}
+
+impl Default for Settings {
+    fn default() -> Settings {
+        Config::default().into()
+    }
+}
+
+impl Deref for Settings {
+    type Target = Config;
+
+    fn deref(&self) -> &Config {
+        &self.exported
+    }
+}
+
+impl DerefMut for Settings {
+    fn deref_mut(&mut self) -> &mut Config {
+        &mut self.exported
+    }
+}

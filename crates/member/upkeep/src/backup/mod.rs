@@ -1,0 +1,219 @@
+//! The continuous backup: a thread that runs the [`Shipper`], and a task for all that must not wait for the store.
+
+mod health;
+mod metrics;
+mod note;
+mod observer;
+mod peer;
+mod source;
+mod state;
+
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::{Arc, Weak};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use backup::{ApplyOptions, Archive, Error, Policy, Problem, Shipper};
+use engine::Engine;
+use engine::feature::{Feature, Route, health_field};
+use engine::metrics::Row;
+use grpc::page::typed_response;
+use logging as log;
+use objects::{Environment, Remote, read_keys};
+use parking_lot::Mutex;
+use prost::Message;
+
+use crate::integrity::Integrity;
+use crate::sender;
+use note::Note;
+use source::MemberSource;
+use state::BackupState;
+
+const OBJECT_BYTES: usize = 4 << 20;
+const SAMPLE_BYTES: usize = 1 << 20;
+/// Growth of the WAL, half a segment, at which a round begins before its time.
+const ROUND_BYTES: f64 = 32e6;
+/// Time between two looks at that growth.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Time that a stopping member has to ship its last entries.
+const STOP_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The backup of a member. Its metrics and its route also exist while it is disabled.
+pub struct Backup {
+    engine: Arc<Engine>,
+    integrity: Arc<Integrity>,
+    state: BackupState,
+    metrics: metrics::Metrics,
+    /// The store, until the thread takes it.
+    remote: Mutex<Option<Remote>>,
+    thread: Mutex<Option<Thread>>,
+}
+
+/// The channels carry no messages. Each signals by being closed.
+struct Thread {
+    stop: mpsc::Sender<()>,
+    ended: mpsc::Receiver<()>,
+    handle: JoinHandle<()>,
+    /// The thread must drop the store, because that waits for the store's threads.
+    remote: Weak<Remote>,
+}
+
+/// Checks the settings, the key file and the credentials. Does not contact the store.
+pub fn open(config: &settings::Backup) -> Result<Option<Remote>, Error> {
+    if let Some(problem) = config.problem() {
+        return Err(Error::Failed(problem.into()));
+    }
+    if config.url.is_empty() {
+        return Ok(None);
+    }
+    read_keys(&config.key_file)?;
+    let remote = Remote::open(&config.url, Environment::of_process(config.cloud_metadata))?;
+    Ok(Some(remote))
+}
+
+impl Backup {
+    pub fn new(engine: Arc<Engine>, integrity: Arc<Integrity>, remote: Option<Remote>) -> Backup {
+        let (state, metrics, thread) = Default::default();
+        Backup { engine, integrity, state, metrics, remote: Mutex::new(remote), thread }
+    }
+}
+
+impl Feature for Backup {
+    /// Starts the thread and the task.
+    fn ready(self: Arc<Self>) {
+        let Some(store) = self.remote.lock().take().map(Arc::new) else { return };
+        let (backup, failure, remote) = (self.clone(), self.engine.failure(), Arc::downgrade(&store));
+        failure.spawn_task(observer::run(self.clone()));
+        let ((stop, stopping), (running, ended)) = (mpsc::channel(), mpsc::channel());
+        let spawned = engine::thread::spawn("backup", failure, move || {
+            if let Err(error) = ship(&backup, &store, &stopping) {
+                log::warning!("failed to back up the last entries", "error" = error.to_string());
+            }
+            *backup.state.copy.lock() = None;
+            drop(running);
+        });
+        match spawned {
+            Ok(handle) => *self.thread.lock() = Some(Thread { stop, ended, handle, remote }),
+            Err(error) => failure.set("failed to start the backup thread", &error),
+        }
+    }
+
+    /// Ships the last entries if the store responds in time, and ends all threads.
+    fn stop(&self) {
+        let Some(Thread { stop, ended, handle, remote }) = self.thread.lock().take() else { return };
+        drop(stop);
+        if ended.recv_timeout(STOP_TIMEOUT) == Err(RecvTimeoutError::Timeout) {
+            remote.upgrade().inspect(|remote| remote.cancel());
+        }
+        // A panic has already ended the member.
+        let _ = handle.join();
+    }
+
+    fn route<'a>(&'a self, request: &'a http::request::Parts) -> Route<'a> {
+        let respond = async move {
+            sender::refusal(&self.engine, request).unwrap_or_else(|| {
+                let position = self.state.position.lock().as_ref().map(Message::encode_to_vec);
+                typed_response(http::StatusCode::OK, "application/protobuf", position.unwrap_or_default())
+            })
+        };
+        (request.uri.path() == peer::PATH).then(|| Box::pin(respond) as _)
+    }
+
+    fn metrics(&self) -> Vec<Row<'_>> {
+        self.metrics.all()
+    }
+
+    fn health(&self) -> Option<String> {
+        (!self.engine.config().backup.url.is_empty()).then(|| health_field("backup", health::of(self)))
+    }
+}
+
+fn ship(backup: &Backup, remote: &Remote, stopping: &mpsc::Receiver<()>) -> Result<(), Error> {
+    let engine = &*backup.engine;
+    let config = &engine.config().backup;
+    let mut source = MemberSource {
+        engine,
+        backup,
+        remote,
+        tail: wal::Tail::new(engine.config().wal_path()),
+        comparison: 0,
+        generation: 0,
+    };
+    let policy = Policy {
+        cluster_id: engine.cluster_id(),
+        options: source.wait(engine.with_store(|store| ApplyOptions::new(store.options_mut())))?,
+        interval_ms: config.interval.as_millis() as u64,
+        base_interval_ms: config.base_interval.as_millis() as u64,
+        retention_ms: config.retention.as_millis() as u64,
+        object_bytes: OBJECT_BYTES,
+        sample_bytes: SAMPLE_BYTES,
+    };
+    let mut note = Note::load(engine.config());
+    let (mut shipper, mut saved) = (Shipper::new(policy, note.position.clone()), note.clone());
+    let wal_bytes = || engine.stats().metrics.etcd_disk_wal_write_bytes_total.get();
+    let (mut due, mut round_bytes) = (Instant::now(), ROUND_BYTES);
+    loop {
+        let pause = due.saturating_duration_since(Instant::now()).min(POLL_INTERVAL);
+        let is_stopping = stopping.recv_timeout(pause) != Err(RecvTimeoutError::Timeout);
+        if wal_bytes() >= round_bytes {
+            round_bytes = wal_bytes() + ROUND_BYTES;
+            shipper.hurry();
+        } else if Instant::now() < due && !is_stopping {
+            continue;
+        }
+        let checked = shipper.status().restorable;
+        backup.state.progress.lock().begin_step();
+        // The file is read each time, so that a rotation needs no restart.
+        let stepped = read_keys(&config.key_file).and_then(|keys| {
+            let archive = Archive { objects: remote, keys: &keys };
+            note.check_mount(engine.config(), remote, archive)?;
+            match is_stopping {
+                true => shipper.finish(archive, &mut source).map(|()| 0),
+                false => shipper.step(archive, &mut source),
+            }
+        });
+        note.position = shipper.position().cloned();
+        if note != saved && (is_stopping || checked != shipper.status().restorable) {
+            match note.save(engine.config()) {
+                Ok(()) => saved.clone_from(&note),
+                Err(error) => log::warning!(
+                    "failed to note the end of the backup; check the disk",
+                    "error" = error.to_string()
+                ),
+            }
+        }
+        publish(backup, &mut shipper, stepped.is_ok());
+        if is_stopping {
+            return stepped.map(drop);
+        }
+        due = Instant::now()
+            + stepped.map(Duration::from_millis).unwrap_or_else(|error| {
+                backup.metrics.balsa_backup_failures_total.inc();
+                log::warning!("failed to write the backup; will retry", "error" = error.to_string());
+                config.interval
+            });
+    }
+}
+
+/// Logs the result of a step, and shares it with the rest of the member.
+fn publish(backup: &Backup, shipper: &mut Shipper, has_succeeded: bool) {
+    for warning in shipper.take_warnings() {
+        backup.metrics.balsa_backup_losses_total.add(warning.is_loss().into());
+        log::warning!("the backup needs attention", "reason" = warning.to_string());
+    }
+    let mut status = shipper.status();
+    status.problem = status.problem.or((!has_succeeded).then_some(Problem::Failing));
+    let before = std::mem::replace(&mut *backup.state.status.lock(), status);
+    if status.timeline != before.timeline {
+        log::info!("using a timeline of the backup", "timeline" = status.timeline, "index" = status.index);
+    }
+    if status.base_ms.is_some() && status.base_ms != before.base_ms {
+        log::info!("the backup has a base", "timeline" = status.timeline);
+    }
+    *backup.state.position.lock() = shipper.position().filter(|_| has_succeeded).cloned();
+    let mut progress = backup.state.progress.lock();
+    (progress.needed_index, progress.busy_ms) = (shipper.needed_index(), None);
+    progress.stuck_ms.take_if(|_| has_succeeded || status.index != before.index);
+    progress.baseless_ms =
+        status.base_ms.is_none().then(|| progress.baseless_ms.unwrap_or_else(BackupState::steady_ms));
+}

@@ -1,0 +1,74 @@
+//! What a member knows about its continuous backup.
+
+use std::sync::LazyLock;
+use std::time::{Instant, SystemTime, UNIX_EPOCH};
+
+use backup::{Mark, Marks, Position};
+use engine::Engine;
+use engine::copy::{PinnedCopy, StallTimer};
+use engine::status::Status;
+use parking_lot::Mutex;
+
+/// The state that the backup thread shares with its task and the health page.
+#[derive(Default)]
+pub struct BackupState {
+    pub marks: Mutex<Marks>,
+    pub status: Mutex<backup::Status>,
+    pub position: Mutex<Option<Position>>,
+    pub progress: Mutex<Progress>,
+    /// The copy of the database that is being uploaded.
+    pub copy: Mutex<Option<(PinnedCopy, StallTimer)>>,
+}
+
+/// How the backup thread gets on. Times are those of [`BackupState::steady_ms`].
+#[derive(Clone, Copy, Default)]
+pub struct Progress {
+    /// See [`backup::Shipper::needed_index`].
+    pub needed_index: u64,
+    /// The start of the running step.
+    pub busy_ms: Option<u64>,
+    /// The start of the first step after the last one that succeeded or advanced the backup.
+    pub stuck_ms: Option<u64>,
+    /// Since when no whole base is known.
+    pub baseless_ms: Option<u64>,
+}
+
+impl Progress {
+    pub fn begin_step(&mut self) {
+        self.busy_ms = Some(BackupState::steady_ms());
+        self.stuck_ms = self.stuck_ms.or(self.busy_ms);
+    }
+}
+
+impl BackupState {
+    /// Returns the time on a clock that nobody sets.
+    pub fn steady_ms() -> u64 {
+        static START: LazyLock<Instant> = LazyLock::new(Instant::now);
+        START.elapsed().as_millis() as u64
+    }
+
+    /// Returns the Unix time.
+    pub fn now_ms() -> u64 {
+        SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64)
+    }
+
+    /// Returns the age of the oldest change that cannot be restored, as far as this member knows.
+    pub fn lag_seconds(&self) -> f64 {
+        let changed_ms = self.marks.lock().changed_ms(0);
+        let oldest_ms = changed_ms.into_iter().chain(self.progress.lock().baseless_ms).min();
+        oldest_ms.map_or(0, |oldest_ms| BackupState::steady_ms().saturating_sub(oldest_ms)) as f64 / 1000.0
+    }
+}
+
+/// Returns the applied state with the current time.
+pub async fn mark(engine: &Engine) -> Result<Mark, Status> {
+    engine
+        .with_store(|store| Mark {
+            index: store.consistent_index(),
+            term: store.consistent_term(),
+            revision: store.revision(),
+            // Rounded up, so that a restore to a time never includes a later change.
+            time_ms: BackupState::now_ms() + 1,
+        })
+        .await
+}

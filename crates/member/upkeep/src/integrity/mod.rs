@@ -1,0 +1,227 @@
+//! Finds and repairs damaged data (docs/repair.md).
+//!
+//! [`task`] compares the members, with the requests of [`survey`], which [`routes`] serves from the states that are
+//! pinned here. [`repair`] fetches a copy while the member is stopped. [`corruption`] has the optional checks of etcd.
+
+mod compaction;
+mod corruption;
+mod metrics;
+pub mod repair;
+mod routes;
+mod survey;
+mod task;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use engine::Engine;
+use engine::copy::PinnedCopy;
+use engine::feature::{Feature, Route, health_field};
+use engine::metrics::Row;
+use engine::thread::background::WorkLimit;
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+use raft::Index;
+use replica::{PinRequest, Pinned};
+use store::Digest;
+use tokio::sync::{Notify, Semaphore, oneshot, watch};
+use tokio::time::Instant;
+
+use crate::sender::serve_member;
+use survey::{APPLY_WAIT, ENTRY_WAIT, PinResponse, Status, digest_timeout};
+
+/// The state of comparisons and repairs.
+pub struct Integrity {
+    engine: Arc<Engine>,
+    metrics: metrics::Metrics,
+    /// Time after the start for which the member does not stop for a repair.
+    repair_hold_ms: u64,
+    digests: WorkLimit,
+    /// Index of the last comparison that had a result, and whether the member was intact.
+    compared: Mutex<Option<(Index, bool)>>,
+    /// Number of requests for a comparison.
+    requested: watch::Sender<u64>,
+    /// Number of those requests after which a comparison has begun and ended.
+    pub served: watch::Sender<u64>,
+    /// Whether this member is about to stop for a repair.
+    claims_turn: AtomicBool,
+    /// Notified when the member must stop for a repair.
+    needs_repair: Arc<Notify>,
+    /// Permits one copy of the database at a time.
+    copies: Arc<Semaphore>,
+    /// The state that each member has asked for last.
+    pins: Mutex<HashMap<u64, Pin>>,
+}
+
+#[derive(Clone)]
+struct Pin {
+    index: Index,
+    expires: Instant,
+    pinned: Arc<Pinned>,
+    copy: Option<PinnedCopy>,
+}
+
+impl Integrity {
+    pub fn new(engine: Arc<Engine>, repairer: &mut repair::Repairer) -> Integrity {
+        let (repair_hold_ms, needs_repair) = repairer.started();
+        let integrity = Integrity {
+            engine,
+            metrics: metrics::Metrics::default(),
+            repair_hold_ms,
+            digests: WorkLimit::new(1),
+            compared: Mutex::default(),
+            requested: watch::Sender::new(0),
+            served: watch::Sender::new(0),
+            claims_turn: AtomicBool::new(false),
+            needs_repair,
+            copies: Arc::new(Semaphore::new(1)),
+            pins: Mutex::default(),
+        };
+        integrity.update_metrics();
+        integrity
+    }
+
+    /// Asks for a comparison. Returns the value that [`Integrity::served`] reaches afterwards.
+    pub fn request_comparison(&self) -> u64 {
+        self.requested.send_modify(|count| *count += 1);
+        *self.requested.borrow()
+    }
+
+    /// Returns the state that is pinned at `index` for `member`, and releases it unless `keep` returns true.
+    fn take(&self, member: u64, index: Index, keep: fn(&Pin) -> bool) -> Option<Pin> {
+        let mut pins = self.pins.lock();
+        let pinned = pins.get(&member).filter(|pin| pin.index == index)?.clone();
+        if !keep(&pinned) {
+            pins.remove(&member);
+        }
+        Some(pinned)
+    }
+
+    /// Releases the state that is pinned for `member`.
+    fn release(&self, member: u64) {
+        self.pins.lock().remove(&member);
+    }
+
+    /// Releases the states that were not used in time, so that their pages can be reused.
+    fn release_expired(&self) {
+        self.pins.lock().retain(|_, pin| pin.expires > Instant::now());
+    }
+
+    fn update_metrics(&self) {
+        let standing = self.engine.database().standing();
+        self.metrics.balsa_data_damaged.set_bool(standing.is_damaged);
+        self.metrics.balsa_data_disputed.set_bool(standing.is_disputed());
+    }
+
+    /// Pins the state at `index` for a comparison that `member` runs.
+    async fn pin_for(&self, member: u64, index: Index, with_copy: bool) -> PinResponse {
+        self.release(member);
+        if with_copy && self.engine.database().standing().opponents.contains_key(&member) {
+            let database = self.engine.database().clone();
+            // The comparison reports an error, and publishes the new standing.
+            let _ = self.engine.background().run(move || database.record_concession(member)).await;
+            self.request_comparison();
+        }
+        let (sender, receiver) = oneshot::channel();
+        let deliver = Box::new(move |pinned| drop(sender.send(pinned)));
+        // If the member stops, the request is dropped, which ends the wait.
+        self.engine.pin_at(PinRequest { member, index, with_copy, deliver });
+        let timeout = async {
+            tokio::time::sleep(ENTRY_WAIT).await;
+            if self.engine.leadership().commit_index() >= index.0 {
+                tokio::time::sleep(APPLY_WAIT).await;
+            }
+        };
+        let pinned: Option<Pinned> = tokio::select! {
+            pinned = receiver => pinned.ok(),
+            () = timeout => None,
+            () = self.engine.wait_stopping() => None,
+        };
+        let is_pinned = pinned.is_some();
+        if let Some(mut pinned) = pinned {
+            let copy =
+                pinned.copy.take().map(|source| PinnedCopy::new(source, self.engine.database().clone()));
+            let mut expires = Instant::now() + 2 * APPLY_WAIT;
+            if with_copy {
+                expires += digest_timeout(self.engine.store().size_bytes());
+            }
+            self.pins.lock().insert(member, Pin { index, expires, pinned: Arc::new(pinned), copy });
+        }
+        PinResponse { is_pinned, applied: self.engine.store().applied_index() }
+    }
+
+    /// Hashes the state of [`Integrity::pin_for`]. Returns `None` if it is unavailable, and an error if it is damaged.
+    async fn digest_for(&self, member: u64, index: Index) -> Option<Result<Digest, String>> {
+        let pinned = self.take(member, index, |pin| pin.copy.is_some())?.pinned;
+        let engine = self.engine.clone();
+        let hashed = self.engine.background().run_for(None, &self.digests, move |caller| {
+            pinned.state.digest(&|| caller.is_canceled() || engine.is_stopping())
+        });
+        let digest = hashed.await?;
+        if digest.is_err() && member != self.engine.id() && !self.engine.database().standing().is_damaged {
+            self.request_comparison();
+        }
+        digest.map_err(|error| error.to_string()).transpose()
+    }
+
+    fn status(&self) -> Status {
+        let hashes = self.engine.store().kv().compaction_hashes().into_iter();
+        Status {
+            id: self.engine.id(),
+            standing: Some(self.engine.database().standing()),
+            claims_turn: self.claims_turn.load(Ordering::SeqCst),
+            applied: self.engine.store().applied_index(),
+            size_bytes: self.engine.store().size_bytes(),
+            members: self.engine.store().members().list.values().cloned().collect(),
+            removed: self.engine.store().members().removed.iter().copied().collect(),
+            compactions: hashes.map(|kv| (kv.hash_revision, (kv.compact_revision, kv.hash))).collect(),
+        }
+    }
+}
+
+#[derive(serde::Serialize)]
+struct Health {
+    state: &'static str,
+    compared_index: Option<u64>,
+}
+
+impl Feature for Integrity {
+    fn check(&self) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(async {
+            if !self.engine.config().features.initial_corrupt_check {
+                return Ok(());
+            }
+            let checked = corruption::initial_check(&self.engine).await;
+            checked.inspect_err(|reason| logging::error!("checkInitialHashKV failed", "error" = reason))
+        })
+    }
+
+    fn run(self: Arc<Self>) -> BoxFuture<'static, ()> {
+        self.engine.failure().spawn_task(corruption::run(self.engine.clone()));
+        Box::pin(async move { task::run(&self).await })
+    }
+
+    /// Like a stream of Raft messages, which also carries the data, a request must come from a current member.
+    fn route<'a>(&'a self, request: &'a http::request::Parts) -> Route<'a> {
+        let (path, query) = (request.uri.path().strip_prefix(survey::PREFIX)?, request.uri.query());
+        Some(Box::pin(serve_member(&self.engine, request, move |from| {
+            routes::serve(self, from, path, query)
+        })))
+    }
+
+    fn metrics(&self) -> Vec<Row<'_>> {
+        self.metrics.all()
+    }
+
+    fn health(&self) -> Option<String> {
+        let (index, is_intact) = (*self.compared.lock()).unzip();
+        let state = match self.engine.database().standing() {
+            standing if standing.is_damaged => "damaged",
+            standing if standing.is_disputed() => "disputed",
+            _ if is_intact == Some(true) => "intact",
+            _ => "unknown",
+        };
+        Some(health_field("data", Health { state, compared_index: index.map(|index| index.0) }))
+    }
+}

@@ -1,0 +1,187 @@
+//! Fetches the database of a quorum while this member is stopped. [`Recovery`] decides, and [`Repair`] changes the
+//! files.
+//!
+//! The listeners are closed, so clients and Raft see a member that is down. Disk access blocks the thread of the
+//! member, which has no other work.
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use disk::{Disk, OsDisk};
+use engine::bootstrap::{self, Env, StartError};
+use engine::copy::STALL_TIMEOUT;
+use engine::end::Fatal;
+use engine::peer::client::{self, Dialer};
+use engine::peer::identity::Identity;
+use engine::{listeners, resources};
+use logging as log;
+use raft::{Index, MemberId};
+use rand::seq::IndexedRandom as _;
+use replica::{
+    Cause, CheckedCopy, Classify, DataDir, DataDirError, Obstacle, Recovery, RecoveryStep, Repair,
+};
+use settings::Config;
+use tokio::sync::Notify;
+
+use super::survey::Survey;
+
+/// Runs the repairs of a member between its stops and starts.
+pub struct Repairer {
+    recovery: Recovery,
+    needed: Arc<Notify>,
+    step: RecoveryStep,
+    /// What is wrong with the database.
+    damage: String,
+    created: Instant,
+}
+
+impl Repairer {
+    /// Begins with a repair if an earlier process has found damage.
+    pub fn new(config: &Config) -> Repairer {
+        let (recovery, step) = (Recovery::default(), RecoveryStep::Start);
+        let mut repairer = Repairer {
+            recovery,
+            needed: Arc::default(),
+            step,
+            damage: String::new(),
+            created: Instant::now(),
+        };
+        let database = bootstrap::database(&(Arc::new(OsDisk) as _), config);
+        if may_repair(config) && database.needs_copy() {
+            repairer.found_damage();
+        }
+        repairer
+    }
+
+    /// Notes a start. Returns the time in ms without a stop for a repair, and the signal that asks for such a stop.
+    pub(super) fn started(&mut self) -> (u64, Arc<Notify>) {
+        self.needed = Arc::default();
+        (self.recovery.started(), self.needed.clone())
+    }
+
+    /// Waits until the running member must stop for a repair.
+    pub async fn wait_needed(&self) {
+        self.needed.notified().await;
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.created.elapsed().as_millis() as u64
+    }
+
+    /// Plans the repair of a database on which the member can still run.
+    pub fn found_damage(&mut self) {
+        self.step = self.recovery.found_damage(self.now_ms());
+        self.damage = "a comparison has found the database damaged".into();
+    }
+
+    /// Returns whether a repair follows this error of the running member.
+    pub fn member_failed(&mut self, fatal: &Fatal) -> bool {
+        (self.step, self.damage) =
+            (self.recovery.member_failed(self.now_ms(), fatal.cause()), fatal.to_string());
+        self.step != RecoveryStep::End
+    }
+
+    /// Returns whether a repair follows this error of a start.
+    pub fn start_failed(&mut self, config: &Config, error: &StartError) -> bool {
+        let cause;
+        (cause, self.damage) = match error.downcast_ref() {
+            Some(bootstrap::Error::DataDir(error @ DataDirError::DamagedDatabase(without_advice))) => {
+                (error.classify(), without_advice.clone())
+            }
+            Some(bootstrap::Error::DataDir(error)) => (error.classify(), error.to_string()),
+            _ => (Cause::Other, String::new()),
+        };
+        self.step = self.recovery.start_failed(self.now_ms(), cause);
+        may_repair(config) && self.step != RecoveryStep::End
+    }
+
+    /// Runs the planned repair, if any. Returns when the member should start, on a copy or on its old file.
+    pub async fn run(&mut self, config: &Config) -> Result<(), StartError> {
+        if self.step != RecoveryStep::Start {
+            log::warning!("repairing the database with a copy from a quorum", "reason" = &self.damage);
+        }
+        while let RecoveryStep::Repair(at_ms) = self.step {
+            tokio::time::sleep(Duration::from_millis(at_ms.saturating_sub(self.now_ms()))).await;
+            let (obstacle, error) = replace_database(config.clone()).await.err().unzip();
+            self.step = self.recovery.attempted(self.now_ms(), obstacle.map_or(Ok(()), Err));
+            let Some(error) = error.map(|error| error.to_string()) else { break };
+            match self.step {
+                RecoveryStep::Repair(_) => {
+                    log::warning!("failed to fetch a copy of the database; retrying", "error" = error)
+                }
+                RecoveryStep::Start => {
+                    log::error!("cannot repair the database yet; the member goes on", "error" = error)
+                }
+                RecoveryStep::End => {
+                    return Err(format!("cannot repair the database: {error} ({})", self.damage).into());
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn may_repair(config: &Config) -> bool {
+    config.auto_repair && !config.force_new_cluster
+}
+
+fn local(error: impl Into<StartError>) -> (Obstacle, StartError) {
+    (Obstacle::Local, error.into())
+}
+
+async fn replace_database(mut config: Config) -> Result<(), (Obstacle, StartError)> {
+    let begun = Instant::now();
+    resources::resolve(&mut config);
+    listeners::generate_certificates(&mut config).map_err(local)?;
+    let (disk, dialer) = (Arc::new(OsDisk) as Arc<dyn Disk>, Dialer::new(&config).map_err(local)?);
+    let dir = DataDir::new(bootstrap::database(&disk, &config), config.wal_path(), wal::Options::default());
+    let repair = dir
+        .begin_repair(bootstrap::unix_seconds())
+        .map_err(|error| (error.classify().into(), error.into()))?;
+    let identity = Identity {
+        id: MemberId(repair.ids.member),
+        cluster_id: repair.ids.cluster,
+        version: bootstrap::announced_version(&config),
+        urls: config.advertise_peer_urls.iter().map(ToString::to_string).collect(),
+        origin: wal::origin::read(&*disk, &config.wal_path()),
+        origin_logged: Arc::default(),
+    };
+    let initial = bootstrap::initial_members(&config).unwrap_or_default();
+    let initial = initial.into_iter().filter(|member| member.name != config.name);
+    let members: Vec<_> = repair.members().list.into_values().chain(initial).collect();
+    if members.iter().all(|member| member.id == repair.ids.member) {
+        return Err((Obstacle::Hopeless, "there is no other member; restore a snapshot".into()));
+    }
+    let survey = Survey::new(&dialer, &identity, &members).await;
+    let fetched = fetch(&config, &repair, &survey).await;
+    if fetched.is_err() {
+        survey.release().await;
+    }
+    let kept = repair.install(fetched.map_err(|error| (Obstacle::NoCopy, error))?).map_err(local)?;
+    log::warning!(
+        "repaired the database; check the disk, and restart clients that cache data of this member",
+        "damaged-file" = log::Value::text(kept.display()),
+        "took" = begun.elapsed()
+    );
+    Ok(())
+}
+
+async fn fetch(config: &Config, repair: &Repair<'_>, survey: &Survey<'_>) -> Result<CheckedCopy, StartError> {
+    const NO_QUORUM: &str = "no quorum of Balsa members responds with the same data";
+    let comparison = survey.compare(None).await;
+    survey.alert(&comparison).await;
+    let agreed = comparison.agreement().ok_or(NO_QUORUM)?;
+    let index = Index(agreed.digest.index);
+    if !repair.accepts(index) {
+        return Err("the other members have not applied all committed entries yet".into());
+    }
+    // The file of one member may have damage that only the check of its copy finds.
+    let source = *agreed.sources.choose(&mut rand::rng()).ok_or(NO_QUORUM)?;
+    log::info!("fetching a copy of the database", "remote-peer-id" = golang::hex(source), "index" = index.0);
+    let (mut file, mut body) =
+        (repair.receive(index, survey.size_bytes())?, survey.copy(source, index).await?);
+    survey.release().await;
+    while let Some(chunk) = tokio::time::timeout(STALL_TIMEOUT, client::next_chunk(&mut body)).await? {
+        file.write(&chunk?)?;
+    }
+    Ok(repair.check(&Env::new(config, false), file, &agreed.digest)?)
+}

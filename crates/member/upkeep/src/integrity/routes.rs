@@ -1,0 +1,60 @@
+//! Server of the requests with which members of Balsa compare and copy their data. The client is `survey`.
+
+use bytes::Bytes;
+use grpc::page::{not_found, text_response, typed_response};
+use grpc::response_body::Body;
+use http::{Response, StatusCode};
+use raft::Index;
+
+use super::Integrity;
+use super::survey::WEIGHS_STANDING;
+
+/// Serves a request of the member `from`. `path` follows the common prefix.
+pub async fn serve(integrity: &Integrity, from: u64, path: &str, query: Option<&str>) -> Response<Body> {
+    let (action, index) = path.split_once('/').unwrap_or((path, ""));
+    let standing = integrity.engine.database().standing();
+    let weighs_standing = query == Some(WEIGHS_STANDING);
+    let response = match (action, index.parse().map(Index)) {
+        ("status", _) => json(&integrity.status()),
+        ("pin", Ok(index)) => json(&integrity.pin_for(from, index, false).await),
+        ("pin-copy", Ok(index)) => json(&integrity.pin_for(from, index, true).await),
+        ("compare", _) => json(&integrity.request_comparison()),
+        ("digest", _) if !weighs_standing && (standing.is_suspect() || standing.is_copy) => None,
+        ("copy", _) if standing.is_suspect() => None,
+        ("digest", Ok(index)) => {
+            integrity.digest_for(from, index).await.and_then(|digest| json(&digest.ok()?))
+        }
+        ("release", _) => {
+            integrity.release(from);
+            json(&())
+        }
+        ("copy", Ok(index)) => copy(integrity, from, index),
+        _ => return not_found(),
+    };
+    response
+        .unwrap_or_else(|| text_response(StatusCode::CONFLICT, "the state at this index is not available\n"))
+}
+
+fn json(value: &impl serde::Serialize) -> Option<Response<Body>> {
+    Some(typed_response(StatusCode::OK, "application/json", serde_json::to_vec(value).ok()?))
+}
+
+fn copy(integrity: &Integrity, to: u64, index: Index) -> Option<Response<Body>> {
+    let permit = integrity.copies.clone().try_acquire_owned().ok()?;
+    let copy = integrity.take(to, index, |_| false)?.copy?;
+    let bytes = copy.source().len();
+    logging::warning!(
+        "sending a copy of the database for a repair",
+        "remote-peer-id" = golang::hex(to),
+        "index" = index.0,
+        "bytes" = bytes
+    );
+    let (body, sending) = copy.send(Bytes::new(), drop);
+    tokio::spawn(async move {
+        if let Err(error) = sending.await {
+            logging::warning!("failed to send a copy of the database", "error" = error.to_string());
+        }
+        drop(permit);
+    });
+    Some(Response::new(Body::Boxed(Box::pin(body))))
+}

@@ -1,0 +1,184 @@
+//! Compares the data of this member with that of the others: after its start, after compactions, and every hour. Unlike
+//! the checks in `corruption`, this is always on and writes nothing to the Raft log (docs/repair.md).
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use engine::bootstrap::unix_seconds;
+use logging as log;
+use replica::{Comparison, Duty, Schedule, Verdict};
+use tokio::time::{Instant, sleep};
+
+use super::Integrity;
+use super::compaction::Tally;
+use super::survey::Survey;
+
+/// Interval at which finished compactions and expired pins are noticed.
+const POLL: Duration = Duration::from_secs(1);
+/// Number of polls for which the others may still be compacting.
+const COMPACTION_POLLS: usize = 30;
+
+/// Runs comparisons until the member stops, or must stop for a repair.
+pub async fn run(integrity: &Integrity) {
+    let engine = &integrity.engine;
+    let last_repair_s = engine.database().last_repair_s().unwrap_or(0);
+    integrity.metrics.balsa_data_last_repair_timestamp_seconds.set(last_repair_s as f64);
+    if engine.database().standing().is_damaged {
+        log::error!(
+            "the data of this member is marked as damaged, so it gives no snapshot; repair or replace the member, or \
+             restore a backup. If the cause is gone, delete the marker",
+            "marker" = log::Value::text(engine.config().snap_path().join("db.needs-repair").display())
+        );
+    }
+    let release_pins = async {
+        loop {
+            sleep(POLL).await;
+            integrity.release_expired();
+        }
+    };
+    let schedule =
+        Schedule::new(engine.id(), engine.config().auto_repair.then_some(integrity.repair_hold_ms));
+    tokio::select! {
+        () = follow_until_repair(integrity, schedule) => integrity.needs_repair.notify_one(),
+        () = check_compactions(integrity) => {}
+        () = release_pins => {}
+        () = engine.wait_stopping() => {}
+    }
+}
+
+async fn follow_until_repair(integrity: &Integrity, mut schedule: Schedule) {
+    let engine = &integrity.engine;
+    let started = Instant::now();
+    let now_ms = || started.elapsed().as_millis() as u64;
+    let (mut requests, mut logged) = (integrity.requested.subscribe(), String::new());
+    loop {
+        let requested = *requests.borrow_and_update();
+        if requested > *integrity.served.borrow() {
+            schedule.request();
+        }
+        match schedule.next(now_ms(), &engine.database().standing()) {
+            Some(Duty::Compare) => {
+                let comparison = compare(integrity).await;
+                schedule.compared(now_ms(), &comparison, engine.store().size_in_use_bytes());
+                integrity.served.send_replace(requested);
+            }
+            Some(Duty::Survey) => {
+                let database = engine.database().clone();
+                // The next comparison reports an error.
+                let _ = engine.background().run(move || database.load_standing()).await;
+                schedule.surveyed(&survey(integrity).await.roll(Some(&integrity.status())));
+            }
+            Some(Duty::Repair) => match prepare_repair(integrity).await {
+                Ok(()) => return,
+                Err(error) if error == logged => {}
+                Err(error) => {
+                    log::error!("cannot repair the database yet; the member goes on", "error" = &error);
+                    logged = error;
+                }
+            },
+            None => {
+                let pause = Duration::from_millis(schedule.next_comparison_ms().saturating_sub(now_ms()));
+                let _ = tokio::time::timeout(pause.min(POLL), requests.changed()).await;
+            }
+        }
+    }
+}
+
+async fn compare(integrity: &Integrity) -> Comparison {
+    let engine = &integrity.engine;
+    let (survey, database) = (survey(integrity).await, engine.database().clone());
+    let before = database.standing();
+    let comparison = survey.compare(Some(integrity)).await;
+    let after = comparison.standing_after(engine.id());
+    if let Some(Err(error)) = engine.background().run(move || database.record_standing(&before, after)).await
+    {
+        log::warning!(
+            "failed to save the result of a comparison; check the disk",
+            "error" = error.to_string()
+        );
+    }
+    engine.publish_standing();
+    integrity.update_metrics();
+    if comparison.has_digest(engine.id()) {
+        report(integrity, &comparison);
+    }
+    survey.alert(&comparison).await;
+    comparison
+}
+
+/// Checks that a repair can succeed, and that the cluster can do without this member.
+async fn prepare_repair(integrity: &Integrity) -> Result<(), String> {
+    let engine = &integrity.engine;
+    let before = survey(integrity).await;
+    if !before.roll(Some(&integrity.status())).can_spare(engine.id()) {
+        let advice = "start all members. With two voters, remove this one and add a new one";
+        return Err(format!("the others are no quorum without this member; {advice}"));
+    }
+    let (database, size_bytes) = (engine.database().clone(), before.size_bytes());
+    let checked = engine.background().run(move || database.check_repair(unix_seconds(), size_bytes)).await;
+    checked.ok_or("the member stops")?.map_err(|error| error.to_string())?;
+    // Each member claims the turn before it looks, so of two that do so at once, at least one sees the other.
+    integrity.claims_turn.store(true, Ordering::SeqCst);
+    let survey = survey(integrity).await;
+    let has_turn = survey.roll(Some(&integrity.status())).can_spare(engine.id())
+        && !survey.statuses().any(|status| status.claims_turn);
+    integrity.claims_turn.store(has_turn, Ordering::SeqCst);
+    has_turn.then_some(()).ok_or_else(|| "another member is down or repairs itself; start all members".into())
+}
+
+async fn survey(integrity: &Integrity) -> Survey<'_> {
+    let engine = &integrity.engine;
+    Survey::new(engine.peers().dialer(), engine.peers().identity(), &integrity.status().members).await
+}
+
+/// Requests a comparison when a compaction has a hash that no quorum confirms. A compaction hashes the records anyway,
+/// so the usual case reads nothing.
+async fn check_compactions(integrity: &Integrity) {
+    let engine = &integrity.engine;
+    let mut compacted = engine.store().compaction_done();
+    loop {
+        sleep(POLL).await;
+        let before = std::mem::replace(&mut compacted, engine.store().compaction_done());
+        if compacted != before && !is_confirmed(integrity, compacted).await {
+            integrity.request_comparison();
+        }
+    }
+}
+
+async fn is_confirmed(integrity: &Integrity, revision: i64) -> bool {
+    let engine = &integrity.engine;
+    let Some(own) = integrity.status().compactions.remove(&revision) else { return false };
+    for _ in 0..COMPACTION_POLLS {
+        let (survey, members) = (survey(integrity).await, engine.store().members());
+        let hash_of = |id| survey.statuses().find(|status| status.id == id)?.compactions.get(&revision);
+        let hashes =
+            members.voters().map(|id| (id, if id == engine.id() { Some(own) } else { hash_of(id).copied() }));
+        if Tally::new(own, hashes).is_confirmed() {
+            return true;
+        }
+        if survey.statuses().all(|status| status.compactions.range(revision..).next().is_some()) {
+            break;
+        }
+        sleep(POLL).await;
+    }
+    false
+}
+
+fn report(integrity: &Integrity, comparison: &Comparison) {
+    let engine = &integrity.engine;
+    let (index, verdict) = (comparison.index(), comparison.verdict(engine.id()));
+    match &verdict {
+        Verdict::Undecided => return,
+        Verdict::Intact => log::info!("the data of this member equals that of a quorum", "index" = index.0),
+        Verdict::Damaged(reason) => log::error!(
+            "the data of this member is damaged; --auto-repair or 'etcdctl member replace' restores it",
+            "reason" = reason,
+            "auto-repair" = engine.config().auto_repair
+        ),
+        Verdict::Split(_) => log::warning!(
+            "members have different data, and no quorum agrees; start all members and run 'etcdctl diagnostic'",
+            "index" = index.0
+        ),
+    }
+    integrity.metrics.balsa_data_last_comparison_timestamp_seconds.set(unix_seconds() as f64);
+    *integrity.compared.lock() = Some((index, verdict == Verdict::Intact));
+}

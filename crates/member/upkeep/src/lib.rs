@@ -1,0 +1,43 @@
+//! The background features of a member. Each has a folder with its state, tasks, routes and metrics, implements
+//! [`Feature`], and is listed in [`Upkeep::features`].
+
+mod backup;
+mod integrity;
+mod sender;
+mod space;
+
+use std::sync::Arc;
+
+use engine::bootstrap::StartError;
+use engine::{Engine, Feature};
+use objects::Remote;
+use settings::Settings;
+
+use self::backup::Backup;
+use integrity::Integrity;
+pub use integrity::repair::Repairer;
+use space::Space;
+
+/// What the features open before the engine starts, so that wrong settings leave no data directory behind.
+pub struct Upkeep {
+    backup_store: Option<Remote>,
+}
+
+impl Upkeep {
+    /// Checks the settings, and the files that they name.
+    pub fn open(config: &Settings) -> Result<Upkeep, StartError> {
+        Ok(Upkeep { backup_store: backup::open(&config.backup)? })
+    }
+
+    /// Whether a feature may need any entry of the log when it starts.
+    pub fn holds_log(&self) -> bool {
+        self.backup_store.is_some()
+    }
+
+    /// Returns all features, in the order of their fields on the health page.
+    pub fn features(self, engine: &Arc<Engine>, repairer: &mut Repairer) -> Vec<Arc<dyn Feature>> {
+        let integrity = Arc::new(Integrity::new(engine.clone(), repairer));
+        let backup = Arc::new(Backup::new(engine.clone(), integrity.clone(), self.backup_store));
+        vec![Arc::new(Space::new(engine.clone())), integrity, backup]
+    }
+}

@@ -1,0 +1,216 @@
+//! The tasks that defragment, clear this member's NOSPACE alarm, and tell what fills the quota.
+
+mod peer;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use disk::OsDisk;
+use engine::feature::{Feature, Route};
+use engine::{Engine, status};
+use futures_util::future::{BoxFuture, join_all};
+use logging as log;
+use parking_lot::Mutex;
+use replica::{OriginFile, OwnAlarm, SpaceAction, SpaceKeeper, SpaceLimits, SpaceState, Turn};
+use tokio::task::JoinSet;
+
+use crate::sender::serve_member;
+
+const INTERVAL: Duration = Duration::from_millis(500);
+/// Interval while this member waits for its turn or has it.
+const TURN_INTERVAL: Duration = Duration::from_millis(200);
+/// Share of the quota from which its use is logged, and the interval of that line.
+const REPORT_PERCENT: u64 = 80;
+const REPORT_INTERVAL: Duration = Duration::from_secs(600);
+const REPORTED_PREFIXES: usize = 5;
+
+pub struct Space {
+    engine: Arc<Engine>,
+    /// The answer for other members.
+    turn: Mutex<Turn>,
+}
+
+impl Space {
+    pub fn new(engine: Arc<Engine>) -> Space {
+        Space { engine, turn: Mutex::default() }
+    }
+}
+
+impl Feature for Space {
+    fn run(self: Arc<Self>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let engine = &self.engine;
+            tokio::select! {
+                () = keep(engine, &self.turn), if engine.config().auto_defrag => {}
+                () = record_origin(engine) => {}
+                () = report(engine) => {}
+                () = engine.wait_stopping() => {}
+            }
+        })
+    }
+
+    fn finish(&self) {
+        let engine = &self.engine;
+        origin_file(engine).save(OwnAlarm::of(engine.store(), engine.id())).unwrap_or_else(log_unsaved);
+    }
+
+    fn route<'a>(&'a self, request: &'a http::request::Parts) -> Route<'a> {
+        let path = request.uri.path().strip_prefix(peer::PREFIX)?;
+        Some(Box::pin(serve_member(&self.engine, request, move |from| peer::serve(self, from, path))))
+    }
+}
+
+/// Executes the decisions of the [`SpaceKeeper`]. Never waits for the disk, so that a hung disk does not keep the turn.
+async fn keep(engine: &Arc<Engine>, turn: &Mutex<Turn>) {
+    let limits = SpaceLimits::new(engine.store().quota_bytes(), engine.config().max_request_bytes);
+    let (mut keeper, start, mut work) =
+        (SpaceKeeper::new(engine.id(), limits), Instant::now(), JoinSet::new());
+    let now_ms = || start.elapsed().as_millis() as u64;
+    let mut last_error = None;
+    loop {
+        tokio::time::sleep(if keeper.turn() == Turn::Idle { INTERVAL } else { TURN_INTERVAL }).await;
+        work.try_join_next();
+        let is_defragmenting = !work.is_empty() || engine.is_defragmenting();
+        let must_ask =
+            keeper.observe(now_ms(), SpaceState::of(engine.store(), engine.id(), is_defragmenting));
+        *turn.lock() = keeper.turn();
+        if !must_ask {
+            continue;
+        }
+        let others = ask_turns(engine).await;
+        match keeper.decide(now_ms(), &others) {
+            None => {}
+            Some(SpaceAction::Defragment) => drop(work.spawn(defragment(engine.clone()))),
+            Some(SpaceAction::ClearAlarm(alarm)) => {
+                let error = clear_alarm(engine, alarm).await.err();
+                if let Some(error) = error.clone().filter(|_| error != last_error) {
+                    log::warning!(
+                        "the leader has not cleared this member's alarm NOSPACE; if it stays, run `etcdctl alarm disarm`",
+                        "error" = error
+                    );
+                }
+                last_error = error;
+            }
+        }
+    }
+}
+
+async fn ask_turns(engine: &Engine) -> Vec<(u64, Turn)> {
+    let members = engine.store().members();
+    let others: Vec<_> = members.list.values().filter(|other| other.id != engine.id()).collect();
+    let turns = join_all(others.iter().map(|other| peer::turn(engine.peers(), other))).await;
+    others.iter().map(|other| other.id).zip(turns).collect()
+}
+
+/// Keeps the [`OriginFile`] current, also without `--auto-defrag`, which the next start may have.
+async fn record_origin(engine: &Arc<Engine>) {
+    let (mut saved, mut has_failed) = (None, false);
+    loop {
+        let alarm = OwnAlarm::of(engine.store(), engine.id());
+        if std::mem::replace(&mut saved, alarm) != alarm || has_failed {
+            let file = origin_file(engine);
+            let Some(result) = engine.background().run(move || file.save(alarm)).await else { return };
+            if !std::mem::replace(&mut has_failed, result.is_err()) {
+                result.unwrap_or_else(log_unsaved);
+            }
+        }
+        let _ = tokio::time::timeout(INTERVAL, engine.wait_nospace_raised()).await;
+    }
+}
+
+fn origin_file(engine: &Engine) -> OriginFile {
+    OriginFile::new(Arc::new(OsDisk), engine.config().member_dir())
+}
+
+fn log_unsaved(error: std::io::Error) {
+    log::warning!(
+        "failed to record who has raised the alarm NOSPACE; after a restart, it may need `etcdctl alarm disarm`",
+        "error" = error.to_string()
+    );
+}
+
+async fn clear_alarm(engine: &Engine, alarm: OwnAlarm) -> Result<(), String> {
+    let members = engine.store().members();
+    let leader =
+        members.list.get(&engine.leadership().soft_state().leader.0).ok_or(status::NO_LEADER.message)?;
+    if leader.id == engine.id() {
+        engine.clear_nospace(alarm).await.map_err(|status| status.message)?;
+    } else {
+        peer::clear_alarm(engine.peers(), leader, alarm.index).await?;
+    }
+    log::info!(
+        "cleared the alarm NOSPACE of this member, because the database has room again",
+        "current-db-size" = golang::size(engine.store().size_bytes())
+    );
+    Ok(())
+}
+
+/// Unlike a defragmentation that a client requests, this one is not reported to the gRPC health service.
+async fn defragment(engine: Arc<Engine>) {
+    let (start, before) = (Instant::now(), engine.store().size_bytes());
+    log::info!(
+        "starting automatic defragmentation",
+        "current-db-size" = golang::size(before),
+        "current-db-size-in-use" = golang::size(engine.store().size_in_use_bytes())
+    );
+    let Ok(result) = engine.defragment().await else { return };
+    if let Err(error) = result {
+        log::warning!("postponed automatic defragmentation", "error" = error.to_string());
+        return;
+    }
+    engine.stats().metrics.etcd_disk_backend_defrag_duration_seconds.observe_time(start.elapsed());
+    let after = engine.store().size_bytes();
+    log::info!(
+        "finished automatic defragmentation",
+        "current-db-size" = golang::size(after),
+        "released" = golang::size(before.saturating_sub(after)),
+        "took" = start.elapsed()
+    );
+}
+
+/// Logs what fills the database while it is close to its quota.
+async fn report(engine: &Engine) {
+    let Some(quota) = engine.store().quota_bytes() else { return std::future::pending().await };
+    let mut reported: Option<Instant> = None;
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        if engine.store().size_bytes() < quota / 100 * REPORT_PERCENT {
+            reported = None;
+        } else if reported.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL) {
+            reported = Some(Instant::now());
+            let kv = engine.store().kv().clone();
+            let Some(usage) = engine.background().run(move || kv.usage(REPORTED_PREFIXES)).await else {
+                return;
+            };
+            log_usage(engine, quota, &usage);
+        }
+    }
+}
+
+fn log_usage(engine: &Engine, quota: u64, usage: &mvcc::Usage) {
+    let (size, in_use) = (engine.store().size_bytes(), engine.store().size_in_use_bytes());
+    let (live, history, free) =
+        (usage.bytes, in_use.saturating_sub(usage.bytes), size.saturating_sub(in_use));
+    let defragments = engine.config().auto_defrag && SpaceLimits::new(Some(quota), 0).quota_bytes.is_some();
+    let advice = if live >= history.max(free) {
+        "most is live data: delete keys and compact, or raise --quota-backend-bytes"
+    } else if history >= free {
+        "most is history: run `etcdctl compact REVISION`, and set or lower --auto-compaction-retention"
+    } else if defragments {
+        "most is free pages: nothing to do; writes reuse them, and the member defragments by itself"
+    } else {
+        "most is free pages: run `etcdctl defrag`"
+    };
+    let describe =
+        |(prefix, bytes): &(Vec<u8>, u64)| format!("{}: {}", prefix.escape_ascii(), golang::size(*bytes));
+    log::warning!(
+        "database is close to its quota",
+        "quota-size" = golang::size(quota),
+        "current-db-size" = golang::size(size),
+        "live-data" = golang::size(live),
+        "history" = golang::size(history),
+        "free-pages" = golang::size(free),
+        "largest-prefixes" = log::Value::list(usage.prefixes.iter().map(describe)),
+        "advice" = advice
+    );
+}

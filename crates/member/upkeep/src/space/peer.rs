@@ -1,0 +1,48 @@
+//! The requests with which members of Balsa take turns to defragment and clear their alarms
+//! (docs/formats/peers.md). Go etcd responds with 404.
+
+use engine::peer::Peers;
+use grpc::page::{not_found, text_response};
+use grpc::response_body::Body;
+use http::{Response, StatusCode};
+use raft::Index;
+use replica::{OwnAlarm, Turn};
+
+use super::Space;
+
+/// Prefix of all paths.
+pub const PREFIX: &str = "/balsa/space/1/";
+
+/// Returns the body of the response to `turn`.
+fn turn_name(turn: Turn) -> &'static str {
+    match turn {
+        Turn::Idle => "idle",
+        Turn::Waiting => "waiting",
+        Turn::Claimed => "claimed",
+    }
+}
+
+/// Asks a member for its turn. One that does not answer must not hold up the others, and counts as idle.
+pub async fn turn(peers: &Peers, of: &store::Member) -> Turn {
+    let name = peers.ask(of, &format!("{PREFIX}turn")).await.unwrap_or_default();
+    [Turn::Waiting, Turn::Claimed].into_iter().find(|turn| turn_name(*turn) == name).unwrap_or_default()
+}
+
+/// Asks the leader to clear the alarm of this member, which was its own at `index`.
+pub async fn clear_alarm(peers: &Peers, leader: &store::Member, index: Index) -> Result<(), String> {
+    peers.ask(leader, &format!("{PREFIX}clear/{index}")).await.map(drop)
+}
+
+/// Serves a request of the member `from`. `path` follows [`PREFIX`].
+pub async fn serve(space: &Space, from: u64, path: &str) -> Response<Body> {
+    if path == "turn" {
+        return text_response(StatusCode::OK, turn_name(*space.turn.lock()));
+    }
+    let index = path.strip_prefix("clear/").and_then(|index| index.parse::<u64>().ok());
+    let Some(index) = index else { return not_found() };
+    let index = Index(index.min(space.engine.leadership().commit_index()));
+    match space.engine.clear_nospace(OwnAlarm { member: from, index }).await {
+        Ok(()) => text_response(StatusCode::OK, ""),
+        Err(status) => text_response(StatusCode::CONFLICT, format!("{}\n", status.message)),
+    }
+}
