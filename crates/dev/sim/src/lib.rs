@@ -24,7 +24,7 @@
 //! | code | reason | tests |
 //! |---|---|---|
 //! | damaged WALs and malformed entries or messages | simulated members are correct, and their disks keep synced data | the crates that read these formats; `node/tests/hostile.rs`, `server/tests/compat` |
-//! | starts after an operator has moved, deleted or restored files | the checkers assume that only members change files | `replica/src/start`, `member/src/bootstrap` |
+//! | starts after an operator has moved, deleted or restored files | the checkers assume that only members change files | `replica/src/start`, `engine/src/bootstrap` |
 //! | `--force-new-cluster` with a peer URL that is taken | simulated members have no default URLs | `replica/src/start/force.rs` |
 //! | logs with v2 requests | only etcd 3.5 writes them | `replica/src/start/etcd_3_5.rs`, `server/tests/compat/data_dir.rs` |
 //! | a snapshot that cancels a compaction; `--force-new-cluster` with an uncommitted snapshot, or on a sole member with uncommitted entries | the fault model permits these, but a coverage run of ten minutes did not reach them | `replica/src/apply.rs`, `replica/src/start/force.rs` |
@@ -33,7 +33,7 @@
 //! | two clusters with the same ids | the checkers know one log | `server/tests/cluster/repair.rs` |
 //! | users and tokens | they belong to client connections | `store/tests`, `server/tests` |
 //! | the threads and tasks of `member` that pass jobs and results between the stages, and their timers | they use threads, clocks and sockets; [`process`] passes the same values | `server/tests/cluster`, `server/tests/member` |
-//! | data races within a step | steps are atomic here | `loom` for the mailbox and the queues of watch events, in `member/tests/model`; tests with threads for other locks and atomics |
+//! | data races within a step | steps are atomic here | `loom` for the mailbox and the queues of watch events, in `engine/tests/model`; tests with threads for other locks and atomics |
 //!
 //! # Structure
 //! [`Cluster`] simulates members, network and clients. [`Simulation`] simulates a single member with more crashes. Both

@@ -15,7 +15,7 @@ pub type Route<'a> = Option<BoxFuture<'a, Response<Body>>>;
 /// Work beside the requests of clients. The first five methods are called in their order, but a member can stop at
 /// any time.
 pub trait Feature: Send + Sync {
-    /// Runs before anything is served. An error ends the member with [`crate::End::Inconsistent`].
+    /// Runs before anything is served. An error ends the member with [`crate::end::End::Inconsistent`].
     fn check(&self) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async { Ok(()) })
     }

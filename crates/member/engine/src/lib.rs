@@ -5,7 +5,7 @@
 //! "Threads", says when an event loop waits for the disk.
 //!
 //! Start reading at `life.rs`, then `handle.rs` and `thread/`.
-#![allow(missing_docs, reason = "internal crate")]
+#![allow(missing_docs, rustdoc::private_intra_doc_links, reason = "internal crate")]
 
 pub mod applied;
 pub mod bootstrap;

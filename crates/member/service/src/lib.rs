@@ -1,7 +1,7 @@
 //! What a member serves: the handlers of gRPC and HTTP, with auth tokens, the audit log and traces.
 //!
 //! Start reading at `rpc/mod.rs`, which has the handler of each method, and `http/mod.rs`.
-#![allow(missing_docs, reason = "internal crate")]
+#![allow(missing_docs, rustdoc::private_intra_doc_links, reason = "internal crate")]
 
 mod audit;
 mod http;

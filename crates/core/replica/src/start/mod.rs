@@ -2,7 +2,7 @@
 //!
 //! The simulator starts members with this code after power losses at any disk operation. It does not simulate files
 //! that an operator has moved, deleted or restored, because its checkers assume that only members change files. The
-//! tests in `member/src/bootstrap` and in this module cover these cases.
+//! tests in `engine/src/bootstrap` and in this module cover these cases.
 
 mod damage;
 mod etcd_3_5;
