@@ -124,7 +124,7 @@ impl FeatureGates {
 #[doc(hidden)]
 pub fn without_effect(name: &str) -> Option<&'static str> {
     match name {
-        "FastLeaseKeepAlive" => Some("a renewal never waits for the applied index"),
+        "FastLeaseKeepAlive" => Some("a renewal waits only for entries that may concern its lease"),
         "TxnModeWriteWithSharedBuffer" => Some("a transaction always reads from the write buffer"),
         _ => None,
     }

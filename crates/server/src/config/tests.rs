@@ -267,7 +267,7 @@ fn settings_without_effect_say_so() {
         ),
         (
             "--feature-gates=FastLeaseKeepAlive=false",
-            "--feature-gates=FastLeaseKeepAlive=false has no effect: a renewal never waits for the applied index.",
+            "--feature-gates=FastLeaseKeepAlive=false has no effect: a renewal waits only for entries that may concern its lease.",
         ),
         ("--metrics=extended", "--metrics=extended has no effect: the values are basic and extensive."),
         ("--force", "--force has no effect: it is ignored, as in etcd."),

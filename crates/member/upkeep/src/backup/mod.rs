@@ -76,14 +76,10 @@ impl Backup {
         let (state, metrics, thread) = Default::default();
         Backup { engine, integrity, state, metrics, remote: Mutex::new(remote), thread }
     }
-}
 
-impl Feature for Backup {
-    /// Starts the thread and the task.
-    fn ready(self: Arc<Self>) {
-        let Some(store) = self.remote.lock().take().map(Arc::new) else { return };
-        let (backup, failure, remote) = (self.clone(), self.engine.failure(), Arc::downgrade(&store));
-        failure.spawn_task(observer::run(self.clone()));
+    /// Starts the thread, as soon as the process may have another one.
+    fn start_thread(self: Arc<Self>, store: Arc<Remote>) {
+        let (backup, failure, kept) = (self.clone(), self.engine.failure(), store.clone());
         let ((stop, stopping), (running, ended)) = (mpsc::channel(), mpsc::channel());
         let spawned = engine::thread::spawn("backup", failure, move || {
             if let Err(error) = ship(&backup, &store, &stopping) {
@@ -93,9 +89,32 @@ impl Feature for Backup {
             drop(running);
         });
         match spawned {
-            Ok(handle) => *self.thread.lock() = Some(Thread { stop, ended, handle, remote }),
-            Err(error) => failure.set("failed to start the backup thread", &error),
+            Ok(handle) => {
+                *self.thread.lock() = Some(Thread { stop, ended, handle, remote: Arc::downgrade(&kept) })
+            }
+            Err(error) => {
+                log::warning!("failed to start the backup thread; will retry", "error" = error.to_string());
+                self.state.status.lock().problem = Some(Problem::Failing);
+                let backup = self.clone();
+                failure.spawn_task(async move {
+                    tokio::select! {
+                        biased;
+                        () = backup.engine.wait_stopping() => return,
+                        () = tokio::time::sleep(backup.engine.config().backup.interval) => {}
+                    }
+                    backup.start_thread(kept);
+                });
+            }
         }
+    }
+}
+
+impl Feature for Backup {
+    /// Starts the thread and the task.
+    fn ready(self: Arc<Self>) {
+        let Some(store) = self.remote.lock().take().map(Arc::new) else { return };
+        self.engine.failure().spawn_task(observer::run(self.clone()));
+        self.start_thread(store);
     }
 
     /// Ships the last entries if the store responds in time, and ends all threads.
