@@ -27,7 +27,7 @@ jobs:
           apt-get install -y -qq --no-install-recommends binutils-aarch64-linux-gnu python3-pip qemu-user
           python3 -m pip install --break-system-packages ziglang==0.15.2
           rustup target add aarch64-unknown-linux-gnu
-          cargo install --locked cargo-deb cargo-generate-rpm cargo-zigbuild
+          cargo install --locked cargo-deb@3.8.0 cargo-generate-rpm@0.21.1 cargo-zigbuild@0.25.1
       - run: cargo xtask dist
       - uses: actions/upload-artifact@v4
         with:

@@ -558,6 +558,8 @@ tests:
       - series: balsa_backup_restorable_timestamp_seconds{job="etcd-a", instance="off"}
         values: 0x40
     alert_rule_test:
+      - {alertname: EtcdBackupNotRestorable, eval_time: 2m, exp_alerts: []}
+      - {alertname: EtcdBackupLostHistory, eval_time: 0m, exp_alerts: []}
       - alertname: EtcdBackupNotRestorable
         eval_time: 40m
         exp_alerts:

@@ -152,7 +152,7 @@ impl Transport {
         let origin = server.origin();
         let dial = Box::pin(async { timeout(CONNECT_TIMEOUT, self.dial(server, proxy)).await? });
         let (response, connection) =
-            timeout(RESPONSE_TIMEOUT, self.pool.send(&origin, request, dial)).await??;
+            timeout(CONNECT_TIMEOUT + RESPONSE_TIMEOUT, self.pool.send(&origin, request, dial)).await??;
         let (head, body) = response.into_parts();
         let body = http1::collect(body, crate::OBJECT_BYTES_MAX, RESPONSE_TIMEOUT, drop).await?;
         // A server may not have read a body that it refuses, and a new connection may reach a healthier server.

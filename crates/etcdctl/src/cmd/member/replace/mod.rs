@@ -148,6 +148,7 @@ impl Replacer {
                         "Member {id:x} added as learner. Start it with an empty data directory and these settings:"
                     );
                     super::print_settings(&cluster.members, id, &replacement.name, &replacement.peer_urls);
+                    eprintln!("With a configuration file, set its keys instead, such as initial-cluster.");
                 }
                 if self.flags.is_on("no-wait") {
                     eprintln!("To promote the learner, run the command again without --no-wait.");
