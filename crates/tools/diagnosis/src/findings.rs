@@ -339,7 +339,8 @@ fn hashes(report: &Report) -> Vec<Finding> {
             true if has_verdict => "The majority may share one damaged copy, so do not go by it. Follow the advice for the damaged or disputed members.",
             true => {
                 "Keep a copy of each database. `etcdctl endpoint hashkv --cluster --explain` shows what differs. Then \
-                 replace the members that differ from the majority, one at a time: stop it, and run `etcdctl member replace`."
+                 replace the members that differ from the majority, one at a time: stop it, and run `etcdctl member replace`. \
+                 The majority can be wrong, so check the keys first."
             }
             false => "No majority has the same data, so remove no member yet. Run `etcdctl endpoint hashkv --cluster --explain`.",
         };
