@@ -120,6 +120,11 @@ impl Backend {
         true
     }
 
+    /// Records the position in the caller's log that the active write buffer has reached. See [`Committer::commit_up_to`].
+    pub fn set_position(&mut self, position: u64) {
+        self.active.position.store(position, Release);
+    }
+
     /// Returns a handle for the commit thread.
     pub fn committer(&self) -> Committer {
         Committer {
@@ -231,16 +236,23 @@ impl Committer {
     /// Any error is fatal, because the state on disk is unknown: the process must exit. Later calls return
     /// [`Error::Poisoned`] after an error of the disk, and otherwise the same error.
     pub fn commit_sealed(&self) -> Result<bool, Error> {
-        self.commit_sealed_in_phases(&mut |_| {})
+        self.commit_up_to(u64::MAX, &mut |_| {})
     }
 
-    /// Like [`Committer::commit_sealed`], but calls `phase_done` after each phase.
+    /// Like [`Committer::commit_sealed`], but leaves a write buffer alone that is beyond `position`, and calls
+    /// `phase_done` after each phase.
     ///
     /// # Errors
     /// See [`Committer::commit_sealed`].
-    pub fn commit_sealed_in_phases(&self, phase_done: &mut dyn FnMut(Phase)) -> Result<bool, Error> {
+    pub fn commit_up_to(&self, position: u64, phase_done: &mut dyn FnMut(Phase)) -> Result<bool, Error> {
         let mut db = self.db.lock();
-        let sealed = self.current.view.read().sealed.clone();
+        let sealed = self
+            .current
+            .view
+            .read()
+            .sealed
+            .clone()
+            .filter(|buffer| buffer.position.load(Acquire) <= position);
         // Two threads commit, and the one that reports first must not hide damage behind `Poisoned`.
         let first_cause = |error| match error {
             Error::Disk { .. } => error,
@@ -311,11 +323,11 @@ mod tests {
         let mut backend = Backend::open(disk, Path::new("/db"), Options::default()).unwrap();
         let committer = backend.committer();
         let mut phases = Vec::new();
-        assert!(!committer.commit_sealed_in_phases(&mut |phase| phases.push(phase)).unwrap());
+        assert!(!committer.commit_up_to(0, &mut |phase| phases.push(phase)).unwrap());
         assert_eq!(phases, [], "nothing to commit");
         backend.put(Bucket::Key, Bytes::from_static(b"1"), Bytes::from_static(b"x"));
         assert!(backend.seal());
-        assert!(committer.commit_sealed_in_phases(&mut |phase| phases.push(phase)).unwrap());
+        assert!(committer.commit_up_to(0, &mut |phase| phases.push(phase)).unwrap());
         assert_eq!(phases, [Phase::Change, Phase::Rebalance, Phase::Spill, Phase::Write]);
     }
 

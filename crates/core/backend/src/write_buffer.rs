@@ -35,6 +35,8 @@ pub trait Records: Send + Sync {
 /// Uncommitted changes. One thread writes, any number of threads read. A sealed write buffer no longer changes.
 #[derive(Default)]
 pub(crate) struct WriteBuffer {
+    /// See [`crate::Backend::set_position`].
+    pub(crate) position: std::sync::atomic::AtomicU64,
     revisions: RwLock<Revisions>,
     others: RwLock<[BTreeMap<Bytes, Option<Bytes>>; Bucket::ALL.len()]>,
     ops: AtomicUsize,

@@ -6,7 +6,11 @@ use crate::Config;
 use crate::stalls::{Stall, Stalls};
 
 /// Limit on the writes that wait for the WAL. Each response that depends on an earlier write is one.
-const WRITES_MAX: usize = 8192;
+const WRITES_MAX: usize = 32_768;
+/// Entries that the store can run ahead of the log before its write buffer is full, with the default batch limit.
+const AHEAD_ENTRIES: u64 = 100_000;
+/// A follower whose disk is behind sends a receipt after this many writes, well before the leader's window is full.
+const RECEIPT_WRITES: usize = 128;
 /// Election timeouts without progress after which a follower that the others have left behind stops responding.
 const SILENT_TIMEOUTS: u64 = 2;
 
@@ -26,10 +30,28 @@ pub(crate) fn is_busy(config: &Config, raft: &Raft) -> bool {
     raft.pending_writes().len() > 0 || raft.unapplied_bytes() > config.backlog_bytes_max
 }
 
+/// Returns the receipt that is due after a new write. [`crate::delivery::Delivery::mark_busy`] completes it.
+pub(crate) fn due_receipt(raft: &Raft) -> Option<Message> {
+    let (soft, kind) = (raft.soft_state(), MessageKind::HeartbeatResp);
+    let is_due = raft.pending_writes().len().is_multiple_of(RECEIPT_WRITES)
+        && !soft.leader.is_none()
+        && soft.leader != raft.id();
+    is_due.then(|| Message { kind, from: raft.id(), to: soft.leader, term: soft.term, ..Message::default() })
+}
+
+/// Returns whether the log hangs, and the store will soon be unable to run further ahead of it. The rest of each budget
+/// is for the requests that are already on their way.
+pub(crate) fn is_nearly_exhausted(config: &Config, raft: &Raft, stalls: &Stalls) -> bool {
+    stalls.ticks(Stall::Log) >= u64::from(config.election_ticks)
+        && (raft.ahead_bytes() > config.ahead_bytes_max / 4 * 3
+            || raft.pending_writes().len() > WRITES_MAX / 4 * 3
+            || raft.applied_index().0 > raft.persisted_index().0 + AHEAD_ENTRIES / 4 * 3)
+}
+
 /// Returns whether this member leaves heartbeats unanswered. Each response would make the leader repeat an append, or
-/// send a snapshot and keep all later entries in memory.
-pub(crate) fn is_silent(config: &Config, raft: &Raft, stalls: &Stalls) -> bool {
+/// send a snapshot and keep all later entries in memory. `is_stuck` tells that the store no longer follows the leader.
+pub(crate) fn is_silent(config: &Config, raft: &Raft, stalls: &Stalls, is_stuck: bool) -> bool {
     let hangs = |ticks| ticks >= SILENT_TIMEOUTS * u64::from(config.election_ticks);
-    (hangs(stalls.ticks(Stall::Log)) && raft.committed() > raft.persisted_index())
+    (hangs(stalls.ticks(Stall::Log)) && raft.committed() > raft.persisted_index() && is_stuck)
         || (hangs(stalls.apply_halt.ticks) && raft.unapplied_bytes() > config.backlog_bytes_max)
 }

@@ -7,8 +7,8 @@ use raft::{Index, MemberId, Message, MessageKind, Raft};
 use crate::stalls::Timer;
 
 /// Election timeouts after which a leader gives up.
-const TIMEOUTS_MAX: u64 = 3;
-/// Election timeouts for which a leader that has given up is four times as patient. If it leads again so soon, the links
+const TIMEOUTS_MAX: u64 = 2;
+/// Election timeouts for which a leader that has given up is six times as patient. If it leads again so soon, the links
 /// of all members may just be slow.
 const PATIENT_TIMEOUTS: u64 = 600;
 
@@ -23,10 +23,11 @@ pub(crate) struct Delivery {
 }
 
 impl Delivery {
-    /// Tells the leader that this member waits for its disk. Go etcd ignores the index of a heartbeat response.
+    /// Tells the leader that this member waits for its disk, and which entries it has received. Go etcd ignores both.
     pub(crate) fn mark_busy(raft: &Raft, messages: &mut [Message]) {
         for response in messages.iter_mut().filter(|message| message.kind == MessageKind::HeartbeatResp) {
             response.index = raft.last_index();
+            response.log_term = raft.term_at(raft.last_index()).unwrap_or_default();
         }
     }
 
@@ -60,7 +61,7 @@ impl Delivery {
         });
         let waiting_at = replicated.filter(|index| *index < raft.last_index() && voters.len() >= quorum);
         self.timer.tick(waiting_at.map(|index| index.0));
-        let timeouts = if self.patient_ticks > 0 { 4 * TIMEOUTS_MAX } else { TIMEOUTS_MAX };
+        let timeouts = if self.patient_ticks > 0 { 6 * TIMEOUTS_MAX } else { TIMEOUTS_MAX };
         let gives_up = self.timer.ticks >= timeouts * election_ticks
             && voters.iter().filter(|peer| peer.recent_active).count() >= quorum;
         if gives_up {

@@ -1,8 +1,8 @@
-//! Keeps the leadership away from a member that stalls or whose data is suspect, as long as another member is better off
+//! Keeps the leadership away from a member that stalls, has suspect data or is an arbiter, while another is better off
 //! (docs/decisions/0010). Each member judges only itself: the leader offers its leadership, and a voter may decline.
 
 use bytes::Bytes;
-use raft::{MemberId, Message, MessageKind, Raft, Role};
+use raft::{Index, MemberId, Message, MessageKind, Raft, Role};
 
 use crate::Config;
 use crate::delivery::Delivery;
@@ -12,6 +12,8 @@ use crate::stalls::{Stall, Stalls};
 const UNFIT: &[u8] = b"unfit";
 /// Context of a `TimeoutNow` from a leader that hangs. Any member that makes progress is a better leader.
 const HUNG: &[u8] = b"hung";
+/// Context of a `TimeoutNow` from a leader whose data is suspect. Unlike a slow disk, that is worse than an arbiter.
+const SUSPECT: &[u8] = b"suspect";
 /// A stage hangs if it stalls for this multiple of its limit.
 const HUNG_FACTOR: u64 = 3;
 /// Election timeouts for which a member remembers that it was slow. If all disks are slow, an election would only add
@@ -34,6 +36,8 @@ pub enum Unfit {
     Suspect,
     /// Its appends do not reach a quorum.
     Undelivered,
+    /// See [`Config::avoids_leadership`].
+    Arbiter,
 }
 
 /// An attempt of the leader to give up its leadership.
@@ -70,12 +74,19 @@ pub(crate) struct Fitness {
     slow_until: u64,
     leaderless_ticks: u64,
     offers: Offers,
+    is_arbiter: bool,
+    /// Whether a candidate since the last leader had a shorter log, so that it may be unable to win.
+    is_needed: bool,
+    /// The last other leader. It may have handed over because it stops.
+    predecessor: MemberId,
+    /// The commit index at the last tick.
+    earlier_commit: Index,
 }
 
 impl Fitness {
     pub(crate) fn new(config: &Config) -> Fitness {
         let (election_ticks, stall_ticks) = (config.election_ticks.into(), config.stall_ticks);
-        Fitness { election_ticks, stall_ticks, ..Fitness::default() }
+        Fitness { election_ticks, stall_ticks, is_arbiter: config.avoids_leadership, ..Fitness::default() }
     }
 
     fn cause(&self) -> Option<Unfit> {
@@ -106,21 +117,52 @@ impl Fitness {
         if !soft.leader.is_none() {
             self.former_leader_timeouts = if soft.role == Role::Leader { ABSTAIN_TIMEOUTS } else { 0 };
         }
-        let timeouts = self.former_leader_timeouts.max(cause.map_or(0, |_| ABSTAIN_TIMEOUTS));
-        raft.set_abstaining(self.leaderless_ticks < timeouts * self.election_ticks);
+        if soft.role == Role::Follower && !soft.leader.is_none() {
+            self.predecessor = soft.leader;
+        }
+        self.is_needed &= self.leaderless_ticks > 0;
+        self.update_abstention(raft);
+        let earlier_commit = std::mem::replace(&mut self.earlier_commit, raft.committed());
         if self.delivery.tick(raft, self.election_ticks) && self.stall_ticks > 0 {
             self.former_leader_timeouts = UNDELIVERED_TIMEOUTS;
-            raft.step_down();
+            let others =
+                raft.progress().filter(|peer| peer.id != raft.id() && !peer.is_learner && peer.recent_active);
+            let successor = others.max_by_key(|peer| peer.matched).map(|peer| peer.id);
+            raft.step_down(successor);
             return Some(Resignation { cause: Unfit::Undelivered, to: None });
         }
-        let Some(cause) = cause.filter(|_| soft.role == Role::Leader) else {
+        let Some(cause) =
+            cause.or(self.is_arbiter.then_some(Unfit::Arbiter)).filter(|_| soft.role == Role::Leader)
+        else {
             self.offers = Offers::default();
             return None;
         };
-        self.resign(raft, cause, now)
+        // Proposals wait while a successor catches up, and an arbiter is in no hurry.
+        let matched_min = if cause == Unfit::Arbiter { earlier_commit } else { Index(0) };
+        self.resign(raft, cause, matched_min.max(raft.first_index().prev()), now)
     }
 
-    fn resign(&mut self, raft: &mut Raft, cause: Unfit, now: u64) -> Option<Resignation> {
+    fn update_abstention(&self, raft: &mut Raft) {
+        let own = match self.cause() {
+            _ if self.is_arbiter && !self.is_needed => ABSTAIN_TIMEOUTS + 1,
+            Some(_) => ABSTAIN_TIMEOUTS,
+            None => 0,
+        };
+        raft.set_abstaining(
+            self.leaderless_ticks < own.max(self.former_leader_timeouts) * self.election_ticks,
+        );
+    }
+
+    pub(crate) fn observe(&mut self, raft: &mut Raft, message: &Message) {
+        self.delivery.observe(message);
+        if self.is_arbiter && matches!(message.kind, MessageKind::PreVote | MessageKind::Vote) {
+            let end = (raft.term_at(raft.last_index()).unwrap_or_default(), raft.last_index());
+            self.is_needed |= (message.log_term, message.index) < end;
+            self.update_abstention(raft);
+        }
+    }
+
+    fn resign(&mut self, raft: &mut Raft, cause: Unfit, matched_min: Index, now: u64) -> Option<Resignation> {
         if let Unfit::Stalled(Stall::Log, ticks) = cause {
             // This member cannot vote. A commit that it has no part in shows that the others can do without it.
             let is_outrun = raft.committed() > raft.persisted_index();
@@ -134,7 +176,7 @@ impl Fitness {
             };
             if steps_down {
                 // Unlike a transfer, this also helps if the successor cannot be reached.
-                raft.step_down();
+                raft.step_down(None);
                 return Some(Resignation { cause, to: None });
             }
             if !is_outrun {
@@ -148,9 +190,9 @@ impl Fitness {
         }
         let active = || raft.progress().filter(|peer| !peer.is_learner && peer.recent_active);
         let successor = active()
-            .filter(|peer| peer.id != raft.id() && peer.matched.next() >= raft.first_index())
+            .filter(|peer| peer.id != raft.id() && peer.matched >= matched_min)
             .filter(|peer| !offers.asked.contains(&peer.id))
-            .max_by_key(|peer| peer.matched);
+            .max_by_key(|peer| (cause == Unfit::Arbiter && peer.id != self.predecessor, peer.matched));
         let Some(successor) = successor else {
             if !offers.asked.is_empty() {
                 *offers = Offers { asked: Vec::new(), rounds: offers.rounds + 1, ended_at: now };
@@ -166,7 +208,13 @@ impl Fitness {
     pub(crate) fn mark_offers(&self, messages: &mut [Message]) {
         let Some(&to) = self.offers.asked.last() else { return };
         for offer in messages.iter_mut().filter(|m| m.kind == MessageKind::TimeoutNow && m.to == to) {
-            offer.context = Bytes::from_static(if self.hangs() { HUNG } else { UNFIT });
+            offer.context = Bytes::from_static(if self.hangs() {
+                HUNG
+            } else if self.is_suspect {
+                SUSPECT
+            } else {
+                UNFIT
+            });
         }
     }
 
@@ -174,8 +222,14 @@ impl Fitness {
     pub(crate) fn declines(&self, offer: &Message, now: u64) -> bool {
         match &offer.context[..] {
             HUNG => self.is_slow(),
-            UNFIT => self.is_suspect || now < self.slow_until,
+            SUSPECT => self.is_suspect || now < self.slow_until,
+            UNFIT => !self.is_fit(now),
             _ => self.cause().is_some(),
         }
+    }
+
+    /// Returns whether nothing speaks against this member as the leader.
+    pub(crate) fn is_fit(&self, now: u64) -> bool {
+        !self.is_arbiter && !self.is_suspect && now >= self.slow_until
     }
 }

@@ -12,6 +12,8 @@ mod compaction;
 mod delivery;
 mod failover;
 mod fitness;
+mod health;
+mod inflight;
 mod input;
 mod message_filter;
 mod node;
@@ -21,9 +23,10 @@ mod reads;
 mod stalls;
 
 pub use fitness::{Resignation, Unfit};
+pub use health::{Ailment, Sickness};
 pub use input::{Input, Precondition, Proposal, ReadSet};
 pub use message_filter::SuspiciousMessage;
-pub use node::Node;
+pub use node::{Node, keep_last_ack};
 pub use output::{Output, PeerStatus, ProposalError, ReadState, Status};
 pub use raft::{Persist, RestoredState, Role, SoftState};
 pub use stalls::Stall;
@@ -72,6 +75,10 @@ pub struct Config {
     pub distrust_ticks: u64,
     /// A follower accepts no appends while its committed and unapplied entries are larger than this.
     pub backlog_bytes_max: usize,
+    /// Whether this member is an arbiter: it campaigns last, and hands the leadership over as soon as it can.
+    pub avoids_leadership: bool,
+    /// See [`raft::Config::ahead_bytes_max`].
+    pub ahead_bytes_max: usize,
     /// See [`raft::Config::uncommitted_bytes_max`].
     pub uncommitted_bytes_max: usize,
     /// See [`raft::Config::message_bytes_max`].
@@ -109,6 +116,8 @@ impl Config {
             stall_ticks: 10,
             distrust_ticks: 36_000,
             backlog_bytes_max: 256 << 20,
+            avoids_leadership: false,
+            ahead_bytes_max: 64 << 20,
             uncommitted_bytes_max: 2 << 30,
             message_bytes_max,
             inflight_count_max,

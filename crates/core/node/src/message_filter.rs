@@ -121,7 +121,8 @@ fn check_malformed(raft: &Raft, message: &Message) -> Option<&'static str> {
         _ if from.is_none() => "message without a sender",
         _ if kind.is_response() && !raft.is_member(from) => "response from an unknown member",
         Prop | ReadIndex | TransferLeader if !is_known => "request from an unknown member",
-        Prop | ReadIndex if term.0 > 0 => "request with a term",
+        Prop if term > soft.term => "proposal for a later term",
+        ReadIndex if term.0 > 0 => "request with a term",
         ReadIndex if message.entries.len() != 1 || context_len > CONTEXT_BYTES_MAX => {
             "malformed read request"
         }

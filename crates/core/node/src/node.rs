@@ -12,6 +12,8 @@ use crate::compaction::Compaction;
 use crate::delivery::Delivery;
 use crate::failover::{Failover, Progress, Trust};
 use crate::fitness::{Fitness, Resignation};
+use crate::health::{Health, Note, PROBE, Sickness};
+use crate::inflight::Inflight;
 use crate::message_filter::MessageFilter;
 use crate::proposals::Proposals;
 use crate::reads::Reads;
@@ -33,6 +35,9 @@ pub struct Node {
     fitness: Fitness,
     /// See [`Output::resignation`].
     resignation: Option<Resignation>,
+    health: Health,
+    /// See [`Output::takes_over_for`].
+    takes_over_for: Option<MemberId>,
     failover: Option<Failover>,
     trust: Trust,
     /// See [`Output::elects_early`].
@@ -62,6 +67,7 @@ impl Node {
             omits_repeated_acks: true,
             inflight_bytes_max: INFLIGHT_BYTES_MAX,
             applying_bytes_max: config.applying_bytes_max,
+            ahead_bytes_max: config.ahead_bytes_max,
             uncommitted_bytes_max: config.uncommitted_bytes_max,
             #[cfg(feature = "mutations")]
             mutation: config.mutation,
@@ -75,6 +81,8 @@ impl Node {
             compaction: Compaction::new(&config),
             fitness: Fitness::new(&config),
             resignation: None,
+            health: Health::new(&config),
+            takes_over_for: None,
             failover: None,
             trust: Trust::default(),
             elects_early: false,
@@ -116,27 +124,7 @@ impl Node {
                     self.proposals.fail(id, reason);
                 }
             }
-            Input::Message(message) if !self.message_filter.accept(&self.raft, &message, self.now) => {}
-            // Raft would drop the proposal, and the client of the sending member would wait until its timeout.
-            Input::Message(message)
-                if message.kind == MessageKind::Prop && Proposals::must_wait(&self.raft) =>
-            {
-                self.proposals.add_forwarded(message.entries, self.leader_deadline());
-            }
-            Input::Message(message) if backlog::refuses(&self.config, &self.raft, &message) => {}
-            // A transfer to the leader itself cancels the pending one, also in Go etcd.
-            Input::Message(message)
-                if message.kind == MessageKind::TimeoutNow && self.fitness.declines(&message, self.now) =>
-            {
-                self.raft.transfer_leader(message.from);
-            }
-            Input::Message(message) => {
-                if let Some(failover) = &mut self.failover {
-                    failover.observe(&mut self.raft, &message);
-                }
-                self.fitness.delivery.observe(&message);
-                self.raft.step(message);
-            }
+            Input::Message(message) => self.receive(message),
             Input::PeerDown { peer, turn } => self.peer_down(peer, turn),
             Input::PeerSurvived => self.trust.refute(self.now, self.config.distrust_ticks),
             Input::Suspect { is_suspect } => self.fitness.is_suspect = is_suspect,
@@ -168,6 +156,32 @@ impl Node {
         }
     }
 
+    fn receive(&mut self, message: Message) {
+        if !self.message_filter.accept(&self.raft, &message, self.now)
+            || backlog::refuses(&self.config, &self.raft, &message)
+        {
+            return;
+        }
+        if let Some(note) = Note::of(&message) {
+            if self.health.receive(&mut self.raft, note, &message, self.fitness.is_fit(self.now)) {
+                self.takes_over_for = Some(message.from);
+            }
+        } else if message.kind == MessageKind::Prop {
+            let deadline = self.leader_deadline();
+            self.proposals.add_forwarded(&mut self.raft, message, deadline);
+        } else if message.kind == MessageKind::TimeoutNow && self.fitness.declines(&message, self.now) {
+            // A transfer to the leader itself cancels the pending one, also in Go etcd.
+            self.raft.transfer_leader(message.from);
+        } else {
+            if let Some(failover) = &mut self.failover {
+                failover.observe(&mut self.raft, &message);
+            }
+            self.fitness.observe(&mut self.raft, &message);
+            self.proposals.inflight.observe(&message);
+            self.raft.step(message);
+        }
+    }
+
     fn tick(&mut self) {
         self.now += 1;
         self.resignation = self.fitness.tick(&mut self.raft, self.now).or(self.resignation);
@@ -175,6 +189,12 @@ impl Node {
         self.message_filter.tick(&self.raft, self.now);
         self.raft.flush_commit();
         self.proposals.expire(self.now);
+        if self.health.tick(&self.config, &self.raft, &self.fitness.stalls, self.reads.ticks(self.now)) {
+            self.reads.add_probe();
+        }
+        if self.sickness().is_some_and(|sickness| sickness.others_serve) && !self.raft.has_active_leader() {
+            self.proposals.fail_pending(ProposalError::Sick);
+        }
     }
 
     fn peer_down(&mut self, peer: MemberId, turn: u32) {
@@ -200,6 +220,9 @@ impl Node {
 
     /// Returns the work that results from all inputs since the last call.
     pub fn take_output(&mut self) -> Output {
+        if self.proposals.inflight.is_unsettled(&self.raft) {
+            self.proposals.settle(&self.raft, self.now + u64::from(self.config.election_ticks / 2));
+        }
         match self.failover.as_ref().map(|failover| failover.progress(&self.raft)) {
             Some(Progress::Complete) => self.end_failover(),
             Some(Progress::Refuted) => {
@@ -213,6 +236,7 @@ impl Node {
         self.reads.flush(&mut self.raft, self.now);
         let ready = self.raft.ready();
         reads.extend(self.reads.handle_read_states(ready.reads));
+        reads.extract_if(.., |read| read.id == PROBE).for_each(|probe| self.health.confirm(probe.index));
         if let Some(snapshot) = &ready.restore {
             self.handle_restore(snapshot.index);
         }
@@ -226,16 +250,13 @@ impl Node {
         let (send_snapshot, mut send): (Vec<_>, Vec<_>) =
             ready.messages.into_iter().partition(|m| m.kind == MessageKind::Snap);
         send_snapshot.iter().for_each(|message| self.compaction.hold(message.to));
-        keep_last_ack(&mut send);
-        self.fitness.mark_offers(&mut send);
-        if backlog::is_silent(&self.config, &self.raft, &self.fitness.stalls) {
-            send.retain(|message| message.kind != MessageKind::HeartbeatResp);
-        } else if backlog::is_busy(&self.config, &self.raft) {
-            Delivery::mark_busy(&self.raft, &mut send);
-        }
+        self.health.forwarded.observe(&self.raft, &send, &ready.apply);
+        send.extend(ready.persist.as_ref().and_then(|_| backlog::due_receipt(&self.raft)));
+        self.finish_messages(&mut send);
         let mut persist = ready.persist;
         if let Some(persist) = &mut persist {
             keep_last_ack(&mut persist.send);
+            Inflight::announce(&mut persist.send);
         }
         Output {
             persist,
@@ -245,6 +266,7 @@ impl Node {
             failed: self.proposals.take_failed(),
             elects_early: std::mem::take(&mut self.elects_early),
             resignation: self.resignation.take(),
+            takes_over_for: self.takes_over_for.take(),
             leadership: ready.soft_state,
             conf_state: self.conf_state.take(),
             restore: ready.restore,
@@ -253,6 +275,25 @@ impl Node {
             events: ready.events,
             suspicious: self.message_filter.take_report(),
         }
+    }
+
+    /// Adds what members of Balsa tell each other to the messages of Raft.
+    fn finish_messages(&mut self, send: &mut Vec<Message>) {
+        keep_last_ack(send);
+        self.fitness.mark_offers(send);
+        Inflight::announce(send);
+        if backlog::is_silent(&self.config, &self.raft, &self.fitness.stalls, self.health.is_stuck()) {
+            send.retain(|message| message.kind != MessageKind::HeartbeatResp);
+        } else if backlog::is_busy(&self.config, &self.raft) {
+            Delivery::mark_busy(&self.raft, send);
+        }
+        send.append(&mut self.health.messages);
+    }
+
+    /// Returns why this member cannot serve writes and linearizable reads, or `None` if it can.
+    #[must_use]
+    pub fn sickness(&self) -> Option<Sickness> {
+        self.health.sickness
     }
 
     /// Returns the status of the node.
@@ -306,6 +347,7 @@ impl Node {
             || !self.conf_changes.is_empty()
             || must_campaign
             || self.failover.is_some()
+            || self.proposals.inflight.is_unsettled(&self.raft)
     }
 
     fn propose_as_leader(&mut self, proposal: Proposal, precondition: &Precondition) {
@@ -373,6 +415,7 @@ impl Node {
 
     fn handle_restore(&mut self, index: Index) {
         self.conf_changes.clear();
+        self.proposals.inflight.on_restore(&self.raft);
         self.compaction.on_snapshot_saved(index);
         self.conf_state = Some(self.raft.conf_state());
     }
@@ -386,7 +429,7 @@ impl Node {
 }
 
 /// Removes append responses that are covered by a later one to the same peer.
-fn keep_last_ack(messages: &mut Vec<Message>) {
+pub fn keep_last_ack(messages: &mut Vec<Message>) {
     let is_ack = |message: &Message| message.kind == MessageKind::AppResp && !message.reject;
     let Some(last) = messages.iter().rposition(is_ack) else { return };
     let (to, term, index) = (messages[last].to, messages[last].term, messages[last].index);

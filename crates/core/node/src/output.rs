@@ -24,9 +24,13 @@ pub enum ProposalError {
     TooManyRequests,
     /// Another conf change is not applied yet.
     ConfChangePending,
-    /// The proposal was forwarded to a leader that went down. Unlike the other errors, this leaves the outcome open, and
-    /// is also reported for requests that already have their result.
+    /// The term in which the request was proposed has ended. Unless the request has its result by now, it will never be
+    /// applied, and can be proposed again.
+    Lost,
+    /// Like [`ProposalError::Lost`], but unlike all other errors, this leaves the outcome open.
     LeaderLost,
+    /// This member has fallen sick while the proposal waited for a leader, and another member serves.
+    Sick,
     /// The node is stopping.
     Stopped,
 }
@@ -39,7 +43,7 @@ pub struct Output {
     pub persist: Option<Persist>,
     /// Messages to send immediately.
     pub send: Vec<Message>,
-    /// Committed entries to apply, in order. They are persisted on this member.
+    /// Committed entries to apply, in order. This member may not have persisted them yet.
     pub apply: Vec<Entry>,
     /// Confirmed read requests.
     pub reads: Vec<ReadState>,
@@ -49,6 +53,8 @@ pub struct Output {
     pub elects_early: bool,
     /// Set if this member tries to give up its leadership.
     pub resignation: Option<Resignation>,
+    /// Set if this member has asked for the leadership, because the given member does not reach the leader.
+    pub takes_over_for: Option<MemberId>,
     /// Set if leader, role or term changed.
     pub leadership: Option<SoftState>,
     /// New membership after an [`crate::Input::ConfChangeApplied`] or a restored snapshot.

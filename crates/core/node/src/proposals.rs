@@ -2,22 +2,23 @@
 
 use std::collections::VecDeque;
 
-use raft::{ConfChange, Entry, EntryKind, MemberId, ProposeError, Raft, Role};
+use raft::{ConfChange, Entry, EntryKind, MemberId, Message, Mutation, ProposeError, Raft, Role, Term};
 
+use crate::inflight::Inflight;
 use crate::{Proposal, ProposalError};
 
 /// Maximum number of queued proposals.
 const PENDING_MAX: usize = 5000;
 /// A batch is complete when it reaches this size. Followers forward each batch in one message.
 const BATCH_BYTES: usize = 1 << 20;
-/// Number of forwarded requests that are remembered: as many as can wait on a member.
-const FORWARDED_MAX: usize = 32_768;
 
 #[derive(Debug)]
 struct Pending {
     /// Id of the request; `None` for proposals forwarded by other members.
     id: Option<u64>,
     entry: Entry,
+    /// The term to which another member has bound the proposal, or 0.
+    term: Term,
     /// Tick at which the proposal fails if no leader is known.
     deadline: u64,
 }
@@ -27,31 +28,43 @@ struct Pending {
 pub(crate) struct Proposals {
     pending: VecDeque<Pending>,
     failed: Vec<(u64, ProposalError)>,
-    /// The latest requests that were forwarded, each with its leader.
-    forwarded: VecDeque<(u64, MemberId)>,
+    pub(crate) inflight: Inflight,
 }
 
 impl Proposals {
     pub(crate) fn add(&mut self, proposal: Proposal, deadline: u64) {
         let Proposal { id, data } = proposal;
-        self.push(Some(id), Entry { data, ..Entry::default() }, deadline);
+        self.push(Pending {
+            id: Some(id),
+            entry: Entry { data, ..Entry::default() },
+            term: Term(0),
+            deadline,
+        });
     }
 
     /// Adds proposals that another member forwarded to this one as leader.
-    pub(crate) fn add_forwarded(&mut self, entries: Vec<Entry>, deadline: u64) {
-        entries.into_iter().for_each(|entry| self.push(None, entry, deadline));
+    pub(crate) fn add_forwarded(&mut self, raft: &mut Raft, mut message: Message, deadline: u64) {
+        let term = std::mem::take(&mut message.term);
+        if !may_append(raft, term) {
+            return;
+        }
+        // Raft would drop a proposal that has to wait, and its client would wait until the timeout.
+        if !Proposals::must_wait(raft) {
+            return raft.step(message);
+        }
+        message.entries.into_iter().for_each(|entry| self.push(Pending { id: None, entry, term, deadline }));
     }
 
     pub(crate) fn add_conf_change(&mut self, id: u64, change: &ConfChange, deadline: u64) {
         let entry = Entry { kind: EntryKind::ConfChange, data: change.encode(), ..Entry::default() };
-        self.push(Some(id), entry, deadline);
+        self.push(Pending { id: Some(id), entry, term: Term(0), deadline });
     }
 
-    fn push(&mut self, id: Option<u64>, entry: Entry, deadline: u64) {
+    fn push(&mut self, pending: Pending) {
         if self.is_full() {
-            return self.fail_if_local(id, ProposalError::TooManyRequests);
+            return self.fail_if_local(pending.id, ProposalError::TooManyRequests);
         }
-        self.pending.push_back(Pending { id, entry, deadline });
+        self.pending.push_back(pending);
     }
 
     /// Returns whether the queue is full.
@@ -73,13 +86,20 @@ impl Proposals {
         std::mem::take(&mut self.failed)
     }
 
-    /// Fails the requests that were forwarded to `lost`. Most of them have long had their result. They are not proposed
-    /// again, because that leader may be alive and forward them to its successor.
+    /// See [`Inflight::settle`].
+    pub(crate) fn settle(&mut self, raft: &Raft, deadline: u64) {
+        self.inflight.settle(raft, deadline, &mut self.failed);
+    }
+
+    /// Fails the unbound requests that a leader had when it went down.
     pub(crate) fn fail_forwarded(&mut self, lost: MemberId) {
-        self.forwarded.retain(|&(id, leader)| {
-            self.failed.extend((leader == lost).then_some((id, ProposalError::LeaderLost)));
-            leader != lost
-        });
+        self.inflight.expire(0, Some(lost), &mut self.failed);
+    }
+
+    /// Fails the own requests that wait for a leader.
+    pub(crate) fn fail_pending(&mut self, reason: ProposalError) {
+        self.failed.extend(self.pending.iter().filter_map(|pending| Some((pending.id?, reason))));
+        self.pending.retain(|pending| pending.id.is_none());
     }
 
     /// Removes the proposal of a request, if it is still pending.
@@ -89,6 +109,7 @@ impl Proposals {
 
     /// Fails proposals that have waited for a leader for too long.
     pub(crate) fn expire(&mut self, now: u64) {
+        self.inflight.expire(now, None, &mut self.failed);
         while self.pending.front().is_some_and(|pending| pending.deadline <= now) {
             if let Some(pending) = self.pending.pop_front() {
                 self.fail_if_local(pending.id, ProposalError::NoLeader);
@@ -97,7 +118,7 @@ impl Proposals {
     }
 
     /// Returns whether proposals have to wait, because no leader is known or a leadership transfer is in progress.
-    pub(crate) fn must_wait(raft: &Raft) -> bool {
+    fn must_wait(raft: &Raft) -> bool {
         raft.soft_state().leader.is_none() || !raft.transferee().is_none()
     }
 
@@ -111,45 +132,38 @@ impl Proposals {
         let mut conf_change_pending = leads && raft.conf_change_pending();
         let (mut ids, mut batch, mut batch_bytes) =
             (Vec::with_capacity(self.pending.len()), Vec::with_capacity(self.pending.len()), 0);
-        for Pending { id, entry, .. } in self.pending.drain(..) {
+        while let Some(Pending { id, entry, term, .. }) = self.pending.pop_front() {
             // Raft would replace the conf change with an empty entry, and the client would wait until its timeout.
             if entry.changes_members() && std::mem::replace(&mut conf_change_pending, leads) {
-                self.failed.extend(id.map(|id| (id, ProposalError::ConfChangePending)));
-                continue;
+                self.fail_if_local(id, ProposalError::ConfChangePending);
+            } else if may_append(raft, term) {
+                batch_bytes += entry.data.len();
+                ids.extend(id);
+                batch.push(entry);
             }
-            if let Some(id) = id.filter(|_| !leads) {
-                if self.forwarded.len() == FORWARDED_MAX {
-                    self.forwarded.pop_front();
-                }
-                self.forwarded.push_back((id, raft.soft_state().leader));
-            }
-            batch_bytes += entry.data.len();
-            ids.push(id);
-            batch.push(entry);
-            if batch_bytes >= BATCH_BYTES {
-                propose(raft, &mut ids, &mut batch, &mut self.failed);
+            if batch_bytes >= BATCH_BYTES || (self.pending.is_empty() && !batch.is_empty()) {
+                self.propose(raft, &ids, std::mem::take(&mut batch));
+                ids.clear();
                 batch_bytes = 0;
             }
         }
-        if !batch.is_empty() {
-            propose(raft, &mut ids, &mut batch, &mut self.failed);
-        }
+    }
+
+    fn propose(&mut self, raft: &mut Raft, ids: &[u64], batch: Vec<Entry>) {
+        let reason = match raft.propose_in(self.inflight.bound_term(raft), batch) {
+            Ok(()) => return self.inflight.record(raft, ids),
+            Err(ProposeError::NoLeader) => ProposalError::NoLeader,
+            Err(ProposeError::TooMuchUncommitted) => ProposalError::TooManyRequests,
+            Err(ProposeError::Transferring | ProposeError::NotMember) => ProposalError::Dropped,
+        };
+        self.failed.extend(ids.iter().map(|id| (*id, reason)));
     }
 }
 
-fn propose(
-    raft: &mut Raft,
-    ids: &mut Vec<Option<u64>>,
-    batch: &mut Vec<Entry>,
-    failed: &mut Vec<(u64, ProposalError)>,
-) {
-    if let Err(reason) = raft.propose(std::mem::take(batch)) {
-        let reason = match reason {
-            ProposeError::NoLeader => ProposalError::NoLeader,
-            ProposeError::TooMuchUncommitted => ProposalError::TooManyRequests,
-            ProposeError::Transferring | ProposeError::NotMember => ProposalError::Dropped,
-        };
-        failed.extend(ids.drain(..).flatten().map(|id| (id, reason)));
-    }
-    ids.clear();
+/// Returns whether a proposal is unbound, or bound to the term in which this member leads.
+fn may_append(raft: &Raft, term: Term) -> bool {
+    let soft = raft.soft_state();
+    term.0 == 0
+        || (soft.role, soft.term) == (Role::Leader, term)
+        || raft.has_mutation(Mutation::BoundTermIgnored)
 }

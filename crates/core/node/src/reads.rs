@@ -3,6 +3,7 @@
 
 use raft::{MemberId, Raft, Term};
 
+use crate::health::PROBE;
 use crate::{ProposalError, ReadState};
 
 /// Number of ticks after which a read index request is repeated, in case a message or the leader was lost.
@@ -21,6 +22,7 @@ pub(crate) struct Reads {
     last_request: u64,
     /// Number of the first request of the current round. A response to this or any later request completes the round.
     first_request: u64,
+    started_at: u64,
     requested_at: u64,
     /// Leader and term to which the latest request was sent. Another leader does not know the request.
     requested_from: (MemberId, Term),
@@ -41,6 +43,16 @@ impl Reads {
         Ok(())
     }
 
+    /// Adds the read with which this member checks itself.
+    pub(crate) fn add_probe(&mut self) {
+        self.waiting.push(PROBE);
+    }
+
+    /// Returns the age of the current round.
+    pub(crate) fn ticks(&self, now: u64) -> u64 {
+        if self.in_progress.is_empty() { 0 } else { now - self.started_at }
+    }
+
     /// Starts a round if reads are waiting and none is in progress. Repeats the request if the response is overdue or
     /// the leader has changed.
     pub(crate) fn flush(&mut self, raft: &mut Raft, now: u64) {
@@ -50,6 +62,7 @@ impl Reads {
             }
             self.in_progress = std::mem::take(&mut self.waiting);
             self.first_request = self.last_request + 1;
+            self.started_at = now;
             self.send_request(raft, now);
         } else if now >= self.requested_at + RETRY_TICKS || leader(raft) != self.requested_from {
             self.send_request(raft, now);

@@ -30,6 +30,8 @@ pub struct Config {
     pub uncommitted_bytes_max: usize,
     /// Maximum size of the entries passed to the store and not yet applied. At least one entry is passed.
     pub applying_bytes_max: usize,
+    /// Maximum size of the committed entries that are passed to the store before this member has persisted them.
+    pub ahead_bytes_max: usize,
     /// Seed of the randomised election timeout. Must differ between members.
     pub seed: u64,
     /// Mutation to enable; only for the simulator.
@@ -53,6 +55,7 @@ impl Config {
             omits_repeated_acks: false,
             uncommitted_bytes_max: usize::MAX,
             applying_bytes_max: 16 << 20,
+            ahead_bytes_max: 0,
             seed,
             #[cfg(feature = "mutations")]
             mutation: None,

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use crate::unstable::Unstable;
+use crate::unstable::{CompletedWrites, Unstable};
 use crate::{Entry, Error, Index, RestoredState, Snapshot, Term};
 
 /// Invariant: `start <= applied <= applying <= committed <= last`, except that `applied` is below `start` while a
@@ -21,6 +21,8 @@ pub(crate) struct Log {
     applying_bytes: usize,
     /// Size of the entries in `(applied, committed]`.
     pub(crate) unapplied_bytes: usize,
+    /// Size of the entries in `(stable, applying]`.
+    pub(crate) ahead_bytes: usize,
     pub(crate) unstable: Unstable,
 }
 
@@ -56,6 +58,7 @@ impl Log {
             applying: applied,
             applied,
             applying_bytes: 0,
+            ahead_bytes: 0,
             unstable: Unstable::new(last),
         })
     }
@@ -180,22 +183,49 @@ impl Log {
         true
     }
 
-    /// Returns the next committed and persisted entries to apply. Returns none while the entries being applied have a
-    /// total size of `bytes_max` or more.
-    pub(crate) fn next_committed_entries(&mut self, bytes_max: usize) -> Vec<Entry> {
-        let to = self.committed.min(self.unstable.stable);
-        if to <= self.applying || (self.applying_bytes > 0 && self.applying_bytes >= bytes_max) {
-            return Vec::new();
+    /// Returns the next committed entries to apply. Returns none while the entries being applied have a total size of
+    /// `bytes_max` or more.
+    pub(crate) fn next_committed_entries(&mut self, bytes_max: usize, ahead_bytes_max: usize) -> Vec<Entry> {
+        let mut page = Vec::new();
+        while self.has_unapplied_committed(ahead_bytes_max) {
+            let Some(entry) = self.entry(self.applying.next()).cloned() else { break };
+            let bytes = entry.size();
+            let needed = if page.is_empty() { 1 } else { bytes };
+            if self.applying_bytes > 0 && self.applying_bytes + needed > bytes_max {
+                break;
+            }
+            if page.is_empty() {
+                page.reserve_exact((self.committed.0 - self.applying.0).min(1024) as usize);
+            }
+            self.applying = entry.index;
+            self.applying_bytes += bytes;
+            self.ahead_bytes += if entry.index > self.unstable.stable { bytes } else { 0 };
+            page.push(entry);
         }
-        let page = self.entries(self.applying.next(), to, bytes_max - self.applying_bytes);
-        self.applying_bytes += page.iter().map(Entry::size).sum::<usize>();
-        self.applying = Index(self.applying.0 + page.len() as u64);
         page
     }
 
-    /// Returns whether there are committed and persisted entries that were not passed to the store yet.
-    pub(crate) fn has_unapplied_committed(&self) -> bool {
-        self.committed.min(self.unstable.stable) > self.applying
+    /// Returns whether the next entry for the store is committed, and need not wait for the disk. A conf change waits,
+    /// because a restart must not take back a membership that this member has acted on.
+    pub(crate) fn has_unapplied_committed(&self, ahead_bytes_max: usize) -> bool {
+        let may_run_ahead = || {
+            self.ahead_bytes < ahead_bytes_max
+                // A received snapshot must be persisted and restored first.
+                && self.unstable.stable >= self.start
+                && self.entry(self.applying.next()).is_some_and(|entry| !entry.changes_members())
+        };
+        self.committed > self.applying && (self.unstable.stable > self.applying || may_run_ahead())
+    }
+
+    /// Completes all writes up to `seq`.
+    pub(crate) fn finish_writes(&mut self, seq: u64) -> CompletedWrites {
+        let before = self.unstable.stable;
+        let finished = self.unstable.finish(seq);
+        if self.ahead_bytes > 0 {
+            self.ahead_bytes -=
+                self.iter(before, self.unstable.stable.min(self.applying)).map(Entry::size).sum::<usize>();
+        }
+        finished
     }
 
     /// Marks entries up to `index` as applied. Returns the payload bytes of the newly applied entries.
@@ -220,9 +250,9 @@ impl Log {
         self.iter(self.unstable.submitted, self.last_index()).cloned().collect()
     }
 
-    /// Removes the entries up to `index`, or up to the applied index if that is lower.
+    /// Removes the entries up to `index`, as far as they are applied and persisted.
     pub(crate) fn compact(&mut self, index: Index) {
-        let index = index.min(self.applied);
+        let index = index.min(self.applied).min(self.unstable.stable);
         let (Some(term), Some(count)) = (self.term(index), self.position(index.next())) else { return };
         self.entries.drain(..count);
         self.start = index;
@@ -241,6 +271,7 @@ impl Log {
         self.applying = snapshot.index;
         self.applying_bytes = 0;
         self.unapplied_bytes = 0;
+        self.ahead_bytes = 0;
         self.unstable.restore(snapshot);
     }
 

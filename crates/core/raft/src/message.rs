@@ -111,11 +111,12 @@ pub struct Message {
     pub to: MemberId,
     /// Sender.
     pub from: MemberId,
-    /// Term of the sender; 0 for proposals, read requests and local messages.
+    /// Term of the sender; 0 for unbound proposals, read requests and local messages.
     pub term: Term,
     /// App and votes: term of the entry at `index`. Rejecting AppResp: term of the hint.
     pub log_term: Term,
     /// App: index before the first entry. AppResp: last matching index, or the rejected one. Votes: last index.
+    /// HeartbeatResp with `log_term`: a receipt for the entries in the sender's memory, which etcd ignores.
     pub index: Index,
     /// App: entries to append. Prop and ReadIndex: payload of the request. Vote requests, and rejections unless
     /// the request had an older term: the sender's last committed entry, without data. etcd neither sends nor reads it.

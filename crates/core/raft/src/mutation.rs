@@ -13,16 +13,30 @@ pub enum Mutation {
     ReadBeforeOwnTerm,
     /// A follower that forgets its leader takes the vote of that leader for granted.
     LostLeaderCountedAsVote,
+    /// The leader counts entries that a follower has only in memory towards the quorum.
+    ReceiptCountedAsSync,
+    /// A proposal that is bound to one term is appended in another.
+    BoundTermIgnored,
+    /// A proposal counts as lost although a snapshot may have contained it.
+    RepeatedAfterSnapshot,
+    /// A proposal counts as lost although its leader does not bind proposals.
+    UnboundProposalRepeated,
+    /// A member that cannot serve never says so.
+    SicknessUnreported,
+    /// A member tells others that it serves without having checked it.
+    HealthUnchecked,
 }
 
 impl Raft {
+    #[doc(hidden)]
     #[cfg(feature = "mutations")]
-    pub(crate) fn has_mutation(&self, mutation: Mutation) -> bool {
+    pub fn has_mutation(&self, mutation: Mutation) -> bool {
         self.config.mutation == Some(mutation)
     }
 
+    #[doc(hidden)]
     #[cfg(not(feature = "mutations"))]
-    pub(crate) fn has_mutation(&self, _mutation: Mutation) -> bool {
+    pub fn has_mutation(&self, _mutation: Mutation) -> bool {
         false
     }
 }

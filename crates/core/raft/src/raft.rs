@@ -328,8 +328,9 @@ impl Raft {
         self.is_abstaining = abstains && !self.is_single_voter();
     }
 
-    /// Gives up the leadership without a successor.
-    pub fn step_down(&mut self) {
+    /// Gives up the leadership at once. `successor` is asked to campaign, although it may lack the last entries.
+    pub fn step_down(&mut self, successor: Option<MemberId>) {
+        successor.into_iter().for_each(|to| self.send_timeout_now(to));
         self.become_follower(self.term, MemberId::NONE);
     }
 
@@ -338,11 +339,20 @@ impl Raft {
     /// # Errors
     /// Returns an error if the entries were neither appended nor forwarded.
     pub fn propose(&mut self, entries: Vec<Entry>) -> Result<(), ProposeError> {
+        self.propose_in(Term(0), entries)
+    }
+
+    /// Like [`Raft::propose`], but a follower puts `term` into its message. Unless it is 0, the caller must know that the
+    /// leader takes such a message.
+    ///
+    /// # Errors
+    /// See [`Raft::propose`].
+    pub fn propose_in(&mut self, term: Term, entries: Vec<Entry>) -> Result<(), ProposeError> {
         match self.role {
             Role::Leader => self.append_proposals(entries),
             Role::Follower if !self.leader.is_none() => {
                 let (kind, to) = (MessageKind::Prop, self.leader);
-                self.send(Message { kind, to, entries, ..Message::default() });
+                self.send(Message { kind, to, term, entries, ..Message::default() });
                 Ok(())
             }
             _ => Err(ProposeError::NoLeader),
@@ -483,6 +493,12 @@ impl Raft {
         self.log.unapplied_bytes
     }
 
+    /// Returns the size of the entries that were passed to the store and are not persisted yet.
+    #[must_use]
+    pub fn ahead_bytes(&self) -> usize {
+        self.log.ahead_bytes
+    }
+
     /// Returns the committed entries in memory that follow `index`.
     pub fn committed_after(&self, index: Index) -> impl Iterator<Item = &Entry> {
         self.log.iter(index, self.log.committed)
@@ -498,7 +514,7 @@ impl Raft {
     /// ([`Config::applying_bytes_max`]).
     #[must_use]
     pub fn has_unapplied_committed(&self) -> bool {
-        self.log.has_unapplied_committed()
+        self.log.has_unapplied_committed(self.config.ahead_bytes_max)
     }
 
     /// Returns the index of the first entry in memory.

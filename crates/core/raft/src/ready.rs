@@ -42,7 +42,7 @@ pub struct Ready {
     pub messages: Vec<Message>,
     /// Persisted snapshot. The caller must replace the store with it before it applies the entries in `apply`.
     pub restore: Option<Snapshot>,
-    /// Committed entries to apply, in order. They are persisted on this member.
+    /// Committed entries to apply, in order. See [`crate::Config::ahead_bytes_max`].
     pub apply: Vec<Entry>,
     /// Confirmed read requests.
     pub reads: Vec<ReadState>,
@@ -66,7 +66,8 @@ impl Raft {
             events: std::mem::take(&mut self.events),
             ..Ready::default()
         };
-        ready.apply = self.log.next_committed_entries(self.config.applying_bytes_max);
+        ready.apply =
+            self.log.next_committed_entries(self.config.applying_bytes_max, self.config.ahead_bytes_max);
         ready.messages = std::mem::take(&mut self.messages);
         let soft_state = self.soft_state();
         if soft_state != self.prev_soft_state {
@@ -113,7 +114,7 @@ impl Raft {
 
     /// Acknowledges that all writes up to `seq` are synced.
     pub fn on_persisted(&mut self, seq: u64) {
-        let finished = self.log.unstable.finish(seq);
+        let finished = self.log.finish_writes(seq);
         if finished.restore.is_some() && !self.log.unstable.has_pending_snapshot() {
             self.restored = finished.restore;
         }

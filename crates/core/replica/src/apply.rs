@@ -7,13 +7,16 @@
 //! The store collects changes in a write buffer. The buffer is sealed when the commit interval has passed, when it is
 //! full, or when a snapshot or a flush needs its content in the database. Sealed buffers are numbered. The commit
 //! thread writes them to the database and reports their numbers.
+//!
+//! Entries may be applied before this member has synced them, but must not reach the database before. The caller waits
+//! for the WAL as [`Applier::sync_before`] and [`SealedBuffer`] say.
 
 use raft::{ConfChange, ConfState, Entry, Index, MemberId, Message, Role, Snapshot, SoftState, Term};
 use store::{ApplyError, ConfChangeOutcome, DecodedEntry, Outcome, Store};
 
 use crate::mutation::InjectedMutation;
 use crate::results::{AppliedEntry, ApplyJob, ApplyResults, ControlJob, EntryOutcome, Fatal};
-use crate::{BatchEntry, Database, LeaseUpdate, Mutation, PinRequest, Pinned};
+use crate::{BatchEntry, Database, LeaseUpdate, Mutation, PinRequest, Pinned, SyncedIndex};
 
 /// Maximum number of snapshots that wait for a commit. Further ones are skipped.
 const SNAPSHOTS_MAX: usize = 100;
@@ -34,12 +37,21 @@ pub struct BufferLimits {
     pub bytes: usize,
 }
 
+/// A write buffer for the commit thread.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct SealedBuffer {
+    /// Its number.
+    pub number: u64,
+    /// Its last entry, which the [`SyncedIndex`] must reach first.
+    pub index: Index,
+}
+
 /// Work that results from applied entries.
 #[derive(Default, Debug)]
 pub struct ApplyOutput {
-    /// Number of a sealed write buffer. The commit thread must write the buffer to the database, then report
+    /// A sealed write buffer. The commit thread must write the buffer to the database, then report
     /// [`ControlJob::Committed`].
-    pub sealed: Option<u64>,
+    pub sealed: Option<SealedBuffer>,
     /// Whether the caller must report [`ControlJob::IntervalPassed`] after the commit interval.
     pub starts_interval: bool,
     /// Whether the caller must start to call [`Applier::compact`] repeatedly.
@@ -74,6 +86,7 @@ pub struct Applier {
     store: Store,
     database: Database,
     limits: BufferLimits,
+    synced: SyncedIndex,
     index: Index,
     term: Term,
     /// Term in which this member is the leader.
@@ -88,8 +101,8 @@ pub struct Applier {
     committed: u64,
     /// Number of the newest buffer that a flush or a snapshot waits for. It is sealed as soon as possible.
     flush_target: u64,
-    /// Number of the sealed buffer that was not passed to the commit thread yet.
-    to_commit: Option<u64>,
+    /// The sealed buffer that was not passed to the commit thread yet.
+    to_commit: Option<SealedBuffer>,
     is_interval_running: bool,
     /// Whether the caller calls [`Applier::compact`] repeatedly.
     is_compaction_scheduled: bool,
@@ -108,8 +121,15 @@ pub struct Applier {
 
 impl Applier {
     /// Creates an applier. `applied` is the applied index with which Raft was started.
-    pub fn new(store: Store, database: Database, limits: BufferLimits, applied: Index) -> Applier {
+    pub fn new(
+        store: Store,
+        database: Database,
+        limits: BufferLimits,
+        applied: Index,
+        synced: SyncedIndex,
+    ) -> Applier {
         Applier {
+            synced,
             index: applied,
             // A log begins with one entry for each member, and the empty entry of the first leader.
             awaits_first_request: applied.0 <= store.members().list.len() as u64 + 1,
@@ -325,6 +345,28 @@ impl Applier {
         }
     }
 
+    /// Returns the index that the [`SyncedIndex`] must reach before a job, because the job may commit.
+    pub fn sync_before(&self, job: &ApplyJob) -> Option<Index> {
+        let index = match job {
+            ApplyJob::Entries(batch) => {
+                let last = batch.entries().last()?.index;
+                let copies = self.pins.iter().any(|pin| pin.with_copy && pin.index <= last);
+                (copies || self.is_overfull()).then_some(last)?
+            }
+            ApplyJob::Control(ControlJob::SendSnapshot(_)) if !self.mutation.is(Mutation::CopyAheadOfLog) => {
+                self.index
+            }
+            ApplyJob::Control(_) => return None,
+        };
+        (index > self.synced.get()).then_some(index)
+    }
+
+    /// Like [`Applier::sync_before`], for [`Applier::pin`].
+    pub fn sync_before_pin(&self, request: &PinRequest) -> Option<Index> {
+        (request.with_copy && request.index == self.index && self.index > self.synced.get())
+            .then_some(self.index)
+    }
+
     /// Returns whether the caller must pass on `results` before it executes `job`. Clients should not wait for a job
     /// that blocks, and watchers must learn of a restored snapshot before they receive later events.
     pub fn must_dispatch_before<C>(&self, job: &ApplyJob, results: &ApplyResults<C>) -> bool {
@@ -340,6 +382,11 @@ impl Applier {
 
     fn is_full(&self) -> bool {
         self.store.pending_ops() >= self.limits.ops || self.store.pending_bytes() >= self.limits.bytes
+    }
+
+    /// Sealing resets the count of entries and of bytes, so a single large entry does not overfill the buffer.
+    fn is_overfull(&self) -> bool {
+        self.unsealed >= self.ops_max() || self.store.pending_bytes() >= self.bytes_max()
     }
 
     /// Returns whether a compaction has used up its share of the next commit.
@@ -368,7 +415,8 @@ impl Applier {
         if self.store.seal() {
             self.sealed += 1;
             self.unsealed = 0;
-            self.to_commit = Some(self.sealed);
+            self.to_commit =
+                Some(SealedBuffer { number: self.sealed, index: Index(self.store.consistent_index()) });
         }
     }
 
@@ -409,8 +457,7 @@ impl Applier {
         if self.is_full() || self.is_full_of_deletes() || self.flush_target > self.sealed {
             self.seal();
         }
-        // Sealing resets the count of entries and of bytes, so a single large entry does not cause a commit here.
-        if self.unsealed >= self.ops_max() || self.store.pending_bytes() >= self.bytes_max() {
+        if self.is_overfull() && self.index <= self.synced.get() {
             self.commit()?;
         }
         let starts_interval =
@@ -579,7 +626,9 @@ mod tests {
         let database = Database::new(Arc::new(disk), "/snap".into(), options);
         database.create_dir().unwrap();
         let store = Store::open(database.open().unwrap(), store::Options::default()).unwrap();
-        Applier::new(store, database, BufferLimits { ops: 10, bytes: 1000 }, Index(0))
+        let synced = SyncedIndex::default();
+        synced.complete();
+        Applier::new(store, database, BufferLimits { ops: 10, bytes: 1000 }, Index(0), synced)
     }
 
     fn apply(applier: &mut Applier, request: pb::InternalRaftRequest) {

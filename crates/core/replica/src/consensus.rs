@@ -1,11 +1,11 @@
 //! Steps the node and splits its output into work items, in the order in which the caller must process them.
 
-use node::{Input, Node, Output, ProposalError, ReadState, Resignation, SuspiciousMessage};
-use raft::{Event, Index, Message, SoftState};
+use node::{Input, Node, Output, ProposalError, ReadState, Resignation, Sickness, SuspiciousMessage};
+use raft::{Event, Index, MemberId, Message, SoftState};
 
 use crate::access::AccessChanges;
 use crate::mutation::InjectedMutation;
-use crate::{Applier, ApplyJob, ControlJob, EntryBatch, LogJob, Mutation, Sleep};
+use crate::{Applier, ApplyJob, ControlJob, EntryBatch, LogJob, Mutation, Sleep, SyncedIndex};
 
 /// Maximum number of entries that may be applied at once on the thread that steps the node.
 const ENTRIES_MAX: usize = 8;
@@ -23,6 +23,10 @@ pub enum Work {
     AccessChange(Index),
     /// This member tries to give up its leadership. Write that to the log output.
     Resigning(Resignation),
+    /// See [`Output::takes_over_for`]. Write that to the log output.
+    TakingOver(MemberId),
+    /// [`Node::sickness`] has changed.
+    Sickness(Option<Sickness>),
     /// Send messages.
     Send(Vec<Message>),
     /// Pass this to the [`crate::LogWriter`], which persists it, then report [`Input::Persisted`].
@@ -74,6 +78,9 @@ pub struct Consensus {
     local_reads: Option<Index>,
     local_reads_changed: bool,
     access_changes: AccessChanges,
+    synced: SyncedIndex,
+    /// Latest value of [`Work::Sickness`].
+    sickness: Option<Sickness>,
     /// Sequence number of the last write, until it is persisted.
     unpersisted: Option<u64>,
     /// Latest value of [`Work::Sleep`].
@@ -84,8 +91,12 @@ pub struct Consensus {
 impl Consensus {
     /// Creates the stage for a new node.
     pub fn new(node: Node) -> Consensus {
+        let synced = SyncedIndex::default();
+        synced.advance(node.raft().committed());
         Consensus {
             node,
+            synced,
+            sickness: None,
             output: Output::default(),
             writes_inline: false,
             leadership: None,
@@ -106,6 +117,11 @@ impl Consensus {
     /// Returns the node.
     pub fn node(&self) -> &Node {
         &self.node
+    }
+
+    /// Returns how far files may follow the store.
+    pub fn synced(&self) -> &SyncedIndex {
+        &self.synced
     }
 
     /// Processes an input.
@@ -153,6 +169,12 @@ impl Consensus {
     /// work.
     pub fn take_output(&mut self) -> &Output {
         self.output = self.node.take_output();
+        let (committed, persisted) = (self.node.raft().committed(), self.node.raft().persisted_index());
+        self.synced.advance(if self.mutation.is(Mutation::DatabaseAheadOfLog) {
+            committed
+        } else {
+            committed.min(persisted)
+        });
         let is_only_member = self.node.leads_single_member_cluster();
         self.writes_inline = is_only_member && self.unpersisted.is_none() && self.output.persist.is_some();
         self.update_local_reads(is_only_member || self.mutation.is(Mutation::ReadWithoutQuorum));
@@ -180,6 +202,13 @@ impl Consensus {
         }
         if let Some(resignation) = output.resignation.take() {
             return Some(Work::Resigning(resignation));
+        }
+        if let Some(member) = output.takes_over_for.take() {
+            return Some(Work::TakingOver(member));
+        }
+        if self.sickness != self.node.sickness() {
+            self.sickness = self.node.sickness();
+            return Some(Work::Sickness(self.sickness));
         }
         if !output.send.is_empty() {
             if let Some(index) = self.access_changes.find(self.node.raft()) {

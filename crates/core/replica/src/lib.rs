@@ -53,8 +53,11 @@ mod space;
 mod stage;
 mod standing;
 mod start;
+mod synced;
 
-pub use apply::{Applier, ApplyOutput, BufferLimits, Compaction, apply_conf_change, conf_state};
+pub use apply::{
+    Applier, ApplyOutput, BufferLimits, Compaction, SealedBuffer, apply_conf_change, conf_state,
+};
 pub use batch::{BatchEntry, EntryBatch};
 pub use cause::{Cause, Classify};
 pub use compaction::{AutoCompaction, RetainedRevisions};
@@ -83,3 +86,4 @@ pub use start::{
     CheckedCopy, DataDir, DataDirError, FirstStart, Ids, Repair, RestartOptions, StartEnv, StartEvent,
     StartedMember,
 };
+pub use synced::SyncedIndex;

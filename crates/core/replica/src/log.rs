@@ -178,6 +178,8 @@ impl LogWriter {
                 let group = std::mem::take(&mut self.group);
                 output.persisted = group.seq;
                 output.send = group.send;
+                // After a stall, thousands of them would overflow the queue of the transport.
+                node::keep_last_ack(&mut output.send);
                 output.released = self.wal.release();
             }
             Some(LogStep::FinalSync) => {

@@ -15,6 +15,22 @@ pub enum Mutation {
     /// Entries are applied, and so committed to the database, before the WAL is synced. Messages still wait for the
     /// sync.
     CommittedBeforeSync,
+    /// Write buffers are committed although the WAL does not have their entries yet.
+    DatabaseAheadOfLog,
+    /// The commit for a copy of the database does not wait for the WAL.
+    CopyAheadOfLog,
+    /// A leader counts entries that a follower has only in memory towards the quorum.
+    ReceiptCountedAsSync,
+    /// A former leader passes on a proposal that was bound to its term.
+    BoundTermIgnored,
+    /// A proposal is repeated although a snapshot may have contained it.
+    RepeatedAfterSnapshot,
+    /// A proposal is repeated although its leader does not bind proposals.
+    UnboundProposalRepeated,
+    /// A member that cannot serve never says so.
+    SicknessUnreported,
+    /// A member tells others that it serves without having checked it.
+    HealthUnchecked,
     /// The WAL records a snapshot whose `.snap` file was not written.
     SnapshotRecordWithoutFile,
     /// The WAL records a snapshot before the database contains it.
@@ -151,6 +167,14 @@ impl Mutation {
         Mutation::LastEntrySkipped,
         Mutation::HardStateForgotten,
         Mutation::CommittedBeforeSync,
+        Mutation::DatabaseAheadOfLog,
+        Mutation::CopyAheadOfLog,
+        Mutation::ReceiptCountedAsSync,
+        Mutation::BoundTermIgnored,
+        Mutation::RepeatedAfterSnapshot,
+        Mutation::UnboundProposalRepeated,
+        Mutation::SicknessUnreported,
+        Mutation::HealthUnchecked,
         Mutation::SnapshotRecordWithoutFile,
         Mutation::SnapshotBeforeCommit,
         Mutation::CommitOfWrongBuffer,

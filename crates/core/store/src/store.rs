@@ -186,6 +186,7 @@ impl Store {
     /// Seals the write buffer and its consistent index for the commit thread. Returns false if the buffer is empty or
     /// the previous commit is still running.
     pub fn seal(&mut self) -> bool {
+        self.backend.set_position(self.position.index);
         #[cfg(feature = "mutations")]
         if self.seals_without_index {
             return self.backend.seal();

@@ -41,6 +41,8 @@ pub(crate) struct Ledger {
     pub leases: LeaseChecker,
     /// Requests whose clients gave up while the member did not know a leader. They must never be applied.
     pub canceled: BTreeSet<u64>,
+    /// The committed requests.
+    requests: BTreeSet<bytes::Bytes>,
     /// Simulated time at which each revision was created, indexed by revision.
     revision_times_ms: Vec<u64>,
     /// A real store that applies the same entries and never crashes.
@@ -56,6 +58,7 @@ impl Ledger {
         let reference = open_store(&database(&disk), 1).map_err(|error| error.0)?;
         Ok(Ledger {
             committed: Vec::new(),
+            requests: BTreeSet::new(),
             effects: Vec::new(),
             models: vec![Model::new()],
             changes: Vec::new(),
@@ -176,6 +179,9 @@ impl Ledger {
             let id = request.header.as_ref().map_or(0, |header| header.id);
             if self.canceled.contains(&id) {
                 return Err(format!("request {id} is applied although its client had given up before"));
+            }
+            if !self.requests.insert(entry.data.clone()) {
+                return Err(format!("request {id} is applied twice"));
             }
             self.alarms.record(&request)?;
             effect = model.apply(&request);

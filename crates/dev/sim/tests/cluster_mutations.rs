@@ -165,3 +165,33 @@ fn bugs_in_the_backup_are_detected() {
         run(failure.seed).execute().unwrap_or_else(|failure| panic!("{failure}"));
     }
 }
+
+#[test]
+fn commit_of_entries_applied_ahead_is_detected() {
+    assert_detected_as(Mutation::DatabaseAheadOfLog, "is above the last log entry");
+}
+
+#[test]
+fn copy_ahead_of_wal_is_detected() {
+    assert_detected_as(Mutation::CopyAheadOfLog, "ahead of the log");
+}
+
+#[test]
+fn receipt_counted_as_sync_is_detected() {
+    assert_detected_as(Mutation::ReceiptCountedAsSync, "");
+}
+
+#[test]
+fn bound_proposal_that_is_passed_on_is_detected() {
+    assert_detected_as(Mutation::BoundTermIgnored, "applied twice");
+}
+
+#[test]
+fn repetition_after_snapshot_is_detected() {
+    assert_detected_as(Mutation::RepeatedAfterSnapshot, "applied twice");
+}
+
+#[test]
+fn repetition_of_unbound_proposal_is_detected() {
+    assert_detected_as(Mutation::UnboundProposalRepeated, "applied twice");
+}

@@ -33,3 +33,13 @@ fn unbounded_backlog_is_detected() {
 fn trust_in_refuted_evidence_is_detected() {
     assert_detected_as(Mutation::FalseEvidenceTrusted, "gave up a healthy leader");
 }
+
+#[test]
+fn sick_member_that_keeps_its_clients_is_detected() {
+    assert_detected_as(Mutation::SicknessUnreported, "keeps its clients");
+}
+
+#[test]
+fn unchecked_health_is_detected() {
+    assert_detected_as(Mutation::HealthUnchecked, "there is no quorum");
+}

@@ -1,8 +1,9 @@
 //! State that the apply thread and the raft thread publish for all other threads: applied index, role, leader.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use node::Sickness;
 use parking_lot::Mutex;
 use raft::{Index, Role, SoftState};
 use tokio::sync::watch;
@@ -82,6 +83,9 @@ impl AppliedState {
 /// Role, leader and commit index, published by the raft thread.
 pub struct Leadership {
     soft: watch::Sender<SoftState>,
+    sickness: watch::Sender<Option<Sickness>>,
+    /// Whether there is a sickness, for reads without a lock.
+    is_sick: AtomicBool,
     committed: AtomicU64,
     access_index: AtomicU64,
     /// See [`Leadership::allows_local_reads`].
@@ -99,6 +103,8 @@ impl Leadership {
     pub fn new() -> Leadership {
         Leadership {
             soft: watch::Sender::new(SoftState::default()),
+            sickness: watch::Sender::new(None),
+            is_sick: AtomicBool::new(false),
             committed: AtomicU64::new(0),
             access_index: AtomicU64::new(0),
             local_reads_min_index: AtomicU64::new(u64::MAX),
@@ -115,6 +121,23 @@ impl Leadership {
             self.changes.fetch_add(1, Ordering::Relaxed);
             *self.since.lock() = Instant::now();
         }
+    }
+
+    /// Publishes why this member cannot serve.
+    pub fn publish_sickness(&self, sickness: Option<Sickness>) {
+        self.is_sick.store(sickness.is_some(), Ordering::Release);
+        self.sickness.send_replace(sickness);
+    }
+
+    /// Returns why this member cannot serve writes and linearizable reads, or `None` if it can.
+    #[inline]
+    pub fn sickness(&self) -> Option<Sickness> {
+        if self.is_sick.load(Ordering::Acquire) { *self.sickness.borrow() } else { None }
+    }
+
+    /// Returns a receiver of changes of [`Leadership::sickness`].
+    pub fn subscribe_sickness(&self) -> watch::Receiver<Option<Sickness>> {
+        self.sickness.subscribe()
     }
 
     /// Publishes the commit index.

@@ -135,6 +135,7 @@ pub struct Engine {
     /// Generates request and lease ids.
     ids: RequestIds,
     applied: Arc<AppliedState>,
+    synced: replica::SyncedIndex,
     leadership: Arc<Leadership>,
     store: StoreReader,
     hub: Hub,
@@ -325,11 +326,12 @@ impl Engine {
         let _permit = reserve(&self.proposed_kib, data.len())?;
         let proposal = Proposal { id, data };
         span.add_event("Send raft proposal");
-        self.step_or_push(match precondition {
+        let input = match precondition {
             Some(precondition) => Input::ProposeAsLeader { proposal, precondition },
             None => Input::Propose(proposal),
-        })?;
-        let result = self.wait_for(&pending).await;
+        };
+        self.step_or_push(input.clone())?;
+        let result = self.wait_for(&pending, &input).await;
         observe(matches!(result, Ok(RequestResult::Applied(_))));
         match result? {
             RequestResult::Applied(ApplyResponse::Request { result, raise_nospace }) => {
@@ -355,8 +357,9 @@ impl Engine {
         let id = pending.id();
         let change =
             ::raft::ConfChange { id, kind, node_id: ::raft::MemberId(node), context: context.into() };
-        self.push(Input::ProposeConfChange { id, change })?;
-        match self.wait_for(&pending).await? {
+        let input = Input::ProposeConfChange { id, change };
+        self.push(input.clone())?;
+        match self.wait_for(&pending, &input).await? {
             RequestResult::Applied(ApplyResponse::ConfChange(result)) => {
                 let members = result.or_status()?;
                 log_conf_change(self.id, kind, node);
@@ -507,10 +510,22 @@ impl Engine {
         let _ = self.stop.clone().wait_for(|stop| *stop).await;
     }
 
-    /// Waits for the result of a proposal. [`Waiters::sweep`] ends the wait after the request timeout.
-    async fn wait_for(&self, pending: &PendingRequest<'_>) -> Result<RequestResult, Status> {
+    /// Waits for the result of a proposal, and repeats one that was lost with its leader. [`Waiters::sweep`] ends the
+    /// wait after the request timeout.
+    async fn wait_for(
+        &self,
+        pending: &PendingRequest<'_>,
+        proposal: &Input,
+    ) -> Result<RequestResult, Status> {
         let mut guard = ProposalGuard { engine: self, id: pending.id(), has_ended: false };
-        let result = pending.wait().await;
+        let result = loop {
+            match pending.wait().await {
+                RequestResult::Refused(ProposalError::Lost) if pending.renew() => {
+                    self.push(proposal.clone())?
+                }
+                result => break result,
+            }
+        };
         guard.has_ended = !matches!(result, RequestResult::TimedOut);
         match result {
             RequestResult::TimedOut => {
@@ -625,7 +640,8 @@ fn proposal_failed(stats: &Stats, reason: ProposalError) -> Status {
         ProposalError::NoLeader => status::DEADLINE,
         ProposalError::TooManyRequests => status::TOO_MANY_REQUESTS,
         ProposalError::ConfChangePending => status::TIMEOUT,
-        ProposalError::LeaderLost => status::TIMEOUT_LEADER_FAIL,
+        ProposalError::Lost | ProposalError::LeaderLost => status::TIMEOUT_LEADER_FAIL,
+        ProposalError::Sick => status::SICK,
         ProposalError::Stopped => status::STOPPED,
     }
 }

@@ -87,6 +87,8 @@ statuses! {
     TRANSFER_DECLINED = FailedPrecondition "etcdserver: the transferee declines to lead, because its disk stalls or its data is suspect; choose another member";
     TIMEOUT_TRANSFER = Unknown "etcdserver: request timed out, leader transfer took too long";
     PROPOSAL_DROPPED = Unknown "raft proposal dropped";
+    // The request was not proposed, so the client can safely send it to another member.
+    SICK = Unavailable "etcdserver: this member cannot serve now, but others can; the request was not executed, send it to another endpoint";
     // Not in etcd, which would panic.
     UNEXPECTED_RESULT = Internal "etcdserver: the request got a result of another kind; this is a bug, please report it";
     UNSUPPORTED_PASSWORD = Unknown "auth: authentication failed, password was given for no password user";

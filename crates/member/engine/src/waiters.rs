@@ -299,7 +299,17 @@ impl PendingRequest<'_> {
         self.waiter.since
     }
 
-    /// Waits for the result, which is sent exactly once.
+    /// Registers the request again after a result, with its id and the rest of its time. Returns false if that fails.
+    pub fn renew(&self) -> bool {
+        let mut slot = self.table.slot(self.id()).lock();
+        let is_free = slot.is_none() && !self.table.closed.load(Ordering::SeqCst);
+        if is_free {
+            *slot = Some(self.waiter.clone());
+        }
+        is_free
+    }
+
+    /// Waits for the result, which is sent exactly once for each registration.
     pub async fn wait(&self) -> RequestResult {
         std::future::poll_fn(|cx| self.waiter.poll(cx)).await
     }

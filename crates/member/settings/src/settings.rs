@@ -11,12 +11,14 @@ use super::Config;
 pub struct Settings {
     /// The settings that other programs can name as fields.
     pub exported: Config,
+    /// Whether this member leads only while no other can.
+    pub avoid_leadership: bool,
 }
 
 impl From<Config> for Settings {
     /// Gives all other settings their defaults.
     fn from(exported: Config) -> Settings {
-        Settings { exported }
+        Settings { exported, avoid_leadership: false }
     }
 }
 

@@ -107,8 +107,9 @@ impl Raft {
                 self.missing_commit = Default::default();
             }
             // The response would wake the leader for nothing. If the leader does wait for it, it asks again after the
-            // next heartbeat, and an append that commits nothing is always answered.
-            if is_repeated && commits && self.config.omits_repeated_acks {
+            // next heartbeat, and an append that commits nothing is answered unless the first answer still waits.
+            if is_repeated && (commits || index > self.log.unstable.stable) && self.config.omits_repeated_acks
+            {
                 return;
             }
             self.acknowledged = (self.term, last_matching);

@@ -190,12 +190,20 @@ impl Raft {
     }
 
     fn handle_heartbeat_response(&mut self, message: &Message) {
+        let is_receipt = message.log_term.0 > 0 && self.log.matches(message.index, message.log_term);
+        if is_receipt && self.has_mutation(Mutation::ReceiptCountedAsSync) {
+            self.handle_append_response(message);
+        }
         let Some(progress) = self.tracker.progress.get_mut(&message.from) else { return };
         progress.recent_active = true;
+        if is_receipt {
+            progress.record_receipt(message.index);
+        }
         // The follower is reachable, so retry, with an empty append if the window is full.
         progress.paused = false;
         if progress.matched < self.log.last_index() || progress.state == ProgressState::Probe {
             self.send_append(message.from, true);
+            while is_receipt && self.send_append(message.from, false) {}
         }
         let voters = &self.tracker.membership.voters;
         if message.context.is_empty() || !voters.contains(message.from) {

@@ -19,6 +19,8 @@ pub(crate) enum ProgressState {
 pub(crate) struct Progress {
     /// Highest index known to be persisted on the follower.
     pub(crate) matched: Index,
+    /// Highest index that the follower has reported to hold in memory. It only steers what is sent.
+    received: Index,
     /// Index of the next entry to send.
     pub(crate) next: Index,
     pub(crate) state: ProgressState,
@@ -36,6 +38,7 @@ impl Progress {
     pub(crate) fn new(next: Index, is_learner: bool, inflights: Inflights) -> Progress {
         Progress {
             matched: Index(0),
+            received: Index(0),
             next,
             state: ProgressState::Probe,
             paused: false,
@@ -49,6 +52,7 @@ impl Progress {
     /// Resets the progress at the beginning of a term.
     pub(crate) fn reset(&mut self, next: Index) {
         self.matched = Index(0);
+        self.received = Index(0);
         self.next = next;
         self.recent_active = false;
         self.sent_commit = Index(0);
@@ -65,7 +69,7 @@ impl Progress {
         self.next = match self.state {
             // The follower may have installed the snapshot although its response has not arrived yet.
             ProgressState::Snapshot(index) => self.matched.max(index).next(),
-            _ => self.matched.next(),
+            _ => self.matched.max(self.received).next(),
         };
         self.set_state(ProgressState::Probe);
         self.sent_commit = self.sent_commit.min(self.next.prev());
@@ -73,7 +77,17 @@ impl Progress {
 
     pub(crate) fn become_replicate(&mut self) {
         self.set_state(ProgressState::Replicate);
-        self.next = self.matched.next();
+        self.next = self.matched.max(self.received).next();
+    }
+
+    /// Records that the follower has the log up to `index` in memory.
+    pub(crate) fn record_receipt(&mut self, index: Index) {
+        self.received = index;
+        match self.state {
+            ProgressState::Probe => self.become_replicate(),
+            ProgressState::Replicate => self.inflights.free_to(index),
+            ProgressState::Snapshot(_) => {}
+        }
     }
 
     pub(crate) fn become_snapshot(&mut self, index: Index) {
@@ -119,6 +133,7 @@ impl Progress {
             self.next = rejected.min(hint.next()).max(self.matched.next());
             self.paused = false;
         }
+        self.received = self.received.min(hint);
         self.sent_commit = self.sent_commit.min(self.next.prev());
         true
     }

@@ -27,8 +27,13 @@ impl Delay {
 impl World {
     /// Makes a random file of a member slow, or lets it hang.
     pub fn delay_file(&mut self, id: u64, for_ms: u64) {
-        let (now_ms, file) = (self.now_ms(), *self.rng.pick(&File::ALL));
+        let file = *self.rng.pick(&File::ALL);
         let each_ms = *self.rng.pick(&[100, 400, 1500, for_ms, for_ms]);
+        self.delay(id, file, each_ms, for_ms);
+    }
+
+    pub fn delay(&mut self, id: u64, file: File, each_ms: u64, for_ms: u64) {
+        let now_ms = self.now_ms();
         self.trace(id, || format!("{file:?} takes {each_ms} ms, for {for_ms} ms"));
         self.summary.delayed_files += 1;
         if let Some(member) = self.members.get_mut(&id) {

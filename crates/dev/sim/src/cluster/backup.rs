@@ -331,6 +331,13 @@ impl World {
     }
 }
 
+impl ProcessSource<'_> {
+    /// Fails like a wait for the WAL that times out.
+    fn require_synced(&self, index: Index) -> Result<(), Error> {
+        self.process.is_synced(index).then_some(()).ok_or(Error::Failed("the WAL is behind".into()))
+    }
+}
+
 impl Source for ProcessSource<'_> {
     fn steady_ms(&self) -> u64 {
         self.steady_ms
@@ -385,6 +392,7 @@ impl Source for ProcessSource<'_> {
     }
 
     fn entries(&mut self, first: u64, last: Mark, bytes_max: usize) -> Result<Vec<Entry>, Error> {
+        self.require_synced(Index(last.index))?;
         // Simulated entries are small. A lower limit lets a round take several objects.
         let bytes_max = if bytes_max < usize::MAX { *self.rng.pick(&[100, bytes_max]) } else { bytes_max };
         let entries =
@@ -393,6 +401,7 @@ impl Source for ProcessSource<'_> {
     }
 
     fn pin_copy(&mut self) -> Result<(), Error> {
+        self.require_synced(self.process.applier.index())?;
         let (sender, receiver) = mpsc::channel();
         let (index, deliver) =
             (self.process.applier.index(), Box::new(move |pinned| drop(sender.send(pinned))));

@@ -1,14 +1,15 @@
 //! A phase in which a majority is healthy and connected, while the other members have several lasting faults. The clients
-//! of the majority must be served, expired leases must end, and the memory of all members must stay bounded.
+//! of the majority must be served, expired leases must end, and the memory of all members must stay bounded. A
+//! member that falls behind must send its clients away, but none may do so while there is no quorum.
 //!
 //! Unlike in the random phase, each member gets all the CPU time that it needs, so that latencies have a meaning.
 
 use history::liveness::{self, Period};
 use proto::etcdserverpb as pb;
-use raft::Role;
+use raft::{Index, Role};
 
 use super::world::World;
-use crate::process::BACKLOG_BYTES_MAX;
+use crate::process::{BACKLOG_BYTES_MAX, File};
 
 const PHASE_MS: u64 = 24_000;
 const ROUND_MS: u64 = 20;
@@ -38,6 +39,10 @@ impl World {
         if self.rng.once_in(6) {
             return self.restart_proxies(&healthy);
         }
+        if self.rng.once_in(8) {
+            return self.lose_quorum(&healthy, leader);
+        }
+        let voters = healthy.clone();
         while healthy.len() > quorum {
             let hits_leader = healthy.contains(&leader) && !self.rng.once_in(4);
             let id = if hits_leader { leader } else { *self.rng.pick(&healthy) };
@@ -45,11 +50,57 @@ impl World {
             (0..=self.rng.below(3)).try_for_each(|_| self.sicken(id))?;
         }
         let from = self.now_ms();
-        self.serve_clients(&healthy, PHASE_MS)?;
+        self.serve_clients(&healthy, GRACE_MS)?;
+        let due = healthy
+            .iter()
+            .filter_map(|id| self.members[id].process.as_ref())
+            .map(|p| p.applier.index())
+            .min();
+        self.serve_clients(&healthy, PHASE_MS - GRACE_MS - PROXY_MS)?;
+        let reported = self.check_sickness(&voters, &healthy, due.unwrap_or_default());
+        self.serve_clients(&healthy, PROXY_MS)?;
         let periods = [Period { from, to: self.now_ms(), members: healthy }];
         let leases = self.locks.leases(self.now_ms());
         liveness::check_leases(&periods, GRACE_MS, &leases)?;
-        liveness::check_requests(&periods, GRACE_MS, &self.locks.requests)
+        liveness::check_requests(&periods, GRACE_MS, &self.locks.requests)?;
+        reported
+    }
+
+    fn sends_clients_away(&self, id: u64) -> bool {
+        let sickness = self.members[&id].process.as_ref().and_then(|process| process.node().sickness());
+        sickness.is_some_and(|sickness| sickness.others_serve)
+    }
+
+    /// Checks that the healthy voters keep their clients, and that those do not that still lack the entry `due`.
+    fn check_sickness(&self, voters: &[u64], healthy: &[u64], due: Index) -> Result<(), String> {
+        for &id in voters {
+            let Some(process) = &self.members[&id].process else { continue };
+            let is_cut = healthy
+                .iter()
+                .all(|other| self.network.is_cut(id, *other) || self.network.is_cut(*other, id));
+            let says_so =
+                if is_cut { process.node().sickness().is_some() } else { self.sends_clients_away(id) };
+            if process.applier.index() < due && !says_so {
+                return Err(format!("member {id} lacks entry {due}, but keeps its clients"));
+            }
+            if healthy.contains(&id) && self.sends_clients_away(id) {
+                return Err(format!("the healthy member {id} sends its clients away"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Cuts off the leader, while the others can talk but not vote.
+    fn lose_quorum(&mut self, voters: &[u64], leader: u64) -> Result<(), String> {
+        for id in self.running_members() {
+            self.network.cut_link(leader, id);
+            self.delay(id, File::WalSync, GRACE_MS, GRACE_MS);
+        }
+        self.serve_clients(voters, GRACE_MS / 2)?;
+        match voters.iter().find(|id| self.sends_clients_away(**id) && self.leader_among(voters).is_none()) {
+            Some(id) => Err(format!("member {id} sends its clients away although there is no quorum")),
+            None => Ok(()),
+        }
     }
 
     fn leader_among(&self, ids: &[u64]) -> Option<u64> {
@@ -60,13 +111,19 @@ impl World {
 
     /// Gives a member a fault for the whole phase.
     fn sicken(&mut self, id: u64) -> Result<(), String> {
-        let (kind, others) = (self.rng.below(12), self.running_members().into_iter());
+        let (kind, others) = (self.rng.below(13), self.running_members().into_iter());
         match kind {
             0 => others.for_each(|other| self.network.cut_link(id, other)),
             1 => others.for_each(|other| self.network.cut_link(other, id)),
             2 => others.for_each(|other| self.network.lose_large(other, id)),
             3 => others.for_each(|other| self.network.lose_large(id, other)),
             4 => self.jump_clock(id)?,
+            5 => {
+                let other = *self.rng.pick(others.as_slice());
+                self.network.cut_link(id, other);
+                self.network.cut_link(other, id);
+                self.trace(id, || format!("is cut off from m{other}"));
+            }
             _ => self.delay_file(id, PHASE_MS),
         }
         if let Some(fault) =

@@ -41,9 +41,11 @@ impl Process {
     /// Processes jobs, then passes on all results. The thread that steps the node may do this, too.
     pub(super) fn apply_jobs(&mut self, jobs: Vec<ApplyJob>, env: &mut Env<'_>) -> ActionResult {
         let mut line = format!("apply {} jobs", jobs.len());
-        for job in jobs {
+        let mut jobs = jobs.into_iter().peekable();
+        while let Some(job) = jobs.next_if(|job| self.applier.sync_before(job).is_none()) {
             self.execute(job, env)?;
         }
+        jobs.rev().for_each(|job| self.to_apply.push_front(job));
         self.dispatch_results(env)?;
         line += &format!(", up to {}", self.applier.index());
         // Like a request that waits for a commit, such as a physical compaction.
@@ -55,8 +57,11 @@ impl Process {
         Ok(line)
     }
 
-    /// Pins the state for a comparison.
+    /// Pins the state for a comparison. A request that would wait for the WAL times out.
     pub fn pin(&mut self, request: replica::PinRequest) -> Result<(), Halt> {
+        if self.applier.sync_before_pin(&request).is_some() {
+            return Ok(());
+        }
         self.applier.pin(request).map_err(exit_with_context("pin"))?;
         self.dispatch_buffer().map(drop)
     }
@@ -91,7 +96,10 @@ impl Process {
             if index != expected {
                 return Err(Halt::Violation(format!("entry {index} is applied instead of {expected}")));
             }
-            let applied = self.applier.apply(next, |id| Some(Client { id, index }));
+            let applied = self.applier.apply(next, |id| {
+                self.waiters.remove(&id);
+                Some(Client { id, index })
+            });
             if applied.is_err() {
                 // The commit for a pinned copy can fail after the entry has reached the file.
                 env.ledger.check_entry(next.entry, term).map_err(Halt::Violation)?;
@@ -151,6 +159,13 @@ impl Process {
             }
             ApplyResult::Snapshots(snapshots) => {
                 for (message, source) in snapshots.drain(..) {
+                    if message
+                        .snapshot
+                        .as_ref()
+                        .is_some_and(|at| !env.log_model.is_persisted(at.index, at.term))
+                    {
+                        return Err(Halt::Violation("the database was committed ahead of the log".into()));
+                    }
                     let mut database = vec![0; source.len() as usize];
                     source.read_at(&mut database, 0).map_err(exit_with_context("copy the database"))?;
                     self.out.push(Outgoing::Snapshot(message, database.into()));
@@ -194,15 +209,21 @@ impl Process {
         if let Some(index) = flushed {
             self.check_committed("a flush", index)?;
         }
-        Ok(output.sealed.map_or(String::new(), |number| format!(", sealed buffer {number}")))
+        Ok(output.sealed.map_or(String::new(), |buffer| format!(", sealed buffer {}", buffer.number)))
     }
 
     /// The commit thread: commits a sealed write buffer.
     pub(super) fn commit(&mut self) -> ActionResult {
-        let Some(number) = self.to_commit.pop_front() else { return Ok(String::new()) };
-        self.committer.commit_sealed().map_err(exit_with_context("commit"))?;
+        let Some(replica::SealedBuffer { number, .. }) = self.to_commit.pop_front() else {
+            return Ok(String::new());
+        };
+        self.commit_synced().map_err(exit_with_context("commit"))?;
         self.to_apply.push_back(ControlJob::Committed(number).into());
         Ok(format!("committed buffer {number}"))
+    }
+
+    pub(super) fn commit_synced(&self) -> Result<(), backend::Error> {
+        self.committer.commit_up_to(self.consensus.synced().get().0, &mut |_| {}).map(drop)
     }
 
     /// A step of a defragmentation. If a write buffer is sealed, the step commits it before [`Process::commit`] does.

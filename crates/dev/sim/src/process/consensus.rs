@@ -40,7 +40,13 @@ impl Process {
         let mut queued = Vec::new();
         self.to_node.take(&mut queued);
         if std::mem::take(&mut self.tick_due) {
-            self.consensus.step(Input::Committing { commit: self.to_commit.front().copied() });
+            self.consensus.step(Input::Committing {
+                commit: self
+                    .to_commit
+                    .front()
+                    .filter(|buffer| self.is_synced(buffer.index))
+                    .map(|buffer| buffer.number),
+            });
             self.consensus.step(Input::Tick);
         }
         let mut line = format!("node takes {} inputs", queued.len());
@@ -154,7 +160,11 @@ impl Process {
                     }
                     self.to_log.push_back(job);
                 }
-                Work::Log { .. } | Work::Resigning(_) | Work::AccessChange(_) => {}
+                Work::Log { .. }
+                | Work::Resigning(_)
+                | Work::AccessChange(_)
+                | Work::TakingOver(_)
+                | Work::Sickness(_) => {}
                 Work::Leadership(state) => {
                     if state.role == Role::Leader {
                         let raft = self.consensus.node().raft();
@@ -168,9 +178,7 @@ impl Process {
                         self.read_confirmed(read);
                         self.leadership_confirmed(read, &mut env.ledger.leases);
                     }
-                    // A request that a lost leader had may still be applied, like one without a response.
-                    let dropped = failed.into_iter().filter(|(_, error)| *error != ProposalError::LeaderLost);
-                    self.replies.extend(dropped.map(|(id, _)| Reply::Rejected { id }));
+                    failed.into_iter().for_each(|(id, error)| self.fail(id, error));
                 }
                 Work::Sleep(sleep) => _ = self.to_node.change_sleep(sleep),
             }
@@ -178,12 +186,23 @@ impl Process {
         Ok(())
     }
 
+    fn fail(&mut self, id: u64, error: ProposalError) {
+        match (error, self.waiters.remove(&id)) {
+            (ProposalError::Lost, Some(proposal)) => self.submit(id, proposal),
+            // The request has its result, or may still be applied, like one without a response.
+            (ProposalError::Lost | ProposalError::LeaderLost, _) => {}
+            _ => self.replies.push(Reply::Rejected { id }),
+        }
+    }
+
     fn apply_or_queue(&mut self, mut job: ApplyJob, inline: bool, env: &mut Env<'_>) -> Result<(), Halt> {
         if let ApplyJob::Entries(batch) = &job {
             let committed = self.consensus.node().raft().committed();
             let is_durable = |entry: &raft::Entry| env.log_model.is_persisted(entry.index, entry.term);
-            if let Some(entry) =
-                batch.entries().iter().find(|entry| entry.index > committed || !is_durable(entry))
+            if let Some(entry) = batch
+                .entries()
+                .iter()
+                .find(|entry| entry.index > committed || (entry.changes_members() && !is_durable(entry)))
             {
                 let index = entry.index;
                 return Err(Halt::Violation(format!(
@@ -201,7 +220,10 @@ impl Process {
     }
 
     pub(super) fn send(&mut self, messages: Vec<Message>, log_model: &LogModel) -> Result<(), Halt> {
-        for message in messages {
+        for mut message in messages {
+            if self.is_foreign && matches!(message.kind, MessageKind::Vote | MessageKind::Heartbeat) {
+                message.reject_hint = raft::Index(0);
+            }
             log_model.check_message(&message).map_err(Halt::Violation)?;
             self.out.push(Outgoing::Message(message));
         }
@@ -242,6 +264,9 @@ fn describe_output(output: &Output) -> String {
     }
     if let Some(index) = output.snapshot_due {
         line += &format!(", snapshot due at {index}");
+    }
+    if let Some(member) = output.takes_over_for {
+        line += &format!(", takes over for {member}");
     }
     if !output.failed.is_empty() {
         line += &format!(", rejected {:?}", output.failed);

@@ -197,8 +197,8 @@ pub(crate) struct Process {
     to_apply: VecDeque<ApplyJob>,
     /// Commits sealed write buffers. As in the server, it is kept when a snapshot replaces the database.
     committer: backend::Committer,
-    /// Numbers of sealed write buffers.
-    to_commit: VecDeque<u64>,
+    /// Sealed write buffers.
+    to_commit: VecDeque<replica::SealedBuffer>,
     /// Requests that wait for a commit: the index that was applied when each was made.
     flushes: Vec<Index>,
     /// The commit interval is running. It may end at any step.
@@ -215,6 +215,10 @@ pub(crate) struct Process {
     writes_inline: Option<u64>,
     /// Requests that the node has received while it knew no leader.
     unsent: BTreeSet<u64>,
+    /// The proposals that have no result yet.
+    waiters: BTreeMap<u64, Input>,
+    /// Whether this process stands in for Go etcd as a leader: it does not announce that it takes bound proposals.
+    is_foreign: bool,
     pub replies: Vec<Reply>,
     pub out: Vec<Outgoing>,
     /// Index of the last conf change passed to raft.
@@ -292,6 +296,8 @@ impl Process {
             config.message_bytes_max = 200;
             config.inflight_count_max = 4;
         }
+        config.ahead_bytes_max = *rng.pick(&[200, BACKLOG_BYTES_MAX, BACKLOG_BYTES_MAX]);
+        config.avoids_leadership = rng.once_in(8);
         if rng.once_in(4) {
             config.keeps_missing_entries = true;
             config.log_bytes_max = Some(4 << 10);
@@ -323,15 +329,17 @@ impl Process {
         let retain =
             *rng.pick(&[RetainedRevisions::Period(RETAINED_MS), RetainedRevisions::Count(RETAINED_COUNT)]);
         let compaction = AutoCompaction::new(retain, now_ms, store.revision());
-        let mut applier = Applier::new(store, boot::database(disk), limits, restored.applied);
-        applier.inject(mutation);
-        let is_suspect = applier.database().load_standing().is_ok_and(|own| own.is_suspect());
-        calls.extend(is_suspect.then_some(Input::Suspect { is_suspect }));
-        let first = applier.take_output().map_err(|error| error.to_string())?;
+        let applied = restored.applied;
         let node =
             Node::new(config, restored).map_err(|error| format!("the node does not start: {error}"))?;
         let mut consensus = Consensus::new(node);
         consensus.inject(mutation);
+        let mut applier =
+            Applier::new(store, boot::database(disk), limits, applied, consensus.synced().clone());
+        applier.inject(mutation);
+        let is_suspect = applier.database().load_standing().is_ok_and(|own| own.is_suspect());
+        calls.extend(is_suspect.then_some(Input::Suspect { is_suspect }));
+        let first = applier.take_output().map_err(|error| error.to_string())?;
         let mut to_node = Inbox::new();
         to_node.inject(mutation);
         let mut reads = ReadQueue::new();
@@ -363,6 +371,8 @@ impl Process {
             published: applier.index(),
             writes_inline: None,
             unsent: BTreeSet::new(),
+            waiters: BTreeMap::new(),
+            is_foreign: rng.once_in(4),
             replies: Vec::new(),
             out: Vec::new(),
             conf_applied: conf_index,
@@ -406,21 +416,34 @@ impl Process {
 
     /// Proposes a client's request.
     pub fn propose(&mut self, id: u64, data: Bytes) {
-        self.calls.push_back(Input::Propose(Proposal { id, data }));
+        self.submit(id, Input::Propose(Proposal { id, data }));
     }
 
     /// Proposes a request that is dropped unless the precondition holds.
     pub fn propose_as_leader(&mut self, id: u64, data: Bytes, precondition: Precondition) {
-        self.calls.push_back(Input::ProposeAsLeader { proposal: Proposal { id, data }, precondition });
+        self.submit(id, Input::ProposeAsLeader { proposal: Proposal { id, data }, precondition });
     }
 
     /// Proposes a membership change.
     pub fn propose_conf_change(&mut self, id: u64, change: ConfChange) {
-        self.calls.push_back(Input::ProposeConfChange { id, change });
+        self.submit(id, Input::ProposeConfChange { id, change });
+    }
+
+    fn submit(&mut self, id: u64, proposal: Input) {
+        self.waiters.insert(id, proposal.clone());
+        self.calls.push_back(proposal);
+    }
+
+    /// Returns whether the WAL has the applied entry at `index`.
+    pub fn is_synced(&self, index: Index) -> bool {
+        index <= self.consensus.synced().get()
     }
 
     /// Queues an input of another thread for the node.
     pub fn input(&mut self, input: Input) {
+        if let Input::Cancel { id } = &input {
+            self.waiters.remove(id);
+        }
         self.calls.push_back(input);
     }
 
@@ -438,9 +461,9 @@ impl Process {
             Action::Log => self.can_log(),
             Action::Snap => self.files.next_step().is_some(),
             Action::Receive => self.can_receive(),
-            Action::Apply => !self.to_apply.is_empty(),
+            Action::Apply => self.to_apply.front().is_some_and(|job| self.applier.sync_before(job).is_none()),
             Action::Interval => self.is_interval_running,
-            Action::Commit => !self.to_commit.is_empty(),
+            Action::Commit => self.to_commit.front().is_some_and(|buffer| self.is_synced(buffer.index)),
             Action::Defragment => self.is_defragmentation_scheduled,
             Action::Compact => self.is_compaction_scheduled,
             Action::Distribute => self.watch_is_woken,
@@ -576,6 +599,12 @@ fn to_raft_mutation(mutation: Mutation) -> Option<raft::Mutation> {
         Mutation::OldTermCommitted => Some(raft::Mutation::OldTermCommitted),
         Mutation::ReadBeforeOwnTerm => Some(raft::Mutation::ReadBeforeOwnTerm),
         Mutation::LostLeaderCountedAsVote => Some(raft::Mutation::LostLeaderCountedAsVote),
+        Mutation::ReceiptCountedAsSync => Some(raft::Mutation::ReceiptCountedAsSync),
+        Mutation::BoundTermIgnored => Some(raft::Mutation::BoundTermIgnored),
+        Mutation::RepeatedAfterSnapshot => Some(raft::Mutation::RepeatedAfterSnapshot),
+        Mutation::UnboundProposalRepeated => Some(raft::Mutation::UnboundProposalRepeated),
+        Mutation::SicknessUnreported => Some(raft::Mutation::SicknessUnreported),
+        Mutation::HealthUnchecked => Some(raft::Mutation::HealthUnchecked),
         _ => None,
     }
 }

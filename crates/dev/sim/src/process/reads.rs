@@ -59,7 +59,8 @@ impl Process {
     fn has_ended(&self, round: &Round) -> bool {
         match round.required {
             Some(index) => index <= self.published,
-            None => round.reads.has_lost_leader(self.soft_state().leader),
+            // The server waits a while for the answer of the next leader, so either may come first.
+            None => round.request.is_multiple_of(2) && round.reads.has_lost_leader(self.soft_state().leader),
         }
     }
 

@@ -59,7 +59,7 @@ impl Process {
     /// Commits a step. Unless it includes a write buffer, it must survive a full disk and leave a reserve.
     pub(super) fn commit_defragment_step(&mut self) -> Result<(), Halt> {
         let before = self.disk.left_bytes().unwrap_or(0);
-        let committed = self.committer.commit_sealed().map(drop);
+        let committed = self.commit_synced();
         if !self.to_commit.is_empty() {
             return committed.map_err(exit_with_context("commit"));
         }
@@ -82,7 +82,7 @@ impl Process {
     /// Updates the [`OriginFile`]. Only a power loss ends the process.
     pub fn record_origin(&mut self) -> Result<(), Halt> {
         let alarm = OwnAlarm::of(&self.store().reader(), self.id());
-        if alarm == self.space.saved {
+        if alarm == self.space.saved || alarm.is_some_and(|alarm| !self.is_synced(alarm.index)) {
             return Ok(());
         }
         match OriginFile::new(Arc::new(self.disk.clone()), disk::parent(SNAP_DIR.as_ref()).into()).save(alarm)

@@ -39,6 +39,7 @@ impl Process {
                 while self.can_log() {
                     self.write_log(env)?;
                 }
+                self.consensus.synced().complete();
             }
             Stage::Applier => {
                 self.to_apply.push_back(ControlJob::Stop.into());

@@ -12,7 +12,7 @@ use node::{Input, Node};
 use parking_lot::Mutex;
 use replica::{
     Applier, BufferLimits, Consensus, ControlJob, FileJob, Ids, LogJob, LogWriter, Retention, SnapshotFiles,
-    Stage,
+    Stage, SyncedIndex,
 };
 use settings::Settings;
 use store::lease::ClockOptions;
@@ -115,6 +115,9 @@ impl Threads {
             if let Some(thread) = self.handles.remove(&stage) {
                 let _ = thread.join();
             }
+            if stage == Stage::LogWriter && !engine.failure.is_set() {
+                engine.synced.complete();
+            }
         }
     }
 }
@@ -129,8 +132,10 @@ pub fn assemble(parts: Parts, restored: RestoredMember) -> Result<(Arc<Engine>, 
     let ((apply, apply_jobs), (commit, commit_jobs)) = (mailbox(), mailbox());
     let mut threads = Threads { handles: HashMap::new(), raft, wal, snap, apply, commit };
 
+    let consensus = Consensus::new(node);
+    let synced = consensus.synced().clone();
     let ids = Ids { member: member_id, cluster: cluster_id };
-    let engine = Arc::new(new_engine(&parts, ids, &store, applied, &mut threads)?);
+    let engine = Arc::new(new_engine(&parts, ids, &store, applied, &synced, &mut threads)?);
     for remote in restored.remotes.iter().filter(|remote| remote.id != member_id) {
         engine.peers.add_remote(MemberId(remote.id), &remote.peer_urls);
     }
@@ -147,7 +152,7 @@ pub fn assemble(parts: Parts, restored: RestoredMember) -> Result<(Arc<Engine>, 
     let log = Arc::new(Mutex::new(new_log(&parts, &engine, &threads, log_file)));
     let files = snapshot_files(&parts, snapshot_index);
     let consensus = raft::Raft {
-        consensus: Consensus::new(node),
+        consensus,
         tick: parts.config.tick(),
         election_timeout: Duration::from_millis(parts.config.election_ms),
         slow_disk_handover: parts.config.slow_disk_handover,
@@ -168,7 +173,8 @@ pub fn assemble(parts: Parts, restored: RestoredMember) -> Result<(Arc<Engine>, 
 
     let (interval, to_apply) = (parts.config.commit_interval(), threads.apply.clone());
     let (stats, failure) = (parts.stats.clone(), parts.failure.clone());
-    let run_commit = move || commit::run(committer, interval, commit_jobs, to_apply, &stats, &failure);
+    let run_commit =
+        move || commit::run(committer, &synced, interval, commit_jobs, to_apply, &stats, &failure);
     let (to_wal, stats, failure) = (threads.wal.clone(), parts.stats.clone(), parts.failure.clone());
     let run_snap = move || snap::run(files, snap_jobs, to_wal, &stats, &failure);
     let (handle, to_raft) = (engine.raft.clone(), engine.raft.clone());
@@ -190,6 +196,7 @@ fn new_engine(
     ids: Ids,
     store: &Store,
     applied: Index,
+    synced: &SyncedIndex,
     threads: &mut Threads,
 ) -> Result<Engine, StartError> {
     let (config, stats, reader) = (parts.config.clone(), parts.stats.clone(), store.reader());
@@ -216,6 +223,7 @@ fn new_engine(
         waiters: Arc::new(Waiters::new(loops)),
         ids: RequestIds::new(ids.member, unix_ms()),
         applied: Arc::new(AppliedState::new(applied.0)),
+        synced: synced.clone(),
         leadership,
         store: reader,
         hub,
@@ -297,7 +305,8 @@ fn new_apply(
         stats: parts.stats.clone(),
         failure: parts.failure.clone(),
         state: apply::State::default(),
-        applier: Applier::new(store, parts.database.clone(), limits, applied),
+        applier: Applier::new(store, parts.database.clone(), limits, applied, engine.synced.clone()),
+        synced: engine.synced.clone(),
     }
 }
 
@@ -352,6 +361,8 @@ fn node_config(config: &Settings, id: u64, snapshot_index: Index) -> node::Confi
         stall_ticks: ticks(config.slow_disk_handover),
         distrust_ticks: ticks(DISTRUST),
         backlog_bytes_max: budgets.backlog,
+        ahead_bytes_max: 2 * budgets.write_buffer,
+        avoids_leadership: config.avoid_leadership,
         // The second half is for the proposals that followers forward.
         uncommitted_bytes_max: budgets.proposals.saturating_mul(2),
         ..node::Config::new(MemberId(id), rand::random())

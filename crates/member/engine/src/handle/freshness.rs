@@ -12,6 +12,16 @@ use crate::status::{self, Status};
 use crate::waiters::RequestResult;
 
 impl Engine {
+    /// Waits until the WAL has the applied entry at `index`. Before that, no file may refer to it.
+    pub async fn wait_synced(&self, index: u64) -> Result<(), Status> {
+        let synced = async {
+            while self.synced.get().0 < index {
+                tokio::time::sleep(crate::thread::synced::POLL_INTERVAL).await;
+            }
+        };
+        tokio::time::timeout(self.request_timeout, synced).await.map_err(|_| status::TIMEOUT)
+    }
+
     /// Runs `wait` while this member leads. Returns `None` if it does not.
     async fn while_leading<T>(
         &self,

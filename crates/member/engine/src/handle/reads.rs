@@ -64,7 +64,7 @@ impl ReadRounds {
                 },
                 // The node itself retries an unanswered read index request, so this task waits until the deadline.
                 () = log_slow_read_index(pending.id(), deadline) => break,
-                () = leader_lost(&mut changes, round) => {
+                () = leader_lost(engine, &mut changes, round) => {
                     engine.stats.metrics.etcd_server_read_indexes_failed_total.inc();
                     return Err(status::LEADER_CHANGED);
                 }
@@ -93,8 +93,10 @@ async fn log_slow_read_index(id: u64, deadline: Instant) {
     tokio::time::sleep_until(deadline.into()).await;
 }
 
-/// Waits until the reads of a round must fail because the leader has changed.
-async fn leader_lost<T>(changes: &mut watch::Receiver<SoftState>, round: &ReadRound<T>) {
+/// Waits until the reads of a round must fail because the leader has changed. The node asks the successor, so they
+/// get the time of an election.
+async fn leader_lost<T>(engine: &Engine, changes: &mut watch::Receiver<SoftState>, round: &ReadRound<T>) {
     // The member owns the sender, so the wait cannot fail.
     let _ = changes.wait_for(|soft| round.has_lost_leader(soft.leader)).await;
+    tokio::time::sleep(Duration::from_millis(2 * engine.config.election_ms)).await;
 }

@@ -19,8 +19,8 @@ use replica::{
 use store::{ApplyError, ConfChangeOutcome};
 
 use super::compaction_log::CompactionLog;
-use super::jobs;
 use super::mailbox::{Receiver, Sender};
+use super::{jobs, synced};
 use crate::applied::AppliedState;
 use crate::end::Failure;
 use crate::stats::Stats;
@@ -36,6 +36,8 @@ pub struct Apply {
     pub cluster_id: u64,
     /// Applies entries.
     pub applier: Applier,
+    /// How far the WAL has come.
+    pub synced: replica::SyncedIndex,
     /// The raft thread.
     pub raft: Sender<jobs::Raft>,
     /// Saves snapshots.
@@ -149,6 +151,9 @@ impl Apply {
         let mut stop = false;
         for job in jobs {
             stop |= matches!(job, jobs::Apply::Step(ApplyJob::Control(ControlJob::Stop)));
+            if !self.wait_for_log(&job)? {
+                return Ok(true);
+            }
             match job {
                 jobs::Apply::Step(ApplyJob::Control(ControlJob::Restore(snapshot))) => {
                     self.restore(snapshot)?
@@ -166,6 +171,19 @@ impl Apply {
         self.dispatch_results();
         self.dispatch_buffer()?;
         Ok(stop)
+    }
+
+    /// Waits until the WAL has all that the job may commit. Returns false if the member has failed meanwhile.
+    fn wait_for_log(&mut self, job: &jobs::Apply) -> Result<bool, Fatal> {
+        let index = match job {
+            jobs::Apply::Step(job) => self.applier.sync_before(job),
+            jobs::Apply::Pin(request) => self.applier.sync_before_pin(request),
+            _ => None,
+        };
+        let Some(index) = index else { return Ok(true) };
+        self.dispatch_results();
+        self.dispatch_buffer()?;
+        Ok(synced::wait(&self.synced, index, &self.failure))
     }
 
     fn step(&mut self, job: ApplyJob) -> Result<(), Fatal> {
@@ -323,8 +341,8 @@ impl Apply {
     /// waited for a commit.
     fn dispatch_buffer(&mut self) -> Result<(), Fatal> {
         let output = self.applier.take_output()?;
-        if let Some(number) = output.sealed {
-            let _ = self.commit.push(jobs::Commit::Sealed(number));
+        if let Some(buffer) = output.sealed {
+            let _ = self.commit.push(jobs::Commit::Sealed(buffer));
         }
         if output.starts_interval {
             let _ = self.commit.push(jobs::Commit::StartInterval);

@@ -3,16 +3,17 @@
 
 use std::time::{Duration, Instant};
 
-use replica::ControlJob;
+use replica::{ControlJob, SealedBuffer, SyncedIndex};
 
-use super::jobs;
 use super::mailbox::{Receiver, Sender};
+use super::{jobs, synced};
 use crate::end::Failure;
 use crate::stats::{CommitTimes, Stats};
 
 /// Runs the commit thread until it receives [`jobs::Commit::Stop`]. A failed commit ends the member.
 pub fn run(
     committer: backend::Committer,
+    synced: &SyncedIndex,
     interval: Duration,
     jobs: Receiver<jobs::Commit>,
     apply: Sender<jobs::Apply>,
@@ -27,8 +28,10 @@ pub fn run(
         for job in taken.drain(..) {
             match job {
                 jobs::Commit::StartInterval => due = Some(due.unwrap_or_else(|| Instant::now() + interval)),
-                jobs::Commit::Sealed(number) => {
-                    if commit(&committer, stats, failure).is_none() {
+                jobs::Commit::Sealed(SealedBuffer { number, index }) => {
+                    if !synced::wait(synced, index, failure)
+                        || commit(&committer, synced, stats, failure).is_none()
+                    {
                         return;
                     }
                     let _ = apply.push(jobs::Apply::Step(ControlJob::Committed(number).into()));
@@ -40,7 +43,7 @@ pub fn run(
         if next_step.is_some_and(|at| Instant::now() >= at) {
             // Pause for as long as the step took, so that the disk is free for the WAL half of the time.
             let took = if committer.is_defragmenting() {
-                commit(&committer, stats, failure)
+                commit(&committer, synced, stats, failure)
             } else {
                 Some(Duration::ZERO)
             };
@@ -55,12 +58,17 @@ pub fn run(
 }
 
 /// Commits all sealed write buffers, and returns how long that took. Returns `None` if the member has failed.
-fn commit(committer: &backend::Committer, stats: &Stats, failure: &Failure) -> Option<Duration> {
+fn commit(
+    committer: &backend::Committer,
+    synced: &SyncedIndex,
+    stats: &Stats,
+    failure: &Failure,
+) -> Option<Duration> {
     if failure.is_set() {
         return None;
     }
     let mut times = CommitTimes::start(stats);
-    let commit = || committer.commit_sealed_in_phases(&mut |phase| times.observe_phase(phase));
+    let commit = || committer.commit_up_to(synced.get().0, &mut |phase| times.observe_phase(phase));
     let committed = stats.backend_commits.measure(commit);
     committed.inspect_err(|error| failure.set("failed to commit to the backend", error)).ok()?;
     Some(times.committed())

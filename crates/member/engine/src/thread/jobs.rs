@@ -39,7 +39,7 @@ pub enum Commit {
     /// The write buffer is no longer empty: send [`replica::ControlJob::IntervalPassed`] after the batch interval.
     StartInterval,
     /// Commit the sealed write buffer with this number.
-    Sealed(u64),
+    Sealed(replica::SealedBuffer),
     /// A defragmentation was requested.
     Defragment,
     /// End the thread.

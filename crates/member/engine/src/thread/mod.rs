@@ -13,6 +13,7 @@ pub(crate) mod raft;
 pub(crate) mod snap;
 pub(crate) mod space;
 mod sync;
+pub(crate) mod synced;
 pub(crate) mod wal;
 pub mod watch;
 

@@ -296,6 +296,13 @@ impl Raft {
             Unfit::Stalled(Stall::Commit, ticks) => ("backend commit stalled", ticks),
             Unfit::Suspect => ("data is damaged or disputed", 0),
             Unfit::Undelivered => ("heartbeats reach a quorum but appends do not", 0),
+            Unfit::Arbiter => {
+                return log::info!(
+                    "transferring leadership, because of --avoid-leadership",
+                    "local-member-id" = local,
+                    "transferee-member-id" = to
+                );
+            }
         };
         log::warning!(
             format!("{what}, {action}"),
@@ -322,6 +329,13 @@ impl Raft {
                 Work::LocalReads(index) => self.leadership.set_local_reads_min_index(index),
                 Work::AccessChange(index) => self.leadership.publish_access_index(index.0),
                 Work::Resigning(resignation) => self.log_resignation(resignation),
+                Work::TakingOver(member) => log::warning!(
+                    "asking for the leadership, because writes of another member are stuck on its link to the leader; check the network between those two",
+                    "local-member-id" = self.consensus.node().raft().id().to_string(),
+                    "remote-peer-id" = member.to_string(),
+                    "leader-member-id" = self.leadership.soft_state().leader.to_string()
+                ),
+                Work::Sickness(sickness) => self.leadership.publish_sickness(sickness),
                 Work::EarlyElection => {
                     log::warning!(
                         "the leader refuses connections; starting an election without waiting for the election timeout",

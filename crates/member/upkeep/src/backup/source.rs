@@ -107,6 +107,7 @@ impl Source for MemberSource<'_> {
     }
 
     fn entries(&mut self, first: u64, last: Mark, bytes_max: usize) -> Result<Vec<Entry>, Error> {
+        self.wait(self.engine.wait_synced(last.index))?;
         let entries = self.tail.read(&OsDisk, Index(first), (Index(last.index), Term(last.term)), bytes_max);
         entries.map_err(|error| Error::Failed(format!("{error}; if this recurs, check the disk of the WAL")))
     }

@@ -107,6 +107,9 @@ async fn record_origin(engine: &Arc<Engine>) {
     let (mut saved, mut has_failed) = (None, false);
     loop {
         let alarm = OwnAlarm::of(engine.store(), engine.id());
+        if engine.wait_synced(alarm.map_or(0, |alarm| alarm.index.0)).await.is_err() {
+            continue;
+        }
         if std::mem::replace(&mut saved, alarm) != alarm || has_failed {
             let file = origin_file(engine);
             let Some(result) = engine.background().run(move || file.save(alarm)).await else { return };
