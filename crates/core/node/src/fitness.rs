@@ -138,7 +138,7 @@ impl Fitness {
             return None;
         };
         // Proposals wait while a successor catches up, and an arbiter is in no hurry.
-        let matched_min = if cause == Unfit::Arbiter { earlier_commit } else { Index(0) };
+        let matched_min = if cause == Unfit::Arbiter { earlier_commit.max(Index(1)) } else { Index(0) };
         self.resign(raft, cause, matched_min.max(raft.first_index().prev()), now)
     }
 

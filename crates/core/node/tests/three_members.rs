@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use node::{
-    Config, Input, Node, Output, Precondition, Proposal, ProposalError, ReadSet, RestoredState, Role,
+    Ailment, Config, Input, Node, Output, Precondition, Proposal, ProposalError, ReadSet, RestoredState,
+    Role, Sickness,
 };
 use raft::{
     ConfChange, ConfChangeKind, ConfState, Entry, EntryKind, Index, MemberId, Message, MessageKind, Snapshot,
@@ -15,6 +16,10 @@ struct Cluster {
     nodes: BTreeMap<u64, Node>,
     network: VecDeque<Message>,
     isolated: Option<u64>,
+    /// Two members that do not reach each other.
+    cut: [u64; 2],
+    /// Whether the members are like Go etcd, which does not announce that it takes bound proposals.
+    is_unbound: bool,
     /// Members that complete no write, and members that apply nothing.
     hung_logs: Vec<u64>,
     hung_stores: Vec<u64>,
@@ -43,6 +48,8 @@ impl Cluster {
             nodes: (1..=3).map(|id| (id, node(id))).collect(),
             network: VecDeque::new(),
             isolated: None,
+            cut: [0; 2],
+            is_unbound: false,
             hung_logs: Vec::new(),
             hung_stores: Vec::new(),
             out: BTreeMap::new(),
@@ -77,10 +84,16 @@ impl Cluster {
     /// Delivers messages until there are none left. Returns the number of messages by kind.
     fn settle(&mut self) -> BTreeMap<MessageKind, usize> {
         let mut counts = BTreeMap::new();
-        while let Some(message) = self.network.pop_front() {
+        while let Some(mut message) = self.network.pop_front() {
+            if self.is_unbound && matches!(message.kind, MessageKind::Vote | MessageKind::Heartbeat) {
+                message.reject_hint = Index(0);
+            }
             let (from, to) = (message.from.0, message.to.0);
             *counts.entry(message.kind).or_default() += 1;
-            if self.isolated != Some(from) && self.isolated != Some(to) {
+            if self.isolated != Some(from)
+                && self.isolated != Some(to)
+                && self.cut != [from.min(to), from.max(to)]
+            {
                 self.feed(to, [Input::Message(message)]);
             }
         }
@@ -209,7 +222,7 @@ fn proposals_during_leadership_transfer_wait_for_the_next_leader() {
 
 #[test]
 fn forwarded_proposal_during_leadership_transfer_reaches_the_next_leader() {
-    let mut cluster = Cluster::new();
+    let mut cluster = Cluster { is_unbound: true, ..Cluster::new() };
     cluster.elect(1);
     // The leader starts a transfer before the forwarded proposal arrives.
     cluster.feed(2, [proposal(7)]);
@@ -258,7 +271,10 @@ fn proposal_as_leader_fails_after_leader_change() {
     cluster.feed(1, [propose_as_leader(4)]);
     cluster.settle();
     assert_eq!(cluster.failed(2), [(2, ProposalError::Dropped)]);
-    assert_eq!(cluster.failed(1), [(3, ProposalError::Dropped), (4, ProposalError::Dropped)]);
+    assert_eq!(
+        cluster.failed(1),
+        [(3, ProposalError::Dropped), (1, ProposalError::Lost), (4, ProposalError::Dropped)]
+    );
     assert_eq!(cluster.applied(2), ["request 1"]);
 }
 
@@ -397,7 +413,7 @@ fn leaders(cluster: &Cluster) -> [(u64, u64); 2] {
 
 #[test]
 fn evidence_elects_a_leader_without_a_tick_and_fails_only_forwarded_requests() {
-    let mut cluster = Cluster::new();
+    let mut cluster = Cluster { is_unbound: true, ..Cluster::new() };
     cluster.elect(1);
     cluster.isolated = Some(1);
     cluster.feed(3, [proposal(7)]);
@@ -496,7 +512,7 @@ fn follower_acknowledges_an_entry_once_but_answers_probes() {
 
 #[test]
 fn evidence_after_the_election_still_fails_forwarded_requests() {
-    let mut cluster = Cluster::new();
+    let mut cluster = Cluster { is_unbound: true, ..Cluster::new() };
     cluster.elect(1);
     cluster.feed(3, [proposal(7)]);
     cluster.network.clear();
@@ -594,4 +610,111 @@ fn leader_that_applies_ever_later_resigns() {
         cluster.feed(1, [Input::Applied { index: Index(second) }]);
     }
     assert_eq!(leaders(&cluster), [(3, 2); 2]);
+}
+
+#[test]
+fn member_with_a_hung_log_applies_beyond_the_window_and_across_a_change_of_leader() {
+    for hung in [1, 2] {
+        let mut cluster = hanging(&[hung], &[]);
+        for id in 2..=2000 {
+            cluster.feed(hung, [proposal(id)]);
+            cluster.settle();
+            assert_eq!(cluster.nodes[&hung].status().applied, cluster.nodes[&3].status().last_index);
+            cluster.tick_all(if id == 1000 { 50 } else { 0 });
+        }
+        assert_eq!(cluster.applied(hung).len(), 2000);
+        assert_eq!(cluster.nodes[&hung].sickness(), None);
+    }
+}
+
+#[test]
+fn member_sends_clients_away_before_it_can_no_longer_run_ahead() {
+    let mut cluster = Cluster::with_config(|config| Config { ahead_bytes_max: 2000, ..config });
+    cluster.elect(1);
+    cluster.hung_logs = vec![2];
+    let mut count = 0;
+    while cluster.nodes[&2].sickness().is_none() {
+        count += 1;
+        cluster.feed(2, [proposal(count as u64)]);
+        cluster.tick_all(1);
+        assert_eq!(cluster.applied(2).len(), count);
+    }
+    assert_eq!(cluster.nodes[&2].sickness(), Some(Sickness { ailment: Ailment::Log, others_serve: true }));
+    cluster.feed(2, [Input::Persisted { seq: u64::MAX }]);
+    cluster.tick_all(1);
+    assert_eq!(cluster.nodes[&2].sickness(), None);
+}
+
+#[test]
+fn write_that_vanishes_with_its_leader_is_lost_only_if_it_was_bound() {
+    for (is_unbound, error) in [(false, ProposalError::Lost), (true, ProposalError::LeaderLost)] {
+        let mut cluster = Cluster { is_unbound, ..Cluster::new() };
+        cluster.elect(1);
+        cluster.tick_all(3);
+        cluster.isolated = Some(1);
+        cluster.feed(3, [proposal(7)]);
+        let late = cluster.network[0].clone();
+        for _ in 0..30 {
+            cluster.tick_all(1);
+            assert_eq!([2, 3].map(|id| cluster.nodes[&id].sickness()), [None; 2]);
+        }
+        assert_eq!(cluster.failed(3), [(7, error)]);
+        cluster.tick_all(30);
+        assert_eq!(
+            cluster.nodes[&1].sickness(),
+            Some(Sickness { ailment: Ailment::Link, others_serve: false })
+        );
+        cluster.isolated = None;
+        cluster.tick_all(1);
+        cluster.feed(1, [Input::Message(late)]);
+        cluster.settle();
+        assert!(is_unbound || cluster.applied(3).is_empty());
+    }
+}
+
+#[test]
+fn cut_link_moves_the_leadership_only_for_stuck_writes_and_never_to_an_arbiter() {
+    let sick = Some(Sickness { ailment: Ailment::Link, others_serve: true });
+    for (writes, arbiter, leader, sickness) in [(1, 0, 2, None), (0, 0, 1, sick), (1, 2, 1, sick)] {
+        let mut cluster =
+            Cluster::with_config(|config| Config { avoids_leadership: config.id.0 == arbiter, ..config });
+        cluster.elect(1);
+        cluster.tick_all(3);
+        cluster.cut = [1, 3];
+        cluster.feed(3, (0..writes).map(proposal));
+        cluster.tick_all(25);
+        assert_eq!((leaders(&cluster)[0].0, cluster.nodes[&3].sickness()), (leader, sickness));
+        assert_eq!(cluster.failed(3).contains(&(0, ProposalError::Lost)), leader == 2);
+    }
+}
+
+#[test]
+fn arbiter_hands_over_once_and_only_to_a_better_member() {
+    for (arbiters, logs, expected) in
+        [(&[1, 3][..], &[][..], (2, 2)), (&[1, 2, 3], &[], (1, 1)), (&[1, 3], &[2], (1, 1))]
+    {
+        let mut cluster = Cluster::with_config(|config| Config {
+            avoids_leadership: arbiters.contains(&config.id.0),
+            ..config
+        });
+        cluster.hung_logs = logs.to_vec();
+        cluster.elect(1);
+        cluster.tick_all(300);
+        assert_eq!(leaders(&cluster), [expected; 2], "{arbiters:?}");
+    }
+}
+
+#[test]
+fn arbiter_wins_only_with_the_only_complete_log() {
+    for (lagging, term) in [(None, 2), (Some(3), 3)] {
+        let mut cluster =
+            Cluster::with_config(|config| Config { avoids_leadership: config.id.0 == 2, ..config });
+        cluster.elect(1);
+        cluster.isolated = lagging;
+        cluster.feed(1, [proposal(1)]);
+        cluster.settle();
+        cluster.isolated = Some(1);
+        cluster.tick_all(25);
+        assert_eq!(leaders(&cluster), [(3, term); 2]);
+    }
 }

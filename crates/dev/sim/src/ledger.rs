@@ -83,6 +83,8 @@ impl Ledger {
         for entry in known.chain(newer).take_while(|entry| entry.index <= restored.hard_state.commit) {
             fork.record_committed(entry, entry.term)?;
         }
+        // The clients of the fork number their requests anew.
+        fork.requests.clear();
         Ok(fork)
     }
 
