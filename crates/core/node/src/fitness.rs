@@ -12,8 +12,8 @@ use crate::stalls::{Stall, Stalls};
 const UNFIT: &[u8] = b"unfit";
 /// Context of a `TimeoutNow` from a leader that hangs. Any member that makes progress is a better leader.
 const HUNG: &[u8] = b"hung";
-/// Context of a `TimeoutNow` from a leader whose data is suspect. Unlike a slow disk, that is worse than an arbiter.
-const SUSPECT: &[u8] = b"suspect";
+/// Context of a `TimeoutNow` from a leader whose data is suspect or whose clients wait. Even an arbiter is better.
+const URGENT: &[u8] = b"urgent";
 /// A stage hangs if it stalls for this multiple of its limit.
 const HUNG_FACTOR: u64 = 3;
 /// Election timeouts for which a member remembers that it was slow. If all disks are slow, an election would only add
@@ -205,13 +205,13 @@ impl Fitness {
     }
 
     /// Marks the transfers among `messages` that this member has begun because it is unfit.
-    pub(crate) fn mark_offers(&self, messages: &mut [Message]) {
+    pub(crate) fn mark_offers(&self, messages: &mut [Message], is_stuck: bool) {
         let Some(&to) = self.offers.asked.last() else { return };
         for offer in messages.iter_mut().filter(|m| m.kind == MessageKind::TimeoutNow && m.to == to) {
             offer.context = Bytes::from_static(if self.hangs() {
                 HUNG
-            } else if self.is_suspect {
-                SUSPECT
+            } else if self.is_suspect || is_stuck {
+                URGENT
             } else {
                 UNFIT
             });
@@ -222,7 +222,7 @@ impl Fitness {
     pub(crate) fn declines(&self, offer: &Message, now: u64) -> bool {
         match &offer.context[..] {
             HUNG => self.is_slow(),
-            SUSPECT => self.is_suspect || now < self.slow_until,
+            URGENT => self.is_suspect || now < self.slow_until,
             UNFIT => !self.is_fit(now),
             _ => self.cause().is_some(),
         }

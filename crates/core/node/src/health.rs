@@ -28,6 +28,8 @@ const SERVING_PROBES: u64 = 3;
 const ALONE_TIMEOUTS: u64 = 3;
 /// A member that falls sick again within this many election timeouts must pass its probes for one of them.
 const RELAPSE_TIMEOUTS: u64 = 30;
+/// Election timeouts after which a cut link is reason enough for a takeover.
+const CUT_TIMEOUTS: u64 = 60;
 /// Ticks that a takeover gets before clients are sent away.
 const TAKEOVER_TICKS: u64 = 4;
 /// Election timeouts between two requests for a takeover. They double each time, because the bad link may be this
@@ -171,7 +173,7 @@ impl Health {
             .recovered
             .is_some_and(|(at, then)| then == term && now < at + RELAPSE_TIMEOUTS * self.timeout);
         let ailment = self.ailment(raft, stalls).or(is_exhausted.then_some(Ailment::Log));
-        let convalescent = sent_away.filter(|_| has_relapsed && self.streak < self.timeout);
+        let convalescent = sent_away.filter(|_| self.streak < if has_relapsed { self.timeout } else { 1 });
         let Some(ailment) = ailment.or(convalescent.map(|sickness| sickness.ailment)) else {
             self.recovered = sent_away.map(|_| (now, term)).or(self.recovered);
             self.sickness = None;
@@ -181,7 +183,7 @@ impl Health {
         let is_outrun =
             ailment == Ailment::Log && raft.has_active_leader() && raft.committed() > raft.persisted_index();
         let others_serve = !self.serving.is_empty() || is_outrun;
-        if matches!(ailment, Ailment::Link | Ailment::Behind) && config.stall_ticks > 0 {
+        if config.stall_ticks > 0 && self.needs_other_leader(config, raft, ailment) {
             self.request_takeover(raft);
         }
         let is_sick = match others_serve {
@@ -195,12 +197,25 @@ impl Health {
             .then_some(Sickness { ailment, others_serve });
     }
 
-    /// If writes are stuck on the link to the leader, asks a member that reaches both ends to lead. Only a new term can
-    /// tell whether they are lost.
+    /// Returns whether the link to the leader has long been cut, or writes are stuck on it. Only a new term can tell
+    /// whether they are lost.
+    fn needs_other_leader(&self, config: &Config, raft: &Raft, ailment: Ailment) -> bool {
+        let has_stuck_writes = self.forwarded.is_stuck(self.timeout / 2);
+        match (ailment, self.probe.and_then(|probe| probe.index)) {
+            (Ailment::Link, _) => has_stuck_writes || self.probe_ticks() >= CUT_TIMEOUTS * self.timeout,
+            // A member that is further behind may be receiving a snapshot, which a new leader would start again.
+            (Ailment::Behind, Some(index)) => {
+                has_stuck_writes && index.0 < raft.committed().0.saturating_add(config.catch_up_entries)
+            }
+            _ => false,
+        }
+    }
+
+    /// Asks a member that reaches both this one and the leader to lead.
     fn request_takeover(&mut self, raft: &Raft) {
         let Some((&to, _)) = self.serving.iter().find(|(_, (_, can_lead))| *can_lead) else { return };
         let (at, pause) = self.takeover.unwrap_or_default();
-        if !self.forwarded.is_stuck(self.timeout / 2) || self.now < at + pause {
+        if self.now < at + pause {
             return;
         }
         let (min, max) = (TAKEOVER_TIMEOUTS.start() * self.timeout, TAKEOVER_TIMEOUTS.end() * self.timeout);

@@ -280,7 +280,7 @@ impl Node {
     /// Adds what members of Balsa tell each other to the messages of Raft.
     fn finish_messages(&mut self, send: &mut Vec<Message>) {
         keep_last_ack(send);
-        self.fitness.mark_offers(send);
+        self.fitness.mark_offers(send, self.health.is_stuck());
         Inflight::announce(send);
         if backlog::is_silent(&self.config, &self.raft, &self.fitness.stalls, self.health.is_stuck()) {
             send.retain(|message| message.kind != MessageKind::HeartbeatResp);

@@ -641,7 +641,7 @@ fn member_sends_clients_away_before_it_can_no_longer_run_ahead() {
     }
     assert_eq!(cluster.nodes[&2].sickness(), Some(Sickness { ailment: Ailment::Log, others_serve: true }));
     cluster.feed(2, [Input::Persisted { seq: u64::MAX }]);
-    cluster.tick_all(1);
+    cluster.tick_all(2);
     assert_eq!(cluster.nodes[&2].sickness(), None);
 }
 
@@ -673,7 +673,7 @@ fn write_that_vanishes_with_its_leader_is_lost_only_if_it_was_bound() {
 }
 
 #[test]
-fn cut_link_moves_the_leadership_only_for_stuck_writes_and_never_to_an_arbiter() {
+fn cut_link_moves_the_leadership_at_once_for_stuck_writes_and_never_to_an_arbiter() {
     let sick = Some(Sickness { ailment: Ailment::Link, others_serve: true });
     for (writes, arbiter, leader, sickness) in [(1, 0, 2, None), (0, 0, 1, sick), (1, 2, 1, sick)] {
         let mut cluster =
@@ -685,6 +685,8 @@ fn cut_link_moves_the_leadership_only_for_stuck_writes_and_never_to_an_arbiter()
         cluster.tick_all(25);
         assert_eq!((leaders(&cluster)[0].0, cluster.nodes[&3].sickness()), (leader, sickness));
         assert_eq!(cluster.failed(3).contains(&(0, ProposalError::Lost)), leader == 2);
+        cluster.tick_all(600);
+        assert_eq!(cluster.nodes[&3].sickness().is_some(), arbiter == 2);
     }
 }
 

@@ -147,10 +147,7 @@ impl Raft {
         self.ticks_since_term_jump = self.ticks_since_term_jump.saturating_add(1);
         if self.role == Role::Leader {
             self.tick_leader();
-        } else if self.election_elapsed >= self.election_timeout
-            && self.is_promotable()
-            && !self.is_abstaining
-        {
+        } else if self.election_elapsed >= self.election_timeout && self.is_promotable() && !self.abstains() {
             self.election_elapsed = 0;
             self.campaign();
         }
@@ -317,7 +314,7 @@ impl Raft {
 
     /// Starts an election immediately if this member is allowed to.
     pub fn campaign(&mut self) {
-        if !self.is_abstaining {
+        if !self.abstains() {
             self.start_election(false);
         }
     }
@@ -325,7 +322,11 @@ impl Raft {
     /// Sets whether this member leaves elections to other voters, if there are any. It still votes, and follows a
     /// leadership transfer.
     pub fn set_abstaining(&mut self, abstains: bool) {
-        self.is_abstaining = abstains && !self.is_single_voter();
+        self.is_abstaining = abstains;
+    }
+
+    fn abstains(&self) -> bool {
+        self.is_abstaining && !self.is_single_voter()
     }
 
     /// Gives up the leadership at once. `successor` is asked to campaign, although it may lack the last entries.

@@ -25,7 +25,11 @@ const PROXY_MS: u64 = 1000;
 impl World {
     /// Runs the phase in a cluster that has converged.
     pub fn run_with_sick_minority(&mut self) -> Result<(), String> {
-        // A change of the membership may still be on its way.
+        // A change of the membership may still be on its way. One that was lost has timed out, and is not repeated.
+        self.members
+            .values_mut()
+            .filter_map(|member| member.process.as_mut())
+            .for_each(|process| process.waiters.clear());
         self.serve_clients(&self.running_members(), PROXY_MS)?;
         let members = &self.ledger.latest_model().members;
         let quorum = members.values().filter(|is_learner| !**is_learner).count() / 2 + 1;
@@ -41,6 +45,9 @@ impl World {
         }
         if self.rng.once_in(8) {
             return self.lose_quorum(&healthy, leader);
+        }
+        if self.rng.once_in(6) {
+            return self.cut_one_link(&healthy, leader);
         }
         let voters = healthy.clone();
         while healthy.len() > quorum {
@@ -90,6 +97,20 @@ impl World {
         Ok(())
     }
 
+    /// Cuts the link between the leader and one follower. Both have clients, and the other voters must serve theirs.
+    fn cut_one_link(&mut self, voters: &[u64], leader: u64) -> Result<(), String> {
+        let mut others: Vec<u64> = voters.iter().copied().filter(|id| *id != leader).collect();
+        let follower = others.swap_remove(self.rng.below(others.len() as u64) as usize);
+        self.network.cut_link(leader, follower);
+        self.network.cut_link(follower, leader);
+        self.trace(follower, || format!("is cut off from m{leader}"));
+        let (from, due) = (self.now_ms(), Index(self.ledger.committed_count() + 1));
+        self.serve_clients(voters, GRACE_MS)?;
+        self.check_sickness(voters, &others, due)?;
+        let periods = [Period { from, to: self.now_ms(), members: others }];
+        liveness::check_requests(&periods, GRACE_MS / 2, &self.locks.requests)
+    }
+
     /// Cuts off the leader, while the others can talk but not vote.
     fn lose_quorum(&mut self, voters: &[u64], leader: u64) -> Result<(), String> {
         for id in self.running_members() {
@@ -111,19 +132,13 @@ impl World {
 
     /// Gives a member a fault for the whole phase.
     fn sicken(&mut self, id: u64) -> Result<(), String> {
-        let (kind, others) = (self.rng.below(13), self.running_members().into_iter());
+        let (kind, others) = (self.rng.below(12), self.running_members().into_iter());
         match kind {
             0 => others.for_each(|other| self.network.cut_link(id, other)),
             1 => others.for_each(|other| self.network.cut_link(other, id)),
             2 => others.for_each(|other| self.network.lose_large(other, id)),
             3 => others.for_each(|other| self.network.lose_large(id, other)),
             4 => self.jump_clock(id)?,
-            5 => {
-                let other = *self.rng.pick(others.as_slice());
-                self.network.cut_link(id, other);
-                self.network.cut_link(other, id);
-                self.trace(id, || format!("is cut off from m{other}"));
-            }
             _ => self.delay_file(id, PHASE_MS),
         }
         if let Some(fault) =

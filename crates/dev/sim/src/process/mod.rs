@@ -216,7 +216,7 @@ pub(crate) struct Process {
     /// Requests that the node has received while it knew no leader.
     unsent: BTreeSet<u64>,
     /// The proposals that have no result yet.
-    waiters: BTreeMap<u64, Input>,
+    pub waiters: BTreeMap<u64, Input>,
     /// Whether this process stands in for Go etcd as a leader: it does not announce that it takes bound proposals.
     is_foreign: bool,
     pub replies: Vec<Reply>,
