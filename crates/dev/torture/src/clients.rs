@@ -34,19 +34,20 @@ pub fn write_certificates(members: usize) -> Result<ClientFiles> {
 
 pub struct Clients {
     clients: Vec<Client>,
-    runtime: Runtime,
+    /// The settings of a client with all endpoints.
+    pub options: client::Options,
+    pub runtime: Runtime,
 }
 
 impl Clients {
     pub fn new(cluster: &Cluster, files: &ClientFiles) -> Result<Clients> {
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
-        let mut clients = Vec::new();
-        for member in &cluster.members {
-            let mut options = client::Options::new([member.url(member.client_port)]);
-            options.tls = Some(files.clone());
-            clients.push(runtime.block_on(Client::connect(options))?.with_timeout(None));
-        }
-        Ok(Clients { clients, runtime })
+        let mut options =
+            client::Options::new(cluster.members.iter().map(|member| member.url(member.client_port)));
+        options.tls = Some(files.clone());
+        let all = Client::connect_lazily(options.clone())?.with_timeout(None);
+        let clients = options.endpoints.iter().map(|url| all.for_endpoint(url)).collect();
+        Ok(Clients { clients, options, runtime })
     }
 
     pub fn count(&self) -> usize {

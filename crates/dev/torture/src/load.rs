@@ -21,9 +21,8 @@ use crate::record::{REGISTERS, Record, now_ms};
 /// Prefix of all keys with a lease.
 pub const LEASED: &str = "leased/";
 /// Prefix of the keys that are written once.
-const LEDGER: &str = "ledger/";
+pub const LEDGER: &str = "ledger/";
 const TTL_SECONDS: i64 = 3;
-const LARGE_BYTES: usize = 1_100_000;
 const STALL_MS: u64 = 700;
 
 /// Starts clients that run until `is_done` is set.
@@ -32,13 +31,15 @@ pub fn start<'a>(
     clients: &'a Clients,
     record: &'a Mutex<Record>,
     is_done: &'a AtomicBool,
+    large_bytes: usize,
     rng: &mut Rng,
 ) {
     let members = clients.count() as u64;
     for member in 0..clients.count() {
         // The pause grows with the cluster, so that the total load does not.
         let mut repeat = |pause_ms: u64, step: fn(&mut Worker<'a>) -> Option<()>| {
-            let mut worker = Worker { clients, record, member, rng: rng.fork(), called: 0, returned: 0 };
+            let mut worker =
+                Worker { clients, record, member, large_bytes, rng: rng.fork(), called: 0, returned: 0 };
             scope.spawn(move || {
                 while !is_done.load(Relaxed) {
                     let due = now_ms() + worker.rng.u64(..2 * pause_ms * members);
@@ -72,6 +73,7 @@ struct Worker<'a> {
     clients: &'a Clients,
     record: &'a Mutex<Record>,
     member: usize,
+    large_bytes: usize,
     rng: Rng,
     /// The times of the last request, rounded outwards.
     called: u64,
@@ -196,7 +198,8 @@ impl<'a> Worker<'a> {
     }
 
     fn put_large_value(&mut self) -> Option<()> {
-        self.call("large-put", |c| c.put(put("large", &"x".repeat(LARGE_BYTES), 0))).map(drop)
+        let request = put("large", &"x".repeat(self.large_bytes), 0);
+        self.call("large-put", |c| c.put(request)).map(drop)
     }
 
     fn compact(&mut self) -> Option<()> {

@@ -7,6 +7,7 @@ mod clients;
 mod disk;
 mod load;
 mod members;
+mod meter;
 mod network;
 mod options;
 mod plan;
@@ -15,6 +16,7 @@ mod report;
 mod round;
 mod sandbox;
 mod seccomp;
+mod table;
 
 use std::process::ExitCode;
 use std::time::Instant;
@@ -30,6 +32,7 @@ fn main() -> ExitCode {
     let result = Options::parse().and_then(|options| match options {
         None => Ok(true),
         Some(options) if sandbox::is_inside() => round::run(&options),
+        Some(options) if !options.rows.is_empty() => table::run(&options),
         Some(options) => run_rounds(options),
     });
     match result {
@@ -54,7 +57,7 @@ fn run_rounds(mut options: Options) -> Result<bool> {
             start.elapsed().as_secs() / 60
         );
         let status =
-            sandbox::command()?.args(options.round_args()).arg("--out").arg(&options.out).status()?;
+            sandbox::command()?.args(options.round_args(None)).arg("--out").arg(&options.out).status()?;
         if status.success() {
             passed += 1;
         } else if status.code() == Some(VIOLATION.into()) {
@@ -65,6 +68,7 @@ fn run_rounds(mut options: Options) -> Result<bool> {
         options.seed = options.seed.wrapping_add(1);
         if start.elapsed().as_secs() / 60 >= options.minutes {
             println!("rounds passed: {passed}; seeds that failed: {failed:?}");
+            println!("--table measures what clients notice of one sick member, beside Go etcd");
             return Ok(failed.is_empty());
         }
     }

@@ -1,5 +1,5 @@
 //! A network namespace for each member. The namespace of the round holds the clients, routes between the members, and
-//! filters their packets. Links between clients and members never fail.
+//! filters their packets. Links between clients and members fail only when a host vanishes.
 use std::net::Ipv4Addr;
 
 use cluster::{Host, process};
@@ -40,9 +40,10 @@ pub fn apply(faults: &[Fault]) -> Result {
     let mut script = String::from(
         "add table ip torture
          add chain ip torture links { type filter hook forward priority 0; }
-         flush chain ip torture links\n",
+         add chain ip torture clients { type filter hook input priority 0; }
+         flush table ip torture\n",
     );
-    for fault in faults.iter().filter(|fault| fault.kind.is_link()) {
+    for fault in faults.iter().filter(|fault| fault.kind.is_link() || fault.kind == Kind::Vanish) {
         let sometimes = format!("numgen random mod 100 < {}", fault.percent());
         let action = match fault.kind {
             Kind::Loss => format!("{sometimes} drop"),
@@ -51,6 +52,9 @@ pub fn apply(faults: &[Fault]) -> Result {
             _ => "drop".into(),
         };
         let own = address(fault.member).to_string();
+        if fault.kind == Kind::Vanish {
+            script += &format!("add rule ip torture clients ip saddr {own} drop\n");
+        }
         let peers = fault.peer.map_or(NETWORK.into(), |peer| address(peer).to_string());
         for (from, to, spared_by) in [(&own, &peers, Kind::CutIn), (&peers, &own, Kind::CutOut)] {
             if fault.kind != spared_by {

@@ -6,11 +6,13 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use cli::Kind::{Bool, Text, Uint};
 use cli::flag::{HELP, flag};
 use cli::{Flag, Flags};
+use cluster::reference::Reference;
 
 use crate::Result;
 use crate::plan::{KINDS, Kind};
+use crate::table::{ROWS, Row};
 
-static FLAGS: [Flag; 8] = [
+static FLAGS: [Flag; 11] = [
     flag("minutes", Uint, "0", "start new rounds for this long (default: one round)"),
     flag("seed", Uint, "0", "seed of the first round; later rounds count up (default: the time)"),
     flag("members", Uint, "3", "3 or 5 (default: 3)"),
@@ -18,10 +20,14 @@ static FLAGS: [Flag; 8] = [
     flag("seconds", Uint, "90", "time with faults in each round, up to 300 (default: 90)"),
     flag("faults", Text, "", "kinds of faults, separated by commas (default: all)"),
     flag("tour", Bool, "false", "inject each kind once and briefly, instead of a random plan"),
+    flag("table", Bool, "false", "measure what clients notice of one sick member, and print a table"),
+    flag("rows", Text, "", "print only these rows of the table, separated by commas"),
+    flag("other", Text, "", "path of a second server for the table (default: ETCD_GO)"),
     flag("out", Text, "target/torture", "directory for timelines and logs (default: target/torture)"),
 ];
 
 /// The values of [`FLAGS`].
+#[derive(Clone)]
 pub struct Options {
     pub minutes: u64,
     pub seed: u64,
@@ -30,6 +36,9 @@ pub struct Options {
     pub seconds: u64,
     pub kinds: Vec<Kind>,
     pub is_tour: bool,
+    /// Empty unless the table is asked for.
+    pub rows: Vec<&'static Row>,
+    pub other: Option<PathBuf>,
     pub out: PathBuf,
 }
 
@@ -63,6 +72,17 @@ impl Options {
         if !etcd.is_file() {
             return Err(format!("{} is not a file; name the server with --etcd", etcd.display()).into());
         }
+        let rows = select_rows(&flags)?;
+        let other = match flags.text("other") {
+            "" => Reference::from_env().filter(|_| !rows.is_empty()).map(|go| go.etcd.clone()),
+            _ if rows.is_empty() => return Err("--other needs --table".into()),
+            path => Some(path.into()),
+        };
+        if let Some(path) = other.as_ref().filter(|path| !path.is_file()) {
+            return Err(
+                format!("{} is not a file; name the second server with --other", path.display()).into()
+            );
+        }
         let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();
         Ok(Some(Options {
             minutes: flags.uint("minutes"),
@@ -72,16 +92,27 @@ impl Options {
             seconds: flags.uint("seconds"),
             kinds: kinds.map(|(kind, ..)| *kind).collect(),
             is_tour: flags.is_on("tour"),
+            rows,
+            other: other.map(std::path::absolute).transpose()?,
             out: std::path::absolute(flags.text("out"))?,
         }))
     }
 
+    /// Returns the row that a round measures.
+    pub fn row(&self) -> Option<&'static Row> {
+        self.rows.first().copied()
+    }
+
     /// Returns the flags that repeat the round with the current seed.
-    pub fn round_args(&self) -> Vec<String> {
+    pub fn round_args(&self, row: Option<&Row>) -> Vec<String> {
         let mut args = vec![
             format!("--seed={}", self.seed),
             format!("--members={}", self.members),
-            if self.is_tour { "--tour".into() } else { format!("--seconds={}", self.seconds) },
+            match row {
+                Some(row) => format!("--rows={}", row.name),
+                None if self.is_tour => "--tour".into(),
+                None => format!("--seconds={}", self.seconds),
+            },
             format!("--etcd={}", self.etcd.display()),
         ];
         if self.kinds.len() < KINDS.len() {
@@ -90,6 +121,19 @@ impl Options {
         }
         args
     }
+}
+
+fn select_rows(flags: &Flags) -> Result<Vec<&'static Row>> {
+    let names = flags.list("rows");
+    if names.is_empty() && flags.is_on("table") {
+        return Ok(ROWS.iter().collect());
+    }
+    let find = |name: &String| {
+        ROWS.iter()
+            .find(|row| row.name == name)
+            .ok_or_else(|| format!("unknown row {name:?}; see --help").into())
+    };
+    names.iter().map(find).collect()
 }
 
 fn print_help() {
@@ -101,5 +145,9 @@ fn print_help() {
     println!("\nFaults:");
     for (_, name, effect) in KINDS {
         println!("  {name:13}{effect}");
+    }
+    println!("\nRows of the table:");
+    for row in &ROWS {
+        println!("  {:13}{}", row.name, row.text);
     }
 }

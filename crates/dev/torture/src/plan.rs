@@ -24,10 +24,11 @@ pub enum Kind {
     Term,
     Kill,
     Replace,
+    Vanish,
 }
 
 /// Each kind with its name and its effect, in the order of the enum and of the tour.
-pub const KINDS: [(Kind, &str, &str); 17] = [
+pub const KINDS: [(Kind, &str, &str); 18] = [
     (Kind::SlowWal, "slow-wal", "each sync of the WAL takes 50 to 850 ms"),
     (Kind::SlowDb, "slow-db", "each sync of the database or of a snapshot takes 50 to 850 ms"),
     (Kind::Loss, "loss", "5 to 25 % of the packets from and to peers are lost"),
@@ -45,6 +46,7 @@ pub const KINDS: [(Kind, &str, &str); 17] = [
     (Kind::Term, "term", "SIGTERM, and later a restart"),
     (Kind::Kill, "kill", "SIGKILL, and later a restart"),
     (Kind::Replace, "replace", "the member loses its data, is removed, and joins with a new id"),
+    (Kind::Vanish, "vanish", "like cut, and packets to clients are lost too"),
 ];
 
 impl Kind {
@@ -70,16 +72,18 @@ pub struct Fault {
     pub peer: Option<usize>,
     /// A random number that selects the delay, the rate or the bit.
     pub variant: u64,
+    /// Overrides the delay in milliseconds, or the rate in percent.
+    pub strength: Option<u64>,
     pub during_ms: Range<u64>,
 }
 
 impl Fault {
     pub fn delay_ms(&self) -> u64 {
-        50 + self.variant % 801
+        self.strength.unwrap_or(50 + self.variant % 801)
     }
 
     pub fn percent(&self) -> u64 {
-        5 + self.variant % 21
+        self.strength.unwrap_or(5 + self.variant % 21)
     }
 
     pub fn awaits_large_write(&self) -> bool {
@@ -118,7 +122,9 @@ pub fn end_ms(episode: &[Fault]) -> u64 {
 
 /// Returns episodes that last at least `seconds`. Long ones spare a majority, and short ones spare no member.
 pub fn random(rng: &mut Rng, kinds: &[Kind], members: usize, seconds: u64) -> Vec<Episode> {
-    let (mut episodes, mut total_ms) = (Vec::new(), 0);
+    let mut episodes = rare_episodes(rng, members);
+    episodes.retain(|episode| episode.iter().all(|fault| kinds.contains(&fault.kind)));
+    let mut total_ms: u64 = episodes.iter().map(|episode| end_ms(episode)).sum();
     while total_ms < seconds * 1000 {
         let is_long = rng.u8(..5) == 0;
         let first = usize::from(rng.u8(..4) == 0);
@@ -135,12 +141,43 @@ pub fn random(rng: &mut Rng, kinds: &[Kind], members: usize, seconds: u64) -> Ve
                 .then(|| (member + rng.usize(1..members)) % members);
             let from = rng.u64(..2500);
             let to = if is_long { LONG_MS } else { from + rng.u64(500..7000) };
-            episode.push(Fault { kind, member, peer, variant: rng.u64(..), during_ms: from..to });
+            episode.push(Fault {
+                kind,
+                member,
+                peer,
+                variant: rng.u64(..),
+                strength: None,
+                during_ms: from..to,
+            });
         }
         total_ms += end_ms(&episode);
         episodes.push(episode);
     }
+    rng.shuffle(&mut episodes);
     episodes
+}
+
+/// Returns what chance seldom produces: a cut between the leader and one follower, and a kill of a member that has
+/// applied more than its WAL holds.
+fn rare_episodes(rng: &mut Rng, members: usize) -> Vec<Episode> {
+    let (follower, hung) = (rng.usize(1..members), rng.usize(..2));
+    let (cut_ms, kill_ms) = (rng.u64(3000..8000), rng.u64(1000..5000));
+    // With an even variant, the WAL hangs at once.
+    let mut fault = |kind, member, peer, during_ms| Fault {
+        kind,
+        member,
+        peer,
+        variant: rng.u64(..) & !1,
+        strength: None,
+        during_ms,
+    };
+    vec![
+        vec![fault(Kind::Cut, follower, Some(0), 0..cut_ms)],
+        vec![
+            fault(Kind::HungWal, hung, None, 0..kill_ms + 1000),
+            fault(Kind::Kill, hung, None, kill_ms..kill_ms + 1000),
+        ],
+    ]
 }
 
 /// Returns short episodes that contain each kind once.
@@ -150,6 +187,7 @@ pub fn tour(rng: &mut Rng, kinds: &[Kind]) -> Vec<Episode> {
         member: at / 2,
         peer: None,
         variant: rng.u64(..),
+        strength: None,
         during_ms: 0..2500,
     };
     kinds.chunks(6).map(|kinds| kinds.iter().enumerate().map(&mut fault).collect()).collect()

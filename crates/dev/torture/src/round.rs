@@ -17,20 +17,23 @@ use crate::options::Options;
 use crate::plan::{self, Episode, Kind};
 use crate::record::{Record, now_ms};
 use crate::sandbox::{self, DIR};
-use crate::{Result, load, network, report};
+use crate::table::{self, Row};
+use crate::{Result, load, meter, network, report};
 
 const TICK: Duration = Duration::from_millis(100);
 /// Time for all members to recover without faults. On a busy machine, a repair takes up to a minute.
 const RECOVERY_MS: u64 = 180_000;
 const MEMORY_LIMIT_BYTES: u64 = 256 << 20;
+const LARGE_BYTES: usize = 1_100_000;
+/// The large values of a measurement fill several packets, but do not delay other requests.
+const MEASURED_LARGE_BYTES: usize = 5000;
 
 /// Runs a round inside the sandbox, and returns whether it passed.
 pub fn run(options: &Options) -> Result<bool> {
     sandbox::mount()?;
     let hosts = network::create(options.members)?;
     network::apply(&[])?;
-    let is_balsa =
-        sandbox::output(process::command(&options.etcd).arg("--help"), "")?.contains("--auto-repair");
+    let is_balsa = is_balsa(&options.etcd)?;
     let backup = |args: &[&str]| {
         let mut etcdutl = process::command(options.etcd.with_file_name("etcdutl"));
         sandbox::output(etcdutl.arg("backup").args(args).env("TMPDIR", DIR).current_dir(DIR), "")
@@ -41,7 +44,7 @@ pub fn run(options: &Options) -> Result<bool> {
     }
     let files = clients::write_certificates(options.members)?;
     let setup = Setup::new(&options.etcd, options.members, Path::new(DIR));
-    let mut cluster = Cluster::prepare(Setup { flags: flags(&files, is_balsa), ..setup })?;
+    let mut cluster = Cluster::prepare(Setup { flags: flags(options, &files, is_balsa), ..setup })?;
     hosts.into_iter().enumerate().for_each(|(at, host)| cluster.place(at, host));
 
     let mut rng = Rng::with_seed(options.seed);
@@ -56,7 +59,7 @@ pub fn run(options: &Options) -> Result<bool> {
     let out = create_out_dir(options)?;
     let (clients, record) = (Clients::new(&cluster, &files)?, Mutex::default());
     let members = Members::new(cluster, &clients, &record)?;
-    let result = Round { members, clients: &clients, record: &record }.run(episodes, &mut rng);
+    let result = Round { members, clients: &clients, record: &record }.run(options.row(), episodes, &mut rng);
 
     let mut record = record.into_inner();
     record.violations.extend(result.err().map(|error| error.to_string()));
@@ -72,6 +75,10 @@ pub fn run(options: &Options) -> Result<bool> {
     Ok(record.violations.is_empty())
 }
 
+pub fn is_balsa(etcd: &Path) -> Result<bool> {
+    Ok(sandbox::output(process::command(etcd).arg("--help"), "")?.contains("--auto-repair"))
+}
+
 /// Creates a new directory, so that a replay does not overwrite the logs of a failure.
 fn create_out_dir(options: &Options) -> Result<PathBuf> {
     let mut dirs = (1..u32::MAX).map(|run| options.out.join(format!("{}-{run}", options.seed)));
@@ -80,10 +87,13 @@ fn create_out_dir(options: &Options) -> Result<PathBuf> {
     Ok(dir)
 }
 
-fn flags(files: &ClientFiles, is_balsa: bool) -> Vec<String> {
+fn flags(options: &Options, files: &ClientFiles, is_balsa: bool) -> Vec<String> {
     let ClientFiles { ca_file, cert_file, key_file, .. } = files;
-    // A member that is down for a few seconds needs a snapshot.
-    let mut flags = String::from("--snapshot-count=200 --snapshot-catchup-entries=200");
+    let mut flags = String::new();
+    if options.row().is_none() {
+        // A member that is down for a few seconds needs a snapshot.
+        flags += "--snapshot-count=200 --snapshot-catchup-entries=200";
+    }
     for role in ["", "peer-"] {
         flags += &format!(
             " --{role}cert-file={cert_file} --{role}key-file={key_file} --{role}trusted-ca-file={ca_file} \
@@ -96,7 +106,7 @@ fn flags(files: &ClientFiles, is_balsa: bool) -> Vec<String> {
              --backup-key-file={DIR}/backup.key --backup-interval=1s --backup-base-interval=1m"
         );
     }
-    flags.split(' ').map(str::to_owned).collect()
+    flags.split_whitespace().map(str::to_owned).collect()
 }
 
 struct Round<'a> {
@@ -107,19 +117,15 @@ struct Round<'a> {
 
 impl<'a> Round<'a> {
     /// Returns the violation that ended the round early. The members are killed in any case.
-    fn run(mut self, episodes: Vec<Episode>, rng: &mut Rng) -> Result {
+    fn run(mut self, row: Option<&Row>, episodes: Vec<Episode>, rng: &mut Rng) -> Result {
         let clients = self.clients;
         self.eventually("the cluster did not start", Members::check_recovered)?;
         self.eventually("the first put failed", |_| clients.call(0, |c| c.put(put(CANARY.0, CANARY.1, 0))))?;
         self.record.lock().acknowledged.insert(CANARY.0.into(), CANARY.1.into());
-        let is_done = AtomicBool::new(false);
-        std::thread::scope(|scope| {
-            load::start(scope, clients, self.record, &is_done, rng);
-            let result =
-                self.calm().and_then(|()| episodes.into_iter().try_for_each(|faults| self.episode(faults)));
-            is_done.store(true, Ordering::Relaxed);
-            result
-        })?;
+        match row {
+            Some(row) => self.measure(row, rng)?,
+            None => self.torture(episodes, rng)?,
+        }
         self.eventually("leases did not end", |_| {
             match clients.call(0, |c| c.range(prefix(load::LEASED)))?.count {
                 0 => Ok(()),
@@ -127,6 +133,44 @@ impl<'a> Round<'a> {
             }
         })?;
         self.check_values()
+    }
+
+    fn torture(&mut self, episodes: Vec<Episode>, rng: &mut Rng) -> Result {
+        let is_done = AtomicBool::new(false);
+        std::thread::scope(|scope| {
+            load::start(scope, self.clients, self.record, &is_done, LARGE_BYTES, rng);
+            let result =
+                self.calm().and_then(|()| episodes.into_iter().try_for_each(|faults| self.episode(faults)));
+            is_done.store(true, Ordering::Relaxed);
+            result
+        })
+    }
+
+    /// Injects the fault of a row of the table, and prints its cells.
+    fn measure(&mut self, row: &Row, rng: &mut Rng) -> Result {
+        let (clients, record, is_done) = (self.clients, self.record, AtomicBool::new(false));
+        let (leader, start) = std::thread::scope(|scope| {
+            load::start(scope, clients, record, &is_done, MEASURED_LARGE_BYTES, rng);
+            let meter = scope.spawn(|| clients.runtime.block_on(meter::run(clients, record, &is_done)));
+            let result = self.calm().and_then(|()| {
+                let (leader, start) = (self.members.leader, now_ms());
+                self.episode(row.episode())?;
+                // An episode without faults ends early.
+                while now_ms() < start + row.seconds * 1000 {
+                    self.tick()?;
+                }
+                Ok((leader, start))
+            });
+            is_done.store(true, Ordering::Relaxed);
+            meter.join().map_err(|_| "a thread panicked")?.and(result)
+        })?;
+        let members = [row.sick, table::HEALTHY].map(|at| (leader + at) % clients.count());
+        println!(
+            "{}{}",
+            table::CELLS,
+            meter::cells(&record.lock(), &(start..start + row.seconds * 1000), members)
+        );
+        Ok(())
     }
 
     fn episode(&mut self, mut faults: Episode) -> Result {
@@ -170,12 +214,18 @@ impl<'a> Round<'a> {
         Ok(())
     }
 
-    /// Checks that each member has all acknowledged values.
+    /// Checks that each member has all acknowledged values, and has applied no write twice.
     fn check_values(&mut self) -> Result {
         let clients = self.clients;
         for at in 0..clients.count() {
             let kvs =
                 self.eventually("the last read failed", |_| clients.call(at, |c| c.range(prefix(""))))?.kvs;
+            if let Some(kv) =
+                kvs.iter().find(|kv| kv.key.starts_with(load::LEDGER.as_bytes()) && kv.version != 1)
+            {
+                let key = String::from_utf8_lossy(&kv.key);
+                return Err(format!("m{} has applied the put of {key} {} times", at + 1, kv.version).into());
+            }
             let stored: BTreeMap<&[u8], &[u8]> = kvs.iter().map(|kv| (&kv.key[..], &kv.value[..])).collect();
             for (key, value) in &self.record.lock().acknowledged {
                 if stored.get(key.as_bytes()) != Some(&value.as_bytes()) {

@@ -1,0 +1,118 @@
+//! Measures what clients notice of a fault. Requests start at a fixed rate, whether or not earlier ones have ended.
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
+
+use client::{Client, ConnectionEvent};
+use history::liveness::Request;
+use parking_lot::Mutex;
+use tokio::task::JoinSet;
+
+use crate::Result;
+use crate::clients::{Clients, put};
+use crate::load::LEDGER;
+use crate::record::{Record, now_ms};
+
+/// Time between the requests of one client. Writes and linearizable reads alternate.
+const INTERVAL: Duration = Duration::from_millis(25);
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// Stands for the member in the requests of the client with all endpoints.
+const ALL: u64 = 0;
+
+/// A client with all endpoints that prefers one of them.
+///
+/// Go's client takes the endpoints in turn, and Balsa's stays with one. One `Turn` for each endpoint imitates Go's.
+struct Turn {
+    client: Client,
+    has_moved: Arc<AtomicBool>,
+}
+
+impl Turn {
+    fn new(clients: &Clients, first: usize) -> Result<Turn> {
+        let (mut options, has_moved) = (clients.options.clone(), Arc::new(AtomicBool::new(false)));
+        options.endpoints.rotate_left(first);
+        let flag = Arc::clone(&has_moved);
+        options.on_connection = Some(Arc::new(move |_, event| {
+            flag.fetch_or(matches!(event, ConnectionEvent::Lost), Relaxed);
+        }));
+        Ok(Turn { client: Client::connect_lazily(options)?, has_moved })
+    }
+}
+
+/// Sends requests to each member, and round robin to all, until `is_done` is set.
+pub async fn run(clients: &Clients, record: &Mutex<Record>, is_done: &AtomicBool) -> Result {
+    let mut turns = (0..clients.count()).map(|at| Turn::new(clients, at)).collect::<Result<Vec<_>>>()?;
+    let singles =
+        Vec::from_iter(clients.options.endpoints.iter().map(|url| turns[0].client.for_endpoint(url)));
+    let (mut interval, mut calls) = (tokio::time::interval(INTERVAL), JoinSet::new());
+    for step in (0..usize::MAX).take_while(|_| !is_done.load(Relaxed)) {
+        interval.tick().await;
+        let at = step % turns.len();
+        if turns[at].has_moved.load(Relaxed) {
+            turns[at] = Turn::new(clients, at)?;
+        }
+        for (member, client) in (ALL..).zip(std::iter::once(&turns[at].client).chain(&singles)) {
+            calls.spawn(send(client.clone().with_timeout(Some(TIMEOUT)), member, step));
+        }
+    }
+    for (request, key, error) in calls.join_all().await {
+        let mut record = record.lock();
+        if request.is_ok && request.kind == "put" {
+            record.acknowledged.insert(key, String::new());
+        }
+        record.measured.push((request, error));
+    }
+    Ok(())
+}
+
+/// Returns the request, its key and its error.
+async fn send(client: Client, member: u64, step: usize) -> (Request, String, String) {
+    let (key, called) = (format!("{LEDGER}{member}/{}", step / 2), now_ms());
+    let (kind, error) = match step % 2 {
+        0 => ("put", client.put(put(&key, "", 0)).await.err()),
+        _ => ("range", client.range(client::range::key(key.clone())).await.err()),
+    };
+    let request = Request { member, kind, called, returned: now_ms() + 1, is_ok: error.is_none() };
+    (request, key, error.map(|error| error.to_string()).unwrap_or_default())
+}
+
+/// Returns the cells of the table for the requests that overlap `during`. `members` are indexes.
+pub fn cells(record: &Record, during: &Range<u64>, members: [usize; 2]) -> String {
+    let cell = |member, percentile| {
+        let requests = record.measured.iter().map(|(request, _)| request);
+        let selected =
+            requests.filter(|r| r.member == member && r.called < during.end && r.returned > during.start);
+        summarize(&Vec::from_iter(selected), percentile)
+    };
+    let [sick, healthy] = members.map(|at| cell(at as u64 + 1, 99));
+    format!("{} | {sick} | {healthy}", cell(ALL, 100))
+}
+
+/// Returns the share of failures, rounded up, and a percentile of the latency of all requests.
+fn summarize(requests: &[&Request], percentile: usize) -> String {
+    let mut latencies = Vec::from_iter(requests.iter().map(|request| request.returned - request.called));
+    latencies.sort_unstable();
+    let Some(rank) = (latencies.len() * percentile).div_ceil(100).checked_sub(1) else {
+        return "no requests".into();
+    };
+    let failed = (100 * requests.iter().filter(|request| !request.is_ok).count()).div_ceil(requests.len());
+    match latencies[rank] {
+        ms @ ..1000 => format!("{failed} %, {ms} ms"),
+        ms => format!("{failed} %, {:.1} s", ms as f64 / 1000.0),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn single_failure_is_not_rounded_away() {
+        let request =
+            |returned| Request { member: ALL, kind: "put", called: 0, returned, is_ok: returned < 1000 };
+        let requests = Vec::from_iter((1..=1000).map(request));
+        assert_eq!(summarize(&Vec::from_iter(&requests), 99), "1 %, 990 ms");
+        assert_eq!(summarize(&Vec::from_iter(&requests), 100), "1 %, 1.0 s");
+    }
+}
