@@ -1,12 +1,13 @@
 //! Stalled and full disks.
 
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use cluster::skip;
 
 use crate::harness::cluster::Cluster;
 use crate::harness::small_disk::SmallDisk;
-use crate::harness::{WAIT_MAX, balsa};
+use crate::harness::{WAIT_MAX, balsa, reference_or_skip, run};
 
 #[test]
 fn leader_with_a_stalled_disk_transfers_leadership() {
@@ -68,6 +69,59 @@ fn leader_with_a_stalled_disk_gives_no_stale_answer_about_leases() {
         let list = list.join().expect("a list");
         assert!(list.contains(&granted) && !list.contains(&revoked), "{list}");
     });
+}
+
+#[test]
+fn member_with_a_hung_wal_serves_and_its_files_survive_a_crash() {
+    let Some(go) = reference_or_skip() else { return };
+    let binary = balsa();
+    let mut cluster = Cluster::unstarted(&[binary.as_path(); 3], &[]);
+    cluster.nodes.iter_mut().for_each(|node| node.flags = go.emulation_flags());
+    let wal_mount = cluster.dir.path().join("log");
+    match SmallDisk::freezable(&wal_mount) {
+        Ok(disk) => cluster.nodes[0].disk = Some(disk),
+        Err(reason) => return skip::not_permitted(format!("no file system that can be frozen: {reason}")),
+    }
+    cluster.nodes[0].flags.push(format!("--wal-dir={}/wal", wal_mount.display()));
+    (0..3).for_each(|member| cluster.spawn(member));
+    (0..3).for_each(|member| cluster.wait(member));
+    cluster.move_leader(1);
+    cluster.put_many(0, "before", 50);
+
+    // The database has a working disk, so only the member keeps that file from getting ahead of the WAL.
+    let disk = cluster.nodes[0].disk.take().expect("a small disk");
+    disk.freeze();
+    cluster.put_many(0, "hung", 50);
+    cluster.ctl(1, &["put", "k", "v"]);
+    assert_eq!(cluster.ctl(0, &["get", "k"]), "k\nv\n");
+    // Several commits of the database become due.
+    std::thread::sleep(Duration::from_millis(500));
+    cluster.signal(0, "KILL");
+    let copies = ["go", "balsa"].map(|name| cluster.dir.path().join(name));
+    for dir in &copies {
+        copy(&cluster.nodes[0].data_dir, dir);
+        copy(&disk.namespace.host_path(&wal_mount.join("wal")), &dir.join("member/wal"));
+    }
+    disk.thaw();
+    cluster.kill(0);
+
+    for (dir, (binary, flags)) in
+        copies.into_iter().zip([(go.etcd.clone(), Vec::new()), (binary, go.emulation_flags())])
+    {
+        let node = &mut cluster.nodes[0];
+        (node.data_dir, node.binary, node.flags) = (dir, binary, flags);
+        cluster.restart(0);
+        assert_eq!(cluster.wait_converged(), 102);
+        cluster.kill(0);
+        // A new leader does not know what this copy has acknowledged, and the next one lacks.
+        cluster.move_leader(cluster.follower());
+    }
+}
+
+fn copy(from: &Path, to: &Path) {
+    let output =
+        run(Path::new("cp"), &["-aT", "--sparse=always", &from.to_string_lossy(), &to.to_string_lossy()], "");
+    assert_eq!(output.code, Some(0), "{}", output.err);
 }
 
 /// Puts large values until a put fails. Returns the number of successful puts.

@@ -116,6 +116,23 @@ fn election_waits_for_the_timeout_if_the_leader_is_paused_or_the_flag_is_off() {
 }
 
 #[test]
+fn writes_forwarded_to_a_silent_leader_succeed_exactly_once() {
+    let cluster = Cluster::start_with_links(3, &[]);
+    let (leader, follower) = (cluster.leader(), cluster.follower());
+    // The paused leader finds the proposals in its socket when it continues.
+    cluster.signal(leader, "STOP");
+    cluster.put_many(follower, "paused", 10);
+    cluster.signal(leader, "CONT");
+    assert_eq!(cluster.wait_converged(), 11);
+
+    let (leader, follower) = (cluster.leader(), cluster.follower());
+    cluster.links().isolate(leader);
+    cluster.put_many(follower, "isolated", 10);
+    cluster.links().heal();
+    assert_eq!(cluster.wait_converged(), 21);
+}
+
+#[test]
 fn watcher_that_requires_a_leader_waits_for_an_early_election() {
     let mut cluster = Cluster::start_balsa(3, &[]);
     let (leader, follower) = (cluster.leader(), cluster.follower());

@@ -190,15 +190,16 @@ fn follower_with_a_stalled_disk_shows_the_hanging_sync_and_its_lag() {
     cluster.move_leader(1);
     disk.freeze();
     cluster.put_many(1, "key", 20);
-    eventually("the follower is behind", || {
+    eventually("the follower applies while its sync hangs", || {
         let page = details(&cluster, 0);
-        has_hanging_sync(&page) && number(&page["raft"]["lag_entries"]) >= 1.0
+        has_hanging_sync(&page) && page["raft"]["lag_entries"] == 0
     });
+    // The leader counts the entries that the follower has not synced.
     assert!(number(&peer(&details(&cluster, 1), &id)["lag_entries"]) >= 20.0);
     disk.thaw();
     eventually("the follower has caught up", || {
         let page = details(&cluster, 0);
-        page["syncs"]["wal"]["running_ms"].is_null() && page["raft"]["lag_entries"] == 0
+        page["syncs"]["wal"]["running_ms"].is_null() && peer(&details(&cluster, 1), &id)["lag_entries"] == 0
     });
     assert!(number(&details(&cluster, 0)["syncs"]["wal"]["last_minute"]["max_ms"]) > 200.0);
 }
