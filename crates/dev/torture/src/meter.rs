@@ -17,6 +17,8 @@ use crate::record::{Record, now_ms};
 /// Time between the requests of one client. Writes and linearizable reads alternate.
 const INTERVAL: Duration = Duration::from_millis(25);
 const TIMEOUT: Duration = Duration::from_secs(10);
+/// Minimum time between attempts to return to an endpoint, like the first backoff of gRPC.
+const REDIAL_MS: u64 = 1000;
 /// Stands for the member in the requests of the client with all endpoints.
 const ALL: u64 = 0;
 
@@ -26,17 +28,18 @@ const ALL: u64 = 0;
 struct Turn {
     client: Client,
     has_moved: Arc<AtomicBool>,
+    created_ms: u64,
 }
 
 impl Turn {
     fn new(clients: &Clients, first: usize) -> Result<Turn> {
         let (mut options, has_moved) = (clients.options.clone(), Arc::new(AtomicBool::new(false)));
         options.endpoints.rotate_left(first);
-        let flag = Arc::clone(&has_moved);
-        options.on_connection = Some(Arc::new(move |_, event| {
-            flag.fetch_or(matches!(event, ConnectionEvent::Lost), Relaxed);
+        let (flag, preferred) = (Arc::clone(&has_moved), options.endpoints[0].clone());
+        options.on_connection = Some(Arc::new(move |url, event| {
+            flag.fetch_or(matches!(event, ConnectionEvent::Connected) && url != preferred, Relaxed);
         }));
-        Ok(Turn { client: Client::connect_lazily(options)?, has_moved })
+        Ok(Turn { client: Client::connect_lazily(options)?, has_moved, created_ms: now_ms() })
     }
 }
 
@@ -49,7 +52,7 @@ pub async fn run(clients: &Clients, record: &Mutex<Record>, is_done: &AtomicBool
     for step in (0..usize::MAX).take_while(|_| !is_done.load(Relaxed)) {
         interval.tick().await;
         let at = step % turns.len();
-        if turns[at].has_moved.load(Relaxed) {
+        if turns[at].has_moved.load(Relaxed) && now_ms() >= turns[at].created_ms + REDIAL_MS {
             turns[at] = Turn::new(clients, at)?;
         }
         for (member, client) in (ALL..).zip(std::iter::once(&turns[at].client).chain(&singles)) {

@@ -56,8 +56,10 @@ pub fn apply(faults: &[Fault]) -> Result {
             script += &format!("add rule ip torture clients ip saddr {own} drop\n");
         }
         let peers = fault.peer.map_or(NETWORK.into(), |peer| address(peer).to_string());
-        for (from, to, spared_by) in [(&own, &peers, Kind::CutIn), (&peers, &own, Kind::CutOut)] {
-            if fault.kind != spared_by {
+        for (from, to, is_spared) in
+            [(&own, &peers, fault.kind == Kind::CutIn), (&peers, &own, fault.spares_incoming())]
+        {
+            if !is_spared {
                 script += &format!("add rule ip torture links ip saddr {from} ip daddr {to} {action}\n");
             }
         }

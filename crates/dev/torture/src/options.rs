@@ -19,7 +19,7 @@ static FLAGS: [Flag; 11] = [
     flag("etcd", Text, "", "path of Balsa or Go etcd, with etcdutl beside it (default: the debug build)"),
     flag("seconds", Uint, "90", "time with faults in each round, up to 300 (default: 90)"),
     flag("faults", Text, "", "kinds of faults, separated by commas (default: all)"),
-    flag("tour", Bool, "false", "inject each kind once and briefly, instead of a random plan"),
+    flag("tour", Bool, "false", "inject each kind but vanish once, instead of a random plan"),
     flag("table", Bool, "false", "measure what clients notice of one sick member, and print a table"),
     flag("rows", Text, "", "print only these rows of the table, separated by commas"),
     flag("other", Text, "", "path of a second server for the table (default: ETCD_GO)"),

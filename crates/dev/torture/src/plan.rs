@@ -42,7 +42,11 @@ pub const KINDS: [(Kind, &str, &str); 18] = [
     (Kind::CutOut, "cut-out", "packets to peers are lost"),
     (Kind::Pause, "pause", "SIGSTOP, and later SIGCONT"),
     (Kind::Cut, "cut", "packets from and to peers are lost"),
-    (Kind::LargeLoss, "large-loss", "packets of more than 1,400 bytes from and to peers are lost"),
+    (
+        Kind::LargeLoss,
+        "large-loss",
+        "packets of more than 1,400 bytes to peers are lost, or in both directions",
+    ),
     (Kind::Term, "term", "SIGTERM, and later a restart"),
     (Kind::Kill, "kill", "SIGKILL, and later a restart"),
     (Kind::Replace, "replace", "the member loses its data, is removed, and joins with a new id"),
@@ -90,6 +94,10 @@ impl Fault {
         self.kind == Kind::HungWal && self.variant % 2 == 1
     }
 
+    pub fn spares_incoming(&self) -> bool {
+        self.kind == Kind::CutOut || self.kind == Kind::LargeLoss && self.variant.is_multiple_of(2)
+    }
+
     pub fn affects(&self, member: usize) -> bool {
         self.member == member || self.peer == Some(member)
     }
@@ -104,6 +112,7 @@ impl fmt::Display for Fault {
         match self.kind {
             Kind::SlowWal | Kind::SlowDb => write!(f, " {} ms", self.delay_ms()),
             Kind::Loss | Kind::Reset => write!(f, " {} %", self.percent()),
+            Kind::LargeLoss if self.spares_incoming() => write!(f, " outgoing"),
             _ if self.awaits_large_write() => write!(f, " in a large write"),
             _ => Ok(()),
         }
@@ -180,7 +189,7 @@ fn rare_episodes(rng: &mut Rng, members: usize) -> Vec<Episode> {
     ]
 }
 
-/// Returns short episodes that contain each kind once.
+/// Returns short episodes that contain each kind once, except `Vanish`: it adds little to `Cut`, and takes longer.
 pub fn tour(rng: &mut Rng, kinds: &[Kind]) -> Vec<Episode> {
     let mut fault = |(at, &kind): (usize, &Kind)| Fault {
         kind,
@@ -190,6 +199,7 @@ pub fn tour(rng: &mut Rng, kinds: &[Kind]) -> Vec<Episode> {
         strength: None,
         during_ms: 0..2500,
     };
+    let kinds = Vec::from_iter(kinds.iter().copied().filter(|kind| *kind != Kind::Vanish));
     kinds.chunks(6).map(|kinds| kinds.iter().enumerate().map(&mut fault).collect()).collect()
 }
 
