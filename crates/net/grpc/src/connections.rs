@@ -261,6 +261,12 @@ impl ConnectionHandle {
         self.0.state.idle_since_ms.store(self.0.tracker.ms_at(since), Relaxed);
     }
 
+    /// Reports that the connection serves no more requests. It is then among the first to be replaced.
+    pub(crate) fn set_unused(&self) {
+        self.set_memory_bytes(0);
+        self.0.state.idle_since_ms.store(0, Relaxed);
+    }
+
     /// Reports the memory that incomplete requests and unread responses take.
     pub fn set_memory_bytes(&self, bytes: usize) {
         let Inner { state, tracker, .. } = &*self.0;

@@ -163,6 +163,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
         }
     }
 
+    /// Returns the socket if this side has ended the connection, and has written all output.
+    pub fn into_finished_socket(self) -> Option<S> {
+        (self.connection.is_finished() && self.connection.output_len() == 0).then_some(self.socket)
+    }
+
     /// Reads from the socket once and processes the input. Returns false if no input is available.
     fn read(&mut self, cx: &mut Context<'_>) -> Result<bool, Closed> {
         // Apply backpressure to clients that do not read their responses.

@@ -259,19 +259,20 @@ pub async fn serve(
         .header_read_timeout(limits.header_read_timeout)
         .serve_connection(TokioIo::new(socket.clone()), service)
         .with_upgrades();
+    let mut has_responded = false;
     let serving = async {
         let mut connection = Box::pin(connection);
         // An error means that the client disconnected or violated the protocol. hyper has already sent a response if
         // possible.
         tokio::select! {
             biased;
-            _ = connection.as_mut() => {}
+            ended = connection.as_mut() => has_responded = ended.err().is_none_or(|error| error.is_parse()),
             () = std::future::poll_fn(|cx| socket.poll_closed(cx)) => shared.finish(connection.as_mut()).await,
             () = handle.close_requested() => {
                 connection.as_mut().graceful_shutdown();
                 // Requests in progress are completed. Without one, the connection only has a short time to close.
                 let limit = if handle.is_idle() { IDLE_CLOSE_TIMEOUT } else { Duration::MAX };
-                let _ = tokio::time::timeout(limit, connection.as_mut()).await;
+                has_responded = matches!(tokio::time::timeout(limit, connection.as_mut()).await, Ok(Ok(())));
             }
         }
         drop(connection);
@@ -287,4 +288,7 @@ pub async fn serve(
     }
     // The successor refers to the connection.
     drop(shared.successor.lock().take());
+    if has_responded && let Some(socket) = socket.into_socket() {
+        super::linger::close(socket, &handle).await;
+    }
 }

@@ -11,6 +11,7 @@ mod h2;
 mod header_blocks;
 pub mod http1;
 mod keepalive;
+mod linger;
 pub mod listener;
 pub mod page;
 mod read_ahead;

@@ -32,6 +32,11 @@ impl ReadAhead {
         ReadAhead(Arc::new(Mutex::new(State { socket, ahead, is_reader_waiting: false })))
     }
 
+    /// Returns the socket, unless another handle still uses it.
+    pub fn into_socket(self) -> Option<Socket> {
+        Arc::into_inner(self.0).map(|state| state.into_inner().socket)
+    }
+
     /// Returns ready if the client has closed the connection. Must be called after each poll of the reader.
     pub fn poll_closed(&self, cx: &mut Context<'_>) -> Poll<()> {
         let State { socket, ahead, is_reader_waiting } = &mut *self.0.lock();

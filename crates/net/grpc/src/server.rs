@@ -19,7 +19,7 @@ pub use super::h2::StreamHandler;
 use super::http1::{self, HttpHandler};
 use super::listener::{AcceptedSocket, Client, Listener, Remote, Socket};
 use super::security::Security;
-use super::single_stream;
+use super::{linger, single_stream};
 
 /// Capacity of the queue of accepted sockets of an event loop. While the queue is full, the listener does not accept.
 const ACCEPTED_MAX: usize = 256;
@@ -203,7 +203,12 @@ async fn serve_connection(
         Client { remote, local, is_encrypted, certificate: certificate.map(Arc::new), uses_gateway: false };
     match (protocol, http2) {
         (Ok(Protocol::Http2), Some(handler)) => {
-            Http2Connection::new(socket, buffered, client, handler, limits, handle).await;
+            let mut connection =
+                Http2Connection::new(socket, buffered, client, handler, limits, handle.clone());
+            (&mut connection).await;
+            if let Some(socket) = connection.into_finished_socket() {
+                linger::close(socket, &handle).await;
+            }
         }
         (Ok(Protocol::Unknown), Some(_)) | (Err(_), _) => {}
         (Ok(_), _) => http1::serve((socket, buffered), client, service.http1, limits, handle).await,

@@ -224,6 +224,12 @@ async fn client_that_closes_its_sending_side_gets_its_response() {
             let (mut socket, mut response) = (gateway.endpoint.connect().await, String::new());
             let text = format!("{request} HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}", body.len());
             socket.write_all(text.as_bytes()).await.expect("a connection");
+            if request.ends_with("range") {
+                // The end of the input arrives after the server has written its response.
+                socket.flush().await.expect("a connection");
+                socket.read_u8().await.expect("a response");
+                tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+            }
             socket.shutdown().await.expect("a connection");
             socket.read_to_string(&mut response).await.expect("a response");
             assert!(response.contains(expected), "{request}: {response:.500}");
