@@ -25,6 +25,12 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 const PING_INTERVAL_MIN: Duration = Duration::from_secs(10);
 /// Time before an endpoint with a [`Fault`] is dialled again.
 const FAULT_PAUSE: Duration = Duration::from_secs(3);
+/// Time for which the endpoint of a sick member is dialled last.
+const SICK_TIME: Duration = Duration::from_secs(5);
+/// Minimum age of a connection to a member that was known to be sick, before the other endpoints are tried again.
+const SICK_STAY_TIME: Duration = Duration::from_secs(1);
+/// Metadata that asks a member without a quorum to refuse a call instead of letting it wait.
+pub(crate) const HAS_ALTERNATIVE: &str = "balsa-has-alternative";
 /// The flow-control windows are large so that snapshots and long ranges do not wait for window updates.
 const HTTP2_DEFAULTS: Http2Settings =
     Http2Settings { stream_window_bytes: 4 << 20, connection_window_bytes: 8 << 20, pings_while_idle: false };
@@ -47,6 +53,15 @@ pub(crate) struct Connection {
     pub endpoint: usize,
     /// Identifies the connection, so that a late error of a previous one does not discard its successor.
     serial: u64,
+    /// Time from which other endpoints are worth a try. `None` if there are none.
+    leave_from: Option<Instant>,
+}
+
+impl Connection {
+    /// Returns whether a call that the member refuses would be sent to another endpoint.
+    pub fn has_alternative(&self) -> bool {
+        self.leave_from.is_some_and(|from| from <= Instant::now())
+    }
 }
 
 /// Provides a connection to any of the endpoints.
@@ -72,6 +87,8 @@ struct State {
     last_failure: Option<String>,
     /// The last fault of each endpoint.
     faults: Vec<Option<(Instant, Fault)>>,
+    /// When each endpoint was last left because its member was sick.
+    sick_at: Vec<Option<Instant>>,
 }
 
 impl Balancer {
@@ -87,7 +104,11 @@ impl Balancer {
         let dial_timeout = options.dial_limit().unwrap_or(RESPONSE_TIMEOUT);
         let dialer = |endpoint| Dialer::new(endpoint, uses_tls, settings.clone(), dial_timeout);
         let dialers: Vec<_> = endpoints.into_iter().map(dialer).collect();
-        let state = State { faults: vec![None; dialers.len()], ..State::default() };
+        let state = State {
+            faults: vec![None; dialers.len()],
+            sick_at: vec![None; dialers.len()],
+            ..State::default()
+        };
         let unless_zero = |time: Duration| Some(time).filter(|time| !time.is_zero());
         Balancer {
             dialers,
@@ -154,15 +175,15 @@ impl Balancer {
         if let Some(connection) = self.current() {
             return Ok(connection);
         }
-        let (first, count) = (self.state.lock().next, self.dialers.len());
+        let order = self.state.lock().dial_order();
         let failed = &watch::Sender::new(0);
         // The endpoints are dialled in order, but one that hangs does not hold up the others.
-        let attempts = (0..count).map(|position| {
+        let attempts = order.into_iter().enumerate().map(|(position, endpoint)| {
             Box::pin(async move {
                 let delay = HEAD_START.saturating_mul(u32::try_from(position).unwrap_or(u32::MAX));
                 let _ = timeout(delay, failed.subscribe().wait_for(|failed| *failed >= position)).await;
                 let on_failure = || failed.send_modify(|failed| *failed = (*failed).max(position + 1));
-                self.dial_until_connected((first + position) % count, on_failure).await
+                self.dial_until_connected(endpoint, on_failure).await
             })
         });
         select_all(attempts.collect::<Vec<_>>()).await.0
@@ -200,6 +221,16 @@ impl Balancer {
         }
     }
 
+    /// Discards the connection to a sick member if it has an alternative. Returns whether it has.
+    pub fn leave_sick(&self, connection: &Connection) -> bool {
+        let leaves = connection.has_alternative();
+        if leaves {
+            self.state.lock().sick_at[connection.endpoint] = Some(Instant::now());
+            self.discard(connection);
+        }
+        leaves
+    }
+
     /// Returns whether new calls use this connection.
     pub fn is_current(&self, connection: &Connection) -> bool {
         self.state.lock().connection.as_ref().is_some_and(|open| open.serial == connection.serial)
@@ -235,7 +266,9 @@ impl Balancer {
         state.last_failure = None;
         state.faults[endpoint] = None;
         let address = self.dialers[endpoint].endpoint.address.clone();
-        let connection = Connection { channel, address, endpoint, serial: state.serial };
+        let stay = if state.sick_since(endpoint).is_some() { SICK_STAY_TIME } else { Duration::ZERO };
+        let leave_from = (self.dialers.len() > 1).then(|| Instant::now() + stay);
+        let connection = Connection { channel, address, endpoint, serial: state.serial, leave_from };
         state.connection = Some(connection.clone());
         connection
     }
@@ -273,6 +306,18 @@ impl Balancer {
 }
 
 impl State {
+    fn sick_since(&self, endpoint: usize) -> Option<Instant> {
+        self.sick_at[endpoint].filter(|at| at.elapsed() < SICK_TIME)
+    }
+
+    /// Returns the endpoints in turn, those of sick members last.
+    fn dial_order(&self) -> Vec<usize> {
+        let count = self.sick_at.len();
+        let mut order: Vec<_> = (0..count).map(|position| (self.next + position) % count).collect();
+        order.sort_by_cached_key(|endpoint| self.sick_since(*endpoint));
+        order
+    }
+
     fn has_recent_fault(&self, endpoint: usize) -> bool {
         self.faults[endpoint].as_ref().is_some_and(|(time, _)| time.elapsed() < FAULT_PAUSE)
     }

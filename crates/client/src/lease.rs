@@ -11,6 +11,8 @@ use crate::{Client, Error, Incoming};
 const METHOD: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 /// Pause after a failure, and shortest time between two renewals.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
+/// Pause after a refusal by a sick member. The renewal may already have waited there.
+const SICK_PAUSE: Duration = Duration::from_millis(100);
 /// Time for the first renewal if there is no dial timeout, as in etcd's client.
 const FIRST_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -68,6 +70,7 @@ impl KeepAlive {
             let Ok(renewed) = tokio::time::timeout_at(expiry, self.renew()).await else {
                 return refusal.map_or(Ok(None), Err);
             };
+            let is_sick = matches!(&renewed, Err(Error::Server(status)) if crate::error::is_sick(status));
             refusal = match renewed {
                 Ok(Some(response)) => return Ok(Some(response).filter(|response| response.ttl > 0)),
                 Ok(None) | Err(Error::Deadline) => None,
@@ -80,7 +83,7 @@ impl KeepAlive {
                 Err(error) => return Err(error),
             };
             self.stream = None;
-            self.due = Instant::now() + PAUSE_MIN;
+            self.due = Instant::now() + if is_sick { SICK_PAUSE } else { PAUSE_MIN };
         }
     }
 

@@ -19,7 +19,7 @@ use tonic::body::Body;
 use tonic::codegen::Service;
 use tonic::{Code, Status};
 
-use crate::balancer::{Balancer, Connection, Http2Settings};
+use crate::balancer::{Balancer, Connection, HAS_ALTERNATIVE, Http2Settings};
 use crate::dial::TlsSettings;
 use crate::endpoint::{Endpoint, Security};
 use crate::retry::Delivery;
@@ -115,13 +115,17 @@ impl Relay {
         first: Bytes,
         is_streaming: bool,
     ) -> Result<(Option<mpsc::Sender<Bytes>>, Responses), Status> {
-        let connect_until = tokio::time::Instant::now() + CONNECT_TIMEOUT;
-        let (mut was_refused, mut learners) = (false, 0);
+        let mut connect_until = tokio::time::Instant::now() + CONNECT_TIMEOUT;
+        let (mut was_refused, mut learners, mut sick) = (false, 0, 0);
         loop {
             let route = self.route.lock().clone();
             let connected = tokio::time::timeout_at(connect_until, route.balancer.connection()).await;
             let Ok(Ok(connection)) = connected else { return Err(Status::unavailable(NO_CONNECTION)) };
             let (sender, body) = request_body(first.clone(), is_streaming);
+            let mut metadata = metadata.clone();
+            if connection.has_alternative() {
+                metadata.insert(HAS_ALTERNATIVE, HeaderValue::from_static("true"));
+            }
             let status = match send(&connection, path, metadata, body).await {
                 Ok(body) => return Ok((sender, Responses { body, link: Link { route, connection } })),
                 Err(status) => status,
@@ -131,6 +135,14 @@ impl Relay {
                 Delivery::Refused if !was_refused => was_refused = true,
                 _ if status.message() == error::NOT_FOR_LEARNER && learners + 1 < route.endpoints.len() => {
                     learners += 1;
+                }
+                _ if error::is_sick(&status)
+                    && sick < route.endpoints.len()
+                    && route.balancer.leave_sick(&connection) =>
+                {
+                    // The call may have waited at the member.
+                    connect_until = tokio::time::Instant::now() + CONNECT_TIMEOUT;
+                    sick += 1;
                 }
                 _ => return Err(route.on_failure(status, &connection)),
             }
@@ -194,7 +206,9 @@ impl Route {
             Some(local) => Status::unavailable(local.message()),
             None => status,
         };
-        if status.code() == Code::Unavailable {
+        if error::is_sick(&status) {
+            self.balancer.leave_sick(connection);
+        } else if status.code() == Code::Unavailable {
             self.switch(connection);
         }
         status
@@ -224,14 +238,14 @@ fn request_body(first: Bytes, is_streaming: bool) -> (Option<mpsc::Sender<Bytes>
 async fn send(
     connection: &Connection,
     path: &'static str,
-    metadata: &HeaderMap,
+    metadata: HeaderMap,
     body: Body,
 ) -> Result<Body, Status> {
     let mut request = http::Request::new(body);
     *request.method_mut() = Method::POST;
     *request.version_mut() = http::Version::HTTP_2;
     *request.uri_mut() = Uri::from_static(path);
-    *request.headers_mut() = metadata.clone();
+    *request.headers_mut() = metadata;
     request.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     request.headers_mut().insert(TE, HeaderValue::from_static("trailers"));
     let mut channel = connection.channel.clone();
@@ -251,7 +265,7 @@ async fn send(
 impl Link {
     /// Sends a request without metadata, and waits for any response or error. Callers must set a timeout.
     pub async fn probe(&self, path: &'static str, request: Bytes) {
-        let _ = send(&self.connection, path, &HeaderMap::new(), Body::new(Full::new(request))).await;
+        let _ = send(&self.connection, path, HeaderMap::new(), Body::new(Full::new(request))).await;
     }
 }
 

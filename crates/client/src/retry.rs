@@ -83,6 +83,13 @@ impl Client {
                 Ok(response) => return Ok(response),
                 Err(status) => status,
             };
+            if error::is_sick(&status) {
+                attempts += 1;
+                if self.balancer.leave_sick(&connection) && attempts < ATTEMPTS_MAX {
+                    continue;
+                }
+                return Err(status.into());
+            }
             // As in gRPC, these do not count as attempts, and a refusal is only ignored once.
             let delivery = Delivery::of(&status);
             if delivery == Delivery::NotSent || delivery == Delivery::Refused && !was_refused {
@@ -120,7 +127,9 @@ impl Client {
     /// Discards the connection if another endpoint may serve the call that failed.
     pub(crate) fn switch_endpoint_after(&self, status: &Status, connection: &Connection) {
         let is_broken = status.code() == Code::Unavailable || Delivery::of(status) != Delivery::Possible;
-        if is_broken || self.is_for_another_member(status) {
+        if error::is_sick(status) {
+            self.balancer.leave_sick(connection);
+        } else if is_broken || self.is_for_another_member(status) {
             self.balancer.discard(connection);
         }
     }

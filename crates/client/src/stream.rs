@@ -119,13 +119,14 @@ impl Client {
     async fn open<Q, R>(
         &self,
         connection: Connection,
-        request: Request<impl Stream<Item = Q> + Send + 'static>,
+        mut request: Request<impl Stream<Item = Q> + Send + 'static>,
         method: &'static str,
     ) -> Result<Streaming<R>, Status>
     where
         Q: Message + 'static,
         R: Message + Default + 'static,
     {
+        crate::unary::announce_alternative(&mut request, &connection);
         let mut grpc = self.grpc(connection).await?;
         let codec = ProstCodec::<Q, R>::default();
         Ok(grpc.streaming(request, PathAndQuery::from_static(method), codec).await?.into_inner())

@@ -5,12 +5,19 @@ use tonic::metadata::AsciiMetadataValue;
 use tonic::{Request, Status};
 use tonic_prost::ProstCodec;
 
-use crate::balancer::Connection;
+use crate::balancer::{Connection, HAS_ALTERNATIVE};
 use crate::retry::RetryPolicy;
 use crate::{Client, Error};
 
 /// Sent as the metadata `client-api-version`. Servers count clients by version in a metric.
 const API_VERSION: &str = "3.7";
+
+/// Tells the member if the call can go to another endpoint.
+pub(crate) fn announce_alternative<Q>(request: &mut Request<Q>, connection: &Connection) {
+    if connection.has_alternative() {
+        request.metadata_mut().insert(HAS_ALTERNATIVE, AsciiMetadataValue::from_static("true"));
+    }
+}
 
 impl Client {
     /// Sends a request, with retries according to `policy`, within the client's timeout.
@@ -43,6 +50,7 @@ impl Client {
         if let Some(limit) = self.timeout {
             request.set_timeout(limit);
         }
+        announce_alternative(&mut request, &connection);
         let mut grpc = self.grpc(connection).await?;
         let codec = ProstCodec::<Q, R>::default();
         Ok(grpc.unary(request, PathAndQuery::from_static(method), codec).await?.into_inner())

@@ -113,6 +113,17 @@ async fn call_that_a_learner_refuses_goes_to_the_next_endpoint() {
 }
 
 #[tokio::test]
+async fn call_that_a_sick_member_refuses_goes_to_the_next_endpoint() {
+    for method in ["Put", "Txn", "Range", "RangeStream", "LeaseKeepAlive", "Watch"] {
+        let (sick, healthy) = (Server::start(&[SICK; 9]).await, Server::start(&[]).await);
+        let client = connect(Options::new([&sick.address, &healthy.address])).await;
+        call(&client, method).await.unwrap();
+        assert_eq!(healthy.calls(), method);
+    }
+    assert_eq!(outcome(&Options::default(), "Put", &[SICK]).await, (false, 1));
+}
+
+#[tokio::test]
 async fn endpoints_that_hang_do_not_hold_up_the_others() {
     let hanging = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (hanging, server) = (hanging.local_addr().unwrap().to_string(), Server::start(&[]).await);

@@ -30,6 +30,8 @@ pub const BAD_TOKEN: Reply = Reply::Fail(Code::Unauthenticated, "etcdserver: inv
 pub const NO_USER: Reply = Reply::Fail(Code::InvalidArgument, "etcdserver: user name is empty");
 pub const DENIED: Reply = Reply::Fail(Code::PermissionDenied, "etcdserver: permission denied");
 pub const LEARNER: Reply = Reply::Fail(Code::FailedPrecondition, "etcdserver: rpc not supported for learner");
+pub const SICK: Reply =
+    Reply::Fail(Code::Unavailable, "etcdserver: this member cannot serve now, but others can");
 pub const CANCELED: Reply = Reply::Fail(Code::Cancelled, "context canceled");
 
 /// Replies to the next requests, except for logins. Further requests succeed.
