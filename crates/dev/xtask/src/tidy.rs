@@ -162,7 +162,7 @@ const MEMBER_LAYERS: &[&[&str]] = &[
     &["bootstrap", "handle", "listeners", "member"],
     &["peer"],
     &["audit", "thread", "trace"],
-    &["copy", "tokens", "transfers", "waiters"],
+    &["copy", "repetitions", "tokens", "transfers", "waiters"],
     &["resources"],
     &["applied"],
     &["feature", "stats"],

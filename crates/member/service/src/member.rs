@@ -11,6 +11,7 @@ use futures_util::future::BoxFuture;
 use tokio::sync::Semaphore;
 
 use crate::audit::AuditLog;
+use crate::repetitions::Repetitions;
 use crate::tokens::Tokens;
 use crate::trace::{Span, Traced, Tracer};
 
@@ -28,6 +29,7 @@ pub struct Member {
     /// Snapshots that are being sent to clients.
     pub(crate) snapshots: Arc<Transfers>,
     pub(crate) gateway: GatewayLimits,
+    pub(crate) repetitions: Repetitions,
 }
 
 impl Deref for Member {
@@ -60,7 +62,16 @@ impl Member {
     ) -> Member {
         let config = engine.config();
         let gateway = GatewayLimits::new(config.max_concurrent_streams, Budgets::new(config).gateway);
-        Member { engine, tokens, audit, tracer, features, snapshots: Transfers::new(SNAPSHOTS_MAX), gateway }
+        Member {
+            engine,
+            tokens,
+            audit,
+            tracer,
+            features,
+            snapshots: Transfers::new(SNAPSHOTS_MAX),
+            gateway,
+            repetitions: Repetitions::new(),
+        }
     }
 
     /// Returns the audit log, if it is enabled.

@@ -14,6 +14,8 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
+use super::dismissals::Dismissals;
+
 /// Time to wait for idle connections to close, before more of them are asked to close.
 const ADMIT_TIMEOUT: Duration = Duration::from_millis(20);
 /// Memory is counted in multiples of this size. Connections with less are ignored.
@@ -63,6 +65,7 @@ pub struct ConnectionTracker {
     memory_max_bytes: usize,
     memory_bytes: AtomicUsize,
     open: Mutex<OpenConnections>,
+    dismissals: Dismissals,
     start: Instant,
 }
 
@@ -106,6 +109,7 @@ impl ConnectionTracker {
             memory_max_bytes,
             memory_bytes: AtomicUsize::new(0),
             open: Mutex::default(),
+            dismissals: Dismissals::default(),
             start: Instant::now(),
         })
     }
@@ -241,6 +245,11 @@ impl ConnectionHandle {
             false => Poll::Pending,
         })
         .await;
+    }
+
+    /// Returns the dismissals of all connections of the tracker.
+    pub(crate) fn dismissals(&self) -> &Dismissals {
+        &self.0.tracker.dismissals
     }
 
     /// Reports that a request is active.

@@ -114,6 +114,8 @@ pub struct Http2Connection<S> {
     was_idle: Option<bool>,
     /// Close the connection after this poll, even if the client has not read the GOAWAY frame.
     is_closing: bool,
+    /// Whether the client was sent to another server.
+    is_dismissed: bool,
     /// Output since the thread last yielded its core.
     unyielded_bytes: usize,
 }
@@ -159,6 +161,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
             notice_waker: None,
             was_idle: Some(true),
             is_closing: false,
+            is_dismissed: false,
             unyielded_bytes: 0,
         }
     }
@@ -342,10 +345,22 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
                 self.connection.send_headers(stream, &header_blocks::trailers_only(http, &status));
                 Bytes::new()
             }
+            StreamResponse::Refused { dismisses } => return self.refuse(stream, dismisses),
             StreamResponse::Status(status) => header_blocks::trailers_only(StatusCode::OK, &status),
             StreamResponse::Rejected(http, status) => header_blocks::trailers_only(http, &status),
         };
         self.connection.send_trailers(stream, trailers);
+        self.streams.remove(&stream);
+    }
+
+    #[cold]
+    fn refuse(&mut self, stream: StreamId, dismisses: bool) {
+        // GOAWAY comes first, so that the client does not repeat the call on this connection.
+        if dismisses && !std::mem::replace(&mut self.is_dismissed, true) {
+            self.handle.dismissals().add(self.client.remote);
+            self.connection.shut_down();
+        }
+        self.connection.reset(stream, Reason::RefusedStream);
         self.streams.remove(&stream);
     }
 

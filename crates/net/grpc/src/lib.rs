@@ -5,6 +5,7 @@
 //! method of a path, [`frame`] reads the messages, and [`response_body`] sends the response.
 
 pub mod connections;
+mod dismissals;
 pub mod frame;
 pub mod gzip;
 mod h2;

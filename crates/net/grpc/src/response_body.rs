@@ -295,6 +295,11 @@ pub enum StreamResponse {
     Http(Box<http::Response<Body>>),
     /// The request is not a valid gRPC call.
     Rejected(StatusCode, Status),
+    /// `REFUSED_STREAM`. gRPC repeats the call once, so it must not have had any effect.
+    Refused {
+        /// Whether the connection also ends, and the client's next attempt to connect fails.
+        dismisses: bool,
+    },
 }
 
 /// The future of a [`StreamResponse`].

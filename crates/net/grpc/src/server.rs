@@ -202,6 +202,7 @@ async fn serve_connection(
     let client =
         Client { remote, local, is_encrypted, certificate: certificate.map(Arc::new), uses_gateway: false };
     match (protocol, http2) {
+        (Ok(Protocol::Http2), Some(_)) if handle.dismissals().take(remote) => {}
         (Ok(Protocol::Http2), Some(handler)) => {
             let mut connection =
                 Http2Connection::new(socket, buffered, client, handler, limits, handle.clone());

@@ -25,4 +25,5 @@ mod revocation;
 mod space;
 mod stalls;
 mod statefulset;
+mod steering;
 mod tls;

@@ -31,11 +31,19 @@ impl ReadRounds {
 
     /// Runs rounds whenever reads wait. Never returns, so that reads are also served while listeners are being closed.
     pub async fn run(engine: Arc<Engine>) {
+        let mut sent_away = std::pin::pin!(engine.wait_sends_clients_away(true));
         loop {
             engine.reads.arrived.notified().await;
             let leader = engine.leadership.soft_state().leader;
             let Some(round) = engine.reads.queue.lock().start_round(leader) else { continue };
-            let result = ReadRounds::complete(&engine, &round).await;
+            let result = tokio::select! {
+                biased;
+                () = &mut sent_away => {
+                    sent_away.set(engine.wait_sends_clients_away(true));
+                    Err(status::SICK)
+                }
+                result = ReadRounds::complete(&engine, &round) => result,
+            };
             for read in round.into_reads() {
                 // The caller may no longer be waiting.
                 let _ = read.send(result.clone());
@@ -76,6 +84,20 @@ impl ReadRounds {
         );
         engine.stats.metrics.etcd_server_slow_read_indexes_total.inc();
         Err(status::TIMEOUT)
+    }
+}
+
+impl Engine {
+    /// Returns whether this member is sick while others serve.
+    pub fn sends_clients_away(&self) -> bool {
+        self.leadership.sickness().is_some_and(|sickness| sickness.others_serve)
+    }
+
+    /// Waits until [`Engine::sends_clients_away`] returns `expected`.
+    pub async fn wait_sends_clients_away(&self, expected: bool) {
+        let mut changes = self.leadership.subscribe_sickness();
+        // The member owns the sender, so the wait cannot fail.
+        let _ = changes.wait_for(|now| now.is_some_and(|sickness| sickness.others_serve) == expected).await;
     }
 }
 

@@ -52,6 +52,7 @@ impl Conditions {
         matches!(self, Conditions::Checked { requires_leader: true, .. })
             && !member.leadership().has_leader()
             && member.leadership().expects_leader()
+            && !member.sends_clients_away()
     }
 
     /// Rejects calls that this member cannot serve at the moment.
@@ -64,7 +65,7 @@ impl Conditions {
             return Err(status::NOT_FOR_LEARNER);
         }
         if *requires_leader && !member.leadership().expects_leader() {
-            return Err(status::NO_LEADER);
+            return Err(if member.sends_clients_away() { status::SICK } else { status::NO_LEADER });
         }
         Ok(())
     }

@@ -232,6 +232,7 @@ pub async fn delete_range(
 /// KV/Txn.
 pub async fn txn(call: Call, bytes: Bytes) -> Result<Message, Status> {
     let request = decode_txn(&call, bytes).await?;
+    super::steer::admit(&call, &request)?;
     let span = call.span.child(&request);
     let auth_info = call.auth_info().await?;
     if store::check::is_txn_read_only(&request) && store::txn::keys_visited(&request) > TXN_KEYS_PER_LOOP_MAX

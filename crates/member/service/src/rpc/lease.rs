@@ -212,6 +212,7 @@ async fn forward<F: Future>(member: &Member, ask: impl FnOnce(Vec<String>) -> F)
     tokio::select! {
         response = response => Some(response),
         _ = changes.changed() => None,
+        () = member.wait_sends_clients_away(true) => None,
     }
 }
 
@@ -272,6 +273,9 @@ fn time_left(deadline: Instant) -> Duration {
 async fn wait_for_retry(member: &Member, deadline: Instant) -> Result<(), Status> {
     if member.is_stopping() {
         return Err(status::STOPPED);
+    }
+    if member.sends_clients_away() {
+        return Err(status::SICK);
     }
     if Instant::now() >= deadline {
         return Err(if member.leadership().has_leader() { status::TIMEOUT } else { status::NO_LEADER });

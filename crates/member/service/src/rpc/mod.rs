@@ -17,6 +17,7 @@ mod lock;
 mod maintenance;
 mod recipe;
 mod records;
+mod steer;
 mod watch;
 
 use std::future::{Future, poll_fn, ready};
@@ -167,6 +168,7 @@ pub fn serve(
         StreamResponse::Status(status) | StreamResponse::Rejected(_, status) => span.end_call(Some(status)),
         // Streams record their own end.
         StreamResponse::Body(Body::Stream(_)) | StreamResponse::CompressibleBody(Body::Stream(_)) => {}
+        StreamResponse::Refused { .. } => span.end_call(Some(&status::SICK)),
         _ => span.end_call(None),
     }))
 }
@@ -214,7 +216,7 @@ fn run(
     (stats, span): (CallStats, Span),
     deadline: Option<Instant>,
 ) -> StreamResponseFuture {
-    let remote = client.remote;
+    let (remote, uses_gateway) = (client.remote, client.uses_gateway);
     let audited =
         resolved.audit.as_ref().map(|audit| audit.begin(client, stats.started_at())).unwrap_or_default();
     let admitted =
@@ -222,7 +224,7 @@ fn run(
     if let Err(status) = admitted {
         stats.count_handled(status.code as u8);
         audited.end(status.code, None, stats.started_at().elapsed());
-        return Box::pin(ready(StreamResponse::Status(status)));
+        return Box::pin(ready(steer::response(&head, uses_gateway, status)));
     }
     let mut messages = Messages::new(body, message_limit(member), stats.messages());
     if resolved.is_compressed {
@@ -237,7 +239,7 @@ fn run(
         stats: stats.clone(),
         remote,
         certificate: client.certificate.clone().filter(|_| !client.uses_gateway),
-        uses_gateway: client.uses_gateway,
+        uses_gateway,
         audited: audited.clone(),
         span,
     };
@@ -248,7 +250,7 @@ fn run(
                 stats.count_handled(status.code as u8);
                 audited.end(status.code, None, took);
             }
-            StreamResponse::Http(_) => {}
+            StreamResponse::Http(_) | StreamResponse::Refused { .. } => {}
             // Streams record their own end.
             StreamResponse::Body(Body::Stream(_)) | StreamResponse::CompressibleBody(Body::Stream(_)) => {}
             StreamResponse::Body(body) | StreamResponse::CompressibleBody(body) => {
@@ -263,6 +265,7 @@ fn run(
             StreamResponse::Body(body) if is_compressed => {
                 StreamResponse::CompressibleBody(body.compress_with(gzip::compress))
             }
+            StreamResponse::Status(status) => steer::response(&head, uses_gateway, status),
             response => response,
         }
     };
@@ -313,6 +316,7 @@ where
                 let response = async {
                     let request = call.long_read(move |_| frame::decode_unary::<Q>(&bytes)).await??;
                     call.audited.describe(&request);
+                    steer::admit(&call, &request)?;
                     handler(call, request).await
                 };
                 reply(response.await, &stats)
@@ -321,6 +325,9 @@ where
         match frame::decode_unary::<Q>(&bytes) {
             Ok(request) => {
                 call.audited.describe(&request);
+                if let Err(status) = steer::admit(&call, &request) {
+                    return Box::pin(ready(reply(Err::<Message, _>(status), &stats)));
+                }
                 Box::pin(handler(call, request).map(move |response| reply(response, &stats)))
             }
             Err(status) => Box::pin(ready(StreamResponse::Status(status))),
@@ -394,10 +401,26 @@ where
         Err(status) => return StreamResponse::Status(status),
     };
     call.audited.describe(&request);
-    let (sink, source) = mpsc::channel(STREAM_AHEAD_MAX);
-    let stats = call.stats.clone();
-    spawn_stream(sink.clone(), call.clone(), handler(call, request, sink));
-    StreamResponse::Body(Body::from_channel(source, stats.messages()))
+    if let Err(status) = steer::admit(&call, &request) {
+        return StreamResponse::Status(status);
+    }
+    let (sink, mut source) = mpsc::channel(STREAM_AHEAD_MAX);
+    spawn_stream(sink.clone(), call.clone(), handler(call.clone(), request, sink));
+    if path_of(&call.head) != Method::KvRangeStream.info().path {
+        return StreamResponse::Body(Body::from_channel(source, call.stats.messages()));
+    }
+    // A read that waits for a quorum can only be refused until the headers are sent.
+    let mut first = source.recv().await;
+    if let Some(Err(status)) = &first
+        && let refusal @ StreamResponse::Refused { .. } =
+            steer::response(&call.head, call.uses_gateway, status.clone())
+    {
+        return refusal;
+    }
+    let all = move |cx: &mut Context<'_>| {
+        if first.is_some() { Poll::Ready(first.take()) } else { source.poll_recv(cx) }
+    };
+    StreamResponse::Body(Body::from_poll_fn(all, call.stats.messages()))
 }
 
 /// Runs a handler that reads and writes a stream of messages. The transport polls it directly, without a separate task.
@@ -409,6 +432,10 @@ fn bidi_stream<H>(
 where
     H: FnMut(&mut Context<'_>) -> Poll<Option<Result<Message, Status>>> + Send + 'static,
 {
+    if call.member.sends_clients_away() {
+        return Box::pin(ready(StreamResponse::Status(status::SICK)));
+    }
+    let mut eviction = steer::eviction(&call);
     let stats = call.stats.clone();
     let mut end = StreamEnd::of(&call);
     let is_limited = call.deadline.is_some() || intercept::requires_leader(&call.head.fields);
@@ -417,6 +444,7 @@ where
     let source = move |cx: &mut Context<'_>| {
         // Check the limit first, because a busy handler may never be pending.
         let limit_reached = match &mut limit {
+            _ if eviction.poll_unpin(cx).is_ready() => Poll::Ready(status::SICK),
             Some(limit) => limit.as_mut().poll(cx),
             None => Poll::Pending,
         };

@@ -7,6 +7,7 @@ use engine::{AuthInfo, Field};
 use mvcc::KvReader;
 use mvcc::watch::{Kind, WatchSpec};
 use proto::etcdserverpb as pb;
+use proto::methods::Method;
 use proto::mvccpb::KeyValue;
 use store::Session;
 
@@ -22,6 +23,8 @@ const SESSION_TTL: i64 = 60;
 fn from_client(status: Status) -> Status {
     match status.code {
         Code::Canceled | Code::DeadlineExceeded => status,
+        // An earlier step of the call may have been executed.
+        _ if status == status::SICK => from_client(status::TIMEOUT),
         _ => Status { code: Code::Unknown, ..status },
     }
 }
@@ -34,8 +37,13 @@ where
     W: Future<Output = Result<A, Status>> + Send + 'static,
 {
     |call, request| {
+        let has_steps = [Method::Lock, Method::ElectionCampaign]
+            .iter()
+            .any(|method| call.head.path == method.info().path);
+        let convert =
+            move |status| if status == status::SICK && !has_steps { status } else { from_client(status) };
         let work = handler(call, request);
-        Box::pin(async { work.await.map_err(from_client) })
+        Box::pin(async move { work.await.map_err(convert) })
     }
 }
 
@@ -110,6 +118,16 @@ fn is_outdated<T>(member: &Member, auth_info: &AuthInfo, result: &Result<T, Stat
         && member.store().auth().revision > auth_info.revision
 }
 
+/// Returns whether a step was refused for a sickness that ends within the request timeout.
+async fn recovers(member: &Member, error: Option<&Status>) -> bool {
+    let recovered = async {
+        // A refusal can arrive before the sickness is published.
+        tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+        member.wait_sends_clients_away(false).await;
+    };
+    error == Some(&status::SICK) && tokio::time::timeout(member.request_timeout(), recovered).await.is_ok()
+}
+
 impl ClaimClient for LocalClient {
     /// Retries if users or roles have changed since the permissions were determined.
     async fn txn(&self, request: pb::TxnRequest) -> Result<pb::TxnResponse, Status> {
@@ -129,7 +147,9 @@ impl ClaimClient for LocalClient {
         loop {
             let auth_info = member.own_identity();
             let result = member.propose(&auth_info, Field::Txn, &request).await;
-            if !is_outdated(member, &auth_info, &result) {
+            if !is_outdated(member, &auth_info, &result)
+                && !Box::pin(recovers(member, result.as_ref().err())).await
+            {
                 return;
             }
         }
@@ -143,7 +163,7 @@ impl ClaimClient for LocalClient {
         let member = &self.call.member;
         // Keep waiting after a change of the leader.
         while let Err(error) = member.linearize().await {
-            if error != status::LEADER_CHANGED {
+            if error != status::LEADER_CHANGED && !Box::pin(recovers(member, Some(&error))).await {
                 return Err(error);
             }
         }
