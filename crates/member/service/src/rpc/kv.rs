@@ -18,7 +18,7 @@ use store::permission::PermissionCheck;
 use store::{ApplyError, DecodeTxnError, Response};
 
 use super::fields::{self, Part};
-use super::{Call, Sink, frame, send_and_wait};
+use super::{Call, Sink, frame, send_and_wait, steer};
 use crate::audit::AuditedCall;
 use crate::member::Member;
 use crate::trace::{Span, StreamedRange};
@@ -232,7 +232,9 @@ pub async fn delete_range(
 /// KV/Txn.
 pub async fn txn(call: Call, bytes: Bytes) -> Result<Message, Status> {
     let request = decode_txn(&call, bytes).await?;
-    super::steer::admit(&call, &request)?;
+    if let Some(refusal) = steer::refusal(&call, &request) {
+        return Err(refusal.await);
+    }
     let span = call.span.child(&request);
     let auth_info = call.auth_info().await?;
     if store::check::is_txn_read_only(&request) && store::txn::keys_visited(&request) > TXN_KEYS_PER_LOOP_MAX

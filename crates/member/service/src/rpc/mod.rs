@@ -316,7 +316,9 @@ where
                 let response = async {
                     let request = call.long_read(move |_| frame::decode_unary::<Q>(&bytes)).await??;
                     call.audited.describe(&request);
-                    steer::admit(&call, &request)?;
+                    if let Some(refusal) = steer::refusal(&call, &request) {
+                        return Err(refusal.await);
+                    }
                     handler(call, request).await
                 };
                 reply(response.await, &stats)
@@ -325,8 +327,8 @@ where
         match frame::decode_unary::<Q>(&bytes) {
             Ok(request) => {
                 call.audited.describe(&request);
-                if let Err(status) = steer::admit(&call, &request) {
-                    return Box::pin(ready(reply(Err::<Message, _>(status), &stats)));
+                if let Some(refusal) = steer::refusal(&call, &request) {
+                    return Box::pin(refusal.map(move |status| reply(Err::<Message, _>(status), &stats)));
                 }
                 Box::pin(handler(call, request).map(move |response| reply(response, &stats)))
             }
@@ -401,8 +403,8 @@ where
         Err(status) => return StreamResponse::Status(status),
     };
     call.audited.describe(&request);
-    if let Err(status) = steer::admit(&call, &request) {
-        return StreamResponse::Status(status);
+    if let Some(refusal) = steer::refusal(&call, &request) {
+        return StreamResponse::Status(refusal.await);
     }
     let (sink, mut source) = mpsc::channel(STREAM_AHEAD_MAX);
     spawn_stream(sink.clone(), call.clone(), handler(call.clone(), request, sink));

@@ -2,8 +2,11 @@
 //! (docs/decisions/0043).
 
 use std::any::Any;
+use std::future::ready;
+use std::time::Duration;
 
 use engine::status::{self, Code, Status};
+use futures_util::future::{BoxFuture, FutureExt as _};
 use grpc::response_body::StreamResponse;
 use http2::Head;
 use proto::etcdserverpb as pb;
@@ -21,6 +24,8 @@ const CUT_OFF: Status = Status::from_static(
 const NO_CONNECTION: Status = Status::from_static(Code::Unavailable, "there is no connection available");
 /// Refusals after which a Go client is taken to have no better endpoint. Round robin may pick the same one again.
 const GO_REFUSALS_MAX: u8 = 4;
+/// Delay of further refusals, unless the member recovers.
+const GO_PAUSE: Duration = Duration::from_secs(1);
 /// gRPC may not have kept a longer request for a repetition.
 const REPEATED_BYTES_MAX: usize = 128 << 10;
 
@@ -47,16 +52,29 @@ impl Library {
     }
 }
 
-/// Refuses a request that another member should serve. Must be called before the request has any effect.
+/// Returns the error for a request that another member should serve. Must be called before the request has any effect.
 #[inline]
-pub fn admit(call: &Call, request: &(impl prost::Message + 'static)) -> Result<(), Status> {
-    match call.member.leadership().sickness() {
-        None => Ok(()),
-        Some(_) if !needs_quorum(&call.head, request) => Ok(()),
-        Some(sickness) if sickness.others_serve => Err(status::SICK),
-        Some(_) if may_have_other_endpoint(call, &request.encode_to_vec()) => Err(CUT_OFF),
-        Some(_) => Ok(()),
+pub fn refusal(call: &Call, request: &(impl prost::Message + 'static)) -> Option<BoxFuture<'static, Status>> {
+    let sickness = call.member.leadership().sickness()?;
+    let request = needs_quorum(&call.head, request).then(|| request.encode_to_vec())?;
+    match sickness.others_serve {
+        true => Some(paced_refusal(call, &request)),
+        false => may_have_other_endpoint(call, &request).then(|| ready(CUT_OFF).boxed()),
     }
+}
+
+/// Slows down a Go client that keeps coming back. Without a deadline, a repetition looks like a new, equal call.
+#[cold]
+fn paced_refusal(call: &Call, request: &[u8]) -> BoxFuture<'static, Status> {
+    let is_go = matches!(Library::of(&call.head, call.uses_gateway), Library::Go);
+    let pauses = is_go && call.deadline.is_some() && !may_have_other_endpoint(call, request);
+    let member = call.member.clone();
+    Box::pin(async move {
+        if pauses {
+            let _ = tokio::time::timeout(GO_PAUSE, member.wait_sends_clients_away(false)).await;
+        }
+        status::SICK
+    })
 }
 
 #[cold]
