@@ -99,6 +99,12 @@ impl Builder {
             .configure(|config| config.initial_cluster_state = ClusterState::Existing)
     }
 
+    /// Makes the member lead only while no other can, like `--avoid-leadership`.
+    pub fn avoid_leadership(mut self, avoids: bool) -> Builder {
+        self.config.avoid_leadership = avoids;
+        self
+    }
+
     /// Changes the settings in [`Config`], such as TLS or the quota. The settings of the log have no effect.
     pub fn configure(mut self, change: impl FnOnce(&mut Config)) -> Builder {
         change(&mut self.config);

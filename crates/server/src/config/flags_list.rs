@@ -128,6 +128,8 @@ pub(super) static FLAGS: &[Flag] = &[
         "Use Raft's pre-vote phase, so that a member that reconnects does not disrupt the leader."),
     flag("fast-failover", Clustering, Bool(|d| &mut d.config.fast_failover), Supported,
         "Elect a new leader at once when the leader's host refuses connections, instead of after the election timeout. Needs --pre-vote. Balsa only."),
+    flag("avoid-leadership", Clustering, Bool(|d| &mut d.config.avoid_leadership), Supported,
+        "Lead only while no other member can. For an arbiter on a small or distant machine. Balsa only."),
     flag("auto-repair", Clustering, Bool(|d| &mut d.config.auto_repair), Supported,
         "Replace a damaged or missing database with a copy on which a quorum of the members agrees. The damaged file is kept. Balsa only."),
     flag("max-learners", Clustering, Int(|d| &mut d.config.max_learners), Supported,

@@ -467,6 +467,7 @@ fn flag_list_has_all_flags_of_etcd() {
         [
             "auto-defrag",
             "auto-repair",
+            "avoid-leadership",
             "emulated-version",
             "event-loops",
             "fast-failover",

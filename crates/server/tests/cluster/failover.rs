@@ -159,3 +159,20 @@ fn watcher_that_requires_a_leader_waits_for_an_early_election() {
         assert!(created.await.expect("a watch").expect("a response").created());
     });
 }
+
+#[test]
+fn arbiter_hands_the_leadership_back_and_completes_a_quorum() {
+    let mut cluster = Cluster::unstarted(&[balsa().as_path(); 3], &[]);
+    cluster.nodes[2].flags.push("--avoid-leadership".into());
+    (0..3).for_each(|at| cluster.spawn(at));
+    (0..3).for_each(|at| cluster.wait(at));
+    let arbiter = cluster.member_id(2);
+    eventually("the arbiter has led", || {
+        cluster.ctl_of(&[0, 1], &["move-leader", &arbiter]);
+        cluster.log(2).contains("because of --avoid-leadership")
+    });
+    eventually("another member leads", || cluster.leader() != 2);
+    cluster.kill(0);
+    eventually("the other site leads", || cluster.leader() == 1);
+    eventually("a write succeeds", || cluster.ctl_of(&[1], &["put", "key", "value"]).code == Some(0));
+}

@@ -113,6 +113,7 @@ functions! {
     Builder::peer_url(this: Builder, url: &str) -> Builder;
     Builder::initial_cluster(this: Builder, members: &str) -> Builder;
     Builder::join(this: Builder, members: &str) -> Builder;
+    Builder::avoid_leadership(this: Builder, avoids: bool) -> Builder;
     Builder::configure(this: Builder, change: impl FnOnce(&mut Config)) -> Builder;
     Builder::config(this: &Builder) -> &Config;
     Builder::start(this: &Builder) -> impl Async<Result<Member, Error>>;
