@@ -217,6 +217,22 @@ groups:
           summary: "{{ $labels.job }}: {{ $labels.instance }} cannot write its audit log."
           description: Free or repair the disk of --audit-log. Until then, requests fail or are not recorded.
 
+      - alert: EtcdMemberSick
+        expr: balsa_member_sick == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }}: {{ $labels.instance }} cannot serve, although other members can."
+          description: Run etcdctl diagnostic, which names the cause. Clients without another endpoint fail.
+
+      - alert: EtcdDiskHung
+        expr: balsa_member_fault{cause="hung_disk"} == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: {{ $labels.instance }} has a disk that hangs."
+          description: Check the volume and the kernel log. If the disk does not recover, replace the member.
+
       - alert: EtcdDataDamaged
         expr: balsa_data_damaged == 1 or balsa_data_disputed == 1
         for: 1m

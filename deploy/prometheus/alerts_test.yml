@@ -497,6 +497,38 @@ tests:
               summary: "etcd-a: m3 cannot write its audit log."
               description: Free or repair the disk of --audit-log. Until then, requests fail or are not recorded.
 
+  - name: a sick member is reported until it recovers
+    interval: 1m
+    input_series:
+      - series: balsa_member_sick{job="etcd-a", instance="m1"}
+        values: 0 1x3 0x3
+    alert_rule_test:
+      - {alertname: EtcdMemberSick, eval_time: 1m, exp_alerts: []}
+      - {alertname: EtcdMemberSick, eval_time: 6m, exp_alerts: []}
+      - alertname: EtcdMemberSick
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: etcd-a, instance: m1}
+            exp_annotations:
+              summary: "etcd-a: m1 cannot serve, although other members can."
+              description: Run etcdctl diagnostic, which names the cause. Clients without another endpoint fail.
+
+  - name: a hung disk is reported until it recovers
+    interval: 1m
+    input_series:
+      - series: balsa_member_fault{job="etcd-a", instance="m1", cause="hung_disk"}
+        values: 0 1x3 0x3
+    alert_rule_test:
+      - {alertname: EtcdDiskHung, eval_time: 1m, exp_alerts: []}
+      - {alertname: EtcdDiskHung, eval_time: 6m, exp_alerts: []}
+      - alertname: EtcdDiskHung
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: etcd-a, instance: m1, cause: hung_disk}
+            exp_annotations:
+              summary: "etcd-a: m1 has a disk that hangs."
+              description: Check the volume and the kernel log. If the disk does not recover, replace the member.
+
   - name: damage is reported until it is repaired, and the repair for an hour
     interval: 1m
     input_series:

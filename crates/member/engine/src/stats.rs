@@ -2,6 +2,7 @@
 //! when the metrics page is requested.
 
 mod calls;
+pub mod cause;
 pub mod sync_timer;
 
 use std::collections::VecDeque;
@@ -26,6 +27,8 @@ pub struct Stats {
     pub wal_syncs: SyncTimer,
     /// Commits of the backend, each of which writes and syncs the bolt file.
     pub backend_commits: SyncTimer,
+    /// When this member last resigned because its appends did not arrive.
+    pub appends_lost_at: Mutex<Option<Instant>>,
     /// Whether a compaction waits for disk space.
     pub is_compaction_postponed: std::sync::atomic::AtomicBool,
     /// The expiry of each certificate file at the last check, ordered by path.
@@ -51,6 +54,7 @@ impl Stats {
             metrics: Metrics::default(),
             wal_syncs: SyncTimer::new(),
             backend_commits: SyncTimer::new(),
+            appends_lost_at: Mutex::default(),
             is_compaction_postponed: false.into(),
             certificates: Mutex::default(),
             is_extensive,

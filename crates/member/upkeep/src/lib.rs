@@ -2,6 +2,7 @@
 //! [`Feature`], and is listed in [`Upkeep::features`].
 
 mod backup;
+mod faults;
 mod integrity;
 mod sender;
 mod space;
@@ -14,6 +15,7 @@ use objects::Remote;
 use settings::Settings;
 
 use self::backup::Backup;
+use faults::Faults;
 use integrity::Integrity;
 pub use integrity::repair::Repairer;
 use space::Space;
@@ -38,6 +40,6 @@ impl Upkeep {
     pub fn features(self, engine: &Arc<Engine>, repairer: &mut Repairer) -> Vec<Arc<dyn Feature>> {
         let integrity = Arc::new(Integrity::new(engine.clone(), repairer));
         let backup = Arc::new(Backup::new(engine.clone(), integrity.clone(), self.backup_store));
-        vec![Arc::new(Space::new(engine.clone())), integrity, backup]
+        vec![Arc::new(Space::new(engine.clone())), integrity, backup, Arc::new(Faults::new(engine.clone()))]
     }
 }

@@ -190,11 +190,14 @@ fn follower_with_a_stalled_disk_shows_the_hanging_sync_and_its_lag() {
     cluster.move_leader(1);
     disk.freeze();
     cluster.put_many(1, "key", 20);
-    eventually("the follower applies while its sync hangs", || {
+    eventually("the follower names its disk", || {
         let page = details(&cluster, 0);
-        has_hanging_sync(&page) && page["raft"]["lag_entries"] == 0
+        has_hanging_sync(&page)
+            && page["reason"] == "DEGRADED: the disk hangs"
+            && page["faults"][0]["cause"] == "hung_disk"
     });
-    // The leader counts the entries that the follower has not synced.
+    eventually("the follower is ready", || get(cluster.nodes[0].ports.client, "/readyz").1 == "ok\n");
+    cluster.wait_log(0, "the disk hangs");
     assert!(number(&peer(&details(&cluster, 1), &id)["lag_entries"]) >= 20.0);
     disk.thaw();
     eventually("the follower has caught up", || {
@@ -218,4 +221,29 @@ fn single_member_with_a_stalled_disk_shows_the_hanging_sync() {
         eventually("the sync hangs", || has_hanging_sync(&details(&cluster, 0)));
         disk.thaw();
     });
+}
+
+#[test]
+fn member_without_a_link_to_the_leader_is_alive_but_not_ready() {
+    // Without a handover, the leader stays where it is.
+    let cluster = Cluster::start_with_links(3, &["--slow-disk-handover=0"]);
+    let (leader, sick) = (cluster.leader(), cluster.follower());
+    let port = cluster.nodes[sick].ports.client;
+    // A member judges itself only after its first successful probe.
+    cluster.put_many(sick, "key", 1);
+    cluster.wait_converged();
+    cluster.links().cut(leader, sick);
+    cluster.links().cut(sick, leader);
+    eventually("the member is not ready", || {
+        get(port, "/readyz").1.contains("this member cannot serve, but others can")
+    });
+    eventually("the cause is named", || get(port, "/health").1.contains("SICK: no leader with a quorum"));
+    eventually("the metric is set", || get(port, "/metrics").1.contains("\nbalsa_member_sick 1"));
+    for path in ["/livez", "/health?serializable=true"] {
+        assert!(get(port, path).0.starts_with("HTTP/1.1 200 "), "{path}");
+    }
+    cluster.wait_log(sick, "member cannot serve");
+    cluster.links().heal();
+    cluster.wait_log(sick, "member serves again");
+    eventually("the member is ready", || get(port, "/readyz").1 == "ok\n");
 }

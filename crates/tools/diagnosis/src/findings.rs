@@ -1,4 +1,6 @@
 //! Rules that detect problems in the responses of the members.
+mod faults;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -72,9 +74,10 @@ use Severity::{Critical, Note, Warning};
 
 /// Returns all problems, most severe first.
 pub fn find(report: &Report) -> Vec<Finding> {
-    const RULES: [fn(&Report) -> Vec<Finding>; 22] = [
+    const RULES: [fn(&Report) -> Vec<Finding>; 23] = [
         leader,
         unreachable,
+        faults::find,
         failed_requests,
         alarms,
         damage,
@@ -231,7 +234,7 @@ fn failed_requests(report: &Report) -> Vec<Finding> {
             .into_iter()
             .flatten()
             .find_map(|latency| latency.error.clone())
-            .filter(|_| responses.status.leader != 0)
+            .filter(|_| responses.status.leader != 0 && !faults::is_sick(responses))
     };
     let problem = list_matching_members(report, failed)
         .map(|list| format!("Members respond, but requests fail: {list}."));
@@ -391,12 +394,17 @@ pub fn quota_share(responses: &MemberResponses) -> Option<f64> {
 }
 
 fn disk(report: &Report) -> Vec<Finding> {
-    let slow = |name: &'static str, max: f64| {
-        move |responses: &MemberResponses| quantile_above(responses, name, max)
+    let slow = |name: &'static str, file: &'static str, max: f64| {
+        move |responses: &MemberResponses| {
+            let recent_ms = responses.details["syncs"][file]["last_minute"]["max_ms"].as_f64();
+            quantile_above(responses, name, max).filter(|_| recent_ms.is_none_or(|ms| ms / 1000.0 > max))
+        }
     };
-    let syncs = list_matching_members(report, slow(WAL_SYNCS, SYNC_MAX_S));
-    let commits =
-        list_matching_members(report, slow("etcd_disk_backend_commit_duration_seconds", COMMIT_MAX_S));
+    let syncs = list_matching_members(report, slow(WAL_SYNCS, "wal", SYNC_MAX_S));
+    let commits = list_matching_members(
+        report,
+        slow("etcd_disk_backend_commit_duration_seconds", "database", COMMIT_MAX_S),
+    );
     let parts = [
         syncs.map(|list| format!("1 % of the syncs of the log take longer than 10 ms: {list}.")),
         commits.map(|list| format!("1 % of the database's commits take longer than 25 ms: {list}.")),
@@ -410,7 +418,10 @@ fn disk(report: &Report) -> Vec<Finding> {
 
 /// Finds a disk that has become slow. The quantiles since the start hide this for a long time.
 fn recent_syncs(report: &Report) -> Vec<Finding> {
-    let problem = list_matching_members(report, slow_recent_syncs)
+    let slow = |responses: &MemberResponses| {
+        slow_recent_syncs(responses).filter(|_| !faults::has_bad_disk(responses))
+    };
+    let problem = list_matching_members(report, slow)
         .map(|list| format!("The disk is slow. Syncs of the last minute: {list}."));
     problem.map(|problem| finding(Warning, problem, DISK_ADVICE)).into_iter().collect()
 }

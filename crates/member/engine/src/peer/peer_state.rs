@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use logging as log;
 use parking_lot::Mutex;
@@ -40,6 +40,8 @@ pub struct Peer {
     /// Address at which the member was last reached.
     host: Mutex<Option<Host>>,
     tasks: Mutex<Vec<tokio::task::AbortHandle>>,
+    /// Time until the last probe of the URL in use succeeded or failed.
+    pub last_probe: Mutex<Duration>,
     /// Counts bytes sent to the member.
     pub sent_bytes: Arc<Counter>,
     /// Counts bytes received from the member.
@@ -68,6 +70,7 @@ impl Peer {
             active: Mutex::new(None),
             host: Mutex::new(None),
             tasks: Mutex::default(),
+            last_probe: Mutex::default(),
             sent_bytes: peers.metrics().etcd_network_peer_sent_bytes_total.with(&[&remote_id]),
             received_bytes: peers.metrics().etcd_network_peer_received_bytes_total.with(&[&remote_id]),
         });

@@ -36,6 +36,9 @@ pub(super) async fn run(peers: Peers, peer: Arc<Peer>) {
             let (start, sent) = (Instant::now(), SystemTime::now());
             let request = Request::get("/raft/probing").body(Bytes::new()).unwrap_or_default();
             let response = peers.dialer().request(url, request, RESPONSE_BYTES_MAX, INTERVAL).await;
+            if *url == peer.url() {
+                *peer.last_probe.lock() = start.elapsed();
+            }
             let reason = match response {
                 Ok(response) if response.status() == StatusCode::OK => {
                     round_trip = start.elapsed();

@@ -100,8 +100,13 @@ impl SyncTimer {
 
     /// Returns the syncs that have ended in the minute before `now`.
     pub fn last_minute(&self, now: Instant) -> Durations {
+        self.within(RECENT, now)
+    }
+
+    /// Returns the syncs that have ended in the `period` before `now`, which is at most a minute.
+    pub(super) fn within(&self, period: Duration, now: Instant) -> Durations {
         let state = self.0.lock();
-        let recent = state.recent.iter().filter(|(first_end, _)| now.duration_since(*first_end) < RECENT);
+        let recent = state.recent.iter().filter(|(first_end, _)| now.duration_since(*first_end) < period);
         recent.fold(Durations::default(), |all, (_, syncs)| all.merge(*syncs))
     }
 }

@@ -328,7 +328,12 @@ impl Raft {
             match work {
                 Work::LocalReads(index) => self.leadership.set_local_reads_min_index(index),
                 Work::AccessChange(index) => self.leadership.publish_access_index(index.0),
-                Work::Resigning(resignation) => self.log_resignation(resignation),
+                Work::Resigning(resignation) => {
+                    if resignation.cause == Unfit::Undelivered {
+                        *self.stats.appends_lost_at.lock() = Some(Instant::now());
+                    }
+                    self.log_resignation(resignation);
+                }
                 Work::TakingOver(member) => log::warning!(
                     "asking for the leadership, because writes of another member are stuck on its link to the leader; check the network between those two",
                     "local-member-id" = self.consensus.node().raft().id().to_string(),

@@ -5,6 +5,7 @@ mod details;
 use std::sync::Arc;
 use std::time::Instant;
 
+use engine::stats::cause::Cause;
 use engine::status::{self, OrStatus, Status};
 use grpc::page::unescape;
 use grpc::response_body::Body;
@@ -122,7 +123,9 @@ async fn health(member: &Arc<Member>, parameters: &Parameters) -> Response<Body>
     if !parameters.detailed {
         return plain;
     }
-    let status = plain.status();
+    // The member serves from memory, which is enough for the plain page.
+    let reason = reason.or_else(|| Some(format!("DEGRADED: {}", member.stats().disk_fault()?.problem())));
+    let status = if reason.is_some() { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::OK };
     typed_response(status, "application/json", details::page(member, reason.as_deref()).await)
 }
 
@@ -139,6 +142,30 @@ async fn unhealthy(member: &Arc<Member>, parameters: &Parameters) -> Option<Stri
             return Some(text.into());
         }
     }
+    if parameters.serializable {
+        // Supervisors use this form as a liveness probe, and a restart cures no sickness.
+        return unreadable(member, parameters).await;
+    }
+    tokio::select! {
+        biased;
+        cause = wait_sick(member) => Some(format!("SICK: {}", cause.problem())),
+        reason = unreadable(member, parameters) => reason,
+    }
+}
+
+/// Returns as soon as this member cannot serve although another can.
+async fn wait_sick(member: &Member) -> Cause {
+    let mut changes = member.leadership().subscribe_sickness();
+    loop {
+        if let Some(sickness) = changes.borrow_and_update().filter(|sickness| sickness.others_serve) {
+            return sickness.ailment.into();
+        }
+        // `member` owns the sender, so the wait cannot fail.
+        let _ = changes.changed().await;
+    }
+}
+
+async fn unreadable(member: &Arc<Member>, parameters: &Parameters) -> Option<String> {
     if !parameters.serializable {
         member.leadership().wait_for_early_election().await;
     }
@@ -177,7 +204,11 @@ async fn check(member: &Arc<Member>, name: &str) -> Result<(), String> {
             Err("alarm activated: CORRUPT".into())
         }
         "serializable_read" => read(member, false).await.map_err(|status| status.message.into()),
-        "linearizable_read" => read(member, true).await.map_err(|status| status.message.into()),
+        "linearizable_read" => tokio::select! {
+            biased;
+            cause = wait_sick(member) => Err(format!("this member cannot serve, but others can: {}", cause.problem())),
+            result = read(member, true) => result.map_err(|status| status.message.into()),
+        },
         "non_learner" if member.is_learner() => Err("not supported for learner".into()),
         _ => Ok(()),
     }

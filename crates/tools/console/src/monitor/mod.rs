@@ -14,7 +14,7 @@ use self::observer::Observer;
 use crate::source::Cluster;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
-/// The cluster is also diagnosed when a member, the leader or an alarm comes or goes.
+/// The cluster is also diagnosed when a member, the leader, a fault or an alarm comes or goes.
 const DIAGNOSIS_INTERVAL: Duration = Duration::from_secs(15);
 /// Time that the plots cover. Sampling stops if no page has asked for this long.
 const HISTORY: Duration = Duration::from_secs(600);
@@ -90,7 +90,8 @@ impl Monitor {
 impl State {
     fn is_diagnosis_due(&self, sample: &Sample) -> bool {
         let health = |member: &MemberSample| {
-            member.status.as_ref().ok().map(|status| (status.leader, status.errors.clone()))
+            let faults = member.metrics.as_ref().ok().and_then(|metrics| metrics.sum("balsa_member_fault"));
+            member.status.as_ref().ok().map(|status| (status.leader, status.errors.clone(), faults))
         };
         !self.report.time.elapsed().is_ok_and(|age| age < DIAGNOSIS_INTERVAL)
             || self.sample.members.iter().map(health).ne(sample.members.iter().map(health))

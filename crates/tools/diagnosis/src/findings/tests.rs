@@ -264,3 +264,21 @@ fn slow_syncs_are_found_after_many_fast_ones() {
         "Note: Some syncs of the log have taken longer than 256 ms: m3 (5 of 9005).\n"
     );
 }
+
+#[test]
+fn current_faults_are_found_with_the_names_of_the_members() {
+    for (cause, peer, is_sick, expected) in [
+        ("hung_disk", None, false, "Warning: m3 reports that it fails.\n"),
+        ("slow_apply", None, true, "Critical: m3 cannot serve: it fails.\n"),
+        ("silent_peer", Some("1"), false, "Warning: The link between m1 and m3 is cut.\n"),
+        ("lagging_peer", Some("2"), false, "Warning: m2 lags behind the leader m3.\n"),
+    ] {
+        let faults = serde_json::json!([
+            {"cause": cause, "peer_id": peer, "is_sick": is_sick, "problem": "it fails", "advice": ""}
+        ]);
+        assert_eq!(
+            findings_after_response(|responses| responses.details["faults"] = faults.clone()),
+            expected
+        );
+    }
+}

@@ -1,0 +1,113 @@
+//! The faults of disks and links that a member reports, with their texts for probes, the log and the tools.
+
+use std::time::{Duration, Instant};
+
+use node::Ailment;
+
+use super::Stats;
+
+/// A sync of the WAL hangs after this time.
+const SYNC_HUNG: Duration = Duration::from_secs(2);
+/// The same for a commit of the database, which may write much.
+const COMMIT_HUNG: Duration = Duration::from_secs(10);
+/// A disk is slow if the WAL syncs of this period exceed both limits below. The second limit excuses a short stall.
+const SLOW_PERIOD: Duration = Duration::from_secs(5);
+const SLOW_MEAN: Duration = Duration::from_millis(100);
+const SLOW_TOTAL: Duration = Duration::from_secs(2);
+
+/// The kind of a fault. The last four concern one peer.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Cause {
+    SlowDisk,
+    HungDisk,
+    SlowApply,
+    NoQuorum,
+    LostAppends,
+    MissingEntries,
+    SilentPeer,
+    LossyLink,
+    LaggingPeer,
+}
+
+impl Cause {
+    pub const ALL: [Cause; 9] = [
+        Cause::SlowDisk,
+        Cause::HungDisk,
+        Cause::SlowApply,
+        Cause::NoQuorum,
+        Cause::LostAppends,
+        Cause::MissingEntries,
+        Cause::SilentPeer,
+        Cause::LossyLink,
+        Cause::LaggingPeer,
+    ];
+
+    /// Returns the name that programs read. It must not change.
+    pub fn name(self) -> &'static str {
+        self.texts().0
+    }
+
+    pub fn problem(self) -> &'static str {
+        self.texts().1
+    }
+
+    fn texts(self) -> (&'static str, &'static str) {
+        match self {
+            Cause::SlowDisk => ("slow_disk", "the disk is slow"),
+            Cause::HungDisk => ("hung_disk", "the disk hangs"),
+            Cause::SlowApply => ("slow_apply", "committed entries are applied too slowly"),
+            Cause::NoQuorum => ("no_quorum", "no leader with a quorum responds"),
+            Cause::LostAppends => ("lost_appends", "heartbeats reached the followers, but entries did not"),
+            Cause::MissingEntries => ("missing_entries", "entries from the leader do not arrive"),
+            Cause::SilentPeer => ("silent_peer", "nothing arrives from a peer"),
+            Cause::LossyLink => ("lossy_link", "the link to a peer is slow or loses packets"),
+            Cause::LaggingPeer => ("lagging_peer", "a follower lags behind"),
+        }
+    }
+
+    pub fn advice(self) -> &'static str {
+        match self {
+            Cause::SlowDisk => "Stop other programs that use the disk, or move the member to a faster one.",
+            Cause::HungDisk => {
+                "Check the volume and the kernel log. If the disk does not recover, replace the member."
+            }
+            Cause::SlowApply => {
+                "Check the CPU, memory and database disk of the member, and look for large requests."
+            }
+            Cause::NoQuorum => "Check that the other members run, and the network to their peer URLs.",
+            Cause::LostAppends | Cause::MissingEntries => {
+                "Large packets may be lost. Check the MTU and the bandwidth between the members."
+            }
+            Cause::SilentPeer => {
+                "If both members run, check the network and the firewalls between their peer URLs."
+            }
+            Cause::LossyLink => "Check the network between the two members, and the load of their machines.",
+            Cause::LaggingPeer => {
+                "Check the disk of the follower, and the MTU and the bandwidth of its link."
+            }
+        }
+    }
+}
+
+impl From<Ailment> for Cause {
+    fn from(ailment: Ailment) -> Cause {
+        match ailment {
+            Ailment::Log => Cause::HungDisk,
+            Ailment::Apply => Cause::SlowApply,
+            Ailment::Behind => Cause::MissingEntries,
+            Ailment::Link => Cause::NoQuorum,
+        }
+    }
+}
+
+impl Stats {
+    /// Returns what is wrong with the disk now.
+    pub fn disk_fault(&self) -> Option<Cause> {
+        if self.wal_syncs.running() > Some(SYNC_HUNG) || self.backend_commits.running() > Some(COMMIT_HUNG) {
+            return Some(Cause::HungDisk);
+        }
+        let syncs = self.wal_syncs.within(SLOW_PERIOD, Instant::now());
+        let is_slow = syncs.total > SLOW_TOTAL.max(SLOW_MEAN * syncs.count);
+        (is_slow && self.wal_syncs.last() > Some(SLOW_MEAN)).then_some(Cause::SlowDisk)
+    }
+}

@@ -1,0 +1,89 @@
+//! Reports the current faults of disks and links in the log, the metrics and the health page. The cluster hides most of
+//! them from its clients, so the operator would not notice them otherwise.
+
+mod journal;
+mod observer;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use engine::feature::health_field;
+use engine::metrics::{Family, Gauge, Row};
+use engine::stats::cause::Cause;
+use engine::{Engine, Feature};
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+use raft::MemberId;
+
+use journal::Journal;
+use observer::Observer;
+
+/// Pause between two observations.
+const INTERVAL: Duration = Duration::from_millis(500);
+
+engine::define_metrics! {
+    balsa_member_sick: Gauge = "gauge" Gauge::default(),
+        "1 if this member cannot serve writes and linearizable reads although another can, otherwise 0.";
+    balsa_member_fault: Family<Gauge> = "gauge" Family::new(&["cause"], Gauge::default),
+        "1 while this member observes a fault of this kind, otherwise 0.";
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+struct Fault {
+    cause: Cause,
+    peer: Option<MemberId>,
+    /// Whether the fault keeps this member from serving.
+    is_sick: bool,
+}
+
+pub struct Faults {
+    engine: Arc<Engine>,
+    current: Mutex<BTreeSet<Fault>>,
+    metrics: Metrics,
+}
+
+impl Faults {
+    pub fn new(engine: Arc<Engine>) -> Faults {
+        Faults { engine, current: Mutex::default(), metrics: Metrics::default() }
+    }
+}
+
+impl Feature for Faults {
+    fn run(self: Arc<Self>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let (mut observer, mut journal) = (Observer::default(), Journal::default());
+            while !self.engine.is_stopping() {
+                let faults = observer.observe(&self.engine).await;
+                journal.write(&self.engine, &faults, Instant::now());
+                *self.current.lock() = faults;
+                tokio::time::sleep(INTERVAL).await;
+            }
+        })
+    }
+
+    fn metrics(&self) -> Vec<Row<'_>> {
+        let sickness = self.engine.leadership().sickness();
+        self.metrics.balsa_member_sick.set_bool(sickness.is_some_and(|sickness| sickness.others_serve));
+        let current = self.current.lock();
+        for cause in Cause::ALL {
+            let is_present = current.iter().any(|fault| fault.cause == cause);
+            self.metrics.balsa_member_fault.with(&[cause.name()]).set_bool(is_present);
+        }
+        self.metrics.all()
+    }
+
+    fn health(&self) -> Option<String> {
+        let describe = |fault: &Fault| {
+            serde_json::json!({
+                "cause": fault.cause.name(),
+                "peer_id": fault.peer.map(|id| id.to_string()),
+                "is_sick": fault.is_sick,
+                "problem": fault.cause.problem(),
+                "advice": fault.cause.advice(),
+            })
+        };
+        let faults: Vec<_> = self.current.lock().iter().map(describe).collect();
+        (!faults.is_empty()).then(|| health_field("faults", faults))
+    }
+}

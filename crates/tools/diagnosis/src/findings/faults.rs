@@ -1,0 +1,51 @@
+//! Turns the faults that members of Balsa currently observe into findings with the names of the members.
+use serde_json::Value;
+
+use super::{Critical, Finding, Warning, finding, responding};
+use crate::collect::{MemberReport, MemberResponses, Report};
+
+fn faults(responses: &MemberResponses) -> impl Iterator<Item = &Value> {
+    responses.details["faults"].as_array().into_iter().flatten()
+}
+
+pub(super) fn has_bad_disk(responses: &MemberResponses) -> bool {
+    faults(responses).any(|fault| fault["cause"] == "slow_disk" || fault["cause"] == "hung_disk")
+}
+
+pub(super) fn is_sick(responses: &MemberResponses) -> bool {
+    faults(responses).any(|fault| fault["is_sick"] == true)
+}
+
+pub(super) fn find(report: &Report) -> Vec<Finding> {
+    let mut found = Vec::new();
+    for (member, responses) in responding(report) {
+        for new in faults(responses).filter_map(|fault| describe(report, member, fault)) {
+            // Both ends report a bad link.
+            if !found.contains(&new) {
+                found.push(new);
+            }
+        }
+    }
+    found
+}
+
+/// Returns `None` if another finding explains the fault.
+fn describe(report: &Report, member: &MemberReport, fault: &Value) -> Option<Finding> {
+    let (name, text, is_sick) = (&member.name, fault["problem"].as_str()?, fault["is_sick"] == true);
+    let peer = report.members.iter().find(|peer| fault["peer_id"] == golang::hex(peer.member.id));
+    let link = |peer: &MemberReport| {
+        format!("The link between {} and {}", name.min(&peer.name), name.max(&peer.name))
+    };
+    let problem = match (fault["cause"].as_str()?, peer) {
+        ("no_quorum", _) if member.responses.as_ref().ok()?.status.leader == 0 => return None,
+        (_, Some(peer)) if is_sick => format!("{name} cannot serve: {text} ({}).", peer.name),
+        _ if is_sick => format!("{name} cannot serve: {text}."),
+        (_, Some(peer)) if peer.responses.is_err() => return None,
+        ("silent_peer", Some(peer)) => format!("{} is cut.", link(peer)),
+        ("lossy_link", Some(peer)) => format!("{} is slow or loses packets.", link(peer)),
+        ("lagging_peer", Some(peer)) if peer.responses.as_ref().is_ok_and(has_bad_disk) => return None,
+        ("lagging_peer", Some(peer)) => format!("{} lags behind the leader {name}.", peer.name),
+        _ => format!("{name} reports that {text}."),
+    };
+    Some(finding(if is_sick { Critical } else { Warning }, problem, fault["advice"].as_str()?))
+}
