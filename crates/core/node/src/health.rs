@@ -4,6 +4,7 @@
 //! probe is slow, the member asks the others, which answer from probes of their own.
 
 mod forwarded;
+mod link_check;
 mod note;
 
 use std::collections::BTreeMap;
@@ -13,6 +14,7 @@ use raft::{Index, MemberId, Message, Mutation, Raft, Role, Term};
 use crate::stalls::{Stall, Stalls};
 use crate::{Config, backlog};
 use forwarded::Forwarded;
+use link_check::LinkCheck;
 pub(crate) use note::Note;
 
 /// Id of the probe among the reads.
@@ -47,6 +49,8 @@ pub enum Ailment {
     Behind,
     /// No leader with a quorum answers.
     Link,
+    /// Only small messages reach the leader.
+    LargePackets,
 }
 
 /// The state of a member that cannot serve writes and linearizable reads.
@@ -81,6 +85,9 @@ pub(crate) struct Health {
     /// Tick of the last answer that another member does not serve either, as when all are overloaded.
     answered_at: u64,
     pub(crate) forwarded: Forwarded,
+    pub(crate) link: LinkCheck,
+    /// Ticks for which some other member has been serving.
+    serving_ticks: u64,
     pub(crate) sickness: Option<Sickness>,
     /// Tick and term in which clients were last taken back.
     recovered: Option<(u64, Term)>,
@@ -112,6 +119,7 @@ impl Health {
     /// Returns whether the caller must start a read with the id [`PROBE`]. `read_ticks` is the age of the oldest read.
     pub(crate) fn tick(&mut self, config: &Config, raft: &Raft, stalls: &Stalls, read_ticks: u64) -> bool {
         self.now += 1;
+        self.link.tick(raft);
         let is_exhausted = backlog::is_nearly_exhausted(config, raft, stalls);
         self.advance_probe(raft, is_exhausted);
         let waited = self
@@ -125,7 +133,10 @@ impl Health {
             let others = raft.conf_state().voters.into_iter().filter(|id| *id != raft.id());
             self.messages.extend(others.map(|to| Note::Ask.to(raft, to)));
         }
-        let has_doubt = waited >= DOUBT_TICKS || !raft.has_active_leader() || self.sickness.is_some();
+        let has_doubt = waited >= DOUBT_TICKS
+            || raft.silent_ticks() > DOUBT_TICKS
+            || self.link.is_pending(raft)
+            || self.sickness.is_some();
         let is_due = self.probed_at.is_none_or(|at| self.now >= at + IDLE_TIMEOUTS * self.timeout);
         let is_needed = ((has_doubt || is_due) && !raft.is_single_voter()) || self.now < self.asked_until;
         let starts = is_needed && self.probe.is_none();
@@ -169,10 +180,12 @@ impl Health {
         // A bad link loses answers, too.
         let valid_ticks = if sent_away.is_some() { 2 * self.timeout } else { self.timeout / 2 };
         self.serving.retain(|_, (at, _)| now <= *at + valid_ticks);
+        self.serving_ticks = if self.serving.is_empty() { 0 } else { self.serving_ticks + 1 };
         let has_relapsed = self
             .recovered
             .is_some_and(|(at, then)| then == term && now < at + RELAPSE_TIMEOUTS * self.timeout);
         let ailment = self.ailment(raft, stalls).or(is_exhausted.then_some(Ailment::Log));
+        let ailment = ailment.or((self.link.ticks >= self.timeout / 2).then_some(Ailment::LargePackets));
         let convalescent = sent_away.filter(|_| self.streak < if has_relapsed { self.timeout } else { 1 });
         let Some(ailment) = ailment.or(convalescent.map(|sickness| sickness.ailment)) else {
             self.recovered = sent_away.map(|_| (now, term)).or(self.recovered);
@@ -180,9 +193,14 @@ impl Health {
             return;
         };
         // This evidence needs no answer, which members of Go etcd do not give.
-        let is_outrun =
-            ailment == Ailment::Log && raft.has_active_leader() && raft.committed() > raft.persisted_index();
-        let others_serve = !self.serving.is_empty() || is_outrun;
+        let is_outrun = match ailment {
+            Ailment::Log => raft.has_active_leader() && raft.committed() > raft.persisted_index(),
+            Ailment::LargePackets => self.streak > 0,
+            _ => false,
+        };
+        // When a partition ends, answers may arrive shortly before the probe completes.
+        let grace_ticks = if self.sickness.is_some() && sent_away.is_none() { self.timeout } else { 0 };
+        let others_serve = self.serving_ticks > grace_ticks || is_outrun;
         if config.stall_ticks > 0 && self.needs_other_leader(config, raft, ailment) {
             self.request_takeover(raft);
         }
@@ -221,6 +239,7 @@ impl Health {
         let (min, max) = (TAKEOVER_TIMEOUTS.start() * self.timeout, TAKEOVER_TIMEOUTS.end() * self.timeout);
         self.takeover =
             Some((self.now, if self.now > at + 2 * max { min } else { (2 * pause).clamp(min, max) }));
+        self.link.doubt(raft);
         self.messages.push(Note::TakeOver.to(raft, to));
     }
 

@@ -121,6 +121,8 @@ pub enum Input {
     },
     /// The process that an [`Input::PeerDown`] was about has turned out to be alive.
     PeerSurvived,
+    /// A check of [`crate::Output::check_link`] has found no loss of large packets.
+    LinkChecked,
     /// Reports whether the data of this member is damaged or disputed. Such a member does not lead while another can.
     Suspect {
         /// The new state.

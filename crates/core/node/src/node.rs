@@ -11,7 +11,7 @@ use crate::backlog;
 use crate::compaction::Compaction;
 use crate::delivery::Delivery;
 use crate::failover::{Failover, Progress, Trust};
-use crate::fitness::{Fitness, Resignation};
+use crate::fitness::{Fitness, Resignation, Unfit};
 use crate::health::{Health, Note, PROBE, Sickness};
 use crate::inflight::Inflight;
 use crate::message_filter::MessageFilter;
@@ -106,7 +106,7 @@ impl Node {
                 Some(reason) => self.proposals.fail(proposal.id, reason),
                 None => {
                     if self.proposals.is_full() {
-                        self.proposals.flush(&mut self.raft);
+                        self.flush_proposals();
                     }
                     self.proposals.add(proposal, self.leader_deadline());
                 }
@@ -126,6 +126,7 @@ impl Node {
             }
             Input::Message(message) => self.receive(message),
             Input::PeerDown { peer, turn } => self.peer_down(peer, turn),
+            Input::LinkChecked => self.health.link.pass(),
             Input::PeerSurvived => self.trust.refute(self.now, self.config.distrust_ticks),
             Input::Suspect { is_suspect } => self.fitness.is_suspect = is_suspect,
             Input::Committing { commit } => self.fitness.stalls.running_commit = commit,
@@ -185,6 +186,9 @@ impl Node {
     fn tick(&mut self) {
         self.now += 1;
         self.resignation = self.fitness.tick(&mut self.raft, self.now).or(self.resignation);
+        if self.resignation.is_some_and(|resignation| resignation.cause == Unfit::Undelivered) {
+            self.health.link.doubt(&self.raft);
+        }
         self.raft.tick();
         self.message_filter.tick(&self.raft, self.now);
         self.raft.flush_commit();
@@ -192,8 +196,14 @@ impl Node {
         if self.health.tick(&self.config, &self.raft, &self.fitness.stalls, self.reads.ticks(self.now)) {
             self.reads.add_probe();
         }
-        if self.sickness().is_some_and(|sickness| sickness.others_serve) && !self.raft.has_active_leader() {
+        if self.sickness().is_some_and(|sickness| sickness.others_serve) {
             self.proposals.fail_pending(ProposalError::Sick);
+        }
+    }
+
+    fn flush_proposals(&mut self) {
+        if !self.health.link.is_pending(&self.raft) {
+            self.proposals.flush(&mut self.raft);
         }
     }
 
@@ -231,7 +241,7 @@ impl Node {
             }
             Some(Progress::Pending) | None => {}
         }
-        self.proposals.flush(&mut self.raft);
+        self.flush_proposals();
         let mut reads = self.reads.handle_read_states(self.raft.take_read_states());
         self.reads.flush(&mut self.raft, self.now);
         let ready = self.raft.ready();
@@ -267,6 +277,7 @@ impl Node {
             elects_early: std::mem::take(&mut self.elects_early),
             resignation: self.resignation.take(),
             takes_over_for: self.takes_over_for.take(),
+            check_link: self.health.link.take_due(&self.raft, self.config.election_ticks.into()),
             leadership: ready.soft_state,
             conf_state: self.conf_state.take(),
             restore: ready.restore,
@@ -352,7 +363,7 @@ impl Node {
 
     fn propose_as_leader(&mut self, proposal: Proposal, precondition: &Precondition) {
         // Earlier proposals must be in the log before it is checked for conflicts.
-        self.proposals.flush(&mut self.raft);
+        self.flush_proposals();
         let soft = self.raft.soft_state();
         let holds = soft.role == Role::Leader
             && soft.term == precondition.term
@@ -363,7 +374,7 @@ impl Node {
             None => {
                 // Propose immediately, because the next input may invalidate the precondition.
                 self.proposals.add(proposal, self.leader_deadline());
-                self.proposals.flush(&mut self.raft);
+                self.flush_proposals();
             }
         }
     }

@@ -29,7 +29,7 @@ pub enum ProposalError {
     Lost,
     /// Like [`ProposalError::Lost`], but unlike all other errors, this leaves the outcome open.
     LeaderLost,
-    /// This member has fallen sick while the proposal waited for a leader, and another member serves.
+    /// This member has fallen sick before the proposal has left it, and another member serves.
     Sick,
     /// The node is stopping.
     Stopped,
@@ -55,6 +55,8 @@ pub struct Output {
     pub resignation: Option<Resignation>,
     /// Set if this member has asked for the leadership, because the given member does not reach the leader.
     pub takes_over_for: Option<MemberId>,
+    /// A peer to send a large request to, beside the streams. Acknowledged with [`crate::Input::LinkChecked`].
+    pub check_link: Option<MemberId>,
     /// Set if leader, role or term changed.
     pub leadership: Option<SoftState>,
     /// New membership after an [`crate::Input::ConfChangeApplied`] or a restored snapshot.

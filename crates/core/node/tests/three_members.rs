@@ -18,6 +18,8 @@ struct Cluster {
     isolated: Option<u64>,
     /// Two members that do not reach each other.
     cut: [u64; 2],
+    /// A member whose messages are lost if they carry requests.
+    loses_large: u64,
     /// Whether the members are like Go etcd, which does not announce that it takes bound proposals.
     is_unbound: bool,
     /// Members that complete no write, and members that apply nothing.
@@ -49,6 +51,7 @@ impl Cluster {
             network: VecDeque::new(),
             isolated: None,
             cut: [0; 2],
+            loses_large: 0,
             is_unbound: false,
             hung_logs: Vec::new(),
             hung_stores: Vec::new(),
@@ -68,6 +71,11 @@ impl Cluster {
             let mut output = node.take_output();
             if output.is_empty() {
                 return;
+            }
+            if id == self.loses_large {
+                output.send.retain(|message| message.entries.iter().all(|entry| entry.data.len() <= 8));
+            } else if output.check_link.is_some() {
+                node.step(Input::LinkChecked);
             }
             self.network.extend(std::mem::take(&mut output.send));
             if let Some(persist) = output.persist.take().filter(|_| !self.hung_logs.contains(&id)) {
@@ -719,4 +727,25 @@ fn arbiter_wins_only_with_the_only_complete_log() {
         cluster.tick_all(25);
         assert_eq!(leaders(&cluster), [(3, term); 2]);
     }
+}
+
+#[test]
+fn leader_whose_appends_are_lost_resigns_and_refuses_writes_until_its_link_is_good() {
+    let mut cluster = Cluster::new();
+    cluster.elect(1);
+    cluster.loses_large = 1;
+    cluster.feed(1, [proposal(1)]);
+    cluster.tick_all(23);
+    assert_eq!(leaders(&cluster), [(3, 2); 2]);
+    assert_eq!(cluster.failed(1), [(1, ProposalError::Lost)]);
+    cluster.feed(1, [proposal(1)]);
+    cluster.tick_all(5);
+    assert_eq!(cluster.failed(1), [(1, ProposalError::Sick)]);
+    assert_eq!(
+        cluster.nodes[&1].sickness(),
+        Some(Sickness { ailment: Ailment::LargePackets, others_serve: true })
+    );
+    cluster.loses_large = 0;
+    cluster.tick_all(11);
+    assert_eq!(cluster.nodes[&1].sickness(), None);
 }

@@ -312,6 +312,15 @@ impl Raft {
         !self.leader.is_none() && self.election_elapsed < self.config.election_ticks
     }
 
+    /// Returns the ticks since a follower last heard from its leader: 0 on the leader, and the maximum if there is none.
+    pub fn silent_ticks(&self) -> u64 {
+        match self.role {
+            Role::Leader => 0,
+            _ if self.leader.is_none() => u64::MAX,
+            _ => self.election_elapsed.into(),
+        }
+    }
+
     /// Starts an election immediately if this member is allowed to.
     pub fn campaign(&mut self) {
         if !self.abstains() {

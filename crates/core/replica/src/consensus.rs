@@ -25,6 +25,8 @@ pub enum Work {
     Resigning(Resignation),
     /// See [`Output::takes_over_for`]. Write that to the log output.
     TakingOver(MemberId),
+    /// See [`Output::check_link`].
+    CheckLink(MemberId),
     /// [`Node::sickness`] has changed.
     Sickness(Option<Sickness>),
     /// Send messages.
@@ -205,6 +207,9 @@ impl Consensus {
         }
         if let Some(member) = output.takes_over_for.take() {
             return Some(Work::TakingOver(member));
+        }
+        if let Some(peer) = output.check_link.take() {
+            return Some(Work::CheckLink(peer));
         }
         if self.sickness != self.node.sickness() {
             self.sickness = self.node.sickness();

@@ -35,7 +35,7 @@ pub(super) struct Conditions {
 pub(super) struct Network {
     in_flight: Vec<Envelope>,
     cut: BTreeSet<(u64, u64)>,
-    loses_large: BTreeSet<(u64, u64)>,
+    pub loses_large: BTreeSet<(u64, u64)>,
     pub conditions: Conditions,
 }
 

@@ -316,6 +316,12 @@ impl World {
                 self.transfers.push(Transfer { from, to, until_ms: now_ms + TRANSFER_MS });
                 self.network.send(message, Some(db), now_ms, &mut self.rng);
             }
+            Outgoing::LinkCheck(to) => {
+                let process = self.members.get_mut(&from).and_then(|member| member.process.as_mut());
+                if let Some(process) = process.filter(|_| !self.network.loses_large.contains(&(from, to))) {
+                    process.input(Input::LinkChecked);
+                }
+            }
             Outgoing::Received { from: sender, ok } => {
                 let is_received = |t: &Transfer| (t.from, t.to) == (sender, from);
                 let Some(at) = self.transfers.iter().position(is_received) else { return };

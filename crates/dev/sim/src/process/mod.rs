@@ -157,6 +157,8 @@ impl Reply {
 #[derive(Debug)]
 pub(crate) enum Outgoing {
     Message(Message),
+    /// A large request for this member.
+    LinkCheck(u64),
     /// With a copy of the database.
     Snapshot(Message, Bytes),
     /// Reports to the sender of a snapshot whether this member has received it.

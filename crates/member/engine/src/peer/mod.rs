@@ -360,6 +360,10 @@ impl Peers {
 }
 
 impl Outbox for Peers {
+    fn check_link(&self, peer: MemberId) {
+        self.spawn(probe::check_link(self.clone(), peer));
+    }
+
     fn send(&mut self, messages: Vec<Message>) {
         let mut outgoing = self.0.outgoing.lock();
         if outgoing.len() + messages.len() > OUTGOING_MAX {

@@ -18,6 +18,28 @@ const CLOCK_DRIFT_MAX: Duration = Duration::from_secs(1);
 /// Limit on the length of a response.
 const RESPONSE_BYTES_MAX: usize = 4096;
 
+/// Padding that exceeds a jumbo frame.
+const PADDING_BYTES: usize = 10_000;
+
+/// Reports [`node::Input::LinkChecked`], unless a small request reaches the peer and a large one does not.
+pub(super) async fn check_link(peers: Peers, id: raft::MemberId) {
+    let url = peers.get(id).map(|peer| peer.url()).unwrap_or_default();
+    let times_out = async |bytes| {
+        // Unlike a body, a header must arrive before any response.
+        let request = Request::get("/raft/probing").header("x-padding", "x".repeat(bytes)).body(Bytes::new());
+        let response = peers.dialer().request(
+            &url,
+            request.unwrap_or_default(),
+            RESPONSE_BYTES_MAX,
+            super::ANSWER_TIMEOUT,
+        );
+        matches!(response.await, Err(super::client::Error::Timeout))
+    };
+    if times_out(1).await || !times_out(PADDING_BYTES).await {
+        peers.input(node::Input::LinkChecked);
+    }
+}
+
 /// Probes a peer. Never returns.
 pub(super) async fn run(peers: Peers, peer: Arc<Peer>) {
     let histogram = peers.metrics().etcd_network_peer_round_trip_time_seconds.with(&[&peer.id.to_string()]);

@@ -57,7 +57,7 @@ impl Cause {
             Cause::HungDisk => ("hung_disk", "the disk hangs"),
             Cause::SlowApply => ("slow_apply", "committed entries are applied too slowly"),
             Cause::NoQuorum => ("no_quorum", "no leader with a quorum responds"),
-            Cause::LostAppends => ("lost_appends", "heartbeats reached the followers, but entries did not"),
+            Cause::LostAppends => ("lost_appends", "heartbeats reached other members, but entries did not"),
             Cause::MissingEntries => ("missing_entries", "entries from the leader do not arrive"),
             Cause::SilentPeer => ("silent_peer", "nothing arrives from a peer"),
             Cause::LossyLink => ("lossy_link", "the link to a peer is slow or loses packets"),
@@ -96,6 +96,7 @@ impl From<Ailment> for Cause {
             Ailment::Apply => Cause::SlowApply,
             Ailment::Behind => Cause::MissingEntries,
             Ailment::Link => Cause::NoQuorum,
+            Ailment::LargePackets => Cause::LostAppends,
         }
     }
 }

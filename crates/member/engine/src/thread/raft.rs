@@ -351,6 +351,7 @@ impl Raft {
                     // A regular election begins after one to two election timeouts.
                     self.leadership.expect_leader_within(2 * self.election_timeout);
                 }
+                Work::CheckLink(peer) => self.outbox.check_link(peer),
                 Work::Send(messages) => self.outbox.send(messages),
                 Work::Persist { job, inline } => match self.log.try_lock().filter(|_| inline) {
                     Some(mut log) => {

@@ -19,6 +19,9 @@ use crate::stats::Stats;
 pub trait Outbox: Send {
     /// Queues messages.
     fn send(&mut self, messages: Vec<Message>);
+
+    /// Starts a [`replica::Work::CheckLink`].
+    fn check_link(&self, peer: raft::MemberId);
 }
 
 /// The WAL writer with the queues for its results.
