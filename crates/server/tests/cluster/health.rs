@@ -229,12 +229,13 @@ fn member_without_a_link_to_the_leader_is_alive_but_not_ready() {
     let cluster = Cluster::start_with_links(3, &["--slow-disk-handover=0"]);
     let (leader, sick) = (cluster.leader(), cluster.follower());
     let port = cluster.nodes[sick].ports.client;
-    // A member judges itself only after its first successful probe.
-    cluster.put_many(sick, "key", 1);
-    cluster.wait_converged();
-    cluster.links().cut(leader, sick);
-    cluster.links().cut(sick, leader);
     eventually("the member is not ready", || {
+        // On a busy machine, the cut may have preceded an election, or the member's first probe of itself.
+        cluster.links().heal();
+        cluster.move_leader(leader);
+        cluster.wait_converged();
+        cluster.links().cut(leader, sick);
+        cluster.links().cut(sick, leader);
         get(port, "/readyz").1.contains("this member cannot serve, but others can")
     });
     eventually("the cause is named", || get(port, "/health").1.contains("SICK: no leader with a quorum"));
@@ -242,7 +243,7 @@ fn member_without_a_link_to_the_leader_is_alive_but_not_ready() {
     for path in ["/livez", "/health?serializable=true"] {
         assert!(get(port, path).0.starts_with("HTTP/1.1 200 "), "{path}");
     }
-    cluster.wait_log(sick, "member cannot serve");
+    cluster.wait_log(sick, "member cannot serve: ");
     cluster.links().heal();
     cluster.wait_log(sick, "member serves again");
     eventually("the member is ready", || get(port, "/readyz").1 == "ok\n");

@@ -53,11 +53,19 @@ impl Feature for Faults {
     fn run(self: Arc<Self>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let (mut observer, mut journal) = (Observer::default(), Journal::default());
-            while !self.engine.is_stopping() {
-                let faults = observer.observe(&self.engine).await;
+            let mut sickness = self.engine.leadership().subscribe_sickness();
+            let mut rounds = tokio::time::interval(INTERVAL);
+            rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+            loop {
+                tokio::select! {
+                    _ = rounds.tick() => observer.observe_peers(&self.engine).await,
+                    // Clients notice even a sickness that ends before the next round.
+                    Ok(()) = sickness.changed() => {}
+                    () = self.engine.wait_stopping() => return,
+                }
+                let faults = observer.faults(&self.engine);
                 journal.write(&self.engine, &faults, Instant::now());
                 *self.current.lock() = faults;
-                tokio::time::sleep(INTERVAL).await;
             }
         })
     }

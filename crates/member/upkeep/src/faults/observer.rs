@@ -39,16 +39,21 @@ impl Link {
 
 #[derive(Default)]
 pub(super) struct Observer {
+    peers: BTreeMap<MemberId, Cause>,
     links: BTreeMap<u64, Link>,
     /// The commit index at the last observations as the leader, oldest first.
     commits: VecDeque<Index>,
 }
 
 impl Observer {
-    pub(super) async fn observe(&mut self, engine: &Engine) -> BTreeSet<Fault> {
+    pub(super) async fn observe_peers(&mut self, engine: &Engine) {
         let mut peers = self.lagging_peers(engine).await;
         // A bad link explains the lag, and replaces it.
         peers.extend(self.bad_links(engine));
+        self.peers = peers;
+    }
+
+    pub(super) fn faults(&self, engine: &Engine) -> BTreeSet<Fault> {
         let sick = engine.leadership().sickness().map(|sickness| Cause::from(sickness.ailment));
         let lost_at = *engine.stats().appends_lost_at.lock();
         let lost = lost_at.filter(|at| at.elapsed() < LOST_APPENDS_PERIOD).map(|_| Cause::LostAppends);
@@ -58,7 +63,7 @@ impl Observer {
             peer: (cause == Cause::MissingEntries && !leader.is_none()).then_some(leader),
             is_sick: sick == Some(cause),
         });
-        own.chain(peers.into_iter().map(|(id, cause)| Fault { cause, peer: Some(id), is_sick: false }))
+        own.chain(self.peers.iter().map(|(&id, &cause)| Fault { cause, peer: Some(id), is_sick: false }))
             .collect()
     }
 
