@@ -38,6 +38,8 @@ pub type ResponseFuture = BoxFuture<'static, Response<Body>>;
 /// Handles a request of HTTP/1.1.
 pub type HttpHandler = Arc<dyn Fn(Request<Incoming>, &Arc<Http1Connection>) -> ResponseFuture + Send + Sync>;
 
+type Heir = Box<dyn FnOnce(Socket) -> BoxFuture<'static, ()> + Send>;
+
 /// What a handler may use of its connection.
 pub struct Http1Connection {
     /// The client.
@@ -46,6 +48,8 @@ pub struct Http1Connection {
     memory_bytes: AtomicUsize,
     /// The protocol that continues on the socket after the last response.
     successor: Mutex<Option<BoxFuture<'static, ()>>>,
+    /// See [`Http1Connection::take_over`].
+    heir: Mutex<Option<Heir>>,
     has_input_ended: watch::Sender<bool>,
     stage: Mutex<Stage>,
 }
@@ -106,6 +110,15 @@ impl Http1Connection {
     /// Returns a request body whose data counts as memory of this connection until it is released.
     pub fn body(self: &Arc<Self>, source: impl BodySource + 'static) -> RequestBody {
         RequestBody::Other(Box::new(CountedSource { source, memory: self.memory() }))
+    }
+
+    /// Passes the socket to `respond`, which writes the whole response itself. Never returns.
+    pub async fn take_over<T>(
+        &self,
+        respond: impl FnOnce(Socket) -> BoxFuture<'static, ()> + Send + 'static,
+    ) -> T {
+        *self.heir.lock() = Some(Box::new(respond));
+        std::future::pending().await
     }
 
     /// Runs `protocol` once the response that switches to it has been sent. The connection stays open until then.
@@ -231,12 +244,13 @@ pub async fn serve(
     handle: ConnectionHandle,
 ) {
     let socket = ReadAhead::new(socket, buffered);
-    let (memory_bytes, successor, has_input_ended, stage) = Default::default();
+    let (memory_bytes, successor, heir, has_input_ended, stage) = Default::default();
     let shared = Arc::new(Http1Connection {
         client,
         handle: handle.clone(),
         memory_bytes,
         successor,
+        heir,
         has_input_ended,
         stage,
     });
@@ -267,6 +281,8 @@ pub async fn serve(
         tokio::select! {
             biased;
             ended = connection.as_mut() => has_responded = ended.err().is_none_or(|error| error.is_parse()),
+            // The handler has just run in this task, so no waker is needed.
+            () = std::future::poll_fn(|_| if shared.heir.lock().is_some() { Poll::Ready(()) } else { Poll::Pending }) => {}
             () = std::future::poll_fn(|cx| socket.poll_closed(cx)) => shared.finish(connection.as_mut()).await,
             () = handle.close_requested() => {
                 connection.as_mut().graceful_shutdown();
@@ -288,7 +304,14 @@ pub async fn serve(
     }
     // The successor refers to the connection.
     drop(shared.successor.lock().take());
-    if has_responded && let Some(socket) = socket.into_socket() {
+    let heir = shared.heir.lock().take();
+    let Some(socket) = socket.into_socket() else { return };
+    if let Some(respond) = heir {
+        tokio::select! {
+            () = respond(socket) => {}
+            () = handle.force_close_requested() => {}
+        }
+    } else if has_responded {
         super::linger::close(socket, &handle).await;
     }
 }

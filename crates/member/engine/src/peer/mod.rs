@@ -17,6 +17,7 @@ mod pipeline;
 mod probe;
 pub mod rpc_client;
 pub mod snapshot;
+mod stream_queue;
 mod stream_reader;
 pub mod stream_writer;
 
@@ -35,7 +36,6 @@ use parking_lot::{Mutex, RwLock};
 use raft::{EntryKind, MemberId, Message, MessageKind};
 use store::{Members, StoreReader};
 use tokio::runtime::Handle;
-use tokio::sync::Notify;
 
 use crate::end::Failure;
 use crate::metrics::Metrics;
@@ -55,8 +55,6 @@ pub use peer_state::Peer;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 const ANSWER_BYTES_MAX: usize = 4096;
 
-/// Limit on the messages of the raft and the WAL thread that wait for [`Peers::dispatch`].
-const OUTGOING_MAX: usize = 16 * 1024;
 /// Limit on the jobs that wait for the raft thread. Above it, received messages are dropped. The limit allows for all
 /// client requests that can be in flight, and for as many messages as etcd buffers.
 const RECEIVED_MAX: usize = waiters::IN_FLIGHT_MAX + 8 * 1024;
@@ -95,8 +93,6 @@ struct Shared {
     deps: Dependencies,
     incarnation: u64,
     table: RwLock<BTreeMap<MemberId, Arc<Peer>>>,
-    outgoing: Mutex<Vec<Message>>,
-    arrived: Notify,
     entries: Mutex<LastEntries>,
 }
 
@@ -125,12 +121,9 @@ impl Peers {
             deps,
             incarnation: rand::random(),
             table: RwLock::default(),
-            outgoing: Mutex::default(),
-            arrived: Notify::new(),
             entries: Mutex::default(),
         }));
         peers.set_members(members);
-        peers.spawn(peers.clone().dispatch());
         peers
     }
 
@@ -331,19 +324,7 @@ impl Peers {
         self.input(Input::Unreachable { peer });
     }
 
-    /// Passes the messages of the raft and the WAL thread to the queues of the peers.
-    async fn dispatch(self) {
-        loop {
-            self.0.arrived.notified().await;
-            let messages = std::mem::take(&mut *self.0.outgoing.lock());
-            for message in messages {
-                self.route(message);
-            }
-        }
-    }
-
-    fn route(&self, message: Message) {
-        let Some(peer) = self.0.table.read().get(&message.to).cloned() else { return };
+    fn route(&self, peer: &Peer, message: Message) {
         let (kind, to) = (message.kind, message.to);
         if !peer.send(message) {
             log::warning!(
@@ -365,19 +346,13 @@ impl Outbox for Peers {
     }
 
     fn send(&mut self, messages: Vec<Message>) {
-        let mut outgoing = self.0.outgoing.lock();
-        if outgoing.len() + messages.len() > OUTGOING_MAX {
-            drop(outgoing);
-            messages.iter().for_each(|message| self.report_unreachable(message.to));
-            return;
+        let table = self.0.table.read();
+        for message in messages {
+            if let Some(peer) = table.get(&message.to) {
+                self.route(peer, message);
+            }
         }
-        if outgoing.is_empty() {
-            *outgoing = messages;
-        } else {
-            outgoing.extend(messages);
-        }
-        drop(outgoing);
-        self.0.arrived.notify_one();
+        table.values().for_each(|peer| peer.flush());
     }
 }
 

@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 use super::client::Host;
 use super::codec::Kind;
 use super::failure_detector::PeerProcess;
-use super::stream_writer::{Refused, StreamQueue};
+use super::stream_queue::{Refused, StreamQueue};
 use super::{Peers, pipeline, probe, stream_reader};
 use crate::metrics::Counter;
 use crate::stats::Stats;
@@ -162,6 +162,12 @@ impl Peer {
             }
         }
         self.pipeline.try_send(message).is_ok()
+    }
+
+    /// Starts to send what [`Peer::send`] has queued for the streams.
+    pub(super) fn flush(&self) {
+        self.appends.flush();
+        self.messages.flush();
     }
 
     /// Records the address at which the member was reached.

@@ -175,13 +175,19 @@ fn log_refusal(own: &identity::Identity, remote: MemberId, remote_cluster: &str,
 async fn read(peers: &Peers, peer: &Peer, kind: Kind, mut body: Incoming) -> Error {
     let (mut decoder, mut received) = (Decoder::new(kind, peers.identity().id, peer.id), Vec::new());
     let timeout = peers.dialer().read_timeout();
+    // Unlike a new timer, a later deadline does not touch the runtime.
+    let mut silence = std::pin::pin!(tokio::time::sleep(timeout));
     loop {
-        let piece = match tokio::time::timeout(timeout, client::next_chunk(&mut body)).await {
-            Err(_) => return client::Error::Timeout.into(),
-            Ok(None) => return Error::Ended,
-            Ok(Some(Err(error))) => return error.into(),
-            Ok(Some(Ok(piece))) => piece,
+        let piece = tokio::select! {
+            biased;
+            chunk = client::next_chunk(&mut body) => match chunk {
+                None => return Error::Ended,
+                Some(Err(error)) => return error.into(),
+                Some(Ok(piece)) => piece,
+            },
+            () = &mut silence => return client::Error::Timeout.into(),
         };
+        silence.as_mut().reset(tokio::time::Instant::now() + timeout);
         // A request from before the streams were opened can fail late, and nothing else would undo its verdict.
         if peer.incoming_streams.load(Ordering::Relaxed) == Kind::ALL.len() {
             peer.mark_active();

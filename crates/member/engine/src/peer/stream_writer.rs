@@ -1,205 +1,108 @@
-//! Sends messages to a peer over the streams that the peer has opened. A stream is the endless body of a response.
+//! Sends messages to a peer over a stream that the peer has opened. A stream is the endless body of a response. It is
+//! written without hyper, so that any thread can send a message.
 
-use std::collections::VecDeque;
-use std::convert::Infallible;
+use std::io::{self, Write as _};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
-use bytes::Bytes;
-use http_body::Frame;
+use grpc::listener::Socket;
+use http::{Response, Version};
+use logging as log;
 use parking_lot::Mutex;
 use raft::Message;
-use tokio::time::{Interval, MissedTickBehavior};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::MissedTickBehavior;
 
 use super::client::Host;
 use super::codec::{ChunkBuffer, Encoder, Kind};
+use super::stream_queue::Sink;
 use super::{Peer, Peers};
-use logging as log;
 
-/// Limit on the messages that wait for a stream.
-const WAITING_MAX: usize = 4096;
-/// Limit on the total size of these messages. A single message may be longer.
-const WAITING_BYTES_MAX: usize = 64 << 20;
-/// Size of the messages that are encoded at a time.
-const BATCH_BYTES: usize = 1 << 20;
 /// Interval of keep-alives: a third of the shortest read timeout that a member can have.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(5000 / 3);
+/// Capacity that the output buffer keeps while a stream is idle.
+const IDLE_BYTES_MAX: usize = 256 << 10;
 
-/// Queue of messages of one kind for one peer.
-///
-/// A peer normally has one stream open. There can be more: the peer may reconnect before this member notices the end of
-/// the first stream, and another host may open streams with the id of the peer. Therefore each stream gets all
-/// messages. Raft tolerates duplicate messages.
-///
-/// The streams from the address at which this member reaches the peer form one group, all others form a second group.
-/// In each group, only the oldest and the newest stream stay open. Therefore a peer that reconnects gets its messages
-/// immediately. Another host cannot end the stream of the peer, unless it has the same address, or the peer connects
-/// from an address at which this member does not reach it.
-#[derive(Default)]
-pub struct StreamQueue(Mutex<State>);
-
-#[derive(Default)]
-struct State {
-    /// Number of the newest stream.
-    newest: u64,
-    /// Oldest first.
-    streams: Vec<Queue>,
+/// A request of a peer for a stream.
+pub struct StreamRequest {
+    /// The peer.
+    pub peer: Arc<Peer>,
+    /// The kind of the stream.
+    pub kind: Kind,
+    /// The address from which the request came.
+    pub host: Host,
 }
 
-/// Messages that wait for one stream.
-#[derive(Default)]
-struct Queue {
-    stream: u64,
-    is_from_peer_host: bool,
-    waiting: VecDeque<Message>,
-    waiting_bytes: usize,
-    task: Option<Waker>,
-}
-
-/// Why a message was not queued.
-pub enum Refused {
-    /// The peer has no stream open. Returns the message.
-    Detached(Box<Message>),
-    /// The queue is full.
-    Full,
-}
-
-fn size(message: &Message) -> usize {
-    message.entries.iter().map(raft::Entry::size).sum::<usize>() + 64
-}
-
-impl Queue {
-    fn has_space(&self, bytes: usize) -> bool {
-        let fits = self.waiting_bytes == 0 || self.waiting_bytes + bytes <= WAITING_BYTES_MAX;
-        self.waiting.len() < WAITING_MAX && fits
-    }
-
-    fn push(&mut self, message: Message, bytes: usize) {
-        self.waiting_bytes += bytes;
-        self.waiting.push_back(message);
-        self.wake();
-    }
-
-    fn wake(&mut self) {
-        if let Some(task) = self.task.take() {
-            task.wake();
-        }
-    }
-}
-
-impl Drop for Queue {
-    /// Wakes the stream, which then notices that it was ended.
-    fn drop(&mut self) {
-        self.wake();
-    }
-}
-
-impl StreamQueue {
-    /// Queues a message for the peer.
-    pub fn push(&self, message: Message) -> Result<(), Refused> {
-        let mut state = self.0.lock();
-        let bytes = size(&message);
-        if state.streams.len() > 1 && state.streams.iter().any(|queue| queue.has_space(bytes)) {
-            // End the streams whose queues are full, because another stream is being read.
-            state.streams.retain(|queue| queue.has_space(bytes));
-        }
-        let Some((newest, older)) = state.streams.split_last_mut() else {
-            return Err(Refused::Detached(Box::new(message)));
-        };
-        if !newest.has_space(bytes) {
-            return Err(Refused::Full);
-        }
-        older.iter_mut().for_each(|queue| queue.push(message.clone(), bytes));
-        newest.push(message, bytes);
-        Ok(())
-    }
-
-    /// Adds a stream that the peer has opened, and returns its number. Ends all other streams of its group except the
-    /// oldest one. The new stream starts with the messages that wait for the oldest one.
-    fn attach(&self, is_from_peer_host: bool) -> u64 {
-        let mut state = self.0.lock();
-        state.newest += 1;
-        let mut has_older = false;
-        state.streams.retain(|queue| {
-            queue.is_from_peer_host != is_from_peer_host || !std::mem::replace(&mut has_older, true)
-        });
-        let oldest = state.streams.iter().find(|queue| queue.is_from_peer_host == is_from_peer_host);
-        let (waiting, waiting_bytes) =
-            oldest.map_or_else(Default::default, |queue| (queue.waiting.clone(), queue.waiting_bytes));
-        let stream = state.newest;
-        state.streams.push(Queue { stream, is_from_peer_host, waiting, waiting_bytes, task: None });
-        stream
-    }
-
-    /// Returns whether the peer has a stream open.
-    pub fn is_attached(&self) -> bool {
-        !self.0.lock().streams.is_empty()
-    }
-
-    /// Ends all streams.
-    pub fn close(&self) {
-        self.0.lock().streams.clear();
-    }
-
-    /// Removes a stream that was closed. Returns `None` if this queue had already ended the stream, or if another
-    /// stream is open. Otherwise returns whether messages were lost.
-    fn detach(&self, stream: u64) -> Option<bool> {
-        let mut state = self.0.lock();
-        let at = state.streams.iter().position(|queue| queue.stream == stream)?;
-        let ended = state.streams.remove(at);
-        state.streams.is_empty().then_some(!ended.waiting.is_empty())
-    }
-
-    /// Moves a batch of messages for the stream to `into`. If there are none, registers `waker` for the next message.
-    /// Returns `None` if the stream was ended.
-    fn take(&self, stream: u64, waker: &Waker, into: &mut Vec<Message>) -> Option<()> {
-        let mut state = self.0.lock();
-        let queue = state.streams.iter_mut().find(|queue| queue.stream == stream)?;
-        let mut bytes = 0;
-        while bytes < BATCH_BYTES
-            && let Some(message) = queue.waiting.pop_front()
-        {
-            bytes += size(&message);
-            into.push(message);
-        }
-        queue.waiting_bytes = queue.waiting_bytes.saturating_sub(bytes);
-        if into.is_empty() {
-            queue.task = Some(waker.clone());
-        }
-        Some(())
-    }
-}
-
-/// The response body of a stream.
-pub struct Stream {
+struct Writer {
     peers: Peers,
     peer: Arc<Peer>,
     kind: Kind,
     stream: u64,
+    socket: Socket,
+    /// False for a proxy that speaks HTTP/1.0.
+    is_chunked: bool,
     encoder: Encoder,
-    pieces: ChunkBuffer,
     taken: Vec<Message>,
-    keep_alives: Interval,
+    pieces: ChunkBuffer,
+    /// Bytes for the socket, and how many of them it has taken.
+    output: Vec<u8>,
+    written: usize,
+    has_ended: bool,
 }
 
-impl Stream {
-    /// Creates a stream that `peer` has opened from the address `host`. Must be called inside a runtime.
-    pub fn attach(peers: &Peers, peer: Arc<Peer>, kind: Kind, host: Host) -> Stream {
-        let stream = peer.queue(kind).attach(peer.host() == Some(host));
-        let mut keep_alives = tokio::time::interval(KEEP_ALIVE_INTERVAL);
-        keep_alives.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        log::info!(
-            "set message encoder",
-            "from" = peers.identity().id.to_string(),
-            "to" = peer.id.to_string(),
-            "stream-type" = kind.name()
-        );
-        log_stream(&peer, peers, kind, "established TCP streaming connection with remote peer");
-        let (encoder, pieces, taken) = (Encoder::new(kind), ChunkBuffer::default(), Vec::new());
-        Stream { peers: peers.clone(), peer, kind, stream, encoder, pieces, taken, keep_alives }
+/// Writes `head`, and then messages until the stream ends.
+pub async fn run(peers: Peers, request: StreamRequest, head: Response<()>, socket: Socket) {
+    let StreamRequest { peer, kind, host } = request;
+    let stream = peer.queue(kind).attach(peer.host() == Some(host));
+    log::info!(
+        "set message encoder",
+        "from" = peers.identity().id.to_string(),
+        "to" = peer.id.to_string(),
+        "stream-type" = kind.name()
+    );
+    log_stream(&peer, &peers, kind, "established TCP streaming connection with remote peer");
+    let writer = Arc::new(Mutex::new(Writer {
+        peers,
+        peer: peer.clone(),
+        kind,
+        stream,
+        socket,
+        is_chunked: head.version() != Version::HTTP_10,
+        encoder: Encoder::new(kind),
+        taken: Vec::new(),
+        pieces: ChunkBuffer::default(),
+        output: encode_head(&head),
+        written: 0,
+        has_ended: false,
+    }));
+    peer.queue(kind).set_sink(stream, Arc::<Mutex<Writer>>::downgrade(&writer));
+    let mut keep_alives = tokio::time::interval(KEEP_ALIVE_INTERVAL);
+    keep_alives.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let serving = std::future::poll_fn(|cx| {
+        let writer = &mut *writer.lock();
+        // Keep-alives are sent even between other messages, because etcd expects them.
+        while keep_alives.poll_tick(cx).is_ready() {
+            if writer.pieces.is_empty() {
+                writer.encoder.put_heartbeat(&mut writer.pieces);
+            }
+        }
+        if writer.poll_write(cx).is_ready() { Poll::Ready(()) } else { writer.poll_closed(cx) }
+    });
+    serving.await;
+}
+
+fn encode_head(head: &Response<()>) -> Vec<u8> {
+    let mut out = format!("{:?} {}\r\n", head.version(), head.status()).into_bytes();
+    for (name, value) in head.headers() {
+        out.extend([name.as_str().as_bytes(), b": ", value.as_bytes(), b"\r\n"].into_iter().flatten());
     }
+    if head.version() != Version::HTTP_10 {
+        out.extend(b"transfer-encoding: chunked\r\n");
+    }
+    out.extend(b"\r\n");
+    out
 }
 
 fn log_stream(peer: &Peer, peers: &Peers, kind: Kind, what: &'static str) {
@@ -216,131 +119,76 @@ fn log_stream(peer: &Peer, peers: &Peers, kind: Kind, what: &'static str) {
     }
 }
 
-impl http_body::Body for Stream {
-    type Data = Bytes;
-    type Error = Infallible;
-
-    fn poll_frame(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        let stream = self.get_mut();
+impl Writer {
+    /// Writes until the queue is empty or the socket is full. Returns ready when the stream has ended.
+    fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         loop {
-            if let Some(piece) = stream.pieces.next_piece() {
-                stream.peer.sent_bytes.add(piece.len() as u64);
-                return Poll::Ready(Some(Ok(Frame::data(piece))));
-            }
-            let queue = stream.peer.queue(stream.kind);
-            if queue.take(stream.stream, cx.waker(), &mut stream.taken).is_none() {
-                return Poll::Ready(None);
-            }
-            // Keep-alives are sent even between other messages, because etcd expects them.
-            if stream.keep_alives.poll_tick(cx).is_ready() {
-                stream.encoder.put_heartbeat(&mut stream.pieces);
-            }
-            if !stream.taken.is_empty() {
-                let mut last = stream.peers.0.entries.lock();
-                for message in stream.taken.drain(..) {
-                    stream.encoder.put(&message, &mut last, &mut stream.pieces);
+            while self.written < self.output.len() {
+                match ready!(Pin::new(&mut self.socket).poll_write(cx, &self.output[self.written..]))? {
+                    0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                    count => self.written += count,
                 }
             }
-            if stream.pieces.is_empty() {
-                return Poll::Pending;
+            ready!(Pin::new(&mut self.socket).poll_flush(cx))?;
+            self.output.clear();
+            self.written = 0;
+            if self.has_ended {
+                return Pin::new(&mut self.socket).poll_shutdown(cx);
             }
+            ready!(self.poll_chunk(cx))?;
+        }
+    }
+
+    /// Fills the output with the next chunk, which is empty at the end of the stream.
+    fn poll_chunk(&mut self, cx: &Context<'_>) -> Poll<io::Result<()>> {
+        let is_open = self.peer.queue(self.kind).take(self.stream, cx.waker(), &mut self.taken).is_some();
+        for message in self.taken.drain(..) {
+            self.encoder.put(&message, &mut self.peers.0.entries.lock(), &mut self.pieces);
+        }
+        if self.pieces.is_empty() && is_open {
+            self.output.shrink_to(IDLE_BYTES_MAX);
+            return Poll::Pending;
+        }
+        self.has_ended = self.pieces.is_empty();
+        self.peer.sent_bytes.add(self.pieces.len() as u64);
+        self.output.reserve(self.pieces.len() + 32);
+        if self.is_chunked {
+            write!(self.output, "{:x}\r\n", self.pieces.len())?;
+        }
+        while let Some(piece) = self.pieces.next_piece() {
+            self.output.extend_from_slice(&piece);
+        }
+        if self.is_chunked {
+            self.output.extend(b"\r\n");
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    /// Returns ready when the peer has closed the connection. It sends nothing after its request.
+    fn poll_closed(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        Pin::new(&mut self.socket).poll_read(cx, &mut ReadBuf::new(&mut [0])).map(drop)
+    }
+}
+
+impl Sink for Mutex<Writer> {
+    fn write_now(&self, task: &Waker) {
+        // The task meets an error or the end again.
+        if self
+            .try_lock()
+            .is_none_or(|mut writer| writer.poll_write(&mut Context::from_waker(task)).is_ready())
+        {
+            task.wake_by_ref();
         }
     }
 }
 
-impl Drop for Stream {
+impl Drop for Writer {
     fn drop(&mut self) {
         if let Some(lost) = self.peer.queue(self.kind).detach(self.stream) {
-            if lost || !self.pieces.is_empty() {
+            if lost || !self.output.is_empty() {
                 self.peers.report_unreachable(self.peer.id);
             }
             log_stream(&self.peer, &self.peers, self.kind, "lost TCP streaming connection with remote peer");
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use raft::{MemberId, MessageKind};
-
-    fn message(n: u64) -> Message {
-        Message { kind: MessageKind::AppResp, to: MemberId(n), ..Message::default() }
-    }
-
-    fn take_queued(queue: &StreamQueue, stream: u64) -> Option<Vec<u64>> {
-        let mut messages = Vec::new();
-        queue.take(stream, Waker::noop(), &mut messages)?;
-        Some(messages.iter().map(|message| message.to.0).collect())
-    }
-
-    #[test]
-    fn oldest_and_newest_stream_get_all_messages_in_order() {
-        let queue = StreamQueue::default();
-        assert!(matches!(queue.push(message(0)), Err(Refused::Detached(_))));
-        let old = queue.attach(true);
-        assert!(queue.push(message(1)).is_ok() && queue.push(message(2)).is_ok());
-        let between = queue.attach(true);
-        let new = queue.attach(true);
-        assert_eq!(take_queued(&queue, between), None);
-        assert_eq!(queue.detach(between), None);
-        assert!(queue.push(message(3)).is_ok());
-        assert_eq!(take_queued(&queue, old), Some(vec![1, 2, 3]));
-        assert_eq!(take_queued(&queue, new), Some(vec![1, 2, 3]));
-        assert!(queue.push(message(4)).is_ok());
-        assert_eq!(queue.detach(new), None, "nothing is lost while another stream is open");
-        assert_eq!(take_queued(&queue, old), Some(vec![4]));
-        assert!(queue.push(message(5)).is_ok());
-        assert_eq!(queue.detach(old), Some(true));
-        assert!(matches!(queue.push(message(6)), Err(Refused::Detached(_))));
-    }
-
-    #[test]
-    fn unread_streams_of_a_stranger_do_not_stop_the_stream_of_the_peer() {
-        let queue = StreamQueue::default();
-        let stream = queue.attach(true);
-        for n in 0..3 * WAITING_MAX as u64 {
-            if n % 5000 < 3 {
-                queue.attach(true);
-            }
-            // The additional streams are never read.
-            assert!(queue.push(message(n)).is_ok());
-            assert_eq!(take_queued(&queue, stream), Some(vec![n]));
-        }
-    }
-
-    #[test]
-    fn streams_from_other_addresses_do_not_end_the_new_stream_of_the_peer() {
-        let queue = StreamQueue::default();
-        let (lost, other_host) = (queue.attach(true), queue.attach(false));
-        let reconnected = queue.attach(true);
-        for n in 0..100 {
-            let (between, newest) = (queue.attach(false), queue.attach(false));
-            assert!(queue.push(message(n)).is_ok());
-            assert_eq!(take_queued(&queue, reconnected), Some(vec![n]));
-            assert_eq!(take_queued(&queue, between), None);
-            assert_eq!(take_queued(&queue, other_host), Some(vec![n]));
-            assert_eq!(take_queued(&queue, newest), Some(vec![n]));
-        }
-        assert_eq!(take_queued(&queue, lost).map(|all| all.len()), Some(100));
-        assert_eq!(queue.0.lock().streams.len(), 4);
-    }
-
-    #[test]
-    fn queue_is_full_when_the_peer_does_not_read() {
-        let queue = StreamQueue::default();
-        let stream = queue.attach(true);
-        (0..WAITING_MAX as u64).for_each(|n| assert!(queue.push(message(n)).is_ok()));
-        assert!(matches!(queue.push(message(0)), Err(Refused::Full)));
-        assert_eq!(take_queued(&queue, stream).unwrap().len(), WAITING_MAX);
-        let long = raft::Entry { data: Bytes::from(vec![0; WAITING_BYTES_MAX]), ..Default::default() };
-        let long = Message { entries: vec![long], ..message(1) };
-        assert!(queue.push(long.clone()).is_ok(), "a single message may exceed the size limit");
-        assert!(matches!(queue.push(long), Err(Refused::Full)));
-        queue.close();
-        assert_eq!(take_queued(&queue, stream), None);
     }
 }

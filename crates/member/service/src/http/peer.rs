@@ -7,10 +7,9 @@ use engine::peer::client::Host;
 use engine::peer::codec::{Kind, MESSAGE_BYTES_MAX};
 use engine::peer::identity::{self, header_str};
 use engine::peer::snapshot::ReceiveError;
-use engine::peer::stream_writer::Stream;
+use engine::peer::stream_writer::{self, StreamRequest};
 use engine::peer::{client, parse_id};
 use grpc::http1::{Http1Connection, Memory, ResponseFuture};
-use grpc::listener::Remote;
 use grpc::response_body::Body;
 use grpc::security::Security;
 use grpc::server::Service;
@@ -46,10 +45,7 @@ async fn handle(
         "/raft" => with_cluster_id(member, receive_message(member, request, connection.memory()).await),
         "/raft/snapshot" => with_cluster_id(member, receive_snapshot(member, request).await),
         path if path.starts_with("/raft/stream/") => {
-            let mut response = open_stream(member, &request, connection.client.remote);
-            let version = HeaderValue::from_static(member.peers().identity().version);
-            response.headers_mut().insert(identity::SERVER_VERSION, version);
-            with_cluster_id(member, response)
+            with_stream_headers(member, open_stream(member, &request.map(drop), connection).await)
         }
         _ => peer_requests::serve(member, request).await,
     }
@@ -121,8 +117,18 @@ async fn receive_snapshot(member: &Arc<Member>, request: Request<Incoming>) -> R
     }
 }
 
-/// Opens a stream of Raft messages to the peer that requests it.
-fn open_stream(member: &Arc<Member>, request: &Request<Incoming>, remote: Remote) -> Response<Body> {
+fn with_stream_headers(member: &Member, mut response: Response<Body>) -> Response<Body> {
+    let version = HeaderValue::from_static(member.peers().identity().version);
+    response.headers_mut().insert(identity::SERVER_VERSION, version);
+    with_cluster_id(member, response)
+}
+
+/// Opens a stream of Raft messages to the peer that requests it. Returns only to refuse it.
+async fn open_stream(
+    member: &Arc<Member>,
+    request: &Request<()>,
+    connection: &Http1Connection,
+) -> Response<Body> {
     if request.method() != Method::GET {
         return method_not_allowed("GET");
     }
@@ -176,10 +182,12 @@ fn open_stream(member: &Arc<Member>, request: &Request<Incoming>, remote: Remote
         );
         return error_response(StatusCode::PRECONDITION_FAILED, "to field mismatch");
     }
-    let mut response =
-        Response::new(Body::Boxed(Box::pin(Stream::attach(peers, peer, kind, Host(remote.ip())))));
-    response.headers_mut().insert(identity::INCARNATION, peers.incarnation().into());
-    response
+    let mut head = with_stream_headers(member, Response::new(Body::Empty)).map(drop);
+    head.headers_mut().insert(identity::INCARNATION, peers.incarnation().into());
+    *head.version_mut() = request.version();
+    let (peers, request) =
+        (peers.clone(), StreamRequest { peer, kind, host: Host(connection.client.remote.ip()) });
+    connection.take_over(move |socket| Box::pin(stream_writer::run(peers, request, head, socket))).await
 }
 
 /// Returns the stream type and the sender from the path of a stream.
