@@ -212,6 +212,11 @@ impl ReadTx {
         self.view.committed.size_in_use()
     }
 
+    /// Returns the size of the keys and values in the write buffers.
+    pub fn buffered_bytes(&self) -> u64 {
+        std::iter::once(&self.view.active).chain(&self.view.sealed).map(|buffer| buffer.bytes() as u64).sum()
+    }
+
     /// Returns the id of the transaction that has written the committed state.
     pub fn txid(&self) -> u64 {
         self.view.committed.txid()

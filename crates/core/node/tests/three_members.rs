@@ -749,3 +749,15 @@ fn leader_whose_appends_are_lost_resigns_and_refuses_writes_until_its_link_is_go
     cluster.tick_all(11);
     assert_eq!(cluster.nodes[&1].sickness(), None);
 }
+
+#[test]
+fn commit_index_of_the_last_write_is_synced_once() {
+    let mut cluster = hanging(&[], &[]);
+    cluster.settle();
+    let node = cluster.nodes.get_mut(&2).expect("a member");
+    let syncs = [(); 5].map(|()| {
+        node.step(Input::Tick);
+        node.take_output().persist.is_some_and(|write| write.must_sync)
+    });
+    assert_eq!(syncs, [false, false, true, false, false]);
+}

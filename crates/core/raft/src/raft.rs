@@ -89,6 +89,9 @@ pub struct Raft {
     pub(crate) messages_after_persist: Vec<Message>,
     pub(crate) restored: Option<Snapshot>,
     pub(crate) commit_flush: bool,
+    pub(crate) commit_sync: bool,
+    /// Commit index in the last write that had to be synced.
+    pub(crate) synced_commit: Index,
     pub(crate) prev_hard_state: HardState,
     pub(crate) prev_soft_state: SoftState,
     pub(crate) events: Vec<Event>,
@@ -131,6 +134,8 @@ impl Raft {
             messages_after_persist: Vec::new(),
             restored: None,
             commit_flush: false,
+            commit_sync: false,
+            synced_commit: hard_state.commit,
             prev_hard_state: hard_state,
             prev_soft_state: SoftState { term: hard_state.term, ..SoftState::default() },
             events: Vec::new(),

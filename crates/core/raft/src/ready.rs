@@ -16,7 +16,8 @@ pub struct Persist {
     pub entries: Vec<Entry>,
     /// Snapshot received from the leader. The snapshot file and its WAL record must be written before the hard state.
     pub snapshot: Option<Snapshot>,
-    /// Whether the write must be synced. False if at most the commit index changed.
+    /// Whether the write must be synced. False if at most the commit index changed, except after
+    /// [`Raft::sync_commit`].
     pub must_sync: bool,
     /// Messages to send once this write and all earlier ones are synced.
     pub send: Vec<Message>,
@@ -83,7 +84,11 @@ impl Raft {
         let hard_state = self.hard_state();
         let prev = self.prev_hard_state;
         let term_or_vote_changed = (hard_state.term, hard_state.vote) != (prev.term, prev.vote);
-        let must_sync = !entries.is_empty() || snapshot.is_some() || term_or_vote_changed;
+        let commit_sync = std::mem::take(&mut self.commit_sync) && hard_state.commit > self.synced_commit;
+        let must_sync = !entries.is_empty() || snapshot.is_some() || term_or_vote_changed || commit_sync;
+        if must_sync {
+            self.synced_commit = hard_state.commit;
+        }
 
         let (to_self, send): (Vec<_>, Vec<_>) = std::mem::take(&mut self.messages_after_persist)
             .into_iter()
@@ -110,6 +115,11 @@ impl Raft {
     /// Makes the next [`Raft::ready`] return a write for the commit index even if there is nothing else to write.
     pub fn flush_commit(&mut self) {
         self.commit_flush = true;
+    }
+
+    /// Like [`Raft::flush_commit`], but the write is synced.
+    pub fn sync_commit(&mut self) {
+        self.commit_sync = true;
     }
 
     /// Acknowledges that all writes up to `seq` are synced.

@@ -4,7 +4,7 @@
 //! [`ApplyResults`]. After one or more jobs, the caller passes on the results and calls [`Applier::take_output`]. It
 //! also passes them on before a job for which [`Applier::must_dispatch_before`] returns true.
 //!
-//! The store collects changes in a write buffer. The buffer is sealed when the commit interval has passed, when it is
+//! The store collects changes in a write buffer. The buffer is sealed after its commit intervals, when it is
 //! full, or when a snapshot or a flush needs its content in the database. Sealed buffers are numbered. The commit
 //! thread writes them to the database and reports their numbers.
 //!
@@ -28,13 +28,18 @@ const BYTES_FACTOR_MAX: usize = 4;
 /// Work that a compaction may add to one commit, in written bytes. Syncs of the log wait for the same disk.
 const PRUNE_COST_MAX: usize = 4 << 20;
 
-/// Size at which a write buffer is sealed before the commit interval has passed.
+/// A write buffer is small below this size.
+const SMALL_BYTES: usize = 1 << 20;
+
+/// When a write buffer is sealed: at once if it reaches a size, and otherwise at the end of a commit interval.
 #[derive(Clone, Copy, Debug)]
 pub struct BufferLimits {
     /// Number of changes.
     pub ops: usize,
     /// Size of keys and values.
     pub bytes: usize,
+    /// Number of commit intervals for which a small buffer stays open. Its commit would mostly write overhead.
+    pub intervals: u32,
 }
 
 /// A write buffer for the commit thread.
@@ -104,6 +109,8 @@ pub struct Applier {
     /// The sealed buffer that was not passed to the commit thread yet.
     to_commit: Option<SealedBuffer>,
     is_interval_running: bool,
+    /// Commit intervals for which the write buffer may still stay open.
+    intervals_left: u32,
     /// Whether the caller calls [`Applier::compact`] repeatedly.
     is_compaction_scheduled: bool,
     /// Whether a defragmentation was started since the last output.
@@ -145,6 +152,7 @@ impl Applier {
             flush_target: 0,
             to_commit: None,
             is_interval_running: false,
+            intervals_left: 0,
             is_compaction_scheduled: false,
             starts_defragmentation: false,
             snapshots: Vec::new(),
@@ -216,6 +224,11 @@ impl Applier {
             }
             EntryOutcome::Request(outcome)
         };
+        // Tools read members, auth and versions from the file.
+        if !matches!(&outcome, EntryOutcome::Request(done) if !done.auth_changed && done.cluster_version.is_none())
+        {
+            self.intervals_left = 0;
+        }
         (self.index, self.term) = (index, term);
         self.unsealed += 1;
         if !self.pins.is_empty() {
@@ -296,12 +309,16 @@ impl Applier {
             ControlJob::SendSnapshot(message) => self.attach_snapshot(message, results)?,
             ControlJob::TakeSnapshot => self.take_snapshot(),
             ControlJob::Defragment => {
+                self.seal_soon();
                 self.store.start_defragment();
                 self.starts_defragmentation = !self.mutation.is(Mutation::DefragmentationNotScheduled);
             }
             ControlJob::IntervalPassed => {
                 self.is_interval_running = false;
-                self.seal();
+                self.intervals_left = self.intervals_left.saturating_sub(1);
+                if self.intervals_left == 0 || !self.is_small() {
+                    self.seal();
+                }
             }
             ControlJob::Committed(number) => {
                 let wrong = self.mutation.is(Mutation::CommitOfWrongBuffer);
@@ -384,6 +401,13 @@ impl Applier {
         self.store.pending_ops() >= self.limits.ops || self.store.pending_bytes() >= self.limits.bytes
     }
 
+    /// Returns whether the write buffer holds little, frees no pages, and cannot take the file to its quota.
+    fn is_small(&self) -> bool {
+        self.store.pending_bytes() < SMALL_BYTES
+            && self.store.backend().pending_prune_cost() == 0
+            && self.store.reader().has_space(4 * SMALL_BYTES as u64)
+    }
+
     /// Sealing resets the count of entries and of bytes, so a single large entry does not overfill the buffer.
     fn is_overfull(&self) -> bool {
         self.unsealed >= self.ops_max() || self.store.pending_bytes() >= self.bytes_max()
@@ -415,6 +439,7 @@ impl Applier {
         if self.store.seal() {
             self.sealed += 1;
             self.unsealed = 0;
+            self.intervals_left = self.limits.intervals;
             self.to_commit =
                 Some(SealedBuffer { number: self.sealed, index: Index(self.store.consistent_index()) });
         }
@@ -628,7 +653,7 @@ mod tests {
         let store = Store::open(database.open().unwrap(), store::Options::default()).unwrap();
         let synced = SyncedIndex::default();
         synced.complete();
-        Applier::new(store, database, BufferLimits { ops: 10, bytes: 1000 }, Index(0), synced)
+        Applier::new(store, database, BufferLimits { ops: 10, bytes: 1000, intervals: 3 }, Index(0), synced)
     }
 
     fn apply(applier: &mut Applier, request: pb::InternalRaftRequest) {
@@ -644,6 +669,18 @@ mod tests {
         let compaction =
             Some(pb::CompactionRequest { revision: applier.store().revision(), physical: false });
         apply(applier, pb::InternalRaftRequest { compaction, ..Default::default() });
+    }
+
+    #[test]
+    fn small_buffer_stays_open_for_its_intervals() {
+        let (mut applier, mut results) = (new_applier(), ApplyResults::<()>::default());
+        let is_sealed = [(); 5].map(|()| {
+            let put = Some(pb::PutRequest { key: "k".into(), ..Default::default() });
+            apply(&mut applier, pb::InternalRaftRequest { put, ..Default::default() });
+            applier.control(ControlJob::IntervalPassed, &mut results).unwrap();
+            applier.store().committer().commit_sealed().unwrap()
+        });
+        assert_eq!(is_sealed, [true, false, false, true, false]);
     }
 
     #[test]

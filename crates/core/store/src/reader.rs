@@ -226,6 +226,14 @@ impl StoreReader {
         self.backend.read().size_in_use()
     }
 
+    /// Returns the size of the file and that of its used pages, with the whole pages that the write buffers will fill.
+    #[must_use]
+    pub fn reported_sizes(&self) -> (u64, u64) {
+        let tx = self.backend.read();
+        let in_use = tx.size_in_use() + tx.buffered_bytes() / 4096 * 4096;
+        (tx.size().max(in_use), in_use)
+    }
+
     /// Returns the quota in bytes, or `None` if it is disabled.
     #[must_use]
     pub fn quota_bytes(&self) -> Option<u64> {

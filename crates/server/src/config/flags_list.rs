@@ -51,7 +51,7 @@ pub(super) static FLAGS: &[Flag] = &[
     flag("backend-bbolt-freelist-type", Member, Text(|d| &mut d.config.backend_freelist_type), NoEffect("there is only one type of free list"),
         "Type of bbolt's free list: array or map."),
     flag("backend-batch-interval", Member, Duration(|d| &mut d.config.backend_batch_interval), Supported,
-        "Time after which buffered writes are committed to the database; 0 for 100ms."),
+        "Time after which buffered writes are committed to the database; 0 for 100ms, or 5s for less than 1 MiB unless --backend-batch-limit is set."),
     flag("backend-batch-limit", Member, Int(|d| &mut d.config.backend_batch_limit), Supported,
         "Number of operations after which buffered writes are committed to the database; 0 for 10000."),
     flag("max-txn-ops", Member, Uint(|d| &mut d.config.max_txn_ops), Partial("transactions can be nested at most 256 levels deep"),

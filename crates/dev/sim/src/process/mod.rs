@@ -326,7 +326,11 @@ impl Process {
         let needed = restored.snapshot_index;
         let mut files = SnapshotFiles::new(shared, WAL_DIR.into(), SNAP_DIR.into(), keep, needed);
         files.inject(mutation);
-        let limits = BufferLimits { ops: *rng.pick(&[1, 5, 20, 50]), bytes: *rng.pick(&[1 << 10, 16 << 10]) };
+        let limits = BufferLimits {
+            ops: *rng.pick(&[1, 5, 20, 50]),
+            bytes: *rng.pick(&[1 << 10, 16 << 10]),
+            intervals: [1, 3, 50][seed as usize % 3],
+        };
         let conf_index = Index(store.consistent_index());
         let retain =
             *rng.pick(&[RetainedRevisions::Period(RETAINED_MS), RetainedRevisions::Count(RETAINED_COUNT)]);

@@ -42,6 +42,9 @@ const SNAPSHOT_HELD: Duration = Duration::from_secs(30);
 /// After refused connections have proved to be false evidence, they start no early election for this time.
 const DISTRUST: Duration = Duration::from_secs(3600);
 
+/// Default commit intervals for which a small write buffer stays open: five seconds.
+const QUIET_INTERVALS: u32 = 50;
+
 /// What the layers above need from the first applied entry on.
 pub struct Hooks {
     /// Called when an entry grants or invalidates auth tokens, before its response is sent.
@@ -286,7 +289,10 @@ fn new_apply(
     applied: Index,
 ) -> apply::Apply {
     let (config, removed) = (&parts.config, parts.removed.clone());
-    let limits = BufferLimits { ops: config.commit_ops_max(), bytes: Budgets::new(config).write_buffer };
+    let is_tuned = !config.backend_batch_interval.is_zero() || config.backend_batch_limit > 0;
+    let intervals = if is_tuned { 1 } else { QUIET_INTERVALS };
+    let limits =
+        BufferLimits { intervals, ops: config.commit_ops_max(), bytes: Budgets::new(config).write_buffer };
     apply::Apply {
         member_id: engine.id,
         cluster_id: engine.cluster_id,

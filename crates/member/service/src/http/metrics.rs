@@ -63,8 +63,9 @@ fn text(member: &Arc<Member>) -> String {
 fn storage(metrics: &Metrics, member: &Member) {
     let store = member.store();
     metrics.etcd_disk_defrag_inflight.set_bool(member.is_defragmenting());
-    metrics.etcd_mvcc_db_total_size_in_bytes.set(store.size_bytes() as f64);
-    metrics.etcd_mvcc_db_total_size_in_use_in_bytes.set(store.size_in_use_bytes() as f64);
+    let (size, in_use) = store.reported_sizes();
+    metrics.etcd_mvcc_db_total_size_in_bytes.set(size as f64);
+    metrics.etcd_mvcc_db_total_size_in_use_in_bytes.set(in_use as f64);
     metrics.etcd_debugging_mvcc_current_revision.set_int(store.revision());
     metrics.etcd_debugging_mvcc_compact_revision.set_int(store.compact_revision());
     metrics.etcd_debugging_mvcc_db_compaction_keys_total.set(store.compacted_records());

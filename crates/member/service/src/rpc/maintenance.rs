@@ -54,16 +54,17 @@ pub async fn status(call: Call, _: pb::StatusRequest) -> Result<pb::StatusRespon
     let standing = member.database().standing();
     errors.extend(standing.is_damaged.then(|| "data is damaged".to_owned()));
     errors.extend(standing.is_disputed().then(|| "data is disputed".to_owned()));
+    let (size, in_use) = member.store().reported_sizes();
     Ok(pb::StatusResponse {
         header: member.header(),
         version: member.version().to_owned(),
-        db_size: as_i64(member.store().size_bytes()),
+        db_size: as_i64(size),
         leader: soft.leader.0,
         raft_index: member.leadership().commit_index(),
         raft_term: member.applied().term(),
         raft_applied_index: member.applied().index(),
         errors,
-        db_size_in_use: as_i64(member.store().size_in_use_bytes()),
+        db_size_in_use: as_i64(in_use),
         is_learner: member.is_learner(),
         storage_version: member.store().storage_version().map(|v| v.to_string()).unwrap_or_default(),
         db_size_quota: quota(member),

@@ -148,14 +148,10 @@ fn alarms(member: &Member) -> Vec<Alarm> {
 
 impl Database {
     fn new(member: &Member) -> Database {
-        let (size_bytes, quota_bytes) = (member.store().size_bytes(), member.store().quota_bytes());
+        let ((size_bytes, in_use_bytes), quota_bytes) =
+            (member.store().reported_sizes(), member.store().quota_bytes());
         let percent_of = |quota| (size_bytes as f64 / quota as f64 * 1000.0).floor() / 10.0;
-        Database {
-            size_bytes,
-            in_use_bytes: member.store().size_in_use_bytes(),
-            quota_bytes,
-            quota_used_percent: quota_bytes.map(percent_of),
-        }
+        Database { size_bytes, in_use_bytes, quota_bytes, quota_used_percent: quota_bytes.map(percent_of) }
     }
 }
 
