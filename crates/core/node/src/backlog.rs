@@ -1,14 +1,12 @@
 //! Bounds what a follower holds in memory while its disk does not keep up, and what its leader spends on it.
 
-use raft::{Message, MessageKind, Raft};
+use raft::{Entry, Message, MessageKind, Raft};
 
 use crate::Config;
 use crate::stalls::{Stall, Stalls};
 
 /// Limit on the writes that wait for the WAL. Each response that depends on an earlier write is one.
 const WRITES_MAX: usize = 32_768;
-/// Entries that the store can run ahead of the log before its write buffer is full, with the default batch limit.
-const AHEAD_ENTRIES: u64 = 100_000;
 /// A follower whose disk is behind sends a receipt after this many writes, well before the leader's window is full.
 const RECEIPT_WRITES: usize = 128;
 /// Election timeouts without progress after which a follower that the others have left behind stops responding.
@@ -41,17 +39,32 @@ pub(crate) fn due_receipt(raft: &Raft) -> Option<Message> {
 
 /// Returns whether the log hangs, and the store will soon be unable to run further ahead of it. The rest of each budget
 /// is for the requests that are already on their way.
-pub(crate) fn is_nearly_exhausted(config: &Config, raft: &Raft, stalls: &Stalls) -> bool {
+pub(crate) fn is_nearly_exhausted(
+    config: &Config,
+    raft: &Raft,
+    stalls: &Stalls,
+    takes_receipts: bool,
+) -> bool {
+    let (writes, persisted) = (raft.pending_writes().len(), raft.persisted_index());
+    let appends = writes.min((raft.last_index().0 - persisted.0) as usize);
+    let is_near = |used: usize, limit: usize| used > limit / 4 * 3;
     stalls.ticks(Stall::Log) >= u64::from(config.election_ticks)
-        && (raft.ahead_bytes() > config.ahead_bytes_max / 4 * 3
-            || raft.pending_writes().len() > WRITES_MAX / 4 * 3
-            || raft.applied_index().0 > raft.persisted_index().0 + AHEAD_ENTRIES / 4 * 3)
+        && (is_near(raft.ahead_bytes(), config.ahead_bytes_max)
+            || is_near(writes, WRITES_MAX)
+            || is_near(raft.applied_index().0.saturating_sub(persisted.0) as usize, config.ahead_entries_max)
+            || (!takes_receipts && is_near(appends, config.inflight_count_max))
+            || raft
+                .committed_after(persisted.max(raft.applied_index()))
+                .next()
+                .is_some_and(Entry::changes_members))
 }
 
 /// Returns whether this member leaves heartbeats unanswered. Each response would make the leader repeat an append, or
 /// send a snapshot and keep all later entries in memory. `is_stuck` tells that the store no longer follows the leader.
 pub(crate) fn is_silent(config: &Config, raft: &Raft, stalls: &Stalls, is_stuck: bool) -> bool {
     let hangs = |ticks| ticks >= SILENT_TIMEOUTS * u64::from(config.election_ticks);
+    // A leader that has come to need this disk has no quorum, and must notice that.
+    let is_stuck = is_stuck || hangs(stalls.quorum.ticks);
     (hangs(stalls.ticks(Stall::Log)) && raft.committed() > raft.persisted_index() && is_stuck)
         || (hangs(stalls.apply_halt.ticks) && raft.unapplied_bytes() > config.backlog_bytes_max)
 }

@@ -84,6 +84,8 @@ pub(crate) struct Health {
     serving: BTreeMap<MemberId, (u64, bool)>,
     /// Tick of the last answer that another member does not serve either, as when all are overloaded.
     answered_at: u64,
+    /// The last leader, if it runs Go etcd or an older release. It would take a note as a sign that it has a quorum.
+    pub(crate) foreign_leader: Option<MemberId>,
     pub(crate) forwarded: Forwarded,
     pub(crate) link: LinkCheck,
     /// Ticks for which some other member has been serving.
@@ -120,7 +122,7 @@ impl Health {
     pub(crate) fn tick(&mut self, config: &Config, raft: &Raft, stalls: &Stalls, read_ticks: u64) -> bool {
         self.now += 1;
         self.link.tick(raft);
-        let is_exhausted = backlog::is_nearly_exhausted(config, raft, stalls);
+        let is_exhausted = backlog::is_nearly_exhausted(config, raft, stalls, self.foreign_leader.is_none());
         self.advance_probe(raft, is_exhausted);
         let waited = self
             .forwarded
@@ -130,7 +132,11 @@ impl Health {
             .max(stalls.ticks(Stall::Apply));
         self.judge(config, raft, stalls, is_exhausted);
         if (self.probed_at.is_some() && self.probe_ticks() >= DOUBT_TICKS) || self.sickness.is_some() {
-            let others = raft.conf_state().voters.into_iter().filter(|id| *id != raft.id());
+            let others = raft
+                .conf_state()
+                .voters
+                .into_iter()
+                .filter(|id| *id != raft.id() && Some(*id) != self.foreign_leader);
             self.messages.extend(others.map(|to| Note::Ask.to(raft, to)));
         }
         let has_doubt = waited >= DOUBT_TICKS

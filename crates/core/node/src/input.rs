@@ -63,7 +63,8 @@ pub enum Input {
         /// Change to propose.
         change: ConfChange,
     },
-    /// The client of a request has given up. Its proposal is dropped if it still waits for a leader.
+    /// The client of a request has given up. If its proposal still waits, it fails with
+    /// [`crate::ProposalError::NoLeader`].
     Cancel {
         /// Id of the request, as in [`Proposal`].
         id: u64,

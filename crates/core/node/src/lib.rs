@@ -79,6 +79,8 @@ pub struct Config {
     pub avoids_leadership: bool,
     /// See [`raft::Config::ahead_bytes_max`].
     pub ahead_bytes_max: usize,
+    /// Number of entries that the store can apply without a commit.
+    pub ahead_entries_max: usize,
     /// See [`raft::Config::uncommitted_bytes_max`].
     pub uncommitted_bytes_max: usize,
     /// See [`raft::Config::message_bytes_max`].
@@ -118,6 +120,7 @@ impl Config {
             backlog_bytes_max: 256 << 20,
             avoids_leadership: false,
             ahead_bytes_max: 64 << 20,
+            ahead_entries_max: 100_000,
             uncommitted_bytes_max: 2 << 30,
             message_bytes_max,
             inflight_count_max,

@@ -203,6 +203,11 @@ impl Node {
             self.raft.sync_commit();
         }
         self.proposals.expire(self.now);
+        let leader = self.raft.soft_state().leader;
+        if !leader.is_none() {
+            self.health.foreign_leader =
+                (self.proposals.inflight.bound_term(&self.raft).0 == 0).then_some(leader);
+        }
         if self.health.tick(&self.config, &self.raft, &self.fitness.stalls, self.reads.ticks(self.now)) {
             self.reads.add_probe();
         }

@@ -102,9 +102,12 @@ impl Proposals {
         self.pending.retain(|pending| pending.id.is_none());
     }
 
-    /// Removes the proposal of a request, if it is still pending.
+    /// Fails the proposal of a request, if it is still pending.
     pub(crate) fn cancel(&mut self, id: u64) {
-        self.pending.retain(|pending| pending.id != Some(id));
+        if let Some(at) = self.pending.iter().position(|pending| pending.id == Some(id)) {
+            self.pending.remove(at);
+            self.fail(id, ProposalError::NoLeader);
+        }
     }
 
     /// Fails proposals that have waited for a leader for too long.

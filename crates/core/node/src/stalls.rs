@@ -49,6 +49,8 @@ pub(crate) struct Stalls {
     /// Runs until any entry is applied.
     pub(crate) apply_halt: Timer,
     commit: Timer,
+    /// Runs while the log has uncommitted entries, until any is committed.
+    pub(crate) quorum: Timer,
     /// See [`crate::Input::Committing`].
     pub(crate) running_commit: Option<u64>,
 }
@@ -59,6 +61,7 @@ impl Stalls {
         self.log.tick(raft.pending_writes().next());
         self.apply.tick(self.apply.position.into_iter().chain([due]).find(|target| *target > applied));
         self.apply_halt.tick((applied < due).then_some(applied));
+        self.quorum.tick((raft.committed() < raft.last_index()).then_some(raft.committed().0));
         self.commit.tick(self.running_commit);
     }
 

@@ -761,3 +761,24 @@ fn commit_index_of_the_last_write_is_synced_once() {
     });
     assert_eq!(syncs, [false, false, true, false, false]);
 }
+
+#[test]
+fn leader_steps_down_if_it_comes_to_need_a_hung_follower() {
+    let mut cluster = hanging(&[2], &[]);
+    cluster.tick_all(30);
+    cluster.isolated = Some(3);
+    cluster.feed(1, [proposal(2)]);
+    cluster.tick_all(45);
+    assert!(cluster.nodes[&1].status().leader.is_none());
+}
+
+#[test]
+fn only_a_proposal_that_never_left_fails_for_lack_of_a_leader() {
+    let mut cluster = Cluster::new();
+    cluster.elect(1);
+    cluster.isolated = Some(2);
+    cluster.feed(2, [proposal(1)]);
+    cluster.tick_all(20);
+    cluster.feed(2, [proposal(2), Input::Cancel { id: 1 }, Input::Cancel { id: 2 }]);
+    assert_eq!(cluster.failed(2), [(2, ProposalError::NoLeader)]);
+}

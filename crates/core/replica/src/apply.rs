@@ -22,7 +22,7 @@ use crate::{BatchEntry, Database, LeaseUpdate, Mutation, PinRequest, Pinned, Syn
 const SNAPSHOTS_MAX: usize = 100;
 /// The apply thread blocks on a commit once the number of entries applied since the last seal reaches this multiple of
 /// [`BufferLimits::ops`].
-const OPS_FACTOR_MAX: usize = 10;
+pub const OPS_FACTOR_MAX: usize = 10;
 /// The apply thread blocks on a commit once the write buffer reaches this multiple of [`BufferLimits::bytes`].
 const BYTES_FACTOR_MAX: usize = 4;
 /// Work that a compaction may add to one commit, in written bytes. Syncs of the log wait for the same disk.

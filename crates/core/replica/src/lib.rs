@@ -56,7 +56,8 @@ mod start;
 mod synced;
 
 pub use apply::{
-    Applier, ApplyOutput, BufferLimits, Compaction, SealedBuffer, apply_conf_change, conf_state,
+    Applier, ApplyOutput, BufferLimits, Compaction, OPS_FACTOR_MAX, SealedBuffer, apply_conf_change,
+    conf_state,
 };
 pub use batch::{BatchEntry, EntryBatch};
 pub use cause::{Cause, Classify};

@@ -1,5 +1,5 @@
 //! What members tell each other about their health. A note is a heartbeat response without a term, which changes nothing
-//! on a member that does not know notes.
+//! on a follower that does not know notes.
 
 use raft::{Index, MemberId, Message, MessageKind, Raft};
 

@@ -368,6 +368,7 @@ fn node_config(config: &Settings, id: u64, snapshot_index: Index) -> node::Confi
         distrust_ticks: ticks(DISTRUST),
         backlog_bytes_max: budgets.backlog,
         ahead_bytes_max: 2 * budgets.write_buffer,
+        ahead_entries_max: config.commit_ops_max().saturating_mul(replica::OPS_FACTOR_MAX),
         avoids_leadership: config.avoid_leadership,
         // The second half is for the proposals that followers forward.
         uncommitted_bytes_max: budgets.proposals.saturating_mul(2),

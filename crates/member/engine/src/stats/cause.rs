@@ -56,7 +56,7 @@ impl Cause {
             Cause::SlowDisk => ("slow_disk", "the disk is slow"),
             Cause::HungDisk => ("hung_disk", "the disk hangs"),
             Cause::SlowApply => ("slow_apply", "committed entries are applied too slowly"),
-            Cause::NoQuorum => ("no_quorum", "no leader with a quorum responds"),
+            Cause::NoQuorum => ("no_quorum", "no leader with a quorum responds to this member"),
             Cause::LostAppends => ("lost_appends", "heartbeats reached other members, but entries did not"),
             Cause::MissingEntries => ("missing_entries", "entries from the leader do not arrive"),
             Cause::SilentPeer => ("silent_peer", "nothing arrives from a peer"),

@@ -335,7 +335,7 @@ impl Raft {
                     self.log_resignation(resignation);
                 }
                 Work::TakingOver(member) => log::warning!(
-                    "asking for the leadership, because writes of another member are stuck on its link to the leader; check the network between those two",
+                    "asking for the leadership, because another member does not reach the leader; check the network between those two",
                     "local-member-id" = self.consensus.node().raft().id().to_string(),
                     "remote-peer-id" = member.to_string(),
                     "leader-member-id" = self.leadership.soft_state().leader.to_string()

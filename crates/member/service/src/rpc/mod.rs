@@ -435,7 +435,7 @@ where
     H: FnMut(&mut Context<'_>) -> Poll<Option<Result<Message, Status>>> + Send + 'static,
 {
     if call.member.sends_clients_away() {
-        return Box::pin(ready(StreamResponse::Status(status::SICK)));
+        return Box::pin(steer::paced_refusal(&call, &[]).map(StreamResponse::Status));
     }
     let mut eviction = steer::eviction(&call);
     let stats = call.stats.clone();

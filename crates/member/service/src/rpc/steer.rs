@@ -63,15 +63,17 @@ pub fn refusal(call: &Call, request: &(impl prost::Message + 'static)) -> Option
     }
 }
 
-/// Slows down a Go client that keeps coming back. Without a deadline, a repetition looks like a new, equal call.
+/// Slows down a Go client that keeps coming back. Without a deadline or a request, a repetition looks like a new
+/// call, so the pause is short.
 #[cold]
-fn paced_refusal(call: &Call, request: &[u8]) -> BoxFuture<'static, Status> {
+pub fn paced_refusal(call: &Call, request: &[u8]) -> BoxFuture<'static, Status> {
     let is_go = matches!(Library::of(&call.head, call.uses_gateway), Library::Go);
-    let pauses = is_go && call.deadline.is_some() && !may_have_other_endpoint(call, request);
+    let pauses = is_go && !may_have_other_endpoint(call, request);
+    let pause = if call.deadline.is_some() && !request.is_empty() { GO_PAUSE } else { GO_PAUSE / 10 };
     let member = call.member.clone();
     Box::pin(async move {
         if pauses {
-            let _ = tokio::time::timeout(GO_PAUSE, member.wait_sends_clients_away(false)).await;
+            let _ = tokio::time::timeout(pause, member.wait_sends_clients_away(false)).await;
         }
         status::SICK
     })

@@ -1,0 +1,330 @@
+//! Proposes requests and conf changes, and waits for their results.
+
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use golang::hex;
+use node::{Input, Precondition, Proposal, ProposalError};
+use prost::Message as _;
+use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
+use proto::etcdserverpb as pb;
+use replica::ApplyResponse;
+use store::{ApplyError, Response};
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+use super::{AuthInfo, Engine, Field, Span};
+use crate::stats::Stats;
+use crate::status::{self, OrStatus, Status};
+use crate::waiters::{PendingRequest, RequestResult};
+
+/// New proposals are refused while more than this number of committed entries are not applied yet.
+const APPLY_GAP_MAX: u64 = 5000;
+/// The same limit for lease revocations if the feature `PriorityRequest` is enabled.
+const APPLY_GAP_PRIORITY_MAX: u64 = 10_000;
+/// With more waiting requests than this, the raft thread collects proposals into batches.
+const UNBATCHED_MAX: usize = 4;
+/// Time for the node to confirm that a proposal still waits in its queue.
+const WITHDRAW_TIMEOUT: Duration = Duration::from_millis(200);
+/// Requests of at least this size count towards [`Engine::proposed_kib`].
+const LARGE_PROPOSAL_BYTES: usize = 16 * 1024;
+
+/// Reserves the size of a proposal in `budget` until the returned permit is dropped. Small proposals need no permit.
+#[inline]
+fn reserve(budget: &Semaphore, bytes: usize) -> Result<Option<SemaphorePermit<'_>>, Status> {
+    if bytes < LARGE_PROPOSAL_BYTES {
+        return Ok(None);
+    }
+    let kib = u32::try_from(bytes.div_ceil(1024)).unwrap_or(u32::MAX);
+    budget.try_acquire_many(kib).map(Some).map_err(|_| status::TOO_MANY_REQUESTS)
+}
+
+impl Engine {
+    /// Proposes a request and waits until this member has applied it. The entry is encoded again from the decoded
+    /// request, so that every member can decode it even if the client sent unknown or malformed fields.
+    pub async fn propose<M: prost::Message>(
+        &self,
+        auth_info: &AuthInfo,
+        field: Field,
+        request: &M,
+    ) -> Result<Response, Status> {
+        self.propose_in(&(), auth_info, field, request).await
+    }
+
+    /// Like [`Engine::propose`], and records the steps of the proposal in `span`.
+    pub async fn propose_in<M: prost::Message>(
+        &self,
+        span: &impl Span,
+        auth_info: &AuthInfo,
+        field: Field,
+        request: &M,
+    ) -> Result<Response, Status> {
+        outcome(span, self.propose_once(span, auth_info, field, request, None).await)
+    }
+
+    /// Like [`Engine::propose_in`], but the proposal is dropped unless the precondition holds. It is never forwarded.
+    pub async fn propose_as_leader<M: prost::Message>(
+        &self,
+        precondition: Precondition,
+        span: &impl Span,
+        auth_info: &AuthInfo,
+        field: Field,
+        request: &M,
+    ) -> Result<Response, Status> {
+        outcome(span, self.propose_once(span, auth_info, field, request, Some(precondition)).await)
+    }
+
+    /// Returns the result of the applied entry, or the reason why there is none.
+    async fn propose_once<M: prost::Message>(
+        &self,
+        span: &impl Span,
+        auth_info: &AuthInfo,
+        field: Field,
+        request: &M,
+        precondition: Option<Precondition>,
+    ) -> Result<Result<Response, ApplyError>, Status> {
+        self.check_apply_gap(field)?;
+        let pending = self.waiters.register(&self.ids).ok_or(status::TOO_MANY_REQUESTS)?;
+        let observe = |success| self.stats.observe_request(field as u32, pending.since().elapsed(), success);
+        let id = pending.id();
+        let data = encode_request(id, auth_info, field, request);
+        if data.len() as u64 > self.config.max_request_bytes {
+            observe(false);
+            return Err(status::REQUEST_TOO_LARGE);
+        }
+        let _permit = reserve(&self.proposed_kib, data.len())?;
+        let proposal = Proposal { id, data };
+        span.add_event("Send raft proposal");
+        let input = match precondition {
+            Some(precondition) => Input::ProposeAsLeader { proposal, precondition },
+            None => Input::Propose(proposal),
+        };
+        self.step_or_push(input.clone())?;
+        let result = self.wait_for(&pending, &input).await;
+        observe(matches!(result, Ok(RequestResult::Applied(_))));
+        match result? {
+            RequestResult::Applied(ApplyResponse::Request { result, raise_nospace }) => {
+                span.add_event("Receive raft result");
+                if raise_nospace {
+                    self.raise_nospace().await;
+                }
+                Ok(result)
+            }
+            RequestResult::Refused(reason) => Err(proposal_failed(&self.stats, reason)),
+            _ => Err(status::UNEXPECTED_RESULT),
+        }
+    }
+
+    /// Proposes a configuration change, and returns the members after it.
+    pub async fn propose_conf_change(
+        &self,
+        kind: ::raft::ConfChangeKind,
+        node: u64,
+        context: Vec<u8>,
+    ) -> Result<Vec<store::Member>, Status> {
+        let pending = self.waiters.register(&self.ids).ok_or(status::TOO_MANY_REQUESTS)?;
+        let id = pending.id();
+        let change =
+            ::raft::ConfChange { id, kind, node_id: ::raft::MemberId(node), context: context.into() };
+        let input = Input::ProposeConfChange { id, change };
+        self.push(input.clone())?;
+        match self.wait_for(&pending, &input).await? {
+            RequestResult::Applied(ApplyResponse::ConfChange(result)) => {
+                let members = result.or_status()?;
+                log_conf_change(self.id, kind, node);
+                Ok(members)
+            }
+            RequestResult::Refused(reason) => Err(proposal_failed(&self.stats, reason)),
+            _ => Err(status::UNEXPECTED_RESULT),
+        }
+    }
+
+    /// Waits for the result of a proposal, and repeats one that was lost with its leader. [`Waiters::sweep`] ends the
+    /// wait after the request timeout.
+    async fn wait_for(
+        &self,
+        pending: &PendingRequest<'_>,
+        proposal: &Input,
+    ) -> Result<RequestResult, Status> {
+        let mut guard = ProposalGuard { engine: self, id: pending.id(), has_ended: false };
+        let result = loop {
+            match pending.wait().await {
+                RequestResult::Refused(ProposalError::Lost) if pending.renew() => {
+                    self.push(proposal.clone())?
+                }
+                RequestResult::TimedOut if !self.leadership.has_leader() => {
+                    break Box::pin(self.withdraw(pending)).await;
+                }
+                result => break result,
+            }
+        };
+        guard.has_ended = !matches!(result, RequestResult::TimedOut);
+        match result {
+            RequestResult::TimedOut => {
+                self.stats.metrics.etcd_server_proposals_failed_total.inc();
+                Err(self.timeout_error(pending.since()))
+            }
+            RequestResult::Stopped => Err(status::STOPPED),
+            result => Ok(result),
+        }
+    }
+
+    /// Asks the node whether a proposal that has timed out has ever left this member. Only if not, its error may be
+    /// DeadlineExceeded, after which Go's client repeats even a write.
+    async fn withdraw(&self, pending: &PendingRequest<'_>) -> RequestResult {
+        let mut result = None;
+        if pending.renew() && self.push(Input::Cancel { id: pending.id() }).is_ok() {
+            result = tokio::time::timeout(WITHDRAW_TIMEOUT, pending.wait()).await.ok();
+        }
+        result.unwrap_or(RequestResult::TimedOut)
+    }
+
+    /// Returns the error for a proposal that was made at `start` and has timed out. The error depends on whether a leader
+    /// was elected shortly after `start`.
+    fn timeout_error(&self, start: Instant) -> Status {
+        let elected_at = self.leadership.leader_since();
+        let election_window = Duration::from_millis(2 * self.config.election_ms);
+        if start < elected_at && start + election_window > elected_at {
+            status::TIMEOUT_LEADER_FAIL
+        } else {
+            status::TIMEOUT
+        }
+    }
+
+    #[inline]
+    fn check_apply_gap(&self, field: Field) -> Result<(), Status> {
+        let priority = field == Field::LeaseRevoke && self.config.features.priority_request;
+        let limit = if priority { APPLY_GAP_PRIORITY_MAX } else { APPLY_GAP_MAX };
+        if self.leadership.commit_index() > self.applied.index() + limit {
+            return Err(status::TOO_MANY_REQUESTS);
+        }
+        Ok(())
+    }
+
+    /// Steps the node on this thread if there is little to do, because that is faster than waking the raft thread.
+    /// Otherwise queues the proposal for the raft thread.
+    #[inline]
+    fn step_or_push(&self, proposal: Input) -> Result<(), Status> {
+        let may_block = grpc::single_stream::is_single_stream();
+        if !may_block && self.waiters.in_flight() > UNBATCHED_MAX {
+            return self.push(proposal);
+        }
+        self.raft
+            .step_on_caller(vec![proposal], may_block)
+            .into_iter()
+            .try_for_each(|proposal| self.push(proposal))
+    }
+}
+
+/// Cancels a proposal if the wait for its result times out or is dropped. A proposal that still waits for a leader must
+/// not be executed later, when a partition ends.
+struct ProposalGuard<'a> {
+    engine: &'a Engine,
+    id: u64,
+    has_ended: bool,
+}
+
+impl Drop for ProposalGuard<'_> {
+    #[inline]
+    fn drop(&mut self) {
+        if !self.has_ended {
+            // A member that is stopping does not propose anything.
+            let _ = self.engine.push(Input::Cancel { id: self.id });
+        }
+    }
+}
+
+/// Returns the outcome of a proposal for the client. Only a proposal without a result is an exception in `span`.
+fn outcome(
+    span: &impl Span,
+    proposed: Result<Result<Response, ApplyError>, Status>,
+) -> Result<Response, Status> {
+    proposed.inspect_err(|status| span.add_exception(status))?.or_status()
+}
+
+/// Counts a failed proposal, and returns the error for the client.
+fn proposal_failed(stats: &Stats, reason: ProposalError) -> Status {
+    stats.metrics.etcd_server_proposals_failed_total.inc();
+    match reason {
+        ProposalError::Dropped => status::PROPOSAL_DROPPED,
+        ProposalError::NoLeader => status::DEADLINE,
+        ProposalError::TooManyRequests => status::TOO_MANY_REQUESTS,
+        ProposalError::ConfChangePending => status::TIMEOUT,
+        ProposalError::Lost | ProposalError::LeaderLost => status::TIMEOUT_LEADER_FAIL,
+        ProposalError::Sick => status::SICK,
+        ProposalError::Stopped => status::STOPPED,
+    }
+}
+
+/// Encodes an `InternalRaftRequest` with a header and one request field.
+fn encode_request<M: prost::Message>(id: u64, auth_info: &AuthInfo, field: Field, request: &M) -> Bytes {
+    let header =
+        pb::RequestHeader { id, username: auth_info.user.clone(), auth_revision: auth_info.revision };
+    let (header_len, request_len) = (header.encoded_len(), request.encoded_len());
+    let framed_len = |number, len: usize| key_len(number) + encoded_len_varint(len as u64) + len;
+    // The exact capacity lets the vector become `Bytes` without a copy.
+    let len = framed_len(field as u32, request_len) + framed_len(100, header_len);
+    let mut out = Vec::with_capacity(len);
+    let put_request = |out: &mut Vec<u8>| {
+        encode_key(field as u32, WireType::LengthDelimited, out);
+        encode_varint(request_len as u64, out);
+        request.encode_raw(out);
+    };
+    if (field as u32) < 100 {
+        put_request(&mut out);
+    }
+    encode_key(100, WireType::LengthDelimited, &mut out);
+    encode_varint(header_len as u64, &mut out);
+    header.encode_raw(&mut out);
+    if (field as u32) > 100 {
+        put_request(&mut out);
+    }
+    out.into()
+}
+
+/// Logs an applied configuration change.
+fn log_conf_change(member_id: u64, kind: ::raft::ConfChangeKind, node: u64) {
+    let kind = match kind {
+        ::raft::ConfChangeKind::AddNode => "ConfChangeAddNode",
+        ::raft::ConfChangeKind::RemoveNode => "ConfChangeRemoveNode",
+        ::raft::ConfChangeKind::UpdateNode => "ConfChangeUpdateNode",
+        ::raft::ConfChangeKind::AddLearnerNode => "ConfChangeAddLearnerNode",
+    };
+    logging::info!(
+        "applied a configuration change through raft",
+        "local-member-id" = hex(member_id),
+        "raft-conf-change" = kind,
+        "raft-conf-change-node-id" = hex(node)
+    );
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_proposals_are_limited_to_one_gibibyte_in_total() {
+        let budget = Semaphore::new(crate::resources::Budgets::new(&Settings::default()).proposals / 1024);
+        let mut reserved: Vec<_> = (0..1024).map(|_| reserve(&budget, 1 << 20).unwrap()).collect();
+        assert_eq!(reserve(&budget, LARGE_PROPOSAL_BYTES).err(), Some(status::TOO_MANY_REQUESTS));
+        assert!(matches!(reserve(&budget, LARGE_PROPOSAL_BYTES - 1), Ok(None)));
+        reserved.pop();
+        assert!(matches!(reserve(&budget, 1 << 20), Ok(Some(_))));
+        assert!(reserve(&budget, (1 << 20) + 1).is_err());
+    }
+
+    #[test]
+    fn encoded_proposal_decodes_to_the_same_request() {
+        let auth_info = AuthInfo { user: "u".into(), revision: 3 };
+        let put = pb::PutRequest { key: "k".into(), value: "v".into(), ..Default::default() };
+        let data = encode_request(7, &auth_info, Field::Put, &put);
+        let decoded = pb::InternalRaftRequest::decode(data).unwrap();
+        assert_eq!(decoded.put, Some(put));
+        let header = decoded.header.unwrap();
+        assert_eq!((header.id, header.username.as_str(), header.auth_revision), (7, "u", 3));
+
+        let data = encode_request(8, &auth_info, Field::AuthEnable, &pb::AuthEnableRequest {});
+        let decoded = pb::InternalRaftRequest::decode(data).unwrap();
+        assert!(decoded.auth_enable.is_some());
+        assert_eq!(decoded.header.unwrap().id, 8);
+    }
+}
