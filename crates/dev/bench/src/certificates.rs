@@ -16,6 +16,7 @@ static IS_ENABLED: AtomicBool = AtomicBool::new(false);
 struct Tls {
     client: Arc<Encryption>,
     server_flags: Vec<String>,
+    tool_flags: [String; 3],
 }
 
 /// Flags of a server and the files that [`create`] creates.
@@ -62,7 +63,10 @@ pub fn prepare(dir: &Path) -> Result<()> {
     let files = FILES.iter().map(|(flag, file)| format!("{flag}={}", path(file)));
     let server_flags =
         files.chain(["--client-cert-auth".to_owned(), "--peer-client-cert-auth".to_owned()]).collect();
-    TLS.set(Tls { client: Arc::new(client), server_flags }).map_err(|_| "the certificates exist already")?;
+    let tool_flags = [("--cacert", "ca.crt"), ("--cert", "tls.crt"), ("--key", "tls.key")]
+        .map(|(flag, file)| format!("{flag}={}", path(file)));
+    TLS.set(Tls { client: Arc::new(client), server_flags, tool_flags })
+        .map_err(|_| "the certificates exist already")?;
     Ok(())
 }
 
@@ -78,6 +82,11 @@ fn enabled() -> Option<&'static Tls> {
 /// Returns the TLS settings of clients, or `None` without TLS.
 pub fn client() -> Option<&'static Arc<Encryption>> {
     enabled().map(|tls| &tls.client)
+}
+
+/// Returns the flags of `etcdctl`; none without TLS.
+pub fn tool_flags() -> &'static [String] {
+    enabled().map_or(&[], |tls| &tls.tool_flags)
 }
 
 /// Returns the flags of servers; none without TLS.

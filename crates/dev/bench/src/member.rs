@@ -9,11 +9,14 @@ use cluster::{Process, free_port};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use prost::Message;
-use proto::etcdserverpb::{MemberAddRequest, StatusRequest, StatusResponse};
+use proto::etcdserverpb::{
+    MemberAddRequest, MemberListRequest, MemberListResponse, MemberRemoveRequest, StatusRequest,
+    StatusResponse,
+};
 
 use crate::encryption::Protocol;
 use crate::wire::{Client, Socket};
-use crate::{Result, certificates, request};
+use crate::{Result, certificates, files, request};
 
 const START_MAX: Duration = Duration::from_secs(120);
 const STOP_MAX: Duration = Duration::from_secs(60);
@@ -32,7 +35,7 @@ pub struct Program {
 
 /// A server process. Killed when dropped.
 pub struct Member {
-    program: Program,
+    pub program: Program,
     /// Contains `data` and `log`.
     dir: PathBuf,
     pub port: u16,
@@ -114,6 +117,19 @@ impl Member {
         Member::start_process(self.program.clone(), &dir, Identity { cluster, is_joining: true, ..identity })
     }
 
+    /// Kills the learner, and removes it from the cluster and the disk.
+    pub fn remove_learner(&self, learner: Member) -> Result<()> {
+        let dir = learner.dir.clone();
+        drop(learner);
+        std::fs::remove_dir_all(dir)?;
+        let mut client = Client::connect(self.port, 1, true)?;
+        let list = client.unary("/etcdserverpb.Cluster/MemberList", &MemberListRequest::default())?;
+        for member in MemberListResponse::decode(&*list)?.members.iter().filter(|member| member.is_learner) {
+            client.unary("/etcdserverpb.Cluster/MemberRemove", &MemberRemoveRequest { id: member.id })?;
+        }
+        Ok(())
+    }
+
     /// Starts the process without waiting until it is healthy.
     fn start_process(program: Program, dir: &Path, identity: Identity) -> Result<Member> {
         std::fs::create_dir_all(dir)?;
@@ -126,6 +142,23 @@ impl Member {
         self.process.child.wait()?;
         self.process = spawn(&self.program, &self.dir, &self.identity)?;
         Ok(())
+    }
+
+    /// Like [`Member::restart`], with a continuous backup until the next restart, unless the user has set one up.
+    pub fn restart_with_backup(&mut self) -> Result<()> {
+        let mut program = self.program.clone();
+        if !program.user_flags.iter().any(|flag| flag.starts_with("--backup-url")) {
+            std::fs::create_dir_all(self.backup_dir())?;
+            let url = format!("--backup-url=file://{}", self.backup_dir().canonicalize()?.display());
+            program.user_flags.extend([url, "--backup-unencrypted".into()]);
+        }
+        self.process.child.wait()?;
+        self.process = spawn(&program, &self.dir, &self.identity)?;
+        Ok(())
+    }
+
+    pub fn backup_dir(&self) -> PathBuf {
+        self.dir.join("backup")
     }
 
     pub fn wait_healthy(&mut self) -> Result<()> {
@@ -151,6 +184,16 @@ impl Member {
     /// Sends SIGKILL. Does not wait for the process to end.
     pub fn kill(&mut self) -> Result<()> {
         Ok(self.process.child.kill()?)
+    }
+
+    /// Kills the process, and removes its data from the page cache.
+    pub fn kill_and_evict(&mut self) -> Result<()> {
+        self.kill()?;
+        self.process.child.wait()?;
+        for path in files::below(&self.dir.join("data"))? {
+            files::evict(&std::fs::File::open(path)?)?;
+        }
+        Ok(())
     }
 
     /// Sends SIGTERM and waits for the process to end.
@@ -181,6 +224,11 @@ impl Member {
         use nix::time::{ClockId, clock_gettime};
         let cpu = clock_gettime(ClockId::pid_cpu_clock_id(self.pid())?)?.into();
         Ok(Cost { cpu, written_bytes: self.proc_number("io", "write_bytes:")? })
+    }
+
+    /// Returns the bytes that the process has read from the disk, also through mappings.
+    pub fn read_bytes(&self) -> Result<u64> {
+        self.proc_number("io", "read_bytes:")
     }
 
     /// Returns the resident memory, including mapped files.

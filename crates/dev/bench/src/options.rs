@@ -1,29 +1,32 @@
 //! Command line options.
 use std::path::PathBuf;
 
-use crate::Result;
 use crate::scenario::{GROUPS, SCENARIOS, Stage};
+use crate::{Result, results};
 
 pub const USAGE: &str = "\
-cargo xtask bench [options] [scenario …]     all scenarios except size-*, unless some are named
+cargo xtask bench [options] [scenario …]     all scenarios except size-* and pods-*, unless some are named
 
   `kubernetes` and `failover` stand for all scenarios whose names start with them.
 
   --list           list the scenarios
+  --results        the table of docs/performance.md, in Markdown: one round of its scenarios, some shortened
   --balsa PATH     Balsa's binary (default: the release build)
   --other PATH     the etcd to compare with (default: ETCD_GO, or else Go etcd 3.5.1 from PyPI)
   --name NAME      name of the other server in tables and plots (default: other)
   --flag FLAG      pass a flag to Balsa, but not to the other server; may be repeated.
                    {dir} stands for the temporary directory of the cluster
   --alone          measure only Balsa
+  --no-floor       do not measure the floor of kubernetes-200 and quiet
   --rounds N       rounds per server (default: 2); slow scenarios have half as many.
                    From 6 rounds on, ratios have a 95 % confidence interval
   --short          one round with a tenth of the operations
   --tls            encrypt all connections; clients and members authenticate with certificates
   --keys N         number of keys in scenarios with many keys (default: 1000000);
-                   the files of size-* are scaled in proportion
+                   the files of size-* and pods-* are scaled in proportion
+  --gigabytes N    size of the data of size-* and pods-*, instead of that in their names
   --dir DIR        directory for data, on a real disk (default: the system's temporary directory)
-  --json FILE      write all results of all rounds
+  --json FILE      write all results of all rounds, after each scenario
   --markdown       print the table as Markdown
   --plots DIR      write plots
   --from FILE      do not measure, but show results written with --json
@@ -32,7 +35,7 @@ cargo xtask bench [options] [scenario …]     all scenarios except size-*, unle
   --instructions   only count the instructions of the hot paths and compare them with the baseline
   --bless          with --instructions: update the baseline";
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Options {
     pub scenarios: Vec<String>,
     pub list: bool,
@@ -44,6 +47,11 @@ pub struct Options {
     pub alone: bool,
     pub rounds: usize,
     pub short: bool,
+    pub results: bool,
+    /// Share of the usual operations of a scenario.
+    percent: u64,
+    pub floor: bool,
+    gigabytes: Option<f64>,
     pub tls: bool,
     pub keys: u64,
     pub dir: PathBuf,
@@ -72,6 +80,10 @@ impl Options {
             alone: false,
             rounds: 0,
             short: false,
+            results: false,
+            percent: 100,
+            floor: true,
+            gigabytes: None,
             tls: false,
             keys: 0,
             dir: std::env::temp_dir(),
@@ -98,6 +110,12 @@ impl Options {
                 "--alone" => options.alone = true,
                 "--rounds" => options.rounds = operand()?.parse()?,
                 "--short" => options.short = true,
+                "--results" => (options.results, options.markdown) = (true, true),
+                "--no-floor" => options.floor = false,
+                "--gigabytes" => {
+                    let size = operand()?.parse().ok().filter(|size| (0.001..=50.0).contains(size));
+                    options.gigabytes = Some(size.ok_or("--gigabytes must be a number from 0.001 to 50")?);
+                }
                 "--tls" => options.tls = true,
                 "--plots" => options.plots = Some(operand()?.into()),
                 "--from" => options.from = Some(operand()?.into()),
@@ -118,8 +136,11 @@ impl Options {
                 _ => return Err(format!("no such option or scenario: {arg}\n\n{USAGE}").into()),
             }
         }
+        if options.results && options.scenarios.is_empty() {
+            options.scenarios.extend(results::SCENARIOS.iter().map(|(name, ..)| (*name).to_owned()));
+        }
         if options.rounds == 0 {
-            options.rounds = if options.short { 1 } else { 2 };
+            options.rounds = if options.short || options.results { 1 } else { 2 };
         }
         if options.keys == 0 {
             options.keys = options.scaled(1_000_000);
@@ -127,9 +148,19 @@ impl Options {
         Ok(options)
     }
 
-    /// `operations`, or a tenth of them in a short run.
+    /// Returns the options for one scenario, which `--results` may shorten.
+    pub fn for_scenario(&self, name: &str) -> Options {
+        Options { percent: if self.results { results::percent(name) } else { 100 }, ..self.clone() }
+    }
+
+    /// Returns the share of `operations` to run: a tenth in a short run.
     pub fn scaled(&self, operations: u64) -> u64 {
-        if self.short { operations.div_ceil(10) } else { operations }
+        (operations * if self.short { 10 } else { self.percent }).div_ceil(100)
+    }
+
+    /// Returns the size for a scenario that has `gigabytes` by default.
+    pub fn database_bytes(&self, gigabytes: u64) -> u64 {
+        self.gigabytes.map_or(gigabytes * 1_000 * self.keys, |size| (size * 1e9) as u64)
     }
 
     pub fn is_selected(&self, name: &str) -> bool {

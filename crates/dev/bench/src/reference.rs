@@ -42,6 +42,11 @@ fn fetch(dir: &Path) -> Result<()> {
     Ok(())
 }
 
+pub fn is_balsa(binary: &Path) -> Result<bool> {
+    Ok(String::from_utf8_lossy(&Command::new(binary).arg("--version").output()?.stdout)
+        .contains("Balsa Version"))
+}
+
 /// Returns the version that a server prints for `--version`, for example `3.5.1`.
 pub fn version(binary: &Path) -> Result<String> {
     let output = Command::new(binary).arg("--version").output();

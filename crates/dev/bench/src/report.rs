@@ -36,8 +36,11 @@ impl Figure {
     }
 }
 
+/// Takes the place of the index of a server in samples of the floor.
+pub const FLOOR: usize = usize::MAX;
+
 /// The results of one scenario on one server in one round.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Sample {
     pub scenario: &'static str,
     pub server: usize,
@@ -45,7 +48,7 @@ pub struct Sample {
     pub figures: Vec<Figure>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Report {
     pub info: RunInfo,
     /// Balsa first.
@@ -55,7 +58,7 @@ pub struct Report {
 
 impl Report {
     /// Returns the rows: scenario, figure, its median on each server, and how many times better the first server is
-    /// than each other one.
+    /// than each other one. The floor comes last, if it was measured.
     pub fn rows(&self) -> Vec<Vec<String>> {
         let mut rows = Vec::new();
         let mut seen: Vec<&str> = Vec::new();
@@ -79,6 +82,10 @@ impl Report {
                 for other in 1..self.servers.len() {
                     let ratio = self.ratio(scenario, other, figure.name);
                     row.push(ratio.map(|ratio| ratio.to_string()).unwrap_or_default());
+                }
+                if self.has_floor() {
+                    let floor = self.median(scenario, FLOOR, figure.name);
+                    row.push(floor.map(format_number).unwrap_or_default());
                 }
                 rows.push(row);
             }
@@ -117,7 +124,12 @@ impl Report {
             Some([_]) => head.push("ratio".to_owned()),
             others => head.extend(others.into_iter().flatten().map(|name| format!("ratio to {name}"))),
         }
+        head.extend(self.has_floor().then(|| "floor".to_owned()));
         head
+    }
+
+    fn has_floor(&self) -> bool {
+        self.samples.iter().any(|sample| sample.server == FLOOR)
     }
 
     /// Formats the table for a terminal.
@@ -160,7 +172,7 @@ impl Report {
                 sample.figures.iter().map(|f| (f.name.to_owned(), json!([f.value, f.better.as_str()])));
             json!({
                 "scenario": sample.scenario,
-                "server": sample.server,
+                "server": if sample.server == FLOOR { json!("floor") } else { json!(sample.server) },
                 "round": sample.round,
                 "figures": figures.collect::<serde_json::Map<_, _>>(),
             })
@@ -185,7 +197,8 @@ impl Report {
                 let value = value[0].as_f64().unwrap_or(f64::NAN);
                 figures.push(Figure { name: figure.clone().leak(), value, better });
             }
-            let (server, round) = (number(&sample["server"])?, number(&sample["round"])?);
+            let server = if sample["server"] == "floor" { FLOOR } else { number(&sample["server"])? };
+            let round = number(&sample["round"])?;
             report.samples.push(Sample { scenario: name(&sample["scenario"])?, server, round, figures });
         }
         Ok(report)
@@ -310,6 +323,15 @@ put-many  CPU      10.0  80.0  8.00×
         let mut report = report();
         report.samples[1].figures.push(Figure::less("start", 2.0));
         assert_eq!(report.rows()[2], ["", "start", "-", "2.00", ""]);
+    }
+
+    #[test]
+    fn floor_is_the_last_column() {
+        let mut report = report();
+        let figures = vec![Figure::less("CPU", 2.0)];
+        report.samples.push(Sample { scenario: "put-many", server: FLOOR, round: 0, figures });
+        let report = Report::read(&report.json()).unwrap();
+        assert_eq!([&report.head()[5], &report.rows()[0][5], &report.rows()[1][5]], ["floor", "2.00", ""]);
     }
 
     #[test]

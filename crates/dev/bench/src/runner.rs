@@ -5,10 +5,10 @@ use std::process::ExitCode;
 use crate::load::Failures;
 use crate::member::Program;
 use crate::options::{Options, USAGE};
-use crate::report::{Report, Sample, format_number};
+use crate::report::{FLOOR, Figure, Report, Sample, format_number};
 use crate::run_info::RunInfo;
-use crate::scenario::{Env, SCENARIOS, STAGES, Scenario, Stage};
-use crate::{Result, certificates, instructions, paired, plot, profile, reference, report, scenario};
+use crate::scenario::{Env, SCENARIOS, STAGES, Scenario};
+use crate::{Result, certificates, floor, instructions, paired, plot, profile, reference, results, scenario};
 
 /// Runs the program with its command line.
 pub fn main() -> ExitCode {
@@ -54,24 +54,34 @@ fn run(options: &Options) -> Result<()> {
         let name = if nth == 0 { "Balsa" } else { &options.name };
         report.servers.push(format!("{name} {}", reference::version(binary)?));
     }
-    let mut failures = Failures::default();
-    let measured = measure(options, &binaries, &mut report, &mut failures);
+    let mut run = Run { options, binaries, report, failures: Failures::default() };
+    // A file that cannot be written should not cost a measurement.
+    save(options, &run.report)?;
+    run.measure();
+    let Run { report, failures, .. } = run;
     show(options, &report)?;
-    measured?;
     match failures.first {
         None => Ok(()),
-        Some(first) => Err(format!("{} calls failed; the first: {first}", failures.count).into()),
+        Some(first) => {
+            Err(format!("{} calls or scenarios failed; the first: {first}", failures.count).into())
+        }
     }
 }
 
 /// Prints a report, and writes the files requested by the options.
 fn show(options: &Options, report: &Report) -> Result<()> {
     println!("{}\n", report.info);
-    print!("{}", if options.markdown { report.markdown() } else { report.table() });
-    if let Some(file) = &options.json {
-        std::fs::write(file, format!("{:#}\n", report.json()))?;
-    }
+    let shown = if options.results { &results::excerpt(report) } else { report };
+    print!("{}", if options.markdown { shown.markdown() } else { shown.table() });
+    save(options, report)?;
     options.plots.as_deref().map_or(Ok(()), |dir| plot::write(report, dir))
+}
+
+/// Writes the file of `--json`.
+fn save(options: &Options, report: &Report) -> Result<()> {
+    let Some(file) = &options.json else { return Ok(()) };
+    Ok(std::fs::write(file, format!("{:#}\n", report.json()))
+        .map_err(|e| format!("{}: {e}", file.display()))?)
 }
 
 /// Runs one scenario on Balsa and prints a CPU profile.
@@ -102,68 +112,85 @@ fn binaries(options: &Options) -> Result<Vec<PathBuf>> {
     Ok(binaries)
 }
 
-/// Runs the scenarios of each stage on the servers alternately, so that other load on the machine affects both.
-fn measure(
-    options: &Options,
-    binaries: &[PathBuf],
-    report: &mut Report,
-    failures: &mut Failures,
-) -> Result<()> {
-    for stage in STAGES {
-        let of_stage = SCENARIOS.iter().filter(|scenario| scenario.stage == *stage);
-        let chosen: Vec<&Scenario> = of_stage.filter(|scenario| options.is_selected(scenario.name)).collect();
-        let batches = chosen.chunk_by(|_, _| stage.is_shared());
-        let rounds = 0..stage.rounds(options.rounds);
-        for (batch, round) in batches.flat_map(|batch| rounds.clone().map(move |round| (batch, round))) {
-            for server in paired::order(round, binaries.len()) {
-                let flags = if server == 0 { &options.flags[..] } else { &[] };
-                run_stage(
-                    options,
-                    &binaries[server],
-                    flags,
-                    *stage,
-                    batch,
-                    failures,
-                    |scenario, figures| {
-                        if let Some(figure) = figures.first() {
-                            let name = &report.servers[server];
-                            let (figure, value) = (figure.name, format_number(figure.value));
-                            eprintln!("round {} {name} {scenario}: {figure}: {value}", round + 1);
-                        }
-                        report.samples.push(Sample { scenario, server, round, figures });
-                    },
-                )?;
-            }
-        }
-    }
-    Ok(())
-}
-
 fn program(binary: &Path, flags: &[String], dir: &Path) -> Program {
     let user_flags = flags.iter().map(|flag| flag.replace("{dir}", &dir.to_string_lossy())).collect();
     Program { binary: binary.to_owned(), user_flags, ..Program::default() }
 }
 
-/// Runs the scenarios of a stage on a new server or cluster.
-fn run_stage(
-    options: &Options,
-    binary: &Path,
-    flags: &[String],
-    stage: Stage,
-    scenarios: &[&Scenario],
-    failures: &mut Failures,
-    mut on_figures: impl FnMut(&'static str, Vec<report::Figure>),
-) -> Result<()> {
-    let dir = tempfile::Builder::new().prefix("balsa-bench-").tempdir_in(&options.dir)?;
-    let program = program(binary, flags, dir.path());
-    let mut env = Env::start(options, program, dir.path(), stage)?;
-    for scenario in scenarios {
-        let figures = (scenario.run)(&mut env).map_err(|e| format!("{}: {e}", scenario.name))?;
-        on_figures(scenario.name, figures);
-        if let Some(first) = &env.failures.first {
-            eprintln!("{}: {} calls failed; the first: {first}", scenario.name, env.failures.count);
+/// A run in progress. It records failures, and continues after them.
+struct Run<'a> {
+    options: &'a Options,
+    binaries: Vec<PathBuf>,
+    report: Report,
+    failures: Failures,
+}
+
+impl Run<'_> {
+    /// Runs the scenarios of each stage on the servers alternately, so that other load on the machine affects both.
+    fn measure(&mut self) {
+        for stage in STAGES {
+            let of_stage = SCENARIOS.iter().filter(|scenario| scenario.stage == *stage);
+            let chosen: Vec<(&Scenario, Options)> = of_stage
+                .filter(|scenario| self.options.is_selected(scenario.name))
+                .map(|scenario| (scenario, self.options.for_scenario(scenario.name)))
+                .collect();
+            for batch in chosen.chunk_by(|_, _| stage.is_shared()) {
+                (0..stage.rounds(self.options.rounds)).for_each(|round| self.measure_round(batch, round));
+            }
         }
-        failures.merge(std::mem::take(&mut env.failures));
     }
-    env.stop()
+
+    fn measure_round(&mut self, batch: &[(&Scenario, Options)], round: usize) {
+        for server in paired::order(round, self.binaries.len()) {
+            if let Err(error) = self.measure_server(batch, server, round) {
+                self.record(batch[0].0.name, server, round, Err(error));
+            }
+        }
+        for (scenario, options) in batch.iter().filter(|(_, options)| options.floor) {
+            if let Some(result) = floor::measure(scenario.name, options) {
+                self.record(scenario.name, FLOOR, round, result);
+            }
+        }
+    }
+
+    /// Runs scenarios of one stage on a new server or cluster, and on another new one after a scenario has failed.
+    fn measure_server(&mut self, batch: &[(&Scenario, Options)], server: usize, round: usize) -> Result<()> {
+        let Some((first, options)) = batch.first() else { return Ok(()) };
+        let dir = tempfile::Builder::new().prefix("balsa-bench-").tempdir_in(&options.dir)?;
+        let flags = if server == 0 { &options.flags[..] } else { &[] };
+        let program = program(&self.binaries[server], flags, dir.path());
+        let mut env = Env::start(options, program, dir.path(), first.stage)?;
+        for (nth, (scenario, options)) in batch.iter().enumerate() {
+            env.options = options;
+            let result = (scenario.run)(&mut env);
+            let has_failed = result.is_err();
+            self.record(scenario.name, server, round, result);
+            if let Some(first) = &env.failures.first {
+                eprintln!("{}: {} calls failed; the first: {first}", scenario.name, env.failures.count);
+            }
+            self.failures.merge(std::mem::take(&mut env.failures));
+            if has_failed {
+                drop((env, dir));
+                return self.measure_server(&batch[nth + 1..], server, round);
+            }
+        }
+        // Go etcd may wait for seconds to hand over the leadership, and nothing is measured any more.
+        if server == 0 { env.stop() } else { Ok(()) }
+    }
+
+    fn record(&mut self, scenario: &'static str, server: usize, round: usize, result: Result<Vec<Figure>>) {
+        let name = self.report.servers.get(server).map_or("floor", String::as_str);
+        let label = format!("round {} {name} {scenario}", round + 1);
+        let saved = result.and_then(|figures| {
+            if let Some(figure) = figures.first() {
+                eprintln!("{label}: {}: {}", figure.name, format_number(figure.value));
+            }
+            self.report.samples.push(Sample { scenario, server, round, figures });
+            save(self.options, &self.report)
+        });
+        if let Err(error) = saved {
+            eprintln!("{label} failed: {error}");
+            self.failures.add(format!("{label}: {error}"));
+        }
+    }
 }

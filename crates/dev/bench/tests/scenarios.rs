@@ -58,3 +58,11 @@ fn size_fills_in_proportion_and_runs_all_steps() {
         assert!(figure(name) > 0.0, "{name}");
     }
 }
+
+#[test]
+fn pods_runs_all_steps() {
+    let figure = measure(&["pods-2g", "--gigabytes", "0.005"]);
+    for name in ["50 MB/s: duration, s", "cold start after SIGKILL, s", "adding a member, s"] {
+        assert!(figure(name) > 0.0, "{name}");
+    }
+}

@@ -10,9 +10,12 @@ pub mod kv;
 mod large;
 mod leases;
 mod overload;
+mod pods;
+mod quiet;
 mod size;
 mod stalls;
 mod storage;
+mod tools;
 mod watch;
 
 use std::path::Path;
@@ -20,6 +23,7 @@ use std::time::Duration;
 
 use hdrhistogram::Histogram;
 use nix::unistd::Pid;
+pub use stalls::settle;
 
 use crate::counter::Counter;
 use crate::load::{ClosedLoop, Failures, LoadResult, LoadSpec, NextRequest};
@@ -33,6 +37,10 @@ use crate::{Result, certificates};
 pub enum Stage {
     /// A new cluster of three members with TLS.
     Kubernetes,
+    /// A new server without earlier writes that could still reach the disk.
+    Quiet,
+    /// A new server with TLS.
+    Tools,
     /// A new server.
     Fresh,
     /// A separate new server, because overload leaves memory allocated.
@@ -53,6 +61,8 @@ pub enum Stage {
 
 pub const STAGES: &[Stage] = &[
     Stage::Kubernetes,
+    Stage::Quiet,
+    Stage::Tools,
     Stage::Fresh,
     Stage::Overload,
     Stage::Leases,
@@ -73,7 +83,7 @@ impl Stage {
 
     /// Returns the number of rounds. Slow stages have half as many.
     pub fn rounds(self, requested: usize) -> usize {
-        if matches!(self, Stage::Kubernetes | Stage::Fresh | Stage::Storage | Stage::Cluster) {
+        if matches!(self, Stage::Kubernetes | Stage::Tools | Stage::Fresh | Stage::Storage | Stage::Cluster) {
             requested
         } else {
             requested.div_ceil(2)
@@ -99,6 +109,10 @@ pub const SCENARIOS: &[Scenario] = &[
         description: "the same with 1000 writes per second" },
     Scenario { name: "kubernetes-max", stage: Stage::Kubernetes, run: |env| kubernetes::at_rate(env, 0),
         description: "the same at the highest rate at which the watchers keep up" },
+    Scenario { name: "quiet", stage: Stage::Quiet, run: quiet::quiet,
+        description: "ten puts of 600 bytes per second for 20 s: bytes and flushes at the block device" },
+    Scenario { name: "tools", stage: Stage::Tools, run: tools::tools,
+        description: "etcdctl put and get with a client certificate; uses the etcdctl beside each etcd" },
     Scenario { name: "idle", stage: Stage::Fresh, run: idle::idle,
         description: "no requests for 10 s" },
     Scenario { name: "put-many", stage: Stage::Fresh, run: kv::put_many,
@@ -171,9 +185,13 @@ pub const SCENARIOS: &[Scenario] = &[
         description: "only if named: start, HashKV, compaction, defragmentation and adding a member with a file of 2 GB" },
     Scenario { name: "size-20g", stage: Stage::Size, run: |env| size::of_gigabytes(env, 20),
         description: "only if named: the same with 20 GB; needs about 50 GB of free space" },
+    Scenario { name: "pods-2g", stage: Stage::Size, run: |env| pods::with_defragmentation(env, 2),
+        description: "only if named: 2 GB of values of 10 to 20 KB; 50 MB/s, cold start, adding a member, defragmentation" },
+    Scenario { name: "pods-30g", stage: Stage::Size, run: |env| pods::of_gigabytes(env, 30),
+        description: "only if named: the same with 30 GB, without defragmentation; needs 51 GB of free space, better 80" },
 ];
 
-/// Time after a load during which deferred work still counts as its cost. The server commits every 100 ms.
+/// Time after a load during which deferred work still counts as its cost. Go etcd commits every 100 ms.
 const DEFERRED_WORK_TIME: Duration = Duration::from_millis(300);
 
 /// Name of the figure for the CPU time per operation.
@@ -198,7 +216,7 @@ pub struct Env<'a> {
 impl<'a> Env<'a> {
     /// Starts the server or cluster for a stage, with its data in `dir`.
     pub fn start(options: &'a Options, program: Program, dir: &Path, stage: Stage) -> Result<Env<'a>> {
-        certificates::set_enabled(options.tls || stage == Stage::Kubernetes);
+        certificates::set_enabled(options.tls || matches!(stage, Stage::Kubernetes | Stage::Tools));
         let mut members = match stage {
             Stage::Kubernetes | Stage::Cluster => Member::start_cluster(&program, dir, cluster::MEMBERS)?,
             Stage::Failover(members) => Member::start_cluster(&program, dir, members)?,
@@ -339,7 +357,7 @@ pub fn micros(duration: Duration) -> f64 {
     duration.as_secs_f64() * 1e6
 }
 
-fn quantile_ms(nanoseconds: &Histogram<u64>, quantile: f64) -> f64 {
+pub fn quantile_ms(nanoseconds: &Histogram<u64>, quantile: f64) -> f64 {
     nanoseconds.value_at_quantile(quantile) as f64 / 1e6
 }
 

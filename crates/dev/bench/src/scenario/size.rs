@@ -11,12 +11,12 @@ use proto::etcdserverpb::PutRequest;
 use super::kv::many_clients;
 use super::stalls::{self, BackgroundOp, Timing};
 use super::{Env, large, mebibytes, storage};
-use crate::Result;
 use crate::load::ClosedLoop;
 use crate::periodic::run_with_periodic;
 use crate::report::{Figure, format_number};
 use crate::request::{self, NumberedKeys};
 use crate::wire::Client;
+use crate::{Result, files};
 
 /// The default quota of the benchmarks is too low.
 pub const FLAGS: &[&str] = &["--quota-backend-bytes=68719476736"];
@@ -30,39 +30,49 @@ const RECORD_FILE_BYTES: u64 = 2_800;
 /// Small puts after the fill, more than two times `--snapshot-count`. Without them, start and memory would mostly show
 /// the large transactions of the fill in the log.
 const SMALL_PUTS: u64 = 25_000;
-const STEP_TIMEOUT: Duration = Duration::from_secs(600);
+pub const STEP_TIMEOUT: Duration = Duration::from_secs(600);
 
-type Step = fn(&mut Env<'_>) -> Result<Vec<Figure>>;
+pub type Step<'a> = &'a dyn Fn(&mut Env<'_>) -> Result<Vec<Figure>>;
 
 /// The learner comes last, when the file is smallest, because it needs space for a copy.
-const STEPS: [(&str, Step); 7] = [
-    ("size after the fill", after_fill),
-    ("start", restart),
-    ("HashKV", |env| maintain(env, &stalls::HASH, "failed puts during HashKV")),
-    ("compaction", |env| maintain(env, &stalls::COMPACTION, "failed puts during a compaction")),
-    ("defragmentation", |env| {
-        maintain(env, &stalls::DEFRAGMENTATION, "failed puts during a defragmentation")
+const STEPS: [(&str, Step<'static>); 7] = [
+    ("size after the fill", &after_fill),
+    ("start", &restart),
+    ("HashKV", &|env| maintain(env, &stalls::HASH, "failed puts during HashKV")),
+    ("compaction", &|env| maintain(env, &stalls::COMPACTION, "failed puts during a compaction")),
+    ("defragmentation", &defragment),
+    ("size after the defragmentation", &|env| {
+        Ok(vec![file_size(env, "file after the defragmentation, GB")?])
     }),
-    ("size after the defragmentation", |env| Ok(vec![file_size(env, "file after the defragmentation, GB")?])),
-    ("adding a member", add_member),
+    ("adding a member", &add_member),
 ];
 
-/// Measures a file of about `gigabytes`. The size is proportional to `--keys`, whose default is a million.
+/// Measures a file of about `gigabytes`, unless the options set another size.
 pub fn of_gigabytes(env: &mut Env<'_>, gigabytes: u64) -> Result<Vec<Figure>> {
-    let file_bytes = gigabytes * 1_000 * env.options.keys;
+    let file_bytes = env.options.database_bytes(gigabytes);
+    if !has_space(env, 2 * file_bytes)? {
+        return Ok(Vec::new());
+    }
     let Some(mut figures) = attempt(env, "fill", |env| fill(env, file_bytes)) else { return Ok(Vec::new()) };
-    for (name, step) in STEPS {
+    figures.extend(run_steps(env, &STEPS));
+    Ok(figures)
+}
+
+/// Runs steps in order, and restarts the server after one that has failed.
+pub fn run_steps(env: &mut Env<'_>, steps: &[(&str, Step<'_>)]) -> Vec<Figure> {
+    let mut figures = Vec::new();
+    for (name, step) in steps {
         match attempt(env, name, step) {
             Some(measured) => figures.extend(measured),
             None if attempt(env, "recovery", recover).is_some() => {}
             None => break,
         }
     }
-    Ok(figures)
+    figures
 }
 
 /// Runs a step and prints its figures. Counts an error as a failure.
-fn attempt(
+pub fn attempt(
     env: &mut Env<'_>,
     name: &str,
     step: impl FnOnce(&mut Env<'_>) -> Result<Vec<Figure>>,
@@ -88,7 +98,6 @@ fn recover(env: &mut Env<'_>) -> Result<Vec<Figure>> {
 
 /// Writes all keys, then every third key again. A quarter of the records is thus dead, and lies between live ones.
 fn fill(env: &mut Env<'_>, file_bytes: u64) -> Result<Vec<Figure>> {
-    require_space(env, 2 * file_bytes)?;
     let records = file_bytes / RECORD_FILE_BYTES;
     let keys = records - records / 4;
     let (mut random, content) = (Rng::with_seed(1), request::value(*LARGE_VALUE_BYTES.end()));
@@ -124,7 +133,7 @@ fn after_fill(env: &mut Env<'_>) -> Result<Vec<Figure>> {
     ])
 }
 
-fn file_size(env: &Env<'_>, name: &'static str) -> Result<Figure> {
+pub fn file_size(env: &Env<'_>, name: &'static str) -> Result<Figure> {
     Ok(Figure::less(name, env.member.status()?.db_size as f64 / 1e9))
 }
 
@@ -143,7 +152,7 @@ fn restart(env: &mut Env<'_>) -> Result<Vec<Figure>> {
     Ok(figures)
 }
 
-fn timing(env: &Env<'_>) -> Timing {
+pub fn timing(env: &Env<'_>) -> Timing {
     if env.options.short { Timing::SHORT } else { Timing::FULL }
 }
 
@@ -155,9 +164,18 @@ fn maintain(env: &mut Env<'_>, work: &BackgroundOp, failed_puts: &'static str) -
     Ok(figures)
 }
 
+pub fn defragment(env: &mut Env<'_>) -> Result<Vec<Figure>> {
+    if !has_space(env, env.member.status()?.db_size_in_use as u64 / 10 * 11)? {
+        return Ok(Vec::new());
+    }
+    maintain(env, &stalls::DEFRAGMENTATION, "failed puts during a defragmentation")
+}
+
 /// Adds a learner, and waits until it has the current revision.
 fn add_member(env: &mut Env<'_>) -> Result<Vec<Figure>> {
-    require_space(env, env.member.status()?.db_size as u64 / 10 * 11)?;
+    if !has_space(env, env.member.status()?.db_size as u64 / 10 * 11)? {
+        return Ok(Vec::new());
+    }
     let (revision, start) = (large::revision(env)?, Instant::now());
     let mut learner = env.member.add_learner()?;
     // After a snapshot, a learner of Go etcd does not become ready until it has applied another entry.
@@ -174,15 +192,12 @@ fn add_member(env: &mut Env<'_>) -> Result<Vec<Figure>> {
     Ok(vec![Figure::less("adding a member, s", start.elapsed().as_secs_f64())])
 }
 
-fn require_space(env: &Env<'_>, bytes: u64) -> Result<()> {
-    let disk = nix::sys::statvfs::statvfs(&env.options.dir)?;
-    if u128::from(disk.blocks_available()) * u128::from(disk.fragment_size()) < u128::from(bytes) {
-        return Err(format!(
-            "{} has less than {} of free space",
-            env.options.dir.display(),
-            golang::size(bytes)
-        )
-        .into());
+/// Returns whether the disk has `bytes` of free space. If not, prints that the step is skipped.
+pub fn has_space(env: &Env<'_>, bytes: u64) -> Result<bool> {
+    let free = files::free_bytes(&env.options.dir)?;
+    if free < bytes {
+        let (dir, free, needed) = (env.options.dir.display(), golang::size(free), golang::size(bytes));
+        eprintln!("  skipped: needs {needed}, but {dir} has {free} free; use --dir or --gigabytes");
     }
-    Ok(())
+    Ok(free >= bytes)
 }

@@ -2,6 +2,7 @@
 //! disk.
 use std::fs::File;
 use std::io::Write;
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -35,7 +36,7 @@ const WRITER_FILE_BYTES: usize = 16 << 20;
 pub struct Timing {
     /// Time for the server, and then for the disk, to finish earlier work.
     pub settle: Duration,
-    duration_min: Duration,
+    pub duration_min: Duration,
 }
 
 impl Timing {
@@ -187,8 +188,8 @@ fn millis(nanoseconds: u64) -> f64 {
 /// Latencies of puts and of the plain writer during an operation.
 pub struct Latencies {
     pub puts: LoadResult,
-    writer: Histogram<u64>,
-    took: Duration,
+    pub writer: Histogram<u64>,
+    pub took: Duration,
 }
 
 impl Latencies {
@@ -219,24 +220,33 @@ pub fn settle(dir: &Path, pause: Duration) -> Result<()> {
 }
 
 pub fn measure_during(env: &Env<'_>, work: &BackgroundOp, timing: Timing) -> Result<Latencies> {
-    // Created first, because it is a large write.
-    let file = writer_file(&env.options.dir)?;
-    settle(&env.options.dir, timing.settle)?;
     let (port, keys) = (env.member.port, env.options.keys);
     let (mut random, value) = (Rng::with_seed(7), request::value(VALUE_BYTES));
     let target = Target { port, keys, revision: large::revision(env)? };
+    let next = &mut |_, out: &mut Vec<u8>| request::put(big::KEYS.key(random.u64(..keys)), &value, out);
+    put_during(env, timing, PUTS_PER_SECOND, next, || (work.run)(&target))
+}
+
+/// Sends puts at a fixed rate and runs the plain writer, while `work` runs on another thread.
+pub fn put_during(
+    env: &Env<'_>,
+    timing: Timing,
+    per_second: u32,
+    next: &mut dyn FnMut(u64, &mut Vec<u8>),
+    work: impl FnOnce() -> Result<()> + Send,
+) -> Result<Latencies> {
+    // Created first, because it is a large write.
+    let file = writer_file(&env.options.dir)?;
+    settle(&env.options.dir, timing.settle)?;
     let stop = AtomicBool::new(false);
     let start = Instant::now();
     std::thread::scope(|scope| {
-        let writer = scope.spawn(|| write(file, &stop).map_err(|e| e.to_string()));
-        let working =
-            scope.spawn(move || (work.run)(&target).map(|()| start.elapsed()).map_err(|e| e.to_string()));
-        let open_loop = OpenLoop { method: request::PUT, per_second: PUTS_PER_SECOND };
-        let puts = open_loop.run(
-            port,
-            &mut |_, out| request::put(big::KEYS.key(random.u64(..keys)), &value, out),
-            &mut |_| !working.is_finished() || start.elapsed() < timing.duration_min,
-        );
+        let writer = scope.spawn(|| write(&file, &stop).map_err(|e| e.to_string()));
+        let working = scope.spawn(move || work().map(|()| start.elapsed()).map_err(|e| e.to_string()));
+        let open_loop = OpenLoop { method: request::PUT, per_second };
+        let puts = open_loop.run(env.member.port, next, &mut |_| {
+            !working.is_finished() || start.elapsed() < timing.duration_min
+        });
         stop.store(true, Ordering::Release);
         let took = working.join().map_err(|_| "the maintaining thread failed")??;
         let writer = writer.join().map_err(|_| "the writing thread failed")??;
@@ -249,16 +259,15 @@ fn writer_file(dir: &Path) -> Result<File> {
     let mut file: File = tempfile::tempfile_in(dir)?;
     file.write_all(&vec![0; WRITER_FILE_BYTES])?;
     file.sync_all()?;
-    std::io::Seek::rewind(&mut file)?;
     Ok(file)
 }
 
 /// Repeatedly writes and syncs a few bytes, like a write-ahead log, and returns the latencies.
-fn write(mut file: File, stop: &AtomicBool) -> Result<Histogram<u64>> {
+fn write(file: &File, stop: &AtomicBool) -> Result<Histogram<u64>> {
     let (mut latency, bytes) = (histogram()?, [7; WRITER_BYTES]);
     while !stop.load(Ordering::Acquire) {
         let start = Instant::now();
-        file.write_all(&bytes)?;
+        file.write_all_at(&bytes, latency.len() * WRITER_BYTES as u64 % WRITER_FILE_BYTES as u64)?;
         file.sync_data()?;
         latency.saturating_record(start.elapsed().as_nanos() as u64);
         std::thread::sleep(WRITER_PAUSE);

@@ -1,0 +1,75 @@
+//! The floor of a scenario: the cost of its messages and syncs alone, without TLS, HTTP/2, Raft or a database.
+mod log;
+mod replica;
+
+use std::time::{Duration, Instant};
+
+use log::Log;
+use replica::{Link, Message, Replica};
+
+use crate::load::histogram;
+use crate::open_loop::until;
+use crate::options::Options;
+use crate::report::Figure;
+use crate::scenario::{CPU_MICROS, micros, quantile_ms, settle};
+use crate::{Result, device};
+
+/// Measures the floor of a scenario, if it has one. The figures have the names of those of the scenario.
+pub fn measure(scenario: &str, options: &Options) -> Option<Result<Vec<Figure>>> {
+    match scenario {
+        "kubernetes-200" => Some(replicated_writes(options)),
+        "quiet" => Some(quiet_puts(options)),
+        _ => None,
+    }
+}
+
+/// Yields `count` times at a fixed rate, each when it has come.
+fn schedule(count: u64, per_second: u32) -> impl Iterator<Item = Instant> {
+    let start = Instant::now();
+    let times = (0..count as u32).map(move |nth| start + Duration::from_secs(1) * nth / per_second);
+    times.inspect(|due| std::thread::sleep(until(*due)))
+}
+
+fn quiet_puts(options: &Options) -> Result<Vec<Figure>> {
+    let puts = options.scaled(50);
+    let mut log = Log::create(&options.dir, puts)?;
+    settle(&options.dir, Duration::from_millis(500))?;
+    device::per_put(&options.dir, || {
+        schedule(puts, 10).try_for_each(|_| log.append())?;
+        Ok(puts)
+    })
+}
+
+/// Sends writes to three replicas in turn. The event of a write also serves as its response.
+fn replicated_writes(options: &Options) -> Result<Vec<Figure>> {
+    let writes = options.scaled(3_000);
+    let ((to_first, from_first), (to_second, from_second)) = (Link::pair()?, Link::pair()?);
+    let (mut clients, mut threads) = (Vec::new(), Vec::new());
+    for peers in [vec![to_first, to_second], vec![from_first], vec![from_second]] {
+        let (near, far) = Link::pair()?;
+        let replica = Replica::new(far, peers, Log::create(&options.dir, writes)?);
+        clients.push(near);
+        threads.push(std::thread::spawn(move || replica.run()));
+    }
+    settle(&options.dir, Duration::ZERO)?;
+    let mut latency = histogram()?;
+    // Only one write is in progress, so it is timed from its real start. A stall would otherwise count many times.
+    let sent = schedule(writes, 200).try_for_each(|_| {
+        clients.rotate_left(1);
+        let start = Instant::now();
+        clients[0].send(Message::Propose)?;
+        clients[0].receive()?;
+        latency.saturating_record(start.elapsed().as_nanos() as u64);
+        clients[1..].iter_mut().try_for_each(|client| client.receive().map(drop))
+    });
+    drop(clients);
+    let mut cpu = Duration::ZERO;
+    for thread in threads {
+        cpu += thread.join().map_err(|_| "the thread of a replica failed")??;
+    }
+    sent?;
+    Ok(vec![
+        Figure::less(CPU_MICROS, micros(cpu) / writes as f64),
+        Figure::less("write, p50, ms", quantile_ms(&latency, 0.5)),
+    ])
+}
