@@ -23,17 +23,20 @@ use crate::{Result, files, member, reference};
 const KEYS: NumberedKeys = NumberedKeys { prefix: "/registry/pods/default", bytes: 48 };
 /// 50 MB per second.
 const SUSTAINED_PUTS_PER_SECOND: u32 = 3_334;
-const JOIN_PUTS_PER_SECOND: u32 = 500;
+/// At higher rates, a slow learner of Go etcd needs one snapshot after another.
+const JOIN_PUTS_PER_SECOND: u32 = 200;
 const COMPACTIONS: u32 = 20;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The sustained writes end early if less space is left.
 const FREE_BYTES_MIN: u64 = 500_000_000;
 
-/// Like [`of_gigabytes`], followed by a defragmentation.
+/// Like [`of_gigabytes`], followed by adding a member at rest, and a defragmentation.
 pub fn with_defragmentation(env: &mut Env<'_>, gigabytes: u64) -> Result<Vec<Figure>> {
     let mut figures = of_gigabytes(env, gigabytes)?;
     if !figures.is_empty() {
-        figures.extend(size::run_steps(env, &[("defragmentation", &size::defragment)]));
+        let steps: [(&str, size::Step<'_>); 2] =
+            [("adding a member at rest", &add_member_at_rest), ("defragmentation", &size::defragment)];
+        figures.extend(size::run_steps(env, &steps));
     }
     Ok(figures)
 }
@@ -50,7 +53,7 @@ pub fn of_gigabytes(env: &mut Env<'_>, gigabytes: u64) -> Result<Vec<Figure>> {
     let mut steps: [(&str, size::Step<'_>); 3] = [
         ("50 MB/s", &|env| sustain(env, keys)),
         ("start after a crash", &cold_start),
-        ("adding a member", &|env| add_member(env, keys)),
+        ("adding a member", &|env| add_member(env, keys, JOIN_PUTS_PER_SECOND)),
     ];
     if !has_space_for_copy {
         eprintln!("the disk is too small for two full files, so the member is added now, at half the size");
@@ -165,19 +168,27 @@ fn cold_start(env: &mut Env<'_>) -> Result<Vec<Figure>> {
     Ok(figures)
 }
 
+/// Sends only a few puts, without which a learner of Go etcd does not become ready.
+fn add_member_at_rest(env: &mut Env<'_>) -> Result<Vec<Figure>> {
+    let duration = add_member(env, 1, 5)?.into_iter().take(1);
+    Ok(duration.map(|figure| Figure::less("adding a member at rest, s", figure.value)).collect())
+}
+
 /// Adds a learner under load, waits until it follows the leader closely, and removes it.
-fn add_member(env: &mut Env<'_>, keys: u64) -> Result<Vec<Figure>> {
+fn add_member(env: &mut Env<'_>, keys: u64, puts_per_second: u32) -> Result<Vec<Figure>> {
     let file_bytes = env.member.status()?.db_size as u64;
     if !size::has_space(env, file_bytes / 10 * 11)? {
         return Ok(Vec::new());
     }
     let (leader, mut learner) = (&env.member, None);
-    let timeout = Duration::from_secs(60 + file_bytes / 50_000_000);
-    let measured = update_during(env, keys, JOIN_PUTS_PER_SECOND, || {
+    let timeout = Duration::from_secs(60 + file_bytes / 100_000_000);
+    let measured = update_during(env, keys, puts_per_second, || {
         learner.insert(leader.add_learner()?).wait_until(timeout, "the learner to catch up", |port| {
+            // A starting member accepts connections without responding. Only this request has a short timeout.
+            let is_serving = member::health(port).is_some();
             let target = revision(leader.port).unwrap_or(i64::MAX);
             std::thread::sleep(POLL_INTERVAL);
-            revision(port).is_ok_and(|revision| revision >= target)
+            is_serving && revision(port).is_ok_and(|revision| revision >= target)
         })
     });
     if let Some(Err(error)) = learner.map(|learner| leader.remove_learner(learner)) {
