@@ -11,7 +11,7 @@ permissions:
 jobs:
   build:
     runs-on: ubuntu-24.04
-    timeout-minutes: 180
+    timeout-minutes: 240
     # The image of Balsa gets its C library from this Debian.
     container: rust:1.95.0-bookworm
     steps:
@@ -27,6 +27,7 @@ jobs:
           apt-get install -y -qq --no-install-recommends binutils-aarch64-linux-gnu python3-pip qemu-user
           python3 -m pip install --break-system-packages ziglang==0.15.2
           rustup target add aarch64-unknown-linux-gnu
+          rustup component add llvm-tools
           cargo install --locked cargo-deb@3.8.0 cargo-generate-rpm@0.21.1 cargo-zigbuild@0.25.1
       - run: cargo xtask dist
       - uses: actions/upload-artifact@v4

@@ -7,6 +7,7 @@ mod dist;
 mod generate;
 #[cfg(feature = "generate")]
 mod kubernetes_schema;
+mod pgo;
 mod sim;
 mod tidy;
 mod torture;
@@ -21,12 +22,13 @@ fn main() -> std::process::ExitCode {
         "bench" => bench::run(std::env::args().skip(2)),
         "cluster" => cluster::run(std::env::args().skip(2)),
         "dist" => dist::run(std::env::args().skip(2)),
+        "pgo" => pgo::run(std::env::args().skip(2)),
         "sim" => sim::run(std::env::args().skip(2), &["--seed"]),
         "soak" => sim::run(std::env::args().skip(2), &["--minutes"]),
         "tidy" => tidy::run(),
         "torture" => torture::run(std::env::args().skip(2)),
         _ => Err(
-            "tasks: bench, cluster, dist, sim, soak, tidy, torture; cargo generate, cargo kubernetes-schema"
+            "tasks: bench, cluster, dist, pgo, sim, soak, tidy, torture; cargo generate, cargo kubernetes-schema"
                 .into(),
         ),
     };

@@ -5,7 +5,7 @@
 mod image;
 mod man;
 mod sbom;
-mod tools;
+pub mod tools;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,12 +13,16 @@ use std::process::Command;
 
 use tools::{cargo, copy, output, run as execute, write};
 
+use crate::pgo::Pgo;
+
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
-const USAGE: &str = "cargo xtask dist [amd64] [arm64]
+const USAGE: &str = "cargo xtask dist [amd64] [arm64] [--no-pgo]
 
 Writes archives, .deb and rpm packages, images, SBOMs and SHA256SUMS to target/dist, by default for both
-architectures. Needs Debian, from whose mirror the image gets its C library. Missing tools are named at the start.";
+architectures. Needs Debian, from whose mirror the image gets its C library. Missing tools are named at the start.
+
+The programs for this machine's architecture are optimized with a profile of the benchmark, unless --no-pgo is given.";
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The oldest C library with which the programs run: that of RHEL 8.
@@ -95,11 +99,13 @@ struct Build<'a> {
     target: &'a Path,
     work: PathBuf,
     dist: &'a Path,
+    /// `None` without profile-guided optimization.
+    pgo: Option<&'a Pgo>,
 }
 
 /// Builds everything for the architectures in `args`.
 pub fn run(args: impl Iterator<Item = String>) -> Result<()> {
-    let args: Vec<String> = args.collect();
+    let (no_pgo, args): (Vec<String>, Vec<String>) = args.partition(|arg| arg == "--no-pgo");
     if args.iter().any(|arg| arg == "--help" || arg == "-h") {
         println!("{USAGE}");
         return Ok(());
@@ -115,6 +121,10 @@ pub fn run(args: impl Iterator<Item = String>) -> Result<()> {
         output(cargo().args(["metadata", "--format-version=1", "--all-features"]).current_dir(&source))?;
     let metadata: serde_json::Value = serde_json::from_str(&metadata)?;
     let target = Path::new(metadata["target_directory"].as_str().ok_or("cargo names no target directory")?);
+    // A profile fits only the target on which it was recorded, and an emulator would distort the training.
+    let is_trained = |arch: &Arch| no_pgo.is_empty() && arch.qemu().is_none();
+    let pgo = arches.iter().any(is_trained).then(|| Pgo::new(target, "shipped")).transpose();
+    let pgo = pgo.map_err(|error| format!("{error}; or pass --no-pgo"))?;
     let commit = Commit::read(&source)?;
     // A failed run leaves the previous result as it was.
     let work = target.join("dist-work");
@@ -122,8 +132,17 @@ pub fn run(args: impl Iterator<Item = String>) -> Result<()> {
     let dist = work.join("dist");
     fs::create_dir_all(&dist)?;
     for arch in arches {
-        Build { arch, commit: &commit, source: &source, target, work: work.join(arch.name), dist: &dist }
-            .run(&metadata)?;
+        let pgo = pgo.as_ref().filter(|_| is_trained(&arch));
+        Build {
+            arch,
+            commit: &commit,
+            source: &source,
+            target,
+            work: work.join(arch.name),
+            dist: &dist,
+            pgo,
+        }
+        .run(&metadata)?;
     }
     let sums = output(Command::new("sha256sum").args(tools::list(&dist)?).current_dir(&dist))?;
     write(dist.join("SHA256SUMS"), format!("{sums}\n"))?;
@@ -140,7 +159,7 @@ impl Build<'_> {
         // First, because a mirror that cannot be reached should not cost a compilation.
         step("C library and CA certificates of the image");
         let root = image::base(self)?;
-        step("programs");
+        step(if self.pgo.is_some() { "programs" } else { "programs, without profile-guided optimization" });
         self.compile()?;
         step("manual, man pages, completions, SBOM");
         self.collect_manual()?;
@@ -161,18 +180,15 @@ impl Build<'_> {
 
     /// Builds the programs into `bin`, and moves their debug information to `debug`.
     fn compile(&self) -> Result<()> {
-        execute(
-            cargo()
-                .args([
-                    "zigbuild",
-                    "--profile=shipped",
-                    "--target",
-                    &format!("{}.{GLIBC}", self.arch.target()),
-                ])
-                .args(SELECTION)
-                .env("BALSA_GIT_SHA", &self.commit.sha)
-                .current_dir(self.source),
-        )?;
+        let selection = [&["--profile=shipped"], &SELECTION[..]].concat();
+        let mut build = cargo();
+        build.args(["zigbuild", "--target", &format!("{}.{GLIBC}", self.arch.target())]).args(&selection);
+        if let Some(pgo) = self.pgo {
+            // Zig cannot link the runtime of the profiler, so the training uses the linker of the system.
+            pgo.train(&selection, None)?;
+            pgo.optimize(&mut build)?;
+        }
+        execute(build.env("BALSA_GIT_SHA", &self.commit.sha).current_dir(self.source))?;
         ["bin", "debug"].iter().try_for_each(|dir| fs::create_dir_all(self.work.join(dir)))?;
         for program in PROGRAMS {
             let built = self.target.join(self.arch.target()).join("shipped").join(program);

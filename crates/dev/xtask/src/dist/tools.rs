@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use super::{Arch, Result};
 
 /// Fails with a list of all missing tools, and how to get each.
-pub fn check(arches: &[Arch]) -> Result<()> {
+pub(super) fn check(arches: &[Arch]) -> Result<()> {
     let works = |command: &[&str]| {
         Command::new(command[0]).args(&command[1..]).output().is_ok_and(|output| output.status.success())
     };

@@ -1,0 +1,164 @@
+//! Profile-guided optimization: `cargo xtask pgo`, and the training for `cargo xtask dist`.
+//!
+//! A profile finds functions by their symbols, which depend on the target, the features and all settings of Cargo's
+//! profile, including LTO. The instrumented build must therefore differ from the final one only in `RUSTFLAGS`.
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use crate::dist::tools::{cargo, list, output, remove_dir, run as execute, write};
+
+type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
+
+const USAGE: &str = "cargo xtask pgo [--bench PATH] [--reuse]
+
+Builds etcd and etcdctl for this machine into target/HOST/release, optimized with a profile of the benchmark.
+
+  --bench PATH   train with this balsa-bench instead of building it
+  --reuse        use the profile of the last run; functions that have changed since then do not gain from it";
+
+const SELECTION: [&str; 3] = ["--release", "--package=balsa-server", "--package=balsa-etcdctl"];
+
+/// Arguments of the benchmark, and the weights of their counts. The quiet load has few requests, but matters most. The
+/// other loads keep their code from being treated as cold.
+const TRAINING: [(&str, u32); 2] = [
+    ("--rounds 1 kubernetes-200", 20),
+    (
+        "--short --keys 30000 kubernetes-max put-many put-one get-lin-many get-ser-many list10k keepalive watch-1k \
+         json-put json-range-100 cluster-put-all cluster-get-all page watch-history restart pods-2g",
+        1,
+    ),
+];
+
+/// A member ends by a signal, so it cannot write a profile at exit. It counts in a mapped file instead (`%c`), which
+/// needs relocatable counters, and cannot hold value profiles.
+const RAW_FILE: &str = "%p%c.profraw";
+const RELOCATE_COUNTERS: &str = "-Cllvm-args=-runtime-counter-relocation";
+const NO_VALUE_PROFILES: &str = "-Cllvm-args=-disable-vp";
+
+pub fn run(mut args: impl Iterator<Item = String>) -> Result<()> {
+    let (mut bench, mut reuse) = (None, false);
+    while let Some(arg) = args.next() {
+        match arg.as_str() {
+            "--bench" => {
+                let path = args.next().ok_or(USAGE)?;
+                bench = Some(Path::new(&path).canonicalize().map_err(|error| format!("{path}: {error}"))?);
+            }
+            "--reuse" => reuse = true,
+            "--help" | "-h" => {
+                println!("{USAGE}");
+                return Ok(());
+            }
+            _ => return Err(format!("unknown option {arg:?}\n\n{USAGE}").into()),
+        }
+    }
+    let metadata = output(cargo().args(["metadata", "--format-version=1", "--no-deps"]))?;
+    let metadata: serde_json::Value = serde_json::from_str(&metadata)?;
+    let target = metadata["target_directory"].as_str().ok_or("cargo names no target directory")?;
+    let pgo = Pgo::new(Path::new(target), "release")?;
+    if !reuse {
+        pgo.train(&SELECTION, bench)?;
+    }
+    eprintln!("== optimized build");
+    execute(pgo.optimize(cargo().args(["build", "--target", &pgo.host]).args(SELECTION))?)?;
+    println!("{}", pgo.built.join("etcd").display());
+    Ok(())
+}
+
+/// The optimization of one of Cargo's profiles for this machine.
+pub struct Pgo {
+    host: String,
+    profdata: PathBuf,
+    /// Cargo's target directory.
+    target: PathBuf,
+    /// The directory of the programs.
+    built: PathBuf,
+}
+
+impl Pgo {
+    /// Fails unless there is an `llvm-profdata` that matches the compiler.
+    pub fn new(target: &Path, cargo_profile: &str) -> Result<Pgo> {
+        let rustc = |arg| output(Command::new("rustc").arg(arg));
+        let host = rustc("--print=host-tuple")?;
+        let of_rustup = Path::new(&rustc("--print=target-libdir")?).with_file_name("bin/llvm-profdata");
+        let profdata = std::env::var_os("LLVM_PROFDATA").map_or(of_rustup, PathBuf::from);
+        let needed = llvm_major(&rustc("-vV")?).ok_or("rustc -vV names no version of LLVM")?;
+        let version = output(Command::new(&profdata).arg("--version")).unwrap_or_default();
+        if llvm_major(&version) != Some(needed) {
+            return Err(format!(
+                "{} is missing or not of LLVM {needed}: run `rustup component add llvm-tools`, or set LLVM_PROFDATA",
+                profdata.display()
+            )
+            .into());
+        }
+        Ok(Pgo { built: target.join(&host).join(cargo_profile), target: target.to_owned(), host, profdata })
+    }
+
+    fn profile(&self) -> PathBuf {
+        self.built.join("etcd.profdata")
+    }
+
+    /// Builds an instrumented `etcd` with the arguments of the final build, runs the benchmark, and writes the profile.
+    pub fn train(&self, selection: &[&str], bench: Option<PathBuf>) -> Result<()> {
+        let bench = bench.map_or_else(|| self.build_bench(), Ok)?;
+        let raw = self.built.join("training");
+        remove_dir(&raw)?;
+        eprintln!("== instrumented build");
+        // With `--target`, the flags do not apply to build scripts and macros. With an underscore in its name, the
+        // crate `cc` does not pass a flag on to the C compiler.
+        let flags = ["-Cprofile_generate", RELOCATE_COUNTERS, NO_VALUE_PROFILES];
+        execute(add_flags(
+            cargo().args(["build", "--bin=etcd", "--target", &self.host]).args(selection),
+            &flags,
+        ))?;
+        eprintln!("== training");
+        let mut merge = Command::new(&self.profdata);
+        merge.args(["merge", "--output"]).arg(self.profile());
+        for (nth, (args, weight)) in TRAINING.into_iter().enumerate() {
+            let (dir, mut load) = (raw.join(nth.to_string()), Command::new(&bench));
+            load.args(["--alone", "--no-floor", "--balsa"]).arg(self.built.join("etcd"));
+            output(load.args(args.split(' ')).env("LLVM_PROFILE_FILE", dir.join(RAW_FILE)))?;
+            merge.args(
+                list(&dir)?
+                    .iter()
+                    .map(|file| format!("--weighted-input={weight},{}", dir.join(file).display())),
+            );
+        }
+        execute(&mut merge)?;
+        remove_dir(&raw)
+    }
+
+    fn build_bench(&self) -> Result<PathBuf> {
+        execute(cargo().args(["build", "--release", "--package=balsa-bench", "--bin=balsa-bench"]))?;
+        Ok(self.target.join("release/balsa-bench"))
+    }
+
+    /// Makes a command of Cargo use the profile.
+    pub fn optimize<'a>(&self, build: &'a mut Command) -> Result<&'a mut Command> {
+        if !self.profile().exists() {
+            return Err("there is no profile yet: run without --reuse".into());
+        }
+        let script = self.built.join("hot.ld");
+        write(&script, include_str!("hot.ld"))?;
+        let flags = [
+            &format!("-Cprofile_use={}", self.profile().display()),
+            NO_VALUE_PROFILES,
+            // Code that is rare in the training may be frequent elsewhere, so it is not optimized for size.
+            "-Cllvm-args=-pgso=false",
+            &format!("-Clink-arg=-Wl,-T,{}", script.display()),
+        ];
+        Ok(add_flags(build, &flags))
+    }
+}
+
+/// Passes `flags` to rustc, after those in the environment.
+fn add_flags<'a>(build: &'a mut Command, flags: &[&str]) -> &'a mut Command {
+    let plain = || std::env::var("RUSTFLAGS").unwrap_or_default().replace(' ', "\x1f");
+    let inherited = std::env::var("CARGO_ENCODED_RUSTFLAGS").unwrap_or_else(|_| plain());
+    let all: Vec<&str> =
+        inherited.split('\x1f').filter(|flag| !flag.is_empty()).chain(flags.iter().copied()).collect();
+    build.env("CARGO_ENCODED_RUSTFLAGS", all.join("\x1f"))
+}
+
+fn llvm_major(version: &str) -> Option<u32> {
+    version.split_once("LLVM version")?.1.trim_start_matches([':', ' ']).split('.').next()?.parse().ok()
+}
