@@ -8,6 +8,8 @@ use crate::wire::{Client, Event};
 
 /// Maximum time without a response after the last request.
 const TIMEOUT: Duration = Duration::from_secs(120);
+/// Further requests wait, and that time counts as their latency. A larger backlog would slow down the client itself.
+const OUTSTANDING_BYTES_MAX: u64 = 4 << 20;
 
 pub struct OpenLoop {
     pub method: &'static str,
@@ -38,15 +40,18 @@ impl OpenLoop {
             if !sending && completed == sent {
                 break;
             }
-            while sending && self.due(start, sent) <= Instant::now() {
+            let has_room =
+                |sent: u64, bytes: usize| (sent - completed) * (bytes as u64) < OUTSTANDING_BYTES_MAX;
+            while sending && has_room(sent, request.len()) && self.due(start, sent) <= Instant::now() {
                 request.clear();
                 next(sent, &mut request);
                 client.call(0, self.method, sent as u32, &request, true);
                 sent += 1;
             }
-            let pause = if sending { until(self.due(start, sent)) } else { TIMEOUT };
+            let can_send = sending && has_room(sent, request.len());
+            let pause = if can_send { until(self.due(start, sent)) } else { TIMEOUT };
             client.poll(pause, &mut events)?;
-            if !sending && events.is_empty() {
+            if !can_send && events.is_empty() {
                 return Err(format!(
                     "{}: {completed} of {sent} calls completed, then none for {TIMEOUT:?}",
                     self.method

@@ -135,6 +135,10 @@ fn sustain(env: &mut Env<'_>, keys: u64) -> Result<Vec<Figure>> {
     let Latencies { puts, writer, .. } = latencies;
     let mut figures = vec![
         Figure::neither("50 MB/s: duration, s", puts.elapsed.as_secs_f64()),
+        Figure::more(
+            "50 MB/s: achieved, MB/s",
+            ((puts.operations - puts.failures.count) * MEAN_BYTES) as f64 / 1e6 / puts.elapsed.as_secs_f64(),
+        ),
         Figure::less("50 MB/s: put, p99, ms", quantile_ms(&puts.latency, 0.99)),
         Figure::less("50 MB/s: longest put, ms", quantile_ms(&puts.latency, 1.0)),
         Figure::neither("50 MB/s: longest sync of a plain writer, ms", quantile_ms(&writer, 1.0)),
