@@ -14,6 +14,8 @@ use super::listener::Socket;
 
 /// Maximum number of bytes that are read ahead.
 const AHEAD_BYTES_MAX: usize = 32 * 1024;
+/// With this many bytes read ahead, more are likely to wait in the socket.
+const LONG_BYTES: usize = 4096;
 
 /// A handle of a socket. All clones must be used by one task.
 #[derive(Clone)]
@@ -52,6 +54,16 @@ impl ReadAhead {
     }
 }
 
+/// Reads what is available. After an error, the next read fails or finds the end of the connection.
+fn fill(socket: &mut Socket, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) {
+    while let room @ 1.. = buf.remaining() {
+        let read = Pin::new(&mut *socket).poll_read(cx, buf);
+        if !matches!(read, Poll::Ready(Ok(()))) || buf.remaining() == room {
+            return;
+        }
+    }
+}
+
 impl AsyncRead for ReadAhead {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let State { socket, ahead, is_reader_waiting } = &mut *self.0.lock();
@@ -61,6 +73,10 @@ impl AsyncRead for ReadAhead {
             let len = ahead.len().min(buf.remaining());
             buf.put_slice(&ahead[..len]);
             ahead.advance(len);
+            // A long body, such as a snapshot, would otherwise all pass through `ahead`, in small pieces.
+            if len >= LONG_BYTES {
+                fill(socket, cx, buf);
+            }
             Poll::Ready(Ok(()))
         };
         *is_reader_waiting = read.is_pending();
