@@ -18,6 +18,7 @@ pub struct AppliedState {
     /// The latest term whose first entry was applied.
     leader_start: watch::Sender<u64>,
     cluster_version: watch::Sender<Option<store::Version>>,
+    restores: watch::Sender<()>,
 }
 
 impl AppliedState {
@@ -29,6 +30,7 @@ impl AppliedState {
             index_changes: watch::Sender::new(index),
             leader_start: watch::Sender::new(0),
             cluster_version: watch::Sender::new(None),
+            restores: watch::Sender::new(()),
         }
     }
 
@@ -42,6 +44,16 @@ impl AppliedState {
     /// Publishes that the first entry of a leader's term was applied.
     pub fn publish_leader_start(&self, term: u64) {
         self.leader_start.send_replace(term);
+    }
+
+    /// Publishes that a snapshot from the leader has replaced the store.
+    pub fn publish_restore(&self) {
+        self.restores.send_replace(());
+    }
+
+    /// Returns a receiver that changes with each such snapshot.
+    pub fn subscribe_restores(&self) -> watch::Receiver<()> {
+        self.restores.subscribe()
     }
 
     /// Publishes a new cluster version.

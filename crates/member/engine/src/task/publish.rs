@@ -6,7 +6,7 @@ use std::time::Duration;
 use logging as log;
 use proto::membershippb as pb;
 
-use crate::handle::{Engine, Field};
+use crate::handle::{AuthInfo, Engine, Field};
 
 /// Pause before a failed proposal is repeated.
 const RETRY: Duration = Duration::from_millis(100);
@@ -22,8 +22,15 @@ pub async fn run(engine: Arc<Engine>) {
         }),
     };
     let attributes_text = format!("{{Name:{} ClientURLs:[{}]}}", engine.config().name, urls.join(" "));
+    let (anonymous, mut restores) = (AuthInfo::default(), engine.applied().subscribe_restores());
     loop {
-        match engine.propose(&Default::default(), Field::ClusterMemberAttrSet, &request).await {
+        let result = tokio::select! {
+            biased;
+            result = engine.propose(&anonymous, Field::ClusterMemberAttrSet, &request) => result,
+            // If the snapshot covers the entry, its result never arrives.
+            Ok(()) = restores.changed() => continue,
+        };
+        match result {
             Ok(_) => {
                 log::info!(
                     "published local member to cluster through raft",

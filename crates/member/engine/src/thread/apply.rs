@@ -302,6 +302,7 @@ impl Apply {
 
     /// Passes on the results of all jobs since the last call.
     fn dispatch_results(&mut self) {
+        let mut is_restored = false;
         for result in self.state.results.drain() {
             match result {
                 ApplyResult::Inputs(inputs) => {
@@ -323,7 +324,10 @@ impl Apply {
                     self.state.buffers = batch.finish();
                 }
                 ApplyResult::Events(events) => self.hub.notify(events),
-                ApplyResult::Restored(revision) => self.hub.notify_restored(revision),
+                ApplyResult::Restored(revision) => {
+                    self.hub.notify_restored(revision);
+                    is_restored = true;
+                }
                 ApplyResult::AuthChanged => self.hub.auth_changed(),
                 ApplyResult::Snapshots(snapshots) => {
                     for (message, database) in snapshots.drain(..) {
@@ -334,6 +338,10 @@ impl Apply {
                     let _ = self.raft.push_without_wake(jobs::Raft::Input(Input::Applied { index }));
                 }
             }
+        }
+        // The node refuses proposals until it has the new applied index.
+        if is_restored {
+            self.applied.publish_restore();
         }
     }
 
