@@ -60,7 +60,7 @@ pub(crate) fn is_nearly_exhausted(
 }
 
 /// Returns whether this member leaves heartbeats unanswered. Each response would make the leader repeat an append, or
-/// send a snapshot and keep all later entries in memory. `is_stuck` tells that the store no longer follows the leader.
+/// send a snapshot and hold all later entries. `is_stuck` tells that the store no longer follows the leader.
 pub(crate) fn is_silent(config: &Config, raft: &Raft, stalls: &Stalls, is_stuck: bool) -> bool {
     let hangs = |ticks| ticks >= SILENT_TIMEOUTS * u64::from(config.election_ticks);
     // A leader that has come to need this disk has no quorum, and must notice that.

@@ -4,7 +4,7 @@ use std::fmt::Debug;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raft::{ConfChange, Entry, Index, MemberId, Message, Term};
+use raft::{ConfChange, Entry, Index, LogRead, MemberId, Message, Term};
 
 /// A request to replicate.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -145,6 +145,13 @@ pub enum Input {
         peer: MemberId,
         /// Whether the peer has received the snapshot.
         ok: bool,
+    },
+    /// Answers a request in [`crate::Output::read_log`].
+    LogRead {
+        /// The request.
+        read: LogRead,
+        /// Its entries, or none if they cannot be read.
+        entries: Vec<Entry>,
     },
     /// Rejects further proposals and persists the commit index.
     Stop,

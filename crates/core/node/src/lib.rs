@@ -13,6 +13,7 @@ mod delivery;
 mod failover;
 mod fitness;
 mod health;
+mod holds;
 mod inflight;
 mod input;
 mod message_filter;
@@ -24,6 +25,7 @@ mod stalls;
 
 pub use fitness::{Resignation, Unfit};
 pub use health::{Ailment, Sickness};
+pub use holds::LogHold;
 pub use input::{Input, Precondition, Proposal, ReadSet};
 pub use message_filter::SuspiciousMessage;
 pub use node::{Node, keep_last_ack};
@@ -61,9 +63,11 @@ pub struct Config {
     pub log_bytes_max: Option<usize>,
     /// The log in memory is compacted in steps of this many entries.
     pub compaction_step: u64,
-    /// The log is not compacted for this many ticks after a snapshot was sent, because the receiver needs the entries
-    /// that follow the snapshot.
+    /// The entries after a sent snapshot are held until its receiver has made no progress, or has not been behind, for
+    /// this many ticks. A large database extends the time.
     pub held_ticks: u64,
+    /// Limit on the memory of the applied entries during such a hold. Older ones are read from the WAL.
+    pub held_bytes_max: usize,
     /// Number of ticks that a proposal waits for a leader. Must be at least the request timeout of the server.
     pub proposal_ticks: u64,
     /// Proposals are rejected while the commit index is further ahead of the applied index than this.
@@ -112,6 +116,7 @@ impl Config {
             log_bytes_max: None,
             compaction_step: 100,
             held_ticks: 300,
+            held_bytes_max: 64 << 20,
             // 5 s plus two election timeouts, at the default tick of 100 ms.
             proposal_ticks: 70,
             apply_gap_max: 5000,

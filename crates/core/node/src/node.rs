@@ -136,7 +136,7 @@ impl Node {
             Input::PeerSurvived => self.trust.refute(self.now, self.config.distrust_ticks),
             Input::Suspect { is_suspect } => self.fitness.is_suspect = is_suspect,
             Input::Committing { commit } => self.fitness.stalls.running_commit = commit,
-            Input::DatabaseSize { bytes } => self.compaction.set_database_bytes(bytes),
+            Input::DatabaseSize { bytes } => self.compaction.holds.database_bytes = bytes,
             Input::Persisted { seq } => self.raft.on_persisted(seq),
             Input::Applied { index } => {
                 self.applied = self.applied.max(index);
@@ -145,7 +145,7 @@ impl Node {
             Input::ConfChangeApplied { index, change } => self.conf_change_applied(index, change.as_ref()),
             Input::SnapshotSaved { index } => {
                 self.compaction.on_snapshot_saved(index);
-                if let Some(keep_after) = self.compaction.index_before_snapshot(index, &self.raft, self.now) {
+                if let Some(keep_after) = self.compaction.index_before_snapshot(index, &self.raft) {
                     self.raft.compact(keep_after);
                 }
             }
@@ -153,9 +153,10 @@ impl Node {
             Input::TransferLeader { to } => self.raft.transfer_leader(to),
             Input::Unreachable { peer } => self.raft.report_unreachable(peer),
             Input::SnapshotSent { peer, ok } => {
-                self.compaction.on_snapshot_sent(peer, ok, self.now);
+                self.compaction.holds.on_snapshot_sent(peer, ok, self.now);
                 self.raft.report_snapshot(peer, ok);
             }
+            Input::LogRead { read, entries } => self.raft.on_log_read(read, entries),
             Input::Stop => {
                 self.stopping = true;
                 self.raft.flush_commit();
@@ -196,6 +197,7 @@ impl Node {
             self.health.link.doubt(&self.raft);
         }
         self.raft.tick();
+        self.compaction.holds.tick(&self.raft, self.now);
         self.message_filter.tick(&self.raft, self.now);
         self.raft.flush_commit();
         self.commit_age.tick(Some(self.raft.committed().0));
@@ -274,7 +276,8 @@ impl Node {
         let snapshot_due = self.compaction.take_due_snapshot(applied);
         let (send_snapshot, mut send): (Vec<_>, Vec<_>) =
             ready.messages.into_iter().partition(|m| m.kind == MessageKind::Snap);
-        send_snapshot.iter().for_each(|message| self.compaction.hold(message.to));
+        let read_log = self.raft.take_log_reads();
+        self.compaction.holds.observe(&send_snapshot, &read_log, self.now);
         self.health.forwarded.observe(&self.raft, &send, &ready.apply);
         send.extend(ready.persist.as_ref().and_then(|_| backlog::due_receipt(&self.raft)));
         self.finish_messages(&mut send);
@@ -297,6 +300,8 @@ impl Node {
             conf_state: self.conf_state.take(),
             restore: ready.restore,
             send_snapshot,
+            hold_log: self.compaction.take_due_hold(&mut self.raft),
+            read_log,
             snapshot_due,
             events: ready.events,
             suspicious: self.message_filter.take_report(),
@@ -417,9 +422,7 @@ impl Node {
     fn advance_applied(&mut self) {
         let barrier = self.conf_changes.front().map_or(Index(u64::MAX), |index| index.prev());
         self.raft.on_applied(self.applied.min(barrier));
-        if let Some(index) = self.compaction.compactable_index(&self.raft, self.now) {
-            self.raft.compact(index);
-        }
+        self.compaction.compact(&mut self.raft);
         self.campaign_if_single_voter();
     }
 

@@ -1,7 +1,9 @@
 //! Output of a node: work for the caller and status information.
 
-use crate::{Resignation, SuspiciousMessage};
-use raft::{ConfState, Entry, Event, Index, MemberId, Message, Persist, Role, Snapshot, SoftState, Term};
+use crate::{LogHold, Resignation, SuspiciousMessage};
+use raft::{
+    ConfState, Entry, Event, Index, LogRead, MemberId, Message, Persist, Role, Snapshot, SoftState, Term,
+};
 
 /// Result of a read index request. The batch `id` may be served once `index` is applied.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -66,6 +68,10 @@ pub struct Output {
     /// Snapshots to send. The caller adds the data of a snapshot at least as recent as the described one, keeps `to`,
     /// `from` and `term`, and reports the outcome with [`crate::Input::SnapshotSent`].
     pub send_snapshot: Vec<Message>,
+    /// What to keep of the WAL for followers. Replaces the previous hold.
+    pub hold_log: Option<LogHold>,
+    /// Entries to read from the WAL. Each request must be answered with [`crate::Input::LogRead`].
+    pub read_log: Vec<LogRead>,
     /// Set if a snapshot is to be taken once all entries up to this index are applied. These are in `apply`, or were
     /// applied before. Acknowledged with [`crate::Input::SnapshotSaved`].
     pub snapshot_due: Option<Index>,

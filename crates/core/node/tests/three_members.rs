@@ -375,6 +375,57 @@ fn log_is_not_compacted_while_a_snapshot_is_sent() {
 }
 
 #[test]
+#[cfg_attr(miri, ignore = "takes minutes")]
+fn slow_join_under_writes_needs_one_snapshot_and_bounded_memory_unless_the_wal_is_purged() {
+    for is_purged in [false, true] {
+        let mut cluster = Cluster::with_config(|config| Config {
+            catch_up_entries: 10,
+            held_bytes_max: 3000,
+            held_ticks: 5,
+            message_bytes_max: 100,
+            ..config
+        });
+        cluster.elect(1);
+        cluster.feed(1, [Input::DatabaseSize { bytes: 30 << 30 }]);
+        let write = |cluster: &mut Cluster, count| {
+            for id in 0..count {
+                cluster.feed(1, [proposal(id)]);
+                cluster.tick(1, 1);
+            }
+        };
+        let snapshots = |cluster: &Cluster| {
+            Vec::from_iter(cluster.out[&1].iter().flat_map(|output| output.send_snapshot.clone()))
+        };
+        cluster.isolated = Some(3);
+        write(&mut cluster, 200);
+        cluster.isolated = None;
+        write(&mut cluster, 2000);
+        let status = cluster.nodes[&1].status();
+        assert!(status.last_index.0 - status.first_index.0 < 30, "{status:?}");
+        cluster.feed(3, [Input::Message(snapshots(&cluster).remove(0))]);
+        cluster.feed(1, [Input::SnapshotSent { peer: MemberId(3), ok: true }]);
+        // Loading the database takes longer than `held_ticks`, and catching up longer than loading may.
+        write(&mut cluster, 100);
+        for _ in 0..450 {
+            let outputs = cluster.out.get_mut(&1).unwrap();
+            if let Some(read) = outputs.iter_mut().rev().find_map(|output| output.read_log.pop()) {
+                let held = outputs.iter().rev().find_map(|output| output.hold_log).unwrap();
+                assert!(held.first.unwrap() <= read.first);
+                let wal = outputs.iter().flat_map(|output| &output.apply).filter(|_| !is_purged);
+                let entries =
+                    wal.filter(|entry| (read.first..=read.last).contains(&entry.index)).cloned().collect();
+                cluster.feed(1, [Input::LogRead { read, entries }]);
+            }
+            write(&mut cluster, 1);
+        }
+        assert_eq!(snapshots(&cluster).len(), 1 + usize::from(is_purged));
+        assert_eq!(cluster.nodes[&3].status().applied < cluster.nodes[&1].status().applied, is_purged);
+        let held = cluster.out[&1].iter().rev().find_map(|output| output.hold_log).unwrap();
+        assert_eq!(held.first.is_some(), is_purged);
+    }
+}
+
+#[test]
 fn conf_change_older_than_a_received_snapshot_does_not_change_membership() {
     let initial_members = ConfState { voters: vec![MemberId(1), MemberId(2)], ..ConfState::default() };
     let restored = RestoredState { conf_state: initial_members, ..RestoredState::default() };

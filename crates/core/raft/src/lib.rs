@@ -19,6 +19,7 @@ mod raft;
 mod read_index;
 mod ready;
 mod role;
+mod spill;
 mod tracker;
 mod types;
 mod unstable;
@@ -29,6 +30,7 @@ pub use message::{CAMPAIGN_TRANSFER, Message, MessageKind};
 pub use mutation::Mutation;
 pub use raft::{PeerProgress, ProposeError, Raft};
 pub use ready::{Event, Persist, Ready};
+pub use spill::LogRead;
 pub use types::{
     ConfChange, ConfChangeKind, ConfChangeV2, ConfState, Entry, EntryKind, HardState, Index, MemberId,
     ReadState, RestoredState, Role, Snapshot, SoftState, Term, Transition,

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use crate::spill::Spilled;
 use crate::unstable::{CompletedWrites, Unstable};
 use crate::{Entry, Error, Index, RestoredState, Snapshot, Term};
 
@@ -13,6 +14,7 @@ pub(crate) struct Log {
     start: Index,
     start_term: Term,
     entries: VecDeque<Entry>,
+    pub(crate) spilled: Spilled,
     pub(crate) committed: Index,
     /// Last index passed to the store.
     applying: Index,
@@ -28,6 +30,16 @@ pub(crate) struct Log {
 
 /// Advice in the panic message after a conflict with a committed entry. Continuing would lose acknowledged writes.
 const CORRUPTED: &str = "the log of this member or of the leader was corrupted, truncated or lost; remove this member and add it again";
+
+/// Returns how many of the first entries fit into `bytes_max`, but at least one.
+pub(crate) fn count_fitting<'a>(entries: impl Iterator<Item = &'a Entry>, bytes_max: usize) -> usize {
+    let mut bytes = 0;
+    let fitting = entries.take_while(|entry| {
+        bytes += entry.size();
+        bytes <= bytes_max
+    });
+    fitting.count().max(1)
+}
 
 impl Log {
     pub(crate) fn new(restored: RestoredState) -> Result<Log, Error> {
@@ -54,6 +66,7 @@ impl Log {
             start,
             start_term: restored.snapshot_term,
             entries: entries.into(),
+            spilled: Spilled::default(),
             committed,
             applying: applied,
             applied,
@@ -112,12 +125,7 @@ impl Log {
         if begin >= end {
             return Vec::new();
         }
-        let mut bytes = 0;
-        let fitting = self.entries.range(begin..end).take_while(|entry| {
-            bytes += entry.size();
-            bytes <= bytes_max
-        });
-        let count = fitting.count().max(1);
+        let count = count_fitting(self.entries.range(begin..end), bytes_max);
         self.entries.range(begin..begin + count).cloned().collect()
     }
 
@@ -255,6 +263,7 @@ impl Log {
         let index = index.min(self.applied).min(self.unstable.stable);
         let (Some(term), Some(count)) = (self.term(index), self.position(index.next())) else { return };
         self.entries.drain(..count);
+        self.spilled.clear();
         self.start = index;
         self.start_term = term;
         if self.entries.capacity() > 4 * self.entries.len() + 1024 {
@@ -267,6 +276,7 @@ impl Log {
         self.start = snapshot.index;
         self.start_term = snapshot.term;
         self.entries.clear();
+        self.spilled.clear();
         self.committed = snapshot.index;
         self.applying = snapshot.index;
         self.applying_bytes = 0;

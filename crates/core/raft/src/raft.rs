@@ -8,7 +8,8 @@ use crate::read_index::ReadQueue;
 use crate::tracker::{ProgressState, Tracker};
 use crate::{
     CAMPAIGN_TRANSFER, ConfChange, ConfChangeV2, ConfState, Entry, EntryKind, Error, Event, HardState, Index,
-    MemberId, Message, MessageKind, ReadState, RestoredState, Role, Snapshot, SoftState, Term, confchange,
+    LogRead, MemberId, Message, MessageKind, ReadState, RestoredState, Role, Snapshot, SoftState, Term,
+    confchange,
 };
 
 /// A message may raise the term by up to this much at any time.
@@ -87,6 +88,7 @@ pub struct Raft {
 
     pub(crate) messages: Vec<Message>,
     pub(crate) messages_after_persist: Vec<Message>,
+    pub(crate) log_reads: Vec<LogRead>,
     pub(crate) restored: Option<Snapshot>,
     pub(crate) commit_flush: bool,
     pub(crate) commit_sync: bool,
@@ -132,6 +134,7 @@ impl Raft {
             random: fastrand::Rng::with_seed(config.seed),
             messages: Vec::new(),
             messages_after_persist: Vec::new(),
+            log_reads: Vec::new(),
             restored: None,
             commit_flush: false,
             commit_sync: false,

@@ -5,7 +5,7 @@ use raft::{Event, Index, MemberId, Message, SoftState};
 
 use crate::access::AccessChanges;
 use crate::mutation::InjectedMutation;
-use crate::{Applier, ApplyJob, ControlJob, EntryBatch, LogJob, Mutation, Sleep, SyncedIndex};
+use crate::{Applier, ApplyJob, ControlJob, EntryBatch, FileJob, LogJob, Mutation, Sleep, SyncedIndex};
 
 /// Maximum number of entries that may be applied at once on the thread that steps the node.
 const ENTRIES_MAX: usize = 8;
@@ -39,6 +39,8 @@ pub enum Work {
         /// last work item of its output, so that the apply thread works during the sync.
         inline: bool,
     },
+    /// Pass this to [`crate::SnapshotFiles`].
+    Files(FileJob),
     /// Write events to the log output.
     Log {
         /// Events of the Raft state machine.
@@ -223,6 +225,12 @@ impl Consensus {
         }
         if !self.writes_inline && output.persist.is_some() {
             return self.next_write();
+        }
+        if let Some(hold) = output.hold_log.take() {
+            return Some(Work::Files(FileJob::HoldForFollowers(hold)));
+        }
+        if let Some(read) = output.read_log.pop() {
+            return Some(Work::Files(FileJob::Read(read)));
         }
         if !output.events.is_empty() || output.suspicious.is_some() {
             let events = std::mem::take(&mut output.events);

@@ -1,19 +1,20 @@
-//! Writes `.snap` files, and purges old ones and old WAL segments.
+//! Writes `.snap` files, purges old ones and old WAL segments, and reads old entries for followers.
 //!
-//! This is separate from writing the WAL, because both can take long: some file systems free large files slowly.
+//! This is separate from writing the WAL, because it can take long: some file systems free large files slowly.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use disk::Disk;
-use raft::{Index, Snapshot};
-use wal::{SnapshotRecord, Wal};
+use node::{Input, LogHold};
+use raft::{Entry, Index, LogRead, MemberId, Snapshot};
+use wal::{SnapshotRecord, Tail, Wal};
 
 use crate::Mutation;
 use crate::mutation::InjectedMutation;
 
-/// Segments that [`FileJob::Hold`] adds at most to the number to keep.
+/// Segments that [`FileJob::Hold`] adds at most to the number to keep. Followers get at least as many.
 const HELD_SEGMENTS_MAX: usize = 64;
 /// With less free space, no segment is held.
 const HOLD_FREE_BYTES_MIN: u64 = 1 << 30;
@@ -30,6 +31,10 @@ pub enum FileJob {
     Purge,
     /// Keep the entries from this index on, for the backup, as far as there is room. Replaces the previous hold.
     Hold(Option<Index>),
+    /// Keep entries for followers, as far as there is room, and purge the rest. Replaces their previous hold.
+    HoldForFollowers(LogHold),
+    /// Read entries for a follower.
+    Read(LogRead),
     /// The member stops: save the queued snapshots, but skip all purges, because they can take long.
     Stop,
 }
@@ -43,6 +48,8 @@ pub enum FileStep {
     SaveSnapshot,
     /// Removes received databases that are older than the saved snapshot.
     RemoveReceived,
+    /// Reads entries for a follower.
+    ReadLog,
     /// Removes one WAL segment.
     PurgeLog,
     /// Removes old `.snap` files.
@@ -78,6 +85,25 @@ pub struct FileOutput {
     pub record: Option<SnapshotRecord>,
     /// Names of the removed files.
     pub removed: Vec<String>,
+    /// Entries to pass to the node.
+    pub read: Option<ReadEntries>,
+}
+
+/// Result of [`FileJob::Read`].
+#[derive(Debug)]
+pub struct ReadEntries {
+    /// The request.
+    pub read: LogRead,
+    /// Empty if the entries were purged.
+    pub entries: Result<Vec<Entry>, wal::Error>,
+    /// Whether this is the first read for the follower during the current hold.
+    pub is_first: bool,
+}
+
+impl From<ReadEntries> for Input {
+    fn from(result: ReadEntries) -> Input {
+        Input::LogRead { read: result.read, entries: result.entries.unwrap_or_default() }
+    }
 }
 
 /// A snapshot encoded for its `.snap` file.
@@ -107,6 +133,12 @@ pub struct SnapshotFiles {
     /// Index of the latest snapshot from which the WAL can be replayed.
     needed: Index,
     held: Option<Index>,
+    followers: LogHold,
+    reads: VecDeque<LogRead>,
+    /// Each follower has its own position in the WAL.
+    tails: BTreeMap<MemberId, Tail>,
+    /// Reads take turns with purges, so that neither waits for long.
+    was_reading: bool,
     snapshots: VecDeque<Snapshot>,
     encoded: Option<EncodedSnapshot>,
     /// Index of the last saved snapshot, until older received databases are removed.
@@ -133,6 +165,10 @@ impl SnapshotFiles {
             keep,
             needed,
             held: None,
+            followers: LogHold::default(),
+            reads: VecDeque::new(),
+            tails: BTreeMap::new(),
+            was_reading: false,
             snapshots: VecDeque::new(),
             encoded: None,
             remove_received_below: None,
@@ -159,6 +195,13 @@ impl SnapshotFiles {
             }
             FileJob::Purge => (self.purges_log, self.purges_snapshots) = (true, true),
             FileJob::Hold(index) => self.held = index,
+            FileJob::HoldForFollowers(hold) => {
+                (self.followers, self.purges_log) = (hold, true);
+                if hold.first.is_none() {
+                    self.tails.clear();
+                }
+            }
+            FileJob::Read(read) => self.reads.push_back(read),
             FileJob::Stop => self.is_stopping = true,
         }
     }
@@ -178,6 +221,8 @@ impl SnapshotFiles {
             None
         } else if self.remove_received_below.is_some() {
             Some(FileStep::RemoveReceived)
+        } else if !(self.reads.is_empty() || (self.was_reading && self.purges_log)) {
+            Some(FileStep::ReadLog)
         } else if self.purges_log {
             Some(FileStep::PurgeLog)
         } else {
@@ -188,16 +233,31 @@ impl SnapshotFiles {
     fn segments_to_keep(&self) -> Result<usize, wal::Error> {
         let keep = self.keep.segments;
         let has_room = || self.disk.free_bytes(&self.wal_dir).is_ok_and(|bytes| bytes >= HOLD_FREE_BYTES_MIN);
-        let Some(index) = self.held.filter(|_| keep > 0 && has_room()) else { return Ok(keep) };
-        Ok(Wal::segments_from(&*self.disk, &self.wal_dir, index)?
-            .clamp(keep, keep.saturating_add(HELD_SEGMENTS_MAX)))
+        let worth = self.followers.bytes_max / wal::Options::default().segment_bytes;
+        let worth = usize::try_from(worth).unwrap_or(usize::MAX).max(HELD_SEGMENTS_MAX);
+        let count = |first: Option<Index>, extra| match first.filter(|_| keep > 0 && has_room()) {
+            Some(first) => Wal::segments_from(&*self.disk, &self.wal_dir, first)
+                .map(|count| count.clamp(keep, keep.saturating_add(extra))),
+            None => Ok(keep),
+        };
+        let first = self.followers.first.filter(|_| !self.mutation.is(Mutation::HeldLogPurged));
+        Ok(count(self.held, HELD_SEGMENTS_MAX)?.max(count(first, worth)?))
+    }
+
+    fn read(&mut self, read: LogRead) -> ReadEntries {
+        let is_first = !self.tails.contains_key(&read.peer);
+        let tail = self.tails.entry(read.peer).or_insert_with(|| Tail::new(self.wal_dir.clone()));
+        let entries = tail.read(&*self.disk, read.first, (read.last, read.term), usize::MAX);
+        ReadEntries { read, entries, is_first }
     }
 
     /// Executes the next step. See [`FileStep::is_fatal`] for errors.
     pub fn step(&mut self) -> Result<FileOutput, wal::Error> {
         let mut output = FileOutput::default();
         let (disk, dir) = (self.disk.as_ref(), &self.snap_dir);
-        match self.next_step() {
+        let step = self.next_step();
+        self.was_reading = step == Some(FileStep::ReadLog);
+        match step {
             Some(FileStep::EncodeSnapshot) => {
                 self.encoded = self.snapshots.pop_front().map(EncodedSnapshot::new);
             }
@@ -217,6 +277,7 @@ impl SnapshotFiles {
                 let index = self.remove_received_below.take().unwrap_or_default();
                 output.removed = wal::snap::remove_received_below(disk, dir, index)?;
             }
+            Some(FileStep::ReadLog) => output.read = self.reads.pop_front().map(|read| self.read(read)),
             Some(FileStep::PurgeLog) => {
                 self.purges_log = false;
                 output.removed = Wal::purge(disk, &self.wal_dir, self.segments_to_keep()?, 1)?;

@@ -12,7 +12,7 @@
 //! | [`Consensus`] | steps the node and orders the resulting work |
 //! | [`Inbox`] | queue of a thread that sleeps while it has no work |
 //! | [`LogWriter`] | appends the writes of the node to the WAL, syncs them in groups, and records snapshots |
-//! | [`SnapshotFiles`] | writes `.snap` files; purges old ones and old WAL segments |
+//! | [`SnapshotFiles`] | writes `.snap` files; purges old ones and old WAL segments; reads old entries for followers |
 //! | [`EntryBatch`] | decodes committed entries, without the store |
 //! | [`Applier`] | applies committed entries, seals write buffers, takes and restores snapshots |
 //! | [`EventQueue`] | passes events to the watch thread, or drops them if watchers can read them from the store |
@@ -20,6 +20,7 @@
 //! | [`Lessor`] | decides which leases to renew and to revoke |
 //! | [`AutoCompaction`] | decides when to compact old revisions |
 //! | [`SpaceKeeper`] | decides when to defragment, and when to clear the NOSPACE alarm |
+//! | [`Pace`] | decides how fast a database is sent to another member |
 //! | [`ReceivedDatabase`] | saves the database that a leader sends with a snapshot |
 //! | [`Installation`] | passes a received snapshot to the node, and keeps its database if the node accepts it |
 //! | [`Comparison`] | decides whether the data of a member differs from that of a quorum |
@@ -44,6 +45,7 @@ mod leases;
 mod log;
 mod mutation;
 mod own_alarm;
+mod pace;
 mod reads;
 mod received;
 mod recovery;
@@ -66,13 +68,14 @@ pub use comparison::{Agreement, Comparison, PinRequest, Pinned, Rendezvous, Roll
 pub use consensus::{Consensus, Work};
 pub use database::Database;
 pub use event_queue::EventQueue;
-pub use files::{FileJob, FileOutput, FileStep, Retention, SnapshotFiles};
+pub use files::{FileJob, FileOutput, FileStep, ReadEntries, Retention, SnapshotFiles};
 pub use inbox::{Inbox, Sleep};
 pub use leases::{Confirmation, DueLeases, LeaseUpdate, Lessor, clear_checkpoint_request};
 pub use log::{LogJob, LogOutput, LogStep, LogWriter};
 #[doc(hidden)]
 pub use mutation::{InjectedMutation, Mutation};
 pub use own_alarm::{OriginFile, OwnAlarm};
+pub use pace::{Pace, PaceSample};
 pub use reads::{ReadQueue, ReadRound};
 pub use received::{InstallOutput, Installation, ReceivedDatabase, SnapshotError, check_snapshot};
 pub use recovery::{Obstacle, Recovery, RecoveryStep};

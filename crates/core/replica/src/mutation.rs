@@ -108,6 +108,8 @@ pub enum Mutation {
     ReceivedDatabaseUnsynced,
     /// A database received with a snapshot is removed although the node has accepted the snapshot.
     InstalledDatabaseRemoved,
+    /// WAL segments are purged although a follower needs them after its snapshot.
+    HeldLogPurged,
     /// A comparison takes the data of any member for that of a quorum.
     VerdictWithoutQuorum,
     /// A repair does not compare its copy with the digest of the quorum.
@@ -213,6 +215,7 @@ impl Mutation {
         Mutation::SnapshotAheadOfItsCopy,
         Mutation::ReceivedDatabaseUnsynced,
         Mutation::InstalledDatabaseRemoved,
+        Mutation::HeldLogPurged,
         Mutation::VerdictWithoutQuorum,
         Mutation::RepairCopyUnchecked,
         Mutation::RepairCopyUnsynced,

@@ -97,6 +97,13 @@ impl ReceivedDatabase {
         Ok(())
     }
 
+    /// Returns a sync of the parts so far, which another thread can run during further writes. If it fails, the database
+    /// must be dropped, because a later sync may not report the error again.
+    pub fn partial_sync(&self) -> impl FnOnce() -> io::Result<()> + Send + use<> {
+        let file = self.file.clone();
+        move || file.sync()
+    }
+
     /// Checks that `bytes` more leave a reserve that suits the size of the database.
     fn check_space(&self, bytes: u64) -> io::Result<()> {
         let size_bytes = self.len.saturating_add(bytes);

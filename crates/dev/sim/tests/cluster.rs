@@ -47,6 +47,7 @@ fn covers_all_events(sum: &Summary) -> bool {
         && sum.conf_changes > 20
         && sum.alarms_cleared > 3
         && sum.restores > 0
+        && sum.log_reads > 20
         && sum.leases_expired > 0
         && sum.forced_clusters > 5
 }

@@ -143,6 +143,11 @@ fn removed_database_of_an_accepted_snapshot_is_detected() {
 }
 
 #[test]
+fn purge_of_entries_that_follow_a_sent_snapshot_is_detected() {
+    assert_detected_as(Mutation::HeldLogPurged, "held for a follower");
+}
+
+#[test]
 fn early_election_that_relies_on_its_evidence_is_detected() {
     assert_detected(Mutation::LostLeaderCountedAsVote);
 }

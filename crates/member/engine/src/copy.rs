@@ -2,6 +2,9 @@
 //!
 //! The pages of a copy cannot be reused while it exists, so a transfer that stalls must end.
 
+mod pacer;
+mod writer;
+
 use std::convert::Infallible;
 use std::io;
 use std::pin::Pin;
@@ -16,12 +19,16 @@ use replica::Database;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
+use crate::stats::Stats;
+use pacer::Pacer;
+pub use writer::CopyWriter;
+
 /// Number of bytes that are read from the database at a time.
 const CHUNK_BYTES: usize = 128 * 1024;
+/// The same for another member. There are few such transfers, and each chunk wakes a thread.
+const PEER_CHUNK_BYTES: usize = 512 * 1024;
 /// Limit on the chunks that are buffered between file and connection.
 pub const CHUNKS_MAX: usize = 4;
-/// Limit on the rate at which a database is sent, so that replication to other followers is not slowed down.
-const BYTES_PER_SECOND: u64 = 128 << 20;
 /// The timeout of a [`StallTimer`] between members.
 pub const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 const STALL_BYTES: u64 = 1 << 20;
@@ -84,28 +91,34 @@ impl PinnedCopy {
 
     /// Reads the chunk at `offset`, which blocks. Fails as soon as the database is suspect.
     pub fn read(&self, offset: u64) -> Result<Bytes, CopyError> {
+        self.read_up_to(offset, CHUNK_BYTES)
+    }
+
+    fn read_up_to(&self, offset: u64, bytes: usize) -> Result<Bytes, CopyError> {
         if self.database.standing().is_suspect() {
             return Err(CopyError::Suspect);
         }
-        let mut chunk = vec![0; CHUNK_BYTES];
+        let mut chunk = vec![0; bytes];
         match self.source.read_at(&mut chunk, offset)? {
             0 => Err(io::Error::other("unexpected EOF").into()),
             len => Ok(Bytes::from(chunk).slice(..len)),
         }
     }
 
-    /// Returns a body for another member with `head` and the database, and the future that fills it at a limited rate.
-    /// After an error the body ends early. If the body is dropped, the future ends without an error.
+    /// Returns a body for another member with `head` and the database, and the future that fills it as fast as the
+    /// commits in `stats` allow. After an error the body ends early. If the body is dropped, the future ends without one.
     pub fn send(
         self,
         head: Bytes,
+        stats: Arc<Stats>,
         on_sent: impl Fn(u64),
     ) -> (CopyBody, impl Future<Output = Result<(), CopyError>>) {
         let (to_body, chunks) = mpsc::channel(1);
         let body = CopyBody { chunks, left_bytes: head.len() as u64 + self.source.len() };
         let sending = async move {
             let (sender, mut chunks) = mpsc::channel(CHUNKS_MAX);
-            let _reading = tls::blocking::run_alone("snapshot", move || self.read_all(head, &sender))?;
+            let _reading =
+                tls::blocking::run_alone("snapshot", move || self.read_all(head, &stats, &sender))?;
             let mut timer = StallTimer::start(STALL_TIMEOUT);
             while let Some(chunk) = timer.limit(chunks.recv()).await?.transpose()? {
                 let bytes = chunk.len() as u64;
@@ -118,12 +131,11 @@ impl PinnedCopy {
         (body, sending)
     }
 
-    fn read_all(&self, head: Bytes, to: &mpsc::Sender<Result<Bytes, CopyError>>) {
-        let (mut chunk, mut offset, start) = (Ok(head), 0, Instant::now());
+    fn read_all(&self, head: Bytes, stats: &Stats, to: &mpsc::Sender<Result<Bytes, CopyError>>) {
+        let (mut chunk, mut offset, mut pacer) = (Ok(head), 0, Pacer::start(stats));
         while to.blocking_send(chunk).is_ok() && offset < self.source.len() {
-            let due = Duration::from_millis(offset / (BYTES_PER_SECOND / 1000));
-            std::thread::sleep(due.saturating_sub(start.elapsed()));
-            chunk = self.read(offset);
+            pacer.admit(PEER_CHUNK_BYTES as u64);
+            chunk = self.read_up_to(offset, PEER_CHUNK_BYTES);
             offset = chunk.as_ref().map_or(self.source.len(), |chunk| offset + chunk.len() as u64);
         }
     }

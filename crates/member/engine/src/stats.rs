@@ -3,6 +3,7 @@
 
 mod calls;
 pub mod cause;
+pub(crate) mod commit_sampler;
 pub mod sync_timer;
 
 use std::collections::VecDeque;
@@ -27,6 +28,8 @@ pub struct Stats {
     pub wal_syncs: SyncTimer,
     /// Commits of the backend, each of which writes and syncs the bolt file.
     pub backend_commits: SyncTimer,
+    /// Samples of the time from the append of an entry to its commit.
+    pub raft_commits: SyncTimer,
     /// When this member last resigned because its appends did not arrive.
     pub appends_lost_at: Mutex<Option<Instant>>,
     /// Whether a compaction waits for disk space.
@@ -54,6 +57,7 @@ impl Stats {
             metrics: Metrics::default(),
             wal_syncs: SyncTimer::new(),
             backend_commits: SyncTimer::new(),
+            raft_commits: SyncTimer::new(),
             appends_lost_at: Mutex::default(),
             is_compaction_postponed: false.into(),
             certificates: Mutex::default(),

@@ -86,6 +86,27 @@ fn member_that_is_far_behind_receives_a_snapshot() {
 }
 
 #[test]
+fn entries_after_a_snapshot_come_from_the_wal_if_they_exceed_their_memory() {
+    // The limit leaves 4 MiB for the entries. A new leader would not hold them.
+    let flags = ["--memory-limit-bytes=268435456", "--slow-disk-handover=0", "--election-timeout=3000"];
+    let mut cluster = Cluster::start_balsa(3, &[&SHORT_LOG[..], &flags].concat());
+    let (leader, follower) = (cluster.leader(), cluster.follower());
+    cluster.kill(follower);
+    cluster.put_long(leader, "k", 300, 64 << 10);
+    cluster.restart(follower);
+    cluster.wait_log(leader, "sent database snapshot");
+    cluster.wait_converged();
+    cluster.kill(follower);
+    let snapshots = |cluster: &Cluster| cluster.log(leader).matches("sending database snapshot").count();
+    let before = snapshots(&cluster);
+    cluster.put_long(leader, "l", 200, 64 << 10);
+    cluster.restart(follower);
+    cluster.wait_converged();
+    cluster.wait_log(leader, "sending entries from the WAL");
+    assert_eq!(snapshots(&cluster), before);
+}
+
+#[test]
 fn member_killed_repeatedly_while_it_receives_a_snapshot_catches_up() {
     let mut cluster = Cluster::start_balsa(3, &SHORT_LOG);
     cluster.ctl(0, &["put", "a", "1"]);

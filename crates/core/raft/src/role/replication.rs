@@ -33,7 +33,7 @@ impl Raft {
             return false;
         }
         let prev = progress.next.prev();
-        let Some(log_term) = self.log.term(prev) else { return self.send_snapshot(to) };
+        let Some(log_term) = self.log.term(prev) else { return self.send_spilled(to, even_if_empty) };
         let entries = if progress.state == ProgressState::Replicate && progress.inflights.is_full() {
             Vec::new()
         } else {
@@ -51,7 +51,7 @@ impl Raft {
     }
 
     /// Sends a `Snap` message without data to `to`. The caller adds the data of a snapshot that is at least as recent.
-    fn send_snapshot(&mut self, to: MemberId) -> bool {
+    pub(crate) fn send_snapshot(&mut self, to: MemberId) -> bool {
         let index = self.log.applied;
         let (Some(progress), Some(term)) = (self.tracker.progress.get_mut(&to), self.log.term(index)) else {
             return false;
@@ -67,7 +67,7 @@ impl Raft {
     }
 
     pub(crate) fn handle_append_response(&mut self, message: &Message) {
-        let last = self.log.last_index();
+        let (first, last) = (self.first_available_index(), self.log.last_index());
         let Some(progress) = self.tracker.progress.get_mut(&message.from) else { return };
         progress.recent_active = true;
         if message.from == self.id || message.index > last {
@@ -85,9 +85,7 @@ impl Raft {
             ProgressState::Probe => progress.become_replicate(),
             // The log has the entries after `matched`, so replication continues even if the caller has not reported the
             // end of the snapshot transfer yet.
-            ProgressState::Snapshot(_) if progress.matched.next() >= self.log.first_index() => {
-                progress.become_replicate()
-            }
+            ProgressState::Snapshot(_) if progress.matched.next() >= first => progress.become_replicate(),
             ProgressState::Snapshot(_) => {}
             ProgressState::Replicate => progress.inflights.free_to(message.index),
         }

@@ -29,6 +29,8 @@ pub(crate) struct Progress {
     /// The follower has responded since the last quorum check.
     pub(crate) recent_active: bool,
     pub(crate) is_learner: bool,
+    /// A [`crate::LogRead`] is unanswered, possibly one of an earlier term.
+    pub(crate) awaits_read: bool,
     /// Highest commit index sent to the follower.
     sent_commit: Index,
     pub(crate) inflights: Inflights,
@@ -44,6 +46,7 @@ impl Progress {
             paused: false,
             recent_active: false,
             is_learner,
+            awaits_read: false,
             sent_commit: Index(0),
             inflights,
         }

@@ -71,6 +71,8 @@ pub struct Summary {
     pub snapshots: u64,
     /// Snapshots received from a leader and installed.
     pub restores: u64,
+    /// Batches of entries that a leader has read from its WAL for a follower.
+    pub log_reads: u64,
     /// Times that a comparison confirmed an intact member.
     pub confirmations: u64,
     /// Times that a comparison found a damaged member.
@@ -201,6 +203,7 @@ impl std::ops::AddAssign for Summary {
         self.reads += other.reads;
         self.snapshots += other.snapshots;
         self.restores += other.restores;
+        self.log_reads += other.log_reads;
         self.confirmations += other.confirmations;
         self.found_by_comparison += other.found_by_comparison;
         self.found_by_error += other.found_by_error;

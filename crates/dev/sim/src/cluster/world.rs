@@ -526,6 +526,7 @@ impl World {
             if let Some(process) = member.process.take() {
                 self.summary.snapshots += process.snapshots_saved;
                 self.summary.restores += process.restores;
+                self.summary.log_reads += process.log_reads;
                 self.summary.early_elections += process.early_elections;
             }
             member.starts_ms = starts_ms;

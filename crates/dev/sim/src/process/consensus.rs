@@ -2,7 +2,7 @@
 
 use node::{Input, Output, ProposalError};
 use raft::{Message, MessageKind, Role};
-use replica::{ApplyJob, LogJob, Sleep, Work};
+use replica::{ApplyJob, FileJob, LogJob, Sleep, Work};
 
 use super::{ActionResult, Env, Halt, Outgoing, Process, Reply};
 use crate::log_model::LogModel;
@@ -160,6 +160,12 @@ impl Process {
                         }
                     }
                     self.to_log.push_back(job);
+                }
+                Work::Files(job) => {
+                    if let FileJob::HoldForFollowers(hold) = &job {
+                        self.held = hold.first;
+                    }
+                    self.files.push(job);
                 }
                 Work::Log { .. }
                 | Work::Resigning(_)

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use disk::Disk as _;
 use node::Input;
 use raft::{Index, MemberId};
 use replica::{
@@ -9,7 +10,7 @@ use replica::{
 };
 
 use super::{ActionResult, Env, Halt, Outgoing, Process, exit_with_context};
-use crate::boot::{SNAP_DIR, check_snap_file};
+use crate::boot::{SNAP_DIR, WAL_DIR, check_snap_file};
 
 /// A received snapshot that is being installed.
 pub(super) struct PendingInstall {
@@ -60,7 +61,11 @@ impl Process {
     pub(super) fn snap(&mut self) -> ActionResult {
         let Some(step) = self.files.next_step() else { return Ok(String::new()) };
         let ops = self.disk.ops();
+        let held = self.held_segments();
         let done = self.files.step();
+        if held.zip(self.held_segments()).is_some_and(|(before, after)| after < before) {
+            return Err(Halt::Violation("a segment that is held for a follower was purged".into()));
+        }
         self.check_blocking(step.may_block(), ops)?;
         if step == FileStep::PurgeSnapshots {
             check_snap_file(&self.disk).map_err(|error| self.failed_check(error))?;
@@ -71,12 +76,23 @@ impl Process {
                     self.check_committed("a snapshot", record.index)?;
                 }
                 let line = format!("files: {step:?}, removed {:?}", output.removed);
+                if let Some(result) = output.read {
+                    self.log_reads +=
+                        u64::from(result.entries.as_ref().is_ok_and(|entries| !entries.is_empty()));
+                    self.push(result.into());
+                }
                 self.to_log.extend(output.record.map(LogJob::RecordSnapshot));
                 Ok(line)
             }
             Err(error) if !step.is_fatal(&error) => Ok(format!("files: {step:?} failed: {error}")),
             Err(error) => Err(super::space::optional_work_failed("save snapshot", error)),
         }
+    }
+
+    /// Returns the number of segments that followers need, if these are within the limits of docs/bounds.md.
+    fn held_segments(&self) -> Option<usize> {
+        let count = wal::Wal::segments_from(&self.disk, WAL_DIR.as_ref(), self.held?).ok()?;
+        (count <= 64 && self.disk.free_bytes(WAL_DIR.as_ref()).ok()? >= 1 << 30).then_some(count)
     }
 
     /// Returns whether a snapshot has arrived, or can be processed further.

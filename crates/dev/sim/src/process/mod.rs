@@ -183,6 +183,8 @@ pub(crate) struct Process {
     consensus: Consensus,
     log: LogWriter,
     files: SnapshotFiles,
+    /// The first entry that the node wants to keep in the WAL.
+    held: Option<Index>,
     pub applier: Applier,
     hub: WatchHub,
     /// Queue of the raft thread.
@@ -257,6 +259,7 @@ pub(crate) struct Process {
     pub is_damaged: bool,
     pub snapshots_saved: u64,
     pub restores: u64,
+    pub log_reads: u64,
     pub early_elections: u64,
 }
 
@@ -281,6 +284,7 @@ impl Process {
         config.catch_up_entries = CATCH_UP_ENTRIES;
         config.compaction_step = COMPACTION_STEP;
         config.held_ticks = HELD_TICKS;
+        config.held_bytes_max = [0, 300, 2000][seed as usize % 3];
         (config.backlog_bytes_max, config.uncommitted_bytes_max) = (BACKLOG_BYTES_MAX, 2 * BACKLOG_BYTES_MAX);
         match mutation {
             Some(Mutation::StalledLeaderStays) => config.stall_ticks = 0,
@@ -359,6 +363,7 @@ impl Process {
             mutation,
             log,
             files,
+            held: None,
             hub,
             to_node,
             tick_due: false,
@@ -402,6 +407,7 @@ impl Process {
             is_damaged: false,
             snapshots_saved: 0,
             restores: 0,
+            log_reads: 0,
             early_elections: 0,
             consensus,
             applier,

@@ -29,6 +29,7 @@ use crate::peer::identity::Identity;
 use crate::peer::{Dependencies, FailureDetector, Peers, snapshot};
 use crate::resources::Budgets;
 use crate::stats::Stats;
+use crate::stats::commit_sampler::CommitSampler;
 use crate::thread::background::Background;
 use crate::thread::leases::Leases;
 use crate::thread::mailbox::{Sender, mailbox};
@@ -37,7 +38,7 @@ use crate::thread::{apply, commit, jobs, raft, snap, spawn, wal};
 use crate::transfers::Transfers;
 use crate::waiters::{RequestIds, Waiters};
 
-/// After a snapshot was sent to a member, the log entries that follow it are kept for this time.
+/// After a snapshot was sent to a member, the log entries that follow it are kept for at least this time.
 const SNAPSHOT_HELD: Duration = Duration::from_secs(30);
 /// After refused connections have proved to be false evidence, they start no early election for this time.
 const DISTRUST: Duration = Duration::from_secs(3600);
@@ -163,6 +164,8 @@ pub fn assemble(parts: Parts, restored: RestoredMember) -> Result<(Arc<Engine>, 
         jobs: threads.raft.clone(),
         log: log.clone(),
         wal: threads.wal.clone(),
+        snap: threads.snap.clone(),
+        commits: CommitSampler::default(),
         reports: Vec::new(),
         store: apply.clone(),
         apply: threads.apply.clone(),
@@ -179,7 +182,8 @@ pub fn assemble(parts: Parts, restored: RestoredMember) -> Result<(Arc<Engine>, 
     let run_commit =
         move || commit::run(committer, &synced, interval, commit_jobs, to_apply, &stats, &failure);
     let (to_wal, stats, failure) = (threads.wal.clone(), parts.stats.clone(), parts.failure.clone());
-    let run_snap = move || snap::run(files, snap_jobs, to_wal, &stats, &failure);
+    let to_raft = threads.raft.clone();
+    let run_snap = move || snap::run(files, snap_jobs, to_wal, &to_raft, &stats, &failure);
     let (handle, to_raft) = (engine.raft.clone(), engine.raft.clone());
     let run_wal = move || wal::run(log, |input| to_raft.step(vec![input]), wal_jobs);
     let stages: [StageThread; 5] = [
@@ -359,6 +363,7 @@ fn node_config(config: &Settings, id: u64, snapshot_index: Index) -> node::Confi
         pre_vote: config.pre_vote,
         proposal_ticks: ticks(config.request_timeout()),
         held_ticks: ticks(SNAPSHOT_HELD),
+        held_bytes_max: budgets.backlog / 4,
         snapshot_index,
         snapshot_count: config.snapshot_count,
         catch_up_entries: config.snapshot_catchup_entries,

@@ -1,6 +1,6 @@
 //! Sends and receives snapshots: a Raft message, followed by the database file (docs/formats/peers.md).
 //!
-//! The sender reads the database while it sends it, at a limited rate. The apply thread has pinned the pages, so that
+//! The sender reads the database while it sends it, paced by commits. The apply thread has pinned the pages, so that
 //! they are not reused during the transfer. The receiver writes a file next to its own database, syncs and checks it,
 //! and only then steps the node with the message.
 
@@ -22,7 +22,7 @@ use tokio::sync::{mpsc, oneshot};
 use wal::codec;
 
 use super::{Peer, Peers, Rejected, client, pipeline};
-use crate::copy::{CHUNKS_MAX, CopyError, PinnedCopy, STALL_TIMEOUT};
+use crate::copy::{CHUNKS_MAX, CopyError, CopyWriter, PinnedCopy, STALL_TIMEOUT};
 use crate::metrics::Metrics;
 use crate::thread::jobs;
 use crate::transfers::{Transfer, Transfers};
@@ -124,7 +124,8 @@ impl Peers {
         source: SnapshotSource,
     ) -> Result<(), String> {
         let copy = PinnedCopy::new(source, self.0.deps.files.database.clone());
-        let (outgoing, sending) = copy.send(head, |bytes| peer.sent_bytes.add(bytes));
+        let (outgoing, sending) =
+            copy.send(head, self.0.deps.stats.clone(), |bytes| peer.sent_bytes.add(bytes));
         let failure = async {
             if let Err(error) = sending.await {
                 return error;
@@ -399,20 +400,21 @@ async fn read_head(body: &mut Incoming) -> Result<(Message, Bytes), ReceiveError
 /// Writes the received chunks to a file and syncs it. `None` marks the end of the database. If the channel is closed
 /// before that, the transfer was interrupted.
 fn save(
-    mut received: ReceivedDatabase,
+    received: ReceivedDatabase,
     mut chunks: mpsc::Receiver<Option<Bytes>>,
     message: Message,
     metrics: &Metrics,
 ) -> std::io::Result<Installation> {
+    let mut writer = CopyWriter::new(received);
     loop {
         match chunks.blocking_recv() {
-            Some(Some(chunk)) => received.write(&chunk)?,
+            Some(Some(chunk)) => writer.write(&chunk)?,
             Some(None) => break,
             None => return Err(std::io::ErrorKind::UnexpectedEof.into()),
         }
     }
     let start = Instant::now();
-    let installation = received.sync(message)?;
+    let installation = writer.finish()?.sync(message)?;
     metrics.etcd_snap_db_fsync_duration_seconds.observe_time(start.elapsed());
     Ok(installation)
 }
@@ -441,8 +443,11 @@ mod tests {
         backend.put(backend::Bucket::Key, Bytes::from_static(b"k"), Bytes::from_static(b"v"));
         backend.commit().unwrap();
         let database = crate::bootstrap::database(&(Arc::new(MemDisk::new(0)) as _), &Default::default());
-        let (mut body, sending) =
-            PinnedCopy::new(backend.read().snapshot_source(), database).send("head".into(), drop);
+        let (mut body, sending) = PinnedCopy::new(backend.read().snapshot_source(), database).send(
+            "head".into(),
+            crate::stats::Stats::new(false),
+            drop,
+        );
         let mut all = BytesMut::new();
         let receiving = async {
             while let Some(frame) =

@@ -18,6 +18,7 @@ struct State {
     running_since: Option<Instant>,
     /// Number of syncs that have ended.
     ended: u64,
+    total: Duration,
     last: Option<Duration>,
     /// Recent syncs with the end of the first one in each entry, oldest first.
     recent: VecDeque<(Instant, Durations)>,
@@ -43,7 +44,13 @@ impl Durations {
 
 impl SyncTimer {
     pub(super) fn new() -> SyncTimer {
-        SyncTimer(Mutex::new(State { running_since: None, ended: 0, last: None, recent: VecDeque::new() }))
+        SyncTimer(Mutex::new(State {
+            running_since: None,
+            ended: 0,
+            total: Duration::ZERO,
+            last: None,
+            recent: VecDeque::new(),
+        }))
     }
 
     /// Runs and measures `sync`.
@@ -72,6 +79,7 @@ impl SyncTimer {
         let mut state = self.0.lock();
         (state.running_since, state.last) = (None, Some(took));
         state.ended += 1;
+        state.total += took;
         match state.recent.back_mut() {
             Some((first_end, syncs)) if end - *first_end < RESOLUTION => *syncs = syncs.merge(sync),
             _ => {
@@ -80,6 +88,12 @@ impl SyncTimer {
             }
         }
         took
+    }
+
+    /// Returns the number and the total duration of all syncs that have ended.
+    pub fn totals(&self) -> (u64, Duration) {
+        let state = self.0.lock();
+        (state.ended, state.total)
     }
 
     /// Returns the sequence number of the running sync.

@@ -11,7 +11,7 @@ use logging as log;
 use node::{Input, Resignation, Stall, Unfit};
 use parking_lot::Mutex;
 use raft::{ConfState, Event, MemberId, Role, SoftState};
-use replica::{ApplyJob, Consensus, LogJob, Work};
+use replica::{ApplyJob, Consensus, FileJob, LogJob, Work};
 
 use super::jobs;
 use super::leases::Leases;
@@ -21,6 +21,7 @@ use super::{apply, wal};
 use crate::applied::Leadership;
 use crate::end::Failure;
 use crate::stats::Stats;
+use crate::stats::commit_sampler::CommitSampler;
 use crate::waiters::{RequestResult, Waiters};
 
 /// Logs a change of the leader with the text of etcd's raft library.
@@ -117,6 +118,10 @@ pub struct Raft {
     pub log: Arc<Mutex<wal::Log>>,
     /// The WAL thread.
     pub wal: Sender<LogJob>,
+    /// The snapshot thread.
+    pub snap: Sender<FileJob>,
+    /// Feeds [`Stats::raft_commits`].
+    pub commits: CommitSampler,
     /// Reusable buffer for reports of the apply thread.
     pub reports: Vec<jobs::Raft>,
     /// The applier, for applying entries on this thread.
@@ -177,6 +182,7 @@ pub fn run(handle: &RaftHandle, mut raft: Raft, jobs: Receiver<jobs::Raft>) {
             raft.consensus.step(Input::DatabaseSize { bytes: raft.reader.size_bytes() });
             raft.consensus.step(Input::Committing { commit: raft.stats.backend_commits.running_number() });
             raft.consensus.step(Input::Tick);
+            raft.commits.tick();
             // After a long pause, for example of the virtual machine, the missed ticks are skipped.
             next_tick = (next_tick + tick).max(now);
         }
@@ -324,6 +330,7 @@ impl Raft {
     fn dispatch(&mut self) -> Option<u64> {
         let mut persisted = None;
         self.consensus.take_output();
+        self.commits.observe(self.consensus.node().raft(), &self.stats.raft_commits);
         while let Some(work) = self.consensus.next_work() {
             match work {
                 Work::LocalReads(index) => self.leadership.set_local_reads_min_index(index),
@@ -360,6 +367,7 @@ impl Raft {
                     }
                     None => drop(self.wal.push(job)),
                 },
+                Work::Files(job) => drop(self.snap.push(job)),
                 Work::Log { events, suspicious } => {
                     let id = self.consensus.node().status().id;
                     events.iter().for_each(|event| log_event(id, event));

@@ -3,17 +3,20 @@
 use std::time::Instant;
 
 use logging as log;
-use replica::{FileJob, FileStep, LogJob, SnapshotFiles};
+use replica::{FileJob, FileStep, LogJob, ReadEntries, SnapshotFiles};
 
+use super::jobs;
 use super::mailbox::{Receiver, Sender};
 use crate::end::Failure;
 use crate::stats::Stats;
 
-/// Runs the snapshot thread until it receives [`FileJob::Stop`]. Sends records of saved snapshots to the WAL thread.
+/// Runs the snapshot thread until it receives [`FileJob::Stop`]. Sends records of saved snapshots to the WAL thread,
+/// and entries for followers to the raft thread.
 pub fn run(
     mut files: SnapshotFiles,
     work: Receiver<FileJob>,
     wal: Sender<LogJob>,
+    raft: &Sender<jobs::Raft>,
     stats: &Stats,
     failure: &Failure,
 ) {
@@ -37,6 +40,12 @@ pub fn run(
                     let _ = wal.push(LogJob::RecordSnapshot(record));
                 }
             }
+            (FileStep::ReadLog, Ok(output)) => {
+                if let Some(result) = output.read {
+                    log_read(&result);
+                    let _ = raft.push(jobs::Raft::Input(result.into()));
+                }
+            }
             (_, Err(error)) if step.is_fatal(&error) => failure.set("failed to save Raft snapshot", &error),
             (FileStep::SaveSnapshot, Err(error)) => {
                 log::warning!("skipped a Raft snapshot; free some disk space", "error" = error.to_string());
@@ -50,5 +59,26 @@ pub fn run(
             }
             (_, Ok(_)) => {}
         }
+    }
+}
+
+fn log_read(ReadEntries { read, entries, is_first }: &ReadEntries) {
+    let (peer, index) = (read.peer.to_string(), read.first.0);
+    match entries {
+        Err(error) => log::warning!(
+            "failed to read the WAL for a follower, which gets a snapshot instead; check the disk",
+            "remote-peer-id" = peer,
+            "index" = index,
+            "error" = error.to_string()
+        ),
+        Ok(entries) if entries.is_empty() => log::warning!(
+            "a follower needs purged entries, and gets a snapshot instead; if this repeats, free disk space here, and check the follower's disk and network",
+            "remote-peer-id" = peer,
+            "index" = index
+        ),
+        Ok(_) if *is_first => {
+            log::info!("sending entries from the WAL", "remote-peer-id" = peer, "index" = index)
+        }
+        Ok(_) => {}
     }
 }

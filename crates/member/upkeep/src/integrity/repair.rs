@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use disk::{Disk, OsDisk};
 use engine::bootstrap::{self, Env, StartError};
-use engine::copy::STALL_TIMEOUT;
+use engine::copy::{CopyWriter, STALL_TIMEOUT};
 use engine::end::Fatal;
 use engine::peer::client::{self, Dialer};
 use engine::peer::identity::Identity;
@@ -178,10 +178,10 @@ async fn fetch(config: &Config, repair: &Repair<'_>, survey: &Survey<'_>) -> Res
     let source = *agreed.sources.choose(&mut rand::rng()).ok_or(NO_QUORUM)?;
     log::info!("fetching a copy of the database", "remote-peer-id" = golang::hex(source), "index" = index.0);
     let (mut file, mut body) =
-        (repair.receive(index, survey.size_bytes())?, survey.copy(source, index).await?);
+        (CopyWriter::new(repair.receive(index, survey.size_bytes())?), survey.copy(source, index).await?);
     survey.release().await;
     while let Some(chunk) = tokio::time::timeout(STALL_TIMEOUT, client::next_chunk(&mut body)).await? {
         file.write(&chunk?)?;
     }
-    Ok(repair.check(&Env::new(config, false), file, &agreed.digest)?)
+    Ok(repair.check(&Env::new(config, false), file.finish()?, &agreed.digest)?)
 }

@@ -49,7 +49,7 @@ fn copy(integrity: &Integrity, to: u64, index: Index) -> Option<Response<Body>> 
         "index" = index.0,
         "bytes" = bytes
     );
-    let (body, sending) = copy.send(Bytes::new(), drop);
+    let (body, sending) = copy.send(Bytes::new(), integrity.engine.stats().clone(), drop);
     tokio::spawn(async move {
         if let Err(error) = sending.await {
             logging::warning!("failed to send a copy of the database", "error" = error.to_string());

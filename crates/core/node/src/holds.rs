@@ -1,0 +1,110 @@
+//! Decides for which followers a leader holds its log, and for how long (docs/decisions/0045).
+
+use std::collections::BTreeMap;
+
+use raft::{Index, LogRead, MemberId, Message, Raft};
+
+use crate::Config;
+
+/// A follower gets [`Config::held_ticks`] once more for each such part of the database. It makes no progress while it
+/// loads a snapshot.
+const LOAD_BYTES: u64 = 1 << 30;
+/// The held WAL may have this multiple of the database's size. A follower can only catch up if it receives faster than
+/// clients write, and then less than one database is written during its snapshot.
+const WAL_DATABASES: u64 = 2;
+
+/// The part of the WAL that followers need.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct LogHold {
+    /// The first entry to keep, or `None` if no entry is needed.
+    pub first: Option<Index>,
+    /// Disk space that the entries are worth.
+    pub bytes_max: u64,
+}
+
+#[derive(Debug)]
+struct Hold {
+    /// The follower needs the entries after this one.
+    after: Index,
+    /// Tick at which the hold ends.
+    until: u64,
+}
+
+/// The followers that receive a snapshot, or catch up after one.
+#[derive(Default, Debug)]
+pub(crate) struct Holds {
+    held_ticks: u64,
+    report_ticks: u64,
+    catch_up_entries: u64,
+    pub(crate) database_bytes: u64,
+    peers: BTreeMap<MemberId, Hold>,
+    /// Whether the next output must have a [`LogHold`].
+    pub(crate) is_report_due: bool,
+}
+
+impl Holds {
+    pub(crate) fn new(config: &Config) -> Holds {
+        let Config { held_ticks, catch_up_entries, .. } = *config;
+        Holds { held_ticks, catch_up_entries, report_ticks: config.election_ticks.into(), ..Holds::default() }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.peers.is_empty()
+    }
+
+    fn deadline(&self, now: u64) -> u64 {
+        now.saturating_add(self.held_ticks.saturating_mul(1 + self.database_bytes / LOAD_BYTES))
+    }
+
+    /// Begins the holds that an output needs.
+    pub(crate) fn observe(&mut self, snapshots: &[Message], reads: &[LogRead], now: u64) {
+        for message in snapshots {
+            let after = message.snapshot.as_ref().map_or(Index(0), |snapshot| snapshot.index);
+            // The transport ends a transfer that stalls.
+            self.peers.insert(message.to, Hold { after, until: u64::MAX });
+            self.is_report_due = true;
+        }
+        // The entries of one follower may have left memory during the hold of another.
+        for read in reads {
+            let until = self.deadline(now);
+            self.peers.entry(read.peer).or_insert(Hold { after: read.first.prev(), until });
+        }
+    }
+
+    pub(crate) fn on_snapshot_sent(&mut self, peer: MemberId, ok: bool, now: u64) {
+        let until = if ok { self.deadline(now) } else { now };
+        self.peers.entry(peer).and_modify(|hold| hold.until = until);
+    }
+
+    /// Extends the holds of followers that are behind and make progress, and ends the expired ones.
+    pub(crate) fn tick(&mut self, raft: &Raft, now: u64) {
+        if self.is_empty() {
+            return;
+        }
+        let deadline = self.deadline(now);
+        let by_count = Index(raft.applied_index().0.saturating_sub(self.catch_up_entries));
+        let caught_up = by_count.max(raft.first_index().prev());
+        self.peers.retain(|id, hold| {
+            let Some(peer) = raft.progress().find(|peer| peer.id == *id) else { return false };
+            if hold.after < peer.matched && peer.matched < caught_up {
+                hold.until = hold.until.max(deadline);
+            }
+            hold.after = hold.after.max(peer.matched);
+            hold.until > now
+        });
+        // An unchanged hold is repeated too, so that the free disk space is checked.
+        self.is_report_due |= self.is_empty() || now.is_multiple_of(self.report_ticks);
+    }
+
+    /// Releases the spilled entries that no follower needs, and returns the rest. Followers without a hold need the
+    /// entries after `keep_after`.
+    pub(crate) fn report(&mut self, raft: &mut Raft, keep_after: Index) -> LogHold {
+        self.is_report_due = false;
+        let after = self.peers.values().map(|hold| hold.after.min(keep_after)).min();
+        raft.release_spilled(after.unwrap_or(Index::MAX));
+        LogHold {
+            first: after.map(|after| after.next().max(raft.first_available_index())),
+            bytes_max: self.database_bytes.saturating_mul(WAL_DATABASES),
+        }
+    }
+}
