@@ -9,7 +9,7 @@ use bytes::Bytes;
 use disk::Disk;
 use parking_lot::{Mutex, RwLock};
 
-use crate::bolt::{self, Db, Snapshot};
+use crate::bolt::{self, Db, Outline, OutlineUse, Snapshot};
 use crate::error::{DefragmentError, Error};
 use crate::pruning::Pruning;
 use crate::revocable::Registry;
@@ -53,6 +53,22 @@ impl Backend {
             first_error: Arc::default(),
             defragmentation,
         })
+    }
+
+    /// Returns the summaries of all records once, if the file has an outline and nothing was changed since it was opened.
+    pub fn take_outline(&mut self) -> Option<Outline> {
+        let is_unchanged = self.active.ops() == 0 && self.current.view.read().sealed.is_none();
+        self.db.lock().take_outline().filter(|_| is_unchanged)
+    }
+
+    /// Returns whether the file was opened from its outline. Waits for a running commit.
+    pub fn outline_use(&self) -> OutlineUse {
+        self.db.lock().outline_use()
+    }
+
+    /// Returns whether the last commit of this backend has left a complete outline. Waits for a running commit.
+    pub fn has_outline(&self) -> bool {
+        self.db.lock().has_outline()
     }
 
     /// Puts a record. It is immediately visible to [`Backend::get`] and to readers.

@@ -22,7 +22,9 @@ mod write_buffer;
 mod yield_budget;
 
 pub use backend::{Backend, Committer, Options, Phase};
-pub use bolt::{KEY_BYTES_MAX, SnapshotSource, ValueLocation};
+pub use bolt::{
+    KEY_BYTES_MAX, Outline, OutlineOptions, OutlineUse, SnapshotSource, Summarize, Summary, ValueLocation,
+};
 pub use error::{DefragmentError, Error};
 pub use progress::scanned_bytes;
 pub use pruning::Pruning;

@@ -58,13 +58,13 @@ pub struct Kv {
 }
 
 impl Kv {
-    /// Rebuilds the index from a scan of all records and resumes an interrupted compaction (see [`Kv::compact_step`]).
-    /// Also returns the keys attached to leases, with the lease IDs.
+    /// Rebuilds the index from the outline or a scan of all records, and resumes an interrupted compaction (see
+    /// [`Kv::compact_step`]). Also returns the keys attached to leases, with the lease IDs.
     ///
     /// # Errors
     /// [`Error::Damaged`] if a record or a stored compact revision is malformed, [`Error::Backend`].
     pub fn open(backend: &mut Backend) -> Result<(Kv, Vec<(Bytes, i64)>), Error> {
-        crate::restore::open(&backend.read())
+        crate::restore::open(&backend.read(), backend.take_outline())
     }
 
     /// Replaces this store and its `backend` with a later state of the same history, as received in a snapshot.

@@ -36,7 +36,7 @@ impl KvReader {
     /// # Errors
     /// See [`crate::Kv::open`].
     pub fn open(backend: backend::Reader) -> Result<KvReader, Error> {
-        let (kv, _) = crate::restore::open(&backend.read())?;
+        let (kv, _) = crate::restore::open(&backend.read(), None)?;
         Ok(KvReader::new(kv.shared, backend))
     }
 

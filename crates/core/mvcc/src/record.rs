@@ -110,6 +110,20 @@ pub(crate) fn fields(record: &[u8], revision: Revision) -> Result<Fields<'_>, Er
         .ok_or_else(|| Error::Damaged(format!("record of revision {revision} does not decode")))
 }
 
+/// Appends a record with only the fields that a start needs, as [`backend::Summarize`].
+pub fn summarize(record: &[u8], out: &mut Vec<u8>) -> bool {
+    let Some(Fields { key, create_revision, version, lease }) = read_fields(record) else { return false };
+    encode_key_of_field(1, WireType::LengthDelimited, out);
+    encode_varint(key.len() as u64, out);
+    out.extend_from_slice(key);
+    for (tag, number) in [(2, create_revision), (4, version), (6, lease)] {
+        if number != 0 {
+            prost::encoding::int64::encode(tag, &number, out);
+        }
+    }
+    true
+}
+
 fn read_fields(mut rest: &[u8]) -> Option<Fields<'_>> {
     let mut fields = Fields::default();
     while !rest.is_empty() {

@@ -1,4 +1,4 @@
-//! Opening a store: rebuilds the index and the list of leased keys from a scan of all records.
+//! Opening a store: rebuilds the index and the list of leased keys from the outline, or a scan of all records.
 //!
 //! The records are stored in revision order, but the index needs key order. The scan is therefore split into parts.
 //! Several threads sort each part by key into a run, and the runs are merged.
@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
 
-use backend::{Bucket, ReadTx, schema};
+use backend::{Bucket, Outline, ReadTx, schema};
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 
@@ -20,13 +20,16 @@ use crate::{Error, Kv, Revision};
 
 /// Maximum number of parts of a scan, each of which becomes a run.
 const PARTS_MAX: usize = 32;
+/// As in etcd, records outside of these revisions are ignored.
+const FIRST: Revision = Revision::new(1, 0);
+const END: Revision = Revision::new(i64::MAX, i64::MAX);
 
-pub(crate) fn open(backend: &ReadTx) -> Result<(Kv, Vec<(Bytes, i64)>), Error> {
+pub(crate) fn open(backend: &ReadTx, outline: Option<Outline>) -> Result<(Kv, Vec<(Bytes, i64)>), Error> {
     let stored_scheduled_revision = read_compact_revision(backend, schema::meta::SCHEDULED_COMPACT)?;
     let stored_finished_revision = read_compact_revision(backend, schema::meta::FINISHED_COMPACT)?;
     let finished = stored_finished_revision.unwrap_or(-1);
     let scheduled = stored_scheduled_revision.unwrap_or(0);
-    let runs = scan(backend)?;
+    let runs = outline.map_or_else(|| scan(backend), |outline| read_outline(&outline))?;
     let newest = runs.iter().map(Run::newest).max().unwrap_or(0);
     let current = newest.max(finished).max(scheduled).max(1);
     if current == i64::MAX {
@@ -54,7 +57,7 @@ pub(crate) fn open(backend: &ReadTx) -> Result<(Kv, Vec<(Bytes, i64)>), Error> {
 
 /// Reads all records into runs. Each run is sorted by key, and its records are older than those of the next run.
 fn scan(tx: &ReadTx) -> Result<Vec<Run>, Error> {
-    let (from, to) = (Revision::new(1, 0).to_bytes(), Revision::new(i64::MAX, i64::MAX).to_bytes());
+    let (from, to) = (FIRST.to_bytes(), END.to_bytes());
     let inner = tx
         .partition_keys(Bucket::Key, PARTS_MAX)?
         .into_iter()
@@ -71,6 +74,28 @@ fn scan(tx: &ReadTx) -> Result<Vec<Run>, Error> {
         Ok(run)
     };
     run::in_parallel(&parts, |part| read(part))
+}
+
+/// Like [`scan`], without reading the database.
+fn read_outline(outline: &Outline) -> Result<Vec<Run>, Error> {
+    let (from, to) = (FIRST.to_bytes(), END.to_bytes());
+    run::in_parallel(&outline.parts(PARTS_MAX), |part| {
+        let mut run = Run::default();
+        for summary in part.clone().filter(|summary| (&from[..]..&to[..]).contains(&summary.key)) {
+            run.push_summary(&summary)?;
+        }
+        run.sort();
+        Ok(run)
+    })
+}
+
+/// Returns whether an outline gives the same index and leased keys as a scan of all records.
+///
+/// # Errors
+/// [`Error::Damaged`] if a record or a summary is malformed, [`Error::Backend`].
+pub fn outline_matches_records(outline: &Outline, tx: &ReadTx) -> Result<bool, Error> {
+    let (outlined, scanned) = (read_outline(outline)?, scan(tx)?);
+    Ok(outlined.iter().flat_map(Run::contents).eq(scanned.iter().flat_map(Run::contents)))
 }
 
 fn read_compact_revision(backend: &ReadTx, key: &[u8]) -> Result<Option<i64>, Error> {

@@ -5,6 +5,7 @@ use std::collections::BinaryHeap;
 use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
+use backend::Summary;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
@@ -30,6 +31,7 @@ pub(crate) struct Run {
     order: Vec<u32>,
 }
 
+#[derive(PartialEq)]
 struct Record {
     revision: Revision,
     create_revision: i64,
@@ -43,8 +45,13 @@ struct Record {
 impl Run {
     /// Adds a stored record. Records must come in revision order.
     pub fn push(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
+        self.push_summary(&Summary { key, value_bytes: value.len(), data: value })
+    }
+
+    /// Like [`Run::push`], for a record of the outline.
+    pub fn push_summary(&mut self, &Summary { key, value_bytes, data }: &Summary<'_>) -> Result<(), Error> {
         let stored = record::decode_key(key)?;
-        let fields = record::fields(value, stored.revision)?;
+        let fields = record::fields(data, stored.revision)?;
         if self.keys.bytes_len() + fields.key.len() > u32::MAX as usize {
             return Err(Error::Damaged("the keys of consecutive records exceed 4 GiB".into()));
         }
@@ -54,10 +61,15 @@ impl Run {
             create_revision: fields.create_revision,
             version: fields.version,
             lease: fields.lease,
-            len: record::len(value.len()),
+            len: record::len(value_bytes),
             tombstone: stored.tombstone,
         });
         Ok(())
+    }
+
+    /// Returns all that the run has of each record, in revision order.
+    pub fn contents(&self) -> impl Iterator<Item = impl PartialEq> {
+        self.records.iter().enumerate().map(|(pos, record)| (self.keys.get(pos), record))
     }
 
     /// Sorts the run by key. Must be called after the last [`Run::push`].

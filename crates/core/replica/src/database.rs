@@ -50,14 +50,17 @@ impl Database {
         disk::create_dir_synced(self.disk.as_ref(), &self.dir, DIR_PERMISSIONS)
     }
 
-    /// Opens or creates the file.
+    /// Opens or creates the file. If it is known to be damaged, all its pages are checked.
     pub fn open(&self) -> Result<Backend, backend::Error> {
-        self.open_at(&self.path())
+        if self.is_marked() {
+            return self.open_at(&self.path());
+        }
+        Backend::open(self.disk.clone(), &self.path(), self.options.clone())
     }
 
-    /// Opens another file with the options of the database.
+    /// Opens a file with the options of the database, but without its outline.
     pub(crate) fn open_at(&self, path: &Path) -> Result<Backend, backend::Error> {
-        Backend::open(self.disk.clone(), path, self.options.clone())
+        Backend::open(self.disk.clone(), path, backend::Options { outline: None, ..self.options.clone() })
     }
 
     /// Returns the path of the database received with the snapshot at `index`.

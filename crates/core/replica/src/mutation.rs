@@ -61,6 +61,10 @@ pub enum Mutation {
     OutdatedOriginTrusted,
     /// A member takes its alarm as its own after a snapshot from the leader.
     OriginKeptAfterSnapshot,
+    /// A meta page refers to an outline that is not synced.
+    OutlineUnsynced,
+    /// The outline lacks the leases of keys.
+    OutlineWithoutLeases,
     /// The directories of the WAL and the database are never synced.
     DirectoriesUnsynced,
     /// Messages that acknowledge entries or votes are sent before the sync.
@@ -192,6 +196,8 @@ impl Mutation {
         Mutation::AlarmClearedUnconditionally,
         Mutation::OutdatedOriginTrusted,
         Mutation::OriginKeptAfterSnapshot,
+        Mutation::OutlineUnsynced,
+        Mutation::OutlineWithoutLeases,
         Mutation::DirectoriesUnsynced,
         Mutation::MessagesBeforeSync,
         Mutation::VoteForgotten,

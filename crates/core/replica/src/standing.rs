@@ -108,6 +108,11 @@ impl Database {
         })
     }
 
+    /// Returns whether the marker of a damaged database exists.
+    pub(crate) fn is_marked(&self) -> bool {
+        self.disk.exists(&self.dir.join(MARKER))
+    }
+
     /// Changes the standing and saves it. The change holds for this process even if it cannot be saved.
     pub(crate) fn update_standing(&self, change: impl FnOnce(&mut Standing)) -> io::Result<()> {
         let mut had_marker = lock(&self.standing.had_marker);

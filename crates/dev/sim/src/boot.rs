@@ -3,8 +3,10 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use backend::Backend;
+use backend::{Backend, OutlineOptions, OutlineUse};
 use disk::{Disk, MemDisk, Open};
+use prost::Message as _;
+use proto::mvccpb::KeyValue;
 use raft::{HardState, Index};
 use replica::{
     Classify as _, DataDir, DataDirError, Database, FirstStart, Ids, RestartOptions, StartEnv, StartedMember,
@@ -75,7 +77,52 @@ pub(crate) fn is_altered(store: &Store) -> bool {
 
 /// Returns the database of a member, with small pages.
 pub(crate) fn database(disk: &MemDisk) -> Database {
-    Database::new(Arc::new(disk.clone()), SNAP_DIR.into(), backend_options())
+    database_with(disk, None)
+}
+
+fn database_with(disk: &MemDisk, mutation: Option<Mutation>) -> Database {
+    let without_lease = |record: &[u8], out: &mut Vec<u8>| {
+        KeyValue::decode(record)
+            .is_ok_and(|kv| mvcc::summarize(&KeyValue { lease: 0, ..kv }.encode_to_vec(), out))
+    };
+    let outline = OutlineOptions {
+        dir: disk::parent(Path::new(SNAP_DIR)).into(),
+        summarize: if mutation == Some(Mutation::OutlineWithoutLeases) {
+            without_lease
+        } else {
+            mvcc::summarize
+        },
+        database_bytes_min: 6 << 10,
+        ratio_min: 0,
+        frame_bytes: 64,
+        unsafe_no_sync: mutation == Some(Mutation::OutlineUnsynced),
+    };
+    let options = backend::Options { outline: Some(outline), ..backend_options() };
+    Database::new(Arc::new(disk.clone()), SNAP_DIR.into(), options)
+}
+
+/// Checks that the outline equals a scan of the database if the power is lost now. With `is_expected`, a start must also
+/// be able to use it.
+pub(crate) fn check_outline(disk: &MemDisk, is_expected: bool) -> Result<(), BootError> {
+    let disk = disk.copy_after_crash(disk.ops());
+    disk.set_capacity(None);
+    if !is_initialized(&disk) {
+        return Ok(());
+    }
+    let mut backend = database(&disk).open()?;
+    match backend.outline_use() {
+        OutlineUse::Used => {}
+        other if is_expected => {
+            return Err(format!("the outline does not survive a power loss: {other:?}").into());
+        }
+        _ => return Ok(()),
+    }
+    if let Some(outline) = backend.take_outline()
+        && !mvcc::outline_matches_records(&outline, &backend.read())?
+    {
+        return Err("the outline differs from the records".into());
+    }
+    backend.check().pop().map_or(Ok(()), |error| Err(error.into()))
 }
 
 pub(crate) fn backend_options() -> backend::Options {
@@ -147,7 +194,7 @@ pub(crate) fn try_boot(
     rng: &mut Rng,
     mutation: Option<Mutation>,
 ) -> Result<Result<StartedMember, DataDirError>, BootError> {
-    let mut database = database(disk);
+    let mut database = database_with(disk, mutation);
     database.inject(mutation);
     database.create_dir()?;
     let mut dir = DataDir::new(database, WAL_DIR.into(), WAL_OPTIONS);

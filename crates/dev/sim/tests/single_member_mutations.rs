@@ -109,6 +109,16 @@ fn defragmentation_that_is_never_scheduled_is_detected() {
 }
 
 #[test]
+fn unsynced_outline_is_detected() {
+    assert!(assert_detected(Mutation::OutlineUnsynced).contains("outline"));
+}
+
+#[test]
+fn outline_without_leases_is_detected() {
+    assert!(assert_detected(Mutation::OutlineWithoutLeases).contains("outline"));
+}
+
+#[test]
 fn failures_are_reproducible() {
     let run = |seed| {
         Simulation::new(seed).with_mutation(Mutation::LastEntrySkipped).execute().map_err(|f| f.timeline)

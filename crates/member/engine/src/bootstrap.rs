@@ -275,9 +275,12 @@ fn mode_text(kind: char, permissions: u32) -> String {
 
 /// Returns the location and the options of the database.
 pub fn database(disk: &Arc<dyn Disk>, config: &Config) -> Database {
+    // Go etcd warns of unknown files beside the database, but not in the directory above.
+    let outline = backend::OutlineOptions::new(disk::parent(&config.snap_path()).into(), mvcc::summarize);
     let options = backend::Options {
         unsafe_no_sync: config.unsafe_no_fsync,
         lock_in_memory: config.memory_mlock,
+        outline: Some(backend::OutlineOptions { unsafe_no_sync: config.unsafe_no_fsync, ..outline }),
         ..backend::Options::default()
     };
     Database::new(disk.clone(), config.snap_path(), options)

@@ -15,30 +15,41 @@ const RELEASE_PAGES_MIN: u64 = 1024;
 /// Maximum number of releases in a traversal. The time of each grows with the size of the file.
 const RELEASES_MAX: u64 = 128;
 
-/// Set of the pages that are part of the tree.
-pub(crate) struct UsedPages {
+/// Set of pages. It contains all pages from its limit on.
+#[derive(Clone)]
+pub(crate) struct PageSet {
     bits: Vec<u64>,
+    limit: PageId,
 }
 
-impl UsedPages {
-    fn new(hwm: PageId) -> UsedPages {
-        UsedPages { bits: vec![0; (hwm as usize).div_ceil(64)] }
+impl PageSet {
+    pub(crate) fn new(limit: PageId) -> PageSet {
+        PageSet { bits: vec![0; (limit as usize).div_ceil(64)], limit }
+    }
+
+    /// Lowers the limit.
+    pub(crate) fn limit(&mut self, limit: PageId) {
+        self.limit = self.limit.min(limit);
     }
 
     /// Adds a page. Returns false if it was already added.
-    fn mark(&mut self, page: PageId) -> bool {
+    pub(crate) fn mark(&mut self, page: PageId) -> bool {
+        if page >= self.limit {
+            return false;
+        }
         let (word, bit) = (&mut self.bits[page as usize / 64], 1 << (page % 64));
         let is_new = *word & bit == 0;
         *word |= bit;
         is_new
     }
 
-    fn count(&self) -> u64 {
+    /// Returns the number of pages that were added.
+    pub(crate) fn count(&self) -> u64 {
         self.bits.iter().map(|word| u64::from(word.count_ones())).sum()
     }
 
     pub(crate) fn contains(&self, page: PageId) -> bool {
-        self.bits[page as usize / 64] & (1 << (page % 64)) != 0
+        page >= self.limit || self.bits[page as usize / 64] & (1 << (page % 64)) != 0
     }
 }
 
@@ -47,10 +58,10 @@ impl UsedPages {
 /// # Errors
 /// Returns the first problem: a page that is referenced twice, outside of the file or invalid, or, with `order`, keys
 /// that are not in order.
-pub(crate) fn used_pages(pages: &Pages, meta: &Meta, order: bool) -> Result<UsedPages, Error> {
+pub(crate) fn used_pages(pages: &Pages, meta: &Meta, order: bool) -> Result<PageSet, Error> {
     let mut walk = Walk {
         pages,
-        used: UsedPages::new(meta.hwm),
+        used: PageSet::new(meta.hwm),
         order,
         inline_left: inline_max(meta),
         deferred: Vec::new(),
@@ -68,7 +79,7 @@ pub(crate) fn used_pages(pages: &Pages, meta: &Meta, order: bool) -> Result<Used
 pub(crate) fn check(pages: &Pages, meta: &Meta, unused: u64) -> Vec<Error> {
     let mut walk = Walk {
         pages,
-        used: UsedPages::new(meta.hwm),
+        used: PageSet::new(meta.hwm),
         order: true,
         inline_left: inline_max(meta),
         deferred: Vec::new(),
@@ -91,7 +102,7 @@ fn inline_max(meta: &Meta) -> u64 {
 
 struct Walk<'a> {
     pages: &'a Pages,
-    used: UsedPages,
+    used: PageSet,
     /// Also check the order of keys.
     order: bool,
     /// Number of elements of inline buckets that may still be visited. In a malicious file, elements can share bytes,

@@ -9,14 +9,15 @@ use std::sync::Arc;
 
 use disk::{Disk, File, Lock, Map, Open, StableBorrows};
 
-use super::check::used_pages;
+use super::check::{PageSet, used_pages};
 use super::defragmentation::{DefragmentRequest, Defragmentation};
 use super::disk_space::{DiskSpace, WriteSize};
 use super::freelist::{Extent, Freelist};
 use super::meta::Meta;
+use super::outline::{Keeper, Outline, OutlineOptions, OutlineUse, Stamp};
 use super::page::{FREELIST, Header, LEAF};
 use super::residency::ReleaseCycle;
-use super::snapshot::{Pages, Readers, Snapshot};
+use super::snapshot::{Pages, Readers, Root, Snapshot};
 use super::tx::{NewPage, Phase, Tx, TxOutput};
 use crate::error::Error;
 use crate::schema::Bucket;
@@ -50,6 +51,8 @@ pub struct Options {
     pub check_order: bool,
     /// Keeps all pages below the high-water mark in memory (`--memory-mlock`).
     pub lock_in_memory: bool,
+    /// Keeps an outline, from which the file is opened without reading and checking its tree.
+    pub outline: Option<OutlineOptions>,
 }
 
 impl Default for Options {
@@ -61,6 +64,7 @@ impl Default for Options {
             unsafe_no_sync: false,
             check_order: false,
             lock_in_memory: false,
+            outline: None,
         }
     }
 }
@@ -80,6 +84,7 @@ pub struct Db {
     opts: Options,
     readers: Readers,
     freelist: Freelist,
+    outline: Keeper,
     snapshot: Arc<Snapshot>,
     defragmentation: Option<Defragmentation>,
     defragment_request: Arc<DefragmentRequest>,
@@ -99,8 +104,12 @@ impl Db {
         let map = map(&*file, map_len(needed, &opts)).map_err(Error::disk("map the bolt file"))?;
         let readers = Readers::default();
         let pages = Pages::new(map.clone(), &meta, &readers);
-        let freelist = rebuild_freelist(&pages, &meta, opts.check_order)?;
+        let mut outline = Keeper::new(disk.clone(), opts.outline.clone());
+        let used =
+            outline.load(&*file, &meta).map_or_else(|| used_pages(&pages, &meta, opts.check_order), Ok)?;
+        let freelist = rebuild_freelist(&used, &meta)?;
         let snapshot = Arc::new(Snapshot::new(pages, meta, file.clone(), freelist.unused_pages(), 0)?);
+        outline.build(&snapshot);
         let mut db = Db {
             file,
             file_len,
@@ -111,6 +120,7 @@ impl Db {
             opts,
             readers,
             freelist,
+            outline,
             snapshot,
             defragmentation: None,
             defragment_request: Arc::default(),
@@ -158,6 +168,19 @@ impl Db {
         self.snapshot.clone()
     }
 
+    pub(crate) fn take_outline(&mut self) -> Option<Outline> {
+        // An inline bucket has no node of its own.
+        self.outline.loaded.take().filter(|_| matches!(self.snapshot.root(Bucket::Key), Some(Root::Page(_))))
+    }
+
+    pub(crate) fn outline_use(&self) -> OutlineUse {
+        self.outline.at_start.clone()
+    }
+
+    pub(crate) fn has_outline(&self) -> bool {
+        self.outline.is_stamped
+    }
+
     pub(crate) fn defragment_request(&self) -> Arc<DefragmentRequest> {
         self.defragment_request.clone()
     }
@@ -168,6 +191,7 @@ impl Db {
         buffer: &WriteBuffer,
         phase_done: &mut dyn FnMut(Phase),
     ) -> Result<Arc<Snapshot>, Error> {
+        self.outline.loaded = None;
         let repacks = buffer.prune_cost() == 0 || self.space.free_bytes() >= REPACK_FREE_BYTES_MIN;
         let change = |tx: &mut Tx<'_>| {
             tx.repacks = repacks;
@@ -215,8 +239,8 @@ impl Db {
             let mut tx = Tx::new(self.snapshot.clone(), &mut self.freelist);
             change(&mut tx)?;
             phase_done(Phase::Change);
-            let mut output = tx.finish(phase_done)?;
-            self.write(&mut output)?;
+            let output = tx.finish(phase_done)?;
+            self.write(&output)?;
             phase_done(Phase::Write);
             self.advance(&output, pending_before)?;
         }
@@ -250,14 +274,14 @@ impl Db {
         defragmentation.step(&mut tx)?;
         let truncated = Extent { start: tx.hwm, pages: hwm - tx.hwm };
         phase_done(Phase::Change);
-        let mut output = tx.finish(phase_done)?;
+        let output = tx.finish(phase_done)?;
 
         let written_bytes = (output.page_count() + 1) * page_size;
         let added_bytes = output.meta.hwm.saturating_sub(hwm) * page_size;
         let size = WriteSize { added_bytes, overwritten_bytes: written_bytes - added_bytes };
         let free_bytes = self.space.free_bytes();
         let fits = self.space.needed_bytes(size) <= free_bytes;
-        let written = if fits { unless_disk_full(self.write(&mut output))? } else { None };
+        let written = if fits { unless_disk_full(self.write(&output))? } else { None };
         let Some(grew) = written else {
             self.freelist.roll_back(output.extents(), truncated)?;
             return Ok(defragmentation.give_up(disk::with_reserve(written_bytes)));
@@ -293,14 +317,33 @@ impl Db {
         Ok(())
     }
 
+    /// Writes a finished transaction to the outline and the file. Returns whether the file was extended.
+    fn write(&mut self, output: &TxOutput) -> Result<bool, Error> {
+        let stamp = self.outline.prepare(&self.snapshot, output);
+        let written = self.write_file(output, stamp);
+        match &written {
+            Ok(_) => self.outline.committed(&self.snapshot, &output.meta),
+            // The outline cannot be rolled back, and its space may be enough. Other errors end all commits.
+            Err(error) if error.is_disk_full() && self.outline.give_up(&self.snapshot) => {
+                return self.write_file(output, None);
+            }
+            Err(_) => {}
+        }
+        written
+    }
+
     /// Writes a finished transaction: extends the file, writes and syncs the pages, writes and syncs the meta page.
     /// Returns whether the file was extended.
     ///
     /// Another transaction may follow even a failed sync, because it writes all pages again that it depends on.
-    fn write(&mut self, TxOutput { pages, meta }: &mut TxOutput) -> Result<bool, Error> {
+    fn write_file(
+        &mut self,
+        TxOutput { pages, meta, .. }: &TxOutput,
+        stamp: Option<Stamp>,
+    ) -> Result<bool, Error> {
         if self.has_stray_meta {
             // After a crash, the stray meta page would refer to pages that this transaction overwrites.
-            self.write_meta(&Meta { txid: meta.txid, ..self.snapshot.meta })?;
+            self.write_meta(&Meta { txid: meta.txid, ..self.snapshot.meta }, None)?;
         }
         let page_size = u64::from(meta.page_size);
         let needed = meta.hwm * page_size;
@@ -312,7 +355,6 @@ impl Db {
                 self.grow_file(needed)?;
             }
         }
-        pages.sort_unstable_by_key(|(id, _)| *id);
         let mut yields = YieldBudget::default();
         for run in runs(pages, page_size) {
             yields.consume(run.iter().map(|(_, image)| image.len()).sum::<usize>() / page_size as usize);
@@ -325,13 +367,16 @@ impl Db {
         if !pages.is_empty() {
             self.sync("sync the pages of the bolt file")?;
         }
-        self.write_meta(meta)?;
+        self.write_meta(meta, stamp)?;
         Ok(grows)
     }
 
-    fn write_meta(&mut self, meta: &Meta) -> Result<(), Error> {
+    fn write_meta(&mut self, meta: &Meta, stamp: Option<Stamp>) -> Result<(), Error> {
         self.has_stray_meta = true;
-        let (offset, image) = (meta.slot() * u64::from(meta.page_size), meta.page(meta.slot()));
+        let (offset, mut image) = (meta.slot() * u64::from(meta.page_size), meta.page(meta.slot()));
+        if let Some(stamp) = stamp {
+            stamp.write(&mut image);
+        }
         self.file.write_at(&image, offset).map_err(Error::disk("write the meta page"))?;
         self.sync("sync the meta page")?;
         self.has_stray_meta = false;
@@ -437,13 +482,12 @@ pub(crate) fn open_read_only(
     let len = meta.hwm * u64::from(meta.page_size);
     let map = map(&*file, len).map_err(Error::disk("map the bolt file"))?;
     let pages = Pages::new(map, &meta, &Readers::default());
-    let freelist = rebuild_freelist(&pages, &meta, check_order)?;
+    let freelist = rebuild_freelist(&used_pages(&pages, &meta, check_order)?, &meta)?;
     Ok(Arc::new(Snapshot::new(pages, meta, file, freelist.unused_pages(), 0)?))
 }
 
 /// Creates the freelist from all pages that are not part of the tree.
-fn rebuild_freelist(pages: &Pages, meta: &Meta, check_order: bool) -> Result<Freelist, Error> {
-    let used = used_pages(pages, meta, check_order)?;
+fn rebuild_freelist(used: &PageSet, meta: &Meta) -> Result<Freelist, Error> {
     let mut freelist = Freelist::default();
     let mut page = 2;
     while page < meta.hwm {

@@ -9,6 +9,7 @@
 //! - [`packing`]: the sizes of leaves; [`max_tree`]: the search for free pages
 //! - [`db`]: the open file and its commits, which limit the [`residency`] of mapped pages
 //! - [`defragmentation`]: defragmentation in steps, as far as the [`disk_space`] permits
+//! - [`outline`]: files from which a large database is opened without reading its tree
 //!
 //! Commits are atomic, also after a power failure. Pages that a reader can access are never overwritten. Invalid files
 //! cause errors, never panics or endless loops.
@@ -23,6 +24,7 @@ mod image;
 mod max_tree;
 mod meta;
 mod node;
+mod outline;
 mod packing;
 mod page;
 mod residency;
@@ -35,6 +37,7 @@ pub use cursor::Range;
 pub(crate) use db::open_read_only;
 pub use db::{Db, Options};
 pub use defragmentation::DefragmentRequest;
+pub use outline::{Outline, OutlineOptions, OutlineUse, Summarize, Summary};
 pub(crate) use seek::Seeker;
 pub(crate) use snapshot::{Pages, Readers};
 pub use snapshot::{Snapshot, SnapshotSource, ValueLocation};

@@ -113,7 +113,12 @@ impl Node {
             Items::Branch((0..page.count).map(item).collect::<Result<_, Error>>()?)
         };
         let origin = Some(Extent { start: id, pages: 1 + u64::from(header.overflow) });
-        Ok(Node { origin, items, needs_rebalance: false })
+        let node = Node { origin, items, needs_rebalance: false };
+        // With a damaged count, the pages of other nodes would be freed and overwritten.
+        if header.overflow > 0 && header.overflow as usize > node.size() / pages.page_size() {
+            return Err(Error::damaged(id, "node has more pages than its content needs"));
+        }
+        Ok(node)
     }
 
     fn len(&self) -> usize {

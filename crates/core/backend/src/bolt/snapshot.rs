@@ -234,7 +234,7 @@ pub struct Snapshot {
     file: Arc<dyn File>,
     roots: [Option<Root>; Bucket::ALL.len()],
     /// Number of pages that are not part of the tree.
-    unused: u64,
+    pub(crate) unused: u64,
     /// Number of pages written or freed by commits since the file was opened.
     pub(crate) turnover: u64,
 }

@@ -31,6 +31,7 @@ pub(super) struct Tx<'a> {
     txid: u64,
     pub(super) hwm: PageId,
     out: Vec<NewPage>,
+    freed: Vec<PageId>,
     yields: YieldBudget,
     /// Changed buckets.
     buckets: [Option<Tree>; Bucket::ALL.len()],
@@ -51,7 +52,12 @@ pub enum Phase {
 
 /// Result of a transaction, ready to be written.
 pub(super) struct TxOutput {
+    /// In file order.
     pub(super) pages: Vec<NewPage>,
+    /// First page of each node that is no longer part of the tree.
+    pub(super) freed: Vec<PageId>,
+    /// Number of pages that are not part of the new tree.
+    pub(super) unused_pages: u64,
     pub(super) meta: Meta,
 }
 
@@ -78,6 +84,7 @@ impl<'a> Tx<'a> {
             txid,
             hwm,
             out: Vec::new(),
+            freed: Vec::new(),
             yields: YieldBudget::default(),
             buckets,
         }
@@ -148,7 +155,8 @@ impl<'a> Tx<'a> {
         }
         let meta = Meta { root, freelist: NO_FREELIST, hwm: self.hwm, txid: self.txid, ..base.meta };
         phase_done(Phase::Spill);
-        Ok(TxOutput { pages: self.out, meta })
+        self.out.sort_unstable_by_key(|(id, _)| *id);
+        Ok(TxOutput { pages: self.out, freed: self.freed, unused_pages: self.freelist.unused_pages(), meta })
     }
 
     /// Returns the value of a bucket element. Keeps the sequence of the bucket.
@@ -198,6 +206,7 @@ impl PageStore for Tx<'_> {
 
     fn free(&mut self, extent: Extent) {
         self.yields.consume(1);
+        self.freed.push(extent.start);
         self.freelist.free(extent, self.txid);
     }
 }

@@ -9,5 +9,6 @@ mod golden;
 mod large_delete;
 mod malformed;
 mod model;
+mod outline;
 mod ranges;
 mod watch;

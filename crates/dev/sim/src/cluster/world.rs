@@ -183,6 +183,9 @@ impl World {
         let mutation = self.mutation;
         let Some(member) = self.members.get_mut(&id) else { return Ok(()) };
         let (disk, identity) = (member.disk.clone(), member.identity);
+        if self.damage.is_none() {
+            boot::check_outline(&disk, false).map_err(|error| error.0)?;
+        }
         let started = match boot::try_boot(&disk, identity, false, &mut self.rng, mutation) {
             Ok(Ok(started)) => started,
             Ok(Err(error)) => {

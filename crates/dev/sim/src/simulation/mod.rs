@@ -293,6 +293,7 @@ impl Run<'_> {
                 Halt::Violation(format!("does not start: {reason}"))
             }
         };
+        boot::check_outline(&self.disk, false).map_err(|error| Halt::Violation(error.0))?;
         let started = boot::boot(
             &self.disk,
             self.identity,
@@ -405,6 +406,8 @@ impl Run<'_> {
         }
         self.trace(|| "idle".into());
         self.watchers.check_complete(&self.ledger).map_err(Halt::Violation)?;
+        let has_outline = process.store().backend().has_outline();
+        boot::check_outline(&self.disk, has_outline).map_err(|error| Halt::Violation(error.0))?;
         let equal = self.ledger.check_equal(process.applier.store_mut());
         equal.map_err(
             |what| if self.disk.has_lost_power() { Halt::Exited(what) } else { Halt::Violation(what) },

@@ -51,6 +51,14 @@ impl StartEnv for Env<'_> {
         let (backend, elapsed) =
             timed(|| if self.waits_for_lock { open_backend(database) } else { database.open() });
         self.took.update(|took| StartDurations { backend: took.backend + elapsed, ..took });
+        match backend.as_ref().map(Backend::outline_use) {
+            Ok(backend::OutlineUse::Used) => log::info!("opened the database from its outline"),
+            Ok(backend::OutlineUse::Refused(reason)) => log::info!(
+                "read the whole database instead of its outline",
+                "reason" = log::Value::text(reason)
+            ),
+            Ok(backend::OutlineUse::Absent) | Err(_) => {}
+        }
         backend
     }
 
