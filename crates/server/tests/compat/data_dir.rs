@@ -291,3 +291,61 @@ fn snapshot_of_balsa_is_verified_and_restored_by_go_etcdutl() {
     assert!(count > 1000, "{count} keys in the restored member");
     drop(member);
 }
+
+#[test]
+fn large_database_starts_from_its_outline_unless_go_etcd_has_run() {
+    use std::os::unix::fs::PermissionsExt;
+
+    let Some(go) = reference_or_skip() else { return };
+    let directory = new_directory();
+    let (dir, ports) = (directory.data.as_path(), directory.ports);
+    // Also returns whether the log mentions the outline. Snapshots keep the replay short.
+    let start = async |server: &Path| {
+        let _ = std::fs::remove_file(dir.with_extension("log"));
+        let mut flags = if server == go.etcd { Vec::new() } else { go.emulation_flags() };
+        flags.push("--snapshot-count=50".into());
+        let member = Member::start(server, dir, ports, &flags);
+        let log = || std::fs::read_to_string(&member.log).expect("log");
+        eventually_async("the start is logged", async || log().contains("ready to serve client requests"))
+            .await;
+        let log = log();
+        assert!(!log.contains("instead of its outline"), "{log}");
+        (member, Client::connect([ports.endpoint()], None).await.expect("connect"), log.contains("outline"))
+    };
+    let count = async |client: &mut Client| {
+        let options = GetOptions::new().with_prefix().with_count_only();
+        client.get("/registry/pods/", Some(options)).await.expect("get").count()
+    };
+    block_on(async {
+        let (member, mut client, _) = start(&balsa()).await;
+        let lease = client.lease_grant(100_000, None).await.expect("grant").id();
+        for i in 0..135 {
+            let options = (i < 10).then(|| PutOptions::new().with_lease(lease));
+            client.put(key(i), vec![7; 1 << 20], options).await.expect("put");
+        }
+        member.stop();
+        // The start completes the outline.
+        start(&balsa()).await.0.stop();
+        let (member, _, is_used) = start(&balsa()).await;
+        assert!(is_used);
+        let file = std::fs::metadata(dir.join("member/outline.0")).expect("outline");
+        assert_eq!(file.permissions().mode() & 0o777, 0o600);
+        member.kill();
+
+        let (member, mut client, is_noticed) = start(&go.etcd).await;
+        assert!(!is_noticed);
+        client.delete(key(20), None).await.expect("delete");
+        member.stop();
+
+        let (member, mut client, is_used) = start(&balsa()).await;
+        assert_eq!((is_used, count(&mut client).await), (false, 134));
+        // The response follows a commit.
+        client.compact(2, Some(CompactionOptions::new().with_physical())).await.expect("compact");
+        let acknowledged = kill_while_writing(member).await;
+
+        let (_member, mut client, is_used) = start(&balsa()).await;
+        let revoked = client.lease_revoke(lease).await.expect("revoke");
+        assert!(revoked.header().expect("header").revision() > acknowledged);
+        assert_eq!((is_used, count(&mut client).await), (true, 124));
+    });
+}
