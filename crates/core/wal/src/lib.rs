@@ -21,7 +21,8 @@ mod wal;
 
 pub use error::Error;
 pub use reader::{
-    Content, Incomplete, RecordAt, Replay, highest_snapshot_index, metadata, records, snapshot_records,
+    Content, Incomplete, RecordAt, Replay, highest_snapshot_index, metadata, recent_snapshot_records,
+    records, snapshot_records,
 };
 pub use record::Kind;
 pub use tail::Tail;

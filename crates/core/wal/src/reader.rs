@@ -12,6 +12,9 @@ use crate::record::{Kind, Record};
 use crate::segment::{self, End, Name, Segment};
 use crate::{Error, SnapshotRecord, Wal, codec};
 
+/// Number of segments in which a start first looks for a snapshot: as many as `--max-wals` keeps by default.
+const RECENT_SEGMENTS: usize = 5;
+
 /// Content of the WAL after a snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Replay {
@@ -106,10 +109,29 @@ pub fn metadata(disk: &dyn Disk, dir: &Path) -> Result<Bytes, Error> {
 /// versions of Balsa write the hard state after the entries that follow a snapshot from the leader, and a crash can
 /// leave the entries without the hard state.
 pub fn snapshot_records(disk: &dyn Disk, dir: &Path) -> Result<Vec<SnapshotRecord>, Error> {
+    snapshots_in(disk, dir, &all_names(disk, dir)?)
+}
+
+/// Like [`snapshot_records`], but omits older segments if the newest ones have a snapshot and all entries after it. A
+/// backup or `--max-wals` can keep gigabytes that a start does not need.
+pub fn recent_snapshot_records(disk: &dyn Disk, dir: &Path) -> Result<Vec<SnapshotRecord>, Error> {
+    let names = all_names(disk, dir)?;
+    let mut count = RECENT_SEGMENTS;
+    loop {
+        let recent = &names[names.len().saturating_sub(count)..];
+        let records = snapshots_in(disk, dir, recent)?;
+        if count >= names.len() || records.last().is_some_and(|newest| newest.index.0 >= recent[0].index) {
+            return Ok(records);
+        }
+        count *= 4;
+    }
+}
+
+fn snapshots_in(disk: &dyn Disk, dir: &Path, names: &[Name]) -> Result<Vec<SnapshotRecord>, Error> {
     let mut records = Vec::new();
     let mut committed = Index(0);
     let mut uncommitted = None;
-    scan_all(disk, dir, |_, _, record| {
+    segment::scan(&segment::open_all(disk, dir, names, Open::read())?, |_, _, record| {
         match record.kind {
             Kind::Snapshot => {
                 let snapshot = parse_snapshot(record.data)?;
@@ -217,14 +239,17 @@ fn scan_all(
     dir: &Path,
     visit: impl FnMut(&Segment, u64, &Record<'_>) -> Result<(), String>,
 ) -> Result<End, Error> {
+    segment::scan(&segment::open_all(disk, dir, &all_names(disk, dir)?, Open::read())?, visit)
+}
+
+fn all_names(disk: &dyn Disk, dir: &Path) -> Result<Vec<Name>, Error> {
     let (names, _) = segment::non_empty(disk, dir)?;
     if names.is_empty() {
         return Err(Error::NotFound { dir: dir.to_owned(), index: Index(0) });
     }
     // Reads all segments, because several may begin at the same index.
     segment::check_consecutive(dir, &names)?;
-    let segments = segment::open_all(disk, dir, &names, Open::read())?;
-    segment::scan(&segments, visit)
+    Ok(names)
 }
 
 /// Builds a [`Replay`] from the records.

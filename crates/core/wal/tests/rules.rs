@@ -160,6 +160,19 @@ fn snapshot_older_than_the_latest_one_is_ignored() {
 }
 
 #[test]
+fn start_searches_old_segments_only_until_it_has_the_newest_snapshot() {
+    let (disk, _, mut wal) = create_wal(SMALL_SEGMENTS);
+    let recent = || wal::recent_snapshot_records(&*disk, dir()).unwrap();
+    fill(&mut wal, 1, 200);
+    assert_eq!(recent(), [SnapshotRecord::default()]);
+    wal.save_snapshot(&record(199, 1)).unwrap();
+    for index in 201..250 {
+        fill(&mut wal, index, index);
+        assert_eq!(recent(), [record(199, 1)]);
+    }
+}
+
+#[test]
 fn snapshot_record_requires_membership() {
     let (_, _, mut wal) = create_wal(SMALL_SEGMENTS);
     let without_conf_state = SnapshotRecord { conf_state: None, ..record(2, 1) };

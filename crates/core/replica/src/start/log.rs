@@ -24,7 +24,7 @@ pub(super) struct LogFiles {
 pub(super) struct Log {
     /// The WAL, open for appending.
     pub wal: Wal,
-    /// Records of valid snapshots, oldest first.
+    /// Records of the recent valid snapshots, oldest first.
     pub snapshots: Vec<SnapshotRecord>,
     /// The last hard state.
     pub hard_state: HardState,
@@ -58,7 +58,7 @@ impl LogFiles {
 
     /// Opens the WAL and reads the records after its newest valid snapshot.
     pub fn open(&self) -> Result<Log, wal::Error> {
-        let snapshots = wal::snapshot_records(self.disk.as_ref(), &self.dir)?;
+        let snapshots = wal::recent_snapshot_records(self.disk.as_ref(), &self.dir)?;
         let newest = snapshots.last().cloned().unwrap_or_default();
         let (wal, replay) = Wal::open(self.disk.clone(), &self.dir, &newest, self.options)?;
         let mut entries = replay.entries;
