@@ -145,7 +145,8 @@ impl Health {
             || self.sickness.is_some();
         let is_due = self.probed_at.is_none_or(|at| self.now >= at + IDLE_TIMEOUTS * self.timeout);
         let is_needed = ((has_doubt || is_due) && !raft.is_single_voter()) || self.now < self.asked_until;
-        let starts = is_needed && self.probe.is_none();
+        // A new member knows nobody yet, and would reject the response.
+        let starts = is_needed && self.probe.is_none() && raft.has_voters();
         if starts {
             self.probe = Some(Probe { since: self.now, index: None });
         }
