@@ -101,7 +101,7 @@ impl<'a> Replay<'a> {
             let (error, is_of_base) = match Replay::open(archive, span, base, scratch, observer) {
                 Err(error) => (error, true),
                 Ok(mut replay) => match replay.advance(target, observer) {
-                    Ok(()) => return Ok(replay),
+                    Ok(()) => return replay.check_reached(target).map(|()| replay),
                     // If the end of the log was lost and written again, it does not continue this base.
                     Err(error) => (error, replay.link == base.after),
                 },
@@ -110,6 +110,17 @@ impl<'a> Replay<'a> {
             let Some(next) = next.filter(|_| error.is_of_one_object()) else { return Err(error) };
             observer(Event::SkippedBase(&error));
             base = next;
+        }
+    }
+
+    /// The revisions in marks are not verified: a member whose damage is not yet known can have recorded a wrong one.
+    fn check_reached(&self, target: Target) -> Result<(), Error> {
+        let Mark { index, revision, .. } = self.mark();
+        match target {
+            Target::Revision(wanted) if wanted != revision => Err(Error::Failed(format!(
+                "the backup lists revision {wanted}, but its entries lead to revision {revision}; use --at-index={index} for that state"
+            ))),
+            _ => Ok(()),
         }
     }
 

@@ -743,7 +743,7 @@ mod tests {
         }
         assert_eq!((applier.compact(1).unwrap(), sealed.len()), (Compaction::Delayed, 1));
         applier.store().committer().commit_sealed().unwrap();
-        applier.control(ControlJob::Committed(sealed[0]), &mut ApplyResults::<()>::default()).unwrap();
+        applier.control(ControlJob::Committed(sealed[0].number), &mut ApplyResults::<()>::default()).unwrap();
         assert!(applier.take_output().unwrap().sealed.is_some());
         assert_eq!(applier.compact(1).unwrap(), Compaction::Unfinished);
     }

@@ -43,6 +43,8 @@ pub(super) struct Backup {
     /// Whether the store loses data.
     is_forgetful: bool,
     has_wrong_clocks: bool,
+    /// Whether a member with a damaged database may have recorded revisions.
+    has_wrong_revisions: bool,
     /// The error of the wall clock of each member.
     clock_errors_ms: BTreeMap<u64, i64>,
     /// What each member keeps across restarts.
@@ -107,6 +109,7 @@ impl Backup {
             shippers,
             is_forgetful,
             has_wrong_clocks: true,
+            has_wrong_revisions: false,
             clock_errors_ms,
             positions,
             committed_ms,
@@ -173,11 +176,16 @@ impl Backup {
                 replay.advance(Target::Index(index), &mut |_| ())?;
                 check(&replay, replay.mark().index == index).map_err(Error::Failed)?;
             }
+            let last_revision = replay.mark().revision;
             drop(replay);
             for _ in 0..span.base_count() {
                 let revision = span.first.revision
                     + rng.below(span.last.revision.abs_diff(span.first.revision) + 1) as i64;
-                let replay = Replay::to(archive, span, Target::Revision(revision), &scratch, &mut |_| ())?;
+                let replay = Replay::to(archive, span, Target::Revision(revision), &scratch, &mut |_| ());
+                if self.has_wrong_revisions && revision > last_revision && replay.is_err() {
+                    continue;
+                }
+                let replay = replay?;
                 check(&replay, replay.mark().revision == revision).map_err(Error::Failed)?;
             }
         }
@@ -249,6 +257,7 @@ impl World {
         // Each member believes for a while that its database differs.
         let differs = self.faults_enabled && (now_ms / 3000 + id).is_multiple_of(7)
             || process.applier.database().standing().is_suspect();
+        backup.has_wrong_revisions |= process.is_damaged;
         let mut source = ProcessSource {
             process,
             disk: &member.disk,
