@@ -104,6 +104,10 @@ pub trait File: Send + Sync {
     fn sync(&self) -> io::Result<()>;
     /// Returns the length in bytes.
     fn len(&self) -> io::Result<u64>;
+    /// Returns a number that survives renames and restarts, but differs for a copy of the file.
+    fn identity(&self) -> u64 {
+        0
+    }
     /// Returns whether the file is empty.
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)

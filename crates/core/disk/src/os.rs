@@ -214,6 +214,13 @@ impl File for OsFile {
         Ok(self.file.metadata()?.len())
     }
 
+    fn identity(&self) -> u64 {
+        let Ok(metadata) = self.file.metadata() else { return 0 };
+        // Inodes are reused. Not all file systems have a time of birth.
+        let born = metadata.created().ok().and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
+        metadata.ino() ^ born.map_or(0, |since| since.as_nanos() as u64)
+    }
+
     fn set_len(&self, len: u64) -> io::Result<()> {
         if let Some(direct) = &self.direct {
             direct.lock().invalidate();

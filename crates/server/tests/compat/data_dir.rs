@@ -343,9 +343,14 @@ fn large_database_starts_from_its_outline_unless_go_etcd_has_run() {
         client.compact(2, Some(CompactionOptions::new().with_physical())).await.expect("compact");
         let acknowledged = kill_while_writing(member).await;
 
-        let (_member, mut client, is_used) = start(&balsa()).await;
+        let (member, mut client, is_used) = start(&balsa()).await;
         let revoked = client.lease_revoke(lease).await.expect("revoke");
         assert!(revoked.header().expect("header").revision() > acknowledged);
         assert_eq!((is_used, count(&mut client).await), (true, 124));
+        member.stop();
+
+        let (database, copy) = (dir.join("member/snap/db"), dir.join("copy"));
+        std::fs::copy(&database, &copy).and_then(|_| std::fs::rename(copy, database)).expect("copy");
+        assert!(!start(&balsa()).await.2, "a copy is read in full");
     });
 }

@@ -375,7 +375,7 @@ impl Db {
         self.has_stray_meta = true;
         let (offset, mut image) = (meta.slot() * u64::from(meta.page_size), meta.page(meta.slot()));
         if let Some(stamp) = stamp {
-            stamp.write(&mut image);
+            stamp.write(&*self.file, &mut image);
         }
         self.file.write_at(&image, offset).map_err(Error::disk("write the meta page"))?;
         self.sync("sync the meta page")?;

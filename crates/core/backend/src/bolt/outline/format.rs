@@ -78,7 +78,7 @@ pub(in crate::bolt) struct Stamp {
 
 impl Stamp {
     /// Adds the stamp to a complete meta page.
-    pub fn write(&self, page: &mut [u8]) {
+    pub fn write(&self, database: &dyn File, page: &mut [u8]) {
         let mut out = &mut page[STAMP_START..STAMP_END];
         out.put_u64_le(MAGIC);
         for link in [self.newer, self.older] {
@@ -90,7 +90,12 @@ impl Stamp {
         out.put_u64_le(self.unused_pages);
         out.put_u32_le(self.slot as u32);
         let (covered, mut out) = page.split_at_mut(STAMP_END - 4);
-        out.put_u32_le(crc32c::crc32c(covered));
+        out.put_u32_le(Stamp::checksum(database, covered));
+    }
+
+    /// A stamp is not valid in a copy of the database, which may have changed while it was made.
+    fn checksum(database: &dyn File, page: &[u8]) -> u32 {
+        crc32c::crc32c_append(crc32c::crc32c(page), &database.identity().to_le_bytes())
     }
 
     /// Returns the stamp that was written together with `meta`, if there is one.
@@ -104,7 +109,7 @@ impl Stamp {
         let (older_hwm, unused_pages) = (rest.get_u64_le().min(meta.hwm), rest.get_u64_le());
         let slot = rest.get_u32_le() as usize % 2;
         let is_valid = magic == MAGIC
-            && rest.get_u32_le() == crc32c::crc32c(&page[..STAMP_END - 4])
+            && rest.get_u32_le() == Stamp::checksum(database, &page[..STAMP_END - 4])
             && Meta::parse(&page) == Some(*meta);
         is_valid.then_some(Stamp { slot, newer, older, older_hwm, unused_pages })
     }

@@ -188,7 +188,7 @@ impl Journal {
         Ok(())
     }
 
-    /// Releases what the outline no longer needs, now that `meta` is durable.
+    /// Releases obsolete entries. `meta` must be durable.
     pub fn committed(&mut self, meta: &Meta) -> io::Result<()> {
         let Stamp { slot, newer, older, .. } = self.stamp;
         if self.older_file().len()? > older.end {
