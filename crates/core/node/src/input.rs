@@ -99,6 +99,9 @@ pub enum Input {
         /// Index of the snapshot.
         index: Index,
     },
+    /// Requests a sync of the commit index, because neither a further entry nor the database takes it to the disk soon.
+    /// `--force-new-cluster` discards the entries after it.
+    SyncCommit,
     /// Requests a snapshot regardless of the snapshot count, as needed for a downgrade.
     ForceSnapshot,
     /// Requests a transfer of leadership.

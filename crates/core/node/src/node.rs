@@ -17,15 +17,11 @@ use crate::inflight::Inflight;
 use crate::message_filter::MessageFilter;
 use crate::proposals::Proposals;
 use crate::reads::Reads;
-use crate::stalls::Timer;
 use crate::{Config, Input, Output, PeerStatus, Precondition, Proposal, ProposalError, ReadSet, Status};
 
 /// Limit on the entries that are on their way to one follower. A follower that catches up would otherwise overflow the
 /// queue of the transport.
 const INFLIGHT_BYTES_MAX: usize = 32 << 20;
-/// Ticks after which the commit index is synced if no further entry carries it to the disk. `--force-new-cluster`
-/// discards the entries after it, and the database of a quiet member is seconds behind.
-const COMMIT_SYNC_TICKS: u64 = 2;
 
 /// State machine of a member: processes [`Input`]s and returns [`Output`]s.
 #[derive(Debug)]
@@ -52,7 +48,6 @@ pub struct Node {
     /// Applied index reported by the store. Can be ahead of Raft's while a conf change is pending.
     applied: Index,
     conf_state: Option<ConfState>,
-    commit_age: Timer,
     /// Ticks since start.
     now: u64,
     stopping: bool,
@@ -94,7 +89,7 @@ impl Node {
             conf_changes: VecDeque::new(),
             applied: raft.applied_index(),
             conf_state: None,
-            commit_age: Timer::default(),
+
             now: 0,
             stopping: false,
             raft,
@@ -149,6 +144,7 @@ impl Node {
                     self.raft.compact(keep_after);
                 }
             }
+            Input::SyncCommit => self.raft.sync_commit(),
             Input::ForceSnapshot => self.compaction.force(),
             Input::TransferLeader { to } => self.raft.transfer_leader(to),
             Input::Unreachable { peer } => self.raft.report_unreachable(peer),
@@ -200,10 +196,6 @@ impl Node {
         self.compaction.holds.tick(&self.raft, self.now);
         self.message_filter.tick(&self.raft, self.now);
         self.raft.flush_commit();
-        self.commit_age.tick(Some(self.raft.committed().0));
-        if self.commit_age.ticks == COMMIT_SYNC_TICKS {
-            self.raft.sync_commit();
-        }
         self.proposals.expire(self.now);
         let leader = self.raft.soft_state().leader;
         if !leader.is_none() {

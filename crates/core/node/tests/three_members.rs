@@ -806,11 +806,11 @@ fn commit_index_of_the_last_write_is_synced_once() {
     let mut cluster = hanging(&[], &[]);
     cluster.settle();
     let node = cluster.nodes.get_mut(&2).expect("a member");
-    let syncs = [(); 5].map(|()| {
-        node.step(Input::Tick);
+    let syncs = [Input::Tick, Input::SyncCommit, Input::SyncCommit].map(|input| {
+        node.step(input);
         node.take_output().persist.is_some_and(|write| write.must_sync)
     });
-    assert_eq!(syncs, [false, false, true, false, false]);
+    assert_eq!(syncs, [false, true, false]);
 }
 
 #[test]

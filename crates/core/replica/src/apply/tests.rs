@@ -1,0 +1,116 @@
+//! Tests of write buffers, snapshots and compactions in the applier.
+
+use std::sync::Arc;
+
+use disk::{MemDisk, Open};
+use prost::Message as _;
+use proto::etcdserverpb as pb;
+
+use super::*;
+
+fn new_applier() -> Applier {
+    applier_on(MemDisk::new(0))
+}
+
+fn applier_on(disk: MemDisk) -> Applier {
+    let options = backend::Options { growth_bytes: 32 << 10, map_min_bytes: 256 << 10, ..Default::default() };
+    let database = Database::new(Arc::new(disk), "/snap".into(), options);
+    database.create_dir().unwrap();
+    let store = Store::open(database.open().unwrap(), store::Options::default()).unwrap();
+    let synced = SyncedIndex::default();
+    synced.complete();
+    Applier::new(store, database, BufferLimits { ops: 10, bytes: 1000, intervals: 3 }, Index(0), synced)
+}
+
+fn apply(applier: &mut Applier, request: pb::InternalRaftRequest) {
+    let header = Some(pb::RequestHeader { id: 1, ..Default::default() });
+    let data = pb::InternalRaftRequest { header, ..request }.encode_to_vec().into();
+    let entry = Entry { term: Term(1), index: applier.index().next(), data, ..Entry::default() };
+    let _ = applier.apply(BatchEntry { entry: &entry, decoded: None }, |_| None::<()>).unwrap();
+}
+
+fn put_and_compact(applier: &mut Applier) {
+    let put = Some(pb::PutRequest { key: "k".into(), ..Default::default() });
+    apply(applier, pb::InternalRaftRequest { put, ..Default::default() });
+    let compaction = Some(pb::CompactionRequest { revision: applier.store().revision(), physical: false });
+    apply(applier, pb::InternalRaftRequest { compaction, ..Default::default() });
+}
+
+#[test]
+fn small_buffer_stays_open_for_its_intervals() {
+    let (mut applier, mut results) = (new_applier(), ApplyResults::<()>::default());
+    let is_sealed = [(); 5].map(|()| {
+        let put = Some(pb::PutRequest { key: "k".into(), ..Default::default() });
+        apply(&mut applier, pb::InternalRaftRequest { put, ..Default::default() });
+        applier.control(ControlJob::IntervalPassed, &mut results).unwrap();
+        applier.store().committer().commit_sealed().unwrap()
+    });
+    assert_eq!(is_sealed, [true, false, false, true, false]);
+    applier.control(ControlJob::IntervalPassed, &mut results).unwrap();
+    assert!(matches!(results.inputs[..], [node::Input::SyncCommit]));
+}
+
+#[test]
+fn snapshots_beyond_the_limit_are_skipped() {
+    let mut applier = new_applier();
+    (0..=SNAPSHOTS_MAX).for_each(|_| applier.take_snapshot());
+    applier.commit().unwrap();
+    assert_eq!(applier.take_output().unwrap().snapshots.len(), SNAPSHOTS_MAX);
+}
+
+#[test]
+fn snapshot_cancels_a_compaction_and_restarts_a_defragmentation() {
+    let (mut leader, mut applier) = (new_applier(), new_applier());
+    put_and_compact(&mut leader);
+    while leader.compact(1).unwrap() == Compaction::Unfinished {}
+    leader.commit().unwrap();
+    let source = leader.store().backend().read().snapshot_source();
+    let mut bytes = vec![0; source.len() as usize];
+    source.read_at(&mut bytes, 0).unwrap();
+    let path = applier.database.dir.join(wal::snap::received_db_name(Index(7)));
+    let received = applier.database.disk.open(&path, Open::create_new(0o600)).unwrap();
+    received.write_at(&bytes, 0).unwrap();
+
+    put_and_compact(&mut applier);
+    assert!(applier.take_output().unwrap().starts_compaction);
+    applier.store().start_defragment();
+    let snapshot = Snapshot { index: Index(7), term: Term(1), ..Snapshot::default() };
+    applier.control(ControlJob::Restore(snapshot), &mut ApplyResults::<()>::default()).unwrap();
+    assert_eq!(applier.compact(1).unwrap(), Compaction::Canceled);
+    assert!(applier.store().is_defragmenting() && applier.take_output().unwrap().starts_defragmentation);
+    put_and_compact(&mut applier);
+    assert!(applier.take_output().unwrap().starts_compaction);
+}
+
+#[test]
+fn compaction_waits_for_space_only_if_overwriting_takes_some() {
+    let disk = MemDisk::new(0);
+    let mut applier = applier_on(disk.clone());
+    put_and_compact(&mut applier);
+    disk.leave_free(0);
+    for (copies, expected) in [(true, Compaction::Postponed), (false, Compaction::Unfinished)] {
+        disk.set_copy_on_write(copies);
+        assert_eq!(applier.compact(1).unwrap(), expected);
+    }
+}
+
+#[test]
+fn compaction_stays_at_most_one_buffer_ahead_of_the_commit() {
+    let mut applier = new_applier();
+    for _ in 0..5 {
+        let put =
+            Some(pb::PutRequest { key: "k".into(), value: vec![0; 10_000].into(), ..Default::default() });
+        apply(&mut applier, pb::InternalRaftRequest { put, ..Default::default() });
+    }
+    put_and_compact(&mut applier);
+    applier.commit().unwrap();
+    let mut sealed = Vec::new();
+    while applier.compact(1).unwrap() == Compaction::Unfinished {
+        sealed.extend(applier.take_output().unwrap().sealed);
+    }
+    assert_eq!((applier.compact(1).unwrap(), sealed.len()), (Compaction::Delayed, 1));
+    applier.store().committer().commit_sealed().unwrap();
+    applier.control(ControlJob::Committed(sealed[0].number), &mut ApplyResults::<()>::default()).unwrap();
+    assert!(applier.take_output().unwrap().sealed.is_some());
+    assert_eq!(applier.compact(1).unwrap(), Compaction::Unfinished);
+}
