@@ -245,6 +245,11 @@ pub struct Committer {
 }
 
 impl Committer {
+    /// See [`Backend::has_outline`].
+    pub fn has_outline(&self) -> bool {
+        self.db.lock().has_outline()
+    }
+
     /// Writes and syncs the sealed write buffer in one transaction. From then on, readers read these records from the
     /// file. Returns false if there is nothing to commit.
     ///

@@ -3,6 +3,7 @@
 
 use std::time::{Duration, Instant};
 
+use logging as log;
 use replica::{ControlJob, SealedBuffer, SyncedIndex};
 
 use super::mailbox::{Receiver, Sender};
@@ -67,9 +68,17 @@ fn commit(
     if failure.is_set() {
         return None;
     }
+    let had_outline = committer.has_outline();
     let mut times = CommitTimes::start(stats);
     let commit = || committer.commit_up_to(synced.get().0, &mut |phase| times.observe_phase(phase));
     let committed = stats.backend_commits.measure(commit);
     committed.inspect_err(|error| failure.set("failed to commit to the backend", error)).ok()?;
+    if had_outline && !committer.has_outline() {
+        log::info!(
+            "the database has no outline for now, so a start would read all of it",
+            "hint" =
+                log::Value::text("unless the database has just shrunk, check the free space of its disk")
+        );
+    }
     Some(times.committed())
 }
