@@ -254,7 +254,9 @@ impl Node {
         let mut reads = self.reads.handle_read_states(self.raft.take_read_states());
         self.reads.flush(&mut self.raft, self.now);
         let ready = self.raft.ready();
-        reads.extend(self.reads.handle_read_states(ready.reads));
+        if !ready.reads.is_empty() {
+            reads.extend(self.reads.handle_read_states(ready.reads));
+        }
         reads.extract_if(.., |read| read.id == PROBE).for_each(|probe| self.health.confirm(probe.index));
         if let Some(snapshot) = &ready.restore {
             self.handle_restore(snapshot.index);
@@ -266,13 +268,18 @@ impl Node {
         let applied = ready.apply.last().map_or(self.raft.applied_index(), |entry| entry.index);
         self.compaction.on_apply(&ready.apply);
         let snapshot_due = self.compaction.take_due_snapshot(applied);
-        let (send_snapshot, mut send): (Vec<_>, Vec<_>) =
-            ready.messages.into_iter().partition(|m| m.kind == MessageKind::Snap);
+        let mut send = ready.messages;
+        let mut send_snapshot = Vec::new();
+        if send.iter().any(|message| message.kind == MessageKind::Snap) {
+            send_snapshot.extend(send.extract_if(.., |message| message.kind == MessageKind::Snap));
+        }
         let read_log = self.raft.take_log_reads();
         self.compaction.holds.observe(&send_snapshot, &read_log, self.now);
         self.health.forwarded.observe(&self.raft, &send, &ready.apply);
         send.extend(ready.persist.as_ref().and_then(|_| backlog::due_receipt(&self.raft)));
-        self.finish_messages(&mut send);
+        if !send.is_empty() || !self.health.messages.is_empty() {
+            self.finish_messages(&mut send);
+        }
         let mut persist = ready.persist;
         if let Some(persist) = &mut persist {
             keep_last_ack(&mut persist.send);

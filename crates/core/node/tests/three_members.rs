@@ -212,7 +212,8 @@ fn proposal_is_dropped_if_its_client_gives_up_while_there_is_no_leader() {
     cluster.feed(2, [Input::Tick]);
     cluster.settle();
     assert_eq!(cluster.applied(1), ["request 2"]);
-    assert_eq!(cluster.failed(2), []);
+    // The handler may report a timeout that clients repeat only if it knows that the proposal never left.
+    assert_eq!(cluster.failed(2), [(1, ProposalError::NoLeader)]);
 }
 
 #[test]
