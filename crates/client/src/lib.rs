@@ -18,6 +18,7 @@ mod error;
 mod fault;
 mod http;
 mod lease;
+mod load;
 mod options;
 pub mod range;
 #[doc(hidden)]

@@ -11,7 +11,6 @@ use crate::KvReader;
 use crate::index::KeyRange;
 
 const KEYS_PER_LOCK: usize = 1000;
-const PREFIX_BYTES_MAX: usize = 64;
 /// With this many prefixes, the smaller half is forgotten.
 const PREFIXES_MAX: usize = 2048;
 /// Space of a record in its leaf besides its value: the revision, and the header of the element.
@@ -38,7 +37,7 @@ impl KvReader {
                 self.current_revision(),
                 KEYS_PER_LOCK,
                 |key, meta| {
-                    let (prefix, size) = (prefix_of(key), u64::from(meta.record_len) + RECORD_BYTES);
+                    let (prefix, size) = (load::prefix_of(key), u64::from(meta.record_len) + RECORD_BYTES);
                     bytes += size;
                     match prefixes.get_mut(prefix) {
                         Some(sum) => *sum += size,
@@ -62,26 +61,4 @@ fn largest(prefixes: BTreeMap<Vec<u8>, u64>, count: usize) -> Vec<(Vec<u8>, u64)
     sorted.sort_by_key(|(_, bytes)| Reverse(*bytes));
     sorted.truncate(count);
     sorted
-}
-
-/// Returns the first two directories of a key, such as `/registry/pods/`. Without one, returns the part before the
-/// first digit.
-fn prefix_of(key: &[u8]) -> &[u8] {
-    let key = &key[..key.len().min(PREFIX_BYTES_MAX)];
-    let directory = (1..key.len()).filter(|at| key[*at] == b'/').take(2).last().map(|at| at + 1);
-    &key[..directory.or_else(|| key.iter().position(u8::is_ascii_digit)).unwrap_or(key.len())]
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn prefix_has_up_to_two_directories() {
-        for (key, prefix) in
-            [("/registry/pods/a/b", "/registry/pods/"), ("a/b", "a/"), ("job-17", "job-"), ("", "")]
-        {
-            assert_eq!(prefix_of(key.as_bytes()), prefix.as_bytes());
-        }
-    }
 }

@@ -10,6 +10,7 @@ mod repetitions;
 mod rpc;
 mod tokens;
 mod trace;
+mod traffic;
 
 pub use self::audit::{AuditLog, OpenLog};
 pub use self::http::services;

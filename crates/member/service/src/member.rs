@@ -14,6 +14,7 @@ use crate::audit::AuditLog;
 use crate::repetitions::Repetitions;
 use crate::tokens::Tokens;
 use crate::trace::{Span, Traced, Tracer};
+use crate::traffic::Traffic;
 
 /// Maximum number of snapshots that are sent to clients concurrently.
 const SNAPSHOTS_MAX: usize = 64;
@@ -30,6 +31,7 @@ pub struct Member {
     pub(crate) snapshots: Arc<Transfers>,
     pub(crate) gateway: GatewayLimits,
     pub(crate) repetitions: Repetitions,
+    pub(crate) traffic: Traffic,
 }
 
 impl Deref for Member {
@@ -41,13 +43,13 @@ impl Deref for Member {
     }
 }
 
-/// Runs the tasks of the engine whose requests are traced like those of clients.
+/// Runs the tasks of the engine whose requests are traced like those of clients, and ages the counts of the load.
 impl Feature for Member {
     fn run(self: Arc<Self>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let leases = task::lease::run(self.engine.clone(), |request| self.root_span(request));
             let compactions = task::compact::run(self.engine.clone(), |request| self.root_span(request));
-            tokio::join!(leases, compactions);
+            tokio::join!(leases, compactions, self.traffic.run());
         })
     }
 }
@@ -63,6 +65,7 @@ impl Member {
         let config = engine.config();
         let gateway = GatewayLimits::new(config.max_concurrent_streams, Budgets::new(config).gateway);
         Member {
+            traffic: Traffic::new(config),
             engine,
             tokens,
             audit,

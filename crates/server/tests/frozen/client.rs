@@ -123,6 +123,7 @@ functions! {
     Client::lock(this: &Client, request: v3lockpb::LockRequest) -> impl Async<Result<v3lockpb::LockResponse, Error>>;
     Client::unlock(this: &Client, request: v3lockpb::UnlockRequest)
         -> impl Async<Result<v3lockpb::UnlockResponse, Error>>;
+    Client::load_report(this: &Client) -> impl Async<Result<Option<String>, Error>>;
     Client::http_get(this: &Client, path: &str) -> impl Async<Result<Response<String>, Error>>;
     Client::lease_keep_alive_once(this: &Client, id: i64) -> impl Async<Result<LeaseKeepAliveResponse, Error>>;
     Client::lease_keep_alive(this: &Client, id: i64) -> KeepAlive;

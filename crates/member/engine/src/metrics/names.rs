@@ -17,6 +17,10 @@ crate::define_metrics! {
         "The total number of failures to write the audit log; retries are not counted.";
     balsa_log_dropped_lines_total: Gauge = "counter" Gauge::default(),
         "The total number of log lines dropped because an output was blocked or failed.";
+    balsa_overload_delayed_requests_total: Counter = "counter" Counter::default(),
+        "The total number of requests that had to wait for their turn.";
+    balsa_overload_refused_requests_total: Counter = "counter" Counter::default(),
+        "The total number of writes refused because too many of their client or prefix were waiting.";
     etcd_cluster_version: Family<Gauge> = "gauge" Family::new(&["cluster_version"], Gauge::default),
         "Which version is running. 1 for 'cluster_version' label with current cluster version";
     etcd_debugging_auth_revision: Gauge = "gauge" Gauge::default(),

@@ -65,8 +65,8 @@ pub struct CallStats {
 
 impl CallStats {
     /// Returns the counter for the messages of the call.
-    pub fn messages(&self) -> Arc<dyn MessageCounter> {
-        self.method.clone()
+    pub fn messages(&self) -> &impl MessageCounter {
+        &*self.method
     }
 
     /// Counts the response of a unary call.

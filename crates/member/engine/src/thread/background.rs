@@ -3,18 +3,24 @@
 //! The threads have a low scheduling priority, so that they do not delay the threads that process requests.
 //!
 //! Work for clients and peers runs in a [`WorkLimit`], which limits how many requests of one kind run at a time, and
-//! runs only one request per connection at a time. So a connection with many requests does not delay the others. Work
-//! of the member itself is not limited.
+//! runs only one request per connection at a time. Clients take turns, however many connections they have. Work of the
+//! member itself is not limited.
 
 use std::collections::HashMap;
+use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, Weak};
 
+use load::{Demand, Flow, Limits};
 use parking_lot::Mutex;
 use tls::blocking::Pool;
 use tokio::sync::Semaphore;
 
 use grpc::listener::Remote;
 
+use crate::gate::Gate;
+
+/// What any work costs. The value is large, so that the gate can divide it into shares.
+const SLOT: Demand = Demand { cost: 1 << 16, bytes: 0 };
 /// Nice value of the threads. With 5, a busy thread gets a third of the CPU time that a busy event loop gets. A higher
 /// value could delay hashes until the members that requested them time out.
 const NICE: i32 = 5;
@@ -45,9 +51,19 @@ pub struct Background {
 
 /// Limits the concurrency of one kind of work: in total, and to one request per connection.
 pub struct WorkLimit {
-    slots: Arc<Semaphore>,
+    slots: Arc<Gate>,
+    hasher: RandomState,
     /// For each connection with running or waiting work, a semaphore with a single permit.
     connections: Mutex<HashMap<Remote, Arc<Semaphore>>>,
+}
+
+/// A place in a [`WorkLimit`].
+struct Slot(Arc<Gate>);
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        self.0.leave(SLOT.cost);
+    }
 }
 
 /// Lets running work check whether its caller still waits for the result.
@@ -106,12 +122,27 @@ impl Background {
         limit: &WorkLimit,
         work: impl FnOnce(&Cancellation) -> T + Send + 'static,
     ) -> Option<T> {
-        // Neither semaphore is ever closed.
+        let client = limit.hasher.hash_one(remote.and_then(|remote| remote.ip()));
+        self.run_in_flow(Flow { client, ..Flow::default() }, remote, limit, work).await
+    }
+
+    /// Like [`Background::run_for`], if more than the address of the client is known.
+    pub async fn run_in_flow<T: Send + 'static>(
+        &self,
+        flow: Flow,
+        remote: Option<Remote>,
+        limit: &WorkLimit,
+        work: impl FnOnce(&Cancellation) -> T + Send + 'static,
+    ) -> Option<T> {
+        // The semaphore is never closed, and the queue is never full.
         let connection = match remote {
             Some(remote) => Some(limit.connection(remote).acquire_owned().await.ok()?),
             None => None,
         };
-        let slot = limit.slots.clone().acquire_owned().await.ok()?;
+        if let Err(ticket) = limit.slots.enter(flow, SLOT) {
+            ticket.wait().await.then_some(())?;
+        }
+        let slot = Slot(limit.slots.clone());
         let waiting = Arc::new(());
         let cancellation = Cancellation(Arc::downgrade(&waiting));
         let done = self.run(move || {
@@ -127,7 +158,8 @@ impl Background {
 
 impl WorkLimit {
     pub fn new(slots: usize) -> WorkLimit {
-        WorkLimit { slots: Arc::new(Semaphore::new(slots)), connections: Mutex::default() }
+        let slots = Gate::new(Limits { window: slots as u64 * SLOT.cost, reserve: 0, queue_bytes: u64::MAX });
+        WorkLimit { slots: Arc::new(slots), hasher: RandomState::new(), connections: Mutex::default() }
     }
 
     /// Returns the semaphore of a connection. Removes the semaphores of connections without work.
@@ -182,7 +214,6 @@ mod tests {
         let (begun, has_begun) = tokio::sync::oneshot::channel();
         let (noticed, has_noticed) = tokio::sync::oneshot::channel();
         let (finish, wait) = mpsc::channel();
-        let slots = background.reads.slots.available_permits();
         let work = background.run_for(Some(Remote::Unix(1)), &background.reads, move |cancellation| {
             begun.send(()).unwrap();
             while !cancellation.is_canceled() {
@@ -196,7 +227,7 @@ mod tests {
             begun = has_begun => begun.unwrap(),
         }
         has_noticed.await.unwrap();
-        assert_eq!(background.reads.slots.available_permits(), slots - 1);
+        assert_eq!(background.reads.slots.leave(0), SLOT.cost);
         finish.send(()).unwrap();
         assert_eq!(
             background

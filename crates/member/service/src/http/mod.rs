@@ -9,6 +9,7 @@ mod peer_requests;
 mod url;
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use grpc::http1::{Http1Connection, InputEnd, ResponseFuture};
 use grpc::listener::Client;
@@ -22,7 +23,11 @@ use introspect::profile;
 
 use crate::member::Member;
 use crate::rpc;
+use crate::traffic::Caller;
 use gateway::Upgrade;
+
+/// The pages that `etcdctl top` shows by name.
+const PAGES: [&str; 6] = ["/metrics", "/health", "/livez", "/readyz", "/version", "/debug/"];
 
 /// A request that is not gRPC, over either version of HTTP.
 struct HttpCall {
@@ -81,7 +86,10 @@ fn http_service(member: Arc<Member>) -> Service {
 fn metrics_service(member: Arc<Member>) -> Service {
     service(move |call| {
         let (member, request) = (member.clone(), call.request.map(drop));
-        Box::pin(async move { health_or_metrics(&member, &request).await.unwrap_or_else(not_found) })
+        Box::pin(async move {
+            let page = async { health_or_metrics(&member, &request).await.unwrap_or_else(not_found) };
+            counted(&member, &call.client, request.uri().path(), page).await
+        })
     })
 }
 
@@ -153,16 +161,42 @@ async fn handle_client(member: Arc<Member>, call: HttpCall) -> Response<Body> {
 async fn route(member: &Arc<Member>, path: &str, call: HttpCall) -> Response<Body> {
     let HttpCall { request, client, upgrade, input_end } = call;
     let has_gateway = member.config().enable_grpc_gateway;
-    let has_pprof = member.config().enable_pprof || member.config().log.level == logging::Level::Debug;
-    let lacks_slash = has_gateway && path == "/v3" || has_pprof && path == "/debug/pprof";
+    let lacks_slash = has_gateway && path == "/v3" || has_pprof(member) && path == "/debug/pprof";
     if let Some(redirect) = url::redirect(request.uri(), lacks_slash) {
         return redirect;
     }
     if has_gateway && path.starts_with(gateway::PREFIX) {
         return gateway::serve(member, path, request, &client, upgrade, input_end).await;
     }
-    let request = request.map(drop);
-    if has_pprof && let Some(name) = path.strip_prefix(profile::PREFIX) {
+    counted(member, &client, path, page(member, path, request.map(drop), input_end)).await
+}
+
+fn has_pprof(member: &Member) -> bool {
+    member.config().enable_pprof || member.config().log.level == logging::Level::Debug
+}
+
+/// Counts a request for a page as load of its client.
+async fn counted(
+    member: &Member,
+    client: &Client,
+    path: &str,
+    page: impl Future<Output = Response<Body>>,
+) -> Response<Body> {
+    let (start, response) = (Instant::now(), page.await);
+    let name = PAGES.into_iter().find(|page| path.starts_with(page)).unwrap_or("other pages");
+    let bytes = hyper::body::Body::size_hint(response.body()).lower();
+    Caller::new(&member.traffic, client, name).count_page(
+        bytes,
+        !response.status().is_success(),
+        start.elapsed(),
+    );
+    response
+}
+
+async fn page(member: &Arc<Member>, path: &str, request: Request<()>, input_end: InputEnd) -> Response<Body> {
+    if has_pprof(member)
+        && let Some(name) = path.strip_prefix(profile::PREFIX)
+    {
         let query = request.uri().query().unwrap_or("");
         return tokio::select! {
             biased;

@@ -117,6 +117,7 @@ impl Call {
     pub async fn auth_info(&self) -> Result<AuthInfo, Status> {
         let auth_info = self.member.auth_info(|| self.token(), self.certificate.as_deref()).await?;
         self.audited.set_user(&auth_info.user);
+        self.meter.set_user(&auth_info.user);
         Ok(auth_info)
     }
 

@@ -18,7 +18,7 @@ use store::permission::PermissionCheck;
 use store::{ApplyError, DecodeTxnError, Response};
 
 use super::fields::{self, Part};
-use super::{Call, Sink, frame, send_and_wait, steer};
+use super::{Call, Sink, footprint, frame, send_and_wait, steer};
 use crate::audit::AuditedCall;
 use crate::member::Member;
 use crate::trace::{Span, StreamedRange};
@@ -55,6 +55,7 @@ const MESSAGE_BYTES_MAX: usize = i32::MAX as usize;
 /// KV/Range.
 pub async fn range(call: Call, request: pb::RangeRequest) -> Result<Message, Status> {
     let _span = call.span.child(&request);
+    call.meter.set_key(&request.key);
     let start = Instant::now();
     let result = checked_range(&call, &request).await;
     call.member.stats().observe_range(start, result.is_ok());
@@ -62,8 +63,20 @@ pub async fn range(call: Call, request: pb::RangeRequest) -> Result<Message, Sta
     let mut header = Some(pb::ResponseHeader { revision: found.revision, ..Default::default() });
     call.member.fill_header(&mut header);
     let (head, records, tail) = encode_parts(header, found);
-    check_len(list_len(&head, &records, &tail))?;
+    let len = list_len(&head, &records, &tail);
+    check_len(len)?;
+    if let Some(turn) = call.meter.turn_to_respond(len, memory_bytes(&records, len)) {
+        turn.await;
+    }
     Ok(Message::List { head, records, tail })
+}
+
+/// Estimates the memory that a response of `len` bytes takes before it is sent.
+fn memory_bytes(records: &Records, len: usize) -> usize {
+    match records {
+        Records::InMemory(_) => len,
+        Records::Lazy(records) => (8 << 10) + 20 * records.remaining(),
+    }
 }
 
 /// Rejects messages that are too large for gRPC.
@@ -98,12 +111,18 @@ async fn checked_range(call: &Call, request: &pb::RangeRequest) -> Result<RangeO
 async fn read_range(call: &Call, query: RangeQuery) -> Result<RangeOutput, Status> {
     call.member.stats().count_reads(1);
     let kv = call.member.store().kv();
-    if kv.is_short(&query, KEYS_PER_LOOP_MAX) {
-        return Ok(kv.maybe_lazy_range(&query).or_status()?.into());
-    }
-    let kv = kv.clone();
-    // Box the future of a long read, so that the future of a short read stays small.
-    Box::pin(call.long_read(move |_| kv.maybe_lazy_range(&query).map(RangeOutput::from))).await?.or_status()
+    let visited_max = query.keys_visited() as u64;
+    let found: RangeOutput = if kv.is_short(&query, KEYS_PER_LOOP_MAX) {
+        kv.maybe_lazy_range(&query).or_status()?.into()
+    } else {
+        let kv = kv.clone();
+        // Box the future of a long read, so that the future of a short read stays small.
+        Box::pin(call.long_read(move |_| kv.maybe_lazy_range(&query).map(RangeOutput::from)))
+            .await?
+            .or_status()?
+    };
+    call.meter.count_keys(found.count.unsigned_abs().min(visited_max));
+    Ok(found)
 }
 
 /// Encodes the fields before and after the records of a response.
@@ -139,6 +158,7 @@ pub async fn range_stream(call: Call, mut request: pb::RangeRequest, sink: Sink)
         return Err(status::RANGE_STREAM_FILTER);
     }
     let _span = call.span.child(&StreamedRange(&request));
+    call.meter.set_key(&request.key);
     let caller = call.session().await?;
     let first = checked_range(&call, &pb::RangeRequest { count_only: true, ..request.clone() }).await?;
     let (count, revision) = (first.count, first.revision);
@@ -156,6 +176,9 @@ pub async fn range_stream(call: Call, mut request: pb::RangeRequest, sink: Sink)
         let query = RangeQuery { limit, skip_count: true, ..store::range::query(&request) };
         let part = read_range(&call, query).await?;
         let bytes = part.records.encoded_len();
+        if let Some(turn) = call.meter.turn_to_respond(bytes, memory_bytes(&part.records, bytes)) {
+            turn.await;
+        }
         sent += part.records.len() as i64;
         if sent >= wanted {
             let header = stream_header(&call.member, revision);
@@ -196,6 +219,7 @@ fn stream_message(header: Option<pb::ResponseHeader>, found: RangeOutput) -> Res
 
 /// KV/Put.
 pub async fn put(call: Call, request: pb::PutRequest) -> Result<pb::PutResponse, Status> {
+    call.meter.set_key(&request.key);
     store::check::check_put(&request).or_status()?;
     let span = call.span.child(&request);
     let auth_info = call.auth_info().await?;
@@ -203,8 +227,9 @@ pub async fn put(call: Call, request: pb::PutRequest) -> Result<pb::PutResponse,
         permission.put(&request)
     })
     .await?;
-    match call.member.propose_in(&span, &auth_info, Field::Put, &request).await? {
+    match call.write(&span, &auth_info, Field::Put, &request, 0).await? {
         Response::Put(mut response) => {
+            call.meter.count_keys(1);
             call.member.fill_header(&mut response.header);
             Ok(response)
         }
@@ -217,11 +242,14 @@ pub async fn delete_range(
     call: Call,
     request: pb::DeleteRangeRequest,
 ) -> Result<pb::DeleteRangeResponse, Status> {
+    call.meter.set_key(&request.key);
     store::check::check_delete_range(&request).or_status()?;
     let span = call.span.child(&request);
     let auth_info = call.auth_info().await?;
-    match call.member.propose_in(&span, &auth_info, Field::DeleteRange, &request).await? {
+    let is_long = footprint::is_long(call.member.store().kv(), &request.key, &request.range_end);
+    match call.write(&span, &auth_info, Field::DeleteRange, &request, is_long.into()).await? {
         Response::DeleteRange(mut response) => {
+            call.meter.count_keys(response.deleted.unsigned_abs());
             call.member.fill_header(&mut response.header);
             Ok(response)
         }
@@ -232,16 +260,23 @@ pub async fn delete_range(
 /// KV/Txn.
 pub async fn txn(call: Call, bytes: Bytes) -> Result<Message, Status> {
     let request = decode_txn(&call, bytes).await?;
+    call.meter.set_key(footprint::main_key(&request));
     if let Some(refusal) = steer::refusal(&call, &request) {
         return Err(refusal.await);
     }
     let span = call.span.child(&request);
     let auth_info = call.auth_info().await?;
-    if store::check::is_txn_read_only(&request) && store::txn::keys_visited(&request) > TXN_KEYS_PER_LOOP_MAX
-    {
-        return long_read_only_txn(&call, &auth_info, request).await;
+    let is_read_only = store::check::is_txn_read_only(&request);
+    let message = if is_read_only && store::txn::keys_visited(&request) > TXN_KEYS_PER_LOOP_MAX {
+        long_read_only_txn(&call, &auth_info, request).await?
+    } else {
+        Message::of(&run_txn(&call, &span, &auth_info, &request).await?)
+    };
+    let len = message.encoded_len();
+    if is_read_only && let Some(turn) = call.meter.turn_to_respond(len, len) {
+        turn.await;
     }
-    run_txn(&call.member, &span, &auth_info, &request).await.map(|response| Message::of(&response))
+    Ok(message)
 }
 
 /// Decodes and checks a Txn, on a background thread if that takes long. Frees the receive buffer.
@@ -285,9 +320,10 @@ async fn long_read_only_txn(
         let mut response = execute_read_only(&member, &request, || cancellation.is_canceled()).or_status()?;
         member.fill_header(&mut response.header);
         check_len(response.encoded_len())?;
-        Ok::<_, Status>(Message::of(&response))
+        Ok::<_, Status>((Message::of(&response), footprint::keys(&response)))
     };
-    let message = call.long_read(read).await??;
+    let (message, keys) = call.long_read(read).await??;
+    call.meter.count_keys(keys);
     if auth_info.revision != 0 {
         call.member.store().check_still_current(auth_info.identity()).or_status()?;
     }
@@ -313,11 +349,12 @@ fn execute_read_only(
 
 /// Runs a checked Txn. Only a Txn that writes is proposed to Raft.
 pub async fn run_txn(
-    member: &Member,
+    call: &Call,
     span: &Span,
     auth_info: &AuthInfo,
     request: &pb::TxnRequest,
 ) -> Result<pb::TxnResponse, Status> {
+    let member = &*call.member;
     if store::check::is_txn_read_only(request) {
         if !store::check::is_txn_serializable(request) {
             member.linearize().await?;
@@ -328,12 +365,15 @@ pub async fn run_txn(
             member.store().check_still_current(auth_info.identity()).or_status()?;
         }
         member.fill_header(&mut response.header);
+        call.meter.count_keys(footprint::keys(&response));
         return Ok(response);
     }
     check_quota(member, store::quota::txn_cost(request), auth_info, |permission| permission.txn(request))
         .await?;
-    match member.propose_in(span, auth_info, Field::Txn, request).await? {
+    let long_ranges = footprint::long_ranges(member.store().kv(), request);
+    match call.write(span, auth_info, Field::Txn, request, long_ranges).await? {
         Response::Txn(mut response) => {
+            call.meter.count_keys(footprint::keys(&response));
             member.fill_header(&mut response.header);
             Ok(response)
         }

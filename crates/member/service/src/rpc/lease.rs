@@ -42,7 +42,7 @@ pub async fn grant(call: Call, mut request: pb::LeaseGrantRequest) -> Result<pb:
     while request.id == 0 {
         request.id = (call.member.next_id() & (i64::MAX as u64)) as i64;
     }
-    match call.member.propose_in(&call.span.child(&request), &auth_info, Field::LeaseGrant, &request).await? {
+    match call.write(&call.span.child(&request), &auth_info, Field::LeaseGrant, &request, 0).await? {
         Response::LeaseGrant(mut response) => {
             call.member.fill_header(&mut response.header);
             Ok(response)
@@ -55,13 +55,14 @@ pub async fn grant(call: Call, mut request: pb::LeaseGrantRequest) -> Result<pb:
 pub async fn revoke(call: Call, request: pb::LeaseRevokeRequest) -> Result<pb::LeaseRevokeResponse, Status> {
     let span = call.span.child(&request);
     let auth_info = call.user().await?;
-    let revoked = call.member.propose_in(&span, &auth_info, Field::LeaseRevoke, &request).await;
+    let revoked = call.write(&span, &auth_info, Field::LeaseRevoke, &request, 0).await;
     if matches!(&revoked, Err(status) if *status == status::LEASE_NOT_FOUND) {
         call.audited.set_deleted_keys(&[]);
     }
     match revoked? {
         Response::LeaseRevoke(mut response, keys) => {
             call.audited.set_deleted_keys(&keys);
+            call.meter.count_keys(keys.len() as u64);
             call.member.fill_header(&mut response.header);
             Ok(response)
         }

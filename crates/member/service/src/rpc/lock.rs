@@ -26,7 +26,8 @@ pub async fn unlock(call: Call, request: lockpb::UnlockRequest) -> Result<lockpb
     store::check::check_delete_range(&delete).or_status()?;
     let span = call.span.child(&delete);
     let auth_info = call.auth_info().await?;
-    let mut header = match call.member.propose_in(&span, &auth_info, Field::DeleteRange, &delete).await? {
+    call.meter.set_key(&delete.key);
+    let mut header = match call.write(&span, &auth_info, Field::DeleteRange, &delete, 0).await? {
         store::Response::DeleteRange(response) => response.header,
         _ => None,
     };

@@ -41,7 +41,7 @@ pub async fn alarm(call: Call, request: pb::AlarmRequest) -> Result<pb::AlarmRes
 }
 
 /// Maintenance/Status.
-pub async fn status(call: Call, _: pb::StatusRequest) -> Result<pb::StatusResponse, Status> {
+pub async fn status(call: Call) -> Result<pb::StatusResponse, Status> {
     call.user().await?;
     let member = &call.member;
     let soft = member.leadership().soft_state();

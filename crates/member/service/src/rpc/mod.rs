@@ -9,6 +9,7 @@ mod claim;
 pub mod cluster;
 mod election;
 mod fields;
+mod footprint;
 mod health;
 pub mod intercept;
 pub mod kv;
@@ -18,6 +19,7 @@ mod maintenance;
 mod recipe;
 mod records;
 mod steer;
+mod top;
 mod watch;
 
 use std::future::{Future, poll_fn, ready};
@@ -26,9 +28,10 @@ use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use engine::stats::{CallStats, MethodStats};
+use engine::stats::MethodStats;
 use engine::status::{self, Code, Status};
 use engine::thread::background::Cancellation;
+use engine::{AuthInfo, Field};
 use futures_util::FutureExt as _;
 use grpc::frame::{self, Decompressor, Messages};
 use grpc::gzip;
@@ -36,13 +39,14 @@ use grpc::listener::{Client, Remote};
 use grpc::request_body::RequestBody;
 use grpc::response_body::{Body, Message, Reply, StreamResponse, StreamResponseFuture};
 use http2::Head;
-use proto::methods::Method;
+use proto::methods::{Kind, Method};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use crate::audit::{self, AuditedCall, Describe};
 use crate::member::Member;
 use crate::trace::{Span, TracedMethod};
+use crate::traffic::{Caller, Meter};
 use fields::Part;
 pub use maintenance::quota;
 pub use proto::methods::PATHS;
@@ -61,8 +65,8 @@ pub struct Call {
     pub head: Arc<Head>,
     /// The deadline from `grpc-timeout`.
     pub deadline: Option<Instant>,
-    /// Metrics of the call.
-    pub stats: CallStats,
+    /// Metrics and counts of the call.
+    pub meter: Arc<Meter>,
     /// The address of the client.
     pub remote: Remote,
     /// The client certificate, if it identifies the user.
@@ -76,13 +80,33 @@ pub struct Call {
 }
 
 impl Call {
-    /// Runs a long `read` on a background thread. Connections are served in turn.
+    /// Proposes a write when it is its turn. See [`footprint::long_ranges`].
+    async fn write(
+        &self,
+        span: &Span,
+        auth_info: &AuthInfo,
+        field: Field,
+        request: &impl prost::Message,
+        long_ranges: u64,
+    ) -> Result<store::Response, Status> {
+        let turn = self.member.traffic.writes.turn(&self.member, &self.meter, long_ranges).await?;
+        let result = self.member.propose_in(span, auth_info, field, request).await;
+        if result.is_ok() {
+            turn.succeed(&self.member);
+        }
+        result
+    }
+
+    /// Runs a long `read` on a background thread, when it is its turn.
     async fn long_read<T: Send + 'static>(
         &self,
         read: impl FnOnce(&Cancellation) -> T + Send + 'static,
     ) -> Result<T, Status> {
         let background = self.member.background();
-        background.run_for(Some(self.remote), &background.reads, read).await.ok_or(status::STOPPED)
+        background
+            .run_in_flow(self.meter.flow(), Some(self.remote), &background.reads, read)
+            .await
+            .ok_or(status::STOPPED)
     }
 
     /// Decodes a message of a streaming call, on a background thread if that takes long.
@@ -117,6 +141,8 @@ async fn send_and_wait(sink: &Sink, message: Message) -> Result<(), Status> {
 struct ResolvedMethod {
     handler: Handler,
     stats: Arc<MethodStats>,
+    caller: Arc<Caller>,
+    is_bidi: bool,
     /// How calls are recorded in the audit log. `None` if they are not.
     audit: Option<Arc<audit::Method>>,
     /// How calls are traced. `None` if they are never sampled.
@@ -128,7 +154,7 @@ struct ResolvedMethod {
 }
 
 impl ResolvedMethod {
-    fn of(member: &Member, head: &Head) -> Result<ResolvedMethod, Box<StreamResponse>> {
+    fn of(member: &Member, head: &Head, client: &Client) -> Result<ResolvedMethod, Box<StreamResponse>> {
         let timeout = frame::check_headers(&head.method, &head.fields)
             .map_err(|(http, status)| Box::new(StreamResponse::Rejected(http, status)))?;
         let path = path_of(head);
@@ -138,8 +164,25 @@ impl ResolvedMethod {
         let is_compressed = head.fields.get("grpc-encoding").is_some_and(|encoding| encoding == gzip::NAME);
         let audit = member.audit.as_ref().and_then(|audit| audit.method(path));
         let trace = member.tracer.as_ref().and_then(|tracer| tracer.method(method.info().path, &head.fields));
-        Ok(ResolvedMethod { handler, stats, audit, trace, timeout, is_compressed, conditions })
+        let caller = Arc::new(Caller::new(&member.traffic, client, method_name(method)));
+        let is_bidi = method.info().kind == Kind::BidiStream;
+        Ok(ResolvedMethod {
+            handler,
+            stats,
+            caller,
+            is_bidi,
+            audit,
+            trace,
+            timeout,
+            is_compressed,
+            conditions,
+        })
     }
+}
+
+/// Returns a name such as `KV/Put`.
+pub fn method_name(method: Method) -> &'static str {
+    method.info().path.rsplit('.').next().unwrap_or_default()
 }
 
 fn path_of(head: &Head) -> &str {
@@ -154,7 +197,7 @@ pub fn serve(
     client: &Client,
 ) -> StreamResponseFuture {
     let cached = head.extension.get().cloned().and_then(|any| any.downcast::<ResolvedMethod>().ok());
-    let resolved = match cached.map_or_else(|| ResolvedMethod::of(member, &head).map(Arc::new), Ok) {
+    let resolved = match cached.map_or_else(|| ResolvedMethod::of(member, &head, client).map(Arc::new), Ok) {
         Ok(resolved) => resolved,
         Err(response) => return Box::pin(ready(*response)),
     };
@@ -182,12 +225,12 @@ fn start(
     resolved: Arc<ResolvedMethod>,
     span: Span,
 ) -> StreamResponseFuture {
-    let stats = resolved.stats.start_call();
+    let meter = Meter::new(resolved.stats.start_call(), resolved.caller.clone(), resolved.is_bidi);
     let deadline = resolved.timeout.map(|t| Instant::now() + t.min(Duration::from_secs(86_400 * 365)));
     let is_blocked = resolved.audit.as_ref().is_some_and(|audit| audit.is_blocked());
     let awaits_leader = resolved.conditions.as_ref().is_ok_and(|conditions| conditions.must_wait(member));
     if !is_blocked && !awaits_leader {
-        return run(member, head, body, client, resolved, (stats, span), deadline);
+        return run(member, head, body, client, resolved, (meter, span), deadline);
     }
     let (member, client) = (member.clone(), client.clone());
     Box::pin(async move {
@@ -199,10 +242,10 @@ fn start(
         if let Some(audit) = resolved.audit.as_ref().filter(|audit| audit.is_blocked())
             && let Err(status) = audit.wait_unblocked(until).await
         {
-            stats.count_handled(status.code as u8);
+            meter.end(status.code, meter.stats.started_at().elapsed());
             return StreamResponse::Status(status);
         }
-        run(&member, head, body, &client, resolved, (stats, span), deadline).await
+        run(&member, head, body, &client, resolved, (meter, span), deadline).await
     })
 }
 
@@ -213,20 +256,24 @@ fn run(
     body: RequestBody,
     client: &Client,
     resolved: Arc<ResolvedMethod>,
-    (stats, span): (CallStats, Span),
+    (meter, span): (Arc<Meter>, Span),
     deadline: Option<Instant>,
 ) -> StreamResponseFuture {
     let (remote, uses_gateway) = (client.remote, client.uses_gateway);
-    let audited =
-        resolved.audit.as_ref().map(|audit| audit.begin(client, stats.started_at())).unwrap_or_default();
+    let audited = resolved
+        .audit
+        .as_ref()
+        .map(|audit| audit.begin(client, meter.stats.started_at()))
+        .unwrap_or_default();
     let admitted =
         resolved.conditions.as_ref().map_err(Status::clone).and_then(|conditions| conditions.admit(member));
     if let Err(status) = admitted {
-        stats.count_handled(status.code as u8);
-        audited.end(status.code, None, stats.started_at().elapsed());
+        let took = meter.stats.started_at().elapsed();
+        meter.end(status.code, took);
+        audited.end(status.code, None, took);
         return Box::pin(ready(steer::response(&head, uses_gateway, status)));
     }
-    let mut messages = Messages::new(body, message_limit(member), stats.messages());
+    let mut messages = Messages::new(body, message_limit(member), meter.clone());
     if resolved.is_compressed {
         messages = messages.with_gzip(decompressor(member.clone(), remote));
     }
@@ -236,7 +283,7 @@ fn run(
         member: member.clone(),
         head: head.clone(),
         deadline,
-        stats: stats.clone(),
+        meter: meter.clone(),
         remote,
         certificate: client.certificate.clone().filter(|_| !client.uses_gateway),
         uses_gateway,
@@ -244,22 +291,22 @@ fn run(
         span,
     };
     let end = move |response: StreamResponse| {
-        let took = stats.started_at().elapsed();
+        let took = meter.stats.started_at().elapsed();
         match &response {
             StreamResponse::Status(status) | StreamResponse::Rejected(_, status) => {
-                stats.count_handled(status.code as u8);
+                meter.end(status.code, took);
                 audited.end(status.code, None, took);
             }
             StreamResponse::Http(_) | StreamResponse::Refused { .. } => {}
             // Streams record their own end.
             StreamResponse::Body(Body::Stream(_)) | StreamResponse::CompressibleBody(Body::Stream(_)) => {}
             StreamResponse::Body(body) | StreamResponse::CompressibleBody(body) => {
-                stats.count_handled(0);
+                meter.end(Code::Ok, took);
                 audited.end(Code::Ok, Some(body), took);
             }
         }
         if took > warn_after && !warn_after.is_zero() {
-            stats.member().log_slow_request(path_of(&head), took, remote);
+            meter.stats.member().log_slow_request(path_of(&head), took, remote);
         }
         match response {
             StreamResponse::Body(body) if is_compressed => {
@@ -310,7 +357,7 @@ where
     W: Future<Output = Result<A, Status>> + Send + 'static,
 {
     receive_then(call, messages, |call, bytes| {
-        let stats = call.stats.clone();
+        let meter = call.meter.clone();
         if !fields::is_quick_to_decode(Part::Plain, &bytes) {
             return Box::pin(async move {
                 let response = async {
@@ -321,16 +368,16 @@ where
                     }
                     handler(call, request).await
                 };
-                reply(response.await, &stats)
+                reply(response.await, &meter)
             });
         }
         match frame::decode_unary::<Q>(&bytes) {
             Ok(request) => {
                 call.audited.describe(&request);
                 if let Some(refusal) = steer::refusal(&call, &request) {
-                    return Box::pin(refusal.map(move |status| reply(Err::<Message, _>(status), &stats)));
+                    return Box::pin(refusal.map(move |status| reply(Err::<Message, _>(status), &meter)));
                 }
-                Box::pin(handler(call, request).map(move |response| reply(response, &stats)))
+                Box::pin(handler(call, request).map(move |response| reply(response, &meter)))
             }
             Err(status) => Box::pin(ready(StreamResponse::Status(status))),
         }
@@ -345,8 +392,8 @@ where
     W: Future<Output = Result<A, Status>> + Send + 'static,
 {
     receive_then(call, messages, |call, bytes| {
-        let stats = call.stats.clone();
-        Box::pin(handler(call, bytes).map(move |response| reply(response, &stats)))
+        let meter = call.meter.clone();
+        Box::pin(handler(call, bytes).map(move |response| reply(response, &meter)))
     })
 }
 
@@ -374,16 +421,16 @@ fn receive_then(
     })
 }
 
-fn reply(result: Result<impl Reply, Status>, stats: &CallStats) -> StreamResponse {
+fn reply(result: Result<impl Reply, Status>, meter: &Meter) -> StreamResponse {
     match result {
         Ok(reply) => {
             let message = reply.into_message();
-            stats.count_response(message.encoded_len());
+            meter.count_response(message.encoded_len());
             StreamResponse::Body(Body::unary(message))
         }
         Err(status) => {
             // etcd counts an error as a sent message, too.
-            stats.count_response(0);
+            meter.count_response(0);
             StreamResponse::Status(status)
         }
     }
@@ -409,7 +456,7 @@ where
     let (sink, mut source) = mpsc::channel(STREAM_AHEAD_MAX);
     spawn_stream(sink.clone(), call.clone(), handler(call.clone(), request, sink));
     if path_of(&call.head) != Method::KvRangeStream.info().path {
-        return StreamResponse::Body(Body::from_channel(source, call.stats.messages()));
+        return StreamResponse::Body(Body::from_channel(source, call.meter));
     }
     // A read that waits for a quorum can only be refused until the headers are sent.
     let mut first = source.recv().await;
@@ -422,7 +469,7 @@ where
     let all = move |cx: &mut Context<'_>| {
         if first.is_some() { Poll::Ready(first.take()) } else { source.poll_recv(cx) }
     };
-    StreamResponse::Body(Body::from_poll_fn(all, call.stats.messages()))
+    StreamResponse::Body(Body::from_poll_fn(all, call.meter))
 }
 
 /// Runs a handler that reads and writes a stream of messages. The transport polls it directly, without a separate task.
@@ -438,7 +485,7 @@ where
         return Box::pin(steer::paced_refusal(&call, &[]).map(StreamResponse::Status));
     }
     let mut eviction = steer::eviction(&call);
-    let stats = call.stats.clone();
+    let meter = call.meter.clone();
     let mut end = StreamEnd::of(&call);
     let is_limited = call.deadline.is_some() || intercept::requires_leader(&call.head.fields);
     let mut limit = is_limited.then(|| Box::pin(limit(call.clone())));
@@ -461,7 +508,7 @@ where
         }
         Poll::Ready(next)
     };
-    Box::pin(ready(StreamResponse::Body(Body::from_poll_fn(source, stats.messages()))))
+    Box::pin(ready(StreamResponse::Body(Body::from_poll_fn(source, meter))))
 }
 
 /// Waits for the deadline of a stream, or for the loss of the leader if the client requires one.
@@ -480,7 +527,7 @@ async fn limit(call: Call) -> Status {
 
 /// Records the end of a stream. The code is `Canceled` if the stream is dropped before it has ended.
 struct StreamEnd {
-    stats: CallStats,
+    meter: Arc<Meter>,
     audited: AuditedCall,
     span: Span,
     code: Code,
@@ -489,7 +536,7 @@ struct StreamEnd {
 impl StreamEnd {
     fn of(call: &Call) -> StreamEnd {
         let (audited, span) = (call.audited.clone(), call.span.clone());
-        StreamEnd { stats: call.stats.clone(), audited, span, code: Code::Canceled }
+        StreamEnd { meter: call.meter.clone(), audited, span, code: Code::Canceled }
     }
 
     /// Sets the result of the stream.
@@ -501,8 +548,9 @@ impl StreamEnd {
 
 impl Drop for StreamEnd {
     fn drop(&mut self) {
-        self.stats.count_handled(self.code as u8);
-        self.audited.end(self.code, None, self.stats.started_at().elapsed());
+        let took = self.meter.stats.started_at().elapsed();
+        self.meter.end(self.code, took);
+        self.audited.end(self.code, None, took);
     }
 }
 
@@ -574,7 +622,7 @@ fn handler(method: Method) -> Handler {
         Method::ClusterMemberList => |c, m| unary(c, m, cluster::list),
         Method::ClusterMemberPromote => |c, m| unary(c, m, cluster::promote),
         Method::MaintenanceAlarm => |c, m| unary(c, m, maintenance::alarm),
-        Method::MaintenanceStatus => |c, m| unary(c, m, maintenance::status),
+        Method::MaintenanceStatus => |c, m| unary(c, m, top::status_or_load),
         Method::MaintenanceDefragment => |c, m| unary(c, m, maintenance::defragment),
         Method::MaintenanceHash => |c, m| unary(c, m, maintenance::hash),
         Method::MaintenanceHashKv => |c, m| unary(c, m, maintenance::hash_kv),

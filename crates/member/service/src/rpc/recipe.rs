@@ -12,7 +12,7 @@ use proto::mvccpb::KeyValue;
 use store::Session;
 
 use super::claim::{self, ClaimClient};
-use super::{Call, Sink, kv, lease};
+use super::{Call, Sink, footprint, kv, lease};
 use crate::member::Member;
 
 /// TTL in seconds of leases that are created for clients without one.
@@ -132,9 +132,10 @@ impl ClaimClient for LocalClient {
     /// Retries if users or roles have changed since the permissions were determined.
     async fn txn(&self, request: pb::TxnRequest) -> Result<pb::TxnResponse, Status> {
         let member = &self.call.member;
+        self.call.meter.set_key(footprint::main_key(&request));
         loop {
             let auth_info = member.current_auth_info(&self.session)?;
-            let result = kv::run_txn(member, &self.call.span.child(&request), &auth_info, &request).await;
+            let result = kv::run_txn(&self.call, &self.call.span.child(&request), &auth_info, &request).await;
             if !is_outdated(member, &auth_info, &result) {
                 return result;
             }

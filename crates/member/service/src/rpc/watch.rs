@@ -23,6 +23,7 @@ use super::Call;
 use crate::audit::Watches;
 use crate::member::Member;
 use crate::trace::WatchSpans;
+use crate::traffic::Meter;
 
 /// Field numbers of WatchResponse.
 const HEADER_TAG: u32 = 1;
@@ -42,7 +43,7 @@ const SENT_IN_A_ROW_MAX: usize = 16;
 /// Many clients of the JSON gateway ignore `canceled`. Their stream therefore ends with an error if a watcher is canceled
 /// or refused for a reason that Go etcd does not have.
 pub fn watch(call: Call, messages: Messages) -> impl FnMut(&mut Context<'_>) -> PollMessage + Send + 'static {
-    let member = call.member.clone();
+    let (member, meter) = (call.member.clone(), call.meter.clone());
     let uses_gateway = call.uses_gateway;
     let limit_bytes = super::message_limit(&member);
     let mut stream = member.hub().open();
@@ -68,7 +69,7 @@ pub fn watch(call: Call, messages: Messages) -> impl FnMut(&mut Context<'_>) -> 
             if uses_gateway {
                 end = outputs.iter().flatten().find_map(revocation);
             }
-            let response = outputs.map(|outputs| encode_outputs(&member, outputs, limit_bytes));
+            let response = outputs.map(|outputs| encode_outputs(&member, &meter, outputs, limit_bytes));
             return Poll::Ready(Some(response.ok_or(status::STOPPED)));
         }
         sent_in_a_row = 0;
@@ -180,7 +181,7 @@ async fn session(call: &Call) -> Result<(AuthInfo, Session), Status> {
 }
 
 /// Encodes the outputs of the hub for a stream.
-fn encode_outputs(member: &Member, outputs: Vec<WatchOutput>, limit_bytes: usize) -> Message {
+fn encode_outputs(member: &Member, meter: &Meter, outputs: Vec<WatchOutput>, limit_bytes: usize) -> Message {
     let start = Instant::now();
     let mut batch = Batch::with_capacity(outputs.iter().map(buffer_bytes).sum());
     let (mut batches, mut events, mut controls) = (0, 0, 0);
@@ -191,6 +192,7 @@ fn encode_outputs(member: &Member, outputs: Vec<WatchOutput>, limit_bytes: usize
             Kind::Events { events: sent, .. } => {
                 batches += responses;
                 events += responses * sent.len();
+                meter.count_events(sent, responses);
             }
             Kind::Progress | Kind::Compacted { .. } => batches += responses,
             Kind::Created | Kind::Refused(_) | Kind::Canceled | Kind::Revoked(_) => controls += responses,

@@ -26,6 +26,7 @@ use tokio::time::Instant;
 use super::typed_response;
 use crate::member::Member;
 use crate::rpc;
+use crate::traffic::Caller;
 use requests::{Input, Requests};
 use responses::Responses;
 pub use websocket::Upgrade;
@@ -90,8 +91,13 @@ async fn start_call(
     ignored: &mut Ignored,
 ) -> Result<Responses, Status> {
     let deadline = metadata::timeout(headers)?.map(|timeout| Instant::now() + timeout);
-    let Input { messages, refusal, memory } =
-        Requests::new(member, method, body, client.remote).into_input(ignored).await?;
+    let count_failure = |_: &Status| {
+        Caller::new(&member.traffic, client, rpc::method_name(method)).count_page(0, true, Duration::ZERO);
+    };
+    let Input { messages, refusal, memory } = Requests::new(member, method, body, client.remote)
+        .into_input(ignored)
+        .await
+        .inspect_err(count_failure)?;
     // All calls share `--max-concurrent-streams`, as they share one connection in Go etcd.
     let free_stream = unless_ended(&input_end, member.gateway.streams.clone().acquire_owned());
     let stream = match deadline {

@@ -1,0 +1,19 @@
+//! Who causes load, and whose turn it is under overload (docs/decisions/0046). No I/O, clock or randomness.
+//!
+//! [`Table`] counts the heaviest clients, prefixes or methods for a [`Report`]. A [`Gate`] limits the work in progress,
+//! and shares it fairly between [`Flow`]s. [`Window`] finds that limit for writes.
+#![allow(missing_docs, reason = "internal crate")]
+
+mod gate;
+mod prefix;
+mod queue;
+mod report;
+mod table;
+mod window;
+
+pub use gate::{Demand, Gate, Limits};
+pub use prefix::{PREFIX_BYTES_MAX, prefix_of, prefix_text};
+pub use queue::Flow;
+pub use report::{Counts, Name, QuotaUse, Report, Row, merge};
+pub use table::{PERIODS, Table};
+pub use window::Window;

@@ -1,0 +1,107 @@
+//! Finds how many bytes of writes may be in progress.
+//!
+//! The log is one queue for all clients, so it must stay short. But a slow disk or a long link is only kept busy by many
+//! writes at a time. The window therefore grows until writes take twice as long as with the smallest one.
+
+use std::time::Duration;
+
+/// The base latency is measured again after this time, but not before [`BASE_ROUNDS`] times that latency.
+const BASE_AGE: Duration = Duration::from_secs(3);
+const BASE_ROUNDS: u32 = 40;
+
+/// All times count from any fixed moment.
+pub struct Window {
+    bytes: u64,
+    bytes_max: u64,
+    /// The lowest latency of a round since `base_since`.
+    base: Duration,
+    base_since: Duration,
+    round: Round,
+}
+
+/// One window of writes that began after the last change.
+#[derive(Default)]
+struct Round {
+    start: Duration,
+    bytes: u64,
+    writes: u32,
+    latency_sum: Duration,
+}
+
+impl Window {
+    pub const BYTES_MIN: u64 = 2 << 20;
+
+    pub fn new(bytes_max: u64) -> Window {
+        let (bytes, base) = (Window::BYTES_MIN, Duration::MAX);
+        Window {
+            bytes,
+            bytes_max: bytes_max.max(bytes),
+            base,
+            base_since: Duration::ZERO,
+            round: Round::default(),
+        }
+    }
+
+    /// Records a write that had to wait, from its admission to its result. `is_behind` tells that committed entries pile
+    /// up. Returns the window.
+    pub fn observe(&mut self, bytes: u64, start: Duration, end: Duration, is_behind: bool) -> u64 {
+        let round = &mut self.round;
+        if start >= round.start {
+            round.bytes += bytes;
+            round.writes += 1;
+            round.latency_sum += end.saturating_sub(start);
+        }
+        if round.bytes >= self.bytes {
+            let latency = round.latency_sum / round.writes;
+            self.round = Round { start: end, ..Round::default() };
+            self.bytes = self.next(latency, end, is_behind).clamp(Window::BYTES_MIN, self.bytes_max);
+        }
+        self.bytes
+    }
+
+    fn next(&mut self, latency: Duration, now: Duration, is_behind: bool) -> u64 {
+        self.base = self.base.min(latency);
+        if now > self.base_since + BASE_AGE.max(self.base * BASE_ROUNDS) {
+            (self.base, self.base_since) = (Duration::MAX, now);
+            Window::BYTES_MIN
+        } else if is_behind || latency > self.base * 2 {
+            self.bytes / 3 * 2
+        } else {
+            self.bytes / 2 * 3
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Fills a path of 200 MB/s for a minute. Returns the rate in MB/s, and the longest latency in milliseconds.
+    fn saturate(window: &mut Window, now: &mut Duration, delay_ms: u64) -> (u64, u128) {
+        let (end, mut sent, mut longest) = (*now + Duration::from_secs(60), 0, 0);
+        while *now < end {
+            let bytes = window.bytes;
+            let latency = Duration::from_millis(delay_ms).max(Duration::from_nanos(bytes * 5));
+            window.observe(bytes, *now, *now + latency, false);
+            (*now, sent, longest) = (*now + latency, sent + bytes, latency.as_millis().max(longest));
+        }
+        (sent / 60_000_000, longest)
+    }
+
+    #[test]
+    fn window_keeps_the_path_busy_and_its_queue_short_when_the_delay_changes() {
+        let (mut window, mut now) = (Window::new(256 << 20), Duration::ZERO);
+        let (rate, longest) = saturate(&mut window, &mut now, 1);
+        assert!(rate >= 199 && longest <= 32, "{rate} MB/s, {longest} ms");
+        let (rate, longest) = saturate(&mut window, &mut now, 100);
+        assert!(rate >= 160 && longest <= 300, "{rate} MB/s, {longest} ms");
+        saturate(&mut window, &mut now, 1);
+        assert!(saturate(&mut window, &mut now, 1).1 <= 32);
+    }
+
+    #[test]
+    fn window_does_not_grow_while_the_store_is_behind() {
+        let (mut window, time) = (Window::new(256 << 20), Duration::from_millis(1));
+        assert_eq!(window.observe(Window::BYTES_MIN, time, time, true), Window::BYTES_MIN);
+    }
+}

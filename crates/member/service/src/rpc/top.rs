@@ -1,0 +1,47 @@
+//! The report for `etcdctl top`: a field of the request and the response of Status that Go etcd ignores.
+
+use bytes::Bytes;
+use engine::status::Status;
+use grpc::response_body::{Message, Reply as _};
+use proto::etcdserverpb as pb;
+
+use super::{Call, maintenance};
+use crate::audit::Describe;
+
+#[derive(prost::Message)]
+pub struct Request {
+    #[prost(bool, tag = "1000")]
+    wants_load: bool,
+}
+
+#[derive(prost::Message)]
+struct Response {
+    #[prost(message, tag = "1")]
+    header: Option<pb::ResponseHeader>,
+    /// A [`load::Report`] as JSON.
+    #[prost(bytes = "bytes", tag = "1000")]
+    load: Bytes,
+}
+
+impl prost::Name for Request {
+    const NAME: &str = pb::StatusRequest::NAME;
+    const PACKAGE: &str = pb::StatusRequest::PACKAGE;
+}
+
+impl Describe for Request {
+    fn subject(&self) -> ::audit::Subject {
+        pb::StatusRequest {}.subject()
+    }
+}
+
+/// Maintenance/Status.
+pub async fn status_or_load(call: Call, request: Request) -> Result<Message, Status> {
+    if !request.wants_load {
+        return Ok(maintenance::status(call).await?.into_message());
+    }
+    call.require_admin().await?;
+    let report = call.member.traffic.report();
+    // Structs of strings and numbers can always be serialized.
+    let load = serde_json::to_vec(&report).unwrap_or_default().into();
+    Ok(Message::of(&Response { header: call.member.header(), load }))
+}

@@ -1,0 +1,220 @@
+//! Attributes the work of a call to its client, prefix and method.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use engine::stats::CallStats;
+use engine::status::Code;
+use grpc::MessageCounter;
+use grpc::listener::{Client, Remote};
+use load::{Counts, Flow, Name, PREFIX_BYTES_MAX};
+use mvcc::watch::EventList;
+
+use super::{EventLoop, Traffic};
+
+/// Longer names of users and certificates are cut.
+const NAME_CHARS_MAX: usize = 128;
+/// A longer list of events is attributed to prefixes by a sample of this size.
+const EVENT_SAMPLES: usize = 8;
+
+/// A client and a method. The calls of a connection that have the same headers, and thus the same user, share it.
+pub struct Caller {
+    pub(super) event_loop: Arc<EventLoop>,
+    remote: Remote,
+    certificate: Option<Arc<tls::ClientCertificate>>,
+    /// Hash of the address and the certificate.
+    id: u64,
+    user: OnceLock<(u64, String)>,
+    method: (u64, &'static str),
+}
+
+impl Caller {
+    pub fn new(traffic: &Traffic, client: &Client, method: &'static str) -> Caller {
+        let event_loop = traffic.loops[engine::current_event_loop() % traffic.loops.len()].clone();
+        let (remote, certificate) = (client.remote, client.certificate.clone());
+        let name = certificate.as_ref().map_or("", |certificate| &certificate.common_name);
+        let (id, method) = (event_loop.hash((remote.ip(), name)), (event_loop.hash(method), method));
+        Caller { event_loop, remote, certificate, id, user: OnceLock::new(), method }
+    }
+
+    /// Counts a request that is not a gRPC call.
+    pub fn count_page(&self, sent_bytes: u64, has_failed: bool, took: Duration) {
+        self.count(None, &Counts { sent_bytes, errors: has_failed.into(), ..request(micros(took)) });
+    }
+
+    fn id(&self) -> u64 {
+        self.user.get().map_or(self.id, |(id, _)| *id)
+    }
+
+    #[cold]
+    fn name(&self) -> Name {
+        let certificate = self.certificate.as_ref().map_or("", |certificate| &certificate.common_name);
+        let name = self.user.get().map_or(certificate, |(_, user)| user);
+        let address = self.remote.ip().map_or_else(|| "local".to_owned(), |ip| ip.to_string());
+        Name { name: name.chars().take(NAME_CHARS_MAX).collect(), address }
+    }
+
+    fn count(&self, prefix: Option<&[u8]>, counts: &Counts) {
+        let tables = &mut *self.event_loop.tables.lock();
+        tables.clients.add(self.id(), counts, || self.name());
+        tables.methods.add(self.method.0, counts, || name_of(self.method.1.as_bytes()));
+        if let Some(prefix) = prefix {
+            tables.prefixes.add(self.event_loop.hash(prefix), counts, || name_of(prefix));
+        }
+    }
+}
+
+#[cold]
+fn name_of(text: &[u8]) -> Name {
+    Name { name: load::prefix_text(text), ..Name::default() }
+}
+
+fn request(took_us: u64) -> Counts {
+    Counts { requests: 1, timed: 1, latency_sum_us: took_us, latency_max_us: took_us, ..Counts::default() }
+}
+
+fn micros(time: Duration) -> u64 {
+    time.as_secs() * 1_000_000 + u64::from(time.subsec_micros())
+}
+
+/// The counts of one call, which enter the tables when it is dropped. The messages of a stream enter them at once.
+pub struct Meter {
+    pub stats: CallStats,
+    pub(super) caller: Arc<Caller>,
+    prefix: OnceLock<(usize, [u8; PREFIX_BYTES_MAX])>,
+    received_bytes: AtomicU64,
+    sent_bytes: AtomicU64,
+    keys: AtomicU64,
+    /// 0 if the client has left before the end.
+    took_us: AtomicU64,
+    has_failed: AtomicBool,
+    was_delayed: AtomicBool,
+    is_bidi: bool,
+}
+
+impl Meter {
+    #[inline]
+    pub fn new(stats: CallStats, caller: Arc<Caller>, is_bidi: bool) -> Arc<Meter> {
+        Arc::new(Meter {
+            stats,
+            caller,
+            prefix: OnceLock::new(),
+            received_bytes: 0.into(),
+            sent_bytes: 0.into(),
+            keys: 0.into(),
+            took_us: 0.into(),
+            has_failed: (!is_bidi).into(),
+            was_delayed: false.into(),
+            is_bidi,
+        })
+    }
+
+    /// Sets the authenticated user.
+    #[inline]
+    pub fn set_user(&self, user: &str) {
+        let Caller { event_loop, remote, .. } = &*self.caller;
+        if !user.is_empty() {
+            self.caller.user.get_or_init(|| (event_loop.hash((remote.ip(), user)), user.to_owned()));
+        }
+    }
+
+    /// Attributes the call to the prefix of `key`, unless it has one.
+    pub fn set_key(&self, key: &[u8]) {
+        self.prefix.get_or_init(|| {
+            let (prefix, mut bytes) = (load::prefix_of(key), [0; PREFIX_BYTES_MAX]);
+            bytes[..prefix.len()].copy_from_slice(prefix);
+            (prefix.len(), bytes)
+        });
+    }
+
+    fn prefix(&self) -> Option<&[u8]> {
+        self.prefix.get().map(|(len, bytes)| &bytes[..*len])
+    }
+
+    pub fn flow(&self) -> Flow {
+        let Caller { event_loop, remote, .. } = &*self.caller;
+        Flow {
+            client: self.caller.id(),
+            prefix: event_loop.hash(self.prefix()),
+            connection: event_loop.hash(remote),
+        }
+    }
+
+    pub(super) fn received_bytes(&self) -> u64 {
+        self.received_bytes.load(Relaxed)
+    }
+
+    pub fn count_keys(&self, keys: u64) {
+        self.keys.fetch_add(keys, Relaxed);
+    }
+
+    pub(super) fn count_delay(&self) {
+        if !self.was_delayed.swap(true, Relaxed) {
+            self.stats.member().metrics.balsa_overload_delayed_requests_total.inc();
+        }
+    }
+
+    /// Counts the response of a unary call.
+    pub fn count_response(&self, len_bytes: usize) {
+        self.stats.count_response(len_bytes);
+        self.sent_bytes.store(len_bytes as u64, Relaxed);
+    }
+
+    /// Counts events that `watchers` watchers receive, with their bytes.
+    pub fn count_events(&self, events: &EventList, watchers: usize) {
+        for part in events.chunks(events.len().div_ceil(EVENT_SAMPLES).max(1)) {
+            let count = (part.len() * watchers) as u64;
+            let sent_bytes = count * (events.encoded_len() / events.len()) as u64;
+            let counts = Counts { events: count, sent_bytes, ..Counts::default() };
+            self.caller.count(Some(load::prefix_of(&part[0].key)), &counts);
+        }
+    }
+
+    /// Counts the end of the call. Canceling is the usual end of a stream of watches or keep-alives.
+    #[inline]
+    pub fn end(&self, code: Code, took: Duration) {
+        self.stats.count_handled(code as u8);
+        self.has_failed.store(code != Code::Ok && !(self.is_bidi && code == Code::Canceled), Relaxed);
+        self.took_us.store(micros(took), Relaxed);
+    }
+}
+
+impl MessageCounter for Meter {
+    fn count_received(&self, len_bytes: usize) {
+        self.stats.messages().count_received(len_bytes);
+        let received_bytes = len_bytes as u64;
+        match self.is_bidi {
+            true => self.caller.count(None, &Counts { requests: 1, received_bytes, ..Counts::default() }),
+            false => self.received_bytes.store(received_bytes, Relaxed),
+        }
+    }
+
+    fn count_sent(&self, messages: usize, len_bytes: usize) {
+        self.stats.messages().count_sent(messages, len_bytes);
+        // Events are counted with their prefixes, and the other responses of these streams are tiny.
+        if !self.is_bidi {
+            self.caller.count(self.prefix(), &Counts { sent_bytes: len_bytes as u64, ..Counts::default() });
+        }
+    }
+}
+
+impl Drop for Meter {
+    fn drop(&mut self) {
+        let base = match *self.took_us.get_mut() {
+            _ if self.is_bidi => Counts::default(),
+            0 => request(micros(self.stats.started_at().elapsed())),
+            took_us => request(took_us),
+        };
+        let counts = Counts {
+            errors: (*self.has_failed.get_mut()).into(),
+            delayed: (*self.was_delayed.get_mut()).into(),
+            received_bytes: *self.received_bytes.get_mut(),
+            sent_bytes: *self.sent_bytes.get_mut(),
+            keys: *self.keys.get_mut(),
+            ..base
+        };
+        self.caller.count(self.prefix(), &counts);
+    }
+}

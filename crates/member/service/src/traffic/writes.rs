@@ -1,0 +1,101 @@
+//! Shares the log between writers. Writes beyond a window wait before they are proposed.
+
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+use engine::Engine;
+use engine::gate::Gate;
+use engine::status::{self, Status};
+use load::{Demand, Limits, Window};
+use parking_lot::Mutex;
+
+use super::Meter;
+
+/// The work for a write beside its bytes.
+const COST_MIN: u64 = 2 << 10;
+/// Writes in the largest window, and in the queue.
+const RUNNING_MAX: u64 = 8192;
+const WAITING_MAX: u64 = 24_576;
+/// With more entries to apply, the window shrinks. At twice this number, the engine refuses whoever comes next.
+const BEHIND_ENTRIES: u64 = 2500;
+
+pub struct Writes {
+    gate: Gate,
+    window: Mutex<Window>,
+    /// The cost and the memory that a write counts at least, which limits their numbers.
+    cost_min: AtomicU64,
+    bytes_min: u64,
+    epoch: Instant,
+}
+
+/// A write in progress.
+pub struct Turn<'a> {
+    writes: &'a Writes,
+    cost: u64,
+    /// When the write has entered, if it had to wait.
+    start: Option<Duration>,
+}
+
+impl Writes {
+    /// Running and waiting writes share `budget_bytes`.
+    pub(super) fn new(budget_bytes: u64) -> Writes {
+        let queue_bytes = budget_bytes / 4 * 3;
+        Writes {
+            gate: Gate::new(Limits { window: Window::BYTES_MIN, reserve: Window::BYTES_MIN, queue_bytes }),
+            window: Mutex::new(Window::new(budget_bytes / 4)),
+            cost_min: COST_MIN.into(),
+            bytes_min: queue_bytes / WAITING_MAX,
+            epoch: Instant::now(),
+        }
+    }
+
+    /// Waits for the turn of a write, which visits `long_ranges` ranges of many keys when it is applied.
+    #[inline]
+    pub async fn turn(&self, engine: &Engine, meter: &Meter, long_ranges: u64) -> Result<Turn<'_>, Status> {
+        let extra = (long_ranges * Window::BYTES_MIN / 8).min(Window::BYTES_MIN);
+        let cost = meter.received_bytes().max(extra).max(self.cost_min.load(Relaxed));
+        let start = match self.gate.try_enter(cost) {
+            Some(_) => None,
+            None => Box::pin(self.wait(engine, meter, cost)).await?,
+        };
+        Ok(Turn { writes: self, cost, start })
+    }
+
+    async fn wait(&self, engine: &Engine, meter: &Meter, cost: u64) -> Result<Option<Duration>, Status> {
+        let demand = Demand { cost, bytes: meter.received_bytes().max(self.bytes_min) };
+        let Err(ticket) = self.gate.enter(meter.flow(), demand) else { return Ok(None) };
+        meter.count_delay();
+        let entered = tokio::select! {
+            biased;
+            entered = tokio::time::timeout(engine.request_timeout(), ticket.wait()) => entered,
+            () = engine.wait_sends_clients_away(true) => return Err(status::SICK),
+        };
+        match entered {
+            Ok(true) => Ok(Some(self.epoch.elapsed())),
+            Err(_) if !engine.leadership().has_leader() => Err(status::DEADLINE),
+            _ => {
+                engine.stats().metrics.balsa_overload_refused_requests_total.inc();
+                Err(status::TOO_MANY_REQUESTS)
+            }
+        }
+    }
+}
+
+impl Turn<'_> {
+    /// Ends a write that was applied. Failed writes say nothing about the speed of the log.
+    #[inline]
+    pub fn succeed(self, engine: &Engine) {
+        let Turn { writes, cost, start: Some(start) } = self else { return };
+        let is_behind = engine.leadership().commit_index() > engine.applied().index() + BEHIND_ENTRIES;
+        let window = writes.window.lock().observe(cost, start, writes.epoch.elapsed(), is_behind);
+        writes.cost_min.store(COST_MIN.max(window / RUNNING_MAX), Relaxed);
+        writes.gate.set_window(window);
+    }
+}
+
+impl Drop for Turn<'_> {
+    #[inline]
+    fn drop(&mut self) {
+        self.writes.gate.leave(self.cost);
+    }
+}
