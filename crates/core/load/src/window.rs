@@ -1,13 +1,17 @@
 //! Finds how many bytes of writes may be in progress.
 //!
 //! The log is one queue for all clients, so it must stay short. But a slow disk or a long link is only kept busy by many
-//! writes at a time. The window therefore grows until writes take twice as long as with the smallest one.
+//! writes at a time. The window therefore grows until writes take twice as long as with the smallest one. While light
+//! clients write too, the smallest window is smaller still: their latency is worth some throughput of the heavy ones.
 
 use std::time::Duration;
 
 /// The base latency is measured again after this time, but not before [`BASE_ROUNDS`] times that latency.
 const BASE_AGE: Duration = Duration::from_secs(3);
 const BASE_ROUNDS: u32 = 40;
+/// A latency that nobody minds.
+const HARMLESS: Duration = Duration::from_millis(10);
+const SHARED_BYTES_MIN: u64 = 256 << 10;
 
 /// All times count from any fixed moment.
 pub struct Window {
@@ -17,6 +21,10 @@ pub struct Window {
     base: Duration,
     base_since: Duration,
     round: Round,
+    /// Whether the base is that of [`SHARED_BYTES_MIN`].
+    is_shared: bool,
+    /// Whether a light client has written since `base_since`.
+    has_light_client: bool,
 }
 
 /// One window of writes that began after the last change.
@@ -39,7 +47,14 @@ impl Window {
             base,
             base_since: Duration::ZERO,
             round: Round::default(),
+            is_shared: false,
+            has_light_client: false,
         }
+    }
+
+    /// Records that a write has overtaken the queue.
+    pub fn observe_light_client(&mut self) {
+        self.has_light_client = true;
     }
 
     /// Records a write that had to wait, from its admission to its result. `is_behind` tells that committed entries pile
@@ -54,17 +69,21 @@ impl Window {
         if round.bytes >= self.bytes {
             let latency = round.latency_sum / round.writes;
             self.round = Round { start: end, ..Round::default() };
-            self.bytes = self.next(latency, end, is_behind).clamp(Window::BYTES_MIN, self.bytes_max);
+            let next = self.next(latency, end, is_behind);
+            self.bytes =
+                next.clamp(if self.is_shared { SHARED_BYTES_MIN } else { Window::BYTES_MIN }, self.bytes_max);
         }
         self.bytes
     }
 
     fn next(&mut self, latency: Duration, now: Duration, is_behind: bool) -> u64 {
         self.base = self.base.min(latency);
-        if now > self.base_since + BASE_AGE.max(self.base * BASE_ROUNDS) {
+        let is_old = now > self.base_since + BASE_AGE.max(self.base * BASE_ROUNDS);
+        if is_old || (self.has_light_client && !self.is_shared) {
             (self.base, self.base_since) = (Duration::MAX, now);
-            Window::BYTES_MIN
-        } else if is_behind || latency > self.base * 2 {
+            self.is_shared = std::mem::take(&mut self.has_light_client);
+            0
+        } else if is_behind || latency > HARMLESS.max(self.base * 2) {
             self.bytes / 3 * 2
         } else {
             self.bytes / 2 * 3
@@ -97,6 +116,15 @@ mod tests {
         assert!(rate >= 160 && longest <= 300, "{rate} MB/s, {longest} ms");
         saturate(&mut window, &mut now, 1);
         assert!(saturate(&mut window, &mut now, 1).1 <= 32);
+    }
+
+    #[test]
+    fn window_is_smaller_only_while_light_clients_write() {
+        let (mut window, mut now) = (Window::new(256 << 20), Duration::ZERO);
+        window.observe_light_client();
+        assert_eq!(window.observe(Window::BYTES_MIN, now, now, false), SHARED_BYTES_MIN);
+        saturate(&mut window, &mut now, 1);
+        assert!(!window.is_shared && window.bytes >= Window::BYTES_MIN);
     }
 
     #[test]

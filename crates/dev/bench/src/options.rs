@@ -7,7 +7,7 @@ use crate::{Result, results};
 pub const USAGE: &str = "\
 cargo xtask bench [options] [scenario …]     all scenarios except size-* and pods-*, unless some are named
 
-  `kubernetes` and `failover` stand for all scenarios whose names start with them.
+  `kubernetes`, `failover` and `flood` stand for all scenarios whose names start with them.
 
   --list           list the scenarios
   --results        the table of docs/performance.md, in Markdown: one round of its scenarios, some shortened

@@ -66,3 +66,10 @@ fn pods_runs_all_steps() {
         assert!(figure(name) > 0.0, "{name}");
     }
 }
+
+#[test]
+fn flood_is_served_and_named_and_the_quiet_client_has_no_error() {
+    let figure = measure(&["flood-ranges"]);
+    assert_eq!([figure("quiet client: errors"), figure("flood: errors")], [0.0; 2]);
+    assert!(figure("flood: served per second") > 0.0 && figure("until top names its prefix, s") > 0.0);
+}

@@ -374,7 +374,8 @@ async fn incomplete_puts_use_little_memory_and_can_be_completed() {
 #[ignore = "needs 2 GB of memory; run by `just long`"]
 async fn large_requests_that_wait_for_a_quorum_are_limited_to_a_gibibyte() {
     const LEN: usize = 64 << 20;
-    const REQUESTS_IN_BUDGET: usize = (1 << 30) / LEN - 1;
+    // One is proposed, and the others wait in three quarters of the budget.
+    const REQUESTS_IN_BUDGET: usize = (768 << 20) / LEN;
     let mut cluster = Cluster::start_balsa(2, &["--election-timeout=5000", "--max-request-bytes=100000000"]);
     cluster.kill(1);
     let Ports { client: port, .. } = cluster.nodes[0].ports;

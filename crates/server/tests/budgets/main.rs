@@ -4,4 +4,5 @@
 mod harness;
 
 mod connections;
+mod fairness;
 mod reads;

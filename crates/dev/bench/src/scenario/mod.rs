@@ -3,6 +3,7 @@ mod big;
 mod cluster;
 mod connections;
 mod failover;
+mod flood;
 mod idle;
 mod json;
 mod kubernetes;
@@ -49,6 +50,8 @@ pub enum Stage {
     Storage,
     /// A new cluster of three members.
     Cluster,
+    /// The same for each scenario.
+    Flood,
     /// A new cluster with this number of members.
     Failover(usize),
     /// A server with a million keys.
@@ -68,6 +71,7 @@ pub const STAGES: &[Stage] = &[
     Stage::Leases,
     Stage::Storage,
     Stage::Cluster,
+    Stage::Flood,
     Stage::Failover(3),
     Stage::Failover(5),
     Stage::Large,
@@ -78,7 +82,7 @@ pub const STAGES: &[Stage] = &[
 impl Stage {
     /// Whether the scenarios of the stage run in order on the same servers.
     pub fn is_shared(self) -> bool {
-        !matches!(self, Stage::Kubernetes | Stage::Size)
+        !matches!(self, Stage::Kubernetes | Stage::Flood | Stage::Size)
     }
 
     /// Returns the number of rounds. Slow stages have half as many.
@@ -99,7 +103,7 @@ pub struct Scenario {
 }
 
 /// Names that select all scenarios that start with them.
-pub const GROUPS: &[&str] = &["kubernetes", "failover"];
+pub const GROUPS: &[&str] = &["kubernetes", "failover", "flood"];
 
 #[rustfmt::skip]
 pub const SCENARIOS: &[Scenario] = &[
@@ -159,6 +163,10 @@ pub const SCENARIOS: &[Scenario] = &[
         description: "three members; the same puts: one client, to the leader" },
     Scenario { name: "cluster-get-all", stage: Stage::Cluster, run: cluster::get_all,
         description: "three members; linearizable gets as in get-lin-many, connections distributed among all" },
+    Scenario { name: "flood-writes", stage: Stage::Flood, run: flood::writes,
+        description: "three members; 200 small puts per second, while 100 connections put values of 512 KiB" },
+    Scenario { name: "flood-ranges", stage: Stage::Flood, run: flood::ranges,
+        description: "the same, while 100 connections read 10,000 keys of 1 KB" },
     Scenario { name: "failover-3", stage: Stage::Failover(3), run: failover::failover,
         description: "three members; the leader is killed 50 times under writes, none of which may be lost" },
     Scenario { name: "failover-5", stage: Stage::Failover(5), run: failover::failover,
@@ -218,7 +226,9 @@ impl<'a> Env<'a> {
     pub fn start(options: &'a Options, program: Program, dir: &Path, stage: Stage) -> Result<Env<'a>> {
         certificates::set_enabled(options.tls || matches!(stage, Stage::Kubernetes | Stage::Tools));
         let mut members = match stage {
-            Stage::Kubernetes | Stage::Cluster => Member::start_cluster(&program, dir, cluster::MEMBERS)?,
+            Stage::Kubernetes | Stage::Cluster | Stage::Flood => {
+                Member::start_cluster(&program, dir, cluster::MEMBERS)?
+            }
             Stage::Failover(members) => Member::start_cluster(&program, dir, members)?,
             Stage::Size => vec![Member::start(Program { flags: size::FLAGS, ..program }, dir)?],
             _ => vec![Member::start(program, dir)?],

@@ -63,7 +63,10 @@ impl Writes {
 
     async fn wait(&self, engine: &Engine, meter: &Meter, cost: u64) -> Result<Option<Duration>, Status> {
         let demand = Demand { cost, bytes: meter.received_bytes().max(self.bytes_min) };
-        let Err(ticket) = self.gate.enter(meter.flow(), demand) else { return Ok(None) };
+        let Err(ticket) = self.gate.enter(meter.flow(), demand) else {
+            self.window.lock().observe_light_client();
+            return Ok(None);
+        };
         meter.count_delay();
         let entered = tokio::select! {
             biased;

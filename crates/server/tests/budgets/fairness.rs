@@ -1,0 +1,42 @@
+//! Overload falls on who causes it.
+
+use etcd_client::Client;
+
+use crate::harness::cluster::Cluster;
+use crate::harness::http_get;
+use crate::harness::server::eventually_async;
+
+fn metric(port: u16, name: &str) -> u64 {
+    let page = http_get(port, "/metrics").expect("metrics");
+    page.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok()).expect("the metric")
+}
+
+#[tokio::test]
+async fn flood_over_many_connections_is_refused_and_overtaken_by_another_prefix() {
+    const FLOOD: u64 = 40;
+    // This limit leaves room for 3 running and 25 waiting writes of a megabyte.
+    let cluster = Cluster::start_balsa(2, &["--election-timeout=5000", "--memory-limit-bytes=268435456"]);
+    let (ports, follower) = (cluster.nodes[cluster.leader()].ports, cluster.follower());
+    cluster.signal(follower, "STOP");
+    let mut puts = Vec::new();
+    for sent in 1..=FLOOD + 1 {
+        let key = if sent <= FLOOD { "/apps/wild/key" } else { "/apps/quiet/key" };
+        let mut client = Client::connect([ports.endpoint()], None).await.expect("an endpoint");
+        puts.push(tokio::spawn(async move { client.put(key, vec![0; 1_000_000], None).await }));
+        let received = || metric(ports.client, "etcd_network_client_grpc_received_bytes_total");
+        eventually_async("the put has arrived", async || received() >= sent * 1_000_000).await;
+    }
+    cluster.signal(follower, "CONT");
+    let quiet = puts.pop().expect("a put").await.expect("a task").expect("the quiet put succeeds");
+    let revision = quiet.header().expect("a header").revision();
+    assert!(revision <= 7, "it waited until revision {revision}");
+    let mut refused = 0;
+    for put in puts {
+        if let Err(error) = put.await.expect("a task") {
+            assert!(error.to_string().contains("etcdserver: too many requests"), "{error}");
+            refused += 1;
+        }
+    }
+    assert!((11..=13).contains(&refused), "{refused} were refused");
+    assert_eq!(metric(ports.client, "balsa_overload_refused_requests_total"), refused);
+}
