@@ -10,7 +10,7 @@ const WORD_BYTES_MIN: usize = 3;
 #[inline]
 pub fn prefix_of(key: &[u8]) -> &[u8] {
     let key = &key[..key.len().min(PREFIX_BYTES_MAX)];
-    let next = |from: usize| Some(from + key.get(from..)?.iter().position(|byte| *byte == b'/')? + 1);
+    let next = |from: usize| Some(from + memchr::memchr(b'/', key.get(from..)?)? + 1);
     let Some(first) = next(1) else { return words(key) };
     match next(first) {
         Some(second) if key[first..second].contains(&b'.') => &key[..next(second).unwrap_or(second)],

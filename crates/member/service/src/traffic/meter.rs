@@ -11,6 +11,7 @@ use grpc::MessageCounter;
 use grpc::listener::{Client, Remote};
 use load::{Counts, Flow, Name, PREFIX_BYTES_MAX};
 use mvcc::watch::EventList;
+use parking_lot::Mutex;
 
 use super::{EventLoop, Traffic};
 
@@ -79,11 +80,23 @@ fn micros(time: Duration) -> u64 {
     time.as_secs() * 1_000_000 + u64::from(time.subsec_micros())
 }
 
+/// A prefix without an allocation.
+struct Prefix {
+    len: Option<usize>,
+    bytes: [u8; PREFIX_BYTES_MAX],
+}
+
+impl Prefix {
+    fn get(&self) -> Option<&[u8]> {
+        self.bytes.get(..self.len?)
+    }
+}
+
 /// The counts of one call, which enter the tables when it is dropped. The messages of a stream enter them at once.
 pub struct Meter {
     pub stats: CallStats,
     pub(super) caller: Arc<Caller>,
-    prefix: OnceLock<(usize, [u8; PREFIX_BYTES_MAX])>,
+    prefix: Mutex<Prefix>,
     received_bytes: AtomicU64,
     sent_bytes: AtomicU64,
     keys: AtomicU64,
@@ -100,7 +113,7 @@ impl Meter {
         Arc::new(Meter {
             stats,
             caller,
-            prefix: OnceLock::new(),
+            prefix: Mutex::new(Prefix { len: None, bytes: [0; PREFIX_BYTES_MAX] }),
             received_bytes: 0.into(),
             sent_bytes: 0.into(),
             keys: 0.into(),
@@ -120,24 +133,18 @@ impl Meter {
         }
     }
 
-    /// Attributes the call to the prefix of `key`, unless it has one.
+    /// Attributes the call to the prefix of `key`.
     pub fn set_key(&self, key: &[u8]) {
-        self.prefix.get_or_init(|| {
-            let (prefix, mut bytes) = (load::prefix_of(key), [0; PREFIX_BYTES_MAX]);
-            bytes[..prefix.len()].copy_from_slice(prefix);
-            (prefix.len(), bytes)
-        });
-    }
-
-    fn prefix(&self) -> Option<&[u8]> {
-        self.prefix.get().map(|(len, bytes)| &bytes[..*len])
+        let (prefix, mut own) = (load::prefix_of(key), self.prefix.lock());
+        own.bytes[..prefix.len()].copy_from_slice(prefix);
+        own.len = Some(prefix.len());
     }
 
     pub fn flow(&self) -> Flow {
         let Caller { event_loop, remote, .. } = &*self.caller;
         Flow {
             client: self.caller.id(),
-            prefix: event_loop.hash(self.prefix()),
+            prefix: event_loop.hash(self.prefix.lock().get()),
             connection: event_loop.hash(remote),
         }
     }
@@ -195,7 +202,10 @@ impl MessageCounter for Meter {
         self.stats.messages().count_sent(messages, len_bytes);
         // Events are counted with their prefixes, and the other responses of these streams are tiny.
         if !self.is_bidi {
-            self.caller.count(self.prefix(), &Counts { sent_bytes: len_bytes as u64, ..Counts::default() });
+            self.caller.count(
+                self.prefix.lock().get(),
+                &Counts { sent_bytes: len_bytes as u64, ..Counts::default() },
+            );
         }
     }
 }
@@ -215,6 +225,6 @@ impl Drop for Meter {
             keys: *self.keys.get_mut(),
             ..base
         };
-        self.caller.count(self.prefix(), &counts);
+        self.caller.count(self.prefix.get_mut().get(), &counts);
     }
 }
