@@ -15,6 +15,7 @@ mod log;
 mod members;
 mod new_file;
 mod print;
+mod screen;
 mod words;
 
 use std::process::exit;

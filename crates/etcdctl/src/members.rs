@@ -1,4 +1,4 @@
-//! The connection and the flag of the commands that query all members.
+//! The connection and the flags of the commands that query all members.
 use std::time::Duration;
 
 use client::{Client, Options};
@@ -9,6 +9,9 @@ use crate::failure::Failure;
 use crate::flag::{Flag, Flags, Kind, flag};
 use crate::global::Global;
 
+/// Rates over a shorter interval would be too inaccurate.
+const INTERVAL_MIN: Duration = Duration::from_millis(100);
+
 /// Flag of the commands that read metrics.
 pub const METRICS_URL: Flag = flag(
     "metrics-url",
@@ -16,6 +19,15 @@ pub const METRICS_URL: Flag = flag(
     "",
     "URLs of --listen-metrics-urls, if members do not serve metrics at their client URLs",
 );
+
+/// Returns the value of `--interval`.
+pub fn interval(flags: &Flags) -> Result<Duration, Failure> {
+    let interval = flags.duration("interval");
+    if interval < INTERVAL_MIN {
+        return Err(Failure::args("--interval must be at least 100ms"));
+    }
+    Ok(interval)
+}
 
 /// Returns the timeout of requests for samples. Its default is short, because an unresponsive member delays each update.
 pub fn sample_timeout(flags: &Flags) -> Duration {

@@ -97,7 +97,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("http2", &[]),
     ("json", &["proto"]),
     ("kubernetes", &["golang"]),
-    ("diagnosis", &["client", "golang", "proto", "tls"]),
+    ("diagnosis", &["client", "golang", "load", "proto", "tls"]),
     (
         "console",
         &[

@@ -23,6 +23,7 @@ mod options;
 mod put;
 mod role;
 mod snapshot;
+mod top;
 mod txn;
 mod user;
 mod version;
@@ -67,6 +68,7 @@ pub static ROOT: Command = Command {
         &options::COMMAND,
         &diagnostic::COMMAND,
         &debug::COMMAND,
+        &top::COMMAND,
         &console::COMMAND,
         &help::COMMAND,
     ],

@@ -1,4 +1,5 @@
 //! Collects status, metrics, latencies and hashes of all members.
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant, SystemTime};
 
 use client::{Client, Error};
@@ -11,6 +12,7 @@ use serde_json::Value;
 use crate::members::{self, Target, reason};
 use crate::metrics::Metrics;
 use crate::secrets;
+use crate::top::{self, Top};
 
 /// Time to hash the data of a member, unless `--command-timeout` is set.
 pub const HASH_TIMEOUT: Duration = Duration::from_secs(60);
@@ -42,6 +44,27 @@ pub struct Report {
     pub hash_revision: i64,
 }
 
+impl Report {
+    /// Returns the load of the members that have reported it.
+    pub fn top(&self) -> Top {
+        let responses = self.members.iter().flat_map(|member| &member.responses);
+        Top::sum(&Vec::from_iter(responses.flat_map(|responses| &responses.load)))
+    }
+
+    /// Replaces prefixes by numbers, because they are parts of keys.
+    pub fn hide_prefixes(&mut self) {
+        let mut numbers = BTreeMap::new();
+        let responses = self.members.iter_mut().flat_map(|member| &mut member.responses);
+        for load in responses.flat_map(|responses| &mut responses.load) {
+            let busy = load.prefixes.iter_mut().map(|row| &mut row.name.name);
+            for prefix in busy.chain(load.quotas.iter_mut().map(|quota| &mut quota.prefix)) {
+                let next = numbers.len() + 1;
+                *prefix = format!("(hidden {})", numbers.entry(prefix.clone()).or_insert(next));
+            }
+        }
+    }
+}
+
 pub struct MemberReport {
     pub member: Member,
     pub name: String,
@@ -67,6 +90,8 @@ pub struct MemberResponses {
     pub metrics: Result<Metrics, String>,
     /// The detailed health page of a member of Balsa, otherwise null.
     pub details: Value,
+    /// `None` for Go etcd, and for users without the role root.
+    pub load: Option<load::Report>,
     /// File names and contents.
     pub pages: Vec<(&'static str, String)>,
     /// How far the clock of the member is ahead of the local one, in seconds.
@@ -132,6 +157,8 @@ async fn query_member(
     probes_writes: bool,
 ) -> Result<MemberResponses, String> {
     let status = client.status(StatusRequest {}).await.map_err(|error| reason(&error))?;
+    // Requested before the probes, so that it does not include them.
+    let load = top::report(client).await.ok().flatten();
     let ((mut pages, clock_ahead_s), reads) = tokio::join!(pages(client), async {
         if status.is_learner { None } else { Some(probe(|| read(client)).await) }
     });
@@ -150,6 +177,7 @@ async fn query_member(
         writes,
         metrics,
         details,
+        load,
         pages,
         clock_ahead_s,
         certificates,

@@ -1,5 +1,6 @@
 //! Rules that detect problems in the responses of the members.
 mod faults;
+mod shares;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -74,7 +75,7 @@ use Severity::{Critical, Note, Warning};
 
 /// Returns all problems, most severe first.
 pub fn find(report: &Report) -> Vec<Finding> {
-    const RULES: [fn(&Report) -> Vec<Finding>; 23] = [
+    const RULES: [fn(&Report) -> Vec<Finding>; 25] = [
         leader,
         unreachable,
         faults::find,
@@ -85,6 +86,8 @@ pub fn find(report: &Report) -> Vec<Finding> {
         hashes,
         certificates,
         quota,
+        shares::full_prefixes,
+        shares::dominance,
         disk,
         recent_syncs,
         rare_stalls,

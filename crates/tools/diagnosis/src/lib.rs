@@ -1,9 +1,10 @@
-//! Samples the members of a cluster and finds its problems, for `etcdctl diagnostic`, `debug` and `console`.
+//! Samples the members of a cluster and finds its problems, for `etcdctl diagnostic`, `debug`, `top` and `console`.
 //!
 //! This crate is internal to Balsa. Its API may change in any release.
 //!
 //! [`collect`] queries all members once, and [`findings`] judges the result. [`sample`] queries them repeatedly, and
-//! [`load`] computes rates from two samples. All of it also works with members of Go etcd.
+//! [`mod@crate::load`] computes rates from two samples. [`top`] tells who causes them.
+//! All of it also works with members of Go etcd.
 #![allow(missing_docs, reason = "internal crate")]
 
 pub mod changes;
@@ -15,3 +16,4 @@ pub mod metrics;
 pub mod sample;
 mod secrets;
 pub mod text;
+pub mod top;

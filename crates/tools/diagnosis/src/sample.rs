@@ -61,11 +61,11 @@ impl SlowRequest {
 }
 
 pub struct Sampler {
-    client: Client,
-    metrics_urls: Vec<String>,
-    targets: Vec<Target>,
+    pub(crate) client: Client,
+    pub(crate) metrics_urls: Vec<String>,
+    pub(crate) targets: Vec<Target>,
     /// Why the members could never be listed.
-    list_error: Option<String>,
+    pub(crate) list_error: Option<String>,
     changes: Option<Changes>,
     /// Whether to watch the changes. Can be switched between two samples.
     pub watches_changes: Arc<AtomicBool>,
@@ -137,7 +137,7 @@ impl Sampler {
     }
 
     /// Finds the members again if the list has changed, and connects again to those that did not respond.
-    async fn update_targets(&mut self) {
+    pub(crate) async fn update_targets(&mut self) {
         let is_known = |member: &Member| self.targets.iter().any(|target| target.member == *member);
         let listed = match self.reachable_client() {
             Some(client) => client.member_list(MemberListRequest { linearizable: false }).await.ok(),

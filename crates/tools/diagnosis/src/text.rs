@@ -14,3 +14,8 @@ pub fn seconds(seconds: f64) -> String {
         s => format!("{:.1} ms", s * 1000.0),
     }
 }
+
+/// Formats a number per second, without a unit.
+pub fn rate(per_second: f64) -> String {
+    if per_second < 10.0 { format!("{per_second:.1}") } else { format!("{per_second:.0}") }
+}

@@ -14,9 +14,6 @@ use crate::flag::{Kind, flag};
 use crate::{help, members};
 use view::View;
 
-/// Rates over a shorter interval would be too inaccurate.
-const INTERVAL_MIN: Duration = Duration::from_millis(100);
-
 pub static COMMAND: Command = Command {
     usage: "debug",
     group: help::MAINTENANCE,
@@ -53,10 +50,7 @@ async fn debug(mut call: Call) -> Result<(), Failure> {
     if !call.args.is_empty() {
         return Err(Failure::args("debug command accepts no arguments"));
     }
-    let interval = call.flags.duration("interval");
-    if interval < INTERVAL_MIN {
-        return Err(Failure::args("--interval must be at least 100ms"));
-    }
+    let interval = members::interval(&call.flags)?;
     let (client, _) = members::connect(&mut call).await?;
     let client = client.with_timeout(Some(members::sample_timeout(&call.flags)));
     let sampler = Sampler::new(client, call.flags.list("metrics-url"), call.flags.is_on("changes"));

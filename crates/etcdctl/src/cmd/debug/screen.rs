@@ -1,75 +1,25 @@
 //! The screen of `debug` in a terminal.
-use std::io::BufWriter;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
-use cli::output::StdoutData;
 use diagnosis::sample::{Sample, Sampler};
-use ratatui::backend::CrosstermBackend;
-use ratatui::crossterm::event::{self, Event, KeyCode, KeyEvent, KeyEventKind, KeyModifiers};
-use ratatui::crossterm::execute;
-use ratatui::crossterm::terminal::{LeaveAlternateScreen, disable_raw_mode};
+use ratatui::Frame;
+use ratatui::crossterm::event::{KeyCode, KeyEvent};
 use ratatui::layout::{Constraint, Layout, Rect};
 use ratatui::style::{Style, Stylize};
 use ratatui::text::Line;
 use ratatui::widgets::{Block, Paragraph, Row, Table, TableState};
-use ratatui::{Frame, Terminal};
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
 use super::view::{CHANGE_HEADINGS, MEMBER_HEADINGS, METHOD_HEADINGS, SLOW_HEADINGS, View};
 use crate::failure::Failure;
+use crate::screen::{self, Live};
 
 /// Updates the screen until the user quits.
 pub async fn run(sampler: Sampler, interval: Duration) -> Result<(), Failure> {
-    let result = match ratatui::try_init() {
-        // That terminal writes to std's stdout, which fails if it is non-blocking.
-        Ok(_) => update(sampler, interval).await,
-        Err(error) => Err(error.into()),
-    };
-    let restored = disable_raw_mode().and(execute!(StdoutData, LeaveAlternateScreen));
-    result.and(restored.map_err(Failure::from))
-}
-
-async fn update(sampler: Sampler, interval: Duration) -> Result<(), Failure> {
-    let mut terminal = Terminal::new(CrosstermBackend::new(BufWriter::new(StdoutData)))?;
-    let mut terminated = signal(SignalKind::terminate())?;
-    let mut hung_up = signal(SignalKind::hangup())?;
-    let mut interrupted = signal(SignalKind::interrupt())?;
-    cli::signals::take_over();
-    let mut events = events();
     let mut screen = Screen { watches_changes: sampler.watches_changes.clone(), ..Screen::default() };
-    let mut samples = samples(sampler, interval);
-    while !screen.is_done {
-        terminal.draw(|frame| screen.draw(frame))?;
-        tokio::select! {
-            event = events.recv() => match event {
-                Some(Event::Key(key)) if key.kind == KeyEventKind::Press => screen.press(key),
-                // The size may have changed.
-                Some(_) => {}
-                None => screen.is_done = true,
-            },
-            Some(sample) = samples.recv() => screen.add(sample),
-            _ = terminated.recv() => screen.is_done = true,
-            _ = hung_up.recv() => screen.is_done = true,
-            _ = interrupted.recv() => screen.is_done = true,
-        }
-    }
-    Ok(())
-}
-
-/// Reads events on a thread of its own, because reading blocks. The thread ends with the process.
-fn events() -> mpsc::Receiver<Event> {
-    let (sender, receiver) = mpsc::channel(16);
-    std::thread::spawn(move || {
-        while let Ok(event) = event::read() {
-            if sender.blocking_send(event).is_err() {
-                return;
-            }
-        }
-    });
-    receiver
+    screen::run(&mut screen, samples(sampler, interval)).await
 }
 
 /// Samples in the background, so that key presses are handled while a member does not respond.
@@ -95,7 +45,9 @@ struct Screen {
     is_done: bool,
 }
 
-impl Screen {
+impl Live for Screen {
+    type Sample = Sample;
+
     fn add(&mut self, sample: Sample) {
         if !self.is_paused {
             self.view = Some(View::new(self.last.as_ref(), &sample));
@@ -106,8 +58,7 @@ impl Screen {
     fn press(&mut self, key: KeyEvent) {
         let last = self.view.as_ref().map_or(0, |view| view.members.len().saturating_sub(1));
         match key.code {
-            KeyCode::Char('q') | KeyCode::Esc => self.is_done = true,
-            KeyCode::Char('c') if key.modifiers.contains(KeyModifiers::CONTROL) => self.is_done = true,
+            _ if screen::is_quit(key) => self.is_done = true,
             KeyCode::Char('c') => {
                 self.watches_changes.fetch_xor(true, Relaxed);
             }
@@ -165,6 +116,12 @@ impl Screen {
         );
     }
 
+    fn is_done(&self) -> bool {
+        self.is_done
+    }
+}
+
+impl Screen {
     fn draw_members(&self, view: &View, frame: &mut Frame<'_>, area: Rect) {
         let rows: Vec<Vec<String>> = view.members.iter().map(|member| member.cells.clone()).collect();
         let table = table(&MEMBER_HEADINGS, &rows).row_highlight_style(Style::new().reversed());
@@ -197,6 +154,7 @@ fn table(headings: &[&'static str], rows: &[Vec<String>]) -> Table<'static> {
 mod tests {
     use ratatui::Terminal;
     use ratatui::backend::TestBackend;
+    use ratatui::crossterm::event::KeyModifiers;
 
     use super::super::view::tests::samples;
     use super::*;

@@ -5,6 +5,7 @@ use diagnosis::load::{LATENCY, Method, SLOW_S, methods};
 use diagnosis::members;
 use diagnosis::metrics::Metrics;
 use diagnosis::sample::{MemberSample, Sample, SlowRequest};
+use diagnosis::text::rate;
 use proto::etcdserverpb::StatusResponse;
 
 use crate::print::{alarm_name, date, seconds};
@@ -202,10 +203,6 @@ fn method_cells(method: &Method) -> Vec<String> {
         None => (empty_cell(), empty_cell(), empty_cell()),
     };
     vec![method.name.clone(), rate(method.rate), median, p99, slow]
-}
-
-fn rate(per_second: f64) -> String {
-    if per_second < 10.0 { format!("{per_second:.1}") } else { format!("{per_second:.0}") }
 }
 
 #[cfg(test)]

@@ -22,7 +22,8 @@ pub static COMMAND: Command = Command {
               passwords, tokens and keys, for example to attach them to a report:\n\n  \
               etcdctl diagnostic --endpoints=10.0.0.1:2379 --output-file=report.tar.gz\n\n\
               Nothing is written to the cluster, unless --probe-writes is set. If authentication is enabled, the user\n\
-              needs the role root, otherwise the members' data is not compared.",
+              needs the role root, otherwise the members' data is not compared, and load and prefix quotas are not\n\
+              checked.",
     flags: &[
         flag("fail-on-critical", Kind::Bool, "false", "exit with status 1 if a finding is critical"),
         members::METRICS_URL,
@@ -60,12 +61,15 @@ async fn diagnose(mut call: Call) -> Result<(), Failure> {
         hash_timeout: (!call.flags.is_on("skip-hash")).then(|| own_timeout.unwrap_or(HASH_TIMEOUT)),
     };
     let progress = cli::progress::spinner("querying all members");
-    let report = collect::collect(&client, &options, login_error).await;
+    let mut report = collect::collect(&client, &options, login_error).await;
     drop(progress);
     let found = findings::find(&report);
     let summary = summary::text(&report, &found);
     // The summary is shown even if the file cannot be written.
-    let saved = file.map(|file| archive::write(file, &summary, &report));
+    let saved = file.map(|file| {
+        report.hide_prefixes();
+        archive::write(file, &summary::text(&report, &findings::find(&report)), &report)
+    });
     print!("{summary}");
     if let Some(saved) = saved {
         saved.map_err(failed)?;

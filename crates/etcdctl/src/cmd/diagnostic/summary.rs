@@ -2,11 +2,15 @@
 use cli::printable;
 use diagnosis::collect::{Latency, MemberReport, Report};
 use diagnosis::findings::{Finding, Severity, compact_revisions, quota_share};
+use diagnosis::top::used_share;
 
 use crate::print::{date, seconds};
 
 const HEADINGS: [&str; 9] =
     ["MEMBER", "ENDPOINT", "ROLE", "VERSION", "DB SIZE", "IN USE", "OF QUOTA", "APPLIED INDEX", "READ"];
+const QUOTA_HEADINGS: [&str; 6] =
+    ["FULLEST PREFIXES", "USED", "WITHOUT HISTORY", "LIMIT", "OF LIMIT", "PATTERN"];
+const QUOTAS_MAX: usize = 10;
 
 /// Returns the findings, a table of the members, and a list of what was checked. Control characters in the texts of
 /// servers and their users are escaped.
@@ -33,6 +37,11 @@ fn lines(report: &Report, findings: &[Finding]) -> Vec<String> {
     let rows: Vec<Vec<String>> = report.members.iter().map(row).collect();
     lines.push(String::new());
     lines.extend(cli::table::columns(&HEADINGS, &rows).lines().map(str::to_owned));
+    let quotas = quota_rows(report);
+    if !quotas.is_empty() {
+        lines.push(String::new());
+        lines.extend(cli::table::columns(&QUOTA_HEADINGS, &quotas).lines().map(str::to_owned));
+    }
     lines.extend([String::new(), checks(report)]);
     lines
 }
@@ -68,6 +77,15 @@ fn row(member: &MemberReport) -> Vec<String> {
     names.into_iter().chain(cells).collect()
 }
 
+fn quota_rows(report: &Report) -> Vec<Vec<String>> {
+    let rows = report.top().quotas.into_iter().take(QUOTAS_MAX).map(|quota| {
+        let [used, live, limit] = [quota.used_bytes, quota.live_bytes, quota.limit_bytes].map(golang::size);
+        let share = format!("{:.0} %", used_share(&quota) * 100.0);
+        vec![quota.prefix, used, live, limit, share, quota.pattern]
+    });
+    rows.collect()
+}
+
 fn checks(report: &Report) -> String {
     let responding = || report.members.iter().filter_map(|member| member.responses.as_ref().ok());
     let mut parts =
@@ -77,6 +95,9 @@ fn checks(report: &Report) -> String {
     }
     if responding().any(|responses| responses.metrics.is_ok()) {
         parts.extend(["disk and network latency", "open files"]);
+    }
+    if responding().any(|responses| responses.load.is_some()) {
+        parts.push("load of clients and prefixes");
     }
     if responding().any(|responses| !responses.certificates.is_empty()) {
         parts.push("expiry of certificates");

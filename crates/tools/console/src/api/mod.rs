@@ -4,6 +4,7 @@ mod changes;
 mod history;
 mod keys;
 mod leases;
+mod load;
 mod overview;
 mod space;
 mod stream;
@@ -17,6 +18,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
+use self::load::Load;
 use self::stream::Streams;
 use crate::monitor::Monitor;
 use crate::problem::{Problem, Result};
@@ -26,6 +28,7 @@ pub struct Api {
     source: Rc<Source>,
     monitor: Rc<Monitor>,
     streams: Streams,
+    load: Load,
 }
 
 pub enum Reply {
@@ -36,7 +39,12 @@ pub enum Reply {
 impl Api {
     /// Must be called within a `LocalSet`.
     pub fn start(source: Source) -> Api {
-        let api = Api { source: Rc::new(source), monitor: Rc::default(), streams: Streams::new() };
+        let api = Api {
+            source: Rc::new(source),
+            monitor: Rc::default(),
+            streams: Streams::new(),
+            load: Load::default(),
+        };
         let (source, monitor) = (Rc::clone(&api.source), Rc::clone(&api.monitor));
         tokio::task::spawn_local(async move {
             if let Source::Cluster(cluster) = &*source {
@@ -47,11 +55,13 @@ impl Api {
     }
 
     pub async fn call(&self, name: &str, body: &[u8]) -> Result<Reply> {
-        let Api { source, monitor, streams } = self;
+        let Api { source, monitor, streams, load } = self;
         Ok(Reply::Single(match name {
             "session" => session(source),
             "overview" => overview::show(source, monitor).await?,
             "compare" => overview::compare(source.cluster()?).await,
+            "load" => load.show(source.cluster()?).await?,
+            "quotas" => load.quotas(source.cluster()?).await,
             "keys" => keys::list(source, parse(body)?).await?,
             "value" => value::show(source, parse(body)?).await?,
             "history" => history::list(source, parse(body)?).await?,

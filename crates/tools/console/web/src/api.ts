@@ -139,6 +139,35 @@ export interface Access {
   roles: { name: string; permissions: Permission[] }[];
 }
 
+export type Rates = Record<
+  "weight" | "requests" | "errors" | "delayed" | "received_bytes" | "sent_bytes" | "keys" | "events",
+  number
+>;
+
+export interface LoadRow {
+  name: string;
+  address?: string;
+  per_second: Rates;
+  counts: { timed: number; latency_sum_us: number; latency_max_us: number };
+}
+
+/** As in `etcdctl top -w json`. */
+export interface Top {
+  notes: string[];
+  clients: LoadRow[];
+  prefixes: LoadRow[];
+  methods: LoadRow[];
+  writes: LoadRow[] | null;
+}
+
+export interface Quota {
+  prefix: string;
+  pattern: string;
+  used_bytes: number;
+  live_bytes: number;
+  limit_bytes: number;
+}
+
 /** The request and the response of each call. */
 export interface Calls {
   session: [object, Session];
@@ -154,6 +183,8 @@ export interface Calls {
   leases: [{ offset: number }, { leases: Lease[]; total: number; pageSize: number }];
   lease: [{ id: string; offset: number }, { lease: Lease | null; pageSize: number }];
   access: [object, Access];
+  load: [object, Top];
+  quotas: [object, Quota[]];
 }
 
 /** The messages of each stream about a prefix. */

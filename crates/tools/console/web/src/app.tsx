@@ -10,11 +10,13 @@ import { Await } from "./parts/notice";
 import { Access } from "./views/access";
 import { Keys } from "./views/keys";
 import { Leases } from "./views/leases";
+import { Load } from "./views/load";
 import { Overview } from "./views/overview";
 import { Space } from "./views/space";
 
 const VIEWS = [
   { id: "overview", title: "Overview", View: Overview },
+  { id: "load", title: "Load", View: Load },
   { id: "keys", title: "Keys", View: Keys },
   { id: "space", title: "Space", View: Space },
   { id: "leases", title: "Leases", View: Leases },

@@ -1,7 +1,7 @@
-// Space, leases, users and roles, of a cluster and of its snapshot.
+// Space, load, leases, users and roles, of a cluster and of its snapshot.
 import assert from "node:assert/strict";
 import { readFileSync, writeFileSync } from "node:fs";
-import { CLUSTER, ctl, grant, numbered, put, putAll, scenario, settings } from "./harness.js";
+import { CLUSTER, ctl, eventually, grant, numbered, put, putAll, scenario, settings } from "./harness.js";
 
 const ROWS = "tbody tr";
 const SPACE = ["big/ 75 % 300 B 300 B 3 3", "hot/ 25 % 100 B 300 B 1 5"];
@@ -37,6 +37,27 @@ scenario("space shows what is large and what is written", async (tab) => {
   await tab.click("link", "Space");
   await tab.click("button", "Measure again");
   await tab.shows(/in 2,009 keys.*Measured at/);
+});
+
+scenario("load names the busy prefix as text, and space has its quota", async (tab) => {
+  await tab.open("load");
+  await tab.click("link", "Bytes");
+  const key = "/<b>\u202e/k";
+  await eventually(async () => {
+    put(key, "x".repeat(20_000));
+    assert((await tab.texts("td a")).includes("/<b>\\xe2\\x80\\xae/"));
+  });
+  ctl("del", key);
+  await tab.shows(
+    settings.product === "Balsa" ? /Clients.*127\.0\.0\.1|are idle/ : "Go etcd and older Balsa",
+  );
+  await tab.audit();
+
+  const quota = { pattern: "/*/", used_bytes: 900, live_bytes: 400, limit_bytes: 1000 };
+  const json = ["/s/", "/w/"].map((prefix) => ({ prefix, ...quota }));
+  await tab.page.route("**/api/quotas", (route) => route.fulfill({ json }));
+  await tab.go("space?prefix=/s/");
+  await tab.lists(ROWS, [...SPACE, "/s/ 900 B of 1 kB (90 %) 400 B /*/"]);
 });
 
 scenario("leases have their time left and their keys", async (tab) => {
@@ -81,6 +102,8 @@ scenario("users and roles have their permissions, and missing ones are explained
   await tab.lists("[role=treeitem]", ["1", "2", "3"]);
   await tab.click("link", "Measure space");
   await tab.shows("300 B in 3 keys");
+  await tab.click("link", "Load");
+  await tab.shows("Only the role root may see the load.");
 });
 
 scenario("a snapshot has the same views, and stays unchanged", async (tab) => {

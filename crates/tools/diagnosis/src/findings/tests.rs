@@ -27,6 +27,7 @@ fn member(id: u64) -> MemberReport {
         writes: None,
         metrics: Ok(Metrics::default()),
         details: Value::Null,
+        load: None,
         pages: Vec::new(),
         clock_ahead_s: Some(-0.5),
         certificates: Vec::new(),
@@ -281,4 +282,49 @@ fn current_faults_are_found_with_the_names_of_the_members() {
             expected
         );
     }
+}
+
+#[test]
+fn client_or_prefix_only_dominates_with_real_load() {
+    let found = |clients: &[u64], prefix: u64, delayed: u64| {
+        let row = |name: &str, count: u64| serde_json::json!({"name": name, "requests": count, "keys": count, "delayed": delayed});
+        let load = serde_json::json!({
+            "seconds": 5.0,
+            "clients": Value::from_iter(["ann", "bob"].iter().zip(clients).map(|(name, count)| row(name, *count))),
+            "prefixes": [row("/a\u{202e}/", prefix)],
+            "methods": [row("KV/Put", clients.iter().sum())],
+        });
+        findings_after_response(|responses| responses.load = serde_json::from_value(load.clone()).unwrap())
+    };
+    assert_eq!(found(&[90, 10], 100, 0), "", "little load");
+    assert_eq!(found(&[9000], 4000, 0), "", "one API server");
+    assert_eq!(found(&[5000, 4000], 4000, 0), "");
+    assert!(
+        found(&[9000, 1000], 4000, 0)
+            .starts_with("Note: The client \"ann\" causes 90 % of the load: 1800 requests")
+    );
+    assert!(found(&[5000, 5000], 8000, 0).starts_with(r#"Note: The prefix "/a\u202e/" causes 80 %"#));
+    assert!(found(&[9000], 4000, 1).starts_with("Warning: The client"));
+}
+
+#[test]
+fn prefix_near_its_lowest_limit_is_reported_once() {
+    let fill = |report: &mut Report, used_bytes: u64| {
+        for (member, limit_bytes) in report.members.iter_mut().zip([110_000, 100_000]) {
+            let quota =
+                load::QuotaUse { prefix: "/t/a/".to_owned(), used_bytes, limit_bytes, ..Default::default() };
+            member.responses.as_mut().unwrap().load =
+                Some(load::Report { quotas: vec![quota], ..Default::default() });
+        }
+    };
+    assert_eq!(findings_after(|report| fill(report, 79_000)), "");
+    assert_eq!(
+        findings_after(|report| fill(report, 101_000)),
+        "Warning: The prefix \"/t/a/\" uses 101 kB of its quota of 100 kB. Writes that grow it are refused.\n"
+    );
+    let hidden = findings_after(|report| {
+        fill(report, 90_000);
+        report.hide_prefixes();
+    });
+    assert!(hidden.starts_with("Warning: The prefix \"(hidden 1)\" uses 90 kB"), "{hidden}");
 }

@@ -8,6 +8,7 @@ import { Choice, Empty, Meter, Path, Table } from "../../parts/basics";
 import { Await } from "../../parts/notice";
 import { colour } from "../../parts/plot";
 import { useMeasurement } from "./measurement";
+import { Quotas } from "./quotas";
 import { shares } from "./shares";
 import { type Picture, Treemap } from "./treemap";
 
@@ -30,7 +31,16 @@ const MODES = [
   },
 ] as const;
 
-export function Space({ params: { prefix = "", by }, session }: ViewProps): JSX.Element {
+export function Space(props: ViewProps): JSX.Element {
+  return (
+    <>
+      <Prefixes {...props} />
+      {props.session.mode !== "snapshot" && <Quotas within={props.params.prefix ?? ""} />}
+    </>
+  );
+}
+
+function Prefixes({ params: { prefix = "", by }, session }: ViewProps): JSX.Element {
   const mode = MODES.find(({ id }) => id === by) ?? MODES[0];
   const options = MODES.map(({ id, title }): [string, string] => [id, title]);
   if (session.mode !== "snapshot") options.push(["live", "Writes now"]);

@@ -1,0 +1,100 @@
+//! Asks all members who causes their load.
+use std::time::Duration;
+
+use client::Client;
+use futures_util::future::join_all;
+use load::{QuotaUse, Report};
+
+use super::{Member, Source, Top, uncounted};
+use crate::members::{Target, reason};
+use crate::sample::Sampler;
+
+/// The members refuse to tell this user about their load.
+#[derive(Clone, Debug)]
+pub struct Denied(pub String);
+
+/// Returns `None` if the member does not count its load.
+pub(crate) async fn report(client: &Client) -> Result<Option<Report>, String> {
+    let json = client.load_report().await.map_err(|error| reason(&error))?;
+    let report = json.map(|json| serde_json::from_str(&json)).transpose();
+    report.map_err(|error| format!("its report cannot be read ({error}); use a newer etcdctl"))
+}
+
+fn is_denial(error: &str) -> bool {
+    [
+        "permission denied",
+        "user name is empty",
+        "user name not found",
+        "invalid auth token",
+        "authentication failed",
+    ]
+    .iter()
+    .any(|text| error.contains(&format!("etcdserver: {text}")))
+}
+
+impl Sampler {
+    /// Returns the load of the cluster. If a member does not count its load, it is observed for `window`.
+    pub async fn top(&mut self, window: Duration) -> Result<Top, Denied> {
+        let results = self.reports().await;
+        let (mut members, mut reports, mut others) = (Vec::new(), Vec::new(), Vec::new());
+        for (target, result) in self.targets.iter().zip(results) {
+            let (source, error) = match result {
+                Ok(Some(report)) => {
+                    reports.push(report);
+                    (Source::Counts, None)
+                }
+                Ok(None) => {
+                    others.push(target.clone());
+                    (Source::Watch, None)
+                }
+                Err(error) => (Source::Missing, Some(error)),
+            };
+            members.push(Member { name: target.name(), endpoint: target.endpoint.clone(), source, error });
+        }
+        let is_permitted = !reports.is_empty();
+        let (mut writes, mut watch_error) = (None, None);
+        if !others.is_empty() {
+            let (watched, methods) = tokio::join!(
+                uncounted::writes(self.watched_member(&others), window),
+                uncounted::methods(&self.client, &others, &self.metrics_urls, window)
+            );
+            for (member, result) in
+                members.iter_mut().filter(|member| member.source == Source::Watch).zip(methods)
+            {
+                member.error = result.map(|report| reports.push(report)).err();
+            }
+            watch_error = watched.map(|rows| writes = Some(rows)).err();
+        }
+        let mut errors = members.iter().flat_map(|member| &member.error).chain(&watch_error);
+        if !is_permitted && let Some(error) = errors.find(|error| is_denial(error)) {
+            return Err(Denied(error.clone()));
+        }
+        let mut top = Top { members, writes, ..Top::sum(&Vec::from_iter(&reports)) };
+        top.explain_members();
+        top.notes.extend(watch_error.map(|error| format!("The writes cannot be watched: {error}.")));
+        top.notes
+            .extend(self.list_error.iter().map(|error| format!("Other members cannot be listed: {error}.")));
+        top.explain_polling();
+        Ok(top)
+    }
+
+    /// Returns the quotas that members show to this user, the fullest first.
+    pub async fn quotas(&mut self) -> Vec<QuotaUse> {
+        super::quotas(self.reports().await.iter().flatten().flatten())
+    }
+
+    async fn reports(&mut self) -> Vec<Result<Option<Report>, String>> {
+        self.update_targets().await;
+        let reports = self.targets.iter_mut().map(|target| async move {
+            // After an error, the next sample connects again.
+            report(&target.client.clone()?).await.inspect_err(|error| target.client = Err(error.clone()))
+        });
+        join_all(reports).await
+    }
+
+    /// Prefers a member that does not count, where the watch does not appear as a heavy client.
+    fn watched_member<'a>(&'a self, uncounted: &'a [Target]) -> &'a Client {
+        let mut voters = uncounted.iter().chain(&self.targets).filter(|target| !target.member.is_learner);
+        voters.find_map(|target| target.client.as_ref().ok()).unwrap_or(&self.client)
+    }
+}
