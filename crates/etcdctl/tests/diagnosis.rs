@@ -1,5 +1,8 @@
-//! Tests of `diagnostic` and `debug` with running clusters.
+//! Tests of `diagnostic`, `debug` and `top` with running clusters.
 #![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
+
+#[path = "diagnosis/top.rs"]
+mod top;
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -96,6 +99,11 @@ fn stopped_member_is_part_of_the_report() {
     assert_eq!(row("m3").collect::<Vec<_>>(), ["m3", "no", "reply"]);
     assert_eq!(row("m1").count(), row("m2").count());
     assert!(text.contains("METHOD"), "{text}");
+    let text = ctl(&endpoint, "top");
+    assert!(
+        ["2 of 3 members", "m3 is missing", "connection refused"].iter().all(|part| text.contains(part)),
+        "{text}"
+    );
 
     let mut command = process::command(etcdctl());
     command.args(["debug", "--once", "--interval=2s", "--changes", "--endpoints", &endpoint]);

@@ -56,9 +56,11 @@ pub fn tables(top: &Top, width: usize) -> Vec<Vec<String>> {
     });
     let tables: Vec<Vec<(String, [String; 9])>> = tables.collect();
     let longest = tables.iter().flatten().map(|(name, _)| name.chars().count()).max().unwrap_or(0);
-    let width = width.saturating_sub(HEADINGS.len() * (CELL_WIDTH + 1)).max(NAME_WIDTH_MIN).min(longest);
+    let name_width = width.saturating_sub(HEADINGS.len() * (CELL_WIDTH + 1)).max(NAME_WIDTH_MIN).min(longest);
+    // A number that is cut would be misread.
+    let shown = (width.saturating_sub(name_width) / (CELL_WIDTH + 1)).min(HEADINGS.len());
     let line = |(name, cells): (String, [String; 9])| {
-        fit(&name, width) + &cells.map(|cell| format!(" {cell:>CELL_WIDTH$}")).concat()
+        fit(&name, name_width) + &cells.map(|cell| format!(" {cell:>CELL_WIDTH$}"))[..shown].concat()
     };
     tables.into_iter().map(|rows| rows.into_iter().map(line).collect()).collect()
 }

@@ -98,7 +98,10 @@ impl Top {
     /// Keeps the tool from appearing as the cause of load.
     fn explain_polling(&mut self) {
         let is_written = self.writes.as_ref().is_some_and(|rows| !rows.is_empty());
+        let is_partial =
+            self.members.iter().any(|member| member.source == Source::Watch && member.error.is_some());
         if is_written
+            || is_partial
             || self.methods.is_empty()
             || self.weight() > LIGHT_WEIGHT_MAX * self.members.len() as f64
         {
