@@ -105,6 +105,12 @@ impl Builder {
         self
     }
 
+    /// Adds limits on the space of prefixes, like `--prefix-quota`: `"/tenants/*/=25%"`.
+    pub fn prefix_quota(mut self, limits: &str) -> Builder {
+        self.config.prefix_quota.push(limits.into());
+        self
+    }
+
     /// Changes the settings in [`Config`], such as TLS or the quota. The settings of the log have no effect.
     pub fn configure(mut self, change: impl FnOnce(&mut Config)) -> Builder {
         change(&mut self.config);

@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use crate::hash::{Digest, HashKv};
 use crate::kv::Kv;
+use crate::prefix_quota::Ledger;
 use crate::revision_set::RevisionSet;
 use crate::{Error, Revision, record};
 
@@ -125,10 +126,12 @@ impl Kv {
                     }
                 };
             }
-            Phase::Records(from) => match job.delete_records(backend, from.clone(), budget)? {
-                Some(next) => job.phase = Phase::Records(next),
-                None => return Ok(self.finish(backend)),
-            },
+            Phase::Records(from) => {
+                match job.delete_records(backend, self.shared.ledger.as_ref(), from.clone(), budget)? {
+                    Some(next) => job.phase = Phase::Records(next),
+                    None => return Ok(self.finish(backend)),
+                }
+            }
         }
         Ok(CompactProgress::More)
     }
@@ -157,6 +160,7 @@ impl Compaction {
     fn delete_records(
         &mut self,
         backend: &mut Backend,
+        ledger: Option<&Ledger>,
         from: Bytes,
         budget: usize,
     ) -> Result<Option<Bytes>, Error> {
@@ -180,6 +184,9 @@ impl Compaction {
             } else {
                 pruning.delete(key, value);
                 self.deleted += 1;
+                if let Some(ledger) = ledger {
+                    ledger.remove(value, stored.revision);
+                }
             }
             Ok(())
         });

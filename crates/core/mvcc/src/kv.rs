@@ -11,6 +11,7 @@ use parking_lot::{Mutex, RwLock};
 use crate::compact::Compaction;
 use crate::hash::StoredHashes;
 use crate::index::Index;
+use crate::prefix_quota::{Ledger, Rules};
 use crate::{Error, KvReader, WriteTxn};
 
 /// State shared between the writer and the readers.
@@ -28,6 +29,8 @@ pub(crate) struct Shared {
     /// Revision of the newest compaction that has deleted all its records; -1 if none.
     pub finished: AtomicI64,
     pub hashes: Mutex<StoredHashes>,
+    /// `None` without prefix quotas.
+    pub ledger: Option<Ledger>,
 }
 
 impl Shared {
@@ -64,7 +67,15 @@ impl Kv {
     /// # Errors
     /// [`Error::Damaged`] if a record or a stored compact revision is malformed, [`Error::Backend`].
     pub fn open(backend: &mut Backend) -> Result<(Kv, Vec<(Bytes, i64)>), Error> {
-        crate::restore::open(&backend.read(), backend.take_outline())
+        Kv::open_with_quotas(backend, &Rules::default())
+    }
+
+    /// Like [`Kv::open`], and counts the space of the prefixes that `rules` limit.
+    ///
+    /// # Errors
+    /// As [`Kv::open`].
+    pub fn open_with_quotas(backend: &mut Backend, rules: &Rules) -> Result<(Kv, Vec<(Bytes, i64)>), Error> {
+        crate::restore::open(&backend.read(), backend.take_outline(), rules)
     }
 
     /// Replaces this store and its `backend` with a later state of the same history, as received in a snapshot.
@@ -77,6 +88,9 @@ impl Kv {
         backend.replace(other_backend);
         std::mem::swap(&mut *shared.index.write(), &mut *new.index.write());
         std::mem::swap(&mut *shared.hashes.lock(), &mut *new.hashes.lock());
+        if let (Some(ledger), Some(new)) = (&shared.ledger, &new.ledger) {
+            ledger.replace(new);
+        }
         shared.finished.store(new.finished_compact_revision(), Ordering::Release);
         shared.current.store(new.current(), Ordering::Release);
         self.compactions = other.compactions;

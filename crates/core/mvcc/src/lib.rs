@@ -23,6 +23,7 @@ mod key_index;
 mod kv;
 mod lazy_range;
 mod pinned;
+pub mod prefix_quota;
 mod query;
 mod read_view;
 mod record;

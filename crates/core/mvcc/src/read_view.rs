@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use crate::index::KeyRange;
 use crate::kv::Shared;
+use crate::prefix_quota::Rules;
 use crate::{Error, Event, RangeQuery, RangeResult, Revision, SortOrder, SortTarget, lazy_range, select};
 
 /// Reads the store while it is being written.
@@ -36,7 +37,7 @@ impl KvReader {
     /// # Errors
     /// See [`crate::Kv::open`].
     pub fn open(backend: backend::Reader) -> Result<KvReader, Error> {
-        let (kv, _) = crate::restore::open(&backend.read(), None)?;
+        let (kv, _) = crate::restore::open(&backend.read(), None, &Rules::default())?;
         Ok(KvReader::new(kv.shared, backend))
     }
 

@@ -15,6 +15,7 @@ use crate::compact::Compaction;
 use crate::hash::StoredHashes;
 use crate::index::Index;
 use crate::kv::Shared;
+use crate::prefix_quota::{Ledger, Rules};
 use crate::run::{self, Run};
 use crate::{Error, Kv, Revision};
 
@@ -24,7 +25,11 @@ const PARTS_MAX: usize = 32;
 const FIRST: Revision = Revision::new(1, 0);
 const END: Revision = Revision::new(i64::MAX, i64::MAX);
 
-pub(crate) fn open(backend: &ReadTx, outline: Option<Outline>) -> Result<(Kv, Vec<(Bytes, i64)>), Error> {
+pub(crate) fn open(
+    backend: &ReadTx,
+    outline: Option<Outline>,
+    rules: &Rules,
+) -> Result<(Kv, Vec<(Bytes, i64)>), Error> {
     let stored_scheduled_revision = read_compact_revision(backend, schema::meta::SCHEDULED_COMPACT)?;
     let stored_finished_revision = read_compact_revision(backend, schema::meta::FINISHED_COMPACT)?;
     let finished = stored_finished_revision.unwrap_or(-1);
@@ -43,8 +48,10 @@ pub(crate) fn open(backend: &ReadTx, outline: Option<Outline>) -> Result<(Kv, Ve
     if resumes {
         compactions.push_back(Compaction::new(scheduled, finished, false));
     }
+    let index = Index::new(merged.blocks);
     let shared = Shared {
-        index: RwLock::new(Index::new(merged.blocks)),
+        ledger: Ledger::open(rules, &runs, &index),
+        index: RwLock::new(index),
         current: AtomicI64::new(current),
         compacted: AtomicI64::new(if resumes { scheduled } else { finished }),
         finished: AtomicI64::new(finished),

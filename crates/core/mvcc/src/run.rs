@@ -72,6 +72,12 @@ impl Run {
         self.records.iter().enumerate().map(|(pos, record)| (self.keys.get(pos), record))
     }
 
+    /// Returns the key, the main revision and the length of each record, in revision order.
+    pub fn lengths(&self) -> impl Iterator<Item = (&[u8], i64, usize)> {
+        let records = self.records.iter().enumerate();
+        records.map(|(pos, record)| (self.keys.get(pos), record.revision.main, record.len as usize))
+    }
+
     /// Sorts the run by key. Must be called after the last [`Run::push`].
     pub fn sort(&mut self) {
         let keys = &self.keys;

@@ -14,7 +14,7 @@ const KEYS_PER_LOCK: usize = 1000;
 /// With this many prefixes, the smaller half is forgotten.
 const PREFIXES_MAX: usize = 2048;
 /// Space of a record in its leaf besides its value: the revision, and the header of the element.
-const RECORD_BYTES: u64 = 17 + 16;
+pub(crate) const RECORD_BYTES: u64 = 17 + 16;
 
 /// The space that the current keys take in the file, without their history.
 #[derive(Debug, PartialEq, Eq)]

@@ -96,6 +96,12 @@ impl<'a> WriteTxn<'a> {
             let generation = KeyValue { create_revision, version, ..KeyValue::default() };
             record::len(bare_len + generation.encoded_len())
         };
+        if let Some(ledger) = &self.shared.ledger {
+            let old = self.shared.index.read().get(&kv.key, i64::MAX);
+            let (created, version) =
+                old.map_or((revision.main, 1), |old| (old.create_revision, old.version.saturating_add(1)));
+            ledger.put(&kv.key, old, revision.main, record_len(created, version) as usize);
+        }
         let meta = self.shared.index.write().put(&kv.key, revision, record_len);
         let KeyMeta { create_revision, version, .. } = meta.ok_or_else(|| revision_order_error(revision))?;
         (kv.create_revision, kv.version) = (create_revision, version);
@@ -119,7 +125,11 @@ impl<'a> WriteTxn<'a> {
     /// As [`WriteTxn::put`].
     pub fn delete_range(&mut self, key: Bytes, end: Bytes) -> Result<DeletedKeys, Error> {
         let mut deleting = PendingDeletes::new(self.next());
-        let mut rest = Some(KeyRange::new(key, end));
+        let range = KeyRange::new(key, end);
+        if let Some(ledger) = &self.shared.ledger {
+            ledger.delete(&self.shared.index.read(), &range, self.begin + 1);
+        }
+        let mut rest = Some(range);
         while let Some(range) = rest {
             let last = deleting.delete(&mut self.shared.index.write(), &range)?;
             rest = last.and_then(|last| range.after(&last));
@@ -140,7 +150,11 @@ impl<'a> WriteTxn<'a> {
             while count < KEYS_PER_LOCK
                 && let Some(key) = keys.next()
             {
-                deleting.delete(&mut index, &KeyRange::One(key.clone()))?;
+                let range = KeyRange::One(key.clone());
+                if let Some(ledger) = &self.shared.ledger {
+                    ledger.delete(&index, &range, self.begin + 1);
+                }
+                deleting.delete(&mut index, &range)?;
                 count += 1 + key.len() / LONG_KEY;
             }
         }

@@ -1,5 +1,7 @@
 //! Settings of a store.
 
+use mvcc::prefix_quota::Rules;
+
 use crate::Version;
 
 /// Settings of a [`crate::Store`].
@@ -13,6 +15,8 @@ pub struct Options {
     pub lease_ttl_min: i64,
     /// `--quota-backend-bytes`: 0 stands for 2 GiB, a negative value for no quota.
     pub quota_bytes: i64,
+    /// The prefixes whose space is counted. No result depends on them, so members may differ in them.
+    pub prefix_quotas: Rules,
     /// Limit on the ranges in the response of a txn. It does not affect the state, so members may differ in it.
     pub txn_response_bytes: usize,
     /// The etcd version (3.5, 3.6 or 3.7) with which this member stays compatible.
@@ -35,6 +39,7 @@ impl Default for Options {
             cluster_id: 0,
             lease_ttl_min: 2,
             quota_bytes: 0,
+            prefix_quotas: Rules::default(),
             txn_response_bytes: 512 << 20,
             emulated_version: Version::V3_7,
             lease_checkpoint_persist: false,

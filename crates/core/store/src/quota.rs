@@ -1,5 +1,6 @@
 //! Quota for the size of the database file.
 
+use mvcc::prefix_quota::Rules;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request as Op;
 
@@ -30,6 +31,14 @@ impl Quota {
             None => true,
         }
     }
+}
+
+/// Parses the values of `--prefix-quota` for a value of `--quota-backend-bytes`.
+///
+/// # Errors
+/// See [`Rules::parse`].
+pub fn prefix_rules(lists: &[String], quota_bytes: i64) -> Result<Rules, String> {
+    Rules::parse(lists, Quota::new(quota_bytes).limit())
 }
 
 /// Returns the size in bytes that a Put may add to the file.

@@ -51,7 +51,7 @@ impl Store {
     pub fn open(mut backend: Backend, options: Options) -> Result<Self, Error> {
         let storage_version = check_storage_version(&backend, options.emulated_version)?;
         let leases = LeaseTable::load(&backend, options.lease_ttl_min)?;
-        let (kv, attached) = Kv::open(&mut backend)?;
+        let (kv, attached) = Kv::open_with_quotas(&mut backend, &options.prefix_quotas)?;
         let leases = Mutex::new(leases);
         let mut key_leases = KeyLeases::default();
         for (key, lease) in attached {

@@ -165,7 +165,7 @@ const MEMBER_LAYERS: &[&[&str]] = &[
     &["bootstrap", "handle", "listeners", "member"],
     &["peer"],
     &["audit", "thread", "trace", "traffic"],
-    &["copy", "gate", "repetitions", "tokens", "transfers", "waiters"],
+    &["copy", "gate", "quotas", "repetitions", "tokens", "transfers", "waiters"],
     &["resources"],
     &["applied"],
     &["feature", "stats"],

@@ -158,14 +158,14 @@ impl Files {
     }
 
     /// Creates the files. `joined` is the running cluster that the member joins.
-    fn create(&self, config: &Config, joined: Option<Cluster>) -> Result<RestoredMember, Error> {
+    fn create(&self, config: &Settings, joined: Option<Cluster>) -> Result<RestoredMember, Error> {
         let env = Env::new(config, self.waits_for_lock);
         let started = self.dir.first_start(&env, plan_first_start(config, joined.as_ref())?)?;
         let remotes = joined.map(|cluster| cluster.members).unwrap_or_default();
         Ok(RestoredMember { was_initialized: false, remotes, ..RestoredMember::new(started, config, &env) })
     }
 
-    fn open(&self, config: &Config) -> Result<RestoredMember, Error> {
+    fn open(&self, config: &Settings) -> Result<RestoredMember, Error> {
         let (env, initial) = (Env::new(config, self.waits_for_lock), initial_members(config));
         let is_new = config.initial_cluster_state == ClusterState::New;
         let options = RestartOptions {
@@ -359,6 +359,7 @@ pub(crate) mod tests {
     ) -> Result<RestoredMember, Error> {
         let files = Files::new(disk, config, false);
         prepare_dirs(disk, config)?;
+        let config = &Settings::from(config.clone());
         if files.exist() { files.open(config) } else { files.create(config, joined) }
     }
 

@@ -6,6 +6,7 @@
 mod audit;
 mod http;
 mod member;
+mod quotas;
 mod repetitions;
 mod rpc;
 mod tokens;

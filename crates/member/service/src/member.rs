@@ -11,6 +11,7 @@ use futures_util::future::BoxFuture;
 use tokio::sync::Semaphore;
 
 use crate::audit::AuditLog;
+use crate::quotas::Quotas;
 use crate::repetitions::Repetitions;
 use crate::tokens::Tokens;
 use crate::trace::{Span, Traced, Tracer};
@@ -32,6 +33,8 @@ pub struct Member {
     pub(crate) gateway: GatewayLimits,
     pub(crate) repetitions: Repetitions,
     pub(crate) traffic: Traffic,
+    /// `None` without `--prefix-quota`.
+    pub(crate) quotas: Option<Quotas>,
 }
 
 impl Deref for Member {
@@ -66,6 +69,7 @@ impl Member {
         let gateway = GatewayLimits::new(config.max_concurrent_streams, Budgets::new(config).gateway);
         Member {
             traffic: Traffic::new(config),
+            quotas: (!config.prefix_quota.is_empty()).then(Quotas::default),
             engine,
             tokens,
             audit,

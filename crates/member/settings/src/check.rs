@@ -39,6 +39,9 @@ pub fn problems(c: &Settings) -> [Vec<Problem>; 3] {
         first.push(flags("--audit-log-policy requires --audit-log"));
     }
     first.extend(c.backup.problem().map(flags));
+    if let Err(error) = store::quota::prefix_rules(&c.prefix_quota, c.quota_backend_bytes) {
+        first.push(flags(format!("--prefix-quota {error}")).also_embedded(format!("prefix_quota {error}")));
+    }
     check_urls(c, &mut first);
     check_bootstrap(c, &mut bootstrap);
     for check in [check_timing, check_features, check_tls, check_start] {

@@ -13,12 +13,14 @@ pub struct Settings {
     pub exported: Config,
     /// Whether this member leads only while no other can.
     pub avoid_leadership: bool,
+    /// Limits on the space of prefixes, as lists of `PATTERN=LIMIT`.
+    pub prefix_quota: Vec<String>,
 }
 
 impl From<Config> for Settings {
     /// Gives all other settings their defaults.
     fn from(exported: Config) -> Settings {
-        Settings { exported, avoid_leadership: false }
+        Settings { exported, avoid_leadership: false, prefix_quota: Vec::new() }
     }
 }
 

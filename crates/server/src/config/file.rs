@@ -255,6 +255,10 @@ fn put(draft: &mut Draft, flag: &Flag, node: &Node) -> Result<(), String> {
         Field::List(at) => {
             *at(draft) = list(node).ok_or_else(|| must_be(r#"a list of strings, such as ["a", "b"]"#))?
         }
+        Field::Pairs(at) => {
+            *at(draft) =
+                pairs(node).ok_or_else(|| must_be(r#"a string or a list, such as ["/tenants/*/=25%"]"#))?
+        }
         Field::Gates => draft.config.features.set(text()?).map_err(invalid)?,
         Field::Emulated => draft.emulated_version = Some(parse_emulated_version(text()?).map_err(invalid)?),
         Field::Set(_) | Field::Origins(_) | Field::Urls(_) if text()?.is_empty() => {}
@@ -264,6 +268,19 @@ fn put(draft: &mut Draft, flag: &Flag, node: &Node) -> Result<(), String> {
         Field::Ignored => {}
     }
     Ok(())
+}
+
+fn pairs(node: &Node) -> Option<Vec<String>> {
+    let pair = |entry: &Entry| match &entry.value {
+        Node::Text(value) => Some(format!("{}={value}", entry.key)),
+        Node::Int(value) => Some(format!("{}={value}", entry.key)),
+        _ => None,
+    };
+    match node {
+        Node::Text(text) => Some(text.lines().map(Into::into).collect()),
+        Node::Map(entries) => entries.iter().map(pair).collect(),
+        _ => list(node),
+    }
 }
 
 fn list(node: &Node) -> Option<Vec<String>> {

@@ -72,6 +72,8 @@ pub(super) enum Field {
     Choice(fn(&mut Draft) -> &mut String, &'static [&'static str]),
     /// Strings separated by commas. A list in files.
     List(fn(&mut Draft) -> &mut Vec<String>),
+    /// Lists of `name=value`, to which a repeated flag adds. A string, a list or a map in files.
+    Pairs(fn(&mut Draft) -> &mut Vec<String>),
     /// Strings separated by commas, also in files. Sorted, without duplicates.
     Set(fn(&mut Draft) -> &mut Vec<String>),
     /// A set of URLs, or `*`.
@@ -181,7 +183,7 @@ impl Flag {
             Field::Int(at) | Field::Int64(at) => at(draft).to_string(),
             Field::Duration(at) => golang::duration(*at(draft)),
             Field::Text(at) | Field::Choice(at, _) => at(draft).clone(),
-            Field::List(at) | Field::Set(at) | Field::Origins(at) => at(draft).join(","),
+            Field::List(at) | Field::Pairs(at) | Field::Set(at) | Field::Origins(at) => at(draft).join(","),
             Field::Urls(at) => at(draft).iter().map(ToString::to_string).collect::<Vec<_>>().join(","),
             Field::Gates => draft.config.features.to_string(),
             Field::Emulated => draft.emulated_version.unwrap_or_default().to_string(),

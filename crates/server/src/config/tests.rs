@@ -472,6 +472,7 @@ fn flag_list_has_all_flags_of_etcd() {
             "event-loops",
             "fast-failover",
             "memory-limit-bytes",
+            "prefix-quota",
             "slow-disk-handover"
         ]
     );

@@ -19,6 +19,7 @@ mod members;
 mod mixed;
 mod peer_http;
 mod peers;
+mod quotas;
 mod repair;
 mod replication;
 mod revocation;

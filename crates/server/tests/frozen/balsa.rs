@@ -114,6 +114,7 @@ functions! {
     Builder::initial_cluster(this: Builder, members: &str) -> Builder;
     Builder::join(this: Builder, members: &str) -> Builder;
     Builder::avoid_leadership(this: Builder, avoids: bool) -> Builder;
+    Builder::prefix_quota(this: Builder, limits: &str) -> Builder;
     Builder::configure(this: Builder, change: impl FnOnce(&mut Config)) -> Builder;
     Builder::config(this: &Builder) -> &Config;
     Builder::start(this: &Builder) -> impl Async<Result<Member, Error>>;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use backend::Backend;
 use logging as log;
 use replica::{Database, Ids, StartEnv, StartEvent};
-use settings::Config;
+use settings::{Config, Settings};
 use store::Store;
 
 use super::own_version;
@@ -29,13 +29,13 @@ pub struct StartDurations {
 
 /// The environment of a start in the server.
 pub struct Env<'a> {
-    config: &'a Config,
+    config: &'a Settings,
     waits_for_lock: bool,
     pub took: Cell<StartDurations>,
 }
 
 impl Env<'_> {
-    pub fn new(config: &Config, waits_for_lock: bool) -> Env<'_> {
+    pub fn new(config: &Settings, waits_for_lock: bool) -> Env<'_> {
         Env { config, waits_for_lock, took: Cell::default() }
     }
 }
@@ -170,13 +170,16 @@ fn defragment_if_due(backend: &mut Backend, config: &Config) -> Result<(), backe
     Ok(())
 }
 
-fn store_options(config: &Config, ids: Ids) -> store::Options {
+fn store_options(config: &Settings, ids: Ids) -> store::Options {
     let min_ttl_ms = (3 * u64::from(config.election_ticks())) / 2 * config.heartbeat_ms;
     store::Options {
         member_id: ids.member,
         cluster_id: ids.cluster,
         lease_ttl_min: i64::try_from(min_ttl_ms.div_ceil(1000)).unwrap_or(i64::MAX),
         quota_bytes: config.quota_backend_bytes,
+        // The settings are validated.
+        prefix_quotas: store::quota::prefix_rules(&config.prefix_quota, config.quota_backend_bytes)
+            .unwrap_or_default(),
         txn_response_bytes: crate::resources::Budgets::new(config).txn_response,
         emulated_version: own_version(config),
         lease_checkpoint_persist: config.features.lease_checkpoint_persist,

@@ -55,7 +55,8 @@ fn text(member: &Arc<Member>) -> String {
     storage(metrics, member);
     consensus(metrics, member);
     identity(metrics, member);
-    let text = metrics.text(member.features.iter().flat_map(|feature| feature.metrics()));
+    let quotas = member.quotas.iter().flat_map(|quotas| quotas.metrics(member));
+    let text = metrics.text(member.features.iter().flat_map(|feature| feature.metrics()).chain(quotas));
     metrics.promhttp_metric_handler_requests_total.with(&["200"]).inc();
     text
 }

@@ -45,6 +45,7 @@ use tokio::time::Instant;
 
 use crate::audit::{self, AuditedCall, Describe};
 use crate::member::Member;
+use crate::quotas::Write;
 use crate::trace::{Span, TracedMethod};
 use crate::traffic::{Caller, Meter};
 use fields::Part;
@@ -86,10 +87,14 @@ impl Call {
         span: &Span,
         auth_info: &AuthInfo,
         field: Field,
-        request: &impl prost::Message,
+        request: &impl Write,
         long_ranges: u64,
     ) -> Result<store::Response, Status> {
         let turn = self.member.traffic.writes.turn(&self.member, &self.meter, long_ranges).await?;
+        let _permit = match &self.member.quotas {
+            Some(quotas) => Box::pin(quotas.admit(&self.member, auth_info, request)).await?,
+            None => None,
+        };
         let result = self.member.propose_in(span, auth_info, field, request).await;
         if result.is_ok() {
             turn.succeed(&self.member);

@@ -8,6 +8,9 @@ use proto::etcdserverpb as pb;
 use super::{Call, maintenance};
 use crate::audit::Describe;
 
+/// Number of prefixes with a quota in a report.
+const QUOTAS_MAX: usize = 100;
+
 #[derive(prost::Message)]
 pub struct Request {
     #[prost(bool, tag = "1000")]
@@ -40,7 +43,8 @@ pub async fn status_or_load(call: Call, request: Request) -> Result<Message, Sta
         return Ok(maintenance::status(call).await?.into_message());
     }
     call.require_admin().await?;
-    let report = call.member.traffic.report();
+    let mut report = call.member.traffic.report();
+    report.quotas = call.member.store().kv().fullest_prefixes(QUOTAS_MAX);
     // Structs of strings and numbers can always be serialized.
     let load = serde_json::to_vec(&report).unwrap_or_default().into();
     Ok(Message::of(&Response { header: call.member.header(), load }))

@@ -183,5 +183,5 @@ async fn fetch(config: &Config, repair: &Repair<'_>, survey: &Survey<'_>) -> Res
     while let Some(chunk) = tokio::time::timeout(STALL_TIMEOUT, client::next_chunk(&mut body)).await? {
         file.write(&chunk?)?;
     }
-    Ok(repair.check(&Env::new(config, false), file.finish()?, &agreed.digest)?)
+    Ok(repair.check(&Env::new(&config.clone().into(), false), file.finish()?, &agreed.digest)?)
 }

@@ -1,0 +1,14 @@
+//! Limits on the space of prefixes (docs/decisions/0047).
+//!
+//! [`Rules`] map keys to prefixes. The writer counts their records in a ledger, which it never reads. [`InFlight`]
+//! decides whether a write may be proposed.
+
+mod admission;
+mod kubernetes;
+mod ledger;
+mod policy;
+mod rules;
+
+pub use admission::{Decision, InFlight, Reservation};
+pub(crate) use ledger::Ledger;
+pub use rules::{Rule, Rules};

@@ -1,0 +1,189 @@
+//! The values of `--prefix-quota`, and the prefixes that they match.
+
+use std::cmp::Reverse;
+
+const RULES_MAX: usize = 256;
+/// Longer prefixes are cut.
+const PREFIX_BYTES_MAX: usize = 512;
+/// A smaller size most likely lacks its unit.
+const LIMIT_BYTES_MIN: f64 = 1000.0;
+/// At the end of a pattern, these stand for each kind of Kubernetes object.
+const KINDS: [&str; 2] = ["/registry/*/", "/kubernetes.io/*/"];
+
+/// A limit for each prefix that matches a pattern.
+#[derive(Clone, Debug)]
+pub struct Rule {
+    /// A prefix, in which `*` stands for any part of the name of a directory.
+    pub pattern: String,
+    /// The limit on current keys and their history.
+    pub limit_bytes: u64,
+}
+
+/// All rules, the most specific first.
+#[derive(Clone, Debug, Default)]
+pub struct Rules(Vec<Rule>);
+
+impl Rules {
+    /// Parses lists of `PATTERN=LIMIT`. Shares refer to `quota_bytes`.
+    ///
+    /// # Errors
+    /// A text for the operator, with an example.
+    pub fn parse(lists: &[String], quota_bytes: Option<u64>) -> Result<Rules, String> {
+        let mut rules = Vec::<Rule>::new();
+        let items = lists.iter().flat_map(|list| list.split([',', '\n'])).map(str::trim);
+        for item in items.filter(|item| !item.is_empty()) {
+            let rule = Rule::parse(item, quota_bytes).map_err(|reason| {
+                format!("{item:?}: {reason}; for example, write /tenants/*/=25%,/jobs/=100MB")
+            })?;
+            rules.retain(|earlier| earlier.pattern != rule.pattern);
+            rules.insert(0, rule);
+            if rules.len() > RULES_MAX {
+                return Err(format!(
+                    "has more than {RULES_MAX} patterns; combine them, as in /tenants/*/=25%"
+                ));
+            }
+        }
+        rules.sort_by_key(|rule| Reverse(rule.pattern.bytes().filter(|byte| *byte != b'*').count()));
+        Ok(Rules(rules))
+    }
+
+    /// Returns the rules.
+    pub fn all(&self) -> &[Rule] {
+        &self.0
+    }
+
+    /// Returns each limited prefix of `key` once, with the position of its rule.
+    pub(super) fn prefixes<'a>(&self, key: &'a [u8]) -> impl Iterator<Item = (&'a [u8], usize)> {
+        self.0.iter().enumerate().filter_map(move |(at, rule)| {
+            let prefix = rule.prefix(key)?;
+            self.0[..at].iter().all(|earlier| earlier.prefix(key) != Some(prefix)).then_some((prefix, at))
+        })
+    }
+}
+
+impl Rule {
+    fn parse(text: &str, quota_bytes: Option<u64>) -> Result<Rule, &'static str> {
+        let (pattern, limit) = text.split_once('=').ok_or("expected PREFIX=LIMIT")?;
+        let pattern = pattern.trim();
+        if pattern.is_empty() || pattern.len() > PREFIX_BYTES_MAX {
+            return Err("the prefix must have 1 to 512 bytes");
+        }
+        if pattern.starts_with(['"', '\'']) {
+            return Err("the quotes have become part of the value, so remove them");
+        }
+        if pattern.contains("**") || pattern.rsplit('/').next().is_some_and(|last| last.contains('*')) {
+            return Err("* stands for one directory, which must end with /");
+        }
+        Ok(Rule { pattern: pattern.into(), limit_bytes: parse_limit(limit.trim(), quota_bytes)? })
+    }
+
+    fn prefix<'a>(&self, key: &'a [u8]) -> Option<&'a [u8]> {
+        let (mut len, mut name) = (0, &key[..0]);
+        for part in self.pattern.as_bytes().split_inclusive(|byte| *byte == b'/') {
+            name = match part.contains(&b'*') {
+                true => directory(&key[len..]).filter(|name| matches(part, name))?,
+                false => key[len..].get(..part.len()).filter(|name| *name == part)?,
+            };
+            len += name.len();
+        }
+        // API groups and `services` have a directory for each of their kinds.
+        if (name.contains(&b'.') || name == b"services/")
+            && KINDS.iter().any(|end| self.pattern.ends_with(end))
+        {
+            len += directory(&key[len..]).map_or(0, <[u8]>::len);
+        }
+        Some(&key[..len.min(PREFIX_BYTES_MAX)])
+    }
+}
+
+/// Returns the first directory of `path`, with its slash.
+fn directory(path: &[u8]) -> Option<&[u8]> {
+    Some(&path[..=path.iter().position(|byte| *byte == b'/')?])
+}
+
+/// Whether a directory matches a pattern without `**`. Both end with their only slash.
+fn matches(pattern: &[u8], name: &[u8]) -> bool {
+    let mut pieces = pattern.split(|byte| *byte == b'*');
+    let Some(rest) = pieces.next().and_then(|first| name.strip_prefix(first)) else { return false };
+    let rest = pieces.try_fold(rest, |rest, piece| {
+        Some(&rest[rest.windows(piece.len()).position(|window| window == piece)? + piece.len()..])
+    });
+    rest.is_some()
+}
+
+fn parse_limit(text: &str, quota_bytes: Option<u64>) -> Result<u64, &'static str> {
+    const FORM: &str = "the limit must be a share in %, or a size in B, kB, MB, GB, KiB, MiB or GiB";
+    let (number, unit) =
+        text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len()));
+    let (number, unit) = (number.parse::<f64>().map_err(|_| FORM)?, unit.trim().to_ascii_lowercase());
+    let unit_bytes = match unit.strip_suffix('b').unwrap_or(&unit) {
+        "%" if number > 100.0 => return Err("a share must be at most 100%"),
+        "%" => quota_bytes.ok_or("--quota-backend-bytes is off, so the limit must be a size")? as f64 / 100.0,
+        unit => {
+            let power =
+                |units: [&str; 5]| units.iter().zip(0..).find_map(|(name, n)| (*name == unit).then_some(n));
+            let decimal = power(["", "k", "m", "g", "t"]).map(|n| 1000_f64.powi(n));
+            decimal.or_else(|| power(["", "ki", "mi", "gi", "ti"]).map(|n| 1024_f64.powi(n))).ok_or(FORM)?
+        }
+    };
+    let bytes = (number * unit_bytes).round();
+    (LIMIT_BYTES_MIN..=1e15)
+        .contains(&bytes)
+        .then_some(bytes as u64)
+        .ok_or("the limit must be from 1kB to 1000TB")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(text: &str) -> Result<Rules, String> {
+        Rules::parse(&[text.into()], Some(1_000_000))
+    }
+
+    #[test]
+    fn limits_are_sizes_or_shares() {
+        for (text, bytes) in
+            [("2.5 %", 25_000), ("100MB", 100_000_000), ("1GiB", 1 << 30), ("1Gi", 1 << 30), ("4096", 4096)]
+        {
+            assert_eq!(parse(&format!("/a/=1%, /a/ = {text},")).unwrap().all()[0].limit_bytes, bytes);
+        }
+        for text in [
+            "/a/",
+            "=1%",
+            "/a/=",
+            "/a/=25",
+            "/a/=0%",
+            "/a/=101%",
+            "/a/=-1M",
+            "/a/*=1%",
+            "/**/=1%",
+            "a=1% b=1%",
+            "'a'=1%",
+        ] {
+            assert!(parse(text).unwrap_err().contains("for example"), "{text}");
+        }
+        assert!(Rules::parse(&["/a/=1%".into()], None).is_err());
+    }
+
+    #[test]
+    fn each_prefix_has_its_most_specific_rule() {
+        let rules = parse("/registry/pods/=2k,/registry/*/=1k,/t/*/=3k,/t/=4k,/t/big-*/=5k,job-=6k").unwrap();
+        for (key, expected) in [
+            ("/registry/pods/a.b/c", "/registry/pods/ 2000"),
+            ("/registry/secrets/a/b", "/registry/secrets/ 1000"),
+            ("/registry/services/specs/a/b", "/registry/services/specs/ 1000"),
+            ("/registry/example.com/widgets/a/b", "/registry/example.com/widgets/ 1000"),
+            ("/registry/health", ""),
+            ("/t/example.com/a/b", "/t/example.com/ 3000, /t/ 4000"),
+            ("/t/big-1/a", "/t/big-1/ 5000, /t/ 4000"),
+            ("job-1", "job- 6000"),
+            ("", ""),
+        ] {
+            let text = |(prefix, at): (&[u8], usize)| {
+                format!("{} {}", prefix.escape_ascii(), rules.all()[at].limit_bytes)
+            };
+            assert_eq!(rules.prefixes(key.as_bytes()).map(text).collect::<Vec<_>>().join(", "), expected);
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! Enforces `--prefix-quota` before a write is proposed, and reports it in metrics.
+
+use std::cmp::Reverse;
+
+use engine::metrics::{Counter, Family, Gauge, Row};
+use engine::status::{self, Code, OrStatus, Status};
+use engine::{AuthInfo, Engine};
+use load::QuotaUse;
+use mvcc::prefix_quota::{Decision, InFlight, Reservation};
+use proto::etcdserverpb as pb;
+use proto::etcdserverpb::request_op::Request;
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout_at};
+
+engine::define_metrics! {
+    balsa_prefix_quota_limit_bytes: Family<Gauge> = "gauge" Family::new(&["pattern"], Gauge::default),
+        "The limit of each prefix that matches the pattern.";
+    balsa_prefix_quota_live_bytes: Family<Gauge> = "gauge" Family::new(&["pattern"], Gauge::default),
+        "Size of the current keys of the fullest prefix that matches the pattern.";
+    balsa_prefix_quota_refused_requests_total: Family<Counter> = "counter" Family::new(&["pattern"], Counter::default),
+        "The total number of writes that were refused because a prefix that matches the pattern was full.";
+    balsa_prefix_quota_used_bytes: Family<Gauge> = "gauge" Family::new(&["pattern"], Gauge::default),
+        "Size of the keys and the history of the fullest prefix that matches the pattern.";
+}
+
+/// A request that is proposed.
+pub trait Write: prost::Message {
+    /// Appends all puts that the request may execute.
+    fn puts<'a>(&'a self, _puts: &mut Vec<&'a pb::PutRequest>) {}
+}
+
+impl Write for pb::DeleteRangeRequest {}
+impl Write for pb::LeaseGrantRequest {}
+impl Write for pb::LeaseRevokeRequest {}
+
+impl Write for pb::PutRequest {
+    fn puts<'a>(&'a self, puts: &mut Vec<&'a pb::PutRequest>) {
+        puts.push(self);
+    }
+}
+
+impl Write for pb::TxnRequest {
+    fn puts<'a>(&'a self, puts: &mut Vec<&'a pb::PutRequest>) {
+        for operation in self.success.iter().chain(&self.failure) {
+            match &operation.request {
+                Some(Request::RequestPut(put)) => puts.push(put),
+                Some(Request::RequestTxn(txn)) => txn.puts(puts),
+                _ => {}
+            }
+        }
+    }
+}
+
+#[derive(Default)]
+pub struct Quotas {
+    in_flight: InFlight,
+    released: Notify,
+    metrics: Metrics,
+}
+
+/// An admitted write. It must be kept until the write is applied.
+pub struct Permit<'a> {
+    reservation: Option<Reservation<'a>>,
+    released: &'a Notify,
+}
+
+impl Drop for Permit<'_> {
+    fn drop(&mut self) {
+        drop(self.reservation.take());
+        self.released.notify_waiters();
+    }
+}
+
+impl Quotas {
+    /// Admits or refuses a write. Near a limit, it first waits for earlier writes to the same prefix.
+    pub async fn admit(
+        &self,
+        engine: &Engine,
+        auth_info: &AuthInfo,
+        write: &impl Write,
+    ) -> Result<Option<Permit<'_>>, Status> {
+        let (store, mut puts) = (engine.store(), Vec::new());
+        write.puts(&mut puts);
+        // Puts of the same key are in different branches, so only the largest counts.
+        puts.sort_by_key(|&put| (&put.key, put.ignore_value, Reverse(put.value.len())));
+        puts.dedup_by(|a, b| a.key == b.key && a.ignore_value == b.ignore_value);
+        // The factor leaves room for the same decision of other members.
+        let has_room = |bytes| {
+            store.quota_bytes().is_none_or(|quota| store.reported_sizes().1 + 4 * bytes < quota / 100 * 85)
+        };
+        let deadline = Instant::now() + engine.request_timeout();
+        loop {
+            let released = self.released.notified();
+            match self.in_flight.decide(store.kv(), &puts, has_room) {
+                Decision::Unlimited => return Ok(None),
+                Decision::Admit(reservation) => {
+                    return Ok(Some(Permit { reservation: Some(reservation), released: &self.released }));
+                }
+                Decision::Wait => {
+                    timeout_at(deadline, released).await.map_err(|_| status::TOO_MANY_REQUESTS)?
+                }
+                Decision::Refuse(full) => {
+                    store
+                        .check(auth_info.identity(), |permission| {
+                            puts.iter().try_for_each(|put| permission.put(put))
+                        })
+                        .or_status()?;
+                    self.metrics.balsa_prefix_quota_refused_requests_total.with(&[&full.pattern]).inc();
+                    return Err(refusal(&full));
+                }
+            }
+        }
+    }
+
+    pub fn metrics(&self, engine: &Engine) -> Vec<Row<'_>> {
+        let metrics = &self.metrics;
+        for fullest in engine.store().kv().fullest_prefix_by_rule() {
+            let labels = [fullest.pattern.as_str()];
+            metrics.balsa_prefix_quota_limit_bytes.with(&labels).set(fullest.limit_bytes as f64);
+            metrics.balsa_prefix_quota_live_bytes.with(&labels).set(fullest.live_bytes as f64);
+            metrics.balsa_prefix_quota_used_bytes.with(&labels).set(fullest.used_bytes as f64);
+            metrics.balsa_prefix_quota_refused_requests_total.with(&labels);
+        }
+        metrics.all()
+    }
+}
+
+fn refusal(full: &QuotaUse) -> Status {
+    let history_bytes = full.used_bytes.saturating_sub(full.live_bytes);
+    let [used, limit, history] = [full.used_bytes, full.limit_bytes, history_bytes].map(golang::size);
+    let advice = match history_bytes > full.limit_bytes / 20 {
+        true => format!("{history} of it is history: compact or wait for a compaction"),
+        false => "delete keys there".into(),
+    };
+    let prefix = full.prefix.escape_debug();
+    let text = format!(
+        "etcdserver: prefix quota exceeded: {prefix} uses {used} of {limit} and has no room for this write; {advice}, or raise --prefix-quota"
+    );
+    Status::new(Code::ResourceExhausted, text)
+}
