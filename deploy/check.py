@@ -138,6 +138,7 @@ class Cluster:
                 f"--initial-cluster={initial_cluster}",
                 # Only a member with a certificate reports when it expires.
                 "--peer-auto-tls",
+                "--prefix-quota=key=25%",
             )
         processes.wait_until_solved(lambda: unready([f"http://{address}/readyz" for address in self.metrics]))
         processes.start("watcher", *self.etcdctl, "watch", "key")

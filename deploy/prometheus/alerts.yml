@@ -119,6 +119,21 @@ groups:
           summary: "{{ $labels.job }}: {{ $labels.instance }} will reach its quota within 4 hours."
           description: Check that the history is compacted. `etcdctl debug --changes` shows which keys are written.
 
+      - alert: EtcdPrefixQuotaAlmostFull
+        expr: max by (job, pattern) (balsa_prefix_quota_used_bytes / balsa_prefix_quota_limit_bytes) > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: a prefix {{ $labels.pattern }} uses {{ $value | humanizePercentage }} of its quota."
+          description: Find the prefix with etcdctl diagnostic. Delete keys and compact, or raise --prefix-quota.
+
+      - alert: EtcdPrefixQuotaExceeded
+        expr: sum by (job, pattern) (increase(balsa_prefix_quota_refused_requests_total[10m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: a prefix {{ $labels.pattern }} is full, and writes to it fail."
+          description: Find the prefix with etcdctl diagnostic. Delete keys and compact, or raise --prefix-quota.
+
   - name: etcd-performance
     rules:
       # Streams are left out, because they normally end with an error when a client or a member stops.

@@ -610,3 +610,30 @@ tests:
             exp_annotations:
               summary: "etcd-a: m2 has found a loss or a gap in the backup."
               description: Read the log of the member, and run etcdutl backup verify.
+
+  - name: prefix quotas
+    interval: 1m
+    input_series:
+      - series: balsa_prefix_quota_used_bytes{job="etcd-a", instance="m1", pattern="/t/*/"}
+        values: 50x9 90x20
+      - series: balsa_prefix_quota_limit_bytes{job="etcd-a", instance="m1", pattern="/t/*/"}
+        values: 100x30
+      - series: balsa_prefix_quota_refused_requests_total{job="etcd-a", instance="m1", pattern="/t/*/"}
+        values: 0x15 3x14
+    alert_rule_test:
+      - {alertname: EtcdPrefixQuotaAlmostFull, eval_time: 12m, exp_alerts: []}
+      - alertname: EtcdPrefixQuotaAlmostFull
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: etcd-a, pattern: "/t/*/"}
+            exp_annotations:
+              summary: "etcd-a: a prefix /t/*/ uses 90% of its quota."
+              description: Find the prefix with etcdctl diagnostic. Delete keys and compact, or raise --prefix-quota.
+      - {alertname: EtcdPrefixQuotaExceeded, eval_time: 12m, exp_alerts: []}
+      - alertname: EtcdPrefixQuotaExceeded
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: etcd-a, pattern: "/t/*/"}
+            exp_annotations:
+              summary: "etcd-a: a prefix /t/*/ is full, and writes to it fail."
+              description: Find the prefix with etcdctl diagnostic. Delete keys and compact, or raise --prefix-quota.
