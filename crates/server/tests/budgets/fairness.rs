@@ -8,7 +8,8 @@ use crate::harness::server::eventually_async;
 
 fn metric(port: u16, name: &str) -> u64 {
     let page = http_get(port, "/metrics").expect("metrics");
-    page.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok()).expect("the metric")
+    page.lines().find_map(|line| line.strip_prefix(name)?.trim().parse::<f64>().ok()).expect("the metric")
+        as u64
 }
 
 #[tokio::test]
