@@ -1,9 +1,10 @@
-//! The envelope that names the kind of an object in protobuf.
+//! The envelope that names the kind of an object in protobuf or JSON.
 
 use prost::{DecodeError, Message};
 use prost_reflect::DynamicMessage;
+use serde_json::Value;
 
-use crate::{Decoded, Object, message, schema};
+use crate::{Decoded, Object, budget, message, schema};
 
 /// The message `runtime.Unknown` of Kubernetes.
 #[derive(Message)]
@@ -28,21 +29,36 @@ pub fn decode(bytes: &[u8]) -> Result<Decoded<'_>, DecodeError> {
     let (Some(TypeMeta { api_version, kind }), Some(raw)) = (envelope.type_meta, envelope.raw) else {
         return Ok(Decoded::Damaged("the kind or the object is missing".to_owned()));
     };
+    // No message of Kubernetes starts with `{`, which opens a group in protobuf.
+    match raw.trim_ascii_start().starts_with(b"{").then(|| crate::json(&raw)).flatten() {
+        Some(Decoded::Json(content)) => return Ok(Decoded::Object(object(api_version, kind, content))),
+        Some(decoded) => return Ok(decoded),
+        None => {}
+    }
+    let known = schema::kind(&api_version, &kind);
+    let is_costly = |descriptor: &prost_reflect::MessageDescriptor| {
+        budget::message_cost(descriptor, &raw, 0) > budget::of(bytes)
+    };
+    if known
+        .as_ref()
+        .map_or_else(|| is_costly(&schema::only_metadata()) || is_costly(&schema::no_fields()), is_costly)
+    {
+        return Ok(Decoded::TooComplex);
+    }
     let parse = |descriptor| DynamicMessage::decode(descriptor, raw.as_slice());
-    Ok(match schema::kind(&api_version, &kind) {
+    Ok(match known {
         Some(descriptor) => match parse(descriptor) {
-            Ok(parsed) => Decoded::Object(object(api_version, kind, &parsed)),
+            Ok(parsed) => Decoded::Object(object(api_version, kind, message::to_object(&parsed))),
             Err(error) => Decoded::Damaged(format!("{error} (kind {})", golang::quote(kind))),
         },
         None => {
             let parsed = parse(schema::only_metadata()).or_else(|_| parse(schema::no_fields()))?;
-            Decoded::UnknownKind(object(api_version, kind, &parsed))
+            Decoded::UnknownKind(object(api_version, kind, message::to_object(&parsed)))
         }
     })
 }
 
-fn object(api_version: String, kind: String, parsed: &DynamicMessage) -> Object {
-    let mut content = message::to_object(parsed);
+fn object(api_version: String, kind: String, mut content: Value) -> Object {
     content["apiVersion"] = api_version.as_str().into();
     content["kind"] = kind.as_str().into();
     Object { api_version, kind, content }

@@ -3,6 +3,8 @@
 //! [`decode`] recognizes the format of a value. Objects become the JSON of the Kubernetes API, and are displayed as YAML.
 //! Recursion is bounded by the parsers: `prost` accepts 100 levels, and `serde_json` 128.
 
+mod budget;
+mod cbor;
 mod envelope;
 mod message;
 mod schema;
@@ -14,6 +16,7 @@ use std::fmt;
 
 use golang::quote;
 use serde_json::Value;
+use serde_json::value::RawValue;
 
 pub use text::printable_line;
 
@@ -29,7 +32,7 @@ const CBOR_PREFIX: &[u8] = b"\xd9\xd9\xf7";
 /// plain value. They have no control characters except line feeds and tabs.
 #[derive(Debug, PartialEq)]
 pub enum Decoded<'a> {
-    /// An object in protobuf or JSON.
+    /// An object in protobuf, JSON or CBOR.
     Object(Object),
     /// An object in protobuf whose kind is not in the schema. At most its metadata has field names.
     UnknownKind(Object),
@@ -44,8 +47,10 @@ pub enum Decoded<'a> {
         /// Name of the key or of the KMS plugin in the encryption configuration.
         key_name: &'a str,
     },
-    /// A value in CBOR, which is not decoded.
+    /// A value in CBOR of a form that Kubernetes does not write.
     Cbor,
+    /// A value that is not expanded, because it would take too much memory. It can be a Secret.
+    TooComplex,
     /// A malformed value with a prefix of Kubernetes, and the reason.
     Damaged(String),
     /// Any other text or bytes.
@@ -77,7 +82,7 @@ pub fn decode(value: &[u8]) -> Decoded<'_> {
     } else if let Some(rest) = value.strip_prefix(ENCRYPTED_PREFIX) {
         encrypted(rest).unwrap_or_else(|| Decoded::Damaged("malformed encryption prefix".to_owned()))
     } else if value.starts_with(CBOR_PREFIX) {
-        Decoded::Cbor
+        cbor::parse(value).map_or_else(|other| other, |content| classify(content).unwrap_or(Decoded::Cbor))
     } else {
         json(value).unwrap_or(Decoded::Plain(value))
     }
@@ -91,8 +96,14 @@ fn encrypted(value: &[u8]) -> Option<Decoded<'_>> {
     Some(Decoded::Encrypted { provider, version, key_name })
 }
 
-fn json(value: &[u8]) -> Option<Decoded<'_>> {
-    let content: Value = serde_json::from_slice(value).ok()?;
+fn json(value: &[u8]) -> Option<Decoded<'static>> {
+    if budget::json_cost(value) > budget::of(value) {
+        return serde_json::from_slice::<&RawValue>(value).ok().map(|_| Decoded::TooComplex);
+    }
+    classify(serde_json::from_slice(value).ok()?)
+}
+
+fn classify(content: Value) -> Option<Decoded<'static>> {
     let text = |name: &str| content[name].as_str().map(str::to_owned);
     match (text("apiVersion"), text("kind")) {
         (Some(api_version), Some(kind)) => Some(Decoded::Object(Object { api_version, kind, content })),
@@ -107,7 +118,9 @@ impl Decoded<'_> {
         match self {
             Self::Object(object) | Self::UnknownKind(object) => Some(&object.content),
             Self::Json(content) => Some(content),
-            Self::Encrypted { .. } | Self::Cbor | Self::Damaged(_) | Self::Plain(_) => None,
+            Self::Encrypted { .. } | Self::Cbor | Self::TooComplex | Self::Damaged(_) | Self::Plain(_) => {
+                None
+            }
         }
     }
 
@@ -129,6 +142,7 @@ impl Decoded<'_> {
                 let provider = quote(format!("{provider}:{version}"));
                 format!("encrypted by the API server: provider {provider}, key {}", quote(key_name))
             }
+            Self::TooComplex => "too many fields or levels to expand; read the raw value".to_owned(),
             Self::Cbor => "CBOR, not decoded".to_owned(),
             Self::Damaged(reason) => format!("damaged Kubernetes value: {reason}"),
         })

@@ -143,7 +143,7 @@ fn other_values_are_shown_as_what_they_are() {
         (b"k8s:enc:kms:v2:a\x1b:\xff:", r#"# encrypted by the API server: provider "kms:v2", key "a\x1b""#),
         (b"k8s:enc:aescbc:v1", "# damaged Kubernetes value: malformed encryption prefix"),
         (b"k8s\0", "# damaged Kubernetes value: the kind or the object is missing"),
-        (b"\xd9\xd9\xf7\xa0", "# CBOR, not decoded"),
+        (b"\xd9\xd9\xf7\xa1\0\0", "# CBOR, not decoded"),
         (b"[[1,null],[],{}]", "- - 1\n  - null\n- []\n- {}"),
         (b"[1e-7,1e21,1.5e21]", "- 1.0e-7\n- 1.0e+21\n- 1.5e+21"),
         (b"1.50", "1.50"),
@@ -199,6 +199,7 @@ fn deep_nesting_is_rejected() {
     for value in [schema, groups] {
         assert!(matches!(decode(&value), Decoded::Damaged(reason) if reason.contains("recursion")));
     }
+    assert_eq!(decode(&b"\xd9\xd9\xf7".repeat(100_000)), Decoded::TooComplex);
     assert!(matches!(decode("[".repeat(100_000).as_bytes()), Decoded::Plain(_)));
 }
 
@@ -214,4 +215,42 @@ fn damage_causes_no_panic_and_no_control_characters() {
             assert!(text.chars().all(|c| !c.is_control() || matches!(c, '\n' | '\t')), "{text:?}");
         }
     }
+}
+
+#[test]
+fn numbers_are_exact() {
+    for number in
+        ["0.21291890726713458", "9007199254740993", "-9223372036854775808", "2.2250738585072014e-308"]
+    {
+        assert_eq!(decode(format!("[{number}]").as_bytes()).to_string(), format!("- {number}\n"));
+    }
+}
+
+#[test]
+fn cbor_and_enveloped_json_are_objects() {
+    let cbor = b"\xd9\xd9\xf7\xa4\x44kind\x46Secret\x4aapiVersion\x42v1\x41b\xd6\x42a\xff\x41n\x84\x20\xf9\xbe\x00\xf5\xf6";
+    let expected = json!({"kind": "Secret", "apiVersion": "v1", "b": "Yf8=", "n": [-1, -1.5, true, null]});
+    for value in [cbor.to_vec(), stored("v1", "Secret", &[expected.to_string().into()])] {
+        assert!(
+            matches!(decode(&value), Decoded::Object(object) if object.is_secret() && object.content == expected)
+        );
+    }
+    assert!((3..cbor.len()).all(|at| matches!(decode(&cbor[..at]), Decoded::Damaged(_))));
+    assert!(matches!(decode(b"\xd9\xd9\xf7\x9b\x7f\0\0\0\0\0\0\0"), Decoded::Damaged(_)));
+}
+
+#[test]
+fn only_masses_of_tiny_fields_are_not_expanded() {
+    let maps = format!("[{}0]", r#"{"":0},"#.repeat(100_000));
+    for value in [
+        stored("v1", "Pod", &[int(15, 0).repeat(100_000)]),
+        stored("apps/v1", "ControllerRevision", &[message(2, &[bytes(1, &maps)])]),
+        [b"\xd9\xd9\xf7\x99\xff\xff".to_vec(), b"\xa1\x40\0".repeat(0xffff)].concat(),
+        maps.into(),
+    ] {
+        assert!(matches!(decode(&value), Decoded::TooComplex));
+    }
+    let address = message(1, &[bytes(1, "10.0.100.1"), message(2, &[bytes(3, "p".repeat(60))])]);
+    let endpoints = content("v1", "Endpoints", &[bytes(2, address.repeat(10_000))]);
+    assert_eq!(endpoints["subsets"][0]["addresses"][9999]["ip"], "10.0.100.1");
 }
