@@ -6,23 +6,56 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use prost_types::field_descriptor_proto::{Label, Type};
-use prost_types::{DescriptorProto, FieldDescriptorProto};
+use prost_types::{DescriptorProto, FieldDescriptorProto, FileDescriptorSet};
 use protox::file::{File, FileResolver};
 use protox::prost_reflect::prost::Message as _;
 
 type Result<T, E = Box<dyn std::error::Error>> = std::result::Result<T, E>;
 
-/// Version of the modules. `v0.N` belongs to Kubernetes 1.N.
-const VERSION: &str = "v0.34.1";
+/// Versions of the modules, newest first. `v0.N` belongs to Kubernetes 1.N.
+const VERSIONS: [&str; 2] = ["v0.37.4", "v0.34.1"];
 
 const MODULES: [&str; 4] =
     ["k8s.io/api", "k8s.io/apimachinery", "k8s.io/apiextensions-apiserver", "k8s.io/kube-aggregator"];
 
 /// Writes the descriptors to the source tree.
 pub fn run() -> Result<()> {
+    let mut set = FileDescriptorSet::default();
+    for version in VERSIONS {
+        for old in compile(version)?.file {
+            if let Some(file) = set.file.iter_mut().find(|file| file.package == old.package) {
+                file.dependency.extend(old.dependency);
+                file.dependency.sort();
+                file.dependency.dedup();
+                add_dropped(&mut file.message_type, old.message_type);
+            } else {
+                set.file.push(old);
+            }
+        }
+    }
+    let out = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tools/kubernetes/schema/descriptors.bin");
+    Ok(std::fs::write(out, set.encode_to_vec())?)
+}
+
+/// Adds the messages and fields that only an older release has.
+fn add_dropped(messages: &mut Vec<DescriptorProto>, older: Vec<DescriptorProto>) {
+    for mut old in older {
+        if let Some(message) = messages.iter_mut().find(|message| message.name == old.name) {
+            old.field.retain(|field| {
+                message.field.iter().all(|new| new.number != field.number && new.name != field.name)
+            });
+            message.field.extend(old.field);
+            add_dropped(&mut message.nested_type, old.nested_type);
+        } else {
+            messages.push(old);
+        }
+    }
+}
+
+fn compile(version: &str) -> Result<FileDescriptorSet> {
     let mut sources = Sources::default();
     for module in MODULES {
-        sources.add(module, &go::download(module, VERSION)?)?;
+        sources.add(module, &go::download(module, version)?)?;
     }
     let mut packages = BTreeMap::new();
     for (name, path) in &sources.0 {
@@ -42,8 +75,7 @@ pub fn run() -> Result<()> {
             }
         }
     }
-    let out = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tools/kubernetes/schema/descriptors.bin");
-    Ok(std::fs::write(out, set.encode_to_vec())?)
+    Ok(set)
 }
 
 /// Paths of the `.proto` files, by the names under which they are imported.
