@@ -254,3 +254,10 @@ fn only_masses_of_tiny_fields_are_not_expanded() {
     let endpoints = content("v1", "Endpoints", &[bytes(2, address.repeat(10_000))]);
     assert_eq!(endpoints["subsets"][0]["addresses"][9999]["ip"], "10.0.100.1");
 }
+
+#[test]
+fn schema_has_new_and_dropped_versions() {
+    for version in ["storagemigration.k8s.io/v1beta1", "storagemigration.k8s.io/v1alpha1"] {
+        assert!(matches!(decode(&stored(version, "StorageVersionMigration", &[])), Decoded::Object(_)));
+    }
+}
