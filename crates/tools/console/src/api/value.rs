@@ -26,7 +26,7 @@ pub struct Request {
 pub async fn show(source: &Source, request: Request) -> Result<Value> {
     let Some(kv) = source.get(&request.key.0, request.revision).await? else { return Ok(Value::Null) };
     let decoded = kubernetes::decode(&kv.value);
-    // The kind does not tell if the value is damaged, in CBOR, or not from Kubernetes.
+    // The kind does not tell if the value is damaged or not from Kubernetes.
     let is_below_secrets =
         kv.key.split(|byte| *byte == b'/').rev().skip(1).any(|folder| folder == b"secrets");
     let (kind, is_secret) = match &decoded {
@@ -34,6 +34,7 @@ pub async fn show(source: &Source, request: Request) -> Result<Value> {
             (Some(format!("{} {}", object.kind, object.api_version)), object.is_secret() || is_below_secrets)
         }
         Decoded::Encrypted { .. } => (None, false),
+        Decoded::TooComplex => (None, true),
         _ => (None, is_below_secrets),
     };
     Ok(json!({
