@@ -5,10 +5,13 @@
 //! A request passes `web` (who may ask), a module of `api` (one for each question of the page), and `source` (a cluster
 //! or a snapshot). All tasks run on the calling thread.
 
+mod account;
 mod api;
 mod key;
 mod monitor;
+mod objects;
 mod problem;
+mod secrets;
 mod source;
 mod usage;
 mod web;

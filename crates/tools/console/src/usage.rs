@@ -21,13 +21,34 @@ pub struct Usage {
     pub keys: u64,
     /// Length of the keys and their current values.
     pub bytes: u64,
-    /// Like `bytes`, with an estimate for the older versions that are not compacted.
+    /// Length of the older versions of existing keys.
+    pub history_bytes: u64,
+    /// Length of the versions and tombstones of keys that no longer exist.
+    pub deleted_bytes: u64,
+    /// Sum of the three lengths.
     pub stored_bytes: u64,
     pub writes: u64,
 }
 
-const MEASURES: [fn(&Usage) -> u64; 4] =
-    [|usage| usage.keys, |usage| usage.bytes, |usage| usage.stored_bytes, |usage| usage.writes];
+impl Usage {
+    /// Returns the usage of one key. `bytes` is 0 if the key is deleted.
+    pub fn of_key(bytes: u64, stored_bytes: u64, writes: u64) -> Usage {
+        let usage = Usage { bytes, stored_bytes, writes, ..Usage::default() };
+        match bytes {
+            0 => Usage { deleted_bytes: stored_bytes, ..usage },
+            _ => Usage { keys: 1, history_bytes: stored_bytes.saturating_sub(bytes), ..usage },
+        }
+    }
+}
+
+const MEASURES: [fn(&Usage) -> u64; 6] = [
+    |usage| usage.keys,
+    |usage| usage.bytes,
+    |usage| usage.history_bytes,
+    |usage| usage.deleted_bytes,
+    |usage| usage.stored_bytes,
+    |usage| usage.writes,
+];
 
 /// The usage of a folder or a key. Small children are dropped, and only count for their parent.
 ///
@@ -62,6 +83,8 @@ impl Tree {
         for depth in 0.. {
             node.usage.keys += usage.keys;
             node.usage.bytes += usage.bytes;
+            node.usage.history_bytes += usage.history_bytes;
+            node.usage.deleted_bytes += usage.deleted_bytes;
             node.usage.stored_bytes += usage.stored_bytes;
             node.usage.writes += usage.writes;
             if !node.is_folder || depth == DEPTH_MAX {
@@ -101,7 +124,7 @@ impl Node {
         if !is_large && !is_open(self) {
             return;
         }
-        for measure in MEASURES {
+        for measure in MEASURES.iter().filter(|measure| measure(&total) > 0) {
             children.sort_by_key(|child| Reverse((is_open(child), measure(&child.usage))));
             for mut child in children.drain(..children.len().min(CHILDREN_MAX)) {
                 child.prune(total, latest);
@@ -125,17 +148,20 @@ mod tests {
         for n in 0..200_000 {
             let (bytes, writes) =
                 (if n == 70_007 { 1_000_010 } else { 10 }, if n == 199_000 { 9001 } else { 1 });
-            tree.add(
-                format!("/a/{:04}/{n:06}", n / 100).as_bytes(),
-                Usage { keys: 1, bytes, stored_bytes: bytes, writes },
-            );
+            tree.add(format!("/a/{:04}/{n:06}", n / 100).as_bytes(), Usage::of_key(bytes, bytes, writes));
         }
         assert!(len(&tree.root) < 20_000);
         let root = tree.summary();
         assert!(len(&root) < 400, "{}", len(&root));
         assert_eq!(
             root.usage,
-            Usage { keys: 200_000, bytes: 3_000_000, stored_bytes: 3_000_000, writes: 209_000 }
+            Usage {
+                keys: 200_000,
+                bytes: 3_000_000,
+                stored_bytes: 3_000_000,
+                writes: 209_000,
+                ..Usage::default()
+            }
         );
         let folders = &root.children[&b"/a/"[..]].children;
         assert!(folders.values().all(|folder| folder.usage.keys == 100));

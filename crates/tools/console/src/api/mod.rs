@@ -6,6 +6,7 @@ mod keys;
 mod leases;
 mod load;
 mod overview;
+mod search;
 mod space;
 mod stream;
 mod value;
@@ -19,7 +20,7 @@ use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
 use self::load::Load;
-use self::stream::Streams;
+use self::stream::{Below, Streams};
 use crate::monitor::Monitor;
 use crate::problem::{Problem, Result};
 use crate::source::Source;
@@ -65,13 +66,14 @@ impl Api {
             "keys" => keys::list(source, parse(body)?).await?,
             "value" => value::show(source, parse(body)?).await?,
             "history" => history::list(source, parse(body)?).await?,
-            "write" => write::write(source.cluster()?, parse(body)?).await?,
+            "write" => write::write(source, parse(body)?).await?,
             "leases" => leases::list(source, parse(body)?).await?,
             "lease" => leases::show(source, parse(body)?).await?,
             "access" => access::show(source).await?,
-            "changes" => return streams.start(source, parse(body)?, changes::events),
-            "activity" => return streams.start(source, parse(body)?, changes::activity),
-            "space" => return streams.start(source, parse(body)?, space::measure),
+            "changes" => return streams.start(source, parse::<Below>(body)?.prefix, changes::events),
+            "activity" => return streams.start(source, parse::<Below>(body)?.prefix, changes::activity),
+            "search" => return streams.start(source, parse(body)?, search::find),
+            "space" => return streams.start(source, parse::<Below>(body)?.prefix, space::measure),
             _ => {
                 return Err(Problem::new(
                     StatusCode::NOT_FOUND,

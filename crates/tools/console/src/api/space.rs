@@ -1,14 +1,18 @@
-//! Measures the keys below a prefix. No call of etcd returns sizes, so all values are read.
+//! Measures the database, and the keys below a prefix.
+//!
+//! No call of etcd returns sizes, so a snapshot is read. A watch would also reveal deleted keys, but Go etcd loads its
+//! whole history into memory for each batch of events.
 use std::time::{Duration, Instant};
 
-use proto::etcdserverpb::RangeRequest;
+use proto::etcdserverpb::{RangeRequest, StatusRequest};
 use proto::mvccpb::KeyValue;
 use serde_json::json;
 
 use super::stream::Output;
+use crate::account;
 use crate::key::Key;
-use crate::problem::Result;
-use crate::source::{Scan, Source};
+use crate::problem::{Problem, Result};
+use crate::source::{Scan, Source, blocking};
 use crate::usage::{Tree, Usage};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
@@ -16,9 +20,34 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 const OLD_KEYS_MAX: i64 = 10_000;
 
 pub async fn measure(source: &Source, prefix: Key, output: &Output) -> Result<()> {
+    let report = |read: u64, total: u64| output.offer(json!({"read": read, "total": total, "isDone": false}));
+    let tx = match source {
+        Source::Snapshot(snapshot) => snapshot.tx.clone(),
+        Source::Cluster(cluster) => match cluster.download(report).await {
+            Ok(tx) => tx,
+            Err(problem) => return estimate(source, prefix, problem, output).await,
+        },
+    };
+    let page = output.clone();
+    if let Some((file, tree)) = blocking(move || account::measure(&tx, &prefix, || page.is_open())).await? {
+        output.send(json!({"tree": tree, "file": file, "isDone": true})).await;
+    }
+    Ok(())
+}
+
+/// Reads the current values and estimates their history, because `obstacle` prevents a snapshot.
+async fn estimate(source: &Source, prefix: Key, mut obstacle: Problem, output: &Output) -> Result<()> {
+    if obstacle.is_denied() {
+        let advice = "Restart the console with such a `--user`, or open a backup with `--snapshot`.";
+        obstacle = Problem::new(obstacle.status, "Only the role root may read the whole database.", advice);
+    }
     let mut oldest = source.oldest_revision(&prefix.0).await?;
     let (mut scan, mut tree, mut reported) =
         (Scan::values(&prefix.0), Tree::new(prefix.clone()), Instant::now());
+    let status = source.cluster()?.client.status(StatusRequest {}).await.ok();
+    let file =
+        status.map(|status| json!({"size": status.db_size, "free": status.db_size - status.db_size_in_use}));
+    let message = |tree: &Tree, total: Option<i64>, is_done: bool| json!({"tree": tree.summary(), "file": file, "obstacle": obstacle, "total": total, "isDone": is_done});
     while let Some(page) = scan.next(source).await? {
         let old = loop {
             match old_keys(source, &page, oldest).await {
@@ -29,14 +58,14 @@ pub async fn measure(source: &Source, prefix: Key, output: &Output) -> Result<()
         for kv in &page {
             let bytes = (kv.key.len() + kv.value.len()) as u64;
             let stored_bytes = bytes.saturating_mul(stored_versions(kv, oldest, &old).unsigned_abs());
-            tree.add(&kv.key, Usage { keys: 1, bytes, stored_bytes, writes: kv.version.unsigned_abs() });
+            tree.add(&kv.key, Usage::of_key(bytes, stored_bytes, kv.version.unsigned_abs()));
         }
         if reported.elapsed() > PROGRESS_INTERVAL {
-            output.send(json!({"tree": tree.summary(), "total": scan.total, "isDone": false})).await;
+            output.send(message(&tree, scan.total, false)).await;
             reported = Instant::now();
         }
     }
-    output.send(json!({"tree": tree.summary(), "total": scan.total, "isDone": true})).await;
+    output.send(message(&tree, scan.total, true)).await;
     Ok(())
 }
 

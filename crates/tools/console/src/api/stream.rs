@@ -1,4 +1,4 @@
-//! Calls that send messages about a prefix until they are done or the page leaves.
+//! Calls that send messages until they are done or the page leaves.
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -15,16 +15,27 @@ use crate::source::Source;
 /// Browsers open at most six connections to a server. Streams must leave some for the other calls.
 const STREAMS_MAX: usize = 5;
 
+/// The request of a stream about a prefix.
 #[derive(Deserialize)]
-pub struct Request {
-    prefix: Key,
+pub struct Below {
+    pub prefix: Key,
 }
 
 pub struct Streams(Arc<Semaphore>);
 
+#[derive(Clone)]
 pub struct Output(mpsc::Sender<Value>);
 
 impl Output {
+    /// Drops the message if the page is not ready for it.
+    pub fn offer(&self, message: Value) {
+        let _ = self.0.try_send(message);
+    }
+
+    pub fn is_open(&self) -> bool {
+        !self.0.is_closed()
+    }
+
     /// Waits until the page can take the message.
     pub async fn send(&self, message: Value) {
         // If the page has left, the task is about to be dropped.
@@ -38,11 +49,11 @@ impl Streams {
     }
 
     /// Runs `produce` in a task. If it fails, the problem is the last message.
-    pub fn start(
+    pub fn start<R: 'static>(
         &self,
         source: &Rc<Source>,
-        request: Request,
-        produce: impl AsyncFnOnce(&Source, Key, &Output) -> Result<()> + 'static,
+        request: R,
+        produce: impl AsyncFnOnce(&Source, R, &Output) -> Result<()> + 'static,
     ) -> Result<Reply> {
         let permit = Arc::clone(&self.0).try_acquire_owned().map_err(|_| {
             Problem::new(
@@ -55,7 +66,7 @@ impl Streams {
         let (source, output) = (Rc::clone(source), Output(sender));
         tokio::task::spawn_local(async move {
             let result = tokio::select! {
-                result = produce(&source, request.prefix, &output) => result,
+                result = produce(&source, request, &output) => result,
                 () = output.0.closed() => Ok(()),
             };
             if let Err(problem) = result {

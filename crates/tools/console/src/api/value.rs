@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::leases;
 use crate::key::Key;
 use crate::problem::Result;
+use crate::secrets;
 use crate::source::Source;
 
 /// A longer form is left out. Indentation makes a deeply nested value a hundred times as long.
@@ -27,8 +28,7 @@ pub async fn show(source: &Source, request: Request) -> Result<Value> {
     let Some(kv) = source.get(&request.key.0, request.revision).await? else { return Ok(Value::Null) };
     let decoded = kubernetes::decode(&kv.value);
     // The kind does not tell if the value is damaged or not from Kubernetes.
-    let is_below_secrets =
-        kv.key.split(|byte| *byte == b'/').rev().skip(1).any(|folder| folder == b"secrets");
+    let is_below_secrets = secrets::is_below_secrets(&kv.key);
     let (kind, is_secret) = match &decoded {
         Decoded::Object(object) | Decoded::UnknownKind(object) => {
             (Some(format!("{} {}", object.kind, object.api_version)), object.is_secret() || is_below_secrets)

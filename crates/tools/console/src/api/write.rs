@@ -8,8 +8,9 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::key::Key;
+use crate::objects;
 use crate::problem::{Problem, Result};
-use crate::source::Cluster;
+use crate::source::Source;
 
 #[derive(Deserialize)]
 pub struct Request {
@@ -27,7 +28,8 @@ enum Change {
     Delete,
 }
 
-pub async fn write(cluster: &Cluster, Request { key: Key(key), revision, change }: Request) -> Result<Value> {
+pub async fn write(source: &Source, Request { key: Key(key), revision, change }: Request) -> Result<Value> {
+    let cluster = source.cluster()?;
     if !cluster.allows_writes {
         return Err(Problem::new(
             StatusCode::FORBIDDEN,
@@ -44,7 +46,9 @@ pub async fn write(cluster: &Cluster, Request { key: Key(key), revision, change 
     };
     let request = match change {
         Change::Put(value) => {
-            let value = BASE64_STANDARD.decode(value).map_err(Problem::bad_request)?.into();
+            let value = BASE64_STANDARD.decode(value).map_err(Problem::bad_request)?;
+            objects::check_put(source, &key, &value, false).await?;
+            let value = value.into();
             RequestPut(PutRequest { key, value, ignore_lease: revision != 0, ..PutRequest::default() })
         }
         Change::Delete => RequestDeleteRange(DeleteRangeRequest { key, ..DeleteRangeRequest::default() }),

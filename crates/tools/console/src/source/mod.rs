@@ -1,5 +1,7 @@
 //! Reads keys, leases and users from a cluster or from a snapshot.
 mod cluster;
+mod download;
+mod readable;
 mod scan;
 mod snapshot;
 
@@ -11,8 +13,10 @@ use proto::etcdserverpb::{LeaseTimeToLiveResponse, RangeRequest, RangeResponse};
 use proto::mvccpb::KeyValue;
 
 pub use self::cluster::Cluster;
+pub(crate) use self::readable::Readable;
 pub(crate) use self::scan::Scan;
 pub use self::snapshot::Snapshot;
+pub(crate) use self::snapshot::blocking;
 use crate::problem::{Problem, Result};
 
 /// What a console shows.

@@ -107,7 +107,7 @@ export interface Value extends Change {
   content: Content | null;
 }
 
-export type Measure = "keys" | "bytes" | "storedBytes" | "writes";
+export type Measure = "keys" | "bytes" | "historyBytes" | "deletedBytes" | "storedBytes" | "writes";
 
 export interface Usage extends Record<Measure, number> {
   key: string;
@@ -187,9 +187,34 @@ export interface Calls {
   quotas: [object, Quota[]];
 }
 
-/** The messages of each stream about a prefix. */
+export type StreamRequest<N> = N extends "search" ? { text: string; inValues: boolean } : { prefix: string };
+
+/** The messages of each stream. */
 export interface Streams {
   changes: { events: (Change & { key: string })[]; total: number };
   activity: { tree: Usage; seconds: number };
-  space: { tree: Usage; total: number; isDone: boolean };
+  space: {
+    /** Missing while the database is copied. `read` and `total` then count bytes, otherwise keys. */
+    tree?: Usage;
+    read?: number;
+    total?: number;
+    file?: {
+      size: number;
+      free: number;
+      live?: number;
+      history?: number;
+      deleted?: number;
+      overhead?: number;
+    } | null;
+    /** Why only current values are read. */
+    obstacle?: Problem;
+    isDone: boolean;
+  };
+  search: {
+    keys: string[];
+    read: number;
+    total: number;
+    isRestricted: boolean;
+    end: "more" | "complete" | null;
+  };
 }

@@ -142,3 +142,28 @@ scenario("changes below a prefix appear live", async (tab) => {
   putAll(numbered(300, (n) => `/live/0007/${n}`));
   await tab.shows("The latest 200 of 300 changes");
 });
+
+scenario("the search finds parts of keys and values, but nothing in Secrets", async (tab) => {
+  put("/f/a-Needle-b", "v");
+  put("/f/map", object("ConfigMap", "tool", "needle"));
+  put("/f/text", "a needle");
+  put("/f/secrets/text", "needle");
+  [
+    object("Secret", "tool", "needle"),
+    '{"apiVersion":"v1","kind":"\\u0053ecret","stringData":{"tool":"needle"}}',
+    '{"items":[{"kind":"Secret","stringData":{"tool":"needle"}}]}',
+    "kind: Secret\nstringData:\n  tool: needle",
+    Buffer.from("\xd9\xd9\xf7\xa2DkindFSecretDdataFneedle", "latin1"),
+    "k8s\0needle",
+  ].forEach((value, n) => put(`/f/${n}`, value));
+  await tab.open("keys?prefix=needle");
+  await tab.lists(".matches a", ["/f/a-Needle-b"]);
+  await tab.click("link", "Also values");
+  await tab.shows("Values of Secrets are left out");
+  await tab.lists(".matches a", ["/f/a-Needle-b", "/f/map", "/f/text"]);
+  await tab.find("searchbox").fill("tool: needle");
+  await tab.lists(".matches a", ["/f/map"]);
+  await tab.audit();
+  await tab.go("keys?find=keys&prefix=big/");
+  await tab.shows("Found in more than 500 keys");
+});

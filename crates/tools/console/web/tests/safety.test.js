@@ -182,3 +182,37 @@ scenario(
     assert.match(await tab.page.locator("textarea:focus").inputValue(), /"size":2/);
   },
 );
+
+scenario("nothing is written that Kubernetes could not decode", async (tab) => {
+  const [map, widget] = [object("ConfigMap", "a", "b"), '{"apiVersion":"a.io/v1","kind":"Widget"}'];
+  const revisions = {
+    "configmaps/a/web": put("/registry/configmaps/a/web", map),
+    "a.io/widgets/w": put("/registry/a.io/widgets/w", widget),
+  };
+  await tab.open("keys?key=/registry/a.io/widgets/w", WRITABLE);
+  await edit(tab, (text) => text.slice(0, -1));
+  await confirm(tab, "Write");
+  await tab.shows("cannot be decoded as one. Nothing was written.");
+  for (const [name, value, expected] of [
+    ["configmaps/a/web", map.subarray(0, -1), 422],
+    ["configmaps/a/web", "kind: ConfigMap", 422],
+    ["configmaps/a/web", object("Secret", "a", "b"), 422],
+    ["configmaps/a/web", "k8s:enc:aescbc:v1:key1:x", 422],
+    ["configmaps/new/note", "text", 422],
+    ["a.io/widgets/w", widget.replace("}", ',"metadata":{"labels":{"a":1}}}'), 422],
+    ["a.io/widgets/new", widget.replace("Widget", "Gadget"), 422],
+    ["a.io/gadgets/new", widget.replace("Widget", "Gadget"), 200],
+    ["configmaps/a/web", object("ConfigMap", "a", "c"), 200],
+    ["services/shop/1", "10.0.0.1", 200],
+    ["namespaces/default", '{"apiVersion":"v1","kind":"Namespace"}', 200],
+    ["pods/a/first", "text", 422],
+  ]) {
+    const change = { put: Buffer.from(value).toString("base64") };
+    const request = { key: `/registry/${name}`, revision: revisions[name] ?? 0, change };
+    assert.equal(
+      await status(tab.url.replace("?", "api/write?"), {}, request),
+      expected,
+      `${name}: ${value}`,
+    );
+  }
+});

@@ -4,20 +4,20 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { CLUSTER, ctl, eventually, grant, numbered, put, putAll, scenario, settings } from "./harness.js";
 
 const ROWS = "tbody tr";
-const SPACE = ["big/ 75 % 300 B 300 B 3 3", "hot/ 25 % 100 B 300 B 1 5"];
+const SPACE = ["big/ 75 % 300 B 300 B 0 B 0 B 3 3", "hot/ 25 % 300 B 100 B 200 B 0 B 1 5"];
 const USERS = ["ann reader read prefix /s/big/", "root root everything"];
 const ROLES = ["reader ann read prefix /s/big/", "root root everything"];
 
 // Each key has 100 bytes with its value. Three of the five versions of the hot key remain.
 putAll(["/s/big/1", "/s/big/2", "/s/big/3"], "x".repeat(92));
-ctl("compact", String(numbered(5, () => put("/s/hot/1", "x".repeat(92)))[2]));
+ctl("compact", "--physical", String(numbered(5, () => put("/s/hot/1", "x".repeat(92)))[2]));
 const lease = grant(7200);
 ["a", "b", "c", "d", "deleted", "detached"].forEach((name) => put(`/l/${name}`, "old", `--lease=${lease}`));
 ctl("del", "/l/deleted");
 put("/l/detached", "v");
 
 scenario("space shows what is large and what is written", async (tab) => {
-  await tab.open("space");
+  await tab.open("space?by=size");
   await tab.click("link", "/s/hot/");
   await tab.click("link", "/s/");
   await tab.lists(ROWS, SPACE);
@@ -39,6 +39,16 @@ scenario("space shows what is large and what is written", async (tab) => {
   await tab.shows(/in 2,009 keys.*Measured at/);
 });
 
+scenario("space accounts for the whole file, with folders that have no live key", async (tab) => {
+  put("/jobs/ci/1", "x".repeat(499_980));
+  ctl("del", "/jobs/ci/1");
+  await tab.open("space");
+  await tab.shows(/Deleted keys, \d+ % 500 kB.*\/jobs\/ci\/1 \d+ % 500 kB 0 B 0 B 500 kB/);
+  const response = await fetch(tab.url.replace("?", "api/space?"), { method: "POST", body: '{"prefix":""}' });
+  const { file } = JSON.parse((await response.text()).trim().split("\n").at(-1));
+  assert.equal(file.live + file.history + file.deleted + file.free + file.overhead, file.size);
+});
+
 scenario("load names the busy prefix as text, and space has its quota", async (tab) => {
   await tab.open("load");
   await tab.click("link", "Bytes");
@@ -56,7 +66,7 @@ scenario("load names the busy prefix as text, and space has its quota", async (t
   const quota = { pattern: "/*/", used_bytes: 900, live_bytes: 400, limit_bytes: 1000 };
   const json = ["/s/", "/w/"].map((prefix) => ({ prefix, ...quota }));
   await tab.page.route("**/api/quotas", (route) => route.fulfill({ json }));
-  await tab.go("space?prefix=/s/");
+  await tab.go("space?prefix=/s/&by=size");
   await tab.lists(ROWS, [...SPACE, "/s/ 900 B of 1 kB (90 %) 400 B /*/"]);
 });
 
@@ -102,6 +112,9 @@ scenario("users and roles have their permissions, and missing ones are explained
   await tab.lists("[role=treeitem]", ["1", "2", "3"]);
   await tab.click("link", "Measure space");
   await tab.shows("300 B in 3 keys");
+  await tab.shows(/Deleted keys are unknown.*Only the role root/);
+  await tab.go("keys?find=values&prefix=xxx");
+  await tab.lists(".matches a", ["/s/big/1", "/s/big/2", "/s/big/3"]);
   await tab.click("link", "Load");
   await tab.shows("Only the role root may see the load.");
 });
@@ -112,7 +125,7 @@ scenario("a snapshot has the same views, and stays unchanged", async (tab) => {
   await tab.open("overview", ["--snapshot=saved.db"]);
   await tab.shows(/Checksum Correct.*Keys 2,009.*m1 .*m2 .*m3 /);
   await tab.audit();
-  await tab.go("space?prefix=/s/");
+  await tab.go("space?prefix=/s/&by=size");
   await tab.lists(ROWS, SPACE);
   await tab.click("link", "Leases");
   await tab.lists(ROWS, [`${lease} 2 h of 2 h /l/a /l/b /l/c and 1 more`]);

@@ -40,12 +40,12 @@ export async function call<N extends keyof Calls>(
 
 export async function stream<N extends keyof Streams>(
   name: N,
-  prefix: string,
+  request: object,
   signal: AbortSignal,
   receive: (result: Result<Streams[N]>) => void,
 ): Promise<void> {
   try {
-    const { body } = await post(name, { prefix }, signal);
+    const { body } = await post(name, request, signal);
     const reader = body?.pipeThrough(new TextDecoderStream()).getReader();
     let rest = "";
     for (let part; (part = (await reader?.read())?.value) !== undefined;) {

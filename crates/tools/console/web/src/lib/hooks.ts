@@ -1,7 +1,7 @@
 // Hooks that load data. None of them returns the response to an earlier, different request.
 import type { RefObject } from "preact";
 import { useCallback, useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
-import type { Calls, Problem, Streams } from "../api";
+import type { Calls, Problem, StreamRequest, Streams } from "../api";
 import { call, stream } from "./client";
 
 export interface Loaded<T> {
@@ -80,19 +80,29 @@ export function usePages<N extends keyof Calls>(name: N, request: Calls[N][0] | 
 /** Returns the last message of a stream, or what `merge` makes of all messages. */
 export function useStream<N extends keyof Streams>(
   name: N,
-  prefix: string | null,
+  request: StreamRequest<N> | null,
   merge?: (old: Streams[N], next: Streams[N]) => Streams[N],
-): Loaded<Streams[N]> {
+): Loaded<Streams[N]> & { stop: () => void; isStopped: boolean } {
+  const body = request && JSON.stringify(request);
+  const running = useRef<AbortController>(null);
+  const [isStopped, setStopped] = useState(false);
   const load = useCallback(
     async (signal: AbortSignal, update: Update<Streams[N]>) => {
-      if (prefix === null) return;
-      await stream(name, prefix, signal, ({ data, problem }) => {
+      if (!body) return;
+      running.current = new AbortController();
+      setStopped(false);
+      const either = AbortSignal.any([signal, running.current.signal]);
+      await stream(name, JSON.parse(body) as object, either, ({ data, problem }) => {
         update((old) => (old && data && merge ? merge(old, data) : (data ?? old)), problem);
       });
     },
-    [name, prefix, merge],
+    [name, body, merge],
   );
-  return useLoader(load);
+  const stop = (): void => {
+    running.current?.abort();
+    setStopped(true);
+  };
+  return { ...useLoader(load), stop, isStopped };
 }
 
 /** Returns a reference for an element, and the width of that element. */

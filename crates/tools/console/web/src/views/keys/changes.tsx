@@ -23,7 +23,7 @@ export function ChangeBadge({ version }: Pick<Change, "version">): JSX.Element {
 }
 
 export function Changes({ folder, prefix }: { folder: string; prefix: string }): JSX.Element {
-  const loaded = useStream("changes", folder, merge);
+  const loaded = useStream("changes", { prefix: folder }, merge);
   const [paused, setPaused] = useState<Batch>();
   return (
     <>

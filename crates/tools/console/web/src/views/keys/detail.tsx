@@ -30,7 +30,7 @@ export function Detail({ name, params, session, epoch, refresh }: Props): JSX.El
   });
   const value = loaded.data;
   const href = (tab: string): string =>
-    link("keys", { prefix, key: name, format, tab: tab === "value" ? "" : tab });
+    link("keys", { prefix, find: params.find, key: name, format, tab: tab === "value" ? "" : tab });
   const folderHref = (folder: string): string =>
     link("keys", { prefix: folder.startsWith(prefix) ? prefix : "", folder });
   const viewer = { params, reveal, setReveal };
@@ -42,7 +42,7 @@ export function Detail({ name, params, session, epoch, refresh }: Props): JSX.El
   return (
     <>
       <div class="bar">
-        <a class="button back" href={link("keys", { prefix })}>
+        <a class="button back" href={link("keys", { prefix, find: params.find })}>
           Back
         </a>
         <h2 title={name}>

@@ -61,7 +61,14 @@ export function History({
                         </td>
                       ))}
                       <td>
-                        <a href={link("keys", { prefix: params.prefix, key, revision: version.until })}>
+                        <a
+                          href={link("keys", {
+                            prefix: params.prefix,
+                            find: params.find,
+                            key,
+                            revision: version.until,
+                          })}
+                        >
                           {version.revision}
                         </a>
                       </td>

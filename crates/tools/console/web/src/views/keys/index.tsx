@@ -2,16 +2,22 @@
 import type { JSX } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { link, type ViewProps } from "../../lib/route";
-import { Empty, IconButton } from "../../parts/basics";
+import { Choice, Empty, IconButton } from "../../parts/basics";
 import { Changes } from "./changes";
 import { Detail } from "./detail";
+import { Matches } from "./matches";
 import { Tree } from "./tree";
 import { Editor } from "./write";
 
 const TYPING_PAUSE_MS = 250;
+const SEARCHES: [string, string][] = [
+  ["", "Prefix"],
+  ["keys", "Any part"],
+  ["values", "Also values"],
+];
 
 export function Keys({ params, session }: ViewProps): JSX.Element {
-  const { prefix = "", key, folder = prefix } = params;
+  const { prefix = "", find = "", key, folder = prefix } = params;
   const [epoch, setEpoch] = useState(0);
   const [isCreating, setCreating] = useState(false);
   const refresh = (): void => setEpoch((old) => old + 1);
@@ -24,19 +30,30 @@ export function Keys({ params, session }: ViewProps): JSX.Element {
   return (
     <div class={key ? "browser has-key" : "browser"}>
       <section class="card sidebar" aria-label="Keys">
+        <Choice
+          label="Search in"
+          look="tabs"
+          options={SEARCHES}
+          current={find}
+          href={(find) => link("keys", { prefix, find })}
+        />
         <div class="bar">
-          <Search prefix={prefix} hasKey={Boolean(key)} />
+          <Search prefix={prefix} find={find} hasKey={Boolean(key)} />
           {session.mode !== "snapshot" && <IconButton icon="refresh" label="Refresh" onClick={refresh} />}
           {session.mode === "writable" && (
             <IconButton icon="plus" label="New key" onClick={() => setCreating(true)} />
           )}
         </div>
-        <Tree key={prefix} root={prefix} params={params} epoch={epoch} />
+        {find && prefix ? (
+          <Matches key={epoch} params={params} />
+        ) : (
+          <Tree key={prefix} root={prefix} params={params} epoch={epoch} />
+        )}
       </section>
       <section class="card detail">
         {key ? (
           <Detail key={key} name={key} params={params} session={session} epoch={epoch} refresh={refresh} />
-        ) : session.mode === "snapshot" ? (
+        ) : session.mode === "snapshot" || (find && prefix) ? (
           <Empty>Choose a key to see its value and history.</Empty>
         ) : (
           <Changes key={folder} folder={folder} prefix={prefix} />
@@ -47,18 +64,18 @@ export function Keys({ params, session }: ViewProps): JSX.Element {
   );
 }
 
-function Search({ prefix, hasKey }: { prefix: string; hasKey: boolean }): JSX.Element {
+function Search({ prefix, find, hasKey }: { prefix: string; find: string; hasKey: boolean }): JSX.Element {
   const input = useRef<HTMLInputElement>(null);
   const [typed, setTyped] = useState<string>();
   useEffect(() => {
     if (typed === prefix) return setTyped(undefined);
     if (typed === undefined) return;
     const timer = setTimeout(
-      () => location[hasKey ? "assign" : "replace"](link("keys", { prefix: typed })),
+      () => location[hasKey ? "assign" : "replace"](link("keys", { prefix: typed, find })),
       TYPING_PAUSE_MS,
     );
     return () => clearTimeout(timer);
-  }, [typed, prefix, hasKey]);
+  }, [typed, prefix, find, hasKey]);
   useEffect(() => {
     const focus = (event: KeyboardEvent): void => {
       if (event.key !== "/" || (event.target as Element).closest("input, dialog")) return;
@@ -72,15 +89,15 @@ function Search({ prefix, hasKey }: { prefix: string; hasKey: boolean }): JSX.El
     <input
       ref={input}
       type="search"
-      aria-label="Search by prefix"
+      aria-label="Search keys"
       aria-keyshortcuts="/"
-      placeholder="Search by prefix"
+      placeholder="Search keys"
       spellcheck={false}
       autocapitalize="off"
       value={typed ?? prefix}
       onInput={(event) => setTyped(event.currentTarget.value)}
       onKeyDown={({ key }) =>
-        key === "ArrowDown" && document.querySelector<HTMLElement>("[role=treeitem]")?.focus()
+        key === "ArrowDown" && document.querySelector<HTMLElement>(".tree > *")?.focus()
       }
     />
   );

@@ -7,6 +7,7 @@ import { type Pages, useCall, usePages } from "../../lib/hooks";
 import { link, type Params } from "../../lib/route";
 import { Empty, Icon, Prose } from "../../parts/basics";
 import { Await } from "../../parts/notice";
+import { Matches } from "./matches";
 
 /** Down to this level, a folder opens by itself if it is the only one. */
 const AUTO_OPEN_LEVEL_MAX = 6;
@@ -49,14 +50,17 @@ export function Tree(tree: TreeProps): JSX.Element {
             </p>
           </>
         ) : (
-          <Empty>
-            {tree.root ? "No key starts with this prefix." : "There are no keys."}
-            {tree.root && (
-              <a href={link("keys", { key: tree.root, tab: "history" })}>
-                Look for a deleted key of this name
-              </a>
-            )}
-          </Empty>
+          <>
+            <Empty>
+              {tree.root ? "No key starts with this prefix." : "There are no keys."}
+              {tree.root && (
+                <a href={link("keys", { key: tree.root, tab: "history" })}>
+                  Look for a deleted key of this name
+                </a>
+              )}
+            </Empty>
+            {tree.root && <Matches key={tree.epoch} params={tree.params} />}
+          </>
         )
       }
     </Await>

@@ -7,19 +7,28 @@ import { link, type ViewProps } from "../../lib/route";
 import { Choice, Empty, Meter, Path, Table } from "../../parts/basics";
 import { Await } from "../../parts/notice";
 import { colour } from "../../parts/plot";
+import { FileParts } from "./file";
 import { useMeasurement } from "./measurement";
 import { Quotas } from "./quotas";
 import { shares } from "./shares";
 import { type Picture, Treemap } from "./treemap";
 
 const MODES = [
-  { id: "size", title: "Size", measure: "bytes", format: size, hint: "Keys with their current values." },
+  { id: "total", title: "Total", measure: "storedBytes", format: size, hint: "All stored versions." },
+  { id: "size", title: "Live", measure: "bytes", format: size, hint: "Keys with their current values." },
   {
     id: "history",
-    title: "With history",
-    measure: "storedBytes",
+    title: "History",
+    measure: "historyBytes",
     format: size,
-    hint: "An estimate: the current size of each key, times its versions that are not compacted. Deleted keys are missing.",
+    hint: "Older versions of existing keys.",
+  },
+  {
+    id: "deleted",
+    title: "Deleted",
+    measure: "deletedBytes",
+    format: size,
+    hint: "All versions of keys that no longer exist.",
   },
   { id: "keys", title: "Keys", measure: "keys", format: whole, hint: "The number of keys." },
   {
@@ -45,7 +54,8 @@ function Prefixes({ params: { prefix = "", by }, session }: ViewProps): JSX.Elem
   const options = MODES.map(({ id, title }): [string, string] => [id, title]);
   if (session.mode !== "snapshot") options.push(["live", "Writes now"]);
   const folderHref = (prefix: string): string => link("space", { prefix, by });
-  const href = ({ key, isFolder }: Usage): string => (isFolder ? folderHref(key) : link("keys", { key }));
+  const href = ({ key, isFolder, deletedBytes }: Usage): string =>
+    isFolder ? folderHref(key) : link("keys", { key, tab: deletedBytes ? "history" : "" });
   return (
     <section class="card">
       <div class="bar">
@@ -85,40 +95,57 @@ function Stored({ prefix, href, mode }: Props & { mode: (typeof MODES)[number] }
   const loaded = useMeasurement(prefix);
   return (
     <Await loaded={loaded}>
-      {({ tree, total, time }) => (
-        <>
-          <div class="bar tools">
-            <p>
-              <strong>
-                {size(tree.bytes)} in {count(tree.keys, "key")}.
-              </strong>{" "}
-              <span class="muted">{mode.hint}</span>
-            </p>
-            {time ? (
-              <>
-                <span class="muted">Measured at {clock(time)}</span>
-                <button onClick={loaded.retry}>Measure again</button>
-              </>
+      {({ tree, read, total = 0, time, file, obstacle }) =>
+        !tree ? (
+          <Empty>
+            <label>
+              Reading {size(total)} <progress value={read} max={total} />
+            </label>
+          </Empty>
+        ) : (
+          <>
+            <FileParts file={file} obstacle={obstacle} />
+            <div class="bar tools">
+              <p>
+                <strong>
+                  {size(tree.bytes)} in {count(tree.keys, "key")}, {size(tree.storedBytes)} in total.
+                </strong>{" "}
+                <span class="muted">{mode.hint}</span>
+              </p>
+              {time ? (
+                <>
+                  <span class="muted">Measured at {clock(time)}</span>
+                  <button onClick={loaded.retry}>Measure again</button>
+                </>
+              ) : (
+                <label>
+                  Reading {count(total, "key")} <progress value={tree.keys} max={total} />
+                </label>
+              )}
+            </div>
+            {tree[mode.measure] ? (
+              <Shares
+                node={tree}
+                measure={mode.measure}
+                format={mode.format}
+                href={href}
+                columns={MODES.filter(({ id }) => !obstacle || id !== "deleted")}
+              />
             ) : (
-              <label>
-                Reading {count(total, "key")} <progress value={tree.keys} max={total} />
-              </label>
+              <Empty>
+                {tree.storedBytes ? "Nothing was measured for this choice." : "There are no keys here."}
+              </Empty>
             )}
-          </div>
-          {tree.keys ? (
-            <Shares node={tree} measure={mode.measure} format={mode.format} href={href} columns={MODES} />
-          ) : (
-            <Empty>There are no keys here.</Empty>
-          )}
-        </>
-      )}
+          </>
+        )
+      }
     </Await>
   );
 }
 
 function Activity({ prefix, href }: Props): JSX.Element {
   return (
-    <Await loaded={useStream("activity", prefix)}>
+    <Await loaded={useStream("activity", { prefix })}>
       {({ tree, seconds }) => {
         const format = (writes: number): string => rate(writes / seconds);
         return (

@@ -18,10 +18,10 @@ export function forgetMeasurements(): void {
 export function useMeasurement(prefix: string): Loaded<Measurement> {
   const known = useRef(kept.filter(({ time = 0 }) => Date.now() / 1000 - time < AGE_MAX_S));
   const [found] = known.current.flatMap((all) => {
-    const tree = find(all.tree, prefix);
+    const tree = all.tree && find(all.tree, prefix);
     return tree ? [{ ...all, tree }] : [];
   });
-  const loaded = useStream("space", found ? null : prefix);
+  const loaded = useStream("space", found ? null : { prefix });
   const { data } = loaded;
   if (data?.isDone && kept[0]?.tree !== data.tree)
     kept = [{ ...data, time: Date.now() / 1000 }, ...kept].slice(0, KEPT_MAX);

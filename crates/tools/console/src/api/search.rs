@@ -1,0 +1,89 @@
+//! Finds the keys that contain a text, or whose values do. The case of ASCII letters is ignored.
+use std::time::{Duration, Instant};
+
+use kubernetes::Decoded;
+use memchr::memmem::Finder;
+use proto::mvccpb::KeyValue;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::stream::Output;
+use crate::key::Key;
+use crate::problem::Result;
+use crate::secrets;
+use crate::source::{Readable, Source, blocking};
+
+const MATCHES_MAX: usize = 500;
+/// Longer values are only searched as they are stored.
+const DECODED_BYTES_MAX: usize = 256 << 10;
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Request {
+    text: Key,
+    #[serde(default)]
+    in_values: bool,
+}
+
+#[derive(Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Progress {
+    /// The matches since the previous message.
+    keys: Vec<Key>,
+    read: usize,
+    total: i64,
+    is_restricted: bool,
+    /// `None` while the search runs.
+    end: Option<&'static str>,
+}
+
+pub async fn find(source: &Source, Request { text, in_values }: Request, output: &Output) -> Result<()> {
+    let finder = Finder::new(&text.0.to_ascii_lowercase()).into_owned();
+    let mut keys = Readable::open(source, in_values).await?;
+    let mut progress =
+        Progress { total: keys.total, is_restricted: keys.is_restricted, ..Progress::default() };
+    let (mut found, mut reported) = (0, Instant::now());
+    while found <= MATCHES_MAX
+        && let Some(mut page) = keys.next(source).await?
+    {
+        progress.read += page.len();
+        let finder = finder.clone();
+        let page = blocking(move || {
+            page.retain(|kv| contains(&kv.key, &finder) || in_values && value_contains(kv, &finder));
+            Ok(page)
+        })
+        .await?;
+        progress.keys.extend(page.iter().take(MATCHES_MAX - found).map(|kv| Key::copy(&kv.key)));
+        found += page.len();
+        if reported.elapsed() > PROGRESS_INTERVAL {
+            output.send(json!(progress)).await;
+            progress.keys.clear();
+            reported = Instant::now();
+        }
+    }
+    progress.end = Some(if found > MATCHES_MAX { "more" } else { "complete" });
+    output.send(json!(progress)).await;
+    Ok(())
+}
+
+fn contains(bytes: &[u8], finder: &Finder<'_>) -> bool {
+    finder.find(&bytes.to_ascii_lowercase()).is_some()
+}
+
+fn value_contains(kv: &KeyValue, finder: &Finder<'_>) -> bool {
+    if secrets::is_below_secrets(&kv.key) || secrets::names_secret_kind(&kv.value) {
+        return false;
+    }
+    let is_in_bytes = contains(&kv.value, finder);
+    if !is_in_bytes && kv.value.len() > DECODED_BYTES_MAX {
+        return false;
+    }
+    match kubernetes::decode(&kv.value) {
+        Decoded::Object(object) | Decoded::UnknownKind(object) if object.is_secret() => false,
+        Decoded::Plain(_) => is_in_bytes,
+        // A damaged or encrypted value may be a Secret.
+        decoded if decoded.content().is_none() => false,
+        decoded => is_in_bytes || contains(decoded.to_string().as_bytes(), finder),
+    }
+}
