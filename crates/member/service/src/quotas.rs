@@ -24,7 +24,7 @@ engine::define_metrics! {
 }
 
 /// A request that is proposed.
-pub trait Write: prost::Message {
+pub trait Write: prost::Message + Clone + 'static {
     /// Appends all puts that the request may execute.
     fn puts<'a>(&'a self, _puts: &mut Vec<&'a pb::PutRequest>) {}
 }
@@ -130,7 +130,7 @@ fn refusal(full: &QuotaUse) -> Status {
     let [used, limit, history] = [full.used_bytes, full.limit_bytes, history_bytes].map(golang::size);
     let advice = match history_bytes > full.limit_bytes / 20 {
         true => format!("{history} of it is history: compact or wait for a compaction"),
-        false => "delete keys there".into(),
+        false => "delete keys there and compact".into(),
     };
     let prefix = full.prefix.escape_debug();
     let text = format!(

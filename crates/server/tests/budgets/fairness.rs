@@ -41,3 +41,19 @@ async fn flood_over_many_connections_is_refused_and_overtaken_by_another_prefix(
     assert!((11..=13).contains(&refused), "{refused} were refused");
     assert_eq!(metric(ports.client, "balsa_overload_refused_requests_total"), refused);
 }
+
+#[tokio::test]
+async fn writes_whose_clients_give_up_during_a_stall_stay_within_their_quota() {
+    let cluster = Cluster::start_balsa(2, &["--election-timeout=3000", "--prefix-quota=/a/=1MB"]);
+    let (ports, follower) = (cluster.nodes[cluster.leader()].ports, cluster.follower());
+    let mut client = Client::connect([ports.endpoint()], None).await.expect("an endpoint");
+    cluster.signal(follower, "STOP");
+    for n in 0..20 {
+        let put = client.put(format!("/a/{n}"), vec![0; 200_000], None);
+        let _ = tokio::time::timeout(std::time::Duration::from_millis(50), put).await;
+    }
+    cluster.signal(follower, "CONT");
+    eventually_async("a later put is applied", async || client.put("b", "", None).await.is_ok()).await;
+    let used = metric(ports.client, "balsa_prefix_quota_used_bytes{pattern=\"/a/\"}");
+    assert!(used <= 1_000_000, "{used} bytes");
+}

@@ -21,6 +21,7 @@ mod records;
 mod steer;
 mod top;
 mod watch;
+mod write;
 
 use std::future::{Future, poll_fn, ready};
 use std::sync::Arc;
@@ -31,7 +32,6 @@ use bytes::Bytes;
 use engine::stats::MethodStats;
 use engine::status::{self, Code, Status};
 use engine::thread::background::Cancellation;
-use engine::{AuthInfo, Field};
 use futures_util::FutureExt as _;
 use grpc::frame::{self, Decompressor, Messages};
 use grpc::gzip;
@@ -45,7 +45,6 @@ use tokio::time::Instant;
 
 use crate::audit::{self, AuditedCall, Describe};
 use crate::member::Member;
-use crate::quotas::Write;
 use crate::trace::{Span, TracedMethod};
 use crate::traffic::{Caller, Meter};
 use fields::Part;
@@ -81,27 +80,6 @@ pub struct Call {
 }
 
 impl Call {
-    /// Proposes a write when it is its turn. See [`footprint::long_ranges`].
-    async fn write(
-        &self,
-        span: &Span,
-        auth_info: &AuthInfo,
-        field: Field,
-        request: &impl Write,
-        long_ranges: u64,
-    ) -> Result<store::Response, Status> {
-        let turn = self.member.traffic.writes.turn(&self.member, &self.meter, long_ranges).await?;
-        let _permit = match &self.member.quotas {
-            Some(quotas) => Box::pin(quotas.admit(&self.member, auth_info, request)).await?,
-            None => None,
-        };
-        let result = self.member.propose_in(span, auth_info, field, request).await;
-        if result.is_ok() {
-            turn.succeed(&self.member);
-        }
-        result
-    }
-
     /// Runs a long `read` on a background thread, when it is its turn.
     async fn long_read<T: Send + 'static>(
         &self,

@@ -15,7 +15,7 @@ use super::Meter;
 const COST_MIN: u64 = 2 << 10;
 /// Writes in the largest window, and in the queue.
 const RUNNING_MAX: u64 = 8192;
-const WAITING_MAX: u64 = 24_576;
+const WAITING_MAX: u64 = 32_768;
 /// With more entries to apply, the window shrinks. At twice this number, the engine refuses whoever comes next.
 const BEHIND_ENTRIES: u64 = 2500;
 
