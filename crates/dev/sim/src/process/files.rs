@@ -46,11 +46,14 @@ impl Process {
     }
 
     /// Returns the size of the entries in memory that are not applied yet, without the largest. Each limit admits one
-    /// entry of any size.
+    /// batch of any size, and a batch has room for four of the puts that exceed the quota.
     pub fn backlog_bytes(&self) -> usize {
         let raft = self.node().raft();
         let unapplied = self.applier.index().next().0..=raft.last_index().0;
         let sizes = unapplied.filter_map(|index| raft.entry(raft::Index(index))).map(raft::Entry::size);
-        sizes.clone().sum::<usize>() - sizes.max().unwrap_or(0)
+        let mut sizes: Vec<usize> = sizes.collect();
+        sizes.sort_unstable();
+        let oversized = sizes.iter().filter(|size| **size as u64 >= super::space::QUOTA_BYTES).count();
+        sizes.iter().rev().skip(oversized.clamp(1, 4)).sum()
     }
 }
