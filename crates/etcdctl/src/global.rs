@@ -7,8 +7,8 @@ use tls::ClientFiles;
 
 use crate::failure::{Failure, code};
 use crate::flag::{Flag, Flags, Kind, flag, short, values};
-use crate::log;
 use crate::print::Style;
+use crate::{log, past};
 
 const PREFIX: &str = "ETCDCTL_";
 /// Variables that only `watch` reads.
@@ -146,6 +146,27 @@ pub fn from_environment(flags: &mut Flags, is_watch: bool) -> Result<(), Failure
         }
     }
     Ok(())
+}
+
+/// Returns the flags with which a printed command reaches the same keys, quoted for a shell and without secrets. Must
+/// be called before the environment is read, because a flag conflicts with its variable.
+pub fn repeat(flags: &Flags) -> Vec<String> {
+    let word = |flag: &Flag| {
+        let value = match flag.name {
+            "password" | "auth-jwt-token" | "write-out" | "debug" | "hex" => return None,
+            "user" if !flags.changed("password") => flags.text("user").split(':').next()?.to_owned(),
+            "user" => flags.text("user").to_owned(),
+            "endpoints" => flags.list("endpoints").join(","),
+            _ => effective_value(flags, flag),
+        };
+        Some(format!("--{}={}", flag.name, revert::shell_word(value.as_bytes())))
+    };
+    FLAGS
+        .iter()
+        .chain([&past::KUBERNETES_PREFIX])
+        .filter(|flag| flags.changed(flag.name))
+        .filter_map(word)
+        .collect()
 }
 
 /// Returns the value as printed by `--debug`.

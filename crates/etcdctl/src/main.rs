@@ -14,8 +14,10 @@ mod help;
 mod log;
 mod members;
 mod new_file;
+mod past;
 mod print;
 mod screen;
+mod signals;
 mod words;
 
 use std::process::exit;

@@ -98,6 +98,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("json", &["proto"]),
     ("kubernetes", &["golang"]),
     ("diagnosis", &["client", "golang", "load", "proto", "tls"]),
+    ("revert", &["client", "golang", "kubernetes", "restore", "store", "mvcc", "backend", "disk", "proto"]),
     (
         "console",
         &[
@@ -105,7 +106,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
             "diagnosis",
             "golang",
             "kubernetes",
-            "restore",
+            "revert",
             "store",
             "mvcc",
             "backend",
@@ -115,7 +116,18 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ),
     (
         "etcdctl",
-        &["cli", "golang", "client", "console", "diagnosis", "kubernetes", "offline", "tls", "proto"],
+        &[
+            "cli",
+            "golang",
+            "client",
+            "console",
+            "diagnosis",
+            "kubernetes",
+            "offline",
+            "revert",
+            "tls",
+            "proto",
+        ],
     ),
     ("offline", &["cli", "golang", "initial", "restore", "tls", "store", "mvcc", "backend", "disk", "proto"]),
     (
@@ -191,6 +203,7 @@ const ASYNC: &[&str] = &[
     "objects",
     "diagnosis",
     "console",
+    "revert",
 ];
 
 /// Crates with the I/O of members and proxies, which must survive a lack of threads and resolve names in one way.

@@ -4,18 +4,16 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
 use client::{Client, Options};
-use console::{Cluster, Server, Snapshot, Source};
+use console::{Cluster, Past, Server, Snapshot, Source};
 use diagnosis::members::is_unavailable;
 
 use crate::call::Call;
 use crate::command::{Command, DEFAULTS};
 use crate::failure::{Failure, code};
 use crate::flag::{Flags, Kind, flag};
-use crate::global::Global;
-use crate::{help, members};
-
-/// Largest response unless `--max-recv-bytes` is set. A scan continues with smaller pages.
-const RESPONSE_BYTES_MAX: usize = 256 << 20;
+use crate::global::{self, Global};
+use crate::signals::Signals;
+use crate::{help, members, past};
 
 pub static COMMAND: Command = Command {
     usage: "console",
@@ -26,11 +24,16 @@ pub static COMMAND: Command = Command {
               The page is served on this machine until you press Ctrl-C. It reaches the cluster with the usual\n\
               flags for endpoints, certificates and the user, and also works with Go etcd:\n\n  \
               etcdctl console --endpoints=10.0.0.1:2379 --cacert=ca.crt --cert=client.crt --key=client.key\n  \
+              etcdctl console --allow-writes --backup-url=s3://bucket/prod --backup-key-file=backup.key\n  \
               etcdctl console --snapshot=backup.db\n\n\
               The printed address has a token, which gives access to the data. If the browser runs on another\n\
               machine, forward the port from there: ssh -L 2390:127.0.0.1:2390 HOST",
     flags: &[
-        flag("allow-writes", Kind::Bool, "false", "allow creating, editing and deleting keys"),
+        flag("allow-writes", Kind::Bool, "false", "allow creating, editing, deleting and restoring keys"),
+        past::BACKUP_CLOUD_METADATA,
+        past::BACKUP_KEY_FILE,
+        past::BACKUP_URL,
+        past::KUBERNETES_PREFIX,
         flag(
             "listen",
             Kind::Text,
@@ -39,6 +42,7 @@ pub static COMMAND: Command = Command {
         ),
         members::METRICS_URL,
         flag("no-browser", Kind::Bool, "false", "only print the address"),
+        flag("since", Kind::Text, "24h", "list the changes in the backup from this time on"),
         flag("snapshot", Kind::Text, "", "show this snapshot file instead of a cluster, without changing it"),
     ],
     run: Some(|call| Box::pin(serve(call))),
@@ -50,8 +54,13 @@ async fn serve(Call { mut flags, args, .. }: Call) -> Result<(), Failure> {
         return Err(Failure::args("console command accepts no arguments; use --endpoints or --snapshot"));
     }
     let server = listen(&flags).await?;
+    let backup = past::backup(&flags, &["since"])?;
+    if let Some(backup) = &backup {
+        let _progress = cli::progress::spinner("listing the backup");
+        backup.check().await?;
+    }
     let source = match flags.changed("snapshot") {
-        true => Source::Snapshot(open_snapshot(&flags)?),
+        true => Source::Snapshot(open_snapshot(&flags).await?),
         false => Source::Cluster(connect(&mut flags).await?),
     };
     println!("{}", server.url());
@@ -68,7 +77,14 @@ async fn serve(Call { mut flags, args, .. }: Call) -> Result<(), Failure> {
             }
         });
     }
-    match server.run(source).await {}
+    let signals = backup.is_some().then(Signals::new).transpose()?;
+    let serve = server.run(source, Past::new(past::registry(&flags), backup, flags.text("since").to_owned()));
+    let Some(mut signals) = signals else { match serve.await {} };
+    // Dropping the server removes the files of a replay.
+    tokio::select! {
+        never = serve => match never {},
+        () = signals.next() => Ok(()),
+    }
 }
 
 async fn listen(flags: &Flags) -> Result<Server, Failure> {
@@ -109,7 +125,7 @@ fn loopback_address(text: &str) -> Result<SocketAddr, Failure> {
     }
 }
 
-fn open_snapshot(flags: &Flags) -> Result<Snapshot, Failure> {
+async fn open_snapshot(flags: &Flags) -> Result<Snapshot, Failure> {
     if flags.is_on("allow-writes") {
         return Err(Failure::args("a snapshot is read-only; leave out --allow-writes"));
     }
@@ -117,15 +133,18 @@ fn open_snapshot(flags: &Flags) -> Result<Snapshot, Failure> {
         eprintln!("--{name} has no effect with --snapshot.");
     }
     let _progress = cli::progress::spinner("reading the snapshot");
-    Snapshot::open(Path::new(flags.text("snapshot"))).map_err(|error| Failure::new(code::GENERAL, error))
+    Snapshot::open(Path::new(flags.text("snapshot")))
+        .await
+        .map_err(|error| Failure::new(code::GENERAL, error))
 }
 
 /// Fails for wrong files and passwords. A cluster that is down is explained by the page.
 async fn connect(flags: &mut Flags) -> Result<Cluster, Failure> {
+    let repeated = global::repeat(flags);
     let global = Global::resolve(flags, "client", false).await?;
     let mut options = Options { on_failed_attempt: None, ..global.options };
     if !flags.changed("max-recv-bytes") {
-        options.max_recv_bytes = RESPONSE_BYTES_MAX;
+        options.max_recv_bytes = past::RESPONSE_BYTES_MAX;
     }
     let user = options.user.clone().map(|(name, _)| name);
     let client = match Client::connect(options.clone()).await {
@@ -135,6 +154,7 @@ async fn connect(flags: &mut Flags) -> Result<Cluster, Failure> {
     Ok(Cluster {
         client: client.map_err(members::connection_failure)?.with_timeout(Some(global.command_timeout)),
         user,
+        flags: repeated,
         sample_timeout: members::sample_timeout(flags),
         metrics_urls: flags.list("metrics-url"),
         allows_writes: flags.is_on("allow-writes"),

@@ -4,13 +4,14 @@ use client::Session;
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use proto::etcdserverpb::{RangeRequest, RangeResponse, WatchCreateRequest};
 
-use super::lock::{self, Contender, Signals};
+use super::lock::{self, Contender};
 use crate::call::{self, Call};
 use crate::command::{Command, DEFAULTS};
 use crate::failure::Failure;
 use crate::flag::{Kind, flag, short};
 use crate::help;
 use crate::print::Output;
+use crate::signals::Signals;
 
 /// TTL in seconds of the lease that the leadership depends on.
 const TTL: i64 = 60;

@@ -6,7 +6,6 @@ use bytes::Bytes;
 use client::{QueueKey, Session};
 use futures_util::FutureExt;
 use proto::etcdserverpb::ResponseHeader;
-use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::watch::{child, exit_text, run_child, spawn_text};
 use crate::call::{self, Call};
@@ -14,6 +13,7 @@ use crate::command::{Command, DEFAULTS};
 use crate::failure::{Failure, code};
 use crate::flag::{Kind, flag};
 use crate::print::Output;
+use crate::signals::Signals;
 use crate::{help, log};
 
 /// TTL in seconds if the flag is invalid.
@@ -30,28 +30,6 @@ pub static COMMAND: Command = Command {
     run: Some(|call| Box::pin(lock(call))),
     ..DEFAULTS
 };
-
-/// Listens for SIGINT and SIGTERM.
-pub struct Signals {
-    interrupt: Signal,
-    terminate: Signal,
-}
-
-impl Signals {
-    pub fn new() -> std::io::Result<Signals> {
-        let (interrupt, terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
-        cli::signals::take_over();
-        Ok(Signals { interrupt, terminate })
-    }
-
-    /// Waits for a signal. Returns at once if one has arrived since the last call.
-    pub async fn next(&mut self) {
-        tokio::select! {
-            _ = self.interrupt.recv() => {}
-            _ = self.terminate.recv() => {}
-        }
-    }
-}
 
 /// A session that competes for a lock or an election.
 pub struct Contender<'a> {

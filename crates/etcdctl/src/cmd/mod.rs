@@ -21,6 +21,7 @@ mod member;
 mod move_leader;
 mod options;
 mod put;
+mod revert;
 mod role;
 mod snapshot;
 mod top;
@@ -46,6 +47,7 @@ pub static ROOT: Command = Command {
         &put::COMMAND,
         &del::COMMAND,
         &txn::COMMAND,
+        &revert::COMMAND,
         &compaction::COMMAND,
         &alarm::COMMAND,
         &defrag::COMMAND,

@@ -3,18 +3,19 @@
 //! This crate is internal to Balsa. Its API may change in any release, as may the API between the server and its page.
 //!
 //! A request passes `web` (who may ask), a module of `api` (one for each question of the page), and `source` (a cluster
-//! or a snapshot). All tasks run on the calling thread.
+//! or a snapshot) or `past` (its earlier states). All tasks run on the calling thread.
 
 mod account;
 mod api;
 mod key;
 mod monitor;
 mod objects;
+mod past;
 mod problem;
-mod secrets;
 mod source;
 mod usage;
 mod web;
 
+pub use past::Past;
 pub use source::{Cluster, Snapshot, Source};
 pub use web::Server;

@@ -1,12 +1,10 @@
 //! Refuses values that the API server of Kubernetes could not read. One of them fails each list of its kind.
 use client::range;
 use http::StatusCode;
-use kubernetes::{Decoded, Object};
+use kubernetes::{Decoded, registry};
 use proto::etcdserverpb::RangeRequest;
 use proto::mvccpb::KeyValue;
-use serde_json::Value;
 
-use crate::key;
 use crate::problem::{Problem, Result};
 use crate::source::Source;
 
@@ -17,12 +15,10 @@ const CBOR: &[u8] = b"\xd9\xd9\xf7";
 const FOLDERS_MAX: usize = 4;
 const SAMPLES_PER_FOLDER: i64 = 4;
 
-/// Checks that `value` may be put at `key`. If this key has had exactly this value (`was_stored`), it may also be
-/// encrypted, of an unknown kind, or in another version or encoding than its neighbours.
-pub async fn check_put(source: &Source, key: &[u8], value: &[u8], was_stored: bool) -> Result<()> {
+/// Checks that `value` may be put at `key`.
+pub async fn check_put(source: &Source, key: &[u8], value: &[u8]) -> Result<()> {
     let object = match kubernetes::decode(value) {
         Decoded::Damaged(reason) => return refuse(&format!("The Kubernetes object is damaged: {reason}")),
-        Decoded::Encrypted { .. } | Decoded::UnknownKind(_) if was_stored => return Ok(()),
         Decoded::Encrypted { .. } => return refuse("An encrypted object cannot be checked"),
         Decoded::UnknownKind(_) => {
             return refuse("An object of an unknown kind or version cannot be checked");
@@ -37,7 +33,7 @@ pub async fn check_put(source: &Source, key: &[u8], value: &[u8], was_stored: bo
     let Some(object) = object else {
         return refuse("Kubernetes expects an object at this key, but the value cannot be decoded as one");
     };
-    if !has_valid_metadata(&object) {
+    if !object.has_valid_metadata() {
         return refuse("A field in the metadata of the object has the wrong type");
     }
     let mut expected = None;
@@ -49,7 +45,7 @@ pub async fn check_put(source: &Source, key: &[u8], value: &[u8], was_stored: bo
         let is_protobuf = kv.value.starts_with(PROTOBUF);
         let has_same_form =
             other.api_version == object.api_version && is_protobuf == value.starts_with(PROTOBUF);
-        if other.kind == object.kind && (was_stored || has_same_form) {
+        if other.kind == object.kind && has_same_form {
             return Ok(());
         }
         let encoding = if is_protobuf { "protobuf" } else { "JSON or CBOR" };
@@ -65,20 +61,6 @@ fn refuse(reason: &str) -> Result<()> {
         format!("{reason}. Nothing was written."),
         "One unreadable object breaks `kubectl get` for its whole kind. Correct the value, or use `kubectl`.",
     ))
-}
-
-fn has_valid_metadata(object: &Object) -> bool {
-    let is_valid = |(name, value): (&String, &Value)| match name.as_str() {
-        _ if value.is_null() => true,
-        "name" | "namespace" | "uid" | "creationTimestamp" | "deletionTimestamp" => value.is_string(),
-        "labels" | "annotations" => value.as_object().is_some_and(|map| map.values().all(Value::is_string)),
-        "finalizers" => value.as_array().is_some_and(|list| list.iter().all(Value::is_string)),
-        "ownerReferences" => value.as_array().is_some_and(|list| list.iter().all(Value::is_object)),
-        "generation" => value.is_i64(),
-        _ => true,
-    };
-    let metadata = &object.content["metadata"];
-    metadata.as_object().map_or(metadata.is_null(), |fields| fields.iter().all(is_valid))
 }
 
 /// Returns some of the objects that Kubernetes lists together with `key`, including the one at `key`.
@@ -127,9 +109,7 @@ fn registry_len(key: &[u8]) -> Option<usize> {
 /// Returns the folder of a kind, such as `/registry/pods/` or `/registry/example.com/widgets/`.
 fn registry_folder(key: &[u8]) -> Option<&[u8]> {
     let start = registry_len(key)?;
-    let folder = key::folder(key, start)?;
-    let is_group = folder[start..].contains(&b'.') || &folder[start..] == b"services/";
-    if is_group { key::folder(key, folder.len()) } else { Some(folder) }
+    Some(&key[..=start + registry::resource_len(&key[start..])?])
 }
 
 /// Returns whether `key` could be the first object of its kind. Every API server creates the namespace `default`.

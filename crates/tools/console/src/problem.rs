@@ -7,7 +7,7 @@ pub type Result<T> = std::result::Result<T, Problem>;
 
 #[derive(Clone, Debug, Serialize)]
 pub struct Problem {
-    /// Callers distinguish `FORBIDDEN`, `GONE` for a compacted revision, `PAYLOAD_TOO_LARGE` and `GATEWAY_TIMEOUT`.
+    /// Callers distinguish `FORBIDDEN`, `GONE` for a compacted revision and `GATEWAY_TIMEOUT`.
     #[serde(skip)]
     pub status: StatusCode,
     pub problem: String,
@@ -86,7 +86,7 @@ const KNOWN: &[(&str, StatusCode, &str, &str)] = &[
         "has been compacted",
         StatusCode::GONE,
         "This revision has been compacted.",
-        "Choose a later one, or open an older backup with `--snapshot`.",
+        "Choose a later one, or open a backup with `--backup-url` or `--snapshot`.",
     ),
     ("future revision", StatusCode::NOT_FOUND, "This revision does not exist yet.", "Choose an earlier one."),
     (
@@ -123,6 +123,19 @@ impl From<client::Error> for Problem {
                 Problem::new(StatusCode::BAD_GATEWAY, format!("The request has failed: {reason}."), advice)
             }
         })
+    }
+}
+
+impl From<revert::Error> for Problem {
+    fn from(error: revert::Error) -> Problem {
+        match error {
+            revert::Error::Cluster(error) => error.into(),
+            revert::Error::File(error) => error.into(),
+            revert::Error::Failed(mut text) => {
+                text.get_mut(..1).into_iter().for_each(str::make_ascii_uppercase);
+                Problem::new(StatusCode::UNPROCESSABLE_ENTITY, text, "")
+            }
+        }
     }
 }
 

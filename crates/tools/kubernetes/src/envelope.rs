@@ -23,6 +23,25 @@ struct TypeMeta {
     kind: String,
 }
 
+/// The part that all objects in protobuf have in common.
+#[derive(Message)]
+struct AnyObject {
+    #[prost(message, optional, tag = "1")]
+    metadata: Option<Metadata>,
+}
+
+#[derive(Message)]
+struct Metadata {
+    #[prost(bytes = "vec", tag = "9")]
+    deletion_timestamp: Vec<u8>,
+}
+
+pub fn is_terminating(bytes: &[u8]) -> bool {
+    let raw = Envelope::decode(bytes).ok().and_then(|envelope| envelope.raw);
+    let metadata = raw.and_then(|raw| AnyObject::decode(raw.as_slice()).ok()?.metadata);
+    metadata.is_some_and(|metadata| !metadata.deletion_timestamp.is_empty())
+}
+
 /// Decodes an envelope and the object in it.
 pub fn decode(bytes: &[u8]) -> Result<Decoded<'_>, DecodeError> {
     let envelope = Envelope::decode(bytes)?;

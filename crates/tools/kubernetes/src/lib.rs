@@ -7,7 +7,9 @@ mod budget;
 mod cbor;
 mod envelope;
 mod message;
+pub mod registry;
 mod schema;
+pub mod secrets;
 mod text;
 mod unknown;
 mod yaml;
@@ -73,6 +75,23 @@ impl Object {
     pub fn is_secret(&self) -> bool {
         self.api_version == "v1" && self.kind == "Secret"
     }
+
+    /// Returns whether the common fields of the metadata have the right types.
+    pub fn has_valid_metadata(&self) -> bool {
+        let is_valid = |(name, value): (&String, &Value)| match name.as_str() {
+            _ if value.is_null() => true,
+            "name" | "namespace" | "uid" | "creationTimestamp" | "deletionTimestamp" => value.is_string(),
+            "labels" | "annotations" => {
+                value.as_object().is_some_and(|map| map.values().all(Value::is_string))
+            }
+            "finalizers" => value.as_array().is_some_and(|list| list.iter().all(Value::is_string)),
+            "ownerReferences" => value.as_array().is_some_and(|list| list.iter().all(Value::is_object)),
+            "generation" => value.is_i64(),
+            _ => true,
+        };
+        let metadata = &self.content["metadata"];
+        metadata.as_object().map_or(metadata.is_null(), |fields| fields.iter().all(is_valid))
+    }
 }
 
 /// Decodes a stored value. The first value in protobuf loads the schema.
@@ -86,6 +105,16 @@ pub fn decode(value: &[u8]) -> Decoded<'_> {
     } else {
         json(value).unwrap_or(Decoded::Plain(value))
     }
+}
+
+/// Returns whether a stored object has a `deletionTimestamp`. This is much faster than [`decode`].
+pub fn is_terminating(value: &[u8]) -> bool {
+    if memchr::memmem::find(value, b"deletionTimestamp").is_some() {
+        return decode(value)
+            .content()
+            .is_some_and(|content| content["metadata"]["deletionTimestamp"].is_string());
+    }
+    value.strip_prefix(PROTOBUF_PREFIX).is_some_and(envelope::is_terminating)
 }
 
 fn encrypted(value: &[u8]) -> Option<Decoded<'_>> {

@@ -7,6 +7,8 @@ use bytes::Bytes;
 use cli::flag::flag;
 use cli::{Failure, Flags, Kind, printable};
 use mvcc::{EventBatch, EventKind};
+use prost::Message;
+use proto::mvccpb::KeyValue;
 
 use super::{Backup, TIMELINE, moment, wants_json, work};
 use crate::Command;
@@ -75,7 +77,7 @@ fn print(timeline: u64, mark: Mark, batch: &EventBatch, prefix: &[u8], is_json: 
     for (kind, name) in [(EventKind::Put, "put"), (EventKind::Delete, "delete")] {
         let events =
             batch.events().iter().filter(|event| event.kind == kind && event.key.starts_with(prefix));
-        let keys = Vec::from_iter(events.map(|event| &event.key));
+        let keys = Vec::from_iter(events.clone().map(|event| &event.key));
         if keys.is_empty() {
             continue;
         }
@@ -84,6 +86,14 @@ fn print(timeline: u64, mark: Mark, batch: &EventBatch, prefix: &[u8], is_json: 
             json["timeline"] = timeline.into();
             json["kind"] = name.into();
             json["keys"] = keys.iter().map(|key| STANDARD.encode(key)).collect();
+            let is_terminating = |event: &&mvcc::Event| {
+                KeyValue::decode(event.record.clone()).is_ok_and(|kv| kubernetes::is_terminating(&kv.value))
+            };
+            let terminating =
+                Vec::from_iter(events.filter(is_terminating).map(|event| STANDARD.encode(&event.key)));
+            if !terminating.is_empty() {
+                json["terminating"] = terminating.into();
+            }
             println!("{json}");
         } else {
             let mut shown = Vec::from_iter(keys.iter().take(KEYS_MAX).map(golang::quote));

@@ -75,7 +75,7 @@ impl Backup {
         }
         note_retired(&self.catalog.retired);
         if self.catalog.spans.is_empty() {
-            let text = "found no usable base; check the URL and --key-file, or wait for the first upload";
+            let text = "found no usable base; check the URL and --key-file (etcdctl: --backup-key-file), or wait for the first upload";
             return Err(Failure::new(code::GENERAL, text));
         }
         Ok(self)

@@ -21,12 +21,12 @@ pub async fn show(source: &Source, monitor: &Monitor) -> Result<Value> {
     });
     Ok(json!({
         "kind": "snapshot",
-        "isIntact": snapshot.is_intact,
-        "revision": snapshot.kv.current_revision(),
-        "oldestRevision": snapshot.kv.compact_revision().max(1),
+        "isIntact": snapshot.file.is_intact,
+        "revision": snapshot.file.kv.current_revision(),
+        "oldestRevision": snapshot.file.kv.compact_revision().max(1),
         "keys": source.count(b"").await?,
-        "size": snapshot.tx.size(),
-        "used": snapshot.tx.size_in_use(),
+        "size": snapshot.file.tx.size(),
+        "used": snapshot.file.tx.size_in_use(),
         "members": Value::from_iter(members),
     }))
 }

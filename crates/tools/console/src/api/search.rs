@@ -1,7 +1,7 @@
 //! Finds the keys that contain a text, or whose values do. The case of ASCII letters is ignored.
 use std::time::{Duration, Instant};
 
-use kubernetes::Decoded;
+use kubernetes::{Decoded, secrets};
 use memchr::memmem::Finder;
 use proto::mvccpb::KeyValue;
 use serde::{Deserialize, Serialize};
@@ -10,7 +10,6 @@ use serde_json::json;
 use super::stream::Output;
 use crate::key::Key;
 use crate::problem::Result;
-use crate::secrets;
 use crate::source::{Readable, Source, blocking};
 
 const MATCHES_MAX: usize = 500;

@@ -6,13 +6,14 @@ use std::time::{Duration, Instant};
 
 use proto::etcdserverpb::{RangeRequest, StatusRequest};
 use proto::mvccpb::KeyValue;
+use revert::Scan;
 use serde_json::json;
 
 use super::stream::Output;
 use crate::account;
 use crate::key::Key;
 use crate::problem::{Problem, Result};
-use crate::source::{Scan, Source, blocking};
+use crate::source::{Source, blocking};
 use crate::usage::{Tree, Usage};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
@@ -22,7 +23,7 @@ const OLD_KEYS_MAX: i64 = 10_000;
 pub async fn measure(source: &Source, prefix: Key, output: &Output) -> Result<()> {
     let report = |read: u64, total: u64| output.offer(json!({"read": read, "total": total, "isDone": false}));
     let tx = match source {
-        Source::Snapshot(snapshot) => snapshot.tx.clone(),
+        Source::Snapshot(snapshot) => snapshot.file.tx.clone(),
         Source::Cluster(cluster) => match cluster.download(report).await {
             Ok(tx) => tx,
             Err(problem) => return estimate(source, prefix, problem, output).await,
@@ -41,17 +42,19 @@ async fn estimate(source: &Source, prefix: Key, mut obstacle: Problem, output: &
         let advice = "Restart the console with such a `--user`, or open a backup with `--snapshot`.";
         obstacle = Problem::new(obstacle.status, "Only the role root may read the whole database.", advice);
     }
-    let mut oldest = source.oldest_revision(&prefix.0).await?;
+    let mut oldest = source.state().oldest_revision(&prefix.0).await?;
     let (mut scan, mut tree, mut reported) =
-        (Scan::values(&prefix.0), Tree::new(prefix.clone()), Instant::now());
+        (Scan::values(client::range::prefix(&prefix.0)), Tree::new(prefix.clone()), Instant::now());
     let status = source.cluster()?.client.status(StatusRequest {}).await.ok();
     let file =
         status.map(|status| json!({"size": status.db_size, "free": status.db_size - status.db_size_in_use}));
     let message = |tree: &Tree, total: Option<i64>, is_done: bool| json!({"tree": tree.summary(), "file": file, "obstacle": obstacle, "total": total, "isDone": is_done});
-    while let Some(page) = scan.next(source).await? {
+    while let Some(page) = scan.next(&source.state()).await? {
         let old = loop {
             match old_keys(source, &page, oldest).await {
-                Err(problem) if problem.is_compacted() => oldest = source.oldest_revision(&prefix.0).await?,
+                Err(problem) if problem.is_compacted() => {
+                    oldest = source.state().oldest_revision(&prefix.0).await?
+                }
                 result => break result?,
             }
         };

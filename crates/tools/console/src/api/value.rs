@@ -1,15 +1,15 @@
-//! The value of a key in all its forms. No other call returns values, so this one alone withholds Secrets.
+//! The value of a key in all its forms. A Secret is withheld until the user asks for it.
 use std::fmt::{self, Display, Write};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use kubernetes::Decoded;
+use kubernetes::{Decoded, secrets};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::leases;
 use crate::key::Key;
+use crate::past::{Moment, Past};
 use crate::problem::Result;
-use crate::secrets;
 use crate::source::Source;
 
 /// A longer form is left out. Indentation makes a deeply nested value a hundred times as long.
@@ -18,14 +18,15 @@ const FORM_BYTES_MAX: usize = 16 << 20;
 #[derive(Deserialize)]
 pub struct Request {
     key: Key,
-    #[serde(default)]
-    revision: i64,
+    #[serde(flatten)]
+    moment: Moment,
     #[serde(default)]
     reveal: bool,
 }
 
-pub async fn show(source: &Source, request: Request) -> Result<Value> {
-    let Some(kv) = source.get(&request.key.0, request.revision).await? else { return Ok(Value::Null) };
+pub async fn show(source: &Source, past: &Past, request: Request) -> Result<Value> {
+    let state = past.state(source, request.moment, &request.key.0).await?;
+    let Some(kv) = state.get(&request.key.0).await? else { return Ok(Value::Null) };
     let decoded = kubernetes::decode(&kv.value);
     // The kind does not tell if the value is damaged or not from Kubernetes.
     let is_below_secrets = secrets::is_below_secrets(&kv.key);

@@ -1,4 +1,4 @@
-//! Puts and deletes a key. No other call writes.
+//! Puts and deletes a key.
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use http::StatusCode;
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -29,14 +29,7 @@ enum Change {
 }
 
 pub async fn write(source: &Source, Request { key: Key(key), revision, change }: Request) -> Result<Value> {
-    let cluster = source.cluster()?;
-    if !cluster.allows_writes {
-        return Err(Problem::new(
-            StatusCode::FORBIDDEN,
-            "The console is read-only.",
-            "Restart it with `--allow-writes`.",
-        ));
-    }
+    let cluster = source.writable()?;
     let is_unchanged = Compare {
         key: key.clone(),
         target: CompareTarget::Mod.into(),
@@ -47,7 +40,7 @@ pub async fn write(source: &Source, Request { key: Key(key), revision, change }:
     let request = match change {
         Change::Put(value) => {
             let value = BASE64_STANDARD.decode(value).map_err(Problem::bad_request)?;
-            objects::check_put(source, &key, &value, false).await?;
+            objects::check_put(source, &key, &value).await?;
             let value = value.into();
             RequestPut(PutRequest { key, value, ignore_lease: revision != 0, ..PutRequest::default() })
         }

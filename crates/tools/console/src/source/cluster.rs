@@ -1,24 +1,17 @@
 //! A running cluster as the source of a console.
-use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
-use client::{Client, Error, Watcher};
+use client::Client;
 use http::StatusCode;
 use proto::etcdserverpb::watch_create_request::FilterType;
 use proto::etcdserverpb::{
     AuthRoleGetRequest, AuthRoleListRequest, AuthStatusRequest, AuthUserGetRequest, AuthUserListRequest,
-    LeaseLeasesRequest, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, WatchCreateRequest, WatchResponse,
+    LeaseLeasesRequest, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, WatchCreateRequest,
 };
-use tokio::time::timeout;
 
 use super::Access;
 use crate::problem::{Problem, Result};
-
-/// Silence after which a watch asks whether it has received all old events. Early releases of etcd 3.5 confirm this
-/// without checking it, so they need time to send the events first.
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
-const PROGRESS_REQUESTS_MAX: usize = 60;
 
 /// A cluster, and what the console may do with it.
 pub struct Cluster {
@@ -32,33 +25,15 @@ pub struct Cluster {
     pub metrics_urls: Vec<String>,
     /// Whether keys may be put and deleted.
     pub allows_writes: bool,
+    /// The flags with which a printed command reaches the cluster, quoted for a shell.
+    pub flags: Vec<String>,
 }
 
 impl Cluster {
     pub(super) async fn deletions(&self, key: &Bytes, current: i64) -> Result<Vec<i64>> {
-        let watch = |start_revision: i64| {
-            let (key, filters) = (key.clone(), vec![FilterType::Noput.into()]);
-            self.client.watch(WatchCreateRequest {
-                key,
-                start_revision,
-                filters,
-                ..WatchCreateRequest::default()
-            })
-        };
-        let (mut watcher, mut revisions) = (watch(1), Vec::new());
-        while revisions.last() < Some(&current) {
-            match next_or_progress(&mut watcher).await? {
-                Some(response) if response.compact_revision > 0 => watcher = watch(response.compact_revision),
-                Some(response) if response.canceled => {
-                    return Err(Error::WatchRefused(response.cancel_reason).into());
-                }
-                Some(response) if !response.events.is_empty() => {
-                    revisions
-                        .extend(response.events.iter().flat_map(|event| &event.kv).map(|kv| kv.mod_revision));
-                }
-                _ => break,
-            }
-        }
+        let (key, filters, mut revisions) = (key.clone(), vec![FilterType::Noput.into()], Vec::new());
+        let request = WatchCreateRequest { key, start_revision: 1, filters, ..WatchCreateRequest::default() };
+        revert::history::replay(&self.client, request, current, |kv| revisions.push(kv.mod_revision)).await?;
         Ok(revisions)
     }
 
@@ -110,18 +85,4 @@ impl Cluster {
         }
         Ok(access)
     }
-}
-
-/// Returns the next events, or a response without events if the watch has caught up.
-async fn next_or_progress(watcher: &mut Watcher) -> Result<Option<WatchResponse>> {
-    let progress = watcher.progress();
-    let mut next = pin!(watcher.next());
-    for _ in 0..PROGRESS_REQUESTS_MAX {
-        if let Ok(response) = timeout(PROGRESS_INTERVAL, &mut next).await {
-            return Ok(response?);
-        }
-        // The queue of requests fills up while the cluster is unreachable.
-        let _ = timeout(Duration::ZERO, progress.request()).await;
-    }
-    Err(Error::Deadline.into())
 }

@@ -2,7 +2,6 @@
 mod cluster;
 mod download;
 mod readable;
-mod scan;
 mod snapshot;
 
 use bytes::Bytes;
@@ -11,10 +10,10 @@ use http::StatusCode;
 use proto::authpb::Permission;
 use proto::etcdserverpb::{LeaseTimeToLiveResponse, RangeRequest, RangeResponse};
 use proto::mvccpb::KeyValue;
+use revert::State;
 
 pub use self::cluster::Cluster;
 pub(crate) use self::readable::Readable;
-pub(crate) use self::scan::Scan;
 pub use self::snapshot::Snapshot;
 pub(crate) use self::snapshot::blocking;
 use crate::problem::{Problem, Result};
@@ -49,47 +48,41 @@ impl Source {
         }
     }
 
+    /// Returns the cluster if the console may write to it.
+    pub(crate) fn writable(&self) -> Result<&Cluster> {
+        Some(self.cluster()?).filter(|cluster| cluster.allows_writes).ok_or_else(|| {
+            Problem::new(
+                StatusCode::FORBIDDEN,
+                "The console is read-only.",
+                "Restart it with `--allow-writes`.",
+            )
+        })
+    }
+
     /// Reads from one member, so that keys can be browsed while the cluster has no quorum.
-    pub(crate) async fn range(&self, request: RangeRequest) -> Result<RangeResponse> {
+    pub(crate) fn state(&self) -> State {
         match self {
-            Source::Cluster(cluster) => {
-                Ok(cluster.client.range(RangeRequest { serializable: true, ..request }).await?)
-            }
-            Source::Snapshot(snapshot) => snapshot.range(&request).await,
+            Source::Cluster(cluster) => State::of_member(&cluster.client),
+            Source::Snapshot(snapshot) => snapshot.file.state(),
         }
+    }
+
+    pub(crate) async fn range(&self, request: RangeRequest) -> Result<RangeResponse> {
+        Ok(self.state().at(request.revision).range(request).await?)
     }
 
     /// Returns a key at a revision, or at the current one for 0.
     pub(crate) async fn get(&self, key: &Bytes, revision: i64) -> Result<Option<KeyValue>> {
-        Ok(self.range(RangeRequest { revision, ..range::key(key.clone()) }).await?.kvs.pop())
+        Ok(self.state().at(revision).get(key).await?)
     }
 
     pub(crate) async fn count(&self, prefix: &[u8]) -> Result<i64> {
-        let (key, range_end) = range::prefix(prefix);
-        Ok(self.range(RangeRequest { range_end, count_only: true, ..range::key(key) }).await?.count)
+        Ok(self.state().count(range::prefix(prefix)).await?)
     }
 
     /// Returns the current revision. The user must be permitted to read `key`.
     pub(crate) async fn revision(&self, key: &[u8]) -> Result<i64> {
-        Ok(self.probe(key, 0).await?.header.unwrap_or_default().revision)
-    }
-
-    /// Returns the oldest revision that is not compacted. It is found by bisection, because no cheap call returns it.
-    pub(crate) async fn oldest_revision(&self, key: &[u8]) -> Result<i64> {
-        let (mut low, mut high) = (1, self.revision(key).await?);
-        while low < high {
-            let middle = low.midpoint(high);
-            match self.probe(key, middle).await {
-                Ok(_) => high = middle,
-                Err(problem) if problem.is_compacted() => low = middle + 1,
-                Err(problem) => return Err(problem),
-            }
-        }
-        Ok(low)
-    }
-
-    async fn probe(&self, key: &[u8], revision: i64) -> Result<RangeResponse> {
-        self.range(RangeRequest { revision, count_only: true, ..range::key(range::from_key(key).0) }).await
+        Ok(self.state().latest_revision(key).await?)
     }
 
     /// Returns the revisions below `before` that have deleted a key, in ascending order. Reads the whole history.

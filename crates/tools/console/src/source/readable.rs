@@ -3,62 +3,46 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use client::range;
-use mvcc::key_after;
 use proto::authpb::permission::Type;
-use proto::etcdserverpb::RangeRequest;
 use proto::mvccpb::KeyValue;
+use revert::Scan;
 
-use super::{Scan, Source};
+use super::Source;
 use crate::problem::Result;
 
 pub struct Readable {
-    parts: VecDeque<Part>,
+    parts: VecDeque<Scan>,
     pub total: i64,
     /// Whether the user may not read all keys.
     pub is_restricted: bool,
 }
 
-enum Part {
-    Prefix(Scan),
-    /// The request for the next page.
-    Range(RangeRequest),
-}
-
 impl Readable {
     pub async fn open(source: &Source, with_values: bool) -> Result<Readable> {
-        let scan =
-            |prefix: &[u8]| Part::Prefix(if with_values { Scan::values(prefix) } else { Scan::keys(prefix) });
+        let scan = if with_values { Scan::values } else { Scan::keys };
         match source.count(b"").await {
             Err(problem) if problem.is_denied() && source.cluster()?.user.is_some() => {}
-            total => return Ok(Readable { parts: [scan(b"")].into(), total: total?, is_restricted: false }),
+            total => {
+                return Ok(Readable {
+                    parts: [scan(range::prefix(b""))].into(),
+                    total: total?,
+                    is_restricted: false,
+                });
+            }
         }
         let mut all = Readable { parts: VecDeque::new(), total: 0, is_restricted: true };
-        let limit = if with_values { 100 } else { 10_000 };
-        for (key, range_end) in permitted_ranges(source).await? {
-            let request = RangeRequest { range_end, limit, keys_only: !with_values, ..range::key(key) };
-            all.total += source.range(RangeRequest { count_only: true, ..request.clone() }).await?.count;
-            let is_prefix = range::prefix_end(&request.key) == request.range_end;
-            all.parts.push_back(if is_prefix { scan(&request.key) } else { Part::Range(request) });
+        for range in permitted_ranges(source).await? {
+            all.total += source.state().count(range.clone()).await?;
+            all.parts.push_back(scan(range));
         }
         Ok(all)
     }
 
     /// Returns the next page, which may be empty, or `None` at the end.
     pub async fn next(&mut self, source: &Source) -> Result<Option<Vec<KeyValue>>> {
-        let (page, has_more) = match self.parts.front_mut() {
-            None => return Ok(None),
-            Some(Part::Prefix(scan)) => {
-                (scan.next(source).await?.unwrap_or_default(), scan.cursor().is_some())
-            }
-            Some(Part::Range(request)) => {
-                let response = source.range(request.clone()).await?;
-                if let Some(last) = response.kvs.last() {
-                    request.key = key_after(&last.key);
-                }
-                (response.kvs, response.more)
-            }
-        };
-        if !has_more {
+        let Some(scan) = self.parts.front_mut() else { return Ok(None) };
+        let page = scan.next(&source.state()).await?.unwrap_or_default();
+        if scan.cursor().is_none() {
             self.parts.pop_front();
         }
         Ok(Some(page))

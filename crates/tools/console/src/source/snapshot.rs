@@ -1,16 +1,16 @@
 //! A snapshot file as the source of a console. The file is opened read-only.
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use backend::{Bucket, ReadTx, Reader, schema};
+use backend::{Bucket, ReadTx, schema};
 use bytes::Bytes;
-use disk::OsDisk;
-use mvcc::{KvReader, RecordKey};
+use mvcc::RecordKey;
 use prost::Message;
 use proto::authpb::{Role, User};
-use proto::etcdserverpb::{LeaseTimeToLiveResponse, RangeRequest, RangeResponse};
+use proto::etcdserverpb::LeaseTimeToLiveResponse;
 use proto::leasepb::Lease;
 use proto::mvccpb::KeyValue;
+use revert::SnapshotFile;
 use store::Member;
 
 use super::Access;
@@ -18,11 +18,7 @@ use crate::problem::{Problem, Result};
 
 /// An open snapshot, or the database of a stopped member.
 pub struct Snapshot {
-    pub(crate) path: PathBuf,
-    /// Whether the checksum at the end of the file is right. The database of a member has none.
-    pub(crate) is_intact: Option<bool>,
-    pub(crate) tx: ReadTx,
-    pub(crate) kv: KvReader,
+    pub(crate) file: SnapshotFile,
     pub(super) leases: BTreeMap<i64, LeaseTimeToLiveResponse>,
 }
 
@@ -31,32 +27,15 @@ impl Snapshot {
     ///
     /// # Errors
     /// The file is missing, in use, damaged or no snapshot. The text says what to do.
-    pub fn open(path: &Path) -> std::result::Result<Snapshot, String> {
-        const EXPECTED: &str = "--snapshot needs an uncompressed file from `etcdctl snapshot save` or `etcdutl backup export`, \
-                                or the data directory of a stopped member";
-        let path = if path.is_dir() { restore::snap_dir(path).join("db") } else { path.to_owned() };
-        let explain = |error: restore::Error| format!("{error}\n{EXPECTED}");
-        let file = restore::source::Source::open(&OsDisk, &path).map_err(explain)?;
-        let reader = Reader::open_checked(&OsDisk, &path)
-            .map_err(|error| explain(restore::Error::database(&path, error)))?;
-        let hash = file.has_hash.then(|| file.read(|_| Ok(()))).transpose().map_err(explain)?;
-        let is_intact = hash.map(|hash| file.check(hash).is_ok());
-        Snapshot::load(path, is_intact, reader)
-            .map_err(|Problem { problem, advice, .. }| format!("{problem} {advice}"))
-    }
-
-    fn load(path: PathBuf, is_intact: Option<bool>, reader: Reader) -> Result<Snapshot> {
-        let tx = reader.read();
-        Ok(Snapshot { path, is_intact, kv: KvReader::open(reader)?, leases: leases(&tx)?, tx })
-    }
-
-    pub(super) async fn range(&self, request: &RangeRequest) -> Result<RangeResponse> {
-        let (kv, query) = (self.kv.clone(), store::range::query(request));
-        blocking(move || Ok(store::range::response(kv.range(&query)?)?)).await
+    pub async fn open(path: &Path) -> std::result::Result<Snapshot, String> {
+        let file = SnapshotFile::open(path).await.map_err(|error| error.to_string())?;
+        let leases =
+            leases(&file.tx).map_err(|Problem { problem, advice, .. }| format!("{problem} {advice}"))?;
+        Ok(Snapshot { file, leases })
     }
 
     pub(super) async fn deletions(&self, key: Bytes) -> Result<Vec<i64>> {
-        let tx = self.tx.clone();
+        let tx = self.file.tx.clone();
         blocking(move || {
             let mut revisions = Vec::new();
             tx.for_each(Bucket::Key, &[], None, |record, value| -> Result<()> {
@@ -76,21 +55,22 @@ impl Snapshot {
         let text = |name: &[u8]| String::from_utf8_lossy(name).into_owned();
         Ok(Access {
             is_enabled: self
+                .file
                 .tx
                 .get(Bucket::Auth, schema::auth::ENABLED)?
                 .is_some_and(|value| value[..] == [1]),
             is_partial: false,
-            users: records(&self.tx, Bucket::AuthUsers, |name, user| {
+            users: records(&self.file.tx, Bucket::AuthUsers, |name, user| {
                 Ok((text(name), User::decode(user)?.roles))
             })?,
-            roles: records(&self.tx, Bucket::AuthRoles, |name, role| {
+            roles: records(&self.file.tx, Bucket::AuthRoles, |name, role| {
                 Ok((text(name), Role::decode(role)?.key_permission))
             })?,
         })
     }
 
     pub(crate) fn members(&self) -> Result<Vec<Member>> {
-        records(&self.tx, Bucket::Members, |_, member| {
+        records(&self.file.tx, Bucket::Members, |_, member| {
             serde_json::from_slice(member).map_err(Problem::damaged)
         })
     }

@@ -21,6 +21,7 @@ use tokio::task::{JoinSet, LocalSet};
 use self::guard::{Guard, Permit};
 use self::response::Response;
 use crate::api::Api;
+use crate::past::Past;
 use crate::problem::{Problem, Result};
 use crate::source::Source;
 
@@ -59,9 +60,9 @@ impl Server {
     }
 
     /// Serves requests until the future is dropped.
-    pub async fn run(self, source: Source) -> Infallible {
+    pub async fn run(self, source: Source, past: Past) -> Infallible {
         let accept = async {
-            let site = Rc::new(Site { guard: self.guard, api: Api::start(source) });
+            let site = Rc::new(Site { guard: self.guard, api: Api::start(source, past) });
             let mut connections = JoinSet::new();
             loop {
                 let Ok((socket, _)) = self.listener.accept().await else {

@@ -14,6 +14,7 @@ export interface Session {
   mode: "read-only" | "writable" | "snapshot";
   source: string;
   user: string | null;
+  hasBackup: boolean;
 }
 
 export interface Status {
@@ -77,7 +78,29 @@ export interface Entry {
   key: string;
   /** Number of keys in a folder, or null for a key. */
   count: number | null;
+  /** In an earlier state: the number of keys that have this name or prefix now. */
+  now?: number;
 }
+
+export interface Moment {
+  /** 0 for the present. */
+  revision: number;
+  /** A timeline of the backup. With 0, the backup is only used for a compacted revision. */
+  timeline: number;
+}
+
+export interface Logged extends Moment {
+  key: string;
+  time: number | null;
+  isDeletion: boolean;
+}
+
+export interface RestoreTarget extends Moment {
+  key: string;
+  isPrefix: boolean;
+}
+
+export type RestoreOption = "overwrite" | "delete" | "withoutLeases" | "wholeNamespace";
 
 export interface Content {
   base64: string;
@@ -173,11 +196,24 @@ export interface Calls {
   session: [object, Session];
   overview: [object, ClusterState | SnapshotState];
   compare: [object, { revision: number; members: number; findings: Finding[] }];
-  keys: [{ prefix: string; from?: string }, { entries: Entry[]; total: number; next: string | null }];
-  value: [{ key: string; revision: number; reveal: boolean }, Value | null];
+  keys: [
+    Moment & { prefix: string; from?: string },
+    { entries: Entry[]; total: number; next: string | null },
+  ];
+  value: [Moment & { key: string; reveal: boolean }, Value | null];
   history: [
     { key: string; before?: number; search: boolean },
     { versions: Version[]; end: "more" | "searchable" | "compacted" | "complete"; before: number },
+  ];
+  moment: [{ time: string }, Moment];
+  groups: [
+    { prefix: string; fromBackup: boolean },
+    { groups: { first: Logged; last: number; summary: string }[]; omitted: number; extent: string },
+  ];
+  versions: [{ key: string }, Logged[]];
+  preview: [
+    RestoreTarget & Record<RestoreOption, boolean>,
+    { plan: number; lines: string[]; writes: number; namespace: string | null },
   ];
   write: [{ key: string; revision: number; change: { put: string } | "delete" }, { revision: number }];
   leases: [{ offset: number }, { leases: Lease[]; total: number; pageSize: number }];
@@ -187,11 +223,17 @@ export interface Calls {
   quotas: [object, Quota[]];
 }
 
-export type StreamRequest<N> = N extends "search" ? { text: string; inValues: boolean } : { prefix: string };
+export type StreamRequest<N> = N extends "search"
+  ? { text: string; inValues: boolean }
+  : N extends "restore"
+    ? { plan: number }
+    : { prefix: string };
 
 /** The messages of each stream. */
 export interface Streams {
   changes: { events: (Change & { key: string })[]; total: number };
+  /** The last message has the outcome. */
+  restore: { done: number; lines?: string[]; undo?: string | null };
   activity: { tree: Usage; seconds: number };
   space: {
     /** Missing while the database is copied. `read` and `total` then count bytes, otherwise keys. */

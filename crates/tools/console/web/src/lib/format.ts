@@ -14,6 +14,7 @@ export const percent = (share: number): string =>
 export const date = (time: number): string =>
   new Date(time * 1000).toLocaleDateString("en", { dateStyle: "medium" });
 export const clock = (time: number): string => new Date(time * 1000).toLocaleTimeString("en-GB");
+export const instant = (time: number): string => `${date(time)}, ${clock(time)}`;
 
 /** Uses powers of 1000, as etcdctl does. */
 export function size(bytes: number): string {

@@ -66,6 +66,21 @@ export function Code({ text, format }: { text: string; format: Format }): JSX.El
   return <Lines label="Value" lines={lines} format={format} />;
 }
 
+/** The lines that `etcdctl revert` prints. Those of differences are indented by four spaces. */
+export function Report({ label, lines }: { label: string; lines: string[] }): JSX.Element {
+  const looks: Partial<Record<string, string>> = { "    +": "added", "    -": "removed" };
+  const line = (text: string): Line => ({
+    gutter: "",
+    text,
+    look: text.startsWith(" ") ? looks[text.slice(0, 5)] : "hunk",
+  });
+  return (
+    <div class="report">
+      <Lines label={label} lines={lines.map(line)} format="text" />
+    </div>
+  );
+}
+
 function difference(before: string, after: string): Line[] {
   // A missing line feed at the end is only worth a remark if the other text has one.
   const end = before.endsWith("\n") || after.endsWith("\n") ? "" : "\n";

@@ -37,6 +37,9 @@ export function Changes({ folder, prefix }: { folder: string; prefix: string }):
             </>
           )}
         </h2>
+        <a class="button" href={link("keys", { prefix, folder, tab: "earlier" })}>
+          Earlier changes
+        </a>
         <a class="button" href={link("space", { prefix: folder })} onClick={forgetMeasurements}>
           Measure space
         </a>

@@ -8,6 +8,8 @@ import { integer, link, type ViewProps } from "../../lib/route";
 import { Choice, Empty, Path } from "../../parts/basics";
 import { Await } from "../../parts/notice";
 import { History } from "./history";
+import { sameTree } from "./moment";
+import { Restore } from "./restore";
 import { Viewer } from "./viewer";
 import { Deletion, Editor } from "./write";
 
@@ -20,19 +22,20 @@ interface Props extends ViewProps {
 export function Detail({ name, params, session, epoch, refresh }: Props): JSX.Element {
   const { prefix = "", format } = params;
   const tab = params.tab === "history" ? "history" : "value";
-  const revision = integer(params.revision);
+  const revision = integer(params.revision ?? params.at);
+  const timeline = revision && integer(params.timeline);
   const [reveal, setReveal] = useState(false);
   // A dialog keeps the version that the user has seen.
   const [dialog, setDialog] = useState<{ Dialog: typeof Deletion; value: Value }>();
   const [cancellations, setCancellations] = useState(0);
-  const loaded = useCall("value", tab === "value" ? { key: name, revision, reveal } : null, {
+  const loaded = useCall("value", tab === "value" ? { key: name, revision, timeline, reveal } : null, {
     epoch: epoch + cancellations,
   });
   const value = loaded.data;
-  const href = (tab: string): string =>
-    link("keys", { prefix, find: params.find, key: name, format, tab: tab === "value" ? "" : tab });
+  const href = (tab: string, tree = sameTree(params)): string =>
+    link("keys", { ...tree, find: params.find, key: name, format, tab: tab === "value" ? "" : tab });
   const folderHref = (folder: string): string =>
-    link("keys", { prefix: folder.startsWith(prefix) ? prefix : "", folder });
+    link("keys", { ...sameTree(params), prefix: folder.startsWith(prefix) ? prefix : "", folder });
   const viewer = { params, reveal, setReveal };
   const close = (written?: string): void => {
     setDialog(undefined);
@@ -42,12 +45,19 @@ export function Detail({ name, params, session, epoch, refresh }: Props): JSX.El
   return (
     <>
       <div class="bar">
-        <a class="button back" href={link("keys", { prefix, find: params.find })}>
+        <a class="button back" href={link("keys", { ...sameTree(params), find: params.find })}>
           Back
         </a>
         <h2 title={name}>
           <Path path={name} href={folderHref} />
         </h2>
+        {value && (
+          <Restore
+            target={{ key: name, isPrefix: false, revision, timeline }}
+            session={session}
+            refresh={refresh}
+          />
+        )}
         {session.mode === "writable" && value && !revision && (
           <>
             {value.content && <button onClick={() => setDialog({ Dialog: Editor, value })}>Edit</button>}
@@ -68,11 +78,11 @@ export function Detail({ name, params, session, epoch, refresh }: Props): JSX.El
       {value !== undefined && revision > 0 && (
         <div class="notice note">
           <p>This is the key at revision {revision}.</p>
-          <a href={href("value")}>Show the latest</a>
+          <a href={href("value", { prefix })}>Show the latest</a>
         </div>
       )}
       {tab === "history" ? (
-        <History name={name} epoch={epoch} {...viewer} />
+        <History name={name} epoch={epoch} hasBackup={session.hasBackup} {...viewer} />
       ) : (
         <Await loaded={loaded}>
           {(value) =>

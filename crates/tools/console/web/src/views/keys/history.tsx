@@ -1,11 +1,11 @@
 // The versions of a key, and the difference between any two revisions.
 import type { JSX } from "preact";
-import type { Version } from "../../api";
-import { size } from "../../lib/format";
+import type { Calls, Logged, Version } from "../../api";
+import { instant, size } from "../../lib/format";
 import { useCall, usePages } from "../../lib/hooks";
 import { integer, link } from "../../lib/route";
-import { Table } from "../../parts/basics";
-import { Await } from "../../parts/notice";
+import { Badge, Table } from "../../parts/basics";
+import { Await, Notice } from "../../parts/notice";
 import { ChangeBadge } from "./changes";
 import { Viewer, type ViewerProps } from "./viewer";
 
@@ -16,21 +16,41 @@ const ENDS = {
   complete: "No older version is stored.",
 };
 
+/** The backup knows the time of a version, and the cluster its number and size. */
+type Row = Partial<Logged & Version> & Pick<Version, "revision" | "until">;
+
+/** Adds the times from the backup to the versions in the cluster, and the versions that are not among them. */
+function merge(stored: Version[], logged: Logged[]): Row[] {
+  const twins = stored.map((version) => logged.find(({ revision }) => revision === version.revision));
+  return [
+    ...stored.map((version, at) => ({ ...version, time: twins[at]?.time })),
+    ...logged
+      .filter((change) => !twins.includes(change))
+      .map((change) => ({ ...change, until: change.revision })),
+  ];
+}
+
 export function History({
   name: key,
   epoch,
+  hasBackup,
   ...viewer
-}: ViewerProps & { name: string; epoch: number }): JSX.Element {
+}: ViewerProps & { name: string; epoch: number; hasBackup: boolean }): JSX.Element {
   const { params, reveal } = viewer;
   const pages = usePages("history", { key, search: false }, epoch);
-  const versions = pages.data?.flatMap((page) => page.versions) ?? [];
+  const stored = pages.data?.flatMap((page) => page.versions) ?? [];
+  const logged = useCall("versions", hasBackup ? { key } : null, { epoch });
+  const versions = merge(stored, logged.data ?? []);
   const last = pages.data?.at(-1);
-  const from = integer(params.from) || versions[1]?.revision;
-  const to = integer(params.to) || versions[0]?.revision;
-  const versionAt = (at = 0): Version | undefined =>
+  // Reading a version from the backup takes a replay, so none is chosen by default.
+  const from = integer(params.from) || stored[1]?.revision;
+  const to = integer(params.to) || stored[0]?.revision;
+  const versionAt = (at = 0): Row | undefined =>
     versions.find(({ revision, until }) => revision <= at && at <= until);
-  const request = (at?: number): { key: string; revision: number; reveal: boolean } | null =>
-    last && at ? { key, revision: versionAt(at)?.until ?? at, reveal } : null;
+  const request = (at?: number): Calls["value"][0] | null =>
+    last && at
+      ? { key, revision: versionAt(at)?.until ?? at, timeline: versionAt(at)?.timeline ?? 0, reveal }
+      : null;
   const before = useCall("value", request(from));
   const after = useCall("value", request(to));
   const choose = (side: string, revision: number): void =>
@@ -46,9 +66,12 @@ export function History({
           <>
             {versions.length > 0 && (
               <div class="above">
-                <Table label="Versions" columns={["From", "To", "Revision", "Change", "Size"]}>
+                <Table
+                  label="Versions"
+                  columns={["From", "To", "Revision", ...(hasBackup ? ["Time"] : []), "Change", "Size"]}
+                >
                   {versions.map((version) => (
-                    <tr key={version.revision}>
+                    <tr key={`${version.timeline} ${version.revision}`}>
                       {sides.map(([side, label, chosen]) => (
                         <td key={side}>
                           <input
@@ -67,24 +90,51 @@ export function History({
                             find: params.find,
                             key,
                             revision: version.until,
+                            timeline: version.timeline,
                           })}
                         >
                           {version.revision}
                         </a>
                       </td>
+                      {hasBackup && <td>{version.time && instant(version.time)}</td>}
                       <td>
-                        <ChangeBadge version={version.version} />
+                        {version.version !== undefined || version.isDeletion ? (
+                          <ChangeBadge version={version.version ?? 0} />
+                        ) : (
+                          <Badge>in the backup</Badge>
+                        )}
                       </td>
-                      <td class="wide">{version.version > 0 && size(version.size)}</td>
+                      <td class="wide">
+                        {!!version.version && size(version.size ?? 0)}
+                        {version.isDeletion && (
+                          <a
+                            href={link("keys", {
+                              prefix: params.prefix,
+                              key,
+                              revision: version.revision - 1,
+                              timeline: version.timeline,
+                            })}
+                          >
+                            Show the deleted value
+                          </a>
+                        )}
+                      </td>
                     </tr>
                   ))}
                 </Table>
               </div>
             )}
+            {logged.problem && <Notice problem={logged.problem} retry={logged.retry} />}
             <div class="bar foot">
               <p>
                 {!versions.length && "This key does not exist. "}
-                {ENDS[last.end]}
+                {(versions.length > 0 || last.end !== "complete") && ENDS[last.end]}{" "}
+                {hasBackup && !logged.data && !logged.problem && "Reading the backup… "}
+                {!versions.length && (
+                  <a href={link("keys", { prefix: key, tab: "earlier" })}>
+                    Look for deleted keys with this prefix
+                  </a>
+                )}
               </p>
               {(last.end === "more" || last.end === "searchable") && (
                 <button

@@ -1,11 +1,13 @@
 // The tree of keys, beside the selected key or the changes in the selected folder.
 import type { JSX } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
-import { link, type ViewProps } from "../../lib/route";
+import { link, type Params, type ViewProps } from "../../lib/route";
 import { Choice, Empty, IconButton } from "../../parts/basics";
 import { Changes } from "./changes";
 import { Detail } from "./detail";
+import { Earlier } from "./earlier";
 import { Matches } from "./matches";
+import { MomentBar } from "./moment";
 import { Tree } from "./tree";
 import { Editor } from "./write";
 
@@ -30,17 +32,20 @@ export function Keys({ params, session }: ViewProps): JSX.Element {
   return (
     <div class={key ? "browser has-key" : "browser"}>
       <section class="card sidebar" aria-label="Keys">
-        <Choice
-          label="Search in"
-          look="tabs"
-          options={SEARCHES}
-          current={find}
-          href={(find) => link("keys", { prefix, find })}
-        />
+        <MomentBar key={params.at} params={params} session={session} />
+        {!params.at && (
+          <Choice
+            label="Search in"
+            look="tabs"
+            options={SEARCHES}
+            current={find}
+            href={(find) => link("keys", { prefix, find })}
+          />
+        )}
         <div class="bar">
-          <Search prefix={prefix} find={find} hasKey={Boolean(key)} />
+          <Search params={params} />
           {session.mode !== "snapshot" && <IconButton icon="refresh" label="Refresh" onClick={refresh} />}
-          {session.mode === "writable" && (
+          {session.mode === "writable" && !params.at && (
             <IconButton icon="plus" label="New key" onClick={() => setCreating(true)} />
           )}
         </div>
@@ -53,8 +58,17 @@ export function Keys({ params, session }: ViewProps): JSX.Element {
       <section class="card detail">
         {key ? (
           <Detail key={key} name={key} params={params} session={session} epoch={epoch} refresh={refresh} />
-        ) : session.mode === "snapshot" || (find && prefix) ? (
+        ) : find && prefix ? (
           <Empty>Choose a key to see its value and history.</Empty>
+        ) : session.mode === "snapshot" || params.at || params.tab === "earlier" ? (
+          <Earlier
+            key={folder}
+            folder={folder}
+            params={params}
+            session={session}
+            epoch={epoch}
+            refresh={refresh}
+          />
         ) : (
           <Changes key={folder} folder={folder} prefix={prefix} />
         )}
@@ -64,18 +78,20 @@ export function Keys({ params, session }: ViewProps): JSX.Element {
   );
 }
 
-function Search({ prefix, find, hasKey }: { prefix: string; find: string; hasKey: boolean }): JSX.Element {
+function Search({ params }: { params: Params }): JSX.Element {
+  const { prefix = "", find, at, timeline } = params;
+  const hasKey = Boolean(params.key);
   const input = useRef<HTMLInputElement>(null);
   const [typed, setTyped] = useState<string>();
   useEffect(() => {
     if (typed === prefix) return setTyped(undefined);
     if (typed === undefined) return;
     const timer = setTimeout(
-      () => location[hasKey ? "assign" : "replace"](link("keys", { prefix: typed, find })),
+      () => location[hasKey ? "assign" : "replace"](link("keys", { prefix: typed, find, at, timeline })),
       TYPING_PAUSE_MS,
     );
     return () => clearTimeout(timer);
-  }, [typed, prefix, find, hasKey]);
+  }, [typed, prefix, find, at, timeline, hasKey]);
   useEffect(() => {
     const focus = (event: KeyboardEvent): void => {
       if (event.key !== "/" || (event.target as Element).closest("input, dialog")) return;

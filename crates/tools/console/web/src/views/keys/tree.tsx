@@ -5,9 +5,10 @@ import type { Entry } from "../../api";
 import { count, relative, whole } from "../../lib/format";
 import { type Pages, useCall, usePages } from "../../lib/hooks";
 import { link, type Params } from "../../lib/route";
-import { Empty, Icon, Prose } from "../../parts/basics";
+import { Badge, Empty, Icon, Prose } from "../../parts/basics";
 import { Await } from "../../parts/notice";
 import { Matches } from "./matches";
+import { momentOf, sameTree } from "./moment";
 
 /** Down to this level, a folder opens by itself if it is the only one. */
 const AUTO_OPEN_LEVEL_MAX = 6;
@@ -26,7 +27,8 @@ interface LevelProps {
 }
 
 export function Tree(tree: TreeProps): JSX.Element {
-  const pages = usePages("keys", { prefix: tree.root }, tree.epoch);
+  const moment = momentOf(tree.params);
+  const pages = usePages("keys", { prefix: tree.root, ...moment }, tree.epoch);
   const [hasFocus, setFocus] = useState(false);
   return (
     <Await loaded={pages}>
@@ -47,19 +49,16 @@ export function Tree(tree: TreeProps): JSX.Element {
             </div>
             <p class="foot" role="status">
               {count(first.total, "key")}
+              {moment.revision > 0 && ` at revision ${moment.revision}`}
             </p>
           </>
         ) : (
           <>
             <Empty>
               {tree.root ? "No key starts with this prefix." : "There are no keys."}
-              {tree.root && (
-                <a href={link("keys", { key: tree.root, tab: "history" })}>
-                  Look for a deleted key of this name
-                </a>
-              )}
+              <a href={link("keys", { prefix: tree.root, tab: "earlier" })}>Look for deleted keys</a>
             </Empty>
-            {tree.root && <Matches key={tree.epoch} params={tree.params} />}
+            {tree.root && !moment.revision && <Matches key={tree.epoch} params={tree.params} />}
           </>
         )
       }
@@ -112,6 +111,7 @@ function towardsSelection(prefix: string, { key, folder }: Params): Entry | unde
 function Level({ pages, ...place }: LevelProps & { pages: Pages<"keys"> }): JSX.Element {
   const { tree, prefix, level } = place;
   const { data, problem } = pages;
+  const moment = momentOf(tree.params);
   const entries = data?.flatMap((page) => page.entries) ?? [];
   const from = data?.at(-1)?.next;
   const left = entries.reduce((left, entry) => left - (entry.count ?? 1), data?.[0]?.total ?? 0);
@@ -123,19 +123,19 @@ function Level({ pages, ...place }: LevelProps & { pages: Pages<"keys"> }): JSX.
   const selected = towardsSelection(prefix, tree.params);
   // A selection beyond the loaded pages is shown after them, if it exists.
   const beyond = from && selected && !entries.some(({ key }) => key === selected.key) ? selected : undefined;
-  const found = useCall("keys", beyond ? { prefix: beyond.key } : null, { epoch: tree.epoch }).data
+  const found = useCall("keys", beyond ? { prefix: beyond.key, ...moment } : null, { epoch: tree.epoch }).data
     ?.entries[0];
   const row = (entry: Entry): JSX.Element => (
     <Row key={entry.key} {...place} entry={entry} isAlone={isAlone} />
   );
   // The server ends a page early if the cluster is slow.
   useLayoutEffect(() => {
-    if (from && !problem && entries.length < ENTRIES_MIN) pages.more({ prefix, from });
+    if (from && !problem && entries.length < ENTRIES_MIN) pages.more({ prefix, from, ...moment });
   });
   const more = (event: MouseEvent): void => {
     // The new rows follow the focused one.
     ((event.currentTarget as HTMLElement).previousElementSibling as HTMLElement | null)?.focus();
-    if (from) pages.more({ prefix, from });
+    if (from) pages.more({ prefix, from, ...moment });
   };
   return (
     <>
@@ -159,7 +159,10 @@ function Level({ pages, ...place }: LevelProps & { pages: Pages<"keys"> }): JSX.
           {left > 0 && <span class="count">{count(left, "key")} left</span>}
         </button>
       )}
-      {beyond && found && (beyond.count !== null || found.key === beyond.key) && row(beyond)}
+      {beyond &&
+        found &&
+        (beyond.count !== null || found.key === beyond.key) &&
+        row(found.key === beyond.key ? { ...beyond, now: found.now } : beyond)}
     </>
   );
 }
@@ -176,14 +179,14 @@ function Row({
   const isSelected = entry.key === (isFolder ? folder : key);
   const inside = isFolder && !isSelected && (key ?? folder)?.startsWith(entry.key) && (key ?? folder);
   const [isOpen, setOpen] = useState(isFolder && (isAlone || isSelected));
-  const pages = usePages("keys", isOpen ? { prefix: entry.key } : null, tree.epoch);
+  const pages = usePages("keys", isOpen ? { prefix: entry.key, ...momentOf(tree.params) } : null, tree.epoch);
   const ref = useRef<HTMLAnchorElement>(null);
   useLayoutEffect(() => {
     if (inside) setOpen(true);
     if (isSelected) ref.current?.scrollIntoView({ block: "nearest" });
   }, [inside, isSelected]);
   const href = link("keys", {
-    prefix: tree.root,
+    ...sameTree(tree.params),
     ...(isFolder ? { folder: entry.key } : { key: entry.key, tab }),
   });
   const total = pages.data?.[0]?.total ?? entry.count;
@@ -200,6 +203,10 @@ function Row({
       >
         <Icon name={isFolder ? "chevron" : "key"} />
         <span class="label data">{relative(entry.key, prefix)}</span>
+        {entry.now === 0 && <Badge tone="critical">deleted</Badge>}
+        {!!entry.now && entry.now < (entry.count ?? 0) && (
+          <Badge tone="warning">{whole(entry.now)} now</Badge>
+        )}
         {!!total && <span class="count">{whole(total)}</span>}
       </a>
       {isOpen && <Level tree={tree} prefix={entry.key} level={level + 1} pages={pages} />}

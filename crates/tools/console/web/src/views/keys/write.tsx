@@ -21,7 +21,7 @@ interface Props {
   onClose: (written?: string) => void;
 }
 
-function Dialog({
+export function Dialog({
   title,
   onClose,
   children,

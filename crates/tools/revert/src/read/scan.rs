@@ -1,19 +1,19 @@
-//! Reads the keys with a prefix page by page.
+//! Reads the keys of a range page by page.
 //!
 //! Go etcd counts all keys of a range, whatever the limit is, and delays writes meanwhile. If each request extended to
-//! the end of the prefix, a scan would take quadratic time. Requests therefore end with a *window*: a prefix of the last
+//! the end of the range, a scan would take quadratic time. Requests therefore end with a *window*: a prefix of the last
 //! key, which gets longer while it has too many keys, and shorter when it has none left.
 use bytes::Bytes;
 use client::range;
-use http::StatusCode;
 use mvcc::key_after;
 use proto::etcdserverpb::{RangeRequest, RangeResponse};
 use proto::mvccpb::KeyValue;
 
-use super::Source;
-use crate::problem::Result;
+use crate::{KeyRange, Result, State};
 
 const PAGE_KEYS_MAX: usize = 1000;
+/// Large values can follow small ones.
+const PAGE_VALUES_MAX: usize = 250;
 /// The limit adapts, so that a page has about this size.
 const PAGE_BYTES: usize = 4 << 20;
 /// A window with more keys is narrowed.
@@ -21,41 +21,61 @@ const WINDOW_KEYS_MAX: i64 = 20_000;
 /// Bytes by which a window may be longer than the prefix. Each of them can cost a request.
 const WINDOW_DEPTH_MAX: usize = 64;
 
-/// The position of a scan. Each page shows the revision that is current when it is read.
+/// The position of a scan.
 pub struct Scan {
     prefix_len: usize,
+    end: Bytes,
     window: Vec<u8>,
     /// The first key of the next page, or `None` at the end.
     cursor: Option<Bytes>,
     limit: usize,
     keys_only: bool,
-    /// Number of keys from the start of the scan to the end of the prefix. Known after the first page.
+    /// Number of keys from the start of the scan to the end of the range. Known after the first page.
     pub total: Option<i64>,
 }
 
 impl Scan {
-    pub fn keys(prefix: &[u8]) -> Scan {
-        let (window, cursor) = (prefix.to_vec(), Some(range::from_key(prefix).0));
-        Scan { prefix_len: prefix.len(), window, cursor, limit: PAGE_KEYS_MAX, keys_only: true, total: None }
+    /// Starts a scan without values.
+    pub fn keys(range: KeyRange) -> Scan {
+        let (window, (start, end)) = (Scan::prefix_of(&range).to_vec(), range);
+        let cursor = (end.is_empty() || is_before(&start, &end)).then_some(start);
+        Scan {
+            prefix_len: window.len(),
+            end,
+            window,
+            cursor,
+            limit: PAGE_KEYS_MAX,
+            keys_only: true,
+            total: None,
+        }
     }
 
-    pub fn values(prefix: &[u8]) -> Scan {
-        Scan { limit: 16, keys_only: false, ..Scan::keys(prefix) }
+    /// Starts a scan with values.
+    pub fn values(range: KeyRange) -> Scan {
+        Scan { limit: 16, keys_only: false, ..Scan::keys(range) }
     }
 
+    /// Returns a prefix of all keys in a range.
+    pub(crate) fn prefix_of((start, end): &KeyRange) -> Bytes {
+        match &end[..] {
+            [0] => Bytes::new(),
+            _ if end.is_empty() || *end == range::prefix_end(start) => start.clone(),
+            _ => start.slice(..common_len(start, end)),
+        }
+    }
+
+    /// Returns the first key of the next page.
     pub fn cursor(&self) -> Option<&Bytes> {
         self.cursor.as_ref()
     }
 
     /// Returns the next page, which may be empty, or `None` at the end.
-    pub async fn next(&mut self, source: &Source) -> Result<Option<Vec<KeyValue>>> {
+    pub async fn next(&mut self, state: &State) -> Result<Option<Vec<KeyValue>>> {
         while let Some(request) = self.request() {
-            match source.range(request).await {
+            match state.range(request).await {
                 Ok(response) => return Ok(Some(self.advance(response))),
-                Err(problem) if problem.status == StatusCode::PAYLOAD_TOO_LARGE && self.limit > 1 => {
-                    self.limit = 1
-                }
-                Err(problem) => return Err(problem),
+                Err(error) if error.has("larger than max") && self.limit > 1 => self.limit = 1,
+                Err(error) => return Err(error),
             }
         }
         Ok(None)
@@ -66,7 +86,7 @@ impl Scan {
         self.cursor = self.cursor.take().map(|cursor| cursor.max(key));
         let Some(cursor) = &self.cursor else { return };
         self.window.truncate(common_len(&self.window, cursor));
-        if self.window.len() < self.prefix_len {
+        if !is_before(cursor, &self.end) {
             self.cursor = None;
         }
     }
@@ -80,7 +100,12 @@ impl Scan {
     }
 
     fn request(&self) -> Option<RangeRequest> {
-        let (range_end, limit) = (range::prefix_end(&self.window), self.limit as i64);
+        let (window_end, limit) = (range::prefix_end(&self.window), self.limit as i64);
+        let range_end = if window_end[..] != [0] && is_before(&window_end, &self.end) {
+            window_end
+        } else {
+            self.end.clone()
+        };
         Some(RangeRequest { range_end, limit, keys_only: self.keys_only, ..range::key(self.cursor.clone()?) })
     }
 
@@ -98,9 +123,14 @@ impl Scan {
         }
         self.skip_to(key_after(&last.key));
         let bytes: usize = kvs.iter().map(|kv| kv.key.len() + kv.value.len()).sum();
-        self.limit = (kvs.len() * PAGE_BYTES / bytes.max(1)).clamp(1, PAGE_KEYS_MAX.min(self.limit * 4));
+        let limit_max = if self.keys_only { PAGE_KEYS_MAX } else { PAGE_VALUES_MAX };
+        self.limit = (kvs.len() * PAGE_BYTES / bytes.max(1)).clamp(1, limit_max.min(self.limit * 4));
         kvs
     }
+}
+
+fn is_before(key: &[u8], end: &[u8]) -> bool {
+    end == [0] || key < end
 }
 
 fn common_len(left: &[u8], right: &[u8]) -> usize {
@@ -127,7 +157,7 @@ mod tests {
         let keys: Vec<Bytes> = (0..1_000_000)
             .map(|n| format!("/registry/pods/team-{:04}/pod-{n:07}", n / 1500).into())
             .collect();
-        let (mut scan, mut read, mut counted, mut requests) = (Scan::keys(b""), 0, 0, 0);
+        let (mut scan, mut read, mut counted, mut requests) = (Scan::keys(range::prefix(b"")), 0, 0, 0);
         while let Some(request) = scan.request() {
             let response = respond(&keys, &request);
             (counted, requests) = (counted + response.count, requests + 1);
@@ -144,13 +174,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn windows_neither_skip_nor_repeat_keys(keys in prop::collection::btree_set(key(1..6), 0..80), prefix in key(0..3)) {
-            let (mut keys, mut scan, mut read) = (Vec::from_iter(keys), Scan::keys(&prefix), Vec::new());
+        fn windows_neither_skip_nor_repeat_keys(keys in prop::collection::btree_set(key(1..6), 0..80), prefix in key(0..3), other in prop::option::of((key(1..4), key(1..4)))) {
+            let (start, end) = other.unwrap_or(range::prefix(&prefix));
+            let (mut keys, mut scan, mut read) = (Vec::from_iter(keys), Scan::keys((start.clone(), end.clone())), Vec::new());
             while let Some(request) = scan.request() {
                 let response = RangeResponse { count: i64::MAX, ..respond(&keys, &RangeRequest { limit: 2, ..request }) };
                 read.extend(scan.advance(response).into_iter().map(|kv| kv.key));
             }
-            keys.retain(|key| key.starts_with(&prefix));
+            keys.retain(|key| *key >= start && (end[..] == [0] || *key < end));
             prop_assert_eq!(read, keys);
         }
     }

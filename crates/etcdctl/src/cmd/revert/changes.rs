@@ -1,0 +1,111 @@
+//! Lists the recent changes of the chosen keys.
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use kubernetes::printable_line;
+use revert::Backup;
+use revert::history::{Group, Groups, Kind};
+use serde_json::json;
+
+use super::{Revert, explain, moment};
+use crate::failure::Failure;
+
+pub async fn list(revert: &Revert) -> Result<(), Failure> {
+    let mut groups = Groups::new(revert.selection.clone());
+    let extent = match &revert.backup {
+        Some(backup) => read_backup(revert, backup, &mut groups).await?,
+        None => read_cluster(revert, &mut groups).await?,
+    };
+    let (groups, omitted) = groups.finish(revert.limit());
+    if revert.is_json {
+        let row = |group @ Group { first, .. }: &Group| {
+            json!({
+                "revision_before": first.revision - 1,
+                "first_revision": first.revision,
+                "last_revision": group.last_revision,
+                "timeline": (first.timeline > 0).then_some(first.timeline),
+                "time": first.time.map(golang::timestamp),
+                "deleted": group.deleted,
+                "written": group.written,
+                "first_key": BASE64_STANDARD.encode(&first.key),
+                "command": command(revert, group),
+            })
+        };
+        println!("{}", json!({"changes": Vec::from_iter(groups.iter().map(row)), "omitted": omitted}));
+        return Ok(());
+    }
+    let Some(suspect) = groups.iter().max_by_key(|group| group.deleted) else {
+        println!("No changes of these keys were found.\n{extent}");
+        return Ok(());
+    };
+    print!("{}", table(&groups));
+    if omitted > 0 {
+        println!("Older and smaller rows are left out: {omitted}. --show=0 lists them.");
+    }
+    let what = if suspect.deleted > 0 { "largest deletion" } else { "latest change" };
+    println!("{extent}\nTo go back to before the {what}:\n  {}", command(revert, suspect));
+    Ok(())
+}
+
+/// Returns a sentence about which changes were read.
+async fn read_cluster(revert: &Revert, groups: &mut Groups) -> Result<String, Failure> {
+    let since = revert.flags.changed("since").then(|| revert.flags.text("since").parse()).transpose();
+    let since = since.map_err(|_| Failure::args("--since needs a revision; for a time, add --backup-url"))?;
+    let _progress = cli::progress::spinner("reading the history");
+    Ok(match groups.read_cluster(&revert.client, since).await.map_err(explain)? {
+        (read, true) => format!("Changes before revision {} are not listed; see --since.", read.start()),
+        (read, false) if *read.start() > 2 => {
+            format!(
+                "Changes before revision {} have been compacted; for those, use --backup-url or --snapshot.",
+                read.start()
+            )
+        }
+        _ => "This is the whole history of the cluster.".into(),
+    })
+}
+
+async fn read_backup(
+    Revert { flags, selection, .. }: &Revert,
+    backup: &Backup,
+    groups: &mut Groups,
+) -> Result<String, Failure> {
+    let since = if flags.changed("since") { flags.text("since") } else { "1h" };
+    let prefix = selection.prefix();
+    // Only text can be passed on, and a shorter prefix is right too.
+    let prefix = String::from_iter(
+        prefix.iter().take_while(|byte| byte.is_ascii_graphic()).map(|byte| char::from(*byte)),
+    );
+    let mut words = vec![format!("--since={since}"), format!("--prefix={prefix}")];
+    words.extend(flags.changed("timeline").then(|| format!("--timeline={}", flags.uint("timeline"))));
+    backup.changes(&words, |change| groups.add(change)).await?.lines().for_each(|line| eprintln!("{line}"));
+    Ok(format!(
+        "Changes before --since={} and after the last upload are not listed.",
+        revert::shell_word(since.as_bytes())
+    ))
+}
+
+fn table(groups: &[Group]) -> String {
+    let has_timelines = groups.iter().any(|group| group.first.timeline > 1);
+    let row = |group @ Group { first, last_revision, .. }: &Group| {
+        let cells = [
+            if first.revision == *last_revision {
+                last_revision.to_string()
+            } else {
+                format!("{}-{last_revision}", first.revision)
+            },
+            group.summary(),
+            moment::flags(first.revision - 1, if has_timelines { first.timeline } else { 0 }).join(" "),
+            printable_line(&first.key).into_owned(),
+        ];
+        first.time.map(golang::local_rfc3339).into_iter().chain(cells).collect()
+    };
+    let headings = ["TIME", "REVISIONS", "KEYS", "STATE BEFORE", "FIRST KEY"];
+    cli::table::columns(
+        &headings[usize::from(groups[0].first.time.is_none())..],
+        &Vec::from_iter(groups.iter().map(row)),
+    )
+}
+
+fn command(revert: &Revert, Group { first, .. }: &Group) -> String {
+    let mut words = moment::flags(first.revision - 1, first.timeline);
+    words.extend((first.kind == Kind::Put && !revert.flags.is_on("overwrite")).then(|| "--overwrite".into()));
+    revert.command(words)
+}

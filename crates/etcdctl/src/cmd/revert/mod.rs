@@ -1,0 +1,260 @@
+//! `etcdctl revert`: brings keys back to an earlier state.
+mod changes;
+mod moment;
+mod write;
+
+use std::io::IsTerminal;
+
+use bytes::Bytes;
+use cli::Format;
+use client::{Client, range};
+use revert::{Backup, Error, Keys, Options, Plan, Selection, shell_word};
+
+use self::moment::Moment;
+use crate::call::{self, Call};
+use crate::command::{Command, DEFAULTS};
+use crate::failure::{Failure, code};
+use crate::flag::{Flags, Kind, flag, short};
+use crate::global::{self, Global};
+use crate::signals::Signals;
+use crate::{help, past};
+
+pub static COMMAND: Command = Command {
+    usage: "revert [options] <key> [range_end]",
+    group: help::KEY_VALUE,
+    about: "Bring keys back to an earlier state",
+    details: "Bring keys of a running cluster back to an earlier state. This also works with Go etcd.\n\n\
+              Without a moment, the recent changes of the keys are listed. With one, the command shows what it\n\
+              would write, and asks. It only creates missing keys, unless you add --overwrite or --delete:\n\n  \
+              etcdctl revert app/ --prefix\n  \
+              etcdctl revert app/ --prefix --rev=120\n  \
+              etcdctl revert app/config --snapshot=backup.db --overwrite\n  \
+              etcdctl revert --kubernetes-namespace=shop --at-time=\"15m ago\" \\\n    \
+              --backup-url=s3://bucket/prod --backup-key-file=backup.key\n\n\
+              A key that changes after the preview is left alone. To finish an interrupted run, run it again.\n\
+              -w json lists all keys. -w yaml writes nothing to the cluster, and prints Kubernetes objects for\n\
+              `kubectl apply` instead.",
+    flags: &[
+        flag("at-index", Kind::Uint, "0", "go back to this Raft entry of the backup"),
+        flag(
+            "at-time",
+            Kind::Text,
+            "",
+            "go back to this time of the backup: RFC 3339, \"2026-03-01 17:00\" or \"15m ago\"",
+        ),
+        past::BACKUP_CLOUD_METADATA,
+        past::BACKUP_KEY_FILE,
+        past::BACKUP_URL,
+        flag("delete", Kind::Bool, "false", "also delete keys that did not exist then"),
+        flag("dry-run", Kind::Bool, "false", "only show what would be written"),
+        flag("from-key", Kind::Bool, "false", "all keys at or after <key>"),
+        flag("kubernetes-namespace", Kind::Text, "", "this namespace with all its objects, instead of <key>"),
+        past::KUBERNETES_PREFIX,
+        flag("max-mod-rev", Kind::Int, "0", "leave keys alone that have changed after this revision"),
+        flag("overwrite", Kind::Bool, "false", "also replace values that are different now"),
+        flag("prefix", Kind::Bool, "false", "all keys that begin with <key>"),
+        flag("rev", Kind::Int, "0", "go back to this revision of the cluster, the snapshot or the backup"),
+        flag("show", Kind::Uint, "20", "number of rows in each list (0: all)"),
+        flag(
+            "since",
+            Kind::Text,
+            "",
+            "list changes from this revision on, or from this time of the backup (default 1h)",
+        ),
+        flag("snapshot", Kind::Text, "", "go back to the state in this snapshot file"),
+        flag("timeline", Kind::Uint, "0", "number of the timeline, if the backup has several"),
+        flag(
+            "without-leases",
+            Kind::Bool,
+            "false",
+            "also write keys whose lease has ended; they never expire",
+        ),
+        short('y', flag("yes", Kind::Bool, "false", "write without asking")),
+    ],
+    run: Some(|call| Box::pin(run(call))),
+    ..DEFAULTS
+};
+
+/// One run of the command.
+struct Revert {
+    flags: Flags,
+    client: Client,
+    selection: Selection,
+    backup: Option<Backup>,
+    /// The flags that each printed command repeats.
+    connection: Vec<String>,
+    is_json: bool,
+}
+
+async fn run(Call { mut flags, args, .. }: Call) -> Result<(), Failure> {
+    let is_yaml = flags.text("write-out") == "yaml";
+    if let Some(format) = flags.by_name("write-out").filter(|_| is_yaml) {
+        flags.set(format, "simple").map_err(Failure::args)?;
+    }
+    let has_moment = moment::is_given(&flags)?;
+    if !has_moment && (is_yaml || flags.is_on("yes")) {
+        return Err(Failure::args(
+            "give a moment with --rev, --snapshot or --at-time; without --yes and -w yaml, the recent changes are listed",
+        ));
+    }
+    if is_yaml && flags.is_on("delete") {
+        return Err(Failure::args("a file for `kubectl apply` cannot delete; leave out --delete or -w yaml"));
+    }
+    let revert = Revert::connect(flags, &args).await?;
+    let mut signals = Signals::new()?;
+    if !has_moment {
+        return unless_interrupted(&mut signals, changes::list(&revert)).await;
+    }
+    let (moment, plan) = unless_interrupted(&mut signals, revert.plan()).await?;
+    if is_yaml {
+        revert.print_manifests(&plan)
+    } else {
+        write::run(&revert, &moment, plan, &mut signals).await
+    }
+}
+
+/// Drops `work` at a signal, which removes its temporary files.
+async fn unless_interrupted<T>(
+    signals: &mut Signals,
+    work: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
+    tokio::select! {
+        biased;
+        () = signals.next() => Err(Failure::new(code::INTERRUPTED, "interrupted")),
+        result = work => result,
+    }
+}
+
+impl Revert {
+    async fn connect(mut flags: Flags, args: &[Bytes]) -> Result<Revert, Failure> {
+        let selection = Selection { keys: keys(&flags, args)?, registry: past::registry(&flags) };
+        let backup = past::backup(&flags, &["at-time", "at-index", "timeline"])?
+            .map(|backup| Backup { shares_stderr: std::io::stderr().is_terminal(), ..backup });
+        let connection = global::repeat(&flags);
+        let Global { style, mut options, command_timeout } =
+            Global::resolve(&mut flags, "client", false).await?;
+        if matches!(style.format, Format::Fields | Format::Protobuf) {
+            return Err(Failure::new(
+                code::BAD_FEATURE,
+                "unsupported output format; use simple, json or yaml",
+            ));
+        }
+        options.on_failed_attempt = None;
+        // The members decide how large a value may be.
+        if !flags.changed("max-request-bytes") {
+            options.max_send_bytes = past::RESPONSE_BYTES_MAX;
+        }
+        let client = call::connect(options).await?.with_timeout(Some(command_timeout));
+        Ok(Revert { flags, client, selection, backup, connection, is_json: style.format == Format::Json })
+    }
+
+    async fn plan(&self) -> Result<(Moment, Plan), Failure> {
+        let flags = &self.flags;
+        let options = Options {
+            overwrite: flags.is_on("overwrite"),
+            delete: flags.is_on("delete"),
+            without_leases: flags.is_on("without-leases"),
+            max_mod_revision: Some(flags.int("max-mod-rev")).filter(|revision| *revision > 0),
+        };
+        let (moment, past) = moment::open(self).await?;
+        let _progress = cli::progress::spinner("comparing");
+        let plan = Plan::make(&self.client, &past, self.selection.clone(), options).await.map_err(explain)?;
+        if plan.unchanged == 0 && plan.steps.is_empty() && !options.delete {
+            let advice = match &self.selection.keys {
+                Keys::Range((_, end)) if end.is_empty() => "add --prefix for all keys that begin with it",
+                Keys::Range(_) => "check the keys",
+                Keys::Namespace(_) => "check the name and --kubernetes-prefix",
+            };
+            let text = format!(
+                "no such key exists at {}; {advice}, or choose a moment before the deletion",
+                moment.name
+            );
+            return Err(Failure::new(code::GENERAL, text));
+        }
+        Ok((moment, plan))
+    }
+
+    fn print_manifests(&self, plan: &Plan) -> Result<(), Failure> {
+        let mut count = 0;
+        let print = |document: String| {
+            count += 1;
+            print!("{document}");
+        };
+        plan.manifests(self.limit(), print)?.iter().for_each(|line| eprintln!("{line}"));
+        eprintln!(
+            "Objects printed: {count}, unchanged in the cluster: {}. Nothing was written to the cluster.",
+            plan.unchanged
+        );
+        if count == 0 && plan.writes().next().is_some() {
+            return Err(Failure::new(
+                code::GENERAL,
+                "none of the keys is an object for `kubectl apply`; leave out -w yaml",
+            ));
+        }
+        Ok(())
+    }
+
+    /// Returns the number of rows in a list.
+    fn limit(&self) -> usize {
+        usize::try_from(self.flags.uint("show")).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX)
+    }
+
+    /// Returns this command with the flags of a fixed moment.
+    fn command(&self, mut words: Vec<String>) -> String {
+        let flags = &self.flags;
+        for name in ["overwrite", "delete", "without-leases", "backup-cloud-metadata"] {
+            words.extend(flags.is_on(name).then(|| format!("--{name}")));
+        }
+        words.extend(
+            flags.changed("max-mod-rev").then(|| format!("--max-mod-rev={}", flags.int("max-mod-rev"))),
+        );
+        for name in ["snapshot", "backup-url", "backup-key-file"] {
+            words.extend(
+                flags.changed(name).then(|| format!("--{name}={}", shell_word(flags.text(name).as_bytes()))),
+            );
+        }
+        self.selection.command(&[&words[..], &self.connection].concat())
+    }
+}
+
+fn keys(flags: &Flags, args: &[Bytes]) -> Result<Keys, Failure> {
+    let namespace = flags.changed("kubernetes-namespace").then(|| flags.text("kubernetes-namespace"));
+    Ok(match (namespace, args, flags.is_on("prefix"), flags.is_on("from-key")) {
+        (Some(name), [], false, false) if !name.is_empty() && !name.contains('/') => {
+            Keys::Namespace(name.to_owned())
+        }
+        (Some(_), ..) => {
+            return Err(Failure::args(
+                "--kubernetes-namespace needs the name of a namespace, and no key, --prefix or --from-key",
+            ));
+        }
+        (None, [key], true, false) => Keys::Range(range::prefix(key)),
+        (None, [key], false, true) => Keys::Range(range::from_key(key)),
+        (None, [key], false, false) if !key.is_empty() => Keys::Range((key.clone(), Bytes::new())),
+        (None, [key, end], false, false) if key < end => Keys::Range((range::from_key(key).0, end.clone())),
+        _ => {
+            return Err(Failure::args(
+                "revert command needs a key, optionally with one of --prefix, --from-key and a greater range_end; or \
+                 --kubernetes-namespace",
+            ));
+        }
+    })
+}
+
+/// Adds what to do to an error of the cluster.
+fn explain(error: Error) -> Failure {
+    let advice = match &error {
+        error if error.is_denied() => {
+            "the user must be permitted to read all chosen keys, and to write those that differ. Choose fewer keys or \
+             another --user; --dry-run and -w yaml only read"
+        }
+        error if error.has("user name is empty") => "give --user, or --cert and --key",
+        error if error.is_compacted() => "use --backup-url or --snapshot",
+        error if error.has("space exceeded") => "make room first; `etcdctl diagnostic` shows how",
+        error if error.is_transient() => {
+            "check --endpoints and `etcdctl endpoint health`, or raise --command-timeout"
+        }
+        _ => return error.into(),
+    };
+    Failure::new(code::GENERAL, format!("{error}; {advice}"))
+}

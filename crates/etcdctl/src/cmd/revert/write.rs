@@ -1,0 +1,100 @@
+//! Shows a plan, asks, writes it, and reports the outcome.
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use cli::printable;
+use revert::{Action, Outcome, Plan, Skip, count_keys};
+use serde_json::json;
+
+use super::moment::{self, Moment};
+use super::{Revert, Signals, explain, unless_interrupted};
+use crate::failure::{Failure, code};
+
+pub async fn run(
+    revert: &Revert,
+    moment: &Moment,
+    mut plan: Plan,
+    signals: &mut Signals,
+) -> Result<(), Failure> {
+    let Revert { flags, is_json, .. } = revert;
+    let (count, mut outcome) = (plan.writes().count(), Outcome::default());
+    let writes = count > 0 && !flags.is_on("dry-run");
+    let asks = writes && !flags.is_on("yes");
+    if !is_json || asks {
+        let text = format!("Going back to {}.\n{}", moment.name, plan.preview(revert.limit())?.join("\n"));
+        if *is_json { eprintln!("{text}") } else { println!("{text}") }
+    }
+    if asks {
+        unless_interrupted(signals, confirm(count)).await?;
+    }
+    let again = revert.command(moment::flags(moment.revision, moment.timeline));
+    let mut result = Ok(());
+    if writes {
+        if flags.changed("at-time") {
+            // A time such as "15m ago" is another moment in each run, and the process may be killed.
+            eprintln!("If this is interrupted, finish it with:\n  {again}");
+        }
+        let bar = cli::progress::steps("writing", count as u64);
+        let apply = async {
+            plan.apply(&revert.client, &mut outcome, |done| bar.add(done as u64)).await.map_err(explain)
+        };
+        result = unless_interrupted(signals, apply).await;
+    }
+    if result.is_ok() && plan.steps.iter().any(|step| step.skip == Some(Skip::TooLarge)) {
+        result = Err(Failure::new(code::GENERAL, format!("a value is {}", Skip::TooLarge.explanation())));
+    }
+    let undo = plan.undo_command(&outcome, &revert.connection);
+    if *is_json {
+        print_json(moment, &plan, &outcome, undo)?;
+    } else if writes {
+        println!("{}", plan.report(&outcome, revert.limit()).join("\n"));
+        undo.iter().for_each(|undo| println!("To undo this, until the next compaction:\n  {undo}"));
+    } else {
+        println!("Nothing was written.");
+    }
+    result.map_err(|Failure { code, text }| {
+        Failure::new(code, format!("{}\nTo finish, run:\n  {again}", text.unwrap_or_default()))
+    })
+}
+
+async fn confirm(count: usize) -> Result<(), Failure> {
+    cli::output::check()?;
+    eprint!("Revert {}? [y/N] ", count_keys(count));
+    let (answer, end) = tokio::task::spawn_blocking(cli::prompt::word).await?.unwrap_or_default();
+    if end.is_none() {
+        eprintln!("no answer");
+    }
+    match answer.to_lowercase().as_str() {
+        "y" | "yes" => Ok(()),
+        _ => Err(Failure::new(code::GENERAL, "nothing was written; answer y, or add --yes")),
+    }
+}
+
+/// Prints one object. Its list of keys is not built in memory.
+fn print_json(moment: &Moment, plan: &Plan, outcome: &Outcome, undo: Option<String>) -> Result<(), Failure> {
+    let count = |action: Action| plan.writes().filter(|step| step.action == action).count();
+    let summary = json!({
+        "revision": moment.revision,
+        "timeline": (moment.timeline > 0).then_some(moment.timeline),
+        "create": count(Action::Create),
+        "change": count(Action::Change),
+        "delete": count(Action::Delete),
+        "skip": plan.steps.len() - plan.writes().count(),
+        "unchanged": plan.unchanged,
+        "warnings": plan.warnings,
+        "written": outcome.written,
+        "deleted_again": Vec::from_iter(outcome.removed.iter().map(|at| BASE64_STANDARD.encode(&plan.steps[*at].key))),
+        "undo": undo,
+    });
+    print!("{},\"keys\":[", summary.to_string().trim_end_matches('}'));
+    for (at, step) in plan.steps.iter().enumerate() {
+        let mut row = json!({"key": BASE64_STANDARD.encode(&step.key), "key_text": String::from_utf8_lossy(&step.key), "action": step.action});
+        if let Some(reason) = step.skip {
+            (row["action"], row["reason"], row["explanation"]) =
+                (json!("skip"), json!(reason), json!(reason.explanation()));
+        } else if step.action == Action::Change {
+            row["difference"] = plan.difference(step)?.into();
+        }
+        print!("{}{}", if at == 0 { "" } else { "," }, printable(&row.to_string()));
+    }
+    println!("]}}");
+    Ok(())
+}

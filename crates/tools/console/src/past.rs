@@ -1,0 +1,155 @@
+//! Earlier states of the source, from its own history or from a continuous backup.
+//!
+//! Each question to a backup replays it from a base, so the answers are kept.
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::time::Instant;
+
+use http::StatusCode;
+use kubernetes::registry::Registry;
+use revert::history::Change;
+use revert::{Backup, Exported, SnapshotFile, State};
+use serde::Deserialize;
+use tokio::sync::{Mutex, MutexGuard};
+
+use crate::problem::{Problem, Result};
+use crate::source::Source;
+
+/// Each one has the size of the database. Two suffice to compare versions.
+const EXPORTS_MAX: usize = 2;
+/// Older changes are dropped beyond this size.
+const LOG_BYTES_MAX: usize = 128 << 20;
+/// The log is reused for this multiple of the time that it took to read.
+const LOG_REUSE: u32 = 4;
+
+/// A state of the keys.
+#[derive(Clone, Copy, Default, Deserialize)]
+#[serde(default)]
+pub struct Moment {
+    /// 0 for the present.
+    pub revision: i64,
+    /// A timeline of the backup. With 0, the backup is only used for a compacted revision.
+    pub timeline: u64,
+}
+
+/// Where a console finds earlier states.
+pub struct Past {
+    pub(crate) registry: Registry,
+    /// From when on the changes in the backup are listed.
+    pub(crate) since: String,
+    backup: Option<Backup>,
+    exports: RefCell<VecDeque<Export>>,
+    exporting: Mutex<()>,
+    log: Mutex<Log>,
+}
+
+struct Export {
+    file: SnapshotFile,
+    /// The requested timeline, which may be 0, and the actual one.
+    timelines: [u64; 2],
+}
+
+/// The recent changes in the backup, oldest first.
+#[derive(Default)]
+pub struct Log {
+    pub changes: VecDeque<Change>,
+    /// Whether older changes were dropped.
+    pub is_cut: bool,
+    expires: Option<Instant>,
+}
+
+impl Past {
+    /// `since` is a time for `etcdutl backup log`.
+    pub fn new(registry: Registry, backup: Option<Backup>, since: String) -> Past {
+        Past {
+            registry,
+            since,
+            backup,
+            exports: RefCell::default(),
+            exporting: Mutex::default(),
+            log: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn has_backup(&self) -> bool {
+        self.backup.is_some()
+    }
+
+    /// Opens a state. The user must be permitted to read `key`, also if the state is from the backup.
+    pub(crate) async fn state(&self, source: &Source, moment: Moment, key: &[u8]) -> Result<State> {
+        let (Moment { revision, timeline }, own) = (moment, source.state().at(moment.revision));
+        if revision <= 0 || timeline == 0 && !self.has_backup() {
+            return Ok(own);
+        }
+        match own.at(if timeline == 0 { revision } else { 0 }).latest_revision(key).await {
+            Ok(_) if timeline == 0 => return Ok(own),
+            Err(error) if !error.is_compacted() => return Err(error.into()),
+            _ => {}
+        }
+        if let Some(state) = self.exported(moment) {
+            return Ok(state);
+        }
+        let _turn = self.exporting.lock().await;
+        match self.exported(moment) {
+            Some(state) => Ok(state),
+            None => Ok(self.export(format!("--at-revision={revision}"), timeline).await?.0),
+        }
+    }
+
+    /// Returns the last state up to a time.
+    pub(crate) async fn at_time(&self, time: &str) -> Result<Exported> {
+        let _turn = self.exporting.lock().await;
+        Ok(self.export(format!("--at-time={time}"), 0).await?.1)
+    }
+
+    /// Returns the log. One that reaches revision `needed` is not read again.
+    pub(crate) async fn log(&self, needed: Option<i64>) -> Result<MutexGuard<'_, Log>> {
+        let (backup, mut log) = (self.backup()?, self.log.lock().await);
+        let suffices = needed.is_some() && log.changes.back().map(|change| change.revision) >= needed;
+        if !suffices && log.expires < Some(Instant::now()) {
+            *log = Log::default();
+            let (start, mut new, mut bytes) = (Instant::now(), Log::default(), 0);
+            let size = |change: &Change| size_of::<Change>() + change.key.len();
+            let add = |change: Change| {
+                bytes += size(&change);
+                new.changes.push_back(change);
+                while bytes > LOG_BYTES_MAX
+                    && let Some(oldest) = new.changes.pop_front()
+                {
+                    (bytes, new.is_cut) = (bytes - size(&oldest), true);
+                }
+            };
+            backup.changes(&[format!("--since={}", self.since)], add).await?;
+            *log = Log { expires: Some(Instant::now() + start.elapsed() * LOG_REUSE), ..new };
+        }
+        Ok(log)
+    }
+
+    fn exported(&self, Moment { revision, timeline }: Moment) -> Option<State> {
+        let has_moment = |Export { file, timelines }: &&Export| {
+            timelines.contains(&timeline)
+                && (file.kv.compact_revision()..=file.kv.current_revision()).contains(&revision)
+        };
+        self.exports.borrow().iter().find(has_moment).map(|export| export.file.state().at(revision))
+    }
+
+    async fn export(&self, moment: String, timeline: u64) -> Result<(State, Exported)> {
+        let flags = Vec::from_iter(
+            [moment].into_iter().chain((timeline > 0).then(|| format!("--timeline={timeline}"))),
+        );
+        self.exports.borrow_mut().truncate(EXPORTS_MAX - 1);
+        let (file, exported) = self.backup()?.export(&flags).await?;
+        // A time may be in another timeline than the revision with the same number.
+        let requested = if flags[0].starts_with("--at-time") { exported.timeline } else { timeline };
+        let state = file.state();
+        self.exports.borrow_mut().push_front(Export { file, timelines: [requested, exported.timeline] });
+        Ok((state, exported))
+    }
+
+    fn backup(&self) -> Result<&Backup> {
+        let advice = "Give a revision, or restart the console with `--backup-url`.";
+        self.backup
+            .as_ref()
+            .ok_or_else(|| Problem::new(StatusCode::CONFLICT, "This needs a continuous backup.", advice))
+    }
+}

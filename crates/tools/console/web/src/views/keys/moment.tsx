@@ -1,0 +1,56 @@
+// The moment at which the tree is shown. The address has it as `at` and `timeline`.
+import type { JSX } from "preact";
+import { useEffect, useState } from "preact/hooks";
+import type { Moment } from "../../api";
+import { useCall } from "../../lib/hooks";
+import { integer, link, type Params, type ViewProps } from "../../lib/route";
+import { Notice } from "../../parts/notice";
+
+export function momentOf({ at, timeline }: Params): Moment {
+  return { revision: integer(at), timeline: at ? integer(timeline) : 0 };
+}
+
+/** Returns the parameters that keep the tree as it is. */
+export function sameTree({ prefix, at, timeline }: Params): Params {
+  return { prefix, at, timeline: at && timeline };
+}
+
+function travel({ prefix, key, folder }: Params, moment?: Moment): string {
+  return link("keys", { prefix, key, folder, at: moment?.revision, timeline: moment?.timeline });
+}
+
+export function MomentBar({ params, session }: ViewProps): JSX.Element {
+  const [text, setText] = useState(params.at ?? "");
+  const [time, setTime] = useState("");
+  const { data, problem, retry } = useCall("moment", time ? { time } : null);
+  useEffect(() => {
+    if (!data) return;
+    setTime("");
+    location.assign(travel(params, data));
+  }, [data, params]);
+  const submit = (event: Event): void => {
+    event.preventDefault();
+    const isRevision = /^\d*$/.test(text.trim());
+    setTime(isRevision ? "" : text);
+    if (isRevision) location.assign(travel(params, { revision: integer(text), timeline: 0 }));
+  };
+  return (
+    <>
+      <form class={params.at ? "bar moment warning" : "bar moment"} onSubmit={submit}>
+        <input
+          aria-label="Earlier moment"
+          placeholder={session.hasBackup ? "Earlier revision, or 15m ago" : "Earlier revision"}
+          value={text}
+          onInput={(event) => setText(event.currentTarget.value)}
+        />
+        <button>{time && !problem ? "Replaying…" : "Show"}</button>
+        {params.at && (
+          <a class="button" href={travel(params)}>
+            Now
+          </a>
+        )}
+      </form>
+      {problem && <Notice problem={problem} retry={retry} />}
+    </>
+  );
+}

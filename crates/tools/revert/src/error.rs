@@ -1,0 +1,65 @@
+//! Why a state cannot be read or written.
+
+/// The result of a call of this crate.
+pub type Result<T> = std::result::Result<T, Error>;
+
+/// An error. Its text has no values.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The cluster has refused a request, or does not respond.
+    #[error(transparent)]
+    Cluster(#[from] client::Error),
+    /// A snapshot lacks a revision, or is damaged.
+    #[error(transparent)]
+    File(#[from] mvcc::Error),
+    /// Any other error. The text says what to do.
+    #[error("{0}")]
+    Failed(String),
+}
+
+impl Error {
+    /// Returns whether this is an error of etcd whose text contains `part`.
+    pub fn has(&self, part: &str) -> bool {
+        !matches!(self, Error::Failed(_)) && self.to_string().contains(part)
+    }
+
+    /// Returns whether the revision is too old.
+    pub fn is_compacted(&self) -> bool {
+        self.has("has been compacted")
+    }
+
+    /// Returns whether the user lacks a permission.
+    pub fn is_denied(&self) -> bool {
+        self.has("permission denied")
+    }
+
+    /// Returns whether the same request may succeed later. A write may have taken effect nevertheless.
+    pub fn is_transient(&self) -> bool {
+        match self {
+            Error::Cluster(client::Error::Deadline) => true,
+            Error::Cluster(client::Error::Server(status)) => {
+                client::code_name(status.code()) == "Unavailable"
+                    || self.has("too many requests")
+                    || self.has("deadline exceeded")
+            }
+            _ => false,
+        }
+    }
+
+    pub(crate) fn damaged(cause: impl std::fmt::Display) -> Error {
+        Error::Failed(format!("the snapshot cannot be read: {cause}; check it with `etcdutl check`"))
+    }
+
+    pub(crate) fn temporary_file(cause: std::io::Error) -> Error {
+        let cause = golang::io_error(&cause);
+        Error::Failed(format!(
+            "cannot use a temporary file: {cause}; set TMPDIR to a directory with free space"
+        ))
+    }
+}
+
+impl From<backend::Error> for Error {
+    fn from(error: backend::Error) -> Error {
+        Error::damaged(error)
+    }
+}

@@ -1,0 +1,270 @@
+//! Groups changes, so that an accident is one row and the revision before it undoes it.
+//!
+//! Puts and deletions form separate groups, so that the routine writes of others do not split an accident. A group ends
+//! with a pause, before a much larger revision, or before it would hide a value that was written since its start.
+//! Kubernetes deletes in several steps: all that happens to a terminating object, or in a terminating namespace, belongs
+//! to the group in which that began.
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::time::{Duration, SystemTime};
+
+use bytes::Bytes;
+use kubernetes::registry::{NAMESPACES, Place};
+
+use super::{Change, Kind};
+use crate::{Keys, Selection};
+
+const PAUSE_MAX: Duration = Duration::from_secs(3);
+/// Where times are unknown, this many revisions count as a pause.
+const PAUSE_REVISIONS_MAX: i64 = 200;
+/// With more groups, the older and smaller ones are dropped.
+const GROUPS_MAX: usize = 20_000;
+
+/// Changes that probably have one cause.
+pub struct Group {
+    /// The first change.
+    pub first: Change,
+    /// The revision of the last change.
+    pub last_revision: i64,
+    /// Number of deleted keys.
+    pub deleted: usize,
+    /// Number of other writes.
+    pub written: usize,
+    last_time: Option<SystemTime>,
+    /// Most changes in one revision.
+    width: usize,
+}
+
+impl Group {
+    /// Returns what has happened, such as `9 deleted`.
+    pub fn summary(&self) -> String {
+        match self.first.kind {
+            Kind::Put => format!("{} written", self.written),
+            _ if self.deleted == 0 => "marked for deletion".into(),
+            _ => format!("{} deleted", self.deleted),
+        }
+    }
+
+    fn is_continued_by(&self, changes: &[Change], last_puts: &HashMap<Bytes, i64>) -> bool {
+        let is_close = match self.last_time.zip(changes[0].time) {
+            Some((last, next)) => next <= last + PAUSE_MAX,
+            None => changes[0].revision <= self.last_revision + PAUSE_REVISIONS_MAX,
+        };
+        let hides_value = |change: &Change| last_puts.get(&change.key) >= Some(&self.first.revision);
+        is_close && changes.len() < 2 * self.width && !changes.iter().any(hides_value)
+    }
+}
+
+/// Collects the changes of some keys, oldest first.
+pub struct Groups {
+    pub(super) selection: Selection,
+    /// By their number.
+    groups: BTreeMap<usize, Group>,
+    count: usize,
+    /// The changes of the latest revision.
+    pending: Vec<Change>,
+    timeline: Timeline,
+}
+
+#[derive(Default)]
+struct Timeline {
+    number: u64,
+    /// The groups that the next put and the next deletion can join.
+    open: [Option<usize>; 2],
+    terminating: HashMap<Bytes, usize>,
+    last_puts: HashMap<Bytes, i64>,
+}
+
+impl Groups {
+    /// Starts without changes.
+    pub fn new(selection: Selection) -> Groups {
+        Groups {
+            selection,
+            groups: BTreeMap::new(),
+            count: 0,
+            pending: Vec::new(),
+            timeline: Timeline::default(),
+        }
+    }
+
+    /// Adds a change, if its key is selected.
+    pub fn add(&mut self, change: Change) {
+        let Selection { keys, registry } = &self.selection;
+        // Events are written and expire all the time.
+        let is_noise = matches!(keys, Keys::Namespace(_))
+            && registry.place(&change.key).is_some_and(|place| place.resource == "events");
+        if is_noise || !self.selection.contains(&change.key) {
+            return;
+        }
+        if self
+            .pending
+            .last()
+            .is_some_and(|last| (last.timeline, last.revision) != (change.timeline, change.revision))
+        {
+            self.flush();
+        }
+        if self.timeline.number != change.timeline {
+            self.timeline = Timeline { number: change.timeline, ..Timeline::default() };
+        }
+        self.pending.push(change);
+    }
+
+    /// Returns at most `limit` of the latest and the largest groups in their order, and the number of the others.
+    pub fn finish(mut self, limit: usize) -> (Vec<Group>, usize) {
+        self.flush();
+        self.keep(limit);
+        let omitted = self.count - self.groups.len();
+        (self.groups.into_values().collect(), omitted)
+    }
+
+    fn flush(&mut self) {
+        let mut lanes = [Vec::new(), Vec::new()];
+        for change in std::mem::take(&mut self.pending) {
+            let (registry, terminating) = (&self.selection.registry, &mut self.timeline.terminating);
+            if change.kind == Kind::Put {
+                terminating.remove(&change.key);
+            }
+            let place = registry.place(&change.key);
+            let is_namespace = place.is_some_and(|place| place.resource == NAMESPACES);
+            let namespace =
+                place.and_then(|place| place.namespace).map(|name| registry.key(Place::of_namespace(name)));
+            match namespace
+                .and_then(|key| terminating.get(key.as_bytes()))
+                .or(terminating.get(&change.key))
+                .copied()
+            {
+                Some(number) => _ = self.join(Some(number), &[change]),
+                None if is_namespace && change.kind == Kind::Terminate => _ = self.join(None, &[change]),
+                None => lanes[usize::from(change.kind != Kind::Put)].push(change),
+            }
+        }
+        for (lane, changes) in lanes.iter().enumerate().filter(|(_, changes)| !changes.is_empty()) {
+            let Timeline { open, last_puts, .. } = &self.timeline;
+            let fits = |number: &usize| {
+                self.groups.get(number).is_some_and(|group| group.is_continued_by(changes, last_puts))
+            };
+            self.timeline.open[lane] = Some(self.join(open[lane].filter(fits), changes));
+        }
+        if self.groups.len() > GROUPS_MAX {
+            self.keep(GROUPS_MAX / 2);
+        }
+    }
+
+    /// Adds changes of one revision to a group, or to a new one. Returns its number.
+    fn join(&mut self, number: Option<usize>, changes: &[Change]) -> usize {
+        let Timeline { open, terminating, last_puts, .. } = &mut self.timeline;
+        let number = number.unwrap_or_else(|| {
+            // Puts before and after a deletion are listed apart.
+            open[0] = None;
+            self.count += 1;
+            self.count
+        });
+        let new = || Group {
+            first: changes[0].clone(),
+            last_revision: 0,
+            deleted: 0,
+            written: 0,
+            last_time: None,
+            width: 0,
+        };
+        let group = self.groups.entry(number).or_insert_with(new);
+        group.width = group.width.max(changes.len());
+        for Change { revision, time, kind, key, .. } in changes {
+            (group.last_revision, group.last_time) = (*revision, *time);
+            *(if *kind == Kind::Delete { &mut group.deleted } else { &mut group.written }) += 1;
+            match kind {
+                Kind::Put => drop(last_puts.insert(key.clone(), *revision)),
+                Kind::Terminate => drop(terminating.insert(key.clone(), number)),
+                Kind::Delete => drop((terminating.remove(key), last_puts.remove(key))),
+            }
+        }
+        number
+    }
+
+    /// Keeps in turn the largest deletions, the latest groups, the latest deletions and the largest writes.
+    fn keep(&mut self, limit: usize) {
+        let weights: [fn(&Group) -> usize; 4] =
+            [|group| group.deleted, |_| 0, |group| group.deleted.min(1), |group| group.written];
+        let orders = weights.map(|weight| {
+            let mut order =
+                Vec::from_iter(self.groups.iter().map(|(number, group)| Reverse((weight(group), *number))));
+            order.sort_unstable();
+            order
+        });
+        let mut kept = BTreeSet::new();
+        for Reverse((_, number)) in
+            (0..self.groups.len()).flat_map(|at| orders.iter().map(move |order| order[at]))
+        {
+            if kept.len() < limit {
+                kept.insert(number);
+            }
+        }
+        self.groups.retain(|number, _| kept.contains(number));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kubernetes::registry::Registry;
+
+    use super::*;
+
+    /// Each word is a revision: `+`, `~` or `-` for its kind, then its keys. A dot is a pause.
+    fn rows(script: &str, limit: usize) -> Vec<String> {
+        let selection =
+            Selection { keys: Keys::Range(client::range::prefix(b"")), registry: Registry::new("/r") };
+        let (mut groups, mut time) = (Groups::new(selection), SystemTime::UNIX_EPOCH);
+        for (revision, word) in (1..).zip(script.split_whitespace()) {
+            let Some(kind) = "+~-".find(&word[..1]).map(|at| [Kind::Put, Kind::Terminate, Kind::Delete][at])
+            else {
+                time += Duration::from_secs(60);
+                continue;
+            };
+            for key in word[1..].split(',') {
+                groups.add(Change {
+                    timeline: 1,
+                    revision,
+                    time: Some(time),
+                    kind,
+                    key: key.to_owned().into(),
+                });
+            }
+        }
+        groups
+            .finish(limit)
+            .0
+            .iter()
+            .map(|group| format!("{}: {}", group.first.revision, group.summary()))
+            .collect()
+    }
+
+    #[test]
+    fn routine_writes_do_not_split_an_accident() {
+        assert_eq!(
+            rows("+a +b +c -a +x -b -c . -x", 9),
+            ["1: 3 written", "4: 3 deleted", "5: 1 written", "9: 1 deleted"]
+        );
+    }
+
+    #[test]
+    fn revision_before_a_group_has_the_last_value_of_each_key() {
+        assert_eq!(
+            rows("-x +a +a -a -b,c", 9),
+            ["1: 1 deleted", "2: 1 written", "3: 1 written", "4: 1 deleted", "5: 2 deleted"]
+        );
+    }
+
+    #[test]
+    fn deletion_of_a_namespace_begins_with_its_mark() {
+        let script = "-/r/pods/n/a ~/r/namespaces/n . +/r/jobs/n/b -/r/jobs/n/b . ~/r/namespaces/n -/r/namespaces/n +/r/pods/n/a";
+        assert_eq!(rows(script, 9), ["1: 1 deleted", "2: 2 deleted", "9: 1 written"]);
+    }
+
+    #[test]
+    fn large_deletion_stays_listed_among_many_later_changes() {
+        assert_eq!(
+            rows(&format!("-a,b,c {}", "+x -x ".repeat(15_000)), 2),
+            ["1: 3 deleted", "30001: 1 deleted"]
+        );
+    }
+}

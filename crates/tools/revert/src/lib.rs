@@ -1,0 +1,28 @@
+//! Brings keys of a running cluster back to an earlier state, for `etcdctl revert` and the console.
+//!
+//! This crate is internal to Balsa. Its API may change in any release.
+//!
+//! `history` helps to find the moment, and `read` opens its [`State`]. `compare` turns that and the present into a
+//! [`Plan`], which `objects` adapts to Kubernetes, `preview` shows and `apply` writes.
+
+mod apply;
+mod compare;
+mod error;
+pub mod history;
+mod objects;
+mod plan;
+mod preview;
+mod read;
+mod selection;
+mod spool;
+
+pub use apply::Outcome;
+pub use error::{Error, Result};
+pub use plan::{Action, Options, Plan, Skip, Step};
+pub use read::{Backup, Exported, KeyRange, Scan, SnapshotFile, State};
+pub use selection::{Keys, Selection, shell_word};
+
+/// Returns a number of keys in words.
+pub fn count_keys(count: usize) -> String {
+    format!("{count} key{}", if count == 1 { "" } else { "s" })
+}

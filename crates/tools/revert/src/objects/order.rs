@@ -1,0 +1,103 @@
+//! Orders objects so that controllers neither delete nor replace them.
+//!
+//! A dependent without its owner is collected, and an owner without its dependents gets new ones. So both form a family,
+//! which is written in one transaction.
+//!
+//! That is not safe for a third level. If the garbage collector sees a Pod before its ReplicaSet, it examines the
+//! ReplicaSet, remembers that the UID of its Deployment was deleted, and deletes it. Such objects follow in a later wave.
+use std::collections::HashMap;
+
+use kubernetes::registry::{DEFINITIONS, ENDPOINTS, NAMESPACES, Place, Registry, SERVICES};
+
+use super::Form;
+use crate::{Action, Step};
+
+/// Ends a cycle of owners.
+const DEPTH_MAX: usize = 8;
+
+/// The place of a step in the order. It sorts after those of all its owners.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Position {
+    wave: usize,
+    rank: usize,
+    family: usize,
+    depth: usize,
+}
+
+pub fn arrange(steps: &mut Vec<Step>, registry: &Registry) {
+    let parents = parents(steps, registry);
+    let own =
+        |(at, step): (usize, &Step)| Position { wave: 0, rank: rank(step, registry), family: at, depth: 0 };
+    let mut positions = Vec::from_iter(steps.iter().enumerate().map(own));
+    for _ in 0..DEPTH_MAX {
+        let after = |parent: &usize| {
+            let has_owner = steps[*parent].object.as_ref().is_some_and(|object| !object.owners.is_empty());
+            let position = positions[*parent];
+            Position { wave: position.wave + usize::from(has_owner), depth: position.depth + 1, ..position }
+        };
+        positions = parents
+            .iter()
+            .zip(&positions)
+            .map(|(parents, own)| parents.iter().map(after).max().unwrap_or(*own))
+            .collect();
+    }
+    let mut ordered = Vec::from_iter(positions.into_iter().zip(steps.drain(..)));
+    ordered.sort_by_key(|(position, _)| *position);
+    steps.extend(ordered.into_iter().map(|(Position { wave, family, .. }, step)| Step {
+        wave,
+        family,
+        ..step
+    }));
+}
+
+/// Returns for each step those whose controllers would create or delete its object.
+fn parents(steps: &[Step], registry: &Registry) -> Vec<Vec<usize>> {
+    let puts = || steps.iter().enumerate().filter(|(_, step)| step.puts());
+    let by_key: HashMap<&[u8], usize> = puts().map(|(at, step)| (&step.key[..], at)).collect();
+    let by_uid: HashMap<&str, usize> =
+        puts().filter_map(|(at, step)| Some((step.object.as_ref()?.uid.as_str(), at))).collect();
+    let of = |step: &Step| {
+        let creator = registry.place(&step.key).and_then(|place| match (place.resource, place.name) {
+            ("serviceaccounts", "default") | ("configmaps", "kube-root-ca.crt") => {
+                place.namespace.map(Place::of_namespace)
+            }
+            (ENDPOINTS, _) => Some(Place { resource: SERVICES, ..place }),
+            _ => None,
+        });
+        let owners =
+            step.object.iter().flat_map(|object| &object.owners).map(|owner| by_uid.get(owner.uid.as_str()));
+        owners
+            .chain(creator.map(|place| by_key.get(registry.key(place).as_bytes())))
+            .flatten()
+            .copied()
+            .collect()
+    };
+    steps.iter().map(|step| if step.puts() { of(step) } else { Vec::new() }).collect()
+}
+
+/// Puts what workloads need before them. Owners cannot be read from encrypted objects, so the usual dependents go last.
+fn rank(step: &Step, registry: &Registry) -> usize {
+    let resource = registry.place(&step.key).map_or("", |place| place.resource);
+    let hides_owners = step.object.as_ref().is_some_and(|object| object.form != Form::Readable);
+    match resource {
+        // Without their namespace, controllers cannot replace deleted objects.
+        NAMESPACES if step.action == Action::Delete => 9,
+        _ if step.action == Action::Delete => 10,
+        DEFINITIONS => 0,
+        NAMESPACES => 1,
+        "serviceaccounts" => 2,
+        "secrets" | "configmaps" | "persistentvolumeclaims" if hides_owners => 5,
+        "secrets"
+        | "configmaps"
+        | "persistentvolumeclaims"
+        | "persistentvolumes"
+        | "roles"
+        | "rolebindings"
+        | "networkpolicies"
+        | "limitranges" => 3,
+        "deployments" | "statefulsets" | "daemonsets" | "cronjobs" | SERVICES => 6,
+        "replicasets" | "jobs" => 7,
+        "pods" | "controllerrevisions" | "endpointslices" | "events" => 8,
+        _ => 4,
+    }
+}

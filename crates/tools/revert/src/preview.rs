@@ -1,0 +1,165 @@
+//! A plan and its outcome as printable lines. Values that may hold a Secret are left out.
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use kubernetes::{Decoded, printable_line, secrets};
+use similar::TextDiff;
+
+use crate::{Action, Outcome, Plan, Result, Skip, Step, count_keys};
+
+/// Longer lines of a value are wrapped, so that the first difference is visible.
+const LINE_CHARS_MAX: usize = 120;
+const DIFFERENCE_LINES_MAX: usize = 40;
+const EXCERPT_BYTES_MAX: usize = 60;
+/// After this time, a difference may be longer than necessary.
+const DIFFERENCE_TIMEOUT: Duration = Duration::from_millis(200);
+
+impl Plan {
+    /// Describes what would be done, with at most `limit` keys in each list.
+    pub fn preview(&self, limit: usize) -> Result<Vec<String>> {
+        let (mut lines, mut sums) = (Vec::new(), Vec::new());
+        for (action, verb) in
+            [(Action::Create, "Create"), (Action::Change, "Change"), (Action::Delete, "Delete")]
+        {
+            let steps = Vec::from_iter(self.writes().filter(|step| step.action == action));
+            sums.push(format!("{} to {}", steps.len(), verb.to_lowercase()));
+            if steps.is_empty() {
+                continue;
+            }
+            lines.push(format!("{verb} {}:", count_keys(steps.len())));
+            for step in steps.iter().take(limit) {
+                lines.push(format!("  {}  ({})", printable_line(&step.key), self.summary(step)?));
+                let difference = self.difference(step)?;
+                let shown = limit.max(DIFFERENCE_LINES_MAX);
+                lines.extend(difference.iter().take(shown).map(|line| format!("    {line}")));
+                lines.extend(
+                    (difference.len() > shown)
+                        .then(|| format!("    and {} more lines", difference.len() - shown)),
+                );
+            }
+            if steps.len() > limit {
+                lines.push(format!("  and {} more{}", steps.len() - limit, self.resources(&steps[limit..])));
+            }
+        }
+        lines.extend(skipped("Skip", self.steps.iter(), limit));
+        lines.extend(self.warnings.iter().take(limit).map(|warning| format!("Warning: {warning}")));
+        lines.extend(
+            (self.warnings.len() > limit)
+                .then(|| format!("  and {} more warnings", self.warnings.len() - limit)),
+        );
+        let skipped = self.steps.len() - self.writes().count();
+        lines.push(format!("{}, {skipped} skipped, {} unchanged.", sums.join(", "), self.unchanged));
+        Ok(lines)
+    }
+
+    /// Describes what was done.
+    pub fn report(&self, outcome: &Outcome, limit: usize) -> Vec<String> {
+        let mut lines = vec![format!("Reverted {}.", count_keys(outcome.written))];
+        lines.extend(skipped("Skipped", outcome.skipped.iter().map(|at| &self.steps[*at]), limit));
+        if !outcome.removed.is_empty() {
+            let count = count_keys(outcome.removed.len());
+            lines.push(format!("Warning: Kubernetes has deleted {count} again. If its controllers were still busy with the deletion, revert once more:"));
+            lines.extend(keys(&Vec::from_iter(outcome.removed.iter().map(|at| &self.steps[*at])), limit));
+        }
+        lines
+    }
+
+    /// Returns the lines of a unified diff from the present value of a changed key to its earlier one.
+    pub fn difference(&self, step: &Step) -> Result<Vec<String>> {
+        if step.action != Action::Change || step.skip.is_some() {
+            return Ok(Vec::new());
+        }
+        let (present, past) = (self.spool.get(step.present)?, self.spool.get(step.past)?);
+        if is_secret(step, &present) || is_secret(step, &past) {
+            return Ok(vec!["The value may be a Secret, and is not shown.".into()]);
+        }
+        let (mut old, mut new) = (readable(&present), readable(&past));
+        if old == new {
+            if step.object.is_some() {
+                return Ok(vec![
+                    "The values are encrypted, or differ only in managed fields or encoding.".into(),
+                ]);
+            }
+            // Parsing JSON drops white space and rounds long numbers.
+            (old, new) = (wrap(&golang::quote(present)), wrap(&golang::quote(past)));
+        }
+        let diff = TextDiff::configure().timeout(DIFFERENCE_TIMEOUT).diff_lines(old.as_str(), new.as_str());
+        let text = diff.unified_diff().context_radius(2).to_string();
+        Ok(text
+            .lines()
+            .skip(1)
+            .map(|line| if line.starts_with('@') { "...".into() } else { line.into() })
+            .collect())
+    }
+
+    /// Returns the kind or the start of a value, its size and its lease.
+    fn summary(&self, step: &Step) -> Result<String> {
+        let value = self.spool.get(if step.action == Action::Delete { step.present } else { step.past })?;
+        let what = match &step.object {
+            Some(object) => Some(printable_line(object.kind.as_bytes()).into_owned()),
+            None if step.action == Action::Change || is_secret(step, &value) => None,
+            None if value.len() > EXCERPT_BYTES_MAX => {
+                Some(golang::quote(&value[..EXCERPT_BYTES_MAX]) + "...")
+            }
+            None => Some(golang::quote(&value)),
+        };
+        let lease = (step.lease != 0).then(|| format!("lease {:016x}", step.lease));
+        let parts = [what, Some(golang::size(value.len() as u64)), lease].into_iter().flatten();
+        Ok(Vec::from_iter(parts.filter(|part| !part.is_empty())).join(", "))
+    }
+
+    /// Counts objects by their resource.
+    fn resources(&self, steps: &[&Step]) -> String {
+        let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+        for place in steps.iter().filter_map(|step| self.selection.registry.place(&step.key)) {
+            *counts.entry(place.resource).or_default() += 1;
+        }
+        let parts = Vec::from_iter(
+            counts.iter().map(|(name, count)| format!("{count} {}", printable_line(name.as_bytes()))),
+        );
+        if parts.is_empty() { String::new() } else { format!(": {}", parts.join(", ")) }
+    }
+}
+
+/// Lists the skipped ones of some steps by reason.
+pub(crate) fn skipped<'a>(verb: &str, steps: impl Iterator<Item = &'a Step>, limit: usize) -> Vec<String> {
+    let (mut by_reason, mut lines) = (BTreeMap::<Skip, Vec<&Step>>::new(), Vec::new());
+    for (reason, step) in steps.filter_map(|step| Some((step.skip?, step))) {
+        by_reason.entry(reason).or_default().push(step);
+    }
+    for (reason, steps) in by_reason {
+        lines.push(format!("{verb} {} ({}):", count_keys(steps.len()), reason.explanation()));
+        lines.extend(keys(&steps, limit));
+    }
+    lines
+}
+
+pub(crate) fn keys(steps: &[&Step], limit: usize) -> Vec<String> {
+    let rest = (steps.len() > limit).then(|| format!("  and {} more", steps.len() - limit));
+    steps.iter().take(limit).map(|step| format!("  {}", printable_line(&step.key))).chain(rest).collect()
+}
+
+fn is_secret(step: &Step, value: &[u8]) -> bool {
+    secrets::is_below_secrets(&step.key) || secrets::names_secret_kind(value)
+}
+
+fn readable(value: &[u8]) -> String {
+    let mut decoded = kubernetes::decode(value);
+    if let Decoded::Object(object) = &mut decoded {
+        crate::objects::remove(&mut object.content, "/metadata", "managedFields");
+    }
+    wrap(&decoded.to_string())
+}
+
+fn wrap(text: &str) -> String {
+    let (mut wrapped, mut column) = (String::new(), 0);
+    for c in text.strip_suffix('\n').unwrap_or(text).chars() {
+        column = if c == '\n' { 0 } else { column + 1 };
+        if column > LINE_CHARS_MAX {
+            wrapped.push_str("\\\n");
+            column = 1;
+        }
+        wrapped.push(c);
+    }
+    wrapped + "\n"
+}

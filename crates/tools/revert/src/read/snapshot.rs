@@ -1,0 +1,53 @@
+//! Opens a snapshot read-only.
+use std::path::{Path, PathBuf};
+
+use backend::{ReadTx, Reader};
+use disk::OsDisk;
+use mvcc::KvReader;
+
+use super::{Origin, State, blocking};
+use crate::{Error, Result};
+
+const EXPECTED: &str = "--snapshot needs an uncompressed file from `etcdctl snapshot save` or `etcdutl backup export`, \
+                        or the data directory of a stopped member";
+
+/// An open snapshot, or the database of a stopped member.
+#[derive(Clone)]
+pub struct SnapshotFile {
+    /// Name of the file.
+    pub path: PathBuf,
+    /// Whether the checksum at the end of the file is right. The database of a member has none.
+    pub is_intact: Option<bool>,
+    /// The buckets.
+    pub tx: ReadTx,
+    /// The index of the keys.
+    pub kv: KvReader,
+}
+
+impl SnapshotFile {
+    /// Reads the whole file, and builds the index of its keys. `path` may also be a data directory.
+    pub async fn open(path: &Path) -> Result<SnapshotFile> {
+        let path = if path.is_dir() { restore::snap_dir(path).join("db") } else { path.to_owned() };
+        blocking(move || {
+            let explain = |error: restore::Error| Error::Failed(format!("{error}\n{EXPECTED}"));
+            let file = restore::source::Source::open(&OsDisk, &path).map_err(explain)?;
+            let reader = Reader::open_checked(&OsDisk, &path)
+                .map_err(|error| explain(restore::Error::database(&path, error)))?;
+            let hash = file.has_hash.then(|| file.read(|_| Ok(()))).transpose().map_err(explain)?;
+            let is_intact = hash.map(|hash| file.check(hash).is_ok());
+            let tx = reader.read();
+            Ok(SnapshotFile {
+                path: path.clone(),
+                is_intact,
+                tx,
+                kv: KvReader::open(reader).map_err(Error::damaged)?,
+            })
+        })
+        .await
+    }
+
+    /// Returns the latest state in the file.
+    pub fn state(&self) -> State {
+        State { origin: Origin::File(self.kv.clone()), revision: 0 }
+    }
+}
