@@ -36,7 +36,7 @@ fn click_through(etcd: &Path, product: &str) {
         let first = &cluster.members[0];
         let settings = serde_json::json!({
             "etcdctl": ETCDCTL, "etcd": etcd, "product": product, "endpoint": first.endpoint(), "pids": Vec::from_iter(cluster.members.iter().map(cluster::Member::pid)),
-            "freePorts": [free_port(), free_port()],
+            "freePorts": [free_port(), free_port()], "backup": Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name("etcdutl/testdata/backup-v1"),
         });
         let mut node = process::command("node");
         node.arg("--test-reporter=spec").arg(format!("{WEB}/tests/{file}.test.js")).current_dir(dir.path());

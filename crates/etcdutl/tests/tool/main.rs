@@ -12,3 +12,4 @@ mod exchange;
 mod faults;
 mod fixture;
 mod guide;
+mod revert;

@@ -1,7 +1,7 @@
 // The tree, values, history and live changes.
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
-import { ctl, numbered, object, put, putAll, scenario } from "./harness.js";
+import { CLUSTER, ctl, numbered, object, put, putAll, scenario, settings, stored } from "./harness.js";
 
 const ROWS = "[role=treeitem]";
 
@@ -166,4 +166,56 @@ scenario("the search finds parts of keys and values, but nothing in Secrets", as
   await tab.audit();
   await tab.go("keys?find=keys&prefix=big/");
   await tab.shows("Found in more than 500 keys");
+});
+
+scenario("a deleted folder is found, shown as it was, and restored", async (tab) => {
+  putAll(["/u/gone/1", "/u/gone/2"], "old");
+  const before = put("/u/kept", "old");
+  put("/u/kept", "new");
+  ctl("del", "/u/gone/", "--prefix");
+  await tab.open("keys?prefix=/u/gone/", [...CLUSTER, "--allow-writes"]);
+  await tab.click("link", "Look for deleted keys");
+  await tab.click("link", `Show revision ${before + 1}`);
+  await tab.lists(ROWS, ["1 deleted", "2 deleted"]);
+  await tab.find("searchbox").fill("/u/");
+  await tab.lists("[aria-level='1']", ["gone/ deleted 2", "kept"]);
+  await tab.click("button", "Restore");
+  await tab.shows("2 to create, 0 to change, 0 to delete, 0 skipped, 1 unchanged.");
+  await tab.audit();
+  put("/u/gone/2", "later");
+  await tab.click("button", "Restore 2 keys");
+  await tab.shows(/Reverted 1 key.*changed after the preview.*etcdctl revert \/u\/ --prefix --rev/);
+  await tab.click("button", "Close");
+  assert.deepEqual(["/u/gone/1", "/u/gone/2"].map(stored), ["old", "later"]);
+
+  await tab.find("textbox", "Earlier moment").fill(String(before));
+  await tab.click("button", "Show");
+  await tab.shows(`3 keys at revision ${before}`);
+  await tab.click("treeitem", "kept");
+  await tab.lists(".code", ["old"]);
+  await tab.click("button", "Restore");
+  await tab.lists(".removed, .added", ["-new", "+old"]);
+  await tab.click("button", "Restore 1 key");
+  await tab.shows("Reverted 1 key.");
+  assert.equal(stored("/u/kept"), "old");
+});
+
+scenario("a backup has the times of versions, and compacted states", async (tab) => {
+  const backup = [
+    `--backup-url=file://${settings.backup}/backup`,
+    `--backup-key-file=${settings.backup}/key`,
+  ];
+  ctl("compact", String(put("/other", "x")));
+  await tab.open("keys?prefix=a&at=4", [...CLUSTER, ...backup, "--since=2001-01-01", "--allow-writes"]);
+  await tab.click("treeitem", "a deleted");
+  await tab.click("link", "History");
+  await tab.shows(/5 \w+ \d+, \d{4}, [\d:]+ deleted/);
+  await tab.click("link", "Show the deleted value");
+  await tab.click("button", "Restore");
+  await tab.click("button", "Restore 1 key");
+  await tab.click("button", "Close");
+  await tab.lists(ROWS, ["a"]);
+  await tab.find("textbox", "Earlier moment").fill("2001-01-01 17:00");
+  await tab.click("button", "Show");
+  await tab.shows("does not cover this moment");
 });

@@ -5,8 +5,12 @@
 //!
 //! That is not safe for a third level. If the garbage collector sees a Pod before its ReplicaSet, it examines the
 //! ReplicaSet, remembers that the UID of its Deployment was deleted, and deletes it. Such objects follow in a later wave.
-use std::collections::HashMap;
+//!
+//! In the pause, a controller would take the name of a missing dependent, unless its names are random. It cannot create
+//! anything without the namespace, which therefore comes last in that case.
+use std::collections::{HashMap, HashSet};
 
+use bytes::Bytes;
 use kubernetes::registry::{DEFINITIONS, ENDPOINTS, NAMESPACES, Place, Registry, SERVICES};
 
 use super::Form;
@@ -30,17 +34,17 @@ pub fn arrange(steps: &mut Vec<Step>, registry: &Registry) {
         |(at, step): (usize, &Step)| Position { wave: 0, rank: rank(step, registry), family: at, depth: 0 };
     let mut positions = Vec::from_iter(steps.iter().enumerate().map(own));
     for _ in 0..DEPTH_MAX {
-        let after = |parent: &usize| {
-            let has_owner = steps[*parent].object.as_ref().is_some_and(|object| !object.owners.is_empty());
-            let position = positions[*parent];
-            Position { wave: position.wave + usize::from(has_owner), depth: position.depth + 1, ..position }
+        let place = |at: usize| {
+            let after = |parent: &usize| {
+                let (position, waits) =
+                    (positions[*parent], has_owner(&steps[at]) && has_owner(&steps[*parent]));
+                Position { wave: position.wave + usize::from(waits), depth: position.depth + 1, ..position }
+            };
+            parents[at].iter().map(after).max().unwrap_or(positions[at])
         };
-        positions = parents
-            .iter()
-            .zip(&positions)
-            .map(|(parents, own)| parents.iter().map(after).max().unwrap_or(*own))
-            .collect();
+        positions = (0..steps.len()).map(place).collect();
     }
+    delay_namespaces(steps, &mut positions, registry);
     let mut ordered = Vec::from_iter(positions.into_iter().zip(steps.drain(..)));
     ordered.sort_by_key(|(position, _)| *position);
     steps.extend(ordered.into_iter().map(|(Position { wave, family, .. }, step)| Step {
@@ -48,6 +52,34 @@ pub fn arrange(steps: &mut Vec<Step>, registry: &Registry) {
         family,
         ..step
     }));
+}
+
+fn has_owner(step: &Step) -> bool {
+    step.object.as_ref().is_some_and(|object| !object.owners.is_empty())
+}
+
+fn delay_namespaces(steps: &[Step], positions: &mut [Position], registry: &Registry) {
+    let (mut delayed, mut owning) = (HashSet::new(), HashSet::new());
+    for (step, position) in steps.iter().zip(&*positions) {
+        for owner in step.object.iter().flat_map(|object| &object.owners) {
+            match owner.kind.as_str() {
+                "Namespace" => _ = owning.insert(owner.name.as_str()),
+                "ReplicaSet" | "Job" | "Service" => {}
+                _ if position.wave > 0 => {
+                    delayed.extend(registry.place(&step.key).and_then(|place| place.namespace))
+                }
+                _ => {}
+            }
+        }
+    }
+    let keys: HashSet<Bytes> =
+        delayed.difference(&owning).map(|name| registry.key(Place::of_namespace(name)).into()).collect();
+    let last_wave = positions.iter().map(|position| position.wave).max().unwrap_or(0);
+    for (step, position) in steps.iter().zip(positions) {
+        if step.action == Action::Create && keys.contains(&step.key) {
+            position.wave = last_wave + 1;
+        }
+    }
 }
 
 /// Returns for each step those whose controllers would create or delete its object.
@@ -97,7 +129,7 @@ fn rank(step: &Step, registry: &Registry) -> usize {
         | "limitranges" => 3,
         "deployments" | "statefulsets" | "daemonsets" | "cronjobs" | SERVICES => 6,
         "replicasets" | "jobs" => 7,
-        "pods" | "controllerrevisions" | "endpointslices" | "events" => 8,
+        "pods" | "controllerrevisions" | "endpointslices" => 8,
         _ => 4,
     }
 }

@@ -57,6 +57,11 @@ export function Tree(tree: TreeProps): JSX.Element {
             <Empty>
               {tree.root ? "No key starts with this prefix." : "There are no keys."}
               <a href={link("keys", { prefix: tree.root, tab: "earlier" })}>Look for deleted keys</a>
+              {/[^/]$/.test(tree.root) && (
+                <a href={link("keys", { key: tree.root, tab: "history" })}>
+                  Look for a deleted key of this name
+                </a>
+              )}
             </Empty>
             {tree.root && !moment.revision && <Matches key={tree.epoch} params={tree.params} />}
           </>

@@ -1,0 +1,292 @@
+//! `etcdctl revert`. It is tested here, because it runs `etcdutl` to read a backup.
+
+use std::io::{BufRead, BufReader, Write};
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use cluster::{Cluster, process};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use super::fixture::{balsa, etcdctl, reference_or_skip, start};
+
+const BACKUP: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/backup-v1");
+
+/// A shell with one member, whose limits are lower than the batches of a revert.
+struct Shell {
+    cluster: Cluster,
+    dir: TempDir,
+}
+
+impl Shell {
+    fn new(etcd: &Path) -> Shell {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir(dir.path().join("tmp")).unwrap();
+        let flags = ["--max-txn-ops=20", "--max-request-bytes=300000", "--bcrypt-cost=4"].map(String::from);
+        Shell { cluster: start(etcd, 1, dir.path(), &flags), dir }
+    }
+
+    fn command(&self, script: &str) -> Command {
+        let mut command = process::command("bash");
+        command
+            .args(["-ec", &format!("etcdctl() {{ \"$CTL\" \"$@\"; }}; exec 2>&1; {script}")])
+            .current_dir(&self.dir);
+        command
+            .env("CTL", etcdctl())
+            .env("ETCDCTL_ENDPOINTS", self.cluster.endpoints())
+            .env("BACKUP", BACKUP);
+        command.envs([
+            ("ETCDCTL_COMMAND_TIMEOUT", "60s"),
+            ("ETCDCTL_DIAL_TIMEOUT", "60s"),
+            ("TMPDIR", "tmp"),
+        ]);
+        command
+    }
+
+    /// Checks the exit code and parts of the output, and returns it.
+    #[track_caller]
+    fn check(&self, script: &str, code: i32, parts: &[&str]) -> String {
+        let output = process::output(&mut self.command(script), "").unwrap();
+        let text = String::from_utf8_lossy(&output.stdout).into_owned();
+        let is_right = output.status.code() == Some(code) && parts.iter().all(|part| text.contains(part));
+        assert!(is_right, "{script}: {}\n{text}", output.status);
+        text
+    }
+
+    #[track_caller]
+    fn run(&self, script: &str) -> String {
+        self.check(script, 0, &[])
+    }
+
+    fn json(&self, script: &str) -> Value {
+        serde_json::from_str(&self.run(&format!("{script} -w json"))).unwrap()
+    }
+
+    fn revision(&self) -> Value {
+        self.json("etcdctl get x")["header"]["revision"].clone()
+    }
+
+    fn contents(&self) -> String {
+        Vec::from_iter(self.run("etcdctl get '' --prefix").lines()).join(" ")
+    }
+
+    /// Runs a script between the preview of a revert and its confirmation. Returns the rest of the output.
+    fn confirm_after(&self, revert: &str, script: &str) -> String {
+        let mut child = self.command(revert).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        let mut lines = BufReader::new(child.stdout.take().unwrap()).lines().map(Result::unwrap);
+        assert!(lines.any(|line| line.ends_with("unchanged.")));
+        self.run(script);
+        child.stdin.take().unwrap().write_all(b"y\n").unwrap();
+        let rest = Vec::from_iter(lines).join("\n");
+        assert!(child.wait().unwrap().success(), "{rest}");
+        rest
+    }
+
+    /// Stores an object whose UID is its kind. Its owner has the same name.
+    fn put_object(&self, path: &str, kind: &str, owner: &str, mut object: Value) {
+        let name = path.rsplit('/').next();
+        (object["apiVersion"], object["kind"]) = (json!("v1"), json!(kind));
+        let metadata = &mut object["metadata"];
+        (metadata["name"], metadata["uid"]) = (json!(name), json!(kind));
+        if !owner.is_empty() {
+            metadata["ownerReferences"] =
+                json!([{"kind": owner, "name": name, "uid": owner, "controller": true}]);
+        }
+        self.run(&format!("etcdctl put /registry/{path} '{object}'"));
+    }
+
+    fn written_at(&self, path: &str) -> i64 {
+        self.json(&format!("etcdctl get /registry/{path}"))["kvs"][0]["mod_revision"].as_i64().expect(path)
+    }
+}
+
+fn with_both(test: impl Fn(Shell)) {
+    test(Shell::new(&balsa()));
+    reference_or_skip().into_iter().for_each(|go| test(Shell::new(&go.etcd)));
+}
+
+fn last_command(output: &str) -> String {
+    output.lines().last().unwrap().replace("etcdctl revert", "etcdctl revert --yes")
+}
+
+#[test]
+fn only_missing_keys_are_written_unless_flags_ask_for_more_and_the_undo_spares_later_writes() {
+    with_both(|sh| {
+        sh.run(
+            "for k in a/1 a/2 a/3 b; do etcdctl put $k old; done; etcdctl put a/2 new; etcdctl put a/4 new",
+        );
+        sh.run("etcdctl del a/1; etcdctl del b");
+        let revert = "etcdctl revert a/ --prefix --rev=5";
+        sh.check(
+            "etcdctl revert a/ --prefix",
+            0,
+            &["3 written", "1 deleted", "etcdctl revert a/ --prefix --rev=7"],
+        );
+        sh.check(
+            &format!("{revert} --overwrite --dry-run --yes"),
+            0,
+            &["    -new\n    +old\n", "Nothing was written"],
+        );
+        sh.check(revert, 1, &["add --yes"]);
+        sh.check(
+            &format!("echo n | {revert}"),
+            1,
+            &["1 to create, 0 to change, 0 to delete, 2 skipped, 1 unchanged"],
+        );
+        assert_eq!(sh.revision(), 9);
+        assert_eq!(sh.json(&format!("{revert} --yes"))["keys"][1]["reason"], "differs");
+        assert_eq!(sh.contents(), "a/1 old a/2 new a/3 old a/4 new");
+        let output = sh.run(&format!("{revert} --overwrite --delete --yes"));
+        assert_eq!(sh.contents(), "a/1 old a/2 old a/3 old");
+        sh.run(&format!("etcdctl del a/1; etcdctl put a/3 later; {}", last_command(&output)));
+        assert_eq!(sh.contents(), "a/2 new a/3 later a/4 new");
+        sh.run("etcdctl revert a/3 b --rev=5 --overwrite --yes");
+        assert_eq!(sh.contents(), "a/2 new a/3 old a/4 new");
+    });
+}
+
+#[test]
+fn changes_after_the_preview_win_and_a_compaction_does_no_harm() {
+    with_both(|sh| {
+        sh.run("etcdctl lease grant 999 | cut -d' ' -f2 > id; etcdctl put e old --lease=$(cat id)");
+        sh.run("for k in a b c; do etcdctl put $k old; done; etcdctl del a z; etcdctl put c new; etcdctl put d new");
+        let rest = sh.confirm_after(
+            "etcdctl revert a --from-key --rev=5 --overwrite --delete",
+            "for k in b c d; do etcdctl put $k later; done; etcdctl lease revoke $(cat id); etcdctl compact 10",
+        );
+        assert!(
+            rest.contains("Skipped 3 keys (changed after") && rest.contains("1 key (the lease has ended"),
+            "{rest}"
+        );
+        assert_eq!(sh.contents(), "a old b later c later d later");
+        sh.check("etcdctl revert a --rev=5", 1, &["compacted", "revisions 10 to 12", "--backup-url"]);
+    });
+}
+
+#[test]
+fn snapshot_brings_back_many_keys_and_large_values_within_the_limits_of_the_cluster() {
+    with_both(|sh| {
+        sh.run("for n in 1 2 3 4 5; do (echo; seq -f \"put k$n-%g v\" 20; echo; echo) | etcdctl txn; seq 40000 | etcdctl put l$n; done");
+        let before = sh.contents();
+        sh.run("etcdctl snapshot save s.db; etcdctl del '' --prefix; etcdctl revert k1 --prefix --snapshot=s.db -y");
+        sh.check("etcdctl revert '' --prefix --snapshot=s.db -y", 0, &["Reverted 85 keys"]);
+        assert!(sh.contents() == before);
+        sh.check(
+            "(head -c -4 s.db; printf four) > bad.db; etcdctl revert l1 --snapshot=bad.db",
+            1,
+            &["damaged"],
+        );
+    });
+}
+
+#[test]
+fn keys_keep_a_live_lease_but_locks_stay_released() {
+    let sh = Shell::new(&balsa());
+    let id = sh.run("etcdctl lease grant 999 | cut -d' ' -f2 | sed 's/^0*//' | tr -d '\n'");
+    sh.run(&format!("for k in service lock/{id}; do etcdctl put $k v --lease={id}; done; etcdctl del a z"));
+    sh.check("etcdctl revert a z --rev=3 -y", 0, &["like a lock", "Reverted 1 key"]);
+    sh.check(&format!("etcdctl lease revoke {id}; etcdctl revert a z --rev=3 -y"), 0, &["--without-leases"]);
+    assert_eq!(sh.contents(), "");
+    sh.run("etcdctl revert a z --rev=3 -y --without-leases");
+    assert_eq!(sh.contents(), "service v");
+}
+
+#[test]
+fn user_needs_only_the_chosen_keys_and_printed_commands_are_quoted_without_the_password() {
+    with_both(|sh| {
+        sh.run(
+            r#"for k in a/1 b/1 $'-\e\'$(x)'; do etcdctl put -- "$k" $'\e'; done; etcdctl del '' --prefix"#,
+        );
+        let output = sh.run(r"etcdctl revert --rev=4 -y -- $'-\e\'$(x)'");
+        assert!(!output.contains('\x1b'));
+        sh.check(&last_command(&output), 0, &["1 to delete"]);
+        sh.run("etcdctl user add root:r; etcdctl user add u:hunter2; etcdctl role add u; etcdctl user grant-role u u");
+        sh.run("for p in 'readwrite a/' 'read b/'; do etcdctl role grant-permission u $p --prefix; done; etcdctl auth enable");
+        let revert = "etcdctl revert --prefix --rev=4 -y --user=u:hunter2";
+        sh.check(&format!("{revert} a/"), 0, &["Reverted 1 key", "--user=u\n"]);
+        sh.check(&format!("{revert} b/"), 1, &["Reverted 0 keys", "permission denied", "another --user"]);
+        sh.check(&format!("{revert} ''"), 1, &["permission denied"]);
+    });
+}
+
+#[test]
+fn backup_is_listed_and_read_without_leaving_files() {
+    let sh = Shell::new(&balsa());
+    let revert = r#"etcdctl revert a "--backup-url=file://$BACKUP/backup" "--backup-key-file=$BACKUP/key""#;
+    let list = sh.check(&format!("{revert} --since=2001-01-01"), 0, &["1 deleted", "--rev=4 --timeline=1"]);
+    sh.check(&last_command(&list), 0, &["Reverted 1 key"]);
+    sh.check(&format!("{revert} --at-time=2001-01-01"), 1, &["does not cover", "use instead"]);
+    sh.check(&format!("{revert} --rev=4 --backup-key-file="), 1, &["--backup-key-file"]);
+    sh.check("etcdctl revert a --at-time=15m", 128, &["needs --backup-url"]);
+    assert_eq!(sh.run("ls -A tmp"), "");
+}
+
+const DEFINITION: &str = "apiextensions.k8s.io/customresourcedefinitions/apps.example.com";
+const SHOP: &str = "etcdctl revert --kubernetes-namespace=shop";
+
+/// Stores the namespace `shop` in revisions 2 to 11.
+fn shop(deployment_owner: &str) -> Shell {
+    let sh = Shell::new(&balsa());
+    for (path, kind, owner) in [
+        ("namespaces/shop", "Namespace", ""),
+        (DEFINITION, "CustomResourceDefinition", ""),
+        ("example.com/apps/shop/web", "App", ""),
+        ("deployments/shop/web", "Deployment", deployment_owner),
+        ("replicasets/shop/web", "ReplicaSet", "Deployment"),
+        ("pods/shop/web", "Pod", "ReplicaSet"),
+        ("configmaps/shop2/shop", "ConfigMap", ""),
+        ("example.com/shop/global", "Shop", ""),
+    ] {
+        sh.put_object(path, kind, owner, json!({}));
+    }
+    sh.put_object("secrets/shop/web", "Secret", "App", json!({"data": {"password": "hunter2"}}));
+    sh.put_object("services/specs/shop/web", "Service", "", json!({"spec": {"clusterIP": "10.0.0.9"}}));
+    sh
+}
+
+#[test]
+fn namespace_comes_back_with_its_objects_in_an_order_that_controllers_accept() {
+    for owner in ["", "App"] {
+        let sh = shop(owner);
+        sh.check(&format!("etcdctl del / --prefix; {SHOP} --rev=11 -y"), 0, &["Reverted 8 keys"]);
+        let [deployment, set, pod] =
+            ["deployments", "replicasets", "pods"].map(|name| sh.written_at(&format!("{name}/shop/web")));
+        let order = [sh.written_at(DEFINITION), sh.written_at("namespaces/shop"), deployment, set, pod];
+        assert_eq!(order, if owner.is_empty() { [13, 13, 13, 13, 14] } else { [13, 16, 13, 14, 15] });
+    }
+}
+
+#[test]
+fn objects_that_would_not_stay_or_do_harm_are_explained() {
+    let sh = shop("");
+    sh.put_object("secrets/shop/web", "Secret", "", json!({}));
+    assert!(
+        !sh.check(&format!("{SHOP} --rev=11 --overwrite --dry-run"), 0, &["1 to change"]).contains("hunter2")
+    );
+    sh.put_object(
+        "namespaces/shop",
+        "Namespace",
+        "",
+        json!({"metadata": {"deletionTimestamp": "2026-03-01T16:00:00Z"}}),
+    );
+    sh.check(&format!("etcdctl del /registry/pods/ --prefix; {SHOP} --rev=11 -y"), 1, &["still deleting"]);
+    sh.check(&format!("etcdctl del / --prefix; {SHOP}"), 0, &["=shop --rev=12\n"]);
+    sh.check(&format!("{SHOP} --rev=13 -y"), 1, &["deletionTimestamp"]);
+    sh.check(
+        "etcdctl revert /registry/pods/ --prefix --rev=11 --dry-run",
+        0,
+        &["ReplicaSet web owns", "namespaces/shop is needed"],
+    );
+    sh.put_object("services/specs/other/web", "Service", "", json!({"spec": {"clusterIP": "10.0.0.9"}}));
+    sh.check(&format!("{SHOP} --rev=11 --dry-run"), 0, &["another Service has its cluster IP"]);
+
+    let yaml = sh.run(&format!("{SHOP} --rev=11 -w yaml 2> notes"));
+    let kinds = Vec::from_iter(yaml.lines().filter_map(|line| line.strip_prefix("kind: ")));
+    assert_eq!(kinds, ["CustomResourceDefinition", "Namespace", "App", "Secret", "Deployment", "Service"]);
+    assert!(yaml.contains("hunter2") && !yaml.contains("uid") && !yaml.contains("10.0.0.9"), "{yaml}");
+    assert_eq!(sh.revision(), 16);
+
+    sh.put_object("namespaces/default", "Namespace", "", json!({}));
+    sh.run(r"etcdctl put /registry/pods/a/a text; printf 'k8s\0x' | etcdctl put /registry/pods/a/b; etcdctl del /registry/p --prefix");
+    sh.check("etcdctl revert /registry/p --prefix --rev=19 -y", 0, &["Skip 2 keys (no readable object"]);
+}
