@@ -39,6 +39,11 @@ impl Delivery {
         }
     }
 
+    /// Returns whether this member has given up its leadership within [`PATIENT_TIMEOUTS`].
+    pub(crate) fn has_failed_lately(&self) -> bool {
+        self.patient_ticks > 0
+    }
+
     /// Returns whether the other voters, apart from the busy ones, are enough for a quorum.
     pub(crate) fn has_spare_quorum(&self, raft: &Raft) -> bool {
         let voters = raft.conf_state().voters;

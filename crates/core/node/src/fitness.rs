@@ -230,6 +230,6 @@ impl Fitness {
 
     /// Returns whether nothing speaks against this member as the leader.
     pub(crate) fn is_fit(&self, now: u64) -> bool {
-        !self.is_arbiter && !self.is_suspect && now >= self.slow_until
+        !self.is_arbiter && !self.is_suspect && now >= self.slow_until && !self.delivery.has_failed_lately()
     }
 }

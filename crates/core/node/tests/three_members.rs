@@ -803,6 +803,16 @@ fn leader_whose_appends_are_lost_resigns_and_refuses_writes_until_its_link_is_go
 }
 
 #[test]
+fn leader_whose_appends_were_lost_does_not_take_over_from_an_arbiter() {
+    let mut cluster = Cluster::with_config(|config| Config { avoids_leadership: config.id.0 != 1, ..config });
+    cluster.elect(1);
+    cluster.loses_large = 1;
+    cluster.feed(1, [proposal(1)]);
+    cluster.tick_all(300);
+    assert_eq!(leaders(&cluster), [(3, 2); 2]);
+}
+
+#[test]
 fn commit_index_of_the_last_write_is_synced_once() {
     let mut cluster = hanging(&[], &[]);
     cluster.settle();
