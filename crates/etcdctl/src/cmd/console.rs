@@ -77,7 +77,7 @@ async fn serve(Call { mut flags, args, .. }: Call) -> Result<(), Failure> {
             }
         });
     }
-    let signals = backup.is_some().then(Signals::new).transpose()?;
+    let signals = backup.is_some().then(Signals::with_hangup).transpose()?;
     let serve = server.run(source, Past::new(past::registry(&flags), backup, flags.text("since").to_owned()));
     let Some(mut signals) = signals else { match serve.await {} };
     // Dropping the server removes the files of a replay.

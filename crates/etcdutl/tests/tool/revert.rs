@@ -1,5 +1,6 @@
 //! `etcdctl revert`. It is tested here, because it runs `etcdutl` to read a backup.
 
+use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -189,6 +190,9 @@ fn keys_keep_a_live_lease_but_locks_stay_released() {
     assert_eq!(sh.contents(), "");
     sh.run("etcdctl revert a z --rev=3 -y --without-leases");
     assert_eq!(sh.contents(), "service v");
+    sh.run("etcdctl put service v --lease=$(etcdctl lease grant 999 | cut -d' ' -f2)");
+    sh.check("etcdctl revert service --rev=7 --overwrite -y", 0, &["had no lease", "Reverted 1 key"]);
+    sh.check("etcdctl revert a m --rev=3 -y --without-leases --locks", 0, &["Reverted 1 key"]);
 }
 
 #[test]
@@ -225,13 +229,13 @@ const DEFINITION: &str = "apiextensions.k8s.io/customresourcedefinitions/apps.ex
 const SHOP: &str = "etcdctl revert --kubernetes-namespace=shop";
 
 /// Stores the namespace `shop` in revisions 2 to 11.
-fn shop(deployment_owner: &str) -> Shell {
+fn shop() -> Shell {
     let sh = Shell::new(&balsa());
     for (path, kind, owner) in [
         ("namespaces/shop", "Namespace", ""),
         (DEFINITION, "CustomResourceDefinition", ""),
         ("example.com/apps/shop/web", "App", ""),
-        ("deployments/shop/web", "Deployment", deployment_owner),
+        ("deployments/shop/web", "Deployment", ""),
         ("replicasets/shop/web", "ReplicaSet", "Deployment"),
         ("pods/shop/web", "Pod", "ReplicaSet"),
         ("configmaps/shop2/shop", "ConfigMap", ""),
@@ -246,19 +250,53 @@ fn shop(deployment_owner: &str) -> Shell {
 
 #[test]
 fn namespace_comes_back_with_its_objects_in_an_order_that_controllers_accept() {
-    for owner in ["", "App"] {
-        let sh = shop(owner);
-        sh.check(&format!("etcdctl del / --prefix; {SHOP} --rev=11 -y"), 0, &["Reverted 8 keys"]);
-        let [deployment, set, pod] =
-            ["deployments", "replicasets", "pods"].map(|name| sh.written_at(&format!("{name}/shop/web")));
-        let order = [sh.written_at(DEFINITION), sh.written_at("namespaces/shop"), deployment, set, pod];
-        assert_eq!(order, if owner.is_empty() { [13, 13, 13, 13, 14] } else { [13, 16, 13, 14, 15] });
+    let sh = shop();
+    for name in ["pods/shop/2", "pods/shop/3", "secrets/shop/2"] {
+        sh.put_object(name, "Other", "Deployment", json!({}));
     }
+    sh.put_object(
+        DEFINITION,
+        "CustomResourceDefinition",
+        "",
+        json!({"metadata": {"deletionTimestamp": "2026-03-01T16:00:00Z"}}),
+    );
+    sh.check(&format!("etcdctl del / --prefix; {SHOP} --rev=15 -y"), 0, &["Reverted 11 keys"]);
+    let [deployment, set, pod] =
+        ["deployments", "replicasets", "pods"].map(|name| sh.written_at(&format!("{name}/shop/web")));
+    let order = [sh.written_at(DEFINITION), deployment, pod, sh.written_at("namespaces/shop")];
+    assert!(deployment == set && order.is_sorted_by(|left, right| left < right), "{order:?}");
+}
+
+#[test]
+fn objects_of_one_resource_get_different_revisions() {
+    let sh = shop();
+    for (name, owner) in [("a", ""), ("b", ""), ("c", "Deployment"), ("d", "Deployment"), ("e", "Deployment")]
+    {
+        sh.put_object(&format!("pods/shop/{name}"), "Pod", owner, json!({"status": {}}));
+    }
+    let undo = last_command(&sh.run("etcdctl del / --prefix; etcdctl revert / --prefix --rev=16 -y"));
+    let revisions =
+        BTreeSet::from(["a", "b", "c", "d", "e"].map(|name| sh.written_at(&format!("pods/shop/{name}"))));
+    assert_eq!(revisions.len(), 5);
+    sh.put_object("pods/shop/a", "Pod", "", json!({"status": {"phase": "Running"}}));
+    let before = sh.revision().as_i64().unwrap();
+    sh.run(&undo);
+    assert_eq!((sh.contents(), sh.revision()), (String::new(), json!(before + 15)));
+}
+
+#[test]
+fn undo_spares_what_others_write_during_the_run() {
+    let sh = shop();
+    let output = sh.run(
+"etcdctl del / --prefix; (until [[ -e done || $n = 40 ]]; do etcdctl put /other/$((++n)) v; sleep .5; done > puts) & \
+         etcdctl revert / --prefix --rev=11 -y || true; touch done; wait",
+);
+    sh.check(&last_command(&output), 0, &["0 to change, 10 to delete"]);
 }
 
 #[test]
 fn objects_that_would_not_stay_or_do_harm_are_explained() {
-    let sh = shop("");
+    let sh = shop();
     sh.put_object("secrets/shop/web", "Secret", "", json!({}));
     assert!(
         !sh.check(&format!("{SHOP} --rev=11 --overwrite --dry-run"), 0, &["1 to change"]).contains("hunter2")

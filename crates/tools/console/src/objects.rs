@@ -1,7 +1,7 @@
 //! Refuses values that the API server of Kubernetes could not read. One of them fails each list of its kind.
 use client::range;
 use http::StatusCode;
-use kubernetes::{Decoded, registry};
+use kubernetes::{Decoded, Object, registry};
 use proto::etcdserverpb::RangeRequest;
 use proto::mvccpb::KeyValue;
 
@@ -9,7 +9,7 @@ use crate::problem::{Problem, Result};
 use crate::source::Source;
 
 const REGISTRY: &[u8] = b"/registry/";
-const PROTOBUF: &[u8] = b"k8s\0";
+const ENVELOPE: &[u8] = b"k8s\0";
 const CBOR: &[u8] = b"\xd9\xd9\xf7";
 /// Folders above a key in which objects are looked for.
 const FOLDERS_MAX: usize = 4;
@@ -36,15 +36,17 @@ pub async fn check_put(source: &Source, key: &[u8], value: &[u8]) -> Result<()> 
     if !object.has_valid_metadata() {
         return refuse("A field in the metadata of the object has the wrong type");
     }
-    let mut expected = None;
+    let mut expected = (!fits_folder(&object, key, value))
+        .then(|| "Kubernetes expects another kind or encoding at this key".to_owned());
     for kv in &neighbours {
         let (Decoded::Object(other) | Decoded::UnknownKind(other)) = kubernetes::decode(&kv.value) else {
             continue;
         };
         // The types of fields are only checked in protobuf, and custom resources cannot be read from it.
-        let is_protobuf = kv.value.starts_with(PROTOBUF);
-        let has_same_form =
-            other.api_version == object.api_version && is_protobuf == value.starts_with(PROTOBUF);
+        let is_protobuf = kubernetes::is_protobuf(&kv.value);
+        let has_same_form = other.api_version == object.api_version
+            && is_protobuf == kubernetes::is_protobuf(value)
+            && kv.value.starts_with(ENVELOPE) == value.starts_with(ENVELOPE);
         if other.kind == object.kind && has_same_form {
             return Ok(());
         }
@@ -53,6 +55,19 @@ pub async fn check_put(source: &Source, key: &[u8], value: &[u8]) -> Result<()> 
         expected = Some(format!("Kubernetes expects the kind {kind} in {encoding} at this key"));
     }
     expected.map_or(Ok(()), |reason| refuse(&reason))
+}
+
+/// Returns whether an object can be the first one in the folder of `key`.
+fn fits_folder(object: &Object, key: &[u8], value: &[u8]) -> bool {
+    let Some((folder, start)) = registry_folder(key).zip(registry_len(key)) else { return true };
+    let resource = String::from_utf8_lossy(&folder[start..folder.len() - 1]);
+    let has_form = match resource.split_once('/').filter(|(group, _)| group.contains('.')) {
+        Some((group, _)) => {
+            object.api_version.starts_with(&format!("{group}/")) && !value.starts_with(ENVELOPE)
+        }
+        None => kubernetes::is_protobuf(value),
+    };
+    has_form && registry::may_have_kind(&resource, &object.kind)
 }
 
 fn refuse(reason: &str) -> Result<()> {

@@ -92,14 +92,31 @@ impl Past {
         let _turn = self.exporting.lock().await;
         match self.exported(moment) {
             Some(state) => Ok(state),
-            None => Ok(self.export(format!("--at-revision={revision}"), timeline).await?.0),
+            None => {
+                let mut flags = vec![format!("--at-revision={revision}")];
+                flags.extend((timeline > 0).then(|| format!("--timeline={timeline}")));
+                Ok(self.export(&flags, timeline == 0).await?.0)
+            }
         }
     }
 
-    /// Returns the last state up to a time.
+    /// Returns the last state up to a time. It can be much older, because an idle cluster records nothing.
     pub(crate) async fn at_time(&self, time: &str) -> Result<Exported> {
         let _turn = self.exporting.lock().await;
-        Ok(self.export(format!("--at-time={time}"), 0).await?.1)
+        let problem = match self.export(&[format!("--at-time={time}")], false).await {
+            Err(problem) if problem.problem.contains("does not cover") => problem.problem,
+            result => return Ok(result?.1),
+        };
+        let Some((_, flags)) = problem.lines().find_map(|line| line.split_once("before it, use instead: "))
+        else {
+            let advice = "Choose a later one. `etcdutl backup list` shows where it begins.";
+            return Err(Problem::new(
+                StatusCode::NOT_FOUND,
+                "The backup does not cover this moment.",
+                advice,
+            ));
+        };
+        Ok(self.export(&Vec::from_iter(flags.split(' ').map(str::to_owned)), false).await?.1)
     }
 
     /// Returns the log. One that reaches revision `needed` is not read again.
@@ -133,21 +150,17 @@ impl Past {
         self.exports.borrow().iter().find(has_moment).map(|export| export.file.state().at(revision))
     }
 
-    async fn export(&self, moment: String, timeline: u64) -> Result<(State, Exported)> {
-        let flags = Vec::from_iter(
-            [moment].into_iter().chain((timeline > 0).then(|| format!("--timeline={timeline}"))),
-        );
+    async fn export(&self, flags: &[String], is_only_timeline: bool) -> Result<(State, Exported)> {
         self.exports.borrow_mut().truncate(EXPORTS_MAX - 1);
-        let (file, exported) = self.backup()?.export(&flags).await?;
-        // A time may be in another timeline than the revision with the same number.
-        let requested = if flags[0].starts_with("--at-time") { exported.timeline } else { timeline };
+        let (file, exported) = self.backup()?.export(flags).await?;
+        let requested = if is_only_timeline { 0 } else { exported.timeline };
         let state = file.state();
         self.exports.borrow_mut().push_front(Export { file, timelines: [requested, exported.timeline] });
         Ok((state, exported))
     }
 
     fn backup(&self) -> Result<&Backup> {
-        let advice = "Give a revision, or restart the console with `--backup-url`.";
+        let advice = "Give a revision. For times, start the console for a cluster with `--backup-url`.";
         self.backup
             .as_ref()
             .ok_or_else(|| Problem::new(StatusCode::CONFLICT, "This needs a continuous backup.", advice))

@@ -131,7 +131,8 @@ impl From<revert::Error> for Problem {
         match error {
             revert::Error::Cluster(error) => error.into(),
             revert::Error::File(error) => error.into(),
-            revert::Error::Failed(mut text) => {
+            error => {
+                let mut text = error.to_string();
                 text.get_mut(..1).into_iter().for_each(str::make_ascii_uppercase);
                 Problem::new(StatusCode::UNPROCESSABLE_ENTITY, text, "")
             }

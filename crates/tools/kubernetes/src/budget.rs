@@ -12,7 +12,7 @@ pub const DEPTH_MAX: usize = 128;
 
 /// Returns the memory that a stored value may take when it is decoded.
 pub fn of(value: &[u8]) -> usize {
-    value.len().saturating_mul(32).saturating_add(16 << 20)
+    value.len().saturating_mul(32).saturating_add(32 << 20)
 }
 
 /// Estimates the memory of parsed JSON.

@@ -36,6 +36,16 @@ struct Metadata {
     deletion_timestamp: Vec<u8>,
 }
 
+/// No message of Kubernetes starts with `{`, which opens a group in protobuf.
+fn is_json(raw: &[u8]) -> bool {
+    raw.trim_ascii_start().starts_with(b"{")
+}
+
+pub fn has_protobuf(bytes: &[u8]) -> bool {
+    let raw = Envelope::decode(bytes).ok().and_then(|envelope| envelope.raw);
+    raw.is_some_and(|raw| !is_json(&raw) || crate::json(&raw).is_none())
+}
+
 pub fn is_terminating(bytes: &[u8]) -> bool {
     let raw = Envelope::decode(bytes).ok().and_then(|envelope| envelope.raw);
     let metadata = raw.and_then(|raw| AnyObject::decode(raw.as_slice()).ok()?.metadata);
@@ -48,8 +58,8 @@ pub fn decode(bytes: &[u8]) -> Result<Decoded<'_>, DecodeError> {
     let (Some(TypeMeta { api_version, kind }), Some(raw)) = (envelope.type_meta, envelope.raw) else {
         return Ok(Decoded::Damaged("the kind or the object is missing".to_owned()));
     };
-    // No message of Kubernetes starts with `{`, which opens a group in protobuf.
-    match raw.trim_ascii_start().starts_with(b"{").then(|| crate::json(&raw)).flatten() {
+
+    match is_json(&raw).then(|| crate::json(&raw)).flatten() {
         Some(Decoded::Json(content)) => return Ok(Decoded::Object(object(api_version, kind, content))),
         Some(decoded) => return Ok(decoded),
         None => {}

@@ -107,6 +107,11 @@ pub fn decode(value: &[u8]) -> Decoded<'_> {
     }
 }
 
+/// Returns whether an object is stored in protobuf, the only encoding in which [`decode`] checks the types of fields.
+pub fn is_protobuf(value: &[u8]) -> bool {
+    value.strip_prefix(PROTOBUF_PREFIX).is_some_and(envelope::has_protobuf)
+}
+
 /// Returns whether a stored object has a `deletionTimestamp`. This is much faster than [`decode`].
 pub fn is_terminating(value: &[u8]) -> bool {
     if memchr::memmem::find(value, b"deletionTimestamp").is_some() {

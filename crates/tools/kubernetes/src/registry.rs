@@ -74,3 +74,10 @@ pub fn resource_len(path: &[u8]) -> Option<usize> {
     let first = &path[..slashes.next()?];
     if first.contains(&b'.') || first == b"services" { slashes.next() } else { Some(first.len()) }
 }
+
+/// Returns whether the name of a resource can be the plural of a kind.
+pub fn may_have_kind(resource: &str, kind: &str) -> bool {
+    let stem = String::from_iter(kind.to_lowercase().chars().take(kind.len().saturating_sub(2)));
+    resource.split('/').any(|part| part.starts_with(&stem))
+        || matches!((kind, resource), ("Node", "minions") | ("ReplicationController", "controllers"))
+}

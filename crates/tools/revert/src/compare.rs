@@ -6,6 +6,7 @@ use std::collections::{BTreeSet, VecDeque};
 use bytes::Bytes;
 use client::Client;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
+use kubernetes::Decoded;
 use proto::etcdserverpb::LeaseTimeToLiveRequest;
 use proto::mvccpb::KeyValue;
 
@@ -16,9 +17,14 @@ const LEASE_REQUESTS_MAX: usize = 32;
 
 impl Plan {
     /// Compares the selected keys of `past` with those of a cluster. Writes nothing.
-    pub async fn make(client: &Client, past: &State, selection: Selection, options: Options) -> Result<Plan> {
+    pub async fn make(
+        client: &Client,
+        past: &State,
+        selection: Selection,
+        options: &Options,
+    ) -> Result<Plan> {
         let present = State::of_cluster(client);
-        let ranges = selection.ranges([past, &present]).await?;
+        let ranges = selection.ranges(&[past, &present]).await?;
         let mut plan =
             Plan { steps: Vec::new(), unchanged: 0, warnings: Vec::new(), selection, spool: Spool::new() };
         for range in ranges {
@@ -29,12 +35,13 @@ impl Plan {
                 .map(|revision| Cursor::new(&present.at(revision), Scan::keys(range)));
             while let Some(key) = [old.peek().await?, new.peek().await?].into_iter().flatten().min() {
                 let (old, new) = (old.take(&key).await?, new.take(&key).await?);
-                let is_later = match &mut limit {
-                    Some(limit) => {
-                        limit.take(&key).await?.map(|kv| kv.mod_revision)
-                            != new.as_ref().map(|kv| kv.mod_revision)
-                    }
-                    None => false,
+                let at_limit = match &mut limit {
+                    Some(limit) => limit.take(&key).await?,
+                    None => None,
+                };
+                let is_later = match &new {
+                    Some(kv) => is_foreign(kv, old.is_none(), options),
+                    None => at_limit.is_some(),
                 };
                 plan.add(old.as_ref(), new.as_ref(), is_later, options)?;
             }
@@ -44,7 +51,7 @@ impl Plan {
         Ok(plan)
     }
 
-    async fn check_leases(&mut self, client: &Client, options: Options) -> Result<()> {
+    async fn check_leases(&mut self, client: &Client, options: &Options) -> Result<()> {
         let ids = BTreeSet::from_iter(self.writes().map(|step| step.lease).filter(|id| *id != 0));
         let ended: BTreeSet<Option<i64>> = stream::iter(ids)
             .map(async |id| {
@@ -60,6 +67,17 @@ impl Plan {
         }
         Ok(())
     }
+}
+
+/// Returns whether the options leave a key alone. Controllers soon write the status of a new object, so its creation
+/// decides.
+fn is_foreign(kv: &KeyValue, is_new: bool, options: &Options) -> bool {
+    let is_kept = |revision: i64| {
+        options.max_mod_revision.is_some_and(|max| revision > max)
+            || options.kept_revisions.contains(&revision)
+    };
+    let has_status = || matches!(kubernetes::decode(&kv.value), Decoded::Object(object) if object.content["status"].is_object());
+    is_kept(kv.mod_revision) && (!is_new || is_kept(kv.create_revision) || !has_status())
 }
 
 /// Reads a range key by key.

@@ -12,6 +12,9 @@ pub enum Error {
     /// A snapshot lacks a revision, or is damaged.
     #[error(transparent)]
     File(#[from] mvcc::Error),
+    /// `etcdutl` has failed, and has printed the reason.
+    #[error("etcdutl has failed")]
+    Reported,
     /// Any other error. The text says what to do.
     #[error("{0}")]
     Failed(String),

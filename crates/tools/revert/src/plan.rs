@@ -3,12 +3,12 @@ use bytes::Bytes;
 use proto::mvccpb::KeyValue;
 use serde::{Deserialize, Serialize};
 
-use crate::objects::Object;
+use crate::objects::{Object, Position};
 use crate::spool::{Spool, Stored};
 use crate::{Result, Selection};
 
 /// What a revert may do besides creating missing keys.
-#[derive(Clone, Copy, Default, Deserialize)]
+#[derive(Clone, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Options {
     /// Keys with another value get their earlier one.
@@ -17,8 +17,12 @@ pub struct Options {
     pub delete: bool,
     /// Keys whose lease has ended are written without one.
     pub without_leases: bool,
+    /// Keys that are named like those of locks are written too.
+    pub locks: bool,
     /// Keys that have changed after this revision of the cluster are left alone.
     pub max_mod_revision: Option<i64>,
+    /// Keys that were last written in these revisions are left alone.
+    pub kept_revisions: Vec<i64>,
 }
 
 /// The write that gives a key its earlier state.
@@ -42,6 +46,7 @@ pub enum Skip {
     New,
     ChangedLater,
     LeaseEnded,
+    LeaseDenied,
     Lock,
     Terminating,
     NamespaceTerminating,
@@ -52,16 +57,26 @@ pub enum Skip {
 }
 
 impl Skip {
+    /// Returns whether the cluster has refused a write that is still needed.
+    pub fn is_failure(self) -> bool {
+        matches!(self, Skip::TooLarge | Skip::LeaseDenied)
+    }
+
     /// Returns the reason, and what is possible instead.
     pub fn explanation(self) -> &'static str {
         match self {
             Skip::Differs => "the value is different now; --overwrite replaces it",
             Skip::New => "created since then; --delete deletes such keys",
-            Skip::ChangedLater => "changed after --max-mod-rev; leave out that flag to include such keys",
+            Skip::ChangedLater => {
+                "changed by others, according to --max-mod-rev or --keep-rev; leave out these flags to include such keys"
+            }
             Skip::LeaseEnded => {
                 "the lease has ended; --without-leases writes such keys so that they never expire"
             }
-            Skip::Lock => "named after its lease like a lock, which its process would not know that it holds",
+            Skip::LeaseDenied => "the user may not write it, or another key of its lease; use another --user",
+            Skip::Lock => {
+                "named after its lease like a lock, and could block others; --locks writes such keys"
+            }
             Skip::Terminating => {
                 "has a deletionTimestamp, so Kubernetes would delete it again; choose an earlier moment"
             }
@@ -94,10 +109,7 @@ pub struct Step {
     pub(crate) past: Stored,
     pub(crate) present: Stored,
     pub(crate) object: Option<Box<Object>>,
-    /// Steps of one family share a transaction if they fit.
-    pub(crate) family: usize,
-    /// There is a pause before each further wave.
-    pub(crate) wave: usize,
+    pub(crate) position: Position,
 }
 
 impl Step {
@@ -125,17 +137,21 @@ impl Plan {
         self.steps.iter().filter(|step| step.skip.is_none())
     }
 
-    /// Adds a key that exists in at least one of the states. `is_later` says that it is beyond `max_mod_revision`.
+    /// Adds a key that exists in at least one of the states. `is_later` says that others have changed it.
     pub(crate) fn add(
         &mut self,
         past: Option<&KeyValue>,
         present: Option<&KeyValue>,
         is_later: bool,
-        options: Options,
+        options: &Options,
     ) -> Result<()> {
         let (kv, action, skip) = match (past, present) {
-            (Some(past), None) => (past, Action::Create, is_lock(past).then_some(Skip::Lock)),
-            (Some(past), Some(present)) if past.value != present.value => {
+            (Some(past), None) => {
+                (past, Action::Create, (is_lock(past) && !options.locks).then_some(Skip::Lock))
+            }
+            (Some(past), Some(present))
+                if past.value != present.value || past.lease == 0 && present.lease != 0 =>
+            {
                 (past, Action::Change, (!options.overwrite).then_some(Skip::Differs))
             }
             (None, Some(present)) => (present, Action::Delete, (!options.delete).then_some(Skip::New)),
@@ -159,8 +175,7 @@ impl Plan {
             past: keep(past)?,
             present: keep(present)?,
             object: skip.is_none().then(|| Object::read(&kv.value)).flatten().map(Box::new),
-            family: self.steps.len(),
-            wave: 0,
+            position: Position::default(),
         };
         self.steps.push(step);
         Ok(())

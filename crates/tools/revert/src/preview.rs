@@ -52,15 +52,16 @@ impl Plan {
         Ok(lines)
     }
 
-    /// Describes what was done.
-    pub fn report(&self, outcome: &Outcome, limit: usize) -> Vec<String> {
+    /// Describes what was done, and how to undo it. `flags` are those for the connection.
+    pub fn report(&self, outcome: &Outcome, flags: &[String], limit: usize) -> Vec<String> {
         let mut lines = vec![format!("Reverted {}.", count_keys(outcome.written))];
         lines.extend(skipped("Skipped", outcome.skipped.iter().map(|at| &self.steps[*at]), limit));
         if !outcome.removed.is_empty() {
             let count = count_keys(outcome.removed.len());
-            lines.push(format!("Warning: Kubernetes has deleted {count} again. If its controllers were still busy with the deletion, revert once more:"));
+            lines.push(format!("Warning: Kubernetes has deleted or replaced {count}. If something is missing, check its owner and revert again:"));
             lines.extend(keys(&Vec::from_iter(outcome.removed.iter().map(|at| &self.steps[*at])), limit));
         }
+        lines.extend(self.describe_undo(outcome, flags).into_iter().flatten());
         lines
     }
 
@@ -70,12 +71,15 @@ impl Plan {
             return Ok(Vec::new());
         }
         let (present, past) = (self.spool.get(step.present)?, self.spool.get(step.past)?);
+        if present == past {
+            return Ok(vec!["The key had no lease.".into()]);
+        }
         if is_secret(step, &present) || is_secret(step, &past) {
             return Ok(vec!["The value may be a Secret, and is not shown.".into()]);
         }
         let (mut old, mut new) = (readable(&present), readable(&past));
         if old == new {
-            if step.object.is_some() {
+            if step.object.as_ref().is_some_and(|object| !object.is_too_complex()) {
                 return Ok(vec![
                     "The values are encrypted, or differ only in managed fields or encoding.".into(),
                 ]);

@@ -49,7 +49,7 @@ impl Selection {
     }
 
     /// Returns ranges with exactly the selected keys of some states.
-    pub(crate) async fn ranges(&self, states: [&State; 2]) -> Result<Vec<KeyRange>> {
+    pub(crate) async fn ranges(&self, states: &[&State]) -> Result<Vec<KeyRange>> {
         let Keys::Namespace(name) = &self.keys else { return Ok(vec![self.bounds()]) };
         let (registry, mut all) = (&self.registry, BTreeSet::new());
         for state in states {

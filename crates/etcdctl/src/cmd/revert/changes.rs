@@ -33,15 +33,29 @@ pub async fn list(revert: &Revert) -> Result<(), Failure> {
         return Ok(());
     }
     let Some(suspect) = groups.iter().max_by_key(|group| group.deleted) else {
-        println!("No changes of these keys were found.\n{extent}");
+        let hint = if revert.selection.bounds().1.is_empty() {
+            " For all keys that begin with this one, add --prefix."
+        } else {
+            ""
+        };
+        println!("No changes were found.{hint}\n{extent}");
         return Ok(());
     };
     print!("{}", table(&groups));
     if omitted > 0 {
         println!("Older and smaller rows are left out: {omitted}. --show=0 lists them.");
     }
-    let what = if suspect.deleted > 0 { "largest deletion" } else { "latest change" };
+    let what = if suspect.deleted > 0 { "largest deletion" } else { "last row" };
     println!("{extent}\nTo go back to before the {what}:\n  {}", command(revert, suspect));
+    if let Some(revision) = suspect.follows {
+        println!(
+            "If the deletion from revision {revision} on was part of it, continue with --rev={}.",
+            revision - 1
+        );
+    }
+    if let Some(last) = groups.last().filter(|last| last.first.revision > suspect.last_revision) {
+        println!("To go back to before the last row:\n  {}", command(revert, last));
+    }
     Ok(())
 }
 
@@ -75,9 +89,14 @@ async fn read_backup(
     );
     let mut words = vec![format!("--since={since}"), format!("--prefix={prefix}")];
     words.extend(flags.changed("timeline").then(|| format!("--timeline={}", flags.uint("timeline"))));
-    backup.changes(&words, |change| groups.add(change)).await?.lines().for_each(|line| eprintln!("{line}"));
+    backup
+        .changes(&words, |change| groups.add(change))
+        .await
+        .map_err(explain)?
+        .lines()
+        .for_each(|line| eprintln!("{line}"));
     Ok(format!(
-        "Changes before --since={} and after the last upload are not listed.",
+        "This covers --since={} up to the last upload, apart from any gaps in `etcdutl backup list`.",
         revert::shell_word(since.as_bytes())
     ))
 }

@@ -48,8 +48,15 @@ pub static COMMAND: Command = Command {
         flag("delete", Kind::Bool, "false", "also delete keys that did not exist then"),
         flag("dry-run", Kind::Bool, "false", "only show what would be written"),
         flag("from-key", Kind::Bool, "false", "all keys at or after <key>"),
+        flag("keep-rev", Kind::List, "", "leave keys alone that were last written in these revisions"),
         flag("kubernetes-namespace", Kind::Text, "", "this namespace with all its objects, instead of <key>"),
         past::KUBERNETES_PREFIX,
+        flag(
+            "locks",
+            Kind::Bool,
+            "false",
+            "also write keys that are named after their lease, like those of locks",
+        ),
         flag("max-mod-rev", Kind::Int, "0", "leave keys alone that have changed after this revision"),
         flag("overwrite", Kind::Bool, "false", "also replace values that are different now"),
         flag("prefix", Kind::Bool, "false", "all keys that begin with <key>"),
@@ -59,7 +66,7 @@ pub static COMMAND: Command = Command {
             "since",
             Kind::Text,
             "",
-            "list changes from this revision on, or from this time of the backup (default 1h)",
+            "list changes from this revision on; for a backup, from this time on instead of 1h",
         ),
         flag("snapshot", Kind::Text, "", "go back to the state in this snapshot file"),
         flag("timeline", Kind::Uint, "0", "number of the timeline, if the backup has several"),
@@ -101,7 +108,7 @@ async fn run(Call { mut flags, args, .. }: Call) -> Result<(), Failure> {
         return Err(Failure::args("a file for `kubectl apply` cannot delete; leave out --delete or -w yaml"));
     }
     let revert = Revert::connect(flags, &args).await?;
-    let mut signals = Signals::new()?;
+    let mut signals = Signals::with_hangup()?;
     if !has_moment {
         return unless_interrupted(&mut signals, changes::list(&revert)).await;
     }
@@ -150,7 +157,10 @@ impl Revert {
 
     async fn plan(&self) -> Result<(Moment, Plan), Failure> {
         let flags = &self.flags;
+        let kept: Result<_, _> = flags.list("keep-rev").iter().map(|text| text.parse::<i64>()).collect();
         let options = Options {
+            locks: flags.is_on("locks"),
+            kept_revisions: kept.map_err(|_| Failure::args("--keep-rev needs revisions, such as 12,15"))?,
             overwrite: flags.is_on("overwrite"),
             delete: flags.is_on("delete"),
             without_leases: flags.is_on("without-leases"),
@@ -158,7 +168,8 @@ impl Revert {
         };
         let (moment, past) = moment::open(self).await?;
         let _progress = cli::progress::spinner("comparing");
-        let plan = Plan::make(&self.client, &past, self.selection.clone(), options).await.map_err(explain)?;
+        let plan =
+            Plan::make(&self.client, &past, self.selection.clone(), &options).await.map_err(explain)?;
         if plan.unchanged == 0 && plan.steps.is_empty() && !options.delete {
             let advice = match &self.selection.keys {
                 Keys::Range((_, end)) if end.is_empty() => "add --prefix for all keys that begin with it",
@@ -202,11 +213,16 @@ impl Revert {
     /// Returns this command with the flags of a fixed moment.
     fn command(&self, mut words: Vec<String>) -> String {
         let flags = &self.flags;
-        for name in ["overwrite", "delete", "without-leases", "backup-cloud-metadata"] {
+        for name in ["overwrite", "delete", "without-leases", "locks", "backup-cloud-metadata"] {
             words.extend(flags.is_on(name).then(|| format!("--{name}")));
         }
         words.extend(
             flags.changed("max-mod-rev").then(|| format!("--max-mod-rev={}", flags.int("max-mod-rev"))),
+        );
+        words.extend(
+            flags
+                .changed("keep-rev")
+                .then(|| format!("--keep-rev={}", shell_word(flags.list("keep-rev").join(",").as_bytes()))),
         );
         for name in ["snapshot", "backup-url", "backup-key-file"] {
             words.extend(
@@ -244,6 +260,7 @@ fn keys(flags: &Flags, args: &[Bytes]) -> Result<Keys, Failure> {
 /// Adds what to do to an error of the cluster.
 fn explain(error: Error) -> Failure {
     let advice = match &error {
+        Error::Reported => return Failure::silent(code::GENERAL),
         error if error.is_denied() => {
             "the user must be permitted to read all chosen keys, and to write those that differ. Choose fewer keys or \
              another --user; --dry-run and -w yaml only read"

@@ -96,7 +96,7 @@ async fn export(backup: &Backup, flags: &Flags) -> Result<(Moment, State), Failu
         flags.changed("timeline").then(|| format!("--timeline={}", flags.uint("timeline"))),
     ];
     let (file, Exported { timeline, revision, time, remarks }) =
-        backup.export(&Vec::from_iter(words.into_iter().flatten())).await?;
+        backup.export(&Vec::from_iter(words.into_iter().flatten())).await.map_err(explain)?;
     remarks.lines().for_each(|line| eprintln!("{line}"));
     Ok((
         Moment { name: format!("revision {revision} of the backup ({time})"), revision, timeline },

@@ -1,12 +1,18 @@
 //! Shows a plan, asks, writes it, and reports the outcome.
+use std::cell::Cell;
+use std::time::Duration;
+
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use cli::printable;
-use revert::{Action, Outcome, Plan, Skip, count_keys};
+use revert::{Action, Outcome, Plan, count_keys};
 use serde_json::json;
 
 use super::moment::{self, Moment};
 use super::{Revert, Signals, explain, unless_interrupted};
 use crate::failure::{Failure, code};
+
+/// After a signal, the writes that are under way get this time, so that the outcome is known.
+const GRACE: Duration = Duration::from_secs(3);
 
 pub async fn run(
     revert: &Revert,
@@ -32,27 +38,45 @@ pub async fn run(
             // A time such as "15m ago" is another moment in each run, and the process may be killed.
             eprintln!("If this is interrupted, finish it with:\n  {again}");
         }
-        let bar = cli::progress::steps("writing", count as u64);
-        let apply = async {
-            plan.apply(&revert.client, &mut outcome, |done| bar.add(done as u64)).await.map_err(explain)
-        };
-        result = unless_interrupted(signals, apply).await;
+        result = apply(revert, &mut plan, &mut outcome, signals).await;
     }
-    if result.is_ok() && plan.steps.iter().any(|step| step.skip == Some(Skip::TooLarge)) {
-        result = Err(Failure::new(code::GENERAL, format!("a value is {}", Skip::TooLarge.explanation())));
+    if let Some(reason) = plan.steps.iter().filter_map(|step| step.skip).find(|reason| reason.is_failure()) {
+        result = result
+            .and(Err(Failure::new(code::GENERAL, format!("a key was refused: {}", reason.explanation()))));
     }
-    let undo = plan.undo_command(&outcome, &revert.connection);
     if *is_json {
-        print_json(moment, &plan, &outcome, undo)?;
+        print_json(moment, &plan, &outcome, plan.undo_command(&outcome, &revert.connection))?;
     } else if writes {
-        println!("{}", plan.report(&outcome, revert.limit()).join("\n"));
-        undo.iter().for_each(|undo| println!("To undo this, until the next compaction:\n  {undo}"));
+        println!("{}", plan.report(&outcome, &revert.connection, revert.limit()).join("\n"));
     } else {
         println!("Nothing was written.");
     }
     result.map_err(|Failure { code, text }| {
         Failure::new(code, format!("{}\nTo finish, run:\n  {again}", text.unwrap_or_default()))
     })
+}
+
+async fn apply(
+    revert: &Revert,
+    plan: &mut Plan,
+    outcome: &mut Outcome,
+    signals: &mut Signals,
+) -> Result<(), Failure> {
+    let (bar, goes_on) = (cli::progress::steps("writing", plan.writes().count() as u64), Cell::new(true));
+    let advance = |done: usize| {
+        bar.add(done as u64);
+        goes_on.get()
+    };
+    let interruption = async {
+        signals.next().await;
+        goes_on.set(false);
+        tokio::time::sleep(GRACE).await;
+    };
+    tokio::select! {
+        result = plan.apply(&revert.client, outcome, advance) => result.map_err(explain)?,
+        () = interruption => {}
+    }
+    if goes_on.get() { Ok(()) } else { Err(Failure::new(code::INTERRUPTED, "interrupted")) }
 }
 
 async fn confirm(count: usize) -> Result<(), Failure> {

@@ -24,6 +24,8 @@ pub struct MomentRequest {
 #[serde(rename_all = "camelCase")]
 pub struct GroupsRequest {
     prefix: Key,
+    /// Replaces the prefix.
+    namespace: Option<String>,
     from_backup: bool,
 }
 
@@ -35,17 +37,18 @@ pub struct VersionsRequest {
 /// Finds the revision of a time.
 pub async fn moment(past: &Past, MomentRequest { time }: MomentRequest) -> Result<Value> {
     let exported = past.at_time(&time).await?;
-    Ok(json!({"revision": exported.revision, "timeline": exported.timeline}))
+    Ok(json!({"revision": exported.revision, "timeline": exported.timeline, "time": exported.time}))
 }
 
 /// Lists the recent changes below a prefix, newest first.
 pub async fn groups(source: &Source, past: &Past, request: GroupsRequest) -> Result<Value> {
-    let keys = Keys::Range(range::prefix(&request.prefix.0));
-    let mut groups = Groups::new(Selection { keys, registry: past.registry.clone() });
+    let keys = request.namespace.map_or(Keys::Range(range::prefix(&request.prefix.0)), Keys::Namespace);
+    let selection = Selection { keys, registry: past.registry.clone() };
+    let mut groups = Groups::new(selection.clone());
     let extent = match source {
         _ if request.from_backup => {
             // The cluster decides who may see the keys.
-            source.count(&request.prefix.0).await?;
+            source.state().count(selection.bounds()).await?;
             let log = past.log(None).await?;
             log.changes.iter().for_each(|change| groups.add(change.clone()));
             match log.changes.front().filter(|_| log.is_cut) {
@@ -72,7 +75,14 @@ pub async fn groups(source: &Source, past: &Past, request: GroupsRequest) -> Res
         }
     };
     let (groups, omitted) = groups.finish(GROUPS_MAX);
-    let row = |group: &Group| json!({"first": describe(&group.first), "last": group.last_revision, "summary": group.summary()});
+    let row = |group: &Group| {
+        json!({
+            "first": describe(&group.first),
+            "last": group.last_revision,
+            "summary": group.summary(),
+            "namespace": past.registry.place(&group.first.key).and_then(|place| place.scope()),
+        })
+    };
     Ok(json!({"groups": Vec::from_iter(groups.iter().rev().map(row)), "omitted": omitted, "extent": extent}))
 }
 

@@ -78,10 +78,7 @@ pub async fn list(source: &Source, past: &Past, Request { prefix, from, moment }
             entry.now = Some(present.count(range).await?);
             Ok(())
         };
-        stream::iter(&mut entries)
-            .map(Ok)
-            .try_for_each_concurrent(REQUESTS_MAX, |entry| compare(entry))
-            .await?;
+        stream::iter(&mut entries).map(Ok).try_for_each_concurrent(REQUESTS_MAX, compare).await?;
     }
     Ok(json!({"entries": entries, "total": scan.total.unwrap_or(0), "next": next}))
 }

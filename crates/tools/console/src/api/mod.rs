@@ -85,7 +85,11 @@ impl Api {
             "access" => access::show(source).await?,
             "changes" => return streams.start(source, parse::<Below>(body)?.prefix, changes::events),
             "activity" => return streams.start(source, parse::<Below>(body)?.prefix, changes::activity),
-            "search" => return streams.start(source, parse(body)?, search::find),
+            "search" => {
+                let request: search::Request = parse(body)?;
+                let state = past.state(source, request.moment, b"").await?;
+                return streams.start(source, (state, request), search::find);
+            }
             "space" => return streams.start(source, parse::<Below>(body)?.prefix, space::measure),
             _ => {
                 return Err(Problem::new(

@@ -24,7 +24,8 @@ const LISTED_KEYS_MAX: usize = 100;
 pub struct Request {
     key: Key,
     is_prefix: bool,
-    whole_namespace: bool,
+    /// Replaces the key.
+    namespace: Option<String>,
     #[serde(flatten)]
     moment: Moment,
     #[serde(flatten)]
@@ -48,13 +49,14 @@ impl Plans {
         let (cluster, key) = (source.writable()?, &request.key.0);
         let namespace =
             past.registry.place(key).and_then(|place| place.scope()).filter(|name| !name.is_empty());
-        let keys = match namespace {
-            Some(name) if request.whole_namespace => Keys::Namespace(name.to_owned()),
+        let keys = match request.namespace {
+            Some(name) => Keys::Namespace(name),
             _ if request.is_prefix => Keys::Range(range::prefix(key)),
             _ => Keys::Range((key.clone(), Bytes::new())),
         };
-        let (state, registry) = (past.state(source, request.moment, key).await?, past.registry.clone());
-        let plan = Plan::make(&cluster.client, &state, Selection { keys, registry }, request.options).await?;
+        let selection = Selection { keys, registry: past.registry.clone() };
+        let state = past.state(source, request.moment, &selection.bounds().0).await?;
+        let plan = Plan::make(&cluster.client, &state, selection, &request.options).await?;
         let (lines, writes) = (plan.preview(LISTED_KEYS_MAX)?, plan.writes().count());
         let (number, mut shown) = (self.count.replace(self.count.get() + 1), self.shown.borrow_mut());
         shown.insert(number, plan);
@@ -80,9 +82,10 @@ pub async fn apply(source: &Source, mut plan: Plan, output: &Output) -> Result<(
     let advance = |count: usize| {
         done += count;
         output.offer(json!({"done": done}));
+        true
     };
     let result = plan.apply(&cluster.client, &mut outcome, advance).await;
-    let (lines, undo) = (plan.report(&outcome, LISTED_KEYS_MAX), plan.undo_command(&outcome, &cluster.flags));
-    output.send(json!({"done": done, "lines": lines, "undo": undo})).await;
+    let lines = plan.report(&outcome, &cluster.flags, LISTED_KEYS_MAX);
+    output.send(json!({"done": done, "lines": lines})).await;
     Ok(result?)
 }

@@ -4,11 +4,13 @@ use std::time::{Duration, Instant};
 use kubernetes::{Decoded, secrets};
 use memchr::memmem::Finder;
 use proto::mvccpb::KeyValue;
+use revert::State;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::stream::Output;
 use crate::key::Key;
+use crate::past::Moment;
 use crate::problem::Result;
 use crate::source::{Readable, Source, blocking};
 
@@ -23,6 +25,8 @@ pub struct Request {
     text: Key,
     #[serde(default)]
     in_values: bool,
+    #[serde(flatten)]
+    pub moment: Moment,
 }
 
 #[derive(Default, Serialize)]
@@ -37,14 +41,18 @@ struct Progress {
     end: Option<&'static str>,
 }
 
-pub async fn find(source: &Source, Request { text, in_values }: Request, output: &Output) -> Result<()> {
+pub async fn find(
+    source: &Source,
+    (state, Request { text, in_values, .. }): (State, Request),
+    output: &Output,
+) -> Result<()> {
     let finder = Finder::new(&text.0.to_ascii_lowercase()).into_owned();
-    let mut keys = Readable::open(source, in_values).await?;
+    let mut keys = Readable::open(source, &state, in_values).await?;
     let mut progress =
         Progress { total: keys.total, is_restricted: keys.is_restricted, ..Progress::default() };
     let (mut found, mut reported) = (0, Instant::now());
     while found <= MATCHES_MAX
-        && let Some(mut page) = keys.next(source).await?
+        && let Some(mut page) = keys.next(&state).await?
     {
         progress.read += page.len();
         let finder = finder.clone();
@@ -80,6 +88,7 @@ fn value_contains(kv: &KeyValue, finder: &Finder<'_>) -> bool {
     }
     match kubernetes::decode(&kv.value) {
         Decoded::Object(object) | Decoded::UnknownKind(object) if object.is_secret() => false,
+        Decoded::TooComplex if kubernetes::is_protobuf(&kv.value) => is_in_bytes,
         Decoded::Plain(_) => is_in_bytes,
         // A damaged or encrypted value may be a Secret.
         decoded if decoded.content().is_none() => false,

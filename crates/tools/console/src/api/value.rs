@@ -32,11 +32,15 @@ pub async fn show(source: &Source, past: &Past, request: Request) -> Result<Valu
     let is_below_secrets = secrets::is_below_secrets(&kv.key);
     let (kind, is_secret) = match &decoded {
         Decoded::Object(object) | Decoded::UnknownKind(object) => {
-            (Some(format!("{} {}", object.kind, object.api_version)), object.is_secret() || is_below_secrets)
+            let lists_secret = object.kind.ends_with("List") && secrets::names_secret_kind(&kv.value);
+            (
+                Some(format!("{} {}", object.kind, object.api_version)),
+                object.is_secret() || lists_secret || is_below_secrets,
+            )
         }
         Decoded::Encrypted { .. } => (None, false),
         Decoded::TooComplex => (None, true),
-        _ => (None, is_below_secrets),
+        _ => (None, is_below_secrets || secrets::names_secret_kind(&kv.value)),
     };
     Ok(json!({
         "revision": kv.mod_revision,

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use client::range;
 use proto::authpb::permission::Type;
 use proto::mvccpb::KeyValue;
-use revert::Scan;
+use revert::{Scan, State};
 
 use super::Source;
 use crate::problem::Result;
@@ -18,30 +18,31 @@ pub struct Readable {
 }
 
 impl Readable {
-    pub async fn open(source: &Source, with_values: bool) -> Result<Readable> {
+    pub async fn open(source: &Source, state: &State, with_values: bool) -> Result<Readable> {
         let scan = if with_values { Scan::values } else { Scan::keys };
         match source.count(b"").await {
             Err(problem) if problem.is_denied() && source.cluster()?.user.is_some() => {}
-            total => {
+            now => {
+                now?;
                 return Ok(Readable {
                     parts: [scan(range::prefix(b""))].into(),
-                    total: total?,
+                    total: state.count(range::prefix(b"")).await?,
                     is_restricted: false,
                 });
             }
         }
         let mut all = Readable { parts: VecDeque::new(), total: 0, is_restricted: true };
         for range in permitted_ranges(source).await? {
-            all.total += source.state().count(range.clone()).await?;
+            all.total += state.count(range.clone()).await?;
             all.parts.push_back(scan(range));
         }
         Ok(all)
     }
 
     /// Returns the next page, which may be empty, or `None` at the end.
-    pub async fn next(&mut self, source: &Source) -> Result<Option<Vec<KeyValue>>> {
+    pub async fn next(&mut self, state: &State) -> Result<Option<Vec<KeyValue>>> {
         let Some(scan) = self.parts.front_mut() else { return Ok(None) };
-        let page = scan.next(&source.state()).await?.unwrap_or_default();
+        let page = scan.next(state).await?.unwrap_or_default();
         if scan.cursor().is_none() {
             self.parts.pop_front();
         }

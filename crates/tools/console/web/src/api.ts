@@ -98,9 +98,11 @@ export interface Logged extends Moment {
 export interface RestoreTarget extends Moment {
   key: string;
   isPrefix: boolean;
+  /** Replaces the key. */
+  namespace?: string;
 }
 
-export type RestoreOption = "overwrite" | "delete" | "withoutLeases" | "wholeNamespace";
+export type RestoreOption = "overwrite" | "delete" | "withoutLeases" | "locks";
 
 export interface Content {
   base64: string;
@@ -205,10 +207,14 @@ export interface Calls {
     { key: string; before?: number; search: boolean },
     { versions: Version[]; end: "more" | "searchable" | "compacted" | "complete"; before: number },
   ];
-  moment: [{ time: string }, Moment];
+  moment: [{ time: string }, Moment & { time: string }];
   groups: [
-    { prefix: string; fromBackup: boolean },
-    { groups: { first: Logged; last: number; summary: string }[]; omitted: number; extent: string },
+    { prefix: string; namespace?: string; fromBackup: boolean },
+    {
+      groups: { first: Logged; last: number; summary: string; namespace: string | null }[];
+      omitted: number;
+      extent: string;
+    },
   ];
   versions: [{ key: string }, Logged[]];
   preview: [
@@ -224,7 +230,7 @@ export interface Calls {
 }
 
 export type StreamRequest<N> = N extends "search"
-  ? { text: string; inValues: boolean }
+  ? Moment & { text: string; inValues: boolean }
   : N extends "restore"
     ? { plan: number }
     : { prefix: string };
@@ -233,7 +239,7 @@ export type StreamRequest<N> = N extends "search"
 export interface Streams {
   changes: { events: (Change & { key: string })[]; total: number };
   /** The last message has the outcome. */
-  restore: { done: number; lines?: string[]; undo?: string | null };
+  restore: { done: number; lines?: string[] };
   activity: { tree: Usage; seconds: number };
   space: {
     /** Missing while the database is copied. `read` and `total` then count bytes, otherwise keys. */

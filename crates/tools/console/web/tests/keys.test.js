@@ -218,4 +218,23 @@ scenario("a backup has the times of versions, and compacted states", async (tab)
   await tab.find("textbox", "Earlier moment").fill("2001-01-01 17:00");
   await tab.click("button", "Show");
   await tab.shows("does not cover this moment");
+  await tab.find("textbox", "Earlier moment").fill("2999-01-01");
+  await tab.click("button", "Show");
+  await tab.shows(/The last recorded state.*at revision 5/);
+});
+
+scenario("a namespace is found by its name, and Escape does not interrupt its restore", async (tab) => {
+  put("/registry/namespaces/shop", "v");
+  const before = put("/registry/pods/shop/a", "v");
+  ctl("del", "/registry/", "--prefix");
+  await tab.open("keys?prefix=shop&tab=earlier", [...CLUSTER, "--allow-writes"]);
+  await tab.click("link", "Look for a Kubernetes namespace of this name");
+  await tab.click("link", `Show revision ${before}`);
+  await tab.click("button", "Restore");
+  await tab.page.route("**/api/restore", async (route) => {
+    await tab.page.keyboard.press("Escape");
+    await route.continue();
+  });
+  await tab.click("button", "Restore 2 keys");
+  await tab.shows("Reverted 2 keys.");
 });

@@ -206,6 +206,10 @@ scenario("nothing is written that Kubernetes could not decode", async (tab) => {
     ["services/shop/1", "10.0.0.1", 200],
     ["namespaces/default", '{"apiVersion":"v1","kind":"Namespace"}', 200],
     ["pods/a/first", "text", 422],
+    ["pods/a/first", map, 422],
+    ["pods/a/first", '{"apiVersion":"v1","kind":"Pod","spec":5}', 422],
+    ["configmaps/a/json", 'k8s\0\n\x0f\n\x02v1\x12\tConfigMap\x12\n{"data":5}', 422],
+    ["secrets/a/first", object("Secret", "a", "b"), 200],
   ]) {
     const change = { put: Buffer.from(value).toString("base64") };
     const request = { key: `/registry/${name}`, revision: revisions[name] ?? 0, change };

@@ -14,6 +14,8 @@ use kubernetes::registry::{NAMESPACES, Place};
 use super::{Change, Kind};
 use crate::{Keys, Selection};
 
+const PUTS: usize = 0;
+const DELETIONS: usize = 1;
 const PAUSE_MAX: Duration = Duration::from_secs(3);
 /// Where times are unknown, this many revisions count as a pause.
 const PAUSE_REVISIONS_MAX: i64 = 200;
@@ -30,6 +32,8 @@ pub struct Group {
     pub deleted: usize,
     /// Number of other writes.
     pub written: usize,
+    /// The first revision of a deletion that has ended just before this one, and may have the same cause.
+    pub follows: Option<i64>,
     last_time: Option<SystemTime>,
     /// Most changes in one revision.
     width: usize,
@@ -45,13 +49,11 @@ impl Group {
         }
     }
 
-    fn is_continued_by(&self, changes: &[Change], last_puts: &HashMap<Bytes, i64>) -> bool {
-        let is_close = match self.last_time.zip(changes[0].time) {
+    fn is_close_to(&self, next: &Change) -> bool {
+        match self.last_time.zip(next.time) {
             Some((last, next)) => next <= last + PAUSE_MAX,
-            None => changes[0].revision <= self.last_revision + PAUSE_REVISIONS_MAX,
-        };
-        let hides_value = |change: &Change| last_puts.get(&change.key) >= Some(&self.first.revision);
-        is_close && changes.len() < 2 * self.width && !changes.iter().any(hides_value)
+            None => next.revision <= self.last_revision + PAUSE_REVISIONS_MAX,
+        }
     }
 }
 
@@ -71,6 +73,8 @@ struct Timeline {
     number: u64,
     /// The groups that the next put and the next deletion can join.
     open: [Option<usize>; 2],
+    /// The revisions in the open group of deletions.
+    deletions: Vec<Vec<Change>>,
     terminating: HashMap<Bytes, usize>,
     last_puts: HashMap<Bytes, i64>,
 }
@@ -135,18 +139,55 @@ impl Groups {
             {
                 Some(number) => _ = self.join(Some(number), &[change]),
                 None if is_namespace && change.kind == Kind::Terminate => _ = self.join(None, &[change]),
-                None => lanes[usize::from(change.kind != Kind::Put)].push(change),
+                None => lanes[if change.kind == Kind::Put { PUTS } else { DELETIONS }].push(change),
             }
         }
-        for (lane, changes) in lanes.iter().enumerate().filter(|(_, changes)| !changes.is_empty()) {
-            let Timeline { open, last_puts, .. } = &self.timeline;
-            let fits = |number: &usize| {
-                self.groups.get(number).is_some_and(|group| group.is_continued_by(changes, last_puts))
-            };
-            self.timeline.open[lane] = Some(self.join(open[lane].filter(fits), changes));
+        for (lane, changes) in lanes.into_iter().enumerate().filter(|(_, changes)| !changes.is_empty()) {
+            self.add_to_lane(lane, changes);
         }
         if self.groups.len() > GROUPS_MAX {
             self.keep(GROUPS_MAX / 2);
+        }
+    }
+
+    fn add_to_lane(&mut self, lane: usize, changes: Vec<Change>) {
+        let Timeline { open, deletions, last_puts, .. } = &mut self.timeline;
+        let last_put = changes
+            .iter()
+            .filter_map(|change| last_puts.get(&change.key))
+            .max()
+            .map_or(0, |revision| *revision);
+        let (mut number, mut follows, mut revisions) = (None, None, Vec::new());
+        if let Some(group) = open[lane].and_then(|number| self.groups.get_mut(&number))
+            && group.is_close_to(&changes[0])
+        {
+            let is_similar = changes.len() < 2 * group.width;
+            if is_similar && last_put < group.first.revision {
+                number = open[lane];
+            } else if lane == DELETIONS {
+                follows = Some(group.first.revision);
+                if is_similar {
+                    // The deletions since that put belong to the new group.
+                    revisions = deletions
+                        .split_off(deletions.partition_point(|changes| changes[0].revision <= last_put));
+                    group.deleted -=
+                        revisions.iter().flatten().filter(|change| change.kind == Kind::Delete).count();
+                    group.last_revision = deletions.last().map_or(last_put, |changes| changes[0].revision);
+                }
+            }
+        }
+        if lane == DELETIONS && number.is_none() {
+            deletions.clear();
+        }
+        revisions.push(changes);
+        for changes in &revisions {
+            let joined = self.join(number, changes);
+            self.groups.entry(joined).and_modify(|group| group.follows = group.follows.or(follows));
+            number = Some(joined);
+        }
+        self.timeline.open[lane] = number;
+        if lane == DELETIONS {
+            self.timeline.deletions.append(&mut revisions);
         }
     }
 
@@ -155,7 +196,7 @@ impl Groups {
         let Timeline { open, terminating, last_puts, .. } = &mut self.timeline;
         let number = number.unwrap_or_else(|| {
             // Puts before and after a deletion are listed apart.
-            open[0] = None;
+            open[PUTS] = None;
             self.count += 1;
             self.count
         });
@@ -164,6 +205,7 @@ impl Groups {
             last_revision: 0,
             deleted: 0,
             written: 0,
+            follows: None,
             last_time: None,
             width: 0,
         };
@@ -252,6 +294,11 @@ mod tests {
             rows("-x +a +a -a -b,c", 9),
             ["1: 1 deleted", "2: 1 written", "3: 1 written", "4: 1 deleted", "5: 2 deleted"]
         );
+    }
+
+    #[test]
+    fn earlier_deletion_does_not_take_the_start_of_an_accident() {
+        assert_eq!(rows("-x +c -a -b -c -d", 9), ["1: 1 deleted", "2: 1 written", "3: 4 deleted"]);
     }
 
     #[test]

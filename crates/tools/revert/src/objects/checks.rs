@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use client::range;
 use kubernetes::printable_line;
-use kubernetes::registry::{DEFINITIONS, Place, Registry, SERVICES};
+use kubernetes::registry::{DEFINITIONS, Place, Registry, SERVICES, may_have_kind};
+use proto::mvccpb::KeyValue;
 
 use super::{Form, Object, Owner};
 use crate::{Action, Error, Keys, Options, Plan, Result, Scan, Skip, State, count_keys, selection};
@@ -98,7 +99,7 @@ impl Checks<'_> {
             if is_whole && is_terminating(self.past, &key).await? {
                 return Err(Error::Failed(
                     "the namespace has a deletionTimestamp at this moment, so objects are missing already; choose an \
-                     earlier one, which the list of recent changes shows".into(),
+                     earlier one, which the list of the namespace's changes shows".into(),
                 ));
             }
             match is_terminating(self.present, &key).await? {
@@ -175,17 +176,20 @@ impl Checks<'_> {
             if written.contains(key) || self.present.get(key).await?.is_some() {
                 continue;
             }
-            let Some(kv) = self.past.get(key).await? else { continue };
+            if self.past.get(key).await?.is_none() {
+                continue;
+            }
             let is_definition = self.registry.place(key).is_some_and(|place| place.resource == DEFINITIONS);
-            let is_usable = Object::read(&kv.value)
-                .is_some_and(|object| !object.is_terminating && object.form != Form::Damaged);
-            if is_definition && is_usable && matches!(self.plan.selection.keys, Keys::Namespace(_)) {
-                self.plan.add(Some(&kv), None, false, Options::default())?;
+            if is_definition
+                && matches!(self.plan.selection.keys, Keys::Namespace(_))
+                && let Some(kv) = before_deletion(self.past, key).await?
+            {
+                self.plan.add(Some(&kv), None, false, &Options::default())?;
             } else {
                 let (key, count) = (printable_line(key), count_keys(count));
-                self.plan
-                    .warnings
-                    .push(format!("{key} is needed by {count}, but is missing too; revert it first"));
+                self.plan.warnings.push(format!(
+                    "{key} is needed by {count}, but is missing too; revert it first, to before its deletion"
+                ));
             }
         }
         Ok(())
@@ -242,9 +246,14 @@ async fn object(state: &State, key: &str) -> Result<Option<Object>> {
     Ok(state.get(key.as_bytes()).await?.and_then(|kv| Object::read(&kv.value)))
 }
 
-/// Returns whether the name of a resource can be the plural of a kind.
-fn may_have_kind(resource: &str, kind: &str) -> bool {
-    let stem = String::from_iter(kind.to_lowercase().chars().take(kind.len().saturating_sub(2)));
-    resource.split('/').any(|part| part.starts_with(&stem))
-        || matches!((kind, resource), ("Node", "minions") | ("ReplicationController", "controllers"))
+/// Returns the last version of an object that has no `deletionTimestamp`, if it is stored and readable.
+async fn before_deletion(past: &State, key: &[u8]) -> Result<Option<KeyValue>> {
+    let mut version = past.get(key).await?;
+    while let Some(kv) = version.take_if(|kv| kubernetes::is_terminating(&kv.value)) {
+        version = match past.at(kv.mod_revision - 1).get(key).await {
+            Err(error) if error.is_compacted() => None,
+            result => result?,
+        };
+    }
+    Ok(version.filter(|kv| Object::read(&kv.value).is_some_and(|object| object.form != Form::Damaged)))
 }

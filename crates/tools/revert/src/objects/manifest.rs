@@ -42,12 +42,16 @@ impl Plan {
                     each(format!("---\n{}", Decoded::Object(object)));
                     continue;
                 }
+                Decoded::TooComplex => "too many fields to decode; revert it without -w yaml",
                 _ => "encrypted, or no object of a known kind; revert it without -w yaml",
             };
             left_out.entry(reason).or_default().push(step);
         }
-        let mut lines =
-            preview::skipped("Left out", self.steps.iter().filter(|step| !is_wanted(step)), limit);
+        let mut lines = preview::skipped(
+            "Left out",
+            self.steps.iter().filter(|step| !is_wanted(step) && step.skip != Some(Skip::New)),
+            limit,
+        );
         for (reason, steps) in left_out {
             lines.push(format!("Left out {} ({reason}):", count_keys(steps.len())));
             lines.extend(preview::keys(&steps, limit));

@@ -10,6 +10,7 @@ use kubernetes::Decoded;
 use serde_json::Value;
 
 pub use self::manifest::remove;
+pub use self::order::Position;
 use crate::{Action, Plan, Result, State};
 
 /// The time in which controllers usually see a write.
@@ -24,6 +25,10 @@ pub struct Object {
     uid: String,
     owners: Vec<Owner>,
     is_terminating: bool,
+    /// Whether a controller would replace the object.
+    has_controller: bool,
+    /// Whether it is scaled to zero, like the old ReplicaSets of a Deployment.
+    is_idle: bool,
     /// The cluster IPs and node ports of a Service.
     addresses: Vec<String>,
     /// The volume of a PersistentVolumeClaim.
@@ -48,6 +53,14 @@ struct Owner {
 }
 
 impl Object {
+    pub fn has_several_owners(&self) -> bool {
+        self.owners.len() > 1
+    }
+
+    pub fn is_too_complex(&self) -> bool {
+        self.form == Form::Opaque
+    }
+
     /// Returns `None` for a value that is not from Kubernetes.
     pub fn read(value: &[u8]) -> Option<Object> {
         let undecoded = |form: Form| Some(Object { form, ..Object::default() });
@@ -72,6 +85,8 @@ impl Object {
             uid: text(&metadata["uid"]),
             owners: items(&metadata["ownerReferences"]).map(owner).collect(),
             is_terminating: metadata["deletionTimestamp"].is_string(),
+            has_controller: items(&metadata["ownerReferences"]).any(|owner| owner["controller"] == true),
+            is_idle: spec["replicas"] == 0,
             addresses: if is("Service") { addresses(spec) } else { Vec::new() },
             volume: spec["volumeName"].as_str().filter(|_| is("PersistentVolumeClaim")).map(str::to_owned),
         })

@@ -1,13 +1,12 @@
 //! Orders objects so that controllers neither delete nor replace them.
 //!
 //! A dependent without its owner is collected, and an owner without its dependents gets new ones. So both form a family,
-//! which is written in one transaction.
+//! which starts in one transaction.
 //!
 //! That is not safe for a third level. If the garbage collector sees a Pod before its ReplicaSet, it examines the
 //! ReplicaSet, remembers that the UID of its Deployment was deleted, and deletes it. Such objects follow in a later wave.
 //!
-//! In the pause, a controller would take the name of a missing dependent, unless its names are random. It cannot create
-//! anything without the namespace, which therefore comes last in that case.
+//! Controllers cannot replace a dependent while its namespace is missing. A namespace with such objects comes last.
 use std::collections::{HashMap, HashSet};
 
 use bytes::Bytes;
@@ -20,15 +19,17 @@ use crate::{Action, Step};
 const DEPTH_MAX: usize = 8;
 
 /// The place of a step in the order. It sorts after those of all its owners.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Position {
-    wave: usize,
-    rank: usize,
-    family: usize,
-    depth: usize,
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Position {
+    /// There is a pause before each further wave.
+    pub wave: usize,
+    pub rank: usize,
+    pub family: usize,
+    /// 0 for the first step of a family.
+    pub depth: usize,
 }
 
-pub fn arrange(steps: &mut Vec<Step>, registry: &Registry) {
+pub fn arrange(steps: &mut [Step], registry: &Registry) {
     let parents = parents(steps, registry);
     let own =
         |(at, step): (usize, &Step)| Position { wave: 0, rank: rank(step, registry), family: at, depth: 0 };
@@ -45,13 +46,8 @@ pub fn arrange(steps: &mut Vec<Step>, registry: &Registry) {
         positions = (0..steps.len()).map(place).collect();
     }
     delay_namespaces(steps, &mut positions, registry);
-    let mut ordered = Vec::from_iter(positions.into_iter().zip(steps.drain(..)));
-    ordered.sort_by_key(|(position, _)| *position);
-    steps.extend(ordered.into_iter().map(|(Position { wave, family, .. }, step)| Step {
-        wave,
-        family,
-        ..step
-    }));
+    steps.iter_mut().zip(positions).for_each(|(step, position)| step.position = position);
+    steps.sort_by_key(|step| (step.position, step.object.as_ref().is_some_and(|object| object.is_idle)));
 }
 
 fn has_owner(step: &Step) -> bool {
@@ -60,16 +56,14 @@ fn has_owner(step: &Step) -> bool {
 
 fn delay_namespaces(steps: &[Step], positions: &mut [Position], registry: &Registry) {
     let (mut delayed, mut owning) = (HashSet::new(), HashSet::new());
-    for (step, position) in steps.iter().zip(&*positions) {
-        for owner in step.object.iter().flat_map(|object| &object.owners) {
-            match owner.kind.as_str() {
-                "Namespace" => _ = owning.insert(owner.name.as_str()),
-                "ReplicaSet" | "Job" | "Service" => {}
-                _ if position.wave > 0 => {
-                    delayed.extend(registry.place(&step.key).and_then(|place| place.namespace))
-                }
-                _ => {}
-            }
+    for (step, object) in
+        steps.iter().filter(|step| step.puts()).filter_map(|step| Some((step, step.object.as_ref()?)))
+    {
+        owning.extend(
+            object.owners.iter().filter(|owner| owner.kind == "Namespace").map(|owner| owner.name.as_str()),
+        );
+        if object.has_controller || object.form != Form::Readable {
+            delayed.extend(registry.place(&step.key).and_then(|place| place.namespace));
         }
     }
     let keys: HashSet<Bytes> =

@@ -118,15 +118,21 @@ async fn run<T: DeserializeOwned>(command: &mut Command, mut each: impl FnMut(T)
     };
     let ((), output) = tokio::try_join!(read, child.wait_with_output()).map_err(foreign)?;
     let stderr = String::from_utf8_lossy(&output.stderr);
-    let stderr = Vec::from_iter(stderr.lines().map(|line| line.trim_start_matches("Error: "))).join("\n");
+    // The error goes before the warnings.
+    let stderr = match format!("\n{stderr}").split_once("\nError: ") {
+        Some((remarks, error)) => format!("{}{remarks}", error.trim_end()),
+        None => stderr.into_owned(),
+    };
     if output.status.success() {
         Ok(stderr)
     } else if stderr.starts_with("unknown ") || stderr.contains("--data-dir") {
         Err(foreign("it is that of Go etcd"))
+    } else if stderr.is_empty() && output.status.code().is_some() {
+        Err(Error::Reported)
     } else if stderr.is_empty() {
         Err(Error::Failed(format!("the backup cannot be read: etcdutl has ended with {}", output.status)))
     } else {
-        Err(Error::Failed(format!("the backup cannot be read:\n{stderr}")))
+        Err(Error::Failed(stderr))
     }
 }
 

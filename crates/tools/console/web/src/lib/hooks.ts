@@ -105,6 +105,16 @@ export function useStream<N extends keyof Streams>(
   return { ...useLoader(load), stop, isStopped };
 }
 
+/** Lets the browser ask before it closes the page. */
+export function useLeaveWarning(isNeeded: boolean): void {
+  useLayoutEffect(() => {
+    if (!isNeeded) return;
+    const ask = (event: Event): void => event.preventDefault();
+    addEventListener("beforeunload", ask);
+    return () => removeEventListener("beforeunload", ask);
+  }, [isNeeded]);
+}
+
 /** Returns a reference for an element, and the width of that element. */
 export function useWidth(): [RefObject<HTMLDivElement | null>, number] {
   const ref = useRef<HTMLDivElement>(null);

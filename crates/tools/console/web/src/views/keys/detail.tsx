@@ -77,7 +77,10 @@ export function Detail({ name, params, session, epoch, refresh }: Props): JSX.El
       />
       {value !== undefined && revision > 0 && (
         <div class="notice note">
-          <p>This is the key at revision {revision}.</p>
+          <p>
+            This is the key at revision {revision}.
+            {value && value.revision < revision && ` It was written in revision ${value.revision}.`}
+          </p>
           <a href={href("value", { prefix })}>Show the latest</a>
         </div>
       )}

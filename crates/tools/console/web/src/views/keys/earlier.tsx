@@ -15,18 +15,22 @@ interface Props extends ViewProps {
   refresh: () => void;
 }
 
+const whole = (namespace: string): string => link("keys", { namespace, tab: "earlier" });
+
 export function Earlier({ folder, params, session, epoch, refresh }: Props): JSX.Element {
-  const { prefix, tab } = params;
+  const { prefix, namespace, tab } = params;
   const moment = momentOf(params);
   const [fromBackup, setFromBackup] = useState(session.hasBackup);
   // Reading the history is too much work for each click on a folder.
   const isListed = tab === "earlier";
-  const loaded = useCall("groups", isListed ? { prefix: folder, fromBackup } : null, { epoch });
+  const loaded = useCall("groups", isListed ? { prefix: folder, namespace, fromBackup } : null, { epoch });
   return (
     <>
       <div class="bar">
         <h2>
-          {folder ? (
+          {namespace ? (
+            `Namespace ${namespace}`
+          ) : folder ? (
             <Path
               path={folder}
               href={(folder) => link("keys", { ...sameTree(params), prefix: "", folder, tab })}
@@ -47,7 +51,11 @@ export function Earlier({ folder, params, session, epoch, refresh }: Props): JSX
             Live changes
           </a>
         )}
-        <Restore target={{ key: folder, isPrefix: true, ...moment }} session={session} refresh={refresh} />
+        <Restore
+          target={{ key: folder, isPrefix: true, namespace, ...moment }}
+          session={session}
+          refresh={refresh}
+        />
       </div>
       {!isListed ? (
         <Empty>
@@ -69,7 +77,7 @@ export function Earlier({ folder, params, session, epoch, refresh }: Props): JSX
                     "First key",
                   ]}
                 >
-                  {groups.map(({ first: { key, revision, timeline, time }, last, summary }, at) => (
+                  {groups.map(({ first: { key, revision, timeline, time }, last, summary, ...group }, at) => (
                     <tr key={at}>
                       <td>{last > revision ? `${revision}–${last}` : revision}</td>
                       {fromBackup && <td>{time && instant(time)}</td>}
@@ -77,16 +85,31 @@ export function Earlier({ folder, params, session, epoch, refresh }: Props): JSX
                         <Badge tone={summary.endsWith("written") ? "plain" : "critical"}>{summary}</Badge>
                       </td>
                       <td>
-                        <a href={link("keys", { prefix, folder, tab, at: revision - 1, timeline })}>
+                        <a
+                          href={link("keys", { prefix, folder, namespace, tab, at: revision - 1, timeline })}
+                        >
                           Show revision {revision - 1}
                         </a>
                       </td>
-                      <td class="wide data">{relative(key, folder)}</td>
+                      <td class="wide data">
+                        {relative(key, folder)}
+                        {group.namespace && !namespace && (
+                          <>
+                            {" "}
+                            <a href={whole(group.namespace)}>Whole namespace</a>
+                          </>
+                        )}
+                      </td>
                     </tr>
                   ))}
                 </Table>
               ) : (
-                <Empty>No changes were found.</Empty>
+                <Empty>
+                  No changes were found.
+                  {!namespace && /^[a-z0-9-]+$/.test(folder) && (
+                    <a href={whole(folder)}>Look for a Kubernetes namespace of this name</a>
+                  )}
+                </Empty>
               )}
               <p class="foot">
                 <Prose text={extent} />{" "}

@@ -23,7 +23,11 @@ type Row = Partial<Logged & Version> & Pick<Version, "revision" | "until">;
 function merge(stored: Version[], logged: Logged[]): Row[] {
   const twins = stored.map((version) => logged.find(({ revision }) => revision === version.revision));
   return [
-    ...stored.map((version, at) => ({ ...version, time: twins[at]?.time })),
+    ...stored.map((version, at) => ({
+      ...version,
+      time: twins[at]?.time,
+      isDeletion: version.version === 0,
+    })),
     ...logged
       .filter((change) => !twins.includes(change))
       .map((change) => ({ ...change, until: change.revision })),

@@ -7,7 +7,7 @@ import { Changes } from "./changes";
 import { Detail } from "./detail";
 import { Earlier } from "./earlier";
 import { Matches } from "./matches";
-import { MomentBar } from "./moment";
+import { MomentBar, sameTree } from "./moment";
 import { Tree } from "./tree";
 import { Editor } from "./write";
 
@@ -33,15 +33,13 @@ export function Keys({ params, session }: ViewProps): JSX.Element {
     <div class={key ? "browser has-key" : "browser"}>
       <section class="card sidebar" aria-label="Keys">
         <MomentBar key={params.at} params={params} session={session} />
-        {!params.at && (
-          <Choice
-            label="Search in"
-            look="tabs"
-            options={SEARCHES}
-            current={find}
-            href={(find) => link("keys", { prefix, find })}
-          />
-        )}
+        <Choice
+          label="Search in"
+          look="tabs"
+          options={SEARCHES}
+          current={find}
+          href={(find) => link("keys", { ...sameTree(params), find })}
+        />
         <div class="bar">
           <Search params={params} />
           {session.mode !== "snapshot" && <IconButton icon="refresh" label="Refresh" onClick={refresh} />}

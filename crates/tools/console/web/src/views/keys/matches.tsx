@@ -5,6 +5,7 @@ import { count } from "../../lib/format";
 import { useStream } from "../../lib/hooks";
 import { link, type Params } from "../../lib/route";
 import { Await } from "../../parts/notice";
+import { momentOf, sameTree } from "./moment";
 
 type Found = Streams["search"];
 
@@ -13,7 +14,7 @@ const merge = (old: Found, next: Found): Found => ({ ...next, keys: [...old.keys
 export function Matches({ params }: { params: Params }): JSX.Element {
   const { prefix = "", find, tab } = params;
   const inValues = find === "values";
-  const loaded = useStream("search", { text: prefix, inValues }, merge);
+  const loaded = useStream("search", { text: prefix, inValues, ...momentOf(params) }, merge);
   return (
     <Await loaded={loaded}>
       {({ keys, read, total, isRestricted, end }) => (
@@ -23,7 +24,7 @@ export function Matches({ params }: { params: Params }): JSX.Element {
               <a
                 key={key}
                 class="data"
-                href={link("keys", { prefix, find, key, tab })}
+                href={link("keys", { ...sameTree(params), find, key, tab })}
                 aria-current={key === params.key}
               >
                 {key}

@@ -2,6 +2,7 @@
 import type { JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import type { Moment } from "../../api";
+import { instant } from "../../lib/format";
 import { useCall } from "../../lib/hooks";
 import { integer, link, type Params, type ViewProps } from "../../lib/route";
 import { Notice } from "../../parts/notice";
@@ -11,12 +12,20 @@ export function momentOf({ at, timeline }: Params): Moment {
 }
 
 /** Returns the parameters that keep the tree as it is. */
-export function sameTree({ prefix, at, timeline }: Params): Params {
-  return { prefix, at, timeline: at && timeline };
+export function sameTree({ prefix, at, timeline, time }: Params): Params {
+  return { prefix, at, timeline: at && timeline, time };
 }
 
-function travel({ prefix, key, folder }: Params, moment?: Moment): string {
-  return link("keys", { prefix, key, folder, at: moment?.revision, timeline: moment?.timeline });
+function travel({ prefix, key, folder, namespace }: Params, moment?: Moment & { time?: string }): string {
+  return link("keys", {
+    prefix,
+    key,
+    folder,
+    namespace,
+    at: moment?.revision,
+    timeline: moment?.timeline,
+    time: moment?.time,
+  });
 }
 
 export function MomentBar({ params, session }: ViewProps): JSX.Element {
@@ -50,6 +59,11 @@ export function MomentBar({ params, session }: ViewProps): JSX.Element {
           </a>
         )}
       </form>
+      {params.time && (
+        <p class="foot">
+          The last recorded state up to that time is of {instant(Date.parse(params.time) / 1000)}.
+        </p>
+      )}
       {problem && <Notice problem={problem} retry={retry} />}
     </>
   );

@@ -1,9 +1,10 @@
 // Restores a version or a folder, after the preview of `etcdctl revert`.
 import type { JSX } from "preact";
-import { useEffect, useState } from "preact/hooks";
+import { useState } from "preact/hooks";
 import type { RestoreOption, RestoreTarget, Session } from "../../api";
 import { count } from "../../lib/format";
-import { useCall, useStream } from "../../lib/hooks";
+import { useCall, useLeaveWarning, useStream } from "../../lib/hooks";
+import { link } from "../../lib/route";
 import { Report } from "../../parts/code";
 import { Await } from "../../parts/notice";
 import { Dialog } from "./write";
@@ -38,24 +39,24 @@ function Steps({ target, onClose }: { target: RestoreTarget; onClose: () => void
     overwrite: !target.isPrefix,
     delete: false,
     withoutLeases: false,
-    wholeNamespace: false,
+    locks: false,
   });
   const [confirmed, setConfirmed] = useState<{ plan: number }>();
-  const [namespace, setNamespace] = useState<string | null>(null);
   const preview = useCall("preview", { ...target, ...options });
   const run = useStream("restore", confirmed ?? null);
   const { data } = preview;
-  useEffect(() => data && setNamespace(data.namespace), [data]);
-  const labels: [RestoreOption, string | null][] = [
-    ["wholeNamespace", namespace && `All objects of the namespace ${namespace} (--kubernetes-namespace)`],
+  const isBusy = Boolean(confirmed) && !run.data?.lines && !run.problem;
+  useLeaveWarning(isBusy);
+  const labels: [RestoreOption, string][] = [
     ["overwrite", "Replace values that are different now (--overwrite)"],
     ["delete", "Delete keys that did not exist then (--delete)"],
     ["withoutLeases", "Write keys whose lease has ended (--without-leases)"],
+    ["locks", "Write keys that are named like locks (--locks)"],
   ];
   const toggle = (name: RestoreOption): void =>
     setOptions({
       ...options,
-      ...(name === "wholeNamespace" && { overwrite: false }),
+
       [name]: !options[name],
     });
   const retry = (): void => {
@@ -64,15 +65,17 @@ function Steps({ target, onClose }: { target: RestoreTarget; onClose: () => void
   };
   return (
     <Dialog title={`Restore revision ${target.revision}`} onClose={onClose}>
-      <p class="data">{target.key || "All keys"}</p>
+      <p class="data">{target.namespace ? `Namespace ${target.namespace}` : target.key || "All keys"}</p>
+      {data?.namespace && !target.namespace && !confirmed && (
+        <a href={link("keys", { namespace: data.namespace, tab: "earlier" })} onClick={onClose}>
+          Restore the whole namespace instead
+        </a>
+      )}
       {confirmed ? (
         <Await loaded={{ ...run, retry }}>
-          {({ done, lines, undo }) =>
+          {({ done, lines }) =>
             lines ? (
-              <Report
-                label="Outcome"
-                lines={undo ? [...lines, "To undo this, until the next compaction:", `  ${undo}`] : lines}
-              />
+              <Report label="Outcome" lines={lines} />
             ) : (
               <progress aria-label="Written keys" value={done} max={data?.writes} />
             )
@@ -81,15 +84,12 @@ function Steps({ target, onClose }: { target: RestoreTarget; onClose: () => void
       ) : (
         <>
           <div class="options">
-            {labels.map(
-              ([name, label]) =>
-                label && (
-                  <label key={name}>
-                    <input type="checkbox" checked={options[name]} onChange={() => toggle(name)} />
-                    {label}
-                  </label>
-                ),
-            )}
+            {labels.map(([name, label]) => (
+              <label key={name}>
+                <input type="checkbox" checked={options[name]} onChange={() => toggle(name)} />
+                {label}
+              </label>
+            ))}
           </div>
           <Await loaded={preview}>
             {({ lines }) => (
@@ -105,7 +105,7 @@ function Steps({ target, onClose }: { target: RestoreTarget; onClose: () => void
         </>
       )}
       <div class="actions">
-        <button name="cancel" disabled={confirmed && !run.data?.lines && !run.problem} onClick={onClose}>
+        <button name="cancel" disabled={isBusy} onClick={onClose}>
           {confirmed ? "Close" : "Cancel"}
         </button>
         {!confirmed && data && data.writes > 0 && (

@@ -63,7 +63,7 @@ export function Tree(tree: TreeProps): JSX.Element {
                 </a>
               )}
             </Empty>
-            {tree.root && !moment.revision && <Matches key={tree.epoch} params={tree.params} />}
+            {tree.root && <Matches key={tree.epoch} params={tree.params} />}
           </>
         )
       }

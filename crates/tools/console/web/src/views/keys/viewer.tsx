@@ -47,7 +47,7 @@ export function Viewer({ before, after, params, reveal, setReveal }: Props): JSX
     return (
       <Empty>
         <Icon name="lock" />
-        Secrets are not loaded until you ask.
+        Secrets are not loaded until you ask.{after?.note && ` This value may be one: ${after.note}.`}
         <button onClick={() => setReveal(true)}>Reveal</button>
       </Empty>
     );

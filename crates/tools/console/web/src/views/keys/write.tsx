@@ -4,6 +4,7 @@ import { useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import type { Calls, Problem, Value } from "../../api";
 import { call } from "../../lib/client";
 import { fromBase64, fromHex, toBase64, toHex, toText } from "../../lib/content";
+import { useLeaveWarning } from "../../lib/hooks";
 import type { Parent } from "../../parts/basics";
 import { Diff } from "../../parts/code";
 import { Notice } from "../../parts/notice";
@@ -30,16 +31,20 @@ export function Dialog({
   useLayoutEffect(() => {
     const dialog = ref.current;
     dialog?.showModal();
-    return () => dialog?.close();
+    // Escape acts like the button, which may ask first or be disabled. The focus can be outside of the dialog.
+    const escape = (event: KeyboardEvent): void => {
+      if (event.key !== "Escape") return;
+      event.preventDefault();
+      dialog?.querySelector<HTMLElement>("[name=cancel]")?.click();
+    };
+    addEventListener("keydown", escape);
+    return () => {
+      removeEventListener("keydown", escape);
+      dialog?.close();
+    };
   }, []);
-  // Escape acts like the button, which may ask first or be disabled.
-  const escape = (event: KeyboardEvent): void => {
-    if (event.key !== "Escape") return;
-    event.preventDefault();
-    ref.current?.querySelector<HTMLElement>("[name=cancel]")?.click();
-  };
   return (
-    <dialog ref={ref} class="card" aria-label={title} onCancel={() => onClose()} onKeyDown={escape}>
+    <dialog ref={ref} class="card" aria-label={title} onCancel={() => onClose()}>
       <h2>{title}</h2>
       {children}
     </dialog>
@@ -144,12 +149,7 @@ export function Editor({ name, value, onClose }: Props): JSX.Element {
   const close = (written?: string): void => {
     if (written ?? (!isChanged || confirm("Discard your edit?"))) onClose(written);
   };
-  useLayoutEffect(() => {
-    if (!isChanged) return;
-    const ask = (event: Event): void => event.preventDefault();
-    addEventListener("beforeunload", ask);
-    return () => removeEventListener("beforeunload", ask);
-  }, [isChanged]);
+  useLeaveWarning(isChanged);
   const form = useRef<HTMLFormElement>(null);
   useLayoutEffect(() => form.current?.querySelector<HTMLElement>("input, textarea")?.focus(), [bytes]);
   const review = (event: Event): void => {

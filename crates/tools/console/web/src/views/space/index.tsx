@@ -14,7 +14,13 @@ import { shares } from "./shares";
 import { type Picture, Treemap } from "./treemap";
 
 const MODES = [
-  { id: "total", title: "Total", measure: "storedBytes", format: size, hint: "All stored versions." },
+  {
+    id: "total",
+    title: "Total",
+    measure: "storedBytes",
+    format: size,
+    hint: "Live values and the measured history.",
+  },
   { id: "size", title: "Live", measure: "bytes", format: size, hint: "Keys with their current values." },
   {
     id: "history",

@@ -1,0 +1,198 @@
+//! Writes a plan. Each transaction requires that its keys are as in the preview, so it can safely be sent again.
+mod rounds;
+mod undo;
+
+use std::collections::{BTreeSet, VecDeque};
+use std::time::Duration;
+
+use client::{Client, range};
+use futures_util::future::join_all;
+use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use proto::etcdserverpb::request_op::Request::{RequestDeleteRange, RequestPut};
+use proto::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest, TxnResponse};
+
+use self::rounds::Limits;
+use crate::{Action, Error, Plan, Result, Skip, State, Step, objects};
+
+/// Enough for an election.
+const ATTEMPTS_MAX: usize = 6;
+const PAUSE_BEFORE_ATTEMPT: Duration = Duration::from_secs(1);
+
+/// What has been written so far.
+#[derive(Default)]
+pub struct Outcome {
+    /// Number of keys that have got their earlier state.
+    pub written: usize,
+    /// The revisions of the confirmed writes.
+    revisions: BTreeSet<i64>,
+    /// The revisions between those in which others have written selected keys, if that is known.
+    foreign: Option<BTreeSet<i64>>,
+    /// The positions in the plan of the steps that were skipped after the preview.
+    pub skipped: Vec<usize>,
+    /// The positions of objects that were deleted again right after they were written.
+    pub removed: Vec<usize>,
+}
+
+impl Plan {
+    /// Writes the keys. `advance` gets each number of keys that are done, and returns whether to go on. `outcome` stays
+    /// valid if this fails or is dropped.
+    pub async fn apply(
+        &mut self,
+        client: &Client,
+        outcome: &mut Outcome,
+        advance: impl FnMut(usize) -> bool,
+    ) -> Result<()> {
+        let present = State::of_cluster(client);
+        let start = present.latest_revision(&self.selection.bounds().0).await?;
+        let is_complete =
+            Writer { start, plan: self, client, outcome, limits: Limits::DEFAULT }.run(advance).await;
+        outcome.foreign = self.find_foreign(&present, &outcome.revisions).await.ok().flatten();
+        if is_complete? {
+            outcome.removed = objects::find_removed(self, &present).await?;
+        }
+        Ok(())
+    }
+}
+
+struct Writer<'a> {
+    plan: &'a mut Plan,
+    client: &'a Client,
+    outcome: &'a mut Outcome,
+    limits: Limits,
+    /// The revision of the cluster before the first transaction.
+    start: i64,
+}
+
+impl Writer<'_> {
+    /// Returns whether all steps are done.
+    async fn run(&mut self, mut advance: impl FnMut(usize) -> bool) -> Result<bool> {
+        let steps = &self.plan.steps;
+        let (mut queue, mut wave) =
+            (VecDeque::from_iter((0..steps.len()).filter(|at| steps[*at].skip.is_none())), 0);
+        while let Some(first) = queue.front() {
+            if std::mem::replace(&mut wave, self.plan.steps[*first].position.wave) < wave {
+                tokio::time::sleep(objects::REACTION_TIME).await;
+            }
+            let (waiting, round) = (queue.len(), rounds::take(self.plan, &mut queue, &self.limits));
+            rounds::put_back(&mut queue, self.write(round).await?);
+            if !advance(waiting - queue.len()) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Sends a transaction for each batch, and returns the steps that need another one.
+    async fn write(&mut self, round: Vec<Vec<usize>>) -> Result<Vec<usize>> {
+        let results = join_all(round.iter().map(|batch| self.send(batch))).await;
+        let (mut failed, mut rest) = (Vec::new(), Vec::new());
+        for (batch, (result, was_repeated)) in round.into_iter().zip(results) {
+            match result {
+                Ok(TxnResponse { succeeded: true, header, .. }) => {
+                    self.outcome.written += batch.len();
+                    self.outcome.revisions.extend(header.map(|header| header.revision));
+                }
+                result => failed.push((batch, result.err(), was_repeated)),
+            }
+        }
+        for (batch, error, was_repeated) in failed {
+            rest.extend(match error {
+                Some(error) => self.adapt(batch, error).await?,
+                None => self.without_conflicts(batch, was_repeated).await?,
+            });
+        }
+        Ok(rest)
+    }
+
+    /// Sends a transaction until the cluster responds. Also returns whether it was sent more than once.
+    async fn send(&self, batch: &[usize]) -> (Result<TxnResponse>, bool) {
+        let attempt = async || -> Result<TxnResponse> {
+            let mut txn = TxnRequest::default();
+            for step in batch.iter().map(|at| &self.plan.steps[*at]) {
+                txn.compare.push(is_unchanged(step));
+                txn.success.push(operation(step, self.plan.spool.get(step.past)?));
+            }
+            Ok(self.client.txn(txn).await?)
+        };
+        for number in 1..ATTEMPTS_MAX {
+            match attempt().await {
+                Err(error) if error.is_transient() => tokio::time::sleep(PAUSE_BEFORE_ATTEMPT).await,
+                result => return (result, number > 1),
+            }
+        }
+        (attempt().await, true)
+    }
+
+    /// Returns the steps of a refused transaction that may succeed in smaller ones.
+    async fn adapt(&mut self, batch: Vec<usize>, error: Error) -> Result<Vec<usize>> {
+        let is_too_large = error.has("too large") || error.has("larger than max");
+        // A user may only add to a lease if it may write all keys of that lease.
+        let is_of_lease = (error.has("lease not found") || error.is_denied())
+            && batch.iter().any(|at| self.plan.steps[*at].lease != 0);
+        match batch[..] {
+            [at] if is_too_large => self.skip(at, Skip::TooLarge),
+            [at] if is_of_lease => {
+                self.skip(at, if error.is_denied() { Skip::LeaseDenied } else { Skip::LeaseEnded })
+            }
+            [_, _, ..] if is_too_large => {
+                self.limits.bytes =
+                    batch.iter().map(|at| rounds::size(&self.plan.steps[*at])).sum::<usize>() / 2;
+            }
+            [_, _, ..] if error.has("too many operations") => self.limits.keys = batch.len() / 2,
+            [_, _, ..] if is_of_lease => {
+                return Box::pin(self.write(batch.iter().map(|at| vec![*at]).collect())).await;
+            }
+            _ => return Err(error),
+        }
+        Ok(batch.into_iter().filter(|at| self.plan.steps[*at].skip.is_none()).collect())
+    }
+
+    /// Returns the steps whose keys are still as in the preview. A repeated transaction can conflict with itself.
+    async fn without_conflicts(&mut self, batch: Vec<usize>, was_repeated: bool) -> Result<Vec<usize>> {
+        let mut rest = Vec::new();
+        for at in batch {
+            let step = &self.plan.steps[at];
+            let mut response = self.client.range(range::key(step.key.clone())).await?;
+            match response.kvs.pop() {
+                kv if kv.as_ref().map_or(0, |kv| kv.mod_revision) == step.mod_revision => rest.push(at),
+                None if was_repeated && step.action == Action::Delete => {
+                    self.outcome.written += 1;
+                    // The revision of the deletion is unknown, but lies between these.
+                    let latest = response.header.unwrap_or_default().revision;
+                    let first = self.outcome.revisions.first().map_or(self.start + 1, |first| *first);
+                    self.outcome.revisions.extend([first, latest]);
+                }
+                Some(kv) if was_repeated && step.puts() && kv.value == self.plan.spool.get(step.past)? => {
+                    self.outcome.written += 1;
+                    self.outcome.revisions.insert(kv.mod_revision);
+                }
+                _ => self.skip(at, Skip::Conflict),
+            }
+        }
+        Ok(rest)
+    }
+
+    fn skip(&mut self, at: usize, reason: Skip) {
+        self.plan.steps[at].skip = Some(reason);
+        self.outcome.skipped.push(at);
+    }
+}
+
+fn is_unchanged(step: &Step) -> Compare {
+    Compare {
+        key: step.key.clone(),
+        target: CompareTarget::Mod.into(),
+        result: CompareResult::Equal.into(),
+        target_union: Some(TargetUnion::ModRevision(step.mod_revision)),
+        ..Compare::default()
+    }
+}
+
+fn operation(step: &Step, value: Vec<u8>) -> RequestOp {
+    let key = step.key.clone();
+    let request = match step.action {
+        Action::Delete => RequestDeleteRange(DeleteRangeRequest { key, ..DeleteRangeRequest::default() }),
+        _ => RequestPut(PutRequest { key, value: value.into(), lease: step.lease, ..PutRequest::default() }),
+    };
+    RequestOp { request: Some(request) }
+}

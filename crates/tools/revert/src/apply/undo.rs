@@ -1,0 +1,69 @@
+//! The command that undoes a revert, and spares what others have written.
+use std::collections::BTreeSet;
+
+use kubernetes::registry::Place;
+
+use crate::{Action, Keys, Outcome, Plan, Result, Scan, State};
+
+/// A command with more revisions would be too long to copy.
+const KEPT_REVISIONS_MAX: usize = 50;
+
+impl Plan {
+    /// Returns the command that undoes what was written. `flags` are those for the connection.
+    pub fn undo_command(&self, outcome: &Outcome, flags: &[String]) -> Option<String> {
+        let (first, last) = outcome.revisions.first().zip(outcome.revisions.last())?;
+        let has = |action: Action| self.writes().any(|step| step.action == action);
+        let kept = Vec::from_iter(outcome.foreign.iter().flatten().map(i64::to_string)).join(",");
+        let own = [
+            Some(format!("--rev={}", first - 1)),
+            (!self.creates_namespace()).then(|| format!("--max-mod-rev={last}")),
+            (!kept.is_empty()).then(|| format!("--keep-rev={kept}")),
+            has(Action::Change).then(|| "--overwrite".into()),
+            has(Action::Create).then(|| "--delete".into()),
+        ];
+        Some(self.selection.command(&Vec::from_iter(own.into_iter().flatten().chain(flags.iter().cloned()))))
+    }
+
+    /// Returns the command with a line that says what it does.
+    pub(crate) fn describe_undo(&self, outcome: &Outcome, flags: &[String]) -> Option<[String; 2]> {
+        let what = match outcome.foreign {
+            _ if self.creates_namespace() => {
+                "delete the namespace again with all that is in it, and so undo this run"
+            }
+            Some(_) => "undo this run",
+            None => "undo this run and what others have written to these keys during it",
+        };
+        Some([
+            format!("To {what}, until the next compaction:"),
+            format!("  {}", self.undo_command(outcome, flags)?),
+        ])
+    }
+
+    /// Returns the revisions among `own` in which others have written selected keys, unless they are too many.
+    pub(super) async fn find_foreign(
+        &self,
+        present: &State,
+        own: &BTreeSet<i64>,
+    ) -> Result<Option<BTreeSet<i64>>> {
+        let (span, mut foreign) =
+            (own.first().map_or(0, |first| *first)..own.last().map_or(0, |last| *last), BTreeSet::new());
+        if span.clone().count() >= own.len().max(1) && !self.creates_namespace() {
+            for mut scan in self.selection.ranges(&[present]).await?.into_iter().map(Scan::keys) {
+                while let Some(page) = scan.next(present).await? {
+                    let revisions = page.iter().flat_map(|kv| [kv.create_revision, kv.mod_revision]);
+                    foreign.extend(
+                        revisions.filter(|revision| span.contains(revision) && !own.contains(revision)),
+                    );
+                }
+            }
+        }
+        Ok(Some(foreign).filter(|foreign| foreign.len() <= KEPT_REVISIONS_MAX))
+    }
+
+    /// Such an undo must also delete what controllers have added, because no object may stay without its namespace.
+    fn creates_namespace(&self) -> bool {
+        let Keys::Namespace(name) = &self.selection.keys else { return false };
+        let key = self.selection.registry.key(Place::of_namespace(name));
+        self.writes().any(|step| step.action == Action::Create && step.key == key)
+    }
+}
