@@ -33,7 +33,10 @@ impl Plan {
         let wanted = || self.steps.iter().filter(is_wanted);
         let uids = BTreeSet::from_iter(wanted().filter_map(|step| Some(step.object.as_ref()?.uid.as_str())));
         let mut left_out: BTreeMap<&str, Vec<&Step>> = BTreeMap::new();
-        for step in wanted() {
+        // A namespace may be in the last wave, but kubectl needs it before its objects.
+        let mut steps = Vec::from_iter(wanted());
+        steps.sort_by_key(|step| step.position.rank);
+        for step in steps {
             let reason = match kubernetes::decode(&self.spool.get(step.past)?) {
                 Decoded::Object(object) if is_finished(&object) => "it has finished, and would run again",
                 Decoded::Object(object) if is_derived(&object, &uids) => "Kubernetes creates it by itself",
