@@ -107,6 +107,10 @@ impl Model {
                 (ConfChangeKind::AddNode, true) => present == Some(true),
                 (ConfChangeKind::AddNode, false) => present.is_none(),
                 (ConfChangeKind::AddLearnerNode, _) => present.is_none() && learners == 0,
+                // The last voter stays.
+                (ConfChangeKind::RemoveNode, _) if present == Some(false) => {
+                    self.members.len() - learners > 1
+                }
                 (ConfChangeKind::RemoveNode | ConfChangeKind::UpdateNode, _) => present.is_some(),
             };
         match change.kind {
