@@ -171,6 +171,11 @@ impl Lessor {
         Some(due)
     }
 
+    /// See [`LeaseClock::retry_soon`].
+    pub fn retry_soon(&mut self, now_ms: u64, id: i64) {
+        self.clock.retry_soon(now_ms, id);
+    }
+
     /// Returns the condition for the proposal that revokes lease `id` of `due`, or `None` if the lease is no longer
     /// expired. The proposal is only valid in this term, because a later leader may have renewed the lease. The clock
     /// must have seen all entries up to `applied`.

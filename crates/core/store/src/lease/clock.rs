@@ -210,6 +210,17 @@ impl LeaseClock {
         expired
     }
 
+    /// Shortens the retry time of an expired lease whose revocation has not entered the log.
+    pub fn retry_soon(&mut self, now_ms: u64, id: i64) {
+        const PAUSE_MS: u64 = 250;
+        if let Some(timer) = self.timers.get_mut(&id)
+            && self.due.remove(&(timer.due_ms, id))
+        {
+            timer.due_ms = timer.due_ms.min(now_ms.saturating_add(PAUSE_MS));
+            self.due.insert((timer.due_ms, id));
+        }
+    }
+
     /// Returns whether [`Self::take_expired`] has leases to check.
     #[must_use]
     pub fn is_due(&self, now_ms: u64) -> bool {
@@ -341,6 +352,17 @@ mod tests {
         clock.observe(10_000, LeaseChange::Revoked { id: 7 });
         assert_eq!(clock.take_expired(100_000, 10), NONE);
         assert!(!clock.is_due(u64::MAX));
+    }
+
+    #[test]
+    fn dropped_revocation_is_repeated_soon_but_ends_no_live_lease() {
+        let mut clock = primary_clock([]);
+        clock.observe(1000, granted(7, 2));
+        clock.observe(1000, granted(8, 5));
+        assert_eq!(clock.take_expired(3000, 10), [7]);
+        [7, 8, 9].into_iter().for_each(|id| clock.retry_soon(3000, id));
+        assert_eq!(clock.take_expired(3500, 10), [7]);
+        assert_eq!(clock.take_expired(6000, 10), [8]);
     }
 
     #[test]

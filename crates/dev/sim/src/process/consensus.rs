@@ -185,7 +185,12 @@ impl Process {
                         self.read_confirmed(read);
                         self.leadership_confirmed(read, &mut env.ledger.leases);
                     }
-                    failed.into_iter().for_each(|(id, error)| self.fail(id, error));
+                    for (id, error) in failed {
+                        if let (Some(lease), ProposalError::Dropped) = (self.revocations.remove(&id), error) {
+                            self.lessor.retry_soon(self.clock_ms(env.ledger.leases.now_ms), lease);
+                        }
+                        self.fail(id, error);
+                    }
                 }
                 Work::Sleep(sleep) => _ = self.to_node.change_sleep(sleep),
             }

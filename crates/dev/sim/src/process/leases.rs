@@ -121,6 +121,7 @@ impl Process {
             let Some(precondition) = self.lessor.revocation(&due, id, now_ms, applied) else { continue };
             self.next_id += 1;
             env.ledger.leases.revocation_proposed(self.next_id);
+            self.revocations.insert(self.next_id, id);
             let revoke = pb::LeaseRevokeRequest { id };
             let data = workload::encode(self.next_id, |request| request.lease_revoke = Some(revoke));
             self.propose_as_leader(self.next_id, data, precondition);

@@ -241,6 +241,8 @@ pub(crate) struct Process {
     next_compaction_ms: u64,
     /// Due leases were collected and wait for a linearizable read.
     confirms_leases: bool,
+    /// The expired leases by the ids of their revocations.
+    revocations: BTreeMap<u64, i64>,
     /// Once this index is applied, reads need no quorum.
     local_reads: Option<Index>,
     /// Reads that wait for the next round.
@@ -396,6 +398,7 @@ impl Process {
             space: space::Space::new(identity.member, mutation),
             compaction,
             confirms_leases: false,
+            revocations: BTreeMap::new(),
             local_reads: None,
             reads,
             round: None,

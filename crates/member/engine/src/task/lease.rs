@@ -71,7 +71,8 @@ async fn revoke(engine: &Engine, span: impl Span, id: i64, precondition: Precond
     let root = engine.own_identity();
     match engine.propose_as_leader(precondition, &span, &root, Field::LeaseRevoke, &request).await {
         Ok(_) => {}
-        Err(status) if status == status::LEASE_NOT_FOUND || status == status::PROPOSAL_DROPPED => {}
+        Err(status) if status == status::LEASE_NOT_FOUND => {}
+        Err(status) if status == status::PROPOSAL_DROPPED => engine.leases().retry_soon(id),
         Err(status) => {
             log::warning!(
                 "failed to revoke lease",

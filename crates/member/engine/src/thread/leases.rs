@@ -79,6 +79,11 @@ impl Leases {
         self.0.lessor.lock().revocation(due, id, self.now_ms(), applied)
     }
 
+    /// See [`Lessor::retry_soon`].
+    pub fn retry_soon(&self, id: i64) {
+        self.0.lessor.lock().retry_soon(self.now_ms(), id);
+    }
+
     /// See [`Lessor::renew`].
     pub fn renew(&self, id: i64, confirmation: Confirmation) -> Option<Renewal> {
         self.0.lessor.lock().renew(self.now_ms(), id, confirmation)
