@@ -82,6 +82,18 @@ fn mirror_follows_puts_and_deletes_and_resumes_from_a_revision() {
 }
 
 #[test]
+fn mirror_gives_each_kubernetes_object_its_own_revision() {
+    let dir = tempfile::tempdir().unwrap();
+    let (source, destination) = (start(&dir.path().join("source")), start(&dir.path().join("destination")));
+    for line in ["put a x", "put b x", r#"put c {"apiVersion":"v1"}"#, "put d k8s:enc:aescbc:v1:k:x"] {
+        ctl(&source, line);
+    }
+    let _mirror = start_mirror(&source, &destination, "");
+    wait_for(&destination, &content(&source));
+    assert_eq!(revision(&destination), 4);
+}
+
+#[test]
 fn commands_wait_for_a_member_that_restarts() {
     let dir = tempfile::tempdir().unwrap();
     let (source, mut destination) =

@@ -246,6 +246,8 @@ impl Mirror {
             };
             let new = if order.is_le() { source.page.pop_front() } else { None };
             let old = if order.is_ge() { destination.page.pop_front() } else { None };
+            // A watcher of Kubernetes that resumes after an object misses the others with the same revision.
+            let is_object = new.iter().chain(&old).any(|kv| kubernetes::may_be_object(&kv.value));
             let op = match (new, old) {
                 (Some(new), Some(old)) if new.value == old.value && old.lease == 0 => continue,
                 (Some(new), _) => self.put(new),
@@ -253,7 +255,7 @@ impl Mirror {
                 (None, None) => continue,
             };
             let size = op.encoded_len();
-            if ops.len() == self.txn_ops_max || bytes + size > COPY_TXN_BYTES_MAX {
+            if is_object || ops.len() == self.txn_ops_max || bytes + size > COPY_TXN_BYTES_MAX {
                 self.commit(&mut ops).await?;
                 bytes = 0;
             }

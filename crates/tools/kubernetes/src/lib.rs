@@ -107,6 +107,12 @@ pub fn decode(value: &[u8]) -> Decoded<'_> {
     }
 }
 
+/// Returns whether a value looks like one of the API server, without decoding it.
+pub fn may_be_object(value: &[u8]) -> bool {
+    [PROTOBUF_PREFIX, ENCRYPTED_PREFIX, CBOR_PREFIX].iter().any(|prefix| value.starts_with(prefix))
+        || value.starts_with(b"{") && memchr::memmem::find(value, b"\"apiVersion\"").is_some()
+}
+
 /// Returns whether an object is stored in protobuf, the only encoding in which [`decode`] checks the types of fields.
 pub fn is_protobuf(value: &[u8]) -> bool {
     value.strip_prefix(PROTOBUF_PREFIX).is_some_and(envelope::has_protobuf)
