@@ -54,6 +54,7 @@ pub struct Client {
     /// Auth token, sent as the metadata `token`. Renewed when the server rejects it.
     token: Arc<parking_lot::RwLock<Option<String>>>,
     timeout: Option<Duration>,
+    accepts_damage: bool,
 }
 
 impl Client {
@@ -83,6 +84,7 @@ impl Client {
             tls,
             token: Arc::new(parking_lot::RwLock::new(options.token.clone())),
             timeout: options.dial_limit(),
+            accepts_damage: false,
             options: Arc::new(options),
         })
     }
@@ -92,6 +94,12 @@ impl Client {
     pub fn with_timeout(mut self, timeout: Option<Duration>) -> Client {
         self.timeout = timeout;
         self
+    }
+
+    /// Lets a member of Balsa answer ranges although it knows that its data is wrong. Only for finding out what differs.
+    #[must_use]
+    pub fn accepting_damage(self) -> Client {
+        Client { accepts_damage: true, ..self }
     }
 
     /// Returns a client with the same settings that only uses the given endpoint, for requests to a specific member.
@@ -104,6 +112,7 @@ impl Client {
             options: Arc::new(options),
             token: Arc::clone(&self.token),
             timeout: self.timeout,
+            accepts_damage: self.accepts_damage,
         }
     }
 

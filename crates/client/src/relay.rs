@@ -181,6 +181,7 @@ impl Relay {
         let options =
             Options { endpoints: vec![route.balancer.url(connection.endpoint)], ..self.options.clone() };
         let client = Client {
+            accepts_damage: false,
             balancer: Arc::new(Balancer::new(&options, &self.tls)),
             options: Arc::new(options),
             tls: self.tls.clone(),

@@ -72,6 +72,9 @@ impl Client {
     pub(crate) fn with_metadata<Q>(&self, message: Q) -> Request<Q> {
         let mut request = Request::new(message);
         let metadata = request.metadata_mut();
+        if self.accepts_damage {
+            metadata.insert("balsa-accepts-damage", AsciiMetadataValue::from_static("true"));
+        }
         metadata.insert("client-api-version", AsciiMetadataValue::from_static(API_VERSION));
         if let Some(token) = self.token.read().as_ref().and_then(|token| token.parse().ok()) {
             metadata.insert("token", token);

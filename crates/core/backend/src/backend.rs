@@ -29,14 +29,14 @@ pub struct Backend {
 }
 
 impl Backend {
-    /// Opens and locks the file. Creates it with all buckets of [`Bucket::ALL`] if it does not exist.
+    /// Opens and locks the file. Creates it with all buckets of [`Bucket::ALL`] if it does not exist. Otherwise only
+    /// a commit changes it.
     ///
     /// # Errors
     /// Returns [`Error::Locked`] if another process uses the file, [`Error::NotBolt`], [`Error::Damaged`] or
     /// [`Error::Disk`].
     pub fn open(disk: Arc<dyn Disk>, path: &Path, opts: Options) -> Result<Backend, Error> {
-        let mut db = Db::open(disk, path, opts)?;
-        db.create_buckets()?;
+        let db = Db::open(disk, path, opts)?;
         let active = Arc::new(WriteBuffer::default());
         let view = View { committed: db.snapshot(), sealed: None, active: active.clone() };
         let defragmentation = db.defragment_request();
@@ -64,6 +64,11 @@ impl Backend {
     /// Returns whether the file was opened from its outline. Waits for a running commit.
     pub fn outline_use(&self) -> OutlineUse {
         self.db.lock().outline_use()
+    }
+
+    /// Returns whether the last commit before the file was opened has fingerprints, which Go etcd does not write.
+    pub fn had_fingerprints(&self) -> bool {
+        self.db.lock().had_fingerprints
     }
 
     /// Returns whether the last commit of this backend has left a complete outline. Waits for a running commit.

@@ -227,6 +227,16 @@ impl ReadTx {
         SnapshotSource::new(self.view.committed.clone())
     }
 
+    /// Checks that the file has the buckets of etcd, and that all but [`Bucket::Key`] hold nothing but records.
+    ///
+    /// # Errors
+    /// Returns [`Error::Damaged`].
+    pub fn check_buckets(&self) -> Result<(), Error> {
+        self.view.committed.check_buckets()?;
+        let mut small = Bucket::ALL.into_iter().filter(|bucket| *bucket != Bucket::Key);
+        small.try_for_each(|bucket| self.view.committed.for_each(bucket, (&[], None), |_, _| Ok(())))
+    }
+
     /// Checks the committed file, see [`crate::Backend::check`].
     pub fn check(&self) -> Vec<Error> {
         self.view.committed.check()

@@ -3,7 +3,7 @@
 use crate::Revision;
 
 /// The errors of reads, writes, compaction and restore.
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error)]
 pub enum Error {
     /// The requested revision is older than the compact revision, or the revision to compact is not newer than it.
     #[error("required revision has been compacted")]
@@ -20,6 +20,9 @@ pub enum Error {
 }
 
 impl Error {
+    pub(crate) fn is_damage(&self) -> bool {
+        matches!(self, Error::Damaged(_) | Error::Backend(backend::Error::Damaged { .. }))
+    }
     /// The index refers to a record that the backend does not have.
     pub(crate) fn missing(revision: Revision) -> Error {
         Error::Damaged(format!("the index refers to revision {revision}, which has no record"))

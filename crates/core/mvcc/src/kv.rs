@@ -29,11 +29,20 @@ pub(crate) struct Shared {
     /// Revision of the newest compaction that has deleted all its records; -1 if none.
     pub finished: AtomicI64,
     pub hashes: Mutex<StoredHashes>,
+    /// The first damage that was met, until [`KvReader::take_damage`].
+    pub damage: Mutex<Option<Error>>,
     /// `None` without prefix quotas.
     pub ledger: Option<Ledger>,
 }
 
 impl Shared {
+    /// Remembers the error of a read if it shows damage.
+    #[cold]
+    pub fn note(&self, error: &Error) {
+        if error.is_damage() {
+            self.damage.lock().get_or_insert_with(|| error.clone());
+        }
+    }
     pub fn current(&self) -> i64 {
         self.current.load(Ordering::Acquire)
     }
@@ -78,6 +87,29 @@ impl Kv {
         crate::restore::open(&backend.read(), backend.take_outline(), rules)
     }
 
+    /// Checks that no record was missing when the store was opened.
+    ///
+    /// # Errors
+    /// [`Error::Damaged`].
+    pub fn check_complete(&self) -> Result<(), Error> {
+        self.shared.damage.lock().clone().map_or(Ok(()), Err)
+    }
+
+    /// Panics unless the revisions of the store and of its compactions are in order.
+    pub fn assert_invariants(&self) {
+        let (finished, compacted) = (self.shared.finished_compact_revision(), self.compact_revision());
+        let current = self.current_revision();
+        assert!(
+            finished <= compacted && compacted <= current,
+            "revisions are out of order: {finished} finished, {compacted} compacted, {current} current"
+        );
+        assert_eq!(
+            self.is_compacting(),
+            finished < compacted,
+            "the compaction of revision {compacted} is lost or repeated"
+        );
+    }
+
     /// Replaces this store and its `backend` with a later state of the same history, as received in a snapshot.
     /// Existing readers switch to the new state. A read in progress may combine both states, which agree on everything
     /// that is not compacted.
@@ -93,6 +125,7 @@ impl Kv {
         }
         shared.finished.store(new.finished_compact_revision(), Ordering::Release);
         shared.current.store(new.current(), Ordering::Release);
+        *shared.damage.lock() = None;
         self.compactions = other.compactions;
         self.stored_scheduled_revision = other.stored_scheduled_revision;
         self.stored_finished_revision = other.stored_finished_revision;

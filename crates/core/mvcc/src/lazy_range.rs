@@ -37,6 +37,7 @@ const CHUNK_BYTES: usize = if cfg!(test) { 64 } else { 64 * 1024 };
 /// compaction may end it with an error.
 pub struct LazyRange {
     tx: RevocableTx,
+    shared: std::sync::Arc<crate::kv::Shared>,
     revisions: PackedRevisions,
     /// The revisions being read, and their records.
     batch: Vec<Revision>,
@@ -113,7 +114,7 @@ impl KvReader {
             match self.view(query.revision).and_then(|view| LazyRange::new(self, view, query)) {
                 // The revision was compacted during the read: retry, as in `view`.
                 Err(Error::Compacted) if query.revision <= 0 => {}
-                result => return result,
+                result => return result.inspect_err(|error| self.shared.note(error)),
             }
         }
     }
@@ -146,6 +147,7 @@ impl LazyRange {
         let revision = view.current_revision();
         Ok(LazyRange {
             tx: reader.backend.revocable(view.tx),
+            shared: view.shared,
             revisions,
             batch: Vec::new(),
             found: Vec::new(),
@@ -208,7 +210,8 @@ impl LazyRange {
         let (tx, is_new) = self.tx.get();
         self.revoked |= is_new;
         let read = self.read_from(&tx, is_new, out, until);
-        if read.is_err() {
+        if let Err(error) = &read {
+            self.shared.note(error);
             self.len = 0;
         }
         read

@@ -1,6 +1,7 @@
 //! The keys at one point of the log, and a hash of them that does not depend on the progress of a compaction.
 use backend::{Bucket, ReadTx};
 
+use crate::sequence::Sequence;
 use crate::{Error, KvReader, record};
 
 /// The readable history of all keys at one revision. Pins the pages of the database.
@@ -28,27 +29,33 @@ impl PinnedKeys {
     /// later compaction has changed the index, or once `is_canceled` returns true.
     ///
     /// # Errors
-    /// [`Error::Damaged`], [`Error::Backend`].
+    /// [`Error::Damaged`] if one of these records is missing or malformed, [`Error::Backend`].
     pub fn hash(&self, is_canceled: &dyn Fn() -> bool) -> Result<Option<u32>, Error> {
         let compacted = self.compact_revision;
         let kept = self.reader.revisions_to_keep(compacted, compacted).revisions;
         if self.reader.shared.compacted() != compacted {
             return Ok(None);
         }
-        let mut crc = 0;
+        let (mut crc, mut sequence, mut found) = (0, Sequence::after(compacted), 0);
         let scanned = self.tx.for_each(Bucket::Key, &[], None, |key, value| {
             if is_canceled() {
                 return Err(Stop::Canceled);
             }
             let revision = record::decode_key(key)?.revision;
             if revision.main <= self.revision && (revision.main > compacted || kept.contains(revision)) {
+                record::fields(value, revision)?;
+                sequence.add(revision)?;
+                found += usize::from(revision.main <= compacted);
                 crc = crc32c::crc32c_append(crc32c::crc32c_append(crc, key), value);
             }
             Ok(())
         });
         self.tx.advise_dont_need();
         match scanned {
-            Ok(()) => Ok(Some(crc)),
+            Ok(()) if found < kept.len() => {
+                Err(Error::Damaged(format!("{} keys have no record", kept.len() - found)))
+            }
+            Ok(()) => sequence.finish(self.revision).map(|()| Some(crc)),
             Err(Stop::Canceled) => Ok(None),
             Err(Stop::Failed(error)) => Err(error),
         }

@@ -51,6 +51,11 @@ impl KvReader {
         self.shared.compacted()
     }
 
+    /// Returns the first damage that a read has met since the last call.
+    pub fn take_damage(&self) -> Option<Error> {
+        self.shared.damage.lock().take()
+    }
+
     /// Pins the store at `revision`, or at the current revision if it is 0 or less.
     ///
     /// # Errors
@@ -128,7 +133,8 @@ impl View {
         selected: select::SelectedKeys,
         query: &RangeQuery,
     ) -> Result<RangeResult, Error> {
-        let mut result = select::fetch(selected, query, |revisions| self.records(revisions))?;
+        let fetched = select::fetch(selected, query, |revisions| self.records(revisions));
+        let mut result = fetched.inspect_err(|error| self.shared.note(error))?;
         result.revision = self.current;
         Ok(result)
     }

@@ -106,13 +106,19 @@ pub(crate) struct Fields<'a> {
 
 /// Decodes the fields of a stored record without copying. `revision` is only used in the error.
 pub(crate) fn fields(record: &[u8], revision: Revision) -> Result<Fields<'_>, Error> {
-    read_fields(record)
-        .ok_or_else(|| Error::Damaged(format!("record of revision {revision} does not decode")))
+    match read_fields(record) {
+        // Tombstones, summaries and the record of `--bump-revision` have no revision.
+        Some((fields, modified)) if modified == 0 || modified == revision.main => Ok(fields),
+        Some(_) => Err(Error::Damaged(format!("record of revision {revision} has another revision"))),
+        None => Err(Error::Damaged(format!("record of revision {revision} does not decode"))),
+    }
 }
 
 /// Appends a record with only the fields that a start needs, as [`backend::Summarize`].
 pub fn summarize(record: &[u8], out: &mut Vec<u8>) -> bool {
-    let Some(Fields { key, create_revision, version, lease }) = read_fields(record) else { return false };
+    let Some((Fields { key, create_revision, version, lease }, _)) = read_fields(record) else {
+        return false;
+    };
     encode_key_of_field(1, WireType::LengthDelimited, out);
     encode_varint(key.len() as u64, out);
     out.extend_from_slice(key);
@@ -124,8 +130,9 @@ pub fn summarize(record: &[u8], out: &mut Vec<u8>) -> bool {
     true
 }
 
-fn read_fields(mut rest: &[u8]) -> Option<Fields<'_>> {
-    let mut fields = Fields::default();
+/// Also returns the modification revision.
+fn read_fields(mut rest: &[u8]) -> Option<(Fields<'_>, i64)> {
+    let (mut fields, mut modified) = (Fields::default(), 0);
     while !rest.is_empty() {
         let (tag, wire_type) = decode_key_of_field(&mut rest).ok()?;
         match (tag, wire_type) {
@@ -143,14 +150,14 @@ fn read_fields(mut rest: &[u8]) -> Option<Fields<'_>> {
                     2 => fields.create_revision = number,
                     4 => fields.version = number,
                     6 => fields.lease = number,
-                    _ => {}
+                    _ => modified = number,
                 }
             }
             (1..=6, _) => return None,
             _ => skip_field(wire_type, tag, &mut rest, DecodeContext::default()).ok()?,
         }
     }
-    Some(fields)
+    Some((fields, modified))
 }
 
 #[cfg(test)]

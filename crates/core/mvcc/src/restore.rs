@@ -16,7 +16,9 @@ use crate::hash::StoredHashes;
 use crate::index::Index;
 use crate::kv::Shared;
 use crate::prefix_quota::{Ledger, Rules};
+use crate::record;
 use crate::run::{self, Run};
+use crate::sequence::Sequence;
 use crate::{Error, Kv, Revision};
 
 /// Maximum number of parts of a scan, each of which becomes a run.
@@ -25,6 +27,7 @@ const PARTS_MAX: usize = 32;
 const FIRST: Revision = Revision::new(1, 0);
 const END: Revision = Revision::new(i64::MAX, i64::MAX);
 
+/// Builds the index. Missing records are no error, because tools can use the others: see [`Kv::check_complete`].
 pub(crate) fn open(
     backend: &ReadTx,
     outline: Option<Outline>,
@@ -40,6 +43,8 @@ pub(crate) fn open(
     if current == i64::MAX {
         return Err(Error::Damaged("the newest revision is the greatest possible one".into()));
     }
+    let mut sequence = Sequence::after(finished.max(scheduled));
+    let gap = runs.iter().flat_map(Run::revisions).find_map(|revision| sequence.add(revision).err());
     let merged = run::merge(&runs)?;
     let mut compactions = VecDeque::new();
     // Unlike etcd, this also resumes an interrupted compaction of revision 0, so that all members refuse the same
@@ -56,21 +61,26 @@ pub(crate) fn open(
         compacted: AtomicI64::new(if resumes { scheduled } else { finished }),
         finished: AtomicI64::new(finished),
         hashes: Mutex::new(StoredHashes::default()),
+        damage: Mutex::new(gap),
     };
     let kv =
         Kv { shared: Arc::new(shared), compactions, stored_scheduled_revision, stored_finished_revision };
     Ok((kv, merged.attached))
 }
 
-/// Reads all records into runs. Each run is sorted by key, and its records are older than those of the next run.
-fn scan(tx: &ReadTx) -> Result<Vec<Run>, Error> {
+/// Returns the bounds of the parts of a scan.
+fn cuts(tx: &ReadTx) -> Result<Vec<Vec<u8>>, Error> {
     let (from, to) = (FIRST.to_bytes(), END.to_bytes());
     let inner = tx
         .partition_keys(Bucket::Key, PARTS_MAX)?
         .into_iter()
         .filter(|cut| from[..] < **cut && **cut < to[..]);
-    let mut cuts: Vec<Vec<u8>> = std::iter::once(from.to_vec()).chain(inner).collect();
-    cuts.push(to.to_vec());
+    Ok(std::iter::once(from.to_vec()).chain(inner).chain([to.to_vec()]).collect())
+}
+
+/// Reads all records into runs. Each run is sorted by key, and its records are older than those of the next run.
+fn scan(tx: &ReadTx) -> Result<Vec<Run>, Error> {
+    let cuts = cuts(tx)?;
     let parts: Vec<&[Vec<u8>]> = cuts.windows(2).collect();
     let read = |part: &[Vec<u8>]| {
         let mut run = Run::default();
@@ -81,6 +91,25 @@ fn scan(tx: &ReadTx) -> Result<Vec<Run>, Error> {
         Ok(run)
     };
     run::in_parallel(&parts, |part| read(part))
+}
+
+/// Checks the records as [`Kv::open`] and [`Kv::check_complete`] do, without the memory for an index.
+///
+/// # Errors
+/// [`Error::Damaged`] if a record is malformed or missing, [`Error::Backend`].
+pub fn check_records(tx: &ReadTx) -> Result<(), Error> {
+    let scheduled = read_compact_revision(tx, schema::meta::SCHEDULED_COMPACT)?;
+    let compacted = read_compact_revision(tx, schema::meta::FINISHED_COMPACT)?.max(scheduled);
+    let mut sequence = Sequence::after(compacted.unwrap_or(0));
+    for part in cuts(tx)?.windows(2) {
+        tx.for_each(Bucket::Key, &part[0], Some(&part[1]), |key, value| {
+            let revision = record::decode_key(key)?.revision;
+            record::fields(value, revision)?;
+            sequence.add(revision)
+        })?;
+        tx.advise_dont_need();
+    }
+    Ok(())
 }
 
 /// Like [`scan`], without reading the database.

@@ -30,6 +30,10 @@ impl RevisionSet {
         self.words.get(&key).is_some_and(|word| word & bit != 0)
     }
 
+    pub fn len(&self) -> usize {
+        self.words.values().map(|word| word.count_ones() as usize).sum()
+    }
+
     pub fn is_empty(&self) -> bool {
         self.words.is_empty()
     }

@@ -78,6 +78,11 @@ impl Run {
         records.map(|(pos, record)| (self.keys.get(pos), record.revision.main, record.len as usize))
     }
 
+    /// Returns the revisions in ascending order.
+    pub fn revisions(&self) -> impl Iterator<Item = Revision> {
+        self.records.iter().map(|record| record.revision)
+    }
+
     /// Sorts the run by key. Must be called after the last [`Run::push`].
     pub fn sort(&mut self) {
         let keys = &self.keys;

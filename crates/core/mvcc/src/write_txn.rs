@@ -240,6 +240,7 @@ impl<'a> WriteTxn<'a> {
             return None;
         }
         let revision = self.begin + 1;
+        assert_eq!(self.shared.current(), self.begin, "two transactions have written revision {revision}");
         self.shared.current.store(revision, Ordering::Release);
         Some(Arc::new(EventBatch::new(revision, self.events, self.deletes)))
     }

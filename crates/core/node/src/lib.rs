@@ -9,6 +9,7 @@
 
 mod backlog;
 mod compaction;
+mod contradiction;
 mod delivery;
 mod failover;
 mod fitness;
@@ -23,6 +24,7 @@ mod proposals;
 mod reads;
 mod stalls;
 
+pub use contradiction::Contradiction;
 pub use fitness::{Resignation, Unfit};
 pub use health::{Ailment, Sickness};
 pub use holds::LogHold;

@@ -9,6 +9,7 @@ use raft::{
 
 use crate::backlog;
 use crate::compaction::Compaction;
+use crate::contradiction::Evidence;
 use crate::delivery::Delivery;
 use crate::failover::{Failover, Progress, Trust};
 use crate::fitness::{Fitness, Resignation, Unfit};
@@ -29,6 +30,7 @@ pub struct Node {
     config: Config,
     raft: Raft,
     message_filter: MessageFilter,
+    evidence: Evidence,
     proposals: Proposals,
     reads: Reads,
     compaction: Compaction,
@@ -76,6 +78,7 @@ impl Node {
         let raft = Raft::new(settings, restored)?;
         let mut node = Node {
             message_filter: MessageFilter::new(config.election_ticks),
+            evidence: Evidence::default(),
             proposals: Proposals::default(),
             reads: Reads::new(config.seed << 20),
             compaction: Compaction::new(&config),
@@ -162,6 +165,7 @@ impl Node {
 
     fn receive(&mut self, message: Message) {
         if !self.message_filter.accept(&self.raft, &message, self.now)
+            || !self.evidence.admit(&self.raft, &message, self.now)
             || backlog::refuses(&self.config, &self.raft, &message)
         {
             return;
@@ -292,6 +296,7 @@ impl Node {
             reads,
             failed: self.proposals.take_failed(),
             elects_early: std::mem::take(&mut self.elects_early),
+            contradiction: self.evidence.take_proof(&self.raft, self.config.election_ticks),
             resignation: self.resignation.take(),
             takes_over_for: self.takes_over_for.take(),
             check_link: self.health.link.take_due(&self.raft, self.config.election_ticks.into()),
@@ -305,6 +310,18 @@ impl Node {
             events: ready.events,
             suspicious: self.message_filter.take_report(),
         }
+    }
+
+    /// Panics if the node or Raft contradicts itself. Reads the whole log, so only tests call it.
+    pub fn assert_invariants(&self) {
+        self.raft.assert_invariants();
+        let applied = self.raft.applied_index();
+        assert!(applied <= self.applied, "Raft takes entry {applied} for applied before the store does");
+        assert!(self.conf_changes.iter().is_sorted(), "conf changes would be applied out of order");
+        assert!(
+            self.conf_changes.front().is_none_or(|next| *next > applied),
+            "Raft has skipped a conf change"
+        );
     }
 
     /// Adds what members of Balsa tell each other to the messages of Raft.
@@ -433,9 +450,9 @@ impl Node {
         // change.
         let replaced = index < self.raft.first_index();
         if let Some(change) = change.filter(|_| !replaced) {
-            // The store has validated the change against the members. Raft only rejects changes that it would never
-            // have proposed, and the membership is then unchanged.
-            let _ = self.raft.apply_conf_change(&ConfChangeV2::from(change));
+            // The store has validated the change, so a refusal means that the two have different members.
+            let changed = self.raft.apply_conf_change(&ConfChangeV2::from(change));
+            assert!(changed.is_ok(), "Raft refuses entry {index}, which the store has applied: {changed:?}");
         }
         self.conf_state = Some(self.raft.conf_state());
         self.advance_applied();

@@ -53,6 +53,8 @@ pub struct Output {
     pub failed: Vec<(u64, ProposalError)>,
     /// Whether this member has given up its leader before the election timeout ([`crate::Input::PeerDown`]).
     pub elects_early: bool,
+    /// Set if this member must end.
+    pub contradiction: Option<crate::Contradiction>,
     /// Set if this member tries to give up its leadership.
     pub resignation: Option<Resignation>,
     /// Set if this member has asked for the leadership, because the given member does not reach the leader.

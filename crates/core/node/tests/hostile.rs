@@ -48,6 +48,7 @@ struct Cluster {
     applied: BTreeMap<u64, Vec<Entry>>,
     leaders: BTreeMap<Term, MemberId>,
     proposed: u64,
+    contradictions: BTreeMap<u64, node::Contradiction>,
 }
 
 fn voters() -> ConfState {
@@ -76,6 +77,7 @@ impl Cluster {
             applied: BTreeMap::new(),
             leaders: BTreeMap::new(),
             proposed: 0,
+            contradictions: BTreeMap::new(),
         }
     }
 
@@ -84,6 +86,8 @@ impl Cluster {
         node.step(input);
         loop {
             let output = node.take_output();
+            node.assert_invariants();
+            self.contradictions.extend(output.contradiction.map(|found| (id, found)));
             if output.is_empty() {
                 break;
             }
@@ -149,6 +153,7 @@ impl Cluster {
 
     /// Checks that all members have applied the same entries, and only those proposed by clients.
     fn check(&self) {
+        assert!(self.contradictions.is_empty(), "an intact member ends: {:?}", self.contradictions);
         let longest = self.applied.values().max_by_key(|log| log.len()).map_or(&[][..], Vec::as_slice);
         for (id, log) in &self.applied {
             assert!(longest.starts_with(log), "member {id} has applied different entries");
@@ -561,4 +566,68 @@ fn member_that_lost_acknowledged_entries_does_not_vote_until_it_has_them_again()
     let entries = vec![Entry { term: Term(5), index: Index(1), ..Entry::default() }];
     deliver(Message { entries, commit: Index(1), ..sent_by(1, MessageKind::App, 5) });
     assert!(grants_vote(&mut deliver, 6), "the member has all committed entries again");
+}
+
+/// Runs without clients and checks. `absent` is cut off.
+fn idle(cluster: &mut Cluster, ticks: usize, absent: u64) {
+    for _ in 0..ticks {
+        (1..=MEMBERS).filter(|id| *id != absent).for_each(|id| cluster.feed(id, Input::Tick));
+        for _ in 0..6 {
+            cluster.network.retain(|message| message.to.0 != absent && message.from.0 != absent);
+            cluster.deliver();
+        }
+    }
+}
+
+#[test]
+fn member_with_an_older_disk_ends() {
+    each_seed(5, |cluster| {
+        cluster.converge();
+        let follower = cluster.leader().unwrap().0.0 % MEMBERS + 1;
+        let old = cluster.disks[&follower].clone();
+        cluster.converge();
+        cluster.disks.insert(follower, old);
+        cluster.crash(follower);
+        idle(cluster, 12, 0);
+        assert_eq!(cluster.contradictions, [(follower, node::Contradiction::LostEntries)].into());
+    });
+}
+
+#[test]
+fn member_ends_if_the_majority_has_lost_its_committed_entries() {
+    each_seed(5, |cluster| {
+        cluster.converge();
+        let old = cluster.disks.clone();
+        (0..3).for_each(|_| cluster.converge());
+        for id in [1, 2] {
+            cluster.disks.insert(id, old[&id].clone());
+            cluster.crash(id);
+        }
+        cluster.network.clear();
+        idle(cluster, 60, 3);
+        let kept = cluster.disks[&3].entries.clone();
+        idle(cluster, 15, 0);
+        assert_eq!(cluster.contradictions, [(3, node::Contradiction::OtherHistory)].into());
+        assert_eq!(cluster.disks[&3].entries, kept);
+    });
+}
+
+#[test]
+fn leader_does_not_resend_entries_to_a_follower_that_denies_acknowledged_ones() {
+    let mut cluster = Cluster::new(1);
+    cluster.converge();
+    let (leader, term) = cluster.leader().unwrap();
+    let (from, index) = (MemberId(leader.0 % MEMBERS + 1), cluster.nodes[&leader.0].raft().last_index());
+    cluster.feed(leader.0, Input::Propose(Proposal { id: 0, data: "request".into() }));
+    idle(&mut cluster, 1, from.0);
+    cluster.feed(leader.0, Input::Unreachable { peer: from });
+    let response = |kind| Message { kind, from, to: leader, term, ..Message::default() };
+    for _ in 0..3 {
+        cluster.feed(
+            leader.0,
+            Input::Message(Message { index, reject: true, ..response(MessageKind::AppResp) }),
+        );
+        cluster.feed(leader.0, Input::Message(response(MessageKind::HeartbeatResp)));
+    }
+    assert_eq!(Vec::from_iter(cluster.network.iter().map(|append| append.entries.len())), [0; 3]);
 }

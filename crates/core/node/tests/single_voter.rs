@@ -53,6 +53,7 @@ impl Server {
     fn run(&mut self) {
         loop {
             let output = self.node.take_output();
+            self.node.assert_invariants();
             if output.is_empty() {
                 return;
             }

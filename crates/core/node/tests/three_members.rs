@@ -69,6 +69,7 @@ impl Cluster {
         let node = self.nodes.get_mut(&id).expect("a member of the cluster");
         loop {
             let mut output = node.take_output();
+            node.assert_invariants();
             if output.is_empty() {
                 return;
             }

@@ -11,6 +11,7 @@
 
 mod confchange;
 mod config;
+mod invariants;
 mod log;
 mod message;
 mod mutation;
@@ -48,6 +49,8 @@ pub enum Error {
         /// Index of the last log entry.
         last: Index,
     },
+    /// The commit index is beyond the end of the log: entries were lost.
+    CommitBeyondLog(Index),
     /// The applied index is below the start of the log: the entries in between were compacted.
     AppliedBeforeLog {
         /// Applied index of the store.
@@ -74,6 +77,9 @@ impl std::fmt::Display for Error {
                     f,
                     "applied index {applied} is below the start of the log {start}: log entries are missing"
                 )
+            }
+            Error::CommitBeyondLog(commit) => {
+                write!(f, "commit index {commit} is beyond the log: log entries were lost")
             }
             Error::BadConfChange(reason) => write!(f, "invalid conf change: {reason}"),
         }

@@ -58,8 +58,11 @@ impl Log {
         if applied < start {
             return Err(Error::AppliedBeforeLog { applied, start });
         }
+        if hard_state.commit > last {
+            return Err(Error::CommitBeyondLog(hard_state.commit));
+        }
         // The persisted commit index may be outdated, as it is not synced on its own. Applied entries are committed.
-        let committed = hard_state.commit.max(applied).min(last);
+        let committed = hard_state.commit.max(applied);
         let unapplied = entries.iter().filter(|entry| entry.index > applied && entry.index <= committed);
         Ok(Log {
             unapplied_bytes: unapplied.map(Entry::size).sum(),
@@ -74,6 +77,53 @@ impl Log {
             ahead_bytes: 0,
             unstable: Unstable::new(last),
         })
+    }
+
+    /// Panics unless the positions are in order.
+    pub(crate) fn assert_ordered(&self) {
+        let (Log { start, applied, applying, committed, .. }, last) = (self, &self.last_index());
+        let Unstable { stable, submitted, .. } = &self.unstable;
+        assert!(
+            start.max(applied) <= applying
+                && applying <= committed
+                && committed.max(submitted) <= last
+                && stable <= submitted,
+            "the log ({start}, {last}] has impossible positions: {applied} applied, {applying} being applied, {committed} \
+             committed, {stable} synced, {submitted} being written"
+        );
+    }
+
+    /// Panics unless the entries are consecutive, and the counted sizes are theirs.
+    pub(crate) fn assert_consistent(&self) {
+        let mut last = (self.start, self.start_term);
+        for Entry { index, term, .. } in &self.entries {
+            assert!(
+                *index == last.0.next() && *term >= last.1,
+                "entry {index} of term {term} follows {last:?}"
+            );
+            last = (*index, *term);
+        }
+        let bytes = |after, to| self.iter(after, to).map(Entry::size).sum::<usize>();
+        assert_eq!(
+            self.applying_bytes,
+            bytes(self.applied, self.applying),
+            "size of the entries being applied"
+        );
+        assert_eq!(
+            self.unapplied_bytes,
+            bytes(self.applied, self.committed),
+            "size of the unapplied entries"
+        );
+        assert_eq!(
+            self.ahead_bytes,
+            bytes(self.unstable.stable, self.applying),
+            "size of the entries ahead of the WAL"
+        );
+    }
+
+    /// Returns whether an entry at `index` is committed, and cannot have `term`.
+    pub(crate) fn contradicts(&self, index: Index, term: Term) -> bool {
+        index <= self.committed && self.term(index).map_or(term > self.start_term, |own| own != term)
     }
 
     pub(crate) fn first_index(&self) -> Index {
@@ -238,7 +288,11 @@ impl Log {
 
     /// Marks entries up to `index` as applied. Returns the payload bytes of the newly applied entries.
     pub(crate) fn applied_to(&mut self, index: Index) -> usize {
-        let index = index.min(self.applying);
+        assert!(
+            index <= self.applying,
+            "the store reports entry {index}, but has only got those up to {}",
+            self.applying
+        );
         if index <= self.applied {
             return 0;
         }
@@ -248,8 +302,8 @@ impl Log {
             payload += entry.data.len();
         }
         self.applied = index;
-        self.applying_bytes = self.applying_bytes.saturating_sub(bytes);
-        self.unapplied_bytes = self.unapplied_bytes.saturating_sub(bytes);
+        self.applying_bytes -= bytes;
+        self.unapplied_bytes -= bytes;
         payload
     }
 

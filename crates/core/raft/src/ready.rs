@@ -59,6 +59,7 @@ impl Raft {
     /// If only the commit index of the hard state changed, the hard state is returned together with the next write, or
     /// after [`Raft::flush_commit`].
     pub fn ready(&mut self) -> Ready {
+        self.assert_safe();
         self.send_due_appends();
         let mut ready = Ready {
             persist: self.next_persist(),

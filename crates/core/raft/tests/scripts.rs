@@ -219,6 +219,7 @@ impl World {
         loop {
             let member = self.members.get_mut(&id).expect("a member");
             let ready = member.raft.ready();
+            member.raft.assert_invariants();
             if ready == Default::default() {
                 return;
             }

@@ -14,6 +14,7 @@
 use raft::{ConfChange, ConfState, Entry, Index, MemberId, Message, Role, Snapshot, SoftState, Term};
 use store::{ApplyError, ConfChangeOutcome, DecodedEntry, Outcome, Store};
 
+use crate::admission::Record;
 use crate::mutation::InjectedMutation;
 use crate::results::{AppliedEntry, ApplyJob, ApplyResults, ControlJob, EntryOutcome, Fatal};
 use crate::{BatchEntry, Database, LeaseUpdate, Mutation, PinRequest, Pinned, SyncedIndex};
@@ -30,6 +31,9 @@ const PRUNE_COST_MAX: usize = 4 << 20;
 
 /// A write buffer is small below this size.
 const SMALL_BYTES: usize = 1 << 20;
+
+/// Commit intervals without an entry after which even a small buffer is sealed, because other programs copy the file.
+const PAUSE_INTERVALS: u32 = 3;
 
 /// When a write buffer is sealed: at once if it reaches a size, and otherwise at the end of a commit interval.
 #[derive(Clone, Copy, Debug)]
@@ -113,6 +117,8 @@ pub struct Applier {
     intervals_left: u32,
     /// The applied index at the end of the last commit interval.
     interval_index: Index,
+    /// Commit intervals in a row in which no entry was applied.
+    idle_intervals: u32,
     /// Whether the caller calls [`Applier::compact`] repeatedly.
     is_compaction_scheduled: bool,
     /// Whether a defragmentation was started since the last output.
@@ -156,6 +162,7 @@ impl Applier {
             is_interval_running: false,
             intervals_left: 0,
             interval_index: applied,
+            idle_intervals: 0,
             is_compaction_scheduled: false,
             starts_defragmentation: false,
             snapshots: Vec::new(),
@@ -195,6 +202,23 @@ impl Applier {
         self.index
     }
 
+    /// Panics if the applier or its store contradicts itself. Too slow for production.
+    pub fn assert_invariants(&self) {
+        self.store.assert_invariants();
+        assert!(
+            self.index.0 <= self.store.consistent_index(),
+            "the store lacks the applied entry {}",
+            self.index
+        );
+        assert!(self.committed <= self.sealed, "a write buffer is committed before it is sealed");
+        assert!(self.flush_target <= self.sealed + 1, "a flush waits for a write buffer that does not exist");
+        assert!(self.flushes.is_sorted(), "flushes would complete out of order");
+        assert!(
+            !self.is_lease_clock_running || self.leader_term.is_some(),
+            "a follower runs the lease clock"
+        );
+    }
+
     /// Applies the next committed entry. `find_client` returns the client that waits for the request with a given id.
     /// Without a client, reads are skipped. After an error the process must exit.
     pub fn apply<C: Send>(
@@ -203,6 +227,7 @@ impl Applier {
         find_client: impl FnOnce(u64) -> Option<C> + Send,
     ) -> Result<AppliedEntry<C>, Fatal> {
         let Entry { index, term, .. } = *next.entry;
+        assert!(index <= self.index.next(), "entry {index} would be applied after entry {}", self.index);
         let (mut client, mut conf_change, mut lease_clock_start) = (None, None, None);
         let outcome = if next.entry.changes_members() {
             let (outcome, change) = apply_conf_change(&mut self.store, next.entry);
@@ -319,9 +344,11 @@ impl Applier {
             ControlJob::IntervalPassed => {
                 self.is_interval_running = false;
                 self.intervals_left = self.intervals_left.saturating_sub(1);
-                if self.intervals_left == 0 || !self.is_small() {
+                let is_idle = std::mem::replace(&mut self.interval_index, self.index) == self.index;
+                self.idle_intervals = if is_idle { self.idle_intervals.saturating_add(1) } else { 0 };
+                if self.intervals_left == 0 || self.idle_intervals >= PAUSE_INTERVALS || !self.is_small() {
                     self.seal();
-                } else if std::mem::replace(&mut self.interval_index, self.index) == self.index {
+                } else if is_idle {
                     results.inputs.push(node::Input::SyncCommit);
                 }
             }
@@ -585,6 +612,17 @@ impl Applier {
         Ok(())
     }
 
+    /// Loads the database that has come with `snapshot`, and corrects its members.
+    fn open_received(&mut self, snapshot: &Snapshot) -> Result<Store, store::Error> {
+        let mut store = Store::open(self.database.open()?, self.store.options_mut().clone())?;
+        let members = Record::of(snapshot).admit(&store::Inspection::of(store.backend())?);
+        let members = members.map_err(|what| store::Error::Damaged { bucket: "members", what })?;
+        if members != *store.members() {
+            store.correct_members(members);
+        }
+        Ok(store)
+    }
+
     /// Replaces the store with the database that was received with a snapshot. If a crash interrupts this, the next
     /// start completes it, because the WAL already has the record of the snapshot.
     fn restore<C>(&mut self, snapshot: &Snapshot, results: &mut ApplyResults<C>) -> Result<(), Fatal> {
@@ -593,9 +631,9 @@ impl Applier {
             self.mutation.is(Mutation::OriginKeptAfterSnapshot) && self.store.reader().owns_nospace();
         let adopted = self.database.adopt_received(snapshot.index);
         adopted.map_err(Fatal::with_context("failed to open snapshot backend"))?;
-        let restored = self.database.open().map_err(store::Error::from);
+        let restored = self.open_received(snapshot);
         restored
-            .and_then(|backend| self.store.restore(backend, snapshot.index.0, snapshot.term.0))
+            .and_then(|store| self.store.replace(store, snapshot.index.0, snapshot.term.0))
             .map_err(Fatal::with_context("failed to restore from a snapshot"))?;
         (self.index, self.term) = (snapshot.index, snapshot.term);
         if keeps_origin {

@@ -79,7 +79,9 @@ impl Roll {
         if let Some(before) = self.standings.get(&id) {
             self.replaced.extend((standing.generation != before.generation).then_some(id));
             standing.is_copy |= before.is_copy;
-            standing.is_damaged |= before.is_damaged;
+            if before.is_damaged && !standing.is_damaged {
+                (standing.is_damaged, standing.is_unreadable) = (true, before.is_unreadable);
+            }
         }
         self.standings.insert(id, standing);
         let list = list
@@ -97,6 +99,11 @@ impl Roll {
         self.removed.extend(ids);
         self.listed.retain(|id| !self.removed.contains(id));
         self.voters.retain(|id| !self.removed.contains(id));
+    }
+
+    /// Returns whether `member` is a quorum by itself.
+    pub fn is_only_voter(&self, member: u64) -> bool {
+        self.voters == [member]
     }
 
     /// Returns the size of a quorum.
@@ -169,13 +176,21 @@ pub struct Comparison {
     index: Index,
     roll: Roll,
     digests: BTreeMap<u64, Result<Digest, String>>,
+    /// The member that has found its file readable, with nobody to compare it with.
+    readable: Option<u64>,
     mutation: InjectedMutation,
 }
 
 impl Comparison {
     /// Starts a comparison. `roll` has the standings from before and after the members have pinned their state.
     pub fn new(index: Index, roll: Roll) -> Comparison {
-        Comparison { index, roll, digests: BTreeMap::new(), mutation: InjectedMutation::default() }
+        Comparison {
+            index,
+            roll,
+            digests: BTreeMap::new(),
+            readable: None,
+            mutation: InjectedMutation::default(),
+        }
     }
 
     /// Injects a bug. Has no effect without the feature `mutations`.
@@ -188,8 +203,25 @@ impl Comparison {
         self.index
     }
 
-    pub(crate) fn roll(&self) -> &Roll {
+    /// Returns the members that take part.
+    pub fn roll(&self) -> &Roll {
         &self.roll
+    }
+
+    /// Returns the result of a member that has read its data without others. That is all there is for the only voter. For
+    /// another member, it shows whether the file is readable, and settles no dispute.
+    pub fn alone(roll: Roll, member: u64, digest: Result<Digest, String>) -> Comparison {
+        let mut comparison = Comparison::new(Index(digest.as_ref().map_or(0, |digest| digest.index)), roll);
+        match digest.is_err() || comparison.roll.is_only_voter(member) {
+            true => comparison.add(member, digest),
+            false => comparison.readable = Some(member),
+        }
+        comparison
+    }
+
+    /// Returns whether `member` has checked its file, with or without others.
+    pub fn has_read(&self, member: u64) -> bool {
+        self.has_digest(member) || self.readable == Some(member)
     }
 
     /// Returns whether `member` has read its data for this comparison.
@@ -286,6 +318,10 @@ impl Comparison {
     /// Returns the standing of `member` that follows from its verdict.
     pub fn standing_after(&self, member: u64) -> Standing {
         let mut own = Standing { opponents: BTreeMap::new(), is_outvoted: false, ..self.standing(member) };
+        let is_readable = self.readable == Some(member) || matches!(self.digests.get(&member), Some(Ok(_)));
+        if own.is_unreadable && is_readable {
+            (own.is_damaged, own.is_unreadable) = (false, false);
+        }
         match self.verdict(member) {
             Verdict::Intact => {
                 let confirms = self.agreement().is_some_and(|agreed| agreed.confirms_copies);
@@ -294,7 +330,8 @@ impl Comparison {
                 own.is_damaged &= !confirms;
                 own.history = self.shared_history(member);
             }
-            Verdict::Damaged(_) => own.is_damaged = true,
+            Verdict::Damaged(_) if is_readable => own.is_damaged = true,
+            Verdict::Damaged(_) => own.set_unreadable(),
             Verdict::Split(opponents) => {
                 own.opponents = opponents.into_iter().map(|id| (id, self.roll.generation_of(id))).collect();
                 own.is_outvoted = self.is_outvoted(member, &own);

@@ -29,6 +29,13 @@ pub enum Work {
     CheckLink(MemberId),
     /// [`Node::sickness`] has changed.
     Sickness(Option<Sickness>),
+    /// The leader has proved the log of this member wrong. End the member.
+    Contradicted {
+        /// The reason.
+        ban: crate::Ban,
+        /// False if the member was just restored: it has promised nothing, and may start once the old cluster has stopped.
+        is_lasting: bool,
+    },
     /// Send messages.
     Send(Vec<Message>),
     /// Pass this to the [`crate::LogWriter`], which persists it, then report [`Input::Persisted`].
@@ -201,6 +208,13 @@ impl Consensus {
             return Some(Work::LocalReads(self.local_reads));
         }
         let output = &mut self.output;
+        if let Some(contradiction) = output.contradiction.take() {
+            let raft = self.node.raft();
+            // The first election has the term 2, and only a restore takes a snapshot before it.
+            let is_restored =
+                raft.first_index() > Index(1) && raft.term_at(raft.last_index()) == Some(raft::Term(1));
+            return Some(Work::Contradicted { ban: contradiction.into(), is_lasting: !is_restored });
+        }
         if std::mem::take(&mut output.elects_early) {
             return Some(Work::EarlyElection);
         }

@@ -21,7 +21,7 @@ pub struct Database {
     pub(crate) disk: Arc<dyn Disk>,
     /// Directory of the database and the `.snap` files.
     pub(crate) dir: PathBuf,
-    options: backend::Options,
+    pub(crate) options: backend::Options,
     pub(crate) standing: Arc<SharedStanding>,
     pub(crate) mutation: InjectedMutation,
 }
@@ -63,8 +63,14 @@ impl Database {
         Backend::open(self.disk.clone(), path, backend::Options { outline: None, ..self.options.clone() })
     }
 
+    /// Returns false if the file is missing or empty, so that opening it would create a database.
+    pub(crate) fn has_content(&self, path: &Path) -> bool {
+        let len = || self.disk.open(path, disk::Open::read())?.len();
+        self.disk.exists(path) && !len().is_ok_and(|len| len == 0)
+    }
+
     /// Returns the path of the database received with the snapshot at `index`.
-    fn received_path(&self, index: Index) -> PathBuf {
+    pub(crate) fn received_path(&self, index: Index) -> PathBuf {
         self.dir.join(wal::snap::received_db_name(index))
     }
 

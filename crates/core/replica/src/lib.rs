@@ -31,7 +31,9 @@
 //! [`DataDir`] creates or reads the files when a member starts. [`Stage::STOP_ORDER`] is the order in which it stops.
 
 mod access;
+mod admission;
 mod apply;
+mod ban;
 mod batch;
 mod cause;
 mod compaction;
@@ -61,6 +63,7 @@ pub use apply::{
     Applier, ApplyOutput, BufferLimits, Compaction, OPS_FACTOR_MAX, SealedBuffer, apply_conf_change,
     conf_state,
 };
+pub use ban::Ban;
 pub use batch::{BatchEntry, EntryBatch};
 pub use cause::{Cause, Classify};
 pub use compaction::{AutoCompaction, RetainedRevisions};
@@ -77,7 +80,9 @@ pub use mutation::{InjectedMutation, Mutation};
 pub use own_alarm::{OriginFile, OwnAlarm};
 pub use pace::{Pace, PaceSample};
 pub use reads::{ReadQueue, ReadRound};
-pub use received::{InstallOutput, Installation, ReceivedDatabase, SnapshotError, check_snapshot};
+pub use received::{
+    InstallOutput, Installation, ReceivedDatabase, SnapshotError, UNUSABLE_DATABASE, check_snapshot,
+};
 pub use recovery::{Obstacle, Recovery, RecoveryStep};
 pub use results::{
     AppliedEntry, ApplyJob, ApplyResponse, ApplyResult, ApplyResults, ControlJob, EntryOutcome, Fatal,

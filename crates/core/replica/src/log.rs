@@ -209,6 +209,7 @@ impl LogWriter {
         if let Some(state) = write.hard_state.as_mut().filter(|_| self.mutation.is(Mutation::VoteForgotten)) {
             state.vote = MemberId::NONE;
         }
+        self.wal.assert_follows(write.hard_state.as_ref(), &write.entries);
         self.wal.append(write.hard_state.as_ref(), &write.entries)?;
         if self.mutation.is(Mutation::MessagesBeforeSync)
             || self.mutation.is(Mutation::AcknowledgedBeforeSync)

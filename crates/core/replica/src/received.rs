@@ -8,10 +8,14 @@ use disk::{Disk, File, Open};
 use raft::{Index, MemberId, Message};
 
 use crate::Mutation;
+use crate::admission::Record;
 use crate::mutation::InjectedMutation;
 
 /// Disk space that even a small database must leave free, for the entries that follow it.
 const RESERVE_BYTES_MIN: u64 = 4 << 20;
+
+/// The beginning of the error for a received database that a start would refuse.
+pub const UNUSABLE_DATABASE: &str = "the database of the leader is unusable";
 
 /// Why a member does not save the database of a snapshot. Report a failure to the sender.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -124,11 +128,19 @@ impl ReceivedDatabase {
         Ok(Installation { database: self, message: Some(message) })
     }
 
+    fn inspect(&self) -> Result<store::Inspection, store::Error> {
+        let options = backend::Options { read_only: true, map_min_bytes: 0, ..backend::Options::default() };
+        store::Store::inspect(backend::Backend::open(self.disk.clone(), &self.path, options)?)
+    }
+
     /// Validates the database and renames it to its final name ([`wal::snap::received_db_name`]). Replaces the file of
     /// an earlier transfer.
-    fn publish(&mut self) -> io::Result<()> {
-        // The received file will replace the database of this member, so it must be valid.
-        backend::ReadTx::open(self.disk.as_ref(), &self.path).map_err(io::Error::other)?;
+    fn publish(&mut self, snapshot: &raft::Snapshot) -> io::Result<()> {
+        let admitted = self
+            .inspect()
+            .map_err(|error| error.to_string())
+            .and_then(|found| Record::of(snapshot).admit(&found));
+        admitted.map_err(|reason| io::Error::other(format!("{UNUSABLE_DATABASE}: {reason}")))?;
         let name = self.dir.join(wal::snap::received_db_name(self.index));
         let exists = self.disk.exists(&name);
         self.disk.rename(&self.path, &name)?;
@@ -186,7 +198,7 @@ impl Installation {
             Some(message) if is_covered => Ok(InstallOutput::Outdated(message)),
             Some(message) => {
                 // The node may record the snapshot in the WAL as soon as it has the message.
-                database.publish()?;
+                database.publish(message.snapshot.as_deref().ok_or(io::ErrorKind::InvalidInput)?)?;
                 Ok(InstallOutput::Published(message, Installation { database, message: None }))
             }
             None => {

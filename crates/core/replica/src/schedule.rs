@@ -30,6 +30,10 @@ pub enum Duty {
 pub struct Schedule {
     id: u64,
     compare_ms: u64,
+    /// Whether the member has not read its whole file since its start, or since the last request.
+    needs_reading: bool,
+    /// When the member has last done so.
+    read_ms: u64,
     rests_until_ms: u64,
     retry_ms: u64,
     survey_ms: u64,
@@ -47,6 +51,8 @@ impl Schedule {
         Schedule {
             id,
             compare_ms: if repair_ms.is_some() { 0 } else { START_DELAY_MS },
+            needs_reading: true,
+            read_ms: 0,
             rests_until_ms: 0,
             retry_ms: RETRY_MIN_MS,
             survey_ms: 0,
@@ -59,7 +65,12 @@ impl Schedule {
 
     /// Asks for a comparison as soon as possible.
     pub fn request(&mut self) {
-        self.compare_ms = 0;
+        (self.compare_ms, self.needs_reading) = (0, true);
+    }
+
+    /// Returns whether the member must check its own file in the next comparison, even if nobody else takes part.
+    pub fn must_read(&self, now_ms: u64) -> bool {
+        self.roll.is_only_voter(self.id) || self.needs_reading || now_ms >= self.read_ms + INTERVAL_MS
     }
 
     /// Returns what is due.
@@ -91,7 +102,7 @@ impl Schedule {
     /// Schedules a comparison if a member has come, gone or changed its standing since the last one.
     pub fn surveyed(&mut self, roll: &Roll) {
         if *roll != self.roll {
-            self.request();
+            self.compare_ms = 0;
         }
     }
 
@@ -104,6 +115,9 @@ impl Schedule {
         let is_final = has_hashed && agreement.is_some() && !(own.is_copy && has_missed_one);
         self.has_source = agreement.is_some_and(|agreed| !agreed.sources.is_empty());
         self.roll.standings.insert(self.id, own);
+        if comparison.has_read(self.id) {
+            (self.needs_reading, self.read_ms) = (false, now_ms);
+        }
         self.rests_until_ms =
             now_ms + RETRY_MIN_MS + if has_hashed { size_bytes / PAUSE_BYTES_PER_MS } else { 0 };
         if is_final {

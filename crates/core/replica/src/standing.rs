@@ -4,14 +4,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use disk::Open;
 use serde::{Deserialize, Serialize};
 
+use crate::Ban;
 use crate::{Database, Mutation};
 
 const MARKER: &str = "db.needs-repair";
+const UNREADABLE: &str = "data.unreadable";
+const FOUNDER: &str = "data.founder";
 const COPY: &str = "data.copied";
 const HISTORY: &str = "data.history.";
 const GENERATION: &str = "data.generation.";
@@ -23,6 +27,14 @@ const DISPUTE: &str = "data.disputed.";
 pub struct Standing {
     /// Whether a comparison, an error or the operator has found the database damaged.
     pub is_damaged: bool,
+    /// Whether the only known damage is that parts of the file cannot be read. Answers from the other parts are right.
+    pub is_unreadable: bool,
+    /// Whether the member has begun its cluster alone and without data. A member that has lost its disk does the same.
+    #[serde(skip)]
+    pub is_founder: bool,
+    /// Why the member must not start again.
+    #[serde(skip)]
+    pub ban: Option<Ban>,
     /// The members that have other data, while it is not known who is right, each with the generation of that data.
     pub opponents: BTreeMap<u64, u64>,
     /// Whether the database came from another member, and has not been confirmed independently since.
@@ -37,6 +49,14 @@ pub struct Standing {
 }
 
 impl Standing {
+    /// Returns whether the data is known to be wrong, so that clients must get none of it.
+    pub fn is_wrong(&self) -> bool {
+        self.is_damaged && !self.is_unreadable
+    }
+
+    pub(crate) fn set_unreadable(&mut self) {
+        (self.is_damaged, self.is_unreadable) = (true, !self.is_wrong());
+    }
     /// Returns whether the member must give no copy to anybody, and should not lead.
     pub fn is_suspect(&self) -> bool {
         self.is_damaged || self.is_disputed()
@@ -60,6 +80,10 @@ pub(crate) struct SharedStanding {
     current: Mutex<Standing>,
     /// Whether the marker existed after the last update, or `None` before the first. Locked during an update.
     had_marker: Mutex<Option<bool>>,
+    /// [`Standing::is_wrong`], for each request.
+    is_wrong: AtomicBool,
+    /// See [`Database::doubt`].
+    is_doubted: AtomicBool,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -72,15 +96,55 @@ impl Database {
         lock(&self.standing.current).clone()
     }
 
+    /// Returns [`Standing::is_wrong`] without a lock.
+    #[inline]
+    pub fn is_wrong(&self) -> bool {
+        self.standing.is_wrong.load(Ordering::Acquire)
+    }
+
+    /// Asks for a comparison, because something has happened that damage would explain. Does not block.
+    pub fn doubt(&self) {
+        self.standing.is_doubted.store(true, Ordering::Release);
+    }
+
+    /// Returns whether [`Database::doubt`] was called since the last call.
+    pub fn take_doubt(&self) -> bool {
+        self.standing.is_doubted.swap(false, Ordering::AcqRel)
+    }
+
     /// Reads the standing. Later calls notice a marker that the operator has created or deleted, and repeat a failed
     /// save.
     pub fn load_standing(&self) -> io::Result<Standing> {
         self.update_standing(|_| ()).map(|()| self.standing())
     }
 
-    /// Records that the database is damaged.
+    /// Records that the data is wrong.
     pub fn mark_damaged(&self) -> io::Result<()> {
-        self.update_standing(|standing| standing.is_damaged = true)
+        self.update_standing(|standing| (standing.is_damaged, standing.is_unreadable) = (true, false))
+    }
+
+    /// Records that a part of the database cannot be read.
+    pub fn mark_unreadable(&self) -> io::Result<()> {
+        self.update_standing(Standing::set_unreadable)
+    }
+
+    /// Records that the member must not start again.
+    pub fn mark_banned(&self, ban: Ban) -> io::Result<()> {
+        self.update_standing(|standing| standing.ban = Some(ban))
+    }
+
+    /// Reads the ban from the disk.
+    pub(crate) fn ban(&self) -> Option<Ban> {
+        Ban::ALL.into_iter().find(|ban| self.disk.exists(&self.dir.with_file_name(ban.file_name())))
+    }
+
+    /// Returns the reason of a ban, and what to do about it.
+    pub fn explain(&self, ban: Ban) -> String {
+        format!(
+            "{ban}. To join the other members, move the data directory away and run 'etcdctl member replace' on their \
+             endpoints. If this member is right and they are stopped for good, delete {}",
+            self.dir.with_file_name(ban.file_name()).display()
+        )
     }
 
     /// Ends the dispute with a member that asks for a copy, and so admits that it is damaged. It may be unable to start
@@ -104,12 +168,13 @@ impl Database {
         replace()?;
         self.update_standing(|standing| {
             let (history, generation) = (standing.history, standing.generation + 1);
-            *standing = Standing { is_copy: true, history, generation, ..Standing::default() };
+            *standing =
+                Standing { is_copy: true, history, generation, ban: standing.ban, ..Standing::default() };
         })
     }
 
     /// Returns whether the marker of a damaged database exists.
-    pub(crate) fn is_marked(&self) -> bool {
+    pub fn is_marked(&self) -> bool {
         self.disk.exists(&self.dir.join(MARKER))
     }
 
@@ -124,8 +189,11 @@ impl Database {
             Some(_) => {}
         }
         let was_marked = files.contains(&self.dir.join(MARKER));
+        standing.is_unreadable &= standing.is_damaged;
         change(&mut standing);
+        standing.is_unreadable &= standing.is_damaged;
         lock(&self.standing.current).clone_from(&standing);
+        self.standing.is_wrong.store(standing.is_wrong(), Ordering::Release);
         if self.mutation.is(Mutation::VerdictNotSaved) {
             standing = Standing { is_damaged: false, opponents: BTreeMap::new(), ..standing };
         }
@@ -143,6 +211,9 @@ impl Database {
         let standing = Standing {
             is_damaged: self.disk.exists(&self.dir.join(MARKER)),
             opponents: disputes.filter_map(|(id, generation)| parse(id).zip(parse(generation))).collect(),
+            is_unreadable: names.iter().any(|name| name == UNREADABLE),
+            is_founder: names.iter().any(|name| name == FOUNDER),
+            ban: self.ban(),
             is_copy: names.iter().any(|name| name == COPY),
             history: suffixes(HISTORY).filter_map(parse).max(),
             generation: suffixes(GENERATION).filter_map(parse).max().unwrap_or(0),
@@ -163,6 +234,9 @@ impl Database {
         files.extend((standing.generation > 0).then(|| self.numbered(GENERATION, standing.generation)));
         files.extend(standing.history.map(|history| self.numbered(HISTORY, history)));
         files.extend(standing.is_copy.then(|| self.dir.with_file_name(COPY)));
+        files.extend(standing.is_unreadable.then(|| self.dir.with_file_name(UNREADABLE)));
+        files.extend(standing.is_founder.then(|| self.dir.with_file_name(FOUNDER)));
+        files.extend(standing.ban.map(|ban| self.dir.with_file_name(ban.file_name())));
         files.extend(standing.is_damaged.then(|| self.dir.join(MARKER)));
         files
     }
@@ -177,7 +251,8 @@ impl Database {
             self.disk.open(path, Open::create(0o600))?;
             self.disk.sync_dir(disk::parent(path))?;
         }
-        for path in old.difference(new) {
+        // The marker goes first. Alone, it would mean that the data is wrong.
+        for path in old.iter().rev().filter(|path| !new.contains(*path)) {
             self.disk.remove(path)?;
             self.disk.sync_dir(disk::parent(path))?;
         }

@@ -101,7 +101,7 @@ impl Store {
         match &ctx.request.kind {
             Kind::ClusterVersionSet(r) => self.set_cluster_version(r, outcome)?,
             Kind::MemberAttrSet(r) => self.set_member_attributes(r, outcome)?,
-            Kind::DowngradeInfoSet(r) => self.set_downgrade(r, outcome),
+            Kind::DowngradeInfoSet(r) => self.set_downgrade(r, outcome)?,
             Kind::DowngradeVersionTest => {}
             _ if outcome.is_replay => {}
             _ => return self.execute_checked(ctx, outcome),

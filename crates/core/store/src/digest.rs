@@ -119,6 +119,7 @@ impl PinnedState {
         let problem = tx.check().into_iter().next();
         tx.advise_dont_need();
         problem.map_or(Ok(()), Err)?;
+        tx.check_buckets()?;
         tx.for_each(Bucket::Lease, b"", None, |key, value| match leasepb::Lease::decode(value) {
             Ok(lease) if lease.id.to_be_bytes() == key => Ok(()),
             _ => Err(damaged(Bucket::Lease, key, "not the record of this lease")),

@@ -47,5 +47,5 @@ pub use outcome::{
 };
 pub use reader::{FinishedCompaction, StoreReader};
 pub use request::DecodedEntry;
-pub use store::Store;
+pub use store::{Inspection, Store};
 pub use version::Version;

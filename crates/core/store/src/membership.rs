@@ -40,6 +40,9 @@ pub(crate) fn load(backend: &Backend) -> Result<Members, Error> {
     if let Some(value) = backend.get(Bucket::Cluster, cluster::DOWNGRADE)? {
         members.downgrade =
             serde_json::from_slice(&value).map_err(|e| damaged(Bucket::Cluster, cluster::DOWNGRADE, e))?;
+        if members.downgrade.enabled && Version::parse(&members.downgrade.target_version).is_none() {
+            return Err(damaged(Bucket::Cluster, cluster::DOWNGRADE, "the target is not a version"));
+        }
     }
     Ok(members)
 }
@@ -79,6 +82,14 @@ impl Store {
         Ok(())
     }
 
+    /// Replaces members that an old release of etcd has stored wrongly. The next commit writes them.
+    pub fn correct_members(&mut self, members: Members) {
+        self.set_conf_state(members.conf_state());
+        (self.members, self.is_seeded) = (Arc::new(members), false);
+        self.write_seeded_members();
+        self.publish_members();
+    }
+
     /// Returns whether the database already contains the changes of an entry. The first new entry ends the replay.
     pub(crate) fn is_replay(&mut self, index: u64) -> bool {
         let is_replay = index <= self.position.index;
@@ -99,6 +110,8 @@ impl Store {
         }
         for member in self.members.list.values() {
             put_member(&mut self.backend, member);
+            // A restore by etcd 3.4 can revive the id of a removed member.
+            self.backend.delete(Bucket::MembersRemoved, golang::hex(member.id).as_bytes());
         }
         for &id in &self.members.removed {
             self.backend.put(Bucket::MembersRemoved, golang::hex(id).into(), Bytes::from_static(REMOVED));
@@ -250,7 +263,14 @@ impl Store {
         Ok(())
     }
 
-    pub(crate) fn set_downgrade(&mut self, r: &mpb::DowngradeInfoSetRequest, outcome: &mut Outcome) {
+    pub(crate) fn set_downgrade(
+        &mut self,
+        r: &mpb::DowngradeInfoSetRequest,
+        outcome: &mut Outcome,
+    ) -> Result<(), ApplyError> {
+        if r.enabled && Version::parse(&r.ver).is_none() {
+            return Err(ApplyError::InvalidEntry(format!("downgrade target {:?} is not a version", r.ver)));
+        }
         let target_version = if r.enabled { r.ver.clone() } else { String::new() };
         let downgrade = Downgrade { target_version, enabled: r.enabled };
         if !outcome.is_replay {
@@ -263,13 +283,19 @@ impl Store {
         }
         Arc::make_mut(&mut self.members).downgrade = downgrade;
         self.publish_members();
+        Ok(())
     }
 }
 
 impl Members {
     /// Applies a conf change without a store and without a limit on learners. Ignores an invalid change.
     pub fn replay(&mut self, change: &raftpb::ConfChange) {
-        if let Ok(planned) = plan(self, change, usize::MAX) {
+        self.replay_within(change, usize::MAX);
+    }
+
+    /// Like [`Members::replay`], with a limit on learners.
+    pub fn replay_within(&mut self, change: &raftpb::ConfChange, learners_max: usize) {
+        if let Ok(planned) = plan(self, change, learners_max) {
             update(self, &planned);
         }
     }

@@ -46,19 +46,59 @@ pub(crate) struct Position {
     pub term: u64,
 }
 
+/// What a database says about its place in a cluster.
+#[derive(Clone, Debug)]
+pub struct Inspection {
+    /// The consistent index.
+    pub index: u64,
+    /// The term of that entry, or 0.
+    pub term: u64,
+    /// The stored members.
+    pub members: Members,
+    /// The configuration after the last conf change. After a restore, it is that of the old cluster.
+    pub conf_state: Option<ConfState>,
+    /// Whether the file has the format of etcd 3.5 or older, whose true members are in the v2 store.
+    pub is_legacy: bool,
+}
+
+impl Inspection {
+    /// Reads these facts from a database.
+    pub fn of(backend: &Backend) -> Result<Inspection, Error> {
+        let Position { index, term } = load_position(backend)?;
+        let decode = |json: Bytes| {
+            ConfState::from_json(&json)
+                .ok_or_else(|| damaged(Bucket::Meta, meta::CONF_STATE, "not a configuration"))
+        };
+        Ok(Inspection {
+            index,
+            term,
+            members: membership::load(backend)?,
+            conf_state: backend.get(Bucket::Meta, meta::CONF_STATE)?.map(decode).transpose()?,
+            is_legacy: backend.get(Bucket::Meta, meta::STORAGE_VERSION)?.is_none(),
+        })
+    }
+}
+
 impl Store {
-    /// Loads the state from the database in the same order as etcd: leases, keys, attached keys, alarms, auth, members.
+    /// Finds the damage for which [`Store::open`] would refuse a database, without the memory for an index.
+    pub fn inspect(mut backend: Backend) -> Result<Inspection, Error> {
+        load_tables(&mut backend, 0)?;
+        mvcc::check_records(&backend.read())?;
+        Inspection::of(&backend)
+    }
+
+    /// Loads the state from the database, and checks all that it reads. Does not change the file.
     pub fn open(mut backend: Backend, options: Options) -> Result<Self, Error> {
         let storage_version = check_storage_version(&backend, options.emulated_version)?;
-        let leases = LeaseTable::load(&backend, options.lease_ttl_min)?;
         let (kv, attached) = Kv::open_with_quotas(&mut backend, &options.prefix_quotas)?;
+        kv.check_complete()?;
+        let (leases, alarms, auth) = load_tables(&mut backend, options.lease_ttl_min)?;
         let leases = Mutex::new(leases);
         let mut key_leases = KeyLeases::default();
         for (key, lease) in attached {
             key_leases.set(&key, lease, || leases.lock());
         }
-        let alarms = Arc::new(Alarms::load(&backend)?);
-        let auth = Arc::new(auth::record::load(&mut backend)?);
+        let (alarms, auth) = (Arc::new(alarms), Arc::new(auth));
         let members = Arc::new(membership::load(&backend)?);
         check_cluster_version(members.cluster_version, options.emulated_version)?;
         let position = load_position(&backend)?;
@@ -106,7 +146,12 @@ impl Store {
     /// # Errors
     /// Returns the errors of [`Store::open`] and leaves the state unchanged.
     pub fn restore(&mut self, backend: Backend, index: u64, term: u64) -> Result<(), Error> {
-        let opened = Store::open(backend, self.options.clone())?;
+        self.replace(Store::open(backend, self.options.clone())?, index, term)
+    }
+
+    /// Like [`Store::restore`], for a store that was opened with the options of this one.
+    pub fn replace(&mut self, mut opened: Store, index: u64, term: u64) -> Result<(), Error> {
+        opened.write_position();
         let Store { backend, kv, shared, auth, members, alarms, key_leases, position, written, .. } = opened;
         // Replace permissions first, so that new data is never read with old permissions.
         self.auth = auth;
@@ -122,6 +167,11 @@ impl Store {
         let done = shared.compaction_done.load(Ordering::Acquire);
         self.shared.compaction_done.store(done, Ordering::Release);
         (self.position, self.written, self.conf_state, self.is_seeded) = (position, written, None, false);
+        self.commit_at(index, term)
+    }
+
+    /// Commits a received database as the state after the entry `index`. etcd 3.5 may have stored an earlier index.
+    pub fn commit_at(&mut self, index: u64, term: u64) -> Result<(), Error> {
         self.advance(index, term);
         self.commit()
     }
@@ -228,6 +278,28 @@ impl Store {
         self.backend.start_defragment();
     }
 
+    /// Returns the database for a defragmentation. Records must not be changed through it.
+    pub fn backend_mut(&mut self) -> &mut Backend {
+        &mut self.backend
+    }
+
+    /// Panics if the parts of the state contradict each other. Visits all leased keys, so only tests call it.
+    pub fn assert_invariants(&self) {
+        self.kv.assert_invariants();
+        self.key_leases.assert_matches(&self.shared.leases.lock());
+        assert!(self.written.index <= self.position.index, "the stored index is ahead of the applied one");
+        assert!(
+            self.members.list.keys().all(|id| !self.members.removed.contains(id)),
+            "a removed member is listed"
+        );
+        assert!(**self.shared.members.load() == *self.members, "readers see other members than entries do");
+        assert_eq!(
+            self.shared.auth.load().revision,
+            self.auth.revision,
+            "readers see other permissions than entries do"
+        );
+    }
+
     /// Returns whether a defragmentation is running.
     #[must_use]
     pub fn is_defragmenting(&self) -> bool {
@@ -288,6 +360,11 @@ impl Store {
             return;
         }
         let Position { index, term } = self.position;
+        assert!(
+            index >= self.written.index,
+            "the consistent index would fall from {} to {index}",
+            self.written.index
+        );
         self.put_meta(meta::CONSISTENT_INDEX, Bytes::copy_from_slice(&index.to_be_bytes()));
         if term != 0 {
             self.put_meta(meta::TERM, Bytes::copy_from_slice(&term.to_be_bytes()));
@@ -310,6 +387,11 @@ impl Store {
     pub(crate) fn publish_alarms(&self) {
         self.shared.alarms.store(self.alarms.clone());
     }
+}
+
+fn load_tables(backend: &mut Backend, lease_ttl_min: i64) -> Result<(LeaseTable, Alarms, AuthState), Error> {
+    backend.read().check_buckets()?;
+    Ok((LeaseTable::load(backend, lease_ttl_min)?, Alarms::load(backend)?, auth::record::load(backend)?))
 }
 
 fn load_position(backend: &Backend) -> Result<Position, Error> {

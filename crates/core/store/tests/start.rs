@@ -170,7 +170,12 @@ fn files_of_newer_versions_are_rejected() {
 #[cfg_attr(miri, ignore = "takes minutes")]
 fn corrupt_records_are_reported_with_their_bucket() {
     use backend::Bucket;
-    let damages: [(Bucket, &str, &str); 9] = [
+    let damages: [(Bucket, &str, &str); 14] = [
+        (Bucket::Lease, "12345678", "\u{8}\u{1}"),
+        (Bucket::Lease, "12345678", "\u{8}"),
+        (Bucket::AuthRoles, "r", "\u{8}"),
+        (Bucket::Auth, "authEnabled", "\u{3}"),
+        (Bucket::Cluster, "downgrade", r#"{"target-version":"x","enabled":true}"#),
         (Bucket::Meta, "consistent_index", "short"),
         (Bucket::Members, "xyz", "{}"),
         (Bucket::Members, "5", "{"),

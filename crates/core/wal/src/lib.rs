@@ -2,7 +2,7 @@
 //! chain, repair of a torn write at the end, and conversion between the types of `raft` and `raftpb`.
 //!
 //! Appended records are durable once [`Wal::sync`] has returned `Ok`. After a crash, [`Wal::open`] removes an
-//! incomplete write at the end of the log, which was never acknowledged. After a failed write or sync the log accepts
+//! incomplete write at the end of the log; [`Unopened`] lets the caller judge it first. After a failed write or sync the log accepts
 //! no more writes, and a damaged record is an error, never skipped.
 //!
 //! Tests: expected bytes, random logs, a crash at every write, every single-bit error, and the exchange of logs with Go
@@ -13,6 +13,7 @@ mod error;
 pub mod origin;
 mod reader;
 mod record;
+mod remains;
 mod repair;
 mod segment;
 pub mod snap;
@@ -25,8 +26,9 @@ pub use reader::{
     records, snapshot_records,
 };
 pub use record::Kind;
+pub use remains::Remains;
 pub use tail::Tail;
-pub use wal::Wal;
+pub use wal::{Unopened, Wal};
 
 use raft::{ConfState, HardState, Index, MemberId, Snapshot, Term};
 

@@ -219,9 +219,11 @@ pub fn records(
     dir: &Path,
     mut visit: impl FnMut(RecordAt),
 ) -> Result<Option<Incomplete>, Error> {
-    let mut last = PathBuf::new();
+    let mut last = None::<Segment>;
     let end = scan_all(disk, dir, |segment, offset, record| {
-        last.clone_from(&segment.path);
+        if offset == 0 {
+            last = Some(segment.clone());
+        }
         visit(RecordAt {
             file: segment.path.clone(),
             offset,
@@ -231,7 +233,9 @@ pub fn records(
         });
         Ok(())
     })?;
-    Ok(end.torn.map(|what| Incomplete { file: last, offset: end.offset, what }))
+    let remains = last.map_or(Ok(None), |last| crate::remains::read(&last, &end))?;
+    let what = end.torn.unwrap_or_else(|| "data follows a length of zero".into());
+    Ok(remains.map(|remains| Incomplete { file: remains.file, offset: remains.offset, what }))
 }
 
 fn scan_all(
@@ -384,7 +388,7 @@ pub(crate) fn parse_entry(data: &[u8]) -> Result<Entry, String> {
     Ok(codec::entry_from_proto(entry))
 }
 
-fn parse_state(data: &[u8]) -> Result<HardState, String> {
+pub(crate) fn parse_state(data: &[u8]) -> Result<HardState, String> {
     let state =
         raftpb::HardState::decode(data).map_err(|error| format!("cannot decode hard state: {error}"))?;
     // Unknown fields indicate an entry with a damaged record type, which the checksum does not cover.

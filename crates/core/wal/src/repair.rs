@@ -7,22 +7,21 @@ use std::path::Path;
 use disk::{Disk, File, Open};
 
 use crate::Error;
-use crate::segment::{End, Segment, TEMPORARY_NAMES, is_zeros};
+use crate::segment::{End, Segment, TEMPORARY_NAMES};
 
 const CHUNK: u64 = 1 << 20;
 
 /// Overwrites the last segment from `end` on with zeros and syncs it, so that old data cannot follow new records. If
-/// that removes anything but zeros, the original file is first copied to `<name>.broken`, and the result is true.
+/// the segment `is_torn`, it is first copied to `<name>.broken`.
 ///
 /// Needs no free space. On a nearly full disk, preallocated space is released, because the database may need it.
-pub(crate) fn clear_after(disk: &dyn Disk, segment: &Segment, end: &End) -> Result<bool, Error> {
+pub(crate) fn clear_after(disk: &dyn Disk, segment: &Segment, end: &End, is_torn: bool) -> Result<(), Error> {
     let (path, file, dir) = (&segment.path, &*segment.file, disk::parent(&segment.path));
     let len = file.len().map_err(Error::io("read", path))?;
     let is_nearly_full = !disk::can_spare(disk, dir, len / 8);
     if is_nearly_full {
         TEMPORARY_NAMES.iter().for_each(|name| drop(disk.remove(&dir.join(name))));
     }
-    let is_torn = end.torn.is_some() || !is_zeros(file, end.offset, len).map_err(Error::io("read", path))?;
     if is_torn {
         let from = if disk::can_spare(disk, dir, len) { 0 } else { end.offset };
         keep_copy(disk, segment, from..len)?;
@@ -34,8 +33,7 @@ pub(crate) fn clear_after(disk: &dyn Disk, segment: &Segment, end: &End) -> Resu
     }
     // The records that were read are treated as durable, but the previous process may have been killed before it
     // synced them.
-    file.sync().map_err(Error::io("sync", path))?;
-    Ok(is_torn)
+    file.sync().map_err(Error::io("sync", path))
 }
 
 /// Copies a range of the segment to the same offsets of a sparse file, unless the disk cannot spare the space.

@@ -147,3 +147,9 @@ pub fn decode(bytes: Bytes) -> Result<Snapshot, String> {
         raftpb::Snapshot::decode(data).map_err(|error| format!("cannot decode snapshot: {error}"))?;
     Ok(codec::snapshot_from_proto(snapshot))
 }
+
+/// Reads the file of a recorded snapshot. Returns `None` if it is missing or unreadable, and changes nothing.
+pub fn find(disk: &dyn Disk, dir: &Path, record: &SnapshotRecord) -> Option<Snapshot> {
+    let snapshot = read(disk, &dir.join(file_name(record.term, record.index))).ok()?;
+    ((snapshot.index, snapshot.term) == (record.index, record.term)).then_some(snapshot)
+}

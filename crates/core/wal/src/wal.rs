@@ -11,6 +11,7 @@ use raft::{Entry, HardState, Index};
 
 use crate::reader::{self, Replay, Replayer};
 use crate::record::Encoder;
+use crate::remains::{self, Remains};
 use crate::segment::{self, Name, Segment};
 use crate::{Error, Options, SnapshotRecord, codec, repair};
 
@@ -42,6 +43,82 @@ pub struct Wal {
     /// Index of the snapshot at the last release of segments.
     released_index: Index,
     poisoned: bool,
+}
+
+/// A WAL that was read, and is still unchanged.
+pub struct Unopened {
+    /// What [`Unopened::open`] removes.
+    pub remains: Option<Remains>,
+    wal: Wal,
+    end: segment::End,
+    /// A last segment without content.
+    empty: Option<Name>,
+    /// The hard state that includes the snapshot.
+    state: HardState,
+}
+
+impl Unopened {
+    /// Reads the records after the snapshot `start`. Only a WAL that this call `locks` can be opened.
+    pub fn read(
+        disk: Arc<dyn Disk>,
+        dir: &Path,
+        start: &SnapshotRecord,
+        locks: bool,
+    ) -> Result<(Unopened, Replay), Error> {
+        let (names, empty) = segment::non_empty(&*disk, dir)?;
+        let (segments, replayer, end) = reader::replay_from(dir, &names, Replayer::new(start), |names| {
+            let segments = segment::open_all(
+                &*disk,
+                dir,
+                names,
+                if locks { Open::write().sequential() } else { Open::read() },
+            )?;
+            for segment in segments.iter().filter(|_| locks) {
+                if !segment.file.lock(Lock::Ofd).map_err(Error::io("lock", &segment.path))? {
+                    return Err(Error::Locked { file: segment.path.clone() });
+                }
+            }
+            Ok(segments)
+        })?;
+        let (last_index, state) = (replayer.last_index, replayer.hard_state);
+        let replay = replayer.finish()?;
+        let wal = Wal {
+            disk,
+            dir: dir.to_owned(),
+            options: Options::default(),
+            metadata: replay.metadata.clone(),
+            segments: segments.into(),
+            encoder: Encoder::new(end.chain),
+            offset: end.offset,
+            repaired: None,
+            state,
+            durable_commit: state.commit,
+            last_index,
+            snapshot_index: start.index,
+            released_index: start.index,
+            poisoned: false,
+        };
+        let remains = remains::read(wal.tail(), &end)?;
+        Ok((Unopened { remains, wal, end, empty, state: replay.hard_state }, replay))
+    }
+
+    /// Removes the remains, and prepares the WAL for appending.
+    pub fn open(self, options: Options) -> Result<Wal, Error> {
+        let repaired = self.remains.map(|remains| (remains.file, remains.offset));
+        let mut wal = Wal { options, repaired, ..self.wal };
+        repair::clear_after(&*wal.disk, wal.tail(), &self.end, wal.repaired.is_some())?;
+        // The next segment will reuse the sequence number of the empty one.
+        if let Some(name) = self.empty {
+            let path = wal.dir.join(name.to_string());
+            wal.disk.remove(&path).map_err(Error::io("remove", &path))?;
+            wal.disk.sync_dir(&wal.dir).map_err(Error::io("sync", &wal.dir))?;
+        }
+        if self.state != wal.state {
+            wal.append(Some(&self.state), &[])?;
+            wal.sync()?;
+        }
+        Ok(wal)
+    }
 }
 
 impl Wal {
@@ -91,49 +168,8 @@ impl Wal {
         start: &SnapshotRecord,
         options: Options,
     ) -> Result<(Wal, Replay), Error> {
-        let (names, empty) = segment::non_empty(&*disk, dir)?;
-        let (opened, replayer, end) = reader::replay_from(dir, &names, Replayer::new(start), |names| {
-            let segments = segment::open_all(&*disk, dir, names, Open::write().sequential())?;
-            for segment in &segments {
-                if !segment.file.lock(Lock::Ofd).map_err(Error::io("lock", &segment.path))? {
-                    return Err(Error::Locked { file: segment.path.clone() });
-                }
-            }
-            Ok(segments)
-        })?;
-        let (last_index, last_state) = (replayer.last_index, replayer.hard_state);
-        let replay = replayer.finish()?;
-        let repaired = match opened.last() {
-            Some(last) if repair::clear_after(&*disk, last, &end)? => Some((last.path.clone(), end.offset)),
-            _ => None,
-        };
-        // The next segment will reuse the sequence number of the empty one.
-        if let Some(name) = empty {
-            let path = dir.join(name.to_string());
-            disk.remove(&path).map_err(Error::io("remove", &path))?;
-            disk.sync_dir(dir).map_err(Error::io("sync", dir))?;
-        }
-        let mut wal = Wal {
-            disk,
-            dir: dir.to_owned(),
-            options,
-            metadata: replay.metadata.clone(),
-            segments: opened.into(),
-            encoder: Encoder::new(end.chain),
-            offset: end.offset,
-            repaired,
-            state: last_state,
-            durable_commit: last_state.commit,
-            last_index,
-            snapshot_index: start.index,
-            released_index: start.index,
-            poisoned: false,
-        };
-        if replay.hard_state != last_state {
-            wal.append(Some(&replay.hard_state), &[])?;
-            wal.sync()?;
-        }
-        Ok((wal, replay))
+        let (unopened, replay) = Unopened::read(disk, dir, start, true)?;
+        Ok((unopened.open(options)?, replay))
     }
 
     /// Appends entries and then the hard state. They may stay in the buffer and are durable after the next
@@ -153,6 +189,31 @@ impl Wal {
             let end = wal.offset + wal.encoder.out.len() as u64;
             if end >= wal.options.segment_bytes { wal.cut() } else { Ok(()) }
         })
+    }
+
+    /// Panics unless a write of Raft may follow the records so far. A start would refuse the log, or miss a vote.
+    pub fn assert_follows(&self, hard_state: Option<&HardState>, entries: &[Entry]) {
+        let (old, new) = (self.state, hard_state.unwrap_or(&self.state));
+        if let Some(Entry { index, .. }) = entries.first() {
+            assert!(
+                index.0 <= self.last_index + 1,
+                "entry {index} would follow entry {} in the WAL",
+                self.last_index
+            );
+            assert!(*index > old.commit, "entry {index} would replace a committed one in the WAL");
+        }
+        assert!(new.term >= old.term, "the term in the WAL would fall from {} to {}", old.term, new.term);
+        assert!(
+            new.term > old.term || old.vote.is_none() || new.vote == old.vote,
+            "the vote of term {} would change",
+            old.term
+        );
+        let last = entries.last().map_or(self.last_index, |entry| entry.index.0);
+        assert!(
+            new.commit.0 <= last,
+            "the commit index {} would exceed the WAL, which ends at {last}",
+            new.commit
+        );
     }
 
     /// Writes and syncs all appended records.

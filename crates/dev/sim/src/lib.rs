@@ -19,12 +19,14 @@
 //! - *Loss of the cluster:* when the faults of a run end, a copy of one member starts with `--force-new-cluster`.
 //! - *Damage*, with [`Cluster::with_damage`]: flipped bits in the database of one member at a time, a missing database,
 //!   changed copies, and power losses during the repair; changed values that snapshots spread while members are replaced.
+//! - *Betrayal*, with [`Cluster::with_betrayal`]: lost writes of pages, holes in the log, and directories that come back
+//!   empty or older.
 //!
 //! # Not simulated
 //! | code | reason | tests |
 //! |---|---|---|
-//! | damaged WALs and malformed entries or messages | simulated members are correct, and their disks keep synced data | the crates that read these formats; `node/tests/hostile.rs`, `server/tests/compat` |
-//! | starts after an operator has moved, deleted or restored files | the checkers assume that only members change files | `replica/src/start`, `engine/src/bootstrap` |
+//! | flipped bits in WALs, and malformed entries or messages | simulated members are correct | the crates that read these formats; `node/tests/hostile.rs`, `server/tests/compat` |
+//! | starts after an operator has moved, deleted or restored single files | the checkers assume that only members change files | `replica/src/start`, `engine/src/bootstrap` |
 //! | `--force-new-cluster` with a peer URL that is taken | simulated members have no default URLs | `replica/src/start/force.rs` |
 //! | logs with v2 requests | only etcd 3.5 writes them | `replica/src/start/etcd_3_5.rs`, `server/tests/compat/data_dir.rs` |
 //! | a snapshot that cancels a compaction; `--force-new-cluster` with an uncommitted snapshot, or on a sole member with uncommitted entries | the fault model permits these, but a coverage run of ten minutes did not reach them | `replica/src/apply.rs`, `replica/src/start/force.rs` |

@@ -39,3 +39,12 @@ fn backup_of_a_cluster_with_damage_restores_the_acknowledged_values() {
             .unwrap_or_else(|failure| panic!("{failure}"));
     }
 }
+
+#[test]
+fn lost_writes_that_the_files_reveal_are_never_served() {
+    let mut sum = Summary::default();
+    for seed in 1..=24 {
+        sum += Cluster::new(seed).with_betrayal().execute().unwrap_or_else(|failure| panic!("{failure}"));
+    }
+    assert!(sum.betrayals_found >= 100 && sum.bans >= 10, "{sum:?}");
+}

@@ -138,6 +138,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
             "golang",
             "kubernetes",
             "restore",
+            "replica",
             "audit",
             "backup",
             "objects",

@@ -1,6 +1,7 @@
 //! `etcdutl check`: checks a data directory, a database or a snapshot without changing it.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use backend::{Bucket, ReadTx, schema};
 use bytes::Bytes;
@@ -119,7 +120,14 @@ impl Report {
         } else {
             self.notes.push("the file has no hash: restore it with --skip-hash-check".to_owned());
         }
-        self.database(path, flags)
+        self.database(path, flags)?;
+        let inspect = || store::Store::inspect(backend::Backend::open(Arc::new(OsDisk), path, read_only())?);
+        if self.problems.is_empty()
+            && let Err(error) = inspect()
+        {
+            self.problem(path, error);
+        }
+        Ok(())
     }
 
     /// Checks pages and records of a database.
@@ -174,6 +182,17 @@ impl Report {
                 file::snap_dir(data_dir).join(wal::snap::received_db_name(Index(log.snapshot_index)));
             self.compare(&database, &received);
         }
+        let database = replica::Database::new(Arc::new(OsDisk), file::snap_dir(data_dir), read_only());
+        if database.is_marked() {
+            self.problem(&database.path(), "is marked as damaged by the file db.needs-repair");
+        }
+        if self.problems.is_empty()
+            && let Err(error) = replica::DataDir::new(database, dir, wal::Options::default()).check(&Start)
+        {
+            // The notes describe a start.
+            self.notes.clear();
+            self.problem(data_dir, error);
+        }
         Ok(())
     }
 
@@ -188,7 +207,7 @@ impl Report {
         })?;
         if let Some(incomplete) = incomplete {
             self.notes.push(format!(
-                "{}: the last write is incomplete from offset {} on ({}). It was never acknowledged, and the member removes it",
+                "{}: the last write is incomplete from offset {} on ({}). A crash leaves this, and the member removes it",
                 incomplete.file.display(),
                 incomplete.offset,
                 incomplete.what
@@ -223,10 +242,9 @@ impl Report {
                 self.problem(db, what);
             }
         } else if index > last_index {
-            let what = format!(
-                "the database includes entries up to index {index}, but the log ends at index {last_index}: entries were lost"
-            );
-            self.problem(db, what);
+            self.notes.push(format!(
+                "the database includes entries up to index {index}, but the log ends at index {last_index}"
+            ));
         } else if index < commit_index {
             self.notes.push(format!("{} will be applied from the log", entries(index + 1, commit_index)));
         }
@@ -239,6 +257,20 @@ impl Report {
             ));
         }
     }
+}
+
+/// A start with default settings.
+struct Start;
+
+impl replica::StartEnv for Start {
+    fn open_store(&self, backend: backend::Backend, _: replica::Ids) -> Result<store::Store, store::Error> {
+        let _progress = file::scan("checking a start", backend.size_in_use());
+        store::Store::open(backend, store::Options::default())
+    }
+}
+
+fn read_only() -> backend::Options {
+    backend::Options { read_only: true, map_min_bytes: 0, ..backend::Options::default() }
 }
 
 fn entries(first: u64, last: u64) -> String {

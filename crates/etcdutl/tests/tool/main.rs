@@ -8,6 +8,7 @@ mod backup_faults;
 mod backup_fixture;
 mod backup_s3;
 mod compare;
+mod data_dir;
 mod exchange;
 mod faults;
 mod fixture;

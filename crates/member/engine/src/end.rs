@@ -83,13 +83,31 @@ impl Failure {
         }
         if let Some(database) = self.0.database.as_ref().filter(|_| fatal.is_damaged_database()) {
             // Without the marker, the first comparison after a restart finds the damage.
-            let _ = database.mark_damaged();
+            let _ = database.mark_unreadable();
         }
         match self.0.on_fatal {
             Some(on_fatal) => on_fatal(&fatal),
             None => logging::error!(fatal.what, "error" = fatal.error),
         }
         self.0.was_set.notify_one();
+    }
+
+    /// Ends the member because the cluster contradicts its files. If that `is_lasting`, later starts are refused.
+    pub fn ban(&self, ban: replica::Ban, is_lasting: bool) {
+        let text = match self.0.database.as_ref().filter(|_| is_lasting) {
+Some(database) => match database.mark_banned(ban) {
+Ok(()) => database.explain(ban),
+Err(error) => format!("{} (which could not be created: {error})", database.explain(ban)),
+},
+            None => "this member was restored, but the old cluster with the same ids still runs: stop all its members \
+                     and restore them too, or run 'etcdctl member replace' to join it"
+.into(),
+};
+        self.set_fatal(Fatal::new(
+            "the cluster contradicts the data directory of this member",
+            text,
+            Cause::DamagedLog,
+        ));
     }
 
     /// Returns a guard for work without which the member cannot go on. A panic during its lifetime ends the member.

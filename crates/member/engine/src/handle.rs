@@ -131,6 +131,8 @@ pub struct Engine {
     /// Notified when this member has raised its alarm NOSPACE.
     nospace_raised: Notify,
     database: Database,
+    /// [`Database::is_wrong`] as last published.
+    is_wrong: watch::Sender<bool>,
     /// Queue of the thread that purges files.
     snap: Sender<FileJob>,
     failure: Failure,
@@ -327,8 +329,26 @@ impl Engine {
         self.snap.push(FileJob::Hold(index)).is_ok()
     }
 
-    /// Passes the standing of the database to the node.
+    /// Returns what the operator can do if the database of this member is damaged.
+    pub fn remedy_for_damage(&self) -> &'static str {
+        match self.store.members().voters().eq([self.id]) {
+            true => "there is no other voter, so restore a backup. A restart may be refused",
+            false => "--auto-repair or 'etcdctl member replace' restores it",
+        }
+    }
+
+    /// Waits until the data of this member is known to be wrong.
+    pub async fn wait_wrong(&self) {
+        // The member owns the sender, so the wait cannot fail.
+        let _ = self.is_wrong.subscribe().wait_for(|is_wrong| *is_wrong && self.database.is_wrong()).await;
+    }
+
+    /// Passes the standing of the database to the node and to running requests.
     pub fn publish_standing(&self) {
+        self.is_wrong.send_if_modified(|is_wrong| {
+            *is_wrong = self.database.is_wrong();
+            *is_wrong
+        });
         let _ = self.push(Input::Suspect { is_suspect: self.database.standing().is_suspect() });
     }
 

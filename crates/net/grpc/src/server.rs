@@ -110,16 +110,30 @@ impl Server {
             Err(error) => Err(error),
         };
         tokio::spawn(async move {
+            let mut failures = 0_u64;
             loop {
                 let accepted = tokio::select! {
                     accepted = accept() => accepted,
                     _ = stop.wait_for(|stop| *stop) => return,
                 };
                 match accepted {
-                    Ok((socket, handle)) => dispatch(&loops, socket, &service, handle).await,
+                    Ok((socket, handle)) => {
+                        failures = 0;
+                        dispatch(&loops, socket, &service, handle).await;
+                    }
                     // The process is out of file descriptors, or the client has already disconnected. Retry after a
                     // pause.
-                    Err(_) => tokio::time::sleep(Duration::from_millis(10)).await,
+                    Err(error) => {
+                        failures += 1;
+                        // After a second of failures, and then about once a minute.
+                        if failures % 6000 == 100 {
+                            logging::error!(
+                                "listener failed; retrying. Check the limit of open files",
+                                "error" = error.to_string()
+                            );
+                        }
+                        tokio::time::sleep(Duration::from_millis(10)).await;
+                    }
                 }
             }
         });

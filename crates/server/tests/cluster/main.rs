@@ -4,6 +4,7 @@
 mod harness;
 
 mod connections;
+mod contradictions;
 mod corruption;
 mod discovery;
 mod disk;

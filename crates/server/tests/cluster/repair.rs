@@ -65,7 +65,7 @@ fn remove_kept_files(cluster: &Cluster, at: usize) -> usize {
 }
 
 fn wait_state(cluster: &Cluster, at: usize, wanted: &str) {
-    let page = || http_get(cluster.nodes[at].ports.client, "/health?detailed=true");
+    let page = || http_get(cluster.nodes[at].ports.client, "/health?detailed=true&serializable=true");
     let has_state =
         |page: String| serde_json::from_str(&page).is_ok_and(|page: Value| page["data"]["state"] == wanted);
     let begun = Instant::now();
@@ -95,7 +95,16 @@ fn damage_is_reported_by_default_and_nothing_is_changed() {
     wait_state(&cluster, 2, "damaged");
     cluster.wait_log(2, "in: keys");
     assert_eq!(cluster.ctl(0, &["alarm", "list"]), "");
-    assert_eq!(cluster.ctl(2, &["get", "fixed"]), "fixed\nqrecious\n");
+    for _ in 0..2 {
+        let refused = cluster.ctl_of(&[2], &["get", "fixed", "--consistency=s", "--command-timeout=2s"]);
+        assert!(refused.out.is_empty() && refused.err.contains("its data is damaged"), "{}", refused.err);
+        assert_eq!(cluster.ctl_of(&[2, 0], &["get", "fixed"]).out, b"fixed\nprecious\n");
+        cluster.stop(2);
+        cluster.spawn(2);
+        wait_state(&cluster, 2, "damaged");
+    }
+    let explained = cluster.ctl_of(&[0], &["endpoint", "hashkv", "--cluster", "--explain"]);
+    assert!(String::from_utf8_lossy(&explained.out).contains("fixed"), "{}", explained.err);
     let printed = cluster.ctl_of(&[0], &["diagnostic"]);
     let report = String::from_utf8_lossy(&printed.out);
     assert!(report.contains("m2 has found that its data is damaged"), "{report}{}", printed.err);

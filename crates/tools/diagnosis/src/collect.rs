@@ -4,6 +4,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use client::{Client, Error};
 use futures_util::future::join_all;
+use proto::etcdserverpb::MemberListRequest;
 use proto::etcdserverpb::{
     DeleteRangeRequest, HashKvRequest, HashKvResponse, Member, PutRequest, StatusRequest, StatusResponse,
 };
@@ -82,6 +83,8 @@ impl MemberReport {
 
 pub struct MemberResponses {
     pub status: StatusResponse,
+    /// The members that this one lists. Empty if it does not tell.
+    pub members: Vec<Member>,
     /// `None` if the member was not queried.
     pub hash: Option<Result<HashKvResponse, String>>,
     /// `None` for learners, which serve no linearizable reads.
@@ -157,6 +160,9 @@ async fn query_member(
     probes_writes: bool,
 ) -> Result<MemberResponses, String> {
     let status = client.status(StatusRequest {}).await.map_err(|error| reason(&error))?;
+    let listed = client.member_list(MemberListRequest { linearizable: false });
+    // Learners refuse the call.
+    let members = if status.is_learner { Vec::new() } else { listed.await.unwrap_or_default().members };
     // Requested before the probes, so that it does not include them.
     let load = top::report(client).await.ok().flatten();
     let ((mut pages, clock_ahead_s), reads) = tokio::join!(pages(client), async {
@@ -171,6 +177,7 @@ async fn query_member(
     pages.extend(details.as_ref().map(|details| ("health-details.json", format!("{details:#}\n"))));
     let details = details.unwrap_or_default();
     Ok(MemberResponses {
+        members,
         status,
         hash: None,
         reads,

@@ -1,5 +1,6 @@
 //! Rules that detect problems in the responses of the members.
 mod faults;
+mod lists;
 mod shares;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -75,7 +76,8 @@ use Severity::{Critical, Note, Warning};
 
 /// Returns all problems, most severe first.
 pub fn find(report: &Report) -> Vec<Finding> {
-    const RULES: [fn(&Report) -> Vec<Finding>; 25] = [
+    const RULES: [fn(&Report) -> Vec<Finding>; 26] = [
+        lists::find,
         leader,
         unreachable,
         faults::find,
@@ -281,8 +283,15 @@ fn damage(report: &Report) -> Vec<Finding> {
         (
             "balsa_data_damaged",
             Critical,
-            "has found that its data is damaged, and may serve wrong data",
-            "Restart it with --auto-repair, or run `etcdctl member replace`. Then restart clients that cache data.",
+            "has found that its data is damaged, and may have served wrong data",
+            match report.members.len() {
+                1 if report.list_error.is_none() => {
+                    "There is no other member, so restore a backup. Do not restart it before: the start may be refused."
+                }
+                _ => {
+                    "Restart it with --auto-repair, or run `etcdctl member replace`. Then restart clients that cache data."
+                }
+            },
         ),
         (
             "balsa_data_disputed",

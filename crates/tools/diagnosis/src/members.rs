@@ -113,13 +113,26 @@ pub(crate) async fn find_again(client: &Client, known: &[Target]) -> (Vec<Target
         (endpoint.clone(), identify(&client).await.map(|id| (id, client)))
     });
     let given = join_all(given).await;
-    let mut list_error = "no endpoint responds".to_owned();
+    let (mut list_error, mut listed) = ("no endpoint responds".to_owned(), None::<(&Client, Vec<Member>)>);
     for (_, client) in given.iter().filter_map(|(_, connected)| connected.as_ref().ok()) {
         // Without a leader, a linearizable list is not available.
         match client.member_list(MemberListRequest { linearizable: false }).await {
-            Ok(list) => return (targets(client, list.members, &given).await, None),
+            // A member that has lost the others must not hide them.
+            Ok(list) if listed.as_ref().is_none_or(|(_, known)| known.len() < list.members.len()) => {
+                listed = Some((client, list.members))
+            }
+            Ok(_) => {}
             Err(error) => list_error = reason(&error),
         }
+        let is_listed = |(id, _): &(u64, Client)| {
+            listed.iter().flat_map(|(_, members)| members).any(|member| member.id == *id)
+        };
+        if given.iter().flat_map(|(_, connected)| connected).all(is_listed) {
+            break;
+        }
+    }
+    if let Some((client, members)) = listed {
+        return (targets(client, members, &given).await, None);
     }
     let unlisted = given.into_iter().map(|(endpoint, connected)| {
         let id = connected.as_ref().map_or(0, |(id, _)| *id);

@@ -44,11 +44,13 @@ pub fn copy(
     if options.skip_hash_check { Ok(()) } else { source.check(hash) }
 }
 
-/// Replaces the members of the old cluster and the position in its log. Returns the result of [`identify`].
+/// Applies `log`, replaces the members of the old cluster and the position in its log, and checks the result as a start
+/// would. Returns the result of [`identify`].
 pub fn edit(
     options: &Options,
     members: &[Member],
     db: &Path,
+    log: Option<&Path>,
     observer: Observer<'_>,
     cancel: &Cancel,
 ) -> Result<(i64, u64), Error> {
@@ -60,7 +62,11 @@ pub fn edit(
     cancel.check()?;
     let mut backend = Backend::open(Arc::new(OsDisk), db, checked).map_err(failed)?;
     cancel.check()?;
+    backend.read().check_buckets().map_err(failed)?;
     observer(Event::CheckFinished);
+    if let Some(dir) = log {
+        backend = crate::replay::apply(backend, &options.snapshot, dir, observer, cancel)?;
+    }
     observer(Event::RemovingMembers);
     for bucket in [Bucket::Members, Bucket::MembersRemoved] {
         for record in backend.range(bucket, &[], None) {
@@ -81,6 +87,7 @@ pub fn edit(
         backend.put(Bucket::Meta, Bytes::from_static(key), Bytes::copy_from_slice(&value.to_be_bytes()));
     }
     backend.commit().map_err(failed)?;
+    store::Store::inspect(backend).map_err(|error| Error::content(&options.snapshot, error))?;
     Ok((revision, hash))
 }
 

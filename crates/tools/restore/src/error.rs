@@ -45,6 +45,14 @@ pub enum Error {
         /// Error of the backend.
         source: backend::Error,
     },
+    /// The records of a database cannot be true.
+    #[error("{}: {what}", .path.display())]
+    Content {
+        /// The original file.
+        path: PathBuf,
+        /// Description of the problem.
+        what: String,
+    },
     /// A file operation failed. The text is like that of Go's file functions: `open FILE: no such file or directory`.
     #[error("{operation} {}: {}", .path.display(), golang::io_error(.source))]
     File {
@@ -64,6 +72,9 @@ pub enum Error {
 }
 
 impl Error {
+    pub(crate) fn content(path: &Path, what: impl std::fmt::Display) -> Error {
+        Error::Content { path: path.to_owned(), what: what.to_string() }
+    }
     /// Creates an [`Error::File`].
     pub fn file(operation: &'static str, path: &Path, source: io::Error) -> Error {
         Error::File { operation, path: path.to_owned(), source }

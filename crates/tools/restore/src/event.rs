@@ -34,6 +34,15 @@ pub enum Event<'a> {
     },
     /// All pages are valid.
     CheckFinished,
+    /// The database is that of a data directory, whose log is being applied.
+    ApplyingLog {
+        /// The directory of the log.
+        dir: &'a Path,
+        /// Number of entries that the database lacks.
+        entries: usize,
+        /// Why later writes may be lost.
+        problem: Option<&'a str>,
+    },
     /// The members of the old cluster are being removed.
     RemovingMembers,
     /// The latest revision is being raised, and the new one marked as compacted.

@@ -13,6 +13,7 @@ mod error;
 mod event;
 mod log;
 mod options;
+mod replay;
 pub mod source;
 mod target;
 mod temporary;
@@ -80,14 +81,17 @@ fn create_files(
     let snap = target.temporary_member().join("snap");
     let db = snap.join("db");
     cancel.defer(|| temporary::create_dir(&snap))?;
+    let mut log = None;
     let source = match build {
         Some(build) => build(&db).map_err(Error::Build)?,
         None => {
-            database::copy(options, &Source::open(&OsDisk, &options.snapshot)?, &db, observer, cancel)?;
+            let source = Source::open(&OsDisk, &options.snapshot)?;
+            database::copy(options, &source, &db, observer, cancel)?;
+            log = replay::log_beside(&options.snapshot).filter(|_| !source.has_hash);
             "a snapshot".into()
         }
     };
-    let (revision, hash) = database::edit(options, members, &db, observer, cancel)?;
+    let (revision, hash) = database::edit(options, members, &db, log.as_deref(), observer, cancel)?;
     let description = format!("revision {revision} from {source} --bump-revision={}", options.revision_bump);
     let origin = wal::origin::encode(hash, &description);
     cancel.defer(|| log::create(members, local, &origin, &target.temporary_wal(), &snap))

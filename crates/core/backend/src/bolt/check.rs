@@ -100,6 +100,13 @@ fn inline_max(meta: &Meta) -> u64 {
     meta.hwm * u64::from(meta.page_size) / 4
 }
 
+struct Branch<'a> {
+    page: Page<'a>,
+    depth: usize,
+    /// All keys of the subtree are below this one.
+    upper: Option<&'a [u8]>,
+}
+
 struct Walk<'a> {
     pages: &'a Pages,
     used: PageSet,
@@ -108,8 +115,8 @@ struct Walk<'a> {
     /// Number of elements of inline buckets that may still be visited. In a malicious file, elements can share bytes,
     /// so that the number of nested buckets grows exponentially.
     inline_left: u64,
-    /// Subtrees of the next level, with their depths. Unused with `order`, which needs the keys of the parents.
-    deferred: Vec<(PageId, usize)>,
+    /// Branches whose children belong to the next level.
+    deferred: Vec<Branch<'a>>,
     /// Number of pages visited since memory was released.
     visited: u64,
     scanned: ScanCounter,
@@ -140,11 +147,19 @@ impl<'a> Walk<'a> {
     /// Traverses the whole tree. Deferred pages are visited in file order, so that one page fault or one read from the
     /// disk serves many of them, however scattered the tree is.
     fn all(&mut self, root: PageId) -> Result<(), Error> {
-        let mut level = vec![(root, 0)];
-        while !level.is_empty() {
-            level.sort_unstable();
-            level.into_iter().try_for_each(|(id, depth)| self.tree(id, depth, None, None))?;
-            level = std::mem::take(&mut self.deferred);
+        self.tree(root, 0, None, None)?;
+        while !self.deferred.is_empty() {
+            let (branches, mut children) = (std::mem::take(&mut self.deferred), Vec::new());
+            for (parent, Branch { page, .. }) in (0_u32..).zip(&branches) {
+                let child = |index| Some((page.branch_element(index).ok()?.child, parent, index as u16));
+                children.extend((0..page.count).filter_map(child));
+            }
+            children.sort_unstable();
+            for (id, parent, index) in children {
+                let (Branch { page, depth, upper }, index) = (&branches[parent as usize], usize::from(index));
+                let next = if index + 1 < page.count { page.key_at(index + 1).ok() } else { *upper };
+                self.tree(id, depth + 1, page.key_at(index).ok(), next)?;
+            }
         }
         Ok(())
     }
@@ -155,7 +170,7 @@ impl<'a> Walk<'a> {
         id: PageId,
         depth: usize,
         lower: Option<&[u8]>,
-        upper: Option<&[u8]>,
+        upper: Option<&'a [u8]>,
     ) -> Result<(), Error> {
         if depth > DEPTH_MAX {
             return Err(Error::damaged(id, "tree is too deep"));
@@ -183,8 +198,11 @@ impl<'a> Walk<'a> {
         page: Page<'a>,
         depth: usize,
         lower: Option<&[u8]>,
-        upper: Option<&[u8]>,
+        upper: Option<&'a [u8]>,
     ) -> Result<(), Error> {
+        if !page.leaf {
+            self.deferred.push(Branch { page, depth, upper });
+        }
         if self.order
             && let Err(error) = check_key_order(page, lower, upper)
         {
@@ -194,29 +212,13 @@ impl<'a> Walk<'a> {
             let walked = if page.leaf {
                 self.record(page, index, depth)
             } else {
-                self.child(page, index, depth, upper)
+                page.branch_element(index).map(drop)
             };
             if let Err(error) = walked {
                 self.report_error(error)?;
             }
         }
         Ok(())
-    }
-
-    fn child(
-        &mut self,
-        page: Page<'a>,
-        index: usize,
-        depth: usize,
-        upper: Option<&[u8]>,
-    ) -> Result<(), Error> {
-        let element = page.branch_element(index)?;
-        if !self.order {
-            self.deferred.push((element.child, depth + 1));
-            return Ok(());
-        }
-        let next = if index + 1 < page.count { Some(page.key_at(index + 1)?) } else { upper };
-        self.tree(element.child, depth + 1, Some(element.key), next)
     }
 
     fn record(&mut self, page: Page<'a>, index: usize, depth: usize) -> Result<(), Error> {
@@ -251,13 +253,13 @@ fn check_key_order(page: Page<'_>, lower: Option<&[u8]>, upper: Option<&[u8]>) -
     let mut last: Option<&[u8]> = None;
     for index in 0..page.count {
         let key = page.key_at(index)?;
-        if last.is_some_and(|last| last >= key) {
+        if last.is_some_and(|last| super::page::order(last, key).is_ge()) {
             return Err(Error::damaged(page.id, "keys are not in order"));
         }
-        if lower.is_some_and(|lower| key < lower) {
+        if index == 0 && lower.is_some_and(|lower| key < lower) {
             return Err(Error::damaged(page.id, "key is below the key of its branch"));
         }
-        if upper.is_some_and(|upper| key >= upper) {
+        if index + 1 == page.count && upper.is_some_and(|upper| key >= upper) {
             return Err(Error::damaged(page.id, "key is above the range of its branch"));
         }
         last = Some(key);

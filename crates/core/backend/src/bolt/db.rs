@@ -12,6 +12,7 @@ use disk::{Disk, File, Lock, Map, Open, StableBorrows};
 use super::check::{PageSet, used_pages};
 use super::defragmentation::{DefragmentRequest, Defragmentation};
 use super::disk_space::{DiskSpace, WriteSize};
+use super::fingerprint;
 use super::freelist::{Extent, Freelist};
 use super::meta::Meta;
 use super::outline::{Keeper, Outline, OutlineOptions, OutlineUse, Stamp};
@@ -47,6 +48,8 @@ pub struct Options {
     pub map_min_bytes: u64,
     /// Disables all syncs (`--unsafe-no-fsync`).
     pub unsafe_no_sync: bool,
+    /// Opens an existing file with a shared lock. Commits fail.
+    pub read_only: bool,
     /// Also checks the order of all keys when the file is opened.
     pub check_order: bool,
     /// Keeps all pages below the high-water mark in memory (`--memory-mlock`).
@@ -62,7 +65,8 @@ impl Default for Options {
             growth_bytes: 16 << 20,
             map_min_bytes: 256 << 20,
             unsafe_no_sync: false,
-            check_order: false,
+            read_only: false,
+            check_order: true,
             lock_in_memory: false,
             outline: None,
         }
@@ -90,6 +94,8 @@ pub struct Db {
     defragment_request: Arc<DefragmentRequest>,
     /// Whether the older meta page may refer to a transaction that was rolled back.
     has_stray_meta: bool,
+    /// Whether the last commit before the file was opened has fingerprints.
+    pub(crate) had_fingerprints: bool,
     /// Set during a commit, and permanently if it fails.
     poisoned: bool,
 }
@@ -104,9 +110,10 @@ impl Db {
         let map = map(&*file, map_len(needed, &opts)).map_err(Error::disk("map the bolt file"))?;
         let readers = Readers::default();
         let pages = Pages::new(map.clone(), &meta, &readers);
-        let mut outline = Keeper::new(disk.clone(), opts.outline.clone());
-        let used =
-            outline.load(&*file, &meta).map_or_else(|| used_pages(&pages, &meta, opts.check_order), Ok)?;
+        let had_fingerprints = fingerprint::verify(&*file, &meta, &pages)?;
+        let mut outline = Keeper::new(disk.clone(), opts.outline.clone().filter(|_| !opts.read_only));
+        let outlined = outline.load(&*file, &meta, &pages)?;
+        let used = outlined.map_or_else(|| used_pages(&pages, &meta, opts.check_order), Ok)?;
         let freelist = rebuild_freelist(&used, &meta)?;
         let snapshot = Arc::new(Snapshot::new(pages, meta, file.clone(), freelist.unused_pages(), 0)?);
         outline.build(&snapshot);
@@ -125,9 +132,14 @@ impl Db {
             defragmentation: None,
             defragment_request: Arc::default(),
             has_stray_meta: false,
+            had_fingerprints,
             poisoned: false,
         };
         db.lock_in_memory(needed)?;
+        // A file with content stays unchanged until the caller has judged it.
+        if meta.txid <= 1 && !db.opts.read_only {
+            db.commit_buffer(&WriteBuffer::default(), &mut |_| {})?;
+        }
         Ok(db)
     }
 
@@ -145,23 +157,6 @@ impl Db {
     /// Returns the readers with their committed states.
     pub(crate) fn readers(&self) -> Readers {
         self.readers.clone()
-    }
-
-    /// Creates missing buckets, like etcd at every start.
-    pub(crate) fn create_buckets(&mut self) -> Result<(), Error> {
-        let missing = |bucket: &Bucket| self.snapshot.root(*bucket).is_none();
-        let missing: Vec<Bucket> = Bucket::ALL.into_iter().filter(missing).collect();
-        if missing.is_empty() {
-            return Ok(());
-        }
-        let create = |tx: &mut Tx<'_>| {
-            for &bucket in &missing {
-                tx.bucket(bucket);
-            }
-            Ok(())
-        };
-        self.commit(Some(&create), &mut |_| {})?;
-        Ok(())
     }
 
     pub(crate) fn snapshot(&self) -> Arc<Snapshot> {
@@ -185,7 +180,7 @@ impl Db {
         self.defragment_request.clone()
     }
 
-    /// Commits all changes of a write buffer, and a step of a running defragmentation.
+    /// Commits all changes of a write buffer, and a step of a running defragmentation. Creates missing buckets.
     pub(crate) fn commit_buffer(
         &mut self,
         buffer: &WriteBuffer,
@@ -196,6 +191,9 @@ impl Db {
         let change = |tx: &mut Tx<'_>| {
             tx.repacks = repacks;
             Bucket::ALL.into_iter().try_for_each(|bucket| {
+                if tx.base.root(bucket).is_none() {
+                    tx.bucket(bucket);
+                }
                 buffer.for_each_change(bucket, |key, value| match value {
                     Some(value) => tx.put(bucket, key.clone(), value.clone()),
                     None => tx.delete(bucket, key),
@@ -319,6 +317,7 @@ impl Db {
 
     /// Writes a finished transaction to the outline and the file. Returns whether the file was extended.
     fn write(&mut self, output: &TxOutput) -> Result<bool, Error> {
+        output.assert_invariants(&self.snapshot.meta, &self.freelist);
         let stamp = self.outline.prepare(&self.snapshot, output);
         let written = self.write_file(output, stamp);
         match &written {
@@ -338,12 +337,12 @@ impl Db {
     /// Another transaction may follow even a failed sync, because it writes all pages again that it depends on.
     fn write_file(
         &mut self,
-        TxOutput { pages, meta, .. }: &TxOutput,
+        output @ TxOutput { pages, meta, .. }: &TxOutput,
         stamp: Option<Stamp>,
     ) -> Result<bool, Error> {
         if self.has_stray_meta {
             // After a crash, the stray meta page would refer to pages that this transaction overwrites.
-            self.write_meta(&Meta { txid: meta.txid, ..self.snapshot.meta }, None)?;
+            self.write_meta(meta.slot(), &Meta { txid: meta.txid, ..self.snapshot.meta }.page(meta.slot()))?;
         }
         let page_size = u64::from(meta.page_size);
         let needed = meta.hwm * page_size;
@@ -367,17 +366,18 @@ impl Db {
         if !pages.is_empty() {
             self.sync("sync the pages of the bolt file")?;
         }
-        self.write_meta(meta, stamp)?;
-        Ok(grows)
-    }
-
-    fn write_meta(&mut self, meta: &Meta, stamp: Option<Stamp>) -> Result<(), Error> {
-        self.has_stray_meta = true;
-        let (offset, mut image) = (meta.slot() * u64::from(meta.page_size), meta.page(meta.slot()));
+        let mut image = meta.page(meta.slot());
         if let Some(stamp) = stamp {
             stamp.write(&*self.file, &mut image);
         }
-        self.file.write_at(&image, offset).map_err(Error::disk("write the meta page"))?;
+        fingerprint::write(&self.snapshot.pages, output, &mut image);
+        self.write_meta(meta.slot(), &image)?;
+        Ok(grows)
+    }
+
+    fn write_meta(&mut self, slot: u64, image: &[u8]) -> Result<(), Error> {
+        self.has_stray_meta = true;
+        self.file.write_at(image, slot * image.len() as u64).map_err(Error::disk("write the meta page"))?;
         self.sync("sync the meta page")?;
         self.has_stray_meta = false;
         Ok(())
@@ -423,7 +423,18 @@ fn unless_disk_full<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
     }
 }
 
+fn open_shared(disk: &dyn Disk, path: &Path) -> Result<Arc<dyn File>, Error> {
+    let file = disk.open(path, Open::read()).map_err(Error::disk("open the bolt file"))?;
+    if !file.lock(Lock::FlockShared).map_err(Error::disk("lock the bolt file"))? {
+        return Err(Error::Locked(PathBuf::from(path)));
+    }
+    Ok(file)
+}
+
 fn open_locked(disk: &dyn Disk, path: &Path, opts: &Options) -> Result<Arc<dyn File>, Error> {
+    if opts.read_only {
+        return open_shared(disk, path);
+    }
     let exists = disk.exists(path);
     let new_path = path.with_file_name(NEW_FILE);
     let opened = if exists { path } else { &new_path };
@@ -473,15 +484,15 @@ pub(crate) fn open_read_only(
     path: &Path,
     check_order: bool,
 ) -> Result<Arc<Snapshot>, Error> {
-    let file = disk.open(path, Open::read()).map_err(Error::disk("open the bolt file"))?;
-    if !file.lock(Lock::FlockShared).map_err(Error::disk("lock the bolt file"))? {
-        return Err(Error::Locked(PathBuf::from(path)));
-    }
+    let file = open_shared(disk, path)?;
     let meta = Meta::read(&*file, path)?;
     meta.check(file.len().map_err(Error::disk("read the length of the bolt file"))?)?;
     let len = meta.hwm * u64::from(meta.page_size);
     let map = map(&*file, len).map_err(Error::disk("map the bolt file"))?;
     let pages = Pages::new(map, &meta, &Readers::default());
+    if check_order {
+        fingerprint::verify(&*file, &meta, &pages)?;
+    }
     let freelist = rebuild_freelist(&used_pages(&pages, &meta, check_order)?, &meta)?;
     Ok(Arc::new(Snapshot::new(pages, meta, file, freelist.unused_pages(), 0)?))
 }
@@ -552,7 +563,6 @@ mod tests {
     fn open(disk: &MemDisk) -> Result<Db, Error> {
         let opts = Options { growth_bytes: 0, ..Options::default() };
         let mut db = Db::open(Arc::new(disk.clone()), Path::new(PATH), opts)?;
-        db.create_buckets()?;
         Ok(db)
     }
 
@@ -601,7 +611,6 @@ mod tests {
         let disk = MemDisk::new(0);
         let opts = Options { growth_bytes, ..Options::default() };
         let mut db = Db::open(Arc::new(disk), Path::new(PATH), opts).unwrap();
-        db.create_buckets().unwrap();
         put_large(&mut db, 0..count, &mut |_| {});
         let buffer = WriteBuffer::default();
         (0..count).step_by(2).for_each(|n| buffer.delete(Bucket::Key, &n.to_be_bytes()));

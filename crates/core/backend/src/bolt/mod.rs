@@ -9,6 +9,7 @@
 //! - [`packing`]: the sizes of leaves; [`max_tree`]: the search for free pages
 //! - [`db`]: the open file and its commits, which limit the [`residency`] of mapped pages
 //! - [`defragmentation`]: defragmentation in steps, as far as the [`disk_space`] permits
+//! - [`fingerprint`]: checksums in the meta page, which reveal lost writes of the last commit
 //! - [`outline`]: files from which a large database is opened without reading its tree
 //!
 //! Commits are atomic, also after a power failure. Pages that a reader can access are never overwritten. Invalid files
@@ -19,6 +20,7 @@ mod cursor;
 mod db;
 mod defragmentation;
 mod disk_space;
+mod fingerprint;
 mod freelist;
 mod image;
 mod max_tree;

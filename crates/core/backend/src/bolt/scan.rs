@@ -40,6 +40,33 @@ impl Snapshot {
         Ok(Vec::new())
     }
 
+    /// Checks that the root has only buckets, and that none of etcd's is missing while an unknown one exists.
+    pub(crate) fn check_buckets(&self) -> Result<(), Error> {
+        let is_complete = Bucket::ALL.iter().all(|bucket| self.root(*bucket).is_some());
+        let (mut pending, mut visited) = (vec![self.meta.root], 0);
+        while let Some(id) = pending.pop() {
+            let page = self.pages.page(id)?;
+            visited += 1;
+            if visited > self.meta.hwm {
+                return Err(Error::damaged(id, "tree is too deep or has a cycle"));
+            }
+            for index in 0..page.count {
+                if !page.leaf {
+                    pending.push(page.branch_element(index)?.child);
+                    continue;
+                }
+                let element = page.leaf_element(index)?;
+                if element.flags & BUCKET == 0 {
+                    return Err(Error::damaged(id, "record found instead of a bucket"));
+                }
+                if !is_complete && Bucket::ALL.iter().all(|bucket| bucket.name().as_bytes() != element.key) {
+                    return Err(Error::damaged(id, "unknown bucket found instead of one of etcd"));
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Calls `each` with the records with `from <= key < to` in ascending order.
     pub(crate) fn for_each<E: From<Error>>(
         &self,
@@ -106,9 +133,10 @@ impl Walk<'_> {
         let end = self.to.map_or(Ok(page.count), |to| page.search(to).map(|(end, _)| end))?;
         for index in page.search(self.from)?.0..end {
             let element = page.leaf_element(index)?;
-            if element.flags & BUCKET == 0 {
-                each(element.key, element.value)?;
+            if element.flags & BUCKET != 0 {
+                return Err(Error::damaged(page.id, "bucket found instead of a record").into());
             }
+            each(element.key, element.value)?;
         }
         Ok(())
     }

@@ -67,6 +67,23 @@ impl TxOutput {
         self.pages.iter().map(move |(id, image)| Extent { start: *id, pages: image.len() as u64 / page_size })
     }
 
+    /// Checks, before anything is written, that the transaction follows `base` and that its pages are its own.
+    pub(super) fn assert_invariants(&self, base: &Meta, freelist: &Freelist) {
+        assert_eq!(self.meta.txid, base.txid + 1, "a commit does not follow the previous one");
+        let mut end = 2;
+        for extent @ Extent { start, .. } in self.extents() {
+            assert!(start >= end, "a commit would write page {start} twice, or overwrite a meta page");
+            assert!(
+                freelist.extent_at(start).is_none(),
+                "a commit would write page {start}, which stays free"
+            );
+            end = extent.end();
+        }
+        assert!(end <= self.meta.hwm, "a commit would write beyond its high-water mark");
+        let is_written = |id: &PageId| self.pages.binary_search_by_key(id, |(id, _)| *id).is_ok();
+        assert!(!self.freed.iter().any(is_written), "a commit would overwrite a page of the previous one");
+    }
+
     pub(super) fn page_count(&self) -> u64 {
         self.extents().map(|extent| extent.pages).sum()
     }

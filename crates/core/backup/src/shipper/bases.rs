@@ -67,7 +67,9 @@ impl Shipper {
     ) -> Result<bool, Error> {
         let Some(base) = &mut self.bases.upload else { return self.begin_base(archive, source) };
         let offset = base.parts.len() as u64 * self.policy.object_bytes as u64;
-        if source.differs() || base.timeline != self.status.timeline || base.number <= self.bases.last_number
+        if !source.may_copy()
+            || base.timeline != self.status.timeline
+            || base.number <= self.bases.last_number
         {
             self.cancel_base(source);
             return Ok(false);
@@ -75,7 +77,7 @@ impl Shipper {
         if offset >= base.size_bytes {
             source.release_copy();
             // A base with damage would outlive the repair of the member.
-            match source.is_copy_compared().filter(|_| !source.differs()) {
+            match source.is_copy_compared().filter(|_| source.may_copy()) {
                 Some(false) if !self.mutation.is(Mutation::BaseNotCompared) => {}
                 Some(_) => return self.publish_base(archive, source),
                 None => self.cancel_base(source),
@@ -102,8 +104,9 @@ impl Shipper {
     }
 
     fn begin_base(&mut self, archive: Archive<'_>, source: &mut dyn Source) -> Result<bool, Error> {
-        let steps_in = self.bases.is_abandoned && self.status.base_ms.is_none() && !source.differs();
-        let Some(head) = self.head.as_ref().filter(|_| self.is_responsible(source) || steps_in) else {
+        let steps_in = self.bases.is_abandoned && self.status.base_ms.is_none();
+        let is_in_charge = source.may_copy() && (self.is_responsible(source) || steps_in);
+        let Some(head) = self.head.as_ref().filter(|_| is_in_charge) else {
             return Ok(false);
         };
         let (now_ms, key_id) = (source.now_ms(), archive.keys.current_id());

@@ -50,6 +50,10 @@ pub trait Source {
     fn is_leader(&self) -> bool;
     /// Returns whether the database is known to differ from that of another member.
     fn differs(&self) -> bool;
+    /// Returns whether the database may become a base. A member with unreadable pages can still ship its log.
+    fn may_copy(&self) -> bool {
+        !self.differs()
+    }
     /// Returns the current state.
     fn mark(&mut self) -> Result<Mark, Error>;
     /// Returns [`crate::Marks::after`].

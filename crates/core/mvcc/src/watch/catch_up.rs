@@ -15,6 +15,7 @@ use super::stream::Stream;
 use super::watcher::{Serial, State, Watcher};
 use super::{EventList, Kind, StreamId};
 use crate::read_view::View;
+use crate::sequence::Sequence;
 use crate::{Error, Event, EventKind, KvReader, Revision, record};
 
 /// Maximum number of streams per step.
@@ -67,7 +68,7 @@ impl WatchHub {
     /// next step reuses the window if it begins with a watcher that needs part of it.
     ///
     /// # Errors
-    /// [`Error::Damaged`], [`Error::Backend`]. The hub must not be used after an error.
+    /// As [`WatchHub::notify`].
     pub fn catch_up_step(&mut self, reader: &KvReader, budget: usize) -> Result<CatchUp, Error> {
         let view = reader.view(0)?;
         let compacted = reader.compact_revision();
@@ -174,6 +175,11 @@ impl WatchHub {
 
     /// Sends a lagging watcher its events in the window of the step. Returns false if it needs another window.
     fn serve(&mut self, serial: Serial, step: &mut Step) -> Result<bool, Error> {
+        self.try_serve(serial, step)
+            .or_else(|error| self.cancel_unreadable(serial, error, &step.view.shared).map(|()| true))
+    }
+
+    fn try_serve(&mut self, serial: Serial, step: &mut Step) -> Result<bool, Error> {
         let Some(watcher) = self.watchers.get_mut(&serial) else { return Ok(true) };
         let State::Lagging { next } = watcher.state else { return Ok(true) };
         let current = step.view.revision();
@@ -313,9 +319,11 @@ fn read_window(view: &View, first: i64, budget: usize, mut each: impl FnMut(Even
     let bound = |revision: i64| Revision::new(revision, 0).to_bytes();
     let end = first.saturating_add(REVISIONS_MAX).min(current + 1);
     let (mut records, mut size, mut last) = (0, 0, None);
+    let mut sequence = Sequence::after(view.shared.compacted().max(first - 1));
     for item in view.tx.range(Bucket::Key, &bound(first), Some(&bound(end))) {
         let (key, value) = item?;
         let stored = record::decode_key(&key)?;
+        sequence.add(stored.revision)?;
         let main = stored.revision.main;
         if last.is_some_and(|last| last < main) && (records >= budget || size >= WINDOW_BYTES_MAX) {
             return Ok(main - 1);
@@ -325,14 +333,7 @@ fn read_window(view: &View, first: i64, budget: usize, mut each: impl FnMut(Even
         last = Some(main);
         each(event_of(stored, value)?);
     }
-    if last.is_some() || end > current {
-        return Ok(end - 1);
-    }
-    // Skip a gap without records, as `etcdutl snapshot restore --bump-revision` leaves it.
-    match view.tx.range(Bucket::Key, &bound(end), Some(&bound(current + 1))).next() {
-        Some(item) => Ok(record::decode_key(&item?.0)?.revision.main - 1),
-        None => Ok(current),
-    }
+    sequence.finish(end - 1).map(|()| end - 1)
 }
 
 fn event_of(stored: crate::RecordKey, value: Bytes) -> Result<Event, Error> {

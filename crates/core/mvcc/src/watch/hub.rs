@@ -231,6 +231,24 @@ impl WatchHub {
         }
     }
 
+    /// Cancels a watcher whose next events are damaged. Returns any other error.
+    #[cold]
+    pub(super) fn cancel_unreadable(
+        &mut self,
+        serial: Serial,
+        error: Error,
+        store: &crate::kv::Shared,
+    ) -> Result<(), Error> {
+        if !error.is_damage() {
+            return Err(error);
+        }
+        store.note(&error);
+        if let Some(watcher) = self.remove(serial) {
+            self.push(watcher.stream, watcher.id, 0, Kind::Revoked(error.to_string().into()));
+        }
+        Ok(())
+    }
+
     /// Removes a stream and all its watchers.
     pub fn drop_stream(&mut self, stream: StreamId) {
         let Some(slot) = self.streams.remove(&stream) else { return };
@@ -276,7 +294,7 @@ impl WatchHub {
     /// ignored; a gap is handled like [`WatchHub::report_missed`]. `reader` is used to look up previous records.
     ///
     /// # Errors
-    /// [`Error::Damaged`], [`Error::Backend`] from these lookups. The hub must not be used after an error.
+    /// These lookups fail for another reason than damage, which cancels the watcher. The hub must then not be used.
     pub fn notify(&mut self, batch: &Arc<EventBatch>, reader: &KvReader) -> Result<(), Error> {
         if batch.revision <= self.revision {
             return Ok(());
@@ -305,7 +323,9 @@ impl WatchHub {
         let mut shared = SharedEvents::new(batch, reader);
         let mut wanted = Vec::new();
         for hits in hits.chunk_by(|a, b| a.0 == b.0) {
-            self.deliver(hits, &mut wanted, &mut shared)?;
+            if let Err(error) = self.deliver(hits, &mut wanted, &mut shared) {
+                self.cancel_unreadable(hits[0].0, error, &reader.shared)?;
+            }
         }
         if hits.capacity() <= HITS_KEPT_MAX {
             hits.clear();

@@ -62,6 +62,14 @@ impl Raft {
         }
     }
 
+    /// Returns whether an append has other entries than the committed ones. No leader of this term or a later one can.
+    #[must_use]
+    pub fn contradicts_committed(&self, append: &Message) -> bool {
+        let mut committed = append.entries.iter().take_while(|entry| entry.index <= self.log.committed);
+        self.log.contradicts(append.index, append.log_term)
+            || committed.any(|entry| self.log.contradicts(entry.index, entry.term))
+    }
+
     fn follow_leader(&mut self, from: MemberId) {
         self.election_elapsed = 0;
         self.leader = from;

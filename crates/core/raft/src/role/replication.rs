@@ -34,7 +34,8 @@ impl Raft {
         }
         let prev = progress.next.prev();
         let Some(log_term) = self.log.term(prev) else { return self.send_spilled(to, even_if_empty) };
-        let entries = if progress.state == ProgressState::Replicate && progress.inflights.is_full() {
+        let is_full = progress.state == ProgressState::Replicate && progress.inflights.is_full();
+        let entries = if is_full || progress.denies_matched {
             Vec::new()
         } else {
             self.log.entries(progress.next, self.log.last_index(), self.config.message_bytes_max)

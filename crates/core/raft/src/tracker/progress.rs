@@ -31,6 +31,8 @@ pub(crate) struct Progress {
     pub(crate) is_learner: bool,
     /// A [`crate::LogRead`] is unanswered, possibly one of an earlier term.
     pub(crate) awaits_read: bool,
+    /// The follower has denied an entry that it had acknowledged. Until it accepts an append, these have no entries.
+    pub(crate) denies_matched: bool,
     /// Highest commit index sent to the follower.
     sent_commit: Index,
     pub(crate) inflights: Inflights,
@@ -47,6 +49,7 @@ impl Progress {
             recent_active: false,
             is_learner,
             awaits_read: false,
+            denies_matched: false,
             sent_commit: Index(0),
             inflights,
         }
@@ -64,6 +67,7 @@ impl Progress {
 
     fn set_state(&mut self, state: ProgressState) {
         self.state = state;
+        self.denies_matched = false;
         self.paused = false;
         self.inflights.clear();
     }
@@ -131,6 +135,11 @@ impl Progress {
             self.next = self.matched.next();
         } else {
             if self.next.prev() != rejected {
+                return false;
+            }
+            if rejected <= self.matched {
+                // The same append would be rejected again, so the next one waits for a heartbeat.
+                self.denies_matched = true;
                 return false;
             }
             self.next = rejected.min(hint.next()).max(self.matched.next());

@@ -154,6 +154,7 @@ impl Member {
     /// Processes one [`Ready`].
     pub fn process_ready(&mut self, checks: &mut Checks) {
         let Ready { persist, messages, restore, apply, reads, soft_state, events: _ } = self.raft.ready();
+        self.raft.assert_invariants();
         checks.log(&self.raft);
         if let Some(state) = soft_state {
             checks.role(self.id, state, &self.raft);

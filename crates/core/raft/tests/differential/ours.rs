@@ -136,6 +136,7 @@ impl Implementation for Member {
         loop {
             self.raft.flush_commit();
             let ready = self.raft.ready();
+            self.raft.assert_invariants();
             if ready == Default::default() {
                 return sent.into_iter().map(|message: Message| (message.to.0, message)).collect();
             }

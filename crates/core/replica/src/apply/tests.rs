@@ -114,3 +114,18 @@ fn compaction_stays_at_most_one_buffer_ahead_of_the_commit() {
     assert!(applier.take_output().unwrap().sealed.is_some());
     assert_eq!(applier.compact(1).unwrap(), Compaction::Unfinished);
 }
+
+#[test]
+fn small_buffer_is_sealed_when_writes_pause() {
+    let (mut applier, mut results) = (new_applier(), ApplyResults::<()>::default());
+    applier.intervals_left = 50;
+    let is_sealed = [true, false, false, true, false, false, false].map(|writes| {
+        if writes {
+            let put = Some(pb::PutRequest { key: "k".into(), ..Default::default() });
+            apply(&mut applier, pb::InternalRaftRequest { put, ..Default::default() });
+        }
+        applier.control(ControlJob::IntervalPassed, &mut results).unwrap();
+        applier.store().committer().commit_sealed().unwrap()
+    });
+    assert_eq!(is_sealed.iter().position(|is_sealed| *is_sealed), Some(6));
+}

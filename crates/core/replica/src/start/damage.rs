@@ -1,10 +1,11 @@
 //! Recognizes damaged files during a start, and tells a damaged database from a damaged WAL.
-use backend::{Bucket, schema};
 use raft::Index;
-use store::Store;
+use store::{Inspection, Members, Store};
 
-use super::{DataDirError, Log, Result};
-use crate::{Cause, Classify, conf_state};
+use super::log::ReadLog;
+use super::{DataDirError, Result};
+use crate::admission::conf_changes;
+use crate::{Cause, Classify};
 
 /// A database that is further ahead of the WAL has a damaged index. If it is less far ahead, the WAL may have lost
 /// entries and a vote, so the member must not return with its id.
@@ -23,46 +24,77 @@ pub(super) fn with_advice(error: DataDirError) -> DataDirError {
 }
 
 /// Fails if the WAL may have lost entries that the database has. A repair must not hide that, whatever else is damaged.
-pub(super) fn check_log_reaches(applied: Index, log: &Log) -> Result<()> {
-    let start = log.snapshot().0;
-    let last = log.entries.last().map_or(start, |entry| entry.index).max(start);
+pub(super) fn check_log_reaches(applied: Index, log: &ReadLog) -> Result<()> {
+    let (start, last) = (log.snapshot().0, log.last_index());
     if applied > last && applied.0 - start.0 <= LOST_ENTRIES_MAX {
         return Err(DataDirError::DamagedLog(format!(
-            "the WAL ends at entry {last}, but the database has entry {applied}"
+            "the WAL ends at entry {last}, but the database has entry {applied}: log entries were lost"
         )));
     }
     Ok(())
 }
 
-/// Checks what Raft takes from the database. A comparison would come too late: a member that has lost the records of
-/// the others would elect itself.
-pub(super) fn check_raft_state(store: &Store, log: &Log) -> Result<()> {
-    let damaged = |what: &str| Err(DataDirError::DamagedDatabase(format!("the database has {what}")));
-    let (applied, (start, start_term)) = (Index(store.consistent_index()), log.snapshot());
-    let entry = log.entries.iter().find(|entry| entry.index == applied);
-    match entry.map(|entry| entry.term).or((applied == start).then_some(start_term)) {
-        None if applied.0.saturating_sub(start.0) > LOST_ENTRIES_MAX => {
-            damaged("an impossible consistent index")
-        }
-        // Raft refuses this log.
-        None => Ok(()),
-        Some(term) if term.0 != store.consistent_term() => damaged("another term than the log at its index"),
-        Some(_) if applied == Index(0) && !store.members().list.is_empty() => {
-            damaged("members, but no consistent index")
-        }
-        Some(_) if applied > Index(0) && !are_members_confirmed(store, log)? => {
-            damaged("contradictory lists of members")
-        }
-        Some(_) => Ok(()),
-    }
+/// Returns whether a crash of Go etcd explains a database that is ahead of the WAL. Since 3.6, a follower applies the
+/// entries that others have committed while it still saves them. It has acknowledged none of them.
+pub(super) fn may_be_ahead(store: &Store, database: &Inspection, log: &ReadLog) -> bool {
+    /// More entries than a follower saves in one write.
+    const BATCH_ENTRIES_MAX: u64 = 100_000;
+    !store.backend().had_fingerprints()
+        && !database.is_legacy
+        && database.members.list.len() > 1
+        && database.conf_state.as_ref().is_none_or(|state| state.voters.len() <= database.members.voters().count())
+        // A later term would show that the WAL has lost a hard state, and perhaps a vote.
+        && database.term == log.hard_state.term.0
+        && database.index - log.last_index().0 <= BATCH_ENTRIES_MAX
 }
 
-/// Returns whether the voters equal those in the bucket `meta`, or in the newest snapshot. After a restore, only the
-/// snapshot has the new members.
-fn are_members_confirmed(store: &Store, log: &Log) -> Result<bool> {
-    let stored = store.backend().get(Bucket::Meta, schema::meta::CONF_STATE)?;
-    let Some(stored) = stored.and_then(|json| store::ConfState::from_json(&json)) else { return Ok(true) };
-    let recorded = log.snapshots.last().and_then(|record| record.conf_state.as_ref());
-    Ok(store.members().voters().eq(stored.voters)
-        || recorded.is_some_and(|recorded| recorded.voters == conf_state(store).voters))
+/// Checks that the log has the entry at which the database stands.
+pub(super) fn check_position(database: &Inspection, log: &ReadLog, repairs: bool) -> Result<()> {
+    let damaged = |what: &str| Err(DataDirError::DamagedDatabase(format!("the database has {what}")));
+    let (applied, (start, start_term)) = (Index(database.index), log.snapshot());
+    check_log_reaches(applied, log)?;
+    if applied > log.last_index() {
+        return damaged("an impossible consistent index");
+    }
+    let term = log.entries.iter().find(|entry| entry.index == applied).map_or(start_term, |entry| entry.term);
+    // etcd 3.4 stores no term, and early releases of 3.5 can keep an old one.
+    let has_term = database.term > 0 && applied >= start && (repairs || !database.is_legacy);
+    if applied == Index(0) && !database.members.list.is_empty() && (database.term > 0 || !database.is_legacy)
+    {
+        return damaged("members, but no consistent index");
+    }
+    if has_term && applied > Index(0) && term.0 != database.term {
+        return damaged("another term than the log at its index");
+    }
+    Ok(())
+}
+
+/// Checks that the log has all entries that it calls committed.
+pub(super) fn check_log(log: &ReadLog) -> Result<()> {
+    let (commit, last) = (log.hard_state.commit, log.last_index());
+    if commit > last {
+        return Err(DataDirError::DamagedLog(format!(
+            "the WAL ends at entry {last}, but its commit index is {commit}: log entries were lost"
+        )));
+    }
+    Ok(())
+}
+
+/// Fails if the unreadable end of the log was synced. The only voter commits an entry after it has synced it, so a later
+/// commit index is proof. That of a follower may rest on the syncs of others. `members` are those at the entry `applied`.
+pub(super) fn check_remains(log: &ReadLog, mut members: Members, applied: Index, own: u64) -> Result<()> {
+    let (Some(remains), last) = (&log.wal.remains, log.last_index()) else { return Ok(()) };
+    conf_changes(log.entries.iter().filter(|entry| entry.index > applied))
+        .for_each(|change| members.replay(&change));
+    // etcd 3.5 and `--force-new-cluster` put entries and their commit index into one write.
+    if remains.commit > last && remains.has_several_writes && members.voters().eq([own]) {
+        return Err(DataDirError::DamagedLog(format!(
+            "{} is damaged at offset {}: the disk has lost a synced write, and the committed entries {} to {} follow it",
+            remains.file.display(),
+            remains.offset,
+            last.next(),
+            remains.commit
+        )));
+    }
+    Ok(())
 }

@@ -1,39 +1,29 @@
 //! Reads what etcd 3.5 keeps in its v2 store: the members, and requests in the log.
 
-use std::collections::BTreeSet;
-
 use prost::Message;
 use proto::etcdserverpb::{InternalRaftRequest, Request};
-use raft::{ConfChangeKind, ConfState, Entry, EntryKind, Index, MemberId};
-use store::{Members, Store, Version};
-use wal::codec;
+use raft::{Entry, EntryKind, Index, Snapshot};
+use store::{Members, Store};
 
-use super::{DataDirError, Log, Result};
+use super::{DataDirError, Result};
 use crate::apply::apply_conf_change;
-use crate::{Database, conf_state};
 
-/// Restores the members from the v2 store in the newest `.snap` file and the entries after it, because etcd 3.5 does
-/// not always update their records in the database. Does nothing if the database has a newer format.
-pub(super) fn restore_members(database: &Database, store: &mut Store, log: &Log) -> Result<()> {
-    let Log { snapshots: records, entries, .. } = log;
-    if store.reader().storage_version() != Some(Version::V3_5) || store.consistent_index() == 0 {
-        return Ok(());
+/// Takes the members from the v2 store of the newest snapshot and the entries after it, because etcd 3.5 does not always
+/// update their records in the database. Without the file of the snapshot, the members stay.
+pub(super) fn seed_members(store: &mut Store, snapshot: &Snapshot, entries: &[Entry]) -> Result<()> {
+    if lacks_v2_store(snapshot) && snapshot.conf_state.voters.is_empty() {
+        return Err(missing_file("the log does not contain the list of members"));
     }
-    let (newest, _) = log.snapshot();
-    let snapshot = wal::snap::load_newest(database.disk.as_ref(), &database.dir, records)?;
-    let v2_store = match snapshot.filter(|snapshot| snapshot.index == newest && !snapshot.data.is_empty()) {
-        Some(snapshot) => snapshot.data,
-        // The log is complete, so it contains all configuration changes.
-        None if newest == Index(0) => store::v2::encode(&Members::default()),
-        // The file is missing. The database can be used if its members match the log.
-        None => {
-            let record = records.last().and_then(|record| record.conf_state.as_ref());
-            return check_members(store, record, entries);
-        }
-    };
-    store.seed_members(&v2_store)?;
-    roll_forward(store, entries);
+    if store.consistent_index() > 0 && !lacks_v2_store(snapshot) {
+        let empty = store::v2::encode(&Members::default());
+        store.seed_members(if snapshot.index == Index(0) { &empty } else { &snapshot.data })?;
+        roll_forward(store, entries);
+    }
     Ok(())
+}
+
+pub(super) fn lacks_v2_store(snapshot: &Snapshot) -> bool {
+    snapshot.index > Index(0) && snapshot.data.is_empty()
 }
 
 /// Applies the entries up to the consistent index again. This only updates the members.
@@ -54,69 +44,21 @@ fn roll_forward(store: &mut Store, entries: &[Entry]) {
     }
 }
 
-/// Compares the members in the database with those of the newest snapshot record and the configuration changes after
-/// it.
-fn check_members(store: &Store, record: Option<&ConfState>, entries: &[Entry]) -> Result<()> {
-    let refused = |reason: &str| {
-        Err(DataDirError::Damaged(format!(
-            "the newest snapshot file (member/snap/*.snap) is missing or damaged, and {reason}: restore the file from \
-             a backup, or restore the member from a database snapshot"
-        )))
-    };
-    let Some(record) = record else { return refused("the log does not contain the list of members") };
-    let in_store = conf_state(store);
-    let sets = |state: &ConfState| -> (BTreeSet<MemberId>, BTreeSet<MemberId>) {
-        (state.voters.iter().copied().collect(), state.learners.iter().copied().collect())
-    };
-    let (mut voters, mut learners) = sets(record);
-    let consistent = store.consistent_index();
-    let changes = entries.iter().filter(|e| e.kind == EntryKind::ConfChange && e.index.0 <= consistent);
-    // Entries that cannot be decoded were not applied.
-    let changes: Vec<_> =
-        changes.filter_map(|entry| codec::decode_conf_change(entry.data.clone()).ok()).collect();
-    let stored = sets(&in_store);
-    let removed = |id| changes.iter().any(|c| c.kind == ConfChangeKind::RemoveNode && c.node_id == id);
-    for change in &changes {
-        let id = change.node_id;
-        let adds = matches!(change.kind, ConfChangeKind::AddNode | ConfChangeKind::AddLearnerNode);
-        if adds && !stored.0.contains(&id) && !stored.1.contains(&id) && !removed(id) {
-            // The change was refused when it was applied, for example because of a duplicate URL or too many learners.
-            continue;
-        }
-        match change.kind {
-            ConfChangeKind::AddNode => {
-                learners.remove(&id);
-                voters.insert(id);
-            }
-            ConfChangeKind::AddLearnerNode => {
-                learners.insert(id);
-            }
-            ConfChangeKind::RemoveNode => {
-                voters.remove(&id);
-                learners.remove(&id);
-            }
-            ConfChangeKind::UpdateNode => {}
-        }
-    }
-    if stored == (voters, learners) {
-        return Ok(());
-    }
-    refused("the members in the database differ from those in the log")
+pub(super) fn missing_file(reason: &str) -> DataDirError {
+    DataDirError::Damaged(format!(
+        "the newest snapshot file (member/snap/*.snap) is missing or damaged, and {reason}: restore the file from a \
+         backup, or restore the member from a database snapshot"
+    ))
 }
 
 /// Returns whether the newest `.snap` file of etcd 3.5, or the log after it, has keys of the v2 API.
-pub(super) fn has_v2_keys(database: &Database, store: &Store, log: &Log) -> bool {
-    if store.reader().storage_version() > Some(Version::V3_5) {
-        return false;
-    }
+pub(super) fn has_v2_keys(snapshot: &Snapshot, entries: &[Entry]) -> bool {
     let writes_key = |entry: &Entry| {
         Request::decode(entry.data.clone()).is_ok_and(|request| {
             matches!(request.method(), "PUT" | "POST") && request.path().starts_with("/1/")
         })
     };
-    log.entries.iter().any(writes_key)
-        || wal::snap::load_newest(database.disk.as_ref(), &database.dir, &log.snapshots)
-            .is_ok_and(|file| file.is_some_and(|file| store::v2::has_keys(&file.data)))
+    entries.iter().any(writes_key) || store::v2::has_keys(&snapshot.data)
 }
 
 /// Returns whether an entry is a request to the v2 store, as etcd 3.5 writes them. Etcd 3.7 panics on such an entry.
@@ -131,8 +73,8 @@ pub(super) fn is_v2_request(entry: &Entry) -> bool {
 mod tests {
     use backend::Bucket;
     use disk::MemDisk;
-    use raft::{HardState, Term};
-    use wal::SnapshotRecord;
+    use raft::{ConfChangeKind, ConfState, HardState, MemberId, Term};
+    use wal::{SnapshotRecord, codec};
 
     use super::*;
     use crate::start::tests::{Env, data_dir, restart};

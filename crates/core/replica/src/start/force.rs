@@ -8,29 +8,25 @@ use store::{ApplyError, ConfChangeContext, Member, Members, Store};
 use wal::codec;
 
 use super::{DataDirError, Log, Result, StartEnv, StartEvent};
-use crate::Database;
 
 /// Peer URL of a member whose log does not contain its own addition yet, as in etcd.
 const DEFAULT_PEER_URL: &str = "http://localhost:2380";
 
-/// Replaces the uncommitted entries by committed ones that make this member the only voter and remove all others. The
-/// result is durable, so later starts do not need the flag.
+/// Returns the entries that make this member the only voter and remove all others.
 ///
 /// # Errors
-/// Fails without changing the log if the store would refuse one of these entries, or if the log has the record of an
-/// uncommitted snapshot.
-pub(super) fn new_cluster(
-    env: &impl StartEnv,
-    database: &Database,
-    log: &mut Log,
+/// The store would refuse one of these entries, or the log has the record of an uncommitted snapshot.
+pub(super) fn plan<W>(
+    dir: &super::DataDir,
+    log: &Log<W>,
     store: &Store,
     member_id: u64,
-) -> Result<()> {
-    let Log { wal, hard_state, entries, .. } = log;
+) -> Result<Vec<Entry>> {
+    let (database, Log { hard_state, entries, .. }) = (&dir.database, log);
     let refusal = |reason: String| DataDirError::CannotForce { member_id, reason, database: database.path() };
     // The WAL must not have an uncommitted snapshot. Once the new cluster has reached the index of such a snapshot, a
     // restart would install the data of the old cluster.
-    if wal::highest_snapshot_index(database.disk.as_ref(), wal.dir())? > hard_state.commit {
+    if wal::highest_snapshot_index(database.disk.as_ref(), &dir.log.dir)? > hard_state.commit {
         return Err(refusal("it was interrupted while it saved a snapshot from the leader".into()));
     }
     let committed = entries.partition_point(|entry| entry.index <= hard_state.commit);
@@ -41,18 +37,27 @@ pub(super) fn new_cluster(
     }
 
     // A member that has never received a message has the term 0, which is not valid for entries.
-    hard_state.term = hard_state.term.max(Term(1));
+    let term = hard_state.term.max(Term(1));
     let mut forced = Vec::new();
     for change in changes(&members, member_id) {
         let data = codec::encode_conf_change(&change);
         let index = Index(hard_state.commit.0 + forced.len() as u64 + 1);
-        let entry = Entry { term: hard_state.term, index, kind: EntryKind::ConfChange, data };
+        let entry = Entry { term, index, kind: EntryKind::ConfChange, data };
         preview(store, &mut members, &entry).map_err(|error| match error {
             ApplyError::IdRemoved => refusal("it was removed from its cluster".into()),
             other => refusal(format!("it cannot be added as a voter ({other})")),
         })?;
         forced.push(entry);
     }
+    Ok(forced)
+}
+
+/// Replaces the uncommitted entries by those of [`plan`], and commits them. The result is durable, so later starts do not
+/// need the flag.
+pub(super) fn write(env: &impl StartEnv, log: &mut Log, mut forced: Vec<Entry>) -> Result<()> {
+    let Log { wal, hard_state, entries, .. } = log;
+    let committed = entries.partition_point(|entry| entry.index <= hard_state.commit);
+    hard_state.term = hard_state.term.max(Term(1));
     let count = entries.len() - committed;
     if forced.is_empty() && count > 0 {
         // Entries in the WAL can only be discarded by overwriting the first of them.

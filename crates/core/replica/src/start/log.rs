@@ -20,10 +20,12 @@ pub(super) struct LogFiles {
     pub mutation: InjectedMutation,
 }
 
-/// An open WAL with the content that was read from it.
-pub(super) struct Log {
-    /// The WAL, open for appending.
-    pub wal: Wal,
+/// A WAL that is still unchanged, with its content.
+pub(super) type ReadLog = Log<wal::Unopened>;
+
+/// A WAL with the content that was read from it.
+pub(super) struct Log<W = Wal> {
+    pub wal: W,
     /// Records of the recent valid snapshots, oldest first.
     pub snapshots: Vec<SnapshotRecord>,
     /// The last hard state.
@@ -40,6 +42,9 @@ impl LogFiles {
         let (MemberId(member), cluster) = codec::decode_metadata(&metadata).map_err(|error| {
             DataDirError::Damaged(format!("failed to decode the metadata of the log: {error}"))
         })?;
+        if member == 0 {
+            return Err(DataDirError::DamagedLog("the metadata of the log has no member id".into()));
+        }
         Ok(Ids { member, cluster })
     }
 
@@ -56,20 +61,32 @@ impl LogFiles {
         })
     }
 
-    /// Opens the WAL and reads the records after its newest valid snapshot.
-    pub fn open(&self) -> Result<Log, wal::Error> {
+    /// Reads the records after the newest valid snapshot. See [`wal::Unopened::read`].
+    pub fn read(&self, locks: bool) -> Result<ReadLog, wal::Error> {
         let snapshots = wal::recent_snapshot_records(self.disk.as_ref(), &self.dir)?;
         let newest = snapshots.last().cloned().unwrap_or_default();
-        let (wal, replay) = Wal::open(self.disk.clone(), &self.dir, &newest, self.options)?;
+        let (wal, replay) = wal::Unopened::read(self.disk.clone(), &self.dir, &newest, locks)?;
         let mut entries = replay.entries;
         if self.mutation.is(Mutation::LastEntrySkipped) {
             entries.pop();
         }
         Ok(Log { wal, snapshots, hard_state: replay.hard_state, entries, mutation: self.mutation })
     }
+
+    /// Prepares the WAL for appending.
+    pub fn open(
+        &self,
+        Log { wal, snapshots, hard_state, entries, mutation }: ReadLog,
+    ) -> Result<Log, wal::Error> {
+        Ok(Log { wal: wal.open(self.options)?, snapshots, hard_state, entries, mutation })
+    }
 }
 
-impl Log {
+impl<W> Log<W> {
+    /// Returns the index of the last entry.
+    pub fn last_index(&self) -> Index {
+        self.entries.last().map_or(self.snapshot().0, |entry| entry.index)
+    }
     /// Returns the index and term of the newest snapshot. The database must contain it.
     pub fn snapshot(&self) -> (Index, Term) {
         self.snapshots.last().map(|record| (record.index, record.term)).unwrap_or_default()
@@ -80,7 +97,9 @@ impl Log {
     pub fn is_unseeded(&self) -> bool {
         self.hard_state == HardState::default() && self.snapshot().0 == Index(0)
     }
+}
 
+impl Log {
     /// Writes the first entries of a new cluster, which add its members. They are the same on all members, so they are
     /// committed from the start.
     pub fn seed(&mut self, members: &[store::Member]) -> Result<(), wal::Error> {

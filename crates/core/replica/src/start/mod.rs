@@ -1,12 +1,11 @@
 //! Creates the files of a member at its first start, and restores its state from them at later starts.
 //!
-//! The simulator starts members with this code after power losses at any disk operation. It does not simulate files
-//! that an operator has moved, deleted or restored, because its checkers assume that only members change files. The
-//! tests in `engine/src/bootstrap` and in this module cover these cases.
+//! A restart first judges the files ([`judge`]), and changes them only if the member may start.
 
 mod damage;
 mod etcd_3_5;
 mod force;
+mod judge;
 mod log;
 mod repair;
 
@@ -19,8 +18,10 @@ use store::{Member, Store};
 use thiserror::Error;
 use wal::Wal;
 
+use self::judge::Judged;
 use self::log::{Log, LogFiles};
 pub use self::repair::{CheckedCopy, Repair};
+use crate::files::EncodedSnapshot;
 use crate::mutation::InjectedMutation;
 use crate::{Database, Mutation, Standing};
 
@@ -73,6 +74,12 @@ pub enum StartEvent<'a> {
     DiscardingEntries { count: usize },
     /// An incomplete write was removed from the segment at `path`, which now ends at `offset`.
     RepairedLog { path: &'a Path, offset: u64 },
+    /// That write had `count` intact entries, which a disk that loses synced data leaves too.
+    DroppedEntries { count: usize },
+    /// The database had other voters or learners than the log.
+    CorrectedMembers,
+    /// Go etcd has applied the entries up to `applied`, but has saved only those up to `last`.
+    AdoptingDatabase { applied: Index, last: Index },
     /// The files of etcd 3.5 contain keys of the v2 API, which are not loaded.
     DroppingV2Keys,
 }
@@ -98,7 +105,8 @@ pub enum DataDirError {
     DamagedDatabase(String),
     #[error(
         "{0}; a member cannot keep its id without an intact log: run 'etcdctl member replace', or restore a snapshot \
-         if there is no quorum"
+         if there is no quorum. 'etcdutl snapshot restore DATA-DIR/member/snap/db --skip-hash-check' keeps what these \
+         files still have"
     )]
     DamagedLog(String),
     /// The first start was interrupted after the log was created and before the first entries were written.
@@ -237,7 +245,9 @@ impl DataDir {
         if applied > Index(0) {
             reset_members_and_index(&mut backend)?;
         }
-        let (store, mut log) = self.create_files(env, backend, ids)?;
+        let is_founder = applied == Index(0) && members.len() == 1;
+        let (store, mut log) =
+            self.create_files(env, backend, ids, Standing { is_founder, ..Standing::default() })?;
         log.seed(members)?;
         Ok(log.into_started(ids, store))
     }
@@ -251,7 +261,7 @@ impl DataDir {
             self.rename_database(env)?;
             backend = self.open_backend(env)?;
         }
-        let (store, log) = self.create_files(env, backend, ids)?;
+        let (store, log) = self.create_files(env, backend, ids, Standing::default())?;
         Ok(log.into_started(ids, store))
     }
 
@@ -263,75 +273,109 @@ impl DataDir {
         self.resume_repair(env).and_then(|()| self.load(env, options)).map_err(damage::with_advice)
     }
 
+    /// Judges the files as [`DataDir::restart`] does, without changing them.
+    ///
+    /// # Errors
+    /// The member would not start.
+    pub fn check(&self, env: &impl StartEnv) -> Result<()> {
+        self.judge(env, RestartOptions::default()).map(drop).map_err(damage::with_advice)
+    }
+
     fn load(&self, env: &impl StartEnv, options: RestartOptions<'_>) -> Result<StartedMember> {
-        let ids = self.log.ids()?;
-        let backend = self.open_backend(env)?;
-        let applied = consistent_index(&backend)?;
-        let (log, store) = env.run_both(|| self.log.open(), || env.open_store(backend, ids));
-        let mut log = log?;
-        if let Some((path, offset)) = log.wal.repaired() {
-            env.report(StartEvent::RepairedLog { path, offset });
+        let Judged { ids, mut log, store, outdated, had_false_members, has_v2_keys } =
+            self.judge(env, options)?;
+        let seed = options.initial_members.filter(|_| log.is_unseeded());
+        if seed.is_some_and(|members| members.iter().all(|member| member.id != ids.member)) {
+            return Err(DataDirError::Unseeded(ids.member));
         }
-        if store.is_err() {
-            damage::check_log_reaches(applied, &log)?;
-        }
-        let (snapshot, _) = log.snapshot();
-        let mut store = if applied >= snapshot {
-            store?
-        } else {
-            // The previous process has recorded a snapshot of the leader, but has not replaced its database. It does
-            // not matter whether the old database could be loaded.
-            drop(store);
-            env.report(StartEvent::AdoptingSnapshot { applied, snapshot });
-            self.adopt_received(snapshot)?;
-            env.open_store(self.open_backend(env)?, ids)?
+        let mut store = match store {
+            Some(store) => store,
+            None => env.open_store(env.open_backend(&self.database)?, ids)?,
         };
-        if etcd_3_5::has_v2_keys(&self.database, &store, &log) {
+        let (applied, last, (snapshot, term)) =
+            (Index(store.consistent_index()), log.last_index(), log.snapshot());
+        // The commit index in the WAL may be outdated, because a change of it alone is not synced.
+        log.hard_state.commit = log.hard_state.commit.max(snapshot).max(applied);
+        if options.force_new_cluster && seed.is_none() {
+            force::plan(self, &log, &store, ids.member)?;
+        }
+
+        // The member may start, so the files may change from here on.
+        wal::snap::remove_leftovers(self.database.disk.as_ref(), &self.database.dir)?;
+        if let Some(wal::Remains { file, offset, entries, .. }) = &log.wal.remains {
+            env.report(StartEvent::RepairedLog { path: file, offset: *offset });
+            if *entries > 0 {
+                env.report(StartEvent::DroppedEntries { count: *entries });
+            }
+        }
+        let mut log = self.log.open(log)?;
+        if let Some(applied) = outdated {
+            env.report(StartEvent::AdoptingSnapshot { applied, snapshot });
+            store.commit_at(snapshot.0, term.0)?;
+            drop(store);
+            let adopted = self.database.adopt_received(snapshot);
+            adopted.map_err(|error| self.database.disk_error(error))?;
+            store = env.open_store(env.open_backend(&self.database)?, ids)?;
+        }
+        if applied > last {
+            env.report(StartEvent::AdoptingDatabase { applied, last });
+            self.record_snapshot(&mut log, &store)?;
+        }
+        if had_false_members {
+            env.report(StartEvent::CorrectedMembers);
+        }
+        if has_v2_keys {
             env.report(StartEvent::DroppingV2Keys);
         }
-        etcd_3_5::restore_members(&self.database, &mut store, &log)?;
-        if options.repairs {
-            damage::check_raft_state(&store, &log)?;
-        }
-        if let Some(members) = options.initial_members.filter(|_| log.is_unseeded()) {
-            if !members.iter().any(|member| member.id == ids.member) {
-                return Err(DataDirError::Unseeded(ids.member));
-            }
-            log.seed(members)?;
-        }
-        // The commit index in the WAL may be outdated, because a change of it alone is not synced.
-        log.hard_state.commit = log.hard_state.commit.max(snapshot).max(Index(store.consistent_index()));
+        env.defragment_if_due(store.backend_mut())?;
+        seed.map_or(Ok(()), |members| log.seed(members))?;
         let origin =
             crate::OriginFile::new(self.database.disk.clone(), disk::parent(&self.database.dir).into());
         origin.recover(&mut store, &log.entries, self.log.mutation);
         if options.force_new_cluster {
-            force::new_cluster(env, &self.database, &mut log, &store, ids.member)?;
+            let forced = force::plan(self, &log, &store, ids.member)?;
+            force::write(env, &mut log, forced)?;
             // The operator has chosen this database.
-            self.forget_standing()?;
+            self.reset_standing(Standing::default())?;
         }
         Ok(log.into_started(ids, store))
+    }
+
+    /// Continues the log after the state of the store, as after a snapshot from the leader.
+    fn record_snapshot(&self, log: &mut Log, store: &Store) -> Result<()> {
+        let record = EncodedSnapshot::new(repair::snapshot_of(store))
+            .save(self.database.disk.as_ref(), &self.database.dir)?;
+        log.wal.save_snapshot(&record)?;
+        log.snapshots.push(record);
+        log.entries.clear();
+        Ok(())
     }
 
     /// Opens the database, then removes temporary files. Until the database is locked, another process may still be
     /// writing them.
     fn open_backend(&self, env: &impl StartEnv) -> Result<Backend> {
-        let mut backend = env.open_backend(&self.database)?;
+        let backend = env.open_backend(&self.database)?;
         wal::snap::remove_leftovers(self.database.disk.as_ref(), &self.database.dir)?;
-        // The defragmentation may need the space of those files.
-        env.defragment_if_due(&mut backend)?;
         Ok(backend)
     }
 
     /// Writes the database, then creates the WAL, whose existence marks the member as initialized.
-    fn create_files(&self, env: &impl StartEnv, backend: Backend, ids: Ids) -> Result<(Store, Log)> {
+    fn create_files(
+        &self,
+        env: &impl StartEnv,
+        backend: Backend,
+        ids: Ids,
+        standing: Standing,
+    ) -> Result<(Store, Log)> {
         let mut store = env.open_store(backend, ids)?;
         store.commit()?;
-        self.forget_standing()?;
+        env.defragment_if_due(store.backend_mut())?;
+        self.reset_standing(standing)?;
         Ok((store, self.log.create(ids)?))
     }
 
-    fn forget_standing(&self) -> Result<()> {
-        let forgotten = self.database.update_standing(|standing| *standing = Standing::default());
+    fn reset_standing(&self, new: Standing) -> Result<()> {
+        let forgotten = self.database.update_standing(|standing| *standing = new);
         forgotten.map_err(|error| self.database.disk_error(error))
     }
 
@@ -342,17 +386,6 @@ impl DataDir {
         env.report(StartEvent::RenamingDatabase { from: &from, to: &to });
         let renamed = disk.rename(&from, &to).and_then(|()| disk.sync_dir(dir));
         renamed.map_err(|error| DataDirError::Disk(format!("cannot rename {}", from.display()), error))
-    }
-
-    fn adopt_received(&self, snapshot: Index) -> Result<()> {
-        self.database.adopt_received(snapshot).map_err(|error| match error.kind() {
-            io::ErrorKind::NotFound => DataDirError::DamagedDatabase(
-                "failed to recover v3 backend from snapshot: failed to find database snapshot file (snap: snapshot \
-                 file doesn't exist)"
-                    .into(),
-            ),
-            _ => DataDirError::Disk(format!("cannot replace {}", self.database.path().display()), error),
-        })
     }
 }
 
@@ -371,7 +404,7 @@ fn reset_members_and_index(backend: &mut Backend) -> Result<()> {
         keys.iter().for_each(|key| backend.delete(bucket, key));
     }
     backend.delete(Bucket::Meta, schema::meta::CONSISTENT_INDEX);
-    Ok(backend.commit()?)
+    Ok(())
 }
 
 #[cfg(test)]

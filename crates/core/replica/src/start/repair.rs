@@ -15,7 +15,9 @@ use std::path::{Path, PathBuf};
 use raft::{HardState, Index, MemberId, Snapshot, Term};
 use store::{Digest, Members, Store};
 
-use super::{DataDir, DataDirError, Ids, Log, Result, StartEnv, damage};
+use super::log::ReadLog;
+use super::{DataDir, DataDirError, Ids, Result, StartEnv, damage};
+use crate::admission::{Record, conf_changes};
 use crate::comparison::is_same_state;
 use crate::files::EncodedSnapshot;
 use crate::{Database, Mutation, ReceivedDatabase, conf_state};
@@ -94,10 +96,15 @@ impl DataDir {
     /// The member was repaired too often, or its WAL is damaged or in use.
     pub fn begin_repair(&self, now_s: u64) -> Result<Repair<'_>> {
         let database = &self.database;
+        if let Some(ban) = database.ban() {
+            return Err(DataDirError::DamagedLog(ban.to_string()));
+        }
         database.check_repair_limit(now_s)?;
         let earliest_s = database.last_repair_s().map_or(0, |last_s| last_s.saturating_add(1));
         let repair = Repair::open(self, now_s.max(earliest_s)).map_err(damage::with_advice)?;
-        let applied = database.open().ok().and_then(|backend| super::consistent_index(&backend).ok());
+        let backend = database.has_content(&database.path()).then(|| database.open().ok()).flatten();
+        let applied = backend.and_then(|backend| super::consistent_index(&backend).ok());
+        damage::check_log(&repair.log)?;
         damage::check_log_reaches(applied.unwrap_or_default(), &repair.log)?;
         wal::snap::remove_leftovers(database.disk.as_ref(), &database.dir)?;
         Ok(repair)
@@ -124,7 +131,7 @@ pub struct Repair<'a> {
     /// The ids that are stored in the WAL.
     pub ids: Ids,
     dir: &'a DataDir,
-    log: Log,
+    log: ReadLog,
     time_s: u64,
 }
 
@@ -133,16 +140,13 @@ pub struct CheckedCopy(Snapshot);
 
 impl Repair<'_> {
     fn open(dir: &DataDir, time_s: u64) -> Result<Repair<'_>> {
-        Ok(Repair { ids: dir.log.ids()?, log: dir.log.open()?, dir, time_s })
+        Ok(Repair { ids: dir.log.ids()?, log: dir.log.read(true)?, dir, time_s })
     }
 
     /// Returns the members according to the newest `.snap` file and the WAL, which have checksums.
     pub fn members(&self) -> Members {
-        let Database { disk, dir, .. } = &self.dir.database;
-        let snapshot = wal::snap::load_newest(disk.as_ref(), dir, &self.log.snapshots).ok().flatten();
-        let mut members = snapshot.and_then(|file| store::v2::decode(&file.data).ok()).unwrap_or_default();
-        let entries = self.log.entries.iter().filter(|entry| entry.changes_members());
-        entries.flat_map(wal::codec::conf_change_of).for_each(|(_, change)| members.replay(&change));
+        let mut members = store::v2::decode(&self.dir.newest_snapshot(&self.log).data).unwrap_or_default();
+        conf_changes(self.log.entries.iter()).for_each(|change| members.replay(&change));
         members
     }
 
@@ -171,25 +175,31 @@ impl Repair<'_> {
                 "the copy does not have the current data of the quorum".into(),
             ));
         }
+        let (snapshot, inspection) = (snapshot_of(&store), store::Inspection::of(store.backend())?);
+        let voters = self.dir.newest_snapshot(&self.log).conf_state.voters;
+        Record::of(&snapshot)
+            .check_promotions(&inspection, voters.iter().map(|id| id.0))
+            .map_err(DataDirError::Damaged)?;
         // The copy of a failed installation must not be resumed after this newer one.
         for time_s in database.times(REPAIRED)? {
             database.synced(database.disk.remove(&database.timed_path(REPAIRED, time_s)))?;
         }
         database.synced(database.disk.rename(&copy.path, &database.timed_path(REPAIRED, self.time_s)))?;
-        Ok(CheckedCopy(snapshot_of(&store)))
+        Ok(CheckedCopy(snapshot))
     }
 
     /// Makes the copy the database. Returns the new path of the damaged file. Each step can be repeated.
-    pub fn install(mut self, CheckedCopy(snapshot): CheckedCopy) -> Result<PathBuf> {
+    pub fn install(self, CheckedCopy(snapshot): CheckedCopy) -> Result<PathBuf> {
         let (database, mutation) = (&self.dir.database, self.dir.log.mutation);
         let Database { disk, dir, .. } = database;
+        let mut log = self.dir.log.open(self.log)?;
         // The WAL keeps the vote, and the entries that can follow the snapshot.
         let record = EncodedSnapshot::new(snapshot).save(disk.as_ref(), dir)?;
         if mutation.is(Mutation::RepairForgetsVote) {
-            self.log.wal.append(Some(&HardState { vote: MemberId::NONE, ..self.log.hard_state }), &[])?;
+            log.wal.append(Some(&HardState { vote: MemberId::NONE, ..log.hard_state }), &[])?;
         }
         if !mutation.is(Mutation::RepairNotRecorded) {
-            self.log.wal.save_snapshot(&record)?;
+            log.wal.save_snapshot(&record)?;
         }
         let kept = database.timed_path(DAMAGED, self.time_s);
         if disk.exists(&database.path()) && !disk.exists(&kept) {
@@ -209,7 +219,7 @@ impl Repair<'_> {
     }
 }
 
-fn snapshot_of(store: &Store) -> Snapshot {
+pub(super) fn snapshot_of(store: &Store) -> Snapshot {
     let (index, term) = (Index(store.consistent_index()), Term(store.consistent_term()));
     Snapshot { index, term, conf_state: conf_state(store), data: store.snapshot_data() }
 }

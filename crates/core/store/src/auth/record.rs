@@ -27,7 +27,11 @@ pub(crate) fn load(backend: &mut Backend) -> Result<AuthState, Error> {
         user.name = name;
         state.put_user(user);
     }
-    state.enabled = backend.get(Bucket::Auth, key::ENABLED)?.is_some_and(|v| v[..] == [1]);
+    state.enabled = match backend.get(Bucket::Auth, key::ENABLED)?.as_deref() {
+        None | Some([0]) => false,
+        Some([1]) => true,
+        Some(_) => return Err(damaged(Bucket::Auth, key::ENABLED, "neither 0 nor 1")),
+    };
     match backend.get(Bucket::Auth, key::REVISION)? {
         Some(v) => state.revision = decode_u64(Bucket::Auth, key::REVISION, &v)?,
         None => {

@@ -87,8 +87,11 @@ impl LeaseTable {
         let mut table = Self::default();
         for record in backend.range(Bucket::Lease, b"", None) {
             let (key, value) = record?;
-            decode_u64(Bucket::Lease, &key, &key)?;
+            let id = decode_u64(Bucket::Lease, &key, &key)?;
             let lease = leasepb::Lease::decode(value).map_err(|e| damaged(Bucket::Lease, &key, e))?;
+            if lease.id.cast_unsigned() != id {
+                return Err(damaged(Bucket::Lease, &key, "not the record of this lease"));
+            }
             let entry = LeaseEntry {
                 ttl: lease.ttl.max(ttl_min),
                 remaining_ttl: lease.remaining_ttl,
@@ -143,6 +146,19 @@ pub(crate) struct KeyLeases {
 }
 
 impl KeyLeases {
+    /// Panics unless `table` attaches the same keys to the same leases.
+    pub fn assert_matches(&self, table: &LeaseTable) {
+        let mut count = 0;
+        for (id, entry) in &table.leases {
+            assert!(
+                entry.keys.iter().all(|key| self.lease_of(key) == *id),
+                "lease {id:x} has the key of another"
+            );
+            count += entry.keys.len();
+        }
+        assert_eq!(count, self.by_key.len(), "a key is attached to a lease that does not list it");
+    }
+
     /// Returns the lease of a key, or 0.
     pub fn lease_of(&self, key: &[u8]) -> i64 {
         if self.by_key.is_empty() { 0 } else { self.by_key.get(key).copied().unwrap_or(0) }

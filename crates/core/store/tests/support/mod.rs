@@ -71,7 +71,9 @@ impl Machine {
     pub fn apply(&mut self, data: Bytes, needs_response: bool) -> Outcome {
         self.log.push(LogEntry::Normal(data.clone()));
         let (index, term) = (self.log.len() as u64, self.term);
-        self.store().apply(Entry { index, term, data: &data }, |_| needs_response)
+        let outcome = self.store().apply(Entry { index, term, data: &data }, |_| needs_response);
+        self.store().assert_invariants();
+        outcome
     }
 
     pub fn request(&mut self, request: &pb::InternalRaftRequest) -> Outcome {

@@ -1,7 +1,7 @@
 //! `sim --seed N` executes one run and prints its timeline if it fails. `sim --minutes N` executes runs with new seeds
 //! for some time. `--mutation NAME` injects a bug (see `Mutation`). `--damage` flips bits in databases.
 //! `--backup` writes and restores a continuous backup. `--sick` checks that a healthy majority serves its clients.
-//! `--minutes` without one of these three takes turns among them.
+//! `--betray` lets disks lose synced data. `--minutes` without one of these four takes turns among them.
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "only developers use this program")]
 
 use std::process::ExitCode;
@@ -9,8 +9,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use sim::{Cluster, Mutation, Summary};
 
-const USAGE: &str =
-    "usage: sim (--seed N [--count N] | --minutes N) [--damage] [--backup] [--sick] [--mutation NAME]";
+const USAGE: &str = "usage: sim (--seed N [--count N] | --minutes N) [--damage] [--backup] [--sick] [--betray] [--mutation NAME]";
 
 /// Interval between progress messages.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
@@ -22,6 +21,7 @@ struct Args {
     has_damage: bool,
     has_backup: bool,
     has_sick_minority: bool,
+    has_betrayal: bool,
     minutes: Option<u64>,
     mutation: Option<Mutation>,
 }
@@ -29,6 +29,10 @@ struct Args {
 impl Args {
     fn cluster(&self, seed: u64) -> Cluster {
         let (damage, backup, sick) = match (self.has_damage, self.has_backup, self.has_sick_minority) {
+            _ if self.has_betrayal => return Cluster::new(seed).with_betrayal(),
+            (false, false, false) if self.minutes.is_some() && seed % 7 == 5 => {
+                return Cluster::new(seed).with_betrayal();
+            }
             (false, false, false) if self.minutes.is_some() => {
                 // Other settings of a run depend on the seed modulo powers of two.
                 (matches!(seed % 7, 0 | 1), matches!(seed % 7, 1 | 2), matches!(seed % 7, 3 | 4))
@@ -88,16 +92,15 @@ fn new_seed() -> u64 {
 fn parse(mut words: impl Iterator<Item = String>) -> Result<Args, String> {
     let mut args = Args::default();
     while let Some(flag) = words.next() {
-        if flag == "--damage" {
-            args.has_damage = true;
-            continue;
-        }
-        if flag == "--backup" {
-            args.has_backup = true;
-            continue;
-        }
-        if flag == "--sick" {
-            args.has_sick_minority = true;
+        let switch = match flag.as_str() {
+            "--damage" => Some(&mut args.has_damage),
+            "--backup" => Some(&mut args.has_backup),
+            "--sick" => Some(&mut args.has_sick_minority),
+            "--betray" => Some(&mut args.has_betrayal),
+            _ => None,
+        };
+        if let Some(switch) = switch {
+            *switch = true;
             continue;
         }
         let value = words.next().ok_or_else(|| format!("{flag} needs a value"))?;

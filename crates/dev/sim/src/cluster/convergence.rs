@@ -31,6 +31,9 @@ impl World {
             self.converge("when leases end", |world| world.ledger.latest_model().leases.is_empty())?;
             self.check_members_equal()?;
             self.settle_backup()?;
+            if !self.old_disks.is_empty() {
+                self.return_with_old_disks().map_err(|error| error.0)?;
+            }
         }
         self.summary.undecided += self.clients.check()?;
         history::locks::check(&self.locks.leases(self.now_ms()))?;

@@ -138,7 +138,7 @@ impl World {
         let Some(process) = &self.members[&id].process else {
             return self.recover(id, |recovery, now_ms| recovery.start_failed(now_ms, cause));
         };
-        let _ = process.applier.database().mark_damaged();
+        let _ = process.applier.database().mark_unreadable();
         self.recover(id, |recovery, now_ms| recovery.member_failed(now_ms, cause))
     }
 
@@ -284,6 +284,12 @@ impl World {
             return Ok(());
         }
         let mut comparison = Comparison::new(index, self.survey(id, roll));
+        if let Some(pinned) = pins.get(&id).filter(|_| !has_met)
+            && let Some(digest) =
+                pinned.state.digest(&|| false).map_err(|error| error.to_string()).transpose()
+        {
+            comparison = Comparison::alone(comparison.roll().clone(), id, digest);
+        }
         comparison.inject(self.mutation);
         for (other, pinned) in pins.iter().filter(|_| has_met) {
             let digest = pinned.state.digest(&|| false).map_err(|error| error.to_string()).transpose();

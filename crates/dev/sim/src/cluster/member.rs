@@ -29,6 +29,8 @@ pub(super) struct Member {
     pub next_tick_ms: u64,
     /// A disk fault was injected, so the process may exit.
     pub has_disk_fault: bool,
+    /// The disk has lost entries that the member has acknowledged.
+    pub is_betrayed: bool,
     /// The delay of each [`File`].
     pub delays: [Delay; File::ALL.len()],
     /// The disk stays nearly full until this time, also if the process ends.
@@ -49,6 +51,7 @@ impl Member {
             paused_until_ms: 0,
             next_tick_ms: 0,
             has_disk_fault: false,
+            is_betrayed: false,
             delays: Default::default(),
             full_until_ms: None,
             departure: None,

@@ -3,6 +3,7 @@
 
 mod ailments;
 mod backup;
+mod betrayal;
 mod bucket;
 mod clients;
 mod convergence;
@@ -32,6 +33,7 @@ pub struct Cluster {
     has_damage: bool,
     has_backup: bool,
     has_sick_minority: bool,
+    has_betrayal: bool,
 }
 
 /// Statistics of one or more runs.
@@ -85,6 +87,12 @@ pub struct Summary {
     pub damaged_snapshots: u64,
     /// Comparisons that could not tell who is right.
     pub disputes: u64,
+    /// Losses of synced data that a member has noticed.
+    pub betrayals_found: u64,
+    /// Losses of synced data that neither the files nor the leader reveal.
+    pub betrayals_hidden: u64,
+    /// Members that have ended because they came back without entries.
+    pub bans: u64,
     /// Completed repairs.
     pub repairs: u64,
     /// Power losses during repairs.
@@ -122,6 +130,7 @@ impl Cluster {
             has_damage: false,
             has_backup: false,
             has_sick_minority: false,
+            has_betrayal: false,
         }
     }
 
@@ -141,6 +150,12 @@ impl Cluster {
     #[must_use]
     pub fn with_sick_minority(self) -> Cluster {
         Cluster { has_sick_minority: true, steps: 2000, ..self }
+    }
+
+    /// Lets disks lose synced pages, sectors of the log, and whole directories. Not together with other damage.
+    #[must_use]
+    pub fn with_betrayal(self) -> Cluster {
+        Cluster { has_betrayal: true, has_damage: false, ..self }
     }
 
     /// Injects a bug.
@@ -167,14 +182,18 @@ impl Cluster {
         let damage = if self.has_damage { " --damage" } else { "" };
         let backup = if self.has_backup { " --backup" } else { "" };
         let sick = if self.has_sick_minority { " --sick" } else { "" };
-        let replay = format!("cargo xtask sim --seed {{}}{damage}{backup}{sick}{mutation}");
+        let betray = if self.has_betrayal { " --betray" } else { "" };
+        let replay = format!("cargo xtask sim --seed {{}}{damage}{backup}{sick}{betray}{mutation}");
         Failure::run_traced(self.seed, &replay, |traced| {
             let start_error = |what| RunError { what, timeline: Vec::new() };
             let mut world = World::new(self.seed, self.mutation, traced).map_err(start_error)?;
             world.damage = self.has_damage.then(|| damage::Damage::new(self.seed, world.initial_members));
             catch_panic(|| {
                 world.backup = self.has_backup.then(|| backup::Backup::new(self.seed)).transpose()?;
-                world.run_with_faults(self.steps)?;
+                match self.has_betrayal {
+                    true => world.run_with_betrayal(self.steps).map_err(|error| error.0)?,
+                    false => world.run_with_faults(self.steps)?,
+                }
                 world.check_backup()?;
                 world.force_new_cluster_from_copy()?;
                 world.settle(self.has_sick_minority)
@@ -210,6 +229,9 @@ impl std::ops::AddAssign for Summary {
         self.damaged_databases += other.damaged_databases;
         self.damaged_snapshots += other.damaged_snapshots;
         self.disputes += other.disputes;
+        self.betrayals_found += other.betrayals_found;
+        self.betrayals_hidden += other.betrayals_hidden;
+        self.bans += other.bans;
         self.repairs += other.repairs;
         self.interrupted_repairs += other.interrupted_repairs;
         self.restored_states += other.restored_states;

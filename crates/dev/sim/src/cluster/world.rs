@@ -52,6 +52,8 @@ pub(super) struct World {
     pub damage: Option<Damage>,
     /// `None` in a run without a backup.
     pub backup: Option<Backup>,
+    /// Earlier copies of the members' disks, in a run with betrayal.
+    pub old_disks: BTreeMap<u64, disk::MemDisk>,
     /// The last probe: its member, its request id, and whether it was answered.
     pub probe: Option<(u64, u64, bool)>,
     /// Whether faults are injected.
@@ -87,6 +89,7 @@ impl World {
             summary: Summary::default(),
             damage: None,
             backup: None,
+            old_disks: BTreeMap::new(),
             probe: None,
             faults_enabled: true,
             traced,
@@ -485,6 +488,13 @@ impl World {
     /// Handles the exit of a process. It is an error unless a fault was injected.
     pub fn handle_exit(&mut self, id: u64, halt: Halt) -> Result<(), String> {
         let reason = match halt {
+            Halt::Violation(_)
+                if self.members[&id].is_betrayed
+                    && self.standing(id).is_some_and(|own| own.ban.is_some()) =>
+            {
+                self.remove_process(id, Departure::DiskLost);
+                return Ok(());
+            }
             Halt::Violation(what) => return Err(format!("member {id}: {what}")),
             Halt::Damaged(cause, reason) if !self.members[&id].disk.has_lost_power() => {
                 return self.met_damage(id, cause, &reason);

@@ -144,6 +144,10 @@ impl Process {
                     self.early_elections += 1;
                     self.lessor.cover_early_election(self.clock_ms(env.ledger.leases.now_ms));
                 }
+                Work::Contradicted { ban, .. } => {
+                    let _ = self.applier.database().mark_banned(ban);
+                    return Err(Halt::Violation(ban.to_string()));
+                }
                 Work::CheckLink(peer) => self.out.push(Outgoing::LinkCheck(peer.0)),
                 Work::Send(messages) => self.send(messages, env.log_model)?,
                 Work::Persist { job, inline } => {

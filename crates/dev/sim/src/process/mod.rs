@@ -557,6 +557,15 @@ impl Process {
     /// Executes one action and returns a description of it.
     pub fn step(&mut self, step: Action, env: &mut Env<'_>) -> ActionResult {
         self.check_raft_sleep()?;
+        let line = self.perform(step, env)?;
+        self.node().assert_invariants();
+        if !self.is_damaged {
+            self.applier.assert_invariants();
+        }
+        Ok(line)
+    }
+
+    fn perform(&mut self, step: Action, env: &mut Env<'_>) -> ActionResult {
         match step {
             Action::Tick => {
                 self.tick_due = true;

@@ -104,6 +104,18 @@ impl StartEnv for Env<'_> {
                 "offset" = offset,
                 "error" = "the last write was incomplete"
             ),
+            StartEvent::DroppedEntries { count } => log::warning!(
+                "removed intact entries after an unreadable part of the WAL; unless the power has failed, check the disk",
+                "entries" = count
+            ),
+            StartEvent::CorrectedMembers => {
+                log::warning!("corrected the members in the database to those in the WAL")
+            }
+            StartEvent::AdoptingDatabase { applied, last } => log::warning!(
+                "continuing from the database, which is ahead of the WAL after a crash of Go etcd",
+                "consistent-index" = applied.0,
+                "last-index" = last.0
+            ),
             StartEvent::DroppingV2Keys => crate::thread::apply::warn_of_v2_keys("data directory"),
             StartEvent::DiscardingEntries { count } => {
                 log::info!("discarding uncommitted WAL entries", "number-of-discarded-wal-entries" = count);

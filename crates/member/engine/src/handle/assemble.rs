@@ -174,6 +174,7 @@ pub fn assemble(parts: Parts, restored: RestoredMember) -> Result<(Arc<Engine>, 
         leadership: engine.leadership.clone(),
         leases: engine.leases.clone(),
         reader: engine.store.clone(),
+        failure: parts.failure.clone(),
         stats: parts.stats.clone(),
     };
 
@@ -241,6 +242,7 @@ fn new_engine(
         stop: parts.stop.clone(),
         defragmenting: AtomicUsize::new(0),
         nospace_raised: Notify::new(),
+        is_wrong: watch::Sender::new(false),
         database: parts.database.clone(),
         snap: threads.snap.clone(),
         failure: parts.failure.clone(),

@@ -143,7 +143,17 @@ impl Peers {
         let urls: Vec<String> = header_str(headers, PEER_URLS).split(',').map(str::to_owned).collect();
         if urls.iter().all(|url| golang::Url::parse(url).is_ok()) {
             self.add_remote(from, &urls);
+            if parse_id(header_str(headers, RAFT_TO)) == Some(self.identity().id) {
+                self.0.stranger.send_replace(Some((from, urls)));
+            }
         }
+    }
+
+    /// Waits until an unknown member asks this one for a stream under its own id. Returns the id and the URLs that it claims.
+    pub async fn next_stranger(&self) -> Option<(MemberId, Vec<String>)> {
+        // `self` owns the sender, so the wait cannot fail.
+        let _ = self.0.stranger.subscribe().wait_for(Option::is_some).await;
+        self.0.stranger.send_replace(None)
     }
 }
 

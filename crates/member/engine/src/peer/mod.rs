@@ -94,6 +94,8 @@ struct Shared {
     incarnation: u64,
     table: RwLock<BTreeMap<MemberId, Arc<Peer>>>,
     entries: Mutex<LastEntries>,
+    /// Id and URLs of the last unknown member that has asked for a stream.
+    stranger: tokio::sync::watch::Sender<Option<(MemberId, Vec<String>)>>,
 }
 
 /// Why a message from a peer was rejected.
@@ -122,6 +124,7 @@ impl Peers {
             incarnation: rand::random(),
             table: RwLock::default(),
             entries: Mutex::default(),
+            stranger: tokio::sync::watch::Sender::new(None),
         }));
         peers.set_members(members);
         peers

@@ -31,6 +31,8 @@ use crate::transfers::{Transfer, Transfers};
 const HEAD_BYTES_MAX: u64 = 64 << 20;
 /// Time within which the receiver must respond after the whole database was sent.
 const STORE_TIMEOUT: Duration = Duration::from_secs(120);
+/// Lowest speed at which the receiver checks the database, which extends that time.
+const CHECK_BYTES_PER_SECOND: u64 = 20 << 20;
 /// Limit on the length of a response.
 const RESPONSE_BYTES_MAX: usize = 64 * 1024;
 
@@ -106,6 +108,9 @@ impl Peers {
                 true
             }
             Err(error) => {
+                if error.contains(replica::UNUSABLE_DATABASE) {
+                    self.0.deps.files.database.doubt();
+                }
                 peer.url_failed(&url);
                 peer.mark_inactive(&error);
                 log_transfer("failed to send database snapshot", Some(error));
@@ -123,6 +128,7 @@ impl Peers {
         head: Bytes,
         source: SnapshotSource,
     ) -> Result<(), String> {
+        let store_timeout = STORE_TIMEOUT + Duration::from_secs(source.len() / CHECK_BYTES_PER_SECOND);
         let copy = PinnedCopy::new(source, self.0.deps.files.database.clone());
         let (outgoing, sending) =
             copy.send(head, self.0.deps.stats.clone(), |bytes| peer.sent_bytes.add(bytes));
@@ -130,7 +136,7 @@ impl Peers {
             if let Err(error) = sending.await {
                 return error;
             }
-            tokio::time::sleep(STORE_TIMEOUT).await;
+            tokio::time::sleep(store_timeout).await;
             CopyError::Stalled
         };
         let request = pipeline::request(self, "/raft/snapshot", "application/octet-stream", outgoing);

@@ -231,6 +231,8 @@ impl Apply {
             }
         };
         if let Some(error @ ApplyError::InvalidEntry(_)) = error {
+            // If the entry was garbled on its way, the others have executed it.
+            self.applier.database().doubt();
             log::error!(
                 "skipped a committed entry that no member can execute",
                 "index" = entry.index.0,

@@ -140,6 +140,8 @@ pub struct Raft {
     pub reader: store::StoreReader,
     /// The metrics of the member.
     pub stats: Arc<Stats>,
+    /// Ends the member.
+    pub failure: Failure,
 }
 
 /// Steps the node on the caller's thread while the raft thread sleeps, which saves the time to wake that thread.
@@ -358,6 +360,7 @@ impl Raft {
                     // A regular election begins after one to two election timeouts.
                     self.leadership.expect_leader_within(2 * self.election_timeout);
                 }
+                Work::Contradicted { ban, is_lasting } => self.failure.ban(ban, is_lasting),
                 Work::CheckLink(peer) => self.outbox.check_link(peer),
                 Work::Send(messages) => self.outbox.send(messages),
                 Work::Persist { job, inline } => match self.log.try_lock().filter(|_| inline) {

@@ -146,10 +146,20 @@ async fn unhealthy(member: &Arc<Member>, parameters: &Parameters) -> Option<Stri
         // Supervisors use this form as a liveness probe, and a restart cures no sickness.
         return unreadable(member, parameters).await;
     }
+    if let Err(reason) = check_data(member) {
+        return Some(format!("DAMAGED: {reason}"));
+    }
     tokio::select! {
         biased;
         cause = wait_sick(member) => Some(format!("SICK: {}", cause.problem())),
         reason = unreadable(member, parameters) => reason,
+    }
+}
+
+fn check_data(member: &Member) -> Result<(), String> {
+    match member.database().standing().is_damaged {
+        true => Err(format!("the data of this member is damaged; {}", member.remedy_for_damage())),
+        false => Ok(()),
     }
 }
 
@@ -203,6 +213,7 @@ async fn check(member: &Arc<Member>, name: &str) -> Result<(), String> {
         "data_corruption" if member.store().alarms().is_active(AlarmType::Corrupt) => {
             Err("alarm activated: CORRUPT".into())
         }
+        "data_corruption" => check_data(member),
         "serializable_read" => read(member, false).await.map_err(|status| status.message.into()),
         "linearizable_read" => tokio::select! {
             biased;

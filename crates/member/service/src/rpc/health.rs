@@ -17,7 +17,11 @@ const INTERVAL: Duration = Duration::from_millis(100);
 fn serving(call: &Call) -> pb::HealthCheckResponse {
     let defragmenting = call.member.is_defragmenting();
     let pauses = call.member.config().features.stop_grpc_service_on_defrag;
-    let status = if defragmenting && pauses { ServingStatus::NotServing } else { ServingStatus::Serving };
+    let status = if (defragmenting && pauses) || call.member.database().is_wrong() {
+        ServingStatus::NotServing
+    } else {
+        ServingStatus::Serving
+    };
     pb::HealthCheckResponse { status: status.into() }
 }
 

@@ -8,6 +8,7 @@ use engine::metrics::Counter;
 use engine::stats::MethodStats;
 use engine::status::{self, OrStatus, Status};
 use http::HeaderMap;
+use proto::etcdserverpb::AlarmType;
 use proto::methods::Method;
 use store::permission::PermissionCheck;
 use store::{ApplyError, Session};
@@ -28,6 +29,8 @@ pub enum Conditions {
         client_requests: Arc<Counter>,
         /// Whether learners serve the method.
         served_by_learner: bool,
+        /// See [`needs_right_data`].
+        needs_right_data: bool,
         /// Whether the call requires a leader.
         requires_leader: bool,
     },
@@ -43,6 +46,9 @@ impl Conditions {
         Ok(Conditions::Checked {
             client_requests: stats.client_requests(version.unwrap_or("unknown")),
             served_by_learner: served_by_learner(method),
+            // The operator may look at wrong keys, to find out what differs.
+            needs_right_data: needs_right_data(method)
+                && !(method == Method::KvRange && fields.contains_key("balsa-accepts-damage")),
             requires_leader: requires_leader(fields),
         })
     }
@@ -57,18 +63,32 @@ impl Conditions {
 
     /// Rejects calls that this member cannot serve at the moment.
     pub fn admit(&self, member: &Member) -> Result<(), Status> {
-        let Conditions::Checked { client_requests, served_by_learner, requires_leader } = self else {
+        let Conditions::Checked { client_requests, served_by_learner, needs_right_data, requires_leader } =
+            self
+        else {
             return Ok(());
         };
         client_requests.inc();
         if !served_by_learner && member.is_learner() {
             return Err(status::NOT_FOR_LEARNER);
         }
+        if *needs_right_data && member.database().is_wrong() {
+            let has_alarm = member.store().alarms().is_active(AlarmType::Corrupt);
+            return Err(if has_alarm { status::CORRUPT } else { status::WRONG_DATA });
+        }
         if *requires_leader && !member.leadership().expects_leader() {
             return Err(if member.sends_clients_away() { status::SICK } else { status::NO_LEADER });
         }
         Ok(())
     }
+}
+
+/// Returns whether the response comes from keys or leases. The other methods are needed to find and mend damage.
+pub fn needs_right_data(method: Method) -> bool {
+    !matches!(
+        method.info().service,
+        "etcdserverpb.Maintenance" | "etcdserverpb.Cluster" | "etcdserverpb.Auth" | "grpc.health.v1.Health"
+    )
 }
 
 /// Returns whether learners serve the method. The handler of Range rejects linearizable reads. Unlike in etcd, a

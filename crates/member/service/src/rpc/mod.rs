@@ -254,7 +254,14 @@ fn run(
         let took = meter.stats.started_at().elapsed();
         meter.end(status.code, took);
         audited.end(status.code, None, took);
-        return Box::pin(ready(steer::response(&head, uses_gateway, status)));
+        // Go's client opens a refused stream again at once.
+        let pauses = resolved.is_bidi && member.database().is_wrong();
+        return Box::pin(async move {
+            if pauses {
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+            steer::response(&head, uses_gateway, status)
+        });
     }
     let mut messages = Messages::new(body, message_limit(member), meter.clone());
     if resolved.is_compressed {
@@ -475,10 +482,10 @@ where
     let mut handler = begin(call, messages);
     let source = move |cx: &mut Context<'_>| {
         // Check the limit first, because a busy handler may never be pending.
-        let limit_reached = match &mut limit {
-            _ if eviction.poll_unpin(cx).is_ready() => Poll::Ready(status::SICK),
-            Some(limit) => limit.as_mut().poll(cx),
-            None => Poll::Pending,
+        let limit_reached = match (eviction.poll_unpin(cx), &mut limit) {
+            (Poll::Ready(status), _) => Poll::Ready(status.unwrap_or(status::STOPPED)),
+            (Poll::Pending, Some(limit)) => limit.as_mut().poll(cx),
+            (Poll::Pending, None) => Poll::Pending,
         };
         let next = match limit_reached {
             Poll::Ready(status) => Some(Err(status)),
@@ -544,7 +551,9 @@ where
 {
     tokio::spawn(async move {
         let mut end = StreamEnd::of(&call);
+        let (member, method) = (call.member.clone(), Method::of_path(path_of(&call.head)));
         let ended = tokio::select! {
+            () = member.wait_wrong(), if method.is_some_and(intercept::needs_right_data) => Err(status::WRONG_DATA),
             ended = work => ended,
             () = sink.closed() => Err(status::CANCELED),
             status = limit(call) => Err(status),

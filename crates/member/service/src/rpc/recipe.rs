@@ -42,8 +42,12 @@ where
             .any(|method| call.head.path == method.info().path);
         let convert =
             move |status| if status == status::SICK && !has_steps { status } else { from_client(status) };
-        let work = handler(call, request);
-        Box::pin(async move { work.await.map_err(convert) })
+        let (member, work) = (call.member.clone(), handler(call, request));
+        Box::pin(async move {
+            let response = work.await.map_err(convert)?;
+            // The call may have waited for hours.
+            if member.database().is_wrong() { Err(from_client(status::WRONG_DATA)) } else { Ok(response) }
+        })
     }
 }
 

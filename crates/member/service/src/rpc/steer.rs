@@ -117,7 +117,7 @@ fn may_have_other_endpoint(call: &Call, request: &[u8]) -> bool {
 /// Returns the response for a failed call. A refusal gets the form after which the client repeats the call.
 #[cold]
 pub fn response(head: &Head, uses_gateway: bool, status: Status) -> StreamResponse {
-    let others_serve = status == status::SICK;
+    let others_serve = status == status::SICK || status == status::WRONG_DATA;
     let is_refusal = others_serve || status == CUT_OFF;
     let Some(method) = is_refusal.then(|| Method::of_path(path_of(head))).flatten() else {
         return StreamResponse::Status(status);
@@ -135,15 +135,17 @@ pub fn response(head: &Head, uses_gateway: bool, status: Status) -> StreamRespon
     }
 }
 
-/// Returns a channel that closes when a stream must move to another member. It is cheaper to poll with each message
-/// than the sickness, which all streams share.
-pub fn eviction(call: &Call) -> oneshot::Receiver<()> {
+/// Returns a channel with the error for a stream that must move to another member. It is cheaper to poll with each
+/// message than the sickness, which all streams share.
+pub fn eviction(call: &Call) -> oneshot::Receiver<Status> {
     let (member, (mut sender, receiver)) = (call.member.clone(), oneshot::channel());
     tokio::spawn(async move {
-        tokio::select! {
-            () = sender.closed() => {}
-            () = member.wait_sends_clients_away(true) => {}
-        }
+        let status = tokio::select! {
+            () = sender.closed() => return,
+            () = member.wait_sends_clients_away(true) => status::SICK,
+            () = member.wait_wrong() => status::WRONG_DATA,
+        };
+        let _ = sender.send(status);
     });
     receiver
 }

@@ -66,8 +66,14 @@ impl Source for MemberSource<'_> {
 
     fn differs(&self) -> bool {
         let alarms = self.engine.store().alarms().list(AlarmType::Corrupt.into());
+        let standing = self.engine.database().standing();
+        let is_needed = standing.is_unreadable && self.engine.store().members().list.len() == 1;
         alarms.iter().any(|alarm| alarm.member_id == self.engine.id())
-            || self.engine.database().standing().is_suspect()
+            || (standing.is_suspect() && !is_needed)
+    }
+
+    fn may_copy(&self) -> bool {
+        !self.differs() && !self.engine.database().standing().is_suspect()
     }
 
     fn mark(&mut self) -> Result<Mark, Error> {

@@ -5,6 +5,7 @@
 
 mod compaction;
 mod corruption;
+mod members;
 mod metrics;
 pub mod repair;
 mod routes;
@@ -163,6 +164,15 @@ impl Integrity {
             self.request_comparison();
         }
         digest.map_err(|error| error.to_string()).transpose()
+    }
+
+    /// Checks and hashes the current state, without other members.
+    async fn digest_alone(&self) -> Option<Result<Digest, String>> {
+        let (state, engine) = (self.engine.with_store(|store| store.pin()).await.ok()?, self.engine.clone());
+        let hashed = self.engine.background().run_for(None, &self.digests, move |caller| {
+            state.digest(&|| caller.is_canceled() || engine.is_stopping())
+        });
+        hashed.await?.map_err(|error| error.to_string()).transpose()
     }
 
     fn status(&self) -> Status {

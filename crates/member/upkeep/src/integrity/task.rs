@@ -24,15 +24,16 @@ pub async fn run(integrity: &Integrity) {
     integrity.metrics.balsa_data_last_repair_timestamp_seconds.set(last_repair_s as f64);
     if engine.database().standing().is_damaged {
         log::error!(
-            "the data of this member is marked as damaged, so it gives no snapshot; repair or replace the member, or \
+            "the data of this member is marked as damaged, so it is not ready; repair or replace the member, or \
              restore a backup. If the cause is gone, delete the marker",
             "marker" = log::Value::text(engine.config().snap_path().join("db.needs-repair").display())
         );
     }
-    let release_pins = async {
+    let poll = async {
         loop {
             sleep(POLL).await;
             integrity.release_expired();
+            notice_damage(integrity).await;
         }
     };
     let schedule =
@@ -40,9 +41,33 @@ pub async fn run(integrity: &Integrity) {
     tokio::select! {
         () = follow_until_repair(integrity, schedule) => integrity.needs_repair.notify_one(),
         () = check_compactions(integrity) => {}
-        () = release_pins => {}
+        () = poll => {}
+        ban = super::members::find_ban(engine) => engine.failure().ban(ban, true),
         () = engine.wait_stopping() => {}
     }
+}
+
+/// Records damage that a request has met. A comparison then confirms or clears it.
+async fn notice_damage(integrity: &Integrity) {
+    let (engine, database) = (&integrity.engine, integrity.engine.database().clone());
+    let met = engine.store().kv().take_damage().filter(|_| !database.standing().is_damaged);
+    let is_doubted = database.take_doubt();
+    if let Some(error) = &met {
+        log_damage(integrity, &error.to_string());
+        // The comparison reports an error.
+        let _ = engine.background().run(move || database.mark_unreadable()).await;
+        engine.publish_standing();
+        integrity.update_metrics();
+    }
+    if is_doubted || met.is_some() {
+        integrity.request_comparison();
+    }
+}
+
+fn log_damage(integrity: &Integrity, reason: &str) {
+    let engine = &integrity.engine;
+    let text = format!("the data of this member is damaged; {}", engine.remedy_for_damage());
+    log::error!(text, "reason" = reason.to_owned(), "auto-repair" = engine.config().auto_repair);
 }
 
 async fn follow_until_repair(integrity: &Integrity, mut schedule: Schedule) {
@@ -57,14 +82,17 @@ async fn follow_until_repair(integrity: &Integrity, mut schedule: Schedule) {
         }
         match schedule.next(now_ms(), &engine.database().standing()) {
             Some(Duty::Compare) => {
-                let comparison = compare(integrity).await;
+                let comparison = compare(integrity, schedule.must_read(now_ms())).await;
                 schedule.compared(now_ms(), &comparison, engine.store().size_in_use_bytes());
-                integrity.served.send_replace(requested);
+                if comparison.has_read(engine.id()) {
+                    integrity.served.send_replace(requested);
+                }
             }
             Some(Duty::Survey) => {
                 let database = engine.database().clone();
                 // The next comparison reports an error.
                 let _ = engine.background().run(move || database.load_standing()).await;
+                engine.publish_standing();
                 schedule.surveyed(&survey(integrity).await.roll(Some(&integrity.status())));
             }
             Some(Duty::Repair) => match prepare_repair(integrity).await {
@@ -83,11 +111,17 @@ async fn follow_until_repair(integrity: &Integrity, mut schedule: Schedule) {
     }
 }
 
-async fn compare(integrity: &Integrity) -> Comparison {
+async fn compare(integrity: &Integrity, must_read: bool) -> Comparison {
     let engine = &integrity.engine;
     let (survey, database) = (survey(integrity).await, engine.database().clone());
     let before = database.standing();
-    let comparison = survey.compare(Some(integrity)).await;
+    let mut comparison = survey.compare(Some(integrity)).await;
+    if must_read
+        && !comparison.has_digest(engine.id())
+        && let Some(digest) = integrity.digest_alone().await
+    {
+        comparison = Comparison::alone(comparison.roll().clone(), engine.id(), digest);
+    }
     let after = comparison.standing_after(engine.id());
     if let Some(Err(error)) = engine.background().run(move || database.record_standing(&before, after)).await
     {
@@ -152,7 +186,9 @@ async fn is_confirmed(integrity: &Integrity, revision: i64) -> bool {
         let hash_of = |id| survey.statuses().find(|status| status.id == id)?.compactions.get(&revision);
         let hashes =
             members.voters().map(|id| (id, if id == engine.id() { Some(own) } else { hash_of(id).copied() }));
-        if Tally::new(own, hashes).is_confirmed() {
+        // Beside members of Go etcd, a comparison would only read the file again.
+        let is_alone = survey.statuses().next().is_none();
+        if is_alone || Tally::new(own, hashes).is_confirmed() {
             return true;
         }
         if survey.statuses().all(|status| status.compactions.range(revision..).next().is_some()) {
@@ -168,12 +204,11 @@ fn report(integrity: &Integrity, comparison: &Comparison) {
     let (index, verdict) = (comparison.index(), comparison.verdict(engine.id()));
     match &verdict {
         Verdict::Undecided => return,
+        Verdict::Intact if engine.store().members().list.len() == 1 => {
+            log::info!("checked all pages and records", "index" = index.0)
+        }
         Verdict::Intact => log::info!("the data of this member equals that of a quorum", "index" = index.0),
-        Verdict::Damaged(reason) => log::error!(
-            "the data of this member is damaged; --auto-repair or 'etcdctl member replace' restores it",
-            "reason" = reason,
-            "auto-repair" = engine.config().auto_repair
-        ),
+        Verdict::Damaged(reason) => log_damage(integrity, reason),
         Verdict::Split(_) => log::warning!(
             "members have different data, and no quorum agrees; start all members and run 'etcdctl diagnostic'",
             "index" = index.0

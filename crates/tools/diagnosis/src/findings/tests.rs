@@ -21,6 +21,7 @@ fn member(id: u64) -> MemberReport {
         ..StatusResponse::default()
     };
     let responses = MemberResponses {
+        members: (1..=3).map(|id| Member { id, ..Member::default() }).collect(),
         status,
         hash: Some(Ok(HashKvResponse { hash: 7, ..HashKvResponse::default() })),
         reads: Some(Latency { took: vec![Duration::from_millis(1)], error: None }),
@@ -327,4 +328,17 @@ fn prefix_near_its_lowest_limit_is_reported_once() {
         report.hide_prefixes();
     });
     assert!(hidden.starts_with("Warning: The prefix \"(hidden 1)\" uses 90 kB"), "{hidden}");
+}
+
+#[test]
+fn different_lists_of_members_are_critical() {
+    assert_eq!(
+        findings_after_response(|responses| responses.members[1].is_learner = true),
+        "Critical: The lists of members differ: m3 (1, 2 as learner, 3) and m1, m2 (1, 2, 3).\n"
+    );
+    assert!(
+        findings_after_response(|responses| responses.status.is_learner = true)
+            .contains("m3 takes itself for a learner")
+    );
+    assert_eq!(findings_after_response(|responses| responses.members.reverse()), "");
 }

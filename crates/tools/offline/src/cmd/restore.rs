@@ -149,6 +149,20 @@ fn report(event: Event<'_>, options: &Options, bar: &mut Option<Progress>) {
         Event::Copied { bytes } => bar.iter().for_each(|bar| bar.add(bytes)),
         Event::CheckStarted { total_bytes } => *bar = Some(file::scan("checking pages", total_bytes)),
         Event::CopyFinished | Event::CheckFinished => *bar = None,
+        Event::ApplyingLog { dir, entries, problem } => {
+            let dir = ("wal-dir", dir.display().to_string().into());
+            if entries > 0 {
+                log::info(
+                    CALLER,
+                    "applying the log beside the database",
+                    &[dir.clone(), ("entries", entries.into())],
+                );
+            }
+            if let Some(problem) = problem {
+                let text = "the restored data may lack the last writes; for Kubernetes, use --bump-revision and --mark-compacted";
+                log::warn(CALLER, text, &[dir, ("reason", problem.into())]);
+            }
+        }
         Event::RemovingMembers => {
             log::info(CALLER, "Trimming membership information from the backend...", &[])
         }

@@ -54,13 +54,19 @@ impl Link {
     }
 }
 
+/// Returns the transaction that wrote the last frame in `bytes`.
+pub(super) fn frame_txid(bytes: &[u8]) -> Option<u64> {
+    let trailer = bytes.last_chunk::<TRAILER_BYTES>()?;
+    u64_at(trailer, 8).filter(|_| u64_at(trailer, 16) == Some(MAGIC))
+}
+
 /// Returns the transaction that wrote the end of a file, unless the write was incomplete.
 pub(super) fn last_txid(file: &dyn File) -> io::Result<Option<u64>> {
     let mut trailer = [0; TRAILER_BYTES];
     if let Some(offset) = file.len()?.checked_sub(TRAILER_BYTES as u64) {
         file.read_exact_at(&mut trailer, offset)?;
     }
-    Ok(u64_at(&trailer, 8).filter(|_| u64_at(&trailer, 16) == Some(MAGIC)))
+    Ok(frame_txid(&trailer))
 }
 
 /// The reference from a meta page to the outline of its tree.

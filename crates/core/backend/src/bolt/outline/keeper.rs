@@ -9,9 +9,11 @@ use disk::{Disk, File};
 use super::journal::Journal;
 use super::survey::has_large_values;
 use super::{Outline, OutlineOptions, OutlineUse, Stamp};
+use crate::Error;
 use crate::bolt::Snapshot;
 use crate::bolt::check::PageSet;
 use crate::bolt::meta::Meta;
+use crate::bolt::snapshot::Pages;
 use crate::bolt::tx::TxOutput;
 
 /// Number of steps in which a start surveys the tree. Each releases the memory of the mapped file.
@@ -37,16 +39,28 @@ impl Keeper {
     }
 
     /// Loads the outline to which `meta` refers, and returns the used pages.
-    pub fn load(&mut self, database: &dyn File, meta: &Meta) -> Option<PageSet> {
-        let opened = Journal::open(&*self.disk, self.options.as_ref()?, meta, Stamp::read(database, meta)?);
+    ///
+    /// # Errors
+    /// A node of the last commit contradicts the outline. The next commit would overwrite the tree before it.
+    pub fn load(
+        &mut self,
+        database: &dyn File,
+        meta: &Meta,
+        pages: &Pages,
+    ) -> Result<Option<PageSet>, Error> {
+        let Some((options, stamp)) = self.options.as_ref().zip(Stamp::read(database, meta)) else {
+            return Ok(None);
+        };
+        let opened = Journal::open(&*self.disk, options, meta, stamp);
         match opened.and_then(|mut journal| Ok((journal.load(meta)?, journal))) {
             Ok(((outline, used), journal)) => {
+                outline.check_last_commit(pages, meta.root, &used, options.summarize)?;
                 (self.journal, self.loaded, self.at_start) = (Some(journal), Some(outline), OutlineUse::Used);
-                Some(used)
+                Ok(Some(used))
             }
             Err(error) => {
                 self.at_start = OutlineUse::Refused(error.to_string());
-                None
+                Ok(None)
             }
         }
     }

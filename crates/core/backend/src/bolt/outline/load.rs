@@ -1,12 +1,18 @@
 //! Finds the current entries of an outline, which give the used pages and the summaries of all records.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 
+use super::Summarize;
+use super::format::frame_txid;
 use super::format::{Entry, Link, Stamp};
 use super::invalid;
+use super::survey::{NodeRef, Owner};
+use crate::Error;
 use crate::bolt::check::PageSet;
 use crate::bolt::page::{PageId, u32_at};
+use crate::bolt::snapshot::Pages;
 
 /// A record of the bucket `key` without its value.
 pub struct Summary<'a> {
@@ -33,6 +39,8 @@ pub struct Outline {
     bytes: Vec<u8>,
     /// For each leaf in key order, the beginning of its first key and the position of its summaries.
     leaves: Vec<(u64, Range<usize>)>,
+    /// The nodes that the last commit has listed, each with the position of its summaries.
+    last_commit: BTreeMap<PageId, Range<usize>>,
 }
 
 impl Outline {
@@ -44,6 +52,30 @@ impl Outline {
         };
         let parts = self.leaves.chunks(self.leaves.len().div_ceil(count).max(1));
         parts.map(|part| part.iter().flat_map(summaries)).collect()
+    }
+
+    /// Compares the nodes of the last commit with their entries.
+    pub(super) fn check_last_commit(
+        &self,
+        pages: &Pages,
+        root: PageId,
+        used: &PageSet,
+        summarize: Summarize,
+    ) -> Result<(), Error> {
+        let (mut nodes, mut summaries) = (vec![NodeRef::root(root, Owner::RootBucket)], Vec::new());
+        let mut visited = PageSet::new(pages.hwm);
+        while let Some(node) = nodes.pop() {
+            if !used.contains(node.id) || !visited.mark(node.id) {
+                return Err(Error::damaged(node.id, "page is free, or referenced twice"));
+            }
+            let Some(expected) = self.last_commit.get(&node.id) else { continue };
+            summaries.clear();
+            node.survey(pages.raw(node.id)?.1, summarize, &mut summaries, &mut nodes)?;
+            if summaries != self.bytes[expected.clone()] {
+                return Err(Error::damaged(node.id, "page is not what the last commit has written"));
+            }
+        }
+        Ok(())
     }
 
     /// Decodes a file whose last frame has `len` bytes, whatever their checksum is. For the fuzzer.
@@ -68,9 +100,11 @@ pub(super) struct Loaded {
 /// Decodes `bytes`, which has the frames of the older file and then those of the newer one.
 pub(super) fn decode(bytes: Vec<u8>, stamp: &Stamp, hwm: PageId) -> io::Result<Loaded> {
     let (mut rest, mut used, mut leaves) = (&bytes[..], PageSet::new(hwm), Vec::new());
+    let (last_txid, mut last_commit) = (frame_txid(&bytes), BTreeMap::new());
     let mut read_file = |mut link: Link, listed: &mut PageSet| {
         let mut live_bytes = 0;
         while link.end > 0 {
+            let is_last_commit = frame_txid(rest) == last_txid;
             let mut entries = link.pop(&mut rest)?;
             let frame_end = rest.len() + entries.len();
             while !entries.is_empty() {
@@ -84,6 +118,7 @@ pub(super) fn decode(bytes: Vec<u8>, stamp: &Stamp, hwm: PageId) -> io::Result<L
                 }
                 live_bytes += entry.size();
                 let end = frame_end - entries.len();
+                last_commit.extend(is_last_commit.then(|| (entry.id, end - entry.summaries.len()..end)));
                 leaves.extend(sort_key(entry.summaries)?.map(|key| (key, end - entry.summaries.len()..end)));
             }
         }
@@ -95,7 +130,7 @@ pub(super) fn decode(bytes: Vec<u8>, stamp: &Stamp, hwm: PageId) -> io::Result<L
     read_file(stamp.older, &mut listed.clone())?;
     let first_key = |range: &Range<usize>| Summary::take(&mut &bytes[range.clone()]).map(|first| first.key);
     leaves.sort_unstable_by(|a, b| a.0.cmp(&b.0).then_with(|| first_key(&a.1).cmp(&first_key(&b.1))));
-    Ok(Loaded { outline: Outline { bytes, leaves }, used, listed, live_bytes })
+    Ok(Loaded { outline: Outline { bytes, leaves, last_commit }, used, listed, live_bytes })
 }
 
 /// Checks the summaries of a leaf, and returns the first eight bytes of its first key.

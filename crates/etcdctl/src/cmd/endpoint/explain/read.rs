@@ -71,7 +71,7 @@ impl Members {
     /// Connects once to each voting member at `endpoints`. Also returns the errors of the endpoints that fail.
     pub async fn connect(client: &Client, endpoints: &[String]) -> (Members, Vec<Problem>) {
         let probes = endpoints.iter().map(|endpoint| async move {
-            let client = client.for_endpoint(endpoint);
+            let client = client.for_endpoint(endpoint).accepting_damage();
             client.check_connection().await?;
             client.status(StatusRequest {}).await.map(|status| (status, client))
         });

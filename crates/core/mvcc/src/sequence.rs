@@ -1,0 +1,66 @@
+//! Finds missing records. Each change has a record until a compaction removes it, so the revisions after the compact
+//! revision have no gaps.
+
+use crate::{Error, Revision};
+
+/// Follows the revisions of records in ascending order.
+pub(crate) struct Sequence {
+    /// Records up to this main revision may be missing.
+    floor: i64,
+    last: Revision,
+}
+
+impl Sequence {
+    /// Expects a record for each change after the main revision `floor`.
+    pub fn after(floor: i64) -> Sequence {
+        // Revision 1 is the empty store.
+        let floor = floor.max(1);
+        Sequence { floor, last: Revision::new(floor, 0) }
+    }
+
+    /// Checks that `revision` is the next one.
+    pub fn add(&mut self, revision: Revision) -> Result<(), Error> {
+        let Revision { main, sub } = self.last;
+        if revision.main <= self.floor && main == self.floor {
+            return Ok(());
+        }
+        if revision != Revision::new(main, sub + 1) && revision != Revision::new(main.saturating_add(1), 0) {
+            return Err(Error::Damaged(format!(
+                "records are missing between revisions {main} and {}",
+                revision.main
+            )));
+        }
+        self.last = revision;
+        Ok(())
+    }
+
+    /// Checks that the records have reached the main revision `end`.
+    pub fn finish(&self, end: i64) -> Result<(), Error> {
+        match self.last.main < end {
+            true => Err(Error::Damaged(format!("records are missing after revision {}", self.last.main))),
+            false => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_compacted_revisions_may_be_missing() {
+        let is_complete = |floor, revisions: &[(i64, i64)], end| {
+            let mut sequence = Sequence::after(floor);
+            revisions.iter().all(|&(main, sub)| sequence.add(Revision::new(main, sub)).is_ok())
+                && sequence.finish(end).is_ok()
+        };
+        assert!(is_complete(-1, &[], 1));
+        assert!(is_complete(-1, &[(2, 0), (2, 1), (3, 0)], 3));
+        assert!(is_complete(9, &[(2, 5), (9, 3), (10, 0)], 10));
+        assert!(!is_complete(-1, &[(3, 0)], 3));
+        assert!(!is_complete(9, &[(10, 1)], 10));
+        assert!(!is_complete(9, &[(10, 0), (10, 2)], 10));
+        assert!(!is_complete(9, &[(10, 0), (4, 0)], 10));
+        assert!(!is_complete(9, &[(10, 0)], 11));
+    }
+}

@@ -1,0 +1,133 @@
+//! Reads the files of a member and decides whether they can be true. Nothing here changes the database or the log, so
+//! a refused start leaves every way back open.
+
+use raft::{Index, Snapshot};
+use store::{Inspection, Members, Store};
+
+use super::log::ReadLog;
+use super::{
+    DataDir, DataDirError, Ids, RestartOptions, Result, StartEnv, consistent_index, damage, etcd_3_5,
+};
+use crate::admission::{Record, same_roles};
+
+/// The files of a member that may start.
+pub(super) struct Judged {
+    pub ids: Ids,
+    pub log: ReadLog,
+    /// `None` if there is no database, and the log has all entries for a new one.
+    pub store: Option<Store>,
+    /// The index of `db`, if the store is that of a received database which must replace it.
+    pub outdated: Option<Index>,
+    /// Whether the database had other voters or learners than the store has now.
+    pub had_false_members: bool,
+    pub has_v2_keys: bool,
+}
+
+impl DataDir {
+    pub(super) fn judge(&self, env: &impl StartEnv, options: RestartOptions<'_>) -> Result<Judged> {
+        let (database, ids) = (&self.database, self.log.ids()?);
+        if let Some(ban) = database.ban().filter(|_| !options.force_new_cluster) {
+            return Err(DataDirError::Damaged(database.explain(ban)));
+        }
+        let backend =
+            database.has_content(&database.path()).then(|| env.open_backend(database)).transpose()?;
+        let applied = backend.as_ref().map_or(Ok(Index(0)), consistent_index)?;
+        let load = || backend.map(|backend| env.open_store(backend, ids)).transpose();
+        let (log, store) = env.run_both(|| self.log.read(!database.options.read_only), load);
+        let log = log?;
+        if store.is_err() {
+            damage::check_log_reaches(applied, &log)?;
+        }
+        let snapshot = self.newest_snapshot(&log);
+        let outdated = (applied < snapshot.index).then_some(applied);
+        let store = match outdated {
+            None => store?,
+            // The previous process has recorded a snapshot of the leader, but has not replaced its database.
+            Some(_) if database.has_content(&database.received_path(snapshot.index)) => {
+                drop(store);
+                let backend = database.open_at(&database.received_path(snapshot.index))?;
+                Record::of(&snapshot)
+                    .admit(&Inspection::of(&backend)?)
+                    .map_err(DataDirError::DamagedDatabase)?;
+                Some(env.open_store(backend, ids)?)
+            }
+            Some(_) => {
+                store?;
+                return Err(DataDirError::DamagedDatabase(
+                    "failed to recover v3 backend from snapshot: failed to find database snapshot file (snap: snapshot \
+                     file doesn't exist)"
+                        .into(),
+                ));
+            }
+        };
+        let mut judged = Judged { ids, log, store, outdated, had_false_members: false, has_v2_keys: false };
+        judged.compare(&snapshot, options)?;
+        let (members, applied) = judged.members();
+        damage::check_log(&judged.log)?;
+        // Without syncs, holes are what the operator has agreed to.
+        if !database.options.unsafe_no_sync {
+            damage::check_remains(&judged.log, members, applied, ids.member)?;
+        }
+        Ok(judged)
+    }
+
+    /// Returns the newest snapshot of the log. It has no data if its file is lost.
+    pub(super) fn newest_snapshot(&self, log: &ReadLog) -> Snapshot {
+        let record = log.snapshots.last().cloned().unwrap_or_default();
+        let file =
+            wal::snap::find(self.database.disk.as_ref(), &self.database.dir, &record).unwrap_or_default();
+        Snapshot {
+            index: record.index,
+            term: record.term,
+            conf_state: record.conf_state.unwrap_or(file.conf_state),
+            data: file.data,
+        }
+    }
+}
+
+impl Judged {
+    /// Returns the members of the store, and its index.
+    pub fn members(&self) -> (Members, Index) {
+        self.store
+            .as_ref()
+            .map(|store| (store.members().clone(), Index(store.consistent_index())))
+            .unwrap_or_default()
+    }
+
+    /// Compares the database with the log, and corrects its members in memory. A comparison with other members would come
+    /// too late: a member that has lost their records would elect itself.
+    fn compare(&mut self, snapshot: &Snapshot, options: RestartOptions<'_>) -> Result<()> {
+        let (Some(store), log) = (&mut self.store, &self.log) else { return Ok(()) };
+        let mut database = Inspection::of(store.backend())?;
+        if Index(database.index) > log.last_index() && damage::may_be_ahead(store, &database, log) {
+            return Ok(());
+        }
+        damage::check_position(&database, log, options.repairs)?;
+        let stored = database.members.clone();
+        if database.is_legacy {
+            self.has_v2_keys = etcd_3_5::has_v2_keys(snapshot, &log.entries);
+            etcd_3_5::seed_members(store, snapshot, &log.entries)?;
+            database.members.list.extend(store.members().list.clone());
+            database.members.cluster_version = store.members().cluster_version;
+        }
+        let record =
+            Record { snapshot, entries: &log.entries, learners_max: store.options_mut().learners_max };
+        if !options.force_new_cluster {
+            let voters =
+                log.snapshots.iter().flat_map(|record| &record.conf_state).flat_map(|state| &state.voters);
+            record.check_promotions(&database, voters.map(|id| id.0)).map_err(DataDirError::DamagedLog)?;
+        }
+        let members = record.members(&database).map_err(DataDirError::DamagedDatabase)?;
+        self.had_false_members = !same_roles(&members, &stored);
+        if self.had_false_members && database.is_legacy && etcd_3_5::lacks_v2_store(snapshot) {
+            return Err(etcd_3_5::missing_file("the members in the database differ from those in the log"));
+        }
+        if members != stored || members != *store.members() {
+            store.correct_members(members);
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests;

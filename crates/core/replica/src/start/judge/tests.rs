@@ -1,0 +1,136 @@
+//! Starts on files that a disk, an operator or Go etcd has left in an odd state.
+
+use std::path::Path;
+
+use backend::{Backend, Bucket, schema::meta};
+use disk::{Disk, MemDisk, Open};
+use prost::Message;
+use proto::etcdserverpb::{InternalRaftRequest, PutRequest};
+use raft::{Entry, HardState, Index, Term};
+
+use crate::start::tests::{Env, data_dir, restart};
+use crate::{Ids, RestartOptions, StartedMember, apply_conf_change};
+
+const DB: &str = "/snap/db";
+const WAL: &str = "/wal/0000000000000000-0000000000000000.wal";
+
+/// Returns the disk of a member that has saved `saved` puts one by one, and has `applied` of them in its database.
+fn member(voters: u64, saved: u64, applied: u64) -> MemDisk {
+    let disk = MemDisk::new(0);
+    let members = Vec::from_iter((1..=voters).map(|id| store::Member { id, ..Default::default() }));
+    let StartedMember { mut wal, mut store, restored, .. } =
+        data_dir(&disk).create(&Env, Ids { member: 1, cluster: 1 }, &members).unwrap();
+    restored.entries.iter().for_each(|entry| drop(apply_conf_change(&mut store, entry)));
+    for nth in 1..=saved.max(applied) {
+        let put =
+            PutRequest { key: format!("k{nth}").into(), value: vec![b'v'; 200].into(), ..Default::default() };
+        let data =
+            InternalRaftRequest { header: Some(Default::default()), put: Some(put), ..Default::default() }
+                .encode_to_vec()
+                .into();
+        let entry = Entry { index: Index(voters + nth), term: Term(2), data, ..Entry::default() };
+        if nth <= applied {
+            store.apply(store::Entry { index: entry.index.0, term: 2, data: &entry.data }, |_| false);
+        }
+        if nth <= saved {
+            wal.append(
+                Some(&HardState { term: Term(2), commit: entry.index.prev(), ..Default::default() }),
+                &[entry],
+            )
+            .unwrap();
+            wal.sync().unwrap();
+        }
+    }
+    store.backend_mut().put(Bucket::Meta, meta::STORAGE_VERSION.into(), "3.7.0".into());
+    store.commit().unwrap();
+    disk
+}
+
+fn read(disk: &MemDisk, path: &str) -> Vec<u8> {
+    let file = disk.open(Path::new(path), Open::read()).unwrap();
+    let mut bytes = vec![0; file.len().unwrap() as usize];
+    file.read_exact_at(&mut bytes, 0).unwrap();
+    bytes
+}
+
+fn write(disk: &MemDisk, path: &str, offset: usize, bytes: &[u8]) {
+    disk.open(Path::new(path), Open::write()).unwrap().write_at(bytes, offset as u64).unwrap();
+}
+
+/// Makes the database look like one of Go etcd.
+fn remove_fingerprints(disk: &MemDisk) {
+    [192, 4096 + 192].into_iter().for_each(|offset| write(disk, DB, offset, &[0; 8]));
+}
+
+#[track_caller]
+fn assert_refused(disk: &MemDisk, reason: &str) {
+    for force_new_cluster in [false, true] {
+        let ops = disk.ops();
+        let started =
+            data_dir(disk).restart(&Env, RestartOptions { force_new_cluster, ..Default::default() });
+        let error = started.err().expect(reason).to_string();
+        assert!(error.contains(reason), "{error}");
+        assert_eq!(disk.ops(), ops, "the refused start has written: {reason}");
+    }
+}
+
+#[test]
+fn records_that_cannot_be_true_are_refused() {
+    type Change = fn(&mut Backend);
+    let changes: [(&str, Change); 6] = [
+        ("missing between revisions 4 and 6", |db| {
+            db.delete(Bucket::Key, &mvcc::Revision::new(5, 0).to_bytes())
+        }),
+        ("lacks member 2", |db| db.delete(Bucket::Members, b"2")),
+        ("no consistent index", |db| db.delete(Bucket::Meta, meta::CONSISTENT_INDEX)),
+        ("another term", |db| db.put(Bucket::Meta, meta::TERM.into(), 7_u64.to_be_bytes().to_vec().into())),
+        ("not a configuration", |db| db.put(Bucket::Meta, meta::CONF_STATE.into(), "{".into())),
+        ("9.0", |db| db.put(Bucket::Cluster, "clusterVersion".into(), "9.0.0".into())),
+    ];
+    for (reason, change) in changes {
+        let disk = member(3, 10, 10);
+        let mut backend = data_dir(&disk).database.open().unwrap();
+        change(&mut backend);
+        backend.commit().unwrap();
+        drop(backend);
+        // A start would remove this incomplete write.
+        write(&disk, WAL, 6000, b"torn");
+        assert_refused(&disk, reason);
+    }
+}
+
+#[test]
+fn damaged_tree_of_go_etcd_is_refused() {
+    let key = mvcc::Revision::new(5, 0).to_bytes();
+    for (from, to, reason) in [(&b"key"[..], &b"kex"[..], "unknown bucket"), (&key, &[1], "not in order")] {
+        let disk = member(1, 10, 10);
+        remove_fingerprints(&disk);
+        let bytes = read(&disk, DB);
+        (0..bytes.len()).filter(|at| bytes[*at..].starts_with(from)).for_each(|at| write(&disk, DB, at, to));
+        assert_refused(&disk, reason);
+    }
+}
+
+#[test]
+fn hole_in_the_log_is_refused_only_if_it_was_synced() {
+    let with_hole = |voters, saved| {
+        let disk = member(voters, saved, 0);
+        write(&disk, WAL, 1024, &[0; 512]);
+        disk
+    };
+    assert_refused(&with_hole(1, 20), "the disk has lost a synced write");
+    assert!(restart(&with_hole(1, 5)).is_ok(), "nothing follows the hole");
+    assert!(restart(&with_hole(3, 20)).is_ok(), "others may have committed the entries");
+}
+
+#[test]
+fn only_a_follower_of_go_etcd_may_be_ahead_of_its_log() {
+    let (alone, follower) = (member(1, 5, 8), member(3, 5, 8));
+    assert_refused(&follower, "log entries were lost");
+    [&alone, &follower].into_iter().for_each(remove_fingerprints);
+    assert_refused(&alone, "log entries were lost");
+    for _ in 0..2 {
+        let StartedMember { restored, store, .. } = restart(&follower).unwrap();
+        assert_eq!((restored.snapshot_index, restored.applied, store.revision()), (Index(11), Index(11), 9));
+    }
+}
