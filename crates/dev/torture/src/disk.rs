@@ -1,11 +1,16 @@
-//! The disk of a member. It is a tmpfs, so that other work on the machine does not slow it down.
+//! The disk of a member. It is in memory, so that other work on the machine does not slow it down.
+//!
+//! Changes that this module makes to files are synced, so that a power cut does not undo them.
+use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use rustix::fs::{FallocateFlags, fallocate};
 
+use crate::drive::{Drive, FileSystem};
 use crate::plan::{Fault, Kind};
 use crate::seccomp::{Listener, Syscall};
 use crate::{Result, sandbox};
@@ -18,15 +23,24 @@ pub const CANARY: (&str, &str) = ("canary-key", "canary-value");
 
 pub struct Disk {
     dir: PathBuf,
+    /// `None` for a tmpfs.
+    drive: Option<Drive>,
     faults: Arc<Mutex<Vec<Fault>>>,
     pub is_full: bool,
 }
 
 impl Disk {
-    pub fn mount(dir: &Path) -> Result<Disk> {
+    pub fn mount(dir: &Path, fs: Option<&FileSystem>) -> Result<Disk> {
         std::fs::create_dir(dir)?;
-        sandbox::run(&format!("mount -t tmpfs -o size={SIZE_BYTES},mode=700 disk {}", dir.display()))?;
-        Ok(Disk { dir: dir.to_owned(), faults: Arc::default(), is_full: false })
+        let drive = fs.map(|fs| Drive::create(fs, SIZE_BYTES, dir)).transpose()?;
+        if drive.is_none() {
+            sandbox::run(&format!("mount -t tmpfs -o size={SIZE_BYTES},mode=700 disk {}", dir.display()))?;
+        }
+        Ok(Disk { dir: dir.to_owned(), drive, faults: Arc::default(), is_full: false })
+    }
+
+    pub fn drive(&mut self) -> Result<&mut Drive> {
+        Ok(self.drive.as_mut().ok_or("a tmpfs cannot lose power")?)
     }
 
     /// Subjects the process that `spawn` starts to the faults of this disk.
@@ -51,11 +65,28 @@ impl Disk {
         if std::mem::replace(&mut self.is_full, is_full) == is_full {
             return Ok(());
         }
+        if self.drive.is_some() {
+            return self.resize_filler();
+        }
         // Shrinking fails if the member has written more in the meantime.
-        (0..50).fold(self.resize(), |result, _| result.or_else(|_| self.resize()))
+        (0..50).fold(self.resize_tmpfs(), |result, _| result.or_else(|_| self.resize_tmpfs()))
     }
 
-    fn resize(&self) -> Result {
+    /// Gives all free space to a file, or empties that file.
+    fn resize_filler(&self) -> Result {
+        let filler = File::create(self.dir.join("filler"))?;
+        let (mut size_bytes, mut step_bytes) = (0, SIZE_BYTES);
+        while self.is_full && step_bytes >= 4096 {
+            match fallocate(&filler, FallocateFlags::empty(), size_bytes, step_bytes) {
+                Ok(()) => size_bytes += step_bytes,
+                Err(rustix::io::Errno::NOSPC) => step_bytes /= 2,
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(filler.sync_all()?)
+    }
+
+    fn resize_tmpfs(&self) -> Result {
         let space = rustix::fs::statvfs(&self.dir)?;
         let size =
             if self.is_full { (space.f_blocks - space.f_bfree).max(1) * space.f_frsize } else { SIZE_BYTES };
@@ -68,13 +99,13 @@ impl Disk {
         const BEFORE_KEY: usize = 17 + 2;
         const RECORD_BYTES: usize = BEFORE_KEY + CANARY.0.len() + 8 + CANARY.1.len();
         let path = self.dir.join("member/snap/db");
-        let (bytes, file) = (std::fs::read(&path)?, std::fs::File::options().write(true).open(&path)?);
+        let (bytes, file) = (std::fs::read(&path)?, File::options().write(true).open(&path)?);
         // Free pages may hold old copies of the record.
         for key in memchr::memmem::find_iter(&bytes, CANARY.0) {
             let at = key - BEFORE_KEY + (variant / 8) as usize % RECORD_BYTES;
             file.write_all_at(&[bytes[at] ^ (1 << (variant % 8))], at as u64)?;
         }
-        Ok(())
+        Ok(file.sync_all()?)
     }
 
     pub fn has_unconfirmed_copy(&self) -> bool {
@@ -90,7 +121,8 @@ impl Disk {
     }
 
     pub fn request_repair(&self) -> Result {
-        Ok(std::fs::write(self.dir.join("member/snap/db.needs-repair"), "")?)
+        File::create(self.dir.join("member/snap/db.needs-repair"))?;
+        self.sync_dir("member/snap")
     }
 
     /// Deletes the files that repairs keep, as an operator would, and returns their number.
@@ -100,6 +132,7 @@ impl Disk {
             let entry = entry?;
             if entry.file_name().to_string_lossy().starts_with("db.damaged.") {
                 std::fs::remove_file(entry.path())?;
+                self.sync_dir("member/snap")?;
                 count += 1;
             }
         }
@@ -107,7 +140,12 @@ impl Disk {
     }
 
     pub fn erase(&self) -> Result {
-        Ok(std::fs::remove_dir_all(self.dir.join("member"))?)
+        std::fs::remove_dir_all(self.dir.join("member"))?;
+        self.sync_dir(".")
+    }
+
+    fn sync_dir(&self, name: &str) -> Result {
+        Ok(File::open(self.dir.join(name))?.sync_all()?)
     }
 }
 

@@ -5,12 +5,14 @@
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "only developers use this program")]
 mod clients;
 mod disk;
+mod drive;
 mod load;
 mod members;
 mod meter;
 mod network;
 mod options;
 mod plan;
+mod program;
 mod record;
 mod report;
 mod round;
@@ -29,13 +31,7 @@ type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error + Send + 
 const VIOLATION: u8 = 3;
 
 fn main() -> ExitCode {
-    let result = Options::parse().and_then(|options| match options {
-        None => Ok(true),
-        Some(options) if sandbox::is_inside() => round::run(&options),
-        Some(options) if !options.rows.is_empty() => table::run(&options),
-        Some(options) => run_rounds(options),
-    });
-    match result {
+    match run() {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::from(VIOLATION),
         Err(error) => {
@@ -45,17 +41,35 @@ fn main() -> ExitCode {
     }
 }
 
+fn run() -> Result<bool> {
+    #[cfg(target_os = "linux")]
+    if let Ok(image) = std::env::var(drive::IMAGE_VARIABLE) {
+        return drive::server::run(&image);
+    }
+    match Options::parse()? {
+        None => Ok(true),
+        Some(options) if sandbox::is_inside() => round::run(&options),
+        Some(options) if !options.rows.is_empty() => table::run(&options),
+        Some(options) => run_rounds(options),
+    }
+}
+
 /// Returns whether all rounds passed.
 fn run_rounds(mut options: Options) -> Result<bool> {
     sandbox::check_requirements()?;
+    options.fs.map_or(Ok(()), drive::FileSystem::check_requirements)?;
     let (start, mut passed, mut failed) = (Instant::now(), 0, Vec::new());
     loop {
         println!(
-            "round {}, seed {}, minute {}",
+            "round {}, seed {}, cluster of {}, minute {}",
             passed + failed.len() + 1,
             options.seed,
+            options.members(),
             start.elapsed().as_secs() / 60
         );
+        for (kind, reason) in options.omitted_kinds() {
+            println!("  not tested: {} {reason}", kind.name());
+        }
         let status =
             sandbox::command()?.args(options.round_args(None)).arg("--out").arg(&options.out).status()?;
         if status.success() {

@@ -7,6 +7,7 @@ use proto::etcdserverpb as pb;
 
 use crate::clients::{Clients, put};
 use crate::disk::Disk;
+use crate::options::Options;
 use crate::plan::{Fault, Kind};
 use crate::record::{Record, now_ms};
 use crate::{Result, network};
@@ -28,6 +29,9 @@ enum Membership {
 struct State {
     id: u64,
     membership: Membership,
+    /// The index in [`Options::programs`] of the program that was started last.
+    program: usize,
+    next_program: usize,
     is_paused: bool,
     is_terminating: bool,
     /// Whether the process has met a full disk in this episode.
@@ -39,6 +43,7 @@ struct State {
 
 pub struct Members<'a> {
     cluster: Cluster,
+    options: &'a Options,
     clients: &'a Clients,
     record: &'a Mutex<Record>,
     disks: Vec<Disk>,
@@ -49,11 +54,20 @@ pub struct Members<'a> {
 }
 
 impl<'a> Members<'a> {
-    pub fn new(cluster: Cluster, clients: &'a Clients, record: &'a Mutex<Record>) -> Result<Self> {
-        let disks =
-            cluster.members.iter().map(|member| Disk::mount(&member.data_dir)).collect::<Result<_>>()?;
-        let states = vec![State::default(); clients.count()];
-        Ok(Members { cluster, clients, record, disks, states, faults: Vec::new(), leader: 0 })
+    pub fn new(
+        cluster: Cluster,
+        options: &'a Options,
+        clients: &'a Clients,
+        record: &'a Mutex<Record>,
+    ) -> Result<Self> {
+        let disks = cluster
+            .members
+            .iter()
+            .map(|member| Disk::mount(&member.data_dir, options.fs))
+            .collect::<Result<_>>()?;
+        let state = |at| State { next_program: at % options.programs.len(), ..State::default() };
+        let states = (0..clients.count()).map(state).collect();
+        Ok(Members { cluster, options, clients, record, disks, states, faults: Vec::new(), leader: 0 })
     }
 
     /// Replaces the active faults, and records when each really starts and ends.
@@ -84,12 +98,16 @@ impl<'a> Members<'a> {
     fn begin(&mut self, fault: &Fault) -> Result {
         let at = fault.member;
         let (member, state) = (&mut self.cluster.members[at], &mut self.states[at]);
+        if fault.kind == Kind::Switch {
+            state.next_program = (state.program + 1) % self.options.programs.len();
+        }
         match (fault.kind, member.pid()) {
-            (Kind::Kill, _) => member.kill(),
-            (Kind::Term, Some(pid)) => {
+            (_, Some(pid)) if fault.is_graceful() => {
                 state.is_terminating = true;
                 process::signal(pid, "TERM");
             }
+            (Kind::Kill | Kind::Switch, _) => member.kill(),
+            (Kind::PowerCut | Kind::Blackout, _) => self.cut_power(fault)?,
             (Kind::Flip, _) => {
                 member.kill();
                 self.record.lock().damaged = Some(at);
@@ -105,6 +123,28 @@ impl<'a> Members<'a> {
         Ok(())
     }
 
+    /// Ends the affected members, and leaves their disks as they would be after a reboot.
+    fn cut_power(&mut self, fault: &Fault) -> Result {
+        let affected = Vec::from_iter((0..self.states.len()).filter(|at| fault.affects(*at)));
+        for &at in &affected {
+            self.disks[at].drive()?.schedule_cut(fault.variant ^ at as u64)?;
+        }
+        for &at in &affected {
+            let loss = self.disks[at].drive()?.await_cut()?;
+            self.record.lock().note(at, loss);
+        }
+        // The signal comes first, because a machine without power cannot react to I/O errors.
+        for pid in affected.iter().filter_map(|at| self.cluster.members[*at].pid()) {
+            process::signal(pid, "KILL");
+        }
+        for &at in &affected {
+            self.disks[at].drive()?.disconnect()?;
+            self.cluster.members[at].kill();
+            self.disks[at].drive()?.remount()?;
+        }
+        Ok(())
+    }
+
     /// Brings each process into the state that the active faults ask for. Fails if one has exited without a cause.
     pub fn supervise(&mut self) -> Result {
         for at in 0..self.states.len() {
@@ -116,27 +156,40 @@ impl<'a> Members<'a> {
                 }
                 continue;
             }
-            let has = |kind| self.faults.iter().any(|fault| fault.member == at && fault.kind == kind);
+            let kinds = || self.faults.iter().filter(|fault| fault.affects(at)).map(|fault| fault.kind);
             let state = &mut self.states[at];
             if let Some(pid) = self.cluster.members[at].pid() {
-                if std::mem::replace(&mut state.is_paused, has(Kind::Pause)) != state.is_paused {
+                if std::mem::replace(&mut state.is_paused, kinds().any(|kind| kind == Kind::Pause))
+                    != state.is_paused
+                {
                     process::signal(pid, if state.is_paused { "STOP" } else { "CONT" });
                 }
-            } else if !has(Kind::Kill) && !has(Kind::Term) && now_ms() >= state.next_start_ms {
-                let initial_state = if state.membership == Membership::Founding { "new" } else { "existing" };
-                self.disks[at].attach(|| Ok(self.cluster.spawn(at, initial_state)?))?;
-                (state.is_paused, state.is_terminating) = (false, false);
-                state.had_full_disk = self.disks[at].is_full;
-                state.next_start_ms = now_ms() + RESTART_PAUSE_MS;
-                self.record.lock().note(at, "started");
+            } else if !kinds().any(Kind::prevents_start) && now_ms() >= state.next_start_ms {
+                self.start(at)?;
             }
         }
         Ok(())
     }
 
+    fn start(&mut self, at: usize) -> Result {
+        let state = &mut self.states[at];
+        state.program = state.next_program;
+        let program = &self.options.programs[state.program];
+        self.cluster.members[at].program.clone_from(&program.path);
+        self.cluster.variables = program.variables(&self.options.programs, self.options.row().is_none());
+        let initial_state = if state.membership == Membership::Founding { "new" } else { "existing" };
+        self.disks[at].attach(|| Ok(self.cluster.spawn(at, initial_state)?))?;
+        (state.is_paused, state.is_terminating) = (false, false);
+        state.had_full_disk = self.disks[at].is_full;
+        state.next_start_ms = now_ms() + RESTART_PAUSE_MS;
+        self.record.lock().note(at, format!("started {}", program.path.display()));
+        Ok(())
+    }
+
     fn watch(&mut self, at: usize) -> Result {
         let (member, state) = (&mut self.cluster.members[at], &mut self.states[at]);
-        let memory_bytes = member.pid().and_then(anonymous_bytes).unwrap_or(0);
+        let is_balsa = self.options.programs[state.program].is_balsa();
+        let memory_bytes = member.pid().filter(|_| is_balsa).and_then(anonymous_bytes).unwrap_or(0);
         let mut record = self.record.lock();
         record.memory_max_bytes = record.memory_max_bytes.max(memory_bytes);
         state.had_full_disk |= self.disks[at].is_full;

@@ -1,6 +1,6 @@
 //! The command line.
 use std::os::unix::ffi::OsStringExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use cli::Kind::{Bool, Text, Uint};
@@ -9,14 +9,19 @@ use cli::{Flag, Flags};
 use cluster::reference::Reference;
 
 use crate::Result;
+use crate::drive::{FILE_SYSTEMS, FileSystem};
 use crate::plan::{KINDS, Kind};
+use crate::program::{self, Program};
 use crate::table::{ROWS, Row};
 
-static FLAGS: [Flag; 11] = [
+static FLAGS: [Flag; 14] = [
     flag("minutes", Uint, "0", "start new rounds for this long (default: one round)"),
     flag("seed", Uint, "0", "seed of the first round; later rounds count up (default: the time)"),
-    flag("members", Uint, "3", "3 or 5 (default: 3)"),
+    flag("members", Uint, "3", "1, 3 or 5 (default: 3, and 1 in every fourth random round)"),
     flag("etcd", Text, "", "path of Balsa or Go etcd, with etcdutl beside it (default: the debug build)"),
+    flag("mix", Text, "", "paths of further servers for a mixed cluster, separated by commas"),
+    flag("flags", Text, "", "further flags for all members, separated by commas"),
+    flag("fs", Text, "ext4", "ext4, xfs, btrfs, or tmpfs without power cuts (default: ext4)"),
     flag("seconds", Uint, "90", "time with faults in each round, up to 300 (default: 90)"),
     flag("faults", Text, "", "kinds of faults, separated by commas (default: all)"),
     flag("tour", Bool, "false", "inject each kind but vanish once, instead of a random plan"),
@@ -31,14 +36,19 @@ static FLAGS: [Flag; 11] = [
 pub struct Options {
     pub minutes: u64,
     pub seed: u64,
-    pub members: usize,
-    pub etcd: PathBuf,
+    /// `None` if the seed decides.
+    pub members: Option<usize>,
+    /// The server under test, followed by those of `--mix`.
+    pub programs: Vec<Program>,
+    pub member_flags: Vec<String>,
+    /// `None` for tmpfs.
+    pub fs: Option<&'static FileSystem>,
     pub seconds: u64,
     pub kinds: Vec<Kind>,
     pub is_tour: bool,
     /// Empty unless the table is asked for.
     pub rows: Vec<&'static Row>,
-    pub other: Option<PathBuf>,
+    pub other: Option<Program>,
     pub out: PathBuf,
 }
 
@@ -54,8 +64,8 @@ impl Options {
             print_help();
             return Ok(None);
         }
-        if ![3, 5].contains(&flags.uint("members")) {
-            return Err("--members must be 3 or 5".into());
+        if ![1, 3, 5].contains(&flags.uint("members")) {
+            return Err("--members must be 1, 3 or 5".into());
         }
         if flags.uint("seconds") > 300 {
             return Err("--seconds must be at most 300; use --minutes for a longer run".into());
@@ -65,37 +75,66 @@ impl Options {
             return Err(format!("unknown fault {name:?}; choose from {}", known.join(", ")).into());
         }
         let kinds = KINDS.iter().filter(|(_, name, _)| names.is_empty() || names.iter().any(|n| n == name));
-        let etcd = match flags.text("etcd") {
-            "" => std::env::current_exe()?.with_file_name("etcd"),
-            path => std::path::absolute(path)?,
-        };
-        if !etcd.is_file() {
-            return Err(format!("{} is not a file; name the server with --etcd", etcd.display()).into());
-        }
         let rows = select_rows(&flags)?;
+        if !rows.is_empty() && (flags.uint("members") == 1 || flags.changed("mix")) {
+            return Err("the table needs 3 or 5 members that run the same server".into());
+        }
+        let fs = select_file_system(&flags, !rows.is_empty())?;
+        let has_fixed_size =
+            flags.changed("members") || flags.is_on("tour") || !names.is_empty() || !rows.is_empty();
         let other = match flags.text("other") {
             "" => Reference::from_env().filter(|_| !rows.is_empty()).map(|go| go.etcd.clone()),
             _ if rows.is_empty() => return Err("--other needs --table".into()),
             path => Some(path.into()),
         };
-        if let Some(path) = other.as_ref().filter(|path| !path.is_file()) {
-            return Err(
-                format!("{} is not a file; name the second server with --other", path.display()).into()
-            );
-        }
         let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();
-        Ok(Some(Options {
+        let options = Options {
             minutes: flags.uint("minutes"),
             seed: if flags.changed("seed") { flags.uint("seed") } else { now },
-            members: flags.uint("members").try_into()?,
-            etcd,
+            members: has_fixed_size.then_some(flags.uint("members").try_into()?),
+            programs: select_programs(&flags)?,
+            member_flags: flags.list("flags"),
+            fs,
             seconds: flags.uint("seconds"),
             kinds: kinds.map(|(kind, ..)| *kind).collect(),
             is_tour: flags.is_on("tour"),
             rows,
-            other: other.map(std::path::absolute).transpose()?,
+            other: other.map(|path| identify(&path, "other")).transpose()?,
             out: std::path::absolute(flags.text("out"))?,
-        }))
+        };
+        match options.omitted_kinds().first() {
+            Some((kind, reason)) if !names.is_empty() => {
+                Err(format!("the fault {} {reason}", kind.name()).into())
+            }
+            _ => Ok(Some(options)),
+        }
+    }
+
+    /// Returns the size of the cluster for the current seed.
+    pub fn members(&self) -> usize {
+        self.members.unwrap_or(if self.seed.is_multiple_of(4) { 1 } else { 3 })
+    }
+
+    /// Returns the selected kinds of faults that the current round can inject.
+    pub fn possible_kinds(&self) -> Vec<Kind> {
+        self.kinds.iter().copied().filter(|kind| self.unmet_requirement(*kind).is_none()).collect()
+    }
+
+    /// Returns the other selected kinds, each with the reason.
+    pub fn omitted_kinds(&self) -> Vec<(Kind, &'static str)> {
+        self.kinds.iter().filter_map(|&kind| Some((kind, self.unmet_requirement(kind)?))).collect()
+    }
+
+    fn unmet_requirement(&self, kind: Kind) -> Option<&'static str> {
+        match kind {
+            _ if kind.needs_peers() && self.members() == 1 => Some("needs 3 or 5 members"),
+            Kind::PowerCut | Kind::Blackout if self.fs.is_none() => Some("needs another --fs than tmpfs"),
+            Kind::Flip if !self.programs.iter().all(Program::is_balsa) => {
+                Some("needs a cluster without Go etcd")
+            }
+            Kind::Switch if self.programs.len() == 1 => Some("needs --mix"),
+            _ => None,
+        }
     }
 
     /// Returns the row that a round measures.
@@ -107,20 +146,54 @@ impl Options {
     pub fn round_args(&self, row: Option<&Row>) -> Vec<String> {
         let mut args = vec![
             format!("--seed={}", self.seed),
-            format!("--members={}", self.members),
+            format!("--members={}", self.members()),
             match row {
                 Some(row) => format!("--rows={}", row.name),
                 None if self.is_tour => "--tour".into(),
                 None => format!("--seconds={}", self.seconds),
             },
-            format!("--etcd={}", self.etcd.display()),
+            format!("--etcd={}", self.programs[0].path.display()),
+            format!("--fs={}", self.fs.map_or("tmpfs", |fs| fs.name)),
         ];
+        let mix = Vec::from_iter(self.programs[1..].iter().map(|program| program.path.display().to_string()));
+        for (name, list) in [("mix", &mix), ("flags", &self.member_flags)] {
+            args.extend((!list.is_empty()).then(|| format!("--{name}={}", list.join(","))));
+        }
         if self.kinds.len() < KINDS.len() {
             let names: Vec<&str> = self.kinds.iter().map(|kind| kind.name()).collect();
             args.push(format!("--faults={}", names.join(",")));
         }
         args
     }
+}
+
+fn select_programs(flags: &Flags) -> Result<Vec<Program>> {
+    let etcd = match flags.text("etcd") {
+        "" => std::env::current_exe()?.with_file_name("etcd"),
+        path => path.into(),
+    };
+    let mut programs = vec![identify(&etcd, "etcd")?];
+    for path in flags.list("mix") {
+        programs.push(identify(Path::new(&path), "mix")?);
+    }
+    program::check_mix(&programs)?;
+    Ok(programs)
+}
+
+fn identify(path: &Path, flag: &str) -> Result<Program> {
+    if !path.is_file() {
+        return Err(format!("{} is not a file; name a server with --{flag}", path.display()).into());
+    }
+    Program::identify(path)
+}
+
+fn select_file_system(flags: &Flags, is_table: bool) -> Result<Option<&'static FileSystem>> {
+    // The latency of FUSE would distort the table.
+    if flags.text("fs") == "tmpfs" || is_table && !flags.changed("fs") {
+        return Ok(None);
+    }
+    let fs = FILE_SYSTEMS.iter().find(|fs| fs.name == flags.text("fs"));
+    Ok(Some(fs.ok_or("--fs must be ext4, xfs, btrfs or tmpfs")?))
 }
 
 fn select_rows(flags: &Flags) -> Result<Vec<&'static Row>> {

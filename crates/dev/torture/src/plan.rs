@@ -22,13 +22,16 @@ pub enum Kind {
     Cut,
     LargeLoss,
     Term,
+    PowerCut,
     Kill,
     Replace,
     Vanish,
+    Switch,
+    Blackout,
 }
 
 /// Each kind with its name and its effect, in the order of the enum and of the tour.
-pub const KINDS: [(Kind, &str, &str); 18] = [
+pub const KINDS: [(Kind, &str, &str); 21] = [
     (Kind::SlowWal, "slow-wal", "each sync of the WAL takes 50 to 850 ms"),
     (Kind::SlowDb, "slow-db", "each sync of the database or of a snapshot takes 50 to 850 ms"),
     (Kind::Loss, "loss", "5 to 25 % of the packets from and to peers are lost"),
@@ -38,7 +41,7 @@ pub const KINDS: [(Kind, &str, &str); 18] = [
     (Kind::FullDisk, "full-disk", "the disk has no free space"),
     (Kind::NoOverwrite, "no-overwrite", "overwriting fails too, as on a full copy-on-write file system"),
     (Kind::CutIn, "cut-in", "packets from peers are lost"),
-    (Kind::Flip, "flip", "the member restarts with a flipped bit in a record; Go etcd is spared"),
+    (Kind::Flip, "flip", "the member restarts with a flipped bit in a record"),
     (Kind::CutOut, "cut-out", "packets to peers are lost"),
     (Kind::Pause, "pause", "SIGSTOP, and later SIGCONT"),
     (Kind::Cut, "cut", "packets from and to peers are lost"),
@@ -48,9 +51,12 @@ pub const KINDS: [(Kind, &str, &str); 18] = [
         "packets of more than 1,400 bytes to peers are lost, or in both directions",
     ),
     (Kind::Term, "term", "SIGTERM, and later a restart"),
+    (Kind::PowerCut, "power-cut", "the member loses power: unflushed writes are lost or torn"),
     (Kind::Kill, "kill", "SIGKILL, and later a restart"),
     (Kind::Replace, "replace", "the member loses its data, is removed, and joins with a new id"),
     (Kind::Vanish, "vanish", "like cut, and packets to clients are lost too"),
+    (Kind::Switch, "switch", "SIGTERM or SIGKILL, and a restart with another server of a mixed cluster"),
+    (Kind::Blackout, "blackout", "all members lose power at once"),
 ];
 
 impl Kind {
@@ -60,6 +66,15 @@ impl Kind {
 
     pub fn is_link(self) -> bool {
         matches!(self, Kind::Loss | Kind::Reset | Kind::CutIn | Kind::CutOut | Kind::Cut | Kind::LargeLoss)
+    }
+
+    pub fn needs_peers(self) -> bool {
+        self.is_link() || self.destroys_data()
+    }
+
+    /// Returns whether the member stays down until the fault ends.
+    pub fn prevents_start(self) -> bool {
+        matches!(self, Kind::Term | Kind::Kill | Kind::PowerCut | Kind::Blackout)
     }
 
     fn destroys_data(self) -> bool {
@@ -74,7 +89,7 @@ pub struct Fault {
     pub member: usize,
     /// Limits a fault of links to the link with this peer.
     pub peer: Option<usize>,
-    /// A random number that selects the delay, the rate or the bit.
+    /// A random number that selects the delay, the rate, the bit, the signal or the lost writes.
     pub variant: u64,
     /// Overrides the delay in milliseconds, or the rate in percent.
     pub strength: Option<u64>,
@@ -98,13 +113,21 @@ impl Fault {
         self.kind == Kind::CutOut || self.kind == Kind::LargeLoss && self.variant.is_multiple_of(2)
     }
 
+    /// Returns whether the member is stopped with SIGTERM.
+    pub fn is_graceful(&self) -> bool {
+        self.kind == Kind::Term || self.kind == Kind::Switch && self.variant.is_multiple_of(2)
+    }
+
     pub fn affects(&self, member: usize) -> bool {
-        self.member == member || self.peer == Some(member)
+        self.member == member || self.peer == Some(member) || self.kind == Kind::Blackout
     }
 }
 
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.kind == Kind::Blackout {
+            return f.write_str(self.kind.name());
+        }
         write!(f, "{} m{}", self.kind.name(), self.member + 1)?;
         if let Some(peer) = self.peer {
             write!(f, "/m{}", peer + 1)?;
@@ -113,6 +136,7 @@ impl fmt::Display for Fault {
             Kind::SlowWal | Kind::SlowDb => write!(f, " {} ms", self.delay_ms()),
             Kind::Loss | Kind::Reset => write!(f, " {} %", self.percent()),
             Kind::LargeLoss if self.spares_incoming() => write!(f, " outgoing"),
+            Kind::Switch if !self.is_graceful() => write!(f, " after SIGKILL"),
             _ if self.awaits_large_write() => write!(f, " in a large write"),
             _ => Ok(()),
         }
@@ -135,13 +159,16 @@ pub fn random(rng: &mut Rng, kinds: &[Kind], members: usize, seconds: u64) -> Ve
     episodes.retain(|episode| episode.iter().all(|fault| kinds.contains(&fault.kind)));
     let mut total_ms: u64 = episodes.iter().map(|episode| end_ms(episode)).sum();
     while total_ms < seconds * 1000 {
-        let is_long = rng.u8(..5) == 0;
-        let first = usize::from(rng.u8(..4) == 0);
+        let is_long = rng.u8(..5) == 0 && members > 1;
+        let first = usize::from(rng.u8(..4) == 0) % members;
         let mut episode = Episode::new();
         for at in 0..rng.usize(1..=if is_long { members - 1 } else { members + 1 }) {
             let kind = kinds[rng.usize(..kinds.len())];
             // With two of three copies lost, only an operator can tell which data is right.
             if kind.destroys_data() && episode.iter().any(|fault| fault.kind.destroys_data()) {
+                continue;
+            }
+            if is_long && kind == Kind::Blackout {
                 continue;
             }
             let targets = if is_long { first..first + members / 2 } else { 0..members };
@@ -160,7 +187,7 @@ pub fn random(rng: &mut Rng, kinds: &[Kind], members: usize, seconds: u64) -> Ve
             });
         }
         total_ms += end_ms(&episode);
-        episodes.push(episode);
+        episodes.extend((!episode.is_empty()).then_some(episode));
     }
     rng.shuffle(&mut episodes);
     episodes
@@ -169,7 +196,7 @@ pub fn random(rng: &mut Rng, kinds: &[Kind], members: usize, seconds: u64) -> Ve
 /// Returns what chance seldom produces: a cut between the leader and one follower, and a kill of a member that has
 /// applied more than its WAL holds.
 fn rare_episodes(rng: &mut Rng, members: usize) -> Vec<Episode> {
-    let (follower, hung) = (rng.usize(1..members), rng.usize(..2));
+    let (follower, hung) = (rng.usize(1..members.max(2)), rng.usize(..2) % members);
     let (cut_ms, kill_ms) = (rng.u64(3000..8000), rng.u64(1000..5000));
     // With an even variant, the WAL hangs at once.
     let mut fault = |kind, member, peer, during_ms| Fault {
@@ -190,7 +217,7 @@ fn rare_episodes(rng: &mut Rng, members: usize) -> Vec<Episode> {
 }
 
 /// Returns short episodes that contain each kind once, except `Vanish`: it adds little to `Cut`, and takes longer.
-pub fn tour(rng: &mut Rng, kinds: &[Kind]) -> Vec<Episode> {
+pub fn tour(rng: &mut Rng, kinds: &[Kind], members: usize) -> Vec<Episode> {
     let mut fault = |(at, &kind): (usize, &Kind)| Fault {
         kind,
         member: at / 2,
@@ -199,13 +226,34 @@ pub fn tour(rng: &mut Rng, kinds: &[Kind]) -> Vec<Episode> {
         strength: None,
         during_ms: 0..2500,
     };
-    let kinds = Vec::from_iter(kinds.iter().copied().filter(|kind| *kind != Kind::Vanish));
-    kinds.chunks(6).map(|kinds| kinds.iter().enumerate().map(&mut fault).collect()).collect()
+    // A blackout would hide the other faults of its episode.
+    let (alone, together): (Vec<Kind>, Vec<Kind>) =
+        kinds.iter().filter(|kind| **kind != Kind::Vanish).partition(|kind| **kind == Kind::Blackout);
+    let episodes = together.chunks(2 * members.min(3)).chain(alone.chunks(1));
+    episodes.map(|kinds| kinds.iter().enumerate().map(&mut fault).collect()).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn plans_for_one_member_are_short_and_name_no_other() {
+        let kinds = Vec::from_iter(KINDS.iter().map(|(kind, ..)| *kind).filter(|kind| !kind.needs_peers()));
+        let rng = &mut Rng::with_seed(1);
+        for fault in [random(rng, &kinds, 1, 3600), tour(rng, &kinds, 1)].concat().concat() {
+            assert!(fault.member == 0 && fault.peer.is_none() && fault.during_ms.end < LONG_MS, "{fault}");
+        }
+    }
+
+    #[test]
+    fn tour_has_each_kind_but_vanish_and_ends_with_only_a_blackout() {
+        let kinds = KINDS.map(|(kind, ..)| kind);
+        let plan = tour(&mut Rng::with_seed(1), &kinds, 3);
+        let expected = kinds.into_iter().filter(|kind| *kind != Kind::Vanish);
+        assert!(plan.concat().iter().map(|fault| fault.kind).eq(expected));
+        assert!(matches!(plan.last().unwrap()[..], [Fault { kind: Kind::Blackout, .. }]));
+    }
 
     #[test]
     fn plans_repeat_cover_all_kinds_and_can_be_survived() {

@@ -37,6 +37,7 @@ pub struct Record {
     pub stalls: Vec<Range<u64>>,
     /// The index of the member whose database is damaged. Its responses count as errors.
     pub damaged: Option<usize>,
+    /// The highest memory use of a member that runs Balsa.
     pub memory_max_bytes: u64,
     /// Registers whose history was too concurrent to check.
     pub undecided: usize,

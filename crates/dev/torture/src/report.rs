@@ -30,7 +30,7 @@ const LEGEND: &str = "<p>Each request is drawn at the time of its call and the h
 pub fn write(record: &Record, options: &Options, out: &Path) -> Result {
     let replay = format!("cargo xtask torture {}", options.round_args(options.row()).join(" "));
     let timeline = out.join("timeline.html");
-    std::fs::write(&timeline, page(record, options.members, &replay))?;
+    std::fs::write(&timeline, page(record, options.members(), &replay))?;
     std::fs::write(out.join("records.jsonl"), records(record)?)?;
     println!("  {}\n  timeline: {}", summary(record), timeline.display());
     if !record.violations.is_empty() {
@@ -45,8 +45,8 @@ pub fn write(record: &Record, options: &Options, out: &Path) -> Result {
 
 fn summary(record: &Record) -> String {
     format!(
-        "{}: {} faults, {} requests ({} failed), {} leases, up to {} MiB per member, {} stalls of the machine, \
-         {} undecided registers",
+        "{}: {} faults, {} requests ({} failed), {} leases, up to {} MiB per member of Balsa, \
+         {} stalls of the machine, {} undecided registers",
         if record.violations.is_empty() { "passed" } else { "FAILED" },
         record.faults.len(),
         record.requests.len(),

@@ -14,7 +14,8 @@ use crate::clients::{self, Clients, prefix, put};
 use crate::disk::CANARY;
 use crate::members::Members;
 use crate::options::Options;
-use crate::plan::{self, Episode, Kind};
+use crate::plan::{self, Episode};
+use crate::program::MEMORY_LIMIT_BYTES;
 use crate::record::{Record, now_ms};
 use crate::sandbox::{self, DIR};
 use crate::table::{self, Row};
@@ -23,7 +24,6 @@ use crate::{Result, load, meter, network, report};
 const TICK: Duration = Duration::from_millis(100);
 /// Time for all members to recover without faults. On a busy machine, a repair takes up to a minute.
 const RECOVERY_MS: u64 = 180_000;
-const MEMORY_LIMIT_BYTES: u64 = 256 << 20;
 const LARGE_BYTES: usize = 1_100_000;
 /// The large values of a measurement fill several packets, but do not delay other requests.
 const MEASURED_LARGE_BYTES: usize = 5000;
@@ -31,41 +31,36 @@ const MEASURED_LARGE_BYTES: usize = 5000;
 /// Runs a round inside the sandbox, and returns whether it passed.
 pub fn run(options: &Options) -> Result<bool> {
     sandbox::mount()?;
-    let hosts = network::create(options.members)?;
+    let (count, kinds) = (options.members(), options.possible_kinds());
+    let hosts = network::create(count)?;
     network::apply(&[])?;
-    let is_balsa = is_balsa(&options.etcd)?;
-    let backup = |args: &[&str]| {
-        let mut etcdutl = process::command(options.etcd.with_file_name("etcdutl"));
-        sandbox::output(etcdutl.arg("backup").args(args).env("TMPDIR", DIR).current_dir(DIR), "")
-    };
-    if is_balsa {
-        backup(&["keygen", "backup.key"])
+    let balsa = options.programs.iter().find(|program| program.is_balsa());
+    let etcdutl = balsa.map(|balsa| balsa.path.with_file_name("etcdutl"));
+    if let Some(etcdutl) = &etcdutl {
+        backup(etcdutl, &["keygen", "backup.key"])
             .map_err(|error| format!("{error}; put Balsa's etcdutl beside etcd"))?;
     }
-    let files = clients::write_certificates(options.members)?;
-    let setup = Setup::new(&options.etcd, options.members, Path::new(DIR));
-    let mut cluster = Cluster::prepare(Setup { flags: flags(options, &files, is_balsa), ..setup })?;
+    let files = clients::write_certificates(count)?;
+    let setup = Setup::new(&options.programs[0].path, count, Path::new(DIR));
+    let mut cluster = Cluster::prepare(Setup { flags: flags(options, &files), ..setup })?;
     hosts.into_iter().enumerate().for_each(|(at, host)| cluster.place(at, host));
 
     let mut rng = Rng::with_seed(options.seed);
-    let mut episodes = if options.is_tour {
-        plan::tour(&mut rng, &options.kinds)
+    let episodes = if options.is_tour {
+        plan::tour(&mut rng, &kinds, count)
     } else {
-        plan::random(&mut rng, &options.kinds, options.members, options.seconds)
+        plan::random(&mut rng, &kinds, count, options.seconds)
     };
-    for episode in &mut episodes {
-        episode.retain(|fault| is_balsa || fault.kind != Kind::Flip);
-    }
     let out = create_out_dir(options)?;
     let (clients, record) = (Clients::new(&cluster, &files)?, Mutex::default());
-    let members = Members::new(cluster, &clients, &record)?;
+    let members = Members::new(cluster, options, &clients, &record)?;
     let result = Round { members, clients: &clients, record: &record }.run(options.row(), episodes, &mut rng);
 
     let mut record = record.into_inner();
     record.violations.extend(result.err().map(|error| error.to_string()));
     record.check();
-    if is_balsa {
-        let verified = backup(&["verify", &format!("file://{DIR}/backup"), "--key-file=backup.key"]);
+    if let Some(etcdutl) = &etcdutl {
+        let verified = backup(etcdutl, &["verify", &format!("file://{DIR}/backup"), "--key-file=backup.key"]);
         record.violations.extend(verified.err().map(|error| error.to_string()));
         if record.memory_max_bytes > MEMORY_LIMIT_BYTES {
             record.violations.push(format!("a member exceeded --memory-limit-bytes={MEMORY_LIMIT_BYTES}"));
@@ -75,8 +70,11 @@ pub fn run(options: &Options) -> Result<bool> {
     Ok(record.violations.is_empty())
 }
 
-pub fn is_balsa(etcd: &Path) -> Result<bool> {
-    Ok(sandbox::output(process::command(etcd).arg("--help"), "")?.contains("--auto-repair"))
+fn backup(etcdutl: &Path, args: &[&str]) -> Result<String> {
+    sandbox::output(
+        process::command(etcdutl).arg("backup").args(args).env("TMPDIR", DIR).current_dir(DIR),
+        "",
+    )
 }
 
 /// Creates a new directory, so that a replay does not overwrite the logs of a failure.
@@ -87,26 +85,17 @@ fn create_out_dir(options: &Options) -> Result<PathBuf> {
     Ok(dir)
 }
 
-fn flags(options: &Options, files: &ClientFiles, is_balsa: bool) -> Vec<String> {
+/// Returns the flags that all programs get.
+fn flags(options: &Options, files: &ClientFiles) -> Vec<String> {
     let ClientFiles { ca_file, cert_file, key_file, .. } = files;
     let mut flags = String::new();
-    if options.row().is_none() {
-        // A member that is down for a few seconds needs a snapshot.
-        flags += "--snapshot-count=200 --snapshot-catchup-entries=200";
-    }
     for role in ["", "peer-"] {
         flags += &format!(
             " --{role}cert-file={cert_file} --{role}key-file={key_file} --{role}trusted-ca-file={ca_file} \
              --{role}client-cert-auth"
         );
     }
-    if is_balsa {
-        flags += &format!(
-            " --auto-repair --memory-limit-bytes={MEMORY_LIMIT_BYTES} --backup-url=file://{DIR}/backup \
-             --backup-key-file={DIR}/backup.key --backup-interval=1s --backup-base-interval=1m"
-        );
-    }
-    flags.split_whitespace().map(str::to_owned).collect()
+    flags.split_whitespace().map(str::to_owned).chain(options.member_flags.clone()).collect()
 }
 
 struct Round<'a> {

@@ -16,9 +16,14 @@ pub fn check_requirements() -> Result {
     for (program, package) in
         [("ip", "iproute2"), ("nft", "nftables"), ("kill", "procps"), ("setpriv", "util-linux")]
     {
-        if !process::is_installed(program) {
-            return Err(format!("{program} is missing; install the package {package}").into());
-        }
+        require(program, package)?;
+    }
+    Ok(())
+}
+
+pub fn require(program: &str, package: &str) -> Result {
+    if !process::is_installed(program) {
+        return Err(format!("{program} is missing; install the package {package}").into());
     }
     Ok(())
 }

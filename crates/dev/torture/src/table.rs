@@ -1,10 +1,10 @@
 //! The table of docs/failures.md: what clients notice of one sick member. Each line comes from a round of its own.
-use std::path::Path;
 use std::process::{Child, Stdio};
 
 use crate::options::Options;
 use crate::plan::Kind::{self, Cut, HungDb, HungWal, Kill, LargeLoss, Loss, SlowDb, SlowWal, Vanish};
 use crate::plan::{Episode, Fault};
+use crate::program::Program;
 use crate::{Result, VIOLATION, sandbox};
 
 /// Starts the line in which a round prints its cells.
@@ -65,8 +65,8 @@ impl Row {
 pub fn run(options: &Options) -> Result<bool> {
     sandbox::check_requirements()?;
     let mut servers = Vec::new();
-    for etcd in std::iter::once(&options.etcd).chain(&options.other) {
-        servers.push((if crate::round::is_balsa(etcd)? { "Balsa" } else { "Go" }, etcd));
+    for etcd in options.programs.iter().chain(&options.other) {
+        servers.push((if etcd.is_balsa() { "Balsa" } else { "Go" }, etcd));
     }
     if options.other.is_none() {
         eprintln!("To compare with Go etcd, name it with --other or ETCD_GO.");
@@ -98,9 +98,9 @@ pub fn run(options: &Options) -> Result<bool> {
     Ok(failures.is_empty())
 }
 
-fn spawn(options: &Options, row: &Row, etcd: &Path, dir: &str) -> Result<Child> {
+fn spawn(options: &Options, row: &Row, etcd: &Program, dir: &str) -> Result<Child> {
     let out = options.out.join(row.name).join(dir);
-    let options = Options { etcd: etcd.to_owned(), ..options.clone() };
+    let options = Options { programs: vec![etcd.clone()], ..options.clone() };
     let mut command = sandbox::command()?;
     command.args(options.round_args(Some(row))).arg("--out").arg(out);
     Ok(command.stdout(Stdio::piped()).spawn()?)

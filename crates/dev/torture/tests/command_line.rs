@@ -3,7 +3,12 @@ use cluster::process;
 
 #[test]
 fn wrong_flags_are_refused_with_the_valid_values() {
-    for (flag, advice) in [("--members=4", "3 or 5"), ("--faults=fire", "hung-wal"), ("--fast", "--help")] {
+    for (flag, advice) in [
+        ("--members=4", "1, 3 or 5"),
+        ("--fs=fat", "ext4"),
+        ("--faults=fire", "hung-wal"),
+        ("--fast", "--help"),
+    ] {
         let output = process::output(process::command(env!("CARGO_BIN_EXE_torture")).arg(flag), "").unwrap();
         let error = String::from_utf8_lossy(&output.stderr);
         assert!(!output.status.success() && error.contains(advice), "{flag}: {error}");
