@@ -137,8 +137,9 @@ impl<'a> Members<'a> {
         for pid in affected.iter().filter_map(|at| self.cluster.members[*at].pid()) {
             process::signal(pid, "KILL");
         }
+        // A mount of Btrfs can wait for another drive that still hangs.
+        affected.iter().try_for_each(|at| self.disks[*at].drive()?.disconnect())?;
         for &at in &affected {
-            self.disks[at].drive()?.disconnect()?;
             self.cluster.members[at].kill();
             self.disks[at].drive()?.remount()?;
         }
