@@ -66,17 +66,17 @@ impl Disk {
             return Ok(());
         }
         if self.drive.is_some() {
-            return self.resize_filler();
+            return self.resize_filler(is_full);
         }
         // Shrinking fails if the member has written more in the meantime.
         (0..50).fold(self.resize_tmpfs(), |result, _| result.or_else(|_| self.resize_tmpfs()))
     }
 
     /// Gives all free space to a file, or empties that file.
-    fn resize_filler(&self) -> Result {
+    fn resize_filler(&self, is_full: bool) -> Result {
         let filler = File::create(self.dir.join("filler"))?;
         let (mut size_bytes, mut step_bytes) = (0, SIZE_BYTES);
-        while self.is_full && step_bytes >= 4096 {
+        while is_full && step_bytes >= 4096 {
             match fallocate(&filler, FallocateFlags::empty(), size_bytes, step_bytes) {
                 Ok(()) => size_bytes += step_bytes,
                 Err(rustix::io::Errno::NOSPC) => step_bytes /= 2,
@@ -95,6 +95,16 @@ impl Disk {
 
     /// Flips a bit in the revision, the encoding, the key or the value of [`CANARY`]. The member must not run.
     pub fn flip(&self, variant: u64) -> Result {
+        if !self.is_full || self.drive.is_none() {
+            return self.write_flipped_bit(variant);
+        }
+        // A copy-on-write file system needs free space to overwrite a byte.
+        self.resize_filler(false)?;
+        self.write_flipped_bit(variant)?;
+        self.resize_filler(true)
+    }
+
+    fn write_flipped_bit(&self, variant: u64) -> Result {
         // The key follows the revision, a tag and a length. Three numbers, a tag and a length precede the value.
         const BEFORE_KEY: usize = 17 + 2;
         const RECORD_BYTES: usize = BEFORE_KEY + CANARY.0.len() + 8 + CANARY.1.len();
