@@ -176,6 +176,8 @@ fn file_with_root(records: &[(u32, &[u8], &[u8])]) -> Vec<u8> {
     let txid = |meta: usize| u64::from_le_bytes(image[meta + 64..meta + 72].try_into().unwrap());
     let root = root(if txid(0) > txid(1024) { 0 } else { 1024 });
     leaf(&mut image[root as usize * 1024..][..1024], root, records);
+    // A file of Go etcd has no fingerprints.
+    [192, 1024 + 192].into_iter().for_each(|at| set(&mut image, at, &[0; 8]));
     image
 }
 

@@ -104,7 +104,7 @@ pub(crate) struct Fields<'a> {
     pub lease: i64,
 }
 
-/// Decodes the fields of a stored record without copying. `revision` is only used in the error.
+/// Decodes the fields of a stored record without copying, and checks that it belongs to `revision`.
 pub(crate) fn fields(record: &[u8], revision: Revision) -> Result<Fields<'_>, Error> {
     match read_fields(record) {
         // Tombstones, summaries and the record of `--bump-revision` have no revision.
@@ -193,7 +193,7 @@ mod tests {
         for len in 0..=record.len() {
             let truncated = Bytes::copy_from_slice(&record[..len]);
             let decoded = decode(&truncated, Revision::default()).ok();
-            let read = fields(&truncated, Revision::default()).ok();
+            let read = fields(&truncated, Revision::new(400, 0)).ok();
             let expected = decoded.as_ref().map(|kv| Fields {
                 key: &kv.key,
                 create_revision: kv.create_revision,
@@ -202,6 +202,7 @@ mod tests {
             });
             assert_eq!(read, expected, "the first {len} bytes");
         }
+        assert!(fields(&record, Revision::new(401, 0)).is_err(), "record of another revision");
         assert!(fields(&[0x0a, 1], Revision::default()).is_err());
         assert!(fields(&[0x08, 1], Revision::default()).is_err(), "key with a varint wire type");
     }

@@ -231,7 +231,11 @@ mod tests {
                 backend::Options { growth_bytes: 32 << 10, map_min_bytes: 256 << 10, ..Default::default() };
             let own = Database::new(disk.clone(), "/snap".into(), options);
             own.create_dir().unwrap();
-            let source = own.open().unwrap().reader().read().snapshot_source();
+            let mut backend = own.open().unwrap();
+            let index = INDEX.0.to_be_bytes().to_vec();
+            backend.put(backend::Bucket::Meta, backend::schema::meta::CONSISTENT_INDEX.into(), index.into());
+            backend.commit().unwrap();
+            let source = backend.read().snapshot_source();
             let mut database = vec![0; source.len() as usize];
             source.read_at(&mut database, 0).unwrap();
             Receiver { disk, database }
@@ -243,7 +247,9 @@ mod tests {
             let mut received =
                 ReceivedDatabase::create(self.disk.clone(), "/snap".into(), INDEX, 1, 0).unwrap();
             received.write(&self.database).unwrap();
-            let first = received.sync(Message::default()).unwrap().step(before).unwrap();
+            let snapshot = Some(Box::new(Snapshot { index: INDEX, ..Snapshot::default() }));
+            let first =
+                received.sync(Message { snapshot, ..Message::default() }).unwrap().step(before).unwrap();
             if let InstallOutput::Published(_, installation) = first {
                 assert!(matches!(installation.step(after), Ok(InstallOutput::Finished)));
             }

@@ -3,10 +3,12 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::harness::server::{Server, eventually};
 use crate::harness::{Ports, WAIT_MAX, free_port, http_get};
+use backend::{Backend, Bucket, schema::meta::CONSISTENT_INDEX};
 use cluster::http;
 use raft::{ConfState, Index, MemberId, Message, MessageKind, Snapshot, Term};
 
@@ -310,8 +312,17 @@ fn database_is_deleted_if_raft_ignores_its_snapshot() {
     let dir = tempfile::tempdir().unwrap();
     let server = Server::start(&dir.path().join("m"), &[]);
     // The member is the leader, so it ignores snapshots.
-    let database = std::fs::read(server.data_dir.join("member/snap/db")).expect("a database");
-    let (head, response) = upload(&server, &snapshot_for(member_id(&server)), &database);
+    let path = dir.path().join("db");
+    let mut backend = Backend::open(Arc::new(disk::OsDisk), &path, Default::default()).unwrap();
+    backend.put(Bucket::Meta, CONSISTENT_INDEX.into(), 99_u64.to_be_bytes().to_vec().into());
+    for id in [7, member_id(&server).0] {
+        let member = format!(r#"{{"id":{id},"peerURLs":["http://127.0.0.1:1"]}}"#);
+        backend.put(Bucket::Members, format!("{id:x}").into(), member.into());
+    }
+    backend.commit().unwrap();
+    let database = std::fs::read(path).expect("a database");
+    let (head, response) =
+        upload(&server, &snapshot_for(member_id(&server)), &database[..backend.size() as usize]);
     assert!(head.starts_with("http/1.1 204 "), "{head}\n{response}");
     server.wait_log("received and saved database snapshot");
     assert_eq!(files(&server), ["db"]);

@@ -261,15 +261,15 @@ fn two_members_that_started_empty_do_not_outvote_the_one_with_the_data() {
 }
 
 #[test]
-fn damaged_member_serves_until_a_quorum_can_give_a_copy() {
+fn damaged_member_votes_until_a_quorum_can_give_a_copy() {
     let mut cluster = start(&FLAGS);
     cluster.stop(1);
     cluster.stop(2);
     mark_as_wrong(&cluster, 2);
     flip(&cluster, 2, 1, starts_of(b"precious"));
-    cluster.restart(2);
+    cluster.spawn(2);
     wait_state(&cluster, 2, "damaged");
-    cluster.ctl(2, &["put", "key", "value"]);
+    cluster.put_many(0, "key", 1);
     cluster.restart(1);
     wait_repaired(&cluster, 2);
 }
@@ -296,7 +296,7 @@ fn missing_database_is_repaired_and_go_etcd_starts_on_the_result() {
     (cluster.nodes[2].binary, cluster.nodes[2].flags) = (balsa(), cluster.nodes[0].flags.clone());
     cluster.spawn(2);
     wait_state(&cluster, 2, "intact");
-    assert_eq!(kept_files(&cluster, 2).len(), 1, "the file that Go etcd has written needs no repair");
+    assert_eq!(kept_files(&cluster, 2).len(), 0, "the file that Go etcd has written needs no repair");
 }
 
 #[test]

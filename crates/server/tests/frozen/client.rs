@@ -138,6 +138,7 @@ functions! {
     Client::check_connection(this: &Client) -> impl Async<Result<(), Error>>;
     Client::certificate_expiry(this: &Client) -> impl Async<Option<SystemTime>>;
     Client::without_user(this: &Client) -> Client;
+    Client::accepting_damage(this: Client) -> Client;
     Client::authenticate(this: &Client) -> impl Async<Result<(), Error>>;
 }
 

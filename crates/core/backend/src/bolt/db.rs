@@ -562,8 +562,7 @@ mod tests {
 
     fn open(disk: &MemDisk) -> Result<Db, Error> {
         let opts = Options { growth_bytes: 0, ..Options::default() };
-        let mut db = Db::open(Arc::new(disk.clone()), Path::new(PATH), opts)?;
-        Ok(db)
+        Db::open(Arc::new(disk.clone()), Path::new(PATH), opts)
     }
 
     fn put(db: &mut Db, from: u64, to: u64) {

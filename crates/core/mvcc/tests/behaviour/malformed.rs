@@ -50,24 +50,24 @@ fn malformed_records_are_rejected() {
 
 #[test]
 fn put_and_tombstone_of_one_key_at_one_revision_are_rejected() {
-    let (_, result) = open_with_records(vec![(at(3, 0), record("a")), (tombstone(3, 0), record("a"))]);
+    let (_, result) = open_with_records(vec![(at(2, 0), record("a")), (tombstone(2, 0), record("a"))]);
     assert!(matches!(result, Err(Error::Damaged(_))));
-    let (_, result) = open_with_records(vec![(at(3, 0), record("a")), (tombstone(3, 0), record("b"))]);
+    let (_, result) = open_with_records(vec![(at(2, 0), record("a")), (tombstone(2, 0), record("b"))]);
     assert!(result.is_ok(), "records of different keys may share a revision");
 }
 
 #[test]
 fn tombstones_of_missing_keys_are_accepted() {
     let (store, result) = open_with_records(vec![
-        (tombstone(5, 0), record("a")),
-        (tombstone(6, 0), record("a")),
-        (at(7, 0), record("a")),
+        (tombstone(2, 0), record("a")),
+        (tombstone(2, 1), record("a")),
+        (at(2, 2), record("a")),
     ]);
     result.unwrap();
-    assert_eq!(store.kv.current_revision(), 7);
+    assert_eq!(store.kv.current_revision(), 2);
     let kv = store.reader().range(&RangeQuery { keys_only: true, ..RangeQuery::key("a") }).unwrap();
     let kv = KeyValue::decode(kv.kvs[0].clone()).unwrap();
-    assert_eq!((kv.create_revision, kv.mod_revision, kv.version), (7, 7, 1));
+    assert_eq!((kv.create_revision, kv.mod_revision, kv.version), (2, 2, 1));
 }
 
 #[test]

@@ -183,7 +183,8 @@ fn damaged_leaf_is_not_read_at_the_start_and_is_an_error_when_met() {
     let disk = filled(6);
     let mut bytes = read(&disk, "/db");
     let has_values = |page: &&mut [u8]| page[8..10] == [2, 0] && page.ends_with(&[7; 100]);
-    bytes.chunks_mut(1024).filter(has_values).for_each(|page| page[0] ^= 1);
+    // A start reads the leaves of the last commit.
+    bytes.chunks_mut(1024).take(50).filter(has_values).for_each(|page| page[0] ^= 1);
     write(&disk, "/db", &bytes);
     let Store { backend, .. } = Store::open(&disk, true);
     let last = backend.range(backend::Bucket::Key, b"", None).last();

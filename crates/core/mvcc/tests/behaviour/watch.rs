@@ -748,7 +748,7 @@ fn revoking_many_watchers_takes_linear_time() {
 }
 
 #[test]
-fn catch_up_skips_a_revision_gap_in_one_step() {
+fn catch_up_cancels_the_watcher_instead_of_skipping_missing_revisions() {
     let mut store = Store::new();
     let bump = mvcc::Revision::new(1_000_000_000, 0).to_bytes();
     store.put("a", "1");
@@ -761,7 +761,8 @@ fn catch_up_skips_a_revision_gap_in_one_step() {
         w.hub.catch_up_step(&w.store.reader(), 1000).unwrap();
     }
     assert!(!w.hub.has_lagging());
-    assert_eq!(w.take_responses(), ["0@1000000001:created", "0@1000000001:+a2", "0@1000000001:+b1000000001"]);
+    let canceled = "0@0:revoked: damaged key-value store: records are missing after revision 2";
+    assert_eq!(w.take_responses(), ["0@1000000001:created", canceled]);
 }
 
 #[test]

@@ -446,7 +446,7 @@ mod tests {
     fn database() -> Bytes {
         let mut backend =
             backend::Backend::open(Arc::new(MemDisk::new(0)), Path::new("/db"), Default::default()).unwrap();
-        backend.put(backend::Bucket::Key, Bytes::from_static(b"k"), Bytes::from_static(b"v"));
+        backend.put(backend::Bucket::Meta, Bytes::from_static(b"k"), Bytes::from_static(b"v"));
         backend.commit().unwrap();
         let database = crate::bootstrap::database(&(Arc::new(MemDisk::new(0)) as _), &Default::default());
         let (mut body, sending) = PinnedCopy::new(backend.read().snapshot_source(), database).send(
@@ -481,13 +481,15 @@ mod tests {
         drop(to);
         let (disk, len) = (Arc::new(disk.clone()), bytes.len() as u64);
         let received = ReceivedDatabase::create(disk, DIR.into(), Index(31), 1, len)?;
-        save(received, from, Message::default(), &Metrics::default())?.step(Some(Index(0))).map(drop)
+        let message = Message { snapshot: Some(Box::default()), ..Message::default() };
+        save(received, from, message, &Metrics::default())?.step(Some(Index(0))).map(drop)
     }
 
     #[test]
     fn received_database_is_complete_or_missing_after_a_crash() {
         let bytes = database();
         let path = Path::new(DIR).join("000000000000001f.snap.db");
+        receive(&empty_disk(0), &bytes, true).unwrap();
         for op in 1.. {
             let disk = empty_disk(op);
             disk.crash_at_op(op);
@@ -496,7 +498,7 @@ mod tests {
             assert!(after.exists(&path) || !done, "acknowledged and lost, with a crash at operation {op}");
             if after.exists(&path) {
                 let found = backend::ReadTx::open(&after, &path).unwrap();
-                assert_eq!(found.get(backend::Bucket::Key, b"k").unwrap().unwrap(), "v");
+                assert_eq!(found.get(backend::Bucket::Meta, b"k").unwrap().unwrap(), "v");
                 assert_eq!(found.size(), bytes.len() as u64);
             }
             if done {

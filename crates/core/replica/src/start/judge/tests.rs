@@ -65,12 +65,12 @@ fn remove_fingerprints(disk: &MemDisk) {
 #[track_caller]
 fn assert_refused(disk: &MemDisk, reason: &str) {
     for force_new_cluster in [false, true] {
-        let ops = disk.ops();
+        let writes = disk.ops() - disk.syncs();
         let started =
             data_dir(disk).restart(&Env, RestartOptions { force_new_cluster, ..Default::default() });
         let error = started.err().expect(reason).to_string();
         assert!(error.contains(reason), "{error}");
-        assert_eq!(disk.ops(), ops, "the refused start has written: {reason}");
+        assert_eq!(disk.ops() - disk.syncs(), writes, "the refused start has written: {reason}");
     }
 }
 
