@@ -3,14 +3,13 @@
 use raft::{Entry, Message, MessageKind, Raft};
 
 use crate::Config;
+use crate::limits::Limits;
 use crate::stalls::{Stall, Stalls};
 
 /// Limit on the writes that wait for the WAL. Each response that depends on an earlier write is one.
 const WRITES_MAX: usize = 32_768;
 /// A follower whose disk is behind sends a receipt after this many writes, well before the leader's window is full.
 const RECEIPT_WRITES: usize = 128;
-/// Election timeouts without progress after which a follower that the others have left behind stops responding.
-const SILENT_TIMEOUTS: u64 = 2;
 
 /// Returns whether a message must be dropped, because it would add to a full backlog. The sender repeats it. Only
 /// committed entries count, because uncommitted ones may need a further entry to be committed.
@@ -23,12 +22,19 @@ pub(crate) fn refuses(config: &Config, raft: &Raft, message: &Message) -> bool {
     }
 }
 
-/// Returns whether this member cannot acknowledge an append at once.
-pub(crate) fn is_busy(config: &Config, raft: &Raft) -> bool {
-    raft.pending_writes().len() > 0 || raft.unapplied_bytes() > config.backlog_bytes_max
+/// Turns heartbeat responses into receipts for the entries in memory, if this member waits for its disk. Go etcd ignores
+/// them.
+pub(crate) fn mark_receipts(config: &Config, raft: &Raft, messages: &mut [Message]) {
+    let is_busy = raft.pending_writes().len() > 0 || raft.unapplied_bytes() > config.backlog_bytes_max;
+    for response in
+        messages.iter_mut().filter(|message| is_busy && message.kind == MessageKind::HeartbeatResp)
+    {
+        response.index = raft.last_index();
+        response.log_term = raft.term_at(raft.last_index()).unwrap_or_default();
+    }
 }
 
-/// Returns the receipt that is due after a new write. [`crate::delivery::Delivery::mark_busy`] completes it.
+/// Returns the receipt that is due after a new write. [`mark_receipts`] completes it.
 pub(crate) fn due_receipt(raft: &Raft) -> Option<Message> {
     let (soft, kind) = (raft.soft_state(), MessageKind::HeartbeatResp);
     let is_due = raft.pending_writes().len().is_multiple_of(RECEIPT_WRITES)
@@ -62,7 +68,7 @@ pub(crate) fn is_nearly_exhausted(
 /// Returns whether this member leaves heartbeats unanswered. Each response would make the leader repeat an append, or
 /// send a snapshot and hold all later entries. `is_stuck` tells that the store no longer follows the leader.
 pub(crate) fn is_silent(config: &Config, raft: &Raft, stalls: &Stalls, is_stuck: bool) -> bool {
-    let hangs = |ticks| ticks >= SILENT_TIMEOUTS * u64::from(config.election_ticks);
+    let hangs = |ticks| ticks >= Limits::new(config).election;
     // A leader that has come to need this disk has no quorum, and must notice that.
     let is_stuck = is_stuck || hangs(stalls.quorum.ticks);
     (hangs(stalls.ticks(Stall::Log)) && raft.committed() > raft.persisted_index() && is_stuck)

@@ -125,8 +125,20 @@ pub enum Input {
     },
     /// The process that an [`Input::PeerDown`] was about has turned out to be alive.
     PeerSurvived,
-    /// A check of [`crate::Output::check_link`] has found no loss of large packets.
-    LinkChecked,
+    /// The result of a [`crate::Output::check_link`].
+    LinkChecked {
+        /// The peer.
+        peer: MemberId,
+        /// Whether a small request has reached it, and a large one has not.
+        loses_large: bool,
+    },
+    /// Reports before a tick whether a long message is arriving.
+    Receiving {
+        /// A count of the parts of such messages.
+        parts: u64,
+    },
+    /// This member is about to stop. It hands over its leadership, and accepts no other.
+    HandOver,
     /// Reports whether the data of this member is damaged or disputed. Such a member does not lead while another can.
     Suspect {
         /// The new state.

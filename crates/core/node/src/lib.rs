@@ -10,13 +10,14 @@
 mod backlog;
 mod compaction;
 mod contradiction;
-mod delivery;
+mod election;
 mod failover;
-mod fitness;
 mod health;
 mod holds;
 mod inflight;
 mod input;
+mod leadership;
+mod limits;
 mod message_filter;
 mod node;
 mod output;
@@ -25,10 +26,11 @@ mod reads;
 mod stalls;
 
 pub use contradiction::Contradiction;
-pub use fitness::{Resignation, Unfit};
-pub use health::{Ailment, Sickness};
+pub use health::{Ailment, LARGE_BYTES, Sickness, Unfit};
 pub use holds::LogHold;
 pub use input::{Input, Precondition, Proposal, ReadSet};
+pub use leadership::Resignation;
+pub use limits::{DiskLimits, LASTING_TIMEOUTS};
 pub use message_filter::SuspiciousMessage;
 pub use node::{Node, keep_last_ack};
 pub use output::{Output, PeerStatus, ProposalError, ReadState, Status};
@@ -72,10 +74,10 @@ pub struct Config {
     pub held_bytes_max: usize,
     /// Number of ticks that a proposal waits for a leader. Must be at least the request timeout of the server.
     pub proposal_ticks: u64,
-    /// Proposals are rejected while the commit index is further ahead of the applied index than this.
-    pub apply_gap_max: u64,
-    /// A leader resigns if its WAL makes no progress for this many ticks, or a later [`Stall`] for a multiple of them.
-    /// 0 turns this off.
+    /// Whether clients and the leadership move away from a member whose disk or links fail.
+    pub avoids_sick_members: bool,
+    /// A leader resigns if its WAL makes no progress for this many ticks, or a later [`Stall`] for a multiple of them. It
+    /// is at least the election timeout. With 0, no fault of a disk or link moves the leadership.
     pub stall_ticks: u64,
     /// [`Input::PeerDown`] is ignored for this many ticks after it has first proved false.
     pub distrust_ticks: u64,
@@ -101,6 +103,9 @@ pub struct Config {
 }
 
 impl Config {
+    fn moves_leadership(&self) -> bool {
+        self.avoids_sick_members && self.stall_ticks > 0
+    }
     /// Returns etcd's default configuration.
     #[must_use]
     pub fn new(id: MemberId, seed: u64) -> Config {
@@ -121,7 +126,7 @@ impl Config {
             held_bytes_max: 64 << 20,
             // 5 s plus two election timeouts, at the default tick of 100 ms.
             proposal_ticks: 70,
-            apply_gap_max: 5000,
+            avoids_sick_members: true,
             stall_ticks: 10,
             distrust_ticks: 36_000,
             backlog_bytes_max: 256 << 20,

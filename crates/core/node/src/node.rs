@@ -10,11 +10,11 @@ use raft::{
 use crate::backlog;
 use crate::compaction::Compaction;
 use crate::contradiction::Evidence;
-use crate::delivery::Delivery;
+use crate::election::ElectionTimer;
 use crate::failover::{Failover, Progress, Trust};
-use crate::fitness::{Fitness, Resignation, Unfit};
-use crate::health::{Health, Note, PROBE, Sickness};
+use crate::health::{Health, Note, Sickness};
 use crate::inflight::Inflight;
+use crate::leadership::{self, Leadership, Resignation};
 use crate::message_filter::MessageFilter;
 use crate::proposals::Proposals;
 use crate::reads::Reads;
@@ -34,7 +34,8 @@ pub struct Node {
     proposals: Proposals,
     reads: Reads,
     compaction: Compaction,
-    fitness: Fitness,
+    election: ElectionTimer,
+    leadership: Leadership,
     /// See [`Output::resignation`].
     resignation: Option<Resignation>,
     health: Health,
@@ -82,7 +83,8 @@ impl Node {
             proposals: Proposals::default(),
             reads: Reads::new(config.seed << 20),
             compaction: Compaction::new(&config),
-            fitness: Fitness::new(&config),
+            election: ElectionTimer::default(),
+            leadership: Leadership::new(&config),
             resignation: None,
             health: Health::new(&config),
             takes_over_for: None,
@@ -130,10 +132,16 @@ impl Node {
             }
             Input::Message(message) => self.receive(message),
             Input::PeerDown { peer, turn } => self.peer_down(peer, turn),
-            Input::LinkChecked => self.health.link.pass(),
+            Input::LinkChecked { peer, loses_large } => self.health.link.record(peer, loses_large),
+            Input::Receiving { parts } => self.health.received_parts = parts,
+            Input::HandOver => {
+                self.health.is_leaving = true;
+                self.leadership.forget_offers();
+                self.resign();
+            }
             Input::PeerSurvived => self.trust.refute(self.now, self.config.distrust_ticks),
-            Input::Suspect { is_suspect } => self.fitness.is_suspect = is_suspect,
-            Input::Committing { commit } => self.fitness.stalls.running_commit = commit,
+            Input::Suspect { is_suspect } => self.health.is_suspect = is_suspect,
+            Input::Committing { commit } => self.health.stalls.running_commit = commit,
             Input::DatabaseSize { bytes } => self.compaction.holds.database_bytes = bytes,
             Input::Persisted { seq } => self.raft.on_persisted(seq),
             Input::Applied { index } => {
@@ -150,7 +158,10 @@ impl Node {
             Input::SyncCommit => self.raft.sync_commit(),
             Input::ForceSnapshot => self.compaction.force(),
             Input::TransferLeader { to } => self.raft.transfer_leader(to),
-            Input::Unreachable { peer } => self.raft.report_unreachable(peer),
+            Input::Unreachable { peer } => {
+                self.leadership.forget(peer);
+                self.raft.report_unreachable(peer);
+            }
             Input::SnapshotSent { peer, ok } => {
                 self.compaction.holds.on_snapshot_sent(peer, ok, self.now);
                 self.raft.report_snapshot(peer, ok);
@@ -171,56 +182,83 @@ impl Node {
             return;
         }
         if let Some(note) = Note::of(&message) {
-            if self.health.receive(&mut self.raft, note, &message, self.fitness.is_fit(self.now)) {
-                self.takes_over_for = Some(message.from);
-            }
+            self.receive_note(note, &message);
         } else if message.kind == MessageKind::Prop {
             let deadline = self.leader_deadline();
             self.proposals.add_forwarded(&mut self.raft, message, deadline);
-        } else if message.kind == MessageKind::TimeoutNow && self.fitness.declines(&message, self.now) {
+        } else if message.kind == MessageKind::TimeoutNow
+            && self
+                .health
+                .rank(&self.config, &self.raft)
+                .is_some_and(|(rank, _)| leadership::declines(&message, rank))
+        {
             // A transfer to the leader itself cancels the pending one, also in Go etcd.
             self.raft.transfer_leader(message.from);
         } else {
             if let Some(failover) = &mut self.failover {
                 failover.observe(&mut self.raft, &message);
             }
-            self.fitness.observe(&mut self.raft, &message);
+            self.election.observe(&self.raft, &message);
+            self.leadership.observe(&message);
             self.proposals.inflight.observe(&message);
             self.raft.step(message);
         }
     }
 
+    fn receive_note(&mut self, note: Note, message: &Message) {
+        match note {
+            Note::Precaution => self.leadership.begin_pause(),
+            Note::TakeOver if self.health.answer(&self.config, &self.raft, message) == Note::CanLead => {
+                self.raft.transfer_leader(self.raft.id());
+                self.takes_over_for = Some(message.from);
+            }
+            Note::TakeOver => {}
+            _ => self.health.receive(&self.config, &self.raft, note, message),
+        }
+    }
+
+    fn resign(&mut self) {
+        self.resignation =
+            self.leadership.resign(&self.config, &mut self.raft, &mut self.health).or(self.resignation);
+    }
+
     fn tick(&mut self) {
         self.now += 1;
-        self.resignation = self.fitness.tick(&mut self.raft, self.now).or(self.resignation);
-        if self.resignation.is_some_and(|resignation| resignation.cause == Unfit::Undelivered) {
-            self.health.link.doubt(&self.raft);
-        }
-        self.raft.tick();
+        self.tick_policy();
         self.compaction.holds.tick(&self.raft, self.now);
         self.message_filter.tick(&self.raft, self.now);
         self.raft.flush_commit();
         self.proposals.expire(self.now);
+    }
+
+    fn tick_policy(&mut self) {
         let leader = self.raft.soft_state().leader;
         if !leader.is_none() {
             self.health.foreign_leader =
                 (self.proposals.inflight.bound_term(&self.raft).0 == 0).then_some(leader);
         }
-        if self.health.tick(&self.config, &self.raft, &self.fitness.stalls, self.reads.ticks(self.now)) {
-            self.reads.add_probe();
-        }
-        if self.sickness().is_some_and(|sickness| sickness.others_serve) {
+        let has_sent_away = self.health.sends_clients_away();
+        self.health.tick(&self.config, &self.raft, self.reads.ticks(self.now));
+        if self.health.sends_clients_away() && !has_sent_away {
             self.proposals.fail_pending(ProposalError::Sick);
         }
+        self.resignation =
+            self.leadership.tick(&self.config, &mut self.raft, &mut self.health).or(self.resignation);
+        self.election.tick(&self.config, &mut self.raft, &self.health);
+        self.proposals.is_held = self.election.is_muted;
+        self.health.flush(&mut self.raft);
     }
 
     fn flush_proposals(&mut self) {
-        if !self.health.link.is_pending(&self.raft) {
+        if !(self.health.link.blocks_leader(&self.raft) && self.proposals.has_large()) {
             self.proposals.flush(&mut self.raft);
         }
     }
 
     fn peer_down(&mut self, peer: MemberId, turn: u32) {
+        if turn == 0 {
+            self.leadership.forget(peer);
+        }
         // Without pre-votes, one member with false evidence could depose the leader.
         if turn == 0 && self.config.pre_vote && self.trust.admit(self.now) {
             if let Some(failover) = Failover::start(&mut self.raft, peer) {
@@ -255,13 +293,13 @@ impl Node {
             Some(Progress::Pending) | None => {}
         }
         self.flush_proposals();
-        let mut reads = self.reads.handle_read_states(self.raft.take_read_states());
+        let confirmed = self.raft.take_read_states();
+        let mut reads = if confirmed.is_empty() { Vec::new() } else { self.confirm_reads(&confirmed) };
         self.reads.flush(&mut self.raft, self.now);
         let ready = self.raft.ready();
         if !ready.reads.is_empty() {
-            reads.extend(self.reads.handle_read_states(ready.reads));
+            reads.extend(self.confirm_reads(&ready.reads));
         }
-        reads.extract_if(.., |read| read.id == PROBE).for_each(|probe| self.health.confirm(probe.index));
         if let Some(snapshot) = &ready.restore {
             self.handle_restore(snapshot.index);
         }
@@ -299,7 +337,7 @@ impl Node {
             contradiction: self.evidence.take_proof(&self.raft, self.config.election_ticks),
             resignation: self.resignation.take(),
             takes_over_for: self.takes_over_for.take(),
-            check_link: self.health.link.take_due(&self.raft, self.config.election_ticks.into()),
+            check_link: self.health.link.due.pop_first(),
             leadership: ready.soft_state,
             conf_state: self.conf_state.take(),
             restore: ready.restore,
@@ -324,15 +362,26 @@ impl Node {
         );
     }
 
+    fn confirm_reads(&mut self, states: &[raft::ReadState]) -> Vec<crate::ReadState> {
+        self.health.confirm(states);
+        self.reads.handle_read_states(states)
+    }
+
     /// Adds what members of Balsa tell each other to the messages of Raft.
     fn finish_messages(&mut self, send: &mut Vec<Message>) {
         keep_last_ack(send);
-        self.fitness.mark_offers(send, self.health.is_stuck());
+        self.leadership.mark(send, self.health.reported_rank(&self.config));
         Inflight::announce(send);
-        if backlog::is_silent(&self.config, &self.raft, &self.fitness.stalls, self.health.is_stuck()) {
+        backlog::mark_receipts(&self.config, &self.raft, send);
+        if self.election.is_muted {
+            send.retain(|message| message.kind != MessageKind::Heartbeat);
+        } else if backlog::is_silent(
+            &self.config,
+            &self.raft,
+            &self.health.stalls,
+            self.health.is_left_behind(),
+        ) {
             send.retain(|message| message.kind != MessageKind::HeartbeatResp);
-        } else if backlog::is_busy(&self.config, &self.raft) {
-            Delivery::mark_busy(&self.raft, send);
         }
         send.append(&mut self.health.messages);
     }
@@ -422,11 +471,7 @@ impl Node {
     }
 
     fn rejection(&self) -> Option<ProposalError> {
-        if self.stopping {
-            return Some(ProposalError::Stopped);
-        }
-        let gap = self.raft.committed().0.saturating_sub(self.applied.0);
-        (gap > self.config.apply_gap_max).then_some(ProposalError::TooManyRequests)
+        self.stopping.then_some(ProposalError::Stopped)
     }
 
     /// Returns the tick at which a new proposal stops waiting for a leader.

@@ -22,7 +22,7 @@ pub enum ProposalError {
     Dropped,
     /// No leader was elected before the timeout.
     NoLeader,
-    /// The store is too far behind, or too many requests are pending.
+    /// Too many requests are pending.
     TooManyRequests,
     /// Another conf change is not applied yet.
     ConfChangePending,
@@ -35,6 +35,14 @@ pub enum ProposalError {
     Sick,
     /// The node is stopping.
     Stopped,
+}
+
+impl ProposalError {
+    /// Returns whether a request that has no result yet is proposed again, unless its client goes elsewhere.
+    #[must_use]
+    pub fn is_repeated(self) -> bool {
+        matches!(self, ProposalError::Lost | ProposalError::Sick)
+    }
 }
 
 /// Work for the caller. `persist` must be passed to the WAL before `apply` and `restore` are passed to the store, and

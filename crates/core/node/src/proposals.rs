@@ -29,6 +29,8 @@ pub(crate) struct Proposals {
     pending: VecDeque<Pending>,
     failed: Vec<(u64, ProposalError)>,
     pub(crate) inflight: Inflight,
+    /// Whether proposals wait because the leader is muted.
+    pub(crate) is_held: bool,
 }
 
 impl Proposals {
@@ -49,7 +51,7 @@ impl Proposals {
             return;
         }
         // Raft would drop a proposal that has to wait, and its client would wait until the timeout.
-        if !Proposals::must_wait(raft) {
+        if !self.must_wait(raft) {
             return raft.step(message);
         }
         message.entries.into_iter().for_each(|entry| self.push(Pending { id: None, entry, term, deadline }));
@@ -65,6 +67,10 @@ impl Proposals {
             return self.fail_if_local(pending.id, ProposalError::TooManyRequests);
         }
         self.pending.push_back(pending);
+    }
+
+    pub(crate) fn has_large(&self) -> bool {
+        self.pending.iter().any(|pending| pending.entry.data.len() >= crate::LARGE_BYTES)
     }
 
     /// Returns whether the queue is full.
@@ -121,14 +127,14 @@ impl Proposals {
     }
 
     /// Returns whether proposals have to wait, because no leader is known or a leadership transfer is in progress.
-    fn must_wait(raft: &Raft) -> bool {
-        raft.soft_state().leader.is_none() || !raft.transferee().is_none()
+    fn must_wait(&self, raft: &Raft) -> bool {
+        self.is_held || raft.soft_state().leader.is_none() || !raft.transferee().is_none()
     }
 
     /// Proposes all pending requests in batches, if a leader is known. During a leadership transfer they wait for the
     /// next leader, so that planned transfers cause no errors for clients.
     pub(crate) fn flush(&mut self, raft: &mut Raft) {
-        if self.pending.is_empty() || Proposals::must_wait(raft) {
+        if self.pending.is_empty() || self.must_wait(raft) {
             return;
         }
         let leads = raft.soft_state().role == Role::Leader;

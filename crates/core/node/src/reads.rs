@@ -3,7 +3,6 @@
 
 use raft::{MemberId, Raft, Term};
 
-use crate::health::PROBE;
 use crate::{ProposalError, ReadState};
 
 /// Number of ticks after which a read index request is repeated, in case a message or the leader was lost.
@@ -12,7 +11,7 @@ const RETRY_TICKS: u64 = 5;
 const WAITING_MAX: usize = 10_000;
 
 /// Pending reads. At most one round (read index request) is in progress.
-#[derive(Default, Debug)]
+#[derive(Clone, Default, Debug)]
 pub(crate) struct Reads {
     /// Reads that arrived after the current round was started. The index of that round may be too low for them.
     waiting: Vec<u64>,
@@ -41,11 +40,6 @@ impl Reads {
         }
         self.waiting.push(id);
         Ok(())
-    }
-
-    /// Adds the read with which this member checks itself.
-    pub(crate) fn add_probe(&mut self) {
-        self.waiting.push(PROBE);
     }
 
     /// Returns the age of the current round.
@@ -80,7 +74,7 @@ impl Reads {
     }
 
     /// Processes confirmed read index requests and returns the reads that may be served.
-    pub(crate) fn handle_read_states(&mut self, confirmed: Vec<raft::ReadState>) -> Vec<ReadState> {
+    pub(crate) fn handle_read_states(&mut self, confirmed: &[raft::ReadState]) -> Vec<ReadState> {
         let mut reads = Vec::new();
         for state in confirmed {
             let Ok(number) = state.context.as_ref().try_into().map(u64::from_be_bytes) else { continue };

@@ -17,7 +17,7 @@ pub enum Stall {
 impl Stall {
     /// Returns the multiple of [`crate::Config::stall_ticks`] that the stage may take. One entry can delete a million
     /// keys, and no client waits for a commit.
-    fn patience(self) -> u64 {
+    pub fn patience(self) -> u64 {
         match self {
             Stall::Log => 1,
             Stall::Apply => 2,
@@ -26,7 +26,7 @@ impl Stall {
     }
 }
 
-#[derive(Default, Debug)]
+#[derive(Clone, Default, Debug)]
 pub(crate) struct Timer {
     /// The position of the stage at the last tick, or `None` if it had no work.
     position: Option<u64>,
@@ -40,7 +40,7 @@ impl Timer {
     }
 }
 
-#[derive(Default, Debug)]
+#[derive(Clone, Default, Debug)]
 pub(crate) struct Stalls {
     log: Timer,
     /// Runs until all entries are applied that were waiting when it began. A trickle of progress does not hide that

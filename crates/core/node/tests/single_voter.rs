@@ -156,18 +156,13 @@ fn applied_index_beyond_the_log_is_an_error() {
 }
 
 #[test]
-fn proposals_are_rejected_while_apply_is_too_far_behind() {
-    let mut server = Server::start(Config { apply_gap_max: 3, ..Config::new(ID, 1) }, bootstrap_state());
-    for id in 0..4 {
-        server.node.step(proposal(id));
-    }
+fn apply_gap_is_left_to_the_caller_who_knows_the_priority() {
+    let mut server = Server::start(Config::new(ID, 1), bootstrap_state());
+    (0..6000).for_each(|id| server.node.step(proposal(id)));
     let seq = server.node.take_output().persist.expect("a write").seq;
     server.node.step(Input::Persisted { seq });
-    let apply = server.node.take_output().apply;
-    server.node.step(proposal(9));
-    assert_eq!(server.node.take_output().failed, [(9, ProposalError::TooManyRequests)]);
-    server.node.step(Input::Applied { index: apply[0].index });
-    server.node.step(proposal(10));
+    assert_eq!(server.node.take_output().apply.len(), 6000);
+    server.node.step(proposal(6000));
     assert!(server.node.take_output().failed.is_empty());
 }
 

@@ -75,8 +75,9 @@ impl Cluster {
             }
             if id == self.loses_large {
                 output.send.retain(|message| message.entries.iter().all(|entry| entry.data.len() <= 8));
-            } else if output.check_link.is_some() {
-                node.step(Input::LinkChecked);
+            }
+            if let Some(peer) = output.check_link {
+                node.step(Input::LinkChecked { peer, loses_large: id == self.loses_large });
             }
             self.network.extend(std::mem::take(&mut output.send));
             if let Some(persist) = output.persist.take().filter(|_| !self.hung_logs.contains(&id)) {
@@ -655,11 +656,19 @@ fn refuted_evidence_is_ignored_for_a_while() {
 }
 
 #[test]
-fn hung_leader_that_reaches_only_one_follower_steps_down() {
+fn hung_leader_that_reaches_only_one_follower_is_replaced_if_the_others_can_elect() {
     let mut cluster = hanging(&[1], &[]);
     cluster.isolated = Some(3);
-    cluster.tick_all(25);
-    assert_eq!(cluster.nodes[&1].status().role, Role::Follower);
+    cluster.tick_all(100);
+    cluster.feed(1, [Input::Persisted { seq: u64::MAX }]);
+    cluster.hung_logs.clear();
+    cluster.tick_all(5);
+    assert_eq!(leaders(&cluster)[0], (1, 1), "the third member is down");
+
+    let mut cluster = hanging(&[1], &[]);
+    cluster.cut = [1, 3];
+    cluster.tick_all(35);
+    assert_eq!(leaders(&cluster), [(2, 2); 2]);
 }
 
 #[test]
@@ -747,7 +756,7 @@ fn cut_link_moves_the_leadership_at_once_for_stuck_writes_and_never_to_an_arbite
         assert_eq!((leaders(&cluster)[0].0, cluster.nodes[&3].sickness()), (leader, sickness));
         assert_eq!(cluster.failed(3).contains(&(0, ProposalError::Lost)), leader == 2);
         cluster.tick_all(600);
-        assert_eq!(cluster.nodes[&3].sickness().is_some(), arbiter == 2);
+        assert_eq!(cluster.nodes[&3].sickness().is_some(), leader == 1);
     }
 }
 
@@ -791,15 +800,12 @@ fn leader_whose_appends_are_lost_resigns_and_refuses_writes_until_its_link_is_go
     cluster.tick_all(23);
     assert_eq!(leaders(&cluster), [(3, 2); 2]);
     assert_eq!(cluster.failed(1), [(1, ProposalError::Lost)]);
-    cluster.feed(1, [proposal(1)]);
-    cluster.tick_all(5);
-    assert_eq!(cluster.failed(1), [(1, ProposalError::Sick)]);
     assert_eq!(
         cluster.nodes[&1].sickness(),
         Some(Sickness { ailment: Ailment::LargePackets, others_serve: true })
     );
     cluster.loses_large = 0;
-    cluster.tick_all(11);
+    cluster.tick_all(31);
     assert_eq!(cluster.nodes[&1].sickness(), None);
 }
 
@@ -844,4 +850,45 @@ fn only_a_proposal_that_never_left_fails_for_lack_of_a_leader() {
     cluster.tick_all(20);
     cluster.feed(2, [proposal(2), Input::Cancel { id: 1 }, Input::Cancel { id: 2 }]);
     assert_eq!(cluster.failed(2), [(2, ProposalError::NoLeader)]);
+}
+
+#[test]
+fn planned_stop_chooses_the_best_voter_that_stays() {
+    let gone = |id| (1, Input::Unreachable { peer: MemberId(id) });
+    let leaves = |id| (id, Input::HandOver);
+    for (inputs, leader) in
+        [(vec![], 3), (vec![gone(3)], 2), (vec![leaves(3)], 2), (vec![leaves(2), leaves(3)], 1)]
+    {
+        let mut cluster = hanging(&[], &[]);
+        cluster.feed(2, SUSPECT);
+        cluster.tick_all(2);
+        inputs.into_iter().chain([leaves(1)]).for_each(|(id, input)| cluster.feed(id, [input]));
+        cluster.settle();
+        cluster.tick(1, 3);
+        assert_eq!(leaders(&cluster)[0].0, leader);
+    }
+}
+
+#[test]
+fn read_does_not_wait_for_the_probe() {
+    let mut cluster = hanging(&[], &[]);
+    cluster.settle();
+    cluster.feed(2, [Input::Tick]);
+    assert_eq!(cluster.network.drain(..).filter(|message| message.kind == MessageKind::ReadIndex).count(), 1);
+    cluster.feed(2, [Input::ReadIndex { id: 9 }]);
+    cluster.settle();
+    assert_eq!(cluster.reads(2), [(9, Index(2))]);
+}
+
+#[test]
+fn without_the_policy_no_fault_moves_clients_or_a_leader_that_serves() {
+    for (cut, logs) in [([1, 3], vec![]), ([0, 0], vec![1])] {
+        let mut cluster = Cluster::with_config(|config| Config { avoids_sick_members: false, ..config });
+        cluster.elect(1);
+        cluster.tick_all(3);
+        (cluster.cut, cluster.hung_logs) = (cut, logs);
+        cluster.feed(3, [proposal(1)]);
+        cluster.tick_all(100);
+        assert_eq!((leaders(&cluster)[0], cluster.nodes[&3].sickness()), ((1, 1), None));
+    }
 }

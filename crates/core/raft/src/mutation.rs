@@ -21,6 +21,10 @@ pub enum Mutation {
     RepeatedAfterSnapshot,
     /// A proposal counts as lost although its leader does not bind proposals.
     UnboundProposalRepeated,
+    /// The election timer runs while votes are synced.
+    ElectionTimerRuns,
+    /// Each short stall moves the leadership.
+    PauseIgnored,
     /// A member that cannot serve never says so.
     SicknessUnreported,
     /// A member tells others that it serves without having checked it.

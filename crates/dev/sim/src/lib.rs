@@ -63,6 +63,7 @@ mod model;
 mod process;
 mod rng;
 mod simulation;
+mod steady;
 mod watchers;
 mod workload;
 
@@ -70,6 +71,7 @@ pub use cluster::{Cluster, Summary};
 pub use failure::Failure;
 pub use replica::Mutation;
 pub use simulation::{Report, Simulation};
+pub use steady::Steady;
 
 /// Id of the first initial member.
 pub(crate) const MEMBER: u64 = 1;

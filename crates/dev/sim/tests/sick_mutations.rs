@@ -43,3 +43,14 @@ fn sick_member_that_keeps_its_clients_is_detected() {
 fn unchecked_health_is_detected() {
     assert_detected_as(Mutation::HealthUnchecked, "there is no quorum");
 }
+
+#[test]
+fn endless_elections_and_endless_handovers_are_detected() {
+    for (mutation, text) in [
+        (raft::Mutation::ElectionTimerRuns, "no capable member"),
+        (raft::Mutation::PauseIgnored, "keeps moving"),
+    ] {
+        let run = |seed| sim::Steady::new(seed, |config| config.mutation = Some(mutation))?.execute();
+        assert!((0..200).any(|seed| run(seed).is_err_and(|what| what.contains(text))), "{mutation:?}");
+    }
+}

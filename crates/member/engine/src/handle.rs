@@ -4,6 +4,7 @@ mod assemble;
 mod freshness;
 mod propose;
 mod reads;
+mod sickness;
 mod space;
 mod transfer;
 
@@ -33,6 +34,7 @@ use crate::thread::{jobs, raft};
 use crate::waiters::{RequestIds, Waiters};
 pub use assemble::{Hooks, Parts, Threads, assemble};
 pub use reads::ReadRounds;
+pub use sickness::movable;
 
 /// Field numbers of `InternalRaftRequest`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -280,11 +282,14 @@ impl Engine {
         if self.leadership.allows_local_reads(self.applied.index()) {
             return Ok(());
         }
-        let round_result = self.reads.join();
-        match tokio::time::timeout(self.request_timeout, round_result).await {
-            Ok(Ok(result)) => result,
-            Ok(Err(_)) => Err(status::STOPPED),
-            Err(_) => Err(status::TIMEOUT),
+        let deadline = tokio::time::Instant::now() + self.request_timeout;
+        loop {
+            match tokio::time::timeout_at(deadline, self.reads.join()).await {
+                Ok(Ok(Err(status))) if status == status::SICK && !sickness::is_movable() => {}
+                Ok(Ok(result)) => return result,
+                Ok(Err(_)) => return Err(status::STOPPED),
+                Err(_) => return Err(status::TIMEOUT),
+            }
         }
     }
 

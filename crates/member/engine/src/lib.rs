@@ -29,7 +29,7 @@ pub mod transfers;
 mod waiters;
 
 pub use feature::Feature;
-pub use handle::{AuthInfo, Engine, Field, Hooks, Span};
+pub use handle::{AuthInfo, Engine, Field, Hooks, Span, movable};
 pub use host::Host;
 pub use life::{Life, Services};
 pub use waiters::current_event_loop;

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// Time for which a refused call is remembered.
-const MEMORY_TIME: Duration = Duration::from_secs(1);
+const MEMORY_TIME: Duration = Duration::from_secs(2);
 /// Equal calls are told apart if their deadlines differ by this much.
 const DEADLINE_STEP_MS: u128 = 50;
 const CALLS_MAX: usize = 4096;
@@ -40,9 +40,10 @@ impl Repetitions {
         let mut calls = self.calls.lock();
         let expired = calls.partition_point(|call| call.since.elapsed() >= MEMORY_TIME);
         calls.drain(..expired);
-        if let Some(call) = calls.iter_mut().rfind(|call| call.hash == hash) {
-            call.attempts = call.attempts.saturating_add(1);
-            return call.attempts <= refusals_max;
+        if let Some(at) = calls.iter().rposition(|call| call.hash == hash) {
+            calls[at].attempts += 1;
+            // The next equal call may be a new one, whose client has other endpoints.
+            return calls[at].attempts <= refusals_max || calls.remove(at).is_none();
         }
         let has_room = calls.len() < CALLS_MAX;
         calls.extend(has_room.then(|| RefusedCall { hash, since: Instant::now(), attempts: 1 }));

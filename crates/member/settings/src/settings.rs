@@ -13,6 +13,8 @@ pub struct Settings {
     pub exported: Config,
     /// Whether this member leads only while no other can.
     pub avoid_leadership: bool,
+    /// Whether clients and the leadership move away from a member whose disk, links or process fail.
+    pub avoid_sick_members: bool,
     /// Limits on the space of prefixes, as lists of `PATTERN=LIMIT`.
     pub prefix_quota: Vec<String>,
 }
@@ -20,7 +22,7 @@ pub struct Settings {
 impl From<Config> for Settings {
     /// Gives all other settings their defaults.
     fn from(exported: Config) -> Settings {
-        Settings { exported, avoid_leadership: false, prefix_quota: Vec::new() }
+        Settings { exported, avoid_leadership: false, avoid_sick_members: true, prefix_quota: Vec::new() }
     }
 }
 

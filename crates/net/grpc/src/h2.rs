@@ -116,6 +116,8 @@ pub struct Http2Connection<S> {
     is_closing: bool,
     /// Whether the client was sent to another server.
     is_dismissed: bool,
+    /// Time of the first [`StreamResponse::Redirected`].
+    redirected_at: Option<Instant>,
     /// Output since the thread last yielded its core.
     unyielded_bytes: usize,
 }
@@ -162,6 +164,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
             was_idle: Some(true),
             is_closing: false,
             is_dismissed: false,
+            redirected_at: None,
             unyielded_bytes: 0,
         }
     }
@@ -344,6 +347,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
                 // Clients that do not speak gRPC expect a body, even an empty one.
                 self.connection.send_headers(stream, &header_blocks::trailers_only(http, &status));
                 Bytes::new()
+            }
+            StreamResponse::Redirected(status) => {
+                if self.redirected_at.get_or_insert_with(Instant::now).elapsed()
+                    >= super::dismissals::REDIRECT_TIME
+                {
+                    self.connection.shut_down();
+                }
+                header_blocks::trailers_only(StatusCode::OK, &status)
             }
             StreamResponse::Refused { dismisses } => return self.refuse(stream, dismisses),
             StreamResponse::Status(status) => header_blocks::trailers_only(StatusCode::OK, &status),

@@ -295,6 +295,9 @@ pub enum StreamResponse {
     Http(Box<http::Response<Body>>),
     /// The request is not a valid gRPC call.
     Rejected(StatusCode, Status),
+    /// A status after which the client repeats the call. If that goes on, the connection ends gracefully, so that a load
+    /// balancer can choose another server.
+    Redirected(Status),
     /// `REFUSED_STREAM`. gRPC repeats the call once, so it must not have had any effect.
     Refused {
         /// Whether the connection also ends, and the client's next attempt to connect fails.

@@ -468,6 +468,7 @@ fn flag_list_has_all_flags_of_etcd() {
             "auto-defrag",
             "auto-repair",
             "avoid-leadership",
+            "avoid-sick-members",
             "emulated-version",
             "event-loops",
             "fast-failover",

@@ -3,13 +3,13 @@
 use bytes::Bytes;
 use raft::{Entry, Message, MessageKind, Raft, Term};
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Sample {
     data: Bytes,
     ticks: u64,
 }
 
-#[derive(Default, Debug)]
+#[derive(Clone, Default, Debug)]
 pub(crate) struct Forwarded {
     term: Term,
     oldest: Option<Sample>,

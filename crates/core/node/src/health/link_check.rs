@@ -1,44 +1,50 @@
-//! A probe is small, so it passes a link that loses large packets. A member whose entries got stuck in one term therefore
-//! tries the link to the next leader with a large request, before it forwards writes over it.
+//! Heartbeats and probes are small, so they pass a link that loses large packets. A member whose entries wait therefore
+//! tries its links with a large request. That tells such a link from a slow link or disk, also if the peer runs Go etcd.
 
-use raft::{MemberId, Raft, Role, Term};
+use std::collections::BTreeSet;
 
-#[derive(Default, Debug)]
+use raft::{MemberId, Raft, Role};
+
+use crate::limits::Limits;
+
+/// An entry of this size may need a large packet.
+pub const LARGE_BYTES: usize = 1000;
+
+#[derive(Clone, Default, Debug)]
 pub(crate) struct LinkCheck {
-    /// The term in which entries got stuck.
-    doubted: Option<Term>,
-    /// Ticks for which a later leader has been known.
-    pub(super) ticks: u64,
-    /// Value of `ticks` at which the next check is due.
-    due: u64,
+    /// The peers that only small requests reach.
+    narrow: BTreeSet<MemberId>,
+    /// See [`crate::Output::check_link`].
+    pub(crate) due: BTreeSet<MemberId>,
+    /// Ticks until the next checks may begin.
+    pause: u64,
 }
 
 impl LinkCheck {
-    pub(crate) fn doubt(&mut self, raft: &Raft) {
-        self.doubted.get_or_insert(raft.soft_state().term);
+    pub(super) fn tick(&mut self, raft: &Raft, limits: &Limits, entries_wait: bool) {
+        self.pause = self.pause.saturating_sub(1);
+        if self.pause > 0 || (!entries_wait && self.narrow.is_empty()) {
+            return;
+        }
+        let (soft, voters) = (raft.soft_state(), raft.conf_state().voters);
+        self.narrow.retain(|id| voters.contains(id));
+        let is_used =
+            |id: &MemberId| soft.role == Role::Leader || *id == soft.leader || self.narrow.contains(id);
+        self.due = voters.into_iter().filter(|id| *id != raft.id() && is_used(id)).collect();
+        self.pause = limits.lasting;
     }
 
-    pub(crate) fn pass(&mut self) {
-        *self = LinkCheck::default();
+    pub(crate) fn record(&mut self, peer: MemberId, loses_large: bool) {
+        _ = if loses_large { self.narrow.insert(peer) } else { self.narrow.remove(&peer) };
     }
 
-    /// Returns whether proposals wait for a check.
-    pub(crate) fn is_pending(&self, raft: &Raft) -> bool {
-        let soft = raft.soft_state();
-        self.doubted.is_some_and(|term| term < soft.term)
-            && soft.role == Role::Follower
-            && !soft.leader.is_none()
+    /// Returns whether large proposals would not reach the leader.
+    pub(crate) fn blocks_leader(&self, raft: &Raft) -> bool {
+        self.narrow.contains(&raft.soft_state().leader)
     }
 
-    pub(super) fn tick(&mut self, raft: &Raft) {
-        (self.ticks, self.due) = if self.is_pending(raft) { (self.ticks + 1, self.due) } else { (0, 0) };
-    }
-
-    /// Returns the leader if a check is due. The next one follows after `ticks`.
-    pub(crate) fn take_due(&mut self, raft: &Raft, ticks: u64) -> Option<MemberId> {
-        (self.is_pending(raft) && self.ticks >= self.due).then(|| {
-            self.due = self.ticks + ticks;
-            raft.soft_state().leader
-        })
+    /// Returns whether large appends of this member would not reach a quorum.
+    pub(super) fn blocks_quorum(&self, raft: &Raft) -> bool {
+        !self.narrow.is_empty() && 2 * self.narrow.len() >= raft.conf_state().voters.len()
     }
 }

@@ -15,6 +15,8 @@ pub(crate) enum Note {
     CanLead,
     /// Please do.
     TakeOver,
+    /// I move the leadership as a precaution.
+    Precaution,
 }
 
 impl Note {
@@ -28,7 +30,7 @@ impl Note {
         if message.kind != MessageKind::HeartbeatResp || message.term.0 > 0 {
             return None;
         }
-        let notes = [Note::Ask, Note::Unsure, Note::Serving, Note::CanLead, Note::TakeOver];
+        let notes = [Note::Ask, Note::Unsure, Note::Serving, Note::CanLead, Note::TakeOver, Note::Precaution];
         notes.into_iter().find(|note| *note as u64 == message.reject_hint.0)
     }
 }

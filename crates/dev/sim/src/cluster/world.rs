@@ -324,8 +324,10 @@ impl World {
             }
             Outgoing::LinkCheck(to) => {
                 let process = self.members.get_mut(&from).and_then(|member| member.process.as_mut());
-                if let Some(process) = process.filter(|_| !self.network.loses_large.contains(&(from, to))) {
-                    process.input(Input::LinkChecked);
+                let is_cut = self.network.is_cut(from, to) || self.network.is_cut(to, from);
+                let loses_large = !is_cut && self.network.loses_large.contains(&(from, to));
+                if let Some(process) = process {
+                    process.input(Input::LinkChecked { peer: MemberId(to), loses_large });
                 }
             }
             Outgoing::Received { from: sender, ok } => {

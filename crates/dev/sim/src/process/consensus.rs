@@ -204,7 +204,7 @@ impl Process {
 
     fn fail(&mut self, id: u64, error: ProposalError) {
         match (error, self.waiters.remove(&id)) {
-            (ProposalError::Lost, Some(proposal)) => self.submit(id, proposal),
+            (_, Some(proposal)) if error.is_repeated() => self.submit(id, proposal),
             // The request has its result, or may still be applied, like one without a response.
             (ProposalError::Lost | ProposalError::LeaderLost, _) => {}
             _ => self.replies.push(Reply::Rejected { id }),

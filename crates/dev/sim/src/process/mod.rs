@@ -280,7 +280,7 @@ impl Process {
         calls.extend(started.needs_snapshot().then_some(Input::ForceSnapshot));
         let StartedMember { wal, store, restored, .. } = started;
         let mut config = Config::new(MemberId(identity.member), seed);
-        config.election_ticks = ELECTION_TICKS;
+        (config.election_ticks, config.stall_ticks) = (ELECTION_TICKS, ELECTION_TICKS.into());
         config.snapshot_index = restored.snapshot_index;
         config.snapshot_count = SNAPSHOT_COUNT;
         config.catch_up_entries = CATCH_UP_ENTRIES;
@@ -298,7 +298,6 @@ impl Process {
         let mut rng = Rng::new(seed);
         if rng.once_in(3) {
             config.applying_bytes_max = *rng.pick(&[1, 200]);
-            config.apply_gap_max = 10;
         }
         if rng.once_in(3) {
             config.message_bytes_max = 200;

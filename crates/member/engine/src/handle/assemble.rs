@@ -377,6 +377,7 @@ fn node_config(config: &Settings, id: u64, snapshot_index: Index) -> node::Confi
         ahead_bytes_max: 2 * budgets.write_buffer,
         ahead_entries_max: config.commit_ops_max().saturating_mul(replica::OPS_FACTOR_MAX),
         avoids_leadership: config.avoid_leadership,
+        avoids_sick_members: config.avoid_sick_members,
         // The second half is for the proposals that followers forward.
         uncommitted_bytes_max: budgets.proposals.saturating_mul(2),
         ..node::Config::new(MemberId(id), rand::random())

@@ -12,6 +12,7 @@ use replica::ApplyResponse;
 use store::{ApplyError, Response};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
+use super::sickness::is_movable;
 use super::{AuthInfo, Engine, Field, Span};
 use crate::stats::Stats;
 use crate::status::{self, OrStatus, Status};
@@ -148,8 +149,15 @@ impl Engine {
         let mut guard = ProposalGuard { engine: self, id: pending.id(), has_ended: false };
         let result = loop {
             match pending.wait().await {
-                RequestResult::Refused(ProposalError::Lost) if pending.renew() => {
-                    self.push(proposal.clone())?
+                RequestResult::Refused(error) if error.is_repeated() => {
+                    // The error can arrive before the sickness is published.
+                    if is_movable() && (error == ProposalError::Sick || self.sends_clients_away()) {
+                        break RequestResult::Refused(ProposalError::Sick);
+                    }
+                    if !pending.renew() {
+                        break RequestResult::Refused(ProposalError::Lost);
+                    }
+                    self.push(proposal.clone())?;
                 }
                 RequestResult::TimedOut if !self.leadership.has_leader() => {
                     break Box::pin(self.withdraw(pending)).await;

@@ -31,7 +31,7 @@ impl ReadRounds {
 
     /// Runs rounds whenever reads wait. Never returns, so that reads are also served while listeners are being closed.
     pub async fn run(engine: Arc<Engine>) {
-        let mut sent_away = std::pin::pin!(engine.wait_sends_clients_away(true));
+        let mut sent_away = std::pin::pin!(engine.wait_falls_sick());
         loop {
             engine.reads.arrived.notified().await;
             let leader = engine.leadership.soft_state().leader;
@@ -39,7 +39,7 @@ impl ReadRounds {
             let result = tokio::select! {
                 biased;
                 () = &mut sent_away => {
-                    sent_away.set(engine.wait_sends_clients_away(true));
+                    sent_away.set(engine.wait_falls_sick());
                     Err(status::SICK)
                 }
                 result = ReadRounds::complete(&engine, &round) => result,
@@ -84,20 +84,6 @@ impl ReadRounds {
         );
         engine.stats.metrics.etcd_server_slow_read_indexes_total.inc();
         Err(status::TIMEOUT)
-    }
-}
-
-impl Engine {
-    /// Returns whether this member is sick while others serve.
-    pub fn sends_clients_away(&self) -> bool {
-        self.leadership.sickness().is_some_and(|sickness| sickness.others_serve)
-    }
-
-    /// Waits until [`Engine::sends_clients_away`] returns `expected`.
-    pub async fn wait_sends_clients_away(&self, expected: bool) {
-        let mut changes = self.leadership.subscribe_sickness();
-        // The member owns the sender, so the wait cannot fail.
-        let _ = changes.wait_for(|now| now.is_some_and(|sickness| sickness.others_serve) == expected).await;
     }
 }
 

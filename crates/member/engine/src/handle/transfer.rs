@@ -12,7 +12,7 @@ use crate::status::{self, Status};
 /// Time between a leadership transfer and the stop of the former leader, in ticks. During this time it forwards
 /// proposals to the new leader.
 const HANDOVER_TICKS: u32 = 3;
-/// Interval at which a member that transfers leadership checks that its successor is still reachable.
+/// Interval at which a member that transfers leadership looks at its progress.
 const SUCCESSOR_CHECK: Duration = Duration::from_millis(20);
 
 impl Engine {
@@ -35,14 +35,18 @@ impl Engine {
             () = self.wait_declined() => return Err(status::TRANSFER_DECLINED),
             () = tokio::time::sleep(self.request_timeout) => return Err(status::TIMEOUT_TRANSFER),
         }
+        self.log_transfer(former.0, to, start);
+        Ok(())
+    }
+
+    fn log_transfer(&self, former: u64, new: u64, start: Instant) {
         logging::info!(
             "leadership transfer finished",
             "local-member-id" = hex(self.id),
-            "former-leader-member-id" = hex(former.0),
-            "new-leader-member-id" = hex(to),
+            "former-leader-member-id" = hex(former),
+            "new-leader-member-id" = hex(new),
             "took" = start.elapsed()
         );
-        Ok(())
     }
 
     /// Returns if a transfer that has just begun is canceled well before Raft would abort it.
@@ -62,6 +66,8 @@ impl Engine {
     /// election.
     pub async fn hand_over_leadership(&self) {
         let soft = self.leadership.soft_state();
+        // A node that has stopped leads nobody.
+        let _ = self.push(Input::HandOver);
         let (local, leader) = (hex(self.id), hex(soft.leader.0));
         if soft.leader.0 != self.id {
             logging::info!(
@@ -93,38 +99,27 @@ impl Engine {
         }
     }
 
-    /// Transfers leadership to the best successor. Tries another voter if that one declines or becomes unreachable.
+    /// Waits until the successor that the node has chosen leads.
     async fn move_leadership(&self) -> Result<(), Status> {
+        let (start, tick) = (Instant::now(), self.config.tick());
+        let mut offered_at = start;
         // Raft aborts a transfer after one election timeout.
-        let timeout = Duration::from_millis(self.config.election_ms) + self.config.tick();
-        let mut asked = Vec::new();
-        while let Some(to) = self.best_successor(&asked).await {
-            asked.push(to);
-            let disconnected = async {
-                while self.peers.active_since(MemberId(to)).is_some() {
-                    tokio::time::sleep(SUCCESSOR_CHECK).await;
-                }
-            };
-            tokio::select! {
-                moved = self.transfer_leadership(to) => if moved != Err(status::TRANSFER_DECLINED) {
-                    return moved;
-                },
-                () = tokio::time::sleep(timeout) => return Err(status::TIMEOUT_TRANSFER),
-                () = disconnected => {}
+        while start.elapsed() < Duration::from_millis(self.config.election_ms) + tick {
+            let node = self.node_status().await?;
+            if node.leader != node.id && !node.leader.is_none() {
+                self.log_transfer(self.id, node.leader.0, start);
+                return Ok(());
             }
+            if !node.transferee.is_none() || node.leader.is_none() {
+                offered_at = Instant::now();
+            }
+            // After a refusal, the node asks the next voter within a tick.
+            let has_peer = node.conf_state.voters.iter().any(|id| self.peers.active_since(*id).is_some());
+            if !has_peer || offered_at.elapsed() > tick + SUCCESSOR_CHECK {
+                return Err(status::UNHEALTHY);
+            }
+            tokio::time::sleep(SUCCESSOR_CHECK).await;
         }
-        Err(status::UNHEALTHY)
-    }
-
-    /// Returns the reachable voter with the longest log. Prefers voters that were recently active.
-    async fn best_successor(&self, asked: &[u64]) -> Option<u64> {
-        let status = self.node_status().await.ok()?;
-        let eligible = status.peers.iter().filter(|peer| {
-            peer.id.0 != self.id && !peer.is_learner && self.peers.active_since(peer.id).is_some()
-        });
-        eligible
-            .filter(|peer| !asked.contains(&peer.id.0))
-            .max_by_key(|peer| (peer.recent_active, peer.matched))
-            .map(|peer| peer.id.0)
+        Err(status::TIMEOUT_TRANSFER)
     }
 }

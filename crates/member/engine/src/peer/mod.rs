@@ -344,8 +344,12 @@ impl Peers {
 }
 
 impl Outbox for Peers {
-    fn check_link(&self, peer: MemberId) {
-        self.spawn(probe::check_link(self.clone(), peer));
+    fn received_parts(&self, peer: MemberId) -> u64 {
+        self.get(peer).map_or(0, |peer| peer.received_parts.load(std::sync::atomic::Ordering::Relaxed) as u64)
+    }
+
+    fn check_link(&self, peer: MemberId, election_timeout: Duration) {
+        self.spawn(probe::check_link(self.clone(), peer, election_timeout));
     }
 
     fn send(&mut self, messages: Vec<Message>) {

@@ -31,6 +31,8 @@ pub struct Peer {
     current_url: AtomicUsize,
     /// Number of open streams from the member.
     pub(super) incoming_streams: AtomicUsize,
+    /// Number of reads from the streams that were part of a long message.
+    pub(super) received_parts: AtomicUsize,
     pub(super) process: Mutex<PeerProcess>,
     messages: StreamQueue,
     appends: StreamQueue,
@@ -63,6 +65,7 @@ impl Peer {
             urls: Mutex::new(Arc::new(urls.to_vec())),
             current_url: AtomicUsize::new(0),
             incoming_streams: AtomicUsize::new(0),
+            received_parts: AtomicUsize::new(0),
             process: Mutex::default(),
             messages: StreamQueue::default(),
             appends: StreamQueue::default(),

@@ -21,23 +21,24 @@ const RESPONSE_BYTES_MAX: usize = 4096;
 /// Padding that exceeds a jumbo frame.
 const PADDING_BYTES: usize = 10_000;
 
-/// Reports [`node::Input::LinkChecked`], unless a small request reaches the peer and a large one does not.
-pub(super) async fn check_link(peers: Peers, id: raft::MemberId) {
+/// On a link that is only slow, the large request takes at most this multiple of the time of the small one.
+const PADDED_FACTOR_MAX: u32 = 20;
+
+/// Reports with [`node::Input::LinkChecked`] whether a small request reaches the peer and a large one does not.
+pub(super) async fn check_link(peers: Peers, id: raft::MemberId, election_timeout: Duration) {
     let url = peers.get(id).map(|peer| peer.url()).unwrap_or_default();
-    let times_out = async |bytes| {
+    let times_out = async |bytes, timeout| {
         // Unlike a body, a header must arrive before any response.
         let request = Request::get("/raft/probing").header("x-padding", "x".repeat(bytes)).body(Bytes::new());
-        let response = peers.dialer().request(
-            &url,
-            request.unwrap_or_default(),
-            RESPONSE_BYTES_MAX,
-            super::ANSWER_TIMEOUT,
-        );
+        let response = peers.dialer().request(&url, request.unwrap_or_default(), RESPONSE_BYTES_MAX, timeout);
         matches!(response.await, Err(super::client::Error::Timeout))
     };
-    if times_out(1).await || !times_out(PADDING_BYTES).await {
-        peers.input(node::Input::LinkChecked);
-    }
+    // A link that is cut or overloaded meanwhile fails the last request too.
+    let (start, quick) = (std::time::Instant::now(), election_timeout / 2);
+    let loses_large = !times_out(1, quick).await
+        && times_out(PADDING_BYTES, election_timeout + start.elapsed() * PADDED_FACTOR_MAX).await
+        && !times_out(1, quick).await;
+    peers.input(node::Input::LinkChecked { peer: id, loses_large });
 }
 
 /// Probes a peer. Never returns.

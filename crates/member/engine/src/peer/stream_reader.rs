@@ -193,6 +193,9 @@ async fn read(peers: &Peers, peer: &Peer, kind: Kind, mut body: Incoming) -> Err
             peer.mark_active();
         }
         peer.received_bytes.add(piece.len() as u64);
+        if piece.len() >= node::LARGE_BYTES {
+            peer.received_parts.fetch_add(1, Ordering::Relaxed);
+        }
         // Entries stay in memory for long. As slices of the read buffer, each would keep the whole buffer alive.
         decoder.push(Bytes::copy_from_slice(&piece));
         drop(piece);

@@ -2,18 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use node::Ailment;
+use node::{Ailment, DiskLimits};
 
 use super::Stats;
-
-/// A sync of the WAL hangs after this time.
-const SYNC_HUNG: Duration = Duration::from_secs(2);
-/// The same for a commit of the database, which may write much.
-const COMMIT_HUNG: Duration = Duration::from_secs(10);
-/// A disk is slow if the WAL syncs of this period exceed both limits below. The second limit excuses a short stall.
-const SLOW_PERIOD: Duration = Duration::from_secs(5);
-const SLOW_MEAN: Duration = Duration::from_millis(100);
-const SLOW_TOTAL: Duration = Duration::from_secs(2);
 
 /// The kind of a fault. The last four concern one peer.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -103,12 +94,14 @@ impl From<Ailment> for Cause {
 
 impl Stats {
     /// Returns what is wrong with the disk now.
-    pub fn disk_fault(&self) -> Option<Cause> {
-        if self.wal_syncs.running() > Some(SYNC_HUNG) || self.backend_commits.running() > Some(COMMIT_HUNG) {
+    pub fn disk_fault(&self, election_ms: u64) -> Option<Cause> {
+        let DiskLimits { hung_sync, hung_commit, slow_sync, period } =
+            DiskLimits::new(Duration::from_millis(election_ms));
+        if self.wal_syncs.running() > Some(hung_sync) || self.backend_commits.running() > Some(hung_commit) {
             return Some(Cause::HungDisk);
         }
-        let syncs = self.wal_syncs.within(SLOW_PERIOD, Instant::now());
-        let is_slow = syncs.total > SLOW_TOTAL.max(SLOW_MEAN * syncs.count);
-        (is_slow && self.wal_syncs.last() > Some(SLOW_MEAN)).then_some(Cause::SlowDisk)
+        let syncs = self.wal_syncs.within(period, Instant::now());
+        let is_slow = syncs.total > hung_sync.max(slow_sync * syncs.count);
+        (is_slow && self.wal_syncs.last() > Some(slow_sync)).then_some(Cause::SlowDisk)
     }
 }

@@ -183,6 +183,8 @@ pub fn run(handle: &RaftHandle, mut raft: Raft, jobs: Receiver<jobs::Raft>) {
             }
             raft.consensus.step(Input::DatabaseSize { bytes: raft.reader.size_bytes() });
             raft.consensus.step(Input::Committing { commit: raft.stats.backend_commits.running_number() });
+            let parts = raft.outbox.received_parts(raft.leadership.soft_state().leader);
+            raft.consensus.step(Input::Receiving { parts });
             raft.consensus.step(Input::Tick);
             raft.commits.tick();
             // After a long pause, for example of the virtual machine, the missed ticks are skipped.
@@ -296,14 +298,22 @@ impl Raft {
     }
 
     fn log_resignation(&self, Resignation { cause, to }: Resignation) {
-        let action = if to.is_some() { "transferring leadership" } else { "stepping down" };
-        let (local, to) = (self.consensus.node().raft().id().to_string(), to.unwrap_or_default().to_string());
+        let action = if cause == Unfit::Undelivered { "stepping down" } else { "transferring leadership" };
+        let (local, to) = (self.consensus.node().raft().id().to_string(), to.to_string());
         let (what, ticks) = match cause {
             Unfit::Stalled(Stall::Log, ticks) => ("WAL fsync stalled", ticks),
             Unfit::Stalled(Stall::Apply, ticks) => ("apply stalled", ticks),
             Unfit::Stalled(Stall::Commit, ticks) => ("backend commit stalled", ticks),
             Unfit::Suspect => ("data is damaged or disputed", 0),
             Unfit::Undelivered => ("heartbeats reach a quorum but appends do not", 0),
+            Unfit::Leaving => {
+                return log::info!(
+                    "leadership transfer starting",
+                    "local-member-id" = &local,
+                    "current-leader-member-id" = &local,
+                    "transferee-member-id" = to
+                );
+            }
             Unfit::Arbiter => {
                 return log::info!(
                     "transferring leadership, because of --avoid-leadership",
@@ -361,7 +371,7 @@ impl Raft {
                     self.leadership.expect_leader_within(2 * self.election_timeout);
                 }
                 Work::Contradicted { ban, is_lasting } => self.failure.ban(ban, is_lasting),
-                Work::CheckLink(peer) => self.outbox.check_link(peer),
+                Work::CheckLink(peer) => self.outbox.check_link(peer, self.election_timeout),
                 Work::Send(messages) => self.outbox.send(messages),
                 Work::Persist { job, inline } => match self.log.try_lock().filter(|_| inline) {
                     Some(mut log) => {

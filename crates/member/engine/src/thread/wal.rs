@@ -21,7 +21,10 @@ pub trait Outbox: Send {
     fn send(&mut self, messages: Vec<Message>);
 
     /// Starts a [`replica::Work::CheckLink`].
-    fn check_link(&self, peer: raft::MemberId);
+    fn check_link(&self, peer: raft::MemberId, election_timeout: std::time::Duration);
+
+    /// Returns the count for [`node::Input::Receiving`].
+    fn received_parts(&self, peer: raft::MemberId) -> u64;
 }
 
 /// The WAL writer with the queues for its results.

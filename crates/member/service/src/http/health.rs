@@ -124,7 +124,9 @@ async fn health(member: &Arc<Member>, parameters: &Parameters) -> Response<Body>
         return plain;
     }
     // The member serves from memory, which is enough for the plain page.
-    let reason = reason.or_else(|| Some(format!("DEGRADED: {}", member.stats().disk_fault()?.problem())));
+    let reason = reason.or_else(|| {
+        Some(format!("DEGRADED: {}", member.stats().disk_fault(member.config().election_ms)?.problem()))
+    });
     let status = if reason.is_some() { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::OK };
     typed_response(status, "application/json", details::page(member, reason.as_deref()).await)
 }

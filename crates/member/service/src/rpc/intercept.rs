@@ -77,7 +77,7 @@ impl Conditions {
             return Err(if has_alarm { status::CORRUPT } else { status::WRONG_DATA });
         }
         if *requires_leader && !member.leadership().expects_leader() {
-            return Err(if member.sends_clients_away() { status::SICK } else { status::NO_LEADER });
+            return Err(status::NO_LEADER);
         }
         Ok(())
     }

@@ -262,7 +262,7 @@ pub async fn txn(call: Call, bytes: Bytes) -> Result<Message, Status> {
     let request = decode_txn(&call, bytes).await?;
     call.meter.set_key(footprint::main_key(&request));
     if let Some(refusal) = steer::refusal(&call, &request) {
-        return Err(refusal.await);
+        refusal.await?;
     }
     let span = call.span.child(&request);
     let auth_info = call.auth_info().await?;

@@ -185,7 +185,11 @@ async fn check_and_renew(
     let (_span, header, id) = (call.span.child(&request), member.header(), request.id);
     let auth_info = call.user().await?;
     member.store().check(auth_info.identity(), |permission| permission.lease_keys_write(id)).or_status()?;
-    let ttl = renew(member, id, confirmation?).await?;
+    let ttl = tokio::select! {
+        biased;
+        ttl = renew(member, id, confirmation?) => ttl?,
+        () = super::steer::renewal_moves(&call) => return Err(status::SICK),
+    };
     Ok(Some(pb::LeaseKeepAliveResponse { header, id, ttl }))
 }
 
@@ -213,7 +217,6 @@ async fn forward<F: Future>(member: &Member, ask: impl FnOnce(Vec<String>) -> F)
     tokio::select! {
         response = response => Some(response),
         _ = changes.changed() => None,
-        () = member.wait_sends_clients_away(true) => None,
     }
 }
 
@@ -275,9 +278,6 @@ async fn wait_for_retry(member: &Member, deadline: Instant) -> Result<(), Status
     if member.is_stopping() {
         return Err(status::STOPPED);
     }
-    if member.sends_clients_away() {
-        return Err(status::SICK);
-    }
     if Instant::now() >= deadline {
         return Err(if member.leadership().has_leader() { status::TIMEOUT } else { status::NO_LEADER });
     }
@@ -316,7 +316,11 @@ pub async fn time_to_live(call: Call, request: pb::LeaseTimeToLiveRequest) -> Re
         let ask = |urls: Vec<String>| async move {
             rpc_client::time_to_live(member.peers().dialer(), &urls, request, time_left(deadline)).await
         };
-        if let Some(Ok(found)) = forward(member, ask).await {
+        let forwarded = tokio::select! {
+            forwarded = forward(member, ask) => forwarded,
+            () = member.wait_call_moves() => return Err(status::SICK),
+        };
+        if let Some(Ok(found)) = forwarded {
             break found.unwrap_or_else(|| lease_not_found(&request));
         }
         wait_for_retry(member, deadline).await?;

@@ -33,6 +33,7 @@ use engine::stats::MethodStats;
 use engine::status::{self, Code, Status};
 use engine::thread::background::Cancellation;
 use futures_util::FutureExt as _;
+use futures_util::TryFutureExt as _;
 use grpc::frame::{self, Decompressor, Messages};
 use grpc::gzip;
 use grpc::listener::{Client, Remote};
@@ -126,6 +127,8 @@ struct ResolvedMethod {
     stats: Arc<MethodStats>,
     caller: Arc<Caller>,
     is_bidi: bool,
+    /// See [`steer::is_movable`].
+    is_movable: bool,
     /// How calls are recorded in the audit log. `None` if they are not.
     audit: Option<Arc<audit::Method>>,
     /// How calls are traced. `None` if they are never sampled.
@@ -154,6 +157,7 @@ impl ResolvedMethod {
             stats,
             caller,
             is_bidi,
+            is_movable: steer::is_movable(method, head, client.uses_gateway),
             audit,
             trace,
             timeout,
@@ -194,7 +198,7 @@ pub fn serve(
         StreamResponse::Status(status) | StreamResponse::Rejected(_, status) => span.end_call(Some(status)),
         // Streams record their own end.
         StreamResponse::Body(Body::Stream(_)) | StreamResponse::CompressibleBody(Body::Stream(_)) => {}
-        StreamResponse::Refused { .. } => span.end_call(Some(&status::SICK)),
+        StreamResponse::Refused { .. } | StreamResponse::Redirected(_) => span.end_call(Some(&status::SICK)),
         _ => span.end_call(None),
     }))
 }
@@ -250,7 +254,9 @@ fn run(
         .unwrap_or_default();
     let admitted =
         resolved.conditions.as_ref().map_err(Status::clone).and_then(|conditions| conditions.admit(member));
-    if let Err(status) = admitted {
+    if let Err(status) =
+        admitted.or_else(|status| steer::not_admitted(member, &head, client, deadline, status))
+    {
         let took = meter.stats.started_at().elapsed();
         meter.end(status.code, took);
         audited.end(status.code, None, took);
@@ -287,7 +293,7 @@ fn run(
                 meter.end(status.code, took);
                 audited.end(status.code, None, took);
             }
-            StreamResponse::Http(_) | StreamResponse::Refused { .. } => {}
+            StreamResponse::Http(_) | StreamResponse::Refused { .. } | StreamResponse::Redirected(_) => {}
             // Streams record their own end.
             StreamResponse::Body(Body::Stream(_)) | StreamResponse::CompressibleBody(Body::Stream(_)) => {}
             StreamResponse::Body(body) | StreamResponse::CompressibleBody(body) => {
@@ -307,6 +313,7 @@ fn run(
         }
     };
     let work = (resolved.handler)(call, messages);
+    let work = if resolved.is_movable { engine::movable(work).left_future() } else { work.right_future() };
     match deadline {
         None => Box::pin(work.map(end)),
         Some(at) => Box::pin(async move {
@@ -354,7 +361,7 @@ where
                     let request = call.long_read(move |_| frame::decode_unary::<Q>(&bytes)).await??;
                     call.audited.describe(&request);
                     if let Some(refusal) = steer::refusal(&call, &request) {
-                        return Err(refusal.await);
+                        refusal.await?;
                     }
                     handler(call, request).await
                 };
@@ -365,7 +372,8 @@ where
             Ok(request) => {
                 call.audited.describe(&request);
                 if let Some(refusal) = steer::refusal(&call, &request) {
-                    return Box::pin(refusal.map(move |status| reply(Err::<Message, _>(status), &meter)));
+                    let response = refusal.and_then(move |()| handler(call, request));
+                    return Box::pin(response.map(move |response| reply(response, &meter)));
                 }
                 Box::pin(handler(call, request).map(move |response| reply(response, &meter)))
             }
@@ -440,14 +448,20 @@ where
         Err(status) => return StreamResponse::Status(status),
     };
     call.audited.describe(&request);
-    if let Some(refusal) = steer::refusal(&call, &request) {
-        return StreamResponse::Status(refusal.await);
+    if let Some(refusal) = steer::refusal(&call, &request)
+        && let Err(status) = refusal.await
+    {
+        return StreamResponse::Status(status);
     }
     let (sink, mut source) = mpsc::channel(STREAM_AHEAD_MAX);
-    spawn_stream(sink.clone(), call.clone(), handler(call.clone(), request, sink));
-    if path_of(&call.head) != Method::KvRangeStream.info().path {
+    let work = handler(call.clone(), request, sink.clone());
+    if path_of(&call.head) != Method::KvRangeStream.info().path
+        || !steer::is_movable(Method::KvRangeStream, &call.head, call.uses_gateway)
+    {
+        spawn_stream(sink, call.clone(), work);
         return StreamResponse::Body(Body::from_channel(source, call.meter));
     }
+    spawn_stream(sink, call.clone(), engine::movable(work));
     // A read that waits for a quorum can only be refused until the headers are sent.
     let mut first = source.recv().await;
     if let Some(Err(status)) = &first
@@ -471,8 +485,8 @@ fn bidi_stream<H>(
 where
     H: FnMut(&mut Context<'_>) -> Poll<Option<Result<Message, Status>>> + Send + 'static,
 {
-    if call.member.sends_clients_away() {
-        return Box::pin(steer::paced_refusal(&call, &[]).map(StreamResponse::Status));
+    if steer::refuses_watch(&call) {
+        return Box::pin(ready(StreamResponse::Status(status::SICK)));
     }
     let mut eviction = steer::eviction(&call);
     let meter = call.meter.clone();

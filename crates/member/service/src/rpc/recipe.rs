@@ -7,7 +7,6 @@ use engine::{AuthInfo, Field};
 use mvcc::KvReader;
 use mvcc::watch::{Kind, WatchSpec};
 use proto::etcdserverpb as pb;
-use proto::methods::Method;
 use proto::mvccpb::KeyValue;
 use store::Session;
 
@@ -23,8 +22,7 @@ const SESSION_TTL: i64 = 60;
 fn from_client(status: Status) -> Status {
     match status.code {
         Code::Canceled | Code::DeadlineExceeded => status,
-        // An earlier step of the call may have been executed.
-        _ if status == status::SICK => from_client(status::TIMEOUT),
+        _ if status == status::SICK => status,
         _ => Status { code: Code::Unknown, ..status },
     }
 }
@@ -37,14 +35,9 @@ where
     W: Future<Output = Result<A, Status>> + Send + 'static,
 {
     |call, request| {
-        let has_steps = [Method::Lock, Method::ElectionCampaign]
-            .iter()
-            .any(|method| call.head.path == method.info().path);
-        let convert =
-            move |status| if status == status::SICK && !has_steps { status } else { from_client(status) };
         let (member, work) = (call.member.clone(), handler(call, request));
         Box::pin(async move {
-            let response = work.await.map_err(convert)?;
+            let response = work.await.map_err(from_client)?;
             // The call may have waited for hours.
             if member.database().is_wrong() { Err(from_client(status::WRONG_DATA)) } else { Ok(response) }
         })
@@ -122,16 +115,6 @@ fn is_outdated<T>(member: &Member, auth_info: &AuthInfo, result: &Result<T, Stat
         && member.store().auth().revision > auth_info.revision
 }
 
-/// Returns whether a step was refused for a sickness that ends within the request timeout.
-async fn recovers(member: &Member, error: Option<&Status>) -> bool {
-    let recovered = async {
-        // A refusal can arrive before the sickness is published.
-        tokio::time::sleep(std::time::Duration::from_millis(20)).await;
-        member.wait_sends_clients_away(false).await;
-    };
-    error == Some(&status::SICK) && tokio::time::timeout(member.request_timeout(), recovered).await.is_ok()
-}
-
 impl ClaimClient for LocalClient {
     /// Retries if users or roles have changed since the permissions were determined.
     async fn txn(&self, request: pb::TxnRequest) -> Result<pb::TxnResponse, Status> {
@@ -152,9 +135,7 @@ impl ClaimClient for LocalClient {
         loop {
             let auth_info = member.own_identity();
             let result = member.propose(&auth_info, Field::Txn, &request).await;
-            if !is_outdated(member, &auth_info, &result)
-                && !Box::pin(recovers(member, result.as_ref().err())).await
-            {
+            if !is_outdated(member, &auth_info, &result) {
                 return;
             }
         }
@@ -168,7 +149,7 @@ impl ClaimClient for LocalClient {
         let member = &self.call.member;
         // Keep waiting after a change of the leader.
         while let Err(error) = member.linearize().await {
-            if error != status::LEADER_CHANGED && !Box::pin(recovers(member, Some(&error))).await {
+            if error != status::LEADER_CHANGED {
                 return Err(error);
             }
         }

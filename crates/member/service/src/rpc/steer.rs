@@ -1,19 +1,24 @@
-//! Sends the clients of a sick member to other endpoints, each in the way that its library follows
-//! (docs/decisions/0043).
+//! Sends the clients of a sick member to other endpoints, each in the way that its library follows. A client that is not
+//! known to repeat calls is never refused: it waits, as with Go etcd (docs/decisions/0043).
 
 use std::any::Any;
 use std::future::ready;
 use std::time::Duration;
 
 use engine::status::{self, Code, Status};
+use engine::thread::watch::WatchSender;
 use futures_util::future::{BoxFuture, FutureExt as _};
 use grpc::response_body::StreamResponse;
 use http2::Head;
+use node::{Ailment, Sickness};
 use proto::etcdserverpb as pb;
 use proto::methods::{Kind, Method};
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
+use tokio::time::Instant;
 
-use super::{Call, path_of};
+use super::intercept::requires_leader;
+use super::{Call, Client, Remote, path_of};
+use crate::member::Member;
 
 /// Like [`status::SICK`], if no other member is known to serve.
 const CUT_OFF: Status = Status::from_static(
@@ -23,18 +28,20 @@ const CUT_OFF: Status = Status::from_static(
 /// etcd's Go client repeats even a write after exactly this text.
 const NO_CONNECTION: Status = Status::from_static(Code::Unavailable, "there is no connection available");
 /// Refusals after which a Go client is taken to have no better endpoint. Round robin may pick the same one again.
-const GO_REFUSALS_MAX: u8 = 4;
-/// Delay of further refusals, unless the member recovers.
-const GO_PAUSE: Duration = Duration::from_secs(1);
+const GO_REFUSALS_MAX: u8 = 8;
+/// Election timeouts of sickness after which a watch moves. One that requires a leader would end soon after.
+const WATCH_TIMEOUTS: u32 = node::LASTING_TIMEOUTS - 1;
 /// gRPC may not have kept a longer request for a repetition.
 const REPEATED_BYTES_MAX: usize = 128 << 10;
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq)]
 enum Library {
     /// etcd's Go client.
     Go,
     /// gRPC for Java, which jetcd uses.
     Java,
+    /// A client that says that it has another endpoint, as Balsa's does.
+    WithAlternative,
     Other,
 }
 
@@ -47,36 +54,78 @@ impl Library {
                 Library::Go
             }
             Some(name) if name.starts_with("grpc-java") => Library::Java,
+            _ if head.fields.contains_key("balsa-has-alternative") => Library::WithAlternative,
             _ => Library::Other,
         }
     }
 }
 
-/// Returns the error for a request that another member should serve. Must be called before the request has any effect.
+/// Returns whether a call that already waits may still be refused. Locks and campaigns have several steps.
+pub fn is_movable(method: Method, head: &Head, uses_gateway: bool) -> bool {
+    Library::of(head, uses_gateway) != Library::Other
+        && !matches!(method, Method::Lock | Method::ElectionCampaign)
+}
+
+/// Returns a future that fails if another member should serve the request. Must be called before it has any effect.
 #[inline]
-pub fn refusal(call: &Call, request: &(impl prost::Message + 'static)) -> Option<BoxFuture<'static, Status>> {
+pub fn refusal(
+    call: &Call,
+    request: &(impl prost::Message + 'static),
+) -> Option<BoxFuture<'static, Result<(), Status>>> {
     let sickness = call.member.leadership().sickness()?;
     let request = needs_quorum(&call.head, request).then(|| request.encode_to_vec())?;
-    match sickness.others_serve {
-        true => Some(paced_refusal(call, &request)),
-        false => may_have_other_endpoint(call, &request).then(|| ready(CUT_OFF).boxed()),
+    refuse(call, sickness, &request)
+}
+
+#[cold]
+fn refuse(call: &Call, sickness: Sickness, request: &[u8]) -> Option<BoxFuture<'static, Result<(), Status>>> {
+    // An entry is a little longer than its request.
+    if sickness.ailment == Ailment::LargePackets && request.len() < node::LARGE_BYTES / 2 {
+        return None;
+    }
+    let (library, member) = (Library::of(&call.head, call.uses_gateway), call.member.clone());
+    if may_have_other_endpoint(&member, &call.head, (library, call.remote), call.deadline, request) {
+        return Some(ready(Err(if sickness.others_serve { status::SICK } else { CUT_OFF })).boxed());
+    }
+    // Equal requests are no proof of a repetition. Go's client has attempts to spare, so it waits in parts.
+    let waits_in_parts =
+        sickness.others_serve && library == Library::Go && kind_of(&call.head) == Some(Kind::Unary);
+    let part = async move {
+        let recovered = member.wait_sends_clients_away(false);
+        tokio::time::timeout(election_timeout(&member) / 2, recovered).await.map_err(|_| status::SICK)
+    };
+    waits_in_parts.then(|| part.boxed())
+}
+
+/// Lets a client try its other endpoints before it is told that there is no leader.
+#[cold]
+pub fn not_admitted(
+    member: &Member,
+    head: &Head,
+    client: &Client,
+    deadline: Option<Instant>,
+    status: Status,
+) -> Result<(), Status> {
+    let library = Library::of(head, client.uses_gateway);
+    match Method::of_path(path_of(head)) {
+        _ if status != status::NO_LEADER || library == Library::Other || !member.sends_clients_away() => {
+            Err(status)
+        }
+        // It may have been moved. If it stays, it ends as any open stream without a leader.
+        Some(Method::Watch) => Ok(()),
+        _ if may_have_other_endpoint(member, head, (library, client.remote), deadline, &[]) => {
+            Err(status::SICK)
+        }
+        _ => Err(status),
     }
 }
 
-/// Slows down a Go client that keeps coming back. Without a deadline or a request, a repetition looks like a new
-/// call, so the pause is short.
-#[cold]
-pub fn paced_refusal(call: &Call, request: &[u8]) -> BoxFuture<'static, Status> {
-    let is_go = matches!(Library::of(&call.head, call.uses_gateway), Library::Go);
-    let pauses = is_go && !may_have_other_endpoint(call, request);
-    let pause = if call.deadline.is_some() && !request.is_empty() { GO_PAUSE } else { GO_PAUSE / 10 };
-    let member = call.member.clone();
-    Box::pin(async move {
-        if pauses {
-            let _ = tokio::time::timeout(pause, member.wait_sends_clients_away(false)).await;
-        }
-        status::SICK
-    })
+fn kind_of(head: &Head) -> Option<Kind> {
+    Method::of_path(path_of(head)).map(|method| method.info().kind)
+}
+
+fn election_timeout(member: &Member) -> Duration {
+    Duration::from_millis(member.config().election_ms)
 }
 
 #[cold]
@@ -101,16 +150,27 @@ fn needs_quorum(head: &Head, request: &dyn Any) -> bool {
 
 /// Returns whether the client repeats a refused call by itself, and has not yet come back with this one.
 #[cold]
-fn may_have_other_endpoint(call: &Call, request: &[u8]) -> bool {
-    let (repetitions, key) = (&call.member.repetitions, (call.remote, &call.head.path, request));
-    let is_unary =
-        Method::of_path(path_of(&call.head)).is_some_and(|method| method.info().kind == Kind::Unary);
-    match Library::of(&call.head, call.uses_gateway) {
-        Library::Go if is_unary => repetitions.refuses(key, call.deadline, GO_REFUSALS_MAX),
-        Library::Go | Library::Java => {
-            request.len() <= REPEATED_BYTES_MAX && repetitions.refuses(key, None, 1)
+fn may_have_other_endpoint(
+    member: &Member,
+    head: &Head,
+    (library, remote): (Library, Remote),
+    deadline: Option<Instant>,
+    request: &[u8],
+) -> bool {
+    let repetitions = &member.repetitions;
+    match library {
+        // It opens a keep-alive stream only twice a second.
+        Library::Go if path_of(head) == Method::LeaseKeepAlive.info().path => false,
+        Library::Go if kind_of(head) != Some(Kind::ServerStream) => {
+            repetitions.refuses((remote, &head.path, request), deadline, GO_REFUSALS_MAX)
         }
-        Library::Other => call.head.fields.contains_key("balsa-has-alternative"),
+        // The only repetition comes on a new connection.
+        Library::Go | Library::Java => {
+            request.len() <= REPEATED_BYTES_MAX
+                && repetitions.refuses((remote.ip(), &head.path, request), None, 1)
+        }
+        Library::WithAlternative => true,
+        Library::Other => false,
     }
 }
 
@@ -123,26 +183,93 @@ pub fn response(head: &Head, uses_gateway: bool, status: Status) -> StreamRespon
         return StreamResponse::Status(status);
     };
     match (Library::of(head, uses_gateway), method.info().kind) {
-        (Library::Other, _) => StreamResponse::Status(status),
-        // Reads are repeated after any text, so they keep the clear one.
-        (Library::Go, _) if matches!(method, Method::KvRange | Method::ClusterMemberList) => {
-            StreamResponse::Status(status)
+        (Library::Other | Library::WithAlternative, _) => StreamResponse::Status(status),
+        // Reads, watches and keep-alives are repeated after any text, so they keep the clear one.
+        (Library::Go, kind)
+            if kind == Kind::BidiStream || matches!(method, Method::KvRange | Method::ClusterMemberList) =>
+        {
+            StreamResponse::Redirected(status)
         }
-        (Library::Go, Kind::Unary) => StreamResponse::Status(NO_CONNECTION),
-        // Watches and keep-alives are opened again until they succeed.
-        (Library::Go, Kind::BidiStream) => StreamResponse::Refused { dismisses: false },
+        (Library::Go, Kind::Unary) => StreamResponse::Redirected(NO_CONNECTION),
         (Library::Go | Library::Java, _) => StreamResponse::Refused { dismisses: others_serve },
     }
 }
 
-/// Returns a channel with the error for a stream that must move to another member. It is cheaper to poll with each
-/// message than the sickness, which all streams share.
+/// Returns whether the client opens an ended stream again, and loses nothing if it has no other endpoint. With a
+/// password it would log in first, which a sick member cannot serve.
+fn reopens(call: &Call) -> bool {
+    match Library::of(&call.head, call.uses_gateway) {
+        Library::Go | Library::Java => call.token().is_none(),
+        library => library == Library::WithAlternative,
+    }
+}
+
+/// Returns whether watchers miss events here that they would get elsewhere.
+fn starves_watchers(member: &Member) -> bool {
+    member
+        .leadership()
+        .sickness()
+        .is_some_and(|sickness| sickness.others_serve && sickness.ailment != Ailment::LargePackets)
+}
+
+/// Returns whether a new stream is a watch that should try another endpoint.
+pub fn refuses_watch(call: &Call) -> bool {
+    let client = (Library::of(&call.head, call.uses_gateway), call.remote);
+    starves_watchers(&call.member)
+        && path_of(&call.head) == Method::Watch.info().path
+        && reopens(call)
+        && may_have_other_endpoint(&call.member, &call.head, client, None, &[])
+}
+
+/// Returns a channel that tells whether a watch stream must end at its next progress notification, and requests that
+/// notification. Returns `None` if the stream always stays.
+pub fn watch_moves(call: &Call, stream: WatchSender) -> Option<watch::Receiver<bool>> {
+    let (member, (moves, receiver)) = reopens(call).then(|| (call.member.clone(), watch::channel(false)))?;
+    tokio::spawn(async move {
+        let follow = async {
+            loop {
+                member.wait_sends_clients_away(false).await;
+                moves.send_replace(false);
+                member.wait_sends_clients_away(true).await;
+                let recovered = member.wait_sends_clients_away(false);
+                let lasts = tokio::time::timeout(election_timeout(&member) * WATCH_TIMEOUTS, recovered)
+                    .await
+                    .is_err();
+                if lasts && starves_watchers(&member) {
+                    moves.send_replace(true);
+                    stream.progress();
+                }
+            }
+        };
+        tokio::select! {
+            () = moves.closed() => {}
+            () = follow => {}
+        }
+    });
+    Some(receiver)
+}
+
+/// Waits until a renewal should go to another member. It needs only the link to the leader.
+pub async fn renewal_moves(call: &Call) {
+    let mut changes = call.member.leadership().subscribe_sickness();
+    // The member owns the sender, so the wait cannot fail.
+    let _ =
+        changes.wait_for(|now| *now == Some(Sickness { ailment: Ailment::Link, others_serve: true })).await;
+    // jetcd reports the end to the application, and the next stream that requires a leader would fail.
+    let is_noticed =
+        Library::of(&call.head, call.uses_gateway) == Library::Java || requires_leader(&call.head.fields);
+    if is_noticed || !reopens(call) {
+        std::future::pending().await
+    }
+}
+
+/// Returns a channel with the error for a stream of a member whose data is wrong. It is cheaper to poll with each message
+/// than the state that all streams share.
 pub fn eviction(call: &Call) -> oneshot::Receiver<Status> {
     let (member, (mut sender, receiver)) = (call.member.clone(), oneshot::channel());
     tokio::spawn(async move {
         let status = tokio::select! {
             () = sender.closed() => return,
-            () = member.wait_sends_clients_away(true) => status::SICK,
             () = member.wait_wrong() => status::WRONG_DATA,
         };
         let _ = sender.send(status);

@@ -49,6 +49,7 @@ pub fn watch(call: Call, messages: Messages) -> impl FnMut(&mut Context<'_>) -> 
     let mut stream = member.hub().open();
     let audited = call.audited.clone().into_watches();
     let spans = WatchSpans::of(&call.span);
+    let leaves = super::steer::watch_moves(&call, stream.sender());
     let mut requests =
         Box::pin(handle_requests(call, messages, stream.sender(), audited.clone(), spans.clone()));
     let mut sent_in_a_row = 0;
@@ -68,6 +69,15 @@ pub fn watch(call: Call, messages: Messages) -> impl FnMut(&mut Context<'_>) -> 
             }
             if uses_gateway {
                 end = outputs.iter().flatten().find_map(revocation);
+            }
+            // The client resumes from this notification. Its last event may have been compacted long ago.
+            let is_progress =
+                |output: &WatchOutput| matches!(output.kind, Kind::Progress) && output.watch_id < 0;
+            if leaves
+                .as_ref()
+                .is_some_and(|leaves| outputs.iter().flatten().any(is_progress) && *leaves.borrow())
+            {
+                end = Some(status::SICK);
             }
             let response = outputs.map(|outputs| encode_outputs(&member, &meter, outputs, limit_bytes));
             return Poll::Ready(Some(response.ok_or(status::STOPPED)));

@@ -71,7 +71,7 @@ impl Writes {
         let entered = tokio::select! {
             biased;
             entered = tokio::time::timeout(engine.request_timeout(), ticket.wait()) => entered,
-            () = engine.wait_sends_clients_away(true) => return Err(status::SICK),
+            () = engine.wait_call_moves() => return Err(status::SICK),
         };
         match entered {
             Ok(true) => Ok(Some(self.epoch.elapsed())),

@@ -58,11 +58,14 @@ impl Observer {
         let lost_at = *engine.stats().appends_lost_at.lock();
         let lost = lost_at.filter(|at| at.elapsed() < LOST_APPENDS_PERIOD).map(|_| Cause::LostAppends);
         let leader = engine.leadership().soft_state().leader;
-        let own = [sick, lost, engine.stats().disk_fault()].into_iter().flatten().map(|cause| Fault {
-            cause,
-            peer: (cause == Cause::MissingEntries && !leader.is_none()).then_some(leader),
-            is_sick: sick == Some(cause),
-        });
+        let own = [sick, lost, engine.stats().disk_fault(engine.config().election_ms)]
+            .into_iter()
+            .flatten()
+            .map(|cause| Fault {
+                cause,
+                peer: (cause == Cause::MissingEntries && !leader.is_none()).then_some(leader),
+                is_sick: sick == Some(cause),
+            });
         own.chain(self.peers.iter().map(|(&id, &cause)| Fault { cause, peer: Some(id), is_sick: false }))
             .collect()
     }

@@ -117,7 +117,7 @@ async fn start_call(
     let response = match response {
         StreamResponse::Body(body) | StreamResponse::CompressibleBody(body) => Ok(body),
         StreamResponse::Status(status) | StreamResponse::Rejected(_, status) => Err(status),
-        StreamResponse::Refused { .. } => Err(status::SICK),
+        StreamResponse::Refused { .. } | StreamResponse::Redirected(_) => Err(status::SICK),
         StreamResponse::Http(_) => {
             Err(Status::from_static(Code::Internal, "the method is not a gRPC method"))
         }

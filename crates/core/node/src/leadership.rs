@@ -1,0 +1,185 @@
+//! The one rule by which leadership moves without an election timeout: to the best voter that is up and has a better
+//! rank than the leader (docs/consensus.md).
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use raft::{Index, MemberId, Message, MessageKind, Raft, Role};
+
+use crate::Config;
+use crate::health::{Health, Note, Rank, Unfit};
+use crate::limits::{Limits, PAUSE_FACTOR};
+use crate::stalls::Stall;
+
+/// Context of a `TimeoutNow` from a leader that has compared the ranks. Go etcd ignores it. Releases without ranks accept
+/// this text unless they stall.
+const CHOSEN: &[u8] = b"hung";
+
+/// An attempt of the leader to give up its leadership.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Resignation {
+    /// The reason.
+    pub cause: Unfit,
+    /// The voter that was asked to take over.
+    pub to: MemberId,
+}
+
+#[derive(Clone, Default, Debug)]
+pub(crate) struct Leadership {
+    limits: Limits,
+    now: u64,
+    /// The followers that are up, with their ranks and the ticks at which they were last heard.
+    followers: BTreeMap<MemberId, (Rank, u64)>,
+    /// The voters that were asked to take over, with the ticks until which they are not asked again.
+    asked: BTreeMap<MemberId, u64>,
+    /// The commit index at the last tick.
+    earlier_commit: Index,
+    /// End and length of the pause after the last precaution of any member.
+    pause: (u64, u64),
+}
+
+impl Leadership {
+    pub(crate) fn new(config: &Config) -> Leadership {
+        Leadership { limits: Limits::new(config), ..Leadership::default() }
+    }
+
+    pub(crate) fn observe(&mut self, message: &Message) {
+        let rank = match message.kind {
+            MessageKind::HeartbeatResp => Rank::of(message.reject_hint),
+            // A new leader only knows that its voters are up.
+            MessageKind::VoteResp if !self.followers.contains_key(&message.from) => Rank::Stuck,
+            _ => return,
+        };
+        self.followers.insert(message.from, (rank, self.now));
+    }
+
+    /// Records that a peer is not known to be up.
+    pub(crate) fn forget(&mut self, peer: MemberId) {
+        self.followers.remove(&peer);
+    }
+
+    /// Records a *precaution*: a move although the leader serves. Each move extends all leases, so these become ever rarer.
+    pub(crate) fn begin_pause(&mut self) {
+        let (Limits { pause_min, pause_max, .. }, (end, length)) = (self.limits, self.pause);
+        let length = if self.now > end + pause_max {
+            pause_min
+        } else {
+            (PAUSE_FACTOR * length).clamp(pause_min, pause_max)
+        };
+        self.pause = (self.now + length, length);
+    }
+
+    /// Returns whether a precaution may be taken now. If so, all voters begin their pause.
+    fn take_precaution(&mut self, raft: &Raft, health: &mut Health) -> bool {
+        let is_allowed = self.now >= self.pause.0 || raft.has_mutation(raft::Mutation::PauseIgnored);
+        if is_allowed {
+            self.begin_pause();
+            health.tell_voters(raft, Note::Precaution);
+        }
+        is_allowed
+    }
+
+    pub(crate) fn tick(
+        &mut self,
+        config: &Config,
+        raft: &mut Raft,
+        health: &mut Health,
+    ) -> Option<Resignation> {
+        self.now += 1;
+        self.followers.retain(|_, (_, heard_at)| self.now <= *heard_at + self.limits.lasting);
+        self.asked.retain(|_, until| self.now < *until);
+        let rescuer = self.choose(raft, health.rescuers(config, raft)).filter(|_| config.moves_leadership());
+        if let Some(to) = rescuer.filter(|_| self.take_precaution(raft, health)) {
+            health.messages.push(Note::TakeOver.to(raft, to));
+        }
+        let resignation = self.resign(config, raft, health);
+        self.earlier_commit = raft.committed();
+        resignation
+    }
+
+    /// Returns the rank of a follower. A member of Go etcd shows a stall only by its silence.
+    fn rank_of(&self, id: MemberId) -> Rank {
+        match self.followers.get(&id) {
+            Some(&(rank, heard_at)) if self.now <= heard_at + self.limits.quick => rank,
+            Some(&(rank, _)) => rank.max(Rank::Stuck),
+            None => Rank::Leaving,
+        }
+    }
+
+    /// Returns the candidate with the best rank, and then the longest log.
+    fn choose(&self, raft: &Raft, candidates: impl Iterator<Item = MemberId>) -> Option<MemberId> {
+        let matched = |id| raft.progress().find(|peer| peer.id == id).map(|peer| peer.matched);
+        candidates
+            .filter(|id| !self.asked.contains_key(id))
+            .max_by_key(|id| (Reverse(self.rank_of(*id)), matched(*id)))
+    }
+
+    /// Begins a transfer if this member leads, and clients gain from another leader.
+    pub(crate) fn resign(
+        &mut self,
+        config: &Config,
+        raft: &mut Raft,
+        health: &mut Health,
+    ) -> Option<Resignation> {
+        let (rank, cause) = health.rank(config, raft).filter(|_| raft.soft_state().role == Role::Leader)?;
+        if self.asked.contains_key(&raft.transferee()) && self.rank_of(raft.transferee()) == Rank::Leaving {
+            // A transfer to the leader itself cancels the pending one.
+            raft.transfer_leader(raft.id());
+        }
+        if !raft.transferee().is_none() {
+            return None;
+        }
+        let others: Vec<_> =
+            raft.progress().filter(|peer| !peer.is_learner && peer.id != raft.id()).collect();
+        let are_quorum =
+            2 * others.iter().filter(|peer| self.rank_of(peer.id) < Rank::Stuck).count() > others.len() + 1;
+        let can_elect = match cause {
+            // This member cannot vote. A commit that it has no part in shows that the others can do without it.
+            Unfit::Stalled(Stall::Log, _) => are_quorum && raft.committed() > raft.persisted_index(),
+            // This member has the longest log, and would refuse its vote.
+            Unfit::Undelivered => are_quorum,
+            _ => true,
+        };
+        // Proposals wait while a successor catches up.
+        let matched_min =
+            if rank < Rank::Suspect { self.earlier_commit.max(Index(1)) } else { raft.first_index().prev() };
+        let better = others
+            .iter()
+            .filter(|peer| can_elect && self.rank_of(peer.id) < rank && peer.matched >= matched_min);
+        let to = self.choose(raft, better.map(|peer| peer.id))?;
+        if rank == Rank::Slow && !self.take_precaution(raft, health) {
+            return None;
+        }
+        self.asked
+            .insert(to, self.now + if rank < Rank::Stuck { self.limits.memory } else { self.limits.lasting });
+        match cause {
+            Unfit::Undelivered => raft.step_down(Some(to)),
+            _ => raft.transfer_leader(to),
+        }
+        Some(Resignation { cause, to })
+    }
+
+    /// Lets a planned stop ask each voter once more.
+    pub(crate) fn forget_offers(&mut self) {
+        self.asked.clear();
+    }
+
+    /// Adds `rank` to heartbeat responses, and marks the transfers that this rule has begun.
+    pub(crate) fn mark(&self, messages: &mut [Message], rank: Rank) {
+        for message in messages {
+            match message.kind {
+                MessageKind::HeartbeatResp => message.reject_hint = Index(rank as u64),
+                MessageKind::TimeoutNow if self.asked.contains_key(&message.to) => {
+                    message.context = Bytes::from_static(CHOSEN)
+                }
+                _ => {}
+            }
+        }
+    }
+}
+
+/// Returns whether a member of this rank declines a `TimeoutNow`. An operator or a leader of Go etcd does not know the rank.
+pub(crate) fn declines(offer: &Message, rank: Rank) -> bool {
+    rank == Rank::Leaving || (rank > Rank::Arbiter && offer.context != CHOSEN)
+}
