@@ -58,7 +58,10 @@ impl Record<'_> {
         let stored = &database.members;
         let replay = |learners_max: &dyn Fn(u64) -> usize| {
             let mut members = self.base(database);
+            // Without the addresses from the snapshot's file, only the database tells which additions were refused.
+            let has_addresses = members.list.values().all(|member| !member.peer_urls.is_empty());
             self.changes(database.index)
+                .filter(|change| has_addresses || stored.is_known_id(change.node_id()))
                 .for_each(|change| members.replay_within(&change, learners_max(change.node_id())));
             members
         };

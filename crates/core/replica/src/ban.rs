@@ -24,7 +24,7 @@ pub enum Ban {
     )]
     SecondCluster,
     /// See [`Ban::of_learners`].
-    #[error("this member takes a voter for a learner, so it may have committed entries without a quorum")]
+    #[error("this member takes voters for learners, so it may have committed entries without a quorum")]
     FalseMembers,
 }
 
@@ -64,13 +64,14 @@ impl Ban {
     }
 
     /// Judges a member by the lists of the others. No voter becomes a learner again, so `own`, which must be read
-    /// linearizably after `others`, cannot have a learner that most of them know as a voter.
+    /// linearizably after `others`, cannot have learners that most of them know as voters. A single one proves nothing:
+    /// old releases of etcd list a learner as a voter after its update, and the quorums of both sides still overlap.
     pub fn of_learners(own: &Members, others: &[Vec<Member>]) -> Option<Ban> {
         let is_voter = |id| {
             let witnesses =
                 others.iter().filter(|list| list.iter().any(|member| member.id == id && !member.is_learner));
             2 * witnesses.count() >= own.list.len()
         };
-        own.learners().any(is_voter).then_some(Ban::FalseMembers)
+        (own.learners().filter(|id| is_voter(*id)).count() > 1).then_some(Ban::FalseMembers)
     }
 }

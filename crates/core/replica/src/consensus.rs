@@ -92,6 +92,8 @@ pub struct Consensus {
     synced: SyncedIndex,
     /// Latest value of [`Work::Sickness`].
     sickness: Option<Sickness>,
+    /// Whether the log begins with a restore ([`wal::origin`]).
+    pub has_origin: bool,
     /// Sequence number of the last write, until it is persisted.
     unpersisted: Option<u64>,
     /// Latest value of [`Work::Sleep`].
@@ -108,6 +110,7 @@ impl Consensus {
             node,
             synced,
             sickness: None,
+            has_origin: false,
             output: Output::default(),
             writes_inline: false,
             leadership: None,
@@ -213,7 +216,12 @@ impl Consensus {
             // The first election has the term 2, and only a restore takes a snapshot before it.
             let is_restored =
                 raft.first_index() > Index(1) && raft.term_at(raft.last_index()) == Some(raft::Term(1));
-            return Some(Work::Contradicted { ban: contradiction.into(), is_lasting: !is_restored });
+            // A member that was left out of the restore must not ban those that took part.
+            let meets_old_member = self.has_origin && contradiction == node::Contradiction::OtherHistory;
+            return Some(Work::Contradicted {
+                ban: contradiction.into(),
+                is_lasting: !is_restored && !meets_old_member,
+            });
         }
         if std::mem::take(&mut output.elects_early) {
             return Some(Work::EarlyElection);

@@ -133,6 +133,12 @@ impl Database {
         self.update_standing(|standing| standing.ban = Some(ban))
     }
 
+    /// Returns whether Balsa has ever run in this directory, as far as its files tell.
+    pub(crate) fn has_history(&self) -> bool {
+        let names = self.dir.parent().and_then(|dir| self.disk.list(dir).ok()).unwrap_or_default();
+        names.iter().any(|name| name.starts_with(HISTORY))
+    }
+
     /// Reads the ban from the disk.
     pub(crate) fn ban(&self) -> Option<Ban> {
         Ban::ALL.into_iter().find(|ban| self.disk.exists(&self.dir.with_file_name(ban.file_name())))
@@ -141,8 +147,8 @@ impl Database {
     /// Returns the reason of a ban, and what to do about it.
     pub fn explain(&self, ban: Ban) -> String {
         format!(
-            "{ban}. To join the other members, move the data directory away and run 'etcdctl member replace' on their \
-             endpoints. If this member is right and they are stopped for good, delete {}",
+            "{ban}. If the other members have the right data, move this data directory away and run 'etcdctl member \
+             replace' on their endpoints. If this member has it, stop the others for good and delete {}",
             self.dir.with_file_name(ban.file_name()).display()
         )
     }

@@ -94,15 +94,15 @@ impl Failure {
 
     /// Ends the member because the cluster contradicts its files. If that `is_lasting`, later starts are refused.
     pub fn ban(&self, ban: replica::Ban, is_lasting: bool) {
+        const RESTORED: &str = "this member was restored, but the old cluster with the same ids still runs: stop all its \
+            members and restore them too, or run 'etcdctl member replace' to join it";
         let text = match self.0.database.as_ref().filter(|_| is_lasting) {
-Some(database) => match database.mark_banned(ban) {
-Ok(()) => database.explain(ban),
-Err(error) => format!("{} (which could not be created: {error})", database.explain(ban)),
-},
-            None => "this member was restored, but the old cluster with the same ids still runs: stop all its members \
-                     and restore them too, or run 'etcdctl member replace' to join it"
-.into(),
-};
+            Some(database) => match database.mark_banned(ban) {
+                Ok(()) => database.explain(ban),
+                Err(error) => format!("{} (which could not be created: {error})", database.explain(ban)),
+            },
+            None => RESTORED.into(),
+        };
         self.set_fatal(Fatal::new(
             "the cluster contradicts the data directory of this member",
             text,

@@ -89,7 +89,7 @@ statuses! {
     PROPOSAL_DROPPED = Unknown "raft proposal dropped";
     // The request was not proposed, so the client can safely send it to another member.
     SICK = Unavailable "etcdserver: this member cannot serve now, but others can; the request was not executed, send it to another endpoint";
-    WRONG_DATA = Unavailable "etcdserver: this member cannot serve now, because its data is damaged; send the request to another endpoint, and run 'etcdctl diagnostic'";
+    WRONG_DATA = Unavailable "etcdserver: this member cannot serve now, because its data is damaged; use another member if there is one, and run 'etcdctl diagnostic'";
     // Not in etcd, which would panic.
     UNEXPECTED_RESULT = Internal "etcdserver: the request got a result of another kind; this is a bug, please report it";
     UNSUPPORTED_PASSWORD = Unknown "auth: authentication failed, password was given for no password user";

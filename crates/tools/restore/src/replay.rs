@@ -107,8 +107,8 @@ pub fn apply(
     let mut members = database.members;
     let changes = entries.iter().filter(|entry| entry.changes_members()).flat_map(wal::codec::conf_change_of);
     changes.for_each(|(_, change)| members.replay(&change));
-    // The only member commits all that it has saved.
-    if !members.list.keys().eq([&member]) {
+    // The only voter commits all that it has saved.
+    if !members.voters().eq([member]) {
         entries.retain(|entry| entry.index <= commit);
     }
     observer(Event::ApplyingLog { dir, entries: entries.len(), problem: problem.as_deref() });

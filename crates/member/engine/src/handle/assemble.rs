@@ -136,7 +136,8 @@ pub fn assemble(parts: Parts, restored: RestoredMember) -> Result<(Arc<Engine>, 
     let ((apply, apply_jobs), (commit, commit_jobs)) = (mailbox(), mailbox());
     let mut threads = Threads { handles: HashMap::new(), raft, wal, snap, apply, commit };
 
-    let consensus = Consensus::new(node);
+    let mut consensus = Consensus::new(node);
+    consensus.has_origin = ::wal::origin::read(&*parts.disk, &parts.config.wal_path()).is_some();
     let synced = consensus.synced().clone();
     let ids = Ids { member: member_id, cluster: cluster_id };
     let engine = Arc::new(new_engine(&parts, ids, &store, applied, &synced, &mut threads)?);

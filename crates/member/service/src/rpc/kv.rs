@@ -221,6 +221,9 @@ fn stream_message(header: Option<pb::ResponseHeader>, found: RangeOutput) -> Res
 pub async fn put(call: Call, request: pb::PutRequest) -> Result<pb::PutResponse, Status> {
     call.meter.set_key(&request.key);
     store::check::check_put(&request).or_status()?;
+    if request.prev_kv && call.member.database().is_wrong() {
+        return Err(status::WRONG_DATA);
+    }
     let span = call.span.child(&request);
     let auth_info = call.auth_info().await?;
     check_quota(&call.member, store::quota::put_cost(&request), &auth_info, |permission| {

@@ -97,7 +97,7 @@ fn refuse(call: &Call, sickness: Sickness, request: &[u8]) -> Option<BoxFuture<'
     waits_in_parts.then(|| part.boxed())
 }
 
-/// Lets a client try its other endpoints before it is told that there is no leader.
+/// Reconsiders a call that fails its conditions. A client tries its other endpoints before it hears of a missing leader.
 #[cold]
 pub fn not_admitted(
     member: &Member,
@@ -108,6 +108,12 @@ pub fn not_admitted(
 ) -> Result<(), Status> {
     let library = Library::of(head, client.uses_gateway);
     match Method::of_path(path_of(head)) {
+        // These return no keys, so a client without another endpoint can go on writing.
+        Some(Method::KvPut | Method::KvCompact)
+            if status == status::WRONG_DATA && library == Library::Other =>
+        {
+            Ok(())
+        }
         _ if status != status::NO_LEADER || library == Library::Other || !member.sends_clients_away() => {
             Err(status)
         }

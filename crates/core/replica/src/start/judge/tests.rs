@@ -129,6 +129,17 @@ fn only_a_follower_of_go_etcd_may_be_ahead_of_its_log() {
     assert_refused(&follower, "log entries were lost");
     [&alone, &follower].into_iter().for_each(remove_fingerprints);
     assert_refused(&alone, "log entries were lost");
+    let (foreign, of_balsa) = (member(3, 5, 8), member(3, 5, 8));
+    let mut backend = data_dir(&foreign).database.open().unwrap();
+    backend.delete(Bucket::Members, b"1");
+    backend.put(Bucket::Members, "4".into(), store::Member { id: 4, ..Default::default() }.to_json().into());
+    backend.commit().unwrap();
+    drop(backend);
+    of_balsa.open(Path::new("/data.history.1"), Open::create(0o600)).unwrap();
+    for disk in [foreign, of_balsa] {
+        remove_fingerprints(&disk);
+        assert_refused(&disk, "log entries were lost");
+    }
     for _ in 0..2 {
         let StartedMember { restored, store, .. } = restart(&follower).unwrap();
         assert_eq!((restored.snapshot_index, restored.applied, store.revision()), (Index(11), Index(11), 9));
