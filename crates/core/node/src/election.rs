@@ -14,6 +14,8 @@ const SLOWDOWN_MAX: u64 = 8;
 #[derive(Clone, Default, Debug)]
 pub(crate) struct ElectionTimer {
     leaderless_ticks: u64,
+    /// Ticks that a candidate has waited for its own disk, and now grants to those of the voters.
+    credit: u64,
     /// The last term with a leader, or the term at the start.
     led_term: Option<Term>,
     /// Whether a candidate since the last leader had a shorter log, so that it may be unable to win.
@@ -53,9 +55,14 @@ impl ElectionTimer {
 
         // The voters may have slower disks or links than the election timeout allows.
         let elections = soft.term.0 - self.led_term.get_or_insert(soft.term).0;
-        let waits_for_votes = soft.role == Role::Candidate
-            && !self.leaderless_ticks.is_multiple_of(elections.clamp(1, SLOWDOWN_MAX));
         let waits_for_disk = soft.leader.is_none() && log_ticks > 0;
+        self.credit = match soft.role {
+            Role::Candidate if waits_for_disk => (self.credit + 1).min(limits.memory),
+            Role::Candidate => self.credit.saturating_sub(1),
+            _ => 0,
+        };
+        let is_slowed = !self.leaderless_ticks.is_multiple_of(elections.clamp(1, SLOWDOWN_MAX));
+        let waits_for_votes = soft.role == Role::Candidate && (self.credit > 0 || is_slowed);
         let waits = (waits_for_votes || waits_for_disk) && !raft.has_mutation(Mutation::ElectionTimerRuns);
         if !waits && !self.is_muted {
             raft.tick();

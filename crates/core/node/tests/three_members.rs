@@ -614,7 +614,8 @@ fn stalled_leader_stays_if_the_others_are_no_better_off() {
         [hanging(&[1, 2, 3], &[]), hanging(&[1, 2], &[]), hanging(&[2, 3], &[]), hanging(&[], &[1, 2, 3])]
     {
         cluster.tick_all(300);
-        assert_eq!(leaders(&cluster), [(1, 1); 2]);
+        assert_eq!(cluster.nodes[&1].status().role, Role::Leader);
+        assert!(cluster.nodes.values().all(|node| node.status().term == Term(1)));
     }
 }
 

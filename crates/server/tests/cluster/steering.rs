@@ -1,6 +1,9 @@
 //! What the clients of a sick member see.
 
+use std::time::Duration;
+
 use bytes::Bytes;
+use prost::Message as _;
 use proto::etcdserverpb as pb;
 
 use crate::harness::cluster::Cluster;
@@ -8,24 +11,32 @@ use crate::harness::grpc::{Connection, Transport};
 use crate::harness::server::{eventually, eventually_async};
 
 const PUT: &str = "/etcdserverpb.KV/Put";
-const SICK: &str = "this member cannot serve now, but others can";
+const ADMITTED: &str = "etcdserver: key is not provided";
+const REPEAT: &str = "there is no connection available";
 const FLAGS: [&str; 3] = ["--slow-disk-handover=0", "--heartbeat-interval=50", "--election-timeout=500"];
+
+async fn connect(port: u16) -> h2::client::SendRequest<Bytes> {
+    let socket = tokio::net::TcpStream::connect(("127.0.0.1", port)).await.expect("a connection");
+    let (client, connection) = h2::client::handshake(socket).await.expect("a preface");
+    tokio::spawn(connection);
+    client
+}
+
+fn request(path: &str, agent: &str) -> http::Request<()> {
+    let request =
+        http::Request::post(format!("http://member{path}")).header("content-type", "application/grpc");
+    request.header("user-agent", agent).header("client-api-version", "3.7").body(()).expect("a request")
+}
 
 /// Sends a put of an empty key, which fails at once if it is admitted, `count` times on one connection. Returns the
 /// errors.
 async fn errors_of(port: u16, agent: &str, count: usize) -> Vec<String> {
     let mut errors = Vec::new();
-    let socket = tokio::net::TcpStream::connect(("127.0.0.1", port)).await.expect("a connection");
-    let (client, connection) = h2::client::handshake(socket).await.expect("a preface");
-    tokio::spawn(connection);
+    let client = connect(port).await;
     for _ in 0..count {
-        let request = http::Request::post(format!("http://member{PUT}"))
-            .header("content-type", "application/grpc")
-            .header("user-agent", agent)
-            .header("client-api-version", "3.7");
         let call = async {
             let (response, mut body) =
-                client.clone().ready().await?.send_request(request.body(()).expect("a request"), false)?;
+                client.clone().ready().await?.send_request(request(PUT, agent), false)?;
             body.send_data(Bytes::from_static(&[0; 5]), true)?;
             response.await
         };
@@ -40,6 +51,19 @@ async fn errors_of(port: u16, agent: &str, count: usize) -> Vec<String> {
     errors
 }
 
+/// Opens a watch with the headers of Go's client, and reads its first response.
+async fn watch_like_go(port: u16, watch: &pb::WatchRequest) -> h2::RecvStream {
+    let (response, mut body) = connect(port)
+        .await
+        .send_request(request("/etcdserverpb.Watch/Watch", "grpc-go/1.82.1"), false)
+        .expect("a stream");
+    let message = [vec![0, 0, 0, 0, watch.encoded_len() as u8], watch.encode_to_vec()].concat();
+    body.send_data(message.into(), true).expect("a request");
+    let mut responses = response.await.expect("headers").into_body();
+    responses.data().await.expect("a response").expect("no reset");
+    responses
+}
+
 #[tokio::test]
 async fn clients_leave_a_member_that_is_cut_from_the_leader_and_come_back() {
     let cluster = Cluster::start_with_links(3, &FLAGS);
@@ -52,22 +76,28 @@ async fn clients_leave_a_member_that_is_cut_from_the_leader_and_come_back() {
     let watch =
         pb::WatchRequest { request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)) };
     let mut stream = grpc.call("/etcdserverpb.Watch/Watch", None, &watch).await;
-    let created = stream.next::<pb::WatchResponse>().await;
+    assert!(stream.next::<pb::WatchResponse>().await.expect("a response").created);
+    let mut go_watch = watch_like_go(port, &watch).await;
     cluster.links().cut(leader, sick);
     cluster.links().cut(sick, leader);
     // Under load, an election can make the third member the leader, which ends the sickness.
     let keep_leader = || drop(cluster.ctl_of(&[other], &["move-leader", &leader_id]));
-    for args in [&["get", "k"][..], &["put", "other", "v"], &["lease", "timetolive", "1"]] {
-        eventually("a clear error", || {
-            keep_leader();
-            cluster.ctl_of(&[sick], args).err.contains(SICK)
-        });
-    }
-    let end = match created {
-        Ok(_) => stream.next::<pb::WatchResponse>().await.expect_err("the end of the watch"),
-        Err(end) => end,
-    };
-    assert!(end.code == 14 && end.text.contains(SICK), "{end:?}");
+    eventually_async("a refusal", async || {
+        keep_leader();
+        errors_of(port, "grpc-go/1.82.1", 1).await == [REPEAT]
+    })
+    .await;
+    let mut last = None;
+    eventually_async("the last response of the watch", async || {
+        keep_leader();
+        last = tokio::time::timeout(Duration::from_secs(1), go_watch.data()).await.ok().flatten();
+        last.is_some()
+    })
+    .await;
+    let last =
+        pb::WatchResponse::decode(&last.expect("a response").expect("no reset")[5..]).expect("a message");
+    assert_eq!((last.watch_id, last.events.len()), (-1, 0), "a progress notification");
+    assert_eq!(go_watch.trailers().await.expect("no reset").expect("trailers")["grpc-status"], "14");
     for args in [
         &["get", "k", "--consistency=s"][..],
         &["member", "list", "--consistency=s"],
@@ -78,10 +108,18 @@ async fn clients_leave_a_member_that_is_cut_from_the_leader_and_come_back() {
     }
     eventually_async("a refusal for each library", async || {
         keep_leader();
-        http.try_bytes(PUT, &[]).await.is_some_and(|result| result.end.code == 14)
-            && errors_of(port, "grpc-go/1.82.1", 9).await == ["there is no connection available"; 9]
+        http.try_bytes(PUT, &[]).await.is_some_and(|result| result.end.text == ADMITTED)
+            && errors_of(port, "unknown", 1).await == [ADMITTED]
             && errors_of(port, "grpc-java-netty/1.70.0", 2).await == ["refused", "closed"]
             && errors_of(port, "grpc-java-netty/1.70.0", 1).await == ["closed"]
+            && errors_of(port, "grpc-java-netty/1.70.0", 1).await == [ADMITTED]
+    })
+    .await;
+    eventually_async("the end of a connection that keeps coming back", async || {
+        keep_leader();
+        let mut errors = errors_of(port, "grpc-go/1.82.1", 100).await;
+        errors.dedup();
+        errors == [REPEAT, "closed"]
     })
     .await;
     eventually("a write at the next endpoint", || {
@@ -89,17 +127,18 @@ async fn clients_leave_a_member_that_is_cut_from_the_leader_and_come_back() {
     });
     cluster.links().heal();
     eventually("the recovery", || cluster.ctl_of(&[sick], &["get", "k"]).out == b"k\nv\n");
+    let after = stream.next::<pb::WatchResponse>().await.expect("the watch of an unknown client stays");
+    assert_eq!(after.events[0].kv.as_ref().expect("a key").value, "v");
 }
 
 #[tokio::test]
 async fn isolated_member_admits_calls_that_come_back() {
-    const ADMITTED: &str = "etcdserver: key is not provided";
     let cluster = Cluster::start_with_links(3, &FLAGS);
     let sick = cluster.follower();
     let port = cluster.nodes[sick].ports.client;
     cluster.links().isolate(sick);
     eventually_async("refusals of the first attempts", async || {
-        errors_of(port, "grpc-go/1.82.1", 5).await[3..] == ["there is no connection available", ADMITTED]
+        errors_of(port, "grpc-go/1.82.1", 9).await[7..] == [REPEAT, ADMITTED]
             && errors_of(port, "grpc-java-netty/1.70.0", 2).await == ["refused", ADMITTED]
     })
     .await;
