@@ -27,6 +27,8 @@ pub struct Disk {
     drive: Option<Drive>,
     faults: Arc<Mutex<Vec<Fault>>>,
     pub is_full: bool,
+    /// Whether `fallocate` is unsupported, so that preallocated WAL segments take no memory.
+    pub is_sparse: bool,
 }
 
 impl Disk {
@@ -36,7 +38,7 @@ impl Disk {
         if drive.is_none() {
             sandbox::run(&format!("mount -t tmpfs -o size={SIZE_BYTES},mode=700 disk {}", dir.display()))?;
         }
-        Ok(Disk { dir: dir.to_owned(), drive, faults: Arc::default(), is_full: false })
+        Ok(Disk { dir: dir.to_owned(), drive, faults: Arc::default(), is_full: false, is_sparse: false })
     }
 
     pub fn drive(&mut self) -> Result<&mut Drive> {
@@ -53,8 +55,8 @@ impl Disk {
         // A filter cannot be removed, so it gets a thread of its own.
         let listener =
             std::thread::scope(|scope| scope.spawn(filtered).join()).map_err(|_| "a thread panicked")??;
-        let (dir, faults) = (self.dir.clone(), Arc::clone(&self.faults));
-        std::thread::spawn(move || serve(&listener, &dir, &faults));
+        let (dir, faults, is_sparse) = (self.dir.clone(), Arc::clone(&self.faults), self.is_sparse);
+        std::thread::spawn(move || serve(&listener, &dir, &faults, is_sparse));
         Ok(())
     }
 
@@ -160,9 +162,9 @@ impl Disk {
 }
 
 /// Answers the calls of one process until it ends.
-fn serve(listener: &Listener, dir: &Path, faults: &Mutex<Vec<Fault>>) {
+fn serve(listener: &Listener, dir: &Path, faults: &Mutex<Vec<Fault>>, is_sparse: bool) {
     let mut waiting = Vec::new();
-    while let Ok(call) = listener.receive() {
+    while let Ok(call) = listener.receive(if waiting.is_empty() { 1000 } else { 20 }) {
         waiting.extend(call.map(|call| (call, Instant::now())));
         let faults = faults.lock();
         waiting.retain(|(call, since)| {
@@ -170,7 +172,8 @@ fn serve(listener: &Listener, dir: &Path, faults: &Mutex<Vec<Fault>>) {
             let is_held = faults.iter().any(|fault| holds(fault, call, since.elapsed()));
             if !is_held {
                 let fails = !call.is_sync && faults.iter().any(|fault| fault.kind == Kind::NoOverwrite);
-                listener.answer(call, fails.then_some(libc::ENOSPC));
+                let unsupported = (is_sparse && call.is_allocation).then_some(libc::EOPNOTSUPP);
+                listener.answer(call, fails.then_some(libc::ENOSPC).or(unsupported));
             }
             is_held
         });

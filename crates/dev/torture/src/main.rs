@@ -18,6 +18,7 @@ mod report;
 mod round;
 mod sandbox;
 mod seccomp;
+mod sweep;
 mod table;
 
 use std::process::ExitCode;
@@ -48,6 +49,7 @@ fn run() -> Result<bool> {
     }
     match Options::parse()? {
         None => Ok(true),
+        Some(ref options @ Options { sweep: Some(ref settings), .. }) => sweep::run(options, settings),
         Some(options) if sandbox::is_inside() => round::run(&options),
         Some(options) if !options.rows.is_empty() => table::run(&options),
         Some(options) => run_rounds(options),

@@ -12,9 +12,10 @@ use crate::Result;
 use crate::drive::{FILE_SYSTEMS, FileSystem};
 use crate::plan::{KINDS, Kind};
 use crate::program::{self, Program};
+use crate::sweep::{self, grid};
 use crate::table::{ROWS, Row};
 
-static FLAGS: [Flag; 14] = [
+static FLAGS: [Flag; 19] = [
     flag("minutes", Uint, "0", "start new rounds for this long (default: one round)"),
     flag("seed", Uint, "0", "seed of the first round; later rounds count up (default: the time)"),
     flag("members", Uint, "3", "1, 3 or 5 (default: 3, and 1 in every fourth random round)"),
@@ -27,7 +28,12 @@ static FLAGS: [Flag; 14] = [
     flag("tour", Bool, "false", "inject each kind but vanish once, instead of a random plan"),
     flag("table", Bool, "false", "measure what clients notice of one sick member, and print a table"),
     flag("rows", Text, "", "print only these rows of the table, separated by commas"),
-    flag("other", Text, "", "path of a second server for the table (default: ETCD_GO)"),
+    flag("sweep", Bool, "false", "run a sample of a grid of faults beside Go etcd, and print a map"),
+    flag("cells", Uint, "200", "size of the sample (default: 200)"),
+    flag("cell", Text, "", "sweep only the cells with these names, separated by commas"),
+    flag("jobs", Uint, "10", "cells that run side by side (default: 10)"),
+    flag("runs", Uint, "2", "runs in which a cell must be worse to be a fault (default: 2)"),
+    flag("other", Text, "", "path of a second server for the table or the sweep (default: ETCD_GO)"),
     flag("out", Text, "target/torture", "directory for timelines and logs (default: target/torture)"),
 ];
 
@@ -48,6 +54,7 @@ pub struct Options {
     pub is_tour: bool,
     /// Empty unless the table is asked for.
     pub rows: Vec<&'static Row>,
+    pub sweep: Option<sweep::Settings>,
     pub other: Option<Program>,
     pub out: PathBuf,
 }
@@ -82,15 +89,18 @@ impl Options {
         let fs = select_file_system(&flags, !rows.is_empty())?;
         let has_fixed_size =
             flags.changed("members") || flags.is_on("tour") || !names.is_empty() || !rows.is_empty();
+        let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();
+        let seed = if flags.changed("seed") { flags.uint("seed") } else { now };
+        let sweep = select_sweep(&flags, seed)?;
+        let is_comparison = !rows.is_empty() || sweep.is_some();
         let other = match flags.text("other") {
-            "" => Reference::from_env().filter(|_| !rows.is_empty()).map(|go| go.etcd.clone()),
-            _ if rows.is_empty() => return Err("--other needs --table".into()),
+            "" => Reference::from_env().filter(|_| is_comparison).map(|go| go.etcd.clone()),
+            _ if !is_comparison => return Err("--other needs --table or --sweep".into()),
             path => Some(path.into()),
         };
-        let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();
         let options = Options {
             minutes: flags.uint("minutes"),
-            seed: if flags.changed("seed") { flags.uint("seed") } else { now },
+            seed,
             members: has_fixed_size.then_some(flags.uint("members").try_into()?),
             programs: select_programs(&flags)?,
             member_flags: flags.list("flags"),
@@ -99,6 +109,7 @@ impl Options {
             kinds: kinds.map(|(kind, ..)| *kind).collect(),
             is_tour: flags.is_on("tour"),
             rows,
+            sweep,
             other: other.map(|path| identify(&path, "other")).transpose()?,
             out: std::path::absolute(flags.text("out"))?,
         };
@@ -209,6 +220,39 @@ fn select_rows(flags: &Flags) -> Result<Vec<&'static Row>> {
     names.iter().map(find).collect()
 }
 
+fn select_sweep(flags: &Flags, seed: u64) -> Result<Option<sweep::Settings>> {
+    let names = flags.list("cell");
+    let first_changed = |names: &[&'static str]| names.iter().copied().find(|name| flags.changed(name));
+    if names.is_empty() && !flags.is_on("sweep") {
+        return first_changed(&["cells", "cell", "jobs", "runs"])
+            .map_or(Ok(None), |name| Err(format!("--{name} needs --sweep").into()));
+    }
+    if let Some(name) =
+        first_changed(&["minutes", "members", "mix", "fs", "seconds", "faults", "tour", "table", "rows"])
+    {
+        return Err(format!("--{name} does not apply to the sweep").into());
+    }
+    let count = |name| match usize::try_from(flags.uint(name)) {
+        Ok(count @ 1..) => Ok(count),
+        _ => Err(format!("--{name} must be at least 1")),
+    };
+    let mut cells = if names.is_empty() { grid::sample(seed, count("cells")?) } else { Vec::new() };
+    for name in &names {
+        let cell = grid::find(name).ok_or_else(|| format!("unknown cell {name:?}; see --help"))?;
+        if !cells.contains(&cell) {
+            cells.push(cell);
+        }
+    }
+    // Long cells go first, so that the sweep does not wait for one at its end.
+    cells.sort_by_key(|cell| std::cmp::Reverse(cell.duration_ms()));
+    Ok(Some(sweep::Settings {
+        cells,
+        jobs: count("jobs")?,
+        runs_max: count("runs")?,
+        keeps_all_logs: !names.is_empty(),
+    }))
+}
+
 fn print_help() {
     println!("Runs real members under faults, and checks what clients observe. Needs Linux and root.\n");
     println!("Usage:\n  cargo xtask torture --minutes 60 --etcd target/release/etcd\n\nFlags:");
@@ -223,4 +267,13 @@ fn print_help() {
     for row in &ROWS {
         println!("  {:13}{}", row.name, row.text);
     }
+    println!("\nCells of the sweep are named FAULT-STRENGTH-TARGET-SITUATION, as in sync-1200ms-all-kill:");
+    for &impairment in grid::Impairment::ALL {
+        let (steps, unit) = impairment.steps();
+        let strengths = steps.map(|step| format!("{step}{unit}")).join(", ");
+        let targets = Vec::from_iter(impairment.targets().map(grid::Target::name)).join(", ");
+        println!("  {:13}{strengths}; on {targets}", impairment.name());
+    }
+    let situations = Vec::from_iter(grid::Situation::ALL.iter().map(|situation| situation.name()));
+    println!("  situations:  {}", situations.join(", "));
 }

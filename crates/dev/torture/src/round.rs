@@ -78,7 +78,7 @@ fn backup(etcdutl: &Path, args: &[&str]) -> Result<String> {
 }
 
 /// Creates a new directory, so that a replay does not overwrite the logs of a failure.
-fn create_out_dir(options: &Options) -> Result<PathBuf> {
+pub fn create_out_dir(options: &Options) -> Result<PathBuf> {
     let mut dirs = (1..u32::MAX).map(|run| options.out.join(format!("{}-{run}", options.seed)));
     let dir = dirs.find(|dir| !dir.exists()).ok_or("choose another --out")?;
     std::fs::create_dir_all(&dir).map_err(|e| format!("{}: {e}; choose another --out", dir.display()))?;

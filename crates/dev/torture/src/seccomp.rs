@@ -11,6 +11,7 @@ pub struct Syscall {
     /// The file, or an empty string if the caller has ended.
     pub path: String,
     pub is_sync: bool,
+    pub is_allocation: bool,
     /// The length of a `pwrite`, and otherwise 0.
     pub bytes: u64,
 }
@@ -56,11 +57,11 @@ mod system {
             Ok(Listener(unsafe { OwnedFd::from_raw_fd(fd as i32) }))
         }
 
-        /// Waits briefly for a call. Fails once all filtered processes have ended.
-        pub fn receive(&self) -> io::Result<Option<Syscall>> {
+        /// Waits for a call. Fails once all filtered processes have ended.
+        pub fn receive(&self, timeout_ms: i32) -> io::Result<Option<Syscall>> {
             let mut poll = libc::pollfd { fd: self.0.as_raw_fd(), events: libc::POLLIN, revents: 0 };
             // SAFETY: The pointer refers to one `pollfd`.
-            unsafe { libc::poll(&raw mut poll, 1, 20) };
+            unsafe { libc::poll(&raw mut poll, 1, timeout_ms) };
             if poll.revents & libc::POLLHUP != 0 {
                 return Err(io::ErrorKind::BrokenPipe.into());
             }
@@ -79,6 +80,7 @@ mod system {
                 id: call.id,
                 path: path.unwrap_or_default().display().to_string(),
                 is_sync: SYNCS.contains(&number),
+                is_allocation: number == libc::SYS_fallocate,
                 bytes: if number == libc::SYS_pwrite64 { call.data.args[2] } else { 0 },
             }))
         }
@@ -108,7 +110,7 @@ mod system {
             Err(io::ErrorKind::Unsupported.into())
         }
 
-        pub fn receive(&self) -> io::Result<Option<Syscall>> {
+        pub fn receive(&self, _: i32) -> io::Result<Option<Syscall>> {
             match *self {}
         }
 

@@ -7,6 +7,8 @@ fn wrong_flags_are_refused_with_the_valid_values() {
         ("--members=4", "1, 3 or 5"),
         ("--fs=fat", "ext4"),
         ("--faults=fire", "hung-wal"),
+        ("--cell=fire", "unknown cell"),
+        ("--jobs=4", "--sweep"),
         ("--fast", "--help"),
     ] {
         let output = process::output(process::command(env!("CARGO_BIN_EXE_torture")).arg(flag), "").unwrap();

@@ -270,13 +270,14 @@ const PROGRAMS: &[&str] =
 /// Crates that the simulator runs in one thread.
 const SINGLE_THREADED: &[&str] = &["raft", "node", "replica", "backup"];
 
-/// The files in which `unsafe` is allowed: memory mappings and their users, and the disk faults of `torture`.
+/// The files in which `unsafe` is allowed: memory mappings and their users, and the faults of `torture`.
 const UNSAFE: &[&str] = &[
     "crates/core/disk/src/map.rs",
     "crates/core/disk/tests/both_disks.rs",
     "crates/core/disk/tests/faults.rs",
     "crates/core/backend/src/bolt/db.rs",
     "crates/dev/torture/src/seccomp.rs",
+    "crates/dev/torture/src/sweep/shaper.rs",
 ];
 
 /// Maximum number of lines of a source file.

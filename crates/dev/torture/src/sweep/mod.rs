@@ -1,0 +1,184 @@
+//! Runs the same faults on the tested server and on Go etcd, and compares what clients observe (docs/torture.md).
+//!
+//! For each cell of the `grid`, a `trial` of each server follows the `schedule` while the program in `goclient/`
+//! records events. `measure` reduces the events to figures, `judge` compares those, and `map` prints the verdicts.
+pub mod grid;
+mod judge;
+mod map;
+mod measure;
+mod schedule;
+mod shaper;
+mod trial;
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::mpsc::channel;
+use std::time::Duration;
+
+use grid::Cell;
+use judge::{Outcome, Run, Verdict};
+use measure::Figures;
+use parking_lot::Mutex;
+
+use crate::options::Options;
+use crate::program::Program;
+use crate::{Result, round, sandbox};
+
+/// The start of a cluster takes the most CPU time, so runs begin at least this far apart.
+const START_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The flags of a sweep.
+#[derive(Clone)]
+pub struct Settings {
+    /// Never empty.
+    pub cells: Vec<Cell>,
+    pub jobs: usize,
+    pub runs_max: usize,
+    pub keeps_all_logs: bool,
+}
+
+struct Sweep<'a> {
+    options: &'a Options,
+    settings: &'a Settings,
+    reference: &'a Program,
+    client: PathBuf,
+    out: PathBuf,
+    start_lock: Mutex<()>,
+}
+
+/// Prints the map, and returns whether it has no fault. Fails if it has none, but a cell could not run.
+pub fn run(options: &Options, settings: &Settings) -> Result<bool> {
+    let reference =
+        options.other.as_ref().ok_or("the sweep needs Go etcd; name it with --other or ETCD_GO")?;
+    if sandbox::is_inside() {
+        return trial::run(options, settings.cells[0], reference).map(|()| true);
+    }
+    sandbox::check_requirements()?;
+    let (client, out) = (build_client()?, round::create_out_dir(options)?);
+    eprintln!("seed {}; results are in {}", options.seed, out.display());
+    let sweep = Sweep { options, settings, reference, client, out, start_lock: Mutex::new(()) };
+    let verdicts = sweep.run_cells()?;
+    print!("{}", map::draw(&verdicts));
+    eprintln!("\ndetails: {}", sweep.out.join("report.md").display());
+    let names = |wanted| {
+        Vec::from_iter(verdicts.iter().filter(|(_, v)| **v == wanted).map(|(cell, _)| cell.to_string()))
+    };
+    let (faults, not_run) = (names(Verdict::Fault), names(Verdict::NotRun));
+    for (label, names) in [("faults", &faults), ("could not run", &not_run)] {
+        if !names.is_empty() {
+            eprintln!("{label}; repeat them with --cell={}", names.join(","));
+        }
+    }
+    if faults.is_empty() && !not_run.is_empty() {
+        return Err("some cells could not run".into());
+    }
+    Ok(faults.is_empty())
+}
+
+/// Builds the program in `goclient/` beside this one, unless it is up to date.
+fn build_client() -> Result<PathBuf> {
+    let program = std::env::current_exe()?.with_file_name("torture-goclient");
+    let mut go = Command::new("go");
+    go.args(["build", "-C", concat!(env!("CARGO_MANIFEST_DIR"), "/goclient"), "-buildvcs=false", "-o"]);
+    match go.arg(&program).env("CGO_ENABLED", "0").status() {
+        Ok(status) if status.success() => Ok(program),
+        Ok(_) => Err("the Go client could not be built; see the message above".into()),
+        Err(error) => Err(format!("go: {error}; the sweep needs Go 1.26 or later").into()),
+    }
+}
+
+impl Sweep<'_> {
+    /// Runs all cells. The report is written after each, so that an interrupted sweep leaves its results.
+    fn run_cells(&self) -> Result<BTreeMap<Cell, Verdict>> {
+        let (cells, next) = (&self.settings.cells, &AtomicUsize::new(0));
+        std::thread::scope(|scope| {
+            let (sender, results) = channel();
+            for sender in std::iter::repeat_n(sender, self.settings.jobs.min(cells.len())) {
+                let queue = std::iter::from_fn(move || cells.get(next.fetch_add(1, Ordering::Relaxed)));
+                scope.spawn(move || {
+                    queue.map(|cell| self.run_cell(*cell)).all(|result| sender.send(result).is_ok())
+                });
+            }
+            let (mut verdicts, mut details) = (BTreeMap::new(), String::new());
+            for (outcome, verdict) in results {
+                verdicts.insert(outcome.cell, verdict);
+                eprintln!("{}/{} {}: {}", verdicts.len(), cells.len(), outcome.cell, map::name(verdict));
+                let dir = self.out.join(outcome.cell.to_string());
+                std::fs::write(dir.join("figures.md"), map::all_figures(&outcome))?;
+                if !matches!(verdict, Verdict::Better | Verdict::Equal) || !outcome.errors.is_empty() {
+                    details += &map::details(&outcome, verdict);
+                } else if !self.settings.keeps_all_logs {
+                    std::fs::remove_dir_all(dir.join("1"))?;
+                }
+                std::fs::write(
+                    self.out.join("report.md"),
+                    self.heading() + &map::draw(&verdicts) + &details,
+                )?;
+            }
+            Ok(verdicts)
+        })
+    }
+
+    fn heading(&self) -> String {
+        let (tested, reference) = (self.options.programs[0].path.display(), self.reference.path.display());
+        let (count, seed) = (self.settings.cells.len(), self.options.seed);
+        format!("# Sweep of {count} cells, seed {seed}\n\nTested: {tested}. Reference: {reference}.\n\n")
+    }
+
+    fn run_cell(&self, cell: Cell) -> (Outcome, Verdict) {
+        let mut outcome = Outcome::new(cell);
+        loop {
+            let number = outcome.runs.len() + outcome.errors.len() + 1;
+            match self.run_both(cell, &self.out.join(format!("{cell}/{number}"))) {
+                Ok(run) => outcome.runs.push(run),
+                Err(error) => {
+                    eprintln!("{error}");
+                    outcome.errors.push(error.to_string());
+                }
+            }
+            if let Some(verdict) = outcome.verdict(self.settings.runs_max) {
+                return (outcome, verdict);
+            }
+        }
+    }
+
+    /// Runs both servers at the same time, so that they meet the same load of the machine.
+    fn run_both(&self, cell: Cell, dir: &Path) -> Result<Run> {
+        let starting = self.start_lock.lock();
+        let trials =
+            [(dir.join("tested"), &self.options.programs[0]), (dir.join("reference"), self.reference)]
+                .map(|(dir, program)| (self.spawn_trial(cell, program, &dir), dir));
+        std::thread::sleep(START_INTERVAL);
+        drop(starting);
+        let [tested, reference] = trials.map(|(child, dir)| {
+            child
+                .and_then(|child| await_trial(child, cell, &dir))
+                .map_err(|e| format!("{}: {e}", dir.display()))
+        });
+        Ok(Run { tested: tested?, reference: reference? })
+    }
+
+    fn spawn_trial(&self, cell: Cell, program: &Program, dir: &Path) -> Result<Child> {
+        std::fs::create_dir_all(dir)?;
+        let mut command = sandbox::command()?;
+        command.arg(format!("--cell={cell}")).arg(format!("--flags={}", self.options.member_flags.join(",")));
+        command
+            .arg("--etcd")
+            .arg(&program.path)
+            .arg("--other")
+            .arg(&self.reference.path)
+            .arg("--out")
+            .arg(dir);
+        Ok(command.env(trial::CLIENT_VARIABLE, &self.client).stderr(Stdio::piped()).spawn()?)
+    }
+}
+
+fn await_trial(child: Child, cell: Cell, dir: &Path) -> Result<Figures> {
+    let output = child.wait_with_output()?;
+    if !output.status.success() {
+        return Err(format!("{} ({})", String::from_utf8_lossy(&output.stderr).trim(), output.status).into());
+    }
+    Figures::parse(&std::fs::read_to_string(dir.join(trial::EVENTS_FILE))?, cell)
+}
