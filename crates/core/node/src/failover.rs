@@ -1,5 +1,5 @@
 //! The early election, which does not wait for the election timeout when the leader's process is gone
-//! (docs/decisions/0033). It only decides when an ordinary pre-vote starts, so false evidence cannot make it unsafe.
+//! (docs/consensus.md). It only decides when an ordinary pre-vote starts, so false evidence cannot make it unsafe.
 
 use raft::{MemberId, Message, MessageKind, Raft, Term};
 

@@ -1,4 +1,4 @@
-//! Finds the proposals that were lost with a leader (docs/decisions/0041).
+//! Finds the proposals that were lost with a leader (docs/consensus.md).
 //!
 //! A proposal is *bound* if it can only be appended in one term. Once an entry of a later term is applied, a bound
 //! proposal without a result is lost for good. The node does not decode entries, so it reports all proposals of that

@@ -1,4 +1,4 @@
-//! How far the WAL of this member is durable. The store runs ahead of it, but no file may (docs/decisions/0040).
+//! How far the WAL of this member is durable. The store runs ahead of it, but no file may (docs/consensus.md).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

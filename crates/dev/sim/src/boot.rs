@@ -194,6 +194,21 @@ pub(crate) fn try_boot(
     rng: &mut Rng,
     mutation: Option<Mutation>,
 ) -> Result<Result<StartedMember, DataDirError>, BootError> {
+    let started = boot_unchecked(disk, identity, force_new_cluster, rng, mutation)?;
+    if started.is_ok() {
+        check_snap_file(disk)?;
+    }
+    Ok(started)
+}
+
+/// Like [`try_boot`], for a disk that may have lost the record of its newest snapshot.
+pub(crate) fn boot_unchecked(
+    disk: &MemDisk,
+    identity: Identity,
+    force_new_cluster: bool,
+    rng: &mut Rng,
+    mutation: Option<Mutation>,
+) -> Result<Result<StartedMember, DataDirError>, BootError> {
     let mut database = database_with(disk, mutation);
     database.inject(mutation);
     database.create_dir()?;
@@ -215,9 +230,7 @@ pub(crate) fn try_boot(
     if started.as_ref().is_err_and(|error| error.classify().is_repairable()) {
         return Ok(started);
     }
-    let started = started?;
-    check_snap_file(disk)?;
-    Ok(Ok(started))
+    Ok(Ok(started?))
 }
 
 /// Replaces the database of a stopped member with `copy`.

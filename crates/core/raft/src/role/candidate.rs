@@ -61,7 +61,7 @@ impl Raft {
     }
 
     /// Advances the commit index to the one in a vote request or rejection, if this log contains that entry. Without a
-    /// leader, this is the only way to learn that a conf change is committed (docs/decisions/0028).
+    /// leader, this is the only way to learn that a conf change is committed (docs/consensus.md).
     pub(crate) fn commit_from_vote(&mut self, message: &Message) {
         let [committed] = message.entries.as_slice() else { return };
         if self.role == Role::Leader

@@ -100,7 +100,8 @@ fn lists_of_others_ban_a_member_only_with_proof() {
     assert_eq!(Ban::of_founder(1, &alone, 2, &list(&[2, 3], &[])), None);
     assert_eq!(Ban::of_founder(1, &members(&[1], &[2]), 2, &all), None);
     assert_eq!(Ban::of_founder(1, &Members { removed: [3].into(), ..alone }, 2, &all), None);
-    let own = members(&[1, 2], &[3]);
+    assert_eq!(Ban::of_learners(&members(&[1, 2], &[3]), &[all.clone(), all.clone()]), None);
+    let own = members(&[1], &[2, 3]);
     assert_eq!(Ban::of_learners(&own, &[all.clone(), all.clone()]), Some(Ban::FalseMembers));
     assert_eq!(Ban::of_learners(&own, &[all, list(&[1, 2], &[3])]), None);
 }

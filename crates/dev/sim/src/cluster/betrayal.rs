@@ -40,7 +40,8 @@ impl World {
     /// Returns `None` if the start is refused, or the member's check of its file fails.
     fn start_betrayed(&mut self, disk: &MemDisk, identity: Identity) -> Result<Option<StartedMember>> {
         let before = files(disk)?;
-        let started = match boot::boot(disk, identity, false, &mut self.rng, self.mutation) {
+        let started = boot::boot_unchecked(disk, identity, false, &mut self.rng, self.mutation);
+        let started = match started.and_then(|started| Ok(started?)) {
             Ok(started) => started.store.pin().digest(&|| false).is_ok().then_some(started),
             Err(_) if files(disk)? == before => None,
             Err(error) => return Err(format!("a refused start has changed the files: {}", error.0).into()),

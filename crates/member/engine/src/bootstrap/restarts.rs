@@ -266,24 +266,21 @@ fn force_new_cluster_promotes_a_learner_and_refuses_a_removed_member() {
     let config = &new_member_config();
     for was_removed in [false, true] {
         let disk = disk_with_keys(config);
-        let shared: Arc<dyn Disk> = Arc::new(disk.clone());
-        let mut backend = database(&shared, config).open().unwrap();
-        let (key, own) = backend.range(Bucket::Members, b"", None).next().unwrap().unwrap();
-        let own: store::Member = serde_json::from_slice(&own).unwrap();
+        let mut member = Member::start(&disk, config).unwrap();
+        let mut members = member.store.members().clone();
+        let (id, own) = members.list.pop_first().unwrap();
         if was_removed {
-            backend.delete(Bucket::Members, &key);
-            backend.put(Bucket::MembersRemoved, key, "removed".into());
+            members.removed.insert(id);
         } else {
-            let learner = store::Member { is_learner: true, ..own.clone() };
-            backend.put(Bucket::Members, key, learner.to_json().into());
+            members.list.insert(id, store::Member { is_learner: true, ..own.clone() });
         }
-        let other =
-            store::Member { id: 7, peer_urls: vec!["http://other:2380".into()], ..Default::default() };
-        backend.put(Bucket::Members, "7".into(), other.to_json().into());
-        // Without a storage version, the members would be read from the log, as for a directory of etcd 3.5.
-        backend.put(Bucket::Meta, Bytes::from_static(schema::meta::STORAGE_VERSION), "3.7.0".into());
-        backend.commit().unwrap();
-        drop(backend);
+        members.list.insert(
+            7,
+            store::Member { id: 7, peer_urls: vec!["http://other:2380".into()], ..Default::default() },
+        );
+        member.store.correct_members(members);
+        member.snapshot().unwrap();
+        member.stop().unwrap();
         assert!(Member::start(&disk, config).is_err(), "the member cannot elect a leader alone");
         if was_removed {
             let forced = Member::start(&disk, &Config { force_new_cluster: true, ..config.clone() });

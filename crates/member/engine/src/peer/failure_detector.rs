@@ -1,6 +1,6 @@
 //! Finds out that the leader's process is gone: the streams in both directions were closed, and its host refuses
 //! connections. A timeout is no evidence, so a leader that is paused, slow or cut off keeps its election timeout
-//! (docs/decisions/0033).
+//! (docs/consensus.md).
 
 use std::io::ErrorKind;
 use std::sync::Arc;
