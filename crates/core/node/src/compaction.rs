@@ -17,7 +17,7 @@ const SNAPSHOT_BYTES: usize = 16 << 20;
 const ENTRY_BYTES: usize = 128;
 
 /// Snapshot and compaction state.
-#[derive(Debug)]
+#[derive(Clone, Hash, Debug)]
 pub(crate) struct Compaction {
     snapshot_count: u64,
     catch_up_entries: u64,
@@ -34,7 +34,7 @@ pub(crate) struct Compaction {
 }
 
 /// Sizes of the entries that were passed to the store.
-#[derive(Debug, Default)]
+#[derive(Clone, Hash, Debug, Default)]
 struct Sizes {
     bytes_max: usize,
     /// The entries that are kept for slow followers, and their total size.

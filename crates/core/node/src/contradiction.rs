@@ -4,7 +4,7 @@
 use raft::{Message, MessageKind, Raft, Term};
 
 /// What the leader has proved about the log of this member.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Contradiction {
     /// The log lacks entries that this member has acknowledged. It may have lost votes too.
     LostEntries,
@@ -12,7 +12,7 @@ pub enum Contradiction {
     OtherHistory,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Hash, Debug)]
 struct Doubt {
     contradiction: Contradiction,
     term: Term,
@@ -22,7 +22,7 @@ struct Doubt {
 }
 
 /// The evidence of the current leader.
-#[derive(Clone, Default, Debug)]
+#[derive(Clone, Hash, Default, Debug)]
 pub(crate) struct Evidence(Option<Doubt>);
 
 impl Evidence {

@@ -12,7 +12,7 @@ const DISTRUST_FACTOR_MAX: u64 = 24;
 
 /// Whether refused connections count as evidence. False evidence comes from the network, for example from a proxy that
 /// restarts, so it lowers the trust in evidence about all peers.
-#[derive(Default, Debug)]
+#[derive(Clone, Hash, Default, Debug)]
 pub(crate) struct Trust {
     /// Whether there was evidence since the last refutation. One piece can be refuted in several ways.
     has_evidence: bool,
@@ -38,7 +38,7 @@ impl Trust {
 }
 
 /// The time from the evidence that the leader is down until the store has applied an entry of its successor.
-#[derive(Debug)]
+#[derive(Clone, Hash, Debug)]
 pub(crate) struct Failover {
     /// The leader that is down, and its term.
     pub(crate) leader: MemberId,

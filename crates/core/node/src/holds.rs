@@ -22,7 +22,7 @@ pub struct LogHold {
     pub bytes_max: u64,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Hash, Debug)]
 struct Hold {
     /// The follower needs the entries after this one.
     after: Index,
@@ -31,7 +31,7 @@ struct Hold {
 }
 
 /// The followers that receive a snapshot, or catch up after one.
-#[derive(Default, Debug)]
+#[derive(Clone, Hash, Default, Debug)]
 pub(crate) struct Holds {
     held_ticks: u64,
     report_ticks: u64,

@@ -16,14 +16,14 @@ const SENT_MAX: usize = 32_768;
 const BINDS: Index = Index(1);
 
 /// Where proposals go at present.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Hash, Debug)]
 pub(crate) struct Destination {
     leader: MemberId,
     term: Term,
     is_bound: bool,
 }
 
-#[derive(Default, Debug)]
+#[derive(Clone, Hash, Default, Debug)]
 pub(crate) struct Inflight {
     /// The latest requests that were appended or forwarded, oldest first.
     sent: VecDeque<(u64, Destination)>,

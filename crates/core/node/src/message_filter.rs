@@ -11,7 +11,7 @@ const NON_MEMBER_TIMEOUTS: u64 = 3;
 const CONTEXT_BYTES_MAX: usize = 64;
 
 /// A rejected message, or one that indicates data loss.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct SuspiciousMessage {
     /// Sender according to the message.
     pub from: MemberId,
@@ -23,7 +23,7 @@ pub struct SuspiciousMessage {
     pub reason: &'static str,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Hash, Debug)]
 pub(crate) struct MessageFilter {
     election_ticks: u64,
     /// Until this tick, only voters of the configuration are accepted as leaders and candidates.

@@ -25,7 +25,7 @@ use crate::{Config, Input, Output, PeerStatus, Precondition, Proposal, ProposalE
 const INFLIGHT_BYTES_MAX: usize = 32 << 20;
 
 /// State machine of a member: processes [`Input`]s and returns [`Output`]s.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Node {
     config: Config,
     raft: Raft,

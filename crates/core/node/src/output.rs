@@ -16,7 +16,7 @@ pub struct ReadState {
 
 /// Reason why a proposal or read failed. A proposal that is not reported as failed can still be lost when the leader
 /// changes.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum ProposalError {
     /// A leadership transfer is in progress, this member was removed, or the [`crate::Precondition`] does not hold.
     Dropped,

@@ -12,7 +12,7 @@ const PENDING_MAX: usize = 5000;
 /// A batch is complete when it reaches this size. Followers forward each batch in one message.
 const BATCH_BYTES: usize = 1 << 20;
 
-#[derive(Debug)]
+#[derive(Clone, Hash, Debug)]
 struct Pending {
     /// Id of the request; `None` for proposals forwarded by other members.
     id: Option<u64>,
@@ -24,7 +24,7 @@ struct Pending {
 }
 
 /// Pending proposals, oldest first.
-#[derive(Default, Debug)]
+#[derive(Clone, Hash, Default, Debug)]
 pub(crate) struct Proposals {
     pending: VecDeque<Pending>,
     failed: Vec<(u64, ProposalError)>,

@@ -8,7 +8,7 @@ use crate::{Entry, Error, Index, RestoredState, Snapshot, Term};
 
 /// Invariant: `start <= applied <= applying <= committed <= last`, except that `applied` is below `start` while a
 /// snapshot is installed.
-#[derive(Clone, Debug)]
+#[derive(Clone, Hash, Debug)]
 pub(crate) struct Log {
     /// Index and term of the last compacted entry.
     start: Index,

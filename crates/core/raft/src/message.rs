@@ -103,7 +103,7 @@ impl MessageKind {
 }
 
 /// A message between members. The fields in use depend on `kind`; the others are zero.
-#[derive(Clone, PartialEq, Eq, Default, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 pub struct Message {
     /// Kind of the message.
     pub kind: MessageKind,

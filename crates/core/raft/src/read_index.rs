@@ -14,7 +14,7 @@ use crate::{Index, MemberId, Message};
 const WAITING_MAX: usize = 4096;
 
 /// A read request that waits for a quorum.
-#[derive(Clone, Debug)]
+#[derive(Clone, Hash, Debug)]
 pub(crate) struct Pending {
     /// The request of this member or of a follower.
     pub(crate) request: Message,
@@ -23,7 +23,7 @@ pub(crate) struct Pending {
 }
 
 /// Read requests on the leader. Positions begin at 1 in every term.
-#[derive(Clone, Default, Debug)]
+#[derive(Clone, Hash, Default, Debug)]
 pub(crate) struct ReadQueue {
     pending: VecDeque<Pending>,
     /// Number of requests confirmed in this term, which is the position before the front of `pending`.

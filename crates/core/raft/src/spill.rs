@@ -23,7 +23,7 @@ pub struct LogRead {
 }
 
 /// Consecutive entries of one term that are read together.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Hash, Debug)]
 struct Batch {
     /// Index and term of the entry before the batch.
     prev: (Index, Term),
@@ -33,7 +33,7 @@ struct Batch {
 }
 
 /// The spilled entries. They have no gaps, and end where the log in memory begins.
-#[derive(Clone, Default, Debug)]
+#[derive(Clone, Hash, Default, Debug)]
 pub(crate) struct Spilled(VecDeque<Batch>);
 
 impl Spilled {

@@ -76,7 +76,7 @@ pub enum EntryKind {
 }
 
 /// A log entry.
-#[derive(Clone, PartialEq, Eq, Default, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 pub struct Entry {
     /// Term of the leader that appended the entry.
     pub term: Term,
@@ -103,7 +103,7 @@ impl Entry {
 }
 
 /// Persistent state of a member besides the log.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 pub struct HardState {
     /// Current term.
     pub term: Term,
@@ -114,7 +114,7 @@ pub struct HardState {
 }
 
 /// Membership of the cluster. All lists are sorted by id.
-#[derive(Clone, PartialEq, Eq, Default, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 pub struct ConfState {
     /// Voters; in a joint configuration the incoming ones.
     pub voters: Vec<MemberId>,
@@ -137,7 +137,7 @@ impl ConfState {
 }
 
 /// Snapshot of the state machine, which replaces the log up to its index.
-#[derive(Clone, PartialEq, Eq, Default, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 pub struct Snapshot {
     /// Index of the last included entry.
     pub index: Index,

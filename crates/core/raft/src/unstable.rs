@@ -1,6 +1,7 @@
 //! Tracks which part of the log is persisted and which writes are in progress.
 
 use std::collections::VecDeque;
+use std::hash::{Hash, Hasher};
 
 use crate::{Index, Message, Snapshot};
 
@@ -35,6 +36,17 @@ pub(crate) struct Unstable {
     pub(crate) snapshot: Option<Snapshot>,
     writes: VecDeque<Write>,
     seq: u64,
+}
+
+/// Leaves out the sequence numbers, of which only the order has an effect.
+impl Hash for Unstable {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        let Unstable { submitted, stable, snapshot, writes, seq: _ } = self;
+        (submitted, stable, snapshot, writes.len()).hash(state);
+        for Write { last, restore, to_self, seq: _ } in writes {
+            (last, restore, to_self).hash(state);
+        }
+    }
 }
 
 impl Unstable {

@@ -4,7 +4,7 @@ use super::{Majority, VoteResult};
 use crate::MemberId;
 
 /// The current voters and, in a joint configuration, the previous ones.
-#[derive(Clone, PartialEq, Eq, Default, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 pub(crate) struct Joint {
     pub(crate) incoming: Majority,
     pub(crate) outgoing: Majority,

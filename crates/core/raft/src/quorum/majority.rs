@@ -5,7 +5,7 @@ use crate::MemberId;
 
 /// A set of voters, sorted by id. An empty set wins every vote, so that the empty outgoing half of a non-joint
 /// configuration has no effect.
-#[derive(Clone, PartialEq, Eq, Default, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 pub(crate) struct Majority {
     voters: Vec<MemberId>,
 }

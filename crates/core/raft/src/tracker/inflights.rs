@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use crate::Index;
 
 /// Last index and size of each message in flight, oldest first.
-#[derive(Clone, Debug)]
+#[derive(Clone, Hash, Debug)]
 pub(crate) struct Inflights {
     sent: VecDeque<(Index, usize)>,
     bytes: usize,

@@ -12,7 +12,7 @@ use crate::quorum::{Joint, VoteResult};
 use crate::{ConfState, Index, MemberId};
 
 /// Membership of the cluster.
-#[derive(Clone, PartialEq, Eq, Default, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 pub(crate) struct Membership {
     pub(crate) voters: Joint,
     pub(crate) learners: BTreeSet<MemberId>,
@@ -37,7 +37,7 @@ impl Membership {
 }
 
 /// Per-member state of the leader or candidate.
-#[derive(Clone, Debug)]
+#[derive(Clone, Hash, Debug)]
 pub(crate) struct Tracker {
     pub(crate) membership: Membership,
     pub(crate) progress: ProgressMap,

@@ -4,7 +4,7 @@ use super::Inflights;
 use crate::{Index, MemberId};
 
 /// How the leader replicates to a follower.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum ProgressState {
     /// The matching index is unknown: one append at a time.
     Probe,
@@ -15,7 +15,7 @@ pub(crate) enum ProgressState {
 }
 
 /// Progress of one follower.
-#[derive(Clone, Debug)]
+#[derive(Clone, Hash, Debug)]
 pub(crate) struct Progress {
     /// Highest index known to be persisted on the follower.
     pub(crate) matched: Index,
