@@ -80,6 +80,8 @@ impl Inflight {
     /// Reports the bound proposals of the terms whose entries are all applied. The unbound ones fail at `deadline`.
     pub(crate) fn settle(&mut self, raft: &Raft, deadline: u64, failed: &mut Vec<(u64, ProposalError)>) {
         let applied = raft.term_at(raft.applied_index()).unwrap_or_default();
+        let applied =
+            if raft.has_mutation(Mutation::RepeatedBeforeApply) { raft.soft_state().term } else { applied };
         let ended = self.sent.partition_point(|(_, to)| to.term < applied);
         for (id, to) in self.sent.drain(..ended) {
             if to.is_bound {

@@ -1,5 +1,7 @@
 //! The node: processes inputs and collects the resulting work.
 
+mod search;
+
 use std::collections::VecDeque;
 
 use raft::{

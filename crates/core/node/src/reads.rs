@@ -1,7 +1,7 @@
 //! Linearizable reads. Reads that arrive while a read index request is in progress share the next one, so one quorum
 //! check serves many reads.
 
-use raft::{MemberId, Raft, Term};
+use raft::{MemberId, Mutation, Raft, Term};
 
 use crate::{ProposalError, ReadState};
 
@@ -60,6 +60,8 @@ impl Reads {
             self.send_request(raft, now);
         } else if now >= self.requested_at + RETRY_TICKS || leader(raft) != self.requested_from {
             self.send_request(raft, now);
+        } else if raft.has_mutation(Mutation::ReadJoinsRound) {
+            self.in_progress.append(&mut self.waiting);
         }
     }
 

@@ -20,6 +20,7 @@ mod raft;
 mod read_index;
 mod ready;
 mod role;
+mod search;
 mod spill;
 mod tracker;
 mod types;
@@ -31,6 +32,8 @@ pub use message::{CAMPAIGN_TRANSFER, Message, MessageKind};
 pub use mutation::Mutation;
 pub use raft::{PeerProgress, ProposeError, Raft};
 pub use ready::{Event, Persist, Ready};
+#[doc(hidden)]
+pub use search::Timeout;
 pub use spill::LogRead;
 pub use types::{
     ConfChange, ConfChangeKind, ConfChangeV2, ConfState, Entry, EntryKind, HardState, Index, MemberId,

@@ -15,6 +15,24 @@ pub enum Mutation {
     LostLeaderCountedAsVote,
     /// The leader counts entries that a follower has only in memory towards the quorum.
     ReceiptCountedAsSync,
+    /// The leader takes a receipt for entries that differ from its own.
+    ReceiptTermUnchecked,
+    /// The leader counts its own entries towards the quorum before they are synced.
+    UnsyncedLeaderCounted,
+    /// A follower acknowledges committed entries without waiting for its sync.
+    CommittedCountedAsSynced,
+    /// The commit index in a vote has no effect.
+    VoteCommitIgnored,
+    /// The commit index in a vote is taken although the log has another entry there.
+    VoteCommitUnmatched,
+    /// The commit index in a pre-vote is taken without the sender's term.
+    VoteCommitWithoutTerm,
+    /// The leader serves reads without asking a quorum.
+    ReadUnconfirmed,
+    /// A read shares a read index that was requested before the read arrived.
+    ReadJoinsRound,
+    /// A proposal counts as lost as soon as a later term begins.
+    RepeatedBeforeApply,
     /// A proposal that is bound to one term is appended in another.
     BoundTermIgnored,
     /// A proposal counts as lost although a snapshot may have contained it.

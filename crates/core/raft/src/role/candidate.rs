@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use crate::mutation::Mutation;
 use crate::quorum::VoteResult;
 use crate::raft::Raft;
 use crate::ready::Event;
@@ -64,17 +65,20 @@ impl Raft {
     /// leader, this is the only way to learn that a conf change is committed (docs/consensus.md).
     pub(crate) fn commit_from_vote(&mut self, message: &Message) {
         let [committed] = message.entries.as_slice() else { return };
+        let has_entry = self.log.matches(committed.index, committed.term)
+            || (self.has_mutation(Mutation::VoteCommitUnmatched) && committed.index <= self.log.last_index());
         if self.role == Role::Leader
             || committed.index <= self.log.committed
             || !self.may_be_voter(message.from)
-            || !self.log.matches(committed.index, committed.term)
+            || !has_entry
+            || self.has_mutation(Mutation::VoteCommitIgnored)
         {
             return;
         }
         // As with an append, the commit index is only taken together with the sender's term. Otherwise this member could
         // acknowledge the entry to an older leader. A pre-vote request carries the term after the sender's.
         let term = Term(message.term.0 - u64::from(message.kind == MessageKind::PreVote));
-        if term > self.term {
+        if term > self.term && !self.has_mutation(Mutation::VoteCommitWithoutTerm) {
             if !self.may_adopt_term(term) {
                 return;
             }

@@ -98,6 +98,9 @@ impl Raft {
         let mut response = self.message(MessageKind::AppResp, from);
         if index < self.log.committed {
             response.index = self.log.committed;
+            if self.has_mutation(Mutation::CommittedCountedAsSynced) {
+                return self.send(response);
+            }
             return self.send_after_persist(response);
         }
         if !are_consecutive((index, log_term), self.term, &entries) {

@@ -136,7 +136,8 @@ impl Raft {
 
     /// Counts the leader's own persisted entries towards the quorum.
     pub(crate) fn own_log_persisted(&mut self) {
-        let stable = self.log.unstable.stable;
+        let counts_unsynced = self.has_mutation(Mutation::UnsyncedLeaderCounted);
+        let stable = if counts_unsynced { self.log.last_index() } else { self.log.unstable.stable };
         if self.tracker.progress.get_mut(&self.id).is_some_and(|own| own.update(stable)) {
             self.advance_commit();
         }
@@ -170,7 +171,7 @@ impl Raft {
             // applies to a single voter after a restart.
             return self.reads.postpone(request);
         }
-        if self.is_single_voter() {
+        if self.is_single_voter() || self.has_mutation(Mutation::ReadUnconfirmed) {
             return self.complete_read(Pending { request, index: committed });
         }
         self.reads.push(request, committed);
@@ -190,7 +191,9 @@ impl Raft {
     }
 
     fn handle_heartbeat_response(&mut self, message: &Message) {
-        let is_receipt = message.log_term.0 > 0 && self.log.matches(message.index, message.log_term);
+        let is_receipt = message.log_term.0 > 0
+            && (self.log.matches(message.index, message.log_term)
+                || self.has_mutation(Mutation::ReceiptTermUnchecked));
         if is_receipt && self.has_mutation(Mutation::ReceiptCountedAsSync) {
             self.handle_append_response(message);
         }
