@@ -19,6 +19,7 @@ mod quorum;
 mod raft;
 mod read_index;
 mod ready;
+mod restart;
 mod role;
 mod search;
 mod spill;

@@ -27,6 +27,8 @@ pub enum Mutation {
     VoteCommitUnmatched,
     /// The commit index in a pre-vote is taken without the sender's term.
     VoteCommitWithoutTerm,
+    /// A member starts with two uncommitted conf changes after a torn write.
+    EarlierChangeUncommitted,
     /// The leader serves reads without asking a quorum.
     ReadUnconfirmed,
     /// A read shares a read index that was requested before the read arrived.

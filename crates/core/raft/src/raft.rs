@@ -144,6 +144,7 @@ impl Raft {
             events: Vec::new(),
             config,
         };
+        raft.commit_earlier_conf_changes();
         raft.events = vec![Event::Membership(raft.conf_state()), Event::Became(raft.role, raft.term)];
         raft.randomize_election_timeout();
         Ok(raft)
