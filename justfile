@@ -3,7 +3,7 @@
 # check format, lints, tidy rules, and that the fuzz targets compile
 check:
     cargo fmt --all --check
-    cargo clippy --workspace --all-targets --features balsa-sim/mutations,balsa-proto/grpc,balsa-tls/pkcs11,balsa-fuzz/check -- -D warnings
+    cargo clippy --workspace --all-targets --features balsa-sim/mutations,balsa-search/mutations,balsa-proto/grpc,balsa-tls/pkcs11,balsa-fuzz/check -- -D warnings
     cargo xtask tidy
 
 # check format, lints of the changed crates, and unit tests of crates without I/O; takes less than two minutes

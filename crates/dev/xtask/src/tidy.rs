@@ -152,6 +152,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
         ],
     ),
     ("history", &[]),
+    ("search", &["node", "raft"]),
     (
         "sim",
         &["backup", "history", "replica", "node", "store", "mvcc", "backend", "wal", "disk", "raft", "proto"],
