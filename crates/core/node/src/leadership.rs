@@ -12,9 +12,15 @@ use crate::health::{Health, Note, Rank, Unfit};
 use crate::limits::{Limits, PAUSE_FACTOR};
 use crate::stalls::Stall;
 
-/// Context of a `TimeoutNow` from a leader that has compared the ranks. Go etcd ignores it. Releases without ranks accept
-/// this text unless they stall.
-const CHOSEN: &[u8] = b"hung";
+/// Returns the context of a `TimeoutNow` from a leader of this rank. Go etcd ignores it. Releases that send no rank decline
+/// by this text if they are no better.
+fn context(rank: Rank) -> &'static [u8] {
+    match rank {
+        Rank::Well | Rank::Arbiter | Rank::Slow => b"unfit",
+        Rank::Suspect => b"urgent",
+        Rank::Stuck | Rank::Leaving => b"hung",
+    }
+}
 
 /// An attempt of the leader to give up its leadership.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -171,7 +177,7 @@ impl Leadership {
             match message.kind {
                 MessageKind::HeartbeatResp => message.reject_hint = Index(rank as u64),
                 MessageKind::TimeoutNow if self.asked.contains_key(&message.to) => {
-                    message.context = Bytes::from_static(CHOSEN)
+                    message.context = Bytes::from_static(context(rank))
                 }
                 _ => {}
             }
@@ -181,5 +187,7 @@ impl Leadership {
 
 /// Returns whether a member of this rank declines a `TimeoutNow`. An operator or a leader of Go etcd does not know the rank.
 pub(crate) fn declines(offer: &Message, rank: Rank) -> bool {
-    rank == Rank::Leaving || (rank > Rank::Arbiter && offer.context != CHOSEN)
+    rank == Rank::Leaving
+        || (rank > Rank::Arbiter
+            && ![context(Rank::Suspect), context(Rank::Stuck)].contains(&&offer.context[..]))
 }

@@ -11,7 +11,7 @@ const RETRY_TICKS: u64 = 5;
 const WAITING_MAX: usize = 10_000;
 
 /// Pending reads. At most one round (read index request) is in progress.
-#[derive(Clone, Default, Debug)]
+#[derive(Clone, Hash, Default, Debug)]
 pub(crate) struct Reads {
     /// Reads that arrived after the current round was started. The index of that round may be too low for them.
     waiting: Vec<u64>,

@@ -133,7 +133,7 @@ pub(super) static FLAGS: &[Flag] = &[
     flag("avoid-leadership", Clustering, Bool(|d| &mut d.config.avoid_leadership), Supported,
         "Lead only while no other member can. For an arbiter on a small or distant machine. Balsa only."),
     flag("avoid-sick-members", Clustering, Bool(|d| &mut d.config.avoid_sick_members), Supported,
-        "Move clients and the leadership away from a member whose disk, links or process fail. With false, only timeouts do that, as in Go etcd. Balsa only."),
+        "Move clients and the leadership away from a member whose disk, links or process fail. With false, clients wait and elections need a timeout. Balsa only."),
     flag("auto-repair", Clustering, Bool(|d| &mut d.config.auto_repair), Supported,
         "Replace a damaged or missing database with a copy on which a quorum of the members agrees. The damaged file is kept. Balsa only."),
     flag("max-learners", Clustering, Int(|d| &mut d.config.max_learners), Supported,

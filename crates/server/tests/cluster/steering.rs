@@ -117,7 +117,7 @@ async fn clients_leave_a_member_that_is_cut_from_the_leader_and_come_back() {
     .await;
     eventually_async("the end of a connection that keeps coming back", async || {
         keep_leader();
-        let mut errors = errors_of(port, "grpc-go/1.82.1", 100).await;
+        let mut errors = errors_of(port, "grpc-go/1.82.1", 30).await;
         errors.dedup();
         errors == [REPEAT, "closed"]
     })

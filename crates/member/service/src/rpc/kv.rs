@@ -221,7 +221,9 @@ fn stream_message(header: Option<pb::ResponseHeader>, found: RangeOutput) -> Res
 pub async fn put(call: Call, request: pb::PutRequest) -> Result<pb::PutResponse, Status> {
     call.meter.set_key(&request.key);
     store::check::check_put(&request).or_status()?;
-    if request.prev_kv && call.member.database().is_wrong() {
+    // The success of any other put does not depend on the data of this member.
+    let reads = request.prev_kv || request.ignore_lease || request.ignore_value || request.lease != 0;
+    if call.member.database().is_wrong() && (reads || call.member.store().is_auth_enabled()) {
         return Err(status::WRONG_DATA);
     }
     let span = call.span.child(&request);

@@ -16,7 +16,6 @@ use proto::methods::{Kind, Method};
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
-use super::intercept::requires_leader;
 use super::{Call, Client, Remote, path_of};
 use crate::member::Member;
 
@@ -90,9 +89,13 @@ fn refuse(call: &Call, sickness: Sickness, request: &[u8]) -> Option<BoxFuture<'
     // Equal requests are no proof of a repetition. Go's client has attempts to spare, so it waits in parts.
     let waits_in_parts =
         sickness.others_serve && library == Library::Go && kind_of(&call.head) == Some(Kind::Unary);
+    // Its attempts must last until its deadline.
+    let time_left =
+        call.deadline.map_or(member.request_timeout(), |at| at.saturating_duration_since(Instant::now()));
+    let time = (time_left / 3).max(election_timeout(&member) / 2);
     let part = async move {
         let recovered = member.wait_sends_clients_away(false);
-        tokio::time::timeout(election_timeout(&member) / 2, recovered).await.map_err(|_| status::SICK)
+        tokio::time::timeout(time, recovered).await.map_err(|_| status::SICK)
     };
     waits_in_parts.then(|| part.boxed())
 }
@@ -118,7 +121,7 @@ pub fn not_admitted(
             Err(status)
         }
         // It may have been moved. If it stays, it ends as any open stream without a leader.
-        Some(Method::Watch) => Ok(()),
+        Some(Method::Watch | Method::LeaseKeepAlive) => Ok(()),
         _ if may_have_other_endpoint(member, head, (library, client.remote), deadline, &[]) => {
             Err(status::SICK)
         }
@@ -165,8 +168,6 @@ fn may_have_other_endpoint(
 ) -> bool {
     let repetitions = &member.repetitions;
     match library {
-        // It opens a keep-alive stream only twice a second.
-        Library::Go if path_of(head) == Method::LeaseKeepAlive.info().path => false,
         Library::Go if kind_of(head) != Some(Kind::ServerStream) => {
             repetitions.refuses((remote, &head.path, request), deadline, GO_REFUSALS_MAX)
         }
@@ -261,10 +262,8 @@ pub async fn renewal_moves(call: &Call) {
     // The member owns the sender, so the wait cannot fail.
     let _ =
         changes.wait_for(|now| *now == Some(Sickness { ailment: Ailment::Link, others_serve: true })).await;
-    // jetcd reports the end to the application, and the next stream that requires a leader would fail.
-    let is_noticed =
-        Library::of(&call.head, call.uses_gateway) == Library::Java || requires_leader(&call.head.fields);
-    if is_noticed || !reopens(call) {
+    // jetcd reports the end to the application.
+    if Library::of(&call.head, call.uses_gateway) == Library::Java || !reopens(call) {
         std::future::pending().await
     }
 }
