@@ -5,8 +5,6 @@ use std::path::Path;
 use std::sync::Arc;
 
 use ::raft::{Index, MemberId, Role, Snapshot};
-use backend::{Bucket, schema};
-use bytes::Bytes;
 use disk::{Disk, MemDisk, Open};
 use node::{Input, Node, Proposal};
 use prost::Message as _;
@@ -16,8 +14,8 @@ use settings::Config;
 use store::Store;
 use wal::{SnapshotRecord, Wal, codec};
 
+use super::RestoredMember;
 use super::tests::{boot, new_member_config};
-use super::{RestoredMember, database};
 use crate::peer::rpc_client::Cluster;
 
 type Outcome<T> = Result<T, Box<dyn std::error::Error>>;
