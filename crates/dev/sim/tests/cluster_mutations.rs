@@ -54,7 +54,7 @@ fn separately_committed_consistent_index_is_detected() {
 
 #[test]
 fn database_ahead_of_wal_is_detected() {
-    assert_detected_as(Mutation::CommittedBeforeSync, "is above the last log entry");
+    assert_detected_as(Mutation::CommittedBeforeSync, "log entries were lost");
 }
 
 #[test]
@@ -173,7 +173,7 @@ fn bugs_in_the_backup_are_detected() {
 
 #[test]
 fn commit_of_entries_applied_ahead_is_detected() {
-    assert_detected_as(Mutation::DatabaseAheadOfLog, "is above the last log entry");
+    assert_detected_as(Mutation::DatabaseAheadOfLog, "log entries were lost");
 }
 
 #[test]

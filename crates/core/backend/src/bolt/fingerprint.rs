@@ -28,8 +28,10 @@ const CHECKSUM_BYTES: usize = 4;
 /// because nothing else reveals that the newest records are missing.
 pub(super) fn write(base: &Pages, tx: &TxOutput, meta_page: &mut [u8]) {
     let room_bytes = meta_page.len() - START - HEAD_BYTES - CHECKSUM_BYTES;
-    let (mut items, mut queue) = (Vec::new(), VecDeque::from([(tx.meta.root, true)]));
-    while let Some((id, is_last)) = queue.pop_front().filter(|_| items.len() + ITEM_BYTES <= room_bytes) {
+    let (mut items, mut queue) = (Vec::new(), VecDeque::from([(tx.meta.root, true, true)]));
+    while let Some((id, is_last, lists_buckets)) =
+        queue.pop_front().filter(|_| items.len() + ITEM_BYTES <= room_bytes)
+    {
         let page = match tx.pages.binary_search_by_key(&id, |(id, _)| *id).map(|at| &tx.pages[at].1) {
             Ok(image) => Header::parse(image).and_then(|header| Page::new(header, image).ok()),
             // A damaged page that the commit does not need must not fail it.
@@ -37,7 +39,11 @@ pub(super) fn write(base: &Pages, tx: &TxOutput, meta_page: &mut [u8]) {
         };
         let Some(page) = page else { continue };
         let mut is_next_last = is_last;
-        let on_child = |child| queue.push_back((child, page.leaf || std::mem::take(&mut is_next_last)));
+        // Each node of the root bucket leads to the last record of some bucket.
+        let on_child = |child| {
+            let is_last = lists_buckets || page.leaf || std::mem::take(&mut is_next_last);
+            queue.push_back((child, is_last, lists_buckets && !page.leaf));
+        };
         let Ok(crc) = fingerprint(page, on_child) else { break };
         items.put_u64_le(id);
         items.put_u32_le(crc);
