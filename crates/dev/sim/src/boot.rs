@@ -109,7 +109,8 @@ pub(crate) fn check_outline(disk: &MemDisk, is_expected: bool) -> Result<(), Boo
     if !is_initialized(&disk) {
         return Ok(());
     }
-    let mut backend = database(&disk).open()?;
+    let mut backend =
+        database(&disk).open().map_err(|error| format!("a start with the outline fails: {error}"))?;
     match backend.outline_use() {
         OutlineUse::Used => {}
         other if is_expected => {
