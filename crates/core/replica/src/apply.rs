@@ -617,6 +617,13 @@ impl Applier {
         let mut store = Store::open(self.database.open()?, self.store.options_mut().clone())?;
         let members = Record::of(snapshot).admit(&store::Inspection::of(store.backend())?);
         let members = members.map_err(|what| store::Error::Damaged { bucket: "members", what })?;
+        // Watchers would miss events. After a restart, they learn that their revision does not exist.
+        let (received, own) = (store.revision(), self.store.revision());
+        if received < own {
+            let what =
+                format!("the leader's database has revision {received}, but this member has served {own}");
+            return Err(store::Error::Damaged { bucket: "key", what });
+        }
         if members != *store.members() {
             store.correct_members(members);
         }

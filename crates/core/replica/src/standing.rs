@@ -3,7 +3,7 @@
 //! An empty file appears atomically, and needs no free block. The files are listed in docs/repair.md.
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -16,6 +16,7 @@ use crate::{Database, Mutation};
 const MARKER: &str = "db.needs-repair";
 const UNREADABLE: &str = "data.unreadable";
 const FOUNDER: &str = "data.founder";
+const BEGAN_EMPTY: &str = "data.began-empty";
 const COPY: &str = "data.copied";
 const HISTORY: &str = "data.history.";
 const GENERATION: &str = "data.generation.";
@@ -32,6 +33,9 @@ pub struct Standing {
     /// Whether the member has begun its cluster alone and without data. A member that has lost its disk does the same.
     #[serde(skip)]
     pub is_founder: bool,
+    /// Whether the member is one of the first of a cluster that was not restored.
+    #[serde(skip)]
+    pub began_empty: bool,
     /// Why the member must not start again.
     #[serde(skip)]
     pub ban: Option<Ban>,
@@ -133,10 +137,10 @@ impl Database {
         self.update_standing(|standing| standing.ban = Some(ban))
     }
 
-    /// Returns whether Balsa has ever run in this directory, as far as its files tell.
-    pub(crate) fn has_history(&self) -> bool {
-        let names = self.dir.parent().and_then(|dir| self.disk.list(dir).ok()).unwrap_or_default();
-        names.iter().any(|name| name.starts_with(HISTORY))
+    /// Returns the state from which the member has begun its cluster, if that is known. See [`wal::origin`].
+    pub fn origin(&self, wal_dir: &Path) -> Option<String> {
+        let began_empty = || self.disk.exists(&self.dir.with_file_name(BEGAN_EMPTY));
+        wal::origin::read(&*self.disk, wal_dir).or_else(|| began_empty().then(|| wal::origin::EMPTY.into()))
     }
 
     /// Reads the ban from the disk.
@@ -174,8 +178,9 @@ impl Database {
         replace()?;
         self.update_standing(|standing| {
             let (history, generation) = (standing.history, standing.generation + 1);
+            let Standing { ban, began_empty, .. } = *standing;
             *standing =
-                Standing { is_copy: true, history, generation, ban: standing.ban, ..Standing::default() };
+                Standing { is_copy: true, history, generation, ban, began_empty, ..Standing::default() };
         })
     }
 
@@ -219,6 +224,7 @@ impl Database {
             opponents: disputes.filter_map(|(id, generation)| parse(id).zip(parse(generation))).collect(),
             is_unreadable: names.iter().any(|name| name == UNREADABLE),
             is_founder: names.iter().any(|name| name == FOUNDER),
+            began_empty: names.iter().any(|name| name == BEGAN_EMPTY),
             ban: self.ban(),
             is_copy: names.iter().any(|name| name == COPY),
             history: suffixes(HISTORY).filter_map(parse).max(),
@@ -242,6 +248,7 @@ impl Database {
         files.extend(standing.is_copy.then(|| self.dir.with_file_name(COPY)));
         files.extend(standing.is_unreadable.then(|| self.dir.with_file_name(UNREADABLE)));
         files.extend(standing.is_founder.then(|| self.dir.with_file_name(FOUNDER)));
+        files.extend(standing.began_empty.then(|| self.dir.with_file_name(BEGAN_EMPTY)));
         files.extend(standing.ban.map(|ban| self.dir.with_file_name(ban.file_name())));
         files.extend(standing.is_damaged.then(|| self.dir.join(MARKER)));
         files

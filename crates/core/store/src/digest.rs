@@ -133,7 +133,10 @@ fn hash_auth(auth: &AuthState) -> u32 {
         crc = crc.bytes(name).number(user.has_no_password()).set(&user.record.roles);
     }
     for (name, role) in &auth.roles {
-        crc = crc.bytes(name).bytes(&role.name).set(role.key_permission.iter().map(Message::encode_to_vec));
+        crc = crc
+            .bytes(name)
+            .bytes(&*String::from_utf8_lossy(&role.name))
+            .set(role.key_permission.iter().map(Message::encode_to_vec));
     }
     crc.0
 }

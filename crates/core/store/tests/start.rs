@@ -217,3 +217,21 @@ fn consistent_index_of_a_new_file_is_zero_and_not_written() {
     assert_eq!((store.consistent_index(), store.consistent_term()), (5, 3));
     assert_eq!(store.reader().applied_index(), 5);
 }
+
+#[test]
+fn names_that_are_not_utf8_open_and_can_be_deleted() {
+    use backend::Bucket::{AuthRoles, AuthUsers};
+    let disk = MemDisk::new(1);
+    let mut backend = open(&disk, &Options::default()).unwrap().into_backend();
+    backend.put(AuthRoles, b"r\xe9"[..].into(), b"\x0a\x02r\xe9"[..].into());
+    backend.put(AuthUsers, b"u\xe9"[..].into(), b"\x0a\x02u\xe9\x1a\x02r\xe9"[..].into());
+    backend.commit().unwrap();
+    drop(backend);
+    let mut store = open(&disk, &Options::default()).unwrap();
+    let auth_role_delete = Some(pb::AuthRoleDeleteRequest { role: "r\u{fffd}".into() });
+    let request =
+        pb::InternalRaftRequest { header: Some(Default::default()), auth_role_delete, ..Default::default() };
+    store.apply(Entry { index: 1, term: 1, data: &request.encode_to_vec().into() }, |_| false);
+    assert_eq!(store.backend().get(AuthRoles, b"r\xe9").unwrap(), None);
+    assert_eq!(store.backend().get(AuthUsers, b"u\xe9").unwrap().unwrap(), b"\x0a\x02u\xe9"[..]);
+}

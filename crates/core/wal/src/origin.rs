@@ -9,6 +9,9 @@ use std::path::Path;
 use disk::Disk;
 use prost::Message;
 
+/// The origin of the first members of a cluster that has begun without data.
+pub const EMPTY: &str = "0 never: the member has begun its cluster without data";
+
 #[derive(Message)]
 struct Metadata {
     #[prost(string, optional, tag = "1000")]

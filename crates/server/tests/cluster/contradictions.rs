@@ -115,3 +115,37 @@ fn unreadable_page_of_the_only_member_fails_readiness_and_the_requests_that_need
     cluster.stop(0);
     assert_ends(&mut cluster, 0, "discovery failed");
 }
+
+#[test]
+fn member_that_was_left_out_of_a_restore_does_no_harm() {
+    let mut cluster = Cluster::start_balsa(3, &[]);
+    let snapshot = cluster.dir.path().join("snapshot").display().to_string();
+    cluster.ctl(0, &["put", "key", "saved"]);
+    cluster.ctl(0, &["snapshot", "save", &snapshot]);
+    cluster.ctl(2, &["put", "key", "accident"]);
+    for at in [0, 1] {
+        cluster.kill(at);
+        let node = &cluster.nodes[at];
+        std::fs::remove_dir_all(&node.data_dir).unwrap();
+        let dir = format!("--data-dir={}", node.data_dir.display());
+        let url = format!("--initial-advertise-peer-urls=http://127.0.0.1:{}", node.peer_port);
+        cluster.ctl(
+            2,
+            &[
+                "snapshot",
+                "restore",
+                &snapshot,
+                &dir,
+                &url,
+                "--name",
+                &node.name,
+                "--initial-cluster",
+                &cluster.initial(),
+            ],
+        );
+    }
+    cluster.spawn(0);
+    cluster.wait_log(0, "restored to a different state");
+    cluster.restart(1);
+    assert_eq!(cluster.ctl(0, &["get", "key"]), "key\nsaved\n");
+}

@@ -58,9 +58,9 @@ fn snapshots_beyond_the_limit_are_skipped() {
     assert_eq!(applier.take_output().unwrap().snapshots.len(), SNAPSHOTS_MAX);
 }
 
-#[test]
-fn snapshot_cancels_a_compaction_and_restarts_a_defragmentation() {
-    let (mut leader, mut applier) = (new_applier(), new_applier());
+/// Returns an empty follower that has received the database of a snapshot with revision 2.
+fn with_received_database() -> (Applier, Snapshot) {
+    let (mut leader, applier) = (new_applier(), new_applier());
     put_and_compact(&mut leader);
     while leader.compact(1).unwrap() == Compaction::Unfinished {}
     leader.commit().unwrap();
@@ -70,11 +70,25 @@ fn snapshot_cancels_a_compaction_and_restarts_a_defragmentation() {
     let path = applier.database.dir.join(wal::snap::received_db_name(Index(7)));
     let received = applier.database.disk.open(&path, Open::create_new(0o600)).unwrap();
     received.write_at(&bytes, 0).unwrap();
+    (applier, Snapshot { index: Index(7), term: Term(1), ..Snapshot::default() })
+}
+
+#[test]
+fn snapshot_must_not_lower_the_revision() {
+    let (mut applier, snapshot) = with_received_database();
+    (0..2).for_each(|_| put_and_compact(&mut applier));
+    let error =
+        applier.control(ControlJob::Restore(snapshot), &mut ApplyResults::<()>::default()).unwrap_err();
+    assert!(format!("{error:?}").contains("has revision 2, but this member has served 3"), "{error:?}");
+}
+
+#[test]
+fn snapshot_cancels_a_compaction_and_restarts_a_defragmentation() {
+    let (mut applier, snapshot) = with_received_database();
 
     put_and_compact(&mut applier);
     assert!(applier.take_output().unwrap().starts_compaction);
     applier.store().start_defragment();
-    let snapshot = Snapshot { index: Index(7), term: Term(1), ..Snapshot::default() };
     applier.control(ControlJob::Restore(snapshot), &mut ApplyResults::<()>::default()).unwrap();
     assert_eq!(applier.compact(1).unwrap(), Compaction::Canceled);
     assert!(applier.store().is_defragmenting() && applier.take_output().unwrap().starts_defragmentation);

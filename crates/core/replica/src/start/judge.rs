@@ -61,7 +61,7 @@ impl DataDir {
             }
         };
         let mut judged = Judged { ids, log, store, outdated, had_false_members: false, has_v2_keys: false };
-        judged.compare(&snapshot, options, !database.has_history())?;
+        judged.compare(&snapshot, options)?;
         let (members, applied) = judged.members();
         damage::check_log(&judged.log)?;
         // Without syncs, holes are what the operator has agreed to.
@@ -96,11 +96,10 @@ impl Judged {
 
     /// Compares the database with the log, and corrects its members in memory. A comparison with other members would come
     /// too late: a member that has lost their records would elect itself.
-    fn compare(&mut self, snapshot: &Snapshot, options: RestartOptions<'_>, is_from_go: bool) -> Result<()> {
+    fn compare(&mut self, snapshot: &Snapshot, options: RestartOptions<'_>) -> Result<()> {
         let (Some(store), log) = (&mut self.store, &self.log) else { return Ok(()) };
         let mut database = Inspection::of(store.backend())?;
         if Index(database.index) > log.last_index()
-            && is_from_go
             && database.members.is_known_id(self.ids.member)
             && damage::may_be_ahead(store, &database, log)
         {

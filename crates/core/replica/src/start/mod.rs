@@ -245,9 +245,14 @@ impl DataDir {
         if applied > Index(0) {
             reset_members_and_index(&mut backend)?;
         }
-        let is_founder = applied == Index(0) && members.len() == 1;
-        let (store, mut log) =
-            self.create_files(env, backend, ids, Standing { is_founder, ..Standing::default() })?;
+        let began_empty = applied == Index(0);
+        let is_founder = began_empty && members.len() == 1;
+        let (store, mut log) = self.create_files(
+            env,
+            backend,
+            ids,
+            Standing { is_founder, began_empty, ..Standing::default() },
+        )?;
         log.seed(members)?;
         Ok(log.into_started(ids, store))
     }

@@ -75,8 +75,8 @@ impl AuthChange<'_> {
         if self.state.enabled && r.name == ROOT {
             return Err(ApplyError::InvalidAuthManagement);
         }
-        self.state.users.remove(&r.name).ok_or(ApplyError::UserNotFound)?;
-        self.backend.delete(Bucket::AuthUsers, r.name.as_bytes());
+        let user = self.state.users.remove(&r.name).ok_or(ApplyError::UserNotFound)?;
+        self.backend.delete(Bucket::AuthUsers, &user.record.name);
         self.next_revision();
         Ok(())
     }
@@ -144,8 +144,8 @@ impl AuthChange<'_> {
         if self.state.enabled && r.role == ROOT {
             return Err(ApplyError::InvalidAuthManagement);
         }
-        self.state.roles.remove(&r.role).ok_or(ApplyError::RoleNotFound)?;
-        self.backend.delete(Bucket::AuthRoles, r.role.as_bytes());
+        let role = self.state.roles.remove(&r.role).ok_or(ApplyError::RoleNotFound)?;
+        self.backend.delete(Bucket::AuthRoles, &role.name);
         let holders = self.state.users.values().filter(|u| u.has_role(&r.role));
         let changed: Vec<authpb::User> = holders.map(|u| without_role(&u.record, &r.role)).collect();
         for user in changed {

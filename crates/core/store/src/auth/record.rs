@@ -1,5 +1,6 @@
 //! Reads and writes the buckets `auth`, `authUsers` and `authRoles`.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use backend::schema::auth as key;
@@ -7,10 +8,11 @@ use backend::{Backend, Bucket};
 use bytes::Bytes;
 use prost::Message;
 use proto::authpb;
+use proto::lenient::{self, InvalidUtf8};
 
 use super::AuthState;
 use crate::Error;
-use crate::record::{damaged, decode_name, decode_u64};
+use crate::record::{damaged, decode_u64};
 
 /// Loads the auth state. As in etcd, a new database gets auth revision 1.
 pub(crate) fn load(backend: &mut Backend) -> Result<AuthState, Error> {
@@ -18,12 +20,14 @@ pub(crate) fn load(backend: &mut Backend) -> Result<AuthState, Error> {
     for record in backend.range(Bucket::AuthRoles, b"", None) {
         let (name, value) = record?;
         let role = authpb::Role::decode(value).map_err(|e| damaged(Bucket::AuthRoles, &name, e))?;
-        state.roles.insert(decode_name(Bucket::AuthRoles, &name)?, Arc::new(role));
+        let name = decode_name(Bucket::AuthRoles, &name, &role.name, &state.roles)?;
+        state.roles.insert(name, Arc::new(role));
     }
     for record in backend.range(Bucket::AuthUsers, b"", None) {
         let (name, value) = record?;
-        decode_name(Bucket::AuthUsers, &name)?;
+        let value = lenient::canonicalize::<authpb::User>(&value, InvalidUtf8::Replace).unwrap_or(value);
         let mut user = authpb::User::decode(value).map_err(|e| damaged(Bucket::AuthUsers, &name, e))?;
+        decode_name(Bucket::AuthUsers, &name, &user.name, &state.users)?;
         user.name = name;
         state.put_user(user);
     }
@@ -40,6 +44,28 @@ pub(crate) fn load(backend: &mut Backend) -> Result<AuthState, Error> {
         }
     }
     Ok(state)
+}
+
+/// Returns the name under which a record is known. Up to etcd 3.6, a name can have any bytes. As in log entries, those
+/// that are not UTF-8 become U+FFFD.
+fn decode_name<T>(
+    bucket: Bucket,
+    key: &[u8],
+    in_record: &[u8],
+    known: &BTreeMap<String, T>,
+) -> Result<String, Error> {
+    let name = String::from_utf8_lossy(key).into_owned();
+    if name.as_bytes() != key && key != in_record {
+        return Err(damaged(bucket, key, "the record has another name"));
+    }
+    if known.contains_key(&name) {
+        return Err(damaged(
+            bucket,
+            key,
+            "two names differ only in bytes that are not UTF-8; delete one with etcd 3.6",
+        ));
+    }
+    Ok(name)
 }
 
 pub(crate) fn put_revision(backend: &mut Backend, revision: u64) {

@@ -267,7 +267,7 @@ fn peer_dependencies(
             cluster_id: ids.cluster,
             version: bootstrap::announced_version(config),
             urls: config.advertise_peer_urls.iter().map(ToString::to_string).collect(),
-            origin: ::wal::origin::read(&*parts.disk, &config.wal_path()),
+            origin: parts.database.origin(&config.wal_path()),
             origin_logged: Arc::default(),
         },
         dialer: parts.dialer.clone(),

@@ -45,7 +45,7 @@ pub struct Identity {
     pub version: &'static str,
     /// Advertised peer URLs.
     pub urls: Vec<String>,
-    /// The state that a restore has given this member.
+    /// The state from which this member has begun its cluster.
     pub origin: Option<String>,
     /// When another origin was last logged.
     pub origin_logged: Arc<Mutex<Option<Instant>>>,
@@ -119,7 +119,8 @@ impl Identity {
             *logged = Some(Instant::now());
             log::error!(
                 "refused a member that was restored to a different state; restore one of the two again, with the \
-                 source and the flags that this line shows for the other",
+                 source and the flags that this line shows for the other. If only one of them was restored, restore all members, \
+                 or replace that one with 'etcdctl member replace'",
                 "local-member-id" = self.id.to_string(),
                 "local-member-restored" = own.clone(),
                 "remote-peer-id" = header_str(headers, SERVER_FROM).to_owned(),

@@ -142,7 +142,7 @@ async fn replace_database(mut config: Config) -> Result<(), (Obstacle, StartErro
         cluster_id: repair.ids.cluster,
         version: bootstrap::announced_version(&config),
         urls: config.advertise_peer_urls.iter().map(ToString::to_string).collect(),
-        origin: wal::origin::read(&*disk, &config.wal_path()),
+        origin: bootstrap::database(&disk, &config).origin(&config.wal_path()),
         origin_logged: Arc::default(),
     };
     let initial = bootstrap::initial_members(&config).unwrap_or_default();

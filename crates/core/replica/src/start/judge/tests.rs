@@ -129,19 +129,30 @@ fn only_a_follower_of_go_etcd_may_be_ahead_of_its_log() {
     assert_refused(&follower, "log entries were lost");
     [&alone, &follower].into_iter().for_each(remove_fingerprints);
     assert_refused(&alone, "log entries were lost");
-    let (foreign, of_balsa) = (member(3, 5, 8), member(3, 5, 8));
+    let foreign = member(3, 5, 8);
     let mut backend = data_dir(&foreign).database.open().unwrap();
     backend.delete(Bucket::Members, b"1");
     backend.put(Bucket::Members, "4".into(), store::Member { id: 4, ..Default::default() }.to_json().into());
     backend.commit().unwrap();
     drop(backend);
-    of_balsa.open(Path::new("/data.history.1"), Open::create(0o600)).unwrap();
-    for disk in [foreign, of_balsa] {
-        remove_fingerprints(&disk);
-        assert_refused(&disk, "log entries were lost");
-    }
+    remove_fingerprints(&foreign);
+    assert_refused(&foreign, "log entries were lost");
+    // Balsa has run in this directory before Go etcd.
+    follower.open(Path::new("/data.history.1"), Open::create(0o600)).unwrap();
     for _ in 0..2 {
         let StartedMember { restored, store, .. } = restart(&follower).unwrap();
         assert_eq!((restored.snapshot_index, restored.applied, store.revision()), (Index(11), Index(11), 9));
     }
+}
+
+#[test]
+fn log_that_contradicts_itself_is_refused() {
+    let nameless = MemDisk::new(0);
+    drop(data_dir(&nameless).create(&Env, Ids { member: 0, cluster: 1 }, &[]).unwrap());
+    assert_refused(&nameless, "no member id");
+
+    let mut log = data_dir(&member(3, 5, 5)).log.read(false).unwrap();
+    log.hard_state.commit = Index(9);
+    let error = super::damage::check_log(&log).unwrap_err().to_string();
+    assert!(error.contains("ends at entry 8, but its commit index is 9"), "{error}");
 }
