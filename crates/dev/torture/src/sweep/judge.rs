@@ -19,6 +19,8 @@ pub enum Verdict {
     Equal,
     /// A figure was worse in the first run, but none in all runs.
     Unconfirmed,
+    /// Only renewed leases were always worse, and their leader could hardly reach a quorum.
+    Price,
     Fault,
     NotRun,
 }
@@ -37,9 +39,15 @@ impl Outcome {
 
     /// Returns `None` if the cell must run again. A fault is a figure that is worse in each of `runs_max` runs.
     pub fn verdict(&self, runs_max: usize) -> Option<Verdict> {
-        let is_always_worse = self.worse_figures().iter().any(|(_, count)| *count == self.runs.len());
+        let mut always_worse = self.worse_figures();
+        always_worse.retain(|(_, count)| *count == self.runs.len());
+        let is_always_worse = !always_worse.is_empty();
+        let is_price = self.cell.delays_the_quorum()
+            && always_worse.iter().all(|(key, _)| key.subject.ends_with("renewed-lease"));
         match &self.runs[..] {
-            runs if is_always_worse && runs.len() >= runs_max => Some(Verdict::Fault),
+            runs if is_always_worse && runs.len() >= runs_max => {
+                Some(if is_price { Verdict::Price } else { Verdict::Fault })
+            }
             runs if is_always_worse || runs.is_empty() => {
                 (self.errors.len() >= ERRORS_MAX).then_some(Verdict::NotRun)
             }

@@ -6,8 +6,14 @@ use super::judge::{Outcome, Verdict};
 use super::measure::Key;
 
 /// The symbol and the name of each verdict, in the order of the enum.
-const LEGEND: [(char, &str); 5] =
-    [('+', "better"), ('=', "equal"), ('?', "worse, but not again"), ('X', "worse"), ('!', "could not run")];
+const LEGEND: [(char, &str); 6] = [
+    ('+', "better"),
+    ('=', "equal"),
+    ('?', "worse, but not again"),
+    ('$', "the price of confirmed renewals"),
+    ('X', "worse"),
+    ('!', "could not run"),
+];
 const NOT_SAMPLED: char = '.';
 const ERRORS_SHOWN_MAX: usize = 2;
 

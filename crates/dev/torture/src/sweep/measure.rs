@@ -14,7 +14,7 @@ use std::ops::Range;
 
 use serde::Deserialize;
 
-use super::grid::Cell;
+use super::grid::{Cell, Situation};
 use super::schedule::REQUEST_TIMEOUT_MS;
 use crate::Result;
 
@@ -121,6 +121,8 @@ fn measure(kind: &str, events: &[Event], cell: Cell) -> Vec<(Measure, u64)> {
     let end_ms = cell.duration_ms();
     let (successes, failures): (Vec<_>, Vec<_>) = events.iter().partition(|event| event.error.is_none());
     let failed = failures.len() as u64;
+    // Without writes, a watch is also silent at a healthy member.
+    let busy_from_ms = if cell.situation == Situation::Idle { cell.fault_ms().end } else { 0 };
     let outage_from =
         |start_ms| (Measure::Outage, longest_gap_ms(successes.iter().copied(), start_ms..end_ms));
     // The clients run until their last request ends, which differs between the servers.
@@ -138,7 +140,7 @@ fn measure(kind: &str, events: &[Event], cell: Cell) -> Vec<(Measure, u64)> {
         "leader-watch" => vec![
             ended(ends.any(|event| event.error.as_deref() != Some(NO_LEADER))),
             outage_from(0),
-            (Measure::Silence, longest_gap_ms(events.iter(), 0..end_ms)),
+            (Measure::Silence, longest_gap_ms(events.iter(), busy_from_ms..end_ms)),
         ],
         "renewed-lease" | "exit" => vec![ended(ends.next().is_some())],
         "abandoned-lease" => {

@@ -14,6 +14,8 @@ const RECOVERY_MS: u64 = 8000;
 /// The least time between two bursts.
 const BURST_GAP_MS: u64 = 3000;
 const RARE_BURST_PERIOD_MS: u64 = 18_000;
+/// After SIGTERM, Go etcd leads and votes for this long while its clients have open streams.
+const GO_STOP_MS: u64 = 7000;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Action {
@@ -100,8 +102,18 @@ impl Cell {
         links
     }
 
-    /// Returns the actions with their times, in order.
-    pub fn schedule(self) -> Vec<(u64, Action)> {
+    /// Returns whether a bad network keeps the leader from its quorum for seconds.
+    pub fn delays_the_quorum(self) -> bool {
+        let has_spare =
+            matches!(self.target, Target::Follower | Target::Link) && self.stopped_role().is_none();
+        let is_severe = self.impairment.steps().0[2..].contains(&self.strength);
+        is_severe
+            && !has_spare
+            && matches!(self.impairment, Impairment::Delay | Impairment::Bandwidth | Impairment::Loss)
+    }
+
+    /// Returns the actions with their times, in order. A leader of either server leaves at the same time.
+    pub fn schedule(self, go_leads: bool) -> Vec<(u64, Action)> {
         let Range { start, end } = self.fault_ms();
         let burst_ms = if self.impairment.has_bursts() { self.strength } else { end - start };
         let period_ms = if self.has_rare_bursts() {
@@ -120,10 +132,13 @@ impl Cell {
         }
         let during_fault = start + (burst_ms / 2).min(3000);
         match self.situation {
-            Situation::Down | Situation::TunedDown => actions.push((0, Action::Terminate(THIRD))),
+            Situation::Down | Situation::TunedDown => actions.push((0, Action::Kill(THIRD))),
             // A leader that is still stopping when the quiet key changes would spare its watches the compaction.
             Situation::Stop => {
-                actions.extend([(during_fault, Action::Terminate(LEADER)), (end, Action::Kill(LEADER))])
+                let step_ms = if burst_ms < FAULT_MS { period_ms } else { 1000 };
+                let leaves_at = during_fault + GO_STOP_MS.next_multiple_of(step_ms);
+                let signal_at = leaves_at - if go_leads { GO_STOP_MS } else { 0 };
+                actions.extend([(signal_at, Action::Terminate(LEADER)), (end, Action::Kill(LEADER))]);
             }
             Situation::Kill => actions.push((during_fault, Action::Kill(LEADER))),
             Situation::Start => {
@@ -150,20 +165,20 @@ mod tests {
     fn each_cell_heals_before_its_recovery() {
         for cell in cells() {
             let (at, action) =
-                cell.schedule().into_iter().rfind(|(_, action)| *action != Kill(LEADER)).unwrap();
+                cell.schedule(false).into_iter().rfind(|(_, action)| *action != Kill(LEADER)).unwrap();
             assert!(action == Heal && at <= cell.fault_ms().end, "{cell}");
         }
     }
 
     #[test]
     fn a_member_starts_under_the_fault() {
-        let schedule = find("sync-400ms-follower-start").unwrap().schedule();
+        let schedule = find("sync-400ms-follower-start").unwrap().schedule(false);
         assert_eq!(schedule, [(1000, Kill(1)), (2000, Impair(Some(1))), (2000, Start(1)), (26_000, Heal)]);
     }
 
     #[test]
     fn bursts_rotate_and_the_leader_ends_during_the_first() {
-        let schedule = find("cut-5000ms-rotating-kill").unwrap().schedule();
+        let schedule = find("cut-5000ms-rotating-kill").unwrap().schedule(false);
         assert_eq!(
             schedule[..4],
             [(2000, Impair(Some(0))), (4500, Kill(0)), (7000, Heal), (10_000, Impair(Some(1)))]

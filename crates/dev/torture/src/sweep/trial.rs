@@ -120,7 +120,8 @@ impl Trial<'_> {
         let (start, mut log) = (Instant::now(), File::create(self.options.out.join("faults.log"))?);
         let [leader, follower, third] = [0, 1, 2].map(|role| name(self.index(role)));
         writeln!(log, "roles: 0 (leader) is {leader}, 1 (follower) is {follower}, 2 (third) is {third}")?;
-        for (at_ms, action) in self.cell.schedule() {
+        let go_leads = self.cell.situation == Situation::GoLeads || !self.options.programs[0].is_balsa();
+        for (at_ms, action) in self.cell.schedule(go_leads) {
             std::thread::sleep(Duration::from_millis(at_ms).saturating_sub(start.elapsed()));
             self.perform(action)?;
             writeln!(log, "{} ms: {action:?}", start.elapsed().as_millis())?;
