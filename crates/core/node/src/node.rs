@@ -252,7 +252,9 @@ impl Node {
     }
 
     fn flush_proposals(&mut self) {
-        if !(self.health.link.blocks_leader(&self.raft) && self.proposals.has_large()) {
+        if self.health.link.blocks_leader(&self.raft) {
+            self.proposals.flush_small(&mut self.raft);
+        } else {
             self.proposals.flush(&mut self.raft);
         }
     }

@@ -69,8 +69,16 @@ impl Proposals {
         self.pending.push_back(pending);
     }
 
-    pub(crate) fn has_large(&self) -> bool {
-        self.pending.iter().any(|pending| pending.entry.data.len() >= crate::LARGE_BYTES)
+    /// Like [`Proposals::flush`], but keeps the proposals that need a large packet.
+    #[cold]
+    pub(crate) fn flush_small(&mut self, raft: &mut Raft) {
+        if !self.must_wait(raft) {
+            let (large, small) =
+                self.pending.drain(..).partition(|pending| pending.entry.data.len() >= crate::LARGE_BYTES);
+            self.pending = small;
+            self.flush(raft);
+            self.pending = large;
+        }
     }
 
     /// Returns whether the queue is full.

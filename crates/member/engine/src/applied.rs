@@ -8,6 +8,9 @@ use parking_lot::Mutex;
 use raft::{Index, Role, SoftState};
 use tokio::sync::watch;
 
+/// A member that falls sick again sooner has the same fault.
+const RECOVERY_TIME: Duration = Duration::from_secs(30);
+
 /// Index and term of the last applied entry, and the cluster version.
 pub struct AppliedState {
     term: AtomicU64,
@@ -98,6 +101,8 @@ pub struct Leadership {
     sickness: watch::Sender<Option<Sickness>>,
     /// Whether there is a sickness, for reads without a lock.
     is_sick: AtomicBool,
+    /// The first and the last change of the sickness since the member was last well for [`RECOVERY_TIME`].
+    sick_period: Mutex<Option<(Instant, Instant)>>,
     committed: AtomicU64,
     access_index: AtomicU64,
     /// See [`Leadership::allows_local_reads`].
@@ -117,6 +122,7 @@ impl Leadership {
             soft: watch::Sender::new(SoftState::default()),
             sickness: watch::Sender::new(None),
             is_sick: AtomicBool::new(false),
+            sick_period: Mutex::default(),
             committed: AtomicU64::new(0),
             access_index: AtomicU64::new(0),
             local_reads_min_index: AtomicU64::new(u64::MAX),
@@ -137,8 +143,16 @@ impl Leadership {
 
     /// Publishes why this member cannot serve.
     pub fn publish_sickness(&self, sickness: Option<Sickness>) {
-        self.is_sick.store(sickness.is_some(), Ordering::Release);
+        let (mut period, now) = (self.sick_period.lock(), Instant::now());
+        let was_sick = self.is_sick.swap(sickness.is_some(), Ordering::AcqRel);
+        let ongoing = period.filter(|(_, last)| was_sick || now < *last + RECOVERY_TIME);
+        *period = Some((ongoing.map_or(now, |(first, _)| first), now));
         self.sickness.send_replace(sickness);
+    }
+
+    /// Returns for how long a sick member has been sick, with short recoveries.
+    pub fn sick_time(&self) -> Duration {
+        self.sick_period.lock().map_or(Duration::ZERO, |(first, _)| first.elapsed())
     }
 
     /// Returns why this member cannot serve writes and linearizable reads, or `None` if it can.

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::listener::Remote;
 
 /// Time after which a connection whose calls are redirected ends.
-pub const REDIRECT_TIME: Duration = Duration::from_secs(2);
+pub const REDIRECT_TIME: Duration = Duration::from_secs(1);
 /// Time within which a new connection from the same address is taken for that of the dismissed client.
 const RECONNECT_TIME: Duration = Duration::from_secs(1);
 const DISMISSALS_MAX: usize = 1024;

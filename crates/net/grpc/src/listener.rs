@@ -147,9 +147,12 @@ pub fn set_keepalive(socket: impl AsFd) -> io::Result<()> {
     Ok(())
 }
 
-/// Makes a TCP connection fail if the other side acknowledges no data for this time.
+/// Makes a TCP connection fail if the other side acknowledges no data for this time. Until then, the kernel repeats the few
+/// packets of a quiet connection at a steady pace, instead of doubling each pause.
 #[cfg(target_os = "linux")]
 pub fn set_user_timeout(socket: impl AsFd, after: Duration) -> io::Result<()> {
+    // Sandboxes such as gVisor lack this option.
+    let _ = sockopt::set_tcp_thin_linear_timeouts(&socket, true);
     // The kernel accepts at most `i32::MAX` milliseconds, which is more than three weeks.
     let after_ms = u32::try_from(after.as_millis()).unwrap_or(u32::MAX).min(i32::MAX.unsigned_abs());
     Ok(sockopt::set_tcp_user_timeout(socket, after_ms)?)

@@ -174,20 +174,27 @@ fn log_refusal(own: &identity::Identity, remote: MemberId, remote_cluster: &str,
 /// Reads messages until the stream ends.
 async fn read(peers: &Peers, peer: &Peer, kind: Kind, mut body: Incoming) -> Error {
     let (mut decoder, mut received) = (Decoder::new(kind, peers.identity().id, peer.id), Vec::new());
-    let timeout = peers.dialer().read_timeout();
+    // The timeout runs in two halves, so that a pause of this process does not pass for silence of the peer.
+    let (half, mut is_second_half) = (peers.dialer().read_timeout() / 2, false);
     // Unlike a new timer, a later deadline does not touch the runtime.
-    let mut silence = std::pin::pin!(tokio::time::sleep(timeout));
+    let mut silence = std::pin::pin!(tokio::time::sleep(half));
     loop {
         let piece = tokio::select! {
             biased;
             chunk = client::next_chunk(&mut body) => match chunk {
                 None => return Error::Ended,
                 Some(Err(error)) => return error.into(),
-                Some(Ok(piece)) => piece,
+                Some(Ok(piece)) => Some(piece),
             },
-            () = &mut silence => return client::Error::Timeout.into(),
+            () = &mut silence => None,
         };
-        silence.as_mut().reset(tokio::time::Instant::now() + timeout);
+        silence.as_mut().reset(tokio::time::Instant::now() + half);
+        let is_over = std::mem::replace(&mut is_second_half, piece.is_none());
+        let piece = match piece {
+            Some(piece) => piece,
+            None if is_over => return client::Error::Timeout.into(),
+            None => continue,
+        };
         // A request from before the streams were opened can fail late, and nothing else would undo its verdict.
         if peer.incoming_streams.load(Ordering::Relaxed) == Kind::ALL.len() {
             peer.mark_active();

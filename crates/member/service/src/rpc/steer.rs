@@ -24,6 +24,14 @@ const CUT_OFF: Status = Status::from_static(
     Code::Unavailable,
     "etcdserver: this member cannot serve now; the request was not executed, send it to another endpoint",
 );
+/// Like [`CUT_OFF`], after [`BALANCER_TIME`].
+const STILL_CUT_OFF: Status = Status::from_static(
+    Code::Unavailable,
+    "etcdserver: this member still cannot serve; the request was not executed, send it to another endpoint",
+);
+/// A load balancer is taken to need this long to notice a fault. After that it may have no ready member, so a client
+/// that gave up its connection would get no other, and would return late.
+const BALANCER_TIME: Duration = Duration::from_millis(5500);
 /// etcd's Go client repeats even a write after exactly this text.
 const NO_CONNECTION: Status = Status::from_static(Code::Unavailable, "there is no connection available");
 /// Refusals after which a Go client is taken to have no better endpoint. Round robin may pick the same one again.
@@ -84,7 +92,13 @@ fn refuse(call: &Call, sickness: Sickness, request: &[u8]) -> Option<BoxFuture<'
     }
     let (library, member) = (Library::of(&call.head, call.uses_gateway), call.member.clone());
     if may_have_other_endpoint(&member, &call.head, (library, call.remote), call.deadline, request) {
-        return Some(ready(Err(if sickness.others_serve { status::SICK } else { CUT_OFF })).boxed());
+        let fault_time = election_timeout(&member) * node::LASTING_TIMEOUTS + member.leadership().sick_time();
+        let status = match sickness.others_serve {
+            true => status::SICK,
+            false if fault_time < BALANCER_TIME => CUT_OFF,
+            false => STILL_CUT_OFF,
+        };
+        return Some(ready(Err(status)).boxed());
     }
     // Equal requests are no proof of a repetition. Go's client has attempts to spare, so it waits in parts.
     let waits_in_parts =
@@ -185,7 +199,8 @@ fn may_have_other_endpoint(
 #[cold]
 pub fn response(head: &Head, uses_gateway: bool, status: Status) -> StreamResponse {
     let others_serve = status == status::SICK || status == status::WRONG_DATA;
-    let is_refusal = others_serve || status == CUT_OFF;
+    let is_refusal = others_serve || status == CUT_OFF || status == STILL_CUT_OFF;
+    let redirect = if status == STILL_CUT_OFF { StreamResponse::Status } else { StreamResponse::Redirected };
     let Some(method) = is_refusal.then(|| Method::of_path(path_of(head))).flatten() else {
         return StreamResponse::Status(status);
     };
@@ -195,9 +210,9 @@ pub fn response(head: &Head, uses_gateway: bool, status: Status) -> StreamRespon
         (Library::Go, kind)
             if kind == Kind::BidiStream || matches!(method, Method::KvRange | Method::ClusterMemberList) =>
         {
-            StreamResponse::Redirected(status)
+            redirect(status)
         }
-        (Library::Go, Kind::Unary) => StreamResponse::Redirected(NO_CONNECTION),
+        (Library::Go, Kind::Unary) => redirect(NO_CONNECTION),
         (Library::Go | Library::Java, _) => StreamResponse::Refused { dismisses: others_serve },
     }
 }
