@@ -805,11 +805,11 @@ fn leader_whose_appends_are_lost_resigns_and_refuses_writes_until_its_link_is_go
         cluster.nodes[&1].sickness(),
         Some(Sickness { ailment: Ailment::LargePackets, others_serve: true })
     );
+    cluster.loses_large = 0;
     let large = Input::Propose(Proposal { id: 2, data: vec![0; node::LARGE_BYTES].into() });
     cluster.feed(1, [large, proposal(3)]);
     let forwarded = cluster.network.iter().filter(|message| message.kind == MessageKind::Prop);
     assert_eq!(forwarded.flat_map(|message| &message.entries).count(), 1, "only the large proposal waits");
-    cluster.loses_large = 0;
     cluster.tick_all(31);
     assert_eq!(cluster.nodes[&1].sickness(), None);
 }
