@@ -74,6 +74,8 @@ pub(crate) struct Health {
     progress: Timer,
     /// Tick until which another member is interested in the probes.
     asked_until: u64,
+    /// Tick at which this member may ask again.
+    next_question: u64,
     /// The current answers of other members, with their ticks.
     answers: BTreeMap<MemberId, (u64, Note)>,
     /// Ticks for which some other member has been serving.
@@ -192,8 +194,12 @@ impl Health {
     /// Asks the others while in doubt, and decides whether clients should go to them.
     fn judge(&mut self, raft: &Raft) {
         let (Limits { quick, lasting, .. }, now) = (self.limits, self.now);
-        if (self.probed_at.is_some() && self.probe_ticks() >= DOUBT_TICKS) || self.ailment.is_some() {
+        let has_doubt =
+            (self.probed_at.is_some() && self.probe_ticks() >= DOUBT_TICKS) || self.ailment.is_some();
+        if has_doubt && now >= self.next_question {
             self.tell_voters(raft, Note::Ask);
+            // The cause may be a link that is full. Answers must still overlap.
+            self.next_question = now + quick.div_ceil(2);
         }
         // A bad link loses answers, too.
         let valid_ticks = if self.sends_clients_away() { lasting } else { quick };

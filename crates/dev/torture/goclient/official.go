@@ -71,25 +71,32 @@ func watch(ctx context.Context, watcher clientv3.Watcher, key string, from sourc
 	check(created.Err())
 	events.add(from, 0, nil)
 	go func() {
+		next, reopened := created.Header.Revision+1, false
 		for {
-			err := follow(responses, from)
+			err := follow(responses, from, &next)
+			if from.Kind == "leader-watch" && errors.Is(err, rpctypes.ErrCompacted) && reopened {
+				next, reopened = 0, false
+				responses = watcher.Watch(ctx, key)
+				continue
+			}
 			events.add(from, 0, err)
 			if from.Kind != "leader-watch" || !errors.Is(err, rpctypes.ErrNoLeader) {
 				return
 			}
 			time.Sleep(time.Second)
-			responses = watcher.Watch(ctx, key)
+			responses, reopened = watcher.Watch(ctx, key, clientv3.WithRev(next)), true
 		}
 	}()
 }
 
 // follow records the events of a watch, and returns why it ended.
-func follow(responses clientv3.WatchChan, from source) error {
+func follow(responses clientv3.WatchChan, from source, next *int64) error {
 	for response := range responses {
 		if err := response.Err(); err != nil {
 			return err
 		}
 		if len(response.Events) > 0 {
+			*next = response.Events[len(response.Events)-1].Kv.ModRevision + 1
 			events.add(from, 0, nil)
 		}
 	}

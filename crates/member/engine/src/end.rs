@@ -14,7 +14,7 @@ pub enum End {
     #[error("the member was stopped")]
     Stopped,
     /// It was removed from its cluster. Its data directory cannot be used again.
-    #[error("the member was removed from the cluster; delete its data directory")]
+    #[error("the member was removed from the cluster; delete its data directory once the others are healthy")]
     Removed,
     /// The check at its start found that its data differs from that of the other members.
     #[error("{0}")]

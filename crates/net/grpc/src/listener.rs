@@ -147,12 +147,27 @@ pub fn set_keepalive(socket: impl AsFd) -> io::Result<()> {
     Ok(())
 }
 
-/// Makes a TCP connection fail if the other side acknowledges no data for this time. Until then, the kernel repeats the few
-/// packets of a quiet connection at a steady pace, instead of doubling each pause.
+/// Lets the kernel repeat a lost packet after 50 ms instead of 200 ms beyond the round trip, and on a quiet connection
+/// without doubling each pause. Errors are ignored, because the first option needs Linux 6.15.
+#[cfg(target_os = "linux")]
+fn retransmit_early(socket: impl AsFd) {
+    use nix::libc;
+    use nix::sys::socket::{setsockopt, sockopt::SetUsize};
+
+    const TCP_RTO_MIN_US: libc::c_int = 45;
+    #[derive(Clone)]
+    struct RetransmitMin;
+    nix::setsockopt_impl!(RetransmitMin, libc::IPPROTO_TCP, TCP_RTO_MIN_US, usize, SetUsize);
+
+    // A shorter time would not outlast a delayed acknowledgement.
+    let _ = setsockopt(&socket, RetransmitMin, &50_000);
+    let _ = sockopt::set_tcp_thin_linear_timeouts(&socket, true);
+}
+
+/// Makes a TCP connection fail if the other side acknowledges no data for this time, and try hard until then.
 #[cfg(target_os = "linux")]
 pub fn set_user_timeout(socket: impl AsFd, after: Duration) -> io::Result<()> {
-    // Sandboxes such as gVisor lack this option.
-    let _ = sockopt::set_tcp_thin_linear_timeouts(&socket, true);
+    retransmit_early(&socket);
     // The kernel accepts at most `i32::MAX` milliseconds, which is more than three weeks.
     let after_ms = u32::try_from(after.as_millis()).unwrap_or(u32::MAX).min(i32::MAX.unsigned_abs());
     Ok(sockopt::set_tcp_user_timeout(socket, after_ms)?)

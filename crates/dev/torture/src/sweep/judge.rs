@@ -84,7 +84,13 @@ fn margin(key: &Key, figures: &Figures, cell: Cell) -> u64 {
         Measure::FailedLarge => 1,
         Measure::MeanWait => 250 + noise_ms / 4 + base / 2,
         Measure::Outage | Measure::Silence => 2000 + noise_ms + base / 4,
-        Measure::Ended => 0,
+        // A quiet watch that has not come back by the end is no better than one that has ended.
+        Measure::Ended => {
+            let outage_ms = figures.get(&Key { measure: Measure::Outage, ..key.clone() });
+            u64::from(
+                key.subject.ends_with("quiet-watch") && outage_ms >= cell.duration_ms() - cell.fault_ms().end,
+            )
+        }
         // One more change of the leader restarts the TTL, and the clients poll once per second.
         Measure::Lifetime => cell.abandoned_ttl_ms() + 2000 + election_ms,
         Measure::Elections => 2 + base / 2,

@@ -34,6 +34,8 @@ pub struct Peer {
     /// Number of reads from the streams that were part of a long message.
     pub(super) received_parts: AtomicUsize,
     pub(super) process: Mutex<PeerProcess>,
+    /// Locked during a check of the link, and for a pause after it.
+    pub(super) link_check: tokio::sync::Mutex<()>,
     messages: StreamQueue,
     appends: StreamQueue,
     pipeline: mpsc::Sender<Message>,
@@ -67,6 +69,7 @@ impl Peer {
             incoming_streams: AtomicUsize::new(0),
             received_parts: AtomicUsize::new(0),
             process: Mutex::default(),
+            link_check: tokio::sync::Mutex::default(),
             messages: StreamQueue::default(),
             appends: StreamQueue::default(),
             pipeline,

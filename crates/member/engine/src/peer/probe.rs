@@ -26,7 +26,8 @@ const PADDED_FACTOR_MAX: u32 = 20;
 
 /// Reports with [`node::Input::LinkChecked`] whether a small request reaches the peer and a large one does not.
 pub(super) async fn check_link(peers: Peers, id: raft::MemberId, election_timeout: Duration) {
-    let url = peers.get(id).map(|peer| peer.url()).unwrap_or_default();
+    let Some(peer) = peers.get(id) else { return };
+    let (Ok(_running), url) = (peer.link_check.try_lock(), peer.url()) else { return };
     let times_out = async |bytes, timeout| {
         // Unlike a body, a header must arrive before any response.
         let request = Request::get("/raft/probing").header("x-padding", "x".repeat(bytes)).body(Bytes::new());
@@ -35,10 +36,17 @@ pub(super) async fn check_link(peers: Peers, id: raft::MemberId, election_timeou
     };
     // A link that is cut or overloaded meanwhile fails the last request too.
     let (start, quick) = (std::time::Instant::now(), election_timeout / 2);
-    let loses_large = !times_out(1, quick).await
-        && times_out(PADDING_BYTES, election_timeout + start.elapsed() * PADDED_FACTOR_MAX).await
-        && !times_out(1, quick).await;
+    let mut large_times_out = None;
+    if !times_out(1, quick).await {
+        large_times_out =
+            Some(times_out(PADDING_BYTES, election_timeout + start.elapsed() * PADDED_FACTOR_MAX).await);
+    }
+    let loses_large = large_times_out == Some(true) && !times_out(1, quick).await;
     peers.input(node::Input::LinkChecked { peer: id, loses_large });
+    // Checks take only a small part of a link that is merely slow.
+    if large_times_out == Some(false) {
+        tokio::time::sleep(start.elapsed() * PADDED_FACTOR_MAX).await;
+    }
 }
 
 /// Probes a peer. Never returns.
