@@ -11,7 +11,7 @@ groups:
         annotations:
           summary: "{{ $labels.job }}: no member reports a leader."
           description: >-
-            Start or reconnect a majority of the members. If a majority is lost for good, restore a snapshot.
+            Start or reconnect a majority of the members. If that fails, run etcdctl diagnostic.
 
       - alert: EtcdMemberUnreachable
         expr: up{job=~".*etcd.*"} == 0
@@ -43,7 +43,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }}: member {{ $labels.Remote }} is disconnected from {{ $value }} of its peers."
-          description: Find the id in `etcdctl member list`. Start the member, repair its network, or remove it.
+          description: Find the id in `etcdctl member list`. Start the member or repair its network. Replace it only if it is lost.
 
       - alert: EtcdMemberRestarting
         expr: changes(process_start_time_seconds{job=~".*etcd.*"}[30m]) >= 3
@@ -97,7 +97,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }}: the alarm NOSPACE is raised, and puts fail."
-          description: Delete keys and compact. Members of Balsa then defragment and clear the alarm.
+          description: Run etcdctl diagnostic, which says what fills the database and how to make room.
 
       - alert: EtcdQuotaAlmostFull
         expr: etcd_mvcc_db_total_size_in_bytes / (etcd_server_quota_backend_bytes > 0) > 0.8
@@ -105,7 +105,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }}: {{ $labels.instance }} uses {{ $value | humanizePercentage }} of its quota."
-          description: Compact. If the keys need the space, raise --quota-backend-bytes.
+          description: Run etcdctl diagnostic, which says what fills the database and how to make room.
 
       # The file grows only when its free pages are used up, so the used size shows the trend earlier. The window
       # covers more than one hourly compaction.
@@ -125,14 +125,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }}: a prefix {{ $labels.pattern }} uses {{ $value | humanizePercentage }} of its quota."
-          description: Find the prefix with etcdctl diagnostic. Delete keys and compact, or raise --prefix-quota.
+          description: Run etcdctl diagnostic, which names the prefix, its hottest keys and the remedy.
 
       - alert: EtcdPrefixQuotaExceeded
         expr: sum by (job, pattern) (increase(balsa_prefix_quota_refused_requests_total[10m])) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }}: a prefix {{ $labels.pattern }} is full, and writes to it fail."
-          description: Find the prefix with etcdctl diagnostic. Delete keys and compact, or raise --prefix-quota.
+          description: Run etcdctl diagnostic, which names the prefix, its hottest keys and the remedy.
 
   - name: etcd-performance
     rules:
@@ -274,7 +274,8 @@ groups:
       - alert: EtcdBackupNotRestorable
         expr: |
           balsa_backup_restorable_timestamp_seconds
-          and (balsa_backup_problem == 1 or abs(time() - (balsa_backup_restorable_timestamp_seconds > 0)) > 1800)
+          and ((balsa_backup_problem == 1 unless balsa_backup_base_overdue == 1)
+            or abs(time() - (balsa_backup_restorable_timestamp_seconds > 0)) > 1800)
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -283,6 +284,13 @@ groups:
             {{ if $value }}a restore to work only up to {{ $value | humanizeTimestamp }}{{ else }}of no restorable moment{{ end }}.
           description: Read the log of the member, and check the backup store. Save a snapshot meanwhile.
 
+      - alert: EtcdBackupBaseOverdue
+        expr: balsa_backup_base_overdue == 1
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: {{ $labels.instance }} completes no new base of the backup."
+          description: Restores get slower and nothing expires. Use a faster store, or raise --quota-backend-bytes.
       - alert: EtcdBackupLostHistory
         expr: increase(balsa_backup_losses_total[1h]) > 0
         labels: {severity: warning}

@@ -29,12 +29,12 @@ tests:
             exp_annotations:
               summary: "etcd-a: no member reports a leader."
               description: >-
-                Start or reconnect a majority of the members. If a majority is lost for good, restore a snapshot.
+                Start or reconnect a majority of the members. If that fails, run etcdctl diagnostic.
           - exp_labels: {severity: critical, job: etcd-c}
             exp_annotations:
               summary: "etcd-c: no member reports a leader."
               description: >-
-                Start or reconnect a majority of the members. If a majority is lost for good, restore a snapshot.
+                Start or reconnect a majority of the members. If that fails, run etcdctl diagnostic.
 
   - name: a member that stays down is reported, a restart and other jobs are not
     interval: 1m
@@ -104,11 +104,11 @@ tests:
           - exp_labels: {severity: warning, job: etcd-a, Remote: b2}
             exp_annotations:
               summary: "etcd-a: member b2 is disconnected from 1 of its peers."
-              description: Find the id in `etcdctl member list`. Start the member, repair its network, or remove it.
+              description: Find the id in `etcdctl member list`. Start the member or repair its network. Replace it only if it is lost.
           - exp_labels: {severity: warning, job: etcd-a, Remote: c3}
             exp_annotations:
               summary: "etcd-a: member c3 is disconnected from 1 of its peers."
-              description: Find the id in `etcdctl member list`. Start the member, repair its network, or remove it.
+              description: Find the id in `etcdctl member list`. Start the member or repair its network. Replace it only if it is lost.
 
   - name: the third restart is reported
     interval: 1m
@@ -238,7 +238,7 @@ tests:
           - exp_labels: {severity: critical, job: etcd-a}
             exp_annotations:
               summary: "etcd-a: the alarm NOSPACE is raised, and puts fail."
-              description: Delete keys and compact. Members of Balsa then defragment and clear the alarm.
+              description: Run etcdctl diagnostic, which says what fills the database and how to make room.
 
   - name: a database above 80 % of its quota is reported, one without a quota is not
     interval: 1m
@@ -259,7 +259,7 @@ tests:
           - exp_labels: {severity: warning, job: etcd-a, instance: m1}
             exp_annotations:
               summary: "etcd-a: m1 uses 85% of its quota."
-              description: Compact. If the keys need the space, raise --quota-backend-bytes.
+              description: Run etcdctl diagnostic, which says what fills the database and how to make room.
 
   - name: steady growth is reported, growth that is compacted each hour is not
     interval: 1m
@@ -583,6 +583,8 @@ tests:
         values: 0x40
       - series: balsa_backup_problem{job="etcd-a", instance="m2"}
         values: 1x40
+      - series: balsa_backup_base_overdue{job="etcd-a", instance="slow"}
+        values: 1x40
       - series: balsa_backup_losses_total{job="etcd-a", instance="m2"}
         values: 0 1x40
       - series: balsa_backup_restorable_timestamp_seconds{job="etcd-a", instance="good"}
@@ -592,6 +594,14 @@ tests:
     alert_rule_test:
       - {alertname: EtcdBackupNotRestorable, eval_time: 2m, exp_alerts: []}
       - {alertname: EtcdBackupLostHistory, eval_time: 0m, exp_alerts: []}
+      - {alertname: EtcdBackupBaseOverdue, eval_time: 20m, exp_alerts: []}
+      - alertname: EtcdBackupBaseOverdue
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: etcd-a, instance: slow}
+            exp_annotations:
+              summary: "etcd-a: slow completes no new base of the backup."
+              description: Restores get slower and nothing expires. Use a faster store, or raise --quota-backend-bytes.
       - alertname: EtcdBackupNotRestorable
         eval_time: 40m
         exp_alerts:
@@ -628,7 +638,7 @@ tests:
           - exp_labels: {severity: warning, job: etcd-a, pattern: "/t/*/"}
             exp_annotations:
               summary: "etcd-a: a prefix /t/*/ uses 90% of its quota."
-              description: Find the prefix with etcdctl diagnostic. Delete keys and compact, or raise --prefix-quota.
+              description: Run etcdctl diagnostic, which names the prefix, its hottest keys and the remedy.
       - {alertname: EtcdPrefixQuotaExceeded, eval_time: 12m, exp_alerts: []}
       - alertname: EtcdPrefixQuotaExceeded
         eval_time: 20m
@@ -636,4 +646,4 @@ tests:
           - exp_labels: {severity: warning, job: etcd-a, pattern: "/t/*/"}
             exp_annotations:
               summary: "etcd-a: a prefix /t/*/ is full, and writes to it fail."
-              description: Find the prefix with etcdctl diagnostic. Delete keys and compact, or raise --prefix-quota.
+              description: Run etcdctl diagnostic, which names the prefix, its hottest keys and the remedy.

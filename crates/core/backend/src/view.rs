@@ -212,6 +212,14 @@ impl ReadTx {
         self.view.committed.size_in_use()
     }
 
+    /// Returns the size of the pages in use, of those that readers may still access, and of the write buffers.
+    pub fn size_held(&self) -> u64 {
+        let committed = &self.view.committed;
+        committed.size_in_use()
+            + committed.pending * u64::from(committed.meta.page_size)
+            + self.buffered_bytes()
+    }
+
     /// Returns the size of the keys and values in the write buffers.
     pub fn buffered_bytes(&self) -> u64 {
         std::iter::once(&self.view.active).chain(&self.view.sealed).map(|buffer| buffer.bytes() as u64).sum()

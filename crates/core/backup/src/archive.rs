@@ -124,12 +124,12 @@ impl Archive<'_> {
         self.stamps(&name::dir(timeline, "log"), &after)
     }
 
-    /// Returns the number of the last log object. A `known` number shortens the listing.
-    pub(crate) fn last_log(self, timeline: u64, known: u64) -> Result<u64, Error> {
+    /// Returns the number and the stamp of the last log object. A `known` number shortens the listing.
+    pub(crate) fn last_log(self, timeline: u64, known: u64) -> Result<(u64, u64), Error> {
         match self.logs_after(timeline, known.saturating_sub(1))?.pop_last() {
-            Some((name, _)) => Ok(name.number()),
+            Some((name, stamp)) => Ok((name.number(), stamp)),
             None if known > 1 => self.last_log(timeline, 0),
-            None => Ok(0),
+            None => Ok((0, 0)),
         }
     }
 

@@ -201,6 +201,22 @@ pub struct End {
     pub is_expired: bool,
 }
 
+/// What a member keeps across restarts, so that they neither cost downloads nor leave objects behind.
+#[derive(Clone, PartialEq, Message)]
+pub struct Carryover {
+    #[prost(message, repeated, tag = "1")]
+    pub(crate) ends: Vec<End>,
+    /// Hashes of the names and stamps of the objects in the newest chain that this member has read.
+    #[prost(fixed64, repeated, tag = "2")]
+    pub(crate) read: Vec<u64>,
+    /// Bytes of the log and of the base that checks have read ahead of their budget.
+    #[prost(uint64, repeated, tag = "3")]
+    pub(crate) debts: Vec<u64>,
+    /// A base that lacks parts, and can thus never be published.
+    #[prost(message, optional, tag = "4")]
+    pub(crate) upload: Option<Base>,
+}
+
 impl Base {
     pub fn name(&self) -> Name {
         Name::Base { timeline: self.timeline, number: self.number }

@@ -46,8 +46,8 @@ pub enum Event<'a> {
     Advanced(u64),
     /// A base is not usable, and another one is tried.
     SkippedBase(&'a Error),
-    /// An entry has changed keys.
-    Changed(Mark, &'a EventBatch),
+    /// An entry has changed keys. The store still has their earlier values.
+    Changed(Mark, &'a EventBatch, &'a Store),
 }
 
 /// A database that moves forward through a span.
@@ -185,7 +185,7 @@ impl<'a> Replay<'a> {
             self.time_ms = time_ms;
             let entry = self.log.entries[(index - self.log.previous.index - 1) as usize].clone();
             if let Some(events) = self.apply(&wal::codec::entry_from_proto(entry))? {
-                observer(Event::Changed(self.mark(), &events));
+                observer(Event::Changed(self.mark(), &events, &self.store));
             }
         }
         Ok(())

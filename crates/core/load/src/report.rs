@@ -13,6 +13,11 @@ pub struct Report {
     pub seconds: f64,
     pub clients: Vec<Row>,
     pub prefixes: Vec<Row>,
+    /// The namespaces of Kubernetes, and single keys. Under high load, their counts come from a sample.
+    pub namespaces: Vec<Row>,
+    pub keys: Vec<Row>,
+    /// What fills the database, if it is near its quota.
+    pub space: Option<crate::SpaceUse>,
     /// All methods that were called. Their sum is the whole load.
     pub methods: Vec<Row>,
     /// The fullest prefixes that have a quota.

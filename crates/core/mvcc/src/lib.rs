@@ -50,5 +50,4 @@ pub use read_view::{KvReader, View};
 pub use record::{key_after, summarize};
 pub use restore::{check_records, outline_matches_records};
 pub use revision::{RecordKey, Revision};
-pub use usage::Usage;
 pub use write_txn::{DeletedKeys, PutOutcome, WriteTxn};

@@ -6,6 +6,7 @@ use std::ops::ControlFlow;
 
 use backend::YieldBudget;
 use bytes::Bytes;
+use load::SpaceUse;
 
 use crate::KvReader;
 use crate::index::KeyRange;
@@ -16,43 +17,52 @@ const PREFIXES_MAX: usize = 2048;
 /// Space of a record in its leaf besides its value: the revision, and the header of the element.
 pub(crate) const RECORD_BYTES: u64 = 17 + 16;
 
-/// The space that the current keys take in the file, without their history.
-#[derive(Debug, PartialEq, Eq)]
-pub struct Usage {
-    /// Size of all current records.
-    pub bytes: u64,
-    /// The largest prefixes with their sizes, largest first.
-    pub prefixes: Vec<(Vec<u8>, u64)>,
-}
+/// Length of each list in the result.
+const LISTED_MAX: usize = 5;
 
 impl KvReader {
-    /// Visits all keys, and returns at most `count` prefixes. Concurrent writes make the sizes approximate.
-    pub fn usage(&self, count: usize) -> Usage {
+    /// Visits all keys of a file with these sizes. Concurrent writes make the result approximate.
+    pub fn usage(&self, file_bytes: u64, in_use_bytes: u64) -> SpaceUse {
+        let (mut rewritten, compacted) = (BTreeMap::new(), self.compact_revision());
         let (mut bytes, mut prefixes, mut yields) =
             (0, BTreeMap::<Vec<u8>, u64>::new(), YieldBudget::default());
         let mut rest = Some(KeyRange::From(Bytes::new()));
         while let Some(range) = rest {
-            let last = self.shared.index.read().visit(
-                &range,
-                self.current_revision(),
-                KEYS_PER_LOCK,
-                |key, meta| {
-                    let (prefix, size) = (load::prefix_of(key), u64::from(meta.record_len) + RECORD_BYTES);
-                    bytes += size;
-                    match prefixes.get_mut(prefix) {
-                        Some(sum) => *sum += size,
-                        None => drop(prefixes.insert(prefix.to_vec(), size)),
-                    }
-                    ControlFlow::Continue(())
-                },
-            );
+            let index = self.shared.index.read();
+            let last = index.visit(&range, self.current_revision(), KEYS_PER_LOCK, |key, meta| {
+                let (prefix, size) = (load::prefix_of(key), u64::from(meta.record_len) + RECORD_BYTES);
+                bytes += size;
+                if meta.version > 1 && meta.modified.main > compacted {
+                    let oldest = index
+                        .get(key, compacted)
+                        .filter(|oldest| oldest.create_revision == meta.create_revision);
+                    let versions = meta.version.abs_diff(oldest.map_or(1, |oldest| oldest.version));
+                    rewritten.insert(key[..key.len().min(load::PREFIX_BYTES_MAX)].to_vec(), versions * size);
+                }
+                match prefixes.get_mut(prefix) {
+                    Some(sum) => *sum += size,
+                    None => drop(prefixes.insert(prefix.to_vec(), size)),
+                }
+                ControlFlow::Continue(())
+            });
+            drop(index);
             rest = last.and_then(|last| range.after(&last));
-            if prefixes.len() >= PREFIXES_MAX {
-                prefixes = largest(prefixes, PREFIXES_MAX / 2).into_iter().collect();
+            for sizes in
+                [&mut prefixes, &mut rewritten].into_iter().filter(|sizes| sizes.len() >= PREFIXES_MAX)
+            {
+                *sizes = largest(std::mem::take(sizes), PREFIXES_MAX / 2).into_iter().collect();
             }
             yields.consume(KEYS_PER_LOCK);
         }
-        Usage { bytes, prefixes: largest(prefixes, count) }
+        let [largest_prefixes, rewritten_keys] = [prefixes, rewritten].map(|sizes| {
+            largest(sizes, LISTED_MAX)
+                .into_iter()
+                .map(|(name, bytes)| (load::prefix_text(&name), bytes))
+                .collect()
+        });
+        let (history_bytes, free_bytes) =
+            (in_use_bytes.saturating_sub(bytes), file_bytes.saturating_sub(in_use_bytes));
+        SpaceUse { live_bytes: bytes, history_bytes, free_bytes, largest_prefixes, rewritten_keys }
     }
 }
 

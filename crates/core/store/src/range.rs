@@ -49,3 +49,10 @@ pub fn response(result: RangeResult) -> Result<pb::RangeResponse, prost::DecodeE
     let kvs = kvs.into_iter().map(|record: Bytes| KeyValue::decode(record)).collect::<Result<_, _>>()?;
     Ok(pb::RangeResponse { header: header(revision), kvs, more, count })
 }
+
+/// Returns the value that the put of `kv` has replaced, if it is still stored.
+pub fn previous_value(reader: &mvcc::KvReader, kv: &proto::mvccpb::KeyValue) -> Option<bytes::Bytes> {
+    let request =
+        pb::RangeRequest { key: kv.key.clone(), revision: kv.mod_revision - 1, ..Default::default() };
+    Some(response(reader.range(&query(&request)).ok()?).ok()?.kvs.pop()?.value)
+}

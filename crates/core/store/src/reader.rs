@@ -226,6 +226,12 @@ impl StoreReader {
         self.backend.read().size_in_use()
     }
 
+    /// Returns the size that the file needs for its data and for the older pages that readers hold.
+    #[must_use]
+    pub fn size_held_bytes(&self) -> u64 {
+        self.backend.read().size_held()
+    }
+
     /// Returns the size of the file and that of its used pages, with the whole pages that the write buffers will fill.
     #[must_use]
     pub fn reported_sizes(&self) -> (u64, u64) {

@@ -22,6 +22,10 @@ use crate::record::{REGISTERS, Record, now_ms};
 pub const LEASED: &str = "leased/";
 /// Prefix of the keys that are written once.
 pub const LEDGER: &str = "ledger/";
+/// Prefix of the keys that overload the members and exceed their quota.
+pub const FLOOD: &str = "flood/";
+/// Number of simultaneous writes in a flood. Together they have six large values, which exceeds the window for writes.
+const FLOOD_WRITES: usize = 60;
 const TTL_SECONDS: i64 = 3;
 const STALL_MS: u64 = 700;
 
@@ -56,6 +60,7 @@ pub fn start<'a>(
         repeat(700, Worker::abandon_lease);
         repeat(1500, Worker::put_large_value);
         repeat(7000, Worker::compact);
+        repeat(5000, Worker::flood);
     }
     scope.spawn(move || {
         let mut before = now_ms();
@@ -97,6 +102,9 @@ impl<'a> Worker<'a> {
         // These errors are correct responses of a working cluster.
         let is_ok =
             result.is_ok() || error.ends_with("lease not found") || error.ends_with("has been compacted");
+        if error.contains("prefix quota exceeded") {
+            record.violations.push(format!("a {kind} outside of {FLOOD} has failed: {error}"));
+        }
         let Worker { called, returned, .. } = *self;
         record
             .requests
@@ -200,6 +208,20 @@ impl<'a> Worker<'a> {
     fn put_large_value(&mut self) -> Option<()> {
         let request = put("large", &"x".repeat(self.large_bytes), 0);
         self.call("large-put", |c| c.put(request)).map(drop)
+    }
+
+    /// Sends a burst of writes, and cancels every third. Only the effect on the other clients is checked.
+    fn flood(&mut self) -> Option<()> {
+        let value = "x".repeat(self.large_bytes * 6 / FLOOD_WRITES);
+        let burst = |client: &'a Client| async move {
+            let writes = (0..FLOOD_WRITES).map(|number| {
+                let (client, request) = (client.clone(), put(&format!("{FLOOD}{}", number % 5), &value, 0));
+                let patience = Duration::from_millis(if number % 3 == 0 { 20 } else { 3000 });
+                tokio::time::timeout(patience, async move { client.put(request).await })
+            });
+            Ok(tokio::task::JoinSet::from_iter(writes).join_all().await)
+        };
+        self.clients.call(self.member, burst).ok().map(drop)
     }
 
     fn compact(&mut self) -> Option<()> {

@@ -5,6 +5,7 @@
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "only developers use this program")]
 mod clients;
 mod disk;
+mod drill;
 mod drive;
 mod load;
 mod members;
@@ -50,6 +51,7 @@ fn run() -> Result<bool> {
     match Options::parse()? {
         None => Ok(true),
         Some(ref options @ Options { sweep: Some(ref settings), .. }) => sweep::run(options, settings),
+        Some(ref options @ Options { incidents: Some(ref names), .. }) => drill::run(options, names),
         Some(options) if sandbox::is_inside() => round::run(&options),
         Some(options) if !options.rows.is_empty() => table::run(&options),
         Some(options) => run_rounds(options),

@@ -15,7 +15,7 @@ use crate::program::{self, Program};
 use crate::sweep::{self, grid};
 use crate::table::{ROWS, Row};
 
-static FLAGS: [Flag; 19] = [
+static FLAGS: [Flag; 21] = [
     flag("minutes", Uint, "0", "start new rounds for this long (default: one round)"),
     flag("seed", Uint, "0", "seed of the first round; later rounds count up (default: the time)"),
     flag("members", Uint, "3", "1, 3 or 5 (default: 3, and 1 in every fourth random round)"),
@@ -25,6 +25,8 @@ static FLAGS: [Flag; 19] = [
     flag("fs", Text, "ext4", "ext4, xfs, btrfs, or tmpfs without power cuts (default: ext4)"),
     flag("seconds", Uint, "90", "time with faults in each round, up to 300 (default: 90)"),
     flag("faults", Text, "", "kinds of faults, separated by commas (default: all)"),
+    flag("drill", Bool, "false", "stage incidents under Kubernetes, whose programs must be in PATH"),
+    flag("incidents", Text, "", "with --drill: only these, such as runaway,bad-apply+lost-share"),
     flag("tour", Bool, "false", "inject each kind but vanish once, instead of a random plan"),
     flag("table", Bool, "false", "measure what clients notice of one sick member, and print a table"),
     flag("rows", Text, "", "print only these rows of the table, separated by commas"),
@@ -52,6 +54,8 @@ pub struct Options {
     pub seconds: u64,
     pub kinds: Vec<Kind>,
     pub is_tour: bool,
+    /// Present for a drill. Empty for all of its incidents.
+    pub incidents: Option<Vec<String>>,
     /// Empty unless the table is asked for.
     pub rows: Vec<&'static Row>,
     pub sweep: Option<sweep::Settings>,
@@ -108,6 +112,7 @@ impl Options {
             seconds: flags.uint("seconds"),
             kinds: kinds.map(|(kind, ..)| *kind).collect(),
             is_tour: flags.is_on("tour"),
+            incidents: flags.is_on("drill").then(|| flags.list("incidents")),
             rows,
             sweep,
             other: other.map(|path| identify(&path, "other")).transpose()?,

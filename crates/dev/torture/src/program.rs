@@ -46,6 +46,7 @@ impl Program {
         }
         if self.is_balsa() {
             set("AUTO_REPAIR", "true");
+            set("PREFIX_QUOTA", &format!("{}=2MB", crate::load::FLOOD));
             set("MEMORY_LIMIT_BYTES", &MEMORY_LIMIT_BYTES.to_string());
             set("BACKUP_URL", &format!("file://{DIR}/backup"));
             set("BACKUP_KEY_FILE", &format!("{DIR}/backup.key"));

@@ -86,7 +86,7 @@ pub fn create_out_dir(options: &Options) -> Result<PathBuf> {
 }
 
 /// Returns the flags that all programs get.
-fn flags(options: &Options, files: &ClientFiles) -> Vec<String> {
+pub fn flags(options: &Options, files: &ClientFiles) -> Vec<String> {
     let ClientFiles { ca_file, cert_file, key_file, .. } = files;
     let mut flags = String::new();
     for role in ["", "peer-"] {

@@ -22,13 +22,14 @@ fn main() -> std::process::ExitCode {
         "bench" => bench::run(std::env::args().skip(2)),
         "cluster" => cluster::run(std::env::args().skip(2)),
         "dist" => dist::run(std::env::args().skip(2)),
-        "pgo" => pgo::run(std::env::args().skip(2)),
+        "drill" => torture::run(["--drill".to_owned()].into_iter().chain(std::env::args().skip(2))),
+"pgo" => pgo::run(std::env::args().skip(2)),
         "sim" => sim::run(std::env::args().skip(2), &["--seed"]),
         "soak" => sim::run(std::env::args().skip(2), &["--minutes"]),
         "tidy" => tidy::run(),
         "torture" => torture::run(std::env::args().skip(2)),
         _ => Err(
-            "tasks: bench, cluster, dist, pgo, sim, soak, tidy, torture; cargo generate, cargo kubernetes-schema"
+            "tasks: bench, cluster, dist, drill, pgo, sim, soak, tidy, torture; cargo generate, cargo kubernetes-schema"
                 .into(),
         ),
     };

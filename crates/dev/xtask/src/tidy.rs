@@ -16,13 +16,14 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("disk", &[]),
     ("wal", &["disk", "raft", "proto"]),
     ("backend", &["disk"]),
-    ("mvcc", &["backend", "load", "proto"]),
+    ("mvcc", &["kubestore", "backend", "load", "proto"]),
     ("store", &["golang", "mvcc", "backend", "proto"]),
     ("replica", &["initial", "node", "store", "mvcc", "backend", "wal", "disk", "raft", "proto"]),
     ("tls", &[]),
     ("audit", &[]),
-    ("load", &[]),
+    ("load", &["kubestore"]),
     ("golang", &[]),
+    ("kubestore", &[]),
     ("cli", &["golang"]),
     ("initial", &["golang", "store", "wal", "raft"]),
     ("restore", &["golang", "initial", "store", "mvcc", "backend", "wal", "disk", "raft"]),
@@ -84,8 +85,8 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "upkeep",
         &[
-            "backend", "backup", "disk", "engine", "golang", "grpc", "logging", "mvcc", "objects", "proto",
-            "raft", "replica", "settings", "store", "wal",
+            "load", "backend", "backup", "disk", "engine", "golang", "grpc", "logging", "mvcc", "objects",
+            "proto", "raft", "replica", "settings", "store", "wal",
         ],
     ),
     ("member", &["engine", "logging", "replica", "service", "settings", "tls", "upkeep"]),
@@ -96,7 +97,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("http1", &[]),
     ("http2", &[]),
     ("json", &["proto"]),
-    ("kubernetes", &["golang"]),
+    ("kubernetes", &["kubestore", "golang"]),
     ("diagnosis", &["client", "golang", "load", "proto", "tls"]),
     ("revert", &["client", "golang", "kubernetes", "restore", "store", "mvcc", "backend", "disk", "proto"]),
     (
@@ -117,6 +118,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "etcdctl",
         &[
+            "load",
             "cli",
             "golang",
             "client",

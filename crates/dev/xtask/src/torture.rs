@@ -10,7 +10,7 @@ pub fn run(args: impl Iterator<Item = String>) -> Result<(), Box<dyn std::error:
     // With --workspace, dependencies have the same features as in the tests, and are not built again.
     cargo.args(["build", "--workspace", "--bin", "torture"]);
     if !args.iter().any(|arg| arg.starts_with("--etcd") || arg == "--help" || arg == "-h") {
-        cargo.args(["--bin", "etcd", "--bin", "etcdutl"]);
+        cargo.args(["--bin", "etcd", "--bin", "etcdctl", "--bin", "etcdutl"]);
     }
     run_checked(&mut cargo)?;
     run_checked(Command::new(std::env::current_exe()?.with_file_name("torture")).args(args))

@@ -21,9 +21,13 @@ struct Shell {
 
 impl Shell {
     fn new(etcd: &Path) -> Shell {
+        Shell::with(etcd, "--bcrypt-cost=4")
+    }
+
+    fn with(etcd: &Path, flag: &str) -> Shell {
         let dir = tempfile::tempdir().unwrap();
         std::fs::create_dir(dir.path().join("tmp")).unwrap();
-        let flags = ["--max-txn-ops=20", "--max-request-bytes=300000", "--bcrypt-cost=4"].map(String::from);
+        let flags = ["--max-txn-ops=20", "--max-request-bytes=300000", flag].map(String::from);
         Shell { cluster: start(etcd, 1, dir.path(), &flags), dir }
     }
 
@@ -88,7 +92,7 @@ impl Shell {
         let name = path.rsplit('/').next();
         (object["apiVersion"], object["kind"]) = (json!("v1"), json!(kind));
         let metadata = &mut object["metadata"];
-        (metadata["name"], metadata["uid"]) = (json!(name), json!(kind));
+        (metadata["name"], metadata["uid"]) = (json!(name), json!(metadata["uid"].as_str().unwrap_or(kind)));
         if !owner.is_empty() {
             metadata["ownerReferences"] =
                 json!([{"kind": owner, "name": name, "uid": owner, "controller": true}]);
@@ -233,7 +237,7 @@ fn shop() -> Shell {
     let sh = Shell::new(&balsa());
     for (path, kind, owner) in [
         ("namespaces/shop", "Namespace", ""),
-        (DEFINITION, "CustomResourceDefinition", ""),
+        (DEFINITION, "Definition", ""),
         ("example.com/apps/shop/web", "App", ""),
         ("deployments/shop/web", "Deployment", ""),
         ("replicasets/shop/web", "ReplicaSet", "Deployment"),
@@ -313,18 +317,140 @@ fn objects_that_would_not_stay_or_do_harm_are_explained() {
     sh.check(
         "etcdctl revert /registry/pods/ --prefix --rev=11 --dry-run",
         0,
-        &["ReplicaSet web owns", "namespaces/shop is needed"],
+        &["its owner is missing", "namespaces/shop is needed"],
     );
     sh.put_object("services/specs/other/web", "Service", "", json!({"spec": {"clusterIP": "10.0.0.9"}}));
     sh.check(&format!("{SHOP} --rev=11 --dry-run"), 0, &["another Service has its cluster IP"]);
 
     let yaml = sh.run(&format!("{SHOP} --rev=11 -w yaml 2> notes"));
     let kinds = Vec::from_iter(yaml.lines().filter_map(|line| line.strip_prefix("kind: ")));
-    assert_eq!(kinds, ["CustomResourceDefinition", "Namespace", "App", "Secret", "Deployment", "Service"]);
+    assert_eq!(kinds, ["Definition", "Namespace", "App", "Secret", "Deployment", "Service"]);
     assert!(yaml.contains("hunter2") && !yaml.contains("uid") && !yaml.contains("10.0.0.9"), "{yaml}");
     assert_eq!(sh.revision(), 16);
 
     sh.put_object("namespaces/default", "Namespace", "", json!({}));
     sh.run(r"etcdctl put /registry/pods/a/a text; printf 'k8s\0x' | etcdctl put /registry/pods/a/b; etcdctl del /registry/p --prefix");
     sh.check("etcdctl revert /registry/p --prefix --rev=19 -y", 0, &["Skip 2 keys (no readable object"]);
+}
+
+/// Returns the reason or else the action for each key.
+fn decisions(sh: &Shell, arguments: &str) -> Vec<String> {
+    let plan = sh.json(&format!("etcdctl revert --dry-run {arguments}"));
+    let describe = |row: &Value| {
+        let key = row["key_text"].as_str().unwrap().splitn(3, '/').last().unwrap().to_owned();
+        key + " " + row["reason"].as_str().or(row["action"].as_str()).unwrap()
+    };
+    Vec::from_iter(BTreeSet::from_iter(plan["keys"].as_array().unwrap().iter().map(describe)))
+}
+
+#[test]
+fn no_revert_erases_a_volume() {
+    let sh = Shell::new(&balsa());
+    let bind = |name: &str| {
+        let claim = json!({"metadata": {"uid": name}, "spec": {"volumeName": name}});
+        sh.put_object("persistentvolumeclaims/shop/db", "PersistentVolumeClaim", "", claim);
+        let spec = json!({"persistentVolumeReclaimPolicy": "Delete", "claimRef": {"namespace": "shop", "name": "db", "uid": name}});
+        sh.put_object(&format!("persistentvolumes/{name}"), "PersistentVolume", "", json!({"spec": spec}));
+    };
+    let claim = "/registry/persistentvolumeclaims/shop/db";
+    bind("first");
+    sh.run("etcdctl del / --prefix");
+    assert_eq!(
+        decisions(&sh, "/registry/persistentvolumes/first --rev=3"),
+        ["persistentvolumes/first reclaimed"]
+    );
+    assert_eq!(
+        decisions(&sh, &format!("{claim} --rev=3")),
+        ["persistentvolumeclaims/shop/db create", "persistentvolumes/first create"]
+    );
+    let raced =
+        sh.confirm_after(&format!("etcdctl revert {claim} --rev=3"), &format!("etcdctl put {claim} other"));
+    assert!(raced.contains("Reverted 0 keys"), "{raced}");
+    bind("second");
+    for flags in ["--rev=3 --overwrite", "--rev=4 --delete"] {
+        assert_eq!(
+            decisions(&sh, &format!("{claim} {flags}")),
+            ["persistentvolumeclaims/shop/db erases_volume"]
+        );
+    }
+    assert_eq!(
+        decisions(&sh, "/ --prefix --rev=3 --overwrite --delete"),
+        [
+            "persistentvolumeclaims/shop/db replaced",
+            "persistentvolumes/first reclaimed",
+            "persistentvolumes/second erases_volume"
+        ]
+    );
+}
+
+#[test]
+fn hazards_are_found_below_any_prefix_and_need_to_be_asked_for() {
+    let sh = Shell::new(&balsa());
+    sh.run(r#"etcdctl put /k/namespaces/default k8s:enc:a:v1:new:x; etcdctl put /k/jobs/a/j '{"apiVersion":"batch/v1","kind":"Job"}'"#);
+    sh.run("for k in old new; do etcdctl put /k/secrets/a/$k k8s:enc:a:v1:$k:x; done; etcdctl del /k/j --prefix; etcdctl del /k/s --prefix");
+    sh.run("etcdctl put /k/secrets/b/c k8s:enc:a:v1:new:x");
+    assert_eq!(
+        decisions(&sh, "/k/ --prefix --rev=5"),
+        ["jobs/a/j runs_again", "secrets/a/new create", "secrets/a/old old_encoding", "secrets/b/c new"]
+    );
+    assert_eq!(decisions(&sh, "/k/jobs/a/j --rev=5"), ["jobs/a/j create"]);
+    assert_eq!(decisions(&sh, "/k/secrets/a/old --rev=5"), ["secrets/a/old old_encoding"]);
+    assert_eq!(decisions(&sh, "/k/secrets/a/old --rev=5 --old-encodings"), ["secrets/a/old create"]);
+}
+
+#[test]
+fn definition_brings_its_objects_and_takes_them_along_in_the_undo() {
+    let sh = shop();
+    sh.run(&format!("etcdctl del /registry/example.com/apps/ --prefix; etcdctl del /registry/{DEFINITION}"));
+    let output =
+        sh.check(&format!("etcdctl revert /registry/{DEFINITION} --rev=11 -y"), 0, &["Reverted 2 keys"]);
+    sh.check(&last_command(&output), 0, &["2 to delete"]);
+}
+
+#[test]
+fn list_proposes_the_edit_and_not_the_status_after_it() {
+    let sh = shop();
+    let managers = json!([{"manager": "helm", "fieldsV1": {"f:spec": {"f:image": {}}}}, {"manager": "other", "fieldsV1": {"f:x": {}}}]);
+    for (image, status) in [("good", 1), ("bad", 1), ("bad", 2)] {
+        let object =
+            json!({"metadata": {"managedFields": managers}, "spec": {"image": image}, "status": status});
+        sh.put_object("deployments/shop/api", "Deployment", "", object);
+    }
+    assert_eq!(decisions(&sh, "/ --prefix --rev=13 --overwrite"), ["deployments/shop/api only_status"]);
+    sh.run(&last_command(&sh.check(SHOP, 0, &["spec.image by helm"])));
+    assert!(sh.contents().contains("good"));
+}
+
+#[test]
+fn state_of_another_cluster_is_not_taken_in_silence() {
+    let (source, target) = (shop(), Shell::new(&balsa()));
+    source.put_object("namespaces/kube-system", "Namespace", "", json!({}));
+    source.run("etcdctl snapshot save s.db");
+    let revert = format!("{SHOP} --dry-run --snapshot={}/s.db", source.dir.path().display());
+    assert!(!source.check(&revert, 0, &["s.db. Target: cluster "]).contains("Warning"));
+    target.check(&revert, 0, &["Warning: this state is from another cluster"]);
+    target.put_object("namespaces/kube-system", "Namespace", "", json!({"metadata": {"uid": "other"}}));
+    target.check(&revert, 1, &["--other-cluster"]);
+}
+
+#[test]
+fn advice_at_a_quota_brings_all_keys_back() {
+    let sh = Shell::with(&balsa(), "--prefix-quota=a/=1MB");
+    sh.run("for n in 1 2 3; do seq 40000 | etcdctl put a/$n; done");
+    let before = sh.contents();
+    let output =
+        sh.check("etcdctl del a/ --prefix; etcdctl revert a/ --prefix --rev=4 -y", 1, &["quota exceeded"]);
+    sh.run(&last_command(&output));
+    assert!(sh.contents() == before);
+}
+
+#[test]
+fn advice_for_a_full_database_makes_room_and_keeps_the_history() {
+    let sh = Shell::with(&balsa(), "--quota-backend-bytes=9000000");
+    sh.run("etcdctl put hot first; while seq 40000 | etcdctl put hot; do :; done; etcdctl snapshot save commit.db");
+    let report = sh.run("etcdctl diagnostic || true");
+    assert!(report.contains("\"hot\""), "{report}");
+    sh.run(report.split('`').find(|part| part.contains("snapshot save")).unwrap());
+    sh.run("until etcdctl put a b; do sleep .2; done; etcdctl revert hot --snapshot=$(ls history-*) --rev=2 --overwrite -y");
+    assert_eq!(sh.contents(), "a b hot first");
 }

@@ -11,7 +11,7 @@ use futures_util::future::BoxFuture;
 use tokio::sync::Semaphore;
 
 use crate::audit::AuditLog;
-use crate::quotas::Quotas;
+use crate::quotas::{Quotas, RecentSpaceUse};
 use crate::repetitions::Repetitions;
 use crate::tokens::Tokens;
 use crate::trace::{Span, Traced, Tracer};
@@ -35,6 +35,7 @@ pub struct Member {
     pub(crate) traffic: Traffic,
     /// `None` without `--prefix-quota`.
     pub(crate) quotas: Option<Quotas>,
+    pub(crate) space: RecentSpaceUse,
 }
 
 impl Deref for Member {
@@ -69,7 +70,8 @@ impl Member {
         let gateway = GatewayLimits::new(config.max_concurrent_streams, Budgets::new(config).gateway);
         Member {
             traffic: Traffic::new(config),
-            quotas: (!config.prefix_quota.is_empty()).then(Quotas::default),
+            quotas: (!config.prefix_quota.is_empty()).then(|| Quotas::new(config)),
+            space: RecentSpaceUse::default(),
             engine,
             tokens,
             audit,

@@ -1,6 +1,8 @@
 //! Enforces `--prefix-quota` before a write is proposed, and reports it in metrics.
 
 use std::cmp::Reverse;
+use std::sync::Arc;
+use std::time::Duration;
 
 use engine::metrics::{Counter, Family, Gauge, Row};
 use engine::status::{self, Code, OrStatus, Status};
@@ -9,7 +11,7 @@ use load::QuotaUse;
 use mvcc::prefix_quota::{Decision, InFlight, Reservation};
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request;
-use tokio::sync::Notify;
+use tokio::sync::{Mutex, Notify, Semaphore};
 use tokio::time::{Instant, timeout_at};
 
 engine::define_metrics! {
@@ -22,6 +24,11 @@ engine::define_metrics! {
     balsa_prefix_quota_used_bytes: Family<Gauge> = "gauge" Family::new(&["pattern"], Gauge::default),
         "Size of the keys and the history of the fullest prefix that matches the pattern.";
 }
+
+/// Number of queues for the writes that wait. Only the first of each asks again when a write ends.
+const QUEUES: usize = 32;
+/// The memory that a waiting write counts at least.
+const WAITING_BYTES_MIN: usize = 4 << 10;
 
 /// A request that is proposed.
 pub trait Write: prost::Message + Clone + 'static {
@@ -51,8 +58,9 @@ impl Write for pb::TxnRequest {
     }
 }
 
-#[derive(Default)]
 pub struct Quotas {
+    queues: [Mutex<()>; QUEUES],
+    waiting_bytes: Semaphore,
     in_flight: InFlight,
     released: Notify,
     metrics: Metrics,
@@ -72,12 +80,20 @@ impl Drop for Permit<'_> {
 }
 
 impl Quotas {
-    /// Admits or refuses a write. Near a limit, it first waits for earlier writes to the same prefix.
+    pub fn new(config: &settings::Config) -> Quotas {
+        let (queues, in_flight, released, metrics) = Default::default();
+        let waiting_bytes = Semaphore::new(engine::resources::Budgets::new(config).proposals / 2);
+        Quotas { queues, waiting_bytes, in_flight, released, metrics }
+    }
+
+    /// Admits or refuses a write. Near a limit, it first waits for earlier writes to the same prefix, in the queue of the
+    /// flow that `before_wait` returns.
     pub async fn admit(
         &self,
         engine: &Engine,
         auth_info: &AuthInfo,
         write: &impl Write,
+        mut before_wait: impl FnMut() -> load::Flow,
     ) -> Result<Option<Permit<'_>>, Status> {
         let (store, mut puts) = (engine.store(), Vec::new());
         write.puts(&mut puts);
@@ -88,13 +104,23 @@ impl Quotas {
         let has_room = |bytes| {
             store.quota_bytes().is_none_or(|quota| store.reported_sizes().1 + 4 * bytes < quota / 100 * 85)
         };
-        let deadline = Instant::now() + engine.request_timeout();
+        let (deadline, mut place) = (Instant::now() + engine.request_timeout(), None);
         loop {
             let released = self.released.notified();
             match self.in_flight.decide(store.kv(), &puts, has_room) {
                 Decision::Unlimited => return Ok(None),
                 Decision::Admit(reservation) => {
                     return Ok(Some(Permit { reservation: Some(reservation), released: &self.released }));
+                }
+                Decision::Wait if place.is_none() => {
+                    let (flow, bytes) = (before_wait(), write.encoded_len().max(WAITING_BYTES_MIN) as u32);
+                    let memory =
+                        self.waiting_bytes.try_acquire_many(bytes).map_err(|_| status::TOO_MANY_REQUESTS)?;
+                    let queue = &self.queues[(flow.client ^ flow.prefix ^ flow.connection) as usize % QUEUES];
+                    place = Some((
+                        memory,
+                        timeout_at(deadline, queue.lock()).await.map_err(|_| status::TOO_MANY_REQUESTS)?,
+                    ));
                 }
                 Decision::Wait => {
                     timeout_at(deadline, released).await.map_err(|_| status::TOO_MANY_REQUESTS)?
@@ -126,15 +152,36 @@ impl Quotas {
 }
 
 fn refusal(full: &QuotaUse) -> Status {
-    let history_bytes = full.used_bytes.saturating_sub(full.live_bytes);
-    let [used, limit, history] = [full.used_bytes, full.limit_bytes, history_bytes].map(golang::size);
-    let advice = match history_bytes > full.limit_bytes / 20 {
-        true => format!("{history} of it is history: compact or wait for a compaction"),
-        false => "delete keys there and compact".into(),
-    };
+    let [used, limit] = [full.used_bytes, full.limit_bytes].map(golang::size);
+    let advice = full.filler().advice("--prefix-quota");
     let prefix = full.prefix.escape_debug();
     let text = format!(
-        "etcdserver: prefix quota exceeded: {prefix} uses {used} of {limit} and has no room for this write; {advice}, or raise --prefix-quota"
+        "etcdserver: prefix quota exceeded: {prefix} uses {used} of {limit} and has no room for this write; {advice}"
     );
     Status::new(Code::ResourceExhausted, text)
+}
+
+/// What fills the database, and until when that is reused. Tools ask every second, and an answer visits all keys.
+#[derive(Default)]
+pub struct RecentSpaceUse(Arc<Mutex<Option<(Instant, load::SpaceUse)>>>);
+
+impl RecentSpaceUse {
+    /// Returns `None` if the database has room, or if the answer is not ready in time.
+    pub async fn near_quota(
+        &self,
+        engine: &Arc<impl std::ops::Deref<Target = Engine> + Send + Sync + 'static>,
+    ) -> Option<load::SpaceUse> {
+        if engine.store().size_bytes() < engine.store().quota_bytes()? / 100 * load::NEAR_QUOTA_PERCENT {
+            return None;
+        }
+        let (mut recent, engine, start) =
+            (self.0.clone().try_lock_owned().ok()?, engine.clone(), Instant::now());
+        let update = tokio::spawn(async move {
+            if recent.as_ref().is_none_or(|(until, _)| start >= *until) {
+                *recent = engine.space_use().await.map(|usage| (start + 50 * start.elapsed(), usage));
+            }
+            recent.clone().map(|(_, usage)| usage)
+        });
+        timeout_at(start + Duration::from_secs(1), update).await.ok()?.ok()?
+    }
 }

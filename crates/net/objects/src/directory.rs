@@ -1,20 +1,29 @@
-//! Objects as files that only their owner can read. A file gets its name when its content is durable.
+//! Objects as files that only those can read who may write the directory of the backup. A file gets its name when its content is durable.
 
 use std::fs::{self, File};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::io::{self, ErrorKind, Read, Write};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 use backup::Listed;
 use bytes::Bytes;
 use disk::{Disk, OsDisk};
 
-pub fn create(path: &Path, object: &[u8]) -> io::Result<bool> {
+pub fn create(root: &Path, path: &Path, object: &[u8], is_encrypted: bool) -> io::Result<bool> {
     let dir = disk::parent(path);
+    // A missing root is shared like its parent, unless that is a place for everybody, such as /tmp.
+    let parent = || fs::metadata(disk::parent(root)).ok().filter(|parent| parent.mode() & 0o1000 == 0);
+    let (model, is_new) = fs::metadata(root).map_or_else(|_| (parent(), true), |root| (Some(root), false));
     if !dir.exists() {
         disk::create_dir_synced(&OsDisk, dir, 0o700)?;
     }
     let mut file = tempfile::NamedTempFile::new_in(dir)?;
+    if let Some(model) = model.filter(|model| model.mode() & 0o022 != 0) {
+        let dirs = dir.ancestors().take_while(|dir| dir.starts_with(root) && (is_new || *dir != root));
+        dirs.flat_map(File::open).for_each(|dir| share(&dir, 0o777, &model, is_encrypted));
+        share(file.as_file(), 0o644, &model, is_encrypted);
+    }
     file.write_all(object)?;
     file.as_file().sync_all()?;
     match file.persist_noclobber(path) {
@@ -22,6 +31,17 @@ pub fn create(path: &Path, object: &[u8]) -> io::Result<bool> {
         Err(failed) if failed.error.kind() == ErrorKind::AlreadyExists => Ok(false),
         Err(failed) => Err(failed.error),
     }
+}
+
+/// Gives the part of `mode` to the group and to others that may write `model`. Errors are ignored: the file may belong to
+/// another member, or to a file system without modes.
+fn share(file: &File, mode: u32, model: &fs::Metadata, is_encrypted: bool) {
+    let mask = match model.mode() {
+        bits if bits & 0o002 != 0 && is_encrypted => 0o777,
+        bits if bits & 0o020 != 0 && fchown(file, None, Some(model.gid())).is_ok() => 0o770,
+        _ => return,
+    };
+    let _ = file.set_permissions(PermissionsExt::from_mode(mode & mask));
 }
 
 pub fn get(path: &Path) -> io::Result<Option<Bytes>> {
@@ -76,5 +96,28 @@ fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         result => result.map(Some),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn objects_are_shared_with_those_who_may_write_the_backup() {
+        for (root_mode, is_encrypted, modes) in [
+            (0o755, true, [0o700, 0o600]),
+            (0o775, true, [0o770, 0o640]),
+            (0o777, true, [0o777, 0o644]),
+            (0o777, false, [0o770, 0o640]),
+        ] {
+            let root = tempfile::tempdir().unwrap();
+            fs::set_permissions(&root, PermissionsExt::from_mode(root_mode)).unwrap();
+            create(root.path(), &root.path().join("a/b/c"), b"", is_encrypted).unwrap();
+            assert_eq!(
+                ["a", "a/b/c"].map(|name| root.path().join(name).metadata().unwrap().mode() & 0o777),
+                modes
+            );
+        }
     }
 }

@@ -30,6 +30,8 @@ const DIRECTORY_THREADS_MAX: usize = 16;
 
 /// A directory or bucket. Its methods block, and must not be called within an async runtime.
 pub struct Remote {
+    /// Whether new objects are encrypted, so that any user who may write the directory may also read them.
+    pub is_encrypted: bool,
     place: Place,
     runtime: Option<Runtime>,
     canceled: watch::Sender<bool>,
@@ -68,7 +70,14 @@ impl Remote {
         let runtime =
             runtime.map_err(|error| Error::Failed(format!("{error}; raise the limit of open files")))?;
         let threads = Arc::new(Semaphore::new(DIRECTORY_THREADS_MAX));
-        Ok(Remote { place, runtime: Some(runtime), canceled: watch::Sender::new(false), threads, pool })
+        Ok(Remote {
+            is_encrypted: false,
+            place,
+            runtime: Some(runtime),
+            canceled: watch::Sender::new(false),
+            threads,
+            pool,
+        })
     }
 
     /// Returns the mount point of a directory, if it is known.
@@ -109,7 +118,11 @@ impl Remote {
         };
         match tokio::time::timeout(DIRECTORY_TIMEOUT, access).await {
             Ok(result) => result.map_err(|error| {
-                Error::Failed(format!("{shown}: {error}; check the directory's permissions and free space"))
+                let advice = match error.kind() {
+io::ErrorKind::PermissionDenied => "check the directory's permissions and mount. Members with different user ids need a common group that may write the whole backup",
+_ => "check the directory's permissions and free space",
+};
+Error::Failed(format!("{shown}: {error}; {advice}"))
             }),
             Err(_) => Err(Error::Failed(format!("{shown} does not respond; check its mount and its server"))),
         }
@@ -127,7 +140,8 @@ impl Objects for Remote {
     fn create(&self, name: &str, object: Bytes) -> Result<bool, Error> {
         match &self.place {
             Place::Directory(root) => {
-                self.run(self.access(root.join(name), move |path| directory::create(path, &object)))
+                let (path, root, is_encrypted) = (root.join(name), root.clone(), self.is_encrypted);
+                self.run(self.access(path, move |path| directory::create(&root, path, &object, is_encrypted)))
             }
             Place::Bucket(bucket) => self.run(bucket.create(name, object)),
         }

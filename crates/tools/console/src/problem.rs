@@ -93,7 +93,7 @@ const KNOWN: &[(&str, StatusCode, &str, &str)] = &[
         "database space exceeded",
         StatusCode::INSUFFICIENT_STORAGE,
         "The database has reached its quota.",
-        "Follow the advice in the overview. With etcd 3.5, delete keys with `etcdctl del`.",
+        "Follow the advice in the overview. With etcd 3.5, only `etcdctl del` can delete keys now.",
     ),
     (
         "request is too large",

@@ -57,8 +57,18 @@ impl Report {
         let mut numbers = BTreeMap::new();
         let responses = self.members.iter_mut().flat_map(|member| &mut member.responses);
         for load in responses.flat_map(|responses| &mut responses.load) {
-            let busy = load.prefixes.iter_mut().map(|row| &mut row.name.name);
-            for prefix in busy.chain(load.quotas.iter_mut().map(|quota| &mut quota.prefix)) {
+            let busy = [&mut load.prefixes, &mut load.namespaces, &mut load.keys]
+                .into_iter()
+                .flatten()
+                .map(|row| &mut row.name.name);
+            let large = load
+                .space
+                .iter_mut()
+                .flat_map(|space| [&mut space.largest_prefixes, &mut space.rewritten_keys]);
+            for prefix in busy
+                .chain(large.flatten().map(|(name, _)| name))
+                .chain(load.quotas.iter_mut().map(|quota| &mut quota.prefix))
+            {
                 let next = numbers.len() + 1;
                 *prefix = format!("(hidden {})", numbers.entry(prefix.clone()).or_insert(next));
             }

@@ -2,6 +2,7 @@
 mod faults;
 mod lists;
 mod shares;
+mod space;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -254,16 +255,15 @@ fn alarms(report: &Report) -> Vec<Finding> {
     let raised = members::alarms(statuses, name_of).into_iter().map(|(alarm, names)| {
         let is_unknown = names.contains(members::ALL_MEMBERS);
         let names = Vec::from_iter(names).join(", ");
-        let (effect, advice) = match AlarmType::try_from(alarm) {
+        let make_room = space::advice_for_database(report);
+let (effect, advice) = match AlarmType::try_from(alarm) {
             Ok(AlarmType::Corrupt) if is_unknown => (
                 "the data of members differs, and it is not known whose is right",
                 "Remove no member yet. Run `etcdctl endpoint hashkv --cluster --explain` to find out which members are damaged.",
             ),
             Ok(AlarmType::Nospace) => (
                 "the database has reached its quota, and the cluster refuses writes",
-                "Delete keys that are not needed, compact old revisions (`etcdctl compact REVISION`), release the space \
-                 (`etcdctl defrag --cluster`), and clear the alarm (`etcdctl alarm disarm`); Balsa does these two by itself. Or raise \
-                 --quota-backend-bytes of all members.",
+                make_room.as_str(),
             ),
             Ok(AlarmType::Corrupt) => (
                 "the data differs from that of other members",
@@ -324,6 +324,7 @@ fn backup(report: &Report) -> Vec<Finding> {
         let metrics = responses.metrics.as_ref().ok()?;
         let what = match metrics.sum("balsa_backup_lag_seconds")? {
             lag_s if lag_s > BACKUP_LAG_MAX_S => format!("is {lag_s:.0} s behind"),
+            _ if metrics.sum("balsa_backup_base_overdue") > Some(0.0) => "completes no new base".into(),
             _ if metrics.sum("balsa_backup_problem")? > 0.0 => "fails, is broken or is not shared".into(),
             _ => return None,
         };
@@ -394,9 +395,8 @@ fn quota(report: &Report) -> Vec<Finding> {
         (share >= QUOTA_SHARE_MAX).then(|| format!("{:.0} %", share * 100.0))
     };
     let problem = list_matching_members(report, share)
-        .map(|list| format!("The database is near its quota or above: {list}."));
-    let advice = "At the quota the cluster refuses writes. Delete keys that are not needed, compact old revisions (`etcdctl \
-                  compact REVISION`) and release the space (`etcdctl defrag --cluster`), or raise --quota-backend-bytes.";
+        .map(|list| format!("The database is near its quota or above: {list}.{}", space::cause(report)));
+    let advice = format!("At the quota the cluster refuses writes. {}", space::advice_for_database(report));
     problem.map(|problem| finding(Warning, problem, advice)).into_iter().collect()
 }
 

@@ -5,6 +5,7 @@
 
 mod budget;
 mod cbor;
+mod edit;
 mod envelope;
 mod message;
 pub mod registry;
@@ -17,9 +18,11 @@ mod yaml;
 use std::fmt;
 
 use golang::quote;
+use kubestore::{COMPRESSED_PREFIX, expand};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
+pub use edit::{Edit, has_same_spec};
 pub use text::printable_line;
 
 const PROTOBUF_PREFIX: &[u8] = b"k8s\0";
@@ -96,6 +99,18 @@ impl Object {
 
 /// Decodes a stored value. The first value in protobuf loads the schema.
 pub fn decode(value: &[u8]) -> Decoded<'_> {
+    if !value.starts_with(COMPRESSED_PREFIX) {
+        return decode_expanded(value);
+    }
+    match decode_expanded(&expand(value)) {
+        Decoded::Object(object) => Decoded::Object(object),
+        Decoded::UnknownKind(object) => Decoded::UnknownKind(object),
+        Decoded::TooComplex => Decoded::TooComplex,
+        _ => Decoded::Damaged("a compressed value without a readable object".to_owned()),
+    }
+}
+
+fn decode_expanded(value: &[u8]) -> Decoded<'_> {
     if let Some(rest) = value.strip_prefix(PROTOBUF_PREFIX) {
         envelope::decode(rest).unwrap_or_else(|error| Decoded::Damaged(error.to_string()))
     } else if let Some(rest) = value.strip_prefix(ENCRYPTED_PREFIX) {
@@ -109,17 +124,20 @@ pub fn decode(value: &[u8]) -> Decoded<'_> {
 
 /// Returns whether a value looks like one of the API server, without decoding it.
 pub fn may_be_object(value: &[u8]) -> bool {
-    [PROTOBUF_PREFIX, ENCRYPTED_PREFIX, CBOR_PREFIX].iter().any(|prefix| value.starts_with(prefix))
+    [PROTOBUF_PREFIX, ENCRYPTED_PREFIX, CBOR_PREFIX, COMPRESSED_PREFIX]
+        .iter()
+        .any(|prefix| value.starts_with(prefix))
         || value.starts_with(b"{") && memchr::memmem::find(value, b"\"apiVersion\"").is_some()
 }
 
 /// Returns whether an object is stored in protobuf, the only encoding in which [`decode`] checks the types of fields.
 pub fn is_protobuf(value: &[u8]) -> bool {
-    value.strip_prefix(PROTOBUF_PREFIX).is_some_and(envelope::has_protobuf)
+    expand(value).strip_prefix(PROTOBUF_PREFIX).is_some_and(envelope::has_protobuf)
 }
 
 /// Returns whether a stored object has a `deletionTimestamp`. This is much faster than [`decode`].
 pub fn is_terminating(value: &[u8]) -> bool {
+    let value = &*expand(value);
     if memchr::memmem::find(value, b"deletionTimestamp").is_some() {
         return decode(value)
             .content()

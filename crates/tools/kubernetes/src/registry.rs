@@ -1,5 +1,13 @@
 //! Where the API server stores objects: `PREFIX/RESOURCE/[NAMESPACE/]NAME`.
 
+pub use kubestore::{SYSTEM_NAMESPACES, resource_len};
+
+/// The resource of PersistentVolumes.
+pub const VOLUMES: &str = "persistentvolumes";
+/// The resource of PersistentVolumeClaims.
+pub const CLAIMS: &str = "persistentvolumeclaims";
+/// The resource of Nodes.
+pub const NODES: &str = "minions";
 /// The resource of namespaces.
 pub const NAMESPACES: &str = "namespaces";
 /// The resource of the definitions of custom resources.
@@ -32,6 +40,22 @@ impl<'a> Place<'a> {
         Place { resource: NAMESPACES, namespace: None, name }
     }
 
+    /// Returns the name that the definition of this resource would have.
+    pub fn definition(&self) -> Option<String> {
+        self.resource
+            .split_once('/')
+            .filter(|(group, _)| group.contains('.'))
+            .map(|(group, plural)| format!("{plural}.{group}"))
+    }
+
+    /// Returns the resource that this object defines.
+    pub fn defined_resource(&self) -> Option<String> {
+        self.name
+            .split_once('.')
+            .filter(|_| self.resource == DEFINITIONS)
+            .map(|(plural, group)| format!("{group}/{plural}"))
+    }
+
     /// Returns the namespace that the object is in, or that it represents.
     pub fn scope(&self) -> Option<&'a str> {
         if self.resource == NAMESPACES { Some(self.name) } else { self.namespace }
@@ -59,6 +83,11 @@ impl Registry {
         Some(Place { resource, namespace, name })
     }
 
+    /// Returns the key of an object without a namespace. With an empty name, that is the prefix of the whole resource.
+    pub fn global_key(&self, resource: &str, name: &str) -> String {
+        self.key(Place { resource, namespace: None, name })
+    }
+
     /// Returns the key of an object. With an empty name, that is the prefix of its folder.
     pub fn key(&self, Place { resource, namespace, name }: Place<'_>) -> String {
         match namespace {
@@ -66,13 +95,6 @@ impl Registry {
             None => format!("{}{resource}/{name}", self.prefix),
         }
     }
-}
-
-/// Returns the length of the resource at the start of `path`. The name of an API group always has a dot.
-pub fn resource_len(path: &[u8]) -> Option<usize> {
-    let mut slashes = memchr::memchr_iter(b'/', path);
-    let first = &path[..slashes.next()?];
-    if first.contains(&b'.') || first == b"services" { slashes.next() } else { Some(first.len()) }
 }
 
 /// Returns whether the name of a resource can be the plural of a kind.

@@ -7,11 +7,11 @@ use bytes::Bytes;
 use client::Client;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use kubernetes::Decoded;
-use proto::etcdserverpb::LeaseTimeToLiveRequest;
+use proto::etcdserverpb::{LeaseTimeToLiveRequest, MemberListRequest};
 use proto::mvccpb::KeyValue;
 
 use crate::spool::Spool;
-use crate::{Options, Plan, Result, Scan, Selection, Skip, State, objects};
+use crate::{Action, Error, KeyRange, Options, Plan, Result, Scan, Selection, Skip, State, Step, objects};
 
 const LEASE_REQUESTS_MAX: usize = 32;
 
@@ -25,11 +25,92 @@ impl Plan {
     ) -> Result<Plan> {
         let present = State::of_cluster(client);
         let ranges = selection.ranges(&[past, &present]).await?;
-        let mut plan =
-            Plan { steps: Vec::new(), unchanged: 0, warnings: Vec::new(), selection, spool: Spool::new() };
+        let target = format!(
+            "cluster {:x} at {}",
+            present.cluster_id(&selection.bounds().0).await?,
+            client.endpoints().join(",")
+        );
+        let mut plan = Plan {
+            steps: Vec::new(),
+            unchanged: 0,
+            warnings: Vec::new(),
+            target,
+            selection,
+            spool: Spool::new(),
+        };
+        let has_other_history = plan.compare(ranges, past, &present, options).await?;
+        objects::locate(&mut plan, past, &present).await?;
+        plan.check_source(client, past, has_other_history, options).await?;
+        let ranges = plan.custom_resources(options);
+        plan.compare(ranges, past, &present, &Options { overwrite: false, ..options.clone() }).await?;
+        plan.check_leases(client, options).await?;
+        objects::adapt(&mut plan, past, &present, options).await?;
+        Ok(plan)
+    }
+
+    /// Returns the ranges of the objects that come back with their definitions, or go with them in an undo.
+    fn custom_resources(&self, options: &Options) -> Vec<KeyRange> {
+        let registry = &self.selection.registry;
+        let is_whole = |step: &&Step| {
+            step.action == Action::Create
+                || step.action == Action::Delete && options.max_mod_revision.is_some()
+        };
+        let resources =
+            self.writes().filter(is_whole).filter_map(|step| registry.place(&step.key)?.defined_resource());
+        let ranges =
+            resources.map(|resource| client::range::prefix(registry.global_key(&resource, "").as_bytes()));
+        ranges
+            .filter(|(start, _)| {
+                !self.selection.contains(start) && !self.steps.iter().any(|step| step.key.starts_with(start))
+            })
+            .collect()
+    }
+
+    /// Refuses the objects of another Kubernetes cluster. Other keys only cause a warning, because a restore changes all ids.
+    async fn check_source(
+        &mut self,
+        client: &Client,
+        past: &State,
+        has_other_history: bool,
+        options: &Options,
+    ) -> Result<()> {
+        let Some(members) = past.members() else { return Ok(()) };
+        let (present, key) = (State::of_cluster(client), self.selection.bounds().0);
+        let is_other = match objects::is_other_cluster(&self.selection.registry, past, &present).await? {
+            Some(true) if !options.other_cluster => {
+                return Err(Error::Failed(format!(
+                    "this state is from another Kubernetes cluster than {}: kube-system has another UID. Check --endpoints \
+                     and the source; to copy objects, use -w yaml or add --other-cluster",
+                    self.target
+                )));
+            }
+            Some(is_other) => is_other,
+            None => {
+                let listed = client.member_list(MemberListRequest::default()).await;
+                has_other_history
+                    || past.latest_revision(&key).await? > present.latest_revision(&key).await?
+                    || listed
+                        .is_ok_and(|list| list.members.iter().all(|member| !members.contains(&member.id)))
+            }
+        };
+        if is_other {
+            self.warnings.push("this state is from another cluster, or from before a restore; check --endpoints and the source".into());
+        }
+        Ok(())
+    }
+
+    /// Adds the keys that differ. Returns whether one of them cannot have come from its earlier state.
+    async fn compare(
+        &mut self,
+        ranges: Vec<KeyRange>,
+        past: &State,
+        present: &State,
+        options: &Options,
+    ) -> Result<bool> {
+        let mut has_other_history = false;
         for range in ranges {
             let [mut old, mut new] =
-                [past, &present].map(|state| Cursor::new(state, Scan::values(range.clone())));
+                [past, present].map(|state| Cursor::new(state, Scan::values(range.clone())));
             let mut limit = options
                 .max_mod_revision
                 .map(|revision| Cursor::new(&present.at(revision), Scan::keys(range)));
@@ -43,12 +124,14 @@ impl Plan {
                     Some(kv) => is_foreign(kv, old.is_none(), options),
                     None => at_limit.is_some(),
                 };
-                plan.add(old.as_ref(), new.as_ref(), is_later, options)?;
+                has_other_history |= old
+                    .as_ref()
+                    .zip(new.as_ref())
+                    .is_some_and(|(old, new)| new.mod_revision <= old.mod_revision && old != new);
+                self.add(old.as_ref(), new.as_ref(), is_later, options)?;
             }
         }
-        plan.check_leases(client, options).await?;
-        objects::adapt(&mut plan, past, &present).await?;
-        Ok(plan)
+        Ok(has_other_history)
     }
 
     async fn check_leases(&mut self, client: &Client, options: &Options) -> Result<()> {

@@ -19,6 +19,10 @@ pub struct Options {
     pub without_leases: bool,
     /// Keys that are named like those of locks are written too.
     pub locks: bool,
+    /// Objects are written although no present one has their encryption key or version.
+    pub old_encodings: bool,
+    /// Objects may come from another Kubernetes cluster.
+    pub other_cluster: bool,
     /// Keys that have changed after this revision of the cluster are left alone.
     pub max_mod_revision: Option<i64>,
     /// Keys that were last written in these revisions are left alone.
@@ -52,6 +56,17 @@ pub enum Skip {
     NamespaceTerminating,
     Unreadable,
     AddressInUse,
+    Allocated,
+    Replaced,
+    OwnerMissing,
+    RunsAgain,
+    OnlyStatus,
+    LiveState,
+    InUse,
+    Unchecked,
+    ErasesVolume,
+    Reclaimed,
+    OldEncoding,
     Conflict,
     TooLarge,
 }
@@ -60,6 +75,21 @@ impl Skip {
     /// Returns whether the cluster has refused a write that is still needed.
     pub fn is_failure(self) -> bool {
         matches!(self, Skip::TooLarge | Skip::LeaseDenied)
+    }
+
+    /// Returns the warning for a key that the user has named alone, if that overrides this reason.
+    pub(crate) fn consequence(self) -> Option<&'static str> {
+        Some(match self {
+            Skip::Replaced => {
+                "the present object has another UID, so Kubernetes takes it for deleted, and deletes all that it owns"
+            }
+            Skip::RunsAgain => "this runs again, although it may have run since",
+            Skip::OnlyStatus => "only the status differs, which its controller will write again",
+            Skip::LiveState => "Kubernetes will act on an outdated state, and may give something out twice",
+            Skip::InUse => "objects that depend on this one are deleted or become unreachable",
+            Skip::Unchecked => "it cannot be checked whether this erases a volume or runs a Job again",
+            _ => return None,
+        })
     }
 
     /// Returns the reason, and what is possible instead.
@@ -89,6 +119,35 @@ impl Skip {
             Skip::AddressInUse => {
                 "another Service has its cluster IP or node port; with -w yaml, it gets a new one"
             }
+            Skip::Allocated => {
+                "another object has its addresses, device or disk; create it anew with kubectl"
+            }
+            Skip::Replaced => {
+                "created anew since then, and the old UID would delete what the new one owns; -w yaml --overwrite prints the old contents for kubectl"
+            }
+            Skip::OwnerMissing => {
+                "its owner is missing, skipped or has a new UID, so Kubernetes would delete it; revert the owner too, or use -w yaml"
+            }
+            Skip::RunsAgain => {
+                "it would run again, and may have run since; revert its key alone if it should"
+            }
+            Skip::OnlyStatus => "only the status differs, which belongs to its controller",
+            Skip::LiveState => {
+                "Kubernetes keeps it up to date, and an old state would give something out twice"
+            }
+            Skip::InUse => "other objects depend on it; use `kubectl delete`",
+            Skip::Unchecked => {
+                "encrypted or not permitted, so it might erase a volume or run again; check that, and revert its key alone"
+            }
+            Skip::ErasesVolume => {
+                "a claim would lose the volume that it uses now; change claims and volumes with kubectl"
+            }
+            Skip::Reclaimed => {
+                "Kubernetes would erase the volume, because its claim is missing or new; revert the claim, which brings it along"
+            }
+            Skip::OldEncoding => {
+                "present objects have another encryption key or version, and one that the API server cannot read keeps it from starting; if it still has the old one, add --old-encodings"
+            }
             Skip::Conflict => "changed after the preview; revert again to see the difference",
             Skip::TooLarge => "too large for a transaction; raise --max-request-bytes of the members",
         }
@@ -106,6 +165,8 @@ pub struct Step {
     /// The write requires this revision of the key, which is 0 for a missing key.
     pub(crate) mod_revision: i64,
     pub(crate) lease: i64,
+    /// Whether the present object is another one with the same name.
+    pub(crate) replaces: bool,
     pub(crate) past: Stored,
     pub(crate) present: Stored,
     pub(crate) object: Option<Box<Object>>,
@@ -113,6 +174,11 @@ pub struct Step {
 }
 
 impl Step {
+    /// Returns whether Kubernetes sees the deletion of an object.
+    pub(crate) fn removes(&self) -> bool {
+        self.skip.is_none() && (self.action == Action::Delete || self.replaces)
+    }
+
     /// Returns whether a value is written.
     pub(crate) fn puts(&self) -> bool {
         self.skip.is_none() && self.action != Action::Delete
@@ -125,6 +191,8 @@ pub struct Plan {
     pub steps: Vec<Step>,
     /// Number of keys that have their earlier value.
     pub unchanged: usize,
+    /// The id and the endpoints of the cluster that is written.
+    pub target: String,
     /// What the user should know before the keys are written.
     pub warnings: Vec<String>,
     pub(crate) selection: Selection,
@@ -160,6 +228,11 @@ impl Plan {
                 return Ok(());
             }
         };
+        let replaces =
+            past.zip(present).is_some_and(|(past, present)| crate::objects::is_replacement(past, present));
+        // --overwrite would not write it either.
+        let skip =
+            skip.map(|skip| if replaces && !self.selection.is_only(&kv.key) { Skip::Replaced } else { skip });
         let skip = skip.or(is_later.then_some(Skip::ChangedLater));
         let mut keep = |kv: Option<&KeyValue>| match kv {
             Some(kv) if skip.is_none() => self.spool.add(&kv.value),
@@ -170,6 +243,7 @@ impl Plan {
             key: Bytes::copy_from_slice(&kv.key),
             action,
             skip,
+            replaces,
             mod_revision: present.map_or(0, |kv| kv.mod_revision),
             lease: past.map_or(0, |kv| kv.lease),
             past: keep(past)?,

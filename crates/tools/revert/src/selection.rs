@@ -48,6 +48,11 @@ impl Selection {
         }
     }
 
+    /// Returns whether the user has named this key alone.
+    pub(crate) fn is_only(&self, key: &[u8]) -> bool {
+        matches!(&self.keys, Keys::Range((start, end)) if end.is_empty() && start == key)
+    }
+
     /// Returns ranges with exactly the selected keys of some states.
     pub(crate) async fn ranges(&self, states: &[&State]) -> Result<Vec<KeyRange>> {
         let Keys::Namespace(name) = &self.keys else { return Ok(vec![self.bounds()]) };
@@ -75,7 +80,13 @@ impl Selection {
             Keys::Range((key, end)) => (vec![key, end], String::new()),
         };
         let looks_like_flag = args.iter().any(|arg| arg.starts_with(b"-"));
-        let (args, flags) = (Vec::from_iter(args.into_iter().map(shell_word)), [&[own], flags].concat());
+        // Shells have no common way to quote all bytes.
+        let is_hex = args.iter().any(|arg| printable(arg).is_none());
+        let word = |arg: &[u8]| {
+            if is_hex { arg.iter().map(|byte| format!("{byte:02x}")).collect() } else { shell_word(arg) }
+        };
+        let form = if is_hex { "--hex-keys".into() } else { String::new() };
+        let (args, flags) = (Vec::from_iter(args.into_iter().map(word)), [&[own, form], flags].concat());
         let mut words =
             if looks_like_flag { [flags, vec!["--".into()], args].concat() } else { [args, flags].concat() };
         words.retain(|word| !word.is_empty());
@@ -97,12 +108,20 @@ pub(crate) async fn resources(registry: &Registry, state: &State) -> Result<BTre
     Ok(found)
 }
 
-/// Quotes an argument for a shell, with printable characters only.
+fn printable(bytes: &[u8]) -> Option<&str> {
+    std::str::from_utf8(bytes).ok().filter(|text| text.chars().all(golang::is_print))
+}
+
+/// Quotes an argument for any POSIX shell and for fish, with printable characters only.
 pub fn shell_word(bytes: &[u8]) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-:,@%+".contains(c);
-    match std::str::from_utf8(bytes) {
-        Ok(text) if !text.is_empty() && text.chars().all(is_plain) => text.to_owned(),
-        Ok(text) if text.chars().all(golang::is_print) => format!("'{}'", text.replace('\'', r"'\''")),
-        _ => format!("$'{}'", bytes.escape_ascii()),
+    // Within single quotes, fish gives a meaning to the backslash.
+    let quote = |c: char| if c == '\'' || c == '\\' { format!(r"'\{c}'") } else { c.into() };
+    match printable(bytes) {
+        Some(text) if !text.is_empty() && text.chars().all(is_plain) => text.to_owned(),
+        Some(text) => format!("'{}'", String::from_iter(text.chars().map(quote))),
+        None => {
+            format!("\"$(printf '{}')\"", String::from_iter(bytes.iter().map(|byte| format!("\\{byte:03o}"))))
+        }
     }
 }

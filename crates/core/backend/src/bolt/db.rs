@@ -307,7 +307,9 @@ impl Db {
         let pages = Pages::new(self.map.clone(), &meta, &self.readers);
         let changed = output.page_count() + self.freelist.pending_pages() - pending_before;
         let (turnover, unused) = (self.snapshot.turnover + changed, self.freelist.unused_pages());
-        self.snapshot = Arc::new(Snapshot::new(pages, meta, self.file.clone(), unused, turnover)?);
+        let mut snapshot = Snapshot::new(pages, meta, self.file.clone(), unused, turnover)?;
+        snapshot.pending = self.freelist.pending_pages();
+        self.snapshot = Arc::new(snapshot);
         self.release_cycle.count(changed * u64::from(meta.page_size));
         for range in self.release_cycle.advance(self.snapshot.size()) {
             self.map.advise_dont_need(range);

@@ -235,6 +235,8 @@ pub struct Snapshot {
     roots: [Option<Root>; Bucket::ALL.len()],
     /// Number of pages that are not part of the tree.
     pub(crate) unused: u64,
+    /// Number of those that readers may still access.
+    pub(crate) pending: u64,
     /// Number of pages written or freed by commits since the file was opened.
     pub(crate) turnover: u64,
 }
@@ -261,7 +263,7 @@ impl Snapshot {
                 }
             };
         }
-        Ok(Snapshot { pages, meta, file, roots, unused, turnover })
+        Ok(Snapshot { pages, meta, file, roots, unused, pending: 0, turnover })
     }
 
     pub(crate) fn root(&self, bucket: Bucket) -> Option<&Root> {

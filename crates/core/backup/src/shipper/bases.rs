@@ -10,6 +10,8 @@ use crate::{Archive, Error, Mark};
 
 /// Failed steps without a new part after which an upload is canceled. Its parts may be what fills the store.
 const FAILURES_MAX: u32 = 30;
+/// Log objects after which a cluster that was idle has had the time for a base.
+const GRACE_OBJECTS: u64 = 90;
 
 #[derive(Default)]
 pub(super) struct Bases {
@@ -24,6 +26,8 @@ pub(super) struct Bases {
     paused_ms: Option<u64>,
     /// Whether the timeline needs a base, and no member seems to upload one.
     pub is_abandoned: bool,
+    /// The timeline and the number of the last base whose upload has failed.
+    failed: Option<(u64, u64)>,
 }
 
 impl Bases {
@@ -34,6 +38,28 @@ impl Bases {
 }
 
 impl Shipper {
+    /// Returns whether the next base has failed, or is late by a whole interval. Only the store tells the latter, so that all
+    /// members know it, also after a restart.
+    pub(super) fn is_base_overdue(&self) -> bool {
+        let is_late = self.end.as_ref().zip(self.bases.newest.as_ref()).is_some_and(|(end, base)| {
+            let age_ms = end.clock.elapsed_ms.saturating_sub(base.elapsed_ms.unwrap_or(u64::MAX));
+            age_ms / 2 > self.policy.base_interval_ms && end.link.number > base.after.number + GRACE_OBJECTS
+        });
+        is_late || self.bases.failed == Some((self.status.timeline, self.bases.last_number + 1))
+    }
+
+    pub(super) fn incomplete_base(&self) -> Option<&Base> {
+        self.bases
+            .upload
+            .as_ref()
+            .filter(|base| base.parts.len() as u64 * (self.policy.object_bytes as u64) < base.size_bytes)
+    }
+
+    fn fail_base(&mut self, source: &mut dyn Source) {
+        self.bases.failed = self.bases.upload.as_ref().map(|base| (base.timeline, base.number));
+        self.cancel_base(source);
+    }
+
     pub(super) fn read_newest_base(
         &mut self,
         archive: Archive<'_>,
@@ -86,7 +112,7 @@ impl Shipper {
         }
         let mut part = vec![0; (base.size_bytes - offset).min(self.policy.object_bytes as u64) as usize];
         if let Err(reason) = read_copy(source, &mut part, offset) {
-            self.cancel_base(source);
+            self.fail_base(source);
             return Err(Error::Failed(format!(
                 "the upload of a base was canceled and will be repeated: {reason}"
             )));
@@ -170,7 +196,7 @@ impl Shipper {
         if self.bases.upload.is_some() {
             self.bases.failures += 1;
             if self.bases.failures >= FAILURES_MAX {
-                self.cancel_base(source);
+                self.fail_base(source);
             }
         }
     }

@@ -5,6 +5,8 @@
 //! them once, between the checks.
 
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use crate::name::{self, Name};
 use crate::record::{Base, Link, Log};
@@ -19,6 +21,13 @@ const REPEATED_READS_MAX: usize = 8;
 pub(super) struct Chain {
     objects: BTreeMap<Name, Seen>,
     checks: u64,
+    /// See [`crate::Carryover`].
+    pub read_earlier: BTreeSet<u64>,
+    pub debts: [u64; 2],
+}
+
+fn hash(name: Name, stamp: Option<u64>) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::new().hash_one((name.to_string(), stamp))
 }
 
 #[derive(Default)]
@@ -32,7 +41,18 @@ struct Seen {
 }
 
 impl Chain {
-    /// Checks the chain from `base` to `end`. A sample of each kind of objects stops at `sample_bytes`.
+    /// Forgets the objects of the previous timeline.
+    pub fn forget(&mut self) {
+        self.objects.clear();
+    }
+
+    /// Returns the value of [`Chain::read_earlier`] for the next start.
+    pub fn read_so_far(&self) -> Vec<u64> {
+        let read = self.objects.iter().filter(|(_, seen)| seen.check > 0);
+        read.map(|(name, seen)| hash(*name, seen.stamp)).chain(self.read_earlier.iter().copied()).collect()
+    }
+
+    /// Checks the chain from `base` to `end`. The samples of each kind of objects have `sample_bytes` on average.
     pub fn check(
         &mut self,
         archive: Archive<'_>,
@@ -51,20 +71,25 @@ impl Chain {
         stamps.append(&mut archive.logs_after(base.timeline, base.after.number)?);
         self.objects.retain(|name, _| logs.binary_search(name).or(parts.binary_search(name)).is_ok());
         self.checks += 1;
-        for mut names in [logs.clone(), parts] {
+        let read_earlier = std::mem::take(&mut self.read_earlier);
+        for (kind, mut names) in [logs.clone(), parts].into_iter().enumerate() {
             for name in &names {
                 let stamp = stamps.get(name).copied();
-                let seen = self.objects.entry(*name).or_insert(Seen { stamp, ..Seen::default() });
+                let seen = self.objects.entry(*name).or_insert_with(|| Seen {
+                    stamp,
+                    check: read_earlier.contains(&hash(*name, stamp)).into(),
+                    links: None,
+                });
                 if stamp.is_none() || seen.stamp != stamp {
                     self.read(archive, base, *name, stamp)?;
                 }
             }
             names.sort_by_key(|name| self.objects[name].check);
             let new = names.partition_point(|name| self.objects[name].check == 0);
-            let mut bytes = 0;
+            self.debts[kind] = self.debts[kind].saturating_sub(sample_bytes as u64);
             for name in names.iter().take(new.min(NEW_READS_MAX) + REPEATED_READS_MAX) {
-                if bytes < sample_bytes {
-                    bytes += self.read(archive, base, *name, stamps.get(name).copied())?;
+                if self.debts[kind] < sample_bytes as u64 {
+                    self.debts[kind] += self.read(archive, base, *name, stamps.get(name).copied())? as u64;
                 }
             }
         }

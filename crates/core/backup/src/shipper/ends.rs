@@ -6,7 +6,7 @@ use crate::Position;
 use crate::record::End;
 
 /// Each end has the steady time at which its age was last updated.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Ends(BTreeMap<u64, (End, u64)>);
 
 impl Ends {
@@ -36,6 +36,10 @@ impl Ends {
     /// Returns the number of the last known log object of a timeline, or 0.
     pub fn number(&self, timeline: u64) -> u64 {
         self.0.get(&timeline).map_or(0, |(end, _)| end.position.link.number)
+    }
+
+    pub fn copy_from(&mut self, other: &Ends, timeline: u64) {
+        self.0.extend(other.0.get(&timeline).map(|end| (timeline, end.clone())));
     }
 
     pub fn retain(&mut self, timelines: &[u64]) {

@@ -6,6 +6,7 @@
 mod bases;
 mod chain;
 mod check;
+mod deputy;
 mod ends;
 mod retention;
 mod status;
@@ -13,6 +14,7 @@ mod status;
 mod tests;
 mod timeline;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use backend::SnapshotSource;
@@ -20,12 +22,14 @@ use prost::Message;
 use raft::Entry;
 use replica::{InjectedMutation, Mutation};
 
+use crate::Carryover;
 use crate::clock::{Clock, Jump};
 use crate::name::Name;
 use crate::record::{Fingerprint, Link, Log};
 use crate::{ApplyOptions, Archive, Error, Mark, Position};
 use bases::Bases;
 use check::Check;
+pub use deputy::Deputy;
 use ends::Ends;
 use retention::Retention;
 pub use status::{Problem, Status, Warning};
@@ -77,6 +81,8 @@ pub trait Source {
     fn copy(&self) -> Option<Arc<SnapshotSource>>;
     /// Releases the pinned copy.
     fn release_copy(&mut self);
+    /// Lets `deputy` run until the step ends. It must then be passed to [`Shipper::relieve`].
+    fn appoint(&mut self, _deputy: Deputy) {}
 }
 
 /// Settings of a [`Shipper`].
@@ -94,7 +100,7 @@ pub struct Policy {
     pub retention_ms: u64,
     /// Size of the content at which an object ends.
     pub object_bytes: usize,
-    /// A check reads about this many bytes of the log, and as many of the base.
+    /// On average, a check reads this many bytes of the log, and as many of the base.
     pub sample_bytes: usize,
 }
 
@@ -125,6 +131,8 @@ impl Head {
     }
 }
 
+type LogWithLink = (Log, Link);
+
 /// Writes the backup of one member, in steps. Its times are those of the steady clock.
 #[derive(Default)]
 pub struct Shipper {
@@ -137,6 +145,9 @@ pub struct Shipper {
     /// The last object of its history that this member has seen, even before a restart. The store must not lose it.
     position: Option<Position>,
     ends: Ends,
+    /// The last objects of timelines with their stamps, if they are too large to be read in each check.
+    large_ends: BTreeMap<u64, ((Name, u64), LogWithLink)>,
+    is_deputy: bool,
     /// The state up to which the current round ships.
     goal: Option<Mark>,
     /// An index that the backup lacked when this member looked, and the time of that look.
@@ -173,6 +184,31 @@ impl Shipper {
         Shipper { policy, position, ..Shipper::default() }
     }
 
+    /// Takes over what the last run has left.
+    pub fn resume(&mut self, Carryover { ends, read, debts, upload }: Carryover, steady_ms: u64) {
+        self.ends.merge(&ends, steady_ms);
+        self.check.chain.read_earlier = read.into_iter().collect();
+        self.check.chain.debts = debts.try_into().unwrap_or_default();
+        self.retention.interrupted = upload.filter(|_| self.policy.retention_ms > 0);
+    }
+
+    /// Returns what the next run should know. Save it after each check, and when [`Shipper::is_uploading`] has changed.
+    pub fn carryover(&self) -> Carryover {
+        let (chain, upload) =
+            (&self.check.chain, self.incomplete_base().or(self.retention.interrupted.as_ref()).cloned());
+        Carryover { ends: self.ends.to_vec(), read: chain.read_so_far(), debts: chain.debts.into(), upload }
+    }
+
+    /// Returns whether parts of a base remain to be uploaded.
+    pub fn is_uploading(&self) -> bool {
+        self.incomplete_base().is_some()
+    }
+
+    /// Returns whether the last step has shipped only a part of the entries.
+    pub fn is_behind(&self) -> bool {
+        self.goal.is_some() && self.head.is_some()
+    }
+
     /// Injects a bug. Has no effect without the feature `mutations` of `replica`.
     pub fn inject(&mut self, mutation: Option<Mutation>) {
         self.mutation = InjectedMutation::new(mutation);
@@ -180,7 +216,8 @@ impl Shipper {
 
     /// Returns what this member knows about the backup.
     pub fn status(&self) -> Status {
-        Status { problem: self.check.problem(), ..self.status }
+        let overdue = self.is_base_overdue().then_some(Problem::BaseOverdue);
+        Status { problem: self.check.problem().or(overdue), ..self.status }
     }
 
     /// Returns the last object of its history that this member has seen.
@@ -207,6 +244,7 @@ impl Shipper {
     /// milliseconds. After an error, the caller waits for one interval.
     pub fn step(&mut self, archive: Archive<'_>, source: &mut dyn Source) -> Result<u64, Error> {
         let shipped = self.ship(archive, source);
+        source.appoint(self.deputy());
         // The check and retention run even if the store is full. Retention frees space.
         let checked = self.check(archive, source);
         let uploaded = shipped.and_then(|()| self.upload_base(archive, source));
@@ -393,7 +431,8 @@ impl Shipper {
 
     fn forget_timeline(&mut self) {
         (self.end, self.status.base_ms, self.status.restorable) = (None, None, None);
-        (self.check.chain, self.check.defect, self.check.stalled) = Default::default();
+        (self.check.defect, self.check.stalled) = (None, None);
+        self.check.chain.forget();
         self.bases.forget();
     }
 }

@@ -20,6 +20,8 @@ const RUNS_PER_BASE: u64 = 4;
 #[derive(Default)]
 pub(super) struct Retention {
     pub begun_ms: Option<u64>,
+    /// The base that the last run has not completed.
+    pub interrupted: Option<Base>,
     /// Timelines that the current run has not examined yet. The newest is next.
     timelines: Vec<u64>,
     /// The longest period of this member and of the examined timelines.
@@ -35,6 +37,13 @@ pub(super) struct Retention {
 impl Shipper {
     /// Does one step of retention. Returns whether there is more to do.
     pub(super) fn prune(&mut self, archive: Archive<'_>, source: &dyn Source) -> Result<bool, Error> {
+        // If the base exists after all, `examine` finds out whose parts it has.
+        if let Some(base) = self.retention.interrupted.take()
+            && archive.hash(base.name())?.is_none()
+        {
+            let parts = 0..base.size_bytes.div_ceil(self.policy.object_bytes as u64) as usize;
+            self.retention.expired.extend(parts.map(|number| base.part_name(number)));
+        }
         let Retention { expired, timelines, begun_ms, longest_ms, .. } = &mut self.retention;
         let is_due = has_passed(*begun_ms, self.policy.base_interval_ms / RUNS_PER_BASE, source.steady_ms());
         if let Some(first) = expired.front() {

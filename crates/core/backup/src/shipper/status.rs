@@ -30,6 +30,10 @@ pub enum Problem {
     Broken,
     #[error("the members do not see the same store; check --backup-url and the mounts")]
     Unshared,
+    #[error(
+        "no new base completes, so the log grows without end; use a faster store, or raise --quota-backend-bytes"
+    )]
+    BaseOverdue,
 }
 
 /// An event that the operator must hear of, even if the shipper heals the backup.

@@ -167,3 +167,35 @@ fn conflict_without_a_winner_is_an_error_and_not_repeated_at_once() {
     assert_eq!(step(), Ok(0));
     assert!(step().unwrap_err().to_string().contains("conflict"));
 }
+
+#[test]
+fn deputy_ships_when_a_round_is_due_and_hands_the_end_back() {
+    let archive = Archive { objects: &Memory::default(), keys: &Keys::default() };
+    let (mut shipper, at) = (follow(archive, 10), |index| Member { index, is_leader: true });
+    shipper.step(archive, &mut at(11)).unwrap();
+    let mut deputy = shipper.deputy();
+    let shipped = [11, 12, 13]
+        .map(|index| deputy.step(archive, &mut at(index), false).unwrap().map(|(index, _)| index));
+    assert_eq!(shipped, [None, Some(12), Some(13)]);
+    shipper.relieve(deputy);
+    shipper.step(archive, &mut at(14)).unwrap();
+    assert_eq!((shipper.status().index, shipper.take_warnings()), (14, Vec::new()));
+}
+
+#[test]
+fn checks_read_within_their_budget_also_across_restarts() {
+    let archive = Archive { objects: &Memory::default(), keys: &Keys::default() };
+    let mut base = crate::record::Base { timeline: 1, number: 1, ..Default::default() };
+    for number in 0..9 {
+        base.parts.extend(archive.create(base.part_name(number), [0; 32], b"part").unwrap());
+    }
+    let part_bytes = archive.objects.get(&base.part_name(0).to_string()).unwrap().unwrap().len();
+    let mut carryover = Carryover::default();
+    for _ in 0..3 * part_bytes {
+        let mut shipper = Shipper::default();
+        shipper.resume(carryover, 0);
+        shipper.check.chain.check(archive, &base, &base.after, 1).unwrap();
+        carryover = shipper.carryover();
+    }
+    assert_eq!(carryover.read.len(), 3);
+}

@@ -1,5 +1,6 @@
 //! Finds the timeline that has the history of this member, or begins a new one.
 
+use prost::Message as _;
 use replica::Mutation;
 
 use super::{Head, Shipper, Source, Warning, has_passed};
@@ -43,10 +44,11 @@ impl Shipper {
             newer: None,
         };
         self.ends.retain(&timelines);
+        self.large_ends.retain(|timeline, _| timelines.iter().rev().take(2).any(|newest| newest == timeline));
         self.report_lost_position(source, |known| !timelines.contains(&known.timeline));
         for timeline in timelines.into_iter().rev() {
-            let number = archive.last_log(timeline, self.ends.number(timeline))?;
-            let (log, link) = match self.read_end(archive, Name::Log { timeline, number }) {
+            let (number, stamp) = archive.last_log(timeline, self.ends.number(timeline))?;
+            let (log, link) = match self.read_end(archive, Name::Log { timeline, number }, stamp) {
                 Ok(last) => last,
                 Err(error @ (Error::Damaged { .. } | Error::Archived(_))) => {
                     if self.position.take_if(|known| known.timeline == timeline).is_some() {
@@ -89,8 +91,18 @@ impl Shipper {
     }
 
     /// Reads the last object of a timeline. Damage to its header looks like an unknown key, unless the object is known.
-    fn read_end(&mut self, archive: Archive<'_>, name: Name) -> Result<(Log, Link), Error> {
+    fn read_end(&mut self, archive: Archive<'_>, name: Name, stamp: u64) -> Result<(Log, Link), Error> {
+        if let Some((_, end)) =
+            self.large_ends.get(&name.timeline()).filter(|(known, _)| *known == (name, stamp))
+        {
+            return Ok(end.clone());
+        }
         let result = archive.log(name.timeline(), name.number());
+        if let Ok(end) = &result
+            && end.0.encoded_len() > self.policy.sample_bytes
+        {
+            self.large_ends.insert(name.timeline(), ((name, stamp), end.clone()));
+        }
         if let Err(Error::Unreadable { .. }) = result {
             if let Some(known) = self.position.as_ref().filter(|known| known.name() == name)
                 && !archive.contains(known)?
@@ -149,7 +161,9 @@ impl Shipper {
         found: Found,
     ) -> Result<(), Error> {
         // A store that keeps nothing must not get a new base in each round.
-        if !has_passed(self.timeline_begun_ms, self.policy.check_interval_ms(), source.steady_ms()) {
+        if self.is_deputy
+            || !has_passed(self.timeline_begun_ms, self.policy.check_interval_ms(), source.steady_ms())
+        {
             return Ok(());
         }
         source.linearize()?;

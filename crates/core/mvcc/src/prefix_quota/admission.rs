@@ -56,6 +56,7 @@ impl InFlight {
         let mut pending = self.0.lock();
         let (mut bytes, mut must_wait) = (Vec::new(), false);
         for ((prefix, rule), puts) in by_prefix {
+            let prefix = &*prefix;
             let account = ledger.account(prefix, rule);
             let room = account.limit_bytes.saturating_sub(account.used_bytes);
             let fits = |cost: &u64| *cost <= room || has_room(cost + pending.values().sum::<u64>());

@@ -128,6 +128,7 @@ impl Ledger {
 
     fn add(&self, key: &[u8], revision: i64, len: usize, then: impl Fn(&mut Account)) {
         for (prefix, rule) in self.rules.prefixes(key) {
+            let prefix = &*prefix;
             let mut accounts = self.accounts.lock();
             if accounts.len() >= ACCOUNTS_MAX {
                 let mut ranks: Vec<_> = accounts.values().map(Account::rank).collect();
@@ -148,6 +149,7 @@ impl Ledger {
 
     fn change(&self, key: &[u8], change: impl Fn(&mut Account)) {
         for (prefix, _) in self.rules.prefixes(key) {
+            let prefix = &*prefix;
             let mut accounts = self.accounts.lock();
             let Some(account) = accounts.get_mut(prefix) else { continue };
             change(account);

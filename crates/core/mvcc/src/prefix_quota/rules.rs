@@ -1,5 +1,6 @@
 //! The values of `--prefix-quota`, and the prefixes that they match.
 
+use std::borrow::Cow;
 use std::cmp::Reverse;
 
 const RULES_MAX: usize = 256;
@@ -7,8 +8,8 @@ const RULES_MAX: usize = 256;
 const PREFIX_BYTES_MAX: usize = 512;
 /// A smaller size most likely lacks its unit.
 const LIMIT_BYTES_MIN: f64 = 1000.0;
-/// At the end of a pattern, these stand for each kind of Kubernetes object.
-const KINDS: [&str; 2] = ["/registry/*/", "/kubernetes.io/*/"];
+/// After the prefix of a Kubernetes API server, this stands for each namespace.
+const NAMESPACES: &str = "**/";
 
 /// A limit for each prefix that matches a pattern.
 #[derive(Clone, Debug)]
@@ -53,10 +54,13 @@ impl Rules {
     }
 
     /// Returns each limited prefix of `key` once, with the position of its rule.
-    pub(super) fn prefixes<'a>(&self, key: &'a [u8]) -> impl Iterator<Item = (&'a [u8], usize)> {
+    pub(super) fn prefixes<'a>(&self, key: &'a [u8]) -> impl Iterator<Item = (Cow<'a, [u8]>, usize)> {
         self.0.iter().enumerate().filter_map(move |(at, rule)| {
             let prefix = rule.prefix(key)?;
-            self.0[..at].iter().all(|earlier| earlier.prefix(key) != Some(prefix)).then_some((prefix, at))
+            self.0[..at]
+                .iter()
+                .all(|earlier| earlier.prefix(key).as_ref() != Some(&prefix))
+                .then_some((prefix, at))
         })
     }
 }
@@ -71,29 +75,54 @@ impl Rule {
         if pattern.starts_with(['"', '\'']) {
             return Err("the quotes have become part of the value, so remove them");
         }
-        if pattern.contains("**") || pattern.rsplit('/').next().is_some_and(|last| last.contains('*')) {
+        if pattern.strip_suffix("/**/").unwrap_or(pattern).contains("**") {
+            return Err(
+                "** stands for each namespace, and must follow the prefix of the API server, as in /registry/**/",
+            );
+        }
+        if pattern.rsplit('/').next().is_some_and(|last| last.contains('*')) {
             return Err("* stands for one directory, which must end with /");
         }
         Ok(Rule { pattern: pattern.into(), limit_bytes: parse_limit(limit.trim(), quota_bytes)? })
     }
 
-    fn prefix<'a>(&self, key: &'a [u8]) -> Option<&'a [u8]> {
-        let (mut len, mut name) = (0, &key[..0]);
-        for part in self.pattern.as_bytes().split_inclusive(|byte| *byte == b'/') {
-            name = match part.contains(&b'*') {
-                true => directory(&key[len..]).filter(|name| matches(part, name))?,
-                false => key[len..].get(..part.len()).filter(|name| *name == part)?,
-            };
-            len += name.len();
-        }
-        // API groups and `services` have a directory for each of their kinds.
-        if (name.contains(&b'.') || name == b"services/")
-            && KINDS.iter().any(|end| self.pattern.ends_with(end))
-        {
-            len += directory(&key[len..]).map_or(0, <[u8]>::len);
-        }
-        Some(&key[..len.min(PREFIX_BYTES_MAX)])
+    /// Returns the name of the account of `key`: a prefix, or `PREFIX/**/NAMESPACE/`.
+    fn prefix<'a>(&self, key: &'a [u8]) -> Option<Cow<'a, [u8]>> {
+        let cut = |len: usize| Cow::Borrowed(&key[..len.min(PREFIX_BYTES_MAX)]);
+        let by_namespace = self.pattern.strip_suffix(NAMESPACES);
+        let by_kind = || {
+            self.pattern
+                .strip_suffix("*/")
+                .filter(|root| kubestore::PREFIXES.iter().any(|end| root.ends_with(end)))
+        };
+        let Some(root) = by_namespace.or_else(by_kind) else {
+            return matched_len(&self.pattern, key).map(cut);
+        };
+        let (root, path) = key.split_at(matched_len(root, key)?);
+        let kind_len = root.len()
+            + kubestore::resource_len(path).map(|len| len + 1).or(directory(path).map(<[u8]>::len))?;
+        Some(match kubestore::namespace(path) {
+            // Neither an application nor another kind can use up the space for heartbeats and elections.
+            Some(name) if kubestore::SYSTEM_NAMESPACES.iter().any(|system| system.as_bytes() == name) => {
+                cut(kind_len + name.len() + 1)
+            }
+            Some(name) if by_namespace.is_some() && root.len() + name.len() < PREFIX_BYTES_MAX => {
+                [root, NAMESPACES.as_bytes(), name, b"/"].concat().into()
+            }
+            _ => cut(kind_len),
+        })
     }
+}
+
+/// Returns the length of the prefix of `key` that matches a pattern.
+fn matched_len(pattern: &str, key: &[u8]) -> Option<usize> {
+    pattern.as_bytes().split_inclusive(|byte| *byte == b'/').try_fold(0, |len, part| {
+        let name = match part.contains(&b'*') {
+            true => directory(&key[len..]).filter(|name| matches(part, name))?,
+            false => key[len..].get(..part.len()).filter(|name| *name == part)?,
+        };
+        Some(len + name.len())
+    })
 }
 
 /// Returns the first directory of `path`, with its slash.
@@ -157,7 +186,7 @@ mod tests {
             "/a/=101%",
             "/a/=-1M",
             "/a/*=1%",
-            "/**/=1%",
+            "/**/a/=1%",
             "a=1% b=1%",
             "'a'=1%",
         ] {
@@ -168,19 +197,26 @@ mod tests {
 
     #[test]
     fn each_prefix_has_its_most_specific_rule() {
-        let rules = parse("/registry/pods/=2k,/registry/*/=1k,/t/*/=3k,/t/=4k,/t/big-*/=5k,job-=6k").unwrap();
+        let rules =
+            parse("/registry/pods/=2k,/registry/*/=1k,/t/*/=3k,/t/=4k,/t/big-*/=5k,job-=6k,/k/**/=7k")
+                .unwrap();
         for (key, expected) in [
             ("/registry/pods/a.b/c", "/registry/pods/ 2000"),
             ("/registry/secrets/a/b", "/registry/secrets/ 1000"),
             ("/registry/services/specs/a/b", "/registry/services/specs/ 1000"),
             ("/registry/example.com/widgets/a/b", "/registry/example.com/widgets/ 1000"),
             ("/registry/health", ""),
+            ("/registry/leases/kube-node-lease/a", "/registry/leases/kube-node-lease/ 1000"),
+            ("/k/leases/kube-system/a", "/k/leases/kube-system/ 7000"),
+            ("/k/leases/shop/a", "/k/**/shop/ 7000"),
+            ("/k/example.com/widgets/shop/a", "/k/**/shop/ 7000"),
+            ("/k/minions/a", "/k/minions/ 7000"),
             ("/t/example.com/a/b", "/t/example.com/ 3000, /t/ 4000"),
             ("/t/big-1/a", "/t/big-1/ 5000, /t/ 4000"),
             ("job-1", "job- 6000"),
             ("", ""),
         ] {
-            let text = |(prefix, at): (&[u8], usize)| {
+            let text = |(prefix, at): (Cow<[u8]>, usize)| {
                 format!("{} {}", prefix.escape_ascii(), rules.all()[at].limit_bytes)
             };
             assert_eq!(rules.prefixes(key.as_bytes()).map(text).collect::<Vec<_>>().join(", "), expected);

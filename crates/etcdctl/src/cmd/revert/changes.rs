@@ -2,11 +2,14 @@
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use kubernetes::printable_line;
 use revert::Backup;
-use revert::history::{Group, Groups, Kind};
+use revert::history::{Change, Group, Groups, Kind};
 use serde_json::json;
 
 use super::{Revert, explain, moment};
 use crate::failure::Failure;
+
+/// Number of edits for which a command is printed.
+const PROPOSED_EDITS: usize = 3;
 
 pub async fn list(revert: &Revert) -> Result<(), Failure> {
     let mut groups = Groups::new(revert.selection.clone());
@@ -14,7 +17,7 @@ pub async fn list(revert: &Revert) -> Result<(), Failure> {
         Some(backup) => read_backup(revert, backup, &mut groups).await?,
         None => read_cluster(revert, &mut groups).await?,
     };
-    let (groups, omitted) = groups.finish(revert.limit());
+    let (edits, (groups, omitted)) = (groups.edits(revert.limit()), groups.finish(revert.limit()));
     if revert.is_json {
         let row = |group @ Group { first, .. }: &Group| {
             json!({
@@ -29,7 +32,18 @@ pub async fn list(revert: &Revert) -> Result<(), Failure> {
                 "command": command(revert, group),
             })
         };
-        println!("{}", json!({"changes": Vec::from_iter(groups.iter().map(row)), "omitted": omitted}));
+        let edit = |change: &Change| {
+            json!({
+                "revision": change.revision,
+                "time": change.time.map(golang::timestamp),
+                "key": BASE64_STANDARD.encode(&change.key),
+                "edit": change.edit,
+                "command": undo_edit(revert, change),
+            })
+        };
+        let (changes, edits) =
+            (Vec::from_iter(groups.iter().map(row)), Vec::from_iter(edits.iter().map(edit)));
+        println!("{}", json!({"changes": changes, "edits": edits, "omitted": omitted}));
         return Ok(());
     }
     let Some(suspect) = groups.iter().max_by_key(|group| group.deleted) else {
@@ -45,15 +59,30 @@ pub async fn list(revert: &Revert) -> Result<(), Failure> {
     if omitted > 0 {
         println!("Older and smaller rows are left out: {omitted}. --show=0 lists them.");
     }
-    let what = if suspect.deleted > 0 { "largest deletion" } else { "last row" };
-    println!("{extent}\nTo go back to before the {what}:\n  {}", command(revert, suspect));
+    if !edits.is_empty() {
+        print!("\n{}", table_of_edits(&edits));
+    }
+    println!("{extent}");
+    for (change, edit) in
+        edits.iter().rev().take(PROPOSED_EDITS).filter_map(|change| Some((change, change.edit.as_ref()?)))
+    {
+        println!("To undo the change of {edit}:\n  {}", undo_edit(revert, change));
+    }
+    // After an edit, the last writes are those with which controllers follow it.
+    let is_proposed = |group: &Group| group.first.kind != Kind::Put || edits.is_empty();
+    if is_proposed(suspect) {
+        let what = if suspect.deleted > 0 { "largest deletion" } else { "last row" };
+        println!("To go back to before the {what}:\n  {}", command(revert, suspect));
+    }
     if let Some(revision) = suspect.follows {
         println!(
             "If the deletion from revision {revision} on was part of it, continue with --rev={}.",
             revision - 1
         );
     }
-    if let Some(last) = groups.last().filter(|last| last.first.revision > suspect.last_revision) {
+    if let Some(last) =
+        groups.last().filter(|last| last.first.revision > suspect.last_revision && is_proposed(last))
+    {
         println!("To go back to before the last row:\n  {}", command(revert, last));
     }
     Ok(())
@@ -121,6 +150,27 @@ fn table(groups: &[Group]) -> String {
         &headings[usize::from(groups[0].first.time.is_none())..],
         &Vec::from_iter(groups.iter().map(row)),
     )
+}
+
+fn table_of_edits(edits: &[Change]) -> String {
+    let row = |change: &Change| {
+        let edit = change.edit.as_ref().map(ToString::to_string).unwrap_or_default();
+        let cells =
+            [format!("--rev={}", change.revision - 1), printable_line(&change.key).into_owned(), edit];
+        change.time.map(golang::local_rfc3339).into_iter().chain(cells).collect()
+    };
+    let headings = ["TIME", "STATE BEFORE", "CHANGED OBJECT", "FIELD AND MANAGER"];
+    cli::table::columns(
+        &headings[usize::from(edits[0].time.is_none())..],
+        &Vec::from_iter(edits.iter().map(row)),
+    )
+}
+
+fn undo_edit(revert: &Revert, change: &Change) -> String {
+    let mut words = moment::flags(change.revision - 1, change.timeline);
+    words.extend((!revert.flags.is_on("overwrite")).then(|| "--overwrite".into()));
+    let keys = revert::Keys::Range((change.key.clone(), Default::default()));
+    revert::Selection { keys, ..revert.selection.clone() }.command(&revert.with_flags(words))
 }
 
 fn command(revert: &Revert, Group { first, .. }: &Group) -> String {

@@ -48,6 +48,7 @@ pub static COMMAND: Command = Command {
         flag("delete", Kind::Bool, "false", "also delete keys that did not exist then"),
         flag("dry-run", Kind::Bool, "false", "only show what would be written"),
         flag("from-key", Kind::Bool, "false", "all keys at or after <key>"),
+        flag("hex-keys", Kind::Bool, "false", "<key> and [range_end] are given in hexadecimal"),
         flag("keep-rev", Kind::List, "", "leave keys alone that were last written in these revisions"),
         flag("kubernetes-namespace", Kind::Text, "", "this namespace with all its objects, instead of <key>"),
         past::KUBERNETES_PREFIX,
@@ -58,6 +59,13 @@ pub static COMMAND: Command = Command {
             "also write keys that are named after their lease, like those of locks",
         ),
         flag("max-mod-rev", Kind::Int, "0", "leave keys alone that have changed after this revision"),
+        flag(
+            "old-encodings",
+            Kind::Bool,
+            "false",
+            "also write objects whose encryption key or version no present one has",
+        ),
+        flag("other-cluster", Kind::Bool, "false", "accept objects from another Kubernetes cluster"),
         flag("overwrite", Kind::Bool, "false", "also replace values that are different now"),
         flag("prefix", Kind::Bool, "false", "all keys that begin with <key>"),
         flag("rev", Kind::Int, "0", "go back to this revision of the cluster, the snapshot or the backup"),
@@ -112,7 +120,7 @@ async fn run(Call { mut flags, args, .. }: Call) -> Result<(), Failure> {
     if !has_moment {
         return unless_interrupted(&mut signals, changes::list(&revert)).await;
     }
-    let (moment, plan) = unless_interrupted(&mut signals, revert.plan()).await?;
+    let (moment, plan) = unless_interrupted(&mut signals, revert.plan(is_yaml)).await?;
     if is_yaml {
         revert.print_manifests(&plan)
     } else {
@@ -155,11 +163,13 @@ impl Revert {
         Ok(Revert { flags, client, selection, backup, connection, is_json: style.format == Format::Json })
     }
 
-    async fn plan(&self) -> Result<(Moment, Plan), Failure> {
+    async fn plan(&self, is_yaml: bool) -> Result<(Moment, Plan), Failure> {
         let flags = &self.flags;
         let kept: Result<_, _> = flags.list("keep-rev").iter().map(|text| text.parse::<i64>()).collect();
         let options = Options {
             locks: flags.is_on("locks"),
+            old_encodings: flags.is_on("old-encodings"),
+            other_cluster: is_yaml || flags.is_on("other-cluster"),
             kept_revisions: kept.map_err(|_| Failure::args("--keep-rev needs revisions, such as 12,15"))?,
             overwrite: flags.is_on("overwrite"),
             delete: flags.is_on("delete"),
@@ -192,6 +202,7 @@ impl Revert {
             print!("{document}");
         };
         plan.manifests(self.limit(), print)?.iter().for_each(|line| eprintln!("{line}"));
+        plan.warnings.iter().take(self.limit()).for_each(|warning| eprintln!("Warning: {warning}"));
         eprintln!(
             "Objects printed: {count}, unchanged in the cluster: {}. Nothing was written to the cluster.",
             plan.unchanged
@@ -211,9 +222,22 @@ impl Revert {
     }
 
     /// Returns this command with the flags of a fixed moment.
-    fn command(&self, mut words: Vec<String>) -> String {
+    fn command(&self, words: Vec<String>) -> String {
+        self.selection.command(&self.with_flags(words))
+    }
+
+    /// Adds the flags of this command that name neither the keys nor the moment.
+    fn with_flags(&self, mut words: Vec<String>) -> Vec<String> {
         let flags = &self.flags;
-        for name in ["overwrite", "delete", "without-leases", "locks", "backup-cloud-metadata"] {
+        for name in [
+            "overwrite",
+            "delete",
+            "without-leases",
+            "locks",
+            "old-encodings",
+            "other-cluster",
+            "backup-cloud-metadata",
+        ] {
             words.extend(flags.is_on(name).then(|| format!("--{name}")));
         }
         words.extend(
@@ -229,11 +253,20 @@ impl Revert {
                 flags.changed(name).then(|| format!("--{name}={}", shell_word(flags.text(name).as_bytes()))),
             );
         }
-        self.selection.command(&[&words[..], &self.connection].concat())
+        [&words[..], &self.connection].concat()
     }
 }
 
+fn from_hex(text: &Bytes) -> Option<Bytes> {
+    let digit = |digit: &u8| char::from(*digit).to_digit(16);
+    text.chunks(2).map(|pair| Some((digit(&pair[0])? * 16 + digit(pair.get(1)?)?) as u8)).collect()
+}
+
 fn keys(flags: &Flags, args: &[Bytes]) -> Result<Keys, Failure> {
+    let decoded: Option<Vec<Bytes>> =
+        if flags.is_on("hex-keys") { args.iter().map(from_hex).collect() } else { Some(args.to_vec()) };
+    let args = &decoded
+        .ok_or_else(|| Failure::args("with --hex-keys, write each byte as two digits, as in 2f61"))?[..];
     let namespace = flags.changed("kubernetes-namespace").then(|| flags.text("kubernetes-namespace"));
     Ok(match (namespace, args, flags.is_on("prefix"), flags.is_on("from-key")) {
         (Some(name), [], false, false) if !name.is_empty() && !name.contains('/') => {
@@ -267,7 +300,6 @@ fn explain(error: Error) -> Failure {
         }
         error if error.has("user name is empty") => "give --user, or --cert and --key",
         error if error.is_compacted() => "use --backup-url or --snapshot",
-        error if error.has("space exceeded") => "make room first; `etcdctl diagnostic` shows how",
         error if error.is_transient() => {
             "check --endpoints and `etcdctl endpoint health`, or raise --command-timeout"
         }

@@ -25,13 +25,15 @@ pub async fn run(
     let writes = count > 0 && !flags.is_on("dry-run");
     let asks = writes && !flags.is_on("yes");
     if !is_json || asks {
-        let text = format!("Going back to {}.\n{}", moment.name, plan.preview(revert.limit())?.join("\n"));
+        let (source, preview) = (source(revert), plan.preview(revert.limit())?.join("\n"));
+        let text =
+            format!("Going back to {}.\nSource: {source}. Target: {}.\n{preview}", moment.name, plan.target);
         if *is_json { eprintln!("{text}") } else { println!("{text}") }
     }
     if asks {
         unless_interrupted(signals, confirm(count)).await?;
     }
-    let again = revert.command(moment::flags(moment.revision, moment.timeline));
+    let mut again = revert.command(moment::flags(moment.revision, moment.timeline));
     let mut result = Ok(());
     if writes {
         if flags.changed("at-time") {
@@ -40,12 +42,27 @@ pub async fn run(
         }
         result = apply(revert, &mut plan, &mut outcome, signals).await;
     }
+    if let Err(Failure { text: Some(text), .. }) = &mut result
+        && (text.contains("quota exceeded") || text.contains("space exceeded"))
+    {
+        let cause = text.split("; ").next().unwrap_or_default();
+        *text = format!(
+            "{cause}. The history counts too, but it may be the only copy of these keys. Either raise the quota, or move the history to a snapshot as follows."
+        );
+        again = finish_after_compaction(revert, moment).await?;
+    }
     if let Some(reason) = plan.steps.iter().filter_map(|step| step.skip).find(|reason| reason.is_failure()) {
         result = result
             .and(Err(Failure::new(code::GENERAL, format!("a key was refused: {}", reason.explanation()))));
     }
     if *is_json {
-        print_json(moment, &plan, &outcome, plan.undo_command(&outcome, &revert.connection))?;
+        print_json(
+            moment,
+            &source(revert),
+            &plan,
+            &outcome,
+            plan.undo_command(&outcome, &revert.connection),
+        )?;
     } else if writes {
         println!("{}", plan.report(&outcome, &revert.connection, revert.limit()).join("\n"));
     } else {
@@ -54,6 +71,28 @@ pub async fn run(
     result.map_err(|Failure { code, text }| {
         Failure::new(code, format!("{}\nTo finish, run:\n  {again}", text.unwrap_or_default()))
     })
+}
+
+fn source(Revert { flags, .. }: &Revert) -> String {
+    let name = ["snapshot", "backup-url"].into_iter().find(|name| flags.changed(name));
+    name.map_or("its own history".into(), |name| printable(flags.text(name)))
+}
+
+/// Returns a command line that makes room without losing the moment, and then reverts to it.
+async fn finish_after_compaction(revert: &Revert, moment: &Moment) -> Result<String, Failure> {
+    let latest = revert::State::of_cluster(&revert.client)
+        .latest_revision(&revert.selection.bounds().0)
+        .await
+        .map_err(explain)?;
+    let (file, mut words) = (format!("history-{latest}.db"), moment::flags(moment.revision, moment.timeline));
+    words.extend(
+        (revert.backup.is_none() && !revert.flags.changed("snapshot")).then(|| format!("--snapshot={file}")),
+    );
+    let flags = Vec::from_iter(
+        revert.connection.iter().filter(|flag| !flag.starts_with("--kubernetes-prefix")).cloned(),
+    );
+    let endpoint = revert::shell_word(revert.client.endpoints()[0].as_bytes());
+    Ok(format!("{} && {}", load::safe_compaction(&file, latest, &endpoint, &flags), revert.command(words)))
 }
 
 async fn apply(
@@ -93,10 +132,18 @@ async fn confirm(count: usize) -> Result<(), Failure> {
 }
 
 /// Prints one object. Its list of keys is not built in memory.
-fn print_json(moment: &Moment, plan: &Plan, outcome: &Outcome, undo: Option<String>) -> Result<(), Failure> {
+fn print_json(
+    moment: &Moment,
+    source: &str,
+    plan: &Plan,
+    outcome: &Outcome,
+    undo: Option<String>,
+) -> Result<(), Failure> {
     let count = |action: Action| plan.writes().filter(|step| step.action == action).count();
     let summary = json!({
         "revision": moment.revision,
+        "source": source,
+        "target": plan.target,
         "timeline": (moment.timeline > 0).then_some(moment.timeline),
         "create": count(Action::Create),
         "change": count(Action::Change),

@@ -44,11 +44,13 @@ pub fn head(top: &Top, order: Order) -> Vec<String> {
 /// Returns the headings and rows of each table that is not empty. Long names are cut to fit `width`.
 pub fn tables(top: &Top, width: usize) -> Vec<Vec<String>> {
     let writes = top.writes.as_deref().unwrap_or_default();
-    let all: [(&str, &[Row]); 4] = [
+    let all: [(&str, &[Row]); 6] = [
         ("CLIENT", &top.clients),
         ("PREFIX", &top.prefixes),
         ("WRITES (WATCH)", writes),
         ("METHOD", &top.methods),
+        ("NAMESPACE", &top.namespaces),
+        ("KEY", &top.keys),
     ];
     let tables = all.into_iter().filter(|(_, rows)| !rows.is_empty()).map(|(title, rows)| {
         let rows = rows.iter().map(|row| (printable(&row.label()), cells(row)));

@@ -64,8 +64,8 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
             println!("Changes after {}:", moment::describe(span, replay.mark()).0);
         }
         replay.advance(Target::Latest, &mut |event| {
-            if let Event::Changed(mark, batch) = event {
-                print(span.timeline, mark, batch, prefix, is_json);
+            if let Event::Changed(mark, batch, store) = event {
+                print(span.timeline, mark, batch, store, prefix, is_json);
             }
         })?;
     }
@@ -73,7 +73,7 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
 }
 
 /// Prints one line for the puts of a revision, and one for its deletes.
-fn print(timeline: u64, mark: Mark, batch: &EventBatch, prefix: &[u8], is_json: bool) {
+fn print(timeline: u64, mark: Mark, batch: &EventBatch, store: &store::Store, prefix: &[u8], is_json: bool) {
     for (kind, name) in [(EventKind::Put, "put"), (EventKind::Delete, "delete")] {
         let events =
             batch.events().iter().filter(|event| event.kind == kind && event.key.starts_with(prefix));
@@ -86,11 +86,15 @@ fn print(timeline: u64, mark: Mark, batch: &EventBatch, prefix: &[u8], is_json: 
             json["timeline"] = timeline.into();
             json["kind"] = name.into();
             json["keys"] = keys.iter().map(|key| STANDARD.encode(key)).collect();
-            let is_terminating = |event: &&mvcc::Event| {
-                KeyValue::decode(event.record.clone()).is_ok_and(|kv| kubernetes::is_terminating(&kv.value))
-            };
-            let terminating =
-                Vec::from_iter(events.filter(is_terminating).map(|event| STANDARD.encode(&event.key)));
+            let mut terminating = Vec::new();
+            for kv in events.flat_map(|event| KeyValue::decode(event.record.clone())) {
+                let previous = || store::range::previous_value(store.reader().kv(), &kv);
+                if kubernetes::is_terminating(&kv.value) {
+                    terminating.push(STANDARD.encode(&kv.key));
+                } else if let Some(edit) = kubernetes::Edit::find(&kv.key, &kv.value, previous) {
+                    json["edits"][STANDARD.encode(&kv.key)] = serde_json::json!(edit);
+                }
+            }
             if !terminating.is_empty() {
                 json["terminating"] = terminating.into();
             }

@@ -30,6 +30,12 @@ impl Engine {
         }
     }
 
+    /// Visits all keys on a background thread. Returns `None` if the member stops.
+    pub async fn space_use(&self) -> Option<load::SpaceUse> {
+        let store = self.store.clone();
+        self.background().run(move || store.kv().usage(store.size_bytes(), store.size_in_use_bytes())).await
+    }
+
     /// Proposes a NOSPACE alarm for this member. A failure is only logged, because the next write tries again.
     pub async fn raise_nospace(&self) {
         let (action, alarm) = (AlarmAction::Activate.into(), pb::AlarmType::Nospace.into());

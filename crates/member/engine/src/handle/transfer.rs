@@ -96,6 +96,13 @@ impl Engine {
                 "local-member-id" = local,
                 "error" = status.message.as_ref()
             );
+            // A stop needs the disk anyway. Until that responds, this member keeps the leases alive.
+            if self.stats.disk_fault(self.config.election_ms).is_some()
+                && let Ok(node) = self.node_status().await
+                && node.leader == node.id
+            {
+                let _ = self.wait_synced(node.last_index.0).await;
+            }
         }
     }
 

@@ -45,6 +45,7 @@ pub async fn status_or_load(call: Call, request: Request) -> Result<Message, Sta
     call.require_admin().await?;
     let mut report = call.member.traffic.report();
     report.quotas = call.member.store().kv().fullest_prefixes(QUOTAS_MAX);
+    report.space = call.member.space.near_quota(&call.member).await;
     // Structs of strings and numbers can always be serialized.
     let load = serde_json::to_vec(&report).unwrap_or_default().into();
     Ok(Message::of(&Response { header: call.member.header(), load }))

@@ -24,51 +24,63 @@ impl Call {
         long_ranges: u64,
     ) -> Result<Response, Status> {
         let member = &self.member;
-        let turn = member.traffic.writes.turn(member, &self.meter, long_ranges).await?;
-        let result = match member.quotas {
-            Some(_) => Box::pin(propose_within_quota(member, span, auth_info, field, request)).await,
-            None => member.propose_in(span, auth_info, field, request).await,
-        };
-        if result.is_ok() {
-            turn.succeed(member);
+        if member.quotas.is_some() || member.traffic.writes.are_being_canceled() {
+            return Box::pin(self.write_to_the_end(span, auth_info, field, request, long_ranges)).await;
         }
+        let turn = member.traffic.writes.turn(member, &self.meter, long_ranges).await?;
+        let result = member.propose_in(span, auth_info, field, request).await;
+        turn.end(member, result.is_ok());
+        result
+    }
+
+    /// Like [`Call::write`], with copies of all that the write needs to outlive its call.
+    async fn write_to_the_end(
+        &self,
+        span: &Span,
+        auth_info: &AuthInfo,
+        field: Field,
+        request: &impl Write,
+        long_ranges: u64,
+    ) -> Result<Response, Status> {
+        let mut write = Reserved { member: &self.member, is_proposed: Arc::default(), work: None };
+        let (member, meter, is_proposed) =
+            (self.member.clone(), self.meter.clone(), write.is_proposed.clone());
+        let (span, auth_info, request) = (span.clone(), auth_info.clone(), request.clone());
+        let work = async move {
+            let next_turn = || member.traffic.writes.turn(&member, &meter, long_ranges);
+            let mut turn = Some(next_turn().await?);
+            // A write that waits for its own prefix must not hold up those of others.
+            let leave_window = || {
+                turn = None;
+                meter.flow()
+            };
+            let _permit = match &member.quotas {
+                Some(quotas) => quotas.admit(&member, &auth_info, &request, leave_window).await?,
+                None => None,
+            };
+            let turn = if let Some(turn) = turn { turn } else { next_turn().await? };
+            is_proposed.store(true, Relaxed);
+            let result = member.propose_in(&span, &auth_info, field, &request).await;
+            turn.end(&member, result.is_ok());
+            result
+        };
+        let result = write.work.insert(Box::pin(work)).await;
+        write.work = None;
         result
     }
 }
 
-async fn propose_within_quota(
-    member: &Arc<Member>,
-    span: &Span,
-    auth_info: &AuthInfo,
-    field: Field,
-    request: &impl Write,
-) -> Result<Response, Status> {
-    let mut write = Reserved { member, has_permit: Arc::default(), work: None };
-    let (member, has_permit) = (member.clone(), write.has_permit.clone());
-    let (span, auth_info, request) = (span.clone(), auth_info.clone(), request.clone());
-    let work = async move {
-        let permit = match &member.quotas {
-            Some(quotas) => quotas.admit(&member, &auth_info, &request).await?,
-            None => None,
-        };
-        has_permit.store(permit.is_some(), Relaxed);
-        member.propose_in(&span, &auth_info, field, &request).await
-    };
-    let result = write.work.insert(Box::pin(work)).await;
-    write.work = None;
-    result
-}
-
-/// A write that keeps its part of a quota after its client has left, because its entry stays in the log.
+/// A write that keeps its turn and its part of a quota after its client has left, because its entry stays in the log.
 struct Reserved<'a> {
     member: &'a Member,
-    has_permit: Arc<AtomicBool>,
+    is_proposed: Arc<AtomicBool>,
     work: Option<BoxFuture<'static, Result<Response, Status>>>,
 }
 
 impl Drop for Reserved<'_> {
     fn drop(&mut self) {
-        let Some(work) = self.work.take().filter(|_| self.has_permit.load(Relaxed)) else { return };
+        let Some(work) = self.work.take().filter(|_| self.is_proposed.load(Relaxed)) else { return };
+        self.member.traffic.writes.note_cancellation();
         let mut changes = self.member.leadership().subscribe();
         let before = *changes.borrow();
         // Dropping the work cancels a proposal that waits for a leader, and keeps a lost one from being repeated.

@@ -19,6 +19,10 @@ use super::{EventLoop, Traffic};
 const NAME_CHARS_MAX: usize = 128;
 /// A longer list of events is attributed to prefixes by a sample of this size.
 const EVENT_SAMPLES: usize = 8;
+/// In each period, this many calls of an event loop count for their key. After that, one stands for several. Their number
+/// is a prime, so that a client that takes its keys in turn does not always hit the same one.
+const EXACT_CALLS: u64 = 256;
+const CALLS_PER_SAMPLE: u64 = 61;
 
 /// A client and a method. The calls of a connection that have the same headers, and thus the same user, share it.
 pub struct Caller {
@@ -57,12 +61,28 @@ impl Caller {
         Name { name: name.chars().take(NAME_CHARS_MAX).collect(), address }
     }
 
-    fn count(&self, prefix: Option<&[u8]>, counts: &Counts) {
+    fn count(&self, key: Option<&[u8]>, counts: &Counts) {
         let tables = &mut *self.event_loop.tables.lock();
         tables.clients.add(self.id(), counts, || self.name());
         tables.methods.add(self.method.0, counts, || name_of(self.method.1.as_bytes()));
-        if let Some(prefix) = prefix {
-            tables.prefixes.add(self.event_loop.hash(prefix), counts, || name_of(prefix));
+        let Some(key) = key else { return };
+        let prefix = load::prefix_of(key);
+        tables.prefixes.add(self.event_loop.hash(prefix), counts, || name_of(prefix));
+        tables.keyed_calls += 1;
+        if tables.keyed_calls <= EXACT_CALLS || tables.keyed_calls.is_multiple_of(CALLS_PER_SAMPLE) {
+            self.count_sample(tables, &key[..key.len().min(PREFIX_BYTES_MAX)], counts);
+        }
+    }
+
+    #[cold]
+    fn count_sample(&self, tables: &mut super::Tables, key: &[u8], sample: &Counts) {
+        let mut counts = *sample;
+        if tables.keyed_calls > EXACT_CALLS {
+            (1..CALLS_PER_SAMPLE).for_each(|_| counts.add(sample));
+        }
+        tables.keys.add(self.event_loop.hash(key), &counts, || name_of(key));
+        if let Some(namespace) = load::namespace_of_key(key) {
+            tables.namespaces.add(self.event_loop.hash(namespace), &counts, || name_of(namespace));
         }
     }
 }
@@ -80,7 +100,7 @@ fn micros(time: Duration) -> u64 {
     time.as_secs() * 1_000_000 + u64::from(time.subsec_micros())
 }
 
-/// A prefix without an allocation.
+/// The beginning of a key, without an allocation.
 struct Prefix {
     len: Option<usize>,
     bytes: [u8; PREFIX_BYTES_MAX],
@@ -133,19 +153,21 @@ impl Meter {
         }
     }
 
-    /// Attributes the call to the prefix of `key`.
+    /// Attributes the call to `key` and its prefix.
     pub fn set_key(&self, key: &[u8]) {
-        let (prefix, mut own) = (load::prefix_of(key), self.prefix.lock());
+        let (prefix, mut own) = (&key[..key.len().min(PREFIX_BYTES_MAX)], self.prefix.lock());
         own.bytes[..prefix.len()].copy_from_slice(prefix);
         own.len = Some(prefix.len());
     }
 
     pub fn flow(&self) -> Flow {
         let Caller { event_loop, remote, .. } = &*self.caller;
+        let key = self.prefix.lock();
         Flow {
             client: self.caller.id(),
-            prefix: event_loop.hash(self.prefix.lock().get()),
-            connection: event_loop.hash(remote),
+            prefix: event_loop.hash(key.get().map(load::prefix_of)),
+            // An API server sends the requests of all namespaces over one connection.
+            connection: event_loop.hash((remote, key.get().and_then(load::namespace_of_key))),
         }
     }
 
@@ -175,7 +197,7 @@ impl Meter {
             let count = (part.len() * watchers) as u64;
             let sent_bytes = count * (events.encoded_len() / events.len()) as u64;
             let counts = Counts { events: count, sent_bytes, ..Counts::default() };
-            self.caller.count(Some(load::prefix_of(&part[0].key)), &counts);
+            self.caller.count(Some(&part[0].key), &counts);
         }
     }
 

@@ -41,6 +41,10 @@ struct Tables {
     clients: Table,
     prefixes: Table,
     methods: Table,
+    namespaces: Table,
+    keys: Table,
+    /// Number of calls with a key in this period.
+    keyed_calls: u64,
 }
 
 impl EventLoop {
@@ -69,12 +73,15 @@ impl Traffic {
     pub async fn run(&self) {
         loop {
             tokio::time::sleep(PERIOD).await;
+            self.writes.advance();
             let mut starts = self.starts.lock();
             starts.rotate_right(1);
             starts[0] = Instant::now();
             for event_loop in &self.loops {
-                let Tables { clients, prefixes, methods } = &mut *event_loop.tables.lock();
-                [clients, prefixes, methods].into_iter().for_each(Table::advance);
+                let Tables { clients, prefixes, methods, namespaces, keys, keyed_calls } =
+                    &mut *event_loop.tables.lock();
+                *keyed_calls = 0;
+                [clients, prefixes, methods, namespaces, keys].into_iter().for_each(Table::advance);
             }
         }
     }
@@ -92,6 +99,8 @@ impl Traffic {
             clients: rows(|tables| &tables.clients),
             prefixes: rows(|tables| &tables.prefixes),
             methods: rows(|tables| &tables.methods),
+            namespaces: rows(|tables| &tables.namespaces),
+            keys: rows(|tables| &tables.keys),
             ..Report::default()
         }
     }

@@ -19,7 +19,12 @@ const WAITING_MAX: u64 = 32_768;
 /// With more entries to apply, the window shrinks. At twice this number, the engine refuses whoever comes next.
 const BEHIND_ENTRIES: u64 = 2500;
 
+/// Periods of the tables after a cancellation in which further ones are expected.
+const CANCELING_PERIODS: u64 = 60;
+
 pub struct Writes {
+    /// How many of the [`CANCELING_PERIODS`] are left.
+    canceling_periods: AtomicU64,
     gate: Gate,
     window: Mutex<Window>,
     /// The cost and the memory that a write counts at least, which limits their numbers.
@@ -34,6 +39,7 @@ pub struct Turn<'a> {
     cost: u64,
     /// When the write has entered, if it had to wait.
     start: Option<Duration>,
+    has_ended: bool,
 }
 
 impl Writes {
@@ -44,9 +50,25 @@ impl Writes {
             gate: Gate::new(Limits { window: Window::BYTES_MIN, reserve: Window::BYTES_MIN, queue_bytes }),
             window: Mutex::new(Window::new(budget_bytes / 4)),
             cost_min: COST_MIN.into(),
+            canceling_periods: 0.into(),
             bytes_min: queue_bytes / WAITING_MAX,
             epoch: Instant::now(),
         }
+    }
+
+    /// Returns whether clients have recently left during their writes. Keeping a turn beyond its call costs a copy of each
+    /// request, which is saved until then.
+    #[inline]
+    pub fn are_being_canceled(&self) -> bool {
+        self.canceling_periods.load(Relaxed) > 0
+    }
+
+    pub fn note_cancellation(&self) {
+        self.canceling_periods.store(CANCELING_PERIODS, Relaxed);
+    }
+
+    pub(super) fn advance(&self) {
+        self.canceling_periods.fetch_sub(self.are_being_canceled().into(), Relaxed);
     }
 
     /// Waits for the turn of a write, which visits `long_ranges` ranges of many keys when it is applied.
@@ -58,7 +80,7 @@ impl Writes {
             Some(_) => None,
             None => Box::pin(self.wait(engine, meter, cost)).await?,
         };
-        Ok(Turn { writes: self, cost, start })
+        Ok(Turn { writes: self, cost, start, has_ended: false })
     }
 
     async fn wait(&self, engine: &Engine, meter: &Meter, cost: u64) -> Result<Option<Duration>, Status> {
@@ -85,10 +107,11 @@ impl Writes {
 }
 
 impl Turn<'_> {
-    /// Ends a write that was applied. Failed writes say nothing about the speed of the log.
+    /// Ends a write that has its result. Failed writes say nothing about the speed of the log.
     #[inline]
-    pub fn succeed(self, engine: &Engine) {
-        let Turn { writes, cost, start: Some(start) } = self else { return };
+    pub fn end(mut self, engine: &Engine, has_succeeded: bool) {
+        self.has_ended = true;
+        let (&Turn { writes, cost, start: Some(start), .. }, true) = (&self, has_succeeded) else { return };
         let is_behind = engine.leadership().commit_index() > engine.applied().index() + BEHIND_ENTRIES;
         let window = writes.window.lock().observe(cost, start, writes.epoch.elapsed(), is_behind);
         writes.cost_min.store(COST_MIN.max(window / RUNNING_MAX), Relaxed);
@@ -99,6 +122,9 @@ impl Turn<'_> {
 impl Drop for Turn<'_> {
     #[inline]
     fn drop(&mut self) {
+        if !self.has_ended {
+            self.writes.note_cancellation();
+        }
         self.writes.gate.leave(self.cost);
     }
 }

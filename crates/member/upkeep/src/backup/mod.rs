@@ -1,5 +1,6 @@
 //! The continuous backup: a thread that runs the [`Shipper`], and a task for all that must not wait for the store.
 
+mod deputy;
 mod health;
 mod metrics;
 mod note;
@@ -30,7 +31,8 @@ use source::MemberSource;
 use state::BackupState;
 
 const OBJECT_BYTES: usize = 4 << 20;
-const SAMPLE_BYTES: usize = 1 << 20;
+/// About 280 MB a month.
+const SAMPLE_BYTES: usize = 32 << 10;
 /// Growth of the WAL, half a segment, at which a round begins before its time.
 const ROUND_BYTES: f64 = 32e6;
 /// Time between two looks at that growth.
@@ -67,7 +69,8 @@ pub fn open(config: &settings::Backup) -> Result<Option<Remote>, Error> {
         return Ok(None);
     }
     read_keys(&config.key_file)?;
-    let remote = Remote::open(&config.url, Environment::of_process(config.cloud_metadata))?;
+    let mut remote = Remote::open(&config.url, Environment::of_process(config.cloud_metadata))?;
+    remote.is_encrypted = !config.key_file.is_empty();
     Ok(Some(remote))
 }
 
@@ -82,6 +85,7 @@ impl Backup {
         let (backup, failure, kept) = (self.clone(), self.engine.failure(), store.clone());
         let ((stop, stopping), (running, ended)) = (mpsc::channel(), mpsc::channel());
         let spawned = engine::thread::spawn("backup", failure, move || {
+            let _deputy = deputy::DeputyThread::start(&backup, &store);
             if let Err(error) = ship(&backup, &store, &stopping) {
                 log::warning!("failed to back up the last entries", "error" = error.to_string());
             }
@@ -150,14 +154,7 @@ impl Feature for Backup {
 fn ship(backup: &Backup, remote: &Remote, stopping: &mpsc::Receiver<()>) -> Result<(), Error> {
     let engine = &*backup.engine;
     let config = &engine.config().backup;
-    let mut source = MemberSource {
-        engine,
-        backup,
-        remote,
-        tail: wal::Tail::new(engine.config().wal_path()),
-        comparison: 0,
-        generation: 0,
-    };
+    let mut source = MemberSource::new(backup, remote);
     let policy = Policy {
         cluster_id: engine.cluster_id(),
         options: source.wait(engine.with_store(|store| ApplyOptions::new(store.options_mut())))?,
@@ -169,6 +166,7 @@ fn ship(backup: &Backup, remote: &Remote, stopping: &mpsc::Receiver<()>) -> Resu
     };
     let mut note = Note::load(engine.config());
     let (mut shipper, mut saved) = (Shipper::new(policy, note.position.clone()), note.clone());
+    shipper.resume(note.carryover.clone(), BackupState::steady_ms());
     let wal_bytes = || engine.stats().metrics.etcd_disk_wal_write_bytes_total.get();
     let (mut due, mut round_bytes) = (Instant::now(), ROUND_BYTES);
     loop {
@@ -180,7 +178,7 @@ fn ship(backup: &Backup, remote: &Remote, stopping: &mpsc::Receiver<()>) -> Resu
         } else if Instant::now() < due && !is_stopping {
             continue;
         }
-        let checked = shipper.status().restorable;
+        let before = (shipper.status().restorable, shipper.is_uploading());
         backup.state.progress.lock().begin_step();
         // The file is read each time, so that a rotation needs no restart.
         let stepped = read_keys(&config.key_file).and_then(|keys| {
@@ -191,8 +189,13 @@ fn ship(backup: &Backup, remote: &Remote, stopping: &mpsc::Receiver<()>) -> Resu
                 false => shipper.step(archive, &mut source),
             }
         });
+        backup.state.deputy.lock().take().into_iter().for_each(|deputy| shipper.relieve(deputy));
         note.position = shipper.position().cloned();
-        if note != saved && (is_stopping || checked != shipper.status().restorable) {
+        let is_due = is_stopping || before != (shipper.status().restorable, shipper.is_uploading());
+        if is_due {
+            note.carryover = shipper.carryover();
+        }
+        if is_due && note != saved {
             match note.save(engine.config()) {
                 Ok(()) => saved.clone_from(&note),
                 Err(error) => log::warning!(
@@ -209,7 +212,8 @@ fn ship(backup: &Backup, remote: &Remote, stopping: &mpsc::Receiver<()>) -> Resu
             + stepped.map(Duration::from_millis).unwrap_or_else(|error| {
                 backup.metrics.balsa_backup_failures_total.inc();
                 log::warning!("failed to write the backup; will retry", "error" = error.to_string());
-                config.interval
+                // A failure of the upkeep must not hold up the remaining entries.
+                if shipper.is_behind() { Duration::ZERO } else { config.interval }
             });
     }
 }

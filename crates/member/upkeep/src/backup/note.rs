@@ -19,6 +19,8 @@ pub struct Note {
     /// The mount point of a directory.
     #[prost(string, tag = "3")]
     mount_point: String,
+    #[prost(message, required, tag = "4")]
+    pub carryover: backup::Carryover,
 }
 
 fn path(config: &Config) -> PathBuf {
@@ -29,7 +31,8 @@ impl Note {
     /// Returns the note for the configured URL, or an empty one.
     pub fn load(config: &Config) -> Note {
         let read = || {
-            let (file, mut bytes) = (OsDisk.open(&path(config), Open::read()).ok()?, vec![0; 16 << 10]);
+            let file = OsDisk.open(&path(config), Open::read()).ok()?;
+            let mut bytes = vec![0; file.len().ok()?.min(16 << 20) as usize];
             let len = file.read_at(&mut bytes, 0).ok()?;
             Note::decode(&bytes[..len]).ok()
         };

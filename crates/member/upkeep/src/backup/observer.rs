@@ -23,7 +23,7 @@ const COPY_GROWTH_MIN_BYTES: u64 = 64 << 20;
 /// Records marks, holds the WAL, updates the metrics, and limits the cost of a pinned copy, until the member stops.
 pub async fn run(backup: Arc<Backup>) {
     let engine = &backup.engine;
-    let (mut marked, mut unpinned_bytes) = (0, engine.store().size_bytes());
+    let (mut marked, mut unpinned_bytes) = (0, engine.store().size_in_use_bytes());
     let (mut held, mut slow_ms) = (Some(Index(0)), SLOW_STEP_MS);
     let hold_max = engine.config().backup.interval.saturating_mul(HOLD_INTERVALS).saturating_add(HOLD_MIN);
     while !engine.is_stopping() {
@@ -54,7 +54,7 @@ pub async fn run(backup: Arc<Backup>) {
         }
         update_metrics(&backup);
         if !keeps_copy(&backup, unpinned_bytes) {
-            unpinned_bytes = engine.store().size_bytes();
+            unpinned_bytes = engine.store().size_in_use_bytes();
         }
         tokio::time::sleep(MARK_INTERVAL).await;
     }
@@ -71,16 +71,17 @@ fn update_metrics(backup: &Backup) {
     metrics
         .balsa_backup_restorable_timestamp_seconds
         .set(seconds(status.restorable.map(|mark| mark.time_ms)));
+    metrics.balsa_backup_base_overdue.set_bool(status.problem == Some(Problem::BaseOverdue));
     metrics.balsa_backup_problem.set_bool(status.problem.is_some());
 }
 
 /// Releases the pinned copy if its upload stalls, or if the database has grown by half its size or by half the way to
-/// its quota. Returns whether a copy is still pinned.
+/// its quota. Free pages do not count, so that each attempt reuses those of the last. Returns whether a copy is still pinned.
 fn keeps_copy(backup: &Backup, unpinned_bytes: u64) -> bool {
     let engine = &backup.engine;
     let room_bytes = engine.store().quota_bytes().unwrap_or(u64::MAX).saturating_sub(unpinned_bytes);
     let growth_max = (unpinned_bytes / 2).max(COPY_GROWTH_MIN_BYTES).min(room_bytes / 2);
-    let has_grown = engine.store().size_bytes() > unpinned_bytes + growth_max;
+    let has_grown = engine.store().size_held_bytes() > unpinned_bytes + growth_max;
     let mut copy = backup.state.copy.lock();
     copy.take_if(|(_, timer)| has_grown || timer.is_stalled());
     copy.is_some()

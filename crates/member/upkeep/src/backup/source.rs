@@ -17,7 +17,7 @@ use rand::TryRngCore;
 use super::state::{self, BackupState};
 use super::{Backup, OBJECT_BYTES};
 
-/// Time for which a complete base delays the log while it waits for a comparison.
+/// Time for which a step waits for the comparison of a complete base.
 const COMPARISON_WAIT: Duration = Duration::from_millis(500);
 /// Longer than between members, because requests to the store are retried.
 const STALL_TIMEOUT: Duration = Duration::from_secs(300);
@@ -33,7 +33,11 @@ pub struct MemberSource<'a> {
     pub generation: u64,
 }
 
-impl MemberSource<'_> {
+impl<'a> MemberSource<'a> {
+    pub fn new(backup: &'a Backup, remote: &'a Remote) -> MemberSource<'a> {
+        let tail = wal::Tail::new(backup.engine.config().wal_path());
+        MemberSource { engine: &backup.engine, backup, remote, tail, comparison: 0, generation: 0 }
+    }
     /// Waits for a request to the member, until the backup is canceled.
     pub fn wait<T>(&self, request: impl Future<Output = Result<T, Status>>) -> Result<T, Error> {
         let failed =
@@ -141,6 +145,10 @@ impl Source for MemberSource<'_> {
             timer.record(OBJECT_BYTES as u64);
             copy.source().clone()
         })
+    }
+
+    fn appoint(&mut self, deputy: backup::Deputy) {
+        *self.backup.state.deputy.lock() = Some(deputy);
     }
 
     fn release_copy(&mut self) {

@@ -16,6 +16,8 @@ pub struct BackupState {
     pub status: Mutex<backup::Status>,
     pub position: Mutex<Option<Position>>,
     pub progress: Mutex<Progress>,
+    /// Present during the upkeep in a step, and locked while it ships.
+    pub deputy: Mutex<Option<backup::Deputy>>,
     /// The copy of the database that is being uploaded.
     pub copy: Mutex<Option<(PinnedCopy, StallTimer)>>,
 }

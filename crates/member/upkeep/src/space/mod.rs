@@ -19,10 +19,8 @@ use crate::sender::serve_member;
 const INTERVAL: Duration = Duration::from_millis(500);
 /// Interval while this member waits for its turn or has it.
 const TURN_INTERVAL: Duration = Duration::from_millis(200);
-/// Share of the quota from which its use is logged, and the interval of that line.
-const REPORT_PERCENT: u64 = 80;
+/// Interval at which the use of a nearly full database is logged.
 const REPORT_INTERVAL: Duration = Duration::from_secs(600);
-const REPORTED_PREFIXES: usize = 5;
 
 pub struct Space {
     engine: Arc<Engine>,
@@ -177,12 +175,11 @@ async fn report(engine: &Engine) {
     let mut reported: Option<Instant> = None;
     loop {
         tokio::time::sleep(INTERVAL).await;
-        if engine.store().size_bytes() < quota / 100 * REPORT_PERCENT {
+        if engine.store().size_bytes() < quota / 100 * load::NEAR_QUOTA_PERCENT {
             reported = None;
         } else if reported.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL) {
             reported = Some(Instant::now());
-            let kv = engine.store().kv().clone();
-            let Some(usage) = engine.background().run(move || kv.usage(REPORTED_PREFIXES)).await else {
+            let Some(usage) = engine.space_use().await else {
                 return;
             };
             log_usage(engine, quota, &usage);
@@ -190,30 +187,17 @@ async fn report(engine: &Engine) {
     }
 }
 
-fn log_usage(engine: &Engine, quota: u64, usage: &mvcc::Usage) {
-    let (size, in_use) = (engine.store().size_bytes(), engine.store().size_in_use_bytes());
-    let (live, history, free) =
-        (usage.bytes, in_use.saturating_sub(usage.bytes), size.saturating_sub(in_use));
-    let defragments = engine.config().auto_defrag && SpaceLimits::new(Some(quota), 0).quota_bytes.is_some();
-    let advice = if live >= history.max(free) {
-        "most is live data: delete keys and compact, or raise --quota-backend-bytes"
-    } else if history >= free {
-        "most is history: run `etcdctl compact REVISION`, and set or lower --auto-compaction-retention"
-    } else if defragments {
-        "most is free pages: nothing to do; writes reuse them, and the member defragments by itself"
-    } else {
-        "most is free pages: run `etcdctl defrag`"
-    };
+fn log_usage(engine: &Engine, quota: u64, usage: &load::SpaceUse) {
     let describe =
-        |(prefix, bytes): &(Vec<u8>, u64)| format!("{}: {}", prefix.escape_ascii(), golang::size(*bytes));
+        |(name, bytes): &(String, u64)| format!("{}: {}", name.escape_debug(), golang::size(*bytes));
     log::warning!(
         "database is close to its quota",
         "quota-size" = golang::size(quota),
-        "current-db-size" = golang::size(size),
-        "live-data" = golang::size(live),
-        "history" = golang::size(history),
-        "free-pages" = golang::size(free),
-        "largest-prefixes" = log::Value::list(usage.prefixes.iter().map(describe)),
-        "advice" = advice
+        "current-db-size" = golang::size(engine.store().size_bytes()),
+        "live-data" = golang::size(usage.live_bytes),
+        "history" = golang::size(usage.history_bytes),
+        "free-pages" = golang::size(usage.free_bytes),
+        "largest-prefixes" = log::Value::list(usage.largest_prefixes.iter().map(describe)),
+        "advice" = usage.filler().advice("--quota-backend-bytes")
     );
 }

@@ -74,16 +74,20 @@ pub async fn groups(source: &Source, past: &Past, request: GroupsRequest) -> Res
             "The history in the snapshot, since its last compaction.".into()
         }
     };
-    let (groups, omitted) = groups.finish(GROUPS_MAX);
-    let row = |group: &Group| {
-        json!({
-            "first": describe(&group.first),
-            "last": group.last_revision,
-            "summary": group.summary(),
-            "namespace": past.registry.place(&group.first.key).and_then(|place| place.scope()),
-        })
+    let (edits, (groups, omitted)) = (groups.edits(GROUPS_MAX), groups.finish(GROUPS_MAX));
+    let edits =
+        edits.iter().filter_map(|change| Some((change, change.revision, change.edit.as_ref()?.to_string())));
+    let mut rows = Vec::from_iter(
+        groups.iter().map(|group: &Group| (&group.first, group.last_revision, group.summary())).chain(edits),
+    );
+    rows.sort_by_key(|(first, ..)| (first.timeline, first.revision));
+    let row = |(first, last, summary): (&Change, i64, String)| {
+        let namespace = past.registry.place(&first.key).and_then(|place| place.scope());
+        json!({"first": describe(first), "last": last, "summary": summary, "namespace": namespace})
     };
-    Ok(json!({"groups": Vec::from_iter(groups.iter().rev().map(row)), "omitted": omitted, "extent": extent}))
+    Ok(
+        json!({"groups": Vec::from_iter(rows.into_iter().rev().map(row)), "omitted": omitted, "extent": extent}),
+    )
 }
 
 /// Lists the changes of a key in the backup, newest first.

@@ -33,7 +33,8 @@ impl Cluster {
     pub(super) async fn deletions(&self, key: &Bytes, current: i64) -> Result<Vec<i64>> {
         let (key, filters, mut revisions) = (key.clone(), vec![FilterType::Noput.into()], Vec::new());
         let request = WatchCreateRequest { key, start_revision: 1, filters, ..WatchCreateRequest::default() };
-        revert::history::replay(&self.client, request, current, |kv| revisions.push(kv.mod_revision)).await?;
+        revert::history::replay(&self.client, request, current, |kv, _| revisions.push(kv.mod_revision))
+            .await?;
         Ok(revisions)
     }
 

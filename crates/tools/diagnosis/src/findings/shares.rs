@@ -9,7 +9,10 @@ use crate::top::{Row, used_share};
 /// Weight in the last seconds below which nobody dominates: about 200 requests, or 200 kB of writes, per second.
 const WEIGHT_MIN: u64 = 4_000_000;
 const DOMINANT_SHARE: f64 = 2.0 / 3.0;
+/// The share from which a namespace or a key is named beside a dominant prefix.
+const HOT_SHARE: f64 = 0.1;
 const FULL_PREFIXES_MAX: usize = 5;
+const HOT_KEYS_MAX: usize = 3;
 
 pub(super) fn dominance(report: &Report) -> Vec<Finding> {
     let top = report.top();
@@ -31,7 +34,15 @@ pub(super) fn dominance(report: &Report) -> Vec<Finding> {
             size((rates.received_bytes + rates.sent_bytes) as u64),
         )
     };
-    let sentences = [prefix.map(|row| describe("prefix", row)), client.map(|row| describe("client", row))];
+    let within = |kind: &str, rows: &[Row]| {
+        rows.first().filter(|row| prefix.is_some() && share(row) >= HOT_SHARE).map(|row| describe(kind, row))
+    };
+    let sentences = [
+        prefix.map(|row| describe("prefix", row)),
+        client.map(|row| describe("client", row)),
+        within("namespace", &top.namespaces),
+        within("key", &top.keys),
+    ];
     let problem = Vec::from_iter(sentences.into_iter().flatten()).join(" ");
     let advice =
         "Watch it with `etcdctl top`. If this load is not expected, slow down or stop the program behind it.";
@@ -43,7 +54,8 @@ pub(super) fn dominance(report: &Report) -> Vec<Finding> {
 
 /// A full prefix is not critical, because its quota keeps the rest of the cluster working.
 pub(super) fn full_prefixes(report: &Report) -> Vec<Finding> {
-    let full = report.top().quotas.into_iter().filter(|quota| used_share(quota) >= QUOTA_SHARE_MAX);
+    let top = report.top();
+    let full = top.quotas.iter().filter(|quota| used_share(quota) >= QUOTA_SHARE_MAX);
     let findings = full.take(FULL_PREFIXES_MAX).map(|quota| {
         let problem = format!(
             "The prefix {} uses {} of its quota of {}. {}",
@@ -55,11 +67,16 @@ pub(super) fn full_prefixes(report: &Report) -> Vec<Finding> {
                 false => "Writes that do not fit are refused.",
             }
         );
-        let advice = match quota.live_bytes < quota.used_bytes / 2 {
-            true => "Most of it is history. Find the writer with `etcdctl top`, then compact, or raise --prefix-quota.",
-            false => "Find the writer with `etcdctl top`, then delete keys and compact, or raise --prefix-quota.",
+        let is_inside = |row: &&Row| match quota.prefix.split_once("**") {
+            Some((root, namespace)) => row.name.name.starts_with(root) && row.name.name.contains(namespace),
+            None => row.name.name.starts_with(&quota.prefix),
         };
-        finding(Warning, problem, advice)
+        let hot = Vec::from_iter(
+            top.keys.iter().filter(is_inside).take(HOT_KEYS_MAX).map(|row| quote(&row.name.name)),
+        );
+        let hot =
+            if hot.is_empty() { String::new() } else { format!(" Its hottest keys: {}.", hot.join(", ")) };
+        finding(Warning, problem + &hot, super::space::advice(report, Some(quota.filler()), "--prefix-quota"))
     });
     findings.collect()
 }

@@ -25,6 +25,8 @@ pub struct Top {
     pub notes: Vec<String>,
     pub clients: Vec<Row>,
     pub prefixes: Vec<Row>,
+    pub namespaces: Vec<Row>,
+    pub keys: Vec<Row>,
     pub methods: Vec<Row>,
     /// Changed keys of the whole cluster by prefix, if a member does not count its load.
     pub writes: Option<Vec<Row>>,
@@ -60,6 +62,8 @@ impl Top {
         Top {
             clients: sum(|report| &report.clients),
             prefixes: sum(|report| &report.prefixes),
+            namespaces: sum(|report| &report.namespaces),
+            keys: sum(|report| &report.keys),
             methods: sum(|report| &report.methods),
             quotas: quotas(reports.iter().copied()),
             ..Top::default()
@@ -76,7 +80,9 @@ impl Top {
     }
 
     pub fn tables_mut(&mut self) -> impl Iterator<Item = &mut Vec<Row>> {
-        [&mut self.clients, &mut self.prefixes, &mut self.methods].into_iter().chain(&mut self.writes)
+        [&mut self.clients, &mut self.prefixes, &mut self.methods, &mut self.namespaces, &mut self.keys]
+            .into_iter()
+            .chain(&mut self.writes)
     }
 
     fn explain_members(&mut self) {

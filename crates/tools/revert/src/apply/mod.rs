@@ -74,12 +74,25 @@ impl Writer<'_> {
                 tokio::time::sleep(objects::REACTION_TIME).await;
             }
             let (waiting, round) = (queue.len(), rounds::take(self.plan, &mut queue, &self.limits));
+            let round = self.without_hazards(round).await?;
             rounds::put_back(&mut queue, self.write(round).await?);
             if !advance(waiting - queue.len()) {
                 return Ok(false);
             }
         }
         Ok(true)
+    }
+
+    async fn without_hazards(&mut self, mut round: Vec<Vec<usize>>) -> Result<Vec<Vec<usize>>> {
+        let present = State::of_cluster(self.client);
+        for at in round.concat() {
+            if !objects::is_still_safe(&self.plan.steps[at], &self.plan.selection.registry, &present).await? {
+                self.skip(at, Skip::Reclaimed);
+            }
+        }
+        round.iter_mut().for_each(|batch| batch.retain(|at| self.plan.steps[*at].skip.is_none()));
+        round.retain(|batch| !batch.is_empty());
+        Ok(round)
     }
 
     /// Sends a transaction for each batch, and returns the steps that need another one.

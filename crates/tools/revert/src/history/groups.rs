@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use kubernetes::registry::{NAMESPACES, Place};
+use kubernetes::registry::{DEFINITIONS, NAMESPACES, Place};
 
 use super::{Change, Kind};
 use crate::{Keys, Selection};
@@ -21,6 +21,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(3);
 const PAUSE_REVISIONS_MAX: i64 = 200;
 /// With more groups, the older and smaller ones are dropped.
 const GROUPS_MAX: usize = 20_000;
+/// Number of edits of one object by one manager that are kept, so that a busy controller does not hide the others.
+const EDITS_MAX: usize = 3;
 
 /// Changes that probably have one cause.
 pub struct Group {
@@ -66,6 +68,8 @@ pub struct Groups {
     /// The changes of the latest revision.
     pending: Vec<Change>,
     timeline: Timeline,
+    /// By key and manager.
+    edits: HashMap<(Bytes, String), Vec<Change>>,
 }
 
 #[derive(Default)]
@@ -88,6 +92,7 @@ impl Groups {
             count: 0,
             pending: Vec::new(),
             timeline: Timeline::default(),
+            edits: HashMap::new(),
         }
     }
 
@@ -110,7 +115,19 @@ impl Groups {
         if self.timeline.number != change.timeline {
             self.timeline = Timeline { number: change.timeline, ..Timeline::default() };
         }
+        if let Some(edit) = &change.edit {
+            let edits = self.edits.entry((change.key.clone(), edit.manager.clone())).or_default();
+            edits.push(change.clone());
+            edits.drain(..edits.len().saturating_sub(EDITS_MAX));
+        }
         self.pending.push(change);
+    }
+
+    /// Returns the latest changes that have an edit, oldest first.
+    pub fn edits(&self, limit: usize) -> Vec<Change> {
+        let mut edits = Vec::from_iter(self.edits.values().flatten().cloned());
+        edits.sort_by_key(|change| (change.timeline, change.revision));
+        edits.split_off(edits.len().saturating_sub(limit))
     }
 
     /// Returns at most `limit` of the latest and the largest groups in their order, and the number of the others.
@@ -129,16 +146,21 @@ impl Groups {
                 terminating.remove(&change.key);
             }
             let place = registry.place(&change.key);
-            let is_namespace = place.is_some_and(|place| place.resource == NAMESPACES);
+            let has_contents = place.is_some_and(|place| [NAMESPACES, DEFINITIONS].contains(&place.resource));
+            let definition = place
+                .and_then(|place| place.definition())
+                .map(|name| registry.global_key(DEFINITIONS, &name));
             let namespace =
                 place.and_then(|place| place.namespace).map(|name| registry.key(Place::of_namespace(name)));
             match namespace
-                .and_then(|key| terminating.get(key.as_bytes()))
+                .iter()
+                .chain(&definition)
+                .find_map(|key| terminating.get(key.as_bytes()))
                 .or(terminating.get(&change.key))
                 .copied()
             {
                 Some(number) => _ = self.join(Some(number), &[change]),
-                None if is_namespace && change.kind == Kind::Terminate => _ = self.join(None, &[change]),
+                None if has_contents && change.kind == Kind::Terminate => _ = self.join(None, &[change]),
                 None => lanes[if change.kind == Kind::Put { PUTS } else { DELETIONS }].push(change),
             }
         }
@@ -267,6 +289,7 @@ mod tests {
                     timeline: 1,
                     revision,
                     time: Some(time),
+                    edit: None,
                     kind,
                     key: key.to_owned().into(),
                 });

@@ -8,6 +8,7 @@ use std::time::{Duration, SystemTime};
 use backend::Bucket;
 use bytes::Bytes;
 use client::{Client, Watcher};
+use kubernetes::Edit;
 use mvcc::RecordKey;
 use prost::Message;
 use proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
@@ -37,6 +38,8 @@ pub struct Change {
     pub kind: Kind,
     /// The key.
     pub key: Bytes,
+    /// What it has changed in an object of Kubernetes, beyond its status.
+    pub edit: Option<Box<Edit>>,
 }
 
 /// What a write has done.
@@ -51,13 +54,14 @@ pub enum Kind {
 }
 
 impl Change {
-    fn new(revision: i64, kv: &KeyValue) -> Change {
+    fn new(revision: i64, kv: &KeyValue, previous: impl FnOnce() -> Option<Bytes>) -> Change {
+        let edit = Edit::find(&kv.key, &kv.value, previous).map(Box::new);
         let kind = match kv.version {
             0 => Kind::Delete,
             _ if kubernetes::is_terminating(&kv.value) => Kind::Terminate,
             _ => Kind::Put,
         };
-        Change { timeline: 0, revision, time: None, kind, key: Bytes::copy_from_slice(&kv.key) }
+        Change { timeline: 0, revision, time: None, kind, edit, key: Bytes::copy_from_slice(&kv.key) }
     }
 }
 
@@ -73,9 +77,19 @@ impl Groups {
         let (oldest, last) = (state.oldest_revision(&key).await?, state.latest_revision(&key).await?);
         // The state before the oldest revision is compacted.
         let first = since.unwrap_or(last - RECENT_REVISIONS).max(oldest + 1);
-        let request =
-            WatchCreateRequest { key, range_end, start_revision: first, ..WatchCreateRequest::default() };
-        replay(client, request, last, |kv| self.add(Change::new(kv.mod_revision, &kv))).await?;
+        let request = WatchCreateRequest {
+            key,
+            range_end,
+            start_revision: first,
+            prev_kv: true,
+            ..WatchCreateRequest::default()
+        };
+        replay(client, request, last, |kv, previous| {
+            if self.selection.contains(&kv.key) {
+                self.add(Change::new(kv.mod_revision, &kv, || Some(previous?.value)));
+            }
+        })
+        .await?;
         Ok((first..=last, first > oldest + 1))
     }
 
@@ -86,7 +100,8 @@ impl Groups {
             if let Some(RecordKey { revision, .. }) =
                 RecordKey::from_bytes(record).filter(|key| key.revision.main > oldest)
             {
-                self.add(Change::new(revision.main, &KeyValue::decode(value).map_err(Error::damaged)?));
+                let kv = KeyValue::decode(value).map_err(Error::damaged)?;
+                self.add(Change::new(revision.main, &kv, || store::range::previous_value(&file.kv, &kv)));
             }
             Ok(())
         })
@@ -98,7 +113,7 @@ pub async fn replay(
     client: &Client,
     request: WatchCreateRequest,
     last: i64,
-    mut each: impl FnMut(KeyValue),
+    mut each: impl FnMut(KeyValue, Option<KeyValue>),
 ) -> Result<()> {
     let (mut reached, mut watcher) = (request.start_revision - 1, client.watch(request.clone()));
     while reached < last {
@@ -110,9 +125,11 @@ pub async fn replay(
                 return Err(client::Error::WatchRefused(response.cancel_reason).into());
             }
             Some(response) if !response.events.is_empty() => {
-                for kv in response.events.into_iter().filter_map(|event| event.kv) {
+                for (kv, previous) in
+                    response.events.into_iter().filter_map(|event| Some((event.kv?, event.prev_kv)))
+                {
                     reached = kv.mod_revision;
-                    each(kv);
+                    each(kv, previous);
                 }
             }
             _ => break,

@@ -4,67 +4,170 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use client::range;
 use kubernetes::printable_line;
-use kubernetes::registry::{DEFINITIONS, Place, Registry, SERVICES, may_have_kind};
+use kubernetes::registry::{CLAIMS, DEFINITIONS, Place, Registry, SERVICES, VOLUMES, may_have_kind};
 use proto::mvccpb::KeyValue;
 
-use super::{Form, Object, Owner};
+use super::facts::{Form, Object, Owner, Role};
+use super::{hazards, object};
 use crate::{Action, Error, Keys, Options, Plan, Result, Scan, Skip, State, count_keys, selection};
 
-pub async fn run(plan: &mut Plan, past: &State, present: &State) -> Result<()> {
+pub async fn run(plan: &mut Plan, past: &State, present: &State, options: &Options) -> Result<()> {
     let registry = plan.selection.registry.clone();
-    let mut checks = Checks { plan, registry: &registry, past, present };
-    checks.values();
+    let mut checks = Checks { plan, registry: &registry, past, present, options };
+    checks.values()?;
+    // Each check relies on what the earlier ones have skipped or added.
     let results = [
         checks.foreign_values().await,
         checks.namespaces().await,
-        checks.addresses().await,
+        checks.bound_claims().await,
+        checks.containers().await,
         checks.dependencies().await,
+        checks.allocations().await,
+        checks.encodings().await,
         checks.owners().await,
+        checks.volumes().await,
     ];
     let (denied, failed): (Vec<Error>, _) =
         results.into_iter().filter_map(Result::err).partition(Error::is_denied);
     if !denied.is_empty() {
+        let is_storage =
+            |key: &[u8]| registry.place(key).is_some_and(|place| [CLAIMS, VOLUMES].contains(&place.resource));
+        checks
+            .positions()
+            .into_iter()
+            .filter(|(key, _)| is_storage(key))
+            .for_each(|(_, at)| checks.skip(at, Skip::Unchecked));
         let prefix = printable_line(registry.prefix().as_bytes());
         plan.warnings.push(format!(
-            "namespaces, owners and addresses are not checked without permission to read {prefix}"
+            "namespaces, owners, addresses and encodings are not checked without permission to read {prefix}"
         ));
+    }
+    if plan.writes().any(|step| step.action == Action::Delete && step.object.is_some()) {
+        plan.warnings.push("objects are deleted without their finalizers; prefer `kubectl delete`".into());
     }
     failed.into_iter().next().map_or(Ok(()), Err)
 }
 
-struct Checks<'a> {
-    plan: &'a mut Plan,
-    registry: &'a Registry,
+pub(super) struct Checks<'a> {
+    pub plan: &'a mut Plan,
+    pub registry: &'a Registry,
     past: &'a State,
-    present: &'a State,
+    pub present: &'a State,
+    options: &'a Options,
 }
 
 impl Checks<'_> {
-    fn values(&mut self) {
-        let (mut encrypted, mut deleted) = (0, 0);
-        for step in self.plan.steps.iter_mut().filter(|step| step.skip.is_none()) {
-            match &step.object {
-                Some(_) if step.action == Action::Delete => {
-                    deleted += usize::from(self.registry.place(&step.key).is_some())
-                }
-                Some(object) if object.form == Form::Damaged => step.skip = Some(Skip::Unreadable),
-                Some(object) if object.is_terminating => step.skip = Some(Skip::Terminating),
-                Some(object) if object.form == Form::Encrypted => encrypted += 1,
-                _ => {}
+    /// Skips a step, unless the user has asked for exactly that.
+    pub fn skip(&mut self, at: usize, reason: Skip) {
+        let step = &mut self.plan.steps[at];
+        match reason.consequence().filter(|_| self.plan.selection.is_only(&step.key)) {
+            _ if reason == Skip::OldEncoding && self.options.old_encodings => {}
+            Some(consequence) => self.plan.warnings.push(consequence.into()),
+            None => step.skip = step.skip.or(Some(reason)),
+        }
+    }
+
+    /// Returns the positions of the steps that are not skipped, by their keys.
+    pub fn positions(&self) -> BTreeMap<Bytes, usize> {
+        let steps = self.plan.steps.iter().enumerate().filter(|(_, step)| step.skip.is_none());
+        steps.map(|(at, step)| (step.key.clone(), at)).collect()
+    }
+
+    pub fn puts_by_resource(&self, is_wanted: impl Fn(&Object) -> bool) -> BTreeMap<String, Vec<usize>> {
+        let mut found: BTreeMap<String, Vec<usize>> = BTreeMap::new();
+        for (at, step) in self.plan.steps.iter().enumerate().filter(|(_, step)| step.puts()) {
+            if let Some(place) =
+                self.registry.place(&step.key).filter(|_| step.object.as_deref().is_some_and(&is_wanted))
+            {
+                found.entry(place.resource.into()).or_default().push(at);
             }
         }
-        if encrypted > 0 {
-            self.plan.warnings.push(format!(
-                "the values of {} are encrypted, and cannot be checked. If the API server no longer has their encryption \
-                 key, `kubectl get` fails for their kinds",
-                count_keys(encrypted)
-            ));
+        found
+    }
+
+    /// Returns the object that a key will have after the revert.
+    pub async fn afterwards(&self, positions: &BTreeMap<Bytes, usize>, key: &str) -> Result<Option<Object>> {
+        match positions.get(key.as_bytes()).map(|at| &self.plan.steps[*at]).filter(|step| step.skip.is_none())
+        {
+            Some(step) => Ok(Object::read(&self.plan.spool.get(step.past)?)),
+            None => object(self.present, key).await,
         }
-        if deleted > 0 {
-            self.plan
-                .warnings
-                .push("objects are deleted without their finalizers; prefer `kubectl delete`".into());
+    }
+
+    /// Passes on the present objects of a resource while `each` returns true.
+    pub async fn visit(&self, resource: &str, mut each: impl FnMut(&[u8], Object) -> bool) -> Result<()> {
+        let mut scan = Scan::values(range::prefix(self.registry.global_key(resource, "").as_bytes()));
+        while let Some(page) = scan.next(self.present).await? {
+            if !page.iter().all(|kv| Object::read(&kv.value).is_none_or(|object| each(&kv.key, object))) {
+                break;
+            }
         }
+        Ok(())
+    }
+
+    fn values(&mut self) -> Result<()> {
+        for at in self.positions().into_values() {
+            let step = &self.plan.steps[at];
+            let Some(object) = step.object.as_deref() else { continue };
+            let (past, value) = (step.puts().then_some(object), self.plan.spool.get(step.present)?);
+            let reason = match self.registry.place(&step.key) {
+                _ if step.puts() && object.form == Form::Damaged => Some(Skip::Unreadable),
+                _ if step.puts() && object.is_terminating => Some(Skip::Terminating),
+                None => None,
+                Some(place) => match hazards::find(place, past, Object::read(&value).as_ref()) {
+                    None if step.action == Action::Change
+                        && kubernetes::has_same_spec(&self.plan.spool.get(step.past)?, &value) =>
+                    {
+                        Some(Skip::OnlyStatus)
+                    }
+                    reason => reason,
+                },
+            };
+            if let (Action::Create, Role::CronJob { last_run }) = (step.action, &object.role)
+                && !last_run.is_empty()
+            {
+                let [key, time] = [&step.key[..], last_run.as_bytes()].map(printable_line);
+                let text = format!("{key} runs at once if it was due after {time}, also if it has run since");
+                self.plan.warnings.push(text);
+            }
+            let is_replaced = step.replaces && self.registry.place(&step.key).is_some();
+            reason
+                .into_iter()
+                .chain(is_replaced.then_some(Skip::Replaced))
+                .for_each(|reason| self.skip(at, reason));
+        }
+        Ok(())
+    }
+
+    /// Keeps the namespaces and the definitions of the objects that stay.
+    async fn containers(&mut self) -> Result<()> {
+        let deleted = BTreeMap::from_iter(
+            self.positions().into_iter().filter(|(_, at)| self.plan.steps[*at].action == Action::Delete),
+        );
+        for (key, at) in &deleted {
+            let ranges = match self.registry.place(key).map(|place| (place, place.defined_resource())) {
+                Some((_, Some(resource))) => {
+                    vec![range::prefix(self.registry.global_key(&resource, "").as_bytes())]
+                }
+                Some((place, _)) if place == Place::of_namespace(place.name) => {
+                    let contents = crate::Selection {
+                        keys: Keys::Namespace(place.name.into()),
+                        registry: self.registry.clone(),
+                    };
+                    contents.ranges(&[self.present]).await?.split_off(1)
+                }
+                _ => continue,
+            };
+            for (start, end) in ranges {
+                if self.present.count((start.clone(), end.clone())).await? as usize
+                    > deleted.range(start..end).count()
+                {
+                    self.skip(*at, Skip::InUse);
+                    break;
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Skips values that are no objects, if an API server would read them. Each one creates the namespace `default`.
@@ -122,54 +225,50 @@ impl Checks<'_> {
         Ok(())
     }
 
-    /// Skips Services that would take the traffic of another one.
-    async fn addresses(&mut self) -> Result<()> {
-        let mut wanted: BTreeMap<String, usize> = BTreeMap::new();
-        for (at, step) in self.plan.steps.iter().enumerate() {
-            if step.puts() && self.registry.place(&step.key).is_some() {
-                wanted.extend(
-                    step.object
-                        .iter()
-                        .flat_map(|object| &object.addresses)
-                        .map(|address| (address.clone(), at)),
-                );
-            }
-        }
-        let replaced = BTreeSet::from_iter(self.plan.writes().map(|step| step.key.clone()));
-        let folder = self.registry.key(Place { resource: SERVICES, namespace: None, name: "" });
-        let mut scan = Scan::values(range::prefix(folder.as_bytes()));
-        while !wanted.is_empty()
-            && let Some(page) = scan.next(self.present).await?
-        {
-            let others =
-                page.iter().filter(|kv| !replaced.contains(&kv.key)).filter_map(|kv| Object::read(&kv.value));
-            for at in others.flat_map(|other| other.addresses).filter_map(|address| wanted.get(&address)) {
-                self.plan.steps[*at].skip = Some(Skip::AddressInUse);
+    /// Skips objects that would share an address, a device or a disk with another one.
+    async fn allocations(&mut self) -> Result<()> {
+        let replaced = self.positions();
+        for (resource, steps) in self.puts_by_resource(|object| !object.allocations.is_empty()) {
+            let mut taken = BTreeSet::new();
+            self.visit(&resource, |key, other| {
+                taken.extend(other.allocations.into_iter().filter(|_| !replaced.contains_key(key)));
+                true
+            })
+            .await?;
+            for at in steps {
+                if self.plan.steps[at]
+                    .object
+                    .iter()
+                    .flat_map(|object| &object.allocations)
+                    .any(|name| taken.contains(name))
+                {
+                    self.skip(at, if resource == SERVICES { Skip::AddressInUse } else { Skip::Allocated });
+                }
             }
         }
         Ok(())
     }
 
-    /// Finds the namespaces, definitions and volumes that the objects had and would lack. A whole namespace brings
-    /// its definitions along.
+    /// Finds what the objects had and would lack. They bring their definitions and volumes along.
     async fn dependencies(&mut self) -> Result<()> {
         let mut needed: BTreeMap<String, usize> = BTreeMap::new();
         for step in self.plan.writes().filter(|step| step.puts()) {
             let Some(place) = self.registry.place(&step.key) else { continue };
-            let global =
-                |resource: &str, name: &str| self.registry.key(Place { resource, namespace: None, name });
-            let keys = [
-                place.namespace.map(|name| self.registry.key(Place::of_namespace(name))),
-                place
-                    .resource
-                    .split_once('/')
-                    .map(|(group, plural)| global(DEFINITIONS, &format!("{plural}.{group}"))),
-                step.object
-                    .as_ref()
-                    .and_then(|object| object.volume.as_ref())
-                    .map(|name| global("persistentvolumes", name)),
-            ];
-            keys.into_iter().flatten().for_each(|key| *needed.entry(key).or_default() += 1);
+            let mut keys =
+                Vec::from_iter(place.namespace.map(|name| self.registry.key(Place::of_namespace(name))));
+            keys.extend(place.definition().map(|name| self.registry.global_key(DEFINITIONS, &name)));
+            match step.object.as_ref().map(|object| &object.role) {
+                Some(Role::Claim { volume }) => keys.push(self.registry.global_key(VOLUMES, volume)),
+                Some(Role::Extension { services }) => keys.extend(services.iter().map(|service| {
+                    self.registry.key(Place {
+                        resource: SERVICES,
+                        namespace: Some(&service.namespace),
+                        name: &service.name,
+                    })
+                })),
+                _ => {}
+            }
+            keys.into_iter().for_each(|key| *needed.entry(key).or_default() += 1);
         }
         let written = self.written();
         for (key, count) in needed.iter().map(|(key, count)| (key.as_bytes(), *count)) {
@@ -179,12 +278,15 @@ impl Checks<'_> {
             if self.past.get(key).await?.is_none() {
                 continue;
             }
-            let is_definition = self.registry.place(key).is_some_and(|place| place.resource == DEFINITIONS);
-            if is_definition
-                && matches!(self.plan.selection.keys, Keys::Namespace(_))
+            if self.registry.place(key).is_some_and(|place| [DEFINITIONS, VOLUMES].contains(&place.resource))
                 && let Some(kv) = before_deletion(self.past, key).await?
             {
+                self.plan.steps.retain(|step| step.key != key);
                 self.plan.add(Some(&kv), None, false, &Options::default())?;
+                let is_hidden = Object::read(&kv.value).is_some_and(|object| object.form != Form::Readable);
+                if is_hidden && self.registry.place(key).is_some_and(|place| place.resource == VOLUMES) {
+                    self.skip(self.plan.steps.len() - 1, Skip::Unchecked);
+                }
             } else {
                 let (key, count) = (printable_line(key), count_keys(count));
                 self.plan.warnings.push(format!(
@@ -195,55 +297,71 @@ impl Checks<'_> {
         Ok(())
     }
 
-    /// Warns about objects that the garbage collector would delete.
+    /// Skips objects that the garbage collector would delete, and in turn their dependents.
     async fn owners(&mut self) -> Result<()> {
-        let objects = || {
-            self.plan
-                .writes()
-                .filter(|step| step.puts())
-                .filter_map(|step| Some((step, step.object.as_ref()?)))
-        };
-        let uids = BTreeSet::from_iter(objects().map(|(_, object)| &object.uid));
-        let mut outside: BTreeMap<(Option<&str>, &Owner), usize> = BTreeMap::new();
-        for (step, object) in objects() {
-            let Some(place) = self.registry.place(&step.key) else { continue };
-            for owner in object.owners.iter().filter(|owner| !uids.contains(&owner.uid)) {
-                *outside.entry((place.namespace, owner)).or_default() += 1;
-            }
-        }
-        if outside.is_empty() {
-            return Ok(());
-        }
-        let (resources, mut warnings) =
-            (selection::resources(self.registry, self.present).await?, Vec::new());
-        'owners: for ((namespace, Owner { kind, name, uid }), count) in outside {
-            for resource in resources.iter().filter(|resource| may_have_kind(resource, kind)) {
-                for namespace in [namespace, None] {
-                    let found =
-                        object(self.present, &self.registry.key(Place { resource, namespace, name })).await?;
-                    if found.is_some_and(|found| found.uid == *uid || found.form != Form::Readable) {
-                        continue 'owners;
+        let (mut exists, mut resources) = (BTreeMap::<Owner, bool>::new(), BTreeSet::new());
+        let mut owned =
+            Vec::from_iter(self.puts_by_resource(|object| !object.owners.is_empty()).into_values().flatten());
+        loop {
+            let written =
+                self.plan.writes().filter(|step| step.puts()).filter_map(|step| step.object.as_ref());
+            let (uids, positions) =
+                (BTreeSet::from_iter(written.map(|object| object.uid.clone())), self.positions());
+            let mut orphans = BTreeSet::new();
+            'steps: for at in &owned {
+                let step = &self.plan.steps[*at];
+                let owners = || step.object.iter().flat_map(|object| &object.owners);
+                for owner in owners() {
+                    if !uids.contains(&owner.uid) && !exists.contains_key(owner) {
+                        if resources.is_empty() {
+                            resources = selection::resources(self.registry, self.present).await?;
+                            resources.extend(self.puts_by_resource(|_| true).into_keys());
+                        }
+                        exists.insert(
+                            owner.clone(),
+                            self.has_owner(&positions, &resources, &step.key, owner).await?,
+                        );
+                    }
+                    if uids.contains(&owner.uid) || exists[owner] {
+                        continue 'steps;
                     }
                 }
+                orphans.insert(*at);
             }
-            warnings.push(format!(
-                "{} owns {}, but is missing or has a new UID. Kubernetes deletes objects without an owner; revert it \
-                 first, or use -w yaml",
-                printable_line(format!("{kind} {name}").as_bytes()),
-                count_keys(count)
-            ));
+            if orphans.is_empty() {
+                return Ok(());
+            }
+            owned.retain(|at| !orphans.contains(at));
+            orphans.into_iter().for_each(|at| self.skip(at, Skip::OwnerMissing));
         }
-        self.plan.warnings.append(&mut warnings);
-        Ok(())
+    }
+
+    async fn has_owner(
+        &self,
+        positions: &BTreeMap<Bytes, usize>,
+        resources: &BTreeSet<String>,
+        key: &[u8],
+        owner: &Owner,
+    ) -> Result<bool> {
+        for resource in resources.iter().filter(|resource| may_have_kind(resource, &owner.kind)) {
+            for namespace in [self.registry.place(key).and_then(|place| place.namespace), None] {
+                let found = self
+                    .afterwards(
+                        positions,
+                        &self.registry.key(Place { resource, namespace, name: &owner.name }),
+                    )
+                    .await?;
+                if found.is_some_and(|found| found.uid == owner.uid || found.form != Form::Readable) {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
     }
 
     fn written(&self) -> BTreeSet<Bytes> {
         self.plan.writes().filter(|step| step.puts()).map(|step| step.key.clone()).collect()
     }
-}
-
-async fn object(state: &State, key: &str) -> Result<Option<Object>> {
-    Ok(state.get(key.as_bytes()).await?.and_then(|kv| Object::read(&kv.value)))
 }
 
 /// Returns the last version of an object that has no `deletionTimestamp`, if it is stored and readable.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use kubernetes::{Decoded, Object};
 use serde_json::Value;
 
-use super::items;
+use super::facts::items;
 use crate::{Plan, Result, Skip, Step, count_keys, preview};
 
 /// The fields that the API server or a controller sets: the kind or nothing for all kinds, the parent, and the names.
@@ -28,7 +28,12 @@ impl Plan {
     /// at most `limit` keys in each list.
     pub fn manifests(&self, limit: usize, mut each: impl FnMut(String)) -> Result<Vec<String>> {
         let is_wanted = |step: &&Step| {
-            step.puts() || matches!(step.skip, Some(Skip::AddressInUse | Skip::NamespaceTerminating))
+            use Skip::{AddressInUse, NamespaceTerminating, OldEncoding, OwnerMissing, Replaced};
+            let is_accepted = matches!(
+                step.skip,
+                Some(AddressInUse | NamespaceTerminating | OldEncoding | OwnerMissing | Replaced)
+            );
+            step.puts() || is_accepted && step.past.len > 0
         };
         let wanted = || self.steps.iter().filter(is_wanted);
         let uids = BTreeSet::from_iter(wanted().filter_map(|step| Some(step.object.as_ref()?.uid.as_str())));
@@ -64,12 +69,12 @@ impl Plan {
 }
 
 /// Returns the kind, unless it is a custom one that may have the same name.
-fn builtin_kind(object: &Object) -> &str {
+pub fn builtin_kind(object: &Object) -> &str {
     let group = object.api_version.split_once('/').map_or("", |(group, _)| group);
     if !group.contains('.') || group.ends_with(".k8s.io") { &object.kind } else { "" }
 }
 
-fn is_finished(object: &Object) -> bool {
+pub fn is_finished(object: &Object) -> bool {
     let status = &object.content["status"];
     match builtin_kind(object) {
         "Pod" => status["phase"] == "Succeeded" || status["phase"] == "Failed",

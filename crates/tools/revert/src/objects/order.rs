@@ -10,7 +10,7 @@
 use std::collections::{HashMap, HashSet};
 
 use bytes::Bytes;
-use kubernetes::registry::{DEFINITIONS, ENDPOINTS, NAMESPACES, Place, Registry, SERVICES};
+use kubernetes::registry::{CLAIMS, DEFINITIONS, ENDPOINTS, NAMESPACES, Place, Registry, SERVICES, VOLUMES};
 
 use super::Form;
 use crate::{Action, Step};
@@ -45,6 +45,7 @@ pub fn arrange(steps: &mut [Step], registry: &Registry) {
         };
         positions = (0..steps.len()).map(place).collect();
     }
+    delay_volumes(steps, &mut positions, registry);
     delay_namespaces(steps, &mut positions, registry);
     steps.iter_mut().zip(positions).for_each(|(step, position)| step.position = position);
     steps.sort_by_key(|step| (step.position, step.object.as_ref().is_some_and(|object| object.is_idle)));
@@ -52,6 +53,22 @@ pub fn arrange(steps: &mut [Step], registry: &Registry) {
 
 fn has_owner(step: &Step) -> bool {
     step.object.as_ref().is_some_and(|object| !object.owners.is_empty())
+}
+
+/// Lets controllers see all claims before their volumes, which they would otherwise release.
+fn delay_volumes(steps: &[Step], positions: &mut [Position], registry: &Registry) {
+    let is = |step: &Step, resource: &str| {
+        step.puts() && registry.place(&step.key).is_some_and(|place| place.resource == resource)
+    };
+    let wave = steps
+        .iter()
+        .zip(&*positions)
+        .filter(|(step, _)| is(step, CLAIMS))
+        .map(|(_, position)| position.wave + 1)
+        .max();
+    for (_, position) in steps.iter().zip(positions).filter(|(step, _)| is(step, VOLUMES)) {
+        position.wave = position.wave.max(wave.unwrap_or(0));
+    }
 }
 
 fn delay_namespaces(steps: &[Step], positions: &mut [Position], registry: &Registry) {

@@ -53,6 +53,8 @@ struct Logged {
     keys: Vec<String>,
     #[serde(default)]
     terminating: Vec<String>,
+    #[serde(default)]
+    edits: std::collections::BTreeMap<String, Box<kubernetes::Edit>>,
 }
 
 impl Backup {
@@ -69,7 +71,7 @@ impl Backup {
     /// Passes on the changes that flags of `etcdutl backup log` select. Returns what it has written to stderr.
     pub async fn changes(&self, flags: &[String], mut each: impl FnMut(Change)) -> Result<String> {
         let dir = private_dir()?;
-        let convert = |Logged { timeline, revision, time, kind, keys, terminating }: Logged| {
+        let convert = |Logged { timeline, revision, time, kind, keys, terminating, mut edits }: Logged| {
             let time = golang::parse_timestamp(&time);
             for key in keys {
                 let kind = match kind.as_str() {
@@ -77,8 +79,9 @@ impl Backup {
                     _ if terminating.contains(&key) => Kind::Terminate,
                     _ => Kind::Put,
                 };
+                let edit = edits.remove(&key);
                 if let Ok(key) = BASE64_STANDARD.decode(key) {
-                    each(Change { timeline, revision, time, kind, key: key.into() });
+                    each(Change { timeline, revision, time, kind, key: key.into(), edit });
                 }
             }
         };

@@ -26,8 +26,12 @@ pub struct State {
 
 #[derive(Clone)]
 enum Origin {
-    Cluster { client: Client, serializable: bool },
-    File(KvReader),
+    Cluster {
+        client: Client,
+        serializable: bool,
+    },
+    /// With the ids of the members in the file.
+    File(KvReader, Vec<u64>),
 }
 
 impl State {
@@ -54,7 +58,7 @@ impl State {
             Origin::Cluster { client, serializable } => {
                 Ok(client.range(RangeRequest { serializable: *serializable, ..request }).await?)
             }
-            Origin::File(kv) => {
+            Origin::File(kv, _) => {
                 let (kv, query) = (kv.clone(), store::range::query(&request));
                 blocking(move || store::range::response(kv.range(&query)?).map_err(Error::damaged)).await
             }
@@ -73,8 +77,21 @@ impl State {
 
     /// Returns the latest revision. Fails if this state is compacted, or if the user may not read `key`.
     pub async fn latest_revision(&self, key: &[u8]) -> Result<i64> {
+        Ok(self.header(key).await?.revision)
+    }
+
+    pub(crate) async fn cluster_id(&self, key: &[u8]) -> Result<u64> {
+        Ok(self.header(key).await?.cluster_id)
+    }
+
+    /// Returns the ids of the members of a file.
+    pub(crate) fn members(&self) -> Option<&[u64]> {
+        if let Origin::File(_, members) = &self.origin { Some(members) } else { None }
+    }
+
+    async fn header(&self, key: &[u8]) -> Result<proto::etcdserverpb::ResponseHeader> {
         let request = RangeRequest { count_only: true, ..range::key(range::from_key(key).0) };
-        Ok(self.range(request).await?.header.unwrap_or_default().revision)
+        Ok(self.range(request).await?.header.unwrap_or_default())
     }
 
     /// Returns the oldest revision that is not compacted. It is found by bisection, because no cheap call returns it.

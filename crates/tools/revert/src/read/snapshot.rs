@@ -48,6 +48,12 @@ impl SnapshotFile {
 
     /// Returns the latest state in the file.
     pub fn state(&self) -> State {
-        State { origin: Origin::File(self.kv.clone()), revision: 0 }
+        let mut members = Vec::new();
+        // Without its members, the file is taken for that of another cluster.
+        let _: Result<()> = self.tx.for_each(backend::Bucket::Members, &[], None, |id, _| {
+            members.extend(u64::from_str_radix(&String::from_utf8_lossy(id), 16));
+            Ok(())
+        });
+        State { origin: Origin::File(self.kv.clone(), members), revision: 0 }
     }
 }

@@ -1,0 +1,149 @@
+//! Three members with the settings of the manual, a control plane on them, and the shell of their operator.
+use std::fs::File;
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use cluster::{Cluster, Process, Setup, process};
+use parking_lot::Mutex;
+
+use crate::options::Options;
+use crate::sandbox::{self, DIR};
+use crate::{Result, clients, network, round};
+
+const FUNCTIONS: &str = include_str!("functions.sh");
+const PATIENCE: Duration = Duration::from_secs(150);
+
+pub struct Site {
+    pub cluster: Mutex<Cluster>,
+    pub out: PathBuf,
+    bin: PathBuf,
+    control_plane: Mutex<Vec<Process>>,
+}
+
+/// Runs the commands of one incident in `sh`, and keeps a transcript. `$ns` is a namespace of its own.
+pub struct Shell<'a> {
+    pub site: &'a Site,
+    pub name: String,
+}
+
+impl Site {
+    pub fn start(options: &Options) -> Result<Site> {
+        sandbox::mount()?;
+        let (etcd, out, hosts) =
+            (&options.programs[0].path, round::create_out_dir(options)?, network::create(3)?);
+        let mut flags = round::flags(options, &clients::write_certificates(3)?);
+        // The quota and the interval are small, so that incidents take seconds.
+        let settings = format!(
+            "--auto-repair --prefix-quota=/registry/**/=25% --quota-backend-bytes=100000000 \
+             --backup-url=file://{DIR}/share/etcd --backup-key-file={DIR}/backup.key --backup-interval=1s"
+        );
+        flags.extend(settings.split(' ').map(String::from));
+        let mut cluster = Cluster::prepare(Setup { flags, ..Setup::new(etcd, 3, Path::new(DIR)) })?;
+        hosts.into_iter().enumerate().for_each(|(at, host)| cluster.place(at, host));
+        cluster
+            .members
+            .iter_mut()
+            .for_each(|member| member.log = out.join(&member.name).with_extension("log"));
+        let site = Site {
+            cluster: cluster.into(),
+            out,
+            bin: etcd.with_file_name(""),
+            control_plane: Mutex::default(),
+        };
+        let shell = site.shell("bystander");
+        shell.run("prepare")?;
+        (0..3).try_for_each(|at| site.cluster.lock().spawn(at, "new"))?;
+        site.restart_control_plane()?;
+        shell.run("deploy Delete; inventory > $ns.before")?;
+        Ok(site)
+    }
+
+    pub fn shell(&self, name: &str) -> Shell<'_> {
+        Shell { site: self, name: name.into() }
+    }
+
+    pub fn restart_control_plane(&self) -> Result {
+        let (mut running, shell) = (self.control_plane.lock(), self.shell("control-plane"));
+        running.clear();
+        for (name, condition) in [
+            ("apiserver", "kubectl get --raw /readyz"),
+            ("proxy", "true"),
+            ("controllers", "kubectl get serviceaccount default"),
+        ] {
+            running.push(Process::spawn_logged(
+                &mut shell.command(name),
+                &self.out.join(name).with_extension("log"),
+            )?);
+            shell.until(condition)?;
+        }
+        Ok(())
+    }
+
+    /// Checks that the cluster works, and that the bystander has all its objects and data.
+    pub fn check(&self) -> Result {
+        self.shell("bystander").until("etcdctl endpoint health && is_whole")?;
+        if self.control_plane.lock().iter_mut().any(|process| process.exit_status().is_some()) {
+            self.restart_control_plane()?;
+            return Err("a part of the control plane has exited".into());
+        }
+        super::bystanders::work()
+    }
+}
+
+impl Shell<'_> {
+    fn command(&self, script: &str) -> Command {
+        let endpoints = Vec::from_iter(
+            self.site.cluster.lock().members.iter().map(|member| member.url(member.client_port)),
+        );
+        let mut command = process::command("sh");
+        command
+            .args(["-ec", "eval \"$FUNCTIONS\"; eval \"$0\"", script])
+            .current_dir(DIR)
+            .env("BIN", &self.site.bin);
+        command.envs([
+            ("FUNCTIONS", FUNCTIONS),
+            ("ns", &self.name),
+            ("ETCDCTL_ENDPOINTS", &endpoints.join(",")),
+        ]);
+        command
+    }
+
+    pub fn run(&self, script: &str) -> Result<String> {
+        let result = sandbox::output(&mut self.command(script), "");
+        let mut transcript = File::options()
+            .append(true)
+            .create(true)
+            .open(self.site.out.join(&self.name).with_extension("txt"))?;
+        writeln!(
+            transcript,
+            "$ {script}\n{}",
+            result.as_ref().map_or_else(ToString::to_string, String::clone)
+        )?;
+        result
+    }
+
+    /// Repeats a script until it succeeds.
+    pub fn until(&self, script: &str) -> Result<String> {
+        let start = Instant::now();
+        loop {
+            match self.run(script) {
+                Err(_) if start.elapsed() < PATIENCE => std::thread::sleep(Duration::from_secs(2)),
+                result => return result,
+            }
+        }
+    }
+
+    /// Runs a script until a line of its output contains `heading`, and then runs and confirms the command below that line.
+    pub fn follow(&self, script: &str, heading: &str) -> Result<String> {
+        let output = self
+            .until(&format!("{script} > $ns.out 2>&1 || true; cat $ns.out; grep -qF '{heading}' $ns.out"))?;
+        let command = output
+            .lines()
+            .skip_while(|line| !line.contains(heading))
+            .nth(1)
+            .ok_or("no command was printed")?;
+        self.run(&format!("echo y | ({command})"))
+    }
+}

@@ -1,0 +1,51 @@
+//! Says what fills a database, and how to make room without losing anything.
+use golang::{quote, size};
+use load::{Filler, SpaceUse};
+
+use super::responding;
+use crate::collect::Report;
+
+fn usage(report: &Report) -> Option<&SpaceUse> {
+    responding(report).find_map(|(_, responses)| responses.load.as_ref()?.space.as_ref())
+}
+
+/// Returns sentences to append to a problem, if a member has told what fills it.
+pub(super) fn cause(report: &Report) -> String {
+    let Some(usage) = usage(report) else { return String::new() };
+    let [live, history, free] = [usage.live_bytes, usage.history_bytes, usage.free_bytes].map(size);
+    let (what, rows) = match usage.filler() {
+        Filler::History => ("The existing keys with the most history", &usage.rewritten_keys),
+        _ => ("The largest prefixes", &usage.largest_prefixes),
+    };
+    let rows = Vec::from_iter(rows.iter().map(|(name, bytes)| format!("{} ({})", quote(name), size(*bytes))));
+    let list = if rows.is_empty() { String::new() } else { format!(" {what}: {}.", rows.join(", ")) };
+    format!(" It has {live} of live data, {history} of history and {free} of free pages.{list}")
+}
+
+pub(super) fn advice_for_database(report: &Report) -> String {
+    let advice = advice(report, usage(report).map(SpaceUse::filler), "--quota-backend-bytes");
+    advice
+        + " Balsa then releases the space and clears the alarm. With Go etcd, run `etcdctl defrag --cluster` and `etcdctl alarm disarm`."
+}
+
+pub(super) fn advice(report: &Report, filler: Option<Filler>, flag: &str) -> String {
+    let text = match filler {
+        Some(filler) => format!("Of the used space, {}", filler.advice(flag)),
+        None => format!("`etcdctl console` shows what uses the space. If {}", Filler::History.advice(flag)),
+    };
+    // A member chooses its own URL, so any other character could end up in a shell.
+    let is_plain = |url: &str| url.chars().all(|c| c.is_ascii_alphanumeric() || "/.:_-[]".contains(c));
+    let source = responding(report)
+        .find(|(member, responses)| is_plain(&member.endpoint) && !responses.status.is_learner);
+    let Some((member, responses)) = source.filter(|_| filler != Some(Filler::FreePages)) else {
+        return text + ".";
+    };
+    let revision = responses.status.header.unwrap_or_default().revision;
+    let command = load::safe_compaction(
+        &format!("history-{revision}.db"),
+        revision,
+        &format!("'{}'", member.endpoint),
+        &[],
+    );
+    format!("{text}. This does both for the history so far: `{command}`.")
+}

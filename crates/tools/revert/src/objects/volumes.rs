@@ -1,0 +1,121 @@
+//! Keeps Kubernetes from erasing a volume. It does that within seconds when no claim has the UID that the volume names.
+use std::collections::BTreeSet;
+
+use kubernetes::printable_line;
+use kubernetes::registry::{CLAIMS, Place, Registry, VOLUMES};
+
+use super::checks::Checks;
+use super::facts::{Form, Object, Reference, Role};
+use super::object;
+use crate::{Action, Result, Skip, State, Step};
+
+fn claim_key(registry: &Registry, claim: &Reference) -> String {
+    registry.key(Place { resource: CLAIMS, namespace: Some(&claim.namespace), name: &claim.name })
+}
+
+fn holds(claim: Option<Object>, reference: &Reference) -> bool {
+    claim.is_some_and(|claim| claim.uid == reference.uid && !claim.is_terminating)
+}
+
+/// Returns the claim without which the volume of a step would be erased.
+fn vital_claim(step: &Step) -> Option<&Reference> {
+    match &step.object.as_ref().filter(|_| step.puts())?.role {
+        Role::Volume { claim, is_reclaimed: true } if !claim.uid.is_empty() => Some(claim),
+        _ => None,
+    }
+}
+
+/// Checks a step right before it is written. The write of its claim may have lost a race.
+pub async fn is_still_safe(step: &Step, registry: &Registry, present: &State) -> Result<bool> {
+    let Some(claim) = vital_claim(step) else { return Ok(true) };
+    Ok(holds(object(present, &claim_key(registry, claim)).await?, claim))
+}
+
+impl Checks<'_> {
+    /// Skips what would take a volume from its claim: writes to either, and the deletion of an owner of the claim.
+    pub(super) async fn bound_claims(&mut self) -> Result<()> {
+        let (mut claims, mut vital, written) = (Vec::new(), BTreeSet::new(), self.positions());
+        if self.plan.writes().all(|step| step.action == Action::Create) {
+            return Ok(());
+        }
+        self.visit(CLAIMS, |key, claim| {
+            claims.push((key.to_vec(), claim));
+            true
+        })
+        .await?;
+        let has_removal = self.plan.writes().any(Step::removes);
+        for (key, claim) in claims {
+            let Role::Claim { volume: name } = &claim.role else { continue };
+            let volume_key = self.registry.global_key(VOLUMES, name);
+            let [claim_step, volume_step] =
+                [&key[..], volume_key.as_bytes()].map(|key| written.get(key).copied());
+            if claim_step.or(volume_step).is_none() && (claim.owners.is_empty() || !has_removal) {
+                continue;
+            }
+            let Some(volume) = object(self.present, &volume_key).await? else { continue };
+            let role = |at: &usize| {
+                Some(&self.plan.steps[*at])
+                    .filter(|step| step.puts())
+                    .and_then(|step| Some(&step.object.as_ref()?.role))
+            };
+            let rebinds = claim_step.filter(|at| role(at).is_some_and(|role| *role != claim.role));
+            let unbinds = volume_step.filter(
+                |at| !matches!(role(at), Some(Role::Volume { claim: then, .. }) if then.uid == claim.uid),
+            );
+            rebinds.into_iter().chain(unbinds).for_each(|at| self.skip(at, Skip::ErasesVolume));
+            if volume.form != Form::Readable || matches!(volume.role, Role::Volume { is_reclaimed: true, .. })
+            {
+                vital.extend(claim.owners.into_iter().map(|owner| owner.uid).chain([claim.uid]));
+            }
+        }
+        self.spare(vital)
+    }
+
+    /// Skips the removal of the objects with these UIDs, and of their owners.
+    fn spare(&mut self, mut uids: BTreeSet<String>) -> Result<()> {
+        while !uids.is_empty() {
+            let mut owners = BTreeSet::new();
+            for at in Vec::from_iter((0..self.plan.steps.len()).filter(|at| self.plan.steps[*at].removes())) {
+                let present = Object::read(&self.plan.spool.get(self.plan.steps[at].present)?);
+                if let Some(present) = present.filter(|present| uids.contains(&present.uid)) {
+                    self.skip(at, Skip::ErasesVolume);
+                    owners.extend(present.owners.into_iter().map(|owner| owner.uid));
+                }
+            }
+            uids = owners;
+        }
+        Ok(())
+    }
+
+    /// Skips the volumes that would be reclaimed, and warns about claims that may not get their data back.
+    pub(super) async fn volumes(&mut self) -> Result<()> {
+        let written = self.positions();
+        for at in 0..self.plan.steps.len() {
+            let step = &self.plan.steps[at];
+            let name = || printable_line(&step.key).into_owned();
+            if let Some(claim) = vital_claim(step) {
+                if !holds(self.afterwards(&written, &claim_key(self.registry, claim)).await?, claim) {
+                    self.skip(at, Skip::Reclaimed);
+                } else if step.action == Action::Create {
+                    let text = format!(
+                        "{} was not set to Retain, so its data has probably been erased; check the storage",
+                        name()
+                    );
+                    self.plan.warnings.push(text);
+                }
+            } else if let Some(Object { role: Role::Claim { volume }, uid, .. }) =
+                step.object.as_deref().filter(|_| step.puts())
+                && let Some(volume) =
+                    self.afterwards(&written, &self.registry.global_key(VOLUMES, volume)).await?
+                && matches!(&volume.role, Role::Volume { claim, .. } if volume.is_terminating || !claim.uid.is_empty() && claim.uid != *uid)
+            {
+                let text = format!(
+                    "the volume of {} is being deleted or has another claim; see `kubectl get pv`",
+                    name()
+                );
+                self.plan.warnings.push(text);
+            }
+        }
+        Ok(())
+    }
+}
