@@ -504,6 +504,8 @@ impl Node {
             assert!(changed.is_ok(), "Raft refuses entry {index}, which the store has applied: {changed:?}");
         }
         self.conf_state = Some(self.raft.conf_state());
+        // The client has its response, and may propose the next change before `Input::Applied` arrives.
+        self.applied = self.applied.max(index);
         self.advance_applied();
     }
 
