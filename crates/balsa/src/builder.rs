@@ -99,6 +99,12 @@ impl Builder {
             .configure(|config| config.initial_cluster_state = ClusterState::Existing)
     }
 
+    /// Lets the members follow a change of their addresses, like `--update-peer-urls`.
+    pub fn update_peer_urls(mut self, updates: bool) -> Builder {
+        self.config.update_peer_urls = updates;
+        self
+    }
+
     /// Makes the member lead only while no other can, like `--avoid-leadership`.
     pub fn avoid_leadership(mut self, avoids: bool) -> Builder {
         self.config.avoid_leadership = avoids;

@@ -185,3 +185,17 @@ impl Open {
         Open { sequential: true, ..self }
     }
 }
+
+/// Reads from a failing disk. Blocks that cannot be read, or are beyond the end, are filled with `0xff`.
+pub fn read_what_is_left(file: &dyn File, offset: u64, len: usize) -> Vec<u8> {
+    const BLOCK_BYTES: usize = 4096;
+    let mut bytes = vec![0; len];
+    if file.read_exact_at(&mut bytes, offset).is_err() {
+        for (block, at) in bytes.chunks_mut(BLOCK_BYTES).zip((offset..).step_by(BLOCK_BYTES)) {
+            if file.read_exact_at(block, at).is_err() {
+                block.fill(0xff);
+            }
+        }
+    }
+    bytes
+}

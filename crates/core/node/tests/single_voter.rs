@@ -266,6 +266,19 @@ fn second_conf_change_fails_until_the_first_is_applied() {
 }
 
 #[test]
+fn conf_change_is_accepted_as_soon_as_the_last_one_has_its_result() {
+    let mut server = Server::start(Config::new(ID, 1), bootstrap_state());
+    let change = conf_change(ConfChangeKind::AddLearnerNode, MemberId(9));
+    server.node.step(Input::ProposeConfChange { id: 1, change: change.clone() });
+    let seq = server.node.take_output().persist.expect("a write").seq;
+    server.node.step(Input::Persisted { seq });
+    let index = server.node.take_output().apply[0].index;
+    server.node.step(Input::ConfChangeApplied { index, change: None });
+    server.node.step(Input::ProposeConfChange { id: 2, change });
+    assert_eq!(server.node.take_output().failed, []);
+}
+
+#[test]
 fn leader_is_the_only_member_until_a_learner_joins() {
     let mut server = Server::start(Config::new(ID, 1), bootstrap_state());
     assert!(server.node.leads_single_member_cluster() && !server.node.waits_for_apply());

@@ -19,6 +19,7 @@ mod segment;
 pub mod snap;
 mod tail;
 mod wal;
+mod wreck;
 
 pub use error::Error;
 pub use reader::{
@@ -29,6 +30,7 @@ pub use record::Kind;
 pub use remains::Remains;
 pub use tail::Tail;
 pub use wal::{Unopened, Wal};
+pub use wreck::Wreck;
 
 use raft::{ConfState, HardState, Index, MemberId, Snapshot, Term};
 

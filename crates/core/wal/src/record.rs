@@ -239,6 +239,11 @@ pub(crate) fn parse(mut bytes: &[u8]) -> Result<Record<'_>, String> {
     Ok(Record { kind, crc: fields.crc, data: bytes })
 }
 
+/// Returns whether `bytes` begin with the fields of a record.
+pub(crate) fn has_fields(mut bytes: &[u8]) -> bool {
+    take_fields(&mut bytes).is_some()
+}
+
 /// Returns whether `bytes` can be the beginning of a record of `len` bytes. Used if the file ends within a record.
 pub(crate) fn is_record_prefix(mut bytes: &[u8], len: u64) -> bool {
     const FIELDS_BYTES_MAX: usize = 24;

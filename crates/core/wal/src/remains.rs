@@ -60,7 +60,7 @@ pub(crate) fn read(segment: &Segment, end: &End) -> Result<Option<Remains>, Erro
 }
 
 /// Removes a well-formed frame from `bytes`. Its data is skipped as a whole, because a client's value can look like a log.
-fn take_record<'a>(bytes: &mut &'a [u8]) -> Option<Record<'a>> {
+pub(crate) fn take_record<'a>(bytes: &mut &'a [u8]) -> Option<Record<'a>> {
     let (field, body) = bytes.split_first_chunk()?;
     let len = record::decode_length(u64::from_le_bytes(*field)).filter(|len| *len > 0)?;
     let (frame, rest) = body.split_at_checked(usize::try_from(len + record::padding(len)).ok()?)?;

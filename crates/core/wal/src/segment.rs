@@ -279,9 +279,11 @@ impl<'a> Frames<'a> {
         let header = self.load(self.at, self.at + HEADER_LEN)?;
         let field = self.window[header].iter().rev().fold(0, |field, b| field << 8 | u64::from(*b));
         if field == 0 {
-            return self.end().map(|()| Next::End);
+            return self.end();
         }
-        let len = record::decode_length(field).ok_or_else(|| self.damaged("invalid length field"))?;
+        let Some(len) = record::decode_length(field) else {
+            return self.noise("invalid length field".into());
+        };
         let framed = len + record::padding(len);
         if framed > left - HEADER_LEN {
             return self.incomplete_record(len);
@@ -301,12 +303,24 @@ impl<'a> Frames<'a> {
 
     /// A length field of zero ends the log. The rest of the sector must be zero too, because it was written together
     /// with the length field.
-    fn end(&mut self) -> Result<(), Error> {
+    fn end(&mut self) -> Result<Next<'_>, Error> {
         let sector_end = (self.at / SECTOR + 1) * SECTOR;
         let rest = self.load(self.at, sector_end.min(self.len))?;
         match self.window[rest].iter().all(|b| *b == 0) {
-            true => Ok(()),
-            false => Err(self.damaged("length field is zero, but data follows")),
+            true => Ok(Next::End),
+            false => self.noise("length field is zero, but data follows".into()),
+        }
+    }
+
+    /// Handles an impossible length field. Some disks leave noise where a write did not arrive, and Go etcd ends the log
+    /// there. It is damage only if a record begins here or later.
+    fn noise(&mut self, what: String) -> Result<Next<'_>, Error> {
+        let rest = self.load(self.at + HEADER_LEN, self.len)?;
+        let rest = &self.window[rest];
+        let is_record = |at: usize| crate::remains::take_record(&mut &rest[at..]).is_some();
+        match record::has_fields(rest) || (0..rest.len()).step_by(HEADER_LEN as usize).any(is_record) {
+            true => Err(self.damaged(what)),
+            false => Ok(Next::Torn(what)),
         }
     }
 
@@ -319,7 +333,7 @@ impl<'a> Frames<'a> {
         if has_lost_sector(body, self.at + HEADER_LEN) || record::is_record_prefix(body, len) {
             Ok(Next::Torn(what))
         } else {
-            Err(self.damaged(what))
+            self.noise(what)
         }
     }
 }

@@ -125,6 +125,12 @@ impl Cluster {
         self.initial = initial_cluster(&self.members);
     }
 
+    /// Gives a member on a host another peer URL for its next start.
+    pub fn change_peer_port(&mut self, index: usize) {
+        self.members[index].listen_port = free_port();
+        self.members[index].host.clone().into_iter().for_each(|host| self.place(index, host));
+    }
+
     /// Starts member `index` on its data directory. `state` is the value of `--initial-cluster-state`.
     ///
     /// # Errors

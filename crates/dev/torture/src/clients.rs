@@ -13,7 +13,7 @@ use crate::{Result, network};
 
 const TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Writes a CA, and one certificate for all members and clients.
+/// Writes a CA, and one certificate for all members and clients, with an expired copy.
 pub fn write_certificates(members: usize) -> Result<ClientFiles> {
     let mut ca = CertificateParams::default();
     ca.distinguished_name.push(DnType::CommonName, "torture CA");
@@ -24,6 +24,9 @@ pub fn write_certificates(members: usize) -> Result<ClientFiles> {
         let path = format!("{DIR}/{name}.pem");
         std::fs::write(&path, pem).map(|()| path)
     };
+    let mut expired = CertificateParams::new(names.clone())?;
+    expired.not_after = rcgen::date_time_ymd(2001, 1, 1);
+    write("expired", expired.signed_by(&key, &ca)?.pem())?;
     Ok(ClientFiles {
         ca_file: write("ca", ca.pem())?,
         cert_file: write("cert", CertificateParams::new(names)?.signed_by(&key, &ca)?.pem())?,

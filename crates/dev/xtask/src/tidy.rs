@@ -98,6 +98,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("http2", &[]),
     ("json", &["proto"]),
     ("kubernetes", &["kubestore", "golang"]),
+    ("salvage", &["wal", "store", "restore", "raft", "proto", "mvcc", "kubernetes", "disk", "backend"]),
     ("diagnosis", &["client", "golang", "load", "proto", "tls"]),
     ("revert", &["client", "golang", "kubernetes", "restore", "store", "mvcc", "backend", "disk", "proto"]),
     (
@@ -135,6 +136,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "etcdutl",
         &[
+            "salvage",
             "offline",
             "cli",
             "golang",

@@ -7,6 +7,7 @@ mod dump;
 mod hashkv;
 mod help;
 mod migrate;
+mod rescue;
 mod version;
 
 use cli::Kind;
@@ -44,6 +45,8 @@ pub static ROOT: Command = Command {
         &hashkv::COMMAND,
         &help::COMMAND,
         &migrate::COMMAND,
+        &rescue::recover::COMMAND,
+        &rescue::salvage::COMMAND,
         &snapshot::COMMAND,
         &version::COMMAND,
     ],

@@ -1,12 +1,23 @@
-//! The commands of docs/backup.md, executed as written.
+//! The commands of the guides, executed as written.
 
 use cluster::guide;
 
 use super::fixture::{balsa, etcdctl, etcdutl};
 
-#[test]
-fn commands_of_the_backup_guide_work_as_written() {
+fn check(document: &str) {
     let dir = tempfile::tempdir().unwrap();
     let tools = [("etcd", &*balsa()), ("etcdctl", &*etcdctl()), ("etcdutl", etcdutl())];
-    guide::check(include_str!("../../../../docs/backup.md"), &tools, dir.path());
+    guide::check(document, &tools, dir.path());
+}
+
+#[test]
+fn commands_of_the_backup_guide_work_as_written() {
+    check(include_str!("../../../../docs/backup.md"));
+}
+
+#[test]
+fn commands_of_the_recovery_guide_work_as_written() {
+    if !cluster::skip::is_missing("openssl", "openssl") {
+        check(include_str!("../../../../docs/recovery.md"));
+    }
 }

@@ -14,3 +14,4 @@ mod faults;
 mod fixture;
 mod guide;
 mod revert;
+mod salvage;

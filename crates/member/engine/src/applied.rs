@@ -101,6 +101,9 @@ pub struct Leadership {
     sickness: watch::Sender<Option<Sickness>>,
     /// Whether there is a sickness, for reads without a lock.
     is_sick: AtomicBool,
+    /// Whether the member has yet to publish itself through a quorum.
+    is_starting: AtomicBool,
+    started: watch::Sender<bool>,
     /// The first and the last change of the sickness since the member was last well for [`RECOVERY_TIME`].
     sick_period: Mutex<Option<(Instant, Instant)>>,
     committed: AtomicU64,
@@ -122,6 +125,8 @@ impl Leadership {
             soft: watch::Sender::new(SoftState::default()),
             sickness: watch::Sender::new(None),
             is_sick: AtomicBool::new(false),
+            is_starting: AtomicBool::new(true),
+            started: watch::Sender::new(false),
             sick_period: Mutex::default(),
             committed: AtomicU64::new(0),
             access_index: AtomicU64::new(0),
@@ -139,6 +144,24 @@ impl Leadership {
             self.changes.fetch_add(1, Ordering::Relaxed);
             *self.since.lock() = Instant::now();
         }
+    }
+
+    /// Publishes that the member has caught up with a quorum.
+    pub fn publish_start(&self) {
+        self.is_starting.store(false, Ordering::Release);
+        self.started.send_replace(true);
+    }
+
+    /// Returns whether the member must serve no keys. It may have forgotten entries that it has shown before its restart.
+    #[inline]
+    pub fn is_starting(&self) -> bool {
+        self.is_starting.load(Ordering::Acquire)
+    }
+
+    /// Waits until [`Leadership::is_starting`] returns false.
+    pub async fn wait_started(&self) {
+        // `self` owns the sender, so the wait cannot fail.
+        let _ = self.started.subscribe().wait_for(|has_started| *has_started).await;
     }
 
     /// Publishes why this member cannot serve.

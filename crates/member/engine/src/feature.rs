@@ -12,7 +12,7 @@ use crate::metrics::Row;
 /// The response to a request of a peer, or `None` if its path does not belong to the feature.
 pub type Route<'a> = Option<BoxFuture<'a, Response<Body>>>;
 
-/// Work beside the requests of clients. The first five methods are called in their order, but a member can stop at
+/// Work beside the requests of clients. The first six methods are called in their order, but a member can stop at
 /// any time.
 pub trait Feature: Send + Sync {
     /// Runs before anything is served. An error ends the member with [`crate::end::End::Inconsistent`].
@@ -24,6 +24,9 @@ pub trait Feature: Send + Sync {
     fn run(self: Arc<Self>) -> BoxFuture<'static, ()> {
         Box::pin(async {})
     }
+
+    /// Called if the member finds no quorum after its start, before it answers operators.
+    fn stranded(self: Arc<Self>) {}
 
     /// Called when the member has joined a quorum, before clients are served.
     fn ready(self: Arc<Self>) {}

@@ -337,7 +337,9 @@ impl Engine {
     /// Returns what the operator can do if the database of this member is damaged.
     pub fn remedy_for_damage(&self) -> &'static str {
         match self.store.members().voters().eq([self.id]) {
-            true => "there is no other voter, so restore a backup. A restart may be refused",
+            true => {
+                "there is no other voter, so stop it and run 'etcdutl salvage', or restore a backup. A restart may be refused"
+            }
             false => "--auto-repair or 'etcdctl member replace' restores it",
         }
     }

@@ -32,6 +32,10 @@ const CLIENT_HEAD_TIMEOUT: Duration = Duration::from_secs(300);
 /// Time for which a removed member still runs, as in etcd, so that the client gets the response to the removal.
 const REMOVED_PAUSE: Duration = Duration::from_secs(1);
 
+/// Time without a leader after which a restarted member answers operators. Until then, clients skip it as in etcd, because
+/// their connections never get ready.
+const STRANDED_TIME: Duration = Duration::from_secs(5);
+
 /// A member with its threads and event loops.
 pub struct Life {
     engine: Arc<Engine>,
@@ -215,12 +219,48 @@ impl Life {
         self.failure.spawn_task(task::certificates::run(engine.clone()));
         self.features.iter().for_each(|feature| self.failure.spawn_task(feature.clone().run()));
         self.failure.spawn_task(task::purge(engine.clone(), self.threads.snap.clone()));
-        task::publish::run(engine.clone()).await;
+        self.failure.spawn_task(task::flags::run(engine.clone()));
+        let mut listeners = Some((clients, http));
+        let mut open =
+            || listeners.take().map(|(clients, http)| self.serve_clients(&services, clients, http));
+        let open_early = async {
+            self.wait_stranded().await;
+            log::warning!(
+                "no quorum responds; serving only status, members and snapshots. Run 'etcdctl diagnostic'"
+            );
+            self.features.iter().cloned().for_each(Feature::stranded);
+            open();
+            std::future::pending().await
+        };
+        tokio::select! {
+            () = task::publish::run(engine.clone()) => {}
+            () = open_early => {}
+        }
         self.features.iter().cloned().for_each(Feature::ready);
+        engine.leadership().publish_start();
         log::info!("ready to serve client requests");
         lifecycle_log::ready(&self.started);
-        self.serve_clients(&services, clients, http);
+        open();
         Ok(())
+    }
+
+    /// Returns when a member that has served before has no leader, and reaches too few voters to get one.
+    async fn wait_stranded(&self) {
+        let engine = &self.engine;
+        loop {
+            tokio::time::sleep(STRANDED_TIME).await;
+            let members = engine.store().members();
+            let reached = members.voters().filter(|id| {
+                *id == engine.id() || engine.peers().active_since(raft::MemberId(*id)).is_some()
+            });
+            let has_served = members.list.get(&engine.id()).is_some_and(|own| !own.client_urls.is_empty());
+            if has_served
+                && !engine.leadership().has_leader()
+                && 2 * reached.count() <= members.voters().count()
+            {
+                return;
+            }
+        }
     }
 
     fn serve_peers_and_metrics(

@@ -17,12 +17,20 @@ pub struct Settings {
     pub avoid_sick_members: bool,
     /// Limits on the space of prefixes, as lists of `PATTERN=LIMIT`.
     pub prefix_quota: Vec<String>,
+    /// Whether members find each other at the peer URLs in their flags, and store those.
+    pub update_peer_urls: bool,
 }
 
 impl From<Config> for Settings {
     /// Gives all other settings their defaults.
     fn from(exported: Config) -> Settings {
-        Settings { exported, avoid_leadership: false, avoid_sick_members: true, prefix_quota: Vec::new() }
+        Settings {
+            exported,
+            avoid_leadership: false,
+            avoid_sick_members: true,
+            prefix_quota: Vec::new(),
+            update_peer_urls: false,
+        }
     }
 }
 

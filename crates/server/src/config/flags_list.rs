@@ -134,6 +134,8 @@ pub(super) static FLAGS: &[Flag] = &[
         "Lead only while no other member can. For an arbiter on a small or distant machine. Balsa only."),
     flag("avoid-sick-members", Clustering, Bool(|d| &mut d.config.avoid_sick_members), Supported,
         "Move clients and the leadership away from a member whose disk, links or process fail. With false, clients wait and elections need a timeout. Balsa only."),
+    flag("update-peer-urls", Clustering, Bool(|d| &mut d.config.update_peer_urls), Supported,
+        "After a change of addresses, find the other members by --initial-cluster and their calls, and store the --initial-advertise-peer-urls of each. Give it to all members. Balsa only."),
     flag("auto-repair", Clustering, Bool(|d| &mut d.config.auto_repair), Supported,
         "Replace a damaged or missing database with a copy on which a quorum of the members agrees. The damaged file is kept. Balsa only."),
     flag("max-learners", Clustering, Int(|d| &mut d.config.max_learners), Supported,

@@ -474,7 +474,8 @@ fn flag_list_has_all_flags_of_etcd() {
             "fast-failover",
             "memory-limit-bytes",
             "prefix-quota",
-            "slow-disk-handover"
+            "slow-disk-handover",
+            "update-peer-urls"
         ]
     );
     assert_eq!(listed.difference(&ours).collect::<Vec<_>>(), [""; 0].iter().collect::<Vec<_>>());

@@ -1,6 +1,7 @@
 //! Rules that detect problems in the responses of the members.
 mod faults;
 mod lists;
+mod outage;
 mod shares;
 mod space;
 
@@ -77,9 +78,10 @@ use Severity::{Critical, Note, Warning};
 
 /// Returns all problems, most severe first.
 pub fn find(report: &Report) -> Vec<Finding> {
-    const RULES: [fn(&Report) -> Vec<Finding>; 26] = [
+    const RULES: [fn(&Report) -> Vec<Finding>; 27] = [
         lists::find,
         leader,
+        outage::flags,
         unreachable,
         faults::find,
         failed_requests,
@@ -150,7 +152,7 @@ fn quorum(report: &Report) -> (usize, usize) {
 }
 
 fn leader(report: &Report) -> Vec<Finding> {
-    let (available, needed) = quorum(report);
+    let (available, _) = quorum(report);
     let leaderless: Vec<&str> = responding(report)
         .filter(|(_, responses)| responses.status.leader == 0)
         .map(|(member, _)| member.name.as_str())
@@ -159,9 +161,7 @@ fn leader(report: &Report) -> Vec<Finding> {
         return vec![auth_required_finding(report)];
     }
     if available == 0 {
-        let advice =
-            "Check that the members run, that --endpoints is right, and that this machine reaches them.";
-        return vec![finding(Critical, "No member responds.", advice)];
+        return vec![outage::no_response(report)];
     }
     if leaderless.is_empty() {
         return Vec::new();
@@ -171,13 +171,7 @@ fn leader(report: &Report) -> Vec<Finding> {
         let advice = "Check that it reaches the peer URLs of the others, and they reach its own.";
         return vec![finding(Critical, problem, advice)];
     }
-    let advice = match available < needed {
-        true => format!(
-            "Voting members that respond: {available}, needed: {needed}. Start the others. If they are lost for good, \
-             save a snapshot of a member that responds (`etcdctl snapshot save`), and restore it with `etcdutl snapshot restore`."
-        ),
-        false => "Enough members run, so check that they reach each other at their peer URLs.".to_owned(),
-    };
+    let advice = outage::no_leader(report);
     vec![finding(
         Critical,
         "The cluster has no leader: it serves no writes and no linearizable reads.",
@@ -196,7 +190,8 @@ fn auth_required_finding(report: &Report) -> Finding {
         Some(error) => finding(
             Critical,
             format!("The cluster cannot check the password of --user: {error}."),
-            "Usually it has no leader. Name all members with --endpoints to see which of them do not respond, and start those.",
+            "Usually it has no leader. Name all members with --endpoints to see which of them do not respond, and start those. If a \
+             majority is lost for good, stop a survivor and run `etcdutl recover DATA-DIR`.",
         ),
     }
 }
@@ -286,7 +281,7 @@ fn damage(report: &Report) -> Vec<Finding> {
             "has found that its data is damaged, and may have served wrong data",
             match report.members.len() {
                 1 if report.list_error.is_none() => {
-                    "There is no other member, so restore a backup. Do not restart it before: the start may be refused."
+                    "There is no other member, so stop it and run `etcdutl salvage`, or restore a backup. A restart may be refused."
                 }
                 _ => {
                     "Restart it with --auto-repair, or run `etcdctl member replace`. Then restart clients that cache data."

@@ -77,7 +77,10 @@ pub fn edit(
     if options.revision_bump > 0 {
         bump_revision(options, revision, &mut backend, observer)?;
     }
-    let cluster_id = initial::cluster_id(members);
+    options
+        .removed()
+        .for_each(|id| backend.put(Bucket::MembersRemoved, format!("{id:x}").into(), "removed".into()));
+    let cluster_id = options.cluster_id(members);
     for member in members {
         backend.put(Bucket::Members, format!("{:x}", member.id).into(), member.to_json().into());
         observer(Event::MemberAdded { cluster_id, member });

@@ -28,7 +28,7 @@ use store::Member;
 pub use cancel::Cancel;
 pub use error::Error;
 pub use event::{Event, Observer};
-pub use options::Options;
+pub use options::{Identity, Options};
 pub use target::{snap_dir, wal_dir};
 pub use temporary::try_lock;
 pub use writer::Writer;
@@ -44,8 +44,9 @@ pub fn restore(options: &Options, observer: Observer<'_>, cancel: &Cancel) -> Re
     restore_with(options, None, observer, cancel)
 }
 
-/// Creates a bolt file at a path. The file need not be synced. Returns the flags that select its state.
-pub type Build<'a> = &'a mut dyn FnMut(&Path) -> Result<String, String>;
+/// Creates a bolt file at a path. The file need not be synced. May change [`Options::revision_bump`]. Returns the flags that
+/// select its state.
+pub type Build<'a> = &'a mut dyn FnMut(&Path, &mut u64) -> Result<String, String>;
 
 /// Like [`restore`]. With `build`, the database comes from that function, and [`Options::snapshot`] only names it.
 ///
@@ -81,18 +82,21 @@ fn create_files(
     let snap = target.temporary_member().join("snap");
     let db = snap.join("db");
     cancel.defer(|| temporary::create_dir(&snap))?;
-    let mut log = None;
+    let (mut log, mut options) = (None, options.clone());
     let source = match build {
-        Some(build) => build(&db).map_err(Error::Build)?,
+        Some(build) => build(&db, &mut options.revision_bump).map_err(Error::Build)?,
         None => {
             let source = Source::open(&OsDisk, &options.snapshot)?;
-            database::copy(options, &source, &db, observer, cancel)?;
+            database::copy(&options, &source, &db, observer, cancel)?;
             log = replay::log_beside(&options.snapshot).filter(|_| !source.has_hash);
             "a snapshot".into()
         }
     };
+    let options = &options;
     let (revision, hash) = database::edit(options, members, &db, log.as_deref(), observer, cancel)?;
     let description = format!("revision {revision} from {source} --bump-revision={}", options.revision_bump);
-    let origin = wal::origin::encode(hash, &description);
-    cancel.defer(|| log::create(members, local, &origin, &target.temporary_wal(), &snap))
+    // Former members must get through to hear of their removal.
+    let origin =
+        if options.identity.is_some() { Vec::new() } else { wal::origin::encode(hash, &description) };
+    cancel.defer(|| log::create(options, members, local, &origin, &target.temporary_wal(), &snap))
 }

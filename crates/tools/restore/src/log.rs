@@ -12,13 +12,14 @@ use crate::Error;
 
 /// Creates a log in `dir` whose entries add the members, and a snapshot in `snap` after these entries.
 pub fn create(
+    options: &crate::Options,
     members: &[Member],
     local: MemberId,
     origin: &[u8],
     dir: &Path,
     snap: &Path,
 ) -> Result<(), Error> {
-    let metadata = [&codec::encode_metadata(local, initial::cluster_id(members)), origin].concat();
+    let metadata = [&codec::encode_metadata(local, options.cluster_id(members)), origin].concat();
     let mut wal = Wal::create(Arc::new(OsDisk), dir, &metadata, wal::Options::default())?;
     let voters: Vec<MemberId> = members.iter().map(|member| MemberId(member.id)).collect();
     initial::seed(&mut wal, members, voters[0])?;
@@ -27,7 +28,7 @@ pub fn create(
         index: Index(voters.len() as u64),
         term: Term(1),
         conf_state: ConfState { voters, ..ConfState::default() },
-        data: v2::encode(&Members { list, ..Members::default() }),
+        data: v2::encode(&Members { list, removed: options.removed().collect(), ..Members::default() }),
     };
     wal::snap::save(&OsDisk, snap, &snapshot)?;
     wal.save_snapshot(&SnapshotRecord::from_snapshot(&snapshot))?;

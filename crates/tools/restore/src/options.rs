@@ -30,6 +30,19 @@ pub struct Options {
     pub skip_hash_check: bool,
     /// Initial size of the memory mapping of the database.
     pub map_min_bytes: u64,
+    /// Replaces the members and the token.
+    pub identity: Option<Identity>,
+}
+
+/// The only member of a cluster that keeps its ids. The former members exit when they reach it.
+#[derive(Clone, Debug)]
+pub struct Identity {
+    /// The member, as a voter.
+    pub member: Member,
+    /// The id of the cluster.
+    pub cluster_id: u64,
+    /// The ids of all former members.
+    pub removed: Vec<u64>,
 }
 
 impl Options {
@@ -41,8 +54,19 @@ impl Options {
         initial::find_member(&self.initial_members()?, &self.name).cloned().map_err(Error::Members)
     }
 
+    pub(crate) fn cluster_id(&self, members: &[Member]) -> u64 {
+        self.identity.as_ref().map_or_else(|| initial::cluster_id(members), |identity| identity.cluster_id)
+    }
+
+    pub(crate) fn removed(&self) -> impl Iterator<Item = u64> {
+        self.identity.iter().flat_map(|identity| identity.removed.iter().copied())
+    }
+
     /// Returns the members of the new cluster, sorted by id.
     pub(crate) fn initial_members(&self) -> Result<Vec<Member>, Error> {
+        if let Some(identity) = &self.identity {
+            return Ok(vec![Member { name: self.name.clone(), ..identity.member.clone() }]);
+        }
         let mut named: BTreeMap<&str, Vec<Url>> =
             self.members.iter().map(|(name, urls)| (name.as_str(), urls.clone())).collect();
         // The id of a member is a hash of its sorted URLs.

@@ -18,6 +18,7 @@ fn restore_that_is_canceled_at_any_event_leaves_nothing_and_can_be_repeated() {
     let content = std::fs::read(&snapshot).unwrap();
     std::fs::write(&snapshot, [&content[..], &Sha256::digest(&content)].concat()).unwrap();
     let options = Options {
+        identity: None,
         snapshot,
         data_dir: dir.join("new/data"),
         wal_dir: Some(dir.join("new/log")),

@@ -21,7 +21,7 @@ const MAGIC: u32 = u32::from_le_bytes(*b"fpr1");
 const START: usize = 192;
 /// Size of the magic number and the count.
 const HEAD_BYTES: usize = 8;
-const ITEM_BYTES: usize = 12;
+pub(super) const ITEM_BYTES: usize = 12;
 const CHECKSUM_BYTES: usize = 4;
 
 /// Adds as many fingerprints as fit to the otherwise complete meta page of `tx`. Upper levels and high keys come first,
@@ -74,7 +74,7 @@ pub(super) fn verify(file: &dyn File, meta: &Meta, pages: &Pages) -> Result<bool
 }
 
 /// Returns the encoded fingerprints, unless they are missing or a crash has torn them.
-fn items(meta_page: &[u8]) -> Option<&[u8]> {
+pub(super) fn items(meta_page: &[u8]) -> Option<&[u8]> {
     let mut head = meta_page.get(START..START + HEAD_BYTES)?;
     let (magic, count) = (head.get_u32_le(), head.get_u32_le() as usize);
     let (covered, mut rest) = meta_page.split_at_checked(START + HEAD_BYTES + count * ITEM_BYTES)?;
@@ -82,7 +82,7 @@ fn items(meta_page: &[u8]) -> Option<&[u8]> {
 }
 
 /// Returns the checksum of a node, and reports its children from the last to the first.
-fn fingerprint(page: Page<'_>, mut on_child: impl FnMut(PageId)) -> Result<u32, Error> {
+pub(super) fn fingerprint(page: Page<'_>, mut on_child: impl FnMut(PageId)) -> Result<u32, Error> {
     let mut crc = crc32c(&page.bytes[..HEADER + page.count * ELEMENT]);
     for index in (0..page.count).rev() {
         if !page.leaf {

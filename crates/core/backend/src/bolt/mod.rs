@@ -34,6 +34,7 @@ mod scan;
 mod seek;
 mod snapshot;
 mod tx;
+pub mod wreck;
 
 pub use cursor::Range;
 pub(crate) use db::open_read_only;

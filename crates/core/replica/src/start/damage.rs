@@ -11,15 +11,46 @@ use crate::{Cause, Classify};
 /// entries and a vote, so the member must not return with its id.
 const LOST_ENTRIES_MAX: u64 = 1 << 31;
 
-/// Replaces the errors about damaged files with those that say what to do.
-pub(super) fn with_advice(error: DataDirError) -> DataDirError {
-    if matches!(error, DataDirError::DamagedDatabase(_) | DataDirError::DamagedLog(_)) {
-        return error;
-    }
-    match error.classify() {
-        Cause::DamagedDatabase => DataDirError::DamagedDatabase(error.to_string()),
-        Cause::DamagedLog => DataDirError::DamagedLog(error.to_string()),
-        Cause::UnsupportedVersion | Cause::Disk | Cause::Other => error,
+impl super::DataDir {
+    /// Adds the remedy that this member has to an error about damaged files.
+    pub(super) fn with_advice(&self, error: DataDirError) -> DataDirError {
+        use wal::Error::{NoConfState, NotFound, SnapshotMismatch, SnapshotNotFound};
+        let is_incomplete = matches!(
+            error,
+            DataDirError::Wal(
+                NoConfState { .. } | NotFound { .. } | SnapshotMismatch { .. } | SnapshotNotFound { .. }
+            )
+        );
+        let (kind, with_others): (fn(String) -> DataDirError, _) = match error.classify() {
+            Cause::DamagedDatabase => (
+                DataDirError::DamagedDatabase,
+                "start this one with --auto-repair or run 'etcdctl member replace'",
+            ),
+            cause if cause == Cause::DamagedLog || is_incomplete => (
+                DataDirError::DamagedLog,
+                "run 'etcdctl member replace', because a member cannot keep its id without an intact log",
+            ),
+            _ => return error,
+        };
+        let member_dir = disk::parent(&self.database.dir);
+        let wal_flag = if self.log.dir == member_dir.join("wal") {
+            String::new()
+        } else {
+            format!(" --old-wal-dir {}", self.log.dir.display())
+        };
+        let salvage = format!(
+            "run 'etcdutl salvage {}{wal_flag} --data-dir NEW-DIR', which changes none of these files",
+            disk::parent(member_dir).display()
+        );
+        kind(match wal::Wreck::read(&*self.log.disk, &self.log.dir).ok().and_then(|log| log.voter_count()) {
+            Some(1) => format!("{error}; this is the only voter, so {salvage}"),
+            Some(_) => format!(
+                "{error}; if a quorum of the other members is intact, {with_others}. Otherwise run 'etcdctl diagnostic'"
+            ),
+            None => format!(
+                "{error}; if a quorum of the other members is intact, {with_others}. Otherwise {salvage}"
+            ),
+        })
     }
 }
 

@@ -98,16 +98,9 @@ pub enum DataDirError {
     Store(#[from] store::Error),
     #[error("{0}")]
     Damaged(String),
-    #[error(
-        "{0}; if a quorum of the other members is intact, start this one with --auto-repair or run 'etcdctl member \
-         replace', otherwise restore a snapshot"
-    )]
+    #[error("{0}")]
     DamagedDatabase(String),
-    #[error(
-        "{0}; a member cannot keep its id without an intact log: run 'etcdctl member replace', or restore a snapshot \
-         if there is no quorum. 'etcdutl snapshot restore DATA-DIR/member/snap/db --skip-hash-check' keeps what these \
-         files still have"
-    )]
+    #[error("{0}")]
     DamagedLog(String),
     /// The first start was interrupted after the log was created and before the first entries were written.
     #[error(
@@ -237,7 +230,8 @@ impl DataDir {
         if applied > Index(members.len() as u64) {
             return Err(DataDirError::Damaged(format!(
                 "the database {} contains entries up to index {applied}, but there is no log in {}: start with the \
-                 --wal-dir that contains the log, or restore the database with 'etcdutl snapshot restore'",
+                 --wal-dir that contains the log, or if that is lost, run 'etcdctl member replace', or 'etcdutl salvage' for the \
+                 only member",
                 self.database.path().display(),
                 self.log.dir.display()
             )));
@@ -275,7 +269,9 @@ impl DataDir {
     /// # Errors
     /// The files cannot be used.
     pub fn restart(&self, env: &impl StartEnv, options: RestartOptions<'_>) -> Result<StartedMember> {
-        self.resume_repair(env).and_then(|()| self.load(env, options)).map_err(damage::with_advice)
+        self.resume_repair(env)
+            .and_then(|()| self.load(env, options))
+            .map_err(|error| self.with_advice(error))
     }
 
     /// Judges the files as [`DataDir::restart`] does, without changing them.
@@ -283,7 +279,7 @@ impl DataDir {
     /// # Errors
     /// The member would not start.
     pub fn check(&self, env: &impl StartEnv) -> Result<()> {
-        self.judge(env, RestartOptions::default()).map(drop).map_err(damage::with_advice)
+        self.judge(env, RestartOptions::default()).map(drop).map_err(|error| self.with_advice(error))
     }
 
     fn load(&self, env: &impl StartEnv, options: RestartOptions<'_>) -> Result<StartedMember> {

@@ -101,7 +101,7 @@ impl DataDir {
         }
         database.check_repair_limit(now_s)?;
         let earliest_s = database.last_repair_s().map_or(0, |last_s| last_s.saturating_add(1));
-        let repair = Repair::open(self, now_s.max(earliest_s)).map_err(damage::with_advice)?;
+        let repair = Repair::open(self, now_s.max(earliest_s)).map_err(|error| self.with_advice(error))?;
         let backend = database.has_content(&database.path()).then(|| database.open().ok()).flatten();
         let applied = backend.and_then(|backend| super::consistent_index(&backend).ok());
         damage::check_log(&repair.log)?;
@@ -117,7 +117,11 @@ impl DataDir {
         let (repair, path) = (Repair::open(self, time_s)?, database.timed_path(REPAIRED, time_s));
         // The process may have ended between a rename and its sync.
         database.synced(Ok(()))?;
-        match repair.open_copy(env, &path).map(|store| snapshot_of(&store)).map_err(damage::with_advice) {
+        match repair
+            .open_copy(env, &path)
+            .map(|store| snapshot_of(&store))
+            .map_err(|error| self.with_advice(error))
+        {
             Ok(snapshot) if repair.accepts(snapshot.index) => repair.install(CheckedCopy(snapshot)).map(drop),
             // Go etcd has used the directory in the meantime, or the copy is damaged too.
             Ok(_) | Err(DataDirError::DamagedDatabase(_)) => database.synced(database.disk.remove(&path)),

@@ -13,7 +13,7 @@ const PROXY_PORT: u16 = 8001;
 /// Creates or updates a Lease with a text in it.
 pub fn renew(namespace: &str, text: &str) -> Result {
     let path = format!("/apis/coordination.k8s.io/v1/namespaces/{namespace}/leases/drill?fieldManager=drill");
-    let lease = serde_json::json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": {"annotations": {"text": text}}});
+    let lease = serde_json::json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": {"name": "drill", "annotations": {"text": text}}});
     send(
         Request::new("PATCH", &path).headers(&[("Content-Type", "application/apply-patch+yaml")]),
         &lease.to_string(),

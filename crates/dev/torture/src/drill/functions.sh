@@ -5,6 +5,7 @@ unset HTTPS_PROXY https_proxy
 backup="--backup-url=file://$PWD/share/etcd --backup-key-file=backup.key"
 
 prepare() {
+  cp cert.pem peer.pem
   mkdir share aside volumes
   mount -t tmpfs share share
   # Kubernetes only erases host paths below /tmp.

@@ -1,6 +1,6 @@
 //! The incidents of a drill. Each causes its accident, follows the printed advice, and checks that nothing is lost.
-use super::bystanders;
 use super::site::Shell;
+use super::{bystanders, disasters};
 use crate::Result;
 
 pub struct Incident {
@@ -28,6 +28,10 @@ pub static INCIDENTS: &[Incident] = &[
     incident("lost-share", lost_share),
     incident("rolling-restart", rolling_restart),
     outage("retired-key", retired_key),
+    outage("expired-certificates", disasters::expired_certificates),
+    outage("new-addresses", disasters::new_addresses),
+    outage("lost-quorum", disasters::lost_quorum),
+    outage("damaged-last-member", disasters::damaged_last_member),
 ];
 
 pub const PAIRS: [&str; 5] = [

@@ -1,5 +1,6 @@
 //! Stages incidents under a real control plane of Kubernetes, and follows what the tools print (docs/torture.md).
 mod bystanders;
+mod disasters;
 mod incidents;
 mod site;
 
@@ -12,7 +13,10 @@ use crate::{Result, VIOLATION, sandbox};
 
 /// Returns whether all acts have passed. An *act* is one incident, or several at once, joined by `+`.
 pub fn run(options: &Options, acts: &[String]) -> Result<bool> {
-    let all = INCIDENTS.iter().map(|incident| incident.name).chain(PAIRS).map(String::from);
+    let alone = |is_outage| {
+        INCIDENTS.iter().filter(move |incident| incident.is_outage == is_outage).map(|incident| incident.name)
+    };
+    let all = alone(false).chain(PAIRS).chain(alone(true)).map(String::from);
     let names = if acts.is_empty() { all.collect() } else { acts.to_vec() };
     let acts: Vec<Vec<&Incident>> =
         names.iter().map(|act| act.split('+').map(incidents::find).collect()).collect::<Result<_>>()?;

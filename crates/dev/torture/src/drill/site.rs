@@ -36,7 +36,7 @@ impl Site {
         let mut flags = round::flags(options, &clients::write_certificates(3)?);
         // The quota and the interval are small, so that incidents take seconds.
         let settings = format!(
-            "--auto-repair --prefix-quota=/registry/**/=25% --quota-backend-bytes=100000000 \
+            "--peer-cert-file={DIR}/peer.pem --auto-repair --prefix-quota=/registry/**/=25% --quota-backend-bytes=100000000 \
              --backup-url=file://{DIR}/share/etcd --backup-key-file={DIR}/backup.key --backup-interval=1s"
         );
         flags.extend(settings.split(' ').map(String::from));

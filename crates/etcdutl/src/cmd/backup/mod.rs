@@ -7,7 +7,7 @@ mod list;
 mod moment;
 mod restore;
 mod verify;
-mod work;
+pub(super) mod work;
 
 use std::collections::BTreeSet;
 
@@ -110,7 +110,7 @@ fn note_retired(timelines: &BTreeSet<u64>) {
 }
 
 /// Returns whether the output is JSON instead of text.
-fn wants_json(flags: &Flags) -> Result<bool, Failure> {
+pub(super) fn wants_json(flags: &Flags) -> Result<bool, Failure> {
     match Format::from_flags(flags)? {
         Format::Json => Ok(true),
         Format::Simple | Format::Table => Ok(false),

@@ -59,7 +59,7 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
         mark = replay.mark();
         replay.finish().map(|_| format!("--timeline={} --at-index={}", span.timeline, mark.index))
     };
-    execute(&options, Some(&mut |db| replay(db).map_err(|error| error.to_string())))?;
+    execute(&options, Some(&mut |db, _| replay(db).map_err(|error| error.to_string())))?;
     let (text, mut json) = moment::describe(span, mark);
     json["bump_revision"] = bump.into();
     if is_json {

@@ -271,6 +271,7 @@ fn peer_dependencies(
             origin_logged: Arc::default(),
         },
         dialer: parts.dialer.clone(),
+        addresses: crate::peer::Addresses::new(config, ids.member, &store.members()),
         files: snapshot::Files {
             disk: parts.disk.clone(),
             dir: config.snap_path(),

@@ -8,6 +8,7 @@
 //! The limits of all queues are in docs/bounds.md. If a queue is full, messages are dropped and the peer is reported to
 //! the node as unreachable.
 
+mod addresses;
 pub mod client;
 pub mod codec;
 mod failure_detector;
@@ -45,6 +46,7 @@ use crate::thread::jobs;
 use crate::thread::raft as raft_thread;
 use crate::thread::wal::Outbox;
 use crate::waiters;
+pub use addresses::Addresses;
 use client::Dialer;
 use codec::LastEntries;
 pub use failure_detector::FailureDetector;
@@ -71,6 +73,8 @@ pub struct Dependencies {
     pub identity: Identity,
     /// Opens connections to other members.
     pub dialer: Dialer,
+    /// Other URLs of the members than the stored ones.
+    pub addresses: Addresses,
     /// Directory for received snapshots.
     pub files: snapshot::Files,
     /// Starts early elections, unless they are turned off.
@@ -186,6 +190,26 @@ impl Peers {
         if remotes < REMOTES_MAX && !table.contains_key(&id) && !self.is_removed(id) {
             table.insert(id, Peer::start(self, id, urls, true));
         }
+    }
+
+    /// With `--update-peer-urls`, takes note of the URLs with which a peer asks for a stream.
+    pub fn follow(&self, peer: &Peer, headers: &http::HeaderMap) {
+        let urls =
+            Vec::from_iter(identity::header_str(headers, identity::PEER_URLS).split(',').map(String::from));
+        let (addresses, members) = (&self.0.deps.addresses, self.0.deps.store.members());
+        if let Some((urls, member)) = normalized_urls(&urls).zip(members.list.get(&peer.id.0))
+            && addresses.is_enabled
+            && peer.reached_at().is_none_or(|url| urls.contains(&url))
+        {
+            addresses.claim(member.id, urls);
+            peer.set_urls(&addresses.of(member), self.identity().id);
+        }
+    }
+
+    /// Returns the URLs that a peer advertises, if it responds at one of them.
+    pub fn confirmed_urls(&self, id: u64) -> Option<Vec<String>> {
+        let reached_at = self.get(MemberId(id))?.reached_at()?;
+        self.0.deps.addresses.claimed_by(id).filter(|urls| urls.contains(&reached_at))
     }
 
     /// Returns whether the member was removed from the cluster.
@@ -388,14 +412,14 @@ impl PeerConnections for Peers {
             );
         }
         for member in members.list.values().filter(|member| member.id != own.0) {
-            let id = MemberId(member.id);
+            let (id, urls) = (MemberId(member.id), self.0.deps.addresses.of(member));
             match table.get(&id) {
-                Some(peer) if !peer.is_remote => peer.set_urls(&member.peer_urls, own),
+                Some(peer) if !peer.is_remote => peer.set_urls(&urls, own),
                 known => {
                     if let Some(remote) = known {
                         remote.stop();
                     }
-                    table.insert(id, Peer::start(self, id, &member.peer_urls, false));
+                    table.insert(id, Peer::start(self, id, &urls, false));
                 }
             }
         }

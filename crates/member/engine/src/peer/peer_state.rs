@@ -34,6 +34,8 @@ pub struct Peer {
     /// Number of reads from the streams that were part of a long message.
     pub(super) received_parts: AtomicUsize,
     pub(super) process: Mutex<PeerProcess>,
+    /// The URL of the last stream from the member, or a word for why it has failed.
+    pub(super) last_stream: Mutex<Result<String, &'static str>>,
     /// Locked during a check of the link, and for a pause after it.
     pub(super) link_check: tokio::sync::Mutex<()>,
     messages: StreamQueue,
@@ -69,6 +71,7 @@ impl Peer {
             incoming_streams: AtomicUsize::new(0),
             received_parts: AtomicUsize::new(0),
             process: Mutex::default(),
+            last_stream: Mutex::new(Err("unreachable")),
             link_check: tokio::sync::Mutex::default(),
             messages: StreamQueue::default(),
             appends: StreamQueue::default(),
@@ -112,6 +115,15 @@ impl Peer {
             "updated-remote-peer-id" = self.id.to_string(),
             "updated-remote-peer-urls" = log::Value::list(urls)
         );
+    }
+
+    pub(super) fn reached_at(&self) -> Option<String> {
+        self.last_stream.lock().clone().ok()
+    }
+
+    /// Returns `refused`, `unreachable`, `certificate` or `rejected` if there is no stream from the member.
+    pub fn problem(&self) -> Option<&'static str> {
+        self.last_stream.lock().clone().err()
     }
 
     /// Returns the URL in use.

@@ -42,6 +42,24 @@ enum Error {
     Ended,
 }
 
+impl Error {
+    fn problem(&self) -> &'static str {
+        match self {
+            Error::Client(client::Error::Dial(.., cause))
+                if cause.kind() == std::io::ErrorKind::ConnectionRefused =>
+            {
+                "refused"
+            }
+            _ if ["tls:", "x509:"].iter().any(|word| self.to_string().contains(word)) => "certificate",
+            Error::Refused(_)
+            | Error::Status(_)
+            | Error::Version
+            | Error::Client(client::Error::Http(_) | client::Error::Tls(_)) => "rejected",
+            _ => "unreachable",
+        }
+    }
+}
+
 /// Keeps a stream of one kind from `peer` open. Returns only if this member was removed from the cluster.
 pub(super) async fn run(peers: Peers, peer: Arc<Peer>, kind: Kind) {
     let (local, remote) = (peers.identity().id, peer.id);
@@ -57,6 +75,7 @@ pub(super) async fn run(peers: Peers, peer: Arc<Peer>, kind: Kind) {
             Ok((body, host)) => {
                 peer.mark_active();
                 peer.set_host(host);
+                *peer.last_stream.lock() = Ok(url);
                 log_stream(kind, local, remote, None);
                 peer.incoming_streams.fetch_add(1, Ordering::Relaxed);
                 let error = read(&peers, &peer, kind, body).await;
@@ -76,6 +95,9 @@ pub(super) async fn run(peers: Peers, peer: Arc<Peer>, kind: Kind) {
                 error
             }
         };
+        if peer.incoming_streams.load(Ordering::Relaxed) == 0 {
+            *peer.last_stream.lock() = Err(error.problem());
+        }
         peer.mark_inactive(&format_args!(
             "failed to dial or read {} from peer {remote}: {error}",
             kind.name()

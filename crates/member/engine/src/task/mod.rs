@@ -3,6 +3,7 @@
 pub mod advance;
 pub mod certificates;
 pub mod compact;
+pub mod flags;
 pub mod lease;
 pub mod publish;
 pub mod version;

@@ -182,6 +182,7 @@ async fn open_stream(
         );
         return error_response(StatusCode::PRECONDITION_FAILED, "to field mismatch");
     }
+    peers.follow(&peer, headers);
     let mut head = with_stream_headers(member, Response::new(Body::Empty)).map(drop);
     head.headers_mut().insert(identity::INCARNATION, peers.incarnation().into());
     *head.version_mut() = request.version();

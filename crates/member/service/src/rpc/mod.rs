@@ -216,11 +216,15 @@ fn start(
     let deadline = resolved.timeout.map(|t| Instant::now() + t.min(Duration::from_secs(86_400 * 365)));
     let is_blocked = resolved.audit.as_ref().is_some_and(|audit| audit.is_blocked());
     let awaits_leader = resolved.conditions.as_ref().is_ok_and(|conditions| conditions.must_wait(member));
-    if !is_blocked && !awaits_leader {
+    if !is_blocked && !awaits_leader && !member.leadership().is_starting() {
         return run(member, head, body, client, resolved, (meter, span), deadline);
     }
     let (member, client) = (member.clone(), client.clone());
     Box::pin(async move {
+        if let Err(status) = steer::wait_started(&member, &head, &client, deadline).await {
+            meter.end(status.code, meter.stats.started_at().elapsed());
+            return steer::response(&head, client.uses_gateway, status);
+        }
         let timeout = Instant::now() + member.request_timeout();
         let until = deadline.map_or(timeout, |deadline| deadline.min(timeout));
         if awaits_leader {

@@ -79,7 +79,13 @@ pub fn refusal(
     call: &Call,
     request: &(impl prost::Message + 'static),
 ) -> Option<BoxFuture<'static, Result<(), Status>>> {
-    let sickness = call.member.leadership().sickness()?;
+    let starting = || {
+        call.member
+            .leadership()
+            .is_starting()
+            .then_some(Sickness { ailment: Ailment::Link, others_serve: false })
+    };
+    let sickness = call.member.leadership().sickness().or_else(starting)?;
     let request = needs_quorum(&call.head, request).then(|| request.encode_to_vec())?;
     refuse(call, sickness, &request)
 }
@@ -112,6 +118,37 @@ fn refuse(call: &Call, sickness: Sickness, request: &[u8]) -> Option<BoxFuture<'
         tokio::time::timeout(time, recovered).await.map_err(|_| status::SICK)
     };
     waits_in_parts.then(|| part.boxed())
+}
+
+/// Holds back a call to a member that has found no quorum since its start, unless an operator needs it to find out why.
+pub async fn wait_started(
+    member: &Member,
+    head: &Head,
+    client: &Client,
+    deadline: Option<Instant>,
+) -> Result<(), Status> {
+    use Method::{ClusterMemberList, MaintenanceHashKv, MaintenanceSnapshot, MaintenanceStatus};
+    let is_served = matches!(
+        Method::of_path(path_of(head)),
+        Some(ClusterMemberList | MaintenanceHashKv | MaintenanceSnapshot | MaintenanceStatus)
+    );
+    if is_served || !member.leadership().is_starting() {
+        return Ok(());
+    }
+    let library = Library::of(head, client.uses_gateway);
+    if may_have_other_endpoint(member, head, (library, client.remote), deadline, &[]) {
+        return Err(if library == Library::Java { status::SICK } else { STILL_CUT_OFF });
+    }
+    let time_left = deadline.map(|at| at.saturating_duration_since(Instant::now()));
+    let (time, status) = match library {
+        // As in `refuse`, Go's client waits in parts.
+        Library::Go if kind_of(head) == Some(Kind::BidiStream) => (election_timeout(member), STILL_CUT_OFF),
+        Library::Go => {
+            ((time_left.unwrap_or(member.request_timeout()) / 3).max(election_timeout(member)), STILL_CUT_OFF)
+        }
+        _ => (time_left.unwrap_or(Duration::MAX), status::DEADLINE),
+    };
+    tokio::time::timeout(time, member.leadership().wait_started()).await.map_err(|_| status)
 }
 
 /// Reconsiders a call that fails its conditions. A client tries its other endpoints before it hears of a missing leader.

@@ -114,6 +114,29 @@ impl Backup {
 }
 
 impl Feature for Backup {
+    /// Finds the end of the backup, so that `diagnostic` can compare it with the log of this member.
+    fn stranded(self: Arc<Self>) {
+        let Ok(Some(remote)) = open(&self.engine.config().backup) else { return };
+        let (key_file, cluster_id, backup) =
+            (self.engine.config().backup.key_file.clone(), self.engine.cluster_id(), Arc::downgrade(&self));
+        // The thread holds nothing of the member, which therefore need not wait for it.
+        let _ = engine::thread::spawn("backup", self.engine.failure(), move || {
+            let catalog = read_keys(&key_file)
+                .and_then(|keys| backup::Catalog::read(Archive { objects: &remote, keys: &keys }));
+            let spans = catalog
+                .iter()
+                .flat_map(|catalog| &catalog.spans)
+                .filter(|span| span.cluster_id == cluster_id);
+            if let Some((span, backup)) =
+                spans.max_by_key(|span| (span.timeline, span.last.index)).zip(backup.upgrade())
+                && backup.engine.leadership().is_starting()
+            {
+                let mut status = backup.state.status.lock();
+                (status.timeline, status.index) = (span.timeline, span.last.index);
+            }
+        });
+    }
+
     /// Starts the thread and the task.
     fn ready(self: Arc<Self>) {
         let Some(store) = self.remote.lock().take().map(Arc::new) else { return };

@@ -149,7 +149,7 @@ async fn replace_database(mut config: Config) -> Result<(), (Obstacle, StartErro
     let initial = initial.into_iter().filter(|member| member.name != config.name);
     let members: Vec<_> = repair.members().list.into_values().chain(initial).collect();
     if members.iter().all(|member| member.id == repair.ids.member) {
-        return Err((Obstacle::Hopeless, "there is no other member; restore a snapshot".into()));
+        return Err((Obstacle::Hopeless, "there is no other member; run 'etcdutl salvage'".into()));
     }
     let survey = Survey::new(&dialer, &identity, &members).await;
     let fetched = fetch(&config, &repair, &survey).await;

@@ -71,12 +71,35 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
 
 /// Runs a restore that a signal cancels, and reports its progress.
 pub fn execute(options: &Options, build: Option<Build<'_>>) -> Result<(), Failure> {
+    execute_with(options, build, |_| true)
+}
+
+/// Like [`execute`], without etcd's log lines.
+pub fn execute_quietly(options: &Options, build: Build<'_>) -> Result<(), Failure> {
+    execute_with(options, Some(build), |event| {
+        matches!(event, Event::CheckStarted { .. } | Event::CheckFinished)
+    })
+}
+
+fn execute_with(
+    options: &Options,
+    build: Option<Build<'_>>,
+    is_shown: fn(&Event<'_>) -> bool,
+) -> Result<(), Failure> {
     let cancel = Cancel::default();
     let on_signal = cancel.clone();
     let signal_thread = cancel_on_signal(move || on_signal.cancel())?;
     let mut bar = None;
-    let restored =
-        restore::restore_with(options, build, &mut |event| report(event, options, &mut bar), &cancel);
+    let restored = restore::restore_with(
+        options,
+        build,
+        &mut |event| {
+            if is_shown(&event) {
+                report(event, options, &mut bar)
+            }
+        },
+        &cancel,
+    );
     restored.map_err(|error| match error {
         Error::Canceled => {
             // The signal thread ends the process, so that the exit status shows the signal.
@@ -110,6 +133,7 @@ pub fn options(snapshot: PathBuf, flags: &Flags) -> Result<Options, Failure> {
         members: urls_by_name.into_iter().map(|(name, urls)| (name.to_owned(), urls)).collect(),
         token: flags.text("initial-cluster-token").to_owned(),
         revision_bump: flags.uint("bump-revision"),
+        identity: None,
         skip_hash_check: flags.is_on("skip-hash-check"),
         map_min_bytes: flags.uint("initial-memory-map-size"),
     };

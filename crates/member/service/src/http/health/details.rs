@@ -24,6 +24,9 @@ struct Raft {
     committed_index: u64,
     applied_index: u64,
     lag_entries: u64,
+    /// The end of the log. Unknown for the only member.
+    last_index: Option<u64>,
+    last_term: Option<u64>,
 }
 
 #[derive(Serialize)]
@@ -32,6 +35,14 @@ struct Peer {
     connected: bool,
     /// Committed entries that the peer has not acknowledged. Only the leader knows this.
     lag_entries: Option<u64>,
+    problem: Option<&'static str>,
+}
+
+#[derive(Serialize)]
+struct Flags {
+    peer_urls_differ: bool,
+    update_peer_urls: bool,
+    force_new_cluster: bool,
 }
 
 #[derive(Serialize)]
@@ -101,6 +112,10 @@ pub async fn page(member: &Member, reason: Option<&str>) -> String {
     let certificates: Vec<_> = stats.certificates.lock().iter().cloned().map(Certificate::new).collect();
     fields
         .extend([health_field("syncs", Syncs { wal, database }), health_field("certificates", certificates)]);
+    let (update_peer_urls, force_new_cluster) =
+        (member.config().update_peer_urls, member.config().force_new_cluster);
+    let peer_urls_differ = engine::task::flags::has_other_peer_urls(member);
+    fields.push(health_field("flags", Flags { peer_urls_differ, update_peer_urls, force_new_cluster }));
     let text = format!("{{\n{}\n}}", fields.join(",\n"));
     // Without a space after the names, scripts that search for `"health":"true"` work as with the plain answer.
     text.lines().map(|line| line.replacen("\": ", "\":", 1) + "\n").collect()
@@ -121,7 +136,14 @@ impl Raft {
             status.map_or_else(|| member.leadership().commit_index(), |status| status.committed.0);
         let applied_index = member.applied().index();
         let committed_index = committed.max(applied_index);
-        Raft { committed_index, applied_index, lag_entries: committed_index - applied_index }
+        let (last_index, last_term) = status.map(|status| (status.last_index.0, status.last_term.0)).unzip();
+        Raft {
+            last_index,
+            last_term,
+            committed_index,
+            applied_index,
+            lag_entries: committed_index - applied_index,
+        }
     }
 }
 
@@ -135,6 +157,7 @@ fn peers(member: &Member, status: Option<&node::Status>) -> Vec<Peer> {
         member_id: hex(id),
         connected: member.peers().active_since(MemberId(id)).is_some(),
         lag_entries: lag_of(id),
+        problem: member.peers().get(MemberId(id)).and_then(|peer| peer.problem()),
     };
     member.store().members().list.keys().copied().filter(|id| *id != member.id()).map(peer).collect()
 }

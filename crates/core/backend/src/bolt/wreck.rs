@@ -1,0 +1,229 @@
+//! Reads all that is left of a damaged bolt file. It is not mapped, because a failing disk would end the process.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::{Buf, Bytes};
+use disk::File;
+
+use super::fingerprint;
+use super::meta::Meta;
+use super::page::{self, BRANCH, BUCKET, BUCKET_HEADER, DEPTH_MAX, Header, LEAF, Page, PageId};
+use crate::Bucket;
+
+const NODE_BYTES_MAX: u64 = 128 << 20;
+const SECTOR_BYTES: usize = 512;
+const SCAN_BYTES: u64 = 1 << 20;
+
+/// A file that may have been a bolt file.
+pub struct Wreck {
+    file: Arc<dyn File>,
+    page_bytes: u64,
+    pages: u64,
+}
+
+/// The buckets of one commit.
+#[derive(Clone, Default)]
+pub struct Root {
+    /// Whether both meta pages are valid, and this is the root of the newer one.
+    pub is_newest: bool,
+    /// Whether buckets are missing, or pages differ from their fingerprints.
+    pub is_damaged: bool,
+    buckets: BTreeMap<Bucket, Bytes>,
+}
+
+/// A key and its value.
+pub struct Record<'a> {
+    /// The key.
+    pub key: &'a [u8],
+    /// The value.
+    pub value: &'a [u8],
+    /// The page at which its leaf begins, or 0 in an inline bucket.
+    pub leaf: u64,
+    /// Whether the value covers a blank sector or the header of another page, as it does after a lost write.
+    pub is_suspect: bool,
+    is_bucket: bool,
+}
+
+/// The keys of an unreadable part of a tree: from the first on, and before the second.
+pub type Hole = (Vec<u8>, Option<Vec<u8>>);
+/// Receives records.
+pub type Visitor<'a> = &'a mut dyn FnMut(Record<'_>);
+
+impl Wreck {
+    /// Finds the size of the pages, without the meta pages if necessary.
+    pub fn new(file: Arc<dyn File>) -> Wreck {
+        let len = file.len().unwrap_or(0);
+        let with_pages = |page_bytes: u64| Wreck { file: file.clone(), page_bytes, pages: len / page_bytes };
+        let nodes = |bytes: &u64| (2..1000).filter_map(|id| with_pages(*bytes).node(id)).count();
+        let stored = Meta::read(&*file, "".as_ref()).ok().map(|meta| meta.page_size.into());
+        with_pages(
+            stored.or_else(|| [65_536, 16_384, 8192, 4096].into_iter().max_by_key(nodes)).unwrap_or(4096),
+        )
+    }
+
+    /// Returns the size of all pages.
+    pub fn size_bytes(&self) -> u64 {
+        self.pages * self.page_bytes
+    }
+
+    fn read(&self, id: PageId, pages: u64) -> Vec<u8> {
+        disk::read_what_is_left(&*self.file, id * self.page_bytes, (pages * self.page_bytes) as usize)
+    }
+
+    fn node(&self, id: PageId) -> Option<(Header, Vec<u8>)> {
+        let first = (2..self.pages).contains(&id).then(|| self.read(id, 1))?;
+        let header = header_of(&first, id)?;
+        let pages =
+            (u64::from(header.overflow) + 1).min(self.pages - id).min(NODE_BYTES_MAX / self.page_bytes);
+        Some((header, if pages == 1 { first } else { self.read(id, pages) }))
+    }
+
+    /// Returns the roots of the valid meta pages, the newer one first.
+    pub fn stored_roots(&self) -> Vec<Root> {
+        let pages = [0, 1].map(|slot| self.read(slot, 1));
+        let mut metas = Vec::from_iter(pages.iter().filter_map(|page| Some((Meta::parse(page)?, page))));
+        metas.sort_by_key(|(meta, _)| std::cmp::Reverse(meta.txid));
+        let matches = |mut item: &[u8]| {
+            let found = self.node(item.get_u64_le()).and_then(|(header, bytes)| {
+                fingerprint::fingerprint(Page::new(header, &bytes).ok()?, drop).ok()
+            });
+            found == Some(item.get_u32_le())
+        };
+        let root = |(at, (meta, page)): (usize, &(Meta, &Vec<u8>))| {
+            let root = self.root(meta.root);
+            let is_fresh = fingerprint::items(page)
+                .unwrap_or_default()
+                .chunks_exact(fingerprint::ITEM_BYTES)
+                .all(matches);
+            Root { is_newest: at == 0 && metas.len() == 2, is_damaged: root.is_damaged || !is_fresh, ..root }
+        };
+        metas.iter().enumerate().map(root).collect()
+    }
+
+    /// Reads a page as a root.
+    pub fn root(&self, id: PageId) -> Root {
+        let (mut buckets, mut holes) = (BTreeMap::new(), Vec::new());
+        self.descend(id, Hole::default(), 0, &mut BTreeSet::new(), &mut holes, &mut |record| {
+            let bucket = Bucket::ALL
+                .into_iter()
+                .find(|bucket| record.is_bucket && bucket.name().as_bytes() == record.key);
+            buckets.extend(bucket.map(|bucket| (bucket, Bytes::copy_from_slice(record.value))));
+        });
+        Root { is_newest: false, is_damaged: !holes.is_empty() || buckets.len() < Bucket::ALL.len(), buckets }
+    }
+
+    /// Passes on the readable records of a bucket in their order, and returns where others are missing.
+    pub fn walk(&self, root: &Root, bucket: Bucket, each: Visitor<'_>) -> Vec<Hole> {
+        let (value, mut holes) = (root.buckets.get(&bucket).cloned().unwrap_or_default(), Vec::new());
+        let is_whole = match page::bucket_header(0, &value) {
+            Ok((0, _)) => Page::inline(0, &value[BUCKET_HEADER..])
+                .is_ok_and(|page| is_within(page, &Hole::default()) && self.records(page, each)),
+            Ok((id, _)) => {
+                self.descend(id, Hole::default(), 0, &mut BTreeSet::new(), &mut holes, each);
+                true
+            }
+            Err(_) => false,
+        };
+        holes.extend((!is_whole).then(Hole::default));
+        holes
+    }
+
+    fn descend(
+        &self,
+        id: PageId,
+        bounds: Hole,
+        depth: usize,
+        branches: &mut BTreeSet<PageId>,
+        holes: &mut Vec<Hole>,
+        each: Visitor<'_>,
+    ) {
+        let node = self.node(id).filter(|_| depth < DEPTH_MAX);
+        match node
+            .as_ref()
+            .and_then(|(header, bytes)| Page::new(*header, bytes).ok())
+            .filter(|page| is_within(*page, &bounds))
+        {
+            Some(page) if page.leaf && self.records(page, each) => {}
+            Some(page) if !page.leaf && branches.insert(id) => {
+                for (at, child) in (0..page.count).flat_map(|at| page.branch_element(at)).enumerate() {
+                    let end = page.key_at(at + 1).ok().map(<[u8]>::to_vec).or(bounds.1.clone());
+                    self.descend(child.child, (child.key.to_vec(), end), depth + 1, branches, holes, each);
+                }
+            }
+            _ => holes.push(bounds),
+        }
+    }
+
+    /// Passes on the records of one leaf.
+    pub fn leaf(&self, id: PageId, each: Visitor<'_>) {
+        if let Some((header, bytes)) = self.node(id)
+            && let Ok(page) = Page::new(header, &bytes)
+        {
+            self.records(page, each);
+        }
+    }
+
+    /// Returns whether the leaf is whole: all its elements are readable, and follow each other without a gap.
+    fn records(&self, page: Page<'_>, each: Visitor<'_>) -> bool {
+        let (mut end, mut is_whole) = (page::HEADER + page.count * page::ELEMENT, true);
+        let is_lost = |at: usize| {
+            let sector = &page.bytes[at..page.bytes.len().min(at + SECTOR_BYTES)];
+            sector == [0; SECTOR_BYTES]
+                || sector == [0xff; SECTOR_BYTES]
+                || header_of(sector, page.id + at as u64 / self.page_bytes).is_some()
+        };
+        for element in (0..page.count).map(|at| page.leaf_element(at)) {
+            let Ok(page::LeafElement { flags, key, value }) = element else {
+                is_whole = false;
+                continue;
+            };
+            let start = key.as_ptr().addr() - page.bytes.as_ptr().addr();
+            is_whole &= start == end;
+            end = start + key.len() + value.len();
+            let is_suspect =
+                (start.max(1).next_multiple_of(SECTOR_BYTES)..end).step_by(SECTOR_BYTES).any(is_lost);
+            each(Record { key, value, leaf: page.id, is_suspect, is_bucket: flags & BUCKET != 0 });
+        }
+        is_whole
+    }
+
+    /// Passes on the records of all leaves, also of free ones and of all buckets. Returns the pages that look like roots.
+    /// `advance` gets each number of bytes that are done.
+    pub fn scan(&self, each: Visitor<'_>, advance: &dyn Fn(u64)) -> Vec<PageId> {
+        let (mut roots, step) = (Vec::new(), SCAN_BYTES / self.page_bytes);
+        for first in (0..self.pages).step_by(step as usize) {
+            let chunk = self.read(first, step.min(self.pages - first));
+            for (id, bytes) in (first..).zip(chunk.chunks(self.page_bytes as usize)) {
+                let Some(header) = header_of(bytes, id) else { continue };
+                let page = Page::new(header, bytes).ok();
+                if page
+                    .and_then(|page| page.key_at(0).ok())
+                    .is_some_and(|key| Bucket::ALL.iter().any(|bucket| bucket.name().as_bytes() == key))
+                {
+                    roots.push(id);
+                } else if header.flags == LEAF {
+                    match page.filter(|_| header.overflow == 0) {
+                        Some(page) => _ = self.records(page, each),
+                        None => self.leaf(id, each),
+                    }
+                }
+            }
+            advance(chunk.len() as u64);
+        }
+        roots
+    }
+}
+
+fn header_of(bytes: &[u8], id: PageId) -> Option<Header> {
+    Header::parse(bytes).filter(|header| header.id == id && [LEAF, BRANCH].contains(&header.flags))
+}
+
+/// Returns whether the keys of a node ascend from exactly the key that its parent has for it.
+fn is_within(page: Page<'_>, (from, to): &Hole) -> bool {
+    let Ok(keys) = (0..page.count).map(|at| page.key_at(at)).collect::<Result<Vec<_>, _>>() else {
+        return false;
+    };
+    (from.is_empty() || keys.first() == Some(&&from[..]))
+        && keys.iter().copied().chain(to.as_deref()).is_sorted_by(|left, right| left < right)
+}

@@ -1,0 +1,195 @@
+//! `etcdutl recover`
+use std::fs;
+use std::net::{TcpStream, ToSocketAddrs};
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::time::Duration;
+
+use bytes::Bytes;
+use cli::flag::{flag, short};
+use cli::{Failure, Flags, Kind};
+use disk::{Disk, OsDisk};
+use offline::cmd::restore::execute_quietly;
+use rustix::fs::{CWD, RenameFlags, renameat_with};
+use salvage::{Evidence, Survivor};
+use store::Member;
+
+use super::{REVISION_BUMP, failure};
+use crate::{Command, file};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+
+pub static COMMAND: Command = Command {
+    usage: "recover <data dir>",
+    about: "Makes a stopped member the only one, after a majority is lost for good",
+    details: "Makes a stopped member of Balsa or Go etcd the only one, after a majority is lost for good. The member\n\
+              then starts with its unchanged flags. The command shows its plan and asks.\n\n\
+              Run it for one member only: the one with the highest term, and then the highest index.\n\
+              'etcdctl diagnostic' names that member.",
+    flags: &[
+        flag("dry-run", Kind::Bool, "false", "only show the plan"),
+        flag(
+            "lost",
+            Kind::List,
+            "",
+            "names of members that are lost, although their peer URLs accept connections",
+        ),
+        flag("wal-dir", Kind::Text, "", "the --wal-dir of the member, if it has one"),
+        short('y', flag("yes", Kind::Bool, "false", "do not ask")),
+    ],
+    run: Some(run),
+    ..Command::DEFAULTS
+};
+
+fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
+    let [dir] = args else {
+        return Err(Failure::args("recover requires the data directory of a stopped member"));
+    };
+    let dir = file::path(dir);
+    let (input, _lock) = super::open(&dir, flags.text("wal-dir"))?;
+    let evidence = Evidence::read(input).map_err(failure)?;
+    let survivor = evidence.survivor().map_err(failure)?;
+    if survivor.members.voters().eq([survivor.member.id]) {
+        return Err(failure(
+            "this member is already the only voter; start it, or run 'etcdutl salvage' if it does not start",
+        ));
+    }
+    let kept = dir.join(format!("before-recover-{}", chrono::Utc::now().format("%Y%m%d-%H%M%S")));
+    print_plan(&survivor, &kept);
+    refuse_living_quorum(&survivor, &flags.list("lost"))?;
+    if flags.is_on("dry-run") {
+        return Ok(());
+    }
+    if !flags.is_on("yes") {
+        cli::output::check()?;
+        eprint!("Are the others lost for good, and not merely unreachable? [y/N] ");
+        if !["y", "yes"].contains(&&*cli::prompt::word().unwrap_or_default().0.to_lowercase()) {
+            return Err(failure("nothing was changed; answer y, or add --yes"));
+        }
+        refuse_living_quorum(&survivor, &flags.list("lost"))?;
+    }
+    let owner = dir.join("member").metadata()?;
+    let own_wal_dir = Some(Path::new(flags.text("wal-dir"))).filter(|_| flags.changed("wal-dir"));
+    let wal_dir = own_wal_dir
+        .filter(|wal_dir| wal_dir.canonicalize().ok() != restore::wal_dir(&dir).canonicalize().ok());
+    let options = options(survivor, &kept, wal_dir);
+    execute_quietly(&options, &mut |db: &Path, _: &mut u64| {
+        evidence.apply_tail(db).map(|_| String::new()).map_err(|error| error.to_string())
+    })?;
+    options.wal_dir.iter().chain([&kept]).try_for_each(|new| super::inherit_owner(new, &owner))?;
+    exchange(&dir, &kept, wal_dir.zip(options.wal_dir.as_deref()))?;
+    println!(
+        "\nDone. Start the member with its usual flags. Then grow to three members, one at a time:\n  \
+         etcdctl member add NAME --learner --peer-urls=URL\n  \
+         start it with an empty data directory, and the settings that this prints\n  \
+         etcdctl member promote ID\n\
+         To go back instead, stop the member, and put {} in the place of {}.",
+        kept.join("member").display(),
+        dir.join("member").display()
+    );
+    options.wal_dir.iter().for_each(|kept| println!("The old log is in {}.", kept.join("old").display()));
+    Ok(())
+}
+
+fn others(survivor: &Survivor) -> impl Iterator<Item = &Member> {
+    survivor.members.list.values().filter(|other| other.id != survivor.member.id)
+}
+
+fn describe(member: &Member) -> String {
+    format!("{} ({:x}, {})", member.name, member.id, member.peer_urls.join(",")).escape_debug().to_string()
+}
+
+fn print_plan(survivor @ Survivor { member, cluster_id, index, term, tail, .. }: &Survivor, kept: &Path) {
+    println!(
+        "The log of {} ends with term {term}, index {index}. The plan for cluster {cluster_id:x}:",
+        describe(member)
+    );
+    others(survivor).for_each(|other| {
+        println!("  Remove {}. If it returns, it exits as soon as it reaches this member.", describe(other))
+    });
+    println!(
+        "  Keep all entries, including the last {tail}, which are not known to be committed. Writes that only the others have are lost."
+    );
+    println!(
+        "  Raise the revision by {REVISION_BUMP} and compact the history, so that clients read everything again."
+    );
+    println!("  Keep the present files in {}.", kept.display());
+}
+
+/// Any connection counts as a sign of life, because a request would need the certificates of a peer.
+fn is_listening(member: &Member) -> bool {
+    member.peer_urls.iter().flat_map(|url| golang::Url::parse(url)).any(|url| match url.is_socket_file() {
+        true => UnixStream::connect(&url.host).is_ok(),
+        false => url
+            .host
+            .to_socket_addrs()
+            .into_iter()
+            .flatten()
+            .any(|address| TcpStream::connect_timeout(&address, CONNECT_TIMEOUT).is_ok()),
+    })
+}
+
+fn refuse_living_quorum(survivor: &Survivor, lost: &[String]) -> Result<(), Failure> {
+    let _progress = cli::progress::spinner("calling the other members");
+    // etcd 3.5 can store voters as learners, so all members count.
+    let living = Vec::from_iter(
+        others(survivor).filter(|other| !lost.contains(&other.name) && is_listening(other)).map(describe),
+    );
+    if living.is_empty() {
+        return Ok(());
+    }
+    let advice = match 2 * (living.len() + 1) > survivor.members.list.len() {
+        true => "They are a quorum with this member, so start it and run 'etcdctl diagnostic'",
+        false => "Stop them, and recover the one with the highest term and index",
+    };
+    Err(failure(format!(
+        "other members are running: {}. {advice}. If only a proxy answers there, add --lost=NAME",
+        living.join(", ")
+    )))
+}
+
+fn options(survivor: Survivor, kept: &Path, wal_dir: Option<&Path>) -> restore::Options {
+    let removed =
+        others(&survivor).map(|other| other.id).chain(survivor.members.removed.iter().copied()).collect();
+    let Survivor { member, cluster_id, .. } = survivor;
+    restore::Options {
+        snapshot: disk::parent(kept).into(),
+        data_dir: kept.into(),
+        wal_dir: wal_dir.zip(kept.file_name()).map(|(dir, name)| dir.join(name)),
+        name: member.name.clone(),
+        members: Default::default(),
+        token: String::new(),
+        revision_bump: REVISION_BUMP,
+        skip_hash_check: false,
+        map_min_bytes: 0,
+        identity: Some(restore::Identity {
+            member: Member { is_learner: false, ..member },
+            cluster_id,
+            removed,
+        }),
+    }
+}
+
+/// Exchanges the old files with the new ones in `kept`. There is no moment without a directory `member`, in which a start
+/// would create an empty cluster. A separate directory of the log may be a mount point, so its files are moved.
+fn exchange(dir: &Path, kept: &Path, wal_dirs: Option<(&Path, &Path)>) -> Result<(), Failure> {
+    let (old, new) = (dir.join("member"), kept.join("member"));
+    renameat_with(CWD, &old, CWD, &new, RenameFlags::EXCHANGE).map_err(|error| {
+        failure(format!(
+            "cannot exchange {} with the result in {}: {error}; move the two yourself",
+            old.display(),
+            new.display()
+        ))
+    })?;
+    if let Some((dir, kept)) = wal_dirs {
+        let aside = kept.join("old");
+        fs::create_dir(&aside)?;
+        for (from, to) in [(dir, &*aside), (kept, dir)] {
+            for name in OsDisk.list(from)?.into_iter().filter(|name| name.contains(".wal")) {
+                fs::rename(from.join(&name), to.join(&name))?;
+            }
+            OsDisk.sync_dir(to)?;
+        }
+    }
+    Ok(OsDisk.sync_dir(kept).and_then(|()| OsDisk.sync_dir(dir))?)
+}

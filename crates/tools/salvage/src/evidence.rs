@@ -1,0 +1,271 @@
+//! Reads the input once, and finds its trees and the traces of its last writes.
+use std::cmp::Reverse;
+use std::path::Path;
+use std::sync::Arc;
+
+use backend::Bucket;
+use backend::bolt::wreck::{Root, Wreck};
+use backend::schema::meta;
+use bytes::Bytes;
+use disk::Open;
+use restore::source::Source;
+use store::{Member, Members};
+
+use crate::replay::Replayed;
+use crate::{Input, Report, Result, keys};
+
+/// Older trees have hardly any pages left.
+const TREES_MAX: usize = 6;
+
+/// The state of a file after one commit.
+#[derive(Clone)]
+pub(crate) struct Tree {
+    pub file: Arc<Wreck>,
+    pub root: Root,
+    /// The last applied entry and its term, or 0.
+    pub index: u64,
+    pub term: u64,
+    pub compacted: i64,
+    /// Whether a hash covers the file.
+    pub is_proven: bool,
+}
+
+impl Tree {
+    pub fn new(file: &Arc<Wreck>, root: Root, is_proven: bool) -> Tree {
+        let mut tree = Tree { file: file.clone(), root, index: 0, term: 0, compacted: 0, is_proven };
+        for (key, value) in tree.table(Bucket::Meta).0 {
+            let number = value
+                .first_chunk()
+                .map_or(0, |bytes| u64::from_be_bytes(*bytes))
+                .min(keys::REVISION_MAX as u64);
+            match &key[..] {
+                meta::CONSISTENT_INDEX => tree.index = number,
+                meta::TERM => tree.term = number,
+                meta::SCHEDULED_COMPACT | meta::FINISHED_COMPACT => {
+                    tree.compacted = tree.compacted.max(number as i64)
+                }
+                _ => {}
+            }
+        }
+        tree
+    }
+
+    /// Returns the records of a small bucket, and whether these are all.
+    pub fn table(&self, bucket: Bucket) -> (Vec<(Bytes, Bytes)>, bool) {
+        let mut records = Vec::new();
+        let holes = self.file.walk(&self.root, bucket, &mut |record| {
+            records.push((record.key.to_vec().into(), record.value.to_vec().into()))
+        });
+        (records, holes.is_empty())
+    }
+}
+
+/// All that is left of a member.
+pub struct Evidence {
+    pub(crate) input: Input,
+    pub(crate) log: wal::Wreck,
+    /// The database, and the older snapshot.
+    pub(crate) files: Vec<Arc<Wreck>>,
+    /// The trees of both, the newest first.
+    pub(crate) trees: Vec<Tree>,
+    /// The highest revision of a record on any page, and the highest index in a name.
+    pub(crate) revision: i64,
+    named_index: u64,
+}
+
+impl Evidence {
+    /// Reads all files.
+    pub fn read(input: Input) -> Result<Evidence> {
+        let (disk, mut log, mut named_index) = (input.disk.clone(), wal::Wreck::default(), 0);
+        if let Some(dir) = &input.wal_dir {
+            let _progress = (input.progress)("reading the log", 0);
+            log = wal::Wreck::read(&*disk, dir)?;
+            let index =
+                |name: &String| u64::from_str_radix(name.strip_suffix(".snap")?.split_once('-')?.1, 16).ok();
+            named_index = disk
+                .list(disk::parent(&input.database))
+                .unwrap_or_default()
+                .iter()
+                .filter_map(index)
+                .max()
+                .unwrap_or(0);
+        }
+        let mut evidence = Evidence {
+            input: input.clone(),
+            log,
+            files: Vec::new(),
+            trees: Vec::new(),
+            revision: 0,
+            named_index,
+        };
+        // A crash can leave the database from the leader under this name.
+        let received = input.database.with_file_name(wal::snap::received_db_name(raft::Index(named_index)));
+        [&input.database, &received]
+            .into_iter()
+            .filter(|path| disk.exists(path))
+            .try_for_each(|path| evidence.add_file(path))?;
+        if let Some(path) = &input.snapshot {
+            let (known, own) = (
+                evidence.trees.len(),
+                evidence.log.ids.map(|(id, _)| id.0).or(evidence.members().voters().next()),
+            );
+            evidence.add_file(path)?;
+            if !evidence
+                .trees
+                .get(known)
+                .is_some_and(|tree| own.is_none_or(|id| members_of(tree).is_known_id(id)))
+            {
+                return Err(format!(
+                    "{} is no snapshot of a cluster with this member; leave it out",
+                    path.display()
+                )
+                .into());
+            }
+        }
+        if evidence.trees.is_empty() && evidence.revision == 0 && evidence.log.last().0.0 == 0 {
+            return Err("the files contain no data of etcd; check the path, or restore a backup".into());
+        }
+        evidence.trees.sort_by_key(|tree| Reverse(tree.index));
+        Ok(evidence)
+    }
+
+    fn add_file(&mut self, path: &Path) -> Result<()> {
+        let source = Source::open(&*self.input.disk, path)?;
+        let is_proven =
+            source.has_hash && source.read(|_| Ok(())).and_then(|hash| source.check(hash)).is_ok();
+        let file = Arc::new(Wreck::new(self.input.disk.open(path, Open::read())?));
+        let mut trees =
+            Vec::from_iter(file.stored_roots().into_iter().map(|root| Tree::new(&file, root, is_proven)));
+        if is_proven {
+            trees.truncate(1);
+        } else {
+            let advance = (self.input.progress)("scanning all pages", file.size_bytes());
+            let roots = file.scan(
+                &mut |record| {
+                    // A snapshot of Go etcd can have free pages from commits after its own. That is a trace of writes, too.
+                    self.revision =
+                        self.revision.max(keys::decode(&record).map_or(0, |(key, _)| key.revision.main));
+                },
+                &advance,
+            );
+            trees.extend(roots.into_iter().map(|id| Tree::new(&file, file.root(id), false)));
+            // A root that its fingerprints reject must not come back without them.
+            trees.sort_by_key(|tree| Reverse(tree.index));
+            trees.dedup_by(|later, first| later.index == first.index && first.index > 0);
+            trees.truncate(TREES_MAX);
+        }
+        self.trees.append(&mut trees);
+        self.files.push(file);
+        Ok(())
+    }
+
+    /// Returns the last entry of which there is a trace.
+    pub(crate) fn last_index(&self) -> u64 {
+        self.trees.iter().map(|tree| tree.index).fold(self.log.known_index.max(self.named_index), u64::max)
+    }
+
+    /// Returns the last entry that the log reaches from `index` without a gap.
+    fn reach(&self, index: u64) -> u64 {
+        self.log.gaps_after(index).first().map_or(self.log.known_index.max(index), |gap| gap.start() - 1)
+    }
+
+    /// Returns the trees to which the log may be applied, the best first. `None` is the empty one.
+    pub(crate) fn starts(&self) -> Vec<Option<&Tree>> {
+        let is_of_log = |tree: &Tree| {
+            tree.term == 0 || self.log.term_at(tree.index).is_none_or(|term| term.0 == tree.term)
+        };
+        let usable =
+            self.trees.iter().filter(|tree| !tree.root.is_damaged && tree.index > 0 && is_of_log(tree));
+        let empty = (!self.log.is_restored && self.reach(0) > 0).then_some(None);
+        let mut starts = Vec::from_iter(usable.map(Some).chain(empty));
+        starts.sort_by_key(|tree| {
+            Reverse((self.reach(tree.map_or(0, |tree| tree.index)), tree.is_none_or(|tree| tree.is_proven)))
+        });
+        starts
+    }
+
+    pub(crate) fn is_reached_by(&self, replayed: &Replayed) -> bool {
+        replayed.index >= self.last_index() && replayed.revision >= self.revision
+    }
+
+    /// Returns the members at the end of the log, as far as they are known.
+    pub(crate) fn members(&self) -> Members {
+        let stored = self
+            .trees
+            .iter()
+            .map(|tree| (members_of(tree), tree.index))
+            .find(|(members, _)| !members.list.is_empty());
+        let (mut members, index) = stored.unwrap_or_default();
+        for (_, change) in self.log.changes_after(index).flat_map(|entry| wal::codec::conf_change_of(&entry))
+        {
+            members.replay(&change);
+        }
+        members
+    }
+
+    /// Returns the member that has written the files.
+    pub fn member(&self) -> Option<Member> {
+        let mut list = self.members().list;
+        if list.len() == 1 { list.into_values().next() } else { list.remove(&self.log.ids?.0.0) }
+    }
+
+    /// Adds the reasons for which there may have been later writes than those of the replay.
+    pub(crate) fn explain_end(&self, replayed: Option<&Replayed>, report: &mut Report) {
+        let (log, last, doubts) = (&self.log, self.log.last().0.0, &mut report.doubts);
+        if self.input.wal_dir.is_none() {
+            let is_proven =
+                self.trees.iter().any(|tree| tree.is_proven && Arc::ptr_eq(&tree.file, &self.files[0]));
+            return doubts.extend(
+                (!is_proven).then(|| "The file has no valid hash, so any value may have changed.".into()),
+            );
+        }
+        let from =
+            replayed.map_or(self.trees.first().map_or(0, |tree| tree.index), |replayed| replayed.index);
+        doubts.extend(
+            log.gaps_after(from)
+                .iter()
+                .map(|gap| format!("The log lacks the entries {} to {}.", gap.start(), gap.end())),
+        );
+        let is_overtaken = self.last_index() > last
+            || replayed.is_some_and(|replayed| replayed.index == last && replayed.revision < self.revision);
+        if last == 0 {
+            doubts.push(
+                "There is no log, so the last writes may be missing. If it is elsewhere, give --old-wal-dir."
+                    .into(),
+            );
+        } else if log.has_damaged_end || is_overtaken {
+            doubts.push(format!("The log is lost after entry {last}, so the last writes may be missing."));
+        }
+        doubts.extend(
+            log.has_dropped_commits.then(|| "An earlier start has cut committed entries off the log.".into()),
+        );
+        if log.voter_count().unwrap_or_else(|| self.members().list.len()) > 1 {
+            doubts.push("Other members may have later writes. If a quorum of them is intact, run 'etcdctl member replace' instead.".into());
+        }
+        let dir = disk::parent(&self.input.database);
+        if self.input.disk.exists(&dir.join("db.needs-repair"))
+            && !self.input.disk.exists(&dir.with_file_name("data.unreadable"))
+            && replayed.is_none_or(|replayed| !replayed.is_proven)
+        {
+            doubts.push("The database was found to differ from that of other members.".into());
+        }
+    }
+}
+
+fn members_of(tree: &Tree) -> Members {
+    let list = tree
+        .table(Bucket::Members)
+        .0
+        .into_iter()
+        .flat_map(|(_, json)| serde_json::from_slice::<Member>(&json));
+    let removed = tree
+        .table(Bucket::MembersRemoved)
+        .0
+        .into_iter()
+        .flat_map(|(id, _)| u64::from_str_radix(&String::from_utf8_lossy(&id), 16));
+    Members {
+        list: list.map(|member| (member.id, member)).collect(),
+        removed: removed.collect(),
+        ..Members::default()
+    }
+}

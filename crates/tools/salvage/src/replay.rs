@@ -1,0 +1,154 @@
+//! Copies a whole tree, and applies the entries that follow it without a gap.
+use std::path::Path;
+use std::sync::Arc;
+
+use backend::bolt::wreck::Wreck;
+use backend::schema::meta;
+use backend::{Backend, Bucket};
+use disk::{Disk, Open};
+use proto::etcdserverpb::RangeRequest;
+use store::{Store, Version};
+
+use crate::evidence::Tree;
+use crate::{Evidence, Result, keys};
+
+/// Size of the changes after which they are committed.
+const BUFFER_BYTES: usize = 16 << 20;
+
+/// The state after a replay.
+pub struct Replayed {
+    pub tree: Tree,
+    pub index: u64,
+    pub revision: i64,
+    pub keys: usize,
+    /// Whether authentication is off, but has its user root.
+    pub is_auth_prepared: bool,
+    /// Whether checksums cover all that has gone into it.
+    pub is_proven: bool,
+}
+
+pub fn open(disk: Arc<dyn Disk>, path: &Path) -> Result<Backend> {
+    let options = backend::Options {
+        unsafe_no_sync: true,
+        map_min_bytes: 0,
+        growth_bytes: 1 << 20,
+        ..backend::Options::default()
+    };
+    Ok(Backend::open(disk, path, options)?)
+}
+
+pub fn open_store(backend: Backend) -> Result<Store> {
+    Ok(Store::open(
+        backend,
+        store::Options { quota_bytes: -1, lease_ttl_min: 0, ..store::Options::default() },
+    )?)
+}
+
+pub fn put(backend: &mut Backend, bucket: Bucket, key: &[u8], value: &[u8]) -> Result<()> {
+    backend.put(bucket, key.to_vec().into(), value.to_vec().into());
+    if backend.pending_bytes() >= BUFFER_BYTES {
+        backend.commit()?;
+    }
+    Ok(())
+}
+
+/// Adds what Go etcd expects in any database, removes the alarms of the old members, and commits.
+pub fn finish(backend: &mut Backend, version: Option<Version>) -> Result<()> {
+    for record in backend.range(Bucket::Alarm, b"", None) {
+        backend.delete(Bucket::Alarm, &record?.0);
+    }
+    put(backend, Bucket::Meta, meta::CONF_STATE, &store::ConfState::default().to_json())?;
+    if let Some(version) = version.filter(|version| *version > Version::V3_5) {
+        put(backend, Bucket::Meta, meta::STORAGE_VERSION, version.to_string().as_bytes())?;
+    }
+    Ok(backend.commit()?)
+}
+
+/// Returns `None` if the tree turns out to be damaged, or not to be the start of this log.
+pub fn run(evidence: &Evidence, tree: Option<&Tree>, out: &Path) -> Result<Option<Replayed>> {
+    let (disk, progress) = (&evidence.input.disk, evidence.input.progress);
+    if tree.is_some_and(|tree| !is_whole(tree, progress("checking a tree", tree.file.size_bytes()))) {
+        return Ok(None);
+    }
+    disk.open(out, Open::truncate(0o600))?;
+    let (mut backend, mut written) = (open(disk.clone(), out)?, Ok(()));
+    if let Some(tree) = tree {
+        let advance = progress("copying the tree", tree.file.size_bytes());
+        for bucket in Bucket::ALL {
+            tree.file.walk(&tree.root, bucket, &mut |record| {
+                advance(record.value.len() as u64);
+                if written.is_ok() {
+                    written = put(&mut backend, bucket, record.key, record.value);
+                }
+            });
+        }
+    }
+    written?;
+    backend.commit()?;
+    let _progress = progress("applying the log", 0);
+    let Ok(mut store) = open_store(backend) else { return Ok(None) };
+    let mut index = store.consistent_index();
+    for entry in evidence.log.entries_after(index) {
+        let input = store::Entry { index: entry.index.0, term: entry.term.0, data: &entry.data };
+        // The restore replaces the members.
+        if input.index != index + 1
+            || !entry.changes_members()
+                && store.apply(input, |_| false).result.is_err_and(|error| error.is_fatal())
+        {
+            break;
+        }
+        index += 1;
+        while store.needs_maintenance() || store.pending_bytes() >= BUFFER_BYTES {
+            store.maintain(10_000)?;
+            store.commit()?;
+        }
+    }
+    store.commit()?;
+    let all = RangeRequest {
+        key: "\0".into(),
+        range_end: "\0".into(),
+        count_only: true,
+        ..RangeRequest::default()
+    };
+    let keys = store.reader().kv().range(&store::range::query(&all))?.count as usize;
+    let auth = store.reader().auth();
+    let is_auth_prepared = !auth.enabled && auth.users.contains_key("root");
+    let (revision, version, mut backend) =
+        (store.revision(), store.members().cluster_version, store.into_backend());
+    finish(&mut backend, version)?;
+    let (file, is_proven) =
+        (Arc::new(Wreck::new(disk.open(out, Open::read())?)), tree.is_none_or(|tree| tree.is_proven));
+    let result = Tree::new(&file, file.stored_roots().swap_remove(0), false);
+    let other = evidence.trees.first().filter(|newest| is_proven && !newest.is_proven);
+    Ok(other.is_none_or(|other| has_same_history(other, &backend)).then_some(Replayed {
+        tree: result,
+        index,
+        revision,
+        keys,
+        is_auth_prepared,
+        is_proven,
+    }))
+}
+
+fn is_whole(tree: &Tree, advance: Box<dyn Fn(u64)>) -> bool {
+    let mut is_valid = true;
+    Bucket::ALL.into_iter().all(|bucket| {
+        let holes = tree.file.walk(&tree.root, bucket, &mut |record| {
+            advance(record.value.len() as u64);
+            is_valid &= record.key.len() <= backend::bolt::KEY_BYTES_MAX
+                && (bucket != Bucket::Key || keys::decode(&record).is_some());
+        });
+        holes.is_empty() && is_valid
+    })
+}
+
+/// Returns whether most revisions that both have are equal. Damage changes few of them, and another start all.
+fn has_same_history(tree: &Tree, result: &Backend) -> bool {
+    let mut balance = 0_i64;
+    tree.file.walk(&tree.root, Bucket::Key, &mut |record| {
+        if let Ok(Some(value)) = result.get(Bucket::Key, record.key) {
+            balance += if value == record.value { 1 } else { -1 };
+        }
+    });
+    balance >= 0
+}

@@ -1,0 +1,83 @@
+//! What a salvage has found out about its result.
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use serde::Serialize;
+
+/// How good a result is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Verdict {
+    /// Checksums cover all data, up to a clean end of the log.
+    Exact,
+    /// A whole tree and the log after it pass all checks. As at any start, older data has no checksums.
+    Complete,
+    /// Writes may be missing or wrong.
+    #[default]
+    Lossy,
+}
+
+/// What is wrong or unsure about a key, the worst first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+#[allow(missing_docs, reason = "`explanation` describes each variant")]
+pub enum Finding {
+    Missing,
+    OwnerMissing,
+    Outdated,
+    MayBeDamaged,
+    MayBeDeleted,
+    LeaseLost,
+    FromLog,
+    DeletedByLog,
+}
+
+impl Finding {
+    /// Returns the finding in words.
+    pub fn explanation(self) -> &'static str {
+        match self {
+            Finding::Missing => "missing; create them again",
+            Finding::OwnerMissing => {
+                "their owner or claim is missing, so Kubernetes will delete them; take care of them before the controller manager starts"
+            }
+            Finding::Outdated => "may have an older value",
+            Finding::MayBeDamaged => "the value may be damaged",
+            Finding::MayBeDeleted => "found outside of the tree, so they may be outdated or deleted",
+            Finding::LeaseLost => "their lease is lost; they expire in an hour unless it is renewed",
+            Finding::FromLog => "taken from the log, because the database has another value or none",
+            Finding::DeletedByLog => "left out, because the log deletes them",
+        }
+    }
+}
+
+/// The description of a result.
+#[derive(Debug, Default)]
+pub struct Report {
+    /// How good it is.
+    pub verdict: Verdict,
+    /// Number of keys.
+    pub keys: usize,
+    /// Number of values that no checksum confirms.
+    pub unchecked_values: usize,
+    /// The latest revision, before it is raised.
+    pub revision: i64,
+    /// The last entry of which there is a trace.
+    pub index: u64,
+    /// Sentences about losses that cannot be tied to a key.
+    pub doubts: Vec<String>,
+    /// The worst finding for each key.
+    pub findings: BTreeMap<Bytes, Finding>,
+}
+
+impl Report {
+    pub(crate) fn add(&mut self, key: &[u8], finding: Finding) {
+        self.findings
+            .entry(Bytes::copy_from_slice(key))
+            .and_modify(|known| *known = finding.min(*known))
+            .or_insert(finding);
+    }
+
+    pub(crate) fn conclude(self, at_best: Verdict) -> Report {
+        Report { verdict: if self.doubts.is_empty() { at_best } else { Verdict::Lossy }, ..self }
+    }
+}

@@ -1,0 +1,68 @@
+//! The intact files of a member whose cluster has lost its quorum.
+use std::path::Path;
+
+use store::{Member, Members};
+
+use crate::{Evidence, Result, replay};
+
+const DAMAGED: &str = "use another member, or run 'etcdutl salvage'";
+
+/// What `etcdutl recover` shows and keeps.
+pub struct Survivor {
+    /// The member itself.
+    pub member: Member,
+    /// The id of its cluster.
+    pub cluster_id: u64,
+    /// All members at the end of its log.
+    pub members: Members,
+    /// The last entry.
+    pub index: u64,
+    /// The term of that entry.
+    pub term: u64,
+    /// Number of entries that the member does not know to be committed.
+    pub tail: u64,
+}
+
+impl Evidence {
+    /// Describes the member. Fails if it cannot stand for its cluster.
+    pub fn survivor(&self) -> Result<Survivor> {
+        let ((id, cluster_id), members) = (
+            self.log.ids.ok_or(format!("there is no readable log; give --wal-dir, {DAMAGED}"))?,
+            self.members(),
+        );
+        let member = members
+            .list
+            .get(&id.0)
+            .cloned()
+            .ok_or(format!("this member was removed, or has never joined; {DAMAGED}"))?;
+        if self.input.disk.exists(&self.input.database.with_extension("needs-repair")) {
+            return Err(format!("the database of this member is known to be damaged; {DAMAGED}").into());
+        }
+        let (index, (applied, term)) =
+            (self.last_index(), self.trees.first().map_or((0, 0), |tree| (tree.index, tree.term)));
+        Ok(Survivor {
+            member,
+            cluster_id,
+            members,
+            index,
+            term: term.max(self.log.last().1.0),
+            tail: index - self.log.commit.max(applied),
+        })
+    }
+
+    /// Writes the database with all entries applied to `out`, and returns its revision.
+    pub fn apply_tail(&self, out: &Path) -> Result<i64> {
+        let mut starts = self.starts();
+        // The member would start with its newest tree.
+        starts.sort_by_key(|tree| std::cmp::Reverse(tree.map(|tree| tree.index)));
+        for tree in starts {
+            // A power cut can leave single entries after a gap. They were never acknowledged.
+            if let Some(replayed) = replay::run(self, tree, out)?
+                .filter(|replayed| replayed.index >= self.log.commit && replayed.revision >= self.revision)
+            {
+                return Ok(replayed.revision);
+            }
+        }
+        Err(format!("the files are damaged; {DAMAGED}").into())
+    }
+}
