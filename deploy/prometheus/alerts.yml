@@ -90,7 +90,7 @@ groups:
         annotations:
           summary: "{{ $labels.job }}: the alarm CORRUPT is raised for member {{ $labels.server_id }}."
           description: >-
-            The data of the members differs, and requests fail. Follow docs/recovery.md before you disarm the alarm.
+            The data of the members differs, and requests fail. Follow docs/repair.md before you disarm the alarm.
 
       - alert: EtcdNoSpaceAlarm
         expr: count by (job) (etcd_debugging_server_alarms{alarm_type="NOSPACE"} > 0)

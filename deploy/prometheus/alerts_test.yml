@@ -221,7 +221,7 @@ tests:
             exp_annotations:
               summary: "etcd-a: the alarm CORRUPT is raised for member c3."
               description: >-
-                The data of the members differs, and requests fail. Follow docs/recovery.md before you disarm the alarm.
+                The data of the members differs, and requests fail. Follow docs/repair.md before you disarm the alarm.
 
   - name: NOSPACE is reported once for all members, until it is disarmed
     interval: 1m
