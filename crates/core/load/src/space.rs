@@ -73,7 +73,8 @@ pub fn safe_compaction(file: &str, revision: i64, endpoint: &str, flags: &[Strin
     );
     // Unlike the flag, the variable does not conflict with the environment. The read lets a follower catch up.
     format!(
-        "(export ETCDCTL_ENDPOINTS={endpoint}; test ! -e {file} && etcdctl get health --rev={revision} --keys-only{flags} && \
+        "(export ETCDCTL_ENDPOINTS={endpoint}; {{ test ! -e {file} || ! echo {file} exists, keep it; }} && \
+         etcdctl get health --rev={revision} --keys-only{flags} && \
          etcdctl snapshot save {file}{flags} && etcdctl compact --physical {revision}{flags})"
     )
 }

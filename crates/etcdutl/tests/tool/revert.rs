@@ -454,3 +454,45 @@ fn advice_for_a_full_database_makes_room_and_keeps_the_history() {
     sh.run("until etcdctl put a b; do sleep .2; done; etcdctl revert hot --snapshot=$(ls history-*) --rev=2 --overwrite -y");
     assert_eq!(sh.contents(), "a b hot first");
 }
+
+#[test]
+fn revert_does_not_fill_the_database() {
+    let sh = Shell::with(&balsa(), "--quota-backend-bytes=9000000");
+    sh.run("for n in $(seq 25); do seq 40000 | etcdctl put a/$n; done; etcdctl snapshot save commit.db");
+    let before = sh.contents();
+    let output =
+        sh.check("etcdctl del a/ --prefix; etcdctl revert a/ --prefix --rev=26 -y", 1, &["none was written"]);
+    assert_eq!(sh.run("etcdctl alarm list"), "");
+    sh.run(&last_command(&output));
+    assert!(sh.contents() == before);
+}
+
+#[test]
+fn claims_are_safe_from_smaller_sets_and_from_the_owners_of_their_owners() {
+    let sh = Shell::new(&balsa());
+    let set = json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "spec": {"replicas": 1, "persistentVolumeClaimRetentionPolicy": {"whenScaled": "Delete"}}});
+    sh.run(&format!("etcdctl put /registry/statefulsets/shop/db '{set}'"));
+    sh.put_object("configmaps/shop/top", "ConfigMap", "", json!({"metadata": {"uid": "old"}}));
+    sh.run("etcdctl del / --prefix");
+    let owned = |kind: &str, name: &str| json!({"metadata": {"ownerReferences": [{"kind": kind, "name": name, "uid": kind}]}, "spec": {"volumeName": "v"}});
+    sh.put_object("configmaps/shop/top", "ConfigMap", "", json!({}));
+    sh.put_object("secrets/shop/middle", "Secret", "", owned("ConfigMap", "top"));
+    sh.put_object(
+        "persistentvolumeclaims/shop/data-db-1",
+        "PersistentVolumeClaim",
+        "",
+        owned("Secret", "middle"),
+    );
+    sh.put_object(
+        "persistentvolumes/v",
+        "PersistentVolume",
+        "",
+        json!({"spec": {"persistentVolumeReclaimPolicy": "Delete"}}),
+    );
+    for key in ["statefulsets/shop/db", "configmaps/shop/top"] {
+        assert_eq!(
+            decisions(&sh, &format!("/registry/{key} --rev=3 --overwrite")),
+            [format!("{key} erases_volume")]
+        );
+    }
+}

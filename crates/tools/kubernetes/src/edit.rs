@@ -45,7 +45,11 @@ impl Edit {
         }
         let (old_managers, managers) = (take_generated(&mut old), take_generated(&mut new));
         let path = difference(&old, &new)?;
-        let author = managers.iter().filter(|entry| entry["subresource"] != "status").max_by_key(|entry| {
+        let may_be_author = |entry: &&Value| {
+            entry["subresource"] != "status"
+                || owns(&entry["fieldsV1"], &path) && !old_managers.contains(entry)
+        };
+        let author = managers.iter().filter(may_be_author).max_by_key(|entry| {
             (owns(&entry["fieldsV1"], &path), !old_managers.contains(entry), entry["time"].as_str())
         });
         let manager = author.and_then(|entry| entry["manager"].as_str()).unwrap_or_default().to_owned();
@@ -76,7 +80,12 @@ fn take_generated(content: &mut Value) -> Vec<Value> {
     take("/metadata", "generation");
     take("/metadata", "resourceVersion");
     take("/metadata/annotations", "kubectl.kubernetes.io/last-applied-configuration");
-    if let Some(Value::Array(entries)) = take("/metadata", "managedFields") { entries } else { Vec::new() }
+    take("/metadata/annotations", "deployment.kubernetes.io/revision");
+    let managers = take("/metadata", "managedFields");
+    if let Some(Value::Object(metadata)) = content.get_mut("metadata") {
+        metadata.retain(|_, value| value.as_object().is_none_or(|fields| !fields.is_empty()));
+    }
+    if let Some(Value::Array(entries)) = managers { entries } else { Vec::new() }
 }
 
 /// Returns the path of a field that differs. The metadata comes last, because it says least.

@@ -42,7 +42,9 @@ impl Plan {
         objects::locate(&mut plan, past, &present).await?;
         plan.check_source(client, past, has_other_history, options).await?;
         let ranges = plan.custom_resources(options);
-        plan.compare(ranges, past, &present, &Options { overwrite: false, ..options.clone() }).await?;
+        let delete = options.delete && options.max_mod_revision.is_some();
+        plan.compare(ranges, past, &present, &Options { overwrite: false, delete, ..options.clone() })
+            .await?;
         plan.check_leases(client, options).await?;
         objects::adapt(&mut plan, past, &present, options).await?;
         Ok(plan)
@@ -52,11 +54,14 @@ impl Plan {
     fn custom_resources(&self, options: &Options) -> Vec<KeyRange> {
         let registry = &self.selection.registry;
         let is_whole = |step: &&Step| {
-            step.action == Action::Create
-                || step.action == Action::Delete && options.max_mod_revision.is_some()
+            let is_undone = step.action == Action::Delete && options.max_mod_revision.is_some();
+            step.replaces || step.skip.is_none() && (step.action == Action::Create || is_undone)
         };
-        let resources =
-            self.writes().filter(is_whole).filter_map(|step| registry.place(&step.key)?.defined_resource());
+        let resources = self
+            .steps
+            .iter()
+            .filter(is_whole)
+            .filter_map(|step| registry.place(&step.key)?.defined_resource());
         let ranges =
             resources.map(|resource| client::range::prefix(registry.global_key(&resource, "").as_bytes()));
         ranges

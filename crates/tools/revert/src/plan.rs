@@ -230,9 +230,8 @@ impl Plan {
         };
         let replaces =
             past.zip(present).is_some_and(|(past, present)| crate::objects::is_replacement(past, present));
-        // --overwrite would not write it either.
-        let skip =
-            skip.map(|skip| if replaces && !self.selection.is_only(&kv.key) { Skip::Replaced } else { skip });
+        // Do not suggest --overwrite.
+        let skip = skip.map(|skip| if replaces { Skip::Replaced } else { skip });
         let skip = skip.or(is_later.then_some(Skip::ChangedLater));
         let mut keep = |kv: Option<&KeyValue>| match kv {
             Some(kv) if skip.is_none() => self.spool.add(&kv.value),

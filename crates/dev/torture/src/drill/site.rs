@@ -142,7 +142,8 @@ impl Shell<'_> {
         let command = output
             .lines()
             .skip_while(|line| !line.contains(heading))
-            .nth(1)
+            .skip(1)
+            .find(|line| line.starts_with("  ") && line.contains("etcdctl"))
             .ok_or("no command was printed")?;
         self.run(&format!("echo y | ({command})"))
     }

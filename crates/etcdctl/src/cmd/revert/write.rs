@@ -88,6 +88,10 @@ async fn finish_after_compaction(revert: &Revert, moment: &Moment) -> Result<Str
     words.extend(
         (revert.backup.is_none() && !revert.flags.changed("snapshot")).then(|| format!("--snapshot={file}")),
     );
+    if std::path::Path::new(&file).exists() {
+        eprintln!("The history is in {file} already. Keep that file, and raise the quota.");
+        return Ok(revert.command(words));
+    }
     let flags = Vec::from_iter(
         revert.connection.iter().filter(|flag| !flag.starts_with("--kubernetes-prefix")).cloned(),
     );

@@ -9,13 +9,18 @@ use client::{Client, range};
 use futures_util::future::join_all;
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use proto::etcdserverpb::request_op::Request::{RequestDeleteRange, RequestPut};
-use proto::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest, TxnResponse};
+use proto::etcdserverpb::{
+    Compare, DeleteRangeRequest, PutRequest, RequestOp, StatusRequest, TxnRequest, TxnResponse,
+};
 
 use self::rounds::Limits;
 use crate::{Action, Error, Plan, Result, Skip, State, Step, objects};
 
 /// Enough for an election.
 const ATTEMPTS_MAX: usize = 6;
+const ROOM_CHECKS_MAX: usize = 10;
+/// What the database stores besides a key and its value.
+const RECORD_BYTES: usize = 60;
 const PAUSE_BEFORE_ATTEMPT: Duration = Duration::from_secs(1);
 
 /// What has been written so far.
@@ -42,6 +47,7 @@ impl Plan {
         outcome: &mut Outcome,
         advance: impl FnMut(usize) -> bool,
     ) -> Result<()> {
+        self.check_room(client).await?;
         let present = State::of_cluster(client);
         let start = present.latest_revision(&self.selection.bounds().0).await?;
         let is_complete =
@@ -51,6 +57,27 @@ impl Plan {
             outcome.removed = objects::find_removed(self, &present).await?;
         }
         Ok(())
+    }
+
+    /// Refuses to fill the database, which would stop all writers. After a compaction, the space takes a moment to return.
+    async fn check_room(&self, client: &Client) -> Result<()> {
+        let sizes = self
+            .writes()
+            .filter(|step| step.puts())
+            .map(|step| step.key.len() + step.past.len + RECORD_BYTES);
+        // Pages are not filled to their end.
+        let bytes = sizes.sum::<usize>() as i64 * 11 / 10;
+        for _ in 0..ROOM_CHECKS_MAX {
+            // Not each user may ask, and etcd 3.5 does not tell its quota.
+            let Ok(status) = client.status(StatusRequest::default()).await else { return Ok(()) };
+            let is_full = (1..status.db_size_in_use + bytes).contains(&status.db_size_quota)
+                || status.errors.iter().any(|error| error.contains("NOSPACE"));
+            if !is_full || bytes == 0 {
+                return Ok(());
+            }
+            tokio::time::sleep(PAUSE_BEFORE_ATTEMPT).await;
+        }
+        Err(Error::Failed("database space exceeded with these keys, so none was written; `etcdctl diagnostic` says how to make room".into()))
     }
 }
 

@@ -68,8 +68,8 @@ pub struct Groups {
     /// The changes of the latest revision.
     pending: Vec<Change>,
     timeline: Timeline,
-    /// By key and manager.
-    edits: HashMap<(Bytes, String), Vec<Change>>,
+    /// By key and manager. Those of a deleted object are dropped, because its key may have another one by now.
+    edits: HashMap<Bytes, HashMap<String, Vec<Change>>>,
 }
 
 #[derive(Default)]
@@ -115,8 +115,12 @@ impl Groups {
         if self.timeline.number != change.timeline {
             self.timeline = Timeline { number: change.timeline, ..Timeline::default() };
         }
+        if change.kind == Kind::Delete {
+            self.edits.remove(&change.key);
+        }
         if let Some(edit) = &change.edit {
-            let edits = self.edits.entry((change.key.clone(), edit.manager.clone())).or_default();
+            let edits =
+                self.edits.entry(change.key.clone()).or_default().entry(edit.manager.clone()).or_default();
             edits.push(change.clone());
             edits.drain(..edits.len().saturating_sub(EDITS_MAX));
         }
@@ -125,7 +129,7 @@ impl Groups {
 
     /// Returns the latest changes that have an edit, oldest first.
     pub fn edits(&self, limit: usize) -> Vec<Change> {
-        let mut edits = Vec::from_iter(self.edits.values().flatten().cloned());
+        let mut edits = Vec::from_iter(self.edits.values().flat_map(HashMap::values).flatten().cloned());
         edits.sort_by_key(|change| (change.timeline, change.revision));
         edits.split_off(edits.len().saturating_sub(limit))
     }

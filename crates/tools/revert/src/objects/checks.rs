@@ -20,6 +20,7 @@ pub async fn run(plan: &mut Plan, past: &State, present: &State, options: &Optio
         checks.foreign_values().await,
         checks.namespaces().await,
         checks.bound_claims().await,
+        checks.surplus_claims().await,
         checks.containers().await,
         checks.dependencies().await,
         checks.allocations().await,
@@ -123,7 +124,8 @@ impl Checks<'_> {
                     reason => reason,
                 },
             };
-            if let (Action::Create, Role::CronJob { last_run }) = (step.action, &object.role)
+            if let (Action::Create, Role::CronJob { last_run, is_suspended: false }) =
+                (step.action, &object.role)
                 && !last_run.is_empty()
             {
                 let [key, time] = [&step.key[..], last_run.as_bytes()].map(printable_line);
@@ -319,7 +321,7 @@ impl Checks<'_> {
                         }
                         exists.insert(
                             owner.clone(),
-                            self.has_owner(&positions, &resources, &step.key, owner).await?,
+                            self.find_owner(&positions, &resources, &step.key, owner).await?.is_some(),
                         );
                     }
                     if uids.contains(&owner.uid) || exists[owner] {
@@ -336,13 +338,14 @@ impl Checks<'_> {
         }
     }
 
-    async fn has_owner(
+    /// Returns an owner of the object at `key`, as it is after the steps in `positions`.
+    pub async fn find_owner(
         &self,
         positions: &BTreeMap<Bytes, usize>,
         resources: &BTreeSet<String>,
         key: &[u8],
         owner: &Owner,
-    ) -> Result<bool> {
+    ) -> Result<Option<Object>> {
         for resource in resources.iter().filter(|resource| may_have_kind(resource, &owner.kind)) {
             for namespace in [self.registry.place(key).and_then(|place| place.namespace), None] {
                 let found = self
@@ -351,12 +354,13 @@ impl Checks<'_> {
                         &self.registry.key(Place { resource, namespace, name: &owner.name }),
                     )
                     .await?;
-                if found.is_some_and(|found| found.uid == owner.uid || found.form != Form::Readable) {
-                    return Ok(true);
+                if found.as_ref().is_some_and(|found| found.uid == owner.uid || found.form != Form::Readable)
+                {
+                    return Ok(found);
                 }
             }
         }
-        Ok(false)
+        Ok(None)
     }
 
     fn written(&self) -> BTreeSet<Bytes> {

@@ -61,10 +61,11 @@ pub enum Role {
     },
     CronJob {
         last_run: String,
+        is_suspended: bool,
     },
     /// `deletes_claims` applies to those of the replicas that it loses.
     StatefulSet {
-        replicas: u64,
+        ordinals: std::ops::Range<u64>,
         deletes_claims: bool,
     },
     Definition {
@@ -147,14 +148,21 @@ fn role(object: &kubernetes::Object) -> Role {
             claim: reference(&spec["claimRef"]),
             is_reclaimed: is_one_of(&spec["persistentVolumeReclaimPolicy"], ["Delete", "Recycle"]),
         },
-        "Job" | "Pod" | "CronJob" if is_finished(object) || spec["suspend"] == true => Role::Other,
+        "Job" | "Pod" if is_finished(object) || spec["suspend"] == true => Role::Other,
         "Pod" if !is_one_of(&spec["restartPolicy"], ["Never", "OnFailure"]) => {
             Role::Pod { node: text(&spec["nodeName"]) }
         }
         "Job" | "Pod" => Role::Unfinished,
-        "CronJob" => Role::CronJob { last_run: text(&status["lastScheduleTime"]) },
+        "CronJob" => Role::CronJob {
+            last_run: text(&status["lastScheduleTime"]),
+            is_suspended: spec["suspend"] == true,
+        },
         "StatefulSet" => Role::StatefulSet {
-            replicas: spec["replicas"].as_u64().unwrap_or(0),
+            ordinals: {
+                let [start, count] = [&spec["ordinals"]["start"], &spec["replicas"]]
+                    .map(|number| number.as_u64().unwrap_or(0));
+                start..start.saturating_add(count)
+            },
             deletes_claims: spec["persistentVolumeClaimRetentionPolicy"]["whenScaled"] == "Delete",
         },
         "CustomResourceDefinition" => Role::Definition {

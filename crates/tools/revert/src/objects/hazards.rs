@@ -30,20 +30,30 @@ pub fn find(place: Place<'_>, past: Option<&Object>, present: Option<&Object>) -
     let is_hidden = past.iter().chain(&present).any(|object| object.form != Form::Readable);
     match (past.map(|object| &object.role), present.map(|object| &object.role)) {
         _ if is_live => Some(Skip::LiveState),
-        _ if is_hidden && (place.resource == VOLUMES || place.resource == CLAIMS && present.is_some()) => {
+        _ if is_hidden
+            && (place.resource == VOLUMES
+                || [CLAIMS, "statefulsets"].contains(&place.resource) && present.is_some()) =>
+        {
             Some(Skip::Unchecked)
         }
         (Some(_), _) if is_hidden && place.resource == "jobs" => Some(Skip::Unchecked),
         (None, _) if place.resource == NODES => Some(Skip::InUse),
         (Some(Role::Unfinished), _) => Some(Skip::RunsAgain),
-        (Some(then @ Role::CronJob { .. }), Some(now @ Role::CronJob { .. })) if then != now => {
-            Some(Skip::RunsAgain)
-        }
+        (
+            Some(Role::CronJob { last_run: then, is_suspended: false }),
+            Some(Role::CronJob { last_run: now, .. }),
+        ) if then != now => Some(Skip::RunsAgain),
         (Some(then @ Role::Pod { .. }), Some(now)) if then != now => Some(Skip::LiveState),
         (
-            Some(Role::StatefulSet { replicas: then, deletes_claims: true }),
-            Some(Role::StatefulSet { replicas: now, .. }),
-        ) if then < now => Some(Skip::ErasesVolume),
+            Some(Role::StatefulSet { ordinals: then, deletes_claims: true }),
+            Some(Role::StatefulSet { ordinals: now, .. }),
+        ) if !now.is_empty() && (now.start < then.start || then.end < now.end) => Some(Skip::ErasesVolume),
+        // Any claim could take it with its data.
+        (Some(Role::Volume { claim: then, .. }), Some(Role::Volume { claim: now, .. }))
+            if then.uid.is_empty() && !now.uid.is_empty() =>
+        {
+            Some(Skip::ErasesVolume)
+        }
         (Some(Role::Definition { versions, .. }), Some(Role::Definition { stored_versions, .. }))
             if stored_versions.iter().any(|version| !versions.contains(version)) =>
         {

@@ -1,5 +1,5 @@
 //! Keeps Kubernetes from erasing a volume. It does that within seconds when no claim has the UID that the volume names.
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use kubernetes::printable_line;
 use kubernetes::registry::{CLAIMS, Place, Registry, VOLUMES};
@@ -34,7 +34,7 @@ pub async fn is_still_safe(step: &Step, registry: &Registry, present: &State) ->
 impl Checks<'_> {
     /// Skips what would take a volume from its claim: writes to either, and the deletion of an owner of the claim.
     pub(super) async fn bound_claims(&mut self) -> Result<()> {
-        let (mut claims, mut vital, written) = (Vec::new(), BTreeSet::new(), self.positions());
+        let (mut claims, mut vital, written) = (Vec::new(), Vec::new(), self.positions());
         if self.plan.writes().all(|step| step.action == Action::Create) {
             return Ok(());
         }
@@ -65,24 +65,63 @@ impl Checks<'_> {
             rebinds.into_iter().chain(unbinds).for_each(|at| self.skip(at, Skip::ErasesVolume));
             if volume.form != Form::Readable || matches!(volume.role, Role::Volume { is_reclaimed: true, .. })
             {
-                vital.extend(claim.owners.into_iter().map(|owner| owner.uid).chain([claim.uid]));
+                vital.push((key, claim));
             }
         }
-        self.spare(vital)
+        if has_removal { self.spare(vital).await } else { Ok(()) }
     }
 
-    /// Skips the removal of the objects with these UIDs, and of their owners.
-    fn spare(&mut self, mut uids: BTreeSet<String>) -> Result<()> {
-        while !uids.is_empty() {
-            let mut owners = BTreeSet::new();
-            for at in Vec::from_iter((0..self.plan.steps.len()).filter(|at| self.plan.steps[*at].removes())) {
-                let present = Object::read(&self.plan.spool.get(self.plan.steps[at].present)?);
-                if let Some(present) = present.filter(|present| uids.contains(&present.uid)) {
-                    self.skip(at, Skip::ErasesVolume);
-                    owners.extend(present.owners.into_iter().map(|owner| owner.uid));
+    /// Skips the removal of these objects, and of all their direct and indirect owners.
+    async fn spare(&mut self, mut objects: Vec<(Vec<u8>, Object)>) -> Result<()> {
+        if objects.is_empty() {
+            return Ok(());
+        }
+        let (mut uids, resources) =
+            (BTreeSet::new(), crate::selection::resources(self.registry, self.present).await?);
+        while let Some((key, object)) = objects.pop() {
+            uids.insert(object.uid);
+            for owner in object.owners {
+                if uids.insert(owner.uid.clone()) {
+                    objects.extend(
+                        self.find_owner(&BTreeMap::new(), &resources, &key, &owner)
+                            .await?
+                            .map(|owner| (key.clone(), owner)),
+                    );
                 }
             }
-            uids = owners;
+        }
+        for at in Vec::from_iter((0..self.plan.steps.len()).filter(|at| self.plan.steps[*at].removes())) {
+            let present = Object::read(&self.plan.spool.get(self.plan.steps[at].present)?);
+            if present.is_some_and(|present| !present.uid.is_empty() && uids.contains(&present.uid)) {
+                self.skip(at, Skip::ErasesVolume);
+            }
+        }
+        Ok(())
+    }
+
+    /// Skips a StatefulSet that would adopt more replicas than it wants, and delete their claims `TEMPLATE-SET-ORDINAL`.
+    pub(super) async fn surplus_claims(&mut self) -> Result<()> {
+        for at in self.positions().into_values() {
+            let step = &self.plan.steps[at];
+            let Some(Object { role: Role::StatefulSet { ordinals, deletes_claims: true }, .. }) =
+                step.object.as_deref().filter(|_| step.puts())
+            else {
+                continue;
+            };
+            let Some(Place { namespace: Some(namespace), name, .. }) = self.registry.place(&step.key) else {
+                continue;
+            };
+            let (infix, mut has_surplus) = (format!("-{name}-"), false);
+            self.visit(&format!("{CLAIMS}/{namespace}"), |key, _| {
+                let ordinal =
+                    String::from_utf8_lossy(key).rsplit_once(&infix).and_then(|(_, rest)| rest.parse().ok());
+                has_surplus = ordinal.is_some_and(|ordinal: u64| !ordinals.contains(&ordinal));
+                !has_surplus
+            })
+            .await?;
+            if has_surplus {
+                self.skip(at, Skip::ErasesVolume);
+            }
         }
         Ok(())
     }

@@ -5,8 +5,8 @@ import { percent, size } from "../../lib/format";
 import { Prose, Stat } from "../../parts/basics";
 
 const PARTS = [
-  ["live", "Live", "Current values. Delete keys, then compact."],
-  ["history", "History", "Older versions of existing keys. `etcdctl compact` turns them into free pages."],
+  ["live", "Live", "Current values. Only their application should delete them."],
+  ["history", "History", "Older versions of existing keys. Save a snapshot before `etcdctl compact`."],
   ["deleted", "Deleted keys", "Stored until `etcdctl compact`. After that, only a backup has them."],
   ["free", "Free pages", "Reused by new writes. `etcdctl defrag` returns them to the disk."],
   [
