@@ -4,7 +4,7 @@ use cluster::guide;
 
 use super::fixture::{balsa, etcdctl, etcdutl};
 
-fn check(document: &str) {
+pub fn check(document: &str) {
     let dir = tempfile::tempdir().unwrap();
     let tools = [("etcd", &*balsa()), ("etcdctl", &*etcdctl()), ("etcdutl", etcdutl())];
     guide::check(document, &tools, dir.path());

@@ -206,3 +206,22 @@ fn lost_users_never_turn_authentication_off() {
     files.wal[..1024].fill(0);
     assert!(run(&files).unwrap_err().to_string().contains("--without-auth"));
 }
+
+#[test]
+fn snapshot_counts_only_if_the_log_leads_to_it() {
+    let script = r#"```sh
+start() { etcd --data-dir=$1 2> log & until etcdctl get x 2> /dev/null; do :; done; }
+fill() { for n in $(seq $2); do etcdctl put $1$n x > /dev/null; done; }
+start a; fill old 5; etcdctl snapshot save before.db >&2; kill $!; wait
+etcdutl snapshot restore before.db --data-dir=b
+etcdutl salvage b --dry-run | grep -q 'is complete'
+start b; fill new 20; etcdctl snapshot save after.db >&2; fill last 2; kill $!; wait
+rm b/member/snap/db
+for file in before.db after.db; do etcdutl salvage b --snapshot=$file --dry-run | grep '^The result'; done
+```
+```text
+The result may lack writes. It has 27 keys…
+The result is exact: 27 keys…
+```"#;
+    super::guide::check(script);
+}

@@ -42,6 +42,11 @@ pub fn problems(c: &Settings) -> [Vec<Problem>; 3] {
     if let Err(error) = store::quota::prefix_rules(&c.prefix_quota, c.quota_backend_bytes) {
         first.push(flags(format!("--prefix-quota {error}")).also_embedded(format!("prefix_quota {error}")));
     }
+    if c.update_peer_urls && !c.has_own_peer_urls() {
+        let problem =
+            flags("--update-peer-urls requires the address of this member in --initial-advertise-peer-urls");
+        first.push(problem.also_embedded("update_peer_urls requires advertise_peer_urls"));
+    }
     check_urls(c, &mut first);
     check_bootstrap(c, &mut bootstrap);
     for check in [check_timing, check_features, check_tls, check_start] {

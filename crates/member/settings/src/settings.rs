@@ -35,6 +35,10 @@ impl From<Config> for Settings {
 }
 
 impl Settings {
+    /// Returns whether the advertised peer URLs are set. A member that has data does not need them.
+    pub fn has_own_peer_urls(&self) -> bool {
+        self.advertise_peer_urls != Config::default().advertise_peer_urls
+    }
     /// Returns the exported settings, or `None` if another setting differs from its default and would be lost.
     pub fn into_exported(self) -> Option<Config> {
         (self == Settings::from(self.exported.clone())).then_some(self.exported)

@@ -49,7 +49,7 @@ pub(super) static FLAGS: &[Flag] = &[
     flag("quota-backend-bytes", Member, Int64(|d| &mut d.config.quota_backend_bytes), Supported,
         "Size of the database at which writes are refused; 0 for 2 GiB, negative for no limit."),
     flag("prefix-quota", Member, Pairs(|d| &mut d.config.prefix_quota), Supported,
-        "Limits on the keys and history of prefixes, as sizes or shares of the quota: /tenants/*/=25%,/jobs/=100MB. A star stands for each directory. Can be repeated. Balsa only."),
+        "Limits on the keys and history of prefixes, as sizes or shares of the quota: /tenants/*/=25%,/jobs/=100MB. A star stands for each directory, and /registry/**/ for each namespace of Kubernetes. Can be repeated. Balsa only."),
     flag("backend-bbolt-freelist-type", Member, Text(|d| &mut d.config.backend_freelist_type), NoEffect("there is only one type of free list"),
         "Type of bbolt's free list: array or map."),
     flag("backend-batch-interval", Member, Duration(|d| &mut d.config.backend_batch_interval), Supported,

@@ -43,6 +43,10 @@ pub struct Report {
     pub login_error: Option<String>,
     /// Revision up to which the data is hashed.
     pub hash_revision: i64,
+    /// What members without a leader tell anybody, if they refuse the user. Nobody can log in there.
+    pub public: Option<Box<Report>>,
+    /// The flags that a printed command of `etcdctl` needs, quoted for a shell.
+    pub connection: Vec<String>,
 }
 
 impl Report {
@@ -133,7 +137,58 @@ pub async fn collect(client: &Client, options: &Options, login_error: Option<Str
     if list_error.is_none() && targets.iter().any(|target| target.client.is_err()) {
         tokio::time::sleep(PAUSE_AFTER_FAILURE).await;
     }
-    Report { login_error, ..collect_from(client, (targets, list_error), options).await }
+    let report = collect_from(client, (targets, list_error), options).await;
+    Report { login_error, public: collect_public(client, &report).await.map(Box::new), ..report }
+}
+
+async fn collect_public(client: &Client, report: &Report) -> Option<Report> {
+    let id = |page: &Value| u64::from_str_radix(page["member_id"].as_str()?, 16).ok();
+    let (mut found, mut members) = (BTreeMap::new(), Vec::new());
+    for refusing in report.members.iter().filter(|member| member.is_refused()) {
+        let client = client.for_endpoint(&refusing.endpoint);
+        let details = details(&client).await.filter(|page| page["leader_id"].is_null())?;
+        for peer in details["peers"].as_array()? {
+            found.entry(id(peer)?).or_insert(("", Err(String::new())));
+        }
+        let metrics = client
+            .http_get("/metrics")
+            .await
+            .map(|page| Metrics::parse(page.body()))
+            .map_err(|error| error.to_string());
+        let (id, (pages, clock_ahead_s)) = (id(&details)?, pages(&client).await);
+        let (status, members, hash, reads, writes, load, certificates) = Default::default();
+        let responses = MemberResponses {
+            status,
+            members,
+            hash,
+            reads,
+            writes,
+            metrics,
+            details,
+            load,
+            pages,
+            clock_ahead_s,
+            certificates,
+        };
+        found.insert(id, (&refusing.endpoint, Ok(responses)));
+    }
+    for (id, (endpoint, responses)) in found {
+        members.push(MemberReport {
+            member: Member { id, ..Member::default() },
+            name: endpoint.into(),
+            endpoint: endpoint.into(),
+            responses,
+        });
+    }
+    let (list_error, login_error, public, connection) = Default::default();
+    (!members.is_empty()).then_some(Report {
+        members,
+        list_error,
+        login_error,
+        public,
+        connection,
+        ..*report
+    })
 }
 
 /// Like [`collect`], with a result of [`members::find`].
@@ -157,7 +212,15 @@ pub async fn collect_from(
         }
     });
     let members = join_all(members).await;
-    let mut report = Report { time, members, list_error, login_error: None, hash_revision: 0 };
+    let mut report = Report {
+        time,
+        members,
+        list_error,
+        login_error: None,
+        hash_revision: 0,
+        public: None,
+        connection: Vec::new(),
+    };
     if let Some(timeout) = options.hash_timeout {
         hash(&mut report, &targets, timeout).await;
     }

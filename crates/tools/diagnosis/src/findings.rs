@@ -158,7 +158,13 @@ fn leader(report: &Report) -> Vec<Finding> {
         .map(|(member, _)| member.name.as_str())
         .collect();
     if report.members.iter().any(MemberReport::is_refused) {
-        return vec![auth_required_finding(report)];
+        return report
+            .public
+            .as_deref()
+            .into_iter()
+            .flat_map(leader)
+            .chain([auth_required_finding(report)])
+            .collect();
     }
     if available == 0 {
         return vec![outage::no_response(report)];
@@ -191,7 +197,8 @@ fn auth_required_finding(report: &Report) -> Finding {
             Critical,
             format!("The cluster cannot check the password of --user: {error}."),
             "Usually it has no leader. Name all members with --endpoints to see which of them do not respond, and start those. If a \
-             majority is lost for good, stop a survivor and run `etcdutl recover DATA-DIR`.",
+             majority is lost for good, stop the survivors, compare `etcdutl recover DATA-DIR --dry-run` on each, and recover the one with \
+             the highest term and index. If all members run, their logs name expired certificates or new addresses.",
         ),
     }
 }

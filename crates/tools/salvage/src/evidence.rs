@@ -12,7 +12,7 @@ use restore::source::Source;
 use store::{Member, Members};
 
 use crate::replay::Replayed;
-use crate::{Input, Report, Result, keys};
+use crate::{Input, Report, Result, history, keys};
 
 /// Older trees have hardly any pages left.
 const TREES_MAX: usize = 6;
@@ -71,6 +71,8 @@ pub struct Evidence {
     /// The highest revision of a record on any page, and the highest index in a name.
     pub(crate) revision: i64,
     named_index: u64,
+    /// The entry after which the database had another commit, whose root is lost.
+    before_lost_commit: Option<u64>,
 }
 
 impl Evidence {
@@ -97,6 +99,7 @@ impl Evidence {
             trees: Vec::new(),
             revision: 0,
             named_index,
+            before_lost_commit: None,
         };
         // A crash can leave the database from the leader under this name.
         let received = input.database.with_file_name(wal::snap::received_db_name(raft::Index(named_index)));
@@ -121,6 +124,10 @@ impl Evidence {
                 )
                 .into());
             }
+            // A restore keeps ids and counts the entries anew, so the index of a snapshot may belong to another log.
+            if input.wal_dir.is_some() && !history::leads_to(&evidence.log, &evidence.trees[known]) {
+                evidence.trees[known..].iter_mut().for_each(|tree| (tree.index, tree.is_proven) = (0, false));
+            }
         }
         if evidence.trees.is_empty() && evidence.revision == 0 && evidence.log.last().0.0 == 0 {
             return Err("the files contain no data of etcd; check the path, or restore a backup".into());
@@ -136,9 +143,20 @@ impl Evidence {
         let file = Arc::new(Wreck::new(self.input.disk.open(path, Open::read())?));
         let mut trees =
             Vec::from_iter(file.stored_roots().into_iter().map(|root| Tree::new(&file, root, is_proven)));
-        if is_proven {
+        // A restore counts the entries anew, so trees from before it seem newer. No entry has followed one of term 1.
+        let newest = trees.first().filter(|tree| tree.root.is_newest && !tree.root.is_damaged).cloned();
+        let is_unused = self.log.is_restored
+            && self.log.last().1.0 == 1
+            && newest.as_ref().is_some_and(|tree| tree.term == 1);
+        if is_proven || is_unused {
             trees.truncate(1);
         } else {
+            if let [newer, older] = &trees[..]
+                && newer.index < older.index
+                && self.files.is_empty()
+            {
+                self.before_lost_commit = Some(older.index);
+            }
             let advance = (self.input.progress)("scanning all pages", file.size_bytes());
             let roots = file.scan(
                 &mut |record| {
@@ -149,6 +167,11 @@ impl Evidence {
                 &advance,
             );
             trees.extend(roots.into_iter().map(|id| Tree::new(&file, file.root(id), false)));
+            trees.retain(|tree| {
+                newest
+                    .as_ref()
+                    .is_none_or(|newest| tree.index <= newest.index || tree.compacted >= newest.compacted)
+            });
             // A root that its fingerprints reject must not come back without them.
             trees.sort_by_key(|tree| Reverse(tree.index));
             trees.dedup_by(|later, first| later.index == first.index && first.index > 0);
@@ -227,6 +250,7 @@ impl Evidence {
                 .map(|gap| format!("The log lacks the entries {} to {}.", gap.start(), gap.end())),
         );
         let is_overtaken = self.last_index() > last
+            || self.before_lost_commit >= Some(last)
             || replayed.is_some_and(|replayed| replayed.index == last && replayed.revision < self.revision);
         if last == 0 {
             doubts.push(

@@ -12,7 +12,8 @@ use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{self as pb, InternalRaftRequest};
 use store::Store;
 
-use crate::keys::{Keys, Place, Version, hash};
+use crate::evidence::Tree;
+use crate::keys::{Keys, Place, Version, decode, hash};
 use crate::{Evidence, Finding, Report};
 
 /// When an operation takes effect.
@@ -73,6 +74,28 @@ pub fn operations(request: InternalRaftRequest) -> Vec<(Request, Condition)> {
         }
     }
     found
+}
+
+/// Returns whether the log has the last puts of a tree, before the entry that the tree claims to have reached.
+pub fn leads_to(log: &wal::Wreck, tree: &Tree) -> bool {
+    const COMPARED_PUTS: usize = 4;
+    let mut last = Vec::new();
+    tree.file.walk(&tree.root, backend::Bucket::Key, &mut |record| {
+        last.extend(decode(&record).filter(|(_, kv)| kv.version > 0).map(|(_, kv)| hash(&kv.key, &kv.value)));
+        last.drain(..last.len().saturating_sub(COMPARED_PUTS));
+    });
+    let has_puts = !last.is_empty();
+    let entries = log.entries_after(0).take_while(|entry| entry.index.0 <= tree.index);
+    for (operation, _) in
+        entries.flat_map(|entry| InternalRaftRequest::decode(entry.data)).flat_map(operations)
+    {
+        if let Request::RequestPut(put) = operation
+            && last.first() == Some(&hash(&put.key, &put.value))
+        {
+            last.remove(0);
+        }
+    }
+    has_puts && last.is_empty()
 }
 
 fn condition(compares: &[pb::Compare], operation: &Request) -> Condition {

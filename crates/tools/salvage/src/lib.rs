@@ -85,15 +85,16 @@ impl Evidence {
         {
             return Ok(Report { keys, revision, index, ..report }.conclude(Verdict::Exact));
         }
+        let doubts = report.doubts.len();
         let tables = tables::gather(self, replayed.as_ref().filter(|_| is_current), &mut report)?;
+        let has_same_tables = doubts == report.doubts.len();
         let (mut keys, history) =
             (Keys::gather(self, replayed.as_ref(), is_current, &mut report), History::read(self, &tables));
         history.correct(&mut keys, &mut report);
         report.index = self.last_index();
-        if let Some(replayed) = replayed
-            .as_ref()
-            .filter(|_| is_current && report.findings.is_empty() && keys.have_leases(&tables))
-        {
+        if let Some(replayed) = replayed.as_ref().filter(|_| {
+            is_current && has_same_tables && report.findings.is_empty() && keys.have_leases(&tables)
+        }) {
             return Ok(Report { keys: replayed.keys, revision: replayed.revision, ..report }
                 .conclude(Verdict::Complete));
         }

@@ -24,7 +24,15 @@ pub struct Survivor {
 }
 
 impl Evidence {
-    /// Describes the member. Fails if it cannot stand for its cluster.
+    /// Fails if the member has found its own database to be damaged.
+    pub fn check_intact(&self) -> Result<()> {
+        if self.input.disk.exists(&self.input.database.with_extension("needs-repair")) {
+            return Err(format!("the database of this member is known to be damaged; {DAMAGED}").into());
+        }
+        Ok(())
+    }
+
+    /// Describes the member. Fails if the files do not show it as a part of its cluster.
     pub fn survivor(&self) -> Result<Survivor> {
         let ((id, cluster_id), members) = (
             self.log.ids.ok_or(format!("there is no readable log; give --wal-dir, {DAMAGED}"))?,
@@ -35,9 +43,6 @@ impl Evidence {
             .get(&id.0)
             .cloned()
             .ok_or(format!("this member was removed, or has never joined; {DAMAGED}"))?;
-        if self.input.disk.exists(&self.input.database.with_extension("needs-repair")) {
-            return Err(format!("the database of this member is known to be damaged; {DAMAGED}").into());
-        }
         let (index, (applied, term)) =
             (self.last_index(), self.trees.first().map_or((0, 0), |tree| (tree.index, tree.term)));
         Ok(Survivor {

@@ -29,7 +29,24 @@ fn load(tables: &[Table]) -> Result<Store> {
 /// Returns a store without keys. `current` has all entries.
 pub fn gather(evidence: &Evidence, current: Option<&Replayed>, report: &mut Report) -> Result<Store> {
     if let Some(current) = current {
-        return load(&BUCKETS.map(|bucket| (bucket, current.tree.table(bucket).0)));
+        let store = load(&BUCKETS.map(|bucket| (bucket, current.tree.table(bucket).0)))?;
+        let state = store.reader().auth();
+        let disables = |entry: raft::Entry| {
+            InternalRaftRequest::decode(entry.data).is_ok_and(|request| request.auth_disable.is_some())
+        };
+        // The switch is one bit without a checksum.
+        if state.enabled
+            || !state.users.contains_key("root")
+            || evidence.input.drops_lost_auth
+            || evidence.log.entries_after(0).any(disables)
+        {
+            return Ok(store);
+        }
+        report.doubts.push(
+            "Authentication is turned on, because there is a user root. If it was off, add --without-auth."
+                .into(),
+        );
+        return with_auth(store, true);
     }
     // Each table comes from the newest tree that has all of it.
     let [leases, cluster, switch, users, roles] = BUCKETS.map(|bucket| {
@@ -74,6 +91,7 @@ pub fn gather(evidence: &Evidence, current: Option<&Replayed>, report: &mut Repo
         None => switch.1.is_some_and(|tree| tree.root.is_newest),
     };
     let was_never_used = state.users.is_empty()
+        && (switch.1.is_some() || !evidence.log.has_damaged_end)
         && state.revision <= 1
         && seen_revision.map_or(switch.1.is_some_and(|tree| tree.root.is_newest), |seen| seen <= 1);
     if !state.enabled && (has_all_changes || was_never_used) {
@@ -90,8 +108,12 @@ pub fn gather(evidence: &Evidence, current: Option<&Replayed>, report: &mut Repo
             if has_root { "on" } else { "OFF" }
         ));
     }
+    with_auth(store, has_root)
+}
+
+fn with_auth(mut store: Store, is_enabled: bool) -> Result<Store> {
     store.commit()?;
     let mut backend = store.into_backend();
-    backend.put(Bucket::Auth, auth::ENABLED.into(), vec![has_root.into()].into());
+    backend.put(Bucket::Auth, auth::ENABLED.into(), vec![is_enabled.into()].into());
     replay::open_store(backend)
 }

@@ -36,7 +36,7 @@ impl super::DataDir {
         let wal_flag = if self.log.dir == member_dir.join("wal") {
             String::new()
         } else {
-            format!(" --old-wal-dir {}", self.log.dir.display())
+            format!(" --old-wal-dir {} --wal-dir NEW-WAL-DIR", self.log.dir.display())
         };
         let salvage = format!(
             "run 'etcdutl salvage {}{wal_flag} --data-dir NEW-DIR', which changes none of these files",

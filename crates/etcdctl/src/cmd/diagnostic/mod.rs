@@ -49,6 +49,7 @@ async fn diagnose(mut call: Call) -> Result<(), Failure> {
     if !call.args.is_empty() {
         return Err(Failure::args("diagnostic command accepts no arguments"));
     }
+    let connection = crate::global::repeat(&call.flags);
     let (client, login_error) = members::connect(&mut call).await?;
     let path = call.flags.text("output-file");
     let failed = |text: String| Failure::new(code::GENERAL, text);
@@ -63,6 +64,7 @@ async fn diagnose(mut call: Call) -> Result<(), Failure> {
     let progress = cli::progress::spinner("querying all members");
     let mut report = collect::collect(&client, &options, login_error).await;
     drop(progress);
+    report.connection = connection;
     let found = findings::find(&report);
     let summary = summary::text(&report, &found);
     // The summary is shown even if the file cannot be written.

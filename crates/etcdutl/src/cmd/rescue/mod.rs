@@ -1,4 +1,5 @@
 //! The commands that bring back a cluster that is down.
+mod others;
 pub mod recover;
 pub mod salvage;
 

@@ -1,9 +1,6 @@
 //! `etcdutl recover`
 use std::fs;
-use std::net::{TcpStream, ToSocketAddrs};
-use std::os::unix::net::UnixStream;
 use std::path::Path;
-use std::time::Duration;
 
 use bytes::Bytes;
 use cli::flag::{flag, short};
@@ -12,12 +9,10 @@ use disk::{Disk, OsDisk};
 use offline::cmd::restore::execute_quietly;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use salvage::{Evidence, Survivor};
-use store::Member;
 
+use super::others::{self, describe, others, refuse_living_quorum};
 use super::{REVISION_BUMP, failure};
 use crate::{Command, file};
-
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub static COMMAND: Command = Command {
     usage: "recover <data dir>",
@@ -28,12 +23,7 @@ pub static COMMAND: Command = Command {
               'etcdctl diagnostic' names that member.",
     flags: &[
         flag("dry-run", Kind::Bool, "false", "only show the plan"),
-        flag(
-            "lost",
-            Kind::List,
-            "",
-            "names of members that are lost, although their peer URLs accept connections",
-        ),
+        others::LOST,
         flag("wal-dir", Kind::Text, "", "the --wal-dir of the member, if it has one"),
         short('y', flag("yes", Kind::Bool, "false", "do not ask")),
     ],
@@ -45,10 +35,13 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
     let [dir] = args else {
         return Err(Failure::args("recover requires the data directory of a stopped member"));
     };
+    if flags.text("write-out") != "simple" {
+        return Err(Failure::args("recover only prints text; leave out -w"));
+    }
     let dir = file::path(dir);
     let (input, _lock) = super::open(&dir, flags.text("wal-dir"))?;
     let evidence = Evidence::read(input).map_err(failure)?;
-    let survivor = evidence.survivor().map_err(failure)?;
+    let survivor = evidence.check_intact().and_then(|()| evidence.survivor()).map_err(failure)?;
     if survivor.members.voters().eq([survivor.member.id]) {
         return Err(failure(
             "this member is already the only voter; start it, or run 'etcdutl salvage' if it does not start",
@@ -79,9 +72,10 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
     options.wal_dir.iter().chain([&kept]).try_for_each(|new| super::inherit_owner(new, &owner))?;
     exchange(&dir, &kept, wal_dir.zip(options.wal_dir.as_deref()))?;
     println!(
-        "\nDone. Start the member with its usual flags. Then grow to three members, one at a time:\n  \
+        "\nDone. Keep the old members off, because a majority of them could take writes without this one.\n\
+         Start the member with its usual flags. Then grow to three members, one at a time:\n  \
          etcdctl member add NAME --learner --peer-urls=URL\n  \
-         start it with an empty data directory, and the settings that this prints\n  \
+         start it with an empty data directory and --wal-dir, and the settings that this prints\n  \
          etcdctl member promote ID\n\
          To go back instead, stop the member, and put {} in the place of {}.",
         kept.join("member").display(),
@@ -89,14 +83,6 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
     );
     options.wal_dir.iter().for_each(|kept| println!("The old log is in {}.", kept.join("old").display()));
     Ok(())
-}
-
-fn others(survivor: &Survivor) -> impl Iterator<Item = &Member> {
-    survivor.members.list.values().filter(|other| other.id != survivor.member.id)
-}
-
-fn describe(member: &Member) -> String {
-    format!("{} ({:x}, {})", member.name, member.id, member.peer_urls.join(",")).escape_debug().to_string()
 }
 
 fn print_plan(survivor @ Survivor { member, cluster_id, index, term, tail, .. }: &Survivor, kept: &Path) {
@@ -116,57 +102,18 @@ fn print_plan(survivor @ Survivor { member, cluster_id, index, term, tail, .. }:
     println!("  Keep the present files in {}.", kept.display());
 }
 
-/// Any connection counts as a sign of life, because a request would need the certificates of a peer.
-fn is_listening(member: &Member) -> bool {
-    member.peer_urls.iter().flat_map(|url| golang::Url::parse(url)).any(|url| match url.is_socket_file() {
-        true => UnixStream::connect(&url.host).is_ok(),
-        false => url
-            .host
-            .to_socket_addrs()
-            .into_iter()
-            .flatten()
-            .any(|address| TcpStream::connect_timeout(&address, CONNECT_TIMEOUT).is_ok()),
-    })
-}
-
-fn refuse_living_quorum(survivor: &Survivor, lost: &[String]) -> Result<(), Failure> {
-    let _progress = cli::progress::spinner("calling the other members");
-    // etcd 3.5 can store voters as learners, so all members count.
-    let living = Vec::from_iter(
-        others(survivor).filter(|other| !lost.contains(&other.name) && is_listening(other)).map(describe),
-    );
-    if living.is_empty() {
-        return Ok(());
-    }
-    let advice = match 2 * (living.len() + 1) > survivor.members.list.len() {
-        true => "They are a quorum with this member, so start it and run 'etcdctl diagnostic'",
-        false => "Stop them, and recover the one with the highest term and index",
-    };
-    Err(failure(format!(
-        "other members are running: {}. {advice}. If only a proxy answers there, add --lost=NAME",
-        living.join(", ")
-    )))
-}
-
 fn options(survivor: Survivor, kept: &Path, wal_dir: Option<&Path>) -> restore::Options {
-    let removed =
-        others(&survivor).map(|other| other.id).chain(survivor.members.removed.iter().copied()).collect();
-    let Survivor { member, cluster_id, .. } = survivor;
     restore::Options {
         snapshot: disk::parent(kept).into(),
         data_dir: kept.into(),
         wal_dir: wal_dir.zip(kept.file_name()).map(|(dir, name)| dir.join(name)),
-        name: member.name.clone(),
+        name: survivor.member.name.clone(),
         members: Default::default(),
         token: String::new(),
         revision_bump: REVISION_BUMP,
         skip_hash_check: false,
         map_min_bytes: 0,
-        identity: Some(restore::Identity {
-            member: Member { is_learner: false, ..member },
-            cluster_id,
-            removed,
-        }),
+        identity: Some(others::exclude(survivor)),
     }
 }
 

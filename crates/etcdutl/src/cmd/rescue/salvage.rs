@@ -11,7 +11,7 @@ use offline::cmd::restore::{FLAGS, execute_quietly, options};
 use salvage::{Evidence, Finding, Report, Verdict};
 use serde_json::json;
 
-use super::{REVISION_BUMP, failure};
+use super::{REVISION_BUMP, failure, others};
 use crate::cmd::backup::{wants_json, work};
 use crate::{Command, file};
 
@@ -31,9 +31,15 @@ pub static COMMAND: Command = Command {
     shared: &[
         flag("accept-loss", Kind::Bool, "false", "go on although writes may be missing"),
         flag("dry-run", Kind::Bool, "false", "only report what can be salvaged; needs space in TMPDIR"),
+        others::LOST,
         flag("old-wal-dir", Kind::Text, "", "the --wal-dir of the damaged member, if it has one"),
         flag("snapshot", Kind::Text, "", "an older snapshot of the same cluster, to fill what is lost"),
-        flag("without-auth", Kind::Bool, "false", "turn authentication off if the user root is lost"),
+        flag(
+            "without-auth",
+            Kind::Bool,
+            "false",
+            "accept a result without authentication, although it may have been on",
+        ),
     ],
     run: Some(run),
     ..Command::DEFAULTS
@@ -48,6 +54,11 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
         (super::open(&old, flags.text("old-wal-dir"))?, options(old.clone(), flags)?);
     if flags.is_on("mark-compacted") && options.revision_bump == 0 {
         return Err(Failure::args("--mark-compacted needs --bump-revision"));
+    }
+    if flags.changed("old-wal-dir") && options.wal_dir.is_none() && !flags.is_on("dry-run") {
+        return Err(Failure::args(
+            "the member must not start with its old log; add --wal-dir with a new directory",
+        ));
     }
     input.snapshot = flags.changed("snapshot").then(|| flags.text("snapshot").into());
     input.drops_lost_auth = flags.is_on("without-auth");
@@ -65,13 +76,24 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
     {
         (options.members, options.name) = ([(member.name.clone(), urls)].into(), member.name);
     }
+    // The old members know this address, and might take the result for their own cluster.
+    let urls = options.local_member()?.peer_urls;
+    if let Ok(survivor) = evidence.survivor()
+        && survivor.members.list.len() > 1
+        && options.members.len() == 1
+        && survivor.member.peer_urls == urls
+        && (!flags.changed("initial-cluster-token") || options.local_member()?.id == survivor.member.id)
+    {
+        others::refuse_living_quorum(&survivor, &flags.list("lost"))?;
+        options.identity = Some(others::exclude(survivor));
+    }
     execute_quietly(&options, &mut |db: &Path, bump: &mut u64| {
         let report = evidence.salvage(db).map_err(|error| error.to_string())?;
         print(&report, is_json);
         if report.verdict == Verdict::Lossy && !flags.is_on("accept-loss") {
             return Err("nothing was written; to go on with this result, add --accept-loss".into());
         }
-        if report.verdict == Verdict::Lossy && *bump == 0 {
+        if report.verdict != Verdict::Exact && *bump == 0 {
             *bump = REVISION_BUMP;
         }
         Ok("a salvage".into())
@@ -86,9 +108,18 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
     let (member, dir) = (options.local_member()?, options.data_dir.display());
     let identity = format!("{} at {}", member.name, member.peer_urls.join(","));
     eprintln!(
-        "Created {dir} for the member {}. Move it to the place of the old directory, and start the member.",
+        "Created {dir} for the member {}. Move it to the place of the old directory, and start the member. For another name or URL, give the flags of a restore.",
         identity.escape_debug()
     );
+    if let Some(dir) = &options.wal_dir {
+        eprintln!(
+            "Before the start, also put {} in the place of its --wal-dir. The old log would spoil the result.",
+            dir.display()
+        );
+    }
+    if options.identity.is_some() {
+        eprintln!("The other members are removed. Keep them off, and add them again with empty directories.");
+    }
     Ok(())
 }
 
@@ -110,9 +141,12 @@ fn print(report: &Report, is_json: bool) {
     }
     let state = format!("{keys} keys at revision {revision}, with all writes up to entry {index}");
     match verdict {
-        Verdict::Exact => println!("The result is exact: {state}."),
+        Verdict::Exact => println!(
+            "The result is exact: {state}.\n\
+             A disk that ignores flushes can lose later ones without a trace. If yours does, add --bump-revision={REVISION_BUMP}."
+        ),
         Verdict::Complete => println!(
-            "The result is complete: {state}. {unchecked_values} values are not in the log, and have no checksum, as at any start."
+            "The result is complete: {state}. {unchecked_values} values are not in the log, and have no checksum, as at any start. The revision is raised."
         ),
         Verdict::Lossy => {
             println!("The result may lack writes. It has {keys} keys, and gets a raised revision.")

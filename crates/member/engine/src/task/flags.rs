@@ -14,7 +14,8 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(600);
 /// Returns whether this member advertises other peer URLs than the cluster has stored for it.
 pub fn has_other_peer_urls(engine: &Engine) -> bool {
     let (members, advertised) = (engine.store().members(), &engine.peers().identity().urls);
-    members.list.get(&engine.id()).is_some_and(|own| !initial::same_urls(&own.peer_urls, advertised))
+    engine.config().has_own_peer_urls()
+        && members.list.get(&engine.id()).is_some_and(|own| !initial::same_urls(&own.peer_urls, advertised))
 }
 
 /// Runs while a flag needs it.

@@ -70,15 +70,26 @@ pub(super) fn no_response(report: &Report) -> Finding {
 pub(super) fn no_leader(report: &Report) -> String {
     let (available, needed) = quorum(report);
     if let Some(names) = names(report, |responses| has_problem(responses, "certificate")) {
+        if responding(report).any(|(_, responses)| responses.details["flags"]["peer_urls_differ"] == true) {
+            return format!(
+                "The addresses have changed, and TLS with the peers fails at {names}. Issue certificates for the new addresses (remove the \
+                 old ones, and run `kubeadm init phase certs etcd-peer`), and run all members with --update-peer-urls. No data is lost."
+            );
+        }
         return format!(
             "The peer certificates are expired or wrong: TLS with the peers fails at {names}. Replace the files of --peer-cert-file on all \
              members (`kubeadm certs renew etcd-peer`). No data is lost, and no restart is needed."
         );
     }
     if let Some(names) = names(report, has_moved) {
+        let rest = if available < needed {
+            format!(" Too few members respond, so start the others too. {}", last_resort(report))
+        } else {
+            String::new()
+        };
         return format!(
             "The addresses have changed: the flags of {names} have other peer URLs than the cluster. Put the new ones into \
-             --initial-cluster, and restart all members with --update-peer-urls. No data is lost."
+             --initial-cluster, and restart all members with --update-peer-urls. No data is lost.{rest}"
         );
     }
     if available >= needed || names(report, |responses| has_problem(responses, "rejected")).is_some() {
@@ -122,18 +133,30 @@ fn last_resort(report: &Report) -> String {
         word(best, name).map_or(String::new(), |value| format!(" --{as_name}={value}"))
     };
     let (dir, wal_dir) = (required("data-dir"), optional("wal-dir", "wal-dir"));
-    let command = if backup > Some(end(best).1) {
-        let (name, url) = (required("name"), required("initial-advertise-peer-urls"));
-        format!(
-            "mkdir {dir}.lost && mv {dir}/* {dir}.lost && etcdutl backup restore {}{} --data-dir={dir}{wal_dir} --name={name} \
-             --initial-cluster={name}={url} --initial-advertise-peer-urls={url} --initial-cluster-token=restored-{}",
-            required("backup-url"),
-            optional("backup-key-file", "key-file"),
-            end(best).1
-        )
-    } else {
-        format!("etcdutl recover {dir}{wal_dir}")
-    };
+    let command =
+        if backup > Some(end(best).1) {
+            let (name, url) = (required("name"), required("initial-advertise-peer-urls"));
+            // The directories may be mount points. Nothing moves before the restore has succeeded.
+            let dirs = Vec::from_iter(
+                [("wal-dir", word(best, "wal-dir")), ("data-dir", Some(dir))]
+                    .into_iter()
+                    .filter_map(|(flag, dir)| Some((flag, dir?.trim_end_matches('/').to_owned()))),
+            );
+            let targets = String::from_iter(dirs.iter().map(|(flag, dir)| format!(" --{flag}={dir}/.new")));
+            let moves = String::from_iter(dirs.iter().map(|(flag, dir)| {
+let files = if *flag == "wal-dir" { "*.wal" } else { "member" };
+format!(" && mv {dir}/{files} $(mktemp -d {dir}/before-restore-XXXX) && mv {dir}/.new/{files} {dir}")
+}));
+            format!(
+                "etcdutl backup restore {}{}{targets} --name={name} --initial-cluster={name}={url} \
+             --initial-advertise-peer-urls={url} --initial-cluster-token=restored-{}{moves}",
+                required("backup-url"),
+                optional("backup-key-file", "key-file"),
+                end(best).1
+            )
+        } else {
+            format!("etcdutl recover {dir}{wal_dir}")
+        };
     format!(
         "If they are lost for good ({}), stop all members, run `{command}` on the machine of {}, and start that member.",
         ends.join("; "),

@@ -45,7 +45,7 @@ pub(super) fn advice(report: &Report, filler: Option<Filler>, flag: &str) -> Str
         &format!("history-{revision}.db"),
         revision,
         &format!("'{}'", member.endpoint),
-        &[],
+        &report.connection,
     );
     format!("{text}. This does both for the history so far: `{command}`.")
 }

@@ -43,7 +43,15 @@ fn member(id: u64) -> MemberReport {
 
 fn healthy_report() -> Report {
     let members = (1..=3).map(member).collect();
-    Report { time: SystemTime::UNIX_EPOCH, members, list_error: None, login_error: None, hash_revision: 9 }
+    Report {
+        time: SystemTime::UNIX_EPOCH,
+        members,
+        list_error: None,
+        login_error: None,
+        hash_revision: 9,
+        public: None,
+        connection: Vec::new(),
+    }
 }
 
 /// Returns the severities and problems that are found in a healthy cluster after a change.

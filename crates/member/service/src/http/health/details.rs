@@ -24,8 +24,10 @@ struct Raft {
     committed_index: u64,
     applied_index: u64,
     lag_entries: u64,
-    /// The end of the log. Unknown for the only member.
+    /// The end of the log, while there is no leader.
+    #[serde(skip_serializing_if = "Option::is_none")]
     last_index: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     last_term: Option<u64>,
 }
 
@@ -35,6 +37,8 @@ struct Peer {
     connected: bool,
     /// Committed entries that the peer has not acknowledged. Only the leader knows this.
     lag_entries: Option<u64>,
+    /// Why the peer is not reached, while there is no leader.
+    #[serde(skip_serializing_if = "Option::is_none")]
     problem: Option<&'static str>,
 }
 
@@ -115,7 +119,9 @@ pub async fn page(member: &Member, reason: Option<&str>) -> String {
     let (update_peer_urls, force_new_cluster) =
         (member.config().update_peer_urls, member.config().force_new_cluster);
     let peer_urls_differ = engine::task::flags::has_other_peer_urls(member);
-    fields.push(health_field("flags", Flags { peer_urls_differ, update_peer_urls, force_new_cluster }));
+    if peer_urls_differ || update_peer_urls || force_new_cluster {
+        fields.push(health_field("flags", Flags { peer_urls_differ, update_peer_urls, force_new_cluster }));
+    }
     let text = format!("{{\n{}\n}}", fields.join(",\n"));
     // Without a space after the names, scripts that search for `"health":"true"` work as with the plain answer.
     text.lines().map(|line| line.replacen("\": ", "\":", 1) + "\n").collect()
@@ -136,7 +142,10 @@ impl Raft {
             status.map_or_else(|| member.leadership().commit_index(), |status| status.committed.0);
         let applied_index = member.applied().index();
         let committed_index = committed.max(applied_index);
-        let (last_index, last_term) = status.map(|status| (status.last_index.0, status.last_term.0)).unzip();
+        let (last_index, last_term) = status
+            .filter(|_| !member.leadership().has_leader())
+            .map(|status| (status.last_index.0, status.last_term.0))
+            .unzip();
         Raft {
             last_index,
             last_term,
@@ -157,7 +166,11 @@ fn peers(member: &Member, status: Option<&node::Status>) -> Vec<Peer> {
         member_id: hex(id),
         connected: member.peers().active_since(MemberId(id)).is_some(),
         lag_entries: lag_of(id),
-        problem: member.peers().get(MemberId(id)).and_then(|peer| peer.problem()),
+        problem: member
+            .peers()
+            .get(MemberId(id))
+            .and_then(|peer| peer.problem())
+            .filter(|_| !member.leadership().has_leader()),
     };
     member.store().members().list.keys().copied().filter(|id| *id != member.id()).map(peer).collect()
 }
