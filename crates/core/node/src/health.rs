@@ -145,7 +145,7 @@ impl Health {
         let is_due = self.probed_at.is_none_or(|at| self.now >= at + self.limits.lasting);
         let is_needed = ((has_doubt || is_due) && !raft.is_single_voter()) || self.now < self.asked_until;
         // A new member knows nobody yet, and would reject the response.
-        if is_needed && self.probe.is_none() && raft.has_voters() && self.reads.add(0).is_ok() {
+        if is_needed && self.probe.is_none() && raft.has_voters() && self.reads.add(0, false).is_ok() {
             self.probe = Some(Probe { ticks: 0, index: None });
         }
     }

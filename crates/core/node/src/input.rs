@@ -74,6 +74,11 @@ pub enum Input {
         /// Id of the batch.
         id: u64,
     },
+    /// Like [`Input::ReadIndex`], but it waits for the rounds in progress or the next tick, so that many share a round.
+    ConfirmLeader {
+        /// Identifies the request in [`crate::ReadState`].
+        id: u64,
+    },
     /// Message from a peer.
     Message(Message),
     /// The [`crate::Persist`] with this sequence number and all earlier ones are synced.

@@ -70,6 +70,8 @@ impl Node {
             message_bytes_max: config.message_bytes_max,
             inflight_count_max: config.inflight_count_max,
             omits_repeated_acks: true,
+            spares_slow_links: true,
+            confirms_own_reads: true,
             inflight_bytes_max: INFLIGHT_BYTES_MAX,
             applying_bytes_max: config.applying_bytes_max,
             ahead_bytes_max: config.ahead_bytes_max,
@@ -127,8 +129,8 @@ impl Node {
                 None => self.proposals.add_conf_change(id, &change, self.leader_deadline()),
             },
             Input::Cancel { id } => self.proposals.cancel(id),
-            Input::ReadIndex { id } => {
-                if let Err(reason) = self.reads.add(id) {
+            Input::ReadIndex { id } | Input::ConfirmLeader { id } => {
+                if let Err(reason) = self.reads.add(id, matches!(input, Input::ReadIndex { .. })) {
                     self.proposals.fail(id, reason);
                 }
             }

@@ -1,7 +1,8 @@
-//! Linearizable reads. Reads that arrive while a read index request is in progress share the next one, so one quorum
-//! check serves many reads.
+//! Linearizable reads. Those that arrive together share a read index request, which does not wait for earlier ones.
 
-use raft::{MemberId, Mutation, Raft, Term};
+use std::collections::VecDeque;
+
+use raft::{MemberId, Mutation, Raft, Role, Term};
 
 use crate::{ProposalError, ReadState};
 
@@ -9,19 +10,31 @@ use crate::{ProposalError, ReadState};
 const RETRY_TICKS: u64 = 5;
 /// Maximum number of waiting reads.
 const WAITING_MAX: usize = 10_000;
+/// No further round starts while this many reads are in progress.
+const IN_PROGRESS_MAX: usize = 256;
+/// A follower whose round is this old may be on a full link, and starts only one round in each tick.
+const SLOW_TICKS: u64 = 2;
 
-/// Pending reads. At most one round (read index request) is in progress.
-#[derive(Clone, Hash, Default, Debug)]
-pub(crate) struct Reads {
-    /// Reads that arrived after the current round was started. The index of that round may be too low for them.
-    waiting: Vec<u64>,
-    /// Reads that the current round will serve.
-    in_progress: Vec<u64>,
-    /// Number of the latest request.
-    last_request: u64,
-    /// Number of the first request of the current round. A response to this or any later request completes the round.
+/// Reads that share a read index request.
+#[derive(Clone, Hash, Debug)]
+struct Round {
+    reads: Vec<u64>,
+    /// A response to this or any later request completes the round.
     first_request: u64,
     started_at: u64,
+}
+
+/// Pending reads.
+#[derive(Clone, Hash, Default, Debug)]
+pub(crate) struct Reads {
+    /// Reads that arrived after the latest request. Its index may be too low for them.
+    waiting: Vec<u64>,
+    /// Whether one of them should not wait for the next tick.
+    is_urgent: bool,
+    /// Oldest first.
+    rounds: VecDeque<Round>,
+    /// Number of the latest request.
+    last_request: u64,
     requested_at: u64,
     /// Leader and term to which the latest request was sent. Another leader does not know the request.
     requested_from: (MemberId, Term),
@@ -31,38 +44,47 @@ impl Reads {
     /// Requests are numbered from `first`, which should differ between restarts, so that late responses to earlier
     /// requests are not mistaken for current ones.
     pub(crate) fn new(first: u64) -> Reads {
-        Reads { last_request: first, first_request: first, ..Reads::default() }
+        Reads { last_request: first, ..Reads::default() }
     }
 
-    pub(crate) fn add(&mut self, id: u64) -> Result<(), ProposalError> {
+    pub(crate) fn add(&mut self, id: u64, is_urgent: bool) -> Result<(), ProposalError> {
         if self.waiting.len() >= WAITING_MAX {
             return Err(ProposalError::TooManyRequests);
         }
         self.waiting.push(id);
+        self.is_urgent |= is_urgent;
         Ok(())
     }
 
-    /// Returns the age of the current round.
+    /// Returns the age of the oldest round.
     pub(crate) fn ticks(&self, now: u64) -> u64 {
-        if self.in_progress.is_empty() { 0 } else { now - self.started_at }
+        self.rounds.front().map_or(0, |round| now - round.started_at)
     }
 
-    /// Starts a round if reads are waiting and none is in progress. Repeats the request if the response is overdue or
-    /// the leader has changed.
+    /// Starts a round if reads are waiting and it is their turn. Repeats the request if the response is overdue or the
+    /// leader has changed.
     pub(crate) fn flush(&mut self, raft: &mut Raft, now: u64) {
-        if self.in_progress.is_empty() {
-            if self.waiting.is_empty() {
-                return;
-            }
-            self.in_progress = std::mem::take(&mut self.waiting);
-            self.first_request = self.last_request + 1;
-            self.started_at = now;
-            self.send_request(raft, now);
-        } else if now >= self.requested_at + RETRY_TICKS || leader(raft) != self.requested_from {
-            self.send_request(raft, now);
-        } else if raft.has_mutation(Mutation::ReadJoinsRound) {
-            self.in_progress.append(&mut self.waiting);
+        if let Some(latest) = self.rounds.back_mut().filter(|_| raft.has_mutation(Mutation::ReadJoinsRound)) {
+            latest.reads.append(&mut self.waiting);
         }
+        if !self.waiting.is_empty() && self.may_start_round(raft, now) {
+            self.is_urgent = false;
+            let reads = std::mem::take(&mut self.waiting);
+            self.rounds.push_back(Round { reads, first_request: self.last_request + 1, started_at: now });
+            return self.send_request(raft, now);
+        }
+        if !self.rounds.is_empty()
+            && (now >= self.requested_at + RETRY_TICKS || leader(raft) != self.requested_from)
+        {
+            self.send_request(raft, now);
+        }
+    }
+
+    fn may_start_round(&self, raft: &Raft, now: u64) -> bool {
+        // A leader spares slow links by itself.
+        let is_link_free = self.ticks(now) < SLOW_TICKS || raft.soft_state().role == Role::Leader;
+        (self.rounds.is_empty() || now > self.requested_at || self.is_urgent && is_link_free)
+            && self.rounds.iter().map(|round| round.reads.len()).sum::<usize>() < IN_PROGRESS_MAX
     }
 
     fn send_request(&mut self, raft: &mut Raft, now: u64) {
@@ -80,8 +102,13 @@ impl Reads {
         let mut reads = Vec::new();
         for state in confirmed {
             let Ok(number) = state.context.as_ref().try_into().map(u64::from_be_bytes) else { continue };
-            if (self.first_request..=self.last_request).contains(&number) {
-                reads.extend(self.in_progress.drain(..).map(|id| ReadState { id, index: state.index }));
+            while self
+                .rounds
+                .front()
+                .is_some_and(|round| (round.first_request..=self.last_request).contains(&number))
+                && let Some(round) = self.rounds.pop_front()
+            {
+                reads.extend(round.reads.into_iter().map(|id| ReadState { id, index: state.index }));
             }
         }
         reads

@@ -165,6 +165,56 @@ fn concurrent_reads_share_one_read_index_request() {
 }
 
 #[test]
+fn reads_do_not_wait_for_earlier_rounds_but_confirmations_do() {
+    let mut cluster = Cluster::new();
+    cluster.elect(1);
+    (0..3).for_each(|id| cluster.feed(1, [Input::ReadIndex { id }]));
+    (3..9).for_each(|id| cluster.feed(1, [Input::ConfirmLeader { id }]));
+    assert_eq!(cluster.network.len(), 6);
+    assert_eq!((cluster.settle()[&MessageKind::Heartbeat], cluster.reads(1).len()), (8, 9));
+}
+
+#[test]
+fn read_request_in_the_leaders_term_needs_no_heartbeat() {
+    for (term, heartbeats) in [(None, None), (Some(0), Some(2)), (Some(2), Some(2))] {
+        let mut cluster = Cluster::new();
+        cluster.elect(1);
+        cluster.feed(3, [Input::ReadIndex { id: 9 }]);
+        term.into_iter().for_each(|term| cluster.network[0].log_term = Term(term));
+        assert_eq!(cluster.settle().get(&MessageKind::Heartbeat).copied(), heartbeats);
+        assert_eq!(cluster.reads(3), [(9, Index(1))]);
+    }
+}
+
+#[test]
+fn reads_on_a_full_link_ride_on_regular_heartbeats() {
+    let mut cluster = Cluster::new();
+    cluster.elect(1);
+    cluster.feed(1, [Input::ReadIndex { id: 0 }]);
+    cluster.feed(1, [Input::Tick, Input::Tick]);
+    let queued = cluster.network.len();
+    (1..50).for_each(|id| cluster.feed(1, [Input::ReadIndex { id }]));
+    assert_eq!(cluster.network.len(), queued);
+    cluster.feed(1, [Input::Tick]);
+    cluster.settle();
+    assert_eq!(cluster.reads(1).len(), 50);
+}
+
+#[test]
+fn repeated_probe_has_no_entries_and_recovers_a_lost_one() {
+    let mut cluster = Cluster::new();
+    cluster.elect(1);
+    cluster.feed(1, [Input::Unreachable { peer: MemberId(3) }, proposal(1)]);
+    cluster.network.clear();
+    let (kind, from, to) = (MessageKind::HeartbeatResp, MemberId(3), MemberId(1));
+    cluster.feed(1, [Input::Message(Message { kind, from, to, term: Term(1), ..Message::default() })]);
+    let sent: Vec<_> = cluster.network.iter().map(|message| (message.kind, message.entries.len())).collect();
+    assert_eq!(sent, [(MessageKind::App, 0)]);
+    cluster.settle();
+    assert_eq!(cluster.applied(3), ["request 1"]);
+}
+
+#[test]
 fn follower_gets_read_index_from_leader() {
     let mut cluster = Cluster::new();
     cluster.elect(1);

@@ -25,6 +25,11 @@ pub struct Config {
     pub inflight_bytes_max: usize,
     /// Whether a follower omits the response to an append that only advances its commit index.
     pub omits_repeated_acks: bool,
+    /// Whether a leader repeats probes without their entries. While its quorum answers late, it also confirms reads with
+    /// its regular heartbeats, and repeats appends less often.
+    pub spares_slow_links: bool,
+    /// Whether a follower puts its term into its read requests, so that they count as its confirmation of the leader.
+    pub confirms_own_reads: bool,
     /// Maximum payload size of the proposed and not yet applied entries on the leader. A proposal is always accepted if
     /// no other one is pending.
     pub uncommitted_bytes_max: usize,
@@ -53,6 +58,8 @@ impl Config {
             inflight_count_max: 512,
             inflight_bytes_max: usize::MAX,
             omits_repeated_acks: false,
+            spares_slow_links: false,
+            confirms_own_reads: false,
             uncommitted_bytes_max: usize::MAX,
             applying_bytes_max: 16 << 20,
             ahead_bytes_max: 0,

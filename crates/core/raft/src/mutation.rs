@@ -31,6 +31,8 @@ pub enum Mutation {
     EarlierChangeUncommitted,
     /// The leader serves reads without asking a quorum.
     ReadUnconfirmed,
+    /// A follower's read request confirms the leader although the two are no quorum.
+    ReadOfMinority,
     /// A read shares a read index that was requested before the read arrived.
     ReadJoinsRound,
     /// A proposal counts as lost as soon as a later term begins.

@@ -383,7 +383,8 @@ impl Raft {
     pub fn read_index(&mut self, context: Bytes) {
         let request = Entry { data: context, ..Entry::default() };
         let kind = MessageKind::ReadIndex;
-        self.step(Message { kind, from: self.id, entries: vec![request], ..Message::default() });
+        let log_term = if self.config.confirms_own_reads { self.term } else { Term(0) };
+        self.step(Message { kind, from: self.id, log_term, entries: vec![request], ..Message::default() });
     }
 
     /// Applies a committed conf change and returns the new membership.

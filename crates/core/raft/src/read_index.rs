@@ -12,6 +12,8 @@ use crate::{Index, MemberId, Message};
 
 /// Maximum number of pending requests. Further requests are dropped, and their senders have to retry.
 const WAITING_MAX: usize = 4096;
+/// A request that sees this many regular heartbeats has waited for more than one interval.
+const SLOW_BEATS: u8 = 2;
 
 /// A read request that waits for a quorum.
 #[derive(Clone, Hash, Debug)]
@@ -20,6 +22,8 @@ pub(crate) struct Pending {
     pub(crate) request: Message,
     /// Commit index when the request arrived.
     pub(crate) index: Index,
+    /// Number of regular heartbeats since then.
+    pub(crate) beats: u8,
 }
 
 /// Read requests on the leader. Positions begin at 1 in every term.
@@ -29,6 +33,8 @@ pub(crate) struct ReadQueue {
     /// Number of requests confirmed in this term, which is the position before the front of `pending`.
     confirmed: u64,
     acked: BTreeMap<MemberId, u64>,
+    /// Whether the latest confirmation has been slow, or is overdue.
+    is_slow: bool,
     /// Requests that arrived before the leader has committed an entry of its term. Until then its commit index may be
     /// outdated.
     postponed: Vec<Message>,
@@ -55,8 +61,18 @@ impl ReadQueue {
 
     pub(crate) fn push(&mut self, request: Message, index: Index) {
         if self.pending.len() < WAITING_MAX {
-            self.pending.push_back(Pending { request, index });
+            self.pending.push_back(Pending { request, index, beats: 0 });
         }
+    }
+
+    pub(crate) fn count_beat(&mut self) {
+        self.pending.iter_mut().for_each(|pending| pending.beats = pending.beats.saturating_add(1));
+        self.is_slow |= self.pending.front().is_some_and(|pending| pending.beats >= SLOW_BEATS);
+    }
+
+    /// Returns whether requests wait for links that may be full, on which more messages would only make them wait longer.
+    pub(crate) fn is_backed_up(&self) -> bool {
+        self.is_slow && !self.pending.is_empty()
     }
 
     /// Returns the context for the next heartbeat; empty without pending requests.
@@ -86,6 +102,9 @@ impl ReadQueue {
         let reached = voters.highest_reached(reached).min(last_position);
         let count = reached.saturating_sub(self.confirmed);
         self.confirmed += count;
+        if let Some(oldest) = self.pending.front().filter(|_| count > 0) {
+            self.is_slow = oldest.beats >= SLOW_BEATS;
+        }
         self.pending.drain(..usize::try_from(count).unwrap_or(0)).collect()
     }
 }

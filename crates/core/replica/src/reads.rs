@@ -67,6 +67,11 @@ impl<T> ReadRound<T> {
         if self.mutation.is(Mutation::ReadBeforeApplied) { Index(0) } else { confirmed }
     }
 
+    /// Returns the number of reads.
+    pub fn read_count(&self) -> usize {
+        self.reads.len()
+    }
+
     /// Returns the reads, so that the caller can serve them or report a failure.
     pub fn into_reads(self) -> Vec<T> {
         self.reads

@@ -364,7 +364,7 @@ fn remove_hints(message: &mut Message) -> bool {
     if is_vote(message.kind) {
         message.entries.clear();
     }
-    if matches!(message.kind, MessageKind::Heartbeat | MessageKind::HeartbeatResp) {
+    if matches!(message.kind, MessageKind::Heartbeat | MessageKind::HeartbeatResp | MessageKind::ReadIndex) {
         (message.index, message.log_term) = (Index(0), Term(0));
     }
     *message != original

@@ -255,6 +255,53 @@ pub static SCENARIOS: &[Scenario] = &[
         covers: &[LeaderRead, FollowerRead, TwoLeaders],
         ..DEFAULT
     },
+    // A former leader forwards the read request of an earlier term.
+    Scenario {
+        name: "reads-forwarded",
+        script: &[
+            &[Stall(Link(3, 1)), Read(3), Transfer(1, 2)],
+            &[Write(2, 'a')],
+            &[Read(3), Resume(Link(3, 1))],
+        ],
+        covers: &[FollowerRead],
+        ..DEFAULT
+    },
+    // A learner asks a deposed leader.
+    Scenario {
+        name: "reads-learner",
+        learners: 1,
+        go_members: &[&[], &[2]],
+        prefix: &[Partition(&[1, 4]), Timeout(2)],
+        script: &[&[Write(2, 'a')], &[Read(4), Read(3)]],
+        covers: &[FollowerRead, TwoLeaders],
+        ..DEFAULT
+    },
+    // Three voters become five, while the first leader and a follower still take themselves for a quorum.
+    Scenario {
+        name: "reads-grow",
+        long_deviations: 2,
+        learners: 2,
+        go_members: &[&[], &[3]],
+        prefix: &[Stall(Store(1)), Promote(1, 4)],
+        script: &[
+            &[Read(2), Transfer(1, 3)],
+            &[Promote(3, 5)],
+            &[Partition(&[1, 2]), Write(3, 'a')],
+            &[Read(2), Resume(Store(1))],
+        ],
+        covers: &[FollowerRead, TwoChanges],
+        ..DEFAULT
+    },
+    // A follower that does not know of its removal asks the leader.
+    Scenario {
+        name: "reads-shrink",
+        voters: 4,
+        go_members: &[&[], &[2]],
+        prefix: &[Stall(Store(4))],
+        script: &[&[Remove(1, 4), Read(3)], &[Partition(&[1, 4]), Timeout(2)], &[Read(4)]],
+        covers: &[FollowerRead, TwoLeaders],
+        ..DEFAULT
+    },
     // All interleavings of a write and a read.
     Scenario {
         name: "any-order-write",

@@ -48,5 +48,6 @@ fn finds_bugs_in_early_elections() {
 fn finds_bugs_in_reads() {
     assert_found(Mutation::ReadUnconfirmed, "reads", Property::LinearizableRead);
     assert_found(Mutation::ReadBeforeOwnTerm, "reads", Property::LinearizableRead);
+    assert_found(Mutation::ReadOfMinority, "reads-learner", Property::LinearizableRead);
     assert_found(Mutation::ReadJoinsRound, "reads-late", Property::LinearizableRead);
 }

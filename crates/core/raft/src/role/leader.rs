@@ -7,6 +7,9 @@ use crate::ready::Event;
 use crate::tracker::ProgressState;
 use crate::{ConfChangeV2, Entry, EntryKind, Index, MemberId, Message, MessageKind, ReadState, Role};
 
+/// On links that are backed up, appends are only repeated during one of this many ticks.
+const RETRY_TICKS: u32 = 5;
+
 impl Raft {
     pub(crate) fn become_leader(&mut self) {
         self.reset(self.term);
@@ -36,6 +39,9 @@ impl Raft {
         }
         if self.role == Role::Leader && self.heartbeat_elapsed >= self.config.heartbeat_ticks {
             self.heartbeat_elapsed = 0;
+            if self.config.spares_slow_links {
+                self.reads.count_beat();
+            }
             self.send_heartbeats();
         }
     }
@@ -171,15 +177,32 @@ impl Raft {
             // applies to a single voter after a restart.
             return self.reads.postpone(request);
         }
-        if self.is_single_voter() || self.has_mutation(Mutation::ReadUnconfirmed) {
-            return self.complete_read(Pending { request, index: committed });
+        if self.is_single_voter()
+            || self.is_confirmed_by(&request)
+            || self.has_mutation(Mutation::ReadUnconfirmed)
+        {
+            return self.complete_read(Pending { request, index: committed, beats: 0 });
         }
+        let waits_for_beat = self.reads.is_backed_up();
         self.reads.push(request, committed);
-        self.send_heartbeats();
+        if !waits_for_beat {
+            self.send_heartbeats();
+        }
+    }
+
+    /// Returns whether the sender of a read request and this leader are a quorum. Both were in this term after the read
+    /// began, which is all that a heartbeat would show.
+    fn is_confirmed_by(&self, request: &Message) -> bool {
+        let is_pair = |id| u64::from(id == self.id || id == request.from);
+        request.log_term == self.term
+            && request.from != self.id
+            && !self.conf_change_pending()
+            && (self.tracker.membership.voters.highest_reached(is_pair) == 1
+                || self.has_mutation(Mutation::ReadOfMinority))
     }
 
     fn complete_read(&mut self, pending: Pending) {
-        let Pending { request, index } = pending;
+        let Pending { request, index, .. } = pending;
         if request.from == self.id {
             let context = request.entries.into_iter().next().map(|entry| entry.data).unwrap_or_default();
             return self.read_states.push(ReadState { index, context });
@@ -203,8 +226,10 @@ impl Raft {
             progress.record_receipt(message.index);
         }
         // The follower is reachable, so retry, with an empty append if the window is full.
-        progress.paused = false;
-        if progress.matched < self.log.last_index() || progress.state == ProgressState::Probe {
+        let retries =
+            is_receipt || !self.reads.is_backed_up() || self.election_elapsed.is_multiple_of(RETRY_TICKS);
+        progress.paused &= !retries;
+        if retries && (progress.matched < self.log.last_index() || progress.state == ProgressState::Probe) {
             self.send_append(message.from, true);
             while is_receipt && self.send_append(message.from, false) {}
         }

@@ -35,7 +35,8 @@ impl Raft {
         let prev = progress.next.prev();
         let Some(log_term) = self.log.term(prev) else { return self.send_spilled(to, even_if_empty) };
         let is_full = progress.state == ProgressState::Replicate && progress.inflights.is_full();
-        let entries = if is_full || progress.denies_matched {
+        let is_repeated = progress.has_probed && self.config.spares_slow_links;
+        let entries = if is_full || is_repeated || progress.denies_matched {
             Vec::new()
         } else {
             self.log.entries(progress.next, self.log.last_index(), self.config.message_bytes_max)

@@ -33,6 +33,8 @@ pub(crate) struct Progress {
     pub(crate) awaits_read: bool,
     /// The follower has denied an entry that it had acknowledged. Until it accepts an append, these have no entries.
     pub(crate) denies_matched: bool,
+    /// A probe for `next` has been sent, and may still be on its way.
+    pub(crate) has_probed: bool,
     /// Highest commit index sent to the follower.
     sent_commit: Index,
     pub(crate) inflights: Inflights,
@@ -50,6 +52,7 @@ impl Progress {
             is_learner,
             awaits_read: false,
             denies_matched: false,
+            has_probed: false,
             sent_commit: Index(0),
             inflights,
         }
@@ -68,6 +71,7 @@ impl Progress {
     fn set_state(&mut self, state: ProgressState) {
         self.state = state;
         self.denies_matched = false;
+        self.has_probed = false;
         self.paused = false;
         self.inflights.clear();
     }
@@ -143,6 +147,7 @@ impl Progress {
                 return false;
             }
             self.next = rejected.min(hint.next()).max(self.matched.next());
+            self.has_probed = false;
             self.paused = false;
         }
         self.received = self.received.min(hint);
@@ -161,6 +166,7 @@ impl Progress {
             self.paused = self.inflights.is_full();
         } else {
             self.paused = true;
+            self.has_probed = true;
         }
     }
 

@@ -28,7 +28,7 @@ impl Process {
         }
         self.next_id += 1;
         self.keep_alives.insert(self.next_id, request);
-        self.push(Input::ReadIndex { id: self.next_id });
+        self.push(Input::ConfirmLeader { id: self.next_id });
     }
 
     /// Processes the response to a read index request, if a keep-alive waits for it.

@@ -247,7 +247,7 @@ pub(crate) struct Process {
     local_reads: Option<Index>,
     /// Reads that wait for the next round.
     reads: ReadQueue<Read>,
-    round: Option<Round>,
+    rounds: Vec<Round>,
     /// Reads that may be served.
     readable: VecDeque<Read>,
     /// Events that the watch hub does not have yet.
@@ -400,7 +400,7 @@ impl Process {
             revocations: BTreeMap::new(),
             local_reads: None,
             reads,
-            round: None,
+            rounds: Vec::new(),
             readable: VecDeque::new(),
             events: EventQueue::new(1 + seed as usize % 20),
             watch_is_woken: false,

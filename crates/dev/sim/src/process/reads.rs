@@ -20,7 +20,7 @@ pub(super) enum Read {
     KeepAlive(KeepAlive),
 }
 
-/// The reads that the current read index request serves.
+/// The reads that one read index request serves.
 pub(super) struct Round {
     reads: ReadRound<Read>,
     /// Id of the request.
@@ -49,11 +49,9 @@ impl Process {
 
     /// Returns whether a read can be served, or a round can start or end.
     pub(super) fn can_read(&self) -> bool {
-        let can_continue = match &self.round {
-            Some(round) => self.has_ended(round),
-            None => !self.reads.is_empty(),
-        };
-        can_continue || !self.readable.is_empty()
+        self.rounds.iter().any(|round| self.has_ended(round))
+            || !self.reads.is_empty()
+            || !self.readable.is_empty()
     }
 
     fn has_ended(&self, round: &Round) -> bool {
@@ -66,8 +64,9 @@ impl Process {
 
     /// Starts or ends a round, or serves a read.
     pub(super) fn serve_reads(&mut self, env: &mut Env<'_>) -> Result<String, String> {
-        match self.round.take() {
-            Some(round) if self.has_ended(&round) => {
+        match self.rounds.iter().position(|round| self.has_ended(round)) {
+            Some(position) => {
+                let round = self.rounds.remove(position);
                 if round.required.is_some() {
                     self.readable.extend(round.reads.into_reads());
                 } else {
@@ -75,7 +74,6 @@ impl Process {
                 }
             }
             None => self.start_round(),
-            round => self.round = round,
         }
         match self.readable.pop_front() {
             Some(_) if self.is_damaged => Ok(String::new()),
@@ -93,13 +91,13 @@ impl Process {
     fn start_round(&mut self) {
         let Some(reads) = self.reads.start_round(self.soft_state().leader) else { return };
         self.next_id += 1;
-        self.round = Some(Round { reads, request: self.next_id, required: None });
+        self.rounds.push(Round { reads, request: self.next_id, required: None });
         self.push(Input::ReadIndex { id: self.next_id });
     }
 
     /// Processes the response to a read index request, unless its round has failed.
     pub(super) fn read_confirmed(&mut self, read: &ReadState) {
-        if let Some(round) = self.round.as_mut().filter(|round| round.request == read.id) {
+        if let Some(round) = self.rounds.iter_mut().find(|round| round.request == read.id) {
             round.required = Some(round.reads.required_index(read.index));
         }
     }

@@ -73,6 +73,7 @@ pub(super) fn without_hints(message: Message) -> Option<Message> {
         HeartbeatResp if message.term.0 == 0 => return None,
         Heartbeat | HeartbeatResp => Message { reject_hint, index: Index(0), log_term: Term(0), ..message },
         Vote | VoteResp | PreVote | PreVoteResp => Message { reject_hint, entries: Vec::new(), ..message },
+        MessageKind::ReadIndex => Message { log_term: Term(0), ..message },
         TimeoutNow => Message { context: Default::default(), ..message },
         _ => message,
     })

@@ -52,7 +52,7 @@ impl Engine {
         }
         let asked = self.while_leading(async {
             let Some(pending) = self.waiters.register(&self.ids) else { return Ok(None) };
-            self.push(Input::ReadIndex { id: pending.id() })?;
+            self.push(Input::ConfirmLeader { id: pending.id() })?;
             match pending.wait().await {
                 RequestResult::ReadAt(_) => Ok(Some(Confirmation::Quorum(self.leadership.soft_state().term))),
                 RequestResult::Refused(_) => Ok(None),

@@ -1,8 +1,9 @@
-//! Serves linearizable reads in rounds: one read index request for all reads that wait.
+//! Serves linearizable reads in rounds: one read index request for all reads that wait. Rounds overlap.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use node::{Input, ProposalError};
 use parking_lot::Mutex;
 use raft::{Index, SoftState};
@@ -13,11 +14,21 @@ use super::Engine;
 use crate::status::{self, Status};
 use crate::waiters::RequestResult;
 
+/// While this many reads are in progress, further ones gather for [`GATHER_TIME`] to share a round.
+const BUSY_READS: usize = 4;
+const GATHER_TIME: Duration = Duration::from_millis(1);
+/// Limit on the rounds in progress.
+const ROUNDS_MAX: usize = 256;
+
+type Waiter = oneshot::Sender<Result<(), Status>>;
+
 /// Linearizable reads that wait for a quorum, and the task that serves them in rounds.
 #[derive(Default)]
 pub struct ReadRounds {
-    queue: Mutex<ReadQueue<oneshot::Sender<Result<(), Status>>>>,
+    queue: Mutex<ReadQueue<Waiter>>,
     arrived: Notify,
+    /// Held by one round at a time, which reports delays for all.
+    reporter: tokio::sync::Mutex<()>,
 }
 
 impl ReadRounds {
@@ -31,30 +42,48 @@ impl ReadRounds {
 
     /// Runs rounds whenever reads wait. Never returns, so that reads are also served while listeners are being closed.
     pub async fn run(engine: Arc<Engine>) {
-        let mut sent_away = std::pin::pin!(engine.wait_falls_sick());
+        let (mut rounds, mut in_progress, mut has_waiting) = (FuturesUnordered::new(), 0, false);
+        let mut gathered = std::pin::pin!(tokio::time::sleep(Duration::ZERO));
         loop {
-            engine.reads.arrived.notified().await;
-            let leader = engine.leadership.soft_state().leader;
-            let Some(round) = engine.reads.queue.lock().start_round(leader) else { continue };
-            let result = tokio::select! {
+            let may_start = has_waiting && rounds.len() < ROUNDS_MAX;
+            tokio::select! {
                 biased;
-                () = &mut sent_away => {
-                    sent_away.set(engine.wait_falls_sick());
-                    Err(status::SICK)
+                Some(served) = rounds.next() => in_progress -= served,
+                () = engine.reads.arrived.notified(), if !has_waiting => has_waiting = true,
+                () = async { if in_progress >= BUSY_READS { gathered.as_mut().await } }, if may_start => {
+                    has_waiting = false;
+                    let leader = engine.leadership.soft_state().leader;
+                    let Some(round) = engine.reads.queue.lock().start_round(leader) else { continue };
+                    in_progress += round.read_count();
+                    if in_progress >= BUSY_READS {
+                        gathered.as_mut().reset(tokio::time::Instant::now() + GATHER_TIME);
+                    }
+                    rounds.push(ReadRounds::serve(&engine, round));
                 }
-                result = ReadRounds::complete(&engine, &round) => result,
-            };
-            for read in round.into_reads() {
-                // The caller may no longer be waiting.
-                let _ = read.send(result.clone());
             }
         }
+    }
+
+    /// Answers the reads of a round, and returns their number.
+    async fn serve(engine: &Engine, round: ReadRound<Waiter>) -> usize {
+        let result = tokio::select! {
+            biased;
+            result = ReadRounds::complete(engine, &round) => result,
+            () = engine.wait_falls_sick() => Err(status::SICK),
+        };
+        let count = round.read_count();
+        for read in round.into_reads() {
+            // The caller may no longer be waiting.
+            let _ = read.send(result.clone());
+        }
+        count
     }
 
     /// Confirms leadership with a quorum, then waits until this member has applied the read index.
     async fn complete<T>(engine: &Engine, round: &ReadRound<T>) -> Result<(), Status> {
         let deadline = Instant::now() + engine.request_timeout;
         let mut changes = engine.leadership.subscribe();
+        let reporter = engine.reads.reporter.try_lock();
         while Instant::now() < deadline {
             let pending = engine.waiters.register(&engine.ids).ok_or(status::TOO_MANY_REQUESTS)?;
             engine.push(Input::ReadIndex { id: pending.id() })?;
@@ -71,26 +100,30 @@ impl ReadRounds {
                     _ => tokio::time::sleep(Duration::from_millis(20)).await,
                 },
                 // The node itself retries an unanswered read index request, so this task waits until the deadline.
-                () = log_slow_read_index(pending.id(), deadline) => break,
+                () = log_slow_read_index(reporter.is_ok().then(|| pending.id()), deadline) => break,
                 () = leader_lost(engine, &mut changes, round) => {
                     engine.stats.metrics.etcd_server_read_indexes_failed_total.inc();
                     return Err(status::LEADER_CHANGED);
                 }
             }
         }
-        logging::warning!(
-            "timed out waiting for read index response (local node might have slow network)",
-            "timeout" = engine.request_timeout
-        );
-        engine.stats.metrics.etcd_server_slow_read_indexes_total.inc();
+        if reporter.is_ok() {
+            logging::warning!(
+                "timed out waiting for read index response (local node might have slow network)",
+                "timeout" = engine.request_timeout
+            );
+            engine.stats.metrics.etcd_server_slow_read_indexes_total.inc();
+        }
         Err(status::TIMEOUT)
     }
 }
 
-/// Logs at intervals that a read index request is unanswered. Returns at the deadline.
-async fn log_slow_read_index(id: u64, deadline: Instant) {
+/// Logs at intervals that the read index request `id` is unanswered. Returns at the deadline.
+async fn log_slow_read_index(id: Option<u64>, deadline: Instant) {
     const INTERVAL: Duration = Duration::from_millis(500);
-    while Instant::now() + INTERVAL < deadline {
+    while let Some(id) = id
+        && Instant::now() + INTERVAL < deadline
+    {
         tokio::time::sleep(INTERVAL).await;
         logging::warning!(
             "waiting for ReadIndex response took too long, retrying",

@@ -36,7 +36,8 @@ pub struct Peer {
     pub(super) process: Mutex<PeerProcess>,
     /// The URL of the last stream from the member, or a word for why it has failed.
     pub(super) last_stream: Mutex<Result<String, &'static str>>,
-    /// Locked during a check of the link, and for a pause after it.
+    pub(super) fastest_probe: Mutex<Option<Duration>>,
+    /// Locked during a check of the link.
     pub(super) link_check: tokio::sync::Mutex<()>,
     messages: StreamQueue,
     appends: StreamQueue,
@@ -72,6 +73,7 @@ impl Peer {
             received_parts: AtomicUsize::new(0),
             process: Mutex::default(),
             last_stream: Mutex::new(Err("unreachable")),
+            fastest_probe: Mutex::default(),
             link_check: tokio::sync::Mutex::default(),
             messages: StreamQueue::default(),
             appends: StreamQueue::default(),

@@ -18,8 +18,8 @@ const CLOCK_DRIFT_MAX: Duration = Duration::from_secs(1);
 /// Limit on the length of a response.
 const RESPONSE_BYTES_MAX: usize = 4096;
 
-/// Padding that exceeds a jumbo frame.
-const PADDING_BYTES: usize = 10_000;
+/// Paddings that exceed a usual packet, and a jumbo frame.
+const PADDING_BYTES: [usize; 2] = [1500, 10_000];
 
 /// On a link that is only slow, the large request takes at most this multiple of the time of the small one.
 const PADDED_FACTOR_MAX: u32 = 20;
@@ -34,19 +34,24 @@ pub(super) async fn check_link(peers: Peers, id: raft::MemberId, election_timeou
         let response = peers.dialer().request(&url, request.unwrap_or_default(), RESPONSE_BYTES_MAX, timeout);
         matches!(response.await, Err(super::client::Error::Timeout))
     };
-    // A link that is cut or overloaded meanwhile fails the last request too.
-    let (start, quick) = (std::time::Instant::now(), election_timeout / 2);
-    let mut large_times_out = None;
-    if !times_out(1, quick).await {
-        large_times_out =
-            Some(times_out(PADDING_BYTES, election_timeout + start.elapsed() * PADDED_FACTOR_MAX).await);
+    // A link that loses large packets is idle. One that delays a request may be full, and gets no larger one.
+    let idle_time = election_timeout / 10 + peer.fastest_probe.lock().unwrap_or_default() * 3;
+    let (mut start, quick, mut loses_large) = (Instant::now(), election_timeout / 2, false);
+    if !times_out(1, election_timeout).await {
+        if start.elapsed() > idle_time {
+            return;
+        }
+        for bytes in PADDING_BYTES {
+            let timeout = election_timeout
+                + std::mem::replace(&mut start, Instant::now()).elapsed() * PADDED_FACTOR_MAX;
+            // A link that is cut meanwhile fails the last request too.
+            loses_large = times_out(bytes, timeout).await && !times_out(1, quick).await;
+            if loses_large || start.elapsed() > idle_time {
+                break;
+            }
+        }
     }
-    let loses_large = large_times_out == Some(true) && !times_out(1, quick).await;
     peers.input(node::Input::LinkChecked { peer: id, loses_large });
-    // Checks take only a small part of a link that is merely slow.
-    if large_times_out == Some(false) {
-        tokio::time::sleep(start.elapsed() * PADDED_FACTOR_MAX).await;
-    }
 }
 
 /// Probes a peer. Never returns.
@@ -74,6 +79,8 @@ pub(super) async fn run(peers: Peers, peer: Arc<Peer>) {
                 Ok(response) if response.status() == StatusCode::OK => {
                     round_trip = start.elapsed();
                     histogram.observe_time(round_trip);
+                    let mut fastest = peer.fastest_probe.lock();
+                    *fastest = Some(round_trip.min(fastest.unwrap_or(round_trip)));
                     let drift = clock_drift(response.body(), sent, round_trip).unwrap_or_default();
                     if drift > CLOCK_DRIFT_MAX && is_warning_due() {
                         log::warning!(
