@@ -154,7 +154,9 @@ impl Engine {
                     if is_movable() && (error == ProposalError::Sick || self.sends_clients_away()) {
                         break RequestResult::Refused(ProposalError::Sick);
                     }
-                    if !pending.renew() {
+                    if error == ProposalError::Lost && self.may_have_deposed(proposal, pending)
+                        || !pending.renew()
+                    {
                         break RequestResult::Refused(ProposalError::Lost);
                     }
                     self.push(proposal.clone())?;
@@ -174,6 +176,13 @@ impl Engine {
             RequestResult::Stopped => Err(status::STOPPED),
             result => Ok(result),
         }
+    }
+
+    /// Returns whether a lost write may itself have kept heartbeats from a narrow link. It would depose the next leader too.
+    fn may_have_deposed(&self, proposal: &Input, pending: &PendingRequest<'_>) -> bool {
+        const BULKY_BYTES: usize = 16 << 10;
+        matches!(proposal, Input::Propose(Proposal { data, .. }) if data.len() > BULKY_BYTES)
+            && pending.since().elapsed() >= Duration::from_millis(self.config.election_ms)
     }
 
     /// Asks the node whether a proposal that has timed out has ever left this member. Only if not, its error may be
