@@ -16,6 +16,7 @@ mod chart;
 mod command;
 mod counter;
 mod device;
+mod distance;
 mod encryption;
 mod files;
 mod floor;

@@ -22,14 +22,6 @@ pub struct LoadSpec {
     pub response_bytes_min: usize,
     /// Whether each client sends all requests on one stream instead of a call for each.
     pub streaming: bool,
-    /// An error that contains this text is counted as a rejection, not as a failure. If empty, all errors are failures.
-    pub rejection: &'static str,
-}
-
-impl LoadSpec {
-    fn is_rejection(&self, error: &str) -> bool {
-        !self.rejection.is_empty() && error.contains(self.rejection)
-    }
 }
 
 /// Results of a load.
@@ -38,10 +30,8 @@ pub struct LoadResult {
     pub elapsed: Duration,
     /// CPU time of this process.
     pub own_cpu: Duration,
-    /// Latency of requests that were not rejected, in nanoseconds.
+    /// Latency of requests , in nanoseconds.
     pub latency: Histogram<u64>,
-    /// Latency of rejected requests.
-    pub refused: Histogram<u64>,
     pub failures: Failures,
 }
 
@@ -186,20 +176,19 @@ impl ClosedLoop {
     /// Sends `operations` requests and waits for all responses.
     pub fn run(&mut self, operations: u64, next: NextRequest<'_>) -> Result<LoadResult> {
         let (start, own_cpu) = (Instant::now(), own_cpu()?);
-        let (latency, refused) = (histogram()?, histogram()?);
+        let latency = histogram()?;
         let mut counted = RecordedCalls {
             operations,
             sent: 0,
             spec: self.spec,
             next,
             latency,
-            refused,
             failures: Failures::default(),
         };
         self.drive(&mut counted, RateLimiter::new(0))?;
-        let RecordedCalls { latency, refused, failures, .. } = counted;
+        let RecordedCalls { latency, failures, .. } = counted;
         let own_cpu = self::own_cpu()? - own_cpu;
-        Ok(LoadResult { operations, elapsed: start.elapsed(), own_cpu, latency, refused, failures })
+        Ok(LoadResult { operations, elapsed: start.elapsed(), own_cpu, latency, failures })
     }
 
     /// Runs operations until there are no more, and waits until all have ended.
@@ -301,7 +290,6 @@ struct RecordedCalls<'a> {
     spec: LoadSpec,
     next: NextRequest<'a>,
     latency: Histogram<u64>,
-    refused: Histogram<u64>,
     failures: Failures,
 }
 
@@ -317,15 +305,10 @@ impl Operations for RecordedCalls<'_> {
 
     fn complete(&mut self, _: u32, started: Instant, result: std::result::Result<(), String>) {
         let nanoseconds = started.elapsed().as_nanos();
-        match result {
-            Err(error) if self.spec.is_rejection(&error) => &mut self.refused,
-            Err(error) => {
-                self.failures.add(error);
-                &mut self.latency
-            }
-            Ok(()) => &mut self.latency,
+        if let Err(error) = result {
+            self.failures.add(error);
         }
-        .saturating_record(nanoseconds as u64);
+        self.latency.saturating_record(nanoseconds as u64);
     }
 }
 

@@ -31,6 +31,8 @@ pub struct Program {
     pub flags: &'static [&'static str],
     /// Flags from `--flag`.
     pub user_flags: Vec<String>,
+    /// Whether this is Kine, which serves a part of etcd's API from SQLite.
+    pub is_kine: bool,
 }
 
 /// A server process. Killed when dropped.
@@ -49,6 +51,8 @@ struct Identity {
     name: String,
     port: u16,
     peer_port: u16,
+    /// Differs from `peer_port` if a proxy listens there.
+    listen_peer_port: u16,
     /// Value of `--initial-cluster`.
     cluster: String,
     /// Whether the member joins a running cluster.
@@ -59,7 +63,14 @@ impl Identity {
     /// Creates a member on free ports, in a cluster of its own.
     fn on_free_ports(name: String) -> Identity {
         let (port, peer_port) = (free_port(), free_port());
-        Identity { cluster: format!("{name}={}", url(peer_port)), name, port, peer_port, is_joining: false }
+        Identity {
+            cluster: format!("{name}={}", url(peer_port)),
+            name,
+            port,
+            peer_port,
+            listen_peer_port: peer_port,
+            is_joining: false,
+        }
     }
 }
 
@@ -94,11 +105,20 @@ impl Member {
 
     /// Starts a cluster of `count` members, each in a directory of its own below `dir`, and waits until all are
     /// healthy.
-    pub fn start_cluster(program: &Program, dir: &Path, count: usize) -> Result<Vec<Member>> {
+    pub fn start_cluster(
+        program: &Program,
+        dir: &Path,
+        count: usize,
+        round_trip: Option<Duration>,
+    ) -> Result<Vec<Member>> {
         let identities = (0..count).map(|nth| Identity::on_free_ports(format!("m{nth}"))).collect::<Vec<_>>();
         let cluster =
             identities.iter().map(|identity| identity.cluster.as_str()).collect::<Vec<_>>().join(",");
-        let started = identities.into_iter().map(|identity| {
+        let started = identities.into_iter().map(|mut identity| {
+            if let Some(round_trip) = round_trip {
+                identity.listen_peer_port = free_port();
+                crate::distance::forward(identity.peer_port, identity.listen_peer_port, round_trip)?;
+            }
             let dir = dir.join(&identity.name);
             Member::start_process(program.clone(), &dir, Identity { cluster: cluster.clone(), ..identity })
         });
@@ -166,6 +186,9 @@ impl Member {
     }
 
     pub fn wait_healthy_within(&mut self, timeout: Duration) -> Result<()> {
+        if self.program.is_kine {
+            return self.wait_until(timeout, "status", |port| status(port).is_ok());
+        }
         self.wait_until(timeout, "health", |port| {
             health(port).is_some_and(|body| body.contains("\"health\":\"true\""))
         })
@@ -266,17 +289,23 @@ impl Member {
 }
 
 fn spawn(program: &Program, dir: &Path, identity: &Identity) -> Result<Process> {
-    let Identity { name, port, peer_port, cluster, is_joining } = identity;
+    let Identity { name, port, peer_port, listen_peer_port, cluster, is_joining } = identity;
     let binary = program.binary.as_os_str();
     let line: Vec<&OsStr> = program.wrapper.iter().map(OsString::as_os_str).chain([binary]).collect();
     let (client, peer) = (url(*port), url(*peer_port));
     let mut command = Command::new(line[0]);
+    if program.is_kine {
+        command
+            .current_dir(dir)
+            .args([&format!("--listen-address=127.0.0.1:{port}"), "--metrics-bind-address=0"]);
+        return Ok(Process::spawn_logged(&mut command, &dir.join("log"))?);
+    }
     command
         .args(&line[1..])
         .arg("--data-dir")
         .arg(dir.join("data"))
         .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
-        .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
+        .args(["--listen-peer-urls", &url(*listen_peer_port), "--initial-advertise-peer-urls", &peer])
         .args(["--name", name, "--initial-cluster", cluster])
         .args(is_joining.then_some("--initial-cluster-state=existing"))
         .args(["--quota-backend-bytes", "8589934592"])

@@ -69,14 +69,7 @@ impl OpenLoop {
             }
         }
         let own_cpu = own_cpu()? - own_cpu_before;
-        Ok(LoadResult {
-            operations: completed,
-            elapsed: start.elapsed(),
-            own_cpu,
-            latency,
-            refused: histogram()?,
-            failures,
-        })
+        Ok(LoadResult { operations: completed, elapsed: start.elapsed(), own_cpu, latency, failures })
     }
 }
 

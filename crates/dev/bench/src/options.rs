@@ -5,14 +5,15 @@ use crate::scenario::{GROUPS, SCENARIOS, Stage};
 use crate::{Result, results};
 
 pub const USAGE: &str = "\
-cargo xtask bench [options] [scenario …]     all scenarios except size-* and pods-*, unless some are named
+cargo xtask bench [options] [scenario …]     all scenarios except pods-*, unless some are named
 
-  `kubernetes`, `failover` and `flood` stand for all scenarios whose names start with them.
+  `kubernetes`, `apiserver`,  `failover` and `flood` stand for all scenarios whose names start with them.
 
   --list           list the scenarios
   --results        the table of docs/performance.md, in Markdown: one round of its scenarios, some shortened
   --balsa PATH     Balsa's binary (default: the release build)
   --other PATH     the etcd to compare with (default: ETCD_GO, or else Go etcd 3.5.1 from PyPI)
+  --kine PATH      also run apiserver-1 on this Kine, with its default of SQLite
   --name NAME      name of the other server in tables and plots (default: other)
   --flag FLAG      pass a flag to Balsa, but not to the other server; may be repeated.
                    {dir} stands for the temporary directory of the cluster
@@ -23,8 +24,8 @@ cargo xtask bench [options] [scenario …]     all scenarios except size-* and p
   --short          one round with a tenth of the operations
   --tls            encrypt all connections; clients and members authenticate with certificates
   --keys N         number of keys in scenarios with many keys (default: 1000000);
-                   the files of size-* and pods-* are scaled in proportion
-  --gigabytes N    size of the data of size-* and pods-*, instead of that in their names
+                   the files of pods-* are scaled in proportion
+  --gigabytes N    size of the data of pods-*, instead of that in their names
   --dir DIR        directory for data, on a real disk (default: the system's temporary directory)
   --json FILE      write all results of all rounds, after each scenario
   --markdown       print the table as Markdown
@@ -42,6 +43,7 @@ pub struct Options {
     pub help: bool,
     pub balsa: Option<PathBuf>,
     pub other: Option<PathBuf>,
+    pub kine: Option<PathBuf>,
     pub name: String,
     pub flags: Vec<String>,
     pub alone: bool,
@@ -75,6 +77,7 @@ impl Options {
             help: false,
             balsa: None,
             other: None,
+            kine: None,
             name: "other".into(),
             flags: Vec::new(),
             alone: false,
@@ -105,6 +108,7 @@ impl Options {
                 "--help" | "-h" => options.help = true,
                 "--balsa" => options.balsa = Some(operand()?.into()),
                 "--other" => options.other = Some(operand()?.into()),
+                "--kine" => options.kine = Some(std::path::absolute(operand()?)?),
                 "--name" => options.name = operand()?,
                 "--flag" => options.flags.push(operand()?),
                 "--alone" => options.alone = true,
@@ -190,14 +194,14 @@ mod tests {
     fn group_selects_its_scenarios() {
         assert_eq!(
             parse("kubernetes").unwrap().scenarios,
-            ["kubernetes-200", "kubernetes-1000", "kubernetes-max"]
+            ["kubernetes-200", "kubernetes-no-prev", "kubernetes-max"]
         );
     }
 
     #[test]
     fn size_scenarios_run_only_if_named() {
-        assert!(parse("").unwrap().is_selected("idle") && !parse("").unwrap().is_selected("size-2g"));
-        assert!(parse("size-2g").unwrap().is_selected("size-2g"));
+        assert!(parse("").unwrap().is_selected("idle") && !parse("").unwrap().is_selected("pods-2g"));
+        assert!(parse("pods-2g").unwrap().is_selected("pods-2g"));
     }
 
     #[test]

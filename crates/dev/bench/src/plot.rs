@@ -9,7 +9,6 @@ use crate::{Result, chart};
 #[rustfmt::skip]
 const RATIO: &[(&str, &str, &str)] = &[
     ("kubernetes-200", "server CPU, µs per operation", "Kubernetes, 200 writes/s: server CPU of all"),
-    ("kubernetes-1000", "server CPU, µs per operation", "Kubernetes, 1000 writes/s: server CPU of all"),
     ("kubernetes-max", "writes per second", "Kubernetes: throughput"),
     ("quiet", crate::device::BYTES, "ten puts per second: bytes to the device"),
     ("tools", "etcdctl put, CPU, ms", "etcdctl put with TLS: CPU"),
@@ -23,7 +22,6 @@ const RATIO: &[(&str, &str, &str)] = &[
     ("get-lin-many", "server CPU, µs per operation", "linearizable get, 1000 clients: server CPU"),
     ("get-lin-one", "p50, µs", "linearizable get, one client: p50"),
     ("get-ser-many", "server CPU, µs per operation", "serializable get, 1000 clients: server CPU"),
-    ("get-ser-one", "p50, µs", "serializable get, one client: p50"),
     ("cluster-put-leader", "server CPU, µs per operation", "3 members, puts to the leader: server CPU of all"),
     ("cluster-put-leader", "operations per second", "3 members, puts to the leader: throughput"),
     ("cluster-put-all", "server CPU, µs per operation", "3 members, puts to all: server CPU of all"),
@@ -32,10 +30,7 @@ const RATIO: &[(&str, &str, &str)] = &[
     ("cluster-get-all", "server CPU, µs per operation", "3 members, linearizable gets: server CPU of all"),
     ("cluster-get-all", "operations per second", "3 members, linearizable gets: throughput"),
     ("page", "server CPU, µs per operation", "page of 500 out of 1 M keys: server CPU"),
-    ("count", "server CPU, µs per operation", "count of 1 M keys: server CPU"),
     ("list10k", "server CPU, µs per operation", "list of 10,000 keys of 1 KB: server CPU"),
-    ("list-big", "server CPU, ms", "list of 1 GB: server CPU"),
-    ("list-big", "peak increase of anonymous memory, MiB", "list of 1 GB: memory added"),
     ("idle", "resident, MiB", "idle: resident memory"),
     ("idle", "server CPU, ms per second", "idle: server CPU"),
     ("fill", "server CPU, µs per operation", "filling with 1 M keys: server CPU"),
@@ -44,27 +39,22 @@ const RATIO: &[(&str, &str, &str)] = &[
     ("watch-1k", "events per second of server CPU", "1,000 watchers: events per CPU second"),
     ("watch-10k", "events per second of server CPU", "10,000 watchers: events per CPU second"),
     ("watch-history", "events per second of server CPU", "history of 1 M events: events per CPU second"),
-    ("put-watched", "server CPU, µs per put: 10,000 watchers of a key each", "put, 10,000 watch a key each: server CPU"),
     ("keepalive", "server CPU, µs per operation", "lease keep-alive: server CPU"),
     ("stalls", "p99.9 during HashKV, ms", "put p99.9 during HashKV, 2 GB"),
     ("stalls", "p99.9 during a snapshot, ms", "put p99.9 during a snapshot, 2 GB"),
     ("stalls", "p99.9 during a compaction, ms", "put p99.9 during a compaction, 2 GB"),
     ("stalls", "p99.9 during a defragmentation, ms", "put p99.9 during a defragmentation, 2 GB"),
-    ("overload", "20,000 clients: accepted, p99, ms", "20,000 clients: p99 of what is accepted"),
-    ("overload", "/health, longest, ms", "overload: longest /health"),
 ];
 
 /// Rows of the second plot: scenario, its figures in ascending order, their unit in µs, label.
 #[rustfmt::skip]
 const LATENCY: &[(&str, &[&str], f64, &str)] = &[
     ("kubernetes-200", &["write, p50, ms", "write, p99, ms"], 1e3, "Kubernetes, 200 writes/s"),
-    ("kubernetes-1000", &["write, p50, ms", "write, p99, ms"], 1e3, "Kubernetes, 1000 writes/s"),
     ("put-many", &["p50, µs", "p99, µs", "p99.9, µs"], 1.0, "put, 1000 clients"),
     ("put-one", &["p50, µs", "p99, µs"], 1.0, "put, one client"),
     ("get-lin-many", &["p50, µs", "p99, µs", "p99.9, µs"], 1.0, "linearizable get, 1000 clients"),
     ("get-lin-one", &["p50, µs", "p99, µs", "p99.9, µs"], 1.0, "linearizable get, one client"),
     ("get-ser-many", &["p50, µs", "p99, µs", "p99.9, µs"], 1.0, "serializable get, 1000 clients"),
-    ("get-ser-one", &["p50, µs", "p99, µs", "p99.9, µs"], 1.0, "serializable get, one client"),
     ("cluster-put-leader", &["p50, µs", "p99, µs", "p99.9, µs"], 1.0, "3 members, put, 1000 clients of the leader"),
     ("cluster-put-all", &["p50, µs", "p99, µs", "p99.9, µs"], 1.0, "3 members, put, 1000 clients of all"),
     ("cluster-put-one", &["p50, µs", "p99, µs"], 1.0, "3 members, put, one client"),
@@ -78,7 +68,6 @@ const LATENCY: &[(&str, &[&str], f64, &str)] = &[
     ("stalls", &["p99.9 during a snapshot, ms", "longest put during a snapshot, ms"], 1e3, "… during a snapshot"),
     ("stalls", &["p99.9 during a compaction, ms", "longest put during a compaction, ms"], 1e3, "… during a compaction"),
     ("stalls", &["p99.9 during a defragmentation, ms", "longest put during a defragmentation, ms"], 1e3, "… during a defragmentation"),
-    ("list-big", &["p99.9 during a list, ms", "longest put during a list, ms"], 1e3, "… during a list of 1 GB"),
 ];
 
 /// Writes `ratio.svg` and `latency.svg`.

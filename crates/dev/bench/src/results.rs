@@ -10,6 +10,13 @@ const RATE: &str = "operations per second";
 pub const SCENARIOS: &[(&str, u64, &[&str])] = &[
     ("kubernetes-200", 66, &[CPU_MICROS, "write, p50, ms", "write, p99, ms", "until the event, p99, ms",
         "resident after, largest member, MiB"]),
+    ("kubernetes-no-prev", 50, &[CPU_MICROS, "write, p50, ms", "write, p99, ms"]),
+    ("large-values", 100, &[]),
+    ("apiserver-1", 100, &[]),
+    ("apiserver-3", 100, &[]),
+    ("distant", 100, &[]),
+    ("cluster-get-all", 50, &[CPU_MICROS, RATE]),
+    ("json-put", 10, &[RATE]),
     ("kubernetes-max", 33, &[CPU_MICROS, "writes per second", "write, p99, ms"]),
     ("quiet", 100, &[device::BYTES, device::FLUSHES]),
     ("tools", 100, &[]),

@@ -33,30 +33,10 @@ fn kubernetes_reports_the_cost_of_writes_and_the_delay_of_events() {
 }
 
 #[test]
-fn storage_reports_file_size_and_compaction() {
-    let figure = measure(&["storage"]);
-    assert!(figure("file size ÷ data") > 0.0 && figure("compaction duration, ms") > 0.0);
-}
-
-#[test]
 fn failover_kills_leaders_and_finds_all_acknowledged_writes() {
     let figure = measure(&["failover-3"]);
     assert_eq!(figure("kills"), 5.0);
     assert!(figure("acknowledged writes, all found on every member") >= 5.0);
-}
-
-#[test]
-fn size_fills_in_proportion_and_runs_all_steps() {
-    let figure = measure(&["size-2g", "--keys", "5000"]);
-    assert!((0.008..0.010).contains(&figure("data, GB")));
-    for name in [
-        "second start, s",
-        "HashKV duration, ms",
-        "longest put during a compaction, ms",
-        "adding a member, s",
-    ] {
-        assert!(figure(name) > 0.0, "{name}");
-    }
 }
 
 #[test]
@@ -72,4 +52,10 @@ fn flood_is_served_and_named_and_the_quiet_client_has_no_error() {
     let figure = measure(&["flood-ranges"]);
     assert_eq!([figure("quiet client: errors"), figure("flood: errors")], [0.0; 2]);
     assert!(figure("flood: served per second") > 0.0 && figure("until top names its prefix, s") > 0.0);
+}
+
+#[test]
+fn distant_members_need_a_round_trip() {
+    let figure = measure(&["distant"]);
+    assert!(figure("get at a follower, 20 readers, p50, ms") >= 39.0, "the proxy delays by 40 ms");
 }

@@ -45,7 +45,6 @@ impl Job<'_> {
             clients,
             response_bytes_min: 0,
             streaming: false,
-            rejection: "",
         };
         let client = Client::connect_all(&self.targets, spec.connections, keep_responses);
         let mut closed_loop = ClosedLoop::new(client.map_err(|error| format!("dial error: {error}"))?, spec);

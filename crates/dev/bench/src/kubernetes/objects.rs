@@ -54,6 +54,7 @@ pub struct Objects {
     random: Rng,
     /// Objects without a write in progress.
     idle: Vec<Object>,
+    pub watches_prev_kv: bool,
 }
 
 impl Objects {
@@ -62,7 +63,15 @@ impl Objects {
 
     pub fn new(prefix: &str, count: usize, value_bytes: RangeInclusive<usize>) -> Objects {
         let (content, random) = (request::value(*value_bytes.end()), Rng::with_seed(count as u64));
-        Objects { prefix: prefix.to_owned(), count, value_bytes, content, random, idle: Vec::new() }
+        Objects {
+            prefix: prefix.to_owned(),
+            count,
+            value_bytes,
+            content,
+            random,
+            idle: Vec::new(),
+            watches_prev_kv: true,
+        }
     }
 
     /// Creates the next objects and returns their revision, or `None` if all exist.
@@ -123,8 +132,13 @@ impl Objects {
     /// Returns a request that watches all objects.
     pub(super) fn watch(&self, start_revision: i64) -> Vec<u8> {
         let (key, range_end) = client::range::prefix(self.prefix.as_bytes());
-        let create =
-            WatchCreateRequest { key, range_end, start_revision, prev_kv: true, ..Default::default() };
+        let create = WatchCreateRequest {
+            key,
+            range_end,
+            start_revision,
+            prev_kv: self.watches_prev_kv,
+            ..Default::default()
+        };
         WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }.encode_to_vec()
     }
 

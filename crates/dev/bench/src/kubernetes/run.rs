@@ -206,7 +206,8 @@ impl<'a> Run<'a> {
             // A write that has timed out may be applied nevertheless.
             let Some(call) = self.calls.get_mut(&number) else { continue };
             call.missing_events = call.missing_events.checked_sub(1).ok_or("a write has too many events")?;
-            let result = event.prev_kv.map(drop).ok_or_else(|| "the event has no previous value".into());
+            let is_complete = event.prev_kv.is_some() || !self.workload.objects.watches_prev_kv;
+            let result = is_complete.then_some(()).ok_or_else(|| "the event has no previous value".into());
             self.observer.record(Operation::Event, call.started, result);
             self.remove_if_complete(number);
         }

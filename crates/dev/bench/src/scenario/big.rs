@@ -2,10 +2,9 @@
 use proto::etcdserverpb::TxnRequest;
 
 use super::Env;
-use super::kv::{many_clients, one_client};
-use super::large::range_all;
+use super::kv::many_clients;
 use crate::Result;
-use crate::load::{ClosedLoop, LoadResult, LoadSpec};
+use crate::load::{ClosedLoop, LoadSpec};
 use crate::request::{self, NumberedKeys};
 
 pub const KEYS: NumberedKeys = NumberedKeys { prefix: "big", bytes: 32 };
@@ -32,11 +31,4 @@ pub fn ensure_keys(env: &mut Env<'_>) -> Result<()> {
         env.failures.merge(result.failures);
     }
     Ok(())
-}
-
-/// Reads all keys in one response.
-pub fn list(port: u16, keys: u64) -> Result<LoadResult> {
-    // Concurrent puts replace some values with shorter ones, a quarter as long.
-    let spec = one_client(request::RANGE, keys as usize * VALUE_BYTES / 4);
-    ClosedLoop::open(port, spec)?.run(1, &mut |_, _, out| request::push(&range_all(KEYS), out))
 }

@@ -1,15 +1,18 @@
 //! Puts and gets on a cluster of three members on this machine.
+use std::time::Duration;
+
 use fastrand::Rng;
 
 use super::kv::{GET, GET_KEYS, VALUE_BYTES, fill_get_keys, many_clients, one_client};
-use super::{Env, LoadMeasurement, mebibytes};
+use super::{Env, LoadMeasurement, mebibytes, micros, quantile_ms};
 use crate::Result;
-use crate::load::{LoadSpec, NextRequest};
+use crate::load::{ClosedLoop, LoadSpec, NextRequest};
 use crate::member::Member;
 use crate::report::Figure;
 use crate::request;
 
 pub const MEMBERS: usize = 3;
+pub const ROUND_TRIP: Duration = Duration::from_millis(40);
 const FOLLOWERS: [&str; MEMBERS - 1] =
     ["resident after, first follower, MiB", "resident after, second follower, MiB"];
 
@@ -32,6 +35,54 @@ pub fn get_all(env: &mut Env<'_>) -> Result<Vec<Figure>> {
     let mut random = Rng::with_seed(spec.clients as u64);
     let next: NextRequest<'_> = &mut |_, _, out| request::get(GET.key(random.u64(..GET_KEYS)), false, out);
     measure(env, spec, 200_000, true, next)
+}
+
+pub fn large_values(env: &mut Env<'_>) -> Result<Vec<Figure>> {
+    find_leader(env)?;
+    let spec = LoadSpec { clients: 4, ..one_client(request::PUT, 1) };
+    let (mut random, value) = (Rng::with_seed(1), request::value(1_000_000));
+    let measured = env.measure(spec, env.options.scaled(300), &mut |_, _, out| {
+        request::put(request::random_key(&mut random), &value, out)
+    })?;
+    Ok(vec![
+        Figure::less("duration, s", measured.result.elapsed.as_secs_f64()),
+        Figure::less(super::CPU_MICROS, measured.per_operation(micros(measured.cost.cpu))),
+    ])
+}
+
+pub fn distant(env: &mut Env<'_>) -> Result<Vec<Figure>> {
+    find_leader(env)?;
+    let (leader, follower, operations) = (env.member.port, env.followers[0].port, env.options.scaled(30));
+    let mut figures = Vec::new();
+    for (name, port, method, clients) in [
+        ("put at the leader, p50, ms", leader, request::PUT, 1),
+        ("get at the leader, 20 readers, p50, ms", leader, request::RANGE, 20),
+        ("get at a follower, 20 readers, p50, ms", follower, request::RANGE, 20),
+        ("get at a follower, one reader, p50, ms", follower, request::RANGE, 1),
+    ] {
+        // Clients that start together would share their rounds for ever.
+        let client = |nth: u32| {
+            std::thread::sleep(ROUND_TRIP * nth / clients);
+            ClosedLoop::open(port, one_client(method, 1))?.run(operations, &mut |_, _, out| match method {
+                request::PUT => request::put(GET.key(0), &request::value(VALUE_BYTES), out),
+                _ => request::get(GET.key(0), false, out),
+            })
+        };
+        let mut latency = crate::load::histogram()?;
+        std::thread::scope(|scope| -> Result<()> {
+            let threads: Vec<_> = (0..clients)
+                .map(|nth| scope.spawn(move || client(nth).map_err(|error| error.to_string())))
+                .collect();
+            for thread in threads {
+                let result = thread.join().map_err(|_| "a client has panicked")??;
+                latency += result.latency;
+                env.failures.merge(result.failures);
+            }
+            Ok(())
+        })?;
+        figures.push(Figure::less(name, quantile_ms(&latency, 0.5)));
+    }
+    Ok(figures)
 }
 
 fn put(env: &mut Env<'_>, spec: LoadSpec, operations: u64, to_all: bool) -> Result<Vec<Figure>> {

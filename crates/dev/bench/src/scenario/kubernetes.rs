@@ -19,13 +19,15 @@ const SECONDS: u64 = 30;
 const COMPACTIONS: u32 = 3;
 
 /// Runs the workload at a fixed rate, or with 0 at the highest rate.
-pub fn at_rate(env: &mut Env<'_>, writes_per_second: u64) -> Result<Vec<Figure>> {
+pub fn at_rate(env: &mut Env<'_>, writes_per_second: u64, prev_kv: bool) -> Result<Vec<Figure>> {
     let duration = Duration::from_secs(env.options.scaled(SECONDS));
     let (list_interval, compaction_interval) = (Duration::from_secs(1), duration / COMPACTIONS);
     let schedule = Schedule { writes_per_second, duration, list_interval, compaction_interval };
     let targets: Vec<Target> = env.members().map(|member| member.port.into()).collect();
     let (mut warm_up, mut latencies) = (Latencies::new()?, Latencies::new()?);
-    let mut workload = Workload::start(&targets, Objects::new("/registry/", KEYS, VALUE_BYTES), &warm_up)?;
+    let mut objects = Objects::new("/registry/", KEYS, VALUE_BYTES);
+    objects.watches_prev_kv = prev_kv;
+    let mut workload = Workload::start(&targets, objects, &warm_up)?;
     workload.run(Schedule { duration: duration / 10, ..schedule }, &mut warm_up)?;
     std::thread::sleep(DEFERRED_WORK_TIME);
 

@@ -12,7 +12,7 @@ pub const GET_KEYS: u64 = 10_000;
 pub const GET: NumberedKeys = NumberedKeys { prefix: "get", bytes: 24 };
 
 pub fn many_clients(method: &'static str, response_bytes_min: usize) -> LoadSpec {
-    LoadSpec { method, connections: 100, clients: 1000, response_bytes_min, streaming: false, rejection: "" }
+    LoadSpec { method, connections: 100, clients: 1000, response_bytes_min, streaming: false }
 }
 
 pub fn one_client(method: &'static str, response_bytes_min: usize) -> LoadSpec {
@@ -37,10 +37,6 @@ pub fn get_lin_one(env: &mut Env<'_>) -> Result<Vec<Figure>> {
 
 pub fn get_ser_many(env: &mut Env<'_>) -> Result<Vec<Figure>> {
     get(env, many_clients(request::RANGE, VALUE_BYTES), 300_000, true)
-}
-
-pub fn get_ser_one(env: &mut Env<'_>) -> Result<Vec<Figure>> {
-    get(env, one_client(request::RANGE, VALUE_BYTES), 20_000, true)
 }
 
 fn put(env: &mut Env<'_>, spec: LoadSpec, operations: u64) -> Result<Vec<Figure>> {

@@ -6,7 +6,7 @@ use prost::Message;
 use proto::etcdserverpb::{RangeRequest, RangeResponse};
 
 use super::kv::{fill_keys, one_client};
-use super::{DEFERRED_WORK_TIME, Env, LoadMeasurement, big, mebibytes, micros, stalls};
+use super::{DEFERRED_WORK_TIME, Env, LoadMeasurement, mebibytes, micros};
 use crate::Result;
 use crate::report::Figure;
 use crate::request::{self, NumberedKeys};
@@ -19,9 +19,6 @@ const PAGE: u64 = 500;
 const LIST: NumberedKeys = NumberedKeys { prefix: "list", bytes: 32 };
 const LIST_KEYS: u64 = 10_000;
 const LIST_VALUE_BYTES: usize = 1024;
-
-/// Interval at which the memory of the server is sampled.
-const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 pub fn fill(env: &mut Env<'_>) -> Result<Vec<Figure>> {
     let filled = ensure(env)?.ok_or("the keys already exist")?;
@@ -43,13 +40,6 @@ pub fn revision(env: &Env<'_>) -> Result<i64> {
     request::revision(RangeResponse::decode(&response[..])?.header)
 }
 
-/// Returns the number of these keys that exist.
-pub fn count_of(port: u16, keys: NumberedKeys) -> Result<u64> {
-    let count = RangeRequest { count_only: true, ..range_all(keys) };
-    let response = Client::connect(port, 1, true)?.unary(request::RANGE, &count)?;
-    Ok(RangeResponse::decode(&response[..])?.count as u64)
-}
-
 pub fn page(env: &mut Env<'_>) -> Result<Vec<Figure>> {
     ensure(env)?;
     let starts = env.options.keys.saturating_sub(PAGE).max(1);
@@ -61,14 +51,6 @@ pub fn page(env: &mut Env<'_>) -> Result<Vec<Figure>> {
     };
     let operations = env.options.scaled(100);
     Ok(env.measure(one_client(request::RANGE, full), operations, next)?.figures())
-}
-
-pub fn count(env: &mut Env<'_>) -> Result<Vec<Figure>> {
-    ensure(env)?;
-    let all = RangeRequest { count_only: true, ..range_all(KEYS) };
-    let operations = env.options.scaled(100);
-    let next = &mut |_, _, out: &mut Vec<u8>| request::push(&all, out);
-    Ok(env.measure(one_client(request::RANGE, 1), operations, next)?.figures())
 }
 
 pub fn list_10k(env: &mut Env<'_>) -> Result<Vec<Figure>> {
@@ -127,30 +109,4 @@ fn first_response(port: u16) -> Result<Instant> {
             Err(_) => std::thread::sleep(Duration::from_millis(2)),
         }
     }
-}
-
-/// Reads a million keys of 1 KB in one response and samples the server's memory. Then repeats that with concurrent
-/// puts.
-pub fn list_big(env: &mut Env<'_>) -> Result<Vec<Figure>> {
-    big::ensure_keys(env)?;
-    let anonymous = env.member.anonymous_bytes()?;
-    let (port, keys) = (env.member.port, env.options.keys);
-    let mut peak = anonymous;
-    let measured = env.cost_of(|env| {
-        std::thread::scope(|scope| {
-            let list = scope.spawn(move || big::list(port, keys).map_err(|e| e.to_string()));
-            while !list.is_finished() {
-                peak = peak.max(env.member.anonymous_bytes()?);
-                std::thread::sleep(POLL_INTERVAL);
-            }
-            Ok(list.join().map_err(|_| "the listing thread failed")??)
-        })
-    })?;
-    let mut figures = vec![
-        Figure::less("server CPU, ms", micros(measured.cost.cpu) / 1e3),
-        Figure::less("peak increase of anonymous memory, MiB", mebibytes(peak - anonymous)),
-        Figure::less("time, ms", micros(measured.result.elapsed) / 1e3),
-    ];
-    figures.extend(stalls::during_list(env)?);
-    Ok(figures)
 }

@@ -1,7 +1,7 @@
 //! The scenarios, and the environment in which they run.
+mod api_server;
 mod big;
 mod cluster;
-mod connections;
 mod failover;
 mod flood;
 mod idle;
@@ -10,12 +10,10 @@ mod kubernetes;
 pub mod kv;
 mod large;
 mod leases;
-mod overload;
 mod pods;
 mod quiet;
 mod size;
 mod stalls;
-mod storage;
 mod tools;
 mod watch;
 
@@ -38,16 +36,16 @@ use crate::{Result, certificates};
 pub enum Stage {
     /// A new cluster of three members with TLS.
     Kubernetes,
+    /// A new cluster with this number of members, for a real API server.
+    ApiServer(usize),
+    /// A new cluster of three members at a distance.
+    Distant,
     /// A new server without earlier writes that could still reach the disk.
     Quiet,
     /// A new server with TLS.
     Tools,
     /// A new server.
     Fresh,
-    /// A separate new server, because overload leaves memory allocated.
-    Overload,
-    Leases,
-    Storage,
     /// A new cluster of three members.
     Cluster,
     /// The same for each scenario.
@@ -64,16 +62,15 @@ pub enum Stage {
 
 pub const STAGES: &[Stage] = &[
     Stage::Kubernetes,
+    Stage::ApiServer(1),
+    Stage::ApiServer(3),
+    Stage::Distant,
     Stage::Quiet,
     Stage::Tools,
     Stage::Fresh,
-    Stage::Overload,
-    Stage::Leases,
-    Stage::Storage,
     Stage::Cluster,
     Stage::Flood,
     Stage::Failover(3),
-    Stage::Failover(5),
     Stage::Large,
     Stage::Big,
     Stage::Size,
@@ -87,7 +84,7 @@ impl Stage {
 
     /// Returns the number of rounds. Slow stages have half as many.
     pub fn rounds(self, requested: usize) -> usize {
-        if matches!(self, Stage::Kubernetes | Stage::Tools | Stage::Fresh | Stage::Storage | Stage::Cluster) {
+        if matches!(self, Stage::Kubernetes | Stage::Tools | Stage::Fresh | Stage::Cluster) {
             requested
         } else {
             requested.div_ceil(2)
@@ -103,16 +100,24 @@ pub struct Scenario {
 }
 
 /// Names that select all scenarios that start with them.
-pub const GROUPS: &[&str] = &["kubernetes", "failover", "flood"];
+pub const GROUPS: &[&str] = &["kubernetes", "apiserver", "failover", "flood"];
 
 #[rustfmt::skip]
 pub const SCENARIOS: &[Scenario] = &[
-    Scenario { name: "kubernetes-200", stage: Stage::Kubernetes, run: |env| kubernetes::at_rate(env, 200),
+    Scenario { name: "kubernetes-200", stage: Stage::Kubernetes, run: |env| kubernetes::at_rate(env, 200, true),
         description: "three members with TLS; 200 conditional writes of 1 to 5 KB per second, watches, lists and compactions" },
-    Scenario { name: "kubernetes-1000", stage: Stage::Kubernetes, run: |env| kubernetes::at_rate(env, 1000),
-        description: "the same with 1000 writes per second" },
-    Scenario { name: "kubernetes-max", stage: Stage::Kubernetes, run: |env| kubernetes::at_rate(env, 0),
-        description: "the same at the highest rate at which the watchers keep up" },
+    Scenario { name: "kubernetes-no-prev", stage: Stage::Kubernetes, run: |env| kubernetes::at_rate(env, 200, false),
+        description: "the same with watches without prev_kv, as in Kubernetes 1.38" },
+    Scenario { name: "kubernetes-max", stage: Stage::Kubernetes, run: |env| kubernetes::at_rate(env, 0, true),
+        description: "kubernetes-200 at the highest rate at which the watchers keep up" },
+    Scenario { name: "large-values", stage: Stage::Kubernetes, run: cluster::large_values,
+        description: "three members with TLS; 300 puts of 1 MB from four clients" },
+    Scenario { name: "apiserver-1", stage: Stage::ApiServer(1), run: api_server::latencies,
+        description: "create, get and list through the kube-apiserver on the PATH: one member; see also --kine" },
+    Scenario { name: "apiserver-3", stage: Stage::ApiServer(3), run: api_server::latencies,
+        description: "the same with three members as its endpoints" },
+    Scenario { name: "distant", stage: Stage::Distant, run: cluster::distant,
+        description: "three members with round trips of 40 ms; gets and puts at the leader and at a follower" },
     Scenario { name: "quiet", stage: Stage::Quiet, run: quiet::quiet,
         description: "ten puts of 600 bytes per second for 20 s: bytes and flushes at the block device" },
     Scenario { name: "tools", stage: Stage::Tools, run: tools::tools,
@@ -129,32 +134,18 @@ pub const SCENARIOS: &[Scenario] = &[
         description: "linearizable gets: one client" },
     Scenario { name: "get-ser-many", stage: Stage::Fresh, run: kv::get_ser_many,
         description: "serializable gets: 1000 clients on 100 connections" },
-    Scenario { name: "get-ser-one", stage: Stage::Fresh, run: kv::get_ser_one,
-        description: "serializable gets: one client" },
-    Scenario { name: "connect", stage: Stage::Fresh, run: connections::connect,
-        description: "1000 new connections with one call each, which then stay idle" },
     Scenario { name: "list10k", stage: Stage::Fresh, run: large::list_10k,
         description: "10,000 keys of 1 KB in one response: one client" },
     Scenario { name: "keepalive", stage: Stage::Fresh, run: leases::keep_alive,
         description: "keep-alives of 1000 leases, each on a stream of its own, on 100 connections" },
-    Scenario { name: "put-watched", stage: Stage::Fresh, run: watch::put_watched,
-        description: "puts from 1000 clients: without watchers, with one of all keys, with 10,000 of one key each" },
     Scenario { name: "watch-1k", stage: Stage::Fresh, run: watch::watch_1k,
         description: "1000 watchers of one prefix on 100 streams, 50 puts per second for 10 s" },
     Scenario { name: "watch-10k", stage: Stage::Fresh, run: watch::watch_10k,
         description: "10,000 watchers of one prefix on 100 streams, 5 puts per second for 10 s" },
-    Scenario { name: "watch-slow", stage: Stage::Fresh, run: watch::watch_slow,
-        description: "20 MB of events for twenty watchers, and one that does not read" },
     Scenario { name: "json-put", stage: Stage::Fresh, run: json::put,
         description: "puts as in put-many through the JSON gateway: 100 clients, each on an HTTP/1.1 connection" },
     Scenario { name: "json-range-100", stage: Stage::Fresh, run: json::range_100,
         description: "linearizable ranges of 100 keys (values of 256 bytes) through the JSON gateway: the same clients" },
-    Scenario { name: "overload", stage: Stage::Overload, run: overload::overload,
-        description: "20,000 clients, then 60,000 puts at once, then oversized requests; health checks and keep-alives meanwhile" },
-    Scenario { name: "lease-end", stage: Stage::Leases, run: leases::expiry,
-        description: "100,000 leases with one key each expire at once; 500 puts per second meanwhile" },
-    Scenario { name: "storage", stage: Stage::Storage, run: storage::storage,
-        description: "file size and compaction of 30,000 keys with two versions, values of 0.7 to 4.2 KB" },
     Scenario { name: "cluster-put-leader", stage: Stage::Cluster, run: cluster::put_leader,
         description: "three members; puts as in put-many, all to the leader" },
     Scenario { name: "cluster-put-all", stage: Stage::Cluster, run: cluster::put_all,
@@ -169,30 +160,16 @@ pub const SCENARIOS: &[Scenario] = &[
         description: "the same, while 100 connections read 10,000 keys of 1 KB" },
     Scenario { name: "failover-3", stage: Stage::Failover(3), run: failover::failover,
         description: "three members; the leader is killed 50 times under writes, none of which may be lost" },
-    Scenario { name: "failover-5", stage: Stage::Failover(5), run: failover::failover,
-        description: "the same with five members" },
     Scenario { name: "fill", stage: Stage::Large, run: large::fill,
         description: "puts of a million keys of 32 bytes, values of 256: 200 clients on 20 connections" },
     Scenario { name: "page", stage: Stage::Large, run: large::page,
         description: "500 keys from a random one on: one client" },
-    Scenario { name: "count", stage: Stage::Large, run: large::count,
-        description: "count of the million: one client" },
     Scenario { name: "watch-history", stage: Stage::Large, run: watch::history,
         description: "a watcher that starts at the first of the million puts" },
-    Scenario { name: "watch-lagging", stage: Stage::Large, run: watch::lagging,
-        description: "2000 watchers of one key each that start at the first put; 500 puts per second meanwhile" },
     Scenario { name: "restart", stage: Stage::Large, run: large::restart,
         description: "restart with the million keys" },
     Scenario { name: "stalls", stage: Stage::Big, run: stalls::stalls,
         description: "500 puts per second during HashKV, snapshot, compaction and defragmentation of 2 GB" },
-    Scenario { name: "list-big", stage: Stage::Big, run: large::list_big,
-        description: "a million keys of 1 KB in one response: one client; then again with 500 puts per second" },
-    Scenario { name: "delete-range", stage: Stage::Big, run: stalls::delete_range,
-        description: "100,000 keys deleted by one request; 500 puts per second meanwhile" },
-    Scenario { name: "size-2g", stage: Stage::Size, run: |env| size::of_gigabytes(env, 2),
-        description: "only if named: start, HashKV, compaction, defragmentation and adding a member with a file of 2 GB" },
-    Scenario { name: "size-20g", stage: Stage::Size, run: |env| size::of_gigabytes(env, 20),
-        description: "only if named: the same with 20 GB; needs about 50 GB of free space" },
     Scenario { name: "pods-2g", stage: Stage::Size, run: |env| pods::with_defragmentation(env, 2),
         description: "only if named: 2 GB of values of 10 to 20 KB; 50 MB/s, cold start, adding a member, defragmentation" },
     Scenario { name: "pods-30g", stage: Stage::Size, run: |env| pods::of_gigabytes(env, 30),
@@ -224,12 +201,20 @@ pub struct Env<'a> {
 impl<'a> Env<'a> {
     /// Starts the server or cluster for a stage, with its data in `dir`.
     pub fn start(options: &'a Options, program: Program, dir: &Path, stage: Stage) -> Result<Env<'a>> {
-        certificates::set_enabled(options.tls || matches!(stage, Stage::Kubernetes | Stage::Tools));
+        certificates::set_enabled(
+            options.tls && !matches!(stage, Stage::ApiServer(_))
+                || matches!(stage, Stage::Kubernetes | Stage::Tools),
+        );
         let mut members = match stage {
             Stage::Kubernetes | Stage::Cluster | Stage::Flood => {
-                Member::start_cluster(&program, dir, cluster::MEMBERS)?
+                Member::start_cluster(&program, dir, cluster::MEMBERS, None)?
             }
-            Stage::Failover(members) => Member::start_cluster(&program, dir, members)?,
+            Stage::Distant => {
+                Member::start_cluster(&program, dir, cluster::MEMBERS, Some(cluster::ROUND_TRIP))?
+            }
+            Stage::Failover(members) | Stage::ApiServer(members) => {
+                Member::start_cluster(&program, dir, members, None)?
+            }
             Stage::Size => vec![Member::start(Program { flags: size::FLAGS, ..program }, dir)?],
             _ => vec![Member::start(program, dir)?],
         };

@@ -10,9 +10,7 @@ use std::time::{Duration, Instant};
 use fastrand::Rng;
 use hdrhistogram::Histogram;
 use prost::Message;
-use proto::etcdserverpb::{
-    CompactionRequest, DefragmentRequest, DeleteRangeRequest, HashKvRequest, SnapshotRequest,
-};
+use proto::etcdserverpb::{CompactionRequest, DefragmentRequest, HashKvRequest, SnapshotRequest};
 
 use super::{Env, big, large};
 use crate::Result;
@@ -24,8 +22,6 @@ use crate::wire::Client;
 
 const PUTS_PER_SECOND: u32 = 500;
 const VALUE_BYTES: usize = 256;
-/// Keys deleted by one request.
-const DELETED_KEYS: u64 = 100_000;
 /// Pause between writes of the plain writer: short enough to notice stalls of the disk, long enough to cause none.
 const WRITER_PAUSE: Duration = Duration::from_millis(10);
 const WRITER_BYTES: usize = 512;
@@ -49,8 +45,6 @@ impl Timing {
 /// The server to work on.
 struct Target {
     port: u16,
-    /// Number of keys in [`big::KEYS`].
-    keys: u64,
     /// Current revision.
     revision: i64,
 }
@@ -119,50 +113,8 @@ pub const DEFRAGMENTATION: BackgroundOp = BackgroundOp {
     run: |target| call(target, "/etcdserverpb.Maintenance/Defragment", &DefragmentRequest {}),
 };
 
-const DELETION: BackgroundOp = BackgroundOp {
-    longest: "longest put during the deletion, ms",
-    p999: "p99.9 during the deletion, ms",
-    increase: "",
-    writer: "p99.9 of a plain writer during the deletion, ms",
-    duration: "deletion duration, ms",
-    run: |target| {
-        let (key, range_end) = (big::KEYS.key(0), big::KEYS.key(DELETED_KEYS));
-        let range = DeleteRangeRequest { key, range_end, ..DeleteRangeRequest::default() };
-        call(target, request::DELETE_RANGE, &range)
-    },
-};
-
-const LIST: BackgroundOp = BackgroundOp {
-    longest: "longest put during a list, ms",
-    p999: "p99.9 during a list, ms",
-    increase: "",
-    writer: "p99.9 of a plain writer during a list, ms",
-    duration: "list duration with concurrent puts, ms",
-    run: |target| {
-        big::list(target.port, target.keys)?.failures.first.map_or(Ok(()), |first| Err(first.into()))
-    },
-};
-
 fn call<M: Message>(target: &Target, method: &'static str, request: &M) -> Result<()> {
     Client::connect(target.port, 1, true)?.unary(method, request).map(drop)
-}
-
-/// Latency of puts while all keys of [`big::KEYS`] are read in one response.
-pub fn during_list(env: &mut Env<'_>) -> Result<Vec<Figure>> {
-    measure_one(env, &LIST)
-}
-
-/// Latency of puts during a large delete, which is a single transaction.
-pub fn delete_range(env: &mut Env<'_>) -> Result<Vec<Figure>> {
-    measure_one(env, &DELETION)
-}
-
-fn measure_one(env: &mut Env<'_>, work: &BackgroundOp) -> Result<Vec<Figure>> {
-    big::ensure_keys(env)?;
-    let latencies = measure_during(env, work, Timing::FULL)?;
-    let figures = latencies.figures(work);
-    env.failures.merge(latencies.puts.failures);
-    Ok(figures)
 }
 
 pub fn stalls(env: &mut Env<'_>) -> Result<Vec<Figure>> {
@@ -222,7 +174,7 @@ pub fn settle(dir: &Path, pause: Duration) -> Result<()> {
 pub fn measure_during(env: &Env<'_>, work: &BackgroundOp, timing: Timing) -> Result<Latencies> {
     let (port, keys) = (env.member.port, env.options.keys);
     let (mut random, value) = (Rng::with_seed(7), request::value(VALUE_BYTES));
-    let target = Target { port, keys, revision: large::revision(env)? };
+    let target = Target { port, revision: large::revision(env)? };
     let next = &mut |_, out: &mut Vec<u8>| request::put(big::KEYS.key(random.u64(..keys)), &value, out);
     put_during(env, timing, PUTS_PER_SECOND, next, || (work.run)(&target))
 }
