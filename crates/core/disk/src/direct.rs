@@ -15,14 +15,13 @@ const CHUNK: usize = PREFILL + SMALL_WRITE_BYTES;
 /// Writes up to this size that reach new blocks are extended with zeros to the next multiple of `PREFILL`.
 const SMALL_WRITE_BYTES: usize = 16 * 1024;
 const PREFILL: usize = 512 * 1024;
-/// Alignment of the buffer in memory, sufficient for all devices.
+/// Alignment of writes in memory and in the file. Many disks accept 512 bytes, but must then read and rewrite a physical
+/// sector of this size, and virtual disks often do not say so.
 const ALIGNMENT: usize = 4096;
 
 /// A second handle to a file, opened with `O_DIRECT` for writing.
 pub(crate) struct Direct {
     file: fs::File,
-    /// Offsets and lengths of writes must be multiples of this size.
-    sector: usize,
     /// Write buffer that begins with the last, partially filled sector. Allocated at the first write.
     buffer: Vec<u8>,
     /// Offset of the first aligned byte in the buffer.
@@ -45,7 +44,6 @@ impl Direct {
             && (1..=ALIGNMENT).contains(&memory);
         usable.then_some(Direct {
             file,
-            sector,
             buffer: Vec::new(),
             start: 0,
             end: None,
@@ -63,7 +61,7 @@ impl Direct {
     /// Returns false without writing if the file would become longer than `len` or if direct I/O is not supported; the
     /// caller then has to use the page cache. `cached` is the handle of the same file without direct I/O.
     pub(crate) fn write(&mut self, cached: &fs::File, buf: &[u8], offset: u64, len: u64) -> io::Result<bool> {
-        let sector = self.sector as u64;
+        let sector = ALIGNMENT as u64;
         let fits = (offset + buf.len() as u64).next_multiple_of(sector) <= len;
         // If the write fails, the end of the last write is unknown.
         let continues_last_write = self.end.take() == Some(offset);
@@ -92,14 +90,14 @@ impl Direct {
             self.buffer = vec![0; CHUNK + ALIGNMENT];
             self.start = self.buffer.as_ptr().align_offset(ALIGNMENT);
         }
-        let before = offset as usize % self.sector;
+        let before = offset as usize % ALIGNMENT;
         self.written = offset - before as u64;
         cached.read_exact_at(&mut self.buffer[self.start..][..before], self.written)
     }
 
     fn write_chunks(&mut self, mut buf: &[u8], mut offset: u64, len: u64) -> io::Result<u64> {
         while !buf.is_empty() {
-            let before = offset as usize % self.sector;
+            let before = offset as usize % ALIGNMENT;
             let (part, rest) = buf.split_at(buf.len().min(CHUNK - before));
             let (first, filled) = (offset - before as u64, before + part.len());
             let write_end = self.write_end(first, filled, len);
@@ -109,7 +107,7 @@ impl Direct {
             sectors[filled..].fill(0);
             self.file.write_all_at(sectors, first)?;
             self.written = self.written.max(write_end);
-            chunk.copy_within(filled - filled % self.sector..filled, 0);
+            chunk.copy_within(filled - filled % ALIGNMENT..filled, 0);
             (buf, offset) = (rest, offset + part.len() as u64);
         }
         Ok(offset)
@@ -117,7 +115,7 @@ impl Direct {
 
     /// Returns the end of a write of `filled` bytes at `first`, including the zeros after it.
     fn write_end(&self, first: u64, filled: usize, len: u64) -> u64 {
-        let write_end = first + filled.next_multiple_of(self.sector) as u64;
+        let write_end = first + filled.next_multiple_of(ALIGNMENT) as u64;
         if write_end > self.written && filled <= SMALL_WRITE_BYTES {
             return write_end.next_multiple_of(PREFILL as u64).min(len);
         }

@@ -9,6 +9,9 @@ use proto::mvccpb::KeyValue;
 use crate::ledger::Ledger;
 use crate::model::Change;
 
+/// Start of a watched range. Each read counts as a read of this prefix.
+pub(crate) const PREFIX: &[u8] = b"b";
+
 /// A watcher with its own stream.
 struct Watcher {
     key: Bytes,
@@ -36,7 +39,7 @@ impl Watchers {
             next: 1,
             member: None,
         };
-        let all = vec![watcher(&[0], &[0]), watcher(b"b", b"e"), watcher(b"c", b"")];
+        let all = vec![watcher(&[0], &[0]), watcher(PREFIX, b"e"), watcher(b"c", b"")];
         Watchers { all, events: 0, compacted: 0 }
     }
 
@@ -75,6 +78,7 @@ impl Watchers {
             key: watcher.key.clone(),
             end: watcher.end.clone(),
             start_revision: watcher.next,
+            progress_notify: true,
             ..WatchSpec::default()
         };
         hub.add(stream, spec, revision)
@@ -121,6 +125,18 @@ impl Watchers {
                 }
                 self.events += got.len() as u64;
                 watcher.next = last + 1;
+                Ok(())
+            }
+            Kind::Progress => {
+                let overtaken =
+                    watcher.expected_changes(ledger).find(|change| change.revision <= output.revision);
+                if overtaken.is_some() || output.revision > revision || output.revision < watcher.next - 1 {
+                    let (next, told) = (watcher.next, output.revision);
+                    return Err(format!(
+                        "watcher {at} at revision {next} got progress {told}, before {overtaken:?}"
+                    ));
+                }
+                watcher.next = output.revision + 1;
                 Ok(())
             }
             Kind::Compacted { compact_revision } => {

@@ -10,7 +10,8 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 /// Threads of one pool. Further work waits.
-const THREADS_MAX: usize = 64;
+static THREADS_MAX: std::sync::LazyLock<usize> =
+    std::sync::LazyLock::new(|| 4 * std::thread::available_parallelism().map_or(1, usize::from).max(16));
 /// Time without work after which a thread ends.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -105,7 +106,7 @@ impl Pool {
         if state.is_closed {
             return result;
         }
-        let needs_thread = state.threads < THREADS_MAX.min(state.busy_threads + state.queue.len() + 1);
+        let needs_thread = state.threads < (*THREADS_MAX).min(state.busy_threads + state.queue.len() + 1);
         if needs_thread && self.start_thread(&mut state).is_err() && state.threads == 0 {
             drop(state);
             job();

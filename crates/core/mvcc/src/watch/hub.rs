@@ -54,6 +54,8 @@ pub struct WatchHub {
     pub(super) ready: Vec<StreamId>,
     /// Streams whose progress request has to wait for a later revision.
     progress_requests: BTreeSet<StreamId>,
+    /// Revision and prefix of the reads that [`WatchHub::progress_after_read`] has yet to answer.
+    pub(super) prefix_reads: BTreeSet<(i64, bytes::Bytes)>,
     /// Current limit for the outbox of each stream.
     pub(super) outbox_max: OutboxMax,
     /// Limit in bytes while there are few streams.
@@ -107,6 +109,7 @@ impl WatchHub {
             last_serial: 0,
             ready: Vec::new(),
             progress_requests: BTreeSet::new(),
+            prefix_reads: BTreeSet::new(),
             outbox_max,
             outbox_bytes: outbox_max.bytes,
             outboxes_bytes: OUTBOXES_BYTES,
@@ -195,7 +198,8 @@ impl WatchHub {
             State::Lagging { next: from }
         };
         let (options, start_revision, range) = (spec.options(), spec.start_revision, Box::new(range));
-        let watcher = Watcher { stream, id, state, is_idle: true, options, start_revision, range };
+        let watcher =
+            Watcher { stream, id, state, is_idle: true, options, start_revision, known_revision: 0, range };
         self.watchers.insert(serial, watcher);
         Ok(id)
     }
@@ -365,6 +369,7 @@ impl WatchHub {
         let subset = || Arc::new(EventList::new(wanted.iter().map(|pos| all[*pos].clone()).collect()));
         let events = if wanted.len() == all.len() { all } else { &subset() };
         watcher.is_idle = false;
+        watcher.known_revision = revision;
         if stream.push_events(watcher.id, revision, events, watcher.options.fragment) {
             self.ready.push(watcher.stream);
         }
@@ -421,6 +426,7 @@ impl WatchHub {
 
     /// Responds to the progress requests that have waited for the hub's revision.
     fn answer_progress_requests(&mut self) {
+        self.answer_prefix_reads();
         for stream in std::mem::take(&mut self.progress_requests) {
             self.answer_progress_request(stream);
         }

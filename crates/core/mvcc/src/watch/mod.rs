@@ -5,6 +5,7 @@ mod hub;
 mod key_search;
 mod lagging_set;
 mod range_map;
+mod read_progress;
 mod response;
 mod round_robin_set;
 mod stream;

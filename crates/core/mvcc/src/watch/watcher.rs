@@ -65,6 +65,8 @@ pub(super) struct Watcher {
     pub is_idle: bool,
     pub options: WatchOptions,
     pub start_revision: i64,
+    /// The client has been told of this revision at least.
+    pub known_revision: i64,
     pub range: Box<KeyRange>,
 }
 

@@ -549,7 +549,7 @@ impl Process {
     pub fn is_idle(&self, watchers: &Watchers, now_ms: u64) -> bool {
         let busy = |step: &Action| *step != Action::Tick && self.can_run(*step, watchers, now_ms);
         let is_unfinished = self.store().needs_maintenance() || self.store().is_defragmenting();
-        let is_waiting = !self.flushes.is_empty() || self.round.is_some();
+        let is_waiting = !self.flushes.is_empty() || !self.rounds.is_empty();
         !Action::ALL.iter().any(busy) && !is_unfinished && !is_waiting
     }
 

@@ -226,7 +226,10 @@ fn new_engine(
         cluster_id: ids.cluster,
         version: bootstrap::announced_version(&config),
         host: parts.host.clone(),
-        peers: Peers::start(peer_dependencies(parts, ids, &raft, &reader, &leadership), store.members()),
+        peers: Peers::start(
+            peer_dependencies(parts, ids, &raft, &reader, &leadership, &hub),
+            store.members(),
+        ),
         raft,
         apply: threads.apply.clone(),
         waiters: Arc::new(Waiters::new(loops)),
@@ -259,6 +262,7 @@ fn peer_dependencies(
     raft: &Arc<raft::RaftHandle>,
     store: &StoreReader,
     leadership: &Arc<Leadership>,
+    hub: &Hub,
 ) -> Dependencies {
     let (config, removed) = (&parts.config, parts.removed.clone());
     Dependencies {
@@ -279,6 +283,7 @@ fn peer_dependencies(
             incoming: Transfers::new(snapshot::INCOMING_MAX),
             installing: tokio::sync::Mutex::default(),
         },
+        hub: hub.clone(),
         failover: FailureDetector::new(config, leadership),
         raft: raft.clone(),
         store: store.clone(),

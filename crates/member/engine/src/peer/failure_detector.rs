@@ -30,6 +30,9 @@ pub(super) struct PeerProcess {
 }
 
 impl PeerProcess {
+    pub(super) fn is_balsa(&self) -> bool {
+        !self.incarnation.is_empty()
+    }
     /// Records a new stream from the peer. Returns whether it comes from the process that was reported as down.
     pub(super) fn has_survived(&mut self, incarnation: &str) -> bool {
         let before =

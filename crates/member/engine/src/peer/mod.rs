@@ -15,6 +15,7 @@ mod failure_detector;
 pub mod identity;
 mod peer_state;
 mod pipeline;
+mod prefix_reads;
 mod probe;
 pub mod rpc_client;
 pub mod snapshot;
@@ -83,6 +84,8 @@ pub struct Dependencies {
     pub raft: Arc<raft_thread::RaftHandle>,
     /// Read access to the members, the removed members and the auth state.
     pub store: StoreReader,
+    /// The watchers of this member.
+    pub hub: crate::thread::watch::Hub,
     /// The metrics of the member.
     pub stats: Arc<Stats>,
     /// Ends the member if a task of the transport panics.
@@ -98,6 +101,7 @@ struct Shared {
     incarnation: u64,
     table: RwLock<BTreeMap<MemberId, Arc<Peer>>>,
     entries: Mutex<LastEntries>,
+    watched: prefix_reads::WatchedPrefixes,
     /// Id and URLs of the last unknown member that has asked for a stream.
     stranger: tokio::sync::watch::Sender<Option<(MemberId, Vec<String>)>>,
 }
@@ -128,6 +132,7 @@ impl Peers {
             incarnation: rand::random(),
             table: RwLock::default(),
             entries: Mutex::default(),
+            watched: RwLock::default(),
             stranger: tokio::sync::watch::Sender::new(None),
         }));
         peers.set_members(members);
@@ -252,7 +257,10 @@ impl Peers {
     pub fn receive_all(&self, messages: &mut Vec<Message>) {
         let mut inputs = Vec::with_capacity(messages.len());
         for mut message in messages.drain(..).filter(|message| message.kind != MessageKind::Snap) {
-            if self.accepts(&message, inputs.len()) == Ok(true) && self.retain_valid_proposals(&mut message) {
+            if self.accepts(&message, inputs.len()) == Ok(true)
+                && !self.take_hint(&message)
+                && self.retain_valid_proposals(&mut message)
+            {
                 inputs.push(Input::Message(message));
             }
         }

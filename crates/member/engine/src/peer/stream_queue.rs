@@ -112,6 +112,11 @@ impl StreamQueue {
         Ok(())
     }
 
+    /// Returns whether so few messages wait that one more does not matter to the others.
+    pub(super) fn is_short(&self) -> bool {
+        self.0.lock().streams.iter().all(|queue| queue.waiting.len() < WAITING_MAX / 16)
+    }
+
     /// Starts to send the queued messages. Writing a few takes less time than waking the peer loop (docs/decisions/0012).
     pub(super) fn flush(&self) {
         let mut state = self.0.lock();

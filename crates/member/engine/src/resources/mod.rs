@@ -12,9 +12,9 @@ pub use descriptors::{ConnectionLimits, connection_limits};
 use logging as log;
 use settings::Config;
 
-/// Maximum number of threads of one kind, unless a flag asks for more. One thread applies all writes, so further event
-/// loops would mostly add wake-ups and buffers.
-const THREADS_MAX: usize = 16;
+/// Maximum number of event loops, unless a flag asks for more. One thread applies all writes, so further ones would
+/// mostly add wake-ups and buffers.
+const EVENT_LOOPS_MAX: usize = 16;
 
 /// Returns the number of processors that the affinity mask and the CPU quota of the process allow.
 pub fn cpus_available() -> usize {
@@ -31,15 +31,10 @@ fn parse_gomaxprocs(text: &str) -> Option<usize> {
     usize::try_from(text.parse::<i32>().ok()?).ok().filter(|cpus| *cpus > 0)
 }
 
-/// Returns the number of threads for work that can use all processors.
-pub fn threads() -> usize {
-    cpus().min(THREADS_MAX)
-}
-
 /// Replaces the settings for which 0 stands for the limits of the process, and logs the result.
 pub fn resolve(config: &mut Config) {
     if config.event_loops == 0 {
-        config.event_loops = u32::try_from(threads()).unwrap_or(1);
+        config.event_loops = u32::try_from(cpus().min(EVENT_LOOPS_MAX)).unwrap_or(1);
     }
     if config.memory_limit_bytes == 0 {
         config.memory_limit_bytes = cgroup::memory_limit_bytes(Path::new("/")).unwrap_or(-1);

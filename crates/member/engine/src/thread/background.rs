@@ -24,12 +24,10 @@ const SLOT: Demand = Demand { cost: 1 << 16, bytes: 0 };
 /// Nice value of the threads. With 5, a busy thread gets a third of the CPU time that a busy event loop gets. A higher
 /// value could delay hashes until the members that requested them time out.
 const NICE: i32 = 5;
-/// Maximum number of concurrent hashes of the store. Clients and peers have separate limits. Each hash reads the
-/// whole store.
-const HASHES_MAX: usize = 2;
-/// Maximum number of concurrent password hashes. They are slow by design, and clients can request them before they are
-/// authenticated.
-const PASSWORDS_MAX: usize = 2;
+/// Each kind of work may run this many requests at a time, even on one processor.
+const SLOTS_MIN: usize = 2;
+/// Processors for each concurrent hash or scrape. A hash reads the whole store, so the disk limits it too.
+const CPUS_PER_SCAN: usize = 4;
 
 /// Time for running work to end when the member stops.
 const STOP_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
@@ -91,13 +89,15 @@ impl Background {
         };
         let pool = Pool::new("background", lower_priority);
         pool.reserve_thread()?;
+        let cpus = crate::resources::cpus();
+        let limit = |slots: usize| WorkLimit::new(slots.max(SLOTS_MIN));
         Ok(Background {
             pool,
-            reads: WorkLimit::new(crate::resources::threads().max(2)),
-            hashes: WorkLimit::new(HASHES_MAX),
-            peer_hashes: WorkLimit::new(HASHES_MAX),
-            passwords: WorkLimit::new(PASSWORDS_MAX),
-            scrapes: WorkLimit::new(2),
+            reads: limit(cpus),
+            hashes: limit(cpus / CPUS_PER_SCAN),
+            peer_hashes: limit(cpus / CPUS_PER_SCAN),
+            passwords: limit(cpus),
+            scrapes: limit(cpus / CPUS_PER_SCAN),
         })
     }
 

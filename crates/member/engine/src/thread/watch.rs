@@ -56,6 +56,7 @@ enum Job {
     Cancel(StreamId, WatchId),
     Progress(StreamId),
     Periodic(StreamId),
+    PrefixRead(bytes::Bytes, i64),
     /// The stream can take another batch.
     Ready(StreamId),
     Drop(StreamId),
@@ -189,6 +190,11 @@ impl Hub {
     /// that have lost their permission.
     pub fn auth_changed(&self) {
         self.push(Job::Wake);
+    }
+
+    /// See [`WatchHub::progress_after_read`].
+    pub fn progress_after_read(&self, prefix: bytes::Bytes, revision: i64) {
+        self.push(Job::PrefixRead(prefix, revision));
     }
 
     /// Opens a stream.
@@ -428,6 +434,7 @@ impl WatchThread {
                 self.request_done(stream);
             }
             Job::Periodic(stream) => self.hub.periodic_progress(stream),
+            Job::PrefixRead(prefix, revision) => self.hub.progress_after_read(prefix, revision),
             Job::Ready(stream) => self.deliver(stream),
             Job::Drop(stream) => {
                 self.hub.drop_stream(stream);

@@ -104,6 +104,9 @@ async fn checked_range(call: &Call, request: &pb::RangeRequest) -> Result<RangeO
     if auth_info.revision != 0 {
         member.store().check_still_current(auth_info.identity()).or_status()?;
     }
+    if found.count == 0 && request.range_end.is_empty() && !request.serializable && request.revision == 0 {
+        member.peers().announce_read(&request.key, found.revision);
+    }
     Ok(found)
 }
 

@@ -120,6 +120,7 @@ async fn read_requests(
     audited: Option<&Watches>,
     spans: Option<&WatchSpans>,
 ) -> Result<(), Status> {
+    let mut announced = None;
     loop {
         sender.ready().await;
         let bytes = match messages.next().await {
@@ -133,24 +134,28 @@ async fn read_requests(
                 if let Some(spans) = spans {
                     spans.record_request(&create);
                 }
-                self::create(call, create, sender, audited).await?;
+                announced = self::create(call, create, sender, audited).await?.or(announced);
             }
             Some(RequestUnion::CancelRequest(cancel)) => sender.cancel(cancel.watch_id),
-            Some(RequestUnion::ProgressRequest(_)) => sender.progress(),
+            Some(RequestUnion::ProgressRequest(_)) => {
+                announced.iter().for_each(|prefix| call.member.peers().announce_watched(prefix));
+                sender.progress();
+            }
             None => {}
         }
     }
 }
 
+/// Creates a watcher. Returns its key if that was announced to the other members.
 async fn create(
     call: &Call,
     create: pb::WatchCreateRequest,
     sender: &WatchSender,
     audited: Option<&Watches>,
-) -> Result<(), Status> {
+) -> Result<Option<Bytes>, Status> {
     let refuse = |status: Status| {
         sender.refuse(Refusal::Other(status.as_rpc_error().into()));
-        Ok(())
+        Ok(None)
     };
     let key = if create.key.is_empty() { Bytes::from_static(b"\0") } else { create.key.clone() };
     if let Some(audited) = audited
@@ -180,8 +185,16 @@ async fn create(
         fragment: create.fragment,
         progress_notify: create.progress_notify,
     };
+    let is_announced = spec.progress_notify
+        && call
+            .member
+            .store()
+            .check_session(&caller, |permission| permission.read(&spec.key, &spec.end))
+            .is_ok();
+    let announced = is_announced.then(|| spec.key.clone());
+    announced.iter().for_each(|prefix| call.member.peers().announce_watched(prefix));
     sender.add(caller, spec);
-    Ok(())
+    Ok(announced)
 }
 
 async fn session(call: &Call) -> Result<(AuthInfo, Session), Status> {
