@@ -1,6 +1,6 @@
 //! Direct I/O for files that are written sequentially and synced after every write, like WAL segments.
 //!
-//! With the page cache, even a small write causes a whole page to be written to disk. If the write reaches blocks that
+//! With the page cache, even a small write causes a whole folio of several pages to be written. If the write reaches blocks that
 //! were never written, the next sync also has to commit the journal of the file system, which includes unrelated
 //! changes. Direct I/O writes only the changed sectors. A small write that reaches new blocks also fills the following
 //! blocks with zeros, so that later writes find them initialised.

@@ -29,6 +29,10 @@ const BYTES_FACTOR_MAX: usize = 4;
 /// Work that a compaction may add to one commit, in written bytes. Syncs of the log wait for the same disk.
 const PRUNE_COST_MAX: usize = 4 << 20;
 
+/// The first commits of a compaction are smaller. All members compact at once, so no quorum hides a long commit.
+const GENTLE_COMMITS: u64 = 32;
+const GENTLE_PRUNE_COST_MAX: usize = 512 << 10;
+
 /// A write buffer is small below this size.
 const SMALL_BYTES: usize = 1 << 20;
 
@@ -115,6 +119,8 @@ pub struct Applier {
     is_interval_running: bool,
     /// Commit intervals for which the write buffer may still stay open.
     intervals_left: u32,
+    /// Number of the buffer from which on the running compaction makes full commits.
+    gentle_until: u64,
     /// The applied index at the end of the last commit interval.
     interval_index: Index,
     /// Commit intervals in a row in which no entry was applied.
@@ -161,6 +167,7 @@ impl Applier {
             to_commit: None,
             is_interval_running: false,
             intervals_left: 0,
+            gentle_until: 0,
             interval_index: applied,
             idle_intervals: 0,
             is_compaction_scheduled: false,
@@ -447,7 +454,8 @@ impl Applier {
 
     /// Returns whether a compaction has used up its share of the next commit.
     fn is_full_of_deletes(&self) -> bool {
-        self.store.backend().pending_prune_cost() >= self.prune_cost_max()
+        let cost = self.store.backend().pending_prune_cost();
+        cost >= self.prune_cost_max() || cost >= GENTLE_PRUNE_COST_MAX && self.sealed < self.gentle_until
     }
 
     fn prune_cost_max(&self) -> usize {
@@ -523,7 +531,9 @@ impl Applier {
         let starts_compaction = self.store.needs_maintenance()
             && !self.is_compaction_scheduled
             && !self.mutation.is(Mutation::CompactionNotScheduled);
-        self.is_compaction_scheduled |= starts_compaction;
+        if starts_compaction {
+            (self.is_compaction_scheduled, self.gentle_until) = (true, self.sealed + GENTLE_COMMITS);
+        }
         let committed = self.committed;
         let snapshots = self.snapshots.extract_if(.., |(number, _)| *number <= committed);
         let durable = if self.mutation.is(Mutation::FlushedBeforeCommit) { self.sealed } else { committed };

@@ -173,6 +173,11 @@ impl Leadership {
         self.sickness.send_replace(sickness);
     }
 
+    /// Returns the time since [`Leadership::sickness`] has last changed.
+    pub fn sickness_age(&self) -> Duration {
+        self.sick_period.lock().map_or(Duration::ZERO, |(_, last)| last.elapsed())
+    }
+
     /// Returns for how long a sick member has been sick, with short recoveries.
     pub fn sick_time(&self) -> Duration {
         self.sick_period.lock().map_or(Duration::ZERO, |(first, _)| first.elapsed())

@@ -27,7 +27,7 @@ type Waiter = oneshot::Sender<Result<(), Status>>;
 pub struct ReadRounds {
     queue: Mutex<ReadQueue<Waiter>>,
     arrived: Notify,
-    /// Held by one round at a time, which reports delays for all.
+    /// Held by one round at a time, which reports delays for all. As in Go etcd, only that round fails with its leader.
     reporter: tokio::sync::Mutex<()>,
 }
 
@@ -101,7 +101,7 @@ impl ReadRounds {
                 },
                 // The node itself retries an unanswered read index request, so this task waits until the deadline.
                 () = log_slow_read_index(reporter.is_ok().then(|| pending.id()), deadline) => break,
-                () = leader_lost(engine, &mut changes, round) => {
+                () = leader_lost(engine, &mut changes, round), if reporter.is_ok() => {
                     engine.stats.metrics.etcd_server_read_indexes_failed_total.inc();
                     return Err(status::LEADER_CHANGED);
                 }

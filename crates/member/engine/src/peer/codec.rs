@@ -16,7 +16,7 @@ pub const MESSAGE_BYTES_MAX: u64 = 512 << 20;
 const SPLICE_BYTES: usize = 8 * 1024;
 /// Limit on the memory that is reserved for a message before its data arrives, because the announced length may be
 /// wrong.
-const RESERVE_BYTES: usize = 1 << 20;
+const RESERVE_BYTES: usize = 2 << 20;
 /// Memory that each entry of a message takes besides its data. It counts towards [`MESSAGE_BYTES_MAX`].
 const ENTRY_BYTES: u64 = 64;
 
@@ -273,6 +273,14 @@ impl Decoder {
     pub fn push(&mut self, piece: Bytes) {
         self.partial.extend_from_slice(&self.rest);
         self.rest = piece;
+    }
+
+    /// Like [`Decoder::push`], with one copy. Entries stay in memory for long, and must not keep a read buffer alive.
+    pub fn push_copy(&mut self, piece: &[u8]) {
+        let missing = if self.partial.is_empty() { 0 } else { self.next_unit_len() - self.partial.len() };
+        let (continued, rest) = piece.split_at(missing.min(piece.len()));
+        self.push(Bytes::copy_from_slice(rest));
+        self.partial.extend_from_slice(continued);
     }
 
     /// Returns the next message, or `None` if more bytes are needed. Keep-alives are skipped.

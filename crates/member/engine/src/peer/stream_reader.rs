@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use bytes::Bytes;
 use http::{HeaderValue, Request, StatusCode};
 use hyper::body::Incoming;
 use raft::MemberId;
@@ -225,8 +224,7 @@ async fn read(peers: &Peers, peer: &Peer, kind: Kind, mut body: Incoming) -> Err
         if piece.len() >= node::LARGE_BYTES {
             peer.received_parts.fetch_add(1, Ordering::Relaxed);
         }
-        // Entries stay in memory for long. As slices of the read buffer, each would keep the whole buffer alive.
-        decoder.push(Bytes::copy_from_slice(&piece));
+        decoder.push_copy(&piece);
         drop(piece);
         let malformed = loop {
             match decoder.next_message() {

@@ -24,6 +24,8 @@ use super::{Peer, Peers};
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(5000 / 3);
 /// Capacity that the output buffer keeps while a stream is idle.
 const IDLE_BYTES_MAX: usize = 256 << 10;
+/// Longer pieces are written without a copy.
+const COPIED_BYTES_MAX: usize = 64 << 10;
 
 /// A request of a peer for a stream.
 pub struct StreamRequest {
@@ -49,6 +51,8 @@ struct Writer {
     /// Bytes for the socket, and how many of them it has taken.
     output: Vec<u8>,
     written: usize,
+    /// What is written before `output`.
+    spliced: std::collections::VecDeque<bytes::Bytes>,
     has_ended: bool,
 }
 
@@ -75,6 +79,7 @@ pub async fn run(peers: Peers, request: StreamRequest, head: Response<()>, socke
         pieces: ChunkBuffer::default(),
         output: encode_head(&head),
         written: 0,
+        spliced: Default::default(),
         has_ended: false,
     }));
     peer.queue(kind).set_sink(stream, Arc::<Mutex<Writer>>::downgrade(&writer));
@@ -123,6 +128,13 @@ impl Writer {
     /// Writes until the queue is empty or the socket is full. Returns ready when the stream has ended.
     fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         loop {
+            while let Some(piece) = self.spliced.front_mut() {
+                match ready!(Pin::new(&mut self.socket).poll_write(cx, piece))? {
+                    count if count == piece.len() => drop(self.spliced.pop_front()),
+                    0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                    count => bytes::Buf::advance(piece, count),
+                }
+            }
             while self.written < self.output.len() {
                 match ready!(Pin::new(&mut self.socket).poll_write(cx, &self.output[self.written..]))? {
                     0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
@@ -151,12 +163,17 @@ impl Writer {
         }
         self.has_ended = self.pieces.is_empty();
         self.peer.sent_bytes.add(self.pieces.len() as u64);
-        self.output.reserve(self.pieces.len() + 32);
+        self.output.reserve(self.pieces.len().min(COPIED_BYTES_MAX) + 32);
         if self.is_chunked {
             write!(self.output, "{:x}\r\n", self.pieces.len())?;
         }
         while let Some(piece) = self.pieces.next_piece() {
-            self.output.extend_from_slice(&piece);
+            if piece.len() > COPIED_BYTES_MAX {
+                self.spliced.extend([bytes::Bytes::copy_from_slice(&self.output), piece]);
+                self.output.clear();
+            } else {
+                self.output.extend_from_slice(&piece);
+            }
         }
         if self.is_chunked {
             self.output.extend(b"\r\n");
