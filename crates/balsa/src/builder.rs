@@ -105,6 +105,12 @@ impl Builder {
         self
     }
 
+    /// Sets whether leadership and clients move away from sick members, like `--avoid-sick-members`.
+    pub fn avoid_sick_members(mut self, avoids: bool) -> Builder {
+        self.config.avoid_sick_members = avoids;
+        self
+    }
+
     /// Makes the member lead only while no other can, like `--avoid-leadership`.
     pub fn avoid_leadership(mut self, avoids: bool) -> Builder {
         self.config.avoid_leadership = avoids;

@@ -1,24 +1,18 @@
-//! A client for etcd clusters.
+//! A client for etcd clusters. Begin with [`Client::connect`] and [`Client::kv`].
 //!
-//! [`Client`] has a method for each RPC, which takes and returns protobuf messages. It connects to another endpoint
-//! when a connection breaks, retries reads, and renews its auth token. Writes are not sent again if a server may have
-//! executed them. Watches and keep-alives continue on a new stream after errors.
-//!
-//! ```no_run
-//! # async fn example() -> Result<(), client::Error> {
-//! let client = client::Client::connect(client::Options::new(["127.0.0.1:2379"])).await?;
-//! let response = client.range(client::range::key("greeting")).await?;
-//! # Ok(()) }
-//! ```
+#![doc = include_str!("../README.md")]
 mod balancer;
 mod calls;
 mod dial;
 mod endpoint;
 mod error;
+mod events;
 mod fault;
 mod http;
+mod kv;
 mod lease;
 mod load;
+mod lock;
 mod options;
 pub mod range;
 #[doc(hidden)]
@@ -28,6 +22,7 @@ mod session;
 mod socket;
 pub mod srv;
 mod stream;
+mod txn;
 mod unary;
 mod watch;
 
@@ -35,10 +30,16 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 pub use error::{Error, code_name};
+pub use events::Events;
+pub use kv::Kv;
 pub use lease::KeepAlive;
+pub use lock::LockGuard;
 pub use options::{ConnectionCallback, ConnectionEvent, FailedAttempt, FailureCallback, Options};
+pub use proto;
 pub use session::{QueueKey, Session};
 pub use stream::Incoming;
+pub use tls::ClientFiles;
+pub use txn::{Op, Txn, When};
 pub use watch::{Progress, Watcher};
 
 use balancer::Balancer;

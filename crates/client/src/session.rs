@@ -1,6 +1,5 @@
 //! Sessions, on which locks and elections are based: a lease that is kept alive, with keys attached to it.
 use bytes::Bytes;
-use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::*;
@@ -64,8 +63,14 @@ impl Session {
     /// # Errors
     /// The lease cannot be revoked.
     pub async fn close(self) -> Result<(), Error> {
+        self.end().await
+    }
+
+    /// Stops the renewals at once, and returns a future that revokes the lease.
+    pub(crate) fn end(&self) -> impl Future<Output = Result<(), Error>> + use<> {
         self.renewal_task.abort();
-        self.client.lease_revoke(LeaseRevokeRequest { id: self.lease }).await.map(drop)
+        let (client, id) = (self.client.clone(), self.lease);
+        async move { client.lease_revoke(LeaseRevokeRequest { id }).await.map(drop) }
     }
 
     /// Creates the key of this session in the queue `name/`, with the given value. If the key exists, its value is not
@@ -80,7 +85,7 @@ impl Session {
         let response = self
             .client
             .txn(TxnRequest {
-                compare: vec![compare_create_revision(&key, 0)],
+                compare: vec![crate::When::absent(&key)],
                 success: vec![RequestOp { request: Some(Request::RequestPut(put)) }],
                 failure: vec![RequestOp { request: Some(Request::RequestRange(range::key(key.clone()))) }],
             })
@@ -149,16 +154,5 @@ impl Session {
         }
         // The watch was canceled, for example because its revision was compacted. The caller reads the queue again.
         Ok(())
-    }
-}
-
-/// Returns a comparison that succeeds if `key` was created at `revision`, or, for revision 0, if it does not exist.
-fn compare_create_revision(key: &Bytes, revision: i64) -> Compare {
-    Compare {
-        result: CompareResult::Equal.into(),
-        target: CompareTarget::Create.into(),
-        key: key.clone(),
-        target_union: Some(TargetUnion::CreateRevision(revision)),
-        ..Compare::default()
     }
 }
