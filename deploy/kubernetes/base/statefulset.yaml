@@ -53,7 +53,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: etcd
-          image: balsa:0.1.0
+          image: balsa:0.1.1
           command: [/usr/local/bin/etcd]
           args:
             - --name=$(POD_NAME)
@@ -69,6 +69,8 @@ spec:
             - --quota-backend-bytes=2147483648
             # Remove this flag if the client compacts the history itself, as kube-apiserver does.
             - --auto-compaction-retention=1h
+            - --auto-repair
+            - --prefix-quota=/registry/**/=25%
             - --feature-gates=InitialCorruptCheck=true,CompactHashCheck=true
           env:
             - name: POD_NAME

@@ -36,6 +36,12 @@ pub fn etcdctl(program: &Path) -> PathBuf {
     sibling_binary(program, "etcdctl", "balsa-etcdctl")
 }
 
+/// Like [`etcdctl`], for `etcdutl`.
+#[must_use]
+pub fn etcdutl(program: &Path) -> PathBuf {
+    sibling_binary(program, "etcdutl", "balsa-etcdutl")
+}
+
 /// Returns the path of the binary `name` next to `other`, and builds `package` if the binary is missing. An existing
 /// binary is not rebuilt, so it may be stale.
 fn sibling_binary(other: &Path, name: &str, package: &str) -> PathBuf {

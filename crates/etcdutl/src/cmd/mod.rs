@@ -6,6 +6,7 @@ mod completion;
 mod dump;
 mod hashkv;
 mod help;
+mod init;
 mod migrate;
 mod rescue;
 mod version;
@@ -44,6 +45,7 @@ pub static ROOT: Command = Command {
         &dump::COMMAND,
         &hashkv::COMMAND,
         &help::COMMAND,
+        &init::COMMAND,
         &migrate::COMMAND,
         &rescue::recover::COMMAND,
         &rescue::salvage::COMMAND,

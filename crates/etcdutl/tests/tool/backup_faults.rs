@@ -78,7 +78,7 @@ fn disk_below_a_missing_mount_gets_no_backup() {
     let scratch = tempfile::tempdir().unwrap();
     let dir = scratch.path();
     if try_run(Path::new("sh"), &["-c", "unshare -rm true"], dir).2 != 0 {
-        return eprintln!("skipped: no user namespaces");
+        return cluster::skip::not_permitted("no user namespaces");
     }
     let (etcd, shown) = (balsa(), dir.display());
     let script = format!(

@@ -11,10 +11,10 @@ const INSTALL: &str = include_str!("../../../../docs/install.md");
 /// Defines `check_peer_port HOST`, which fails unless the port accepts the peer `m1`, and refuses the certificates of
 /// the client port.
 const CHECK_PEER_PORT: &str = r#"
-members() { curl -fsS --http1.1 --cacert pki/peer-ca.pem --cert pki/$2.pem --key pki/$2.key https://$1:2380/members; }
+members() { curl -fsS --http1.1 --cacert pki/ca/peer-ca.pem --cert pki/$2.pem --key pki/$2.key https://$1:2380/members; }
 check_peer_port() {
-    members $1 m1-peer; echo
-    for name in root m1; do
+    members $1 m1/peer; echo
+    for name in admin/root m1/server; do
         if members $1 $name; then echo "$name is accepted as a peer"; exit 1; fi
     done
     if grep 'clients can use the peer port' m?.log; then exit 1; fi
@@ -30,14 +30,15 @@ fn commands(prefix: &str) -> &'static str {
     commands_in(GUIDE, prefix)
 }
 
-/// Runs the recipe for certificates and then `script`, and returns the output.
-fn run_after_recipe(script: &str) -> Option<String> {
+/// Runs `script` with the three programs, and returns the output.
+fn run_script(script: &str) -> Option<String> {
     if cluster::skip::is_missing("openssl", "openssl") || cluster::skip::is_missing("curl", "curl") {
         return None;
     }
     let dir = tempfile::tempdir().expect("a directory");
-    let script = format!("{}{script}", commands("openssl req -x509"));
-    let output = guide::run(&script, &[("etcd", &*balsa()), ("etcdctl", etcdctl())], dir.path())?;
+    let tools =
+        [("etcd", &*balsa()), ("etcdctl", etcdctl()), ("etcdutl", &cluster::reference::etcdutl(etcdctl()))];
+    let output = guide::run(script, &tools, dir.path())?;
     let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert!(output.status.success(), "{out}\n{err}");
     Some(out.into_owned())
@@ -45,43 +46,80 @@ fn run_after_recipe(script: &str) -> Option<String> {
 
 #[test]
 fn cluster_of_the_installation_guide_refuses_clients_on_the_peer_port() {
-    let issue = commands_in(INSTALL, "issue_client root");
-    // Each machine is a directory, and has no user `etcd`.
-    let configure = commands_in(INSTALL, "sudo tee")
-        .replace("name=m1 address=10.0.0.1", "name=m$n address=10.0.0.$n")
-        .replace("/etc/etcd", "$PWD/m$n")
-        .replace("/var/lib/etcd", "$PWD/m$n")
-        .replace("-g etcd", "");
-    let connect = commands_in(INSTALL, "export ETCDCTL_ENDPOINTS");
-    run_after_recipe(&format!(
+    let init = commands_in(INSTALL, "etcdutl init").replace("/mnt/backup", "$PWD/backup");
+    let connect = commands_in(INSTALL, ". cluster/admin/env");
+    run_script(&format!(
         r#"{CHECK_PEER_PORT}
-sudo() {{ [ $1 = systemctl ] || "$@"; }}
-{issue}
-for n in 1 2 3; do
-    ip address add 10.0.0.$n/32 dev lo; mkdir m$n
-    {configure}
+start() {{
+    ip address add 10.0.0.$1/32 dev lo
     # On one machine, the source address of a connection is that of its destination.
-    sed -i '/^peer-transport-security:/a\  skip-client-san-verification: true' m$n/etcd.conf.yml
-    etcd --config-file=m$n/etcd.conf.yml 2> m$n.log &
-done
-until [ $(grep -l 'ready to serve client requests' m?.log | wc -l) = 3 ]; do sleep 0.1; done
+    sed "s,/etc/etcd,cluster/m$1,; s,/var/lib/etcd,data,; /^peer-transport/a\  skip-client-san-verification: true" cluster/m$1/etcd.conf.yml > m$1.yml
+    etcd --config-file=m$1.yml 2> m$1.log &
+}}
+ready() {{ until [ $(grep -l 'ready to serve client requests' m?.log | wc -l) = $1 ]; do kill -0 $!; sleep 0.1; done; }}
+mkdir backup
+{init}
+ln -s cluster pki
+for n in 1 2 3; do start $n; done
+ready 3
 export ETCDCTL_COMMAND_TIMEOUT=60s ETCDCTL_DIAL_TIMEOUT=60s
 {connect}
-check_peer_port 10.0.0.1"#
+check_peer_port 10.0.0.1
+add=$(etcdutl init cluster m4=10.0.0.4 | grep '^ *etcdctl member add')
+until eval "$add"; do sleep 0.5; done
+start 4
+ready 4
+until etcdutl backup verify file://$PWD/backup --key-file=cluster/admin/backup.key; do sleep 0.5; done"#
     ));
+}
+
+#[test]
+fn init_renews_expired_certificates_and_replaces_no_key() {
+    let script = r#"
+refused() { if etcdutl init pki "$@"; then exit 1; fi; }
+for bad in m1 ../a=10.0.0.1 admin=10.0.0.1 m1=10.0.0.1:2380 m1=10.0.0.256 'a=h b=h' 'a=h --backup-url=/mnt'; do refused $bad; done
+test ! -e pki
+etcdutl init pki m1=one.example --client=alice
+echo '# mine' >> pki/m1/etcd.conf.yml
+sha256sum $(find pki -name '*.key') pki/m1/etcd.conf.yml > sums
+etcdutl init pki m1=one.example | grep 'Nothing has changed'
+for file in ca/ca m1/server; do openssl x509 -in pki/$file.pem -signkey pki/$file.key -days 0 -out old; mv old pki/$file.pem; done
+etcdutl init pki
+openssl verify -x509_strict -attime $(date -d '300 days' +%s) -CAfile pki/m1/ca.pem pki/m1/server.pem pki/clients/alice/alice.pem
+sha256sum --check sums
+rm pki/ca/peer-ca.key
+refused --renew"#;
+    run_script(script);
+}
+
+#[test]
+fn changes_of_users_do_not_fail_the_writes_of_other_certificates() {
+    let script = r#"
+etcdutl init pki m1=127.0.0.1
+sed -i 's,/etc/etcd,pki/m1,; s,/var/lib/etcd,data,' pki/m1/etcd.conf.yml
+etcd --config-file=pki/m1/etcd.conf.yml 2> m1.log &
+. pki/admin/env
+until etcdctl endpoint health; do kill -0 $!; done
+etcdctl user add root --no-password; etcdctl user grant-role root root; etcdctl auth enable
+(while :; do etcdctl user add tenant --no-password; etcdctl user delete tenant; done > /dev/null) &
+# etcdctl repeats such a write, but warns.
+seq 200 | xargs -P 8 -n 1 etcdctl put key 2>&1"#;
+    let Some(output) = run_script(script) else { return };
+    assert!(output.ends_with(&"OK\n".repeat(200)), "{output}");
 }
 
 #[test]
 fn member_warns_if_clients_can_use_the_peer_port() {
     let script = r#"
-issue_member m1 IP:127.0.0.1
+etcdutl init pki m1=127.0.0.1 > /dev/null
+cp pki/ca/*.pem pki
 cat pki/peer-ca.pem pki/ca.pem > pki/both.pem
-issue peer-ca intermediate $'clientAuth\nbasicConstraints=CA:TRUE'
-openssl req -x509 -key pki/m1.key -subj "/CN=etcd ca" -out pki/namesake.pem
+openssl req -x509 -key pki/m1/peer.key -subj /CN=intermediate -CA pki/peer-ca.pem -CAkey pki/ca/peer-ca.key -out pki/intermediate.pem
+openssl req -x509 -key pki/m1/server.key -subj "/CN=etcd ca" -out pki/namesake.pem
 try() { # LABEL PEER-SCHEME CLIENT-CA PEER-CA [FLAG]
     etcd --data-dir=$1 --listen-client-urls=https://127.0.0.1:2379 --advertise-client-urls=https://127.0.0.1:2379 \
-        --cert-file=pki/m1.pem --key-file=pki/m1.key --trusted-ca-file=${3:+pki/$3.pem} \
-        --listen-peer-urls=$2://127.0.0.1:2380 --peer-cert-file=pki/m1-peer.pem --peer-key-file=pki/m1-peer.key \
+        --cert-file=pki/m1/server.pem --key-file=pki/m1/server.key --trusted-ca-file=${3:+pki/$3.pem} \
+        --listen-peer-urls=$2://127.0.0.1:2380 --peer-cert-file=pki/m1/peer.pem --peer-key-file=pki/m1/peer.key \
         --peer-trusted-ca-file=${4:+pki/$4.pem} $5 2> $1.log &
     until grep -q 'ready to serve client requests' $1.log; do kill -0 $!; sleep 0.02; done
     kill -KILL $!; wait
@@ -96,7 +134,7 @@ try bundle https ca both
 try parent https intermediate peer-ca
 try open https ca ''
 try plain http ca peer-ca"#;
-    let Some(warnings) = run_after_recipe(script) else { return };
+    let Some(warnings) = run_script(script) else { return };
     let expected = [
         "same trusts the CA of client certificates",
         "bundle trusts the CA of client certificates",
@@ -108,13 +146,13 @@ try plain http ca peer-ca"#;
 }
 
 #[test]
-fn only_the_security_guide_creates_a_ca() {
+fn no_guide_creates_a_ca_without_init() {
     let root = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
     let places = ["README.md", "docs", "deploy", "packaging"].map(|place| format!("{root}/{place}"));
     let mut args = vec!["-rIoE", "req .*-x509|-initca|--generate-self-signed"];
     args.extend(places.iter().map(String::as_str));
     let found = run(Path::new("grep"), &args, "");
-    assert_eq!(String::from_utf8_lossy(&found.out), format!("{root}/docs/security.md:req -x509\n"));
+    assert_eq!(String::from_utf8_lossy(&found.out), "");
 }
 
 #[test]
@@ -123,20 +161,19 @@ fn commands_of_the_security_guide_work_as_written() {
         return;
     }
     let dir = tempfile::tempdir().expect("a directory");
-    let (certificates, create_crl) = (commands("openssl req -x509"), commands("touch pki/index.txt"));
+    let create_crl = commands("touch pki/index.txt");
     let (start_with_flags, write_config_files) =
         (commands("etcd --name=m$n"), commands("for n in 1 2 3; do cat > m$n.yaml"));
-    let (renew, show) = (commands("for n in 1 2 3; do sign"), commands("openssl s_client"));
+    let (renew, show) = (commands("etcdutl init pki --renew"), commands("openssl s_client"));
     let (users, revoke) = (
         commands("etcdctl auth enable"),
-        commands("openssl ca -config pki/ca.conf -cert pki/ca.pem -keyfile pki/ca.key -revoke"),
+        commands("openssl ca -config pki/ca.conf -cert pki/ca/ca.pem -keyfile pki/ca/ca.key -revoke"),
     );
     let script = format!(
         r#"
 wait_until_ready() {{ until [ $(grep -l 'ready to serve client requests' m?.log | wc -l) = 3 ]; do sleep 0.1; done; }}
-alice() {{ ETCDCTL_CERT=pki/alice.pem ETCDCTL_KEY=pki/alice.key etcdctl --command-timeout=2s "$@"; }}
+alice() {{ ETCDCTL_CERT=pki/clients/alice/alice.pem ETCDCTL_KEY=pki/clients/alice/alice.key etcdctl --command-timeout=2s "$@"; }}
 {CHECK_PEER_PORT}
-{certificates}
 {create_crl}
 {start_with_flags}
 wait_until_ready
@@ -144,7 +181,7 @@ check_peer_port 127.0.0.1
 {users}
 {renew}
 {show}
-openssl x509 -in pki/m1.pem -noout -serial
+openssl x509 -in pki/m1/server.pem -noout -serial
 etcdctl endpoint health
 if alice put /config/color red; then echo "alice may write"; exit 1; fi
 {revoke}
@@ -158,7 +195,8 @@ etcdctl get /config/color
 if alice get /config/color; then echo "the revoked certificate is accepted after the restart"; exit 1; fi
 "#
     );
-    let tools = [("etcd", &*balsa()), ("etcdctl", etcdctl())];
+    let tools =
+        [("etcd", &*balsa()), ("etcdctl", etcdctl()), ("etcdutl", &cluster::reference::etcdutl(etcdctl()))];
     let Some(output) = guide::run(&script, &tools, dir.path()) else { return };
     let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     let logs =

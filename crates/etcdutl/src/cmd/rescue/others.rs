@@ -1,5 +1,5 @@
 //! The other members of a survivor. They must be down, and must not come back.
-use std::net::{TcpStream, ToSocketAddrs};
+use std::net::TcpStream;
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
@@ -30,9 +30,7 @@ pub fn describe(member: &Member) -> String {
 fn is_listening(member: &Member) -> bool {
     member.peer_urls.iter().flat_map(|url| golang::Url::parse(url)).any(|url| match url.is_socket_file() {
         true => UnixStream::connect(&url.host).is_ok(),
-        false => url
-            .host
-            .to_socket_addrs()
+        false => tls::net::lookup_blocking(&url.host)
             .into_iter()
             .flatten()
             .any(|address| TcpStream::connect_timeout(&address, CONNECT_TIMEOUT).is_ok()),

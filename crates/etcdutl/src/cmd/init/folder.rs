@@ -1,0 +1,88 @@
+//! The directory of a cluster. Changes are collected first, so that a refused run writes nothing.
+use std::fs::{self, DirBuilder};
+use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+use disk::{Disk, OsDisk};
+
+use super::Result;
+
+pub struct Folder {
+    root: PathBuf,
+    changes: Vec<(String, String)>,
+}
+
+impl Folder {
+    pub fn new(root: &Path) -> Result<Folder> {
+        Ok(Folder { root: std::path::absolute(root)?, changes: Vec::new() })
+    }
+
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.root.join(name)
+    }
+
+    pub fn read(&self, name: &str) -> Result<Option<String>> {
+        match fs::read_to_string(self.path(name)) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            result => Ok(Some(result.map_err(|error| self.failed(name, &error))?)),
+        }
+    }
+
+    /// Returns a key. Only a new owner gets a new one, and only if it has no certificate of another key.
+    pub fn key(
+        &mut self,
+        name: &str,
+        is_new: bool,
+        create: impl FnOnce() -> Result<String>,
+    ) -> Result<String> {
+        match self.read(name)? {
+            Some(key) => Ok(key),
+            None if is_new && !self.path(name).with_extension("pem").exists() => {
+                let key = create()?;
+                self.changes.push((name.to_owned(), key.clone()));
+                Ok(key)
+            }
+            None => Err(format!(
+                "{} is missing, and init replaces no key; put it back. A member or client can also start anew: remove its folder, and use --forget",
+                self.path(name).display()
+            ).into()),
+        }
+    }
+
+    pub fn set(&mut self, name: &str, content: String) -> Result<()> {
+        if self.read(name)?.as_ref() != Some(&content) {
+            self.changes.push((name.to_owned(), content));
+        }
+        Ok(())
+    }
+
+    /// Writes the changes in order, each file atomically and only for its owner. Returns their names.
+    pub fn write(self) -> Result<Vec<String>> {
+        let write = |path: &Path, content: &str| -> io::Result<()> {
+            let dir = disk::parent(path);
+            DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+            let mut file = tempfile::NamedTempFile::new_in(dir)?;
+            file.write_all(content.as_bytes())?;
+            file.as_file().sync_all()?;
+            if path.extension() == Some("key".as_ref()) {
+                file.persist_noclobber(path)
+            } else {
+                file.persist(path)
+            }?;
+            OsDisk.sync_dir(dir)
+        };
+        for (name, content) in &self.changes {
+            write(&self.path(name), content).map_err(|error| self.failed(name, &error))?;
+        }
+        Ok(self.changes.into_iter().map(|(name, _)| name).collect())
+    }
+
+    fn failed(&self, name: &str, error: &io::Error) -> String {
+        format!(
+            "{}: {}; correct that, and run the command again",
+            self.path(name).display(),
+            golang::io_error(error)
+        )
+    }
+}

@@ -1,0 +1,117 @@
+//! `etcdutl init`: certificates and settings for the machines of a cluster.
+mod folder;
+mod pki;
+mod plan;
+mod texts;
+
+use std::path::Path;
+
+use bytes::Bytes;
+use cli::failure::code;
+use cli::flag::flag;
+use cli::{Failure, Flags, Kind};
+use folder::Folder;
+use pki::{Authority, Validity};
+use plan::{Member, Plan};
+use rand::{Rng, TryRngCore};
+
+use crate::{Command, file};
+
+type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
+
+pub static COMMAND: Command = Command {
+    usage: "init <dir> [<name>=<address>[,<address>...]]...",
+    about: "Writes certificates and settings for the members of a cluster",
+    details: "Writes a folder for each member, to be copied to /etc/etcd, and <dir>/admin/env for etcdctl:\n\n  \
+              etcdutl init cluster m1=10.0.0.1 m2=10.0.0.2 m3=10.0.0.3\n\n\
+              An address is an IP address or a host name. The first is advertised, and the certificates list all.\n\
+              Run it again to add a member, a client or the backup. Each run renews the certificates that have\n\
+              expired or will within 30 days. Keys, and your changes to etcd.conf.yml, are kept.",
+    flags: &[
+        flag(
+            "backup-url",
+            Kind::Text,
+            "",
+            "turn on the continuous backup with a new key, as in file:///mnt/backup or s3://bucket/path",
+        ),
+        flag("client", Kind::List, "", "write <dir>/clients/<name> with a certificate for this user"),
+        flag("days", Kind::Int, "365", "lifetime of new certificates of members and clients"),
+        flag(
+            "forget",
+            Kind::List,
+            "",
+            "stop writing files for this member or client; its certificates stay valid",
+        ),
+        flag("renew", Kind::Bool, "false", "renew the certificates of all members and clients now"),
+    ],
+    run: Some(run),
+    ..Command::DEFAULTS
+};
+
+const PLAN_FILE: &str = "cluster.json";
+const BACKUP_KEY: &str = "admin/backup.key";
+
+fn run(flags: &Flags, args: &[Bytes]) -> std::result::Result<(), Failure> {
+    let Some((dir, members)) = args.split_first().filter(|(dir, _)| {
+        !dir.is_empty() && !dir.rsplit(|byte| *byte == b'/').take(1).any(|name| name.contains(&b'='))
+    }) else {
+        return Err(Failure::args(
+            "init requires a directory first, as in: etcdutl init cluster m1=10.0.0.1",
+        ));
+    };
+    if flags.text("write-out") != "simple" {
+        return Err(Failure::args("init only prints text; leave out -w"));
+    }
+    init(flags, &file::path(dir), members).map_err(|error| Failure::new(code::GENERAL, error.to_string()))
+}
+
+fn init(flags: &Flags, dir: &Path, members: &[Bytes]) -> Result<()> {
+    let validity = Validity::new(flags.int("days"), flags.is_on("renew"))?;
+    let mut folder = Folder::new(dir)?;
+    let stored = folder.read(PLAN_FILE)?.map(|text| serde_json::from_str(&text)).transpose();
+    let stored: Option<Plan> =
+        stored.map_err(|error| format!("{PLAN_FILE}: {error}; restore it from a copy"))?;
+    let mut before = stored.unwrap_or_else(Plan::new);
+    flags.list("forget").iter().try_for_each(|name| before.forget(name, dir))?;
+    let mut plan = before.clone();
+    let members = members.iter().map(|arg| Member::parse(&String::from_utf8_lossy(arg)));
+    plan.extend(members.collect::<Result<_>>()?, flags.list("client"), flags.text("backup-url"))?;
+
+    let is_new = before.members.is_empty();
+    let clients = Authority::open(&mut folder, "ca", is_new, validity)?;
+    let peers = Authority::open(&mut folder, "peer-ca", is_new, validity)?;
+    let new_key = || Ok(backup::Keys::format(rand::rngs::OsRng.unwrap_err().random()).1);
+    let backup_key = plan
+        .backup_url
+        .as_ref()
+        .map(|_| folder.key(BACKUP_KEY, before.backup_url.is_none(), new_key))
+        .transpose()?;
+    for member in &plan.members {
+        let (name, is_new) = (&member.name, before.member(&member.name).is_none());
+        for (authority, role) in [(&clients, "server"), (&peers, "peer")] {
+            let renews = validity.renews || before.member(name) != Some(member);
+            let subject = (&*format!("{name}-{role}"), member.certified_addresses());
+            authority.issue(&mut folder, [name, role], subject, is_new, Validity { renews, ..validity })?;
+        }
+        let path = format!("{name}/etcd.conf.yml");
+        let mut config = folder.read(&path)?.unwrap_or_else(|| texts::config(&plan, member));
+        if let Some((url, key)) = plan.backup_url.as_ref().zip(backup_key.as_ref())
+            && !config.contains("backup-url:")
+        {
+            folder.key(&format!("{name}/backup.key"), true, || Ok(key.clone()))?;
+            config += &texts::backup(url);
+        }
+        folder.set(&path, config)?;
+    }
+    let users =
+        plan.clients.iter().map(|name| (format!("clients/{name}"), &**name, !before.clients.contains(name)));
+    for (place, name, is_new) in [("admin".to_owned(), "root", is_new)].into_iter().chain(users) {
+        clients.issue(&mut folder, [&place, name], (name, Vec::new()), is_new, validity)?;
+        folder.set(&format!("{place}/env"), texts::env(&plan, &folder.path(&place), name))?;
+    }
+    // This file is the last, so that an interrupted run can be repeated.
+    folder.set(PLAN_FILE, serde_json::to_string_pretty(&plan)? + "\n")?;
+    let changed = folder.write()?;
+    print!("{}", texts::report(dir, &changed, &before, &plan));
+    Ok(())
+}

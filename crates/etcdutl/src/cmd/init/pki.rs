@@ -1,0 +1,113 @@
+//! The two certificate authorities, and what they issue. A renewal keeps the key and the subject, so old and new
+//! certificates work together.
+use std::time::{Duration, SystemTime};
+
+use rcgen::{
+    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
+    KeyUsagePurpose, PublicKeyData,
+};
+
+use super::{Folder, Result};
+
+const DAY: Duration = Duration::from_secs(86_400);
+const AUTHORITY_DAYS: u32 = 3650;
+/// Members warn for as long before a certificate expires.
+const RENEWAL_DAYS: u32 = 30;
+
+#[derive(Clone, Copy)]
+pub struct Validity {
+    pub days: u32,
+    /// Whether a certificate is renewed although it is not due.
+    pub renews: bool,
+}
+
+impl Validity {
+    pub fn new(days: i64, renews: bool) -> Result<Validity> {
+        let days = u32::try_from(days).ok().filter(|days| (1..=AUTHORITY_DAYS).contains(days));
+        Ok(Validity { days: days.ok_or(format!("--days must be from 1 to {AUTHORITY_DAYS}"))?, renews })
+    }
+}
+
+pub struct Authority {
+    name: &'static str,
+    issuer: Issuer<'static, KeyPair>,
+    certificate: String,
+}
+
+impl Authority {
+    /// Reads or creates an authority. Renews it if it would expire before what it issues.
+    pub fn open(
+        folder: &mut Folder,
+        name: &'static str,
+        is_new: bool,
+        issued: Validity,
+    ) -> Result<Authority> {
+        let (stem, common_name) = (format!("ca/{name}"), format!("etcd {name}"));
+        let key = key(folder, &stem, is_new)?;
+        let mut params = params(&common_name, Vec::new(), AUTHORITY_DAYS)?;
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+        let certificate = match lasting(folder, &stem, (&common_name, &key), issued.days)? {
+            Some(certificate) => certificate,
+            None => params.self_signed(&key)?.pem(),
+        };
+        folder.set(&format!("{stem}.pem"), certificate.clone())?;
+        Ok(Authority { name, issuer: Issuer::new(params, key), certificate })
+    }
+
+    /// Provides `dir` with a key, a valid certificate for a common name and addresses, and the authority's certificate.
+    pub fn issue(
+        &self,
+        folder: &mut Folder,
+        [dir, file]: [&str; 2],
+        (name, addresses): (&str, Vec<String>),
+        is_new: bool,
+        validity: Validity,
+    ) -> Result<()> {
+        let stem = format!("{dir}/{file}");
+        let key = key(folder, &stem, is_new)?;
+        if lasting(folder, &stem, (name, &key), RENEWAL_DAYS)?.is_none() || validity.renews {
+            let serves = (!addresses.is_empty()).then_some(ExtendedKeyUsagePurpose::ServerAuth);
+            let mut params = params(name, addresses, validity.days)?;
+            params.extended_key_usages =
+                serves.into_iter().chain([ExtendedKeyUsagePurpose::ClientAuth]).collect();
+            params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+            (params.is_ca, params.use_authority_key_identifier_extension) = (IsCa::ExplicitNoCa, true);
+            folder.set(&format!("{stem}.pem"), params.signed_by(&key, &self.issuer)?.pem())?;
+        }
+        folder.set(&format!("{dir}/{}.pem", self.name), self.certificate.clone())
+    }
+}
+
+fn key(folder: &mut Folder, stem: &str, is_new: bool) -> Result<KeyPair> {
+    let pem = folder.key(&format!("{stem}.key"), is_new, || Ok(KeyPair::generate()?.serialize_pem()))?;
+    Ok(KeyPair::from_pem(&pem)
+        .map_err(|_| format!("{stem}.key is not a private key; restore it from a copy"))?)
+}
+
+fn params(common_name: &str, addresses: Vec<String>, days: u32) -> Result<CertificateParams> {
+    let (mut params, now) = (CertificateParams::new(addresses)?, SystemTime::now());
+    params.distinguished_name.push(DnType::CommonName, common_name);
+    params.serial_number = Some(rand::random::<[u8; 16]>().to_vec().into());
+    // The clocks of other machines may be behind.
+    (params.not_before, params.not_after) = ((now - DAY).into(), (now + DAY * days).into());
+    Ok(params)
+}
+
+/// Returns the certificate if there is one that lasts for `days`. Fails if it belongs to another name or key.
+fn lasting(folder: &Folder, stem: &str, (name, key): (&str, &KeyPair), days: u32) -> Result<Option<String>> {
+    let Some(text) = folder.read(&format!("{stem}.pem"))? else { return Ok(None) };
+    let pem = x509_parser::pem::parse_x509_pem(text.as_bytes()).ok().map(|(_, pem)| pem);
+    let certificate = pem.as_ref().and_then(|pem| pem.parse_x509().ok()).filter(|certificate| {
+        certificate.subject().to_string() == format!("CN={name}")
+            && *certificate.public_key().subject_public_key.data == *key.der_bytes()
+    });
+    let certificate = certificate.ok_or(format!(
+        "{stem}.pem is not the certificate that init has made for {stem}.key; restore both from a copy"
+    ))?;
+    Ok(certificate
+        .validity()
+        .time_to_expiration()
+        .is_some_and(|left| left > DAY * (days - 1))
+        .then_some(text))
+}

@@ -1,0 +1,165 @@
+//! The members and clients of a directory, which `cluster.json` keeps between runs.
+use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
+
+use serde::{Deserialize, Serialize};
+
+use super::Result;
+
+/// Leaves room for a suffix in a common name of 64 characters.
+const NAME_BYTES_MAX: usize = 57;
+
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Plan {
+    /// Makes the ids differ from those of other clusters at the same addresses.
+    pub token: String,
+    pub members: Vec<Member>,
+    pub clients: Vec<String>,
+    pub backup_url: Option<String>,
+}
+
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub struct Member {
+    pub name: String,
+    pub address: String,
+    other_addresses: Vec<String>,
+    /// Whether it was added after the first run.
+    pub joins: bool,
+}
+
+fn check_name(name: &str, taken: &[&str]) -> Result<()> {
+    let is_plain = name.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
+    if !is_plain || name.len() > NAME_BYTES_MAX {
+        return Err(format!(
+            "invalid name {name:?}; use up to {NAME_BYTES_MAX} letters, digits, '-', '_' and '.'"
+        )
+        .into());
+    }
+    if taken.contains(&&*name.to_lowercase()) {
+        return Err(format!("init uses the name {name} itself; choose another one").into());
+    }
+    Ok(())
+}
+
+fn parse_address(text: &str) -> Result<String> {
+    let is_label =
+        |label: &str| !label.is_empty() && label.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
+    match text.trim_matches(['[', ']']).parse::<IpAddr>() {
+        Ok(ip) if !ip.is_unspecified() => Ok(ip.to_string()),
+        Err(_) if text.split('.').all(is_label) && text.contains(char::is_alphabetic) => Ok(text.to_lowercase()),
+        _ => Err(format!("invalid address {text:?}; give the IP address or host name of the machine, without scheme and port").into()),
+    }
+}
+
+impl Member {
+    pub fn parse(arg: &str) -> Result<Member> {
+        let (name, addresses) = arg
+            .split_once('=')
+            .ok_or(format!("invalid member {arg:?}; write NAME=ADDRESS, or use --client for a client"))?;
+        check_name(name, &["admin", "ca", "clients", super::PLAN_FILE])?;
+        let mut other_addresses = addresses.split(',').map(parse_address).collect::<Result<Vec<_>>>()?;
+        Ok(Member { name: name.into(), address: other_addresses.remove(0), other_addresses, joins: false })
+    }
+
+    pub fn url(&self, port: u16) -> String {
+        match self.address.parse() {
+            Ok(ip) => format!("https://{}", SocketAddr::new(ip, port)),
+            Err(_) => format!("https://{}:{port}", self.address),
+        }
+    }
+
+    pub fn listen_url(&self, port: u16) -> String {
+        let is_one_ip = self.address.parse::<IpAddr>().is_ok() && self.other_addresses.is_empty();
+        if is_one_ip || self.address == "localhost" {
+            self.url(port)
+        } else {
+            format!("https://0.0.0.0:{port}")
+        }
+    }
+
+    pub fn certified_addresses(&self) -> Vec<String> {
+        // Members on one machine all connect from this address.
+        let source = self.address.starts_with("127.").then(|| "127.0.0.1".to_owned());
+        [self.address.clone()].into_iter().chain(self.other_addresses.clone()).chain(source).collect()
+    }
+}
+
+impl Plan {
+    pub fn new() -> Plan {
+        Plan {
+            token: format!("balsa-{:016x}", rand::random::<u64>()),
+            members: Vec::new(),
+            clients: Vec::new(),
+            backup_url: None,
+        }
+    }
+
+    pub fn member(&self, name: &str) -> Option<&Member> {
+        self.members.iter().find(|member| member.name == name)
+    }
+
+    /// The folder must be gone, because a successor of the same name would inherit its keys and settings.
+    pub fn forget(&mut self, name: &str, dir: &Path) -> Result<()> {
+        let folder = if self.member(name).is_some() {
+            self.members.retain(|member| member.name != name);
+            dir.join(name)
+        } else {
+            let position = self.clients.iter().position(|client| client == name);
+            self.clients
+                .remove(position.ok_or(format!("there is no member or client {name:?}; correct --forget"))?);
+            dir.join("clients").join(name)
+        };
+        if folder.exists() {
+            return Err(
+                format!("{} still exists; remove it, and run the command again", folder.display()).into()
+            );
+        }
+        Ok(())
+    }
+
+    pub fn extend(&mut self, members: Vec<Member>, clients: Vec<String>, backup_url: &str) -> Result<()> {
+        let known = self.members.len();
+        for new in members {
+            match self.members.iter_mut().find(|old| old.name == new.name || old.address == new.address) {
+                Some(old) if (&old.name, &old.address) == (&new.name, &new.address) => {
+                    old.other_addresses.extend(new.other_addresses);
+                    old.other_addresses.sort();
+                    old.other_addresses.dedup();
+                }
+                Some(Member { name, address, .. }) => {
+                    return Err(format!("there is already a member {name}={address}; choose another name and address, or replace it with --forget={name}").into());
+                }
+                None => self.members.push(Member { joins: known > 0, ..new }),
+            }
+        }
+        if self.members.is_empty() {
+            return Err("name the members, as in m1=10.0.0.1 m2=10.0.0.2 m3=10.0.0.3".into());
+        }
+        for client in clients {
+            check_name(&client, &["ca"])?;
+            if !self.clients.contains(&client) {
+                self.clients.push(client);
+            }
+        }
+        if !backup_url.is_empty() {
+            // Only the members may have the credentials that a full check needs.
+            let is_known = ["file:///", "s3://", "gs://", "az://"]
+                .iter()
+                .any(|start| backup_url.strip_prefix(start).is_some_and(|rest| !rest.is_empty()));
+            if !is_known {
+                return Err(
+                    "invalid --backup-url; give file:///PATH, s3://BUCKET, gs://BUCKET or az://CONTAINER"
+                        .into(),
+                );
+            }
+            if self.backup_url.get_or_insert_with(|| backup_url.into()) != backup_url {
+                return Err(
+                    "the backup has another URL; to move it, change cluster.json and each etcd.conf.yml"
+                        .into(),
+                );
+            }
+        }
+        Ok(())
+    }
+}

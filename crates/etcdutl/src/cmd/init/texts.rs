@@ -1,0 +1,122 @@
+//! The settings that `init` writes, and the next steps that it prints.
+use std::path::Path;
+
+use super::{Member, Plan};
+
+const CLIENT_PORT: u16 = 2379;
+const PEER_PORT: u16 = 2380;
+
+pub fn config(plan: &Plan, member: &Member) -> String {
+    let (name, token) = (&member.name, &plan.token);
+    // Members join one at a time, and each must list exactly those that the cluster has by then.
+    let earlier = plan.members.iter().take_while(|other| !other.joins || member.joins && other != &member);
+    let cluster = earlier
+        .chain(member.joins.then_some(member))
+        .map(|other| format!("{}={}", other.name, other.url(PEER_PORT)));
+    let (cluster, state) = (Vec::from_iter(cluster).join(","), if member.joins { "existing" } else { "new" });
+    let [client, peer] = [CLIENT_PORT, PEER_PORT].map(|port| member.url(port));
+    let [listen_client, listen_peer] = [CLIENT_PORT, PEER_PORT].map(|port| member.listen_url(port));
+    format!(
+        r#"# Settings of this member. The keys are the flags of `etcd --help`. Apply changes with `systemctl restart etcd`.
+name: "{name}"
+data-dir: /var/lib/etcd/{name}
+listen-client-urls: {listen_client}
+advertise-client-urls: {client}
+listen-peer-urls: {listen_peer}
+initial-advertise-peer-urls: {peer}
+
+# These count only while the member has no data. Once all members run, keep only this member in initial-cluster, and set
+# the state to `existing`. Members that lose their disks can then never form a second, empty cluster.
+initial-cluster: {cluster}
+initial-cluster-state: {state}
+initial-cluster-token: {token}
+
+client-transport-security:
+  cert-file: /etc/etcd/server.pem
+  key-file: /etc/etcd/server.key
+  trusted-ca-file: /etc/etcd/ca.pem
+  client-cert-auth: true
+peer-transport-security:
+  cert-file: /etc/etcd/peer.pem
+  key-file: /etc/etcd/peer.key
+  trusted-ca-file: /etc/etcd/peer-ca.pem
+  client-cert-auth: true
+
+# A damaged database is replaced by a copy from another member.
+auto-repair: true
+# Earlier values of keys are kept for an hour.
+auto-compaction-retention: 1h
+# No namespace of Kubernetes can fill the database.
+prefix-quota: ["/registry/**/=25%"]
+"#
+    )
+}
+
+pub fn backup(url: &str) -> String {
+    format!("\nbackup-url: {}\nbackup-key-file: /etc/etcd/backup.key\n", serde_json::Value::from(url))
+}
+
+fn shell_word(path: &Path) -> String {
+    let text = path.to_string_lossy();
+    let is_plain = text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c));
+    if is_plain { text.into() } else { format!("'{}'", text.replace('\'', r"'\''")) }
+}
+
+pub fn env(plan: &Plan, dir: &Path, user: &str) -> String {
+    let endpoints = Vec::from_iter(plan.members.iter().map(|member| member.url(CLIENT_PORT))).join(",");
+    let [ca, cert, key] =
+        ["ca.pem", &format!("{user}.pem"), &format!("{user}.key")].map(|file| shell_word(&dir.join(file)));
+    format!(
+        "# Load this file into your shell with `.` or `source`. If you move the folder, change the paths.\n\
+         export ETCDCTL_ENDPOINTS='{endpoints}'\nexport ETCDCTL_CACERT={ca}\nexport ETCDCTL_CERT={cert}\nexport ETCDCTL_KEY={key}\n"
+    )
+}
+
+pub fn report(dir: &Path, changed: &[String], before: &Plan, plan: &Plan) -> String {
+    if changed.is_empty() {
+        return "Nothing has changed. No certificate is due; --renew renews them anyway.\n".into();
+    }
+    let path = |name: &str| shell_word(&dir.join(name));
+    let files = Vec::from_iter(changed.iter().filter_map(|name| name.rsplit_once('/')));
+    let mut lines = Vec::from_iter(files.chunk_by(|a, b| a.0 == b.0).map(|files| {
+        format!("Wrote {}: {}", path(files[0].0), Vec::from_iter(files.iter().map(|file| file.1)).join(" "))
+    }));
+    let hosts =
+        Vec::from_iter(plan.members.iter().filter(|member| files.iter().any(|file| file.0 == member.name)));
+    let (known, new): (Vec<&Member>, Vec<&Member>) =
+        hosts.iter().partition(|member| before.member(&member.name).is_some());
+    for member in new.iter().filter(|member| member.joins) {
+        let (name, url) = (&member.name, member.url(PEER_PORT));
+        lines.push(format!(
+            "\nBefore you start {name}, add it to the running cluster. Afterwards run 'etcdctl member promote' with its id.\n  \
+             etcdctl member add {name} --learner --peer-urls='{url}'"
+        ));
+    }
+    if let Some(Member { name, .. }) = new.first() {
+        lines.push(format!(
+            "\nCopy the folder of each new member to its machine, and run there, as for {name}:\n  \
+             sudo install -o etcd -m 600 {name}/* /etc/etcd/\n  sudo systemctl enable --now --no-block etcd\n\
+             Then, here:\n  . {} && etcdctl endpoint health",
+            path("admin/env")
+        ));
+    }
+    if !known.is_empty() {
+        lines.push(
+            "\nOn the running members, put the written files in place with 'sudo install -o etcd -m 600 FILE /etc/etcd/'.\n\
+             Certificates need no restart. After a change of etcd.conf.yml, restart one member at a time.".into(),
+        );
+    }
+    if before.members.is_empty() {
+        lines.push(format!(
+            "\nKeep {} safe, and off the members: it can issue certificates.",
+            shell_word(dir)
+        ));
+    }
+    if before.backup_url != plan.backup_url {
+        lines.push(format!(
+            "Keep a copy of {}: without it, no backup can be restored.",
+            path(super::BACKUP_KEY)
+        ));
+    }
+    lines.join("\n") + "\n"
+}
