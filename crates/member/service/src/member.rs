@@ -114,7 +114,7 @@ impl Member {
             if !auth.users.contains_key(&user) {
                 logging::error!("cannot find a user for permission check", "user-name" = &user);
             }
-            return Ok(AuthInfo { user, revision: auth.revision });
+            return Ok(AuthInfo { user, revision: auth.revision | store::auth::NEVER_OLD });
         };
         let token = token.strip_prefix("Bearer ").unwrap_or(token);
         let revision = || self.store().auth().revision;

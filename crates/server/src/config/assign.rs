@@ -45,7 +45,7 @@ fn uint32(text: &str) -> Result<u32, String> {
 fn choice(name: &str, words: &[&str], text: &str) -> Result<String, String> {
     // In etcd, only this flag accepts a list, and only its error contains the value.
     if name == "v2-deprecation" {
-        let invalid = text.split(',').find(|word| !words.contains(word));
+        let invalid = text.split(',').find(|word| !words.contains(word) && *word != super::check::V2_NOT_YET);
         return invalid.map_or(Ok(text.into()), |word| Err(format!("invalid value {}", quote(word))));
     }
     if words.contains(&text) { Ok(text.into()) } else { Err("invalid value".into()) }

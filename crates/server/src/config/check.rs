@@ -18,7 +18,12 @@ pub(super) enum Problem {
     Start(String),
     /// Etcd panics. Exit status 2.
     Panic(String),
+    /// Etcd cannot parse the flag. Exit status 2.
+    Usage(String),
 }
+
+/// The default of `--v2-deprecation` in etcd 3.5.
+pub(super) const V2_NOT_YET: &str = "not-yet";
 
 const DEFAULT_CLUSTER: &str = "default=http://localhost:2380";
 const RAFT_TIMEOUT_MIN: Duration = Duration::from_secs(5);
@@ -27,6 +32,19 @@ const RAFT_TIMEOUT_MIN: Duration = Duration::from_secs(5);
 pub(super) fn validate(parsed: &mut Parsed, from_file: bool) -> Result<Settings, Vec<Problem>> {
     let mut problems = Vec::new();
     derive_settings(parsed, from_file);
+    if parsed
+        .draft
+        .config
+        .wal_path()
+        .read_dir()
+        .is_ok_and(|files| files.flatten().any(|file| file.path().extension() == Some("wal".as_ref())))
+    {
+        drop_dead_values(parsed);
+    } else if !from_file && parsed.draft.removed.v2_deprecation.contains(V2_NOT_YET) {
+        problems.push(Problem::Usage(format!(
+            "invalid value {V2_NOT_YET:?} for flag -v2-deprecation: invalid value {V2_NOT_YET:?}"
+        )));
+    }
     if parsed.draft.discovery_fallback == "proxy" {
         problems.push(flags(
             r#"v2 proxy is deprecated, and --discovery-fallback can't be configured as "proxy""#,
@@ -110,6 +128,27 @@ fn derive_settings(parsed: &mut Parsed, from_file: bool) {
     c.replace_zeros();
     c.metrics = if d.metrics == "extensive" { Metrics::Extensive } else { Metrics::Basic };
     c.emulated_version = d.emulated_version.unwrap_or_default();
+}
+
+/// Lets a member with data start with values that etcd 3.4 to 3.6 accepted.
+fn drop_dead_values(parsed: &mut Parsed) {
+    let draft = &mut parsed.draft;
+    // Like all removed flags, these have a warning already.
+    draft.removed.discovery.clear();
+    draft.removed.proxy.clear();
+    for (name, value, dead, default) in [
+        ("discovery-fallback", &mut draft.discovery_fallback, "proxy", "exit"),
+        ("logger", &mut draft.logger, "capnslog", "zap"),
+        ("auto-compaction-mode", &mut draft.config.auto_compaction_mode, "", "periodic"),
+    ] {
+        if value == dead {
+            *value = default.into();
+            let text = format!(
+                "--{name}={dead} has no effect: this value was removed, and {default} is used. Remove the setting."
+            );
+            parsed.log_lines.push(log::line!(Warn, logger: "", text));
+        }
+    }
 }
 
 /// Refuses flags of removed features, if ignoring them would change how the member starts.

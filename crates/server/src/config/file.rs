@@ -186,7 +186,8 @@ impl File {
             let causes = self.settings.iter().zip(&remaining).filter(|(_, left)| !left.contains(problem));
             let mut causes: Vec<&Setting> = causes.map(|(setting, _)| setting).collect();
             causes.sort_by_key(|setting| setting.line);
-            let (Problem::Flags(text) | Problem::Start(text) | Problem::Panic(text)) = problem;
+            let (Problem::Flags(text) | Problem::Start(text) | Problem::Panic(text) | Problem::Usage(text)) =
+                problem;
             *text = match &causes[..] {
                 [] => format!("{}: {text}", self.path),
                 [only] => format!("{}, line {}: {}", self.path, only.line, invalid(only.flag, &text)),

@@ -51,6 +51,7 @@ impl Default for Draft {
 pub(super) struct RemovedFlags {
     pub discovery: String,
     pub proxy: String,
+    pub v2_deprecation: String,
     pub text: String,
     pub number: u64,
     pub bool: bool,

@@ -144,7 +144,7 @@ pub(super) static FLAGS: &[Flag] = &[
         "periodic (by time) or revision (by number)."),
     flag("auto-compaction-retention", Clustering, Text(|d| &mut d.config.auto_compaction_retention), Supported,
         "Period or number of revisions to retain. A number without a unit means hours in periodic mode; 0 to disable compaction."),
-    flag("v2-deprecation", Clustering, Choice(|d| &mut d.removed.text, &["write-only", "write-only-skip-check", "write-only-drop-data", "gone"]), NoEffect("the v2 store was removed"),
+    flag("v2-deprecation", Clustering, Choice(|d| &mut d.removed.v2_deprecation, &["write-only", "write-only-skip-check", "write-only-drop-data", "gone"]), NoEffect("the v2 store was removed"),
         "Stage of the removal of the v2 store. The default is always used."),
     flag("cert-file", Security, Text(|d| &mut d.config.client_tls.cert_file), Supported,
         "Certificate of the client listener.").file_key("client-transport-security.cert-file"),

@@ -3,7 +3,7 @@ use super::flags::Field::*;
 use super::flags::Group::*;
 use super::flags::{Flag, Status, flag};
 
-/// Flags of etcd 3.5 and 3.6, including some that had no effect there either.
+/// Flags of etcd 3.4 to 3.6, including some that had no effect there either.
 #[rustfmt::skip]
 pub(super) static OLD_FLAGS: &[Flag] = &[
     flag("experimental-bootstrap-defrag-threshold-megabytes", Old, Uint(|d| &mut d.config.bootstrap_defrag_threshold_megabytes), Status::Old("--bootstrap-defrag-threshold-megabytes"),
@@ -52,6 +52,22 @@ pub(super) static OLD_FLAGS: &[Flag] = &[
         "Feature gate StopGRPCServiceOnDefrag."),
     flag("experimental-txn-mode-write-with-shared-buffer", Old, Bool(|d| &mut d.config.features.txn_mode_write_with_shared_buffer), Status::Old("--feature-gates=TxnModeWriteWithSharedBuffer=true"),
         "Feature gate TxnModeWriteWithSharedBuffer."),
+    flag("experimental-max-learners", Old, Int(|d| &mut d.config.max_learners), Status::Old("--max-learners"),
+        "Maximum number of learners."),
+    flag("experimental-set-member-localaddr", Old, Bool(|d| &mut d.config.features.set_member_local_addr), Status::Old("--feature-gates=SetMemberLocalAddr=true"),
+        "Feature gate SetMemberLocalAddr."),
+    flag("experimental-backend-bbolt-freelist-type", Old, Text(|d| &mut d.removed.text), Status::Removed("there is only one type of free list"),
+        "Type of the free list.").file_key(""),
+    flag("experimental-wait-cluster-ready-timeout", Old, Text(|d| &mut d.removed.text), Status::Removed("a member without a quorum answers for its status by itself"),
+        "Time to wait for a quorum at the start.").file_key(""),
+    flag("next-cluster-version-compatible", Old, Ignored, Status::Removed("use --emulated-version"),
+        "Join a cluster of the next version.").file_key(""),
+    flag("debug", Old, Ignored, Status::Removed("use --log-level=debug"),
+        "Log details.").file_key(""),
+    flag("log-package-levels", Old, Text(|d| &mut d.removed.text), Status::Removed("use --log-level"),
+        "Log levels of Go packages.").file_key(""),
+    flag("log-output", Old, Text(|d| &mut d.removed.text), Status::Removed("use --log-outputs"),
+        "Destination of the log.").file_key(""),
     flag("enable-v2", Old, Bool(|d| &mut d.removed.bool), Status::Removed("the v2 API was removed; use the v3 API"),
         "Serve the v2 API."),
     flag("experimental-enable-v2v3", Old, Text(|d| &mut d.removed.text), Status::Removed("the v2 API was removed; use the v3 API"),

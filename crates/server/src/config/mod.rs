@@ -210,6 +210,9 @@ fn report_problems(mut lines: Vec<Line>, problems: Vec<Problem>) -> Exit {
     let at_start_only = problems.iter().all(|p| matches!(p, Problem::Start(_)));
     for problem in problems {
         match problem {
+            Problem::Usage(error) => {
+                return Exit { status: 2, stderr: format!("{error}\nRemove the flag.\n"), ..Exit::default() };
+            }
             Problem::Flags(error) => lines.push(failed_to_verify(error)),
             // Etcd reaches these errors only if no other check of the flags has failed.
             Problem::Start(error) if at_start_only => {

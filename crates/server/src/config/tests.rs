@@ -460,6 +460,7 @@ fn flag_list_has_all_flags_of_etcd() {
     let only_in_balsa: Vec<_> = ours
         .difference(&listed)
         .copied()
+        .filter(|name| super::flags_old::OLD_FLAGS.iter().all(|old| old.name != *name))
         .filter(|name| !name.starts_with("audit-log") && !name.starts_with("backup-"))
         .collect();
     assert_eq!(
@@ -518,6 +519,29 @@ fn flag_list_has_all_flags_of_etcd() {
 fn invalid_bcrypt_cost_is_replaced_by_the_default() {
     for (given, effective) in [("3", 10), ("4", 4), ("12", 12), ("31", 31), ("32", 10), ("99999999999", 10)] {
         assert_eq!(load_valid(&[&format!("--bcrypt-cost={given}")]).bcrypt_cost(), effective, "{given}");
+    }
+}
+
+#[test]
+fn member_with_data_starts_with_dead_settings_and_warns() {
+    let dir = tempfile::tempdir().unwrap();
+    let data = format!("--data-dir={}", dir.path().display());
+    let dead = [
+        "--discovery=http://127.0.0.1:1/a",
+        "--discovery-fallback=proxy",
+        "--proxy=on",
+        "--logger=capnslog",
+        "--v2-deprecation=not-yet",
+        "--auto-compaction-mode=",
+    ];
+    assert!(dead.iter().all(|flag| load_with(&[&data, flag], &[]).is_err()));
+    std::fs::create_dir_all(dir.path().join("member/wal")).unwrap();
+    std::fs::write(dir.path().join("member/wal/0.wal"), "").unwrap();
+    for flag in
+        dead.into_iter().chain(["--debug", "--log-package-levels=raft=INFO", "--experimental-max-learners=2"])
+    {
+        let name = flag.split('=').next().unwrap();
+        assert!(warnings(&load_valid(&[&data, flag])).iter().any(|text| text.starts_with(name)), "{flag}");
     }
 }
 

@@ -330,7 +330,7 @@ async fn sampling_rate_applies_to_calls_without_a_trace_context() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn gateway_passes_the_trace_context_only_as_metadata() {
-    if !process::is_installed("curl") {
+    if cluster::skip::is_missing("curl", "curl") {
         return;
     }
     for binary in servers_3_7() {

@@ -73,7 +73,8 @@ pub fn gather(evidence: &Evidence, current: Option<&Replayed>, report: &mut Repo
             || request.compaction.is_some()
             || request.alarm.is_some()
         {
-            seen_revision = seen_revision.max(request.header.map(|header| header.auth_revision));
+            seen_revision = seen_revision
+                .max(request.header.map(|header| header.auth_revision & !store::auth::NEVER_OLD));
         } else if is_of_lease || entry.index.0 > auth_index || request.cluster_version_set.is_some() {
             store.apply(store::Entry { index: entry.index.0, term: entry.term.0, data: &entry.data }, |_| {
                 false

@@ -620,6 +620,22 @@ mod tests {
     }
 
     #[test]
+    fn tiny_file_shrinks_too() {
+        for count in 2..16u8 {
+            let mut db = open(&MemDisk::new(0)).unwrap();
+            let (puts, deletes) = (WriteBuffer::default(), WriteBuffer::default());
+            (0..count).for_each(|n| puts.put(Bucket::Key, vec![n].into(), vec![n; 3000].into()));
+            (1..count).for_each(|n| deletes.delete(Bucket::Key, &[n]));
+            for buffer in [puts, deletes] {
+                db.commit_buffer(&buffer, &mut |_| {}).unwrap();
+            }
+            db.defragment_request.start();
+            while db.commit_defragment_step(&mut |_| {}).unwrap().is_some() {}
+            assert!(db.snapshot.meta.hwm <= 10, "{count} values leave {} pages", db.snapshot.meta.hwm);
+        }
+    }
+
+    #[test]
     fn file_is_truncated_in_small_steps() {
         let mut db = half_empty_db(16 << 20, 40);
         let (before, mut cuts) = (db.file_len, Vec::new());

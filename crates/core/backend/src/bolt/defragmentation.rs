@@ -88,7 +88,8 @@ enum Stage {
 impl Defragmentation {
     pub(super) fn plan(hwm: PageId, freelist: &Freelist) -> Defragmentation {
         let used = hwm.saturating_sub(freelist.unused_pages());
-        let beyond = used + slack(used);
+        // In a tiny file, the whole slack could exceed the quota.
+        let beyond = used + slack(used).min(used / 2);
         let (stage, steps_left) = if beyond >= hwm {
             (Stage::Drain, DRAIN_COMMITS)
         } else {

@@ -18,6 +18,10 @@ pub use session::Session;
 /// Name of the administrator and of the role with all permissions.
 pub const ROOT: &str = "root";
 
+/// Added to the auth revision of a certificate, which no change of users makes old. Go etcd too only refuses lower
+/// revisions than its own, so all members check such a write against the permissions at its place in the log.
+pub const NEVER_OLD: u64 = 1 << 62;
+
 /// The user who sent a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Identity<'a> {
@@ -117,7 +121,7 @@ impl AuthState {
 
     /// Checks that the auth state has not changed since the user was authenticated. Called after a read.
     pub fn check_still_current(&self, identity: Identity<'_>) -> Result<(), ApplyError> {
-        if identity.revision != 0 && identity.revision != self.revision {
+        if (1..NEVER_OLD).contains(&identity.revision) && identity.revision != self.revision {
             Err(ApplyError::AuthOldRevision)
         } else {
             Ok(())

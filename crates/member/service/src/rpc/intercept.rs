@@ -104,13 +104,18 @@ pub async fn leader_lost(call: &Call) {
     if !requires_leader(&call.head.fields) {
         return std::future::pending().await;
     }
-    let timeout = Duration::from_millis(call.member.config().election_ms) * LEADERLESS_ELECTIONS;
+    let (leadership, election) =
+        (call.member.leadership(), Duration::from_millis(call.member.config().election_ms));
     let mut changes = call.member.leadership().subscribe();
     loop {
         // Waiting cannot fail, because the member owns the sender.
         let _ = changes.wait_for(|soft| soft.leader.is_none()).await;
         let found = changes.wait_for(|soft| !soft.leader.is_none());
-        let timeout = timeout + call.member.leadership().early_election_left();
+        // Late heartbeats on a bad link do not start the whole wait again.
+        let cut_off = leadership.sickness().filter(|sickness| sickness.ailment == node::Ailment::Link);
+        let waited = cut_off.map_or(Duration::ZERO, |_| leadership.sickness_age().saturating_sub(election));
+        let timeout = (election * LEADERLESS_ELECTIONS).saturating_sub(waited).max(election)
+            + leadership.early_election_left();
         if tokio::time::timeout(timeout, found).await.is_err() {
             return;
         }

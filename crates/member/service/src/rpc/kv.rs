@@ -103,6 +103,8 @@ async fn checked_range(call: &Call, request: &pb::RangeRequest) -> Result<RangeO
     let found = read_range(call, store::range::query(request)).await?;
     if auth_info.revision != 0 {
         member.store().check_still_current(auth_info.identity()).or_status()?;
+        // A certificate is never old, but may have lost its permission during the read.
+        member.store().check_range(auth_info.identity(), request).or_status()?;
     }
     if found.count == 0 && request.range_end.is_empty() && !request.serializable && request.revision == 0 {
         member.peers().announce_read(&request.key, found.revision);
@@ -324,8 +326,10 @@ async fn long_read_only_txn(
         member.linearize().await?;
     }
     member.store().check(auth_info.identity(), |permission| permission.txn(&request)).or_status()?;
+    let reader = auth_info.clone();
     let read = move |cancellation: &Cancellation| {
         let mut response = execute_read_only(&member, &request, || cancellation.is_canceled()).or_status()?;
+        member.store().check(reader.identity(), |permission| permission.txn(&request)).or_status()?;
         member.fill_header(&mut response.header);
         check_len(response.encoded_len())?;
         Ok::<_, Status>((Message::of(&response), footprint::keys(&response)))
@@ -371,6 +375,7 @@ pub async fn run_txn(
         let mut response = execute_read_only(member, request, || false).or_status()?;
         if auth_info.revision != 0 {
             member.store().check_still_current(auth_info.identity()).or_status()?;
+            member.store().check(auth_info.identity(), |permission| permission.txn(request)).or_status()?;
         }
         member.fill_header(&mut response.header);
         call.meter.count_keys(footprint::keys(&response));

@@ -188,7 +188,7 @@ async fn check_and_renew(
     let ttl = tokio::select! {
         biased;
         ttl = renew(member, id, confirmation?) => ttl?,
-        () = super::steer::renewal_moves(&call) => return Err(status::SICK),
+        status = super::steer::renewal_moves(&call) => return Err(status),
     };
     Ok(Some(pb::LeaseKeepAliveResponse { header, id, ttl }))
 }

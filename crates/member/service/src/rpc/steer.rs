@@ -309,15 +309,18 @@ pub fn watch_moves(call: &Call, stream: WatchSender) -> Option<watch::Receiver<b
 }
 
 /// Waits until a renewal should go to another member. It needs only the link to the leader.
-pub async fn renewal_moves(call: &Call) {
+pub async fn renewal_moves(call: &Call) -> Status {
     let mut changes = call.member.leadership().subscribe_sickness();
+    // On a slow link, the lease can end before the others have answered. So a renewal also moves when the sickness begins.
+    let was_well = changes.borrow().is_none();
+    let moves = |sickness: Sickness| sickness.ailment == Ailment::Link && (sickness.others_serve || was_well);
     // The member owns the sender, so the wait cannot fail.
-    let _ =
-        changes.wait_for(|now| *now == Some(Sickness { ailment: Ailment::Link, others_serve: true })).await;
+    let _ = changes.wait_for(|now| now.is_some_and(moves)).await;
     // jetcd reports the end to the application.
     if Library::of(&call.head, call.uses_gateway) == Library::Java || !reopens(call) {
         std::future::pending().await
     }
+    if call.member.sends_clients_away() { status::SICK } else { STILL_CUT_OFF }
 }
 
 /// Returns a channel with the error for a stream of a member whose data is wrong. It is cheaper to poll with each message
