@@ -30,3 +30,8 @@ fn commands_of_the_failures_guide_work_as_written() {
 fn commands_of_the_migration_guide_work_as_written() {
     check(include_str!("../../../docs/migration.md"));
 }
+
+#[test]
+fn commands_of_the_tutorial_work_as_written() {
+    check(include_str!("../../../docs/tutorial.md"));
+}

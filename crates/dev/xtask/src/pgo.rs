@@ -150,10 +150,13 @@ impl Pgo {
     }
 }
 
-/// Passes `flags` to rustc, after those in the environment.
-fn add_flags<'a>(build: &'a mut Command, flags: &[&str]) -> &'a mut Command {
+/// Passes `flags` to rustc, after those of an earlier call and those in the environment.
+pub fn add_flags<'a>(build: &'a mut Command, flags: &[&str]) -> &'a mut Command {
     let plain = || std::env::var("RUSTFLAGS").unwrap_or_default().replace(' ', "\x1f");
-    let inherited = std::env::var("CARGO_ENCODED_RUSTFLAGS").unwrap_or_else(|_| plain());
+    let inherited = match build.get_envs().find(|(name, _)| *name == "CARGO_ENCODED_RUSTFLAGS") {
+        Some((_, Some(earlier))) => earlier.to_string_lossy().into_owned(),
+        _ => std::env::var("CARGO_ENCODED_RUSTFLAGS").unwrap_or_else(|_| plain()),
+    };
     let all: Vec<&str> =
         inherited.split('\x1f').filter(|flag| !flag.is_empty()).chain(flags.iter().copied()).collect();
     build.env("CARGO_ENCODED_RUSTFLAGS", all.join("\x1f"))

@@ -137,6 +137,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
         "etcdutl",
         &[
             "salvage",
+            "tls",
             "offline",
             "cli",
             "golang",
@@ -275,12 +276,13 @@ const PROGRAMS: &[&str] =
 /// Crates that the simulator runs in one thread.
 const SINGLE_THREADED: &[&str] = &["raft", "node", "replica", "backup"];
 
-/// The files in which `unsafe` is allowed: memory mappings and their users, and the faults of `torture`.
+/// The files in which `unsafe` is allowed: memory mappings and their users, the linkage, and the faults of `torture`.
 const UNSAFE: &[&str] = &[
     "crates/core/disk/src/map.rs",
     "crates/core/disk/tests/both_disks.rs",
     "crates/core/disk/tests/faults.rs",
     "crates/core/backend/src/bolt/db.rs",
+    "crates/net/tls/src/linkage.rs",
     "crates/dev/torture/src/seccomp.rs",
     "crates/dev/torture/src/sweep/shaper.rs",
 ];

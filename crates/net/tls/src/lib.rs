@@ -17,6 +17,7 @@ mod files;
 #[doc(hidden)]
 pub mod fuzz;
 mod generate;
+mod linkage;
 pub mod net;
 mod p521;
 mod pem;

@@ -1,18 +1,18 @@
-//! Builds the image: the programs on Debian's C library, without a shell, as an OCI archive.
+//! Builds the image: the static programs and Debian's CA certificates, without a shell, as an OCI archive.
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use serde_json::{Value, json};
 
-use super::tools::{copy, list, output, remove_dir, run, write};
+use super::tools::{copy, list, output, run, write};
 use super::{Build, PROGRAMS, Result, VERSION};
 
 /// The user for containers that do not run as root. It owns the working directory, and thereby new volumes there.
 const NON_ROOT: &str = "65532";
 
 /// The version of etcd that the programs report.
-const ETCD_VERSION: &str = "3.7.1";
+pub const ETCD_VERSION: &str = "3.7.1";
 
 /// Returns the tags of the image. etcd's operator and kubeadm need the second, because they read a tag as the version
 /// of etcd.
@@ -39,21 +39,14 @@ pub fn base(build: &Build<'_>) -> Result<PathBuf> {
         run(Command::new("apt-get").args(["-qq", "-c", "apt.conf"]).args(args).current_dir(&apt))
     };
     apt_get(&["update"])?;
-    apt_get(&["download", "base-files", "ca-certificates", "libc6"])?;
+    apt_get(&["download", "base-files", "ca-certificates"])?;
     for file in list(&apt)?.iter().filter(|file| file.ends_with(".deb")) {
         let package = file.split('_').next().unwrap_or_default();
-        let unpacked = if package == "libc6" { root.clone() } else { apt.join(package) };
+        let unpacked = apt.join(package);
         run(Command::new("dpkg-deb").arg("--extract").arg(apt.join(file)).arg(&unpacked))?;
         // Scanners for vulnerabilities look here in images without dpkg.
         let control = output(Command::new("dpkg-deb").arg("--field").arg(apt.join(file)))?;
         write(root.join("var/lib/dpkg/status.d").join(package), control + "\n")?;
-    }
-    remove_dir(&root.join(format!("usr/lib/{}-linux-gnu/gconv", build.arch.machine)))?;
-    // From Debian 13 on, the library is below /usr.
-    for dir in ["lib", "lib64"] {
-        if !root.join(dir).exists() && root.join("usr").join(dir).exists() {
-            std::os::unix::fs::symlink(format!("usr/{dir}"), root.join(dir))?;
-        }
     }
     copy(apt.join("base-files/usr/lib/os-release"), root.join("etc/os-release"))?;
     let copyright = "usr/share/doc/ca-certificates/copyright";
@@ -74,7 +67,7 @@ pub fn base(build: &Build<'_>) -> Result<PathBuf> {
 pub fn write_image(build: &Build<'_>, root: &Path) -> Result<()> {
     let (layout, layer) = (build.work.join("image"), build.work.join("layer.tar"));
     for program in PROGRAMS {
-        copy(build.work.join("bin").join(program), root.join("usr/local/bin").join(program))?;
+        copy(build.work.join("static").join(program), root.join("usr/local/bin").join(program))?;
     }
     for file in ["LICENSE", "THIRD-PARTY-NOTICES"] {
         copy(build.work.join("manual").join(file), root.join("usr/share/doc/balsa").join(file))?;

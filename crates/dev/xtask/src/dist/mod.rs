@@ -20,12 +20,12 @@ type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 const USAGE: &str = "cargo xtask dist [amd64] [arm64] [--no-pgo]
 
 Writes archives, .deb and rpm packages, images, SBOMs and SHA256SUMS to target/dist, by default for both
-architectures. Needs Debian, from whose mirror the image gets its C library. Missing tools are named at the start.
+architectures. Needs Debian, from whose mirror the image gets its CA certificates. Missing tools are named at the start.
 
 The programs for this machine's architecture are optimized with a profile of the benchmark, unless --no-pgo is given.";
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// The oldest C library with which the programs run: that of RHEL 8.
+/// The oldest C library with which the programs of the packages run: that of RHEL 8.
 const GLIBC: &str = "2.28";
 const PROGRAMS: [&str; 3] = ["etcd", "etcdctl", "etcdutl"];
 /// What cargo builds, and what the SBOM describes.
@@ -56,6 +56,11 @@ impl Arch {
 
     fn objcopy(self) -> String {
         format!("{}-linux-gnu-objcopy", self.machine)
+    }
+
+    /// Returns the linker of the static programs, which brings their C library.
+    fn gcc(self) -> String {
+        format!("{}-linux-gnu-gcc", self.machine)
     }
 
     /// Returns the emulator, unless this machine has this architecture.
@@ -157,13 +162,13 @@ impl Build<'_> {
     fn run(&self, metadata: &serde_json::Value) -> Result<()> {
         let step = |name: &str| eprintln!("== {}: {name}", self.arch.name);
         // First, because a mirror that cannot be reached should not cost a compilation.
-        step("C library and CA certificates of the image");
+        step("CA certificates of the image");
         let root = image::base(self)?;
         step(if self.pgo.is_some() { "programs" } else { "programs, without profile-guided optimization" });
         self.compile()?;
         step("manual, man pages, completions, SBOM");
         self.collect_manual()?;
-        self.collect_help(&root)?;
+        self.collect_help()?;
         sbom::write_all(self, metadata)?;
         step("archives");
         self.write_archives()?;
@@ -178,21 +183,30 @@ impl Build<'_> {
         format!("balsa-v{VERSION}-linux-{}", self.arch.name)
     }
 
-    /// Builds the programs into `bin`, and moves their debug information to `debug`.
+    /// Builds the dynamic programs into `bin` and the static ones into `static`, and moves their debug information to `debug`.
     fn compile(&self) -> Result<()> {
         let selection = [&["--profile=shipped"], &SELECTION[..]].concat();
         let mut build = cargo();
         build.args(["zigbuild", "--target", &format!("{}.{GLIBC}", self.arch.target())]).args(&selection);
+        let linker = self.source.join("crates/dev/xtask/src/dist/link-twice.sh");
+        let variable = format!("CARGO_TARGET_{}_LINKER", self.arch.target().to_uppercase().replace('-', "_"));
+        crate::pgo::add_flags(
+            &mut build,
+            &[&format!("-Clinker={}", linker.display()), "-Clinker-flavor=gcc"],
+        )
+        .envs([("BALSA_LINKER_VARIABLE", variable), ("BALSA_STATIC_LINKER", self.arch.gcc())]);
         if let Some(pgo) = self.pgo {
             // Zig cannot link the runtime of the profiler, so the training uses the linker of the system.
             pgo.train(&selection, None)?;
             pgo.optimize(&mut build)?;
         }
         execute(build.env("BALSA_GIT_SHA", &self.commit.sha).current_dir(self.source))?;
-        ["bin", "debug"].iter().try_for_each(|dir| fs::create_dir_all(self.work.join(dir)))?;
-        for program in PROGRAMS {
-            let built = self.target.join(self.arch.target()).join("shipped").join(program);
-            let debug = format!("debug/{program}.debug");
+        ["bin", "static", "debug"].iter().try_for_each(|dir| fs::create_dir_all(self.work.join(dir)))?;
+        for (program, dir, suffix) in
+            PROGRAMS.into_iter().flat_map(|program| [(program, "bin", ""), (program, "static", "-static")])
+        {
+            let built = self.target.join(self.arch.target()).join(format!("shipped/{program}{suffix}"));
+            let debug = format!("debug/{program}{suffix}.debug");
             let objcopy = |args: &[&str], to: &str| {
                 execute(
                     Command::new(self.arch.objcopy()).args(args).arg(&built).arg(to).current_dir(&self.work),
@@ -201,7 +215,7 @@ impl Build<'_> {
             objcopy(&["--only-keep-debug"], &debug)?;
             objcopy(
                 &["--strip-all", "-R", ".comment", "--add-gnu-debuglink", &debug],
-                &format!("bin/{program}"),
+                &format!("{dir}/{program}"),
             )?;
         }
         Ok(())
@@ -220,15 +234,14 @@ impl Build<'_> {
         Ok(())
     }
 
-    /// Asks the programs for their help pages and completions, which also shows that they start. `root` has the C
-    /// library for the emulator.
-    fn collect_help(&self, root: &Path) -> Result<()> {
+    /// Asks the programs for their help pages and completions, which also shows that they start.
+    fn collect_help(&self) -> Result<()> {
         for program in PROGRAMS {
             let ask = |args: &[&str]| {
-                let path = self.work.join("bin").join(program);
+                let path = self.work.join("static").join(program);
                 let mut command = Command::new(self.arch.qemu().map_or(path.clone(), PathBuf::from));
                 if self.arch.qemu().is_some() {
-                    command.arg("-L").arg(root).arg(&path);
+                    command.arg(&path);
                 }
                 tools::all_output(command.args(args))
             };
@@ -254,19 +267,17 @@ impl Build<'_> {
         tar
     }
 
-    /// Writes the archive, which has the programs in one top directory as etcd's has, and the one with their debug
-    /// information, which unpacks into the same directory.
+    /// Writes the archive under Balsa's name and under etcd's, and the debug information, which unpacks into the first.
     fn write_archives(&self) -> Result<()> {
-        let name = self.name();
-        let pack = |file: String, dirs: &[&str]| {
+        let pack = |name: &str, suffix: &str, dirs: &[&str]| {
             let rename = format!("--transform=s,^packaging/,./systemd/,;s,^[^/]*,{name},");
-            execute(self.tar(&self.work).arg(rename).arg("-czf").arg(self.dist.join(file)).args(dirs))
+            let file = self.dist.join(format!("{name}{suffix}.tar.gz"));
+            execute(self.tar(&self.work).arg(rename).arg("-czf").arg(file).args(dirs))
         };
-        pack(
-            format!("{name}.tar.gz"),
-            &["bin", "manual", "packaging/etcd.conf.yml", "packaging/etcd.service"],
-        )?;
-        pack(format!("{name}-debug.tar.gz"), &["debug"])
+        for name in [self.name(), format!("etcd-v{}-linux-{}", image::ETCD_VERSION, self.arch.name)] {
+            pack(&name, "", &["static", "manual", "packaging/etcd.conf.yml", "packaging/etcd.service"])?;
+        }
+        pack(&self.name(), "-debug", &["debug"])
     }
 
     fn write_packages(&self) -> Result<()> {

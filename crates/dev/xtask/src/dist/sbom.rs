@@ -70,7 +70,23 @@ pub fn write_all(build: &Build<'_>, metadata: &Value) -> Result<()> {
     write(build.dist.join(format!("{}.cdx.json", build.name())), format!("{sbom:#}\n"))?;
     let notices =
         notices.iter().map(|(text, crates)| format!("==== {}\n\n{text}\n\n", crates.join("\n==== ")));
-    write(build.work.join("manual/THIRD-PARTY-NOTICES"), notices.collect::<String>())
+    write(
+        build.work.join("manual/THIRD-PARTY-NOTICES"),
+        notices.chain([glibc_notice(build)?]).collect::<String>(),
+    )
+}
+
+/// Returns the notice that the LGPL requires for the C library in the static programs.
+fn glibc_notice(build: &Build<'_>) -> Result<String> {
+    let package =
+        build.arch.qemu().map_or("libc6-dev".into(), |_| format!("libc6-dev-{}-cross", build.arch.name));
+    let version = output(std::process::Command::new("dpkg-query").args(["--show", &package]))?;
+    Ok(format!(
+        "==== The GNU C Library, in the static programs (Debian's {version})\n\n\
+         Its source is at https://snapshot.debian.org/package/glibc/. To link with another version, run\n\
+         `cargo xtask dist` in the source of Balsa.\n\n{}",
+        std::fs::read_to_string("/usr/share/common-licenses/LGPL-2.1")?
+    ))
 }
 
 /// Returns the packages that are bundled in the page of the console.

@@ -34,6 +34,11 @@ pub(super) fn check(arches: &[Arch]) -> Result<()> {
         require(Path::new(&std).is_dir(), &format!("Rust's standard library for {}", arch.name), &advice);
         let advice = format!("apt-get install binutils-{}-linux-gnu", arch.machine.replace('_', "-"));
         require(works(&[&arch.objcopy(), "--version"]), &arch.objcopy(), &advice);
+        require(
+            works(&[&arch.gcc(), "--version"]),
+            &arch.gcc(),
+            &format!("apt-get install crossbuild-essential-{}", arch.name),
+        );
         if let Some(qemu) = arch.qemu() {
             require(works(&[&qemu, "--version"]), &qemu, "apt-get install qemu-user");
         }

@@ -115,7 +115,9 @@ fn sources(nsswitch_conf: &str) -> Vec<Source> {
             sources.push(source);
         }
     }
-    if cfg!(target_vendor = "apple") || cfg!(target_env = "gnu") && !words.iter().all(is_known) {
+    if cfg!(target_vendor = "apple")
+        || cfg!(target_env = "gnu") && crate::linkage::is_dynamic() && !words.iter().all(is_known)
+    {
         sources.push(Source::System);
     }
     sources

@@ -65,7 +65,7 @@ async fn chains_get_the_verdicts_of_etcd() {
 #[tokio::test]
 async fn recording_has_the_verdicts_of_etcd() {
     let Some(reference) = Reference::from_env().filter(|reference| reference.version() == "3.7") else {
-        return;
+        return skip::not_permitted("ETCD_GO does not name etcd 3.7");
     };
     let pki = TestPki::new();
     let mut rows = Vec::new();
