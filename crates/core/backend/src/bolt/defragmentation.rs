@@ -88,8 +88,7 @@ enum Stage {
 impl Defragmentation {
     pub(super) fn plan(hwm: PageId, freelist: &Freelist) -> Defragmentation {
         let used = hwm.saturating_sub(freelist.unused_pages());
-        // In a tiny file, the whole slack could exceed the quota.
-        let beyond = used + slack(used).min(used / 2);
+        let beyond = used + kept_free(used);
         let (stage, steps_left) = if beyond >= hwm {
             (Stage::Drain, DRAIN_COMMITS)
         } else {
@@ -162,6 +161,11 @@ impl Defragmentation {
     }
 }
 
+/// Returns the free pages that a defragmentation leaves. In a tiny file, the whole slack could exceed the quota.
+fn kept_free(used: u64) -> u64 {
+    slack(used).min(used)
+}
+
 /// Returns the limit on the steps that move the pages from `from` on.
 fn steps_max(hwm: PageId, from: PageId) -> usize {
     2 * (hwm as usize + RELOCATION_COST * (hwm - from) as usize) / STEP_COST + STEPS_MIN
@@ -181,7 +185,7 @@ fn sweep(tx: &mut Tx<'_>, first: usize, mut from: &[u8], beyond: PageId) -> Resu
 
 /// Returns the start of the gap with which the free pages, counted from the beginning of the file, exceed the slack.
 fn first_excess_gap(hwm: PageId, freelist: &Freelist) -> Option<PageId> {
-    let (slack, mut free) = (slack(hwm.saturating_sub(freelist.unused_pages())), 0);
+    let (slack, mut free) = (kept_free(hwm.saturating_sub(freelist.unused_pages())), 0);
     let gap = freelist.extents_from(0).find(|gap| {
         free += gap.pages;
         free > slack
