@@ -257,10 +257,7 @@ impl Peers {
     pub fn receive_all(&self, messages: &mut Vec<Message>) {
         let mut inputs = Vec::with_capacity(messages.len());
         for mut message in messages.drain(..).filter(|message| message.kind != MessageKind::Snap) {
-            if self.accepts(&message, inputs.len()) == Ok(true)
-                && !self.take_hint(&message)
-                && self.retain_valid_proposals(&mut message)
-            {
+            if self.accepts(&message, inputs.len()) == Ok(true) && self.retain_valid_proposals(&mut message) {
                 inputs.push(Input::Message(message));
             }
         }
@@ -330,6 +327,7 @@ impl Peers {
             return Err(Rejected::Mismatch);
         }
         if message.kind.is_local() {
+            self.take_hint(message);
             return Ok(false);
         }
         if self.0.deps.raft.queue_len() + unqueued >= RECEIVED_MAX {

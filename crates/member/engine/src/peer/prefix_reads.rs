@@ -14,8 +14,8 @@ use raft::{Entry, Index, Message, MessageKind};
 use super::Peers;
 use super::codec::Kind;
 
-/// The `reject_hint` of a hint. Lower numbers are the node's notes on health.
-const HINT: Index = Index(16);
+/// The type of a hint. Raft only uses it within a member, so all other versions drop it.
+const HINT: MessageKind = MessageKind::Beat;
 const PREFIXES_MAX: usize = 4096;
 const PREFIX_BYTES_MAX: usize = 512;
 /// The revision in the hint that a prefix is watched.
@@ -25,13 +25,10 @@ const NOT_READ: i64 = 0;
 pub(super) type WatchedPrefixes = RwLock<BTreeMap<Vec<u8>, AtomicI64>>;
 
 impl Peers {
-    /// Tells all members that a watcher of `prefix` wants progress notifications.
-    pub fn announce_watched(&self, prefix: &[u8]) {
-        if let Some(name) = prefix.strip_suffix(b"/")
-            && self.note_watched(name)
-        {
-            self.send_hint(name, NOT_READ);
-        }
+    /// Tells all members that a watcher of `prefix` wants progress notifications. Returns false if it is no prefix.
+    pub fn announce_watched(&self, prefix: &[u8]) -> bool {
+        let name = prefix.strip_suffix(b"/").filter(|name| self.note_watched(name));
+        name.inspect(|name| self.send_hint(name, NOT_READ)).is_some()
     }
 
     /// Tells all members of a linearizable read of `key`, if that is a watched prefix, with or without its last slash.
@@ -42,17 +39,16 @@ impl Peers {
         }
     }
 
-    /// Processes a message if it is a hint, and returns whether it is one.
-    pub(super) fn take_hint(&self, message: &Message) -> bool {
-        let is_hint =
-            message.kind == MessageKind::HeartbeatResp && message.term.0 == 0 && message.reject_hint == HINT;
-        if is_hint && let [Entry { data: name, .. }] = &message.entries[..] {
+    /// Processes a message if it is a hint.
+    pub(super) fn take_hint(&self, message: &Message) {
+        if message.kind == HINT
+            && let [Entry { data: name, .. }] = &message.entries[..]
+        {
             match message.index.0.cast_signed() {
                 NOT_READ => self.note_watched(name),
                 revision => self.note_read(name, revision),
             };
         }
-        is_hint
     }
 
     fn note_watched(&self, name: &[u8]) -> bool {
@@ -79,10 +75,9 @@ impl Peers {
 
     fn send_hint(&self, name: &[u8], revision: i64) {
         let hint = Message {
-            kind: MessageKind::HeartbeatResp,
+            kind: HINT,
             from: self.identity().id,
             index: Index(revision.cast_unsigned()),
-            reject_hint: HINT,
             entries: vec![Entry { data: Bytes::copy_from_slice(name), ..Entry::default() }],
             ..Message::default()
         };

@@ -31,6 +31,10 @@ const WATCH_ID_TAG: u32 = 2;
 /// Maximum size of an encoded watch id with its tag.
 const WATCH_ID_BYTES_MAX: usize = 11;
 
+/// When a client has to ask for progress, this many prefixes of its stream are announced again, at most at this interval.
+const ANNOUNCED_MAX: usize = 128;
+const ANNOUNCE_INTERVAL: std::time::Duration = std::time::Duration::from_secs(1);
+
 /// The result of polling a stream: a response, an error status, or the end of the stream.
 type PollMessage = Poll<Option<Result<Message, Status>>>;
 
@@ -120,7 +124,7 @@ async fn read_requests(
     audited: Option<&Watches>,
     spans: Option<&WatchSpans>,
 ) -> Result<(), Status> {
-    let mut announced = None;
+    let (mut announced, mut next_announcement) = (std::collections::VecDeque::new(), Instant::now());
     loop {
         sender.ready().await;
         let bytes = match messages.next().await {
@@ -134,11 +138,17 @@ async fn read_requests(
                 if let Some(spans) = spans {
                     spans.record_request(&create);
                 }
-                announced = self::create(call, create, sender, audited).await?.or(announced);
+                if let Some(prefix) = self::create(call, create, sender, audited).await? {
+                    announced.truncate(ANNOUNCED_MAX - 1);
+                    announced.push_front(prefix);
+                }
             }
             Some(RequestUnion::CancelRequest(cancel)) => sender.cancel(cancel.watch_id),
             Some(RequestUnion::ProgressRequest(_)) => {
-                announced.iter().for_each(|prefix| call.member.peers().announce_watched(prefix));
+                if Instant::now() >= next_announcement {
+                    next_announcement = Instant::now() + ANNOUNCE_INTERVAL;
+                    announced.iter().for_each(|prefix| _ = call.member.peers().announce_watched(prefix));
+                }
                 sender.progress();
             }
             None => {}
@@ -191,8 +201,8 @@ async fn create(
             .store()
             .check_session(&caller, |permission| permission.read(&spec.key, &spec.end))
             .is_ok();
-    let announced = is_announced.then(|| spec.key.clone());
-    announced.iter().for_each(|prefix| call.member.peers().announce_watched(prefix));
+    let announced = (is_announced && call.member.peers().announce_watched(&spec.key))
+        .then(|| Bytes::copy_from_slice(&spec.key));
     sender.add(caller, spec);
     Ok(announced)
 }
