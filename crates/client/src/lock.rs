@@ -36,9 +36,18 @@ impl Client {
     /// A request has failed, or [`Error::SessionExpired`] if the lease has ended during the wait.
     pub async fn acquire(&self, name: impl AsRef<[u8]>, ttl: Duration) -> Result<LockGuard, Error> {
         let ttl = ttl.max(Duration::from_secs(1));
-        let lease =
-            Lease { session: Session::open(self, ttl.as_secs().try_into().unwrap_or(i64::MAX)).await?, ttl };
-        let key = lease.session.join(name.as_ref(), Bytes::new()).await?;
+        let queue = async {
+            let lease = Lease {
+                session: Session::open(self, ttl.as_secs().try_into().unwrap_or(i64::MAX)).await?,
+                ttl,
+            };
+            let key = lease.session.join(name.as_ref(), Bytes::new()).await?;
+            Ok::<_, Error>((lease, key))
+        };
+        // The client's timeout applies until the wait for the holder begins.
+        let (lease, key) = tokio::time::timeout(self.timeout.unwrap_or(Duration::MAX), queue)
+            .await
+            .map_err(|_| Error::Deadline)??;
         tokio::select! {
             turn = lease.session.wait_for_turn(&key) => turn?,
             () = lease.session.expired() => return Err(Error::SessionExpired),

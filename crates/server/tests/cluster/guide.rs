@@ -80,13 +80,19 @@ refused() { if etcdutl init pki "$@"; then exit 1; fi; }
 for bad in m1 ../a=10.0.0.1 admin=10.0.0.1 m1=10.0.0.1:2380 m1=10.0.0.256 'a=h b=h' 'a=h --backup-url=/mnt'; do refused $bad; done
 test ! -e pki
 etcdutl init pki m1=one.example --client=alice
-echo '# mine' >> pki/m1/etcd.conf.yml
-sha256sum $(find pki -name '*.key') pki/m1/etcd.conf.yml > sums
+echo '#backup-url: later' >> pki/m1/etcd.conf.yml
+etcdutl init pki --backup-url=s3://bucket
+grep '^backup-url' pki/m1/etcd.conf.yml
+cat pki/ca/ca.pem >> pki/m1/peer-ca.pem
+sha256sum pki/m1/peer-ca.pem $(find pki -name '*.key') pki/m1/etcd.conf.yml > sums
 etcdutl init pki m1=one.example | grep 'Nothing has changed'
 for file in ca/ca m1/server; do openssl x509 -in pki/$file.pem -signkey pki/$file.key -days 0 -out old; mv old pki/$file.pem; done
 etcdutl init pki
 openssl verify -x509_strict -attime $(date -d '300 days' +%s) -CAfile pki/m1/ca.pem pki/m1/server.pem pki/clients/alice/alice.pem
 sha256sum --check sums
+rm pki/admin/root.*
+refused
+etcdutl init pki --forget=root
 rm pki/ca/peer-ca.key
 refused --renew"#;
     run_script(script);

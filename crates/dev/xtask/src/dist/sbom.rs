@@ -56,6 +56,8 @@ pub fn write_all(build: &Build<'_>, metadata: &Value) -> Result<()> {
     let depends = |from: String, on: &BTreeSet<Crate<'_>>| json!({"ref": from, "dependsOn": on.iter().copied().map(reference).collect::<Vec<_>>()});
     let mut dependencies = vec![depends("balsa".into(), &roots)];
     dependencies.extend(graph.iter().map(|(from, on)| depends(reference(*from), on)));
+    let glibc = glibc_version(build)?;
+    components.push(json!({"type": "library", "name": "libc6", "version": glibc, "purl": format!("pkg:deb/debian/libc6@{glibc}")}));
     let sbom = json!({
         "bomFormat": "CycloneDX",
         "specVersion": "1.5",
@@ -72,15 +74,19 @@ pub fn write_all(build: &Build<'_>, metadata: &Value) -> Result<()> {
         notices.iter().map(|(text, crates)| format!("==== {}\n\n{text}\n\n", crates.join("\n==== ")));
     write(
         build.work.join("manual/THIRD-PARTY-NOTICES"),
-        notices.chain([glibc_notice(build)?]).collect::<String>(),
+        notices.chain([glibc_notice(&glibc)?]).collect::<String>(),
     )
 }
 
-/// Returns the notice that the LGPL requires for the C library in the static programs.
-fn glibc_notice(build: &Build<'_>) -> Result<String> {
+/// Returns the version of the C library in the static programs.
+fn glibc_version(build: &Build<'_>) -> Result<String> {
     let package =
         build.arch.qemu().map_or("libc6-dev".into(), |_| format!("libc6-dev-{}-cross", build.arch.name));
-    let version = output(std::process::Command::new("dpkg-query").args(["--show", &package]))?;
+    output(std::process::Command::new("dpkg-query").args(["--show", "--showformat=${Version}", &package]))
+}
+
+/// Returns the notice that the LGPL requires.
+fn glibc_notice(version: &str) -> Result<String> {
     Ok(format!(
         "==== The GNU C Library, in the static programs (Debian's {version})\n\n\
          Its source is at https://snapshot.debian.org/package/glibc/. To link with another version, run\n\

@@ -44,9 +44,15 @@ impl Folder {
                 Ok(key)
             }
             None => Err(format!(
-                "{} is missing, and init replaces no key; put it back. A member or client can also start anew: remove its folder, and use --forget",
-                self.path(name).display()
-            ).into()),
+                "{} is missing, and init replaces no key; put it back{}",
+                self.path(name).display(),
+                match name {
+                    "admin/root.key" => ", or remove root.pem too, and use --forget=root",
+                    _ if name.starts_with("ca/") || name == super::BACKUP_KEY => "",
+                    _ => ", or remove its folder, and use --forget",
+                }
+            )
+            .into()),
         }
     }
 

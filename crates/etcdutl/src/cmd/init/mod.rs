@@ -49,6 +49,7 @@ pub static COMMAND: Command = Command {
 };
 
 const PLAN_FILE: &str = "cluster.json";
+const ADMIN: &str = "root";
 const BACKUP_KEY: &str = "admin/backup.key";
 
 fn run(flags: &Flags, args: &[Bytes]) -> std::result::Result<(), Failure> {
@@ -68,11 +69,18 @@ fn run(flags: &Flags, args: &[Bytes]) -> std::result::Result<(), Failure> {
 fn init(flags: &Flags, dir: &Path, members: &[Bytes]) -> Result<()> {
     let validity = Validity::new(flags.int("days"), flags.is_on("renew"))?;
     let mut folder = Folder::new(dir)?;
-    let stored = folder.read(PLAN_FILE)?.map(|text| serde_json::from_str(&text)).transpose();
+    let stored = folder
+        .read(PLAN_FILE)?
+        .map(|text| serde_json::from_str(text.trim_start_matches('\u{feff}')))
+        .transpose();
     let stored: Option<Plan> =
-        stored.map_err(|error| format!("{PLAN_FILE}: {error}; restore it from a copy"))?;
+        stored.map_err(|error| format!("{PLAN_FILE}: {error}; correct it, or restore it from a copy"))?;
+    if stored.is_none() && ["ca/ca.key", "admin/root.key"].iter().any(|key| dir.join(key).exists()) {
+        return Err(format!("the directory has keys, but no {PLAN_FILE}; put it back, or name a new directory for a new cluster").into());
+    }
     let mut before = stored.unwrap_or_else(Plan::new);
-    flags.list("forget").iter().try_for_each(|name| before.forget(name, dir))?;
+    let forgotten = flags.list("forget");
+    forgotten.iter().filter(|name| *name != ADMIN).try_for_each(|name| before.forget(name, dir))?;
     let mut plan = before.clone();
     let members = members.iter().map(|arg| Member::parse(&String::from_utf8_lossy(arg)));
     plan.extend(members.collect::<Result<_>>()?, flags.list("client"), flags.text("backup-url"))?;
@@ -86,6 +94,9 @@ fn init(flags: &Flags, dir: &Path, members: &[Bytes]) -> Result<()> {
         .as_ref()
         .map(|_| folder.key(BACKUP_KEY, before.backup_url.is_none(), new_key))
         .transpose()?;
+    if backup_key.as_ref().is_some_and(|key| backup::Keys::parse(key).is_err()) {
+        return Err(format!("{BACKUP_KEY} is not a key; restore it from a member").into());
+    }
     for member in &plan.members {
         let (name, is_new) = (&member.name, before.member(&member.name).is_none());
         for (authority, role) in [(&clients, "server"), (&peers, "peer")] {
@@ -94,22 +105,27 @@ fn init(flags: &Flags, dir: &Path, members: &[Bytes]) -> Result<()> {
             authority.issue(&mut folder, [name, role], subject, is_new, Validity { renews, ..validity })?;
         }
         let path = format!("{name}/etcd.conf.yml");
-        let mut config = folder.read(&path)?.unwrap_or_else(|| texts::config(&plan, member));
-        if let Some((url, key)) = plan.backup_url.as_ref().zip(backup_key.as_ref())
-            && !config.contains("backup-url:")
-        {
+        let mut config = folder
+            .read(&path)?
+            .filter(|text| !text.trim().is_empty())
+            .unwrap_or_else(|| texts::config(&plan, member));
+        if let Some((url, key)) = plan.backup_url.as_ref().zip(backup_key.as_ref()) {
             folder.key(&format!("{name}/backup.key"), true, || Ok(key.clone()))?;
-            config += &texts::backup(url);
+            config += &texts::missing_backup_lines(&config, url);
         }
         folder.set(&path, config)?;
     }
     let users =
         plan.clients.iter().map(|name| (format!("clients/{name}"), &**name, !before.clients.contains(name)));
-    for (place, name, is_new) in [("admin".to_owned(), "root", is_new)].into_iter().chain(users) {
+    for (place, name, is_new) in
+        [("admin".to_owned(), ADMIN, is_new || forgotten.iter().any(|name| name == ADMIN))]
+            .into_iter()
+            .chain(users)
+    {
         clients.issue(&mut folder, [&place, name], (name, Vec::new()), is_new, validity)?;
         folder.set(&format!("{place}/env"), texts::env(&plan, &folder.path(&place), name))?;
     }
-    // This file is the last, so that an interrupted run can be repeated.
+    // This file is the last, so that it lists nobody whose key is missing.
     folder.set(PLAN_FILE, serde_json::to_string_pretty(&plan)? + "\n")?;
     let changed = folder.write()?;
     print!("{}", texts::report(dir, &changed, &before, &plan));

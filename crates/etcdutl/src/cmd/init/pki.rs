@@ -9,6 +9,8 @@ use rcgen::{
 
 use super::{Folder, Result};
 
+/// Keeps certificates after their renewal, because a revocation must name each.
+pub const REPLACED: &str = "ca/replaced";
 const DAY: Duration = Duration::from_secs(86_400);
 const AUTHORITY_DAYS: u32 = 3650;
 /// Members warn for as long before a certificate expires.
@@ -67,6 +69,12 @@ impl Authority {
         let stem = format!("{dir}/{file}");
         let key = key(folder, &stem, is_new)?;
         if lasting(folder, &stem, (name, &key), RENEWAL_DAYS)?.is_none() || validity.renews {
+            if let Some(old) = folder.read(&format!("{stem}.pem"))? {
+                folder.set(
+                    &format!("{REPLACED}/{name}.{}.pem", chrono::Utc::now().format("%Y%m%d-%H%M%S%.3f")),
+                    old,
+                )?;
+            }
             let serves = (!addresses.is_empty()).then_some(ExtendedKeyUsagePurpose::ServerAuth);
             let mut params = params(name, addresses, validity.days)?;
             params.extended_key_usages =
@@ -75,7 +83,12 @@ impl Authority {
             (params.is_ca, params.use_authority_key_identifier_extension) = (IsCa::ExplicitNoCa, true);
             folder.set(&format!("{stem}.pem"), params.signed_by(&key, &self.issuer)?.pem())?;
         }
-        folder.set(&format!("{dir}/{}.pem", self.name), self.certificate.clone())
+        // The user may have added other authorities.
+        let path = format!("{dir}/{}.pem", self.name);
+        match folder.read(&path)?.filter(|trusted| trusted.matches("BEGIN CERTIFICATE").count() > 1) {
+            Some(trusted) if trusted.contains(self.certificate.trim()) => Ok(()),
+            trusted => folder.set(&path, self.certificate.clone() + &trusted.unwrap_or_default()),
+        }
     }
 }
 

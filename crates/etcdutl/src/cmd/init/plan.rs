@@ -57,7 +57,7 @@ impl Member {
         let (name, addresses) = arg
             .split_once('=')
             .ok_or(format!("invalid member {arg:?}; write NAME=ADDRESS, or use --client for a client"))?;
-        check_name(name, &["admin", "ca", "clients", super::PLAN_FILE])?;
+        check_name(name, &["admin", "ca", "clients", super::ADMIN, super::PLAN_FILE])?;
         let mut other_addresses = addresses.split(',').map(parse_address).collect::<Result<Vec<_>>>()?;
         Ok(Member { name: name.into(), address: other_addresses.remove(0), other_addresses, joins: false })
     }
@@ -128,7 +128,7 @@ impl Plan {
                     old.other_addresses.dedup();
                 }
                 Some(Member { name, address, .. }) => {
-                    return Err(format!("there is already a member {name}={address}; choose another name and address, or replace it with --forget={name}").into());
+                    return Err(format!("there is already a member {name}={address}; choose another name and address, or replace it with --forget={name}. If the cluster has never run, begin again in a new directory").into());
                 }
                 None => self.members.push(Member { joins: known > 0, ..new }),
             }
@@ -137,16 +137,16 @@ impl Plan {
             return Err("name the members, as in m1=10.0.0.1 m2=10.0.0.2 m3=10.0.0.3".into());
         }
         for client in clients {
-            check_name(&client, &["ca"])?;
+            check_name(&client, &["ca", super::ADMIN])?;
             if !self.clients.contains(&client) {
                 self.clients.push(client);
             }
         }
         if !backup_url.is_empty() {
             // Only the members may have the credentials that a full check needs.
-            let is_known = ["file:///", "s3://", "gs://", "az://"]
-                .iter()
-                .any(|start| backup_url.strip_prefix(start).is_some_and(|rest| !rest.is_empty()));
+            let is_known = ["file:///", "s3://", "gs://", "az://"].iter().any(|start| {
+                backup_url.strip_prefix(start).is_some_and(|rest| !rest.is_empty() && !rest.starts_with('/'))
+            });
             if !is_known {
                 return Err(
                     "invalid --backup-url; give file:///PATH, s3://BUCKET, gs://BUCKET or az://CONTAINER"

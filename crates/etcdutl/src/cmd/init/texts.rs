@@ -52,8 +52,16 @@ prefix-quota: ["/registry/**/=25%"]
     )
 }
 
-pub fn backup(url: &str) -> String {
-    format!("\nbackup-url: {}\nbackup-key-file: /etc/etcd/backup.key\n", serde_json::Value::from(url))
+pub fn missing_backup_lines(config: &str, url: &str) -> String {
+    let has = |key: &str| {
+        config
+            .lines()
+            .any(|line| line.split(':').next().is_some_and(|name| name.trim_matches([' ', '"', '\'']) == key))
+    };
+    let lines = [("backup-url", url), ("backup-key-file", "/etc/etcd/backup.key")]
+        .into_iter()
+        .filter(|(key, _)| !has(key));
+    lines.map(|(key, value)| format!("\n{key}: {}\n", serde_json::Value::from(value))).collect()
 }
 
 fn shell_word(path: &Path) -> String {
@@ -77,7 +85,9 @@ pub fn report(dir: &Path, changed: &[String], before: &Plan, plan: &Plan) -> Str
         return "Nothing has changed. No certificate is due; --renew renews them anyway.\n".into();
     }
     let path = |name: &str| shell_word(&dir.join(name));
-    let files = Vec::from_iter(changed.iter().filter_map(|name| name.rsplit_once('/')));
+    let files = Vec::from_iter(
+        changed.iter().filter_map(|name| name.rsplit_once('/')).filter(|file| file.0 != super::pki::REPLACED),
+    );
     let mut lines = Vec::from_iter(files.chunk_by(|a, b| a.0 == b.0).map(|files| {
         format!("Wrote {}: {}", path(files[0].0), Vec::from_iter(files.iter().map(|file| file.1)).join(" "))
     }));
@@ -95,7 +105,7 @@ pub fn report(dir: &Path, changed: &[String], before: &Plan, plan: &Plan) -> Str
     if let Some(Member { name, .. }) = new.first() {
         lines.push(format!(
             "\nCopy the folder of each new member to its machine, and run there, as for {name}:\n  \
-             sudo install -o etcd -m 600 {name}/* /etc/etcd/\n  sudo systemctl enable --now --no-block etcd\n\
+             sudo install -o etcd -m 600 {name}/* /etc/etcd/ && rm -r {name}\n  sudo systemctl enable --now --no-block etcd\n\
              Then, here:\n  . {} && etcdctl endpoint health",
             path("admin/env")
         ));
@@ -103,7 +113,7 @@ pub fn report(dir: &Path, changed: &[String], before: &Plan, plan: &Plan) -> Str
     if !known.is_empty() {
         lines.push(
             "\nOn the running members, put the written files in place with 'sudo install -o etcd -m 600 FILE /etc/etcd/'.\n\
-             Certificates need no restart. After a change of etcd.conf.yml, restart one member at a time.".into(),
+             Certificates need no restart. Merge a changed etcd.conf.yml with your edits there, and restart one member at a time.".into(),
         );
     }
     if before.members.is_empty() {
@@ -113,6 +123,10 @@ pub fn report(dir: &Path, changed: &[String], before: &Plan, plan: &Plan) -> Str
         ));
     }
     if before.backup_url != plan.backup_url {
+        let share = plan.backup_url.as_ref().and_then(|url| url.strip_prefix("file://"));
+        if share.is_some_and(|share| !share.starts_with("/mnt/")) {
+            lines.push("The backup is not below /mnt, so add its parent to ReadWritePaths= with 'systemctl edit etcd'.".into());
+        }
         lines.push(format!(
             "Keep a copy of {}: without it, no backup can be restored.",
             path(super::BACKUP_KEY)
