@@ -204,7 +204,10 @@ impl Health {
         // A bad link loses answers, too.
         let valid_ticks = if self.sends_clients_away() { lasting } else { quick };
         self.answers.retain(|_, (at, _)| now < *at + valid_ticks);
-        let is_served = self.answers.values().any(|(_, answer)| *answer != Note::Unsure);
+        // A leader that large packets do not reach may not get those of clients either.
+        let unreached = self.link.blocks_leader(raft).then(|| raft.soft_state().leader);
+        let is_served =
+            self.answers.iter().any(|(id, (_, answer))| *answer != Note::Unsure && Some(*id) != unreached);
         self.serving_ticks = if is_served { self.serving_ticks + 1 } else { 0 };
         self.sickness =
             self.ailment.filter(|_| !raft.has_mutation(Mutation::SicknessUnreported)).and_then(|ailment| {

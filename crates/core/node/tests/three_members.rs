@@ -865,6 +865,19 @@ fn leader_whose_appends_are_lost_resigns_and_refuses_writes_until_its_link_is_go
 }
 
 #[test]
+fn followers_do_not_send_clients_to_a_leader_that_their_large_packets_do_not_reach() {
+    let mut cluster = Cluster::new();
+    cluster.elect(1);
+    for _ in 0..30 {
+        for id in [2, 3] {
+            cluster.feed(id, [Input::LinkChecked { peer: MemberId(1), loses_large: true }]);
+        }
+        cluster.tick_all(1);
+        assert_eq!([2, 3].map(|id| cluster.nodes[&id].sickness()), [None; 2]);
+    }
+}
+
+#[test]
 fn leader_whose_appends_were_lost_does_not_take_over_from_an_arbiter() {
     let mut cluster = Cluster::with_config(|config| Config { avoids_leadership: config.id.0 != 1, ..config });
     cluster.elect(1);

@@ -36,7 +36,7 @@ fn misspelt_key_is_reported_with_the_key_that_was_meant() {
         ("quota-backend", "quota-backend-bytes"),
         ("advertise-peer-urls", "initial-advertise-peer-urls"),
         ("initial-advertise-client-urls", "advertise-client-urls"),
-        ("experimental-max-learners", "max-learners"),
+        ("experimental-snapshot-count", "snapshot-count"),
         ("peer-transport-securty", "peer-transport-security"),
     ] {
         assert_eq!(

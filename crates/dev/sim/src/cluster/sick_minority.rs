@@ -90,7 +90,12 @@ impl World {
             if process.applier.index() < due && !says_so {
                 return Err(format!("member {id} lacks entry {due}, but keeps its clients"));
             }
-            if healthy.contains(&id) && self.sends_clients_away(id) {
+            // A member cannot tell which end of its link to the leader loses large packets.
+            let link = (id, process.node().raft().soft_state().leader.0);
+            if healthy.contains(&id)
+                && !self.network.loses_large.contains(&link)
+                && self.sends_clients_away(id)
+            {
                 return Err(format!("the healthy member {id} sends its clients away"));
             }
         }
