@@ -8,16 +8,15 @@ use crate::health::{Ailment, Health, Rank};
 use crate::limits::Limits;
 use crate::stalls::Stall;
 
-/// Limit on the factor by which failed elections extend the time for the next one.
-const SLOWDOWN_MAX: u64 = 8;
-
 #[derive(Clone, Default, Debug)]
 pub(crate) struct ElectionTimer {
     leaderless_ticks: u64,
-    /// Ticks that a candidate has waited for its own disk, and now grants to those of the voters.
+    /// Ticks that a candidate grants to its voters, whose disks or links may be slower than the election timeout allows.
     credit: u64,
-    /// The last term with a leader, or the term at the start.
-    led_term: Option<Term>,
+    /// The term of the last campaign, and the value of `leaderless_ticks` at its beginning.
+    campaign: (Term, u64),
+    /// Ticks that the last vote took which came too late.
+    late_ticks: u64,
     /// Whether a candidate since the last leader had a shorter log, so that it may be unable to win.
     is_needed: bool,
     /// Whether this member leads, but sends nothing, so that the others elect a leader if they can.
@@ -30,6 +29,11 @@ impl ElectionTimer {
             let end = (raft.term_at(raft.last_index()).unwrap_or_default(), raft.last_index());
             self.is_needed |= (message.log_term, message.index) < end;
         }
+        let (soft, (term, began)) = (raft.soft_state(), self.campaign);
+        let is_late = soft.role != Role::Candidate || message.term < soft.term;
+        if message.kind == MessageKind::VoteResp && is_late {
+            self.late_ticks = self.leaderless_ticks - if message.term < term { 0 } else { began };
+        }
     }
 
     /// Passes a tick to Raft, unless its timers must stand still.
@@ -38,7 +42,7 @@ impl ElectionTimer {
             (Limits::new(config), raft.soft_state(), health.stalls.ticks(Stall::Log));
         self.leaderless_ticks += 1;
         if raft.has_active_leader() {
-            *self = ElectionTimer { led_term: Some(soft.term), ..ElectionTimer::default() };
+            *self = ElectionTimer::default();
         }
         // A member of a bad rank may have the only complete log, so it must campaign in the end.
         let yields =
@@ -53,17 +57,17 @@ impl ElectionTimer {
             && raft.transferee().is_none()
             && raft.progress().any(|peer| !peer.is_learner && peer.matched > raft.persisted_index());
 
-        // The voters may have slower disks or links than the election timeout allows.
-        let elections = soft.term.0 - self.led_term.get_or_insert(soft.term).0;
+        if soft.role == Role::Candidate && soft.term != self.campaign.0 {
+            self.campaign = (soft.term, self.leaderless_ticks);
+            self.credit = self.late_ticks.min(limits.memory);
+        }
         let waits_for_disk = soft.leader.is_none() && log_ticks > 0;
         self.credit = match soft.role {
             Role::Candidate if waits_for_disk => (self.credit + 1).min(limits.memory),
             Role::Candidate => self.credit.saturating_sub(1),
             _ => 0,
         };
-        let is_slowed = !self.leaderless_ticks.is_multiple_of(elections.clamp(1, SLOWDOWN_MAX));
-        let waits_for_votes = soft.role == Role::Candidate && (self.credit > 0 || is_slowed);
-        let waits = (waits_for_votes || waits_for_disk) && !raft.has_mutation(Mutation::ElectionTimerRuns);
+        let waits = (self.credit > 0 || waits_for_disk) && !raft.has_mutation(Mutation::ElectionTimerRuns);
         if !waits && !self.is_muted {
             raft.tick();
         }

@@ -865,6 +865,29 @@ fn leader_whose_appends_are_lost_resigns_and_refuses_writes_until_its_link_is_go
 }
 
 #[test]
+fn candidate_learns_from_one_late_vote_how_long_to_wait() {
+    let mut cluster = Cluster::new();
+    // Member 2 takes four election timeouts for each vote, and answers in order.
+    let mut slow: VecDeque<(u64, Message)> = VecDeque::new();
+    for now in 0..200 {
+        cluster.feed(1, [Input::Tick]);
+        while let Some(message) = cluster.network.pop_front() {
+            match message.to.0 {
+                1 if message.kind == MessageKind::VoteResp => slow.push_back((now + 40, message)),
+                1 => slow.push_back((now, message)),
+                2 => cluster.feed(2, [Input::Message(message)]),
+                _ => {}
+            }
+        }
+        while slow.front().is_some_and(|(at, _)| *at <= now) {
+            cluster.feed(1, slow.pop_front().map(|(_, message)| Input::Message(message)));
+        }
+    }
+    let state = cluster.nodes[&1].raft().soft_state();
+    assert_eq!((state.role, state.term.0), (Role::Leader, 2));
+}
+
+#[test]
 fn followers_do_not_send_clients_to_a_leader_that_their_large_packets_do_not_reach() {
     let mut cluster = Cluster::new();
     cluster.elect(1);

@@ -35,3 +35,18 @@ fn member_without_a_quorum_reports_unanswered_reads() {
     assert_eq!(page, "[-]linearizable_read failed: etcdserver: request timed out\n\n");
     cluster.wait_log(0, "waiting for ReadIndex response took too long, retrying");
 }
+
+#[test]
+fn follower_loses_no_write_in_a_stream_that_the_leader_has_closed_during_its_pause() {
+    let cluster = Cluster::start_balsa(3, &[]);
+    let follower = cluster.follower();
+    cluster.signal(follower, "STOP");
+    std::thread::scope(|scope| {
+        // The leader gives up a silent stream after five seconds.
+        std::thread::sleep(std::time::Duration::from_millis(5500));
+        scope.spawn(|| cluster.put_many(follower, "paused", 10));
+        std::thread::sleep(std::time::Duration::from_millis(200));
+        cluster.signal(follower, "CONT");
+    });
+    assert_eq!(cluster.wait_converged(), 11);
+}

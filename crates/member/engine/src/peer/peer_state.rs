@@ -41,6 +41,8 @@ pub struct Peer {
     pub(super) link_check: tokio::sync::Mutex<()>,
     messages: StreamQueue,
     appends: StreamQueue,
+    /// When the last keep-alive of the message stream was due.
+    pub(super) kept_alive_at: Mutex<Instant>,
     pipeline: mpsc::Sender<Message>,
     /// Since when the member has been reachable.
     active: Mutex<Option<Instant>>,
@@ -77,6 +79,7 @@ impl Peer {
             link_check: tokio::sync::Mutex::default(),
             messages: StreamQueue::default(),
             appends: StreamQueue::default(),
+            kept_alive_at: Mutex::new(Instant::now()),
             pipeline,
             active: Mutex::new(None),
             host: Mutex::new(None),
@@ -171,6 +174,14 @@ impl Peer {
     /// Queues a message for a stream, or for a single request if the member has no stream open. Returns false if the
     /// queue is full.
     pub(super) fn send(&self, mut message: Message) -> bool {
+        // After a pause of this process, the peer may have given up the stream. Raft does not repeat a lost proposal.
+        if message.kind == MessageKind::Prop
+            && self.kept_alive_at.lock().elapsed() > super::stream_writer::OVERDUE
+            && let Ok(place) = self.pipeline.try_reserve()
+        {
+            place.send(message);
+            return true;
+        }
         // Appends have their own stream. While it is not open, they are sent over the message stream.
         let kinds = [Kind::MsgApp, Kind::Message];
         let kinds = if message.kind == MessageKind::App { &kinds[..] } else { &kinds[1..] };

@@ -22,6 +22,8 @@ use super::{Peer, Peers};
 
 /// Interval of keep-alives: a third of the shortest read timeout that a member can have.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(5000 / 3);
+/// If the last keep-alive was due this long ago, the one before it can be as old as the read timeout.
+pub(super) const OVERDUE: Duration = Duration::from_secs(3);
 /// Capacity that the output buffer keeps while a stream is idle.
 const IDLE_BYTES_MAX: usize = 256 << 10;
 /// Longer pieces are written without a copy.
@@ -88,7 +90,10 @@ pub async fn run(peers: Peers, request: StreamRequest, head: Response<()>, socke
     let serving = std::future::poll_fn(|cx| {
         let writer = &mut *writer.lock();
         // Keep-alives are sent even between other messages, because etcd expects them.
-        while keep_alives.poll_tick(cx).is_ready() {
+        while let Poll::Ready(due) = keep_alives.poll_tick(cx) {
+            if kind == Kind::Message {
+                *peer.kept_alive_at.lock() = due.into_std();
+            }
             if writer.pieces.is_empty() {
                 writer.encoder.put_heartbeat(&mut writer.pieces);
             }

@@ -187,14 +187,15 @@ async fn check_and_renew(
     member.store().check(auth_info.identity(), |permission| permission.lease_keys_write(id)).or_status()?;
     let ttl = tokio::select! {
         biased;
-        ttl = renew(member, id, confirmation?) => ttl?,
+        ttl = renew(&call, id, confirmation?) => ttl?,
         status = super::steer::renewal_moves(&call) => return Err(status),
     };
     Ok(Some(pb::LeaseKeepAliveResponse { header, id, ttl }))
 }
 
 /// Renews a lease on the leader. Returns the new TTL in seconds, or 0 if the lease does not exist.
-async fn renew(member: &Member, id: i64, mut confirmation: Option<Confirmation>) -> Result<i64, Status> {
+async fn renew(call: &Call, id: i64, mut confirmation: Option<Confirmation>) -> Result<i64, Status> {
+    let member = &call.member;
     let deadline = Instant::now() + member.request_timeout();
     loop {
         if let LocalRenewal::Ttl(ttl) = renew_local(member, id, confirmation.take()).await? {
@@ -207,6 +208,7 @@ async fn renew(member: &Member, id: i64, mut confirmation: Option<Confirmation>)
             return Ok(renewed.unwrap_or(0));
         }
         wait_for_retry(member, deadline).await?;
+        super::steer::refuse_renewal(call).map_or(Ok(()), Err)?;
     }
 }
 

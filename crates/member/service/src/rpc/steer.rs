@@ -316,11 +316,19 @@ pub async fn renewal_moves(call: &Call) -> Status {
     let moves = |sickness: Sickness| sickness.ailment == Ailment::Link && (sickness.others_serve || was_well);
     // The member owns the sender, so the wait cannot fail.
     let _ = changes.wait_for(|now| now.is_some_and(moves)).await;
-    // jetcd reports the end to the application.
-    if Library::of(&call.head, call.uses_gateway) == Library::Java || !reopens(call) {
-        std::future::pending().await
+    match refuse_renewal(call) {
+        Some(status) => status,
+        None => std::future::pending().await,
     }
-    if call.member.sends_clients_away() { status::SICK } else { STILL_CUT_OFF }
+}
+
+/// Returns the error that moves a renewal, if the link to the leader is down and the client can move.
+pub fn refuse_renewal(call: &Call) -> Option<Status> {
+    let sickness =
+        call.member.leadership().sickness().filter(|sickness| sickness.ailment == Ailment::Link)?;
+    // jetcd reports the end to the application.
+    (Library::of(&call.head, call.uses_gateway) != Library::Java && reopens(call))
+        .then_some(if sickness.others_serve { status::SICK } else { STILL_CUT_OFF })
 }
 
 /// Returns a channel with the error for a stream of a member whose data is wrong. It is cheaper to poll with each message
