@@ -1,7 +1,7 @@
 //! Notices a leader whose messages cannot be true of this member's log. Go etcd panics at the first such message, or
 //! misses it. Here it takes an election timeout of them, so that a single forged one ends nothing (docs/decisions/0018).
 
-use raft::{Index, Message, MessageKind, Raft, Term};
+use raft::{Message, MessageKind, Raft, Term};
 
 /// What the leader has proved about the log of this member.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -16,8 +16,6 @@ pub enum Contradiction {
 struct Doubt {
     contradiction: Contradiction,
     term: Term,
-    /// Index of the last append that contradicted. A leader repeats a probe without its entries.
-    probe: Option<Index>,
     /// Number of ticks in which the leader has repeated it, and the last of them.
     ticks: u32,
     last_tick: u64,
@@ -36,12 +34,9 @@ impl Evidence {
             return true;
         }
         self.0.take_if(|doubt| doubt.term != term);
-        let is_repeated = message.entries.is_empty()
-            && message.index < raft.committed()
-            && self.0.is_some_and(|doubt| doubt.probe == Some(message.index));
         let contradiction = match kind {
             Heartbeat if commit > raft.last_index() => Contradiction::LostEntries,
-            App if is_repeated || raft.contradicts_committed(message) => Contradiction::OtherHistory,
+            App if raft.contradicts_committed(message) => Contradiction::OtherHistory,
             Heartbeat => {
                 self.0.take_if(|doubt| {
                     doubt.contradiction == Contradiction::LostEntries || commit >= raft.committed()
@@ -60,9 +55,7 @@ impl Evidence {
             }
             _ => return self.0.is_none(),
         };
-        let doubt =
-            self.0.get_or_insert(Doubt { contradiction, term, probe: None, ticks: 0, last_tick: now });
-        doubt.probe = (kind == App).then_some(message.index);
+        let doubt = self.0.get_or_insert(Doubt { contradiction, term, ticks: 0, last_tick: now });
         doubt.ticks += u32::from(std::mem::replace(&mut doubt.last_tick, now) < now);
         kind == Heartbeat
     }

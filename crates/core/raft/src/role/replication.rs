@@ -36,8 +36,11 @@ impl Raft {
         let Some(log_term) = self.log.term(prev) else { return self.send_spilled(to, even_if_empty) };
         let is_full = progress.state == ProgressState::Replicate && progress.inflights.is_full();
         let is_repeated = progress.has_probed && self.config.spares_slow_links;
-        let entries = if is_full || is_repeated || progress.denies_matched {
+        let entries = if is_full || progress.denies_matched {
             Vec::new()
+        } else if is_repeated {
+            // The empty entry that begins a term costs nothing, and shows a follower where two histories part.
+            self.log.entry(progress.next).filter(|entry| entry.data.is_empty()).into_iter().cloned().collect()
         } else {
             self.log.entries(progress.next, self.log.last_index(), self.config.message_bytes_max)
         };
