@@ -1,5 +1,5 @@
 //! Compares the figures of two servers, and decides when a cell runs again.
-use super::grid::Cell;
+use super::grid::{Cell, Situation};
 use super::measure::{Figures, Key, Measure};
 
 /// A cell is given up after this many runs that measured nothing.
@@ -83,6 +83,10 @@ fn margin(key: &Key, figures: &Figures, cell: Cell) -> u64 {
         Measure::Failed => 1 + noise_ms / 1000 + base / 4,
         Measure::FailedLarge => 1,
         Measure::MeanWait => 250 + noise_ms / 4 + base / 2,
+        // Go etcd gets its signal earlier, while the balancer still takes members without a quorum for ready.
+        Measure::Silence if cell.situation == Situation::Stop && key.subject.starts_with("balanced") => {
+            cell.duration_ms()
+        }
         Measure::Outage | Measure::Silence => 2000 + noise_ms + base / 4,
         // A quiet watch that has not come back by the end is no better than one that has ended.
         Measure::Ended => {

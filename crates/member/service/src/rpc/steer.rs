@@ -168,6 +168,14 @@ pub fn not_admitted(
         {
             Ok(())
         }
+        // Others may serve without saying so, and round robin can bring each new watch back here.
+        Some(Method::Watch)
+            if (&status, library) == (&status::NO_LEADER, Library::Go)
+                && member.leadership().sickness().is_some_and(|sickness| !sickness.others_serve)
+                && member.repetitions.refuses((client.remote, &head.path), None, 1) =>
+        {
+            Err(STILL_CUT_OFF)
+        }
         _ if status != status::NO_LEADER || library == Library::Other || !member.sends_clients_away() => {
             Err(status)
         }
