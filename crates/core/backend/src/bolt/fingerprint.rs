@@ -16,7 +16,7 @@ use super::snapshot::Pages;
 use super::tx::TxOutput;
 use crate::{Error, schema};
 
-const MAGIC: u32 = u32::from_le_bytes(*b"fpr1");
+const MAGIC: u32 = u32::from_le_bytes(*b"fpr2");
 /// The fingerprints follow the stamp of the outline.
 const START: usize = 192;
 /// Size of the magic number and the count.
@@ -81,6 +81,12 @@ pub(super) fn items(meta_page: &[u8]) -> Option<&[u8]> {
     (magic == MAGIC && rest.try_get_u32_le().ok()? == crc32c(covered)).then(|| &covered[START + HEAD_BYTES..])
 }
 
+fn add_record(crc: u32, key: &[u8], value: &[u8]) -> u32 {
+    let crc = crc32c_append(crc, key);
+    // Two versions of the root page can differ in nothing but values.
+    if key == schema::meta::CONSISTENT_INDEX { crc32c_append(crc, value) } else { crc }
+}
+
 /// Returns the checksum of a node, and reports its children from the last to the first.
 pub(super) fn fingerprint(page: Page<'_>, mut on_child: impl FnMut(PageId)) -> Result<u32, Error> {
     let mut crc = crc32c(&page.bytes[..HEADER + page.count * ELEMENT]);
@@ -90,10 +96,7 @@ pub(super) fn fingerprint(page: Page<'_>, mut on_child: impl FnMut(PageId)) -> R
             continue;
         }
         let element = page.leaf_element(index)?;
-        crc = crc32c_append(crc, element.key);
-        if element.key == schema::meta::CONSISTENT_INDEX {
-            crc = crc32c_append(crc, element.value);
-        }
+        crc = add_record(crc, element.key, element.value);
         if element.flags & BUCKET == 0 {
             continue;
         }
@@ -103,10 +106,10 @@ pub(super) fn fingerprint(page: Page<'_>, mut on_child: impl FnMut(PageId)) -> R
             on_child(root);
             continue;
         }
-        // Two versions of the root page can differ in nothing but values.
         let inline = Page::inline(page.id, &element.value[BUCKET_HEADER..])?;
-        if let (at, true) = inline.search(schema::meta::CONSISTENT_INDEX)? {
-            crc = crc32c_append(crc, inline.leaf_element(at)?.value);
+        for at in 0..inline.count {
+            let record = inline.leaf_element(at)?;
+            crc = add_record(crc, record.key, record.value);
         }
     }
     Ok(crc)
