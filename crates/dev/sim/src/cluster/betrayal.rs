@@ -124,6 +124,10 @@ impl World {
     pub fn return_with_old_disks(&mut self) -> Result<()> {
         let Some(leadership @ (leader, _)) = self.leadership() else { return Ok(()) };
         let members = self.members[&leader].process.as_ref().ok_or("no leader")?.store().members().clone();
+        // Together with old disks, a member that has not learned of its removal can be a quorum of the past.
+        if self.running_members().iter().any(|id| members.removed.contains(id)) {
+            return Ok(());
+        }
         let followers =
             self.running_members().into_iter().filter(|id| *id != leader && members.list.contains_key(id));
         let mut victims = Vec::new();
