@@ -27,6 +27,8 @@ The programs for this machine's architecture are optimized with a profile of the
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The oldest C library with which the programs of the packages run: that of RHEL 8.
 const GLIBC: &str = "2.28";
+/// By default, the crate `getrandom` looks for its function with `dlsym`. A static program would then need `/dev/urandom`.
+const DIRECT_GETRANDOM: &str = "--cfg=getrandom_backend=\"linux_getrandom\"";
 const PROGRAMS: [&str; 3] = ["etcd", "etcdctl", "etcdutl"];
 /// What cargo builds, and what the SBOM describes.
 const SELECTION: [&str; 5] = [
@@ -192,7 +194,7 @@ impl Build<'_> {
         let variable = format!("CARGO_TARGET_{}_LINKER", self.arch.target().to_uppercase().replace('-', "_"));
         crate::pgo::add_flags(
             &mut build,
-            &[&format!("-Clinker={}", linker.display()), "-Clinker-flavor=gcc"],
+            &[&format!("-Clinker={}", linker.display()), "-Clinker-flavor=gcc", DIRECT_GETRANDOM],
         )
         .envs([("BALSA_LINKER_VARIABLE", variable), ("BALSA_STATIC_LINKER", self.arch.gcc())]);
         if let Some(pgo) = self.pgo {
