@@ -96,6 +96,19 @@ pub async fn defragment(call: Call, _: pb::DefragmentRequest) -> Result<pb::Defr
     Ok(pb::DefragmentResponse { header: None })
 }
 
+/// Limit on the passes for pages that a compaction or a reader has freed during a defragmentation.
+const FURTHER_PASSES_MAX: u32 = 5;
+
+/// Returns whether the file exceeds the quota, although at most half of it is in use.
+async fn is_needlessly_full(member: &Member) -> Result<bool, Status> {
+    let store = member.store();
+    if store.quota_bytes().is_none_or(|quota| store.size_bytes() < quota) {
+        return Ok(false);
+    }
+    member.flush().await?;
+    Ok(store.size_in_use_bytes() <= store.size_bytes() / 2)
+}
+
 async fn run_defragmentation(member: Arc<Member>) -> Result<(), Status> {
     let _running = member.begin_defragment();
     let start = Instant::now();
@@ -114,6 +127,12 @@ async fn run_defragmentation(member: Arc<Member>) -> Result<(), Status> {
     let mut result = member.defragment().await?;
     if result == Err(DefragmentError::Pinned) {
         tokio::time::sleep(PINNED_WAIT).await;
+        result = member.defragment().await?;
+    }
+    for _ in 0..FURTHER_PASSES_MAX {
+        if result.is_err() || !is_needlessly_full(&member).await? {
+            break;
+        }
         result = member.defragment().await?;
     }
     if let Err(error) = result {
