@@ -23,6 +23,7 @@ mod node;
 mod output;
 mod proposals;
 mod reads;
+mod repetition;
 mod stalls;
 
 pub use contradiction::Contradiction;
@@ -35,6 +36,7 @@ pub use message_filter::SuspiciousMessage;
 pub use node::{Node, keep_last_ack};
 pub use output::{Output, PeerStatus, ProposalError, ReadState, Status};
 pub use raft::{Persist, RestoredState, Role, SoftState};
+pub use repetition::Waiting;
 pub use stalls::Stall;
 
 use raft::{Index, MemberId};

@@ -398,6 +398,12 @@ impl Node {
         self.health.sickness
     }
 
+    /// Returns the ticks since the start.
+    #[must_use]
+    pub fn ticks(&self) -> u64 {
+        self.now
+    }
+
     /// Returns the status of the node.
     #[must_use]
     pub fn status(&self) -> Status {

@@ -37,14 +37,6 @@ pub enum ProposalError {
     Stopped,
 }
 
-impl ProposalError {
-    /// Returns whether a request that has no result yet is proposed again, unless its client goes elsewhere.
-    #[must_use]
-    pub fn is_repeated(self) -> bool {
-        matches!(self, ProposalError::Lost | ProposalError::Sick)
-    }
-}
-
 /// Work for the caller. `persist` must be passed to the WAL before `apply` and `restore` are passed to the store, and
 /// `restore` comes before `apply`.
 #[derive(Clone, PartialEq, Default, Debug)]

@@ -286,7 +286,7 @@ impl Member {
 
     fn propose(&mut self, attempt @ [name, repetitions]: Attempt) -> Input {
         self.waiting.insert(name, repetitions);
-        Input::Propose(Proposal { id: name.into(), data: attempt.to_vec().into() })
+        proposal_of(attempt)
     }
 
     /// Queues the work of an output, and returns the inputs that follow from it at once.
@@ -317,7 +317,9 @@ impl Member {
         for (id, error) in output.failed {
             let Some((name, repetitions)) = self.waiting.remove_entry(&(id as u8)) else { continue };
             cover(effects, Coverage::OutcomeLeftOpen, error == ProposalError::LeaderLost && !self.is_go);
-            if error == ProposalError::Lost && !self.is_go {
+            let proposal = &proposal_of([name, repetitions]);
+            let waiting = node::Waiting { proposal, is_movable: false, is_old: false };
+            if !self.is_go && waiting.repeat(error, None).is_ok() {
                 effects.push(Effect::Lost([name, repetitions]));
                 inputs.push(self.propose([name, repetitions + 1]));
             }
@@ -368,4 +370,8 @@ fn remove_hints(message: &mut Message) -> bool {
         (message.index, message.log_term) = (Index(0), Term(0));
     }
     *message != original
+}
+
+fn proposal_of(attempt: Attempt) -> Input {
+    Input::Propose(Proposal { id: attempt[0].into(), data: attempt.to_vec().into() })
 }

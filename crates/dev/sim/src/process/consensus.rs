@@ -203,11 +203,19 @@ impl Process {
     }
 
     fn fail(&mut self, id: u64, error: ProposalError) {
-        match (error, self.waiters.remove(&id)) {
-            (_, Some(proposal)) if error.is_repeated() => self.submit(id, proposal),
+        let repeated = self.waiters.get(&id).map_or(Err(error), |(proposal, since)| {
+            let is_old = self.node().ticks() >= since + u64::from(super::ELECTION_TICKS);
+            // Every second client has other endpoints.
+            node::Waiting { proposal, is_movable: id % 2 == 1, is_old }.repeat(error, self.node().sickness())
+        });
+        if repeated.is_err() {
+            self.waiters.remove(&id);
+        }
+        match repeated {
+            Ok(again) => self.calls.push_back(again),
             // The request has its result, or may still be applied, like one without a response.
-            (ProposalError::Lost | ProposalError::LeaderLost, _) => {}
-            _ => self.replies.push(Reply::Rejected { id }),
+            Err(ProposalError::Lost | ProposalError::LeaderLost) => {}
+            Err(_) => self.replies.push(Reply::Rejected { id }),
         }
     }
 

@@ -219,8 +219,8 @@ pub(crate) struct Process {
     writes_inline: Option<u64>,
     /// Requests that the node has received while it knew no leader.
     unsent: BTreeSet<u64>,
-    /// The proposals that have no result yet.
-    pub waiters: BTreeMap<u64, Input>,
+    /// The proposals that have no result yet, with the ticks at which they were first made.
+    pub waiters: BTreeMap<u64, (Input, u64)>,
     /// Whether this process stands in for Go etcd as a leader: it does not announce that it takes bound proposals.
     is_foreign: bool,
     pub replies: Vec<Reply>,
@@ -444,7 +444,7 @@ impl Process {
     }
 
     fn submit(&mut self, id: u64, proposal: Input) {
-        self.waiters.insert(id, proposal.clone());
+        self.waiters.insert(id, (proposal.clone(), self.node().ticks()));
         self.calls.push_back(proposal);
     }
 

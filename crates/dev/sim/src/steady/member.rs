@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use node::{Config, Input, Node, Output, Proposal};
+use node::{Config, Input, Node, Output, Proposal, Waiting};
 use raft::{ConfState, Index, MemberId, Message, MessageKind, RestoredState, Term};
 
 pub(super) struct Member {
@@ -10,7 +10,7 @@ pub(super) struct Member {
     /// Whether it stands for Go etcd: it has no policy, and neither sends nor reads hints.
     pub is_foreign: bool,
     pub is_down: bool,
-    waiting: BTreeMap<u64, Proposal>,
+    waiting: BTreeMap<u64, Input>,
     /// Start and end of the last sync, which may lie ahead.
     sync_ms: (u64, u64),
 }
@@ -37,7 +37,7 @@ impl Member {
 
     pub fn propose(&mut self, id: u64) {
         let proposal = Proposal { id, data: id.to_be_bytes().repeat(node::LARGE_BYTES / 8).into() };
-        self.waiting.insert(id, proposal.clone());
+        self.waiting.insert(id, Input::Propose(proposal.clone()));
         self.node.step(Input::Propose(proposal));
     }
 
@@ -48,8 +48,11 @@ impl Member {
             self.waiting.remove(&u64::from_be_bytes(*id));
         }
         for (id, error) in &output.failed {
-            if self.waiting.remove(id).is_some() && error.is_repeated() {
-                self.propose(*id);
+            let Some(proposal) = self.waiting.remove(id) else { continue };
+            let waiting = Waiting { proposal: &proposal, is_movable: false, is_old: false };
+            if let Ok(again) = waiting.repeat(*error, self.node.sickness()) {
+                self.waiting.insert(*id, proposal);
+                self.node.step(again);
             }
         }
         output

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use golang::hex;
-use node::{Input, Precondition, Proposal, ProposalError};
+use node::{Input, Precondition, Proposal, ProposalError, Waiting};
 use prost::Message as _;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
 use proto::etcdserverpb as pb;
@@ -149,17 +149,14 @@ impl Engine {
         let mut guard = ProposalGuard { engine: self, id: pending.id(), has_ended: false };
         let result = loop {
             match pending.wait().await {
-                RequestResult::Refused(error) if error.is_repeated() => {
-                    // The error can arrive before the sickness is published.
-                    if is_movable() && (error == ProposalError::Sick || self.sends_clients_away()) {
-                        break RequestResult::Refused(ProposalError::Sick);
+                RequestResult::Refused(error) => {
+                    let is_old = pending.since().elapsed() >= Duration::from_millis(self.config.election_ms);
+                    let waiting = Waiting { proposal, is_movable: is_movable(), is_old };
+                    match waiting.repeat(error, self.leadership.sickness()) {
+                        Ok(again) if pending.renew() => self.push(again)?,
+                        Ok(_) => break RequestResult::Refused(ProposalError::Lost),
+                        Err(error) => break RequestResult::Refused(error),
                     }
-                    if error == ProposalError::Lost && self.may_have_deposed(proposal, pending)
-                        || !pending.renew()
-                    {
-                        break RequestResult::Refused(ProposalError::Lost);
-                    }
-                    self.push(proposal.clone())?;
                 }
                 RequestResult::TimedOut if !self.leadership.has_leader() => {
                     break Box::pin(self.withdraw(pending)).await;
@@ -176,13 +173,6 @@ impl Engine {
             RequestResult::Stopped => Err(status::STOPPED),
             result => Ok(result),
         }
-    }
-
-    /// Returns whether a lost write may itself have kept heartbeats from a narrow link. It would depose the next leader too.
-    fn may_have_deposed(&self, proposal: &Input, pending: &PendingRequest<'_>) -> bool {
-        const BULKY_BYTES: usize = 16 << 10;
-        matches!(proposal, Input::Propose(Proposal { data, .. }) if data.len() > BULKY_BYTES)
-            && pending.since().elapsed() >= Duration::from_millis(self.config.election_ms)
     }
 
     /// Asks the node whether a proposal that has timed out has ever left this member. Only if not, its error may be
