@@ -8,6 +8,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/backoff"
 )
 
 // official is etcd's Go client with its default retries.
@@ -16,8 +18,16 @@ type official struct {
 	etcd *clientv3.Client
 }
 
+// withoutJitter keeps gRPC's pauses between connection attempts, but makes them equal for both servers.
+func withoutJitter() grpc.DialOption {
+	pauses := backoff.DefaultConfig
+	pauses.Jitter = 0
+	return grpc.WithConnectParams(grpc.ConnectParams{Backoff: pauses, MinConnectTimeout: 20 * time.Second})
+}
+
 func connect(endpoints ...string) *clientv3.Client {
-	return must(clientv3.New(clientv3.Config{Endpoints: endpoints, Logger: zap.NewNop()}))
+	options := []grpc.DialOption{withoutJitter()}
+	return must(clientv3.New(clientv3.Config{Endpoints: endpoints, DialOptions: options, Logger: zap.NewNop()}))
 }
 
 // newOfficial returns a client once it is connected to all its endpoints.

@@ -18,7 +18,7 @@ type plain struct {
 
 func newPlain(name, endpoint string) *plain {
 	credentials := grpc.WithTransportCredentials(insecure.NewCredentials())
-	return &plain{name, must(grpc.NewClient(endpoint, credentials, grpc.WithDisableRetry()))}
+	return &plain{name, must(grpc.NewClient(endpoint, credentials, grpc.WithDisableRetry(), withoutJitter()))}
 }
 
 // Without a buffer, gRPC cannot even repeat a request whose stream the server has refused.
