@@ -153,6 +153,12 @@ impl Dialer {
         Ok(response)
     }
 
+    /// Replaces the idle connections to `url` by a new one.
+    pub(super) async fn reconnect(&self, url: &str) -> Result<(), Error> {
+        let (stream, _) = Box::pin(self.connect(url, Some(self.timeout))).await?;
+        Ok(self.idle.replace(url, stream).await?)
+    }
+
     /// Sends a request to the peer URL `url` and returns the whole response. Fails if the body is longer than
     /// `body_max` bytes. The URI of `request` is a path.
     pub async fn request(
@@ -276,6 +282,15 @@ pub(super) mod tests {
         let request = server.await.unwrap();
         assert!(request.starts_with("GET /members HTTP/1.1\r\n"), "{request}");
         assert!(request.contains(&format!("host: {}\r\n", url.trim_start_matches("http://"))), "{request}");
+    }
+
+    #[tokio::test]
+    async fn request_takes_the_connection_that_was_opened_for_it() {
+        let (url, _server) = serve_once(b"HTTP/1.1 204 No Content\r\n\r\n").await;
+        let dialer = Dialer::new(&Config::default()).unwrap();
+        dialer.reconnect(&url).await.unwrap();
+        let request = Request::get("/").body(Bytes::new()).unwrap();
+        assert_eq!(dialer.request(&url, request, 0, Duration::from_secs(5)).await.unwrap().status(), 204);
     }
 
     #[tokio::test]

@@ -18,6 +18,7 @@ mod pipeline;
 mod prefix_reads;
 mod probe;
 pub mod rpc_client;
+mod silence;
 pub mod snapshot;
 mod stream_queue;
 mod stream_reader;

@@ -12,6 +12,7 @@ use tokio::sync::mpsc;
 use super::client::Host;
 use super::codec::Kind;
 use super::failure_detector::PeerProcess;
+use super::silence::Silence;
 use super::stream_queue::{Refused, StreamQueue};
 use super::{Peers, pipeline, probe, stream_reader};
 use crate::metrics::Counter;
@@ -41,8 +42,7 @@ pub struct Peer {
     pub(super) link_check: tokio::sync::Mutex<()>,
     messages: StreamQueue,
     appends: StreamQueue,
-    /// When the last keep-alive of the message stream was due.
-    pub(super) kept_alive_at: Mutex<Instant>,
+    pub(super) silence: Mutex<Silence>,
     pipeline: mpsc::Sender<Message>,
     /// Since when the member has been reachable.
     active: Mutex<Option<Instant>>,
@@ -79,7 +79,7 @@ impl Peer {
             link_check: tokio::sync::Mutex::default(),
             messages: StreamQueue::default(),
             appends: StreamQueue::default(),
-            kept_alive_at: Mutex::new(Instant::now()),
+            silence: Mutex::new(Silence::new(Instant::now())),
             pipeline,
             active: Mutex::new(None),
             host: Mutex::new(None),
@@ -171,12 +171,18 @@ impl Peer {
         }
     }
 
-    /// Queues a message for a stream, or for a single request if the member has no stream open. Returns false if the
-    /// queue is full.
+    /// Returns whether a message must not be lost, and the peer may have given up the open connections. Without
+    /// a stream from the peer, silence means nothing, and a new connection would hardly succeed.
+    pub(super) fn needs_new_connection(&self, message: &Message) -> bool {
+        message.kind == MessageKind::Prop
+            && self.incoming_streams.load(Ordering::Relaxed) > 0
+            && self.silence.lock().casts_doubt(Instant::now())
+    }
+
+    /// Queues a message for a stream, or for a single request if there is none or it is in doubt. Returns false if
+    /// the queue is full.
     pub(super) fn send(&self, mut message: Message) -> bool {
-        // After a pause of this process, the peer may have given up the stream. Raft does not repeat a lost proposal.
-        if message.kind == MessageKind::Prop
-            && self.kept_alive_at.lock().elapsed() > super::stream_writer::OVERDUE
+        if self.needs_new_connection(&message)
             && let Ok(place) = self.pipeline.try_reserve()
         {
             place.send(message);

@@ -1,14 +1,16 @@
-//! Sends messages to a peer as single HTTP requests, while the peer has no stream open.
+//! Sends messages to a peer as single HTTP requests, while the peer has no stream open, or
+//! [may have given it up](super::silence).
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http::{HeaderValue, Method, Request, StatusCode, header};
-use raft::Message;
+use raft::{Message, MessageKind};
 use tokio::sync::{Mutex, mpsc};
 use wal::codec;
 
+use super::codec::Kind;
 use super::{Peer, Peers};
 use logging as log;
 
@@ -18,6 +20,8 @@ pub(super) const WAITING_MAX: usize = 64;
 const PARALLEL: usize = 4;
 /// Timeout of a request.
 const TIMEOUT: Duration = Duration::from_secs(10);
+/// Interval at which a proposal that waits for a connection checks whether it still needs one.
+const DOUBT_INTERVAL: Duration = Duration::from_millis(50);
 /// Limit on the length of a response.
 const RESPONSE_BYTES_MAX: usize = 64 * 1024;
 
@@ -41,6 +45,13 @@ async fn run(peers: Peers, peer: Arc<Peer>, waiting: Arc<Mutex<mpsc::Receiver<Me
         let next = waiting.lock().await.recv().await;
         let Some(message) = next else { return };
         let url = peer.url();
+        if message.kind == MessageKind::Prop
+            && !bypasses_stream(&peers, &peer, &message, &url).await
+            && peer.queue(Kind::Message).push(message.clone()).is_ok()
+        {
+            peer.flush();
+            continue;
+        }
         match post(&peers, &peer, &message, &url).await {
             Ok(()) => peer.mark_active(),
             Err(reason) => {
@@ -49,6 +60,27 @@ async fn run(peers: Peers, peer: Arc<Peer>, waiting: Arc<Mutex<mpsc::Receiver<Me
                 peers.report_unreachable(peer.id);
             }
         }
+    }
+}
+
+/// Returns whether the stream is in doubt, and a new connection is ready instead.
+async fn bypasses_stream(peers: &Peers, peer: &Peer, proposal: &Message, url: &str) -> bool {
+    let doubt = async {
+        while peer.needs_new_connection(proposal) {
+            tokio::time::sleep(DOUBT_INTERVAL).await;
+        }
+    };
+    let connecting = async {
+        if !peer.silence.lock().has_reconnected(Instant::now()) {
+            peers.dialer().reconnect(url).await.ok()?;
+            peer.silence.lock().reconnected_at = Some(Instant::now());
+        }
+        Some(())
+    };
+    tokio::select! {
+        biased;
+        () = doubt => false,
+        connected = connecting => connected.is_some(),
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Weak;
 use std::task::Waker;
 
 use parking_lot::Mutex;
-use raft::Message;
+use raft::{Message, MessageKind};
 
 /// Limit on the messages that wait for a stream.
 const WAITING_MAX: usize = 4096;
@@ -26,7 +26,7 @@ pub(super) trait Sink: Send + Sync {
 ///
 /// A peer normally has one stream open. There can be more: the peer may reconnect before this member notices the end of
 /// the first stream, and another host may open streams with the id of the peer. Therefore each stream gets all
-/// messages. Raft tolerates duplicate messages.
+/// messages. The peer closes a stream before it opens the next, so it reads only one of these copies.
 ///
 /// The streams from the address at which this member reaches the peer form one group, all others form a second group.
 /// In each group, only the oldest and the newest stream stay open. Therefore a peer that reconnects gets its messages
@@ -41,6 +41,8 @@ struct State {
     newest: u64,
     /// Oldest first.
     streams: Vec<Queue>,
+    /// Whether a waiting message may have been given to another stream too.
+    has_copies: bool,
 }
 
 /// Messages that wait for one stream.
@@ -97,6 +99,7 @@ impl StreamQueue {
     pub fn push(&self, message: Message) -> Result<(), Refused> {
         let mut state = self.0.lock();
         let bytes = size(&message);
+        state.has_copies &= !matches!(&state.streams[..], [only] if only.waiting.is_empty());
         if state.streams.len() > 1 && state.streams.iter().any(|queue| queue.has_space(bytes)) {
             // End the streams whose queues are full, because another stream is being read.
             state.streams.retain(|queue| queue.has_space(bytes));
@@ -138,7 +141,8 @@ impl StreamQueue {
     }
 
     /// Adds a stream that the peer has opened, and returns its number. Ends all other streams of its group except the
-    /// oldest one. The new stream starts with the messages that wait for the oldest one.
+    /// oldest one. The new stream starts with the messages that wait for the oldest one, except proposals that
+    /// another stream may have delivered. The leader would append them again.
     pub(super) fn attach(&self, is_from_peer_host: bool) -> u64 {
         let mut state = self.0.lock();
         state.newest += 1;
@@ -147,8 +151,13 @@ impl StreamQueue {
             queue.is_from_peer_host != is_from_peer_host || !std::mem::replace(&mut has_older, true)
         });
         let oldest = state.streams.iter().find(|queue| queue.is_from_peer_host == is_from_peer_host);
-        let (waiting, waiting_bytes) =
-            oldest.map_or_else(Default::default, |queue| (queue.waiting.clone(), queue.waiting_bytes));
+        let inherited = oldest.into_iter().flat_map(|queue| &queue.waiting);
+        let waiting: VecDeque<_> = inherited
+            .filter(|message| !state.has_copies || message.kind != MessageKind::Prop)
+            .cloned()
+            .collect();
+        let waiting_bytes = waiting.iter().map(size).sum();
+        state.has_copies = !state.streams.is_empty();
         let stream = state.newest;
         state.streams.push(Queue {
             stream,
@@ -204,7 +213,7 @@ impl StreamQueue {
 mod tests {
     use super::*;
     use bytes::Bytes;
-    use raft::{MemberId, MessageKind};
+    use raft::MemberId;
 
     fn message(n: u64) -> Message {
         Message { kind: MessageKind::AppResp, to: MemberId(n), ..Message::default() }
@@ -235,6 +244,19 @@ mod tests {
         assert!(queue.push(message(5)).is_ok());
         assert_eq!(queue.detach(old), Some(true));
         assert!(matches!(queue.push(message(6)), Err(Refused::Detached(_))));
+    }
+
+    #[test]
+    fn proposal_that_one_stream_has_delivered_is_not_sent_on_the_next() {
+        let queue = StreamQueue::default();
+        let proposal = |n| Message { kind: MessageKind::Prop, ..message(n) };
+        let _clogged = queue.attach(true);
+        assert!(queue.push(proposal(0)).is_ok());
+        let second = queue.attach(true);
+        assert!(queue.push(proposal(1)).is_ok() && queue.push(message(2)).is_ok());
+        assert_eq!(take_queued(&queue, second), Some(vec![0, 1, 2]));
+        assert_eq!(queue.detach(second), None);
+        assert_eq!(take_queued(&queue, queue.attach(true)), Some(vec![2]));
     }
 
     #[test]

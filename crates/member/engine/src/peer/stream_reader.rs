@@ -209,13 +209,15 @@ async fn read(peers: &Peers, peer: &Peer, kind: Kind, mut body: Incoming) -> Err
             },
             () = &mut silence => None,
         };
-        silence.as_mut().reset(tokio::time::Instant::now() + half);
+        let now = tokio::time::Instant::now();
+        silence.as_mut().reset(now + half);
         let is_over = std::mem::replace(&mut is_second_half, piece.is_none());
         let piece = match piece {
             Some(piece) => piece,
             None if is_over => return client::Error::Timeout.into(),
             None => continue,
         };
+        peer.silence.lock().hear(now.into_std());
         // A request from before the streams were opened can fail late, and nothing else would undo its verdict.
         if peer.incoming_streams.load(Ordering::Relaxed) == Kind::ALL.len() {
             peer.mark_active();

@@ -5,7 +5,7 @@ use std::io::{self, Write as _};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use grpc::listener::Socket;
 use http::{Response, Version};
@@ -17,13 +17,12 @@ use tokio::time::MissedTickBehavior;
 
 use super::client::Host;
 use super::codec::{ChunkBuffer, Encoder, Kind};
+use super::silence::Silence;
 use super::stream_queue::Sink;
 use super::{Peer, Peers};
 
 /// Interval of keep-alives: a third of the shortest read timeout that a member can have.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(5000 / 3);
-/// If the last keep-alive was due this long ago, the one before it can be as old as the read timeout.
-pub(super) const OVERDUE: Duration = Duration::from_secs(3);
 /// Capacity that the output buffer keeps while a stream is idle.
 const IDLE_BYTES_MAX: usize = 256 << 10;
 /// Longer pieces are written without a copy.
@@ -62,6 +61,9 @@ struct Writer {
 pub async fn run(peers: Peers, request: StreamRequest, head: Response<()>, socket: Socket) {
     let StreamRequest { peer, kind, host } = request;
     let stream = peer.queue(kind).attach(peer.host() == Some(host));
+    if kind == Kind::Message {
+        *peer.silence.lock() = Silence::new(Instant::now());
+    }
     log::info!(
         "set message encoder",
         "from" = peers.identity().id.to_string(),
@@ -90,10 +92,7 @@ pub async fn run(peers: Peers, request: StreamRequest, head: Response<()>, socke
     let serving = std::future::poll_fn(|cx| {
         let writer = &mut *writer.lock();
         // Keep-alives are sent even between other messages, because etcd expects them.
-        while let Poll::Ready(due) = keep_alives.poll_tick(cx) {
-            if kind == Kind::Message {
-                *peer.kept_alive_at.lock() = due.into_std();
-            }
+        while keep_alives.poll_tick(cx).is_ready() {
             if writer.pieces.is_empty() {
                 writer.encoder.put_heartbeat(&mut writer.pieces);
             }
