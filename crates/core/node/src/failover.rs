@@ -95,15 +95,17 @@ impl Failover {
     }
 
     /// Gives way to a candidate whose pre-vote this member is about to grant. Of two pre-votes that cross, that of the
-    /// higher id is withdrawn.
+    /// higher id is withdrawn. Its member takes no more turns: on a long link, the late answers to that pre-vote would make
+    /// it a second candidate.
     pub(crate) fn observe(&mut self, raft: &mut Raft, message: &Message) {
         let end = (raft.term_at(raft.last_index()).unwrap_or_default(), raft.last_index());
         let candidate_end = (message.log_term, message.index);
         let is_granted =
             message.kind == MessageKind::PreVote && message.term > self.term && candidate_end >= end;
         if is_granted && self.is_undecided(raft) {
-            self.yielded_turns = YIELDED_TURNS;
+            self.yielded_turns = self.yielded_turns.max(YIELDED_TURNS);
             if candidate_end > end || message.from < raft.id() {
+                self.yielded_turns = u32::MAX;
                 raft.forget_leader();
             }
         }

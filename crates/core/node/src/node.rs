@@ -462,9 +462,10 @@ impl Node {
         // Earlier proposals must be in the log before it is checked for conflicts.
         self.flush_proposals();
         let soft = self.raft.soft_state();
+        // A proposal that waits would go to the next leader, without its precondition.
         let holds = soft.role == Role::Leader
             && soft.term == precondition.term
-            && self.raft.transferee().is_none()
+            && !self.proposals.must_wait(&self.raft)
             && precondition.read_set.as_deref().is_none_or(|read_set| self.is_unchanged(read_set));
         match self.rejection().or((!holds).then_some(ProposalError::Dropped)) {
             Some(reason) => self.proposals.fail(proposal.id, reason),

@@ -134,8 +134,8 @@ impl Proposals {
         }
     }
 
-    /// Returns whether proposals have to wait, because no leader is known or a leadership transfer is in progress.
-    fn must_wait(&self, raft: &Raft) -> bool {
+    /// Returns whether proposals have to wait, because the leader is unknown, muted or being replaced.
+    pub(crate) fn must_wait(&self, raft: &Raft) -> bool {
         self.is_held || raft.soft_state().leader.is_none() || !raft.transferee().is_none()
     }
 

@@ -659,6 +659,41 @@ fn leader_that_cannot_persist_apply_or_commit_resigns() {
 }
 
 #[test]
+fn muted_leader_leaves_no_conditional_proposal_to_its_successor() {
+    let mut cluster = Cluster::new();
+    cluster.elect(1);
+    let precondition = Precondition::leader_in(cluster.nodes[&1].status().term);
+    (cluster.hung_logs, cluster.isolated) = (vec![1], Some(3));
+    cluster.feed(1, [proposal(1)]);
+    cluster.tick_all(40);
+    assert_eq!(cluster.nodes[&1].status().role, Role::Leader);
+    let proposal = Proposal { id: 2, data: "revocation".into() };
+    cluster.feed(1, [Input::ProposeAsLeader { proposal, precondition }]);
+    cluster.isolated = None;
+    cluster.tick_all(30);
+    assert_eq!(cluster.applied(2), ["request 1"]);
+    assert!(cluster.failed(1).contains(&(2, ProposalError::Dropped)));
+}
+
+#[test]
+fn early_election_does_not_split_the_votes_on_long_links() {
+    for delay_turns in 1..20 {
+        let mut cluster = Cluster::new();
+        cluster.elect(1);
+        let term = cluster.nodes[&1].status().term;
+        let mut in_flight = VecDeque::from(vec![VecDeque::<Message>::new(); delay_turns]);
+        for turn in 0..100 {
+            let arrived = in_flight.pop_front().unwrap().into_iter().filter(|message| message.to.0 != 1);
+            arrived.for_each(|message| cluster.feed(message.to.0, [Input::Message(message)]));
+            (2..=3).for_each(|id| cluster.feed(id, [Input::PeerDown { peer: MemberId(1), turn }]));
+            in_flight.push_back(std::mem::take(&mut cluster.network));
+        }
+        let status = cluster.nodes[&2].status();
+        assert_eq!((status.role, status.term.0), (Role::Leader, term.0 + 1), "{delay_turns}");
+    }
+}
+
+#[test]
 fn stalled_leader_stays_if_the_others_are_no_better_off() {
     for mut cluster in
         [hanging(&[1, 2, 3], &[]), hanging(&[1, 2], &[]), hanging(&[2, 3], &[]), hanging(&[], &[1, 2, 3])]
