@@ -44,6 +44,8 @@ pub struct Peer {
     appends: StreamQueue,
     pub(super) silence: Mutex<Silence>,
     pipeline: mpsc::Sender<Message>,
+    /// Raft does not repeat proposals, so other messages must not crowd them out.
+    proposal_pipeline: mpsc::Sender<Message>,
     /// Since when the member has been reachable.
     active: Mutex<Option<Instant>>,
     /// Address at which the member was last reached.
@@ -64,6 +66,7 @@ impl Peer {
         let (local_id, remote_id) = (local.to_string(), id.to_string());
         log::info!("starting remote peer", "remote-peer-id" = remote_id.clone());
         let (pipeline, requests) = mpsc::channel(pipeline::WAITING_MAX);
+        let (proposal_pipeline, proposals) = mpsc::channel(pipeline::WAITING_MAX);
         let peer = Arc::new(Peer {
             id,
             is_remote,
@@ -81,6 +84,7 @@ impl Peer {
             appends: StreamQueue::default(),
             silence: Mutex::new(Silence::new(Instant::now())),
             pipeline,
+            proposal_pipeline,
             active: Mutex::new(None),
             host: Mutex::new(None),
             tasks: Mutex::default(),
@@ -88,7 +92,7 @@ impl Peer {
             sent_bytes: peers.metrics().etcd_network_peer_sent_bytes_total.with(&[&remote_id]),
             received_bytes: peers.metrics().etcd_network_peer_received_bytes_total.with(&[&remote_id]),
         });
-        let mut tasks = pipeline::start(peers, &peer, requests);
+        let mut tasks = pipeline::start(peers, &peer, [requests, proposals]);
         if !is_remote {
             peers.metrics().etcd_network_known_peers.with(&[&local_id, &remote_id]).set(1.0);
             peers.metrics().etcd_network_active_peers.with(&[&local_id, &remote_id]).set(0.0);
@@ -182,8 +186,10 @@ impl Peer {
     /// Queues a message for a stream, or for a single request if there is none or it is in doubt. Returns false if
     /// the queue is full.
     pub(super) fn send(&self, mut message: Message) -> bool {
+        let pipeline =
+            if message.kind == MessageKind::Prop { &self.proposal_pipeline } else { &self.pipeline };
         if self.needs_new_connection(&message)
-            && let Ok(place) = self.pipeline.try_reserve()
+            && let Ok(place) = pipeline.try_reserve()
         {
             place.send(message);
             return true;
@@ -198,7 +204,7 @@ impl Peer {
                 Err(Refused::Detached(unsent)) => message = *unsent,
             }
         }
-        self.pipeline.try_send(message).is_ok()
+        pipeline.try_send(message).is_ok()
     }
 
     /// Starts to send what [`Peer::send`] has queued for the streams.

@@ -25,19 +25,20 @@ const DOUBT_INTERVAL: Duration = Duration::from_millis(50);
 /// Limit on the length of a response.
 const RESPONSE_BYTES_MAX: usize = 64 * 1024;
 
-/// Starts the tasks that send the messages of the channel `waiting`.
+/// Starts the tasks that send the messages of each queue.
 pub(super) fn start(
     peers: &Peers,
     peer: &Arc<Peer>,
-    waiting: mpsc::Receiver<Message>,
+    queues: [mpsc::Receiver<Message>; 2],
 ) -> Vec<tokio::task::AbortHandle> {
     log::info!(
         "started HTTP pipelining with remote peer",
         "local-member-id" = peers.identity().id.to_string(),
         "remote-peer-id" = peer.id.to_string()
     );
-    let waiting = Arc::new(Mutex::new(waiting));
-    (0..PARALLEL).map(|_| peers.spawn(run(peers.clone(), peer.clone(), waiting.clone()))).collect()
+    let shared =
+        queues.into_iter().flat_map(|queue| std::iter::repeat_n(Arc::new(Mutex::new(queue)), PARALLEL));
+    shared.map(|waiting| peers.spawn(run(peers.clone(), peer.clone(), waiting))).collect()
 }
 
 async fn run(peers: Peers, peer: Arc<Peer>, waiting: Arc<Mutex<mpsc::Receiver<Message>>>) {
