@@ -19,7 +19,7 @@ pub enum Verdict {
     Equal,
     /// A figure was worse in the first run, but none in all runs.
     Unconfirmed,
-    /// Only renewed leases were always worse, and their leader could hardly reach a quorum.
+    /// Only leases were always worse, and their leader could hardly reach a quorum.
     Price,
     Fault,
     NotRun,
@@ -42,8 +42,7 @@ impl Outcome {
         let mut always_worse = self.worse_figures();
         always_worse.retain(|(_, count)| *count == self.runs.len());
         let is_always_worse = !always_worse.is_empty();
-        let is_price = self.cell.delays_the_quorum()
-            && always_worse.iter().all(|(key, _)| key.subject.ends_with("renewed-lease"));
+        let is_price = always_worse.iter().all(|(key, _)| self.is_price(key));
         match &self.runs[..] {
             runs if is_always_worse && runs.len() >= runs_max => {
                 Some(if is_price { Verdict::Price } else { Verdict::Fault })
@@ -55,6 +54,18 @@ impl Outcome {
             [_] => Some(Verdict::Better),
             _ => Some(Verdict::Unconfirmed),
         }
+    }
+
+    /// Returns whether confirmed renewals explain that a figure is worse.
+    fn is_price(&self, key: &Key) -> bool {
+        if key.measure != Measure::Lifetime {
+            return self.cell.delays_the_quorum() && key.subject.ends_with("renewed-lease");
+        }
+        let elections = |figures: &Figures| {
+            figures.values.keys().find(|key| key.measure == Measure::Elections).map(|key| figures.get(key))
+        };
+        self.cell.has_no_quorum_at_expiry()
+            && self.runs.iter().all(|run| elections(&run.tested) <= elections(&run.reference))
     }
 
     /// Returns each figure that was clearly worse, with the number of runs in which it was.

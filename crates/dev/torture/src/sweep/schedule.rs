@@ -112,6 +112,18 @@ impl Cell {
             && matches!(self.impairment, Impairment::Delay | Impairment::Bandwidth | Impairment::Loss)
     }
 
+    /// Returns whether a burst takes the last quorum away just when the abandoned lease runs out.
+    pub fn has_no_quorum_at_expiry(self) -> bool {
+        let expiry_ms = self.abandoned_ttl_ms();
+        let window = expiry_ms.saturating_sub(2 * self.election_timeout_ms())..=expiry_ms;
+        let has_spare = self.target != Target::All && self.stopped_role().is_none();
+        !has_spare
+            && self.impairment.has_bursts()
+            && self.schedule(false).iter().any(|(at, action)| {
+                matches!(action, Action::Impair(_)) && window.contains(at) && at + self.strength > expiry_ms
+            })
+    }
+
     /// Returns the actions with their times, in order. A leader of either server leaves at the same time.
     pub fn schedule(self, go_leads: bool) -> Vec<(u64, Action)> {
         let Range { start, end } = self.fault_ms();
@@ -168,6 +180,12 @@ mod tests {
                 cell.schedule(false).into_iter().rfind(|(_, action)| *action != Kill(LEADER)).unwrap();
             assert!(action == Heal && at <= cell.fault_ms().end, "{cell}");
         }
+    }
+
+    #[test]
+    fn a_late_expiry_is_excused_only_if_it_meets_the_loss_of_the_quorum() {
+        let names = ["pause-2700ms-rotating-down", "pause-2700ms-rotating-steady", "cut-5000ms-all-steady"];
+        assert_eq!(names.map(|name| find(name).unwrap().has_no_quorum_at_expiry()), [true, false, false]);
     }
 
     #[test]
