@@ -36,8 +36,8 @@ const BALANCER_TIME: Duration = Duration::from_millis(5500);
 const NO_CONNECTION: Status = Status::from_static(Code::Unavailable, "there is no connection available");
 /// Refusals after which a Go client is taken to have no better endpoint. Round robin may pick the same one again.
 const GO_REFUSALS_MAX: u8 = 8;
-/// Election timeouts of sickness after which a watch moves. One that requires a leader would end soon after.
-const WATCH_TIMEOUTS: u32 = node::LASTING_TIMEOUTS - 1;
+/// Election timeouts of sickness after which a stream moves. A watch that requires a leader would end soon after.
+const STREAM_TIMEOUTS: u32 = node::LASTING_TIMEOUTS - 1;
 /// gRPC may not have kept a longer request for a repetition.
 const REPEATED_BYTES_MAX: usize = 128 << 10;
 
@@ -299,7 +299,7 @@ pub fn watch_moves(call: &Call, stream: WatchSender) -> Option<watch::Receiver<b
                 moves.send_replace(false);
                 member.wait_sends_clients_away(true).await;
                 let recovered = member.wait_sends_clients_away(false);
-                let lasts = tokio::time::timeout(election_timeout(&member) * WATCH_TIMEOUTS, recovered)
+                let lasts = tokio::time::timeout(election_timeout(&member) * STREAM_TIMEOUTS, recovered)
                     .await
                     .is_err();
                 if lasts && starves_watchers(&member) {
@@ -321,6 +321,10 @@ pub async fn renewal_moves(call: &Call) -> Status {
     let mut changes = call.member.leadership().subscribe_sickness();
     // On a slow link, the lease can end before the others have answered. So a renewal also moves when the sickness begins.
     let was_well = changes.borrow().is_none();
+    if !was_well {
+        // The client may have come back, and a request can reach a known leader although the streams are stuck.
+        tokio::time::sleep(election_timeout(&call.member) * STREAM_TIMEOUTS).await;
+    }
     let moves = |sickness: Sickness| sickness.ailment == Ailment::Link && (sickness.others_serve || was_well);
     // The member owns the sender, so the wait cannot fail.
     let _ = changes.wait_for(|now| now.is_some_and(moves)).await;
