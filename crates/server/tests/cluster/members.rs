@@ -100,7 +100,8 @@ fn log_shows_whether_a_restarted_member_still_belongs_to_the_cluster() {
         cluster.kill(2);
         eventually(&cluster, 0, &["member", "remove", &id]);
         cluster.spawn(2);
-        assert_eq!(cluster.wait_exit(2), Some(0));
+        // Go etcd exits with 1 if it hears of its removal before it serves.
+        assert!(cluster.wait_exit(2) == Some(0) || server != balsa(), "{}", cluster.log(2));
         cluster.wait_log(2, r#""error":"the member has been permanently removed from the cluster""#);
 
         // Another cluster takes over the address of the first member.
