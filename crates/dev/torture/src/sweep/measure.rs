@@ -42,7 +42,7 @@ pub enum Measure {
     MeanWait,
     /// The longest time without a response or an event.
     Outage,
-    /// The longest time with neither an event nor `no leader`.
+    /// The longest time with neither an event nor `no leader`, in which the member may have had no leader.
     Silence,
     /// 1 if a watch, a lease or a member ended when it should have lasted.
     Ended,
@@ -95,9 +95,12 @@ impl Figures {
             return Err("the clients recorded nothing".into());
         }
         let mut figures = Figures::default();
-        for ((client, kind, _), events) in sources {
+        for ((client, kind, _), events) in &sources {
+            // A linearizable read shows that the only endpoint has a leader, and all events.
+            let reads =
+                sources.get(&(client.clone(), "read".into(), 0)).filter(|_| client.starts_with("one-"));
             let subject = format!("{client} {kind}");
-            for (measure, value) in measure(&kind, &events, cell) {
+            for (measure, value) in measure(kind, events, reads.map_or(&[], Vec::as_slice), cell) {
                 // Of several streams, the worst one counts.
                 let worst = figures.values.entry(Key { subject: subject.clone(), measure }).or_default();
                 *worst = value.max(*worst);
@@ -106,7 +109,7 @@ impl Figures {
                 .errors
                 .entry(subject)
                 .or_default()
-                .extend(events.into_iter().filter_map(|event| event.error));
+                .extend(events.iter().filter_map(|event| event.error.clone()));
         }
         Ok(figures)
     }
@@ -117,7 +120,7 @@ impl Figures {
     }
 }
 
-fn measure(kind: &str, events: &[Event], cell: Cell) -> Vec<(Measure, u64)> {
+fn measure(kind: &str, events: &[Event], reads: &[Event], cell: Cell) -> Vec<(Measure, u64)> {
     let end_ms = cell.duration_ms();
     let (successes, failures): (Vec<_>, Vec<_>) = events.iter().partition(|event| event.error.is_none());
     let failed = failures.len() as u64;
@@ -128,6 +131,7 @@ fn measure(kind: &str, events: &[Event], cell: Cell) -> Vec<(Measure, u64)> {
     // The clients run until their last request ends, which differs between the servers.
     let mut ends = failures.iter().filter(|event| event.at_ms <= end_ms);
     let ended = |has_ended: bool| (Measure::Ended, u64::from(has_ended));
+    let signs = events.iter().chain(reads.iter().filter(|read| read.error.is_none()));
     match kind {
         "write" | "read" => {
             let total_ms =
@@ -140,7 +144,7 @@ fn measure(kind: &str, events: &[Event], cell: Cell) -> Vec<(Measure, u64)> {
         "leader-watch" => vec![
             ended(ends.any(|event| event.error.as_deref() != Some(NO_LEADER))),
             outage_from(0),
-            (Measure::Silence, longest_gap_ms(events.iter(), busy_from_ms..end_ms)),
+            (Measure::Silence, longest_gap_ms(signs, busy_from_ms..end_ms)),
         ],
         "renewed-lease" | "exit" => vec![ended(ends.next().is_some())],
         "abandoned-lease" => {
@@ -187,6 +191,19 @@ mod tests {
         let events = [(0, 0, None), (20_000, 0, Some(NO_LEADER))];
         assert_eq!(values("leader-watch", &events).unwrap(), [34_000, 20_000, 0]);
         assert_eq!(values("quiet-watch", &events).unwrap(), [8000, 1]);
+    }
+
+    #[test]
+    fn a_read_at_the_only_endpoint_ends_the_silence_of_a_watch() {
+        for (client, error, expected) in
+            [("one-a", None, 20_000), ("one-a", Some("late"), 34_000), ("all", None, 34_000)]
+        {
+            let watch = serde_json::json!({"client": client, "kind": "leader-watch"});
+            let read = serde_json::json!({"client": client, "kind": "read", "at_ms": 20_000, "error": error});
+            let figures = Figures::parse(&format!("{watch}\n{read}"), grid::cells()[0]).unwrap();
+            let key = Key { subject: format!("{client} leader-watch"), measure: Measure::Silence };
+            assert_eq!(figures.get(&key), expected);
+        }
     }
 
     #[test]

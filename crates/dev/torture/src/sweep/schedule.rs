@@ -109,7 +109,10 @@ impl Cell {
         let is_severe = self.impairment.steps().0[2..].contains(&self.strength);
         is_severe
             && !has_spare
-            && matches!(self.impairment, Impairment::Delay | Impairment::Bandwidth | Impairment::Loss)
+            && matches!(
+                self.impairment,
+                Impairment::Delay | Impairment::Bandwidth | Impairment::Loss | Impairment::Cut
+            )
     }
 
     /// Returns whether a burst takes the last quorum away just when the abandoned lease runs out.
