@@ -130,6 +130,11 @@ pub enum Input {
     },
     /// The process that an [`Input::PeerDown`] was about has turned out to be alive.
     PeerSurvived,
+    /// A part of a long message has arrived. On a narrow link, the responses to heartbeats wait behind it.
+    PartArrived {
+        /// The sender.
+        peer: MemberId,
+    },
     /// The result of a [`crate::Output::check_link`].
     LinkChecked {
         /// The peer.

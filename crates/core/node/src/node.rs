@@ -138,6 +138,7 @@ impl Node {
             Input::PeerDown { peer, turn } => self.peer_down(peer, turn),
             Input::LinkChecked { peer, loses_large } => self.health.link.record(peer, loses_large),
             Input::Receiving { parts } => self.health.received_parts = parts,
+            Input::PartArrived { peer } => self.raft.report_active(peer),
             Input::HandOver => {
                 self.health.is_leaving = true;
                 self.leadership.forget_offers();

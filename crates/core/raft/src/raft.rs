@@ -403,6 +403,13 @@ impl Raft {
         self.step(Message { kind: MessageKind::TransferLeader, from: to, to: self.id, ..Message::default() });
     }
 
+    /// Reports that a message of `peer` is arriving. It counts for the quorum check, and for nothing that safety needs.
+    pub fn report_active(&mut self, peer: MemberId) {
+        if let Some(progress) = self.tracker.progress.get_mut(&peer) {
+            progress.recent_active = true;
+        }
+    }
+
     /// Reports that a message to `peer` could not be delivered.
     pub fn report_unreachable(&mut self, peer: MemberId) {
         if self.role == Role::Leader {

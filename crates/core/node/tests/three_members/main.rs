@@ -564,6 +564,17 @@ fn early_election_does_not_split_the_votes_on_long_links() {
 }
 
 #[test]
+fn leader_keeps_its_quorum_while_a_long_message_of_a_follower_arrives() {
+    let mut cluster = Cluster::new();
+    cluster.elect(1);
+    cluster.isolated = Some(1);
+    (0..30).for_each(|_| cluster.feed(1, [Input::PartArrived { peer: MemberId(2) }, Input::Tick]));
+    assert_eq!(cluster.nodes[&1].status().role, Role::Leader);
+    cluster.tick(1, 20);
+    assert_ne!(cluster.nodes[&1].status().role, Role::Leader);
+}
+
+#[test]
 fn stalled_leader_stays_if_the_others_are_no_better_off() {
     for mut cluster in
         [hanging(&[1, 2, 3], &[]), hanging(&[1, 2], &[]), hanging(&[2, 3], &[]), hanging(&[], &[1, 2, 3])]

@@ -1,7 +1,7 @@
 //! Another member of the cluster: its URLs, its queues of outgoing messages, and whether it is reachable.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use logging as log;
@@ -43,6 +43,8 @@ pub struct Peer {
     messages: StreamQueue,
     appends: StreamQueue,
     pub(super) silence: Mutex<Silence>,
+    /// Whether the message stream from the member is missing because of a timeout.
+    pub(super) has_timed_out: AtomicBool,
     pipeline: mpsc::Sender<Message>,
     /// Raft does not repeat proposals, so other messages must not crowd them out.
     proposal_pipeline: mpsc::Sender<Message>,
@@ -85,6 +87,7 @@ impl Peer {
             silence: Mutex::new(Silence::new(Instant::now())),
             pipeline,
             proposal_pipeline,
+            has_timed_out: AtomicBool::new(false),
             active: Mutex::new(None),
             host: Mutex::new(None),
             tasks: Mutex::default(),
@@ -181,6 +184,14 @@ impl Peer {
         message.kind == MessageKind::Prop
             && self.incoming_streams.load(Ordering::Relaxed) > 0
             && self.silence.lock().casts_doubt(Instant::now())
+    }
+
+    /// Returns whether a message would show a member of Go etcd its leader before this member has replaced a stream that
+    /// it gave up. That member would write its waiting proposals into the old stream.
+    pub(super) fn is_premature(&self, message: &Message) -> bool {
+        matches!(message.kind, MessageKind::Heartbeat | MessageKind::App)
+            && self.has_timed_out.load(Ordering::Relaxed)
+            && !self.process.lock().is_balsa()
     }
 
     /// Queues a message for a stream, or for a single request if there is none or it is in doubt. Returns false if

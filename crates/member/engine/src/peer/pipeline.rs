@@ -45,6 +45,10 @@ async fn run(peers: Peers, peer: Arc<Peer>, waiting: Arc<Mutex<mpsc::Receiver<Me
     loop {
         let next = waiting.lock().await.recv().await;
         let Some(message) = next else { return };
+        if peer.is_premature(&message) {
+            peers.report_unreachable(peer.id);
+            continue;
+        }
         let url = peer.url();
         if message.kind == MessageKind::Prop
             && !bypasses_stream(&peers, &peer, &message, &url).await

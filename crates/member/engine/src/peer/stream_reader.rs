@@ -15,8 +15,10 @@ use super::{Peer, Peers, client, identity};
 use grpc::response_body::Body;
 use logging as log;
 
-/// Pause before the stream is reopened.
+/// Pause before the stream is reopened, except after a timeout.
 const RETRY: Duration = Duration::from_millis(100);
+/// Least time between two reports that a long message is arriving.
+const REPORT_INTERVAL: Duration = Duration::from_millis(50);
 /// Limit on the length of the response body that gives the reason of a refusal.
 const REASON_BYTES_MAX: usize = 64 * 1024;
 
@@ -74,6 +76,7 @@ pub(super) async fn run(peers: Peers, peer: Arc<Peer>, kind: Kind) {
             Ok((body, host)) => {
                 peer.mark_active();
                 peer.set_host(host);
+                peer.has_timed_out.fetch_and(kind != Kind::Message, Ordering::Relaxed);
                 *peer.last_stream.lock() = Ok(url);
                 log_stream(kind, local, remote, None);
                 peer.incoming_streams.fetch_add(1, Ordering::Relaxed);
@@ -105,7 +108,13 @@ pub(super) async fn run(peers: Peers, peer: Arc<Peer>, kind: Kind) {
             (peers.0.deps.removed)();
             return;
         }
-        tokio::time::sleep(RETRY).await;
+        let has_timed_out = matches!(error, Error::Client(client::Error::Timeout));
+        if kind == Kind::Message {
+            peer.has_timed_out.store(has_timed_out, Ordering::Relaxed);
+        }
+        if !has_timed_out {
+            tokio::time::sleep(RETRY).await;
+        }
     }
 }
 
@@ -199,6 +208,7 @@ async fn read(peers: &Peers, peer: &Peer, kind: Kind, mut body: Incoming) -> Err
     let (half, mut is_second_half) = (peers.dialer().read_timeout() / 2, false);
     // Unlike a new timer, a later deadline does not touch the runtime.
     let mut silence = std::pin::pin!(tokio::time::sleep(half));
+    let mut next_report = tokio::time::Instant::now();
     loop {
         let piece = tokio::select! {
             biased;
@@ -223,7 +233,8 @@ async fn read(peers: &Peers, peer: &Peer, kind: Kind, mut body: Incoming) -> Err
             peer.mark_active();
         }
         peer.received_bytes.add(piece.len() as u64);
-        if piece.len() >= node::LARGE_BYTES {
+        let is_part = piece.len() >= node::LARGE_BYTES;
+        if is_part {
             peer.received_parts.fetch_add(1, Ordering::Relaxed);
         }
         decoder.push_copy(&piece);
@@ -235,6 +246,10 @@ async fn read(peers: &Peers, peer: &Peer, kind: Kind, mut body: Incoming) -> Err
                 Err(error) => break Some(error),
             }
         };
+        if kind == Kind::Message && is_part && received.is_empty() && now >= next_report {
+            next_report = now + REPORT_INTERVAL;
+            peers.input(node::Input::PartArrived { peer: peer.id });
+        }
         peers.receive_all(&mut received);
         if let Some(error) = malformed {
             return error.into();
