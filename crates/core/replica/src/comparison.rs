@@ -106,6 +106,11 @@ impl Roll {
         self.voters == [member]
     }
 
+    /// Returns whether `member` needs the digests of the others even if it lags too far to add its own.
+    pub fn needs_digests(&self, member: u64) -> bool {
+        self.standings.get(&member).is_some_and(Standing::is_disputed)
+    }
+
     /// Returns the size of a quorum.
     pub fn quorum(&self) -> usize {
         self.voters.len() / 2 + 1
@@ -341,17 +346,21 @@ impl Comparison {
         own
     }
 
-    /// Returns whether the others have left the dispute of a member that may lag too far to be compared again.
+    /// Returns whether the others have settled the dispute of a member that lags too far to be compared again. Only
+    /// their digests show that: a member that reports no dispute may not have noticed it.
     fn is_outvoted(&self, member: u64, own: &Standing) -> bool {
-        let standings = &self.roll.standings;
-        let is_witness = |id, other: &Standing| {
-            id != member && !other.is_suspect() && !other.is_copy && can_accuse(other, own)
-        };
-        let is_cleared = |id| standings.get(id).is_some_and(|other| !other.is_suspect());
+        let Some(agreed) = self.agreement() else { return false };
+        let side = self.members_with(|other| is_same_state(&agreed.digest, other));
+        let is_witness =
+            |id, other: &Standing| side.contains(&id) && !other.is_copy && can_accuse(other, own);
         let has_third =
-            standings.iter().any(|(id, other)| !own.opponents.contains_key(id) && is_witness(*id, other));
+            side.iter().any(|id| !own.opponents.contains_key(id) && is_witness(*id, &self.standing(*id)));
+        let has_opponents = own.opponents.keys().all(|id| side.contains(id));
+        // A member that differs sends snapshots until it knows of its damage.
+        let is_unanimous = side == self.members_with(|_| true);
         !self.has_digest(member)
-            && (self.roll.has_quorum(is_witness) || (has_third && own.opponents.keys().all(is_cleared)))
+            && is_unanimous
+            && (self.roll.has_quorum(is_witness) || (has_third && has_opponents))
     }
 
     /// Returns the history of the other members that have the data of `member`, preferring its own.
@@ -450,6 +459,23 @@ mod tests {
             let comparison = compare([copy(1), lagging, copy(3)]);
             assert_eq!([1, 2, 3].map(|id| comparison.standing_after(id).is_disputed()), [is_disputed; 3]);
         }
+    }
+
+    #[test]
+    fn lagging_member_in_a_dispute_accepts_a_snapshot_only_if_it_has_seen_the_others_agree() {
+        let lagging = |(id, standing, _)| (id, standing, Digest::default());
+        let accepts = |opponent, third, learner| {
+            let own = lagging(member(1, 0, |own| own.opponents = [(2, 0)].into()));
+            compare([own, opponent, third, learner]).standing_after(1).accepts_snapshot()
+        };
+        let (plain, copy) =
+            (|id, keys| member(id, keys, |_| ()), |id| member(id, 9, |own| own.is_copy = true));
+        assert!(accepts(plain(2, 9), plain(3, 9), copy(4)));
+        assert!(accepts(copy(2), plain(3, 9), copy(4)));
+        assert!(!accepts(plain(2, 9), copy(3), copy(4)));
+        assert!(!accepts(plain(2, 9), plain(3, 0), copy(4)));
+        assert!(!accepts(plain(2, 9), plain(3, 9), plain(4, 0)));
+        assert!(!accepts(lagging(plain(2, 9)), lagging(plain(3, 9)), copy(4)));
     }
 
     fn damaged(part: &str) -> Verdict {

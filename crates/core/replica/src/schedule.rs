@@ -109,10 +109,11 @@ impl Schedule {
     /// Schedules the next comparison. `size_bytes` is the size of the data.
     pub fn compared(&mut self, now_ms: u64, comparison: &Comparison, size_bytes: u64) {
         let (agreement, own) = (comparison.agreement(), comparison.standing_after(self.id));
-        let has_hashed = comparison.has_digest(self.id);
         self.roll = comparison.roll().clone();
+        let has_hashed = self.roll.standings.keys().any(|id| comparison.has_digest(*id));
+        let is_judged = comparison.has_digest(self.id);
         let has_missed_one = !self.roll.standings.keys().all(|id| comparison.has_digest(*id));
-        let is_final = has_hashed && agreement.is_some() && !(own.is_copy && has_missed_one);
+        let is_final = is_judged && agreement.is_some() && !(own.is_copy && has_missed_one);
         self.has_source = agreement.is_some_and(|agreed| !agreed.sources.is_empty());
         self.roll.standings.insert(self.id, own);
         if comparison.has_read(self.id) {

@@ -231,6 +231,38 @@ fn copy_of_unnoticed_damage_causes_a_dispute_that_the_operator_settles() {
     assert!(!cluster.log(1).contains("this member is damaged"));
 }
 
+/// Lets member 2 return too far behind for the log, in a dispute with the leader that nobody else knows of.
+fn return_with_dispute(damaged: usize) -> Cluster {
+    let mut cluster = start(&[FLAGS[0], FLAGS[1], "--snapshot-catchup-entries=5"]);
+    (0..3).for_each(|at| wait_state(&cluster, at, "intact"));
+    cluster.move_leader(0);
+    cluster.stop(2);
+    cluster.put_many(0, "later", 120);
+    cluster.ctl(0, &["defrag"]);
+    flip(&cluster, damaged, 1, starts_of(b"precious"));
+    let dispute = format!("member/data.disputed.{}.0", cluster.member_id(0));
+    std::fs::write(cluster.nodes[2].data_dir.join(dispute), "").expect("the file");
+    cluster.spawn(2);
+    cluster
+}
+
+#[test]
+fn lagging_member_in_a_dispute_takes_the_snapshot_of_members_that_agree() {
+    let cluster = return_with_dispute(2);
+    wait_state(&cluster, 2, "intact");
+    assert_eq!(cluster.ctl(2, &["get", "fixed"]), "fixed\nprecious\n");
+}
+
+#[test]
+fn lagging_member_in_a_dispute_keeps_its_data_from_a_leader_that_has_not_noticed() {
+    let cluster = return_with_dispute(0);
+    (0..2).for_each(|at| wait_state(&cluster, at, "disputed"));
+    assert!(!cluster.log(2).contains("receiving database snapshot"));
+    mark_as_wrong(&cluster, 0);
+    wait_repaired(&cluster, 0);
+    assert_eq!(cluster.ctl(2, &["get", "fixed"]), "fixed\nprecious\n");
+}
+
 #[test]
 fn two_members_that_started_empty_do_not_outvote_the_one_with_the_data() {
     let term = |cluster: &Cluster, at| {

@@ -213,6 +213,17 @@ impl World {
         self.begin_schedule(id).map(|()| is_damaged)
     }
 
+    /// Counts a member as damaged if a damaged snapshot has replaced its database, which it has then failed to load.
+    pub fn notice_adopted_damage(&mut self, id: u64) {
+        let Some(damage) = self.damage.as_mut().filter(|damage| damage.exposed.contains(&id)) else { return };
+        let disk = &self.members[&id].disk;
+        let Ok(file) = disk.open(&boot::database(disk).path(), Open::read()) else { return };
+        let bytes = disk::read_what_is_left(&*file, 0, file.len().unwrap_or(0) as usize);
+        if !positions_after(&bytes, boot::ALTERED_ROLE).is_empty() {
+            damage.victims.insert(id);
+        }
+    }
+
     /// Follows the damage after a step of a member, and drops the snapshots that are outside of the fault model.
     /// Returns whether the replies of the step may be wrong.
     pub fn follow_damage(&mut self, id: u64, out: &mut Vec<Outgoing>) -> Result<bool, String> {

@@ -130,6 +130,7 @@ impl World {
 
     /// Handles a start or a step that has failed because of damage.
     pub fn met_damage(&mut self, id: u64, cause: Cause, reason: &str) -> Result<(), String> {
+        self.notice_adopted_damage(id);
         if !self.is_damaged(id) || self.finish_repair(id).is_some() {
             return Err(format!("the intact member {id} is accused: {reason}"));
         }
@@ -278,7 +279,8 @@ impl World {
             .filter_map(|(id, _)| Some((id, receivers.get(&id)?.try_recv().ok()?)))
             .collect();
         drop(receivers);
-        let has_met = pins.len() >= roll.quorum().max(2) && (own.is_none() || pins.contains_key(&id));
+        let may_lag = own.is_none() || roll.needs_digests(id);
+        let has_met = pins.len() >= roll.quorum().max(2) && (may_lag || pins.contains_key(&id));
         // A real member tries several indexes in each attempt to repair.
         if !has_met && own.is_none() && !self.faults_enabled && !self.rng.once_in(8) {
             return Ok(());

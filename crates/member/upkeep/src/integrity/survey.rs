@@ -133,7 +133,7 @@ impl<'a> Survey<'a> {
         let own = local.map(Integrity::status);
         let mut roll = self.roll(own.as_ref());
         let highest = |value: fn(&Status) -> u64| self.statuses().chain(&own).map(value).max().unwrap_or(0);
-        let Some(index) = self.pin(local, highest(|status| status.applied), roll.quorum()).await else {
+        let Some(index) = self.pin(local, highest(|status| status.applied), &roll).await else {
             return Comparison::new(Index(0), roll);
         };
         let (path, timeout) =
@@ -159,8 +159,9 @@ impl<'a> Survey<'a> {
         join_all(unaware.iter().map(|(url, _)| self.call::<u64>(url, "compare", TIMEOUT))).await;
     }
 
-    /// Returns an index at which `quorum` members or more have pinned their state.
-    async fn pin(&self, local: Option<&Integrity>, mut newest: u64, quorum: usize) -> Option<Index> {
+    /// Returns an index at which enough members for a quorum have pinned their state.
+    async fn pin(&self, local: Option<&Integrity>, mut newest: u64, roll: &Roll) -> Option<Index> {
+        let (quorum, may_lag) = (roll.quorum(), roll.needs_digests(self.identity.id.0));
         if self.peers.is_empty() || self.peers.len() + usize::from(local.is_some()) < quorum {
             return None;
         }
@@ -175,7 +176,7 @@ impl<'a> Survey<'a> {
             // Another attempt helps a member that was ahead, but not one that lags.
             let was_late = all().any(|response| !response.is_pinned && response.applied >= index.0);
             if !was_late
-                && own.iter().all(|own| own.is_pinned)
+                && own.iter().all(|own| own.is_pinned || may_lag)
                 && all().filter(|response| response.is_pinned).count() >= quorum
             {
                 return Some(index);
