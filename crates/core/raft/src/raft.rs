@@ -403,7 +403,7 @@ impl Raft {
         self.step(Message { kind: MessageKind::TransferLeader, from: to, to: self.id, ..Message::default() });
     }
 
-    /// Reports that a message of `peer` is arriving. It counts for the quorum check, and for nothing that safety needs.
+    /// Reports that a message of `peer` is arriving. It counts as recently active, which safety does not depend on.
     pub fn report_active(&mut self, peer: MemberId) {
         if let Some(progress) = self.tracker.progress.get_mut(&peer) {
             progress.recent_active = true;

@@ -26,6 +26,8 @@ struct Direction {
 struct Shared {
     members: usize,
     directions: Vec<Direction>,
+    /// For each member, whether its proxy closes new connections.
+    draining: Vec<AtomicBool>,
     /// Index of each member by its ID in requests.
     indices: Mutex<HashMap<String, usize>>,
 }
@@ -48,7 +50,8 @@ impl Links {
     #[must_use]
     pub fn new(members: usize) -> Links {
         let directions = (0..members * members).map(|_| Direction::default()).collect();
-        Links(Arc::new(Shared { members, directions, indices: Mutex::default() }))
+        let draining = (0..members).map(|_| AtomicBool::default()).collect();
+        Links(Arc::new(Shared { members, directions, draining, indices: Mutex::default() }))
     }
 
     /// Starts a proxy at `proxy_addr` for the peer listener of member `to` at `listen_addr`.
@@ -94,6 +97,11 @@ impl Links {
         self.direction(from, to).delay_ms.store(ms, Ordering::Relaxed);
     }
 
+    /// Lets the proxy of a member close all new connections after their first request. Open ones go on.
+    pub fn drain(&self, member: usize) {
+        self.0.draining[member].store(true, Ordering::Relaxed);
+    }
+
     /// Removes all blocks and delays.
     pub fn heal(&self) {
         for direction in &self.0.directions {
@@ -121,6 +129,9 @@ impl Links {
     fn forward(&self, mut dialer: TcpStream, to: usize, listen_addr: SocketAddr) -> std::io::Result<()> {
         dialer.set_nodelay(true)?;
         let head = read_head(&mut dialer)?;
+        if self.0.draining[to].load(Ordering::Relaxed) {
+            return Ok(());
+        }
         let from = End::Dialer(dialer_of(&head).map(str::to_owned));
         // A blocked link also delays the connection itself.
         self.wait_open(&from, &End::Member(to));

@@ -100,15 +100,6 @@ impl<B: Payload> Pool<B> {
         self.idle.lock().iter().filter(|(.., connection)| !connection.sender.is_closed()).count()
     }
 
-    /// Makes `stream` the only idle connection to a server.
-    pub async fn replace(&self, server: &str, stream: Box<dyn Stream>) -> hyper::Result<()> {
-        let mut connection = Connection::open(stream).await?;
-        connection.sender.ready().await?;
-        self.discard(server);
-        self.keep(server, connection);
-        Ok(())
-    }
-
     /// Closes the idle connections to a server.
     pub fn discard(&self, server: &str) {
         self.idle.lock().retain(|(to, ..)| to != server);

@@ -16,6 +16,7 @@ mod health;
 mod hosts;
 mod learners;
 mod leases;
+mod links;
 mod members;
 mod mixed;
 mod peer_http;

@@ -153,10 +153,13 @@ impl Dialer {
         Ok(response)
     }
 
-    /// Replaces the idle connections to `url` by a new one.
-    pub(super) async fn reconnect(&self, url: &str) -> Result<(), Error> {
-        let (stream, _) = Box::pin(self.connect(url, Some(self.timeout))).await?;
-        Ok(self.idle.replace(url, stream).await?)
+    /// Replaces the idle connections to `url` by a new one. Returns whether the peer has answered on it, because a proxy
+    /// also accepts connections that it cannot forward.
+    pub(super) async fn reconnect(&self, url: &str) -> bool {
+        self.idle.discard(url);
+        let request = Request::get("/raft/probing").body(Bytes::new()).unwrap_or_default();
+        let response = self.request(url, request, super::probe::RESPONSE_BYTES_MAX, 2 * self.timeout).await;
+        response.is_ok_and(|response| response.status().is_success())
     }
 
     /// Sends a request to the peer URL `url` and returns the whole response. Fails if the body is longer than
@@ -285,12 +288,13 @@ pub(super) mod tests {
     }
 
     #[tokio::test]
-    async fn request_takes_the_connection_that_was_opened_for_it() {
-        let (url, _server) = serve_once(b"HTTP/1.1 204 No Content\r\n\r\n").await;
+    async fn new_connection_counts_only_if_the_peer_answers() {
         let dialer = Dialer::new(&Config::default()).unwrap();
-        dialer.reconnect(&url).await.unwrap();
-        let request = Request::get("/").body(Bytes::new()).unwrap();
-        assert_eq!(dialer.request(&url, request, 0, Duration::from_secs(5)).await.unwrap().status(), 204);
+        let (ok, failed) = ("HTTP/1.1 200 OK\r\n\r\n", "HTTP/1.1 502 Bad Gateway\r\n\r\n");
+        for (response, expected) in [(ok, true), (failed, false), ("", false)] {
+            let (url, _server) = serve_once(response.as_bytes()).await;
+            assert_eq!(dialer.reconnect(&url).await, expected, "{response}");
+        }
     }
 
     #[tokio::test]

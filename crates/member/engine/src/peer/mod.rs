@@ -228,6 +228,12 @@ impl Peers {
         self.0.table.read().get(&id).filter(|peer| !peer.is_remote).cloned()
     }
 
+    /// Returns whether all other peers refuse connections, so that any leader would need the link to `peer`.
+    fn is_only_one_left(&self, peer: MemberId) -> bool {
+        let is_gone = |other: &Peer| other.is_remote || other.problem() == Some("refused");
+        self.0.table.read().values().all(|other| other.id == peer || is_gone(other))
+    }
+
     /// Returns since when a member has been reachable, or `None` if it is not.
     pub fn active_since(&self, id: MemberId) -> Option<Instant> {
         self.get(id)?.active_since()

@@ -77,7 +77,7 @@ async fn bypasses_stream(peers: &Peers, peer: &Peer, proposal: &Message, url: &s
     };
     let connecting = async {
         if !peer.silence.lock().has_reconnected(Instant::now()) {
-            peers.dialer().reconnect(url).await.ok()?;
+            peers.dialer().reconnect(url).await.then_some(())?;
             peer.silence.lock().reconnected_at = Some(Instant::now());
         }
         Some(())

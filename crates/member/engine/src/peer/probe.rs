@@ -16,7 +16,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 /// A larger difference between the clocks of two members is logged.
 const CLOCK_DRIFT_MAX: Duration = Duration::from_secs(1);
 /// Limit on the length of a response.
-const RESPONSE_BYTES_MAX: usize = 4096;
+pub(super) const RESPONSE_BYTES_MAX: usize = 4096;
 
 /// Paddings that exceed a usual packet, and a jumbo frame.
 const PADDING_BYTES: [usize; 2] = [1500, 10_000];

@@ -248,7 +248,9 @@ async fn read(peers: &Peers, peer: &Peer, kind: Kind, mut body: Incoming) -> Err
         };
         if kind == Kind::Message && is_part && received.is_empty() && now >= next_report {
             next_report = now + REPORT_INTERVAL;
-            peers.input(node::Input::PartArrived { peer: peer.id });
+            if peers.is_only_one_left(peer.id) {
+                peers.input(node::Input::PartArrived { peer: peer.id });
+            }
         }
         peers.receive_all(&mut received);
         if let Some(error) = malformed {

@@ -320,8 +320,9 @@ pub fn watch_moves(call: &Call, stream: WatchSender) -> Option<watch::Receiver<b
 pub async fn renewal_moves(call: &Call) -> Status {
     let mut changes = call.member.leadership().subscribe_sickness();
     // On a slow link, the lease can end before the others have answered. So a renewal also moves when the sickness begins.
-    let was_well = changes.borrow().is_none();
-    if !was_well {
+    let ailment = changes.borrow().map(|sickness| sickness.ailment);
+    let was_well = ailment.is_none();
+    if ailment == Some(Ailment::Link) {
         // The client may have come back, and a request can reach a known leader although the streams are stuck.
         tokio::time::sleep(election_timeout(&call.member) * STREAM_TIMEOUTS).await;
     }
