@@ -256,7 +256,7 @@ impl Node {
 
     fn flush_proposals(&mut self) {
         if self.health.link.blocks_leader(&self.raft) {
-            self.proposals.flush_small(&mut self.raft);
+            self.proposals.flush_small(&mut self.raft, &mut self.health.link.sent_bytes);
         } else {
             self.proposals.flush(&mut self.raft);
         }

@@ -69,12 +69,16 @@ impl Proposals {
         self.pending.push_back(pending);
     }
 
-    /// Like [`Proposals::flush`], but keeps the proposals that need a large packet.
+    /// Like [`Proposals::flush`], but keeps the proposals that would make a large packet together with `sent_bytes`.
+    /// Its loss would block the stream, and with it all reads.
     #[cold]
-    pub(crate) fn flush_small(&mut self, raft: &mut Raft) {
+    pub(crate) fn flush_small(&mut self, raft: &mut Raft, sent_bytes: &mut usize) {
         if !self.must_wait(raft) {
-            let (large, small) =
-                self.pending.drain(..).partition(|pending| pending.entry.data.len() >= crate::LARGE_BYTES);
+            let (small, large) = self.pending.drain(..).partition(|Pending { entry, .. }| {
+                let fits = *sent_bytes + entry.data.len() < crate::LARGE_BYTES;
+                *sent_bytes += if fits { entry.size() } else { 0 };
+                fits
+            });
             self.pending = small;
             self.flush(raft);
             self.pending = large;

@@ -16,13 +16,15 @@ pub(crate) struct LinkCheck {
     narrow: BTreeSet<MemberId>,
     /// See [`crate::Output::check_link`].
     pub(crate) due: BTreeSet<MemberId>,
+    /// Size of the proposals that have gone over such a link in this tick.
+    pub(crate) sent_bytes: usize,
     /// Ticks until the next checks may begin.
     pause: u64,
 }
 
 impl LinkCheck {
     pub(super) fn tick(&mut self, raft: &Raft, limits: &Limits, entries_wait: bool) {
-        self.pause = self.pause.saturating_sub(1);
+        (self.pause, self.sent_bytes) = (self.pause.saturating_sub(1), 0);
         if self.pause > 0 || (!entries_wait && self.narrow.is_empty()) {
             return;
         }

@@ -817,6 +817,22 @@ fn followers_do_not_send_clients_to_a_leader_that_their_large_packets_do_not_rea
 }
 
 #[test]
+fn small_proposals_do_not_add_up_to_a_packet_that_the_link_would_lose() {
+    let mut cluster = Cluster::new();
+    cluster.elect(1);
+    let blocked = || Input::LinkChecked { peer: MemberId(1), loses_large: true };
+    cluster.feed(2, [blocked(), Input::Tick]);
+    let sized = |(bytes, id)| Input::Propose(Proposal { id, data: "x".repeat(bytes).into() });
+    let proposals = [1000, 400, 400, 400].into_iter().zip(1..).map(sized);
+    cluster.feed(2, [blocked()].into_iter().chain(proposals));
+    for count in [2, 3, 3] {
+        cluster.settle();
+        assert_eq!(cluster.applied(1).len(), count);
+        cluster.feed(2, [Input::Tick]);
+    }
+}
+
+#[test]
 fn leader_whose_appends_were_lost_does_not_take_over_from_an_arbiter() {
     let mut cluster = Cluster::with_config(|config| Config { avoids_leadership: config.id.0 != 1, ..config });
     cluster.elect(1);

@@ -37,7 +37,11 @@ pub(super) async fn check_link(peers: Peers, id: raft::MemberId, election_timeou
     // A link that loses large packets is idle. One that delays a request may be full, and gets no larger one.
     let idle_time = election_timeout / 10 + peer.fastest_probe.lock().unwrap_or_default() * 3;
     let (mut start, quick, mut loses_large) = (Instant::now(), election_timeout / 2, false);
-    if !times_out(1, election_timeout).await {
+    if times_out(1, election_timeout).await {
+        if may_fail_in_handshake(&peers, &url, quick).await {
+            return;
+        }
+    } else {
         if start.elapsed() > idle_time {
             return;
         }
@@ -45,13 +49,23 @@ pub(super) async fn check_link(peers: Peers, id: raft::MemberId, election_timeou
             let timeout = election_timeout
                 + std::mem::replace(&mut start, Instant::now()).elapsed() * PADDED_FACTOR_MAX;
             // A link that is cut meanwhile fails the last request too.
-            loses_large = times_out(bytes, timeout).await && !times_out(1, quick).await;
+            loses_large = times_out(bytes, timeout).await
+                && (!times_out(1, quick).await
+                    || (may_fail_in_handshake(&peers, &url, idle_time).await
+                        && peer.silence.lock().length(Instant::now()) < quick));
             if loses_large || start.elapsed() > idle_time {
                 break;
             }
         }
     }
     peers.input(node::Input::LinkChecked { peer: id, loses_large });
+}
+
+/// Returns whether the peer uses TLS and accepts a TCP connection in time. The handshake has large packets, so even a
+/// small request needs them on a new connection.
+async fn may_fail_in_handshake(peers: &Peers, url: &str, timeout: Duration) -> bool {
+    let Some(plain) = url.strip_prefix("https://").map(|host| format!("http://{host}")) else { return false };
+    matches!(tokio::time::timeout(timeout, peers.dialer().connect(&plain, None)).await, Ok(Ok(_)))
 }
 
 /// Probes a peer. Never returns.

@@ -29,6 +29,11 @@ impl Silence {
         }
     }
 
+    /// Returns the time since bytes last arrived from the peer.
+    pub(super) fn length(&self, now: Instant) -> Duration {
+        now.saturating_duration_since(self.heard_at)
+    }
+
     /// Returns whether the idle connections are too new to have gone through a long silence.
     pub(super) fn has_reconnected(&self, now: Instant) -> bool {
         self.reconnected_at.is_some_and(|at| now < at + LONG)
