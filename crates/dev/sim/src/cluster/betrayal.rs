@@ -163,13 +163,19 @@ impl World {
                 let member = self.members.get_mut(&id).ok_or("no such member")?;
                 (member.disk, member.is_betrayed, member.starts_ms) = (disk, true, 0);
                 member.log_model.reset(&restored);
-                victims.push(id);
+                victims.push((id, self.matched(leader, id)));
             }
         }
         let until_ms = self.now_ms() + NOTICE_MS;
-        while let Some(id) = victims.iter().find(|id| self.members[id].departure.is_none()) {
+        while let Some((id, acknowledged)) =
+            victims.iter().find(|(id, _)| self.members[id].departure.is_none())
+        {
+            // A snapshot that arrives before the first heartbeat brings back all that the member has acknowledged.
+            let process = self.members[id].process.as_ref();
+            let is_restored =
+                process.is_some_and(|process| process.node().raft().first_index() > *acknowledged);
             // Another leader does not know what the members have acknowledged.
-            if self.leadership() != Some(leadership) {
+            if is_restored || self.leadership() != Some(leadership) {
                 self.summary.betrayals_hidden += 1;
                 return Ok(());
             }
@@ -181,7 +187,7 @@ impl World {
             let is_busy = self.step_all_members()?;
             self.advance_time(if is_busy { 1 } else { 10 });
         }
-        for id in victims {
+        for (id, _) in victims {
             if self.start_betrayed(&copy(&self.members[&id].disk), self.members[&id].identity)?.is_some() {
                 return Err(format!("member {id} has forgotten that it has lost entries").into());
             }
