@@ -52,6 +52,9 @@ pub struct Host(pub Option<IpAddr>);
 
 /// Limit on idle connections to one URL. Further ones are closed.
 const IDLE_MAX: usize = 4;
+const PATIENT_IDLE_MAX: usize = 16;
+/// A firewall may have forgotten a connection that was idle for longer.
+const PATIENT_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Opens all connections to other members. Cheap to clone.
 #[derive(Clone)]
@@ -63,6 +66,9 @@ pub struct Dialer {
     read_timeout: Duration,
     /// Idle connections, by URL.
     idle: Arc<Pool<Body>>,
+    /// See [`Dialer::patient`].
+    patient_idle: Arc<Pool<Body>>,
+    is_patient: bool,
 }
 
 /// TLS settings for connections to peers. Without certificate files, the certificate authorities of the system are
@@ -108,7 +114,15 @@ impl Dialer {
             timeout: Duration::from_millis(1000 + config.election_ms),
             read_timeout: config.raft_read_timeout,
             idle: Arc::new(Pool::new(IDLE_MAX, Duration::MAX)),
+            patient_idle: Arc::new(Pool::new(PATIENT_IDLE_MAX, PATIENT_IDLE_TIMEOUT)),
+            is_patient: false,
         })
+    }
+
+    /// Returns a dialer with connections of its own, each of which it keeps until a request on it fails, as Go etcd does.
+    /// On a lossy link, a new connection can take longer than a lease has left.
+    pub(super) fn patient(&self) -> Dialer {
+        Dialer { idle: self.patient_idle.clone(), is_patient: true, ..self.clone() }
     }
 
     /// Returns the time without any data after which a stream is considered lost.
@@ -175,8 +189,9 @@ impl Dialer {
         let body = if body.is_empty() { Body::Empty } else { Body::from_bytes(body) };
         let exchange = async {
             let request = with_host(url, Request::from_parts(head, body))?;
+            let send_timeout = if self.is_patient { 2 * self.read_timeout } else { self.timeout };
             let dial =
-                async { Box::pin(self.connect(url, Some(self.timeout))).await.map(|(stream, _)| stream) };
+                async { Box::pin(self.connect(url, Some(send_timeout))).await.map(|(stream, _)| stream) };
             let (response, connection) = self.idle.send(url, request, dial).await?;
             let (head, body) = response.into_parts();
             let body = collect(body, body_max).await?;
@@ -184,7 +199,7 @@ impl Dialer {
             Ok(Response::from_parts(head, body))
         };
         let response = tokio::time::timeout(timeout, exchange).await.unwrap_or(Err(Error::Timeout));
-        if response.is_err() {
+        if response.is_err() && !self.is_patient {
             // The host may have failed without closing its connections. Discard all idle connections to it, so that the
             // next request opens a new one.
             self.idle.discard(url);
@@ -294,6 +309,26 @@ pub(super) mod tests {
         for (response, expected) in [(ok, true), (failed, false), ("", false)] {
             let (url, _server) = serve_once(response.as_bytes()).await;
             assert_eq!(dialer.reconnect(&url).await, expected, "{response}");
+        }
+    }
+
+    #[tokio::test]
+    async fn failed_request_leaves_the_connections_of_the_patient_dialer_open() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        tokio::spawn(async move {
+            let (mut socket, _) = listener.accept().await.unwrap();
+            drop(listener);
+            while let Ok(1..) = socket.read(&mut [0; 4096]).await {
+                socket.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok").await.unwrap();
+            }
+        });
+        let dialer = Dialer::new(&Config::default()).unwrap();
+        for (dialer, succeeds) in
+            [(dialer.patient(), true), (dialer.clone(), false), (dialer.patient(), true)]
+        {
+            let request = Request::get("/").body(Bytes::new()).unwrap();
+            assert_eq!(dialer.request(&url, request, 2, Duration::from_secs(5)).await.is_ok(), succeeds);
         }
     }
 

@@ -238,7 +238,8 @@ pub async fn renew(
     id: i64,
     timeout: Duration,
 ) -> Result<Option<i64>, RequestError> {
-    let request = PeerRequest::post(dialer, "/leases", pb::LeaseKeepAliveRequest { id }.encode_to_vec());
+    let dialer = dialer.patient();
+    let request = PeerRequest::post(&dialer, "/leases", pb::LeaseKeepAliveRequest { id }.encode_to_vec());
     let decode =
         |response: &http::Response<Bytes>| pb::LeaseKeepAliveResponse::decode(response.body().clone()).ok();
     none_if_not_found(request.send_any(urls, timeout, decode).await.map(|response| response.ttl))

@@ -212,13 +212,15 @@ async fn renew(call: &Call, id: i64, mut confirmation: Option<Confirmation>) -> 
     }
 }
 
-/// Sends a request to the peer URLs of the leader. Gives up when the leader changes, because the former one may hang.
+/// Sends a request to the peer URLs of the leader. Gives up when another member leads, because the former one may hang.
+/// Losing sight of the leader is no reason: on a lossy link, the request may get through before the heartbeats.
 async fn forward<F: Future>(member: &Member, ask: impl FnOnce(Vec<String>) -> F) -> Option<F::Output> {
     let mut changes = member.leadership().subscribe();
+    let asked = changes.borrow().leader;
     let response = ask(member.leader_urls()?);
     tokio::select! {
         response = response => Some(response),
-        _ = changes.changed() => None,
+        _ = changes.wait_for(|now| !now.leader.is_none() && now.leader != asked) => None,
     }
 }
 
