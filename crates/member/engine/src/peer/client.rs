@@ -43,6 +43,8 @@ fn http_text(error: &hyper::Error) -> String {
     }
 }
 
+/// Limit on the length of the response to a probe.
+pub(super) const PROBE_BYTES_MAX: usize = 4096;
 /// Timeout of a TLS handshake with a peer.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -172,7 +174,7 @@ impl Dialer {
     pub(super) async fn reconnect(&self, url: &str) -> bool {
         self.idle.discard(url);
         let request = Request::get("/raft/probing").body(Bytes::new()).unwrap_or_default();
-        let response = self.request(url, request, super::probe::RESPONSE_BYTES_MAX, 2 * self.timeout).await;
+        let response = self.request(url, request, PROBE_BYTES_MAX, 2 * self.timeout).await;
         response.is_ok_and(|response| response.status().is_success())
     }
 

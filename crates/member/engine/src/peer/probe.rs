@@ -6,6 +6,7 @@ use std::time::{Duration, Instant, SystemTime};
 use bytes::Bytes;
 use http::{Request, StatusCode};
 
+use super::client::PROBE_BYTES_MAX;
 use super::{Peer, Peers};
 use logging as log;
 
@@ -15,8 +16,6 @@ const INTERVAL: Duration = Duration::from_secs(4);
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 /// A larger difference between the clocks of two members is logged.
 const CLOCK_DRIFT_MAX: Duration = Duration::from_secs(1);
-/// Limit on the length of a response.
-pub(super) const RESPONSE_BYTES_MAX: usize = 4096;
 
 /// Paddings that exceed a usual packet, and a jumbo frame.
 const PADDING_BYTES: [usize; 2] = [1500, 10_000];
@@ -31,7 +30,7 @@ pub(super) async fn check_link(peers: Peers, id: raft::MemberId, election_timeou
     let times_out = async |bytes, timeout| {
         // Unlike a body, a header must arrive before any response.
         let request = Request::get("/raft/probing").header("x-padding", "x".repeat(bytes)).body(Bytes::new());
-        let response = peers.dialer().request(&url, request.unwrap_or_default(), RESPONSE_BYTES_MAX, timeout);
+        let response = peers.dialer().request(&url, request.unwrap_or_default(), PROBE_BYTES_MAX, timeout);
         matches!(response.await, Err(super::client::Error::Timeout))
     };
     // A link that loses large packets is idle. One that delays a request may be full, and gets no larger one.
@@ -85,7 +84,7 @@ pub(super) async fn run(peers: Peers, peer: Arc<Peer>) {
         for url in peer.urls().iter() {
             let (start, sent) = (Instant::now(), SystemTime::now());
             let request = Request::get("/raft/probing").body(Bytes::new()).unwrap_or_default();
-            let response = peers.dialer().request(url, request, RESPONSE_BYTES_MAX, INTERVAL).await;
+            let response = peers.dialer().request(url, request, PROBE_BYTES_MAX, INTERVAL).await;
             if *url == peer.url() {
                 *peer.last_probe.lock() = start.elapsed();
             }
