@@ -198,14 +198,20 @@ fn wait_repaired(cluster: &Cluster, at: usize) {
     assert_eq!(cluster.ctl(at, &["get", "fixed"]), "fixed\nprecious\n");
 }
 
-#[test]
-fn copy_of_unnoticed_damage_causes_a_dispute_that_the_operator_settles() {
+/// Returns a cluster in which member 0 leads, and member 2 is stopped and will need a snapshot.
+fn with_lagging_member() -> Cluster {
     let mut cluster = start(&[FLAGS[0], FLAGS[1], "--snapshot-catchup-entries=5"]);
     (0..3).for_each(|at| wait_state(&cluster, at, "intact"));
     cluster.move_leader(0);
     cluster.stop(2);
     cluster.put_many(0, "later", 120);
     cluster.ctl(0, &["defrag"]);
+    cluster
+}
+
+#[test]
+fn copy_of_unnoticed_damage_causes_a_dispute_that_the_operator_settles() {
+    let mut cluster = with_lagging_member();
     flip(&cluster, 0, 1, starts_of(b"precious"));
     // Member 0 is the only one that can lead, and has nobody to compare with.
     cluster.stop(1);
@@ -233,12 +239,7 @@ fn copy_of_unnoticed_damage_causes_a_dispute_that_the_operator_settles() {
 
 /// Lets member 2 return too far behind for the log, in a dispute with the leader that nobody else knows of.
 fn return_with_dispute(damaged: usize) -> Cluster {
-    let mut cluster = start(&[FLAGS[0], FLAGS[1], "--snapshot-catchup-entries=5"]);
-    (0..3).for_each(|at| wait_state(&cluster, at, "intact"));
-    cluster.move_leader(0);
-    cluster.stop(2);
-    cluster.put_many(0, "later", 120);
-    cluster.ctl(0, &["defrag"]);
+    let mut cluster = with_lagging_member();
     flip(&cluster, damaged, 1, starts_of(b"precious"));
     let dispute = format!("member/data.disputed.{}.0", cluster.member_id(0));
     std::fs::write(cluster.nodes[2].data_dir.join(dispute), "").expect("the file");
