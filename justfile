@@ -27,17 +27,18 @@ fix:
     cargo clippy --workspace --all-targets --fix --allow-dirty
 
 test:
-    cargo test --workspace
+    cargo nextest run --workspace
+    cargo test --workspace --doc
 
 # run the randomized tests longer, and the tests that need much memory
 long:
-    cargo test --workspace --test budgets -- --ignored
-    BALSA_LONG=1 cargo test --workspace --no-fail-fast
+    cargo test --workspace --test integration budgets:: -- --ignored
+    BALSA_LONG=1 RUST_TEST_THREADS=2 cargo test --workspace --no-fail-fast
 
 # run the tests of the memory mappings, the only unsafe code, and of the crates without I/O in Miri (needs a nightly
 # toolchain with miri); takes about ten minutes. `audit` is left out, because Miri cannot run the C code of its hash
 miri:
-    MIRIFLAGS=-Zmiri-disable-isolation cargo +nightly miri test --package balsa-disk --test faults --test both_disks -- map
+    MIRIFLAGS=-Zmiri-disable-isolation cargo +nightly miri test --package balsa-disk --test integration -- map
     PROPTEST_CASES=1 MIRIFLAGS=-Zmiri-disable-isolation cargo +nightly miri test --lib \
         --package balsa-golang --package balsa-initial --package balsa-raft --package balsa-mvcc --package balsa-http2 \
         --package balsa-proto
@@ -69,3 +70,7 @@ generate:
 
 ci:
     bash .ci/run
+
+# run the checks that need builds of their own
+slow:
+    bash .ci/slow

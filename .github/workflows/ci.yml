@@ -5,18 +5,27 @@ on:
     branches: [main]
   pull_request:
   workflow_call:
+    inputs:
+      name:
+        description: What runs, for the group of concurrency and the results of a failure.
+        type: string
+        required: true
+      run:
+        description: The commands that replace .ci/run.
+        type: string
+        required: true
 
 permissions:
   contents: read
 
 concurrency:
-  group: ci-${{ github.ref }}
+  group: ci-${{ inputs.name }}-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
   all:
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: ${{ inputs.run && 300 || 90 }}
     container:
       # The instruction counts belong to this compiler.
       image: rust:1.95.0-bookworm
@@ -41,4 +50,11 @@ jobs:
           rustup component add clippy rustfmt
           apt-get update -qq
           apt-get install -y -qq --no-install-recommends python3-pip python3-venv
-      - run: bash .ci/run
+      - run: ${{ inputs.run || 'bash .ci/run' }}
+        shell: bash
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: ${{ inputs.name || 'run' }}
+          path: target/torture
+          if-no-files-found: ignore

@@ -10,6 +10,36 @@ permissions:
   contents: read
 
 jobs:
+  slow:
+    uses: ./.github/workflows/ci.yml
+    with:
+      name: slow
+      run: bash .ci/slow
+
+  # Each night has a new seed, which draws how the clusters have lived.
+  members:
+    name: ${{ matrix.name }}
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - name: sweep
+            run: cargo xtask torture --sweep --other "$ETCD_RELEASES/3.7/etcd"
+          - name: drill
+            run: |
+              from_conda kube-apiserver kubernetes=1.34
+              cargo xtask drill
+          - name: mixed
+            run: cargo xtask torture --minutes 60 --mix "$ETCD_RELEASES/3.7/etcd,$ETCD_RELEASES/balsa/etcd"
+    uses: ./.github/workflows/ci.yml
+    with:
+      name: ${{ matrix.name }}
+      run: |
+        source .ci/common
+        export ETCD_RELEASES=$PWD/target/releases
+        .ci/releases "$ETCD_RELEASES"
+        ${{ matrix.run }}
+
   check:
     name: ${{ matrix.name }}
     strategy:

@@ -1,4 +1,4 @@
-# For a tag such as v0.1.1: runs CI, builds and tries the files of each architecture, pushes one signed image for both,
+# For a tag such as v0.1.2: runs CI, builds and tries the files of each architecture, pushes one signed image for both,
 # and attaches the files to a draft of the release.
 name: Release
 
@@ -11,7 +11,13 @@ permissions:
 
 jobs:
   ci:
+    strategy:
+      matrix:
+        name: [run, slow]
     uses: ./.github/workflows/ci.yml
+    with:
+      name: ${{ matrix.name }}
+      run: bash .ci/${{ matrix.name }}
 
   build:
     needs: ci
@@ -65,28 +71,40 @@ jobs:
     permissions:
       contents: write
       packages: write
-      # The signature is bound to this workflow, and needs no stored key.
+      # The signature of the image is bound to this workflow, and needs no stored key.
       id-token: write
     env:
       GH_REPO: ${{ github.repository }}
       GH_TOKEN: ${{ github.token }}
     steps:
+      - uses: actions/checkout@v4
+        with:
+          path: .source
+          persist-credentials: false
       - uses: actions/download-artifact@v4
         with:
           pattern: dist-*
           merge-multiple: true
+      - name: Sign the checksums
+        env:
+          KEY: ${{ secrets.BALSA_SIGNING_KEY }}
+        run: |
+          (umask 077 && echo "${KEY:?put a private SSH key into the secret BALSA_SIGNING_KEY}" > "$RUNNER_TEMP/key")
+          BALSA_SIGNING_KEY=$RUNNER_TEMP/key .source/crates/dev/xtask/src/dist/sign.sh
+          rm "$RUNNER_TEMP/key"
       - uses: sigstore/cosign-installer@v3
       - name: Push and sign the image
         shell: bash
         run: |
-          image=ghcr.io/${GH_REPO,,} version=${GITHUB_REF_NAME#v}
+          version=${GITHUB_REF_NAME#v}
           docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<< "$GH_TOKEN"
-          for arch in amd64 arm64; do
-            skopeo copy "oci-archive:balsa-v$version-linux-$arch.oci.tar:$version" "docker://$image:$version-$arch"
+          # kubeadm needs a name that ends in /etcd.
+          for image in "ghcr.io/${GH_REPO,,}"{,/etcd}; do
+            for arch in amd64 arm64; do
+              skopeo copy "oci-archive:balsa-v$version-linux-$arch.oci.tar:$version" "docker://$image:$version-$arch"
+            done
+            long=$(tar -xOf ./*-amd64.oci.tar index.json | jq -r '.manifests[1].annotations["org.opencontainers.image.ref.name"]')
+            docker buildx imagetools create --tag "$image:$version" --tag "$image:$long" "$image:$version"-{amd64,arm64}
+            cosign sign --yes --recursive "$image@$(skopeo inspect --format '{{.Digest}}' "docker://$image:$version")"
           done
-          long=$(tar -xOf ./*-amd64.oci.tar index.json | jq -r '.manifests[1].annotations["org.opencontainers.image.ref.name"]')
-          docker buildx imagetools create --tag "$image:$version" --tag "$image:$long" "$image:$version"-{amd64,arm64}
-          cosign sign --yes --recursive "$image@$(skopeo inspect --format '{{.Digest}}' "docker://$image:$version")"
-      - run: |
-          sha256sum balsa* etcd* > SHA256SUMS
-          gh release create "$GITHUB_REF_NAME" --draft --verify-tag --generate-notes ./*
+      - run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --generate-notes ./*
