@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 use std::io::{self, BufRead, BufReader, Read, Write};
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 use crate::WAIT_MAX;
@@ -114,7 +114,12 @@ fn read_line(stream: &mut impl BufRead) -> io::Result<String> {
 
 /// Connects to a port on loopback. `timeout` also applies to each read.
 pub fn connect(port: u16, timeout: Duration) -> io::Result<TcpStream> {
-    let socket = TcpStream::connect_timeout(&([127, 0, 0, 1], port).into(), timeout)?;
+    connect_to(([127, 0, 0, 1], port).into(), timeout)
+}
+
+/// Like [`connect`], for any address.
+pub fn connect_to(address: SocketAddr, timeout: Duration) -> io::Result<TcpStream> {
+    let socket = TcpStream::connect_timeout(&address, timeout)?;
     socket.set_read_timeout(Some(timeout))?;
     Ok(socket)
 }
@@ -122,13 +127,23 @@ pub fn connect(port: u16, timeout: Duration) -> io::Result<TcpStream> {
 /// Sends a GET request on loopback and returns the body, or `None` if the server closes the connection without a
 /// response, or does not respond within two seconds.
 pub fn http_get(port: u16, path: &str) -> Option<String> {
-    let socket = connect(port, Duration::from_secs(2)).ok()?;
+    get_at(([127, 0, 0, 1], port).into(), path)
+}
+
+/// Like [`http_get`], for any address.
+pub fn get_at(address: SocketAddr, path: &str) -> Option<String> {
+    let socket = connect_to(address, Duration::from_secs(2)).ok()?;
     String::from_utf8(Request::new("GET", path).close().send_on(socket, b"").ok()?.body).ok()
 }
 
 /// Returns whether `/health` reports a healthy member.
 pub fn is_healthy(port: u16) -> bool {
-    http_get(port, "/health").is_some_and(|body| body.contains(r#""health":"true""#))
+    is_healthy_at(([127, 0, 0, 1], port).into())
+}
+
+/// Like [`is_healthy`], for any address.
+pub fn is_healthy_at(address: SocketAddr) -> bool {
+    get_at(address, "/health").is_some_and(|body| body.contains(r#""health":"true""#))
 }
 
 /// Returns the cluster ID that a peer port reports, in hexadecimal.

@@ -1,24 +1,34 @@
-//! Local clusters of real processes, for tests.
+//! Local clusters of real processes, for tests, `bench`, `torture` and the drill.
 //!
-//! Starts, kills, pauses and restarts members on loopback. The [`Links`] between them are proxies in front of the peer
-//! listeners, which can block and delay each direction of each link. The members may run any etcd binary.
+//! A [`Member`] is one server of any etcd binary, and the only place that turns addresses and directories into
+//! settings. A [`Cluster`] starts several. It is young and started with flags, unless its [`Setup`] says how it has
+//! [`Lived`]. The [`Links`] between members are proxies in front of the peer listeners, which can block and delay each
+//! direction of each link.
 //!
-//! Tests, benchmarks, `cargo xtask cluster` and `cargo xtask torture` run each server as a [`Process`], which does not
-//! outlive its owner, and send requests with [`http`].
+//! Each server runs as a [`Process`], which does not outlive its owner. [`http`] sends requests.
 
 mod background;
+mod cluster;
 pub mod guide;
 pub mod http;
 mod links;
+pub mod lived;
 mod member;
 pub mod namespace;
+pub mod pki;
+mod ports;
 pub mod process;
 pub mod reference;
+mod settings;
 pub mod skip;
+mod supervisor;
 mod wait;
 
 pub use background::{Process, log_tail};
+pub use cluster::{Cluster, Setup};
 pub use http::http_get;
 pub use links::Links;
-pub use member::{Cluster, Host, Member, Setup, free_port, location_flags, start_single};
+pub use lived::Lived;
+pub use member::{Host, Member, start_single};
+pub use ports::{Ports, free_port};
 pub use wait::{WAIT_MAX, eventually};

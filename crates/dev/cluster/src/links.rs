@@ -9,13 +9,15 @@ use std::collections::HashMap;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, mpsc};
+use std::time::{Duration, Instant};
 
 /// Interval at which a blocked direction is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Maximum length of a request head.
 const HEAD_BYTES_MAX: usize = 16 << 10;
+/// The first byte of a connection with TLS.
+const TLS_HANDSHAKE: u8 = 0x16;
 
 #[derive(Default)]
 struct Direction {
@@ -30,15 +32,29 @@ struct Shared {
     draining: Vec<AtomicBool>,
     /// Index of each member by its ID in requests.
     indices: Mutex<HashMap<String, usize>>,
+    round_trip: OnceLock<Duration>,
 }
 
 /// One end of a connection.
 #[derive(Clone)]
 enum End {
     Member(usize),
-    /// The member that opened the connection, with the ID that it sent, if any. The index of this ID may not be known
+    /// The member that opened the connection, with its ID once it has sent that. The index of this ID may not be known
     /// yet.
-    Dialer(Option<String>),
+    Dialer(Arc<OnceLock<String>>),
+}
+
+impl End {
+    /// Looks for the ID of a dialer in bytes that it has sent. A connection can begin with a probe, which has no ID,
+    /// and carry Raft's messages afterwards.
+    fn identify(&self, sent: &[u8]) {
+        if let End::Dialer(known) = self
+            && known.get().is_none()
+            && let Some(id) = dialer_of(sent)
+        {
+            let _ = known.set(id.to_owned());
+        }
+    }
 }
 
 /// Controls the links between all members. Members are numbered from 0.
@@ -51,7 +67,13 @@ impl Links {
     pub fn new(members: usize) -> Links {
         let directions = (0..members * members).map(|_| Direction::default()).collect();
         let draining = (0..members).map(|_| AtomicBool::default()).collect();
-        Links(Arc::new(Shared { members, directions, draining, indices: Mutex::default() }))
+        Links(Arc::new(Shared {
+            members,
+            directions,
+            draining,
+            indices: Mutex::default(),
+            round_trip: OnceLock::new(),
+        }))
     }
 
     /// Starts a proxy at `proxy_addr` for the peer listener of member `to` at `listen_addr`.
@@ -97,6 +119,12 @@ impl Links {
         self.direction(from, to).delay_ms.store(ms, Ordering::Relaxed);
     }
 
+    /// Puts all members at a distance, once, for connections that are opened afterwards. Unlike [`Links::delay`], this
+    /// does not limit the rate, works with TLS, and outlasts [`Links::heal`].
+    pub fn set_round_trip(&self, round_trip: Duration) {
+        let _ = self.0.round_trip.set(round_trip);
+    }
+
     /// Lets the proxy of a member close all new connections after their first request. Open ones go on.
     pub fn drain(&self, member: usize) {
         self.0.draining[member].store(true, Ordering::Relaxed);
@@ -113,7 +141,7 @@ impl Links {
     fn index(&self, end: &End) -> Option<usize> {
         match end {
             End::Member(index) => Some(*index),
-            End::Dialer(id) => self.indices().get(id.as_deref()?).copied(),
+            End::Dialer(id) => self.indices().get(id.get()?).copied(),
         }
     }
 
@@ -132,11 +160,13 @@ impl Links {
         if self.0.draining[to].load(Ordering::Relaxed) {
             return Ok(());
         }
-        let from = End::Dialer(dialer_of(&head).map(str::to_owned));
+        let from = End::Dialer(Arc::default());
+        from.identify(&head);
         // A blocked link also delays the connection itself.
         self.wait_open(&from, &End::Member(to));
         let mut listener = TcpStream::connect(listen_addr)?;
         listener.set_nodelay(true)?;
+        std::thread::sleep(self.0.round_trip.get().map_or(Duration::ZERO, |round_trip| *round_trip / 2));
         listener.write_all(&head)?;
         let reverse = (listener.try_clone()?, dialer.try_clone()?);
         let (links, dialing) = (self.clone(), from.clone());
@@ -146,18 +176,18 @@ impl Links {
         Ok(())
     }
 
-    fn pump(&self, mut source: TcpStream, mut sink: TcpStream, from: &End, to: &End) {
-        let mut chunk = vec![0; 64 << 10];
-        loop {
-            let len = match source.read(&mut chunk) {
-                Ok(0) => break,
-                Ok(len) => len,
-                Err(error) if error.kind() == ErrorKind::Interrupted => continue,
-                Err(_) => break,
+    fn pump(&self, source: TcpStream, mut sink: TcpStream, from: &End, to: &End) {
+        if let Ok(reader) = source.try_clone() {
+            let chunks: Box<dyn Iterator<Item = Vec<u8>>> = match self.0.round_trip.get() {
+                Some(round_trip) => Box::new(late(chunks(reader), *round_trip / 2)),
+                None => Box::new(chunks(reader)),
             };
-            self.wait_open(from, to);
-            if sink.write_all(&chunk[..len]).is_err() {
-                break;
+            for chunk in chunks {
+                from.identify(&chunk);
+                self.wait_open(from, to);
+                if sink.write_all(&chunk).is_err() {
+                    break;
+                }
             }
         }
         // Closing one side closes the other.
@@ -179,7 +209,34 @@ impl Links {
     }
 }
 
-/// Reads the first request up to its blank line, and any bytes received with it.
+/// Returns what arrives on a connection until it ends.
+fn chunks(mut source: TcpStream) -> impl Iterator<Item = Vec<u8>> {
+    let mut buffer = vec![0; 64 << 10];
+    std::iter::from_fn(move || {
+        loop {
+            match source.read(&mut buffer) {
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                Ok(0) | Err(_) => return None,
+                Ok(len) => return Some(buffer[..len].to_vec()),
+            }
+        }
+    })
+}
+
+/// Returns each chunk `delay` after its arrival, and goes on reading meanwhile.
+fn late(
+    chunks: impl Iterator<Item = Vec<u8>> + Send + 'static,
+    delay: Duration,
+) -> impl Iterator<Item = Vec<u8>> {
+    let (sender, queue) = mpsc::channel();
+    std::thread::spawn(move || chunks.into_iter().all(|chunk| sender.send((Instant::now(), chunk)).is_ok()));
+    queue.into_iter().map(move |(arrival, chunk)| {
+        std::thread::sleep(delay.saturating_sub(arrival.elapsed()));
+        chunk
+    })
+}
+
+/// Reads the first request up to its blank line, and any bytes received with it. With TLS, reads only once.
 fn read_head(dialer: &mut TcpStream) -> std::io::Result<Vec<u8>> {
     let mut head = Vec::new();
     let mut chunk = [0; 4096];
@@ -189,6 +246,9 @@ fn read_head(dialer: &mut TcpStream) -> std::io::Result<Vec<u8>> {
             return Err(ErrorKind::UnexpectedEof.into());
         }
         head.extend_from_slice(&chunk[..len]);
+        if head[0] == TLS_HANDSHAKE {
+            break;
+        }
     }
     Ok(head)
 }
@@ -237,6 +297,23 @@ mod tests {
             }
         });
         address
+    }
+
+    #[test]
+    fn a_connection_that_began_without_an_id_is_blocked_too() {
+        let links = Links::new(2);
+        let proxy_addr = SocketAddr::from(([127, 0, 0, 1], crate::free_port()));
+        links.open(proxy_addr, 1, echo()).unwrap();
+        links.name(0, "aa");
+        links.isolate(0);
+        let mut dialer = TcpStream::connect(proxy_addr).unwrap();
+        let probe = b"GET /raft/probing HTTP/1.1\r\n\r\n";
+        dialer.write_all(probe).unwrap();
+        dialer.read_exact(&mut vec![0; probe.len()]).unwrap();
+
+        dialer.write_all(b"POST /raft HTTP/1.1\r\nX-Server-From: aa\r\n\r\n").unwrap();
+        dialer.set_read_timeout(Some(Duration::from_millis(100))).unwrap();
+        assert!(dialer.read(&mut [0]).is_err(), "received data over a blocked link");
     }
 
     #[test]

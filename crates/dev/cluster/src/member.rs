@@ -1,25 +1,17 @@
-//! Members as processes, and a cluster of them.
+//! One server: its addresses, its files, and its process while it is running.
 
-use std::collections::HashSet;
-use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::ffi::OsString;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::process::{ExitStatus, Stdio};
-use std::sync::{LazyLock, Mutex, PoisonError};
+use std::process::{Command, ExitStatus, Stdio};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
-use crate::{Links, Process, WAIT_MAX, http_get, log_tail, process};
+use crate::lived::Trait;
+use crate::supervisor::{RESTART_INTERVAL, Supervisor};
+use crate::{Lived, Ports, Process, WAIT_MAX, http, log_tail, settings};
 
-/// Configuration of a cluster.
-#[derive(Clone, Debug)]
-pub struct Setup {
-    /// The binary of each member.
-    pub programs: Vec<PathBuf>,
-    /// Directory for data and logs.
-    pub dir: PathBuf,
-    /// Additional flags for every member.
-    pub flags: Vec<String>,
-}
-
-/// A network namespace in which a member listens with TLS.
+/// A network namespace in which a member listens.
 #[derive(Clone, Debug)]
 pub struct Host {
     /// The file of the namespace.
@@ -28,234 +20,312 @@ pub struct Host {
     pub address: Ipv4Addr,
 }
 
-/// A member: its addresses, its files, and its process while it is running.
+/// A member, running or not. Changes of its fields count from its next start. Dropping it kills the process.
 pub struct Member {
-    /// `m1`, `m2`, …
+    /// The value of `--name`.
     pub name: String,
-    /// Port for clients.
-    pub client_port: u16,
-    /// The advertised peer URL, which leads to the proxy.
-    pub peer_url: String,
-    /// Data directory.
-    pub data_dir: PathBuf,
-    /// Log file.
-    pub log: PathBuf,
-    /// The binary.
+    /// The binary of Balsa or of Go etcd.
     pub program: PathBuf,
-    /// Port of the peer listener, to which the proxy connects.
-    listen_port: u16,
-    host: Option<Host>,
-    process: Option<Process>,
-}
-
-/// A running cluster. Dropping it kills all members.
-pub struct Cluster {
-    /// Members in the order of [`Setup::programs`].
-    pub members: Vec<Member>,
-    /// Links between the members.
-    pub links: Links,
-    setup: Setup,
-    /// Names and peer URLs of all members, in the format of `--initial-cluster`.
-    pub initial: String,
-    /// Environment variables of the members that start from now on.
+    /// A command that executes the program, such as `nsenter` or `valgrind`. May be empty.
+    pub wrapper: Vec<OsString>,
+    /// The address on which the member listens.
+    pub address: Ipv4Addr,
+    /// The ports on which the member listens.
+    pub ports: Ports,
+    /// The advertised peer port. It differs from that of the listener if it leads to a proxy.
+    pub peer_port: u16,
+    /// A port that serves health and metrics without TLS.
+    pub metrics_port: Option<u16>,
+    /// `http` or `https`.
+    pub client_scheme: &'static str,
+    /// `http` or `https`.
+    pub peer_scheme: &'static str,
+    /// The value of `--initial-cluster`. `None` stands for the members at the time of each start.
+    pub initial_cluster: Option<String>,
+    /// Whether `--initial-cluster-state` is `existing`.
+    pub joins: bool,
+    /// Whether the member has left its cluster.
+    pub is_removed: bool,
+    /// The data directory.
+    pub data_dir: PathBuf,
+    /// The directory of the log, if it is not in the data directory.
+    pub wal_dir: Option<PathBuf>,
+    /// The directory with certificates and the configuration file, if the member has any.
+    pub config_dir: PathBuf,
+    /// The file that receives standard error.
+    pub log: PathBuf,
+    /// Further flags, which override the settings that follow from the other fields. A member that is set up by
+    /// variables or a file needs them as `--name=value` or `--name`.
+    pub flags: Vec<String>,
+    /// Flags for certificates, which stay when `flags` is replaced.
+    pub tls_flags: Vec<String>,
+    /// Environment variables.
     pub variables: Vec<(String, String)>,
-}
-
-impl Cluster {
-    /// Starts a new cluster and waits until every member is healthy.
-    ///
-    /// # Errors
-    /// A binary cannot be started, or a member does not become healthy. The text includes the end of its log.
-    pub fn start(setup: Setup) -> Result<Cluster, String> {
-        let mut cluster = Cluster::prepare(setup)?;
-        cluster.start_all()?;
-        Ok(cluster)
-    }
-
-    /// Starts all members and waits until they are healthy.
-    ///
-    /// # Errors
-    /// As [`Cluster::start`].
-    pub fn start_all(&mut self) -> Result<(), String> {
-        for index in 0..self.members.len() {
-            self.spawn(index, "new")?;
-        }
-        for member in &mut self.members {
-            member.wait_healthy()?;
-        }
-        self.register_ids()
-    }
-
-    /// Chooses names, addresses and directories without starting members, so that their data directories can be
-    /// created first.
-    ///
-    /// # Errors
-    /// The directory or a listener cannot be created.
-    pub fn prepare(setup: Setup) -> Result<Cluster, String> {
-        std::fs::create_dir_all(&setup.dir).map_err(|e| format!("{}: {e}", setup.dir.display()))?;
-        let links = Links::new(setup.programs.len());
-        let mut members = Vec::new();
-        for (index, program) in setup.programs.iter().enumerate() {
-            let name = format!("m{}", index + 1);
-            let (proxy_port, listen_port) = (free_port(), free_port());
-            links
-                .open(loopback_addr(proxy_port), index, loopback_addr(listen_port))
-                .map_err(|e| format!("port {proxy_port}: {e}"))?;
-            members.push(Member {
-                client_port: free_port(),
-                peer_url: format!("http://127.0.0.1:{proxy_port}"),
-                data_dir: setup.dir.join(&name),
-                log: setup.dir.join(format!("{name}.log")),
-                program: program.clone(),
-                listen_port,
-                host: None,
-                process: None,
-                name,
-            });
-        }
-        Ok(Cluster { variables: Vec::new(), initial: initial_cluster(&members), members, links, setup })
-    }
-
-    /// Moves a prepared member from loopback to `host`. The flags must name certificates. Peers then bypass [`Links`],
-    /// and methods that wait for health cannot reach the member, so start it with [`Cluster::spawn`].
-    pub fn place(&mut self, index: usize, host: Host) {
-        let member = &mut self.members[index];
-        member.host = Some(host);
-        member.peer_url = member.url(member.listen_port);
-        self.initial = initial_cluster(&self.members);
-    }
-
-    /// Gives a member on a host another peer URL for its next start.
-    pub fn change_peer_port(&mut self, index: usize) {
-        self.members[index].listen_port = free_port();
-        self.members[index].host.clone().into_iter().for_each(|host| self.place(index, host));
-    }
-
-    /// Starts member `index` on its data directory. `state` is the value of `--initial-cluster-state`.
-    ///
-    /// # Errors
-    /// The binary cannot be started.
-    pub fn spawn(&mut self, index: usize, state: &str) -> Result<(), String> {
-        let member = &mut self.members[index];
-        let client = member.url(member.client_port);
-        let mut command = match &member.host {
-            Some(host) => {
-                let mut command = process::command("nsenter");
-                command.arg(format!("--net={}", host.namespace.display())).arg(&member.program);
-                command
-            }
-            None => process::command(&member.program),
-        };
-        command
-            .args(["--name", &member.name, "--data-dir"])
-            .arg(&member.data_dir)
-            .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
-            .args(["--listen-peer-urls", &member.url(member.listen_port)])
-            .args(["--initial-advertise-peer-urls", &member.peer_url])
-            .args(["--initial-cluster", &self.initial, "--initial-cluster-state", state])
-            .args(&self.setup.flags)
-            .envs(self.variables.clone());
-        member.process = Some(Process::spawn_logged(&mut command, &member.log)?);
-        Ok(())
-    }
-
-    /// Starts a member again and waits until it is healthy.
-    ///
-    /// # Errors
-    /// As [`Cluster::start`].
-    pub fn restart(&mut self, index: usize) -> Result<(), String> {
-        self.spawn(index, "new")?;
-        self.members[index].wait_healthy()
-    }
-
-    /// Returns the client endpoints, in the format of `--endpoints`.
-    #[must_use]
-    pub fn endpoints(&self) -> String {
-        let all: Vec<String> = self.members.iter().map(Member::endpoint).collect();
-        all.join(",")
-    }
-
-    /// Passes the member IDs to the links.
-    fn register_ids(&mut self) -> Result<(), String> {
-        let listen = self.members[0].listen_port;
-        let list = http_get(listen, "/members").ok_or("the first member does not return the member list")?;
-        for (index, member) in self.members.iter().enumerate() {
-            let urls = format!("\"peerURLs\":[\"{}\"]", member.peer_url);
-            let before = list.split(&urls).next().filter(|before| before.len() < list.len());
-            let id = before.and_then(|before| before.rsplit("\"id\":").next());
-            let id = id.and_then(|rest| rest.trim_end_matches(',').parse::<u64>().ok());
-            let id = id.ok_or_else(|| format!("{} is not in {list}", member.name))?;
-            self.links.name(index, &format!("{id:x}"));
-        }
-        Ok(())
-    }
+    /// Whether the member gets the environment of this program, instead of the clean one of [`crate::process`].
+    pub inherits_environment: bool,
+    /// How the member is set up and run.
+    pub lived: Lived,
+    /// The exits after which the supervisor has started the member again.
+    restarts: Arc<Mutex<Vec<ExitStatus>>>,
+    /// Declared before the process, so that it ends first.
+    supervisor: Option<Supervisor>,
+    process: Option<Arc<Mutex<Process>>>,
 }
 
 impl Member {
-    /// Returns the URL of one of the member's ports.
+    /// Returns the only member of a new cluster on loopback. Its log is written beside the data directory.
     #[must_use]
-    pub fn url(&self, port: u16) -> String {
-        match &self.host {
-            Some(host) => format!("https://{}:{port}", host.address),
-            None => format!("http://127.0.0.1:{port}"),
+    pub fn new(program: &Path, data_dir: &Path, ports: Ports) -> Member {
+        Member {
+            name: "default".into(),
+            program: program.to_owned(),
+            wrapper: Vec::new(),
+            address: Ipv4Addr::LOCALHOST,
+            ports,
+            peer_port: ports.peer,
+            metrics_port: None,
+            client_scheme: "http",
+            peer_scheme: "http",
+            initial_cluster: None,
+            joins: false,
+            is_removed: false,
+            data_dir: data_dir.to_owned(),
+            wal_dir: None,
+            config_dir: data_dir.with_extension("etc"),
+            log: data_dir.with_extension("log"),
+            flags: Vec::new(),
+            tls_flags: Vec::new(),
+            variables: Vec::new(),
+            inherits_environment: false,
+            lived: Lived::default(),
+            restarts: Arc::default(),
+            supervisor: None,
+            process: None,
         }
     }
 
-    /// Returns the exit status, once, if the process has ended.
+    /// Moves the member from loopback to `host`.
+    pub fn place(&mut self, host: &Host) {
+        self.address = host.address;
+        self.wrapper = vec!["nsenter".into(), format!("--net={}", host.namespace.display()).into()];
+    }
+
+    /// Returns the client endpoint as `address:port`.
+    #[must_use]
+    pub fn endpoint(&self) -> String {
+        format!("{}:{}", self.address, self.ports.client)
+    }
+
+    /// Returns the URL for clients.
+    #[must_use]
+    pub fn client_url(&self) -> String {
+        format!("{}://{}", self.client_scheme, self.endpoint())
+    }
+
+    /// Returns the advertised peer URL.
+    #[must_use]
+    pub fn peer_url(&self) -> String {
+        format!("{}://{}:{}", self.peer_scheme, self.address, self.peer_port)
+    }
+
+    /// Returns the entry of this member in `--initial-cluster`.
+    #[must_use]
+    pub fn entry(&self) -> String {
+        format!("{}={}", self.name, self.peer_url())
+    }
+
+    /// Returns the directory of the log, wherever it is.
+    #[must_use]
+    pub fn wal_path(&self) -> PathBuf {
+        self.wal_dir.clone().unwrap_or_else(|| self.data_dir.join("member/wal"))
+    }
+
+    /// Returns names and values of the settings for the directories and addresses of a member that is alone.
+    #[must_use]
+    pub fn location(&self) -> Vec<(&'static str, String)> {
+        settings::location(self, &self.entry())
+    }
+
+    /// Returns the flags with which a tool restores this member into a cluster of `initial_cluster`.
+    #[must_use]
+    pub fn restore_flags(&self, initial_cluster: &str) -> Vec<String> {
+        settings::restore_flags(self, initial_cluster)
+    }
+
+    /// Returns the command that starts a member that is alone.
+    ///
+    /// # Errors
+    /// The configuration file cannot be written.
+    pub fn command(&self) -> Result<Command, String> {
+        settings::command(self, &self.entry())
+    }
+
+    /// Starts a member that is alone, and waits until it is healthy.
+    ///
+    /// # Errors
+    /// The program cannot be started, or the member does not become healthy. The text includes the end of its log.
+    pub fn start(&mut self) -> Result<(), String> {
+        self.spawn()?;
+        self.wait_healthy()
+    }
+
+    /// Starts a member that is alone, without waiting.
+    ///
+    /// # Errors
+    /// The program cannot be started.
+    pub fn spawn(&mut self) -> Result<(), String> {
+        self.spawn_among(&self.entry())
+    }
+
+    /// Starts the member without waiting. `members` is the value of `--initial-cluster`, unless it has its own.
+    ///
+    /// # Errors
+    /// The program cannot be started.
+    pub fn spawn_among(&mut self, members: &str) -> Result<(), String> {
+        let mut command = settings::command(self, members)?;
+        self.run(&mut command)?;
+        if let Some(process) = self.process.as_ref().filter(|_| self.lived.has(Trait::Supervised)) {
+            let restarts = Arc::clone(&self.restarts);
+            self.supervisor =
+                Some(Supervisor::start(Arc::clone(process), command, self.log.clone(), restarts));
+        }
+        Ok(())
+    }
+
+    /// Starts exactly this command as the member, for tests of command lines.
+    ///
+    /// # Errors
+    /// The command cannot be started.
+    pub fn run(&mut self, command: &mut Command) -> Result<(), String> {
+        self.kill();
+        self.adopt(Process::spawn_logged(command, &self.log)?);
+        Ok(())
+    }
+
+    /// Makes a running process that of the member, for tests of standard streams.
+    pub fn adopt(&mut self, process: Process) {
+        self.process = Some(Arc::new(Mutex::new(process)));
+    }
+
+    /// Returns the process, which may have ended, unless the member was stopped or killed.
+    #[must_use]
+    pub fn process(&self) -> Option<MutexGuard<'_, Process>> {
+        Some(self.process.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Returns the process ID, unless the member was stopped or killed.
+    #[must_use]
+    pub fn pid(&self) -> Option<u32> {
+        self.process().map(|process| process.pid())
+    }
+
+    /// Returns whether the member has a process that has not ended.
+    #[must_use]
+    pub fn is_running(&self) -> bool {
+        self.process().is_some_and(|mut process| process.exit_status().is_none())
+    }
+
+    /// Returns the exit status, once, if the process has ended. The member then stays down.
     pub fn take_exit(&mut self) -> Option<ExitStatus> {
-        let status = self.process.as_mut()?.exit_status()?;
-        self.process = None;
+        let status = self.process()?.exit_status()?;
+        self.kill();
         Some(status)
     }
 
-    /// Returns the client endpoint, `127.0.0.1:port`.
-    #[must_use]
-    pub fn endpoint(&self) -> String {
-        format!("127.0.0.1:{}", self.client_port)
+    /// Returns the exits since the last call after which a supervised member was started again.
+    pub fn take_restarts(&mut self) -> Vec<ExitStatus> {
+        std::mem::take(&mut self.restarts.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Returns the process ID if the member is running.
-    #[must_use]
-    pub fn pid(&self) -> Option<u32> {
-        self.process.as_ref().map(Process::pid)
+    /// Sends a signal, for example `STOP`. A supervised member comes back if the signal ends it.
+    pub fn signal(&self, name: &str) {
+        if let Some(process) = self.process() {
+            process.signal(name);
+        }
     }
 
-    /// Sends SIGKILL and waits for the process to end.
+    /// Sends SIGKILL and waits for the process to end. The member stays down, as if its machine were off.
     pub fn kill(&mut self) {
+        self.supervisor = None;
         self.process = None;
     }
 
-    /// Sends SIGTERM and waits for the process to end.
+    /// Sends SIGTERM and waits for the process to end. The member stays down.
     ///
     /// # Errors
-    /// The process is still running after a minute. It is then killed.
-    pub fn stop(&mut self) -> Result<(), String> {
-        self.process.take().map_or(Ok(()), |mut process| process.stop(WAIT_MAX).map(drop))
+    /// The member was not started, or is still running after a minute. It is then killed.
+    pub fn stop(&mut self) -> Result<ExitStatus, String> {
+        self.end(|process| process.stop(WAIT_MAX))
     }
 
-    /// Sends SIGSTOP. Connections stay open.
-    pub fn pause(&self) {
-        self.signal("STOP");
+    /// Waits until the process ends by itself. The member stays down.
+    ///
+    /// # Errors
+    /// As [`Member::stop`].
+    pub fn wait_exit(&mut self) -> Result<ExitStatus, String> {
+        self.end(|process| process.wait_exit(WAIT_MAX))
     }
 
-    /// Sends SIGCONT.
-    pub fn resume(&self) {
-        self.signal("CONT");
+    fn end(
+        &mut self,
+        wait: impl FnOnce(&mut Process) -> Result<ExitStatus, String>,
+    ) -> Result<ExitStatus, String> {
+        self.supervisor = None;
+        let result = wait(&mut *self.started()?);
+        self.kill();
+        result
     }
 
-    fn signal(&self, name: &str) {
-        if let Some(process) = &self.process {
-            process.signal(name);
+    fn started(&self) -> Result<MutexGuard<'_, Process>, String> {
+        self.process().ok_or_else(|| format!("{} is not running", self.name))
+    }
+
+    /// Waits until `condition` is true.
+    ///
+    /// # Errors
+    /// The time has passed, or the process has ended and is not supervised. The text includes the end of its log.
+    pub fn wait_until(
+        &mut self,
+        what: &str,
+        timeout: Duration,
+        mut condition: impl FnMut() -> bool,
+    ) -> Result<(), String> {
+        let start = Instant::now();
+        loop {
+            let rest = timeout.saturating_sub(start.elapsed());
+            let result = self.started()?.wait_until(what, rest, |_| condition());
+            if result.is_ok() || self.supervisor.is_none() || start.elapsed() > timeout {
+                return result;
+            }
+            std::thread::sleep(RESTART_INTERVAL);
         }
+    }
+
+    /// Returns the address that serves health and metrics without TLS.
+    #[must_use]
+    pub fn metrics_address(&self) -> SocketAddr {
+        (self.address, self.metrics_port.unwrap_or(self.ports.client)).into()
     }
 
     /// Waits until `/health` reports that the member is healthy.
     ///
     /// # Errors
-    /// The member is not healthy after a minute, or its process has ended.
+    /// As [`Member::wait_until`], after a minute.
     pub fn wait_healthy(&mut self) -> Result<(), String> {
-        let process = self.process.as_mut().ok_or_else(|| format!("{} is not running", self.name))?;
-        process.wait_healthy(self.client_port)
+        let address = self.metrics_address();
+        self.wait_until("health", WAIT_MAX, || http::is_healthy_at(address))
+    }
+
+    /// Kills the member and deletes its database and its log. Mount points stay.
+    ///
+    /// # Errors
+    /// A directory cannot be removed.
+    pub fn erase(&mut self) -> Result<(), String> {
+        self.kill();
+        for dir in [self.wal_path(), self.data_dir.join("member")].iter().filter(|dir| dir.exists()) {
+            std::fs::remove_dir_all(dir).map_err(|error| format!("{}: {error}", dir.display()))?;
+        }
+        Ok(())
     }
 
     /// Returns the last lines of the log.
@@ -265,66 +335,14 @@ impl Member {
     }
 }
 
-fn initial_cluster(members: &[Member]) -> String {
-    let pairs: Vec<String> = members.iter().map(|m| format!("{}={}", m.name, m.peer_url)).collect();
-    pairs.join(",")
-}
-
-fn loopback_addr(port: u16) -> SocketAddr {
-    SocketAddr::from(([127, 0, 0, 1], port))
-}
-
-/// Returns a port on which nothing listened when checked. Never returns the same port twice, and avoids the range from
-/// which the kernel assigns ports to outgoing connections.
-///
-/// The check connects instead of listening: a process that another thread starts at the same moment would inherit the
-/// listening socket and keep the port in use for a moment.
-#[must_use]
-pub fn free_port() -> u16 {
-    static USED_PORTS: LazyLock<Mutex<HashSet<u16>>> = LazyLock::new(Mutex::default);
-    // Test processes that run in parallel start at different ports.
-    let begin = std::process::id().wrapping_mul(7919);
-    for step in 0.. {
-        let port = 10_000 + u16::try_from((begin.wrapping_add(step * 31)) % 22_000).unwrap_or(0);
-        let is_new = USED_PORTS.lock().unwrap_or_else(PoisonError::into_inner).insert(port);
-        if is_new && TcpStream::connect(loopback_addr(port)).is_err() {
-            return port;
-        }
-    }
-    0
-}
-
-/// Returns names and values of the flags for the data directory and the loopback ports of a single member.
-#[must_use]
-pub fn location_flags(data_dir: &Path, client: u16, peer: u16) -> Vec<(&'static str, String)> {
-    let url = |port| format!("http://127.0.0.1:{port}");
-    vec![
-        ("data-dir", data_dir.display().to_string()),
-        ("listen-client-urls", url(client)),
-        ("advertise-client-urls", url(client)),
-        ("listen-peer-urls", url(peer)),
-        ("initial-advertise-peer-urls", url(peer)),
-        ("initial-cluster", format!("default={}", url(peer))),
-    ]
-}
-
 /// Starts a single member that prints only errors, and waits until it is healthy. Also returns its client port.
 ///
 /// # Errors
 /// The member does not become healthy.
 pub fn start_single(program: &Path, data_dir: &Path, flags: &[&str]) -> Result<(Process, u16), String> {
-    let (mut command, port) = (process::command(program), free_port());
-    let location = location_flags(data_dir, port, free_port());
-    command.args(location.iter().map(|(name, value)| format!("--{name}={value}")));
+    let member = Member::new(program, data_dir, Ports::free());
+    let mut command = member.command()?;
     let mut process = Process::spawn(command.arg("--log-level=error").args(flags).stdout(Stdio::null()))?;
-    process.wait_healthy(port)?;
-    Ok((process, port))
-}
-
-impl Setup {
-    /// Creates a configuration with `count` members that run the same binary.
-    #[must_use]
-    pub fn new(program: &Path, count: usize, dir: &Path) -> Setup {
-        Setup { programs: vec![program.to_owned(); count], dir: dir.to_owned(), flags: Vec::new() }
-    }
+    process.wait_healthy(member.ports.client)?;
+    Ok((process, member.ports.client))
 }

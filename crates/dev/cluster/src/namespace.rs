@@ -1,5 +1,5 @@
 //! Mount namespaces: only programs in the namespace see what is mounted there.
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -59,10 +59,16 @@ impl Namespace {
 
     /// Returns a command that runs `program` in the namespace.
     pub fn enter(&self, program: impl AsRef<OsStr>) -> Command {
-        let mut command = process::command("nsenter");
-        let target = format!("--target={}", self.holder.pid());
-        command.args(self.kinds).arg(target).arg(program);
+        let wrapper = self.wrapper();
+        let mut command = process::command(&wrapper[0]);
+        command.args(&wrapper[1..]).arg(program);
         command
+    }
+
+    /// Returns the words that run the program after them in the namespace, for [`crate::Member::wrapper`].
+    pub fn wrapper(&self) -> Vec<OsString> {
+        let target = format!("--target={}", self.holder.pid());
+        ["nsenter"].iter().chain(self.kinds).chain([&target.as_str()]).map(OsString::from).collect()
     }
 
     /// Returns the path outside of the namespace for an absolute path inside.

@@ -5,6 +5,7 @@ use std::ffi::OsStr;
 use std::io::Write;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Output, Stdio};
+use std::sync::OnceLock;
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;
 
@@ -20,7 +21,8 @@ pub fn command(program: impl AsRef<OsStr>) -> Command {
     // `env` resets the signal actions and then executes the program under the same process ID.
     let mut command = Command::new("env");
     command.arg("--default-signal").arg(program).stdin(Stdio::null());
-    command.envs([("TZ", "UTC"), ("LC_ALL", "C"), ("HOME", "/nonexistent")]);
+    // Not even root can create this home, which all tests would share.
+    command.envs([("TZ", "UTC"), ("LC_ALL", "C"), ("HOME", "/proc/nonexistent")]);
     let is_etcd_variable =
         |name: &str| name.starts_with("ETCD") || name.starts_with("AWS_") || name == "NOTIFY_SOCKET";
     for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_etcd_variable)) {
@@ -47,6 +49,56 @@ pub fn output(command: &mut Command, input: &str) -> std::io::Result<Output> {
         let _ = stdin.write_all(input.as_bytes());
     }
     finish(child)
+}
+
+/// Runs a command that must succeed, and returns what it printed.
+///
+/// # Errors
+/// The command fails. The text has its command line and its output.
+pub fn run(command: &mut Command) -> Result<String, String> {
+    run_with_input(command, "")
+}
+
+/// Like [`run`], with `input` on standard input.
+///
+/// # Errors
+/// As [`run`].
+pub fn run_with_input(command: &mut Command, input: &str) -> Result<String, String> {
+    // The first argument belongs to `env`.
+    let words = Vec::from_iter(command.get_args().skip(1).map(OsStr::to_string_lossy)).join(" ");
+    let output = output(command, input).map_err(|error| format!("`{words}` failed: {error}"))?;
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    if output.status.success() { Ok(text) } else { Err(format!("`{words}` failed: {}", text.trim())) }
+}
+
+/// Runs `body` as the only test of a new process. `test` is the full name of the calling test. If permitted,
+/// the process has its own mount namespace, so that its mounts end with it.
+///
+/// # Panics
+/// The test fails.
+pub fn run_alone(test: &str, body: impl FnOnce()) {
+    const MARKER: &str = "BALSA_TEST_IS_ALONE";
+    if std::env::var_os(MARKER).is_some() {
+        return body();
+    }
+    let mut again = command(if may_mount() { "unshare" } else { "env" });
+    again.args(may_mount().then_some("--mount")).arg(std::env::current_exe().expect("the path of this test"));
+    let printed =
+        run(again.args(["--exact", test]).env(MARKER, "1")).unwrap_or_else(|error| panic!("{error}"));
+    assert!(printed.contains(" 1 passed"), "no test is named {test}: {printed}");
+}
+
+/// Returns whether this program may mount file systems.
+#[must_use]
+pub fn may_mount() -> bool {
+    static MAY_MOUNT: OnceLock<bool> = OnceLock::new();
+    *MAY_MOUNT.get_or_init(|| run(command("unshare").args(["--mount", "true"])).is_ok())
+}
+
+/// Returns whether this program runs as root.
+#[must_use]
+pub fn is_root() -> bool {
+    run(command("id").arg("-u")).is_ok_and(|id| id.trim() == "0")
 }
 
 /// Prepares a command for [`finish`]: captures its output and makes it the leader of a process group, which can be

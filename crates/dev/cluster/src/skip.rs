@@ -37,6 +37,12 @@ pub fn not_permitted(reason: impl Display) {
 fn report(reason: impl Display) {
     let thread = std::thread::current();
     let test = thread.name().unwrap_or("a test");
+    let line = format!("skipped {test}: {reason}\n");
     // `eprintln` would only be shown if the test fails.
-    let _ = writeln!(std::io::stderr(), "skipped {test}: {reason}");
+    let _ = std::io::stderr().write_all(line.as_bytes());
+    // Nextest hides even that, so `.ci/run` collects the lines in a file.
+    if let Some(path) = std::env::var_os("BALSA_SKIPPED") {
+        let file = std::fs::File::options().create(true).append(true).open(path);
+        let _ = file.and_then(|mut file| file.write_all(line.as_bytes()));
+    }
 }

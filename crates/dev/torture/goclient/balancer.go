@@ -4,6 +4,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"sync"
 	"sync/atomic"
 	"time"
 )
@@ -13,10 +14,16 @@ const (
 	probeFailuresMax = 2
 )
 
-var prober = http.Client{Timeout: probePeriod, Transport: &http.Transport{}}
+var prober = sync.OnceValue(func() *http.Client {
+	return &http.Client{Timeout: probePeriod, Transport: &http.Transport{TLSClientConfig: tlsConfig()}}
+})
 
 func isReady(endpoint string) bool {
-	response, err := prober.Get("http://" + endpoint + "/readyz")
+	scheme := "http://"
+	if tlsConfig() != nil {
+		scheme = "https://"
+	}
+	response, err := prober().Get(scheme + endpoint + "/readyz")
 	if err != nil {
 		return false
 	}

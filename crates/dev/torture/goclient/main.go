@@ -1,4 +1,4 @@
-// Goclient runs the clients of one cell of `torture --sweep`, and records what they observe (docs/torture.md).
+// Goclient runs the clients of one cell of `torture --sweep`, and records what they observe (docs/testing.md).
 //
 // It prints the index of the leader once all streams are open. Times count from that moment.
 package main
@@ -39,6 +39,11 @@ var (
 	stoppedRole  = flag.Int("stopped", -1, "role that stops for good, and so gets no clients of its own")
 	largeBytes   = flag.Int("large-bytes", 0, "size of three large writes")
 	learnerURL   = flag.String("learner", "", "peer URL of a learner to add during the fault")
+	loadRate     = flag.Int("load-rate", 1, "writes per second of the steady load")
+	leaseCount   = flag.Int("leases", 0, "number of leases that the load renews")
+	caFile       = flag.String("ca", "", "certificate of the CA, if the cluster has TLS")
+	certFile     = flag.String("cert", "", "certificate of the clients")
+	keyFile      = flag.String("key", "", "key of the clients")
 )
 
 // A client is one way to reach the cluster.
@@ -58,6 +63,8 @@ func main() {
 	admin := connect(endpoints[0])
 	leases := &leaseTable{admin: admin}
 	clients := newClients(endpoints)
+	background := newLoad(endpoints)
+	background.keepLeases()
 	for _, c := range clients {
 		c.openStreams(leases)
 	}
@@ -78,7 +85,7 @@ func main() {
 	if *learnerURL != "" {
 		go addLearner(admin)
 	}
-	sendRequests(clients)
+	sendRequests(clients, background)
 	check(events.write(*eventsPath))
 }
 
@@ -146,7 +153,7 @@ func addLearner(admin *clientv3.Client) {
 }
 
 // sendRequests starts requests at fixed times, so that both servers get the same ones, and waits for their ends.
-func sendRequests(clients map[string]client) {
+func sendRequests(clients map[string]client, background *load) {
 	var pending sync.WaitGroup
 	repeat := func(name, kind string, from, to, period time.Duration, send func(context.Context) error) {
 		for at := from; at < to; at += period {
@@ -165,6 +172,7 @@ func sendRequests(clients map[string]client) {
 	if *isIdle {
 		start = *faultEnd
 	}
+	background.write(start, &pending)
 	for name, c := range clients {
 		key := "key/" + name
 		get := func(ctx context.Context) error { return c.get(ctx, key) }

@@ -27,7 +27,7 @@ func withoutJitter() grpc.DialOption {
 
 func connect(endpoints ...string) *clientv3.Client {
 	options := []grpc.DialOption{withoutJitter()}
-	return must(clientv3.New(clientv3.Config{Endpoints: endpoints, DialOptions: options, Logger: zap.NewNop()}))
+	return must(clientv3.New(clientv3.Config{Endpoints: endpoints, TLS: tlsConfig(), DialOptions: options, Logger: zap.NewNop()}))
 }
 
 // newOfficial returns a client once it is connected to all its endpoints.

@@ -7,6 +7,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 )
 
@@ -17,8 +18,12 @@ type plain struct {
 }
 
 func newPlain(name, endpoint string) *plain {
-	credentials := grpc.WithTransportCredentials(insecure.NewCredentials())
-	return &plain{name, must(grpc.NewClient(endpoint, credentials, grpc.WithDisableRetry(), withoutJitter()))}
+	security := insecure.NewCredentials()
+	if tlsConfig() != nil {
+		security = credentials.NewTLS(tlsConfig())
+	}
+	transport := grpc.WithTransportCredentials(security)
+	return &plain{name, must(grpc.NewClient(endpoint, transport, grpc.WithDisableRetry(), withoutJitter()))}
 }
 
 // Without a buffer, gRPC cannot even repeat a request whose stream the server has refused.

@@ -1,39 +1,15 @@
-//! Certificates, and a blocking client for each member.
+//! A blocking client for each member.
 use std::time::Duration;
 
 use client::{Client, Error};
-use cluster::Cluster;
+use cluster::{Cluster, Member};
 use proto::etcdserverpb::{PutRequest, RangeRequest};
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use tls::ClientFiles;
 use tokio::runtime::{Builder, Runtime};
 
-use crate::sandbox::DIR;
-use crate::{Result, network};
+use crate::Result;
 
 const TIMEOUT: Duration = Duration::from_secs(4);
-
-/// Writes a CA, and one certificate for all members and clients, with an expired copy.
-pub fn write_certificates(members: usize) -> Result<ClientFiles> {
-    let mut ca = CertificateParams::default();
-    ca.distinguished_name.push(DnType::CommonName, "torture CA");
-    ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let (ca, key) = (CertifiedIssuer::self_signed(ca, KeyPair::generate()?)?, KeyPair::generate()?);
-    let names: Vec<String> = (0..members).map(|at| network::address(at).to_string()).collect();
-    let write = |name, pem: String| {
-        let path = format!("{DIR}/{name}.pem");
-        std::fs::write(&path, pem).map(|()| path)
-    };
-    let mut expired = CertificateParams::new(names.clone())?;
-    expired.not_after = rcgen::date_time_ymd(2001, 1, 1);
-    write("expired", expired.signed_by(&key, &ca)?.pem())?;
-    Ok(ClientFiles {
-        ca_file: write("ca", ca.pem())?,
-        cert_file: write("cert", CertificateParams::new(names)?.signed_by(&key, &ca)?.pem())?,
-        key_file: write("key", key.serialize_pem())?,
-        ..ClientFiles::default()
-    })
-}
 
 pub struct Clients {
     clients: Vec<Client>,
@@ -43,11 +19,15 @@ pub struct Clients {
 }
 
 impl Clients {
-    pub fn new(cluster: &Cluster, files: &ClientFiles) -> Result<Clients> {
+    pub fn new(cluster: &Cluster) -> Result<Clients> {
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
-        let mut options =
-            client::Options::new(cluster.members.iter().map(|member| member.url(member.client_port)));
-        options.tls = Some(files.clone());
+        let mut options = client::Options::new(cluster.members.iter().map(Member::client_url));
+        options.tls = cluster.client_files().map(|files| ClientFiles {
+            ca_file: files.ca.display().to_string(),
+            cert_file: files.cert.display().to_string(),
+            key_file: files.key.display().to_string(),
+            ..ClientFiles::default()
+        });
         let all = Client::connect_lazily(options.clone())?.with_timeout(None);
         let clients = options.endpoints.iter().map(|url| all.for_endpoint(url)).collect();
         Ok(Clients { clients, options, runtime })

@@ -23,6 +23,7 @@ pub const CANARY: (&str, &str) = ("canary-key", "canary-value");
 
 pub struct Disk {
     dir: PathBuf,
+    wal_dir: PathBuf,
     /// `None` for a tmpfs.
     drive: Option<Drive>,
     faults: Arc<Mutex<Vec<Fault>>>,
@@ -32,13 +33,20 @@ pub struct Disk {
 }
 
 impl Disk {
-    pub fn mount(dir: &Path, fs: Option<&FileSystem>) -> Result<Disk> {
+    pub fn mount(dir: &Path, wal_dir: &Path, fs: Option<&FileSystem>) -> Result<Disk> {
         std::fs::create_dir(dir)?;
         let drive = fs.map(|fs| Drive::create(fs, SIZE_BYTES, dir)).transpose()?;
         if drive.is_none() {
             sandbox::run(&format!("mount -t tmpfs -o size={SIZE_BYTES},mode=700 disk {}", dir.display()))?;
         }
-        Ok(Disk { dir: dir.to_owned(), drive, faults: Arc::default(), is_full: false, is_sparse: false })
+        Ok(Disk {
+            dir: dir.to_owned(),
+            wal_dir: wal_dir.to_owned(),
+            drive,
+            faults: Arc::default(),
+            is_full: false,
+            is_sparse: false,
+        })
     }
 
     pub fn drive(&mut self) -> Result<&mut Drive> {
@@ -56,7 +64,8 @@ impl Disk {
         let listener =
             std::thread::scope(|scope| scope.spawn(filtered).join()).map_err(|_| "a thread panicked")??;
         let (dir, faults, is_sparse) = (self.dir.clone(), Arc::clone(&self.faults), self.is_sparse);
-        std::thread::spawn(move || serve(&listener, &dir, &faults, is_sparse));
+        let wal_dir = self.wal_dir.display().to_string();
+        std::thread::spawn(move || serve(&listener, &dir, &wal_dir, &faults, is_sparse));
         Ok(())
     }
 
@@ -151,9 +160,8 @@ impl Disk {
         Ok(count)
     }
 
-    pub fn erase(&self) -> Result {
-        std::fs::remove_dir_all(self.dir.join("member"))?;
-        self.sync_dir(".")
+    pub fn sync(&self) -> Result {
+        sandbox::run(&format!("sync --file-system {}", self.dir.display()))
     }
 
     fn sync_dir(&self, name: &str) -> Result {
@@ -162,14 +170,14 @@ impl Disk {
 }
 
 /// Answers the calls of one process until it ends.
-fn serve(listener: &Listener, dir: &Path, faults: &Mutex<Vec<Fault>>, is_sparse: bool) {
+fn serve(listener: &Listener, dir: &Path, wal_dir: &str, faults: &Mutex<Vec<Fault>>, is_sparse: bool) {
     let mut waiting = Vec::new();
     while let Ok(call) = listener.receive(if waiting.is_empty() { 1000 } else { 20 }) {
         waiting.extend(call.map(|call| (call, Instant::now())));
         let faults = faults.lock();
         waiting.retain(|(call, since)| {
             let faults = if Path::new(&call.path).starts_with(dir) { &faults[..] } else { &[] };
-            let is_held = faults.iter().any(|fault| holds(fault, call, since.elapsed()));
+            let is_held = faults.iter().any(|fault| holds(fault, call, wal_dir, since.elapsed()));
             if !is_held {
                 let fails = !call.is_sync && faults.iter().any(|fault| fault.kind == Kind::NoOverwrite);
                 let unsupported = (is_sparse && call.is_allocation).then_some(libc::EOPNOTSUPP);
@@ -180,8 +188,9 @@ fn serve(listener: &Listener, dir: &Path, faults: &Mutex<Vec<Fault>>, is_sparse:
     }
 }
 
-fn holds(fault: &Fault, call: &Syscall, waited: Duration) -> bool {
-    let is_wal = call.path.contains("/member/wal");
+fn holds(fault: &Fault, call: &Syscall, wal_dir: &str, waited: Duration) -> bool {
+    // A new log is created in a directory with a suffix.
+    let is_wal = call.path.starts_with(wal_dir);
     let is_delayed = call.is_sync && waited < Duration::from_millis(fault.delay_ms());
     match fault.kind {
         Kind::SlowWal => is_wal && is_delayed,

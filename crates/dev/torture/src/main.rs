@@ -1,13 +1,15 @@
-//! Runs real members under faults of disks, links and processes, and checks what clients observe (docs/torture.md).
+//! Runs real members under faults of disks, links and processes, and checks what clients observe (docs/testing.md).
 //!
 //! The program starts itself once for each round, in new namespaces. There, `round` injects the faults of a `plan`
 //! while `load` fills a `record`, which is checked and then written by `report`.
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "only developers use this program")]
+mod careless;
 mod clients;
 mod disk;
 mod drill;
 mod drive;
 mod load;
+mod machines;
 mod members;
 mod meter;
 mod network;
@@ -19,6 +21,7 @@ mod report;
 mod round;
 mod sandbox;
 mod seccomp;
+mod shaper;
 mod sweep;
 mod table;
 
@@ -52,6 +55,7 @@ fn run() -> Result<bool> {
         None => Ok(true),
         Some(ref options @ Options { sweep: Some(ref settings), .. }) => sweep::run(options, settings),
         Some(ref options @ Options { incidents: Some(ref names), .. }) => drill::run(options, names),
+        Some(options) if options.chains > 0 => careless::run(&options),
         Some(options) if sandbox::is_inside() => round::run(&options),
         Some(options) if !options.rows.is_empty() => table::run(&options),
         Some(options) => run_rounds(options),
@@ -62,14 +66,16 @@ fn run() -> Result<bool> {
 fn run_rounds(mut options: Options) -> Result<bool> {
     sandbox::check_requirements()?;
     options.fs.map_or(Ok(()), drive::FileSystem::check_requirements)?;
+    options.report_omitted_traits();
     let (start, mut passed, mut failed) = (Instant::now(), 0, Vec::new());
     loop {
         println!(
-            "round {}, seed {}, cluster of {}, minute {}",
+            "round {}, seed {}, cluster of {}, minute {}: {}",
             passed + failed.len() + 1,
             options.seed,
             options.members(),
-            start.elapsed().as_secs() / 60
+            start.elapsed().as_secs() / 60,
+            options.lived()
         );
         for (kind, reason) in options.omitted_kinds() {
             println!("  not tested: {} {reason}", kind.name());

@@ -1,12 +1,14 @@
 //! The supervisor of the members: injects faults, restarts and replaces members, and watches exits and memory.
 use std::time::Duration;
 
-use cluster::{Cluster, process};
+use cluster::lived::Trait;
+use cluster::{Cluster, Lived, process};
 use parking_lot::Mutex;
 use proto::etcdserverpb as pb;
 
 use crate::clients::{Clients, put};
 use crate::disk::Disk;
+use crate::machines::Machines;
 use crate::options::Options;
 use crate::plan::{Fault, Kind};
 use crate::record::{Record, now_ms};
@@ -43,6 +45,7 @@ struct State {
 
 pub struct Members<'a> {
     cluster: Cluster,
+    lived: Lived,
     options: &'a Options,
     clients: &'a Clients,
     record: &'a Mutex<Record>,
@@ -55,19 +58,25 @@ pub struct Members<'a> {
 
 impl<'a> Members<'a> {
     pub fn new(
-        cluster: Cluster,
+        machines: Machines,
         options: &'a Options,
         clients: &'a Clients,
         record: &'a Mutex<Record>,
-    ) -> Result<Self> {
-        let disks = cluster
-            .members
-            .iter()
-            .map(|member| Disk::mount(&member.data_dir, options.fs))
-            .collect::<Result<_>>()?;
+    ) -> Self {
+        let Machines { cluster, disks, .. } = machines;
         let state = |at| State { next_program: at % options.programs.len(), ..State::default() };
         let states = (0..clients.count()).map(state).collect();
-        Ok(Members { cluster, options, clients, record, disks, states, faults: Vec::new(), leader: 0 })
+        Members {
+            cluster,
+            lived: options.lived(),
+            options,
+            clients,
+            record,
+            disks,
+            states,
+            faults: Vec::new(),
+            leader: 0,
+        }
     }
 
     /// Replaces the active faults, and records when each really starts and ends.
@@ -114,9 +123,11 @@ impl<'a> Members<'a> {
                 self.disks[at].flip(fault.variant)?;
             }
             (Kind::Replace, _) => {
-                member.kill();
                 state.membership = Membership::Lost(state.id);
-                self.disks[at].erase()?;
+                member.erase()?;
+                member.initial_cluster = None;
+                member.joins = true;
+                self.disks[at].sync()?;
             }
             _ => {}
         }
@@ -176,10 +187,13 @@ impl<'a> Members<'a> {
         let state = &mut self.states[at];
         state.program = state.next_program;
         let program = &self.options.programs[state.program];
-        self.cluster.members[at].program.clone_from(&program.path);
-        self.cluster.variables = program.variables(&self.options.programs, self.options.row().is_none());
-        let initial_state = if state.membership == Membership::Founding { "new" } else { "existing" };
-        self.disks[at].attach(|| Ok(self.cluster.spawn(at, initial_state)?))?;
+        let member = &mut self.cluster.members[at];
+        member.program.clone_from(&program.path);
+        member.variables =
+            program.variables(&self.options.programs, &self.lived, self.options.row().is_none());
+        // Without a supervisor, a careful operator starts the member.
+        member.joins |= state.membership != Membership::Founding && !self.lived.has(Trait::Supervised);
+        self.disks[at].attach(|| Ok(self.cluster.spawn(at)?))?;
         (state.is_paused, state.is_terminating) = (false, false);
         state.had_full_disk = self.disks[at].is_full;
         state.next_start_ms = now_ms() + RESTART_PAUSE_MS;
@@ -221,7 +235,7 @@ impl<'a> Members<'a> {
                 return Ok(false);
             }
             if list.len() < self.states.len() {
-                let peer_ur_ls = vec![self.cluster.members[at].peer_url.clone()];
+                let peer_ur_ls = vec![self.cluster.members[at].peer_url()];
                 client.member_add(pb::MemberAddRequest { peer_ur_ls, is_learner: false }).await?;
             }
             Ok(true)

@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use cluster::{Host, process};
 
 use crate::plan::{Fault, Kind};
-use crate::{Result, sandbox};
+use crate::{Result, sandbox, shaper};
 
 const NETWORK: &str = "192.0.2.0/24";
 const ROUTER: &str = "192.0.2.254";
@@ -43,6 +43,8 @@ pub fn apply(faults: &[Fault]) -> Result {
          add chain ip torture clients { type filter hook input priority 0; }
          flush table ip torture\n",
     );
+    // A packet that comes back from the shaper has met the faults on its way there.
+    script += &format!("add rule ip torture links iifname \"{}\" accept\n", shaper::DEVICE);
     for fault in faults.iter().filter(|fault| fault.kind.is_link() || fault.kind == Kind::Vanish) {
         let sometimes = format!("numgen random mod 100 < {}", fault.percent());
         let action = match fault.kind {

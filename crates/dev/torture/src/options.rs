@@ -6,25 +6,40 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use cli::Kind::{Bool, Text, Uint};
 use cli::flag::{HELP, flag};
 use cli::{Flag, Flags};
+use cluster::Lived;
+use cluster::lived::{TRAITS, Trait};
 use cluster::reference::Reference;
 
 use crate::Result;
 use crate::drive::{FILE_SYSTEMS, FileSystem};
 use crate::plan::{KINDS, Kind};
 use crate::program::{self, Program};
+use crate::shaper;
 use crate::sweep::{self, grid};
 use crate::table::{ROWS, Row};
 
-static FLAGS: [Flag; 21] = [
+static FLAGS: [Flag; 23] = [
     flag("minutes", Uint, "0", "start new rounds for this long (default: one round)"),
     flag("seed", Uint, "0", "seed of the first round; later rounds count up (default: the time)"),
-    flag("members", Uint, "3", "1, 3 or 5 (default: 3, and 1 in every fourth random round)"),
-    flag("etcd", Text, "", "path of Balsa or Go etcd, with etcdutl beside it (default: the debug build)"),
+    flag("members", Uint, "3", "1, 3 or 5 (default: drawn in random rounds, otherwise 3)"),
+    flag(
+        "lived",
+        Text,
+        "",
+        "traits of the cluster, separated by commas, or young (default: drawn from the seed)",
+    ),
+    flag(
+        "etcd",
+        Text,
+        "",
+        "path of Balsa or Go etcd, with etcdutl beside it (default: the build beside this program)",
+    ),
     flag("mix", Text, "", "paths of further servers for a mixed cluster, separated by commas"),
     flag("flags", Text, "", "further flags for all members, separated by commas"),
     flag("fs", Text, "ext4", "ext4, xfs, btrfs, or tmpfs without power cuts (default: ext4)"),
     flag("seconds", Uint, "90", "time with faults in each round, up to 300 (default: 90)"),
     flag("faults", Text, "", "kinds of faults, separated by commas (default: all)"),
+    flag("careless", Uint, "0", "run this many chains of an operator's mistakes"),
     flag("drill", Bool, "false", "stage incidents under Kubernetes, whose programs must be in PATH"),
     flag("incidents", Text, "", "with --drill: only these, such as runaway,bad-apply+lost-share"),
     flag("tour", Bool, "false", "inject each kind but vanish once, instead of a random plan"),
@@ -33,8 +48,8 @@ static FLAGS: [Flag; 21] = [
     flag("sweep", Bool, "false", "run a sample of a grid of faults beside Go etcd, and print a map"),
     flag("cells", Uint, "200", "size of the sample (default: 200)"),
     flag("cell", Text, "", "sweep only the cells with these names, separated by commas"),
-    flag("jobs", Uint, "10", "cells that run side by side (default: 10)"),
-    flag("runs", Uint, "2", "runs in which a cell must be worse to be a fault (default: 2)"),
+    flag("jobs", Uint, "5", "cells that run side by side (default: 5)"),
+    flag("runs", Uint, "4", "runs in which a figure must differ to count, for better or worse (default: 4)"),
     flag("other", Text, "", "path of a second server for the table or the sweep (default: ETCD_GO)"),
     flag("out", Text, "target/torture", "directory for timelines and logs (default: target/torture)"),
 ];
@@ -46,6 +61,8 @@ pub struct Options {
     pub seed: u64,
     /// `None` if the seed decides.
     pub members: Option<usize>,
+    /// `None` if the seed decides.
+    pub lived: Option<Lived>,
     /// The server under test, followed by those of `--mix`.
     pub programs: Vec<Program>,
     pub member_flags: Vec<String>,
@@ -54,6 +71,7 @@ pub struct Options {
     pub seconds: u64,
     pub kinds: Vec<Kind>,
     pub is_tour: bool,
+    pub chains: u64,
     /// Present for a drill. Empty for all of its incidents.
     pub incidents: Option<Vec<String>>,
     /// Empty unless the table is asked for.
@@ -87,12 +105,21 @@ impl Options {
         }
         let kinds = KINDS.iter().filter(|(_, name, _)| names.is_empty() || names.iter().any(|n| n == name));
         let rows = select_rows(&flags)?;
-        if !rows.is_empty() && (flags.uint("members") == 1 || flags.changed("mix")) {
-            return Err("the table needs 3 or 5 members that run the same server".into());
+        if !rows.is_empty() && flags.changed("mix") {
+            return Err("the table needs members that run the same server".into());
         }
         let fs = select_file_system(&flags, !rows.is_empty())?;
-        let has_fixed_size =
-            flags.changed("members") || flags.is_on("tour") || !names.is_empty() || !rows.is_empty();
+        let lived: Option<Lived> = match flags.text("lived") {
+            // The lines of the table must be comparable.
+            "" => (!rows.is_empty()).then(|| "tls".parse()).transpose()?,
+            text => Some(text.parse()?),
+        };
+        let is_random = !flags.is_on("tour") && names.is_empty();
+        let members = match &lived {
+            _ if flags.changed("members") => Some(flags.uint("members").try_into()?),
+            Some(lived) => Some(lived.members()),
+            None => (!is_random).then_some(3),
+        };
         let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();
         let seed = if flags.changed("seed") { flags.uint("seed") } else { now };
         let sweep = select_sweep(&flags, seed)?;
@@ -105,19 +132,22 @@ impl Options {
         let options = Options {
             minutes: flags.uint("minutes"),
             seed,
-            members: has_fixed_size.then_some(flags.uint("members").try_into()?),
+            members,
+            lived,
             programs: select_programs(&flags)?,
             member_flags: flags.list("flags"),
             fs,
             seconds: flags.uint("seconds"),
             kinds: kinds.map(|(kind, ..)| *kind).collect(),
             is_tour: flags.is_on("tour"),
+            chains: flags.uint("careless"),
             incidents: flags.is_on("drill").then(|| flags.list("incidents")),
             rows,
             sweep,
             other: other.map(|path| identify(&path, "other")).transpose()?,
             out: std::path::absolute(flags.text("out"))?,
         };
+        options.check_lived()?;
         match options.omitted_kinds().first() {
             Some((kind, reason)) if !names.is_empty() => {
                 Err(format!("the fault {} {reason}", kind.name()).into())
@@ -126,9 +156,72 @@ impl Options {
         }
     }
 
+    /// Fails if the cluster cannot be as the command line says.
+    fn check_lived(&self) -> Result {
+        let needs_three = self.sweep.is_some() || self.incidents.is_some();
+        if needs_three && self.members.is_some_and(|members| members != 3) {
+            return Err("the sweep and the drill need three members".into());
+        }
+        if self.row().is_some() && self.members() == 1 {
+            return Err("the table needs 3 or 5 members".into());
+        }
+        match self.lived.iter().flat_map(|lived| self.impossible(lived)).next() {
+            Some((wanted, reason)) => Err(format!("the trait {wanted} {reason}").into()),
+            None => Ok(()),
+        }
+    }
+
+    fn impossible(&self, lived: &Lived) -> Vec<(Trait, String)> {
+        let programs = self.programs.iter().chain(&self.other).map(|program| program.path.clone());
+        let mut impossible = lived.impossible(&Vec::from_iter(programs));
+        if lived.has(Trait::Distant) && !Path::new(shaper::TUN).exists() {
+            impossible.push((Trait::Distant, format!("needs {}", shaper::TUN)));
+        }
+        impossible
+    }
+
+    /// Returns the traits of the cluster for the current seed.
+    pub fn lived(&self) -> Lived {
+        self.lived_for(self.seed)
+    }
+
+    /// Returns the traits of `--lived`, or those that `seed` draws and this run can have.
+    pub fn lived_for(&self, seed: u64) -> Lived {
+        let mut lived = self.lived.clone().unwrap_or_else(|| Lived::draw(seed));
+        for (omitted, _) in self.impossible(&lived) {
+            lived.remove(omitted);
+        }
+        if let Some(count) = self.members {
+            lived.set_members(count);
+        }
+        if self.incidents.is_some() {
+            // Kubernetes reaches the members with a certificate.
+            lived.set_members(3);
+            lived.insert(Trait::Tls);
+        } else {
+            // The disks that get faults are mounted.
+            lived.insert(Trait::Mounts);
+        }
+        if self.sweep.is_some() {
+            // The roles are those of three members, and an exit is a figure.
+            lived.set_members(3);
+            lived.remove(Trait::Supervised);
+        }
+        lived
+    }
+
+    /// Prints the traits that seeds cannot draw here.
+    pub fn report_omitted_traits(&self) {
+        let mut all = Lived::default();
+        TRAITS.iter().flat_map(|group| group.traits).for_each(|(known, ..)| all.insert(*known));
+        for (omitted, reason) in self.impossible(&all).iter().filter(|_| self.lived.is_none()) {
+            eprintln!("not tested: {omitted} {reason}");
+        }
+    }
+
     /// Returns the size of the cluster for the current seed.
     pub fn members(&self) -> usize {
-        self.members.unwrap_or(if self.seed.is_multiple_of(4) { 1 } else { 3 })
+        self.members.unwrap_or_else(|| Lived::draw(self.seed).members())
     }
 
     /// Returns the selected kinds of faults that the current round can inject.
@@ -162,7 +255,7 @@ impl Options {
     pub fn round_args(&self, row: Option<&Row>) -> Vec<String> {
         let mut args = vec![
             format!("--seed={}", self.seed),
-            format!("--members={}", self.members()),
+            format!("--lived={}", self.lived()),
             match row {
                 Some(row) => format!("--rows={}", row.name),
                 None if self.is_tour => "--tour".into(),
@@ -260,13 +353,17 @@ fn select_sweep(flags: &Flags, seed: u64) -> Result<Option<sweep::Settings>> {
 
 fn print_help() {
     println!("Runs real members under faults, and checks what clients observe. Needs Linux and root.\n");
-    println!("Usage:\n  cargo xtask torture --minutes 60 --etcd target/release/etcd\n\nFlags:");
+    println!("Usage:\n  cargo xtask torture --minutes 60\n\nFlags:");
     for flag in &FLAGS {
         println!("  --{:11}{}", flag.name, flag.usage);
     }
     println!("\nFaults:");
     for (_, name, effect) in KINDS {
         println!("  {name:13}{effect}");
+    }
+    println!("\nTraits of a cluster:");
+    for (_, name, text) in TRAITS.iter().flat_map(|group| group.traits) {
+        println!("  {name:18}{text}");
     }
     println!("\nRows of the table:");
     for row in &ROWS {

@@ -1,12 +1,17 @@
 //! The servers that members run, and the settings that depend on them.
 use std::path::{Path, PathBuf};
 
-use cluster::process;
+use cluster::Lived;
+use cluster::lived::{self, Trait};
+use cluster::reference::Version;
 
 use crate::Result;
-use crate::sandbox::{self, DIR};
+use crate::sandbox::DIR;
 
-pub const MEMORY_LIMIT_BYTES: u64 = 256 << 20;
+/// Returns the limit of Balsa's members in a round.
+pub fn memory_limit_bytes(lived: &Lived) -> u64 {
+    if lived.has(Trait::MemoryLimit) { lived::MEMORY_LIMIT_BYTES } else { 256 << 20 }
+}
 
 /// A build of Balsa or of Go etcd.
 #[derive(Clone)]
@@ -19,15 +24,10 @@ pub struct Program {
 impl Program {
     pub fn identify(path: &Path) -> Result<Program> {
         let path = std::path::absolute(path)?;
-        let version = sandbox::output(process::command(&path).arg("--version"), "")?;
-        Program::from_version(&path, &version)
-            .ok_or_else(|| format!("{} is neither Balsa nor Go etcd 3.5 or later", path.display()).into())
-    }
-
-    fn from_version(path: &Path, version: &str) -> Option<Program> {
-        let minor = version.split_once("etcd Version: 3.")?.1.split('.').next()?.parse().ok()?;
-        let go_minor = (!version.contains("Balsa Version")).then_some(minor);
-        (minor >= 5).then(|| Program { path: path.to_owned(), go_minor })
+        match Version::of(&path)? {
+            Version { minor: ..5, .. } => Err(format!("{} is older than etcd 3.5", path.display()).into()),
+            Version { minor, is_balsa } => Ok(Program { path, go_minor: (!is_balsa).then_some(minor) }),
+        }
     }
 
     pub fn is_balsa(&self) -> bool {
@@ -35,7 +35,12 @@ impl Program {
     }
 
     /// Returns the environment variables that configure this program in a cluster of `programs`.
-    pub fn variables(&self, programs: &[Program], has_short_log: bool) -> Vec<(String, String)> {
+    pub fn variables(
+        &self,
+        programs: &[Program],
+        lived: &Lived,
+        has_short_log: bool,
+    ) -> Vec<(String, String)> {
         let mut variables = Vec::new();
         let mut set = |name: &str, value: &str| variables.push((format!("ETCD_{name}"), value.to_owned()));
         if has_short_log {
@@ -47,7 +52,7 @@ impl Program {
         if self.is_balsa() {
             set("AUTO_REPAIR", "true");
             set("PREFIX_QUOTA", &format!("{}=2MB", crate::load::FLOOD));
-            set("MEMORY_LIMIT_BYTES", &MEMORY_LIMIT_BYTES.to_string());
+            set("MEMORY_LIMIT_BYTES", &memory_limit_bytes(lived).to_string());
             set("BACKUP_URL", &format!("file://{DIR}/backup"));
             set("BACKUP_KEY_FILE", &format!("{DIR}/backup.key"));
             set("BACKUP_INTERVAL", "1s");
@@ -73,27 +78,27 @@ pub fn check_mix(programs: &[Program]) -> Result {
 mod tests {
     use super::*;
 
-    const BALSA: &str = "3.7.1\nBalsa Version: 0.1.0";
+    const BALSA: Option<u32> = None;
 
-    fn program(version: &str) -> Program {
-        Program::from_version(Path::new("etcd"), &format!("etcd Version: {version}\n")).unwrap()
+    fn program(go_minor: Option<u32>) -> Program {
+        Program { path: "etcd".into(), go_minor }
     }
 
     #[test]
     fn only_balsa_emulates_the_version_of_go_etcd() {
-        let emulated = |versions: [&str; 2]| {
+        let emulated = |versions: [Option<u32>; 2]| {
             let programs = versions.map(program);
-            let mut variables = programs[0].variables(&programs, true).into_iter();
+            let mut variables = programs[0].variables(&programs, &Lived::default(), true).into_iter();
             variables.find(|(name, _)| name == "ETCD_EMULATED_VERSION").map(|(_, value)| value)
         };
-        assert_eq!(emulated([BALSA, "3.5.16"]).as_deref(), Some("3.5"));
-        assert_eq!(emulated(["3.5.16", BALSA]), None);
+        assert_eq!(emulated([BALSA, Some(5)]).as_deref(), Some("3.5"));
+        assert_eq!(emulated([Some(5), BALSA]), None);
         assert_eq!(emulated([BALSA, BALSA]), None);
     }
 
     #[test]
     fn two_minor_versions_of_go_etcd_are_refused() {
-        assert!(check_mix(&[BALSA, "3.5.16", "3.5.36"].map(program)).is_ok());
-        assert!(check_mix(&[BALSA, "3.5.16", "3.6.17"].map(program)).is_err());
+        assert!(check_mix(&[BALSA, Some(5), Some(5)].map(program)).is_ok());
+        assert!(check_mix(&[BALSA, Some(5), Some(6)].map(program)).is_err());
     }
 }

@@ -4,18 +4,18 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use cluster::{Cluster, Setup, process};
+use cluster::{Setup, process};
 use fastrand::Rng;
 use history::liveness::Period;
 use parking_lot::Mutex;
-use tls::ClientFiles;
 
-use crate::clients::{self, Clients, prefix, put};
+use crate::clients::{Clients, prefix, put};
 use crate::disk::CANARY;
+use crate::machines::Machines;
 use crate::members::Members;
 use crate::options::Options;
 use crate::plan::{self, Episode};
-use crate::program::MEMORY_LIMIT_BYTES;
+use crate::program::memory_limit_bytes;
 use crate::record::{Record, now_ms};
 use crate::sandbox::{self, DIR};
 use crate::table::{self, Row};
@@ -32,18 +32,21 @@ const MEASURED_LARGE_BYTES: usize = 5000;
 pub fn run(options: &Options) -> Result<bool> {
     sandbox::mount()?;
     let (count, kinds) = (options.members(), options.possible_kinds());
-    let hosts = network::create(count)?;
-    network::apply(&[])?;
     let balsa = options.programs.iter().find(|program| program.is_balsa());
     let etcdutl = balsa.map(|balsa| balsa.path.with_file_name("etcdutl"));
     if let Some(etcdutl) = &etcdutl {
         backup(etcdutl, &["keygen", "backup.key"])
             .map_err(|error| format!("{error}; put Balsa's etcdutl beside etcd"))?;
     }
-    let files = clients::write_certificates(count)?;
-    let setup = Setup::new(&options.programs[0].path, count, Path::new(DIR));
-    let mut cluster = Cluster::prepare(Setup { flags: flags(options, &files), ..setup })?;
-    hosts.into_iter().enumerate().for_each(|(at, host)| cluster.place(at, host));
+    let lived = options.lived();
+    // All programs must be able to read what the past leaves.
+    let oldest = options.programs.iter().min_by_key(|program| program.go_minor.unwrap_or(7));
+    let setup = Setup::lived(&oldest.unwrap_or(&options.programs[0]).path, &lived, Path::new(DIR));
+    let machines = Machines::create(Setup { flags: options.member_flags.clone(), ..setup }, options.fs)?;
+    network::apply(&[])?;
+    if etcdutl.is_some() {
+        machines.cluster.give_to_members(&Path::new(DIR).join("backup.key"))?;
+    }
 
     let mut rng = Rng::with_seed(options.seed);
     let episodes = if options.is_tour {
@@ -52,8 +55,10 @@ pub fn run(options: &Options) -> Result<bool> {
         plan::random(&mut rng, &kinds, count, options.seconds)
     };
     let out = create_out_dir(options)?;
-    let (clients, record) = (Clients::new(&cluster, &files)?, Mutex::default());
-    let members = Members::new(cluster, options, &clients, &record)?;
+    let clients = Clients::new(&machines.cluster)?;
+    let record = Mutex::new(Record::default());
+    record.lock().acknowledged.extend(machines.cluster.old_keys.clone());
+    let members = Members::new(machines, options, &clients, &record);
     let result = Round { members, clients: &clients, record: &record }.run(options.row(), episodes, &mut rng);
 
     let mut record = record.into_inner();
@@ -62,8 +67,9 @@ pub fn run(options: &Options) -> Result<bool> {
     if let Some(etcdutl) = &etcdutl {
         let verified = backup(etcdutl, &["verify", &format!("file://{DIR}/backup"), "--key-file=backup.key"]);
         record.violations.extend(verified.err().map(|error| error.to_string()));
-        if record.memory_max_bytes > MEMORY_LIMIT_BYTES {
-            record.violations.push(format!("a member exceeded --memory-limit-bytes={MEMORY_LIMIT_BYTES}"));
+        let limit_bytes = memory_limit_bytes(&lived);
+        if record.memory_max_bytes > limit_bytes {
+            record.violations.push(format!("a member exceeded --memory-limit-bytes={limit_bytes}"));
         }
     }
     report::write(&record, options, &out)?;
@@ -83,19 +89,6 @@ pub fn create_out_dir(options: &Options) -> Result<PathBuf> {
     let dir = dirs.find(|dir| !dir.exists()).ok_or("choose another --out")?;
     std::fs::create_dir_all(&dir).map_err(|e| format!("{}: {e}; choose another --out", dir.display()))?;
     Ok(dir)
-}
-
-/// Returns the flags that all programs get.
-pub fn flags(options: &Options, files: &ClientFiles) -> Vec<String> {
-    let ClientFiles { ca_file, cert_file, key_file, .. } = files;
-    let mut flags = String::new();
-    for role in ["", "peer-"] {
-        flags += &format!(
-            " --{role}cert-file={cert_file} --{role}key-file={key_file} --{role}trusted-ca-file={ca_file} \
-             --{role}client-cert-auth"
-        );
-    }
-    flags.split_whitespace().map(str::to_owned).chain(options.member_flags.clone()).collect()
 }
 
 struct Round<'a> {

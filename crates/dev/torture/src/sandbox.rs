@@ -13,9 +13,13 @@ pub fn check_requirements() -> Result {
     if !cfg!(target_os = "linux") || !rustix::process::geteuid().is_root() {
         return Err("namespaces and mounts are needed; run this as root on Linux".into());
     }
-    for (program, package) in
-        [("ip", "iproute2"), ("nft", "nftables"), ("kill", "procps"), ("setpriv", "util-linux")]
-    {
+    for (program, package) in [
+        ("ip", "iproute2"),
+        ("nft", "nftables"),
+        ("kill", "procps"),
+        ("openssl", "openssl"),
+        ("setpriv", "util-linux"),
+    ] {
         require(program, package)?;
     }
     Ok(())
@@ -42,6 +46,11 @@ pub fn command() -> Result<Command> {
     ]);
     // Linux shares CPU time between sessions, so other work cannot starve the threads with low priority.
     command.arg("setsid").arg(std::env::current_exe()?).env(MARKER, "1");
+    for name in ["ETCD_GO", "ETCD_RELEASES"] {
+        if let Some(path) = std::env::var_os(name) {
+            command.env(name, path);
+        }
+    }
     Ok(command)
 }
 
@@ -63,12 +72,5 @@ pub fn run(line: &str) -> Result {
 
 /// Runs a command that must succeed, and returns what it printed.
 pub fn output(command: &mut Command, input: &str) -> Result<String> {
-    let output = process::output(command, input)?;
-    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    if output.status.success() {
-        return Ok(text);
-    }
-    // The first argument belongs to the `env` of `process::command`.
-    let words: Vec<_> = command.get_args().skip(1).map(|word| word.to_string_lossy()).collect();
-    Err(format!("`{}` failed: {}", words.join(" "), text.trim()).into())
+    Ok(process::run_with_input(command, input)?)
 }

@@ -3,7 +3,7 @@
 //! `write` is left alone, because sockets use it too. A program that writes files with it stops at its next sync.
 #![allow(unsafe_code, reason = "libc has no safe interface for seccomp")]
 
-pub use system::Listener;
+pub use system::{Listener, hide_minimum_rto};
 
 /// A system call that waits for an answer.
 pub struct Syscall {
@@ -28,6 +28,27 @@ mod system {
     const SYNCS: [c_long; 2] = [libc::SYS_fsync, libc::SYS_fdatasync];
     const WRITES: [c_long; 4] =
         [libc::SYS_pwrite64, libc::SYS_pwritev, libc::SYS_pwritev2, libc::SYS_fallocate];
+
+    /// Makes `TCP_RTO_MIN_US` fail as before Linux 6.15, for the calling thread and all that it starts.
+    pub fn hide_minimum_rto() -> io::Result<()> {
+        const TCP_RTO_MIN_US: u32 = 45;
+        let instruction = |code: u32, jf, k| libc::sock_filter { code: code as u16, jt: 0, jf, k };
+        let mut filter = Vec::new();
+        // The offsets are those of the number of the call, and of its second and third argument.
+        for (offset, wanted, to_end) in
+            [(0, libc::SYS_setsockopt as u32, 5), (24, libc::IPPROTO_TCP as u32, 3), (32, TCP_RTO_MIN_US, 1)]
+        {
+            filter.push(instruction(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, offset));
+            filter.push(instruction(libc::BPF_JMP | libc::BPF_JEQ, to_end, wanted));
+        }
+        filter.push(instruction(libc::BPF_RET, 0, libc::SECCOMP_RET_ERRNO | libc::ENOPROTOOPT as u32));
+        filter.push(instruction(libc::BPF_RET, 0, libc::SECCOMP_RET_ALLOW));
+        let program = libc::sock_fprog { len: filter.len() as u16, filter: filter.as_mut_ptr() };
+        // SAFETY: `program` and `filter` outlive the call, which copies them.
+        let result =
+            unsafe { libc::syscall(libc::SYS_seccomp, libc::SECCOMP_SET_MODE_FILTER, 0, &raw const program) };
+        if result < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
+    }
 
     /// The receiver of stopped calls.
     pub struct Listener(OwnedFd);
@@ -101,6 +122,10 @@ mod system {
     use std::io;
 
     use super::Syscall;
+
+    pub fn hide_minimum_rto() -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
 
     /// Only Linux has seccomp.
     pub enum Listener {}

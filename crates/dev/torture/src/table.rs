@@ -1,4 +1,4 @@
-//! The table of docs/failures.md: what clients notice of one sick member. Each line comes from a round of its own.
+//! The table of docs/guarantees.md: what clients notice of one sick member. Each line comes from a round of its own.
 use std::process::{Child, Stdio};
 
 use crate::options::Options;
@@ -100,7 +100,8 @@ pub fn run(options: &Options) -> Result<bool> {
 
 fn spawn(options: &Options, row: &Row, etcd: &Program, dir: &str) -> Result<Child> {
     let out = options.out.join(row.name).join(dir);
-    let options = Options { programs: vec![etcd.clone()], ..options.clone() };
+    let mut options = options.clone();
+    options.programs = vec![etcd.clone()];
     let mut command = sandbox::command()?;
     command.args(options.round_args(Some(row))).arg("--out").arg(out);
     Ok(command.stdout(Stdio::piped()).spawn()?)

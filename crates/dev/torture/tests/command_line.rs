@@ -1,10 +1,11 @@
-//! The command line of `torture`. `.ci/run` runs a round.
+//! The command line of `torture`. `.ci/slow` runs a round.
 use cluster::process;
 
 #[test]
 fn wrong_flags_are_refused_with_the_valid_values() {
     for (flag, advice) in [
         ("--members=4", "1, 3 or 5"),
+        ("--lived=old", "choose from young"),
         ("--fs=fat", "ext4"),
         ("--faults=fire", "hung-wal"),
         ("--cell=fire", "unknown cell"),

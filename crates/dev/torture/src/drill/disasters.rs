@@ -1,11 +1,20 @@
 //! The incidents after which the cluster does not start again (docs/recovery.md).
+use cluster::lived::Trait;
+
 use super::site::Shell;
 use crate::Result;
 
 fn restart(shell: &Shell<'_>, members: std::ops::Range<usize>) -> Result {
     let mut cluster = shell.site.cluster.lock();
     cluster.members.iter_mut().for_each(cluster::Member::kill);
-    Ok(members.into_iter().try_for_each(|at| cluster.spawn(at, "existing"))?)
+    members.into_iter().try_for_each(|at| start(&mut cluster, at))
+}
+
+/// Starts a member again. Without a supervisor, a careful operator does that.
+pub fn start(cluster: &mut cluster::Cluster, at: usize) -> Result {
+    let member = &mut cluster.members[at];
+    member.joins |= !member.lived.has(Trait::Supervised);
+    Ok(cluster.spawn(at)?)
 }
 
 /// Returns the line of `diagnostic` that has `cause`.
@@ -14,24 +23,34 @@ fn diagnose(shell: &Shell<'_>, cause: &str) -> Result<String> {
 }
 
 pub fn expired_certificates(shell: &Shell<'_>) -> Result {
-    shell.run("cp expired.pem peer.pem")?;
+    shell.run("expire_peer_certificates")?;
     restart(shell, 0..3)?;
     let found = diagnose(shell, "peer certificates are expired");
-    shell.run("cp cert.pem peer.pem")?;
+    shell.run("renew_peer_certificates")?;
     found.and(shell.site.restart_control_plane())
 }
 
 pub fn new_addresses(shell: &Shell<'_>) -> Result {
-    (0..3).for_each(|at| shell.site.cluster.lock().change_peer_port(at));
+    for member in &mut shell.site.cluster.lock().members {
+        member.ports.peer = cluster::free_port();
+        member.peer_port = member.ports.peer;
+        member.initial_cluster = None;
+    }
     restart(shell, 0..3)?;
     diagnose(shell, "restart all members with --update-peer-urls. No data")?;
-    shell.site.cluster.lock().variables.push(("ETCD_UPDATE_PEER_URLS".into(), "true".into()));
+    shell
+        .site
+        .cluster
+        .lock()
+        .members
+        .iter_mut()
+        .for_each(|member| member.flags.push("--update-peer-urls".into()));
     restart(shell, 0..3)?;
     for at in 0..3 {
-        let url = shell.site.cluster.lock().members[at].peer_url.clone();
+        let url = shell.site.cluster.lock().members[at].peer_url();
         shell.until(&format!("etcdctl member list | grep -F {url}"))?;
     }
-    shell.site.cluster.lock().variables.clear();
+    shell.site.cluster.lock().members.iter_mut().for_each(|member| drop(member.flags.pop()));
     restart(shell, 0..3)?;
     shell.site.restart_control_plane()
 }
@@ -51,8 +70,17 @@ pub fn lost_quorum(shell: &Shell<'_>) -> Result {
 pub fn damaged_last_member(shell: &Shell<'_>) -> Result {
     shell.run("deploy Delete; inventory > $ns.before")?;
     restart(shell, 0..0)?;
-    shell.run("dd if=/dev/zero of=m1/member/snap/db bs=4096 count=2 conv=notrunc; mv m1 $ns.old")?;
-    shell.run("etcdutl salvage $ns.old --data-dir m1 2>&1 | grep -e --accept-loss; etcdutl salvage $ns.old --data-dir m1 --accept-loss")?;
+    shell.run("dd if=/dev/zero of=m1/member/snap/db bs=4096 count=2 conv=notrunc")?;
+    // A mount point cannot be moved, but its contents can.
+    shell
+        .run("mkdir $ns.old; find m1 -mindepth 1 -maxdepth 1 ! -name lost+found -exec mv -t $ns.old {} +")?;
+    let mut salvage = String::from("etcdutl salvage $ns.old --data-dir m1");
+    let wal_dir = shell.site.cluster.lock().members[0].wal_dir.clone();
+    if let Some(dir) = wal_dir {
+        shell.run(&format!("mv {} $ns.old/member/wal", dir.display()))?;
+        salvage += &format!(" --wal-dir {}", dir.display());
+    }
+    shell.run(&format!("{salvage} > $ns.out 2>&1 || true; cat $ns.out; grep -qe --accept-loss $ns.out; {salvage} --accept-loss"))?;
     grow(shell)
 }
 
@@ -60,15 +88,18 @@ pub fn damaged_last_member(shell: &Shell<'_>) -> Result {
 fn grow(shell: &Shell<'_>) -> Result {
     restart(shell, 0..1)?;
     for at in 1..3 {
-        let (name, url) = (format!("m{}", at + 1), shell.site.cluster.lock().members[at].peer_url.clone());
-        let added =
-            shell.until(&format!("rm -rf {name}; etcdctl member add {name} --learner --peer-urls={url}"))?;
+        let (name, url) = (format!("m{}", at + 1), shell.site.cluster.lock().members[at].peer_url());
+        shell.site.cluster.lock().members[at].erase()?;
+        let added = shell.until(&format!("etcdctl member add {name} --learner --peer-urls={url}"))?;
         let initial = added
             .lines()
             .find_map(|line| line.strip_prefix("ETCD_INITIAL_CLUSTER="))
             .ok_or("no settings were printed")?;
-        shell.site.cluster.lock().initial = initial.trim_matches('"').into();
-        shell.site.cluster.lock().spawn(at, "existing")?;
+        let mut cluster = shell.site.cluster.lock();
+        cluster.members[at].initial_cluster = Some(initial.trim_matches('"').into());
+        cluster.members[at].joins = true;
+        cluster.spawn(at)?;
+        drop(cluster);
         shell.until(&format!(
             "etcdctl member promote {}",
             added.split_whitespace().nth(1).unwrap_or_default()

@@ -1,11 +1,12 @@
 # The environment of each command of a drill. $ns is the namespace of its incident.
 export PATH="$BIN:$PATH" HOME="$PWD" TMPDIR="$PWD" KUBECONFIG="$PWD/kubeconfig"
-export ETCDCTL_CACERT=ca.pem ETCDCTL_CERT=cert.pem ETCDCTL_KEY=key.pem
 unset HTTPS_PROXY https_proxy
 backup="--backup-url=file://$PWD/share/etcd --backup-key-file=backup.key"
 
 prepare() {
-  cp cert.pem peer.pem
+  cp "$ETCDCTL_CACERT" ca.pem
+  cp "$ETCDCTL_CERT" cert.pem
+  cp "$ETCDCTL_KEY" key.pem
   mkdir share aside volumes
   mount -t tmpfs share share
   # Kubernetes only erases host paths below /tmp.
@@ -18,6 +19,19 @@ prepare() {
   kubectl config set-credentials drill --token=drill
   kubectl config set-context drill --cluster=drill --user=drill
   kubectl config use-context drill
+}
+
+expire_peer_certificates() {
+  for name in m1 m2 m3; do
+    openssl x509 -x509toreq -copy_extensions copy -in pki/$name/peer.pem -key pki/$name/peer.key -out request.pem
+    openssl x509 -req -copy_extensions copy -in request.pem -days 0 -CA pki/ca/peer-ca.pem -CAkey pki/ca/peer-ca.key \
+      -out $name.etc/peer.pem
+  done
+  sleep 2
+}
+
+renew_peer_certificates() {
+  for name in m1 m2 m3; do cat pki/$name/peer.pem > $name.etc/peer.pem; done
 }
 
 encrypt_with() { # NAME...: the first key encrypts

@@ -116,7 +116,7 @@ fn lost_share(shell: &Shell<'_>) -> Result {
 fn rolling_restart(shell: &Shell<'_>) -> Result {
     (0..3).try_for_each(|at| {
         shell.site.cluster.lock().members[at].stop()?;
-        shell.site.cluster.lock().spawn(at, "existing")?;
+        disasters::start(&mut shell.site.cluster.lock(), at)?;
         shell.until("sleep 5; etcdctl endpoint health").map(drop)
     })
 }

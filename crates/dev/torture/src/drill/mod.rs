@@ -1,4 +1,4 @@
-//! Stages incidents under a real control plane of Kubernetes, and follows what the tools print (docs/torture.md).
+//! Stages incidents under a real control plane of Kubernetes, and follows what the tools print (docs/testing.md).
 mod bystanders;
 mod disasters;
 mod incidents;
@@ -25,7 +25,12 @@ pub fn run(options: &Options, acts: &[String]) -> Result<bool> {
         for program in ["kube-apiserver", "kube-controller-manager", "kubectl"] {
             sandbox::require(program, "kubernetes of conda-forge")?;
         }
-        return match sandbox::command()?.args(std::env::args_os().skip(1)).status()?.code() {
+        options.report_omitted_traits();
+        println!("seed {}: {}", options.seed, options.lived());
+        let mut command = sandbox::command()?;
+        command.args(std::env::args_os().skip(1)).arg(format!("--seed={}", options.seed));
+        command.arg(format!("--lived={}", options.lived()));
+        return match command.status()?.code() {
             Some(code) if code == 0 || code == i32::from(VIOLATION) => Ok(code == 0),
             _ => Err("the drill could not run; see the message above".into()),
         };
@@ -62,5 +67,6 @@ fn stage(site: &Site, act: &[&Incident], number: usize) -> Vec<String> {
         )
     });
     results.push(site.check());
+    results.push(site.check_exits(act.iter().any(|incident| incident.is_outage)));
     results.into_iter().filter_map(Result::err).map(|error| error.to_string()).collect()
 }

@@ -10,7 +10,8 @@ use parking_lot::Mutex;
 
 use crate::options::Options;
 use crate::sandbox::{self, DIR};
-use crate::{Result, clients, network, round};
+use crate::shaper::Shaper;
+use crate::{Result, network, round};
 
 const FUNCTIONS: &str = include_str!("functions.sh");
 const PATIENCE: Duration = Duration::from_secs(150);
@@ -31,21 +32,22 @@ pub struct Shell<'a> {
 impl Site {
     pub fn start(options: &Options) -> Result<Site> {
         sandbox::mount()?;
-        let (etcd, out, hosts) =
-            (&options.programs[0].path, round::create_out_dir(options)?, network::create(3)?);
-        let mut flags = round::flags(options, &clients::write_certificates(3)?);
+        let (etcd, lived) = (&options.programs[0].path, options.lived());
+        let out = round::create_out_dir(options)?;
         // The quota and the interval are small, so that incidents take seconds.
         let settings = format!(
-            "--peer-cert-file={DIR}/peer.pem --auto-repair --prefix-quota=/registry/**/=25% --quota-backend-bytes=100000000 \
+            "--auto-repair --prefix-quota=/registry/**/=25% --quota-backend-bytes=100000000 \
              --backup-url=file://{DIR}/share/etcd --backup-key-file={DIR}/backup.key --backup-interval=1s"
         );
-        flags.extend(settings.split(' ').map(String::from));
-        let mut cluster = Cluster::prepare(Setup { flags, ..Setup::new(etcd, 3, Path::new(DIR)) })?;
-        hosts.into_iter().enumerate().for_each(|(at, host)| cluster.place(at, host));
-        cluster
-            .members
-            .iter_mut()
-            .for_each(|member| member.log = out.join(&member.name).with_extension("log"));
+        let flags = settings.split(' ').map(String::from).chain(options.member_flags.clone()).collect();
+        let setup = Setup { flags, hosts: network::create(3)?, ..Setup::lived(etcd, &lived, Path::new(DIR)) };
+        let mut cluster = Cluster::prepare(setup)?;
+        for member in &mut cluster.members {
+            member.log = out.join(&member.name).with_extension("log");
+        }
+        cluster.live()?;
+        Shaper::new(&lived)?;
+
         let site = Site {
             cluster: cluster.into(),
             out,
@@ -54,7 +56,8 @@ impl Site {
         };
         let shell = site.shell("bystander");
         shell.run("prepare")?;
-        (0..3).try_for_each(|at| site.cluster.lock().spawn(at, "new"))?;
+        site.cluster.lock().give_to_members(&Path::new(DIR).join("backup.key"))?;
+        site.cluster.lock().start_all()?;
         site.restart_control_plane()?;
         shell.run("deploy Delete; inventory > $ns.before")?;
         Ok(site)
@@ -90,23 +93,29 @@ impl Site {
         }
         super::bystanders::work()
     }
+
+    /// Fails if the supervisor has hidden an exit of a member. In an outage, members may exit, but not by a panic.
+    pub fn check_exits(&self, is_outage: bool) -> Result {
+        let mut problems = Vec::new();
+        for member in &mut self.cluster.lock().members {
+            let Some(status) = member.take_restarts().pop() else { continue };
+            if !is_outage || std::fs::read_to_string(&member.log)?.contains("panicked at") {
+                problems.push(format!("{} has ended with {status}", member.name));
+            }
+        }
+        if problems.is_empty() { Ok(()) } else { Err(problems.join("; ").into()) }
+    }
 }
 
 impl Shell<'_> {
     fn command(&self, script: &str) -> Command {
-        let endpoints = Vec::from_iter(
-            self.site.cluster.lock().members.iter().map(|member| member.url(member.client_port)),
-        );
         let mut command = process::command("sh");
         command
             .args(["-ec", "eval \"$FUNCTIONS\"; eval \"$0\"", script])
             .current_dir(DIR)
             .env("BIN", &self.site.bin);
-        command.envs([
-            ("FUNCTIONS", FUNCTIONS),
-            ("ns", &self.name),
-            ("ETCDCTL_ENDPOINTS", &endpoints.join(",")),
-        ]);
+        command.envs([("FUNCTIONS", FUNCTIONS), ("ns", &self.name)]);
+        command.envs(self.site.cluster.lock().client_variables());
         command
     }
 

@@ -102,6 +102,23 @@ pub struct Cell {
     pub situation: Situation,
 }
 
+impl Cell {
+    /// Returns whether only safety and recovery count.
+    pub fn is_extreme(self) -> bool {
+        matches!((self.impairment, self.strength), (Impairment::Loss, 21..) | (Impairment::Delay, 2001..))
+    }
+
+    /// Returns whether the members cannot shorten TCP's retransmissions. This holds for half of the cells.
+    pub fn has_old_kernel(self) -> bool {
+        self.seed(0).is_multiple_of(2)
+    }
+
+    /// Returns the seed from which this cell draws its cluster in a sweep with `seed`.
+    pub fn seed(self, seed: u64) -> u64 {
+        self.to_string().bytes().fold(seed, |seed, byte| Rng::with_seed(seed ^ u64::from(byte)).u64(..))
+    }
+}
+
 impl fmt::Display for Cell {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Cell { impairment, target, strength, situation } = self;

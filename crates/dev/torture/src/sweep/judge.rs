@@ -1,6 +1,15 @@
 //! Compares the figures of two servers, and decides when a cell runs again.
+//!
+//! Repetitions and margins are the same for both servers. The margins are calibrated with Go etcd on both sides.
+//! Do not change them to make a cell pass.
+//!
+//! The margins allow for about one more election. With Go etcd on both sides, a figure can exceed its margin in two
+//! runs by chance, so four are required. Check a doubtful cell with `--cell NAME --runs 8`.
+use cluster::Lived;
+
 use super::grid::{Cell, Situation};
 use super::measure::{Figures, Key, Measure};
+use super::schedule::LEASES;
 
 /// A cell is given up after this many runs that measured nothing.
 const ERRORS_MAX: usize = 2;
@@ -13,13 +22,24 @@ pub struct Run {
     pub reference: Figures,
 }
 
+/// One of the two servers.
+#[derive(Clone, Copy)]
+pub enum Side {
+    Tested,
+    Reference,
+}
+
+/// A figure *differs* if one server exceeds the other by more than its margin in each run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Verdict {
     Better,
     Equal,
-    /// A figure was worse in the first run, but none in all runs.
+    /// A figure exceeded its margin in the first run, but none did in all runs.
     Unconfirmed,
-    /// Only leases were always worse, and their leader could hardly reach a quorum.
+    /// Some figures differ for the better, and others for the worse.
+    Both,
+    /// Only leases were always worse, and their leader could hardly reach a quorum. This counts as worse, but does not
+    /// fail the sweep.
     Price,
     Fault,
     NotRun,
@@ -28,38 +48,48 @@ pub enum Verdict {
 /// The runs of a cell so far.
 pub struct Outcome {
     pub cell: Cell,
+    pub lived: Lived,
     pub runs: Vec<Run>,
     pub errors: Vec<String>,
 }
 
 impl Outcome {
-    pub fn new(cell: Cell) -> Outcome {
-        Outcome { cell, runs: Vec::new(), errors: Vec::new() }
+    pub fn new(cell: Cell, lived: Lived) -> Outcome {
+        Outcome { cell, lived, runs: Vec::new(), errors: Vec::new() }
     }
 
-    /// Returns `None` if the cell must run again. A fault is a figure that is worse in each of `runs_max` runs.
+    /// Returns `None` if the cell must run again. It runs until no figure differs, or `runs_max` times.
     pub fn verdict(&self, runs_max: usize) -> Option<Verdict> {
-        let mut always_worse = self.worse_figures();
-        always_worse.retain(|(_, count)| *count == self.runs.len());
-        let is_always_worse = !always_worse.is_empty();
-        let is_price = always_worse.iter().all(|(key, _)| self.is_price(key));
-        match &self.runs[..] {
-            runs if is_always_worse && runs.len() >= runs_max => {
-                Some(if is_price { Verdict::Price } else { Verdict::Fault })
-            }
-            runs if is_always_worse || runs.is_empty() => {
-                (self.errors.len() >= ERRORS_MAX).then_some(Verdict::NotRun)
-            }
-            [run] if self.excesses(&run.reference, &run.tested).is_empty() => Some(Verdict::Equal),
-            [_] => Some(Verdict::Better),
-            _ => Some(Verdict::Unconfirmed),
+        let [worse, better] = [Side::Tested, Side::Reference].map(|side| self.lasting_losses(side));
+        let differs = !worse.is_empty() || !better.is_empty();
+        if self.runs.is_empty() || differs && self.runs.len() < runs_max {
+            return (self.errors.len() >= ERRORS_MAX).then_some(Verdict::NotRun);
         }
+        Some(match (worse.is_empty(), better.is_empty()) {
+            (true, true) if self.runs.len() == 1 => Verdict::Equal,
+            (true, true) => Verdict::Unconfirmed,
+            (true, false) => Verdict::Better,
+            (false, false) => Verdict::Both,
+            (false, true) if worse.iter().all(|key| self.is_price(key)) => Verdict::Price,
+            (false, true) => Verdict::Fault,
+        })
+    }
+
+    /// Returns whether the tested server has a lasting loss that confirmed renewals do not explain.
+    pub fn fails(&self, verdict: Verdict) -> bool {
+        // A member that stays stuck once is not chance, and the other server is no excuse.
+        let mut figures =
+            self.runs.iter().flat_map(|run| run.tested.values.keys().map(|key| (key, run.tested.get(key))));
+        let is_unhealed = figures.any(|(key, value)| key.measure == Measure::Unhealed && value > 0);
+        is_unhealed
+            || verdict != Verdict::NotRun
+                && self.lasting_losses(Side::Tested).iter().any(|key| !self.is_price(key))
     }
 
     /// Returns whether confirmed renewals explain that a figure is worse.
     fn is_price(&self, key: &Key) -> bool {
         if key.measure != Measure::Lifetime {
-            return self.cell.delays_the_quorum() && key.subject.ends_with("renewed-lease");
+            return self.cell.delays_the_quorum() && key.subject.contains("renewed-lease");
         }
         let elections = |figures: &Figures| {
             figures.values.keys().find(|key| key.measure == Measure::Elections).map(|key| figures.get(key))
@@ -68,10 +98,18 @@ impl Outcome {
             && self.runs.iter().all(|run| elections(&run.tested) <= elections(&run.reference))
     }
 
-    /// Returns each figure that was clearly worse, with the number of runs in which it was.
-    pub fn worse_figures(&self) -> Vec<(&Key, usize)> {
-        let mut keys =
-            Vec::from_iter(self.runs.iter().flat_map(|run| self.excesses(&run.tested, &run.reference)));
+    /// Returns the figures in which `side` was clearly worse in each run.
+    pub fn lasting_losses(&self, side: Side) -> Vec<&Key> {
+        let lasting = self.losses(side).into_iter().filter(|(_, count)| *count == self.runs.len());
+        lasting.map(|(key, _)| key).collect()
+    }
+
+    /// Returns each figure in which `side` was clearly worse, with the number of runs in which it was.
+    pub fn losses(&self, side: Side) -> Vec<(&Key, usize)> {
+        let mut keys = Vec::from_iter(self.runs.iter().flat_map(|run| match side {
+            Side::Tested => self.excesses(&run.tested, &run.reference),
+            Side::Reference => self.excesses(&run.reference, &run.tested),
+        }));
         keys.sort();
         keys.chunk_by(|a, b| a == b).map(|same| (same[0], same.len())).collect()
     }
@@ -79,8 +117,14 @@ impl Outcome {
     /// Returns the figures that clearly exceed those of `base`.
     fn excesses<'a>(&self, figures: &'a Figures, base: &Figures) -> Vec<&'a Key> {
         let limit = |key: &Key| base.get(key) + margin(key, base, self.cell);
-        figures.values.keys().filter(|key| figures.get(key) > limit(key)).collect()
+        let counts = |key: &Key| !self.cell.is_extreme() || is_safety_or_recovery(key);
+        figures.values.keys().filter(|key| counts(key) && figures.get(key) > limit(key)).collect()
     }
+}
+
+fn is_safety_or_recovery(key: &Key) -> bool {
+    let must_last = ["exit", "abandoned-lease"].iter().any(|kind| key.subject.ends_with(kind));
+    key.measure == Measure::Unhealed || key.measure == Measure::Ended && must_last
 }
 
 /// Returns by how much chance can raise a figure above its value in `figures`.
@@ -93,6 +137,9 @@ fn margin(key: &Key, figures: &Figures, cell: Cell) -> u64 {
         // A client sends one request per second.
         Measure::Failed => 1 + noise_ms / 1000 + base / 4,
         Measure::FailedLarge => 1,
+        Measure::Unhealed => 0,
+        // Another leader can add one round trip between distant members.
+        Measure::Slowdown => 50 + base / 2,
         Measure::MeanWait => 250 + noise_ms / 4 + base / 2,
         // Go etcd gets its signal earlier, while the balancer still takes members without a quorum for ready.
         Measure::Silence if cell.situation == Situation::Stop && key.subject.starts_with("balanced") => {
@@ -106,6 +153,8 @@ fn margin(key: &Key, figures: &Figures, cell: Cell) -> u64 {
                 key.subject.ends_with("quiet-watch") && outage_ms >= cell.duration_ms() - cell.fault_ms().end,
             )
         }
+        // The leases of one stream, a tenth of all, end together.
+        Measure::Lost => LEASES / 10 + base / 2,
         // One more change of the leader restarts the TTL, and the clients poll once per second.
         Measure::Lifetime => cell.abandoned_ttl_ms() + 2000 + election_ms,
         Measure::Elections => 2 + base / 2,
@@ -120,7 +169,7 @@ mod tests {
 
     /// Each run lists measures with the values of the tested server and of the reference.
     fn verdict(runs: &[&[(Measure, u64, u64)]], errors: usize) -> Option<Verdict> {
-        let mut outcome = Outcome::new(grid::cells()[0]);
+        let mut outcome = Outcome::new(grid::cells()[0], Lived::default());
         outcome.errors.resize(errors, String::new());
         for figures in runs {
             let mut run = Run { tested: Figures::default(), reference: Figures::default() };
@@ -157,8 +206,27 @@ mod tests {
 
     #[test]
     fn a_gain_does_not_offset_a_loss() {
-        assert_eq!(verdict(&[&[(Failed, 0, 20)]], 0), Some(Verdict::Better));
-        assert_eq!(verdict(&[&[(Failed, 0, 20), (Ended, 1, 0)]], 0), None);
+        let run = [(Failed, 0, 20), (Ended, 1, 0)];
+        assert_eq!(verdict(&[&run, &run], 0), Some(Verdict::Both));
+    }
+
+    #[test]
+    fn swapping_the_servers_swaps_better_and_worse() {
+        let figures = [(0, 0), (3, 0), (4, 0), (0, 4), (30, 20), (20, 30)];
+        let mirror = |verdict| match verdict {
+            Verdict::Better => Verdict::Fault,
+            Verdict::Fault => Verdict::Better,
+            other => other,
+        };
+        for (a, b) in figures {
+            assert_eq!(verdict(&[&[(Failed, a, b)]], 0).map(mirror), verdict(&[&[(Failed, b, a)]], 0));
+            for (c, d) in figures {
+                let straight = verdict(&[&[(Failed, a, b)], &[(Failed, c, d)]], 0);
+                assert_eq!(straight.map(mirror), verdict(&[&[(Failed, b, a)], &[(Failed, d, c)]], 0));
+            }
+        }
+        assert_eq!(verdict(&[&[(Failed, 0, 20)]], 0), None);
+        assert_eq!(verdict(&[&[(Failed, 0, 20)], &[(Failed, 0, 20)]], 0), Some(Verdict::Better));
     }
 
     #[test]

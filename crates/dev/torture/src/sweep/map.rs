@@ -2,15 +2,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::grid::{Cell, Situation};
-use super::judge::{Outcome, Verdict};
+use super::judge::{Outcome, Side, Verdict};
 use super::measure::Key;
 
 /// The symbol and the name of each verdict, in the order of the enum.
-const LEGEND: [(char, &str); 6] = [
+const LEGEND: [(char, &str); 7] = [
     ('+', "better"),
     ('=', "equal"),
-    ('?', "worse, but not again"),
-    ('$', "the price of confirmed renewals"),
+    ('?', "different, but not again"),
+    ('~', "better and worse"),
+    ('$', "worse, as the price of confirmed renewals"),
     ('X', "worse"),
     ('!', "could not run"),
 ];
@@ -52,13 +53,15 @@ pub fn draw(verdicts: &BTreeMap<Cell, Verdict>) -> String {
 
 /// Returns a section with the errors of a cell, and the figures that led to its verdict.
 pub fn details(outcome: &Outcome, verdict: Verdict) -> String {
-    let mut text = format!("\n## {}: {}\n\n", outcome.cell, name(verdict));
+    let mut text = format!("\n## {}: {}\n\nThe cluster: {}.\n\n", outcome.cell, name(verdict), outcome.lived);
     for error in &outcome.errors {
         text += &format!("A run failed: {error}\n\n");
     }
-    let mut worse = outcome.worse_figures();
-    worse.retain(|(_, count)| verdict != Verdict::Fault || *count == outcome.runs.len());
-    if worse.is_empty() { text } else { text + &table(outcome, worse.into_iter().map(|(key, _)| key)) }
+    let losses = [Side::Tested, Side::Reference].into_iter().flat_map(|side| outcome.losses(side));
+    let decisive =
+        losses.filter(|(_, count)| verdict == Verdict::Unconfirmed || *count == outcome.runs.len());
+    let keys = BTreeSet::from_iter(decisive.map(|(key, _)| key));
+    if keys.is_empty() { text } else { text + &table(outcome, keys.into_iter()) }
 }
 
 pub fn all_figures(outcome: &Outcome) -> String {

@@ -2,11 +2,13 @@
 //!
 //! | kind of event | without an error | with an error |
 //! |---|---|---|
-//! | `write`, `read`, `large-write` | a response after `value` ms | a failure after `value` ms |
+//! | `write`, `read`, `large-write`, `load-write` | a response after `value` ms | a failure after `value` ms |
 //! | `busy-watch`, `quiet-watch`, `leader-watch` | the creation, or a change of the key | the end |
 //! | `renewed-lease`, `abandoned-lease` | the grant | the end, `value` ms before the first TTL has passed |
+//! | `renewed-leases` | the grant of `value` leases | the end of one |
 //! | `term` | a member's term has grown by `value` since time 0 | |
 //! | `machine-stall` | the clients did not run for `value` ms | |
+//! | `aftermath` | | a check after the fault has failed |
 //! | `exit` | | a member has ended by itself |
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -15,7 +17,7 @@ use std::ops::Range;
 use serde::Deserialize;
 
 use super::grid::{Cell, Situation};
-use super::schedule::REQUEST_TIMEOUT_MS;
+use super::schedule::{LOAD_PER_SECOND, REQUEST_TIMEOUT_MS};
 use crate::Result;
 
 /// A longer stall of the machine causes elections by itself.
@@ -35,6 +37,7 @@ struct Event {
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Measure {
+    /// The failures of one request per second.
     Failed,
     FailedLarge,
     /// The mean duration of one request per second. A failure counts as a timeout, so that refusing is no gain. An
@@ -46,8 +49,14 @@ pub enum Measure {
     Silence,
     /// 1 if a watch, a lease or a member ended when it should have lasted.
     Ended,
+    /// The number of renewed leases that ended.
+    Lost,
     Lifetime,
     Elections,
+    /// 1 if something still fails long after the fault.
+    Unhealed,
+    /// By how much the median write of the last seconds is slower than before the fault.
+    Slowdown,
 }
 
 /// The name of a figure.
@@ -66,6 +75,9 @@ impl fmt::Display for Key {
             Measure::Outage => "outage (ms)",
             Measure::Silence => "silence (ms)",
             Measure::Ended => "ended early",
+            Measure::Lost => "lost",
+            Measure::Unhealed => "unhealed",
+            Measure::Slowdown => "slowdown (ms)",
             Measure::Lifetime => "lifetime (ms)",
             Measure::Elections => "elections",
         };
@@ -133,11 +145,23 @@ fn measure(kind: &str, events: &[Event], reads: &[Event], cell: Cell) -> Vec<(Me
     let ended = |has_ended: bool| (Measure::Ended, u64::from(has_ended));
     let signs = events.iter().chain(reads.iter().filter(|read| read.error.is_none()));
     match kind {
-        "write" | "read" => {
+        "write" | "read" | "load-write" => {
+            let rate = if kind == "load-write" { LOAD_PER_SECOND } else { 1 };
             let total_ms =
                 successes.iter().map(|event| event.value).sum::<u64>() + failed * REQUEST_TIMEOUT_MS;
-            vec![(Measure::Failed, failed), (Measure::MeanWait, total_ms / (end_ms / 1000)), outage_from(0)]
+            let mean_ms = total_ms / (rate * end_ms / 1000);
+            let mut figures =
+                vec![(Measure::Failed, failed.div_ceil(rate)), (Measure::MeanWait, mean_ms), outage_from(0)];
+            let (before, after) = (
+                median_ms(&successes, 0..cell.fault_ms().start),
+                median_ms(&successes, end_ms - 2000..end_ms),
+            );
+            if let ("load-write", Some(before)) = (kind, before) {
+                figures.push((Measure::Slowdown, after.unwrap_or(REQUEST_TIMEOUT_MS).saturating_sub(before)));
+            }
+            figures
         }
+        "aftermath" => vec![(Measure::Unhealed, 1)],
         "large-write" => vec![(Measure::FailedLarge, failed)],
         "busy-watch" => vec![ended(ends.next().is_some()), outage_from(0)],
         "quiet-watch" => vec![ended(ends.next().is_some()), outage_from(cell.fault_ms().end)],
@@ -147,6 +171,7 @@ fn measure(kind: &str, events: &[Event], reads: &[Event], cell: Cell) -> Vec<(Me
             (Measure::Silence, longest_gap_ms(signs, busy_from_ms..end_ms)),
         ],
         "renewed-lease" | "exit" => vec![ended(ends.next().is_some())],
+        "renewed-leases" => vec![(Measure::Lost, ends.count() as u64)],
         "abandoned-lease" => {
             let expiry = ends.next();
             vec![
@@ -157,6 +182,14 @@ fn measure(kind: &str, events: &[Event], reads: &[Event], cell: Cell) -> Vec<(Me
         "term" => events.iter().map(|event| (Measure::Elections, event.value)).collect(),
         _ => Vec::new(),
     }
+}
+
+fn median_ms(responses: &[&Event], period: Range<u64>) -> Option<u64> {
+    let mut times = Vec::from_iter(
+        responses.iter().filter(|event| period.contains(&event.at_ms)).map(|event| event.value),
+    );
+    times.sort_unstable();
+    times.get(times.len() / 2).copied()
 }
 
 fn longest_gap_ms<'a>(events: impl Iterator<Item = &'a Event>, period: Range<u64>) -> u64 {
@@ -184,6 +217,19 @@ mod tests {
     fn a_quick_refusal_waits_as_long_as_a_timeout() {
         let events = [(4000, 200, None), (9000, 1, Some("refused"))];
         assert_eq!(values("write", &events).unwrap(), [1, 8200 / 34, 30_000]);
+    }
+
+    #[test]
+    fn the_load_counts_like_one_request_per_second_and_lost_leases_are_counted() {
+        let second_of_failures = [(9000, 1, Some("refused")); LOAD_PER_SECOND as usize];
+        assert_eq!(values("load-write", &second_of_failures).unwrap(), [1, 8000 / 34, 34_000]);
+        let leases = [
+            (0, 1000, None),
+            (20_000, 0, Some("lost")),
+            (21_000, 0, Some("lost")),
+            (35_000, 0, Some("late")),
+        ];
+        assert_eq!(values("renewed-leases", &leases).unwrap(), [2]);
     }
 
     #[test]

@@ -1,22 +1,23 @@
-//! Runs the same faults on the tested server and on Go etcd, and compares what clients observe (docs/torture.md).
+//! Runs the same faults on the tested server and on Go etcd, and compares what clients observe (docs/testing.md).
 //!
 //! For each cell of the `grid`, a `trial` of each server follows the `schedule` while the program in `goclient/`
 //! records events. `measure` reduces the events to figures, `judge` compares those, and `map` prints the verdicts.
+mod aftermath;
 pub mod grid;
 mod judge;
 mod map;
 mod measure;
 mod schedule;
-mod shaper;
 mod trial;
 
 use std::collections::BTreeMap;
+use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::channel;
-use std::time::Duration;
 
+use cluster::Lived;
 use grid::Cell;
 use judge::{Outcome, Run, Verdict};
 use measure::Figures;
@@ -25,9 +26,6 @@ use parking_lot::Mutex;
 use crate::options::Options;
 use crate::program::Program;
 use crate::{Result, round, sandbox};
-
-/// The start of a cluster takes the most CPU time, so runs begin at least this far apart.
-const START_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The flags of a sweep.
 #[derive(Clone)]
@@ -45,6 +43,7 @@ struct Sweep<'a> {
     reference: &'a Program,
     client: PathBuf,
     out: PathBuf,
+    /// The past of a cluster takes the most CPU time, so only one cell plays it at a time.
     start_lock: Mutex<()>,
 }
 
@@ -58,17 +57,20 @@ pub fn run(options: &Options, settings: &Settings) -> Result<bool> {
     sandbox::check_requirements()?;
     let (client, out) = (build_client()?, round::create_out_dir(options)?);
     eprintln!("seed {}; results are in {}", options.seed, out.display());
+    options.report_omitted_traits();
     let sweep = Sweep { options, settings, reference, client, out, start_lock: Mutex::new(()) };
-    let verdicts = sweep.run_cells()?;
+    let (verdicts, faults) = sweep.run_cells()?;
     print!("{}", map::draw(&verdicts));
     eprintln!("\ndetails: {}", sweep.out.join("report.md").display());
-    let names = |wanted| {
-        Vec::from_iter(verdicts.iter().filter(|(_, v)| **v == wanted).map(|(cell, _)| cell.to_string()))
+    let not_run = verdicts.iter().filter(|(_, verdict)| **verdict == Verdict::NotRun);
+    let not_run = Vec::from_iter(not_run.map(|(cell, _)| cell.to_string()));
+    let cluster = match &options.lived {
+        Some(lived) => format!("--lived={lived}"),
+        None => format!("--seed={}", options.seed),
     };
-    let (faults, not_run) = (names(Verdict::Fault), names(Verdict::NotRun));
     for (label, names) in [("faults", &faults), ("could not run", &not_run)] {
         if !names.is_empty() {
-            eprintln!("{label}; repeat them with --cell={}", names.join(","));
+            eprintln!("{label}; repeat them with {cluster} --cell={}", names.join(","));
         }
     }
     if faults.is_empty() && !not_run.is_empty() {
@@ -90,8 +92,9 @@ fn build_client() -> Result<PathBuf> {
 }
 
 impl Sweep<'_> {
-    /// Runs all cells. The report is written after each, so that an interrupted sweep leaves its results.
-    fn run_cells(&self) -> Result<BTreeMap<Cell, Verdict>> {
+    /// Runs all cells, and also returns the names of those that fail. The report is written after each, so that an
+    /// interrupted sweep leaves its results.
+    fn run_cells(&self) -> Result<(BTreeMap<Cell, Verdict>, Vec<String>)> {
         let (cells, next) = (&self.settings.cells, &AtomicUsize::new(0));
         std::thread::scope(|scope| {
             let (sender, results) = channel();
@@ -101,13 +104,21 @@ impl Sweep<'_> {
                     queue.map(|cell| self.run_cell(*cell)).all(|result| sender.send(result).is_ok())
                 });
             }
-            let (mut verdicts, mut details) = (BTreeMap::new(), String::new());
+            let (mut verdicts, mut faults, mut details) = (BTreeMap::new(), Vec::new(), String::new());
             for (outcome, verdict) in results {
                 verdicts.insert(outcome.cell, verdict);
-                eprintln!("{}/{} {}: {}", verdicts.len(), cells.len(), outcome.cell, map::name(verdict));
+                faults.extend(outcome.fails(verdict).then(|| outcome.cell.to_string()));
+                let Outcome { cell, lived, .. } = &outcome;
+                let kernel = if cell.has_old_kernel() { "; old kernel" } else { "" };
+                eprintln!(
+                    "{}/{} {cell} ({lived}{kernel}): {}",
+                    verdicts.len(),
+                    cells.len(),
+                    map::name(verdict)
+                );
                 let dir = self.out.join(outcome.cell.to_string());
                 std::fs::write(dir.join("figures.md"), map::all_figures(&outcome))?;
-                if !matches!(verdict, Verdict::Better | Verdict::Equal) || !outcome.errors.is_empty() {
+                if verdict != Verdict::Equal || !outcome.errors.is_empty() {
                     details += &map::details(&outcome, verdict);
                 } else if !self.settings.keeps_all_logs {
                     std::fs::remove_dir_all(dir.join("1"))?;
@@ -117,7 +128,7 @@ impl Sweep<'_> {
                     self.heading() + &map::draw(&verdicts) + &details,
                 )?;
             }
-            Ok(verdicts)
+            Ok((verdicts, faults))
         })
     }
 
@@ -128,10 +139,10 @@ impl Sweep<'_> {
     }
 
     fn run_cell(&self, cell: Cell) -> (Outcome, Verdict) {
-        let mut outcome = Outcome::new(cell);
+        let mut outcome = Outcome::new(cell, self.options.lived_for(cell.seed(self.options.seed)));
         loop {
             let number = outcome.runs.len() + outcome.errors.len() + 1;
-            match self.run_both(cell, &self.out.join(format!("{cell}/{number}"))) {
+            match self.run_both(cell, &outcome.lived, number) {
                 Ok(run) => outcome.runs.push(run),
                 Err(error) => {
                     eprintln!("{error}");
@@ -145,13 +156,25 @@ impl Sweep<'_> {
     }
 
     /// Runs both servers at the same time, so that they meet the same load of the machine.
-    fn run_both(&self, cell: Cell, dir: &Path) -> Result<Run> {
+    fn run_both(&self, cell: Cell, lived: &Lived, number: usize) -> Result<Run> {
+        let dir = self.out.join(format!("{cell}/{number}"));
+        let mut sides =
+            [(dir.join("tested"), &self.options.programs[0]), (dir.join("reference"), self.reference)];
+        // The servers take turns at starting first.
+        let turn = number % 2;
+        sides.rotate_left(turn);
+
         let starting = self.start_lock.lock();
-        let trials =
-            [(dir.join("tested"), &self.options.programs[0]), (dir.join("reference"), self.reference)]
-                .map(|(dir, program)| (self.spawn_trial(cell, program, &dir), dir));
-        std::thread::sleep(START_INTERVAL);
+        let mut trials = sides.map(|(dir, program)| (self.spawn_trial(cell, lived, program, &dir), dir));
+        for child in trials.iter_mut().filter_map(|(child, _)| child.as_mut().ok()) {
+            // A trial that fails prints no line, and its error is read below.
+            let _ = child.stdout.take().map(|output| BufReader::new(output).read_line(&mut String::new()));
+        }
+        // The end of its input lets a trial go on.
+        trials.iter_mut().filter_map(|(child, _)| child.as_mut().ok()).for_each(|child| child.stdin = None);
         drop(starting);
+
+        trials.rotate_right(turn);
         let [tested, reference] = trials.map(|(child, dir)| {
             child
                 .and_then(|child| await_trial(child, cell, &dir))
@@ -160,18 +183,20 @@ impl Sweep<'_> {
         Ok(Run { tested: tested?, reference: reference? })
     }
 
-    fn spawn_trial(&self, cell: Cell, program: &Program, dir: &Path) -> Result<Child> {
+    fn spawn_trial(&self, cell: Cell, lived: &Lived, program: &Program, dir: &Path) -> Result<Child> {
         std::fs::create_dir_all(dir)?;
         let mut command = sandbox::command()?;
         command.arg(format!("--cell={cell}")).arg(format!("--flags={}", self.options.member_flags.join(",")));
         command
+            .arg(format!("--lived={lived}"))
             .arg("--etcd")
             .arg(&program.path)
             .arg("--other")
             .arg(&self.reference.path)
             .arg("--out")
             .arg(dir);
-        Ok(command.env(trial::CLIENT_VARIABLE, &self.client).stderr(Stdio::piped()).spawn()?)
+        command.env(trial::CLIENT_VARIABLE, &self.client);
+        Ok(command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?)
     }
 }
 

@@ -9,6 +9,10 @@ const FOLLOWER: usize = 1;
 const THIRD: usize = 2;
 
 pub const REQUEST_TIMEOUT_MS: u64 = 8000;
+/// The writes of the steady load, beside those of the single clients.
+pub const LOAD_PER_SECOND: u64 = 20;
+/// The leases that one client keeps alive, beside those of the single clients.
+pub const LEASES: u64 = 1000;
 const FAULT_START_MS: u64 = 2000;
 const RECOVERY_MS: u64 = 8000;
 /// The least time between two bursts.

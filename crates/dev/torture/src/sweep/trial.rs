@@ -5,16 +5,17 @@ use std::path::Path;
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
-use cluster::{Host, Process, process};
+use cluster::{Cluster, Setup, process};
 
 use super::grid::{Cell, Impairment, Situation};
-use super::schedule::{Action, MEMBERS, REQUEST_TIMEOUT_MS};
-use super::shaper::{self, Shape};
+use super::schedule::{Action, LEASES, LOAD_PER_SECOND, MEMBERS, REQUEST_TIMEOUT_MS};
 use crate::disk::Disk;
+use crate::machines::Machines;
 use crate::options::Options;
 use crate::plan::{Fault, Kind};
 use crate::program::Program;
 use crate::sandbox::{self, DIR};
+use crate::shaper::{Shape, Shaper};
 use crate::{Result, network};
 
 /// The environment variable with the path of the program in `goclient/`.
@@ -22,30 +23,27 @@ pub const CLIENT_VARIABLE: &str = "BALSA_TORTURE_GOCLIENT";
 pub const EVENTS_FILE: &str = "events.jsonl";
 const CLIENT_LOG: &str = "clients.log";
 
-struct Member {
-    host: Host,
-    disk: Disk,
-    process: Option<Process>,
-    is_paused: bool,
-}
-
 struct Trial<'a> {
     cell: Cell,
     options: &'a Options,
-    reference: &'a Program,
-    members: Vec<Member>,
+    cluster: Cluster,
+    disks: Vec<Disk>,
+    shaper: Shaper,
+    is_paused: [bool; MEMBERS],
     /// The index of the member that leads at time 0.
     leader: usize,
 }
 
 pub fn run(options: &Options, cell: Cell, reference: &Program) -> Result {
     sandbox::mount()?;
-    let mut trial = Trial { cell, options, reference, members: Vec::new(), leader: 0 };
-    for (at, host) in network::create(MEMBERS)?.into_iter().enumerate() {
-        let mut disk = Disk::mount(&Path::new(DIR).join(name(at)), None)?;
-        disk.is_sparse = true;
-        trial.members.push(Member { host, disk, process: None, is_paused: false });
+    if cell.has_old_kernel() {
+        crate::seccomp::hide_minimum_rto()?;
     }
+    let mut trial = Trial::new(options, cell, reference)?;
+    // The trials of both servers begin together, although one past takes longer.
+    println!("the past is over");
+    std::io::stdin().read_line(&mut String::new())?;
+
     (0..MEMBERS).try_for_each(|at| trial.start(at))?;
     let client_error = || format!("the clients failed: {}", cluster::log_tail(&options.out.join(CLIENT_LOG)));
     let (mut clients, mut line) = (trial.spawn_clients()?, String::new());
@@ -55,40 +53,45 @@ pub fn run(options: &Options, cell: Cell, reference: &Program) -> Result {
     if !clients.wait()?.success() {
         return Err(client_error().into());
     }
-    trial.record_exits()
+    trial.record_aftermath()
 }
 
-impl Trial<'_> {
+impl<'a> Trial<'a> {
+    fn new(options: &'a Options, cell: Cell, reference: &Program) -> Result<Self> {
+        // In a mixed cluster the first member leads, so roles and indexes are equal.
+        let reference_roles = cell.reference_roles();
+        let program = |at| if reference_roles.contains(&at) { reference } else { &options.programs[0] };
+        let setup = Setup {
+            programs: (0..MEMBERS).map(|at| program(at).path.clone()).collect(),
+            flags: vec![
+                format!("--election-timeout={}", cell.election_timeout_ms()),
+                format!("--heartbeat-interval={}", cell.election_timeout_ms() / 10),
+            ],
+            ..Setup::lived(&reference.path, &options.lived(), Path::new(DIR))
+        };
+        let Machines { mut cluster, mut disks, shaper } = Machines::create(setup, None)?;
+
+        for (at, member) in cluster.members.iter_mut().enumerate() {
+            member.log = options.out.join(&member.name).with_extension("log");
+            if program(at).is_balsa() {
+                let emulated = reference.go_minor.filter(|_| !reference_roles.is_empty());
+                member.flags.extend(emulated.map(|minor| format!("--emulated-version=3.{minor}")));
+                member.flags.extend(options.member_flags.clone());
+            }
+            disks[at].is_sparse = true;
+        }
+        Ok(Trial { cell, options, cluster, disks, shaper, is_paused: [false; MEMBERS], leader: 0 })
+    }
+
     fn index(&self, role: usize) -> usize {
         (self.leader + role) % MEMBERS
     }
 
     fn start(&mut self, at: usize) -> Result {
-        // In a mixed cluster the first member leads, so roles and indexes are equal.
-        let reference_roles = self.cell.reference_roles();
-        let program = if reference_roles.contains(&at) { self.reference } else { &self.options.programs[0] };
-        let peers = Vec::from_iter((0..MEMBERS).map(|at| format!("{}={}", name(at), peer_url(at))));
-        let (member, client_url) = (&mut self.members[at], format!("http://{}", endpoint(at)));
-        let mut command = process::command("nsenter");
-        command
-            .arg(format!("--net={}", member.host.namespace.display()))
-            .arg(&program.path)
-            .args(["--name", &name(at), "--data-dir", &format!("{DIR}/{}", name(at))])
-            .args(["--listen-client-urls", &client_url, "--advertise-client-urls", &client_url])
-            .args(["--listen-peer-urls", &peer_url(at), "--initial-advertise-peer-urls", &peer_url(at)])
-            .args(["--initial-cluster", &peers.join(",")])
-            .arg(format!("--election-timeout={}", self.cell.election_timeout_ms()))
-            .arg(format!("--heartbeat-interval={}", self.cell.election_timeout_ms() / 10));
-        if program.is_balsa() {
-            let emulated = self.reference.go_minor.filter(|_| !reference_roles.is_empty());
-            command.args(emulated.map(|minor| format!("--emulated-version=3.{minor}")));
-            command.args(&self.options.member_flags);
-        }
-        let log = self.options.out.join(format!("{}.log", name(at)));
-        member.disk.attach(|| {
-            let process = member.process.insert(Process::spawn_logged(&mut command, &log)?);
-            if member.is_paused {
-                process.signal("STOP");
+        self.disks[at].attach(|| {
+            self.cluster.spawn(at)?;
+            if self.is_paused[at] {
+                self.cluster.members[at].signal("STOP");
             }
             Ok(())
         })
@@ -97,19 +100,26 @@ impl Trial<'_> {
     fn spawn_clients(&self) -> Result<Child> {
         let cell = self.cell;
         let mut command = process::command(std::env::var(CLIENT_VARIABLE)?);
+        if let Some(files) = self.cluster.client_files() {
+            command.arg("-ca").arg(files.ca).arg("-cert").arg(files.cert).arg("-key").arg(files.key);
+        }
+        let learner_url =
+            format!("{}://{}:2380", self.cluster.members[0].peer_scheme, network::address(MEMBERS));
         command
-            .arg(format!("-endpoints={}", Vec::from_iter((0..MEMBERS).map(endpoint)).join(",")))
+            .arg(format!("-endpoints={}", self.cluster.endpoints()))
             .arg(format!("-events={EVENTS_FILE}"))
             .arg(format!("-duration={}ms", cell.duration_ms()))
             .arg(format!("-fault-end={}ms", cell.fault_ms().end))
             .arg(format!("-timeout={REQUEST_TIMEOUT_MS}ms"))
             .arg(format!("-first-leads={}", !cell.reference_roles().is_empty()))
             .arg(format!("-abandoned-ttl={}ms", cell.abandoned_ttl_ms()))
+            .arg(format!("-load-rate={LOAD_PER_SECOND}"))
+            .arg(format!("-leases={LEASES}"))
             .arg(format!("-idle={}", cell.situation == Situation::Idle))
             .arg(format!("-sick={}", cell.sick_role()))
             .arg(format!("-large-bytes={}", cell.large_bytes()))
             .args(cell.stopped_role().map(|role| format!("-stopped={role}")))
-            .args((cell.situation == Situation::Learner).then(|| format!("-learner={}", peer_url(MEMBERS))))
+            .args((cell.situation == Situation::Learner).then(|| format!("-learner={learner_url}")))
             // Idle threads of Go's scheduler spin, which takes CPU time from the other cells.
             .env("GOMAXPROCS", "1")
             .current_dir(&self.options.out);
@@ -118,7 +128,7 @@ impl Trial<'_> {
 
     fn follow_schedule(&mut self) -> Result {
         let (start, mut log) = (Instant::now(), File::create(self.options.out.join("faults.log"))?);
-        let [leader, follower, third] = [0, 1, 2].map(|role| name(self.index(role)));
+        let [leader, follower, third] = [0, 1, 2].map(|role| &self.cluster.members[self.index(role)].name);
         writeln!(log, "roles: 0 (leader) is {leader}, 1 (follower) is {follower}, 2 (third) is {third}")?;
         let go_leads = self.cell.situation == Situation::GoLeads || !self.options.programs[0].is_balsa();
         for (at_ms, action) in self.cell.schedule(go_leads) {
@@ -138,10 +148,10 @@ impl Trial<'_> {
             }
             Action::Heal => self.impair(&[], &[])?,
             Action::Start(role) => self.start(self.index(role))?,
-            Action::Terminate(role) => self.members[self.index(role)].signal("TERM"),
+            Action::Terminate(role) => self.cluster.members[self.index(role)].signal("TERM"),
             Action::Kill(role) => {
                 let at = self.index(role);
-                self.members[at].process = None;
+                self.cluster.members[at].kill();
             }
         }
         Ok(())
@@ -161,9 +171,9 @@ impl Trial<'_> {
         let on_links =
             |kind| network::apply(&Vec::from_iter(links.iter().map(|&[a, b]| fault(kind, a, Some(b)))));
         let mut on_disks = |kinds: [Kind; 2]| {
-            self.members.iter_mut().enumerate().try_for_each(|(at, member)| {
+            self.disks.iter_mut().enumerate().try_for_each(|(at, disk)| {
                 let kinds = kinds.into_iter().filter(|_| members.contains(&at));
-                member.disk.apply(kinds.map(|kind| fault(kind, at, None)).collect())
+                disk.apply(kinds.map(|kind| fault(kind, at, None)).collect())
             })
         };
         match self.cell.impairment {
@@ -171,23 +181,36 @@ impl Trial<'_> {
             Impairment::Stall => on_disks([Kind::HungWal, Kind::HungDb]),
             Impairment::Loss => on_links(Kind::Loss),
             Impairment::Cut => on_links(Kind::Cut),
-            Impairment::Delay | Impairment::Bandwidth if links.is_empty() => shaper::stop(),
-            Impairment::Delay => shaper::start(Shape::Delay { round_trip_ms: strength }, links),
-            Impairment::Bandwidth => shaper::start(Shape::Bandwidth { kbit_per_second: strength }, links),
+            Impairment::Delay | Impairment::Bandwidth if links.is_empty() => self.shaper.heal(),
+            Impairment::Delay => self.shaper.impair(Shape::Delay { round_trip_ms: strength }, links),
+            Impairment::Bandwidth => {
+                self.shaper.impair(Shape::Bandwidth { kbit_per_second: strength }, links)
+            }
             Impairment::Pause => {
-                (0..MEMBERS).for_each(|at| self.members[at].set_paused(members.contains(&at)));
+                (0..MEMBERS).for_each(|at| self.set_paused(at, members.contains(&at)));
                 Ok(())
             }
         }
     }
 
-    /// Adds an event for each member that has ended by itself.
-    fn record_exits(&mut self) -> Result {
+    fn set_paused(&mut self, at: usize, is_paused: bool) {
+        if std::mem::replace(&mut self.is_paused[at], is_paused) != is_paused {
+            self.cluster.members[at].signal(if is_paused { "STOP" } else { "CONT" });
+        }
+    }
+
+    /// Adds an event for each member that has ended by itself, and for all else that the fault has left behind.
+    fn record_aftermath(&mut self) -> Result {
         let mut events = File::options().append(true).open(self.options.out.join(EVENTS_FILE))?;
         let stopped = self.cell.stopped_role().map(|role| self.index(role));
-        for at in (0..MEMBERS).filter(|at| Some(*at) != stopped) {
-            if let Some(status) = self.members[at].process.as_mut().and_then(Process::exit_status) {
-                let error = format!("{} ended with {status}", name(at));
+        let running = Vec::from_iter((0..MEMBERS).filter(|at| Some(*at) != stopped));
+        let members = Vec::from_iter(running.iter().map(|at| &self.cluster.members[*at]));
+        for event in super::aftermath::check(&self.cluster, &members)? {
+            writeln!(events, "{event}")?;
+        }
+        for at in running {
+            if let Some(status) = self.cluster.members[at].take_exit() {
+                let error = format!("{} ended with {status}", self.cluster.members[at].name);
                 writeln!(
                     events,
                     "{}",
@@ -197,30 +220,4 @@ impl Trial<'_> {
         }
         Ok(())
     }
-}
-
-impl Member {
-    fn signal(&self, name: &str) {
-        if let Some(process) = &self.process {
-            process.signal(name);
-        }
-    }
-
-    fn set_paused(&mut self, is_paused: bool) {
-        if std::mem::replace(&mut self.is_paused, is_paused) != is_paused {
-            self.signal(if is_paused { "STOP" } else { "CONT" });
-        }
-    }
-}
-
-fn name(at: usize) -> String {
-    format!("m{}", at + 1)
-}
-
-fn endpoint(at: usize) -> String {
-    format!("{}:2379", network::address(at))
-}
-
-fn peer_url(at: usize) -> String {
-    format!("http://{}:2380", network::address(at))
 }
