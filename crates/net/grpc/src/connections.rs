@@ -1,12 +1,12 @@
-//! Limits the number of open connections, which need file descriptors, and the memory of their incomplete requests.
+//! Limits the number of open connections, which need file descriptors, and closes those that stall with
+//! [memory](crate::memory) that others need.
 //!
 //! When the maximum number of connections is reached, a new one replaces a connection without an active request: the
-//! oldest of those that never made a request, otherwise the one that has been idle for longest. When incomplete
-//! requests take too much memory, the connection that has held memory for longest is closed.
+//! oldest of those that never made a request, otherwise the one that has been idle for longest.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering::Relaxed};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
@@ -15,11 +15,18 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
 use super::dismissals::Dismissals;
+use super::listener::Remote;
+use super::memory::{Account, Budget, EARNED_PAUSE_MAX};
+use super::refusals::{self, Limit, Refusals};
 
 /// Time to wait for idle connections to close, before more of them are asked to close.
 const ADMIT_TIMEOUT: Duration = Duration::from_millis(20);
-/// Memory is counted in multiples of this size. Connections with less are ignored.
-const MEMORY_STEP_BYTES: usize = 64 * 1024;
+/// Time without progress after which a connection loses memory that others need. It halves with each closure, down to
+/// the minimum, and so does the pause that a transfer can earn. A queue of stuck clients therefore does not hold up a
+/// healthy one for the sum of their timeouts.
+const STALL_TIMEOUT: Duration = Duration::from_secs(4);
+const STALL_TIMEOUT_MIN: Duration = Duration::from_millis(250);
+const STALL_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// Value of [`State::idle_since_ms`] during a request.
 const BUSY: u64 = u64::MAX;
 
@@ -33,7 +40,7 @@ pub enum Notice {
     CloseIfIdle,
     /// Accept no more requests, and close after the active ones.
     Shutdown,
-    /// Close immediately: incomplete requests have taken too much memory for too long.
+    /// Close immediately: the client has stalled with memory that others need.
     ForceClose,
 }
 
@@ -42,7 +49,7 @@ pub enum Notice {
 pub struct Limits {
     /// Maximum number of open connections; see [`ConnectionTracker`].
     pub connections_max: usize,
-    /// Maximum memory for incomplete requests and unread responses of all connections.
+    /// The budget for the requests and responses of all connections; see [`crate::memory`].
     pub memory_max_bytes: usize,
     /// Time for a client to send the bytes that identify the protocol.
     pub protocol_timeout: Duration,
@@ -62,8 +69,8 @@ pub struct Limits {
 pub struct ConnectionTracker {
     permits: Arc<Semaphore>,
     max: usize,
-    memory_max_bytes: usize,
-    memory_bytes: AtomicUsize,
+    memory: Arc<Budget>,
+    refusals: Arc<Refusals>,
     open: Mutex<OpenConnections>,
     dismissals: Dismissals,
     start: Instant,
@@ -79,10 +86,7 @@ struct OpenConnections {
 struct State {
     /// When the last request ended. Zero before the first request.
     idle_since_ms: AtomicU64,
-    /// Since when the connection holds memory. Zero if it holds none.
-    memory_since_ms: AtomicU64,
-    /// A multiple of [`MEMORY_STEP_BYTES`].
-    memory_bytes: AtomicUsize,
+    memory: Account,
     notice: AtomicU8,
     /// Waker of the connection task. It stays registered after a wake-up, so that the task registers it only once.
     task: Mutex<Option<Waker>>,
@@ -100,14 +104,14 @@ struct Inner {
 }
 
 impl ConnectionTracker {
-    /// Permits `max` connections, whose incomplete requests may take `memory_max_bytes` in total.
-    pub fn new(max: usize, memory_max_bytes: usize) -> Arc<ConnectionTracker> {
+    /// Permits `max` connections with a budget of `memory_max_bytes`.
+    pub fn new(max: usize, memory_max_bytes: usize, refusals: Arc<Refusals>) -> Arc<ConnectionTracker> {
         let max = max.clamp(1, Semaphore::MAX_PERMITS);
         Arc::new(ConnectionTracker {
             permits: Arc::new(Semaphore::new(max)),
             max,
-            memory_max_bytes,
-            memory_bytes: AtomicUsize::new(0),
+            memory: Budget::new(memory_max_bytes),
+            refusals,
             open: Mutex::default(),
             dismissals: Dismissals::default(),
             start: Instant::now(),
@@ -116,10 +120,11 @@ impl ConnectionTracker {
 
     /// Registers a connection. If the limit is reached, closes idle connections and waits for a free permit.
     pub async fn admit(self: &Arc<Self>) -> ConnectionHandle {
+        if let Some(handle) = self.try_admit() {
+            return handle;
+        }
+        self.refusals.add(refusals::CONNECTIONS, None);
         loop {
-            if let Some(handle) = self.try_admit() {
-                return handle;
-            }
             self.close_idle();
             let freed = self.permits.clone().acquire_owned();
             if let Ok(Ok(permit)) = tokio::time::timeout(ADMIT_TIMEOUT, freed).await {
@@ -139,8 +144,7 @@ impl ConnectionTracker {
         let notice = if open.is_stopped { Notice::Shutdown } else { Notice::None };
         let state = Arc::new(State {
             idle_since_ms: AtomicU64::new(0),
-            memory_since_ms: AtomicU64::new(0),
-            memory_bytes: AtomicUsize::new(0),
+            memory: self.memory.open_account(),
             notice: AtomicU8::new(notice as u8),
             task: Mutex::default(),
         });
@@ -180,21 +184,38 @@ impl ConnectionTracker {
         }
     }
 
-    /// Closes the connection that has held memory for longest. Ignores those that hold less than half of the average.
-    fn free_memory(&self) {
-        let open = self.open.lock();
-        let holders: Vec<(u64, usize, &Arc<State>)> = open
-            .by_id
-            .values()
-            .filter(|state| state.notice.load(Relaxed) != Notice::ForceClose as u8)
-            .map(|state| (state.memory_since_ms.load(Relaxed), state.memory_bytes.load(Relaxed), state))
-            .filter(|(since, ..)| *since > 0)
-            .collect();
-        let average = holders.iter().map(|(_, held, _)| held).sum::<usize>() / holders.len().max(1);
-        let large = holders.iter().filter(|(_, held, _)| *held >= average / 2);
-        if let Some((.., longest)) = large.min_by_key(|(since, ..)| *since) {
-            longest.notify(Notice::ForceClose);
+    /// Closes stalled connections whenever memory is short. Never returns.
+    pub(crate) async fn guard_memory(self: Arc<Self>) {
+        let mut timeout = STALL_TIMEOUT;
+        let mut closed_at = Instant::now();
+        loop {
+            if !self.memory.is_short() {
+                self.memory.shortage.notified().await;
+            }
+            tokio::time::sleep(STALL_CHECK_INTERVAL).await;
+            if closed_at.elapsed() > STALL_TIMEOUT + EARNED_PAUSE_MAX {
+                timeout = STALL_TIMEOUT;
+            }
+            self.memory
+                .set_earned_pause_max(EARNED_PAUSE_MAX.mul_f32(timeout.div_duration_f32(STALL_TIMEOUT)));
+            if self.close_stalled(if self.memory.is_critical() { STALL_TIMEOUT_MIN } else { timeout }) {
+                timeout = STALL_TIMEOUT_MIN.max(timeout / 2);
+                closed_at = Instant::now();
+            }
         }
+    }
+
+    /// Closes the connections that have stalled for `timeout`. Returns whether there were any.
+    pub(crate) fn close_stalled(&self, timeout: Duration) -> bool {
+        let mut has_closed = false;
+        for state in self.open.lock().by_id.values() {
+            if state.notice.load(Relaxed) != Notice::ForceClose as u8 && state.memory.stalled_for() >= timeout
+            {
+                state.notify(Notice::ForceClose);
+                has_closed = true;
+            }
+        }
+        has_closed
     }
 
     fn ms_at(&self, at: Instant) -> u64 {
@@ -260,6 +281,16 @@ impl ConnectionHandle {
         let _ = self.0.state.notice.compare_exchange(close_if_idle, none, Relaxed, Relaxed);
     }
 
+    /// Reports that the connection has given up the memory for which it was to be closed.
+    pub(crate) fn stay_open(&self) {
+        let _ = self.0.state.notice.compare_exchange(
+            Notice::ForceClose as u8,
+            Notice::None as u8,
+            Relaxed,
+            Relaxed,
+        );
+    }
+
     /// Returns whether no request is active.
     pub fn is_idle(&self) -> bool {
         self.0.state.idle_since_ms.load(Relaxed) != BUSY
@@ -278,35 +309,33 @@ impl ConnectionHandle {
 
     /// Reports the memory that incomplete requests and unread responses take.
     pub fn set_memory_bytes(&self, bytes: usize) {
-        let Inner { state, tracker, .. } = &*self.0;
-        let bytes = bytes / MEMORY_STEP_BYTES * MEMORY_STEP_BYTES;
-        // Only the task of the connection writes this value.
-        let before = state.memory_bytes.load(Relaxed);
-        if bytes == before {
-            return;
-        }
-        state.memory_bytes.store(bytes, Relaxed);
-        if before == 0 {
-            state.memory_since_ms.store(tracker.ms_at(Instant::now()), Relaxed);
-        } else if bytes == 0 {
-            state.memory_since_ms.store(0, Relaxed);
-        }
-        let all = tracker.memory_bytes.fetch_add(bytes.wrapping_sub(before), Relaxed);
-        if bytes > before && all.wrapping_add(bytes - before) > tracker.memory_max_bytes {
-            tracker.free_memory();
-        }
+        self.memory().set_measured(bytes);
+    }
+
+    /// Returns the memory of this connection.
+    #[inline]
+    pub fn memory(&self) -> &Account {
+        &self.0.state.memory
+    }
+
+    /// Counts and logs that the client has reached a limit.
+    pub(crate) fn report(&self, limit: Limit, remote: Remote) {
+        self.0.tracker.refusals.add(limit, Some(remote));
     }
 }
 
 impl Drop for Inner {
     fn drop(&mut self) {
-        self.tracker.memory_bytes.fetch_sub(self.state.memory_bytes.load(Relaxed), Relaxed);
+        self.state.memory.set_measured(0);
+        self.state.memory.set_streams(0);
         self.tracker.open.lock().by_id.remove(&self.id);
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::AtomicUsize;
+
     use super::*;
 
     fn notice(handle: &ConnectionHandle) -> Notice {
@@ -319,7 +348,7 @@ mod tests {
 
     #[tokio::test]
     async fn connections_without_a_request_are_closed_before_idle_ones() {
-        let tracker = ConnectionTracker::new(4, usize::MAX);
+        let tracker = ConnectionTracker::new(4, usize::MAX, Default::default());
         let [busy, idle, fresh, newer] =
             [tracker.admit().await, tracker.admit().await, tracker.admit().await, tracker.admit().await];
         busy.set_busy();
@@ -342,7 +371,7 @@ mod tests {
 
     #[tokio::test]
     async fn connection_with_requests_stays_while_unused_ones_are_closing() {
-        let tracker = ConnectionTracker::new(2, usize::MAX);
+        let tracker = ConnectionTracker::new(2, usize::MAX, Default::default());
         let [used, unused] = [tracker.admit().await, tracker.admit().await];
         used.set_idle(Instant::now());
         tracker.close_idle();
@@ -363,7 +392,7 @@ mod tests {
 
     #[tokio::test]
     async fn new_request_cancels_the_notice_to_close() {
-        let tracker = ConnectionTracker::new(1, usize::MAX);
+        let tracker = ConnectionTracker::new(1, usize::MAX, Default::default());
         let handle = tracker.admit().await;
         tracker.close_idle();
         assert_eq!(notice(&handle), Notice::CloseIfIdle);
@@ -384,7 +413,7 @@ mod tests {
                 self.0.fetch_add(1, Relaxed);
             }
         }
-        let tracker = ConnectionTracker::new(1, usize::MAX);
+        let tracker = ConnectionTracker::new(1, usize::MAX, Default::default());
         let handle = tracker.try_admit().expect("a handle");
         let (count, mut registered) = (Arc::new(Count(AtomicUsize::new(0))), None);
         let waker = Waker::from(count.clone());
@@ -399,24 +428,20 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn connection_that_has_held_memory_for_longest_is_closed() {
+    async fn only_a_connection_without_progress_is_closed_and_only_beyond_the_budget() {
         const MB: usize = 1 << 20;
-        let tracker = ConnectionTracker::new(9, 10 * MB);
-        let [small, medium, old, young] =
-            [tracker.admit().await, tracker.admit().await, tracker.admit().await, tracker.admit().await];
-        let notices = || [&small, &medium, &old, &young].map(notice);
-        small.set_memory_bytes(1000);
-        medium.set_memory_bytes(MB);
-        tokio::time::advance(Duration::from_secs(1)).await;
-        old.set_memory_bytes(4 * MB);
-        tokio::time::advance(Duration::from_secs(1)).await;
-        young.set_memory_bytes(4 * MB);
-        assert_eq!(notices(), [Notice::None; 4]);
-        young.set_memory_bytes(6 * MB);
-        assert_eq!(notices(), [Notice::None, Notice::None, Notice::ForceClose, Notice::None]);
-        drop(old);
-        assert_eq!(tracker.memory_bytes.load(Relaxed), 7 * MB);
-        drop(young);
-        assert_eq!(tracker.memory_bytes.load(Relaxed), MB);
+        let tracker = ConnectionTracker::new(9, 10 * MB, Default::default());
+        tokio::spawn(tracker.clone().guard_memory());
+        let [idle, stuck, reading] = [(); 3].map(|()| tracker.try_admit().unwrap());
+        stuck.set_memory_bytes(4 * MB);
+        tokio::time::sleep(10 * STALL_TIMEOUT).await;
+        assert_eq!(notice(&stuck), Notice::None);
+
+        reading.set_memory_bytes(30 * MB);
+        for _ in 0..60 {
+            reading.memory().count_transferred(64 << 10);
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+        assert_eq!([&idle, &stuck, &reading].map(notice), [Notice::None, Notice::ForceClose, Notice::None]);
     }
 }

@@ -15,6 +15,7 @@ use proto::lenient::{self, Malformed};
 
 use super::gzip;
 use crate::MessageCounter;
+use crate::memory::{Account, Reservation, Stage, UPLOAD_TIMEOUT};
 use crate::request_body::{Aborted, RequestBody};
 use crate::status::{Code, Status};
 
@@ -28,6 +29,21 @@ const DECOMPRESSED_INLINE_BYTES: usize = 32 * 1024;
 const COMPRESSED_INLINE_BYTES: usize = 8 * 1024;
 /// Data after a message is copied to a new buffer if it is at most this long, or shorter than the message.
 const REST_COPIED_BYTES: usize = 4096;
+
+/// A longer request waits for memory. A shorter one arrives anyway, in the first window of its stream.
+pub const UNRESERVED_BYTES_MAX: usize = 64 * 1024;
+
+/// The error for a long request that cannot even wait.
+pub const TOO_MANY_UPLOADS: Status = Status::from_static(
+    Code::ResourceExhausted,
+    "too many large requests wait for the memory of the server; send fewer at a time, or raise its memory limit",
+);
+
+/// The error for a long request that has stalled with memory that others need.
+pub const UPLOAD_STALLED: Status = Status::from_static(
+    Code::ResourceExhausted,
+    "the rest of the request did not arrive, and others wait for its memory; check the client and its network",
+);
 
 /// A gRPC message as received.
 struct Frame {
@@ -55,6 +71,13 @@ pub type Decompressor =
     Box<dyn Fn(Bytes, usize) -> BoxFuture<'static, Result<Option<Vec<u8>>, Status>> + Send + Sync>;
 
 type Decompression = Pin<Box<dyn Future<Output = Result<Bytes, Status>> + Send>>;
+
+/// Returns the length of the message that begins with `head`.
+#[inline]
+fn announced_len(head: &[u8]) -> Option<usize> {
+    let [_, len @ ..] = *head.first_chunk::<HEADER_BYTES>()?;
+    Some(u32::from_be_bytes(len) as usize)
+}
 
 impl Messages {
     /// Messages larger than `limit_bytes` are rejected.
@@ -110,17 +133,24 @@ impl Messages {
                 }
                 None => {}
             }
-            if !self.chunk.is_empty() {
-                // Copy the data, because an incomplete message must not keep its large read buffer in memory.
-                self.buffered.extend_from_slice(&std::mem::take(&mut self.chunk));
-            }
-            match ready!(self.body.poll_data(cx)) {
-                Ok(Some(data)) if self.buffered.is_empty() => self.chunk = data,
-                Ok(Some(data)) => self.buffered.extend_from_slice(&data),
-                Ok(None) => self.ended = true,
-                Err(Aborted) => return Poll::Ready(Err(crate::status::CANCELED)),
-            }
+            ready!(self.poll_input(cx))?;
         }
+    }
+
+    /// Takes the next data of the body, or notes its end.
+    #[inline]
+    fn poll_input(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Status>> {
+        if !self.chunk.is_empty() {
+            // Copy the data, because an incomplete message must not keep its large read buffer in memory.
+            self.buffered.extend_from_slice(&std::mem::take(&mut self.chunk));
+        }
+        match ready!(self.body.poll_data(cx)) {
+            Ok(Some(data)) if self.buffered.is_empty() => self.chunk = data,
+            Ok(Some(data)) => self.buffered.extend_from_slice(&data),
+            Ok(None) => self.ended = true,
+            Err(Aborted) => return Poll::Ready(Err(crate::status::CANCELED)),
+        }
+        Poll::Ready(Ok(()))
     }
 
     /// Waits for the next message; see [`poll_next`](Self::poll_next).
@@ -134,17 +164,66 @@ impl Messages {
         next.map(|next| next?.ok_or(Status::from_static(Code::Unknown, "EOF")))
     }
 
+    /// Returns the message of a unary call if the whole body has arrived with the headers.
+    #[inline]
+    pub fn try_one(&mut self) -> Poll<Result<Bytes, Status>> {
+        match self.body {
+            RequestBody::Full(_) => self.poll_one(&mut Context::from_waker(std::task::Waker::noop())),
+            _ => Poll::Pending,
+        }
+    }
+
+    /// Returns the message of a unary call. The client can only send a long one when its memory is reserved.
+    pub async fn one(&mut self, account: &Account) -> Result<(Bytes, Option<Reservation>), Status> {
+        while self.pending_len() < HEADER_BYTES && !self.ended && self.decompression.is_none() {
+            std::future::poll_fn(|cx| self.poll_input(cx)).await?;
+        }
+        let is_awaited =
+            |len: &usize| *len > UNRESERVED_BYTES_MAX.max(self.pending_len()) && *len <= self.limit_bytes;
+        let mut memory = match announced_len(self.pending()).filter(is_awaited) {
+            Some(len) if account.is_budget_critical() => {
+                Some(account.try_reserve(Stage::Request, len).ok_or(TOO_MANY_UPLOADS)?)
+            }
+            Some(len) => Some(account.reserve(Stage::Request, len).await),
+            None => None,
+        };
+
+        if let Some(memory) = &mut memory {
+            memory.set_awaits_client(true);
+            Box::pin(self.receive_reserved(memory)).await?;
+            memory.set_awaits_client(false);
+        }
+        let message = std::future::poll_fn(|cx| self.poll_one(cx)).await?;
+        Ok((message, memory))
+    }
+
+    /// Waits until the message for which `memory` is reserved has arrived, or the body has ended.
+    async fn receive_reserved(&mut self, memory: &Reservation) -> Result<(), Status> {
+        while self.pending_len() < HEADER_BYTES + memory.bytes() && !self.ended {
+            let before = self.pending_len();
+            let input = std::future::poll_fn(|cx| self.poll_input(cx));
+            match tokio::time::timeout(UPLOAD_TIMEOUT / 4, input).await {
+                Ok(input) => input?,
+                Err(_) if memory.is_abandoned() => return Err(UPLOAD_STALLED),
+                Err(_) => {}
+            }
+            memory.count_moved(self.pending_len() - before);
+        }
+        Ok(())
+    }
+
+    fn pending(&self) -> &[u8] {
+        if self.chunk.is_empty() { &self.buffered } else { &self.chunk }
+    }
+
     fn pending_len(&self) -> usize {
         self.chunk.len() + self.buffered.len()
     }
 
     /// Returns the next message if it is complete.
     fn take_frame(&mut self) -> Result<Option<Frame>, Status> {
-        let head: &[u8] = if self.chunk.is_empty() { &self.buffered } else { &self.chunk };
-        if head.len() < HEADER_BYTES {
-            return Ok(None);
-        }
-        let len = u32::from_be_bytes([head[1], head[2], head[3], head[4]]) as usize;
+        let head = self.pending();
+        let Some(len) = announced_len(head) else { return Ok(None) };
         if len > self.limit_bytes {
             return Err(Status::new(
                 Code::ResourceExhausted,

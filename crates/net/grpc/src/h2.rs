@@ -22,8 +22,10 @@ use tokio::time::{Instant, Sleep};
 use super::connections::{ConnectionHandle, Limits, Notice};
 use super::keepalive::{Action, Keepalive};
 use super::listener::Client;
+use super::refusals::{self, Limit};
 use super::request_body::{BodySender, ReleasedCapacity, RequestBody};
 use super::response_body::{Body, Chunks, StreamResponse, StreamResponseFuture};
+use super::status::{Code, Status};
 use super::stream_set::StreamSet;
 use super::{header_blocks, single_stream};
 
@@ -38,6 +40,14 @@ const STREAM_WINDOW_BYTES: u32 = 64 * 1024;
 const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
 /// Windows for long request bodies: enough for several requests of the usual maximum size.
 const BODY_WINDOWS_BYTES: usize = 16 << 20;
+/// Limit on the heads and incomplete bodies of one connection, unless the budget of all connections is small.
+const REQUESTS_BYTES_MAX: usize = 384 << 20;
+/// Memory of a usual stream. It is limited by the number of streams, because a healthy watch or lock keeps it for long.
+const STREAM_BYTES: usize = 4096;
+const TOO_MANY_STREAMS: Status = Status::from_static(
+    Code::ResourceExhausted,
+    "too many streams are open for the memory limit of the server; put several watches on one stream, or raise that limit",
+);
 /// Maximum number of buffers in a vectored write.
 const WRITE_SLICES: usize = 64;
 /// Maximum output buffer of a connection, if the buffers of all connections of the event loop together stay below
@@ -138,9 +148,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
             stream_window_bytes: STREAM_WINDOW_BYTES,
             connection_window_bytes: CONNECTION_WINDOW_BYTES,
             body_windows_bytes: BODY_WINDOWS_BYTES,
-            // One connection may use most of the budget. Most clients interleave their streams, so each of thousands of
-            // concurrent requests may have filled its first window.
-            requests_bytes: limits.memory_max_bytes / 4 * 3,
+            requests_bytes: limits.memory_max_bytes.saturating_mul(6).min(REQUESTS_BYTES_MAX),
         });
         Http2Connection {
             socket,
@@ -197,7 +205,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
         };
         match read {
             Ok(0) | Err(_) => return Err(Closed),
-            Ok(len) => self.turn_input += len,
+            Ok(len) => {
+                self.turn_input += len;
+                self.handle.memory().count_transferred(len);
+            }
         }
         self.keepalive.on_read();
         if self.keepalive.last_read() >= self.interval_end {
@@ -227,11 +238,19 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
         }
         drop(rest);
         self.events = events;
+        for _ in 0..self.connection.take_refused() {
+            self.report(refusals::STREAMS);
+        }
         if failed {
+            self.report(refusals::PROTOCOL);
             self.streams.clear();
             self.unread_bytes = 0;
             self.tasks = StreamSet::new();
         }
+    }
+
+    fn report(&self, limit: Limit) {
+        self.handle.report(limit, self.client.remote);
     }
 
     /// Ends the connection if the client pings too often. As in etcd, clients with TLS may ping at any rate.
@@ -241,11 +260,16 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
         }
         if !self.client.is_encrypted && self.keepalive.is_ping_flood(self.connection.streams()) {
             self.connection.end(Reason::EnhanceYourCalm, b"too_many_pings");
+            self.report(refusals::PINGS);
         }
     }
 
     /// Starts the handler of a request. `complete_body` is the request body if it was received completely.
     fn start_handler(&mut self, stream: StreamId, head: Arc<http2::Head>, complete_body: Option<Bytes>) {
+        if !self.handle.memory().may_open_stream() {
+            self.report(refusals::STREAMS);
+            return self.send_response(stream, StreamResponse::Rejected(StatusCode::OK, TOO_MANY_STREAMS));
+        }
         self.was_idle = None;
         let mut open = OpenStream::default();
         let body = match complete_body {
@@ -439,13 +463,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
         false
     }
 
-    /// Writes the output to the socket. Returns an error if the connection is closed.
-    fn write_output(&mut self, cx: &mut Context<'_>) -> Result<(), Closed> {
+    /// Writes the output to the socket, and returns whether all of it has left. Fails if the connection is closed.
+    fn write_output(&mut self, cx: &mut Context<'_>) -> Result<bool, Closed> {
         while self.connection.output_len() > 0 {
             let mut slices = [IoSlice::new(&[]); WRITE_SLICES];
             let count = self.connection.output(&mut slices);
             match Pin::new(&mut self.socket).poll_write_vectored(cx, &slices[..count]) {
-                Poll::Pending => return Ok(()),
+                Poll::Pending => return Ok(false),
                 Poll::Ready(Ok(0) | Err(_)) => return Err(Closed),
                 Poll::Ready(Ok(sent)) => {
                     // Nothing is read while the output is full, not even the answer to a ping. A client that takes
@@ -454,10 +478,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
                         self.keepalive.on_read();
                     }
                     self.connection.consume_output(sent);
+                    self.handle.memory().count_transferred(sent);
                 }
             }
         }
-        Ok(())
+        // TLS takes more than a full socket does, and keeps the rest until the next write or flush.
+        match Pin::new(&mut self.socket).poll_flush(cx) {
+            Poll::Pending => Ok(false),
+            Poll::Ready(flushed) => flushed.map(|()| true).map_err(|_| Closed),
+        }
     }
 
     fn check_notices(&mut self, cx: &mut Context<'_>) -> Result<(), Closed> {
@@ -469,10 +498,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
                 self.connection.shut_down();
                 self.is_closing = true;
             }
+            Notice::ForceClose if self.reset_unread_stream() => {
+                self.report(refusals::STALLED_CLIENT);
+                self.handle.stay_open();
+            }
             Notice::ForceClose => {
+                self.report(refusals::STALLED_CLIENT);
                 self.connection.end(
                     Reason::EnhanceYourCalm,
-                    b"unfinished requests and unread responses took too much memory",
+                    b"unfinished requests and unread responses took too much memory; read or cancel each call",
                 );
                 self.is_closing = true;
             }
@@ -483,13 +517,34 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
                 self.connection.ping();
                 Ok(())
             }
-            Action::Close => Err(Closed),
+            Action::Close => {
+                self.report(refusals::SILENT_CLIENT);
+                Err(Closed)
+            }
         }
+    }
+
+    /// Ends the stream with the longest unread response, if the client still reads its connection and has other calls,
+    /// such as the renewals of a lease. Returns false if the whole connection must end.
+    fn reset_unread_stream(&mut self) -> bool {
+        let has_other_calls = self.streams.values().any(|open| open.unread_bytes == 0);
+        if !has_other_calls || self.connection.output_len() > 0 || self.handle.memory().is_budget_critical() {
+            return false;
+        }
+        let unread = self.streams.iter().map(|(stream, open)| (open.unread_bytes, *stream));
+        let Some((1.., stream)) = unread.max() else { return false };
+        // After this reason, clients resume a watch, and do not repeat a write.
+        self.connection.reset(stream, Reason::Internal);
+        self.remove_stream(stream);
+        true
     }
 
     /// Reports memory usage and idleness to the connection tracker.
     fn update_tracker(&mut self) {
-        self.handle.set_memory_bytes(self.connection.held_bytes() + self.unread_bytes);
+        let streams = self.connection.streams();
+        let request_bytes = self.connection.held_bytes().saturating_sub(streams * STREAM_BYTES);
+        self.handle.set_memory_bytes(request_bytes + self.unread_bytes);
+        self.handle.memory().set_streams(streams);
         let is_idle = self.streams.is_empty();
         if self.was_idle.replace(is_idle) != Some(is_idle) {
             match is_idle {
@@ -502,6 +557,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
     fn drive(&mut self, cx: &mut Context<'_>) -> Result<(), Closed> {
         self.tasks.clear_waker();
         self.turn_input = 0;
+        self.connection.set_short_of_memory(self.handle.memory().is_budget_exceeded());
         self.connection.set_output_max(output_max(single_stream::connections()));
         if !self.input.is_empty() {
             self.process_input();
@@ -516,8 +572,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
             if has_progress && !was_full && self.turn_input < INPUT_PER_TURN_BYTES {
                 continue;
             }
-            self.write_output(cx)?;
-            if self.connection.output_len() == 0 && self.connection.is_finished() {
+            if self.write_output(cx)? && self.connection.is_finished() {
                 return Err(Closed);
             }
             let can_read_again = was_full && !self.connection.is_output_full();

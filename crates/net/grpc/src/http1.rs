@@ -23,6 +23,7 @@ use tokio::time::Instant;
 use super::connections::{ConnectionHandle, Limits};
 use super::listener::{Client, Socket};
 use super::read_ahead::ReadAhead;
+use super::refusals;
 use super::request_body::{Aborted, BodySource, RequestBody};
 use super::response_body::Body;
 
@@ -206,7 +207,11 @@ impl http_body::Body for TrackedBody {
         match body {
             // The streams to peers have their own limits.
             Body::Boxed(_) => return frame,
-            Body::Stream(stream) => memory.set(stream.buffered_bytes()),
+            Body::Stream(stream) => {
+                // The chunk is counted below, until the socket has taken it.
+                let chunk = if let Poll::Ready(Some(Ok(frame))) = &frame { frame.data_ref() } else { None };
+                memory.set(stream.buffered_bytes().saturating_sub(chunk.map_or(0, Bytes::len)));
+            }
             _ => {}
         }
         let count = |bytes: Bytes| {
@@ -243,7 +248,7 @@ pub async fn serve(
     limits: Limits,
     handle: ConnectionHandle,
 ) {
-    let socket = ReadAhead::new(socket, buffered);
+    let socket = ReadAhead::new(socket, buffered, handle.memory().clone());
     let (memory_bytes, successor, heir, has_input_ended, stage) = Default::default();
     let shared = Arc::new(Http1Connection {
         client,
@@ -280,7 +285,12 @@ pub async fn serve(
         // possible.
         tokio::select! {
             biased;
-            ended = connection.as_mut() => has_responded = ended.err().is_none_or(|error| error.is_parse()),
+            ended = connection.as_mut() => {
+                if ended.as_ref().is_err_and(hyper::Error::is_parse_too_large) {
+                    handle.report(refusals::PROTOCOL, shared.client.remote);
+                }
+                has_responded = ended.err().is_none_or(|error| error.is_parse());
+            }
             // The handler has just run in this task, so no waker is needed.
             () = std::future::poll_fn(|_| if shared.heir.lock().is_some() { Poll::Ready(()) } else { Poll::Pending }) => {}
             () = std::future::poll_fn(|cx| socket.poll_closed(cx)) => shared.finish(connection.as_mut()).await,
@@ -300,7 +310,7 @@ pub async fn serve(
     };
     tokio::select! {
         () = serving => {}
-        () = handle.force_close_requested() => {}
+        () = handle.force_close_requested() => handle.report(refusals::STALLED_CLIENT, shared.client.remote),
     }
     // The successor refers to the connection.
     drop(shared.successor.lock().take());
@@ -309,7 +319,7 @@ pub async fn serve(
     if let Some(respond) = heir {
         tokio::select! {
             () = respond(socket) => {}
-            () = handle.force_close_requested() => {}
+            () = handle.force_close_requested() => handle.report(refusals::STALLED_CLIENT, shared.client.remote),
         }
     } else if has_responded {
         super::linger::close(socket, &handle).await;

@@ -35,7 +35,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn late_input_is_accepted_until_the_place_is_needed() {
-        let tracker = ConnectionTracker::new(1, usize::MAX);
+        let tracker = ConnectionTracker::new(1, usize::MAX, Default::default());
         let (handle, start) = (tracker.admit().await, tokio::time::Instant::now());
         handle.set_busy();
         let (mut client, socket) = tokio::io::duplex(16);

@@ -54,6 +54,19 @@ impl Listener {
         }
     }
 
+    /// Returns another handle of the socket, which leaves the file of a Unix socket in place. Needs a runtime.
+    pub fn try_clone(&self) -> io::Result<Listener> {
+        Ok(match self {
+            Listener::Tcp(listener) => Listener::Tcp(tokio::net::TcpListener::from_std(
+                listener.as_fd().try_clone_to_owned()?.into(),
+            )?),
+            Listener::Unix(listener, _) => {
+                let socket = listener.as_fd().try_clone_to_owned()?.into();
+                Listener::Unix(tokio::net::UnixListener::from_std(socket)?, SocketFile(PathBuf::new()))
+            }
+        })
+    }
+
     /// Returns the local address, or `None` for Unix sockets.
     #[cfg(test)]
     fn local_addr(&self) -> Option<std::net::SocketAddr> {
@@ -120,6 +133,8 @@ fn bind_tcp(url: &Url, reuse_port: bool) -> Result<Listener, String> {
             let _ = sockopt::set_tcp_congestion(&socket, "reno");
         }
         // Accepted connections inherit these options.
+        #[cfg(target_os = "linux")]
+        limit_unsent(&socket);
         set_keepalive(&socket)?;
         socket.bind(address)?;
         socket.listen(BACKLOG)
@@ -145,6 +160,18 @@ pub fn set_keepalive(socket: impl AsFd) -> io::Result<()> {
     sockopt::set_tcp_keepintvl(&socket, KEEPALIVE_INTERVAL)?;
     sockopt::set_tcp_keepcnt(&socket, KEEPALIVE_PROBES)?;
     Ok(())
+}
+
+/// Keeps the kernel from taking megabytes that it cannot send yet. They would hide the progress of a slow reader.
+#[cfg(target_os = "linux")]
+fn limit_unsent(socket: impl AsFd) {
+    use nix::libc;
+    use nix::sys::socket::{setsockopt, sockopt::SetUsize};
+
+    #[derive(Clone)]
+    struct UnsentMax;
+    nix::setsockopt_impl!(UnsentMax, libc::IPPROTO_TCP, libc::TCP_NOTSENT_LOWAT, usize, SetUsize);
+    let _ = setsockopt(&socket, UnsentMax, &(256 << 10));
 }
 
 /// Lets the kernel repeat a lost packet after 50 ms instead of 200 ms beyond the round trip, and on a quiet connection
@@ -227,6 +254,8 @@ pub struct Client {
     /// Whether the call comes through the JSON gateway. The certificate then does not identify the user, because a
     /// browser presents it for the requests of any web page.
     pub uses_gateway: bool,
+    /// The memory of the connection.
+    pub memory: crate::memory::Account,
 }
 
 impl Remote {

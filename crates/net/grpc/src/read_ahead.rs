@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 
 use super::listener::Socket;
+use super::memory::Account;
 
 /// Maximum number of bytes that are read ahead.
 const AHEAD_BYTES_MAX: usize = 32 * 1024;
@@ -26,12 +27,14 @@ struct State {
     ahead: BytesMut,
     /// Whether the last read had to wait. The reader then notices the end of the connection itself.
     is_reader_waiting: bool,
+    /// Counts the progress of the client.
+    memory: Account,
 }
 
 impl ReadAhead {
     /// `ahead` contains bytes that were already read from the socket.
-    pub fn new(socket: Socket, ahead: BytesMut) -> ReadAhead {
-        ReadAhead(Arc::new(Mutex::new(State { socket, ahead, is_reader_waiting: false })))
+    pub fn new(socket: Socket, ahead: BytesMut, memory: Account) -> ReadAhead {
+        ReadAhead(Arc::new(Mutex::new(State { socket, ahead, is_reader_waiting: false, memory })))
     }
 
     /// Returns the socket, unless another handle still uses it.
@@ -41,7 +44,7 @@ impl ReadAhead {
 
     /// Returns ready if the client has closed the connection. Must be called after each poll of the reader.
     pub fn poll_closed(&self, cx: &mut Context<'_>) -> Poll<()> {
-        let State { socket, ahead, is_reader_waiting } = &mut *self.0.lock();
+        let State { socket, ahead, is_reader_waiting, .. } = &mut *self.0.lock();
         if std::mem::take(is_reader_waiting) {
             return Poll::Pending;
         }
@@ -66,7 +69,8 @@ fn fill(socket: &mut Socket, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) {
 
 impl AsyncRead for ReadAhead {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let State { socket, ahead, is_reader_waiting } = &mut *self.0.lock();
+        let State { socket, ahead, is_reader_waiting, memory } = &mut *self.0.lock();
+        let room = buf.remaining();
         let read = if ahead.is_empty() {
             Pin::new(socket).poll_read(cx, buf)
         } else {
@@ -80,13 +84,14 @@ impl AsyncRead for ReadAhead {
             Poll::Ready(Ok(()))
         };
         *is_reader_waiting = read.is_pending();
+        memory.count_transferred(room - buf.remaining());
         read
     }
 }
 
 impl AsyncWrite for ReadAhead {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0.lock().socket).poll_write(cx, buf)
+        self.poll_write_vectored(cx, &[IoSlice::new(buf)])
     }
 
     fn poll_write_vectored(
@@ -94,7 +99,10 @@ impl AsyncWrite for ReadAhead {
         cx: &mut Context<'_>,
         bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0.lock().socket).poll_write_vectored(cx, bufs)
+        let State { socket, memory, .. } = &mut *self.0.lock();
+        let written = ready!(Pin::new(socket).poll_write_vectored(cx, bufs))?;
+        memory.count_transferred(written);
+        Poll::Ready(Ok(written))
     }
 
     /// hyper would otherwise copy the chunks of a response, and their memory would not be counted.

@@ -14,10 +14,13 @@ use prost::Message as _;
 use tokio::sync::mpsc;
 
 use crate::MessageCounter;
+use crate::memory::Reservation;
 use crate::status::Status;
 
 /// Target size of a chunk, unless it contains a large record: two HTTP/2 frames of the default size.
 const CHUNK_BYTES: usize = 32 * 1024;
+/// A message with a reservation is sent in pieces of at most this size, each of which shows that the client reads.
+const RESERVED_PIECE_BYTES: usize = 64 * 1024;
 /// Records of at least this size are sent without copying. Smaller ones are cheaper to copy into a chunk.
 pub const ZERO_COPY_MIN_BYTES: usize = 8 * 1024;
 
@@ -60,6 +63,8 @@ pub enum Message {
     },
     /// Several messages of a stream.
     Batch(Batch),
+    /// A message that keeps its memory reserved until it has been sent.
+    Reserved(Box<(Message, Reservation)>),
 }
 
 /// The records of a list.
@@ -195,6 +200,15 @@ impl Message {
         Message::Framed(out.into())
     }
 
+    /// Keeps `memory` reserved until this message has been sent.
+    #[inline]
+    #[must_use]
+    pub fn holding(self, memory: Option<Reservation>) -> Message {
+        let Some(mut memory) = memory else { return self };
+        memory.set_awaits_client(true);
+        Message::Reserved(Box::new((self, memory)))
+    }
+
     /// Returns the size of the encoded messages in bytes, without gRPC frame headers.
     pub fn encoded_len(&self) -> usize {
         match self {
@@ -202,12 +216,17 @@ impl Message {
             Message::Framed(bytes) => bytes.len().saturating_sub(FRAME_HEADER_BYTES),
             Message::List { head, records, tail } => list_len(head, records, tail),
             Message::Batch(batch) => batch.len_bytes,
+            Message::Reserved(reserved) => reserved.0.encoded_len(),
         }
     }
 
     /// Returns the number of messages.
     pub fn count(&self) -> usize {
-        if let Message::Batch(batch) = self { batch.messages } else { 1 }
+        match self {
+            Message::Batch(batch) => batch.messages,
+            Message::Reserved(reserved) => reserved.0.count(),
+            _ => 1,
+        }
     }
 }
 
@@ -320,6 +339,7 @@ pub struct Unary {
     trailers: bool,
     /// Why the remaining records could not be read.
     error: Option<Status>,
+    memory: Option<Reservation>,
 }
 
 /// Result of polling a source: a message, an error status, or the end of the stream.
@@ -358,7 +378,7 @@ impl Body {
     /// Returns the memory that the rest of a unary message takes, in bytes.
     pub fn buffered_bytes(&self) -> usize {
         let Body::Unary(unary) = self else { return 0 };
-        unary.pieces().map(Bytes::len).sum()
+        unary.memory.as_ref().map_or(0, Reservation::bytes).max(unary.pieces().map(Bytes::len).sum())
     }
 
     /// Streams messages from a channel until it is closed (status OK) or returns an error status.
@@ -439,6 +459,10 @@ impl Unary {
     fn new(message: Message, trailers: bool) -> Unary {
         let len = message.encoded_len();
         match message {
+            Message::Reserved(reserved) => {
+                let (message, memory) = *reserved;
+                Unary { memory: Some(memory), ..Unary::new(message, trailers) }
+            }
             Message::Framed(first) => Unary { first, ..Unary::from_chunks(VecDeque::new(), trailers) },
             Message::Encoded(bytes) => {
                 let is_short = bytes.len() < ZERO_COPY_MIN_BYTES;
@@ -474,6 +498,7 @@ impl Unary {
             tail: Bytes::new(),
             trailers,
             error: None,
+            memory: None,
         }
     }
 
@@ -532,6 +557,18 @@ impl Unary {
     }
 
     fn next(&mut self) -> Option<Bytes> {
+        let mut piece = self.next_buffer()?;
+        if let Some(memory) = &self.memory {
+            if piece.len() > RESERVED_PIECE_BYTES {
+                self.first = piece.split_off(RESERVED_PIECE_BYTES);
+            }
+            memory.count_moved(piece.len());
+        }
+        Some(piece)
+    }
+
+    #[inline]
+    fn next_buffer(&mut self) -> Option<Bytes> {
         if !self.first.is_empty() {
             return Some(std::mem::take(&mut self.first));
         }
@@ -599,6 +636,9 @@ impl Chunks for Stream {
     }
 
     fn buffered_bytes(&self) -> usize {
+        if let Some(Unary { memory: Some(memory), .. }) = &self.current {
+            return memory.bytes();
+        }
         self.last_chunk_bytes + self.current.iter().flat_map(Unary::pieces).map(owned_len).sum::<usize>()
     }
 }

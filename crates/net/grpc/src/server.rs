@@ -18,6 +18,7 @@ use super::h2::Http2Connection;
 pub use super::h2::StreamHandler;
 use super::http1::{self, HttpHandler};
 use super::listener::{AcceptedSocket, Client, Listener, Remote, Socket};
+use super::refusals::{self, Refusals};
 use super::security::Security;
 use super::{linger, single_stream};
 
@@ -63,12 +64,13 @@ impl Server {
         name: &str,
         count: usize,
         limits: Limits,
+        refusals: Arc<Refusals>,
         stop: watch::Receiver<bool>,
         on_start: impl Fn(usize) + Send + Sync + 'static,
     ) -> std::io::Result<Server> {
         let on_start = Arc::new(on_start);
         let (mut loops, mut threads) = (Vec::new(), Vec::new());
-        let tracker = ConnectionTracker::new(limits.connections_max, limits.memory_max_bytes);
+        let tracker = ConnectionTracker::new(limits.connections_max, limits.memory_max_bytes, refusals);
         for at in 0..count.max(1) {
             let (sockets, accepted_sockets) = mpsc::channel(ACCEPTED_MAX);
             let connections = Arc::new(AtomicUsize::new(0));
@@ -80,6 +82,9 @@ impl Server {
                 let Ok(runtime) = handed_over.blocking_recv() else { return };
                 runtime.block_on(async move {
                     on_start(at);
+                    if at == 0 {
+                        tokio::spawn(tracker.clone().guard_memory());
+                    }
                     run_event_loop(accepted_sockets, open, limits, stop, tracker).await;
                 });
                 drop(runtime);
@@ -213,8 +218,14 @@ async fn serve_connection(
     };
     let is_encrypted = matches!(socket, Socket::Tls(_));
     let http2 = service.http2.filter(|_| is_encrypted || !service.http2_requires_tls);
-    let client =
-        Client { remote, local, is_encrypted, certificate: certificate.map(Arc::new), uses_gateway: false };
+    let client = Client {
+        remote,
+        local,
+        is_encrypted,
+        certificate: certificate.map(Arc::new),
+        uses_gateway: false,
+        memory: handle.memory().clone(),
+    };
     match (protocol, http2) {
         (Ok(Protocol::Http2), Some(_)) if handle.dismissals().take(remote) => {}
         (Ok(Protocol::Http2), Some(handler)) => {
@@ -225,7 +236,8 @@ async fn serve_connection(
                 linger::close(socket, &handle).await;
             }
         }
-        (Ok(Protocol::Unknown), Some(_)) | (Err(_), _) => {}
+        (Ok(Protocol::Unknown), Some(_)) => {}
+        (Err(_), _) => handle.report(refusals::SILENT_CLIENT, remote),
         (Ok(_), _) => http1::serve((socket, buffered), client, service.http1, limits, handle).await,
     }
 }
@@ -277,7 +289,7 @@ mod tests {
             http2_requires_tls: false,
             security: Security::Plain,
         };
-        let tracker = ConnectionTracker::new(WAITING, usize::MAX);
+        let tracker = ConnectionTracker::new(WAITING, usize::MAX, Default::default());
         let (sockets, accepted_sockets) = mpsc::channel(WAITING);
         let mut clients = Vec::new();
         for _ in 0..WAITING {
@@ -295,8 +307,8 @@ mod tests {
         assert!(start.elapsed() < DRAIN_TIMEOUT, "{:?}", start.elapsed());
     }
 
-    #[tokio::test]
-    async fn http1_request_that_takes_too_much_memory_closes_its_connection() {
+    #[tokio::test(start_paused = true)]
+    async fn http1_request_that_stalls_with_too_much_memory_closes_its_connection() {
         let handler: HttpHandler = Arc::new(|_, connection| {
             let mut memory = connection.memory();
             Box::pin(async move {
@@ -304,13 +316,21 @@ mod tests {
                 std::future::pending().await
             })
         });
-        let handle = ConnectionTracker::new(1, 1 << 20).try_admit().expect("a handle");
+        let tracker = ConnectionTracker::new(1, 1 << 20, Default::default());
+        tokio::spawn(tracker.clone().guard_memory());
+        let handle = tracker.try_admit().expect("a handle");
         let (mut client, socket) = std::os::unix::net::UnixStream::pair().unwrap();
         socket.set_nonblocking(true).unwrap();
         std::io::Write::write_all(&mut client, b"GET / HTTP/1.1\r\nHost: x\r\n\r\n").unwrap();
         let (socket, remote) = AcceptedSocket::Unix(socket).into_socket().unwrap();
-        let client =
-            Client { remote, local: "".into(), is_encrypted: false, certificate: None, uses_gateway: false };
+        let client = Client {
+            remote,
+            local: "".into(),
+            is_encrypted: false,
+            certificate: None,
+            uses_gateway: false,
+            memory: handle.memory().clone(),
+        };
         let serving = http1::serve((socket, BytesMut::new()), client, handler, LIMITS, handle);
         tokio::time::timeout(Duration::from_secs(10), serving).await.expect("the connection is closed");
     }

@@ -79,6 +79,17 @@ pub const DEADLINE: Status = Status::from_static(Code::DeadlineExceeded, "contex
 /// The client has canceled the call.
 pub const CANCELED: Status = Status::from_static(Code::Canceled, "context canceled");
 
+/// Marks the status of a call that had no effect, and that its client should send elsewhere.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Referral {
+    /// Another server is known to serve it.
+    OthersServe,
+    /// A new connection may lead to another server.
+    Reconnect,
+    /// The client should keep its connection, because it may get no other.
+    KeepConnection,
+}
+
 /// The status of a failed call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
@@ -86,17 +97,24 @@ pub struct Status {
     pub code: Code,
     /// Text for `grpc-message`, not yet percent-encoded.
     pub message: Cow<'static, str>,
+    /// Set if the client should try another server.
+    pub referral: Option<Referral>,
 }
 
 impl Status {
     /// Creates a status with a static text.
     pub const fn from_static(code: Code, message: &'static str) -> Status {
-        Status { code, message: Cow::Borrowed(message) }
+        Status { code, message: Cow::Borrowed(message), referral: None }
+    }
+
+    /// Creates the status of a call that the client should send elsewhere.
+    pub const fn referring(referral: Referral, message: &'static str) -> Status {
+        Status { code: Code::Unavailable, message: Cow::Borrowed(message), referral: Some(referral) }
     }
 
     /// Creates a status with a formatted text.
     pub fn new(code: Code, message: impl Into<String>) -> Status {
-        Status { code, message: Cow::Owned(message.into()) }
+        Status { code, message: Cow::Owned(message.into()), referral: None }
     }
 
     /// Creates a status for an error that etcd does not map: code Unknown, and the text of the error.

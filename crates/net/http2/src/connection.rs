@@ -20,6 +20,8 @@ use crate::stream::{Stream, StreamId, StreamMap};
 const WINDOW_MAX: i64 = 0x7fff_ffff;
 /// Initial size of all windows, until changed by SETTINGS or WINDOW_UPDATE.
 const WINDOW_DEFAULT: i64 = 65_535;
+/// Identifier of the setting for the windows of streams.
+const INITIAL_WINDOW_SIZE: u16 = 4;
 /// Default size of the output buffer above which data stays queued in its stream. See
 /// [`set_output_max`](Connection::set_output_max).
 pub const OUTPUT_MAX: usize = 256 * 1024;
@@ -104,6 +106,8 @@ pub struct Connection {
     /// Highest stream id of earlier intervals.
     last_before_interval: StreamId,
     pongs: u64,
+    /// Streams that a limit has reset since the last [`Connection::take_refused`].
+    refused: u32,
     table_size: TableSize,
     preface_received: bool,
     /// The last stream that will be processed, as announced in GOAWAY.
@@ -152,6 +156,7 @@ impl Connection {
             canceled: 0,
             last_before_interval: 0,
             pongs: 0,
+            refused: 0,
             table_size: TableSize::Default,
             preface_received: false,
             goaway_last_stream: None,
@@ -171,6 +176,11 @@ impl Connection {
     /// Returns the number of acknowledged pings.
     pub fn pongs(&self) -> u64 {
         self.pongs
+    }
+
+    /// Returns how many streams a limit has reset since the last call.
+    pub fn take_refused(&mut self) -> u32 {
+        std::mem::take(&mut self.refused)
     }
 
     /// Returns whether a frame of a response was queued since the last call. Clients answer such frames with pings to
@@ -246,7 +256,6 @@ impl Connection {
 /// Writes the SETTINGS, and a WINDOW_UPDATE if the window of the connection is larger than the default.
 fn put_settings(out: &mut BytesMut, limits: &Limits) {
     const MAX_CONCURRENT_STREAMS: u16 = 3;
-    const INITIAL_WINDOW_SIZE: u16 = 4;
     const MAX_HEADER_LIST_SIZE: u16 = 6;
     let mut settings = vec![
         (INITIAL_WINDOW_SIZE, limits.stream_window_bytes),

@@ -41,6 +41,12 @@ pub(crate) struct Stream {
     pub surplus: u32,
     /// The stream waits for an additional window.
     pub waits_for_grant: bool,
+    /// Whether the reader has consumed all data, and needs more before it can release any.
+    pub needs_data: bool,
+    /// Whether the body is a stream of messages, of which the reader has released one.
+    pub has_released: bool,
+    /// Whether the stream has got a window that makes up for a narrow initial one.
+    pub is_widened: bool,
     /// Remaining bytes of the body if the request has a content length.
     pub content_left: Option<u64>,
     pub waiting: VecDeque<Part>,
@@ -64,6 +70,9 @@ impl Stream {
             granted: 0,
             surplus: 0,
             waits_for_grant: false,
+            needs_data: false,
+            has_released: false,
+            is_widened: false,
             content_left: None,
             waiting: VecDeque::new(),
             is_queued: false,

@@ -1,7 +1,10 @@
-//! `/debug/pprof/`: CPU profiles in the format that `go tool pprof` reads (docs/tracing.md).
+//! `/debug/pprof/`: CPU profiles in the format that `go tool pprof` reads (docs/monitoring.md).
 //!
 //! The crate `pprof` takes samples in the handler of SIGPROF. Its unwinder `framehop` checks each address before it
 //! reads it, so that wrong unwind tables of assembly code only shorten a stack.
+//!
+//! The profiler keeps about 20 MB after the first profile. On aarch64, `pprof` begins each stack at the return address,
+//! so the innermost function may be missing.
 
 use std::collections::HashMap;
 use std::sync::mpsc::{self, RecvTimeoutError};

@@ -67,6 +67,11 @@ impl Responses {
         self.input.len()
     }
 
+    /// Returns the number of bytes of the current message that are not converted.
+    pub fn left_bytes(&self) -> usize {
+        self.open.iter().map(|open| open.left_bytes).sum()
+    }
+
     /// Appends JSON to `out` until a message is complete, the input is exhausted, or `out` has `len_max` bytes.
     pub fn write(&mut self, out: &mut Vec<u8>, len_max: usize) -> Result<Progress, Error> {
         if self.open.is_empty() {

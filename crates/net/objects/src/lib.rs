@@ -117,12 +117,12 @@ impl Remote {
             self.pool.run(move || (work(&path), permit).0).await.ok_or(io::ErrorKind::Interrupted)?
         };
         match tokio::time::timeout(DIRECTORY_TIMEOUT, access).await {
+            Ok(Err(error)) if error.kind() == io::ErrorKind::PermissionDenied => Err(Error::Denied(format!(
+                "{shown}: {error}; check the directory's permissions and mount. Members with different user ids need a \
+                 common group that may write the whole backup"
+            ))),
             Ok(result) => result.map_err(|error| {
-                let advice = match error.kind() {
-io::ErrorKind::PermissionDenied => "check the directory's permissions and mount. Members with different user ids need a common group that may write the whole backup",
-_ => "check the directory's permissions and free space",
-};
-Error::Failed(format!("{shown}: {error}; {advice}"))
+                Error::Failed(format!("{shown}: {error}; check the directory's permissions and free space"))
             }),
             Err(_) => Err(Error::Failed(format!("{shown} does not respond; check its mount and its server"))),
         }

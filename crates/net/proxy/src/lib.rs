@@ -1,7 +1,31 @@
-//! The commands `etcd gateway start` and `etcd grpc-proxy start` (docs/proxies.md). This crate is internal to Balsa.
+//! The commands `etcd gateway start` and `etcd grpc-proxy start` (docs/tools.md). This crate is internal to Balsa.
 //!
 //! The gateway passes the bytes of TCP connections to members. The gRPC proxy forwards calls, and shares watches between
 //! its clients. Neither ends the process or installs a signal handler.
+//!
+//! The registration is a key like `/proxies/p1:23790`, within the namespace, and expires with its lease. The proxy has
+//! no user of its own. With authentication enabled it therefore cannot register, nor update its endpoints from members
+//! that require a user for the member list.
+//!
+//! Differences from etcd:
+//!
+//! - **no endpoint from DNS is valid:** the gateway does not start (etcd: it uses `--endpoints`).
+//! - **all members of a gateway have failed:** each new connection tries them (etcd: connections are closed until
+//!   `--retry-delay` has passed).
+//! - **a client of the gateway closes its sending side:** it still gets the response (etcd: the connection is closed).
+//! - **serializable reads:** reach a member (etcd: come from a cache, which may be outdated and ignores permissions).
+//! - **errors of KV calls and of lease revocation:** keep their code (etcd: have the code Unknown).
+//! - **`RangeStream`, `MemberPromote`, `grpc.health.v1`, metadata `authorization`:** forwarded (etcd: not supported).
+//! - **progress requests, watch ids, fragments, `hasleader` on watches:** supported (etcd: ignored).
+//! - **the member of a keep-alive stream fails:** the stream ends, and the client opens a new one (etcd: the stream
+//!   stays open).
+//! - **keep-alives of leases:** forwarded (etcd: the proxy renews leases itself, so they outlive silent clients).
+//! - **locks and elections with `--namespace`:** within the namespace (etcd: outside it. Clients of the two kinds of
+//!   proxy do not exclude each other, so replace all proxies of a namespace together).
+//! - **health checks with authentication enabled:** succeed (etcd: fail).
+//! - **`--max-concurrent-streams`:** limits gRPC calls too (etcd: limits only HTTP requests).
+//! - **an unknown name in `--listen-cipher-suites`:** ignored with a warning (etcd: does not start).
+//! - **`/proxy/metrics`:** has no metrics of a member or of Go (etcd: has them).
 
 mod address;
 mod command;

@@ -98,7 +98,11 @@ impl Pool {
         self.shared.job_queued.notify_all();
     }
 
-    fn submit<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> oneshot::Receiver<T> {
+    /// Like [`Pool::run`], and queues the work at once.
+    pub fn submit<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> oneshot::Receiver<T> {
         let (sender, result) = oneshot::channel();
         // The panic hook reports a panic, and the caller may have left.
         let job = move || drop(catch_unwind(AssertUnwindSafe(|| sender.send(work()))));

@@ -137,7 +137,7 @@ mod tests {
 
     #[test]
     fn validity_of_no_years_is_refused() {
-        let error = generate(Path::new("/nonexistent"), 0).unwrap_err();
+        let error = generate(Path::new("/proc/nonexistent"), 0).unwrap_err();
         assert_eq!(error.to_string(), "selfSignedCertValidity is invalid,it should be greater than 0");
     }
 }

@@ -3,6 +3,10 @@
 //! Certificates, keys, CA certificates and revocation lists are read again when their files change. Open connections
 //! are only affected if their certificate is revoked. Error texts are those of Go's libraries, because operators search
 //! for them in logs.
+//!
+//! Unlike Go, a handshake waits up to half a second while changed files are invalid, and a CA file without an intact
+//! block fails the start. A server name that is no DNS name prevents resumption, and needs a usable key share in the
+//! first message. The peer port offers only http/1.1.
 
 mod accept;
 mod address;

@@ -36,13 +36,14 @@ fn connection_with<S: AsyncRead + AsyncWrite + Unpin>(
     handler: StreamHandler,
     is_encrypted: bool,
 ) -> Http2Connection<S> {
-    let handle = ConnectionTracker::new(1, usize::MAX).try_admit().expect("a permit");
+    let handle = ConnectionTracker::new(1, usize::MAX, Default::default()).try_admit().expect("a permit");
     let client = crate::listener::Client {
         remote: crate::listener::Remote::Unix(0),
         local: "".into(),
         is_encrypted,
         certificate: None,
         uses_gateway: false,
+        memory: handle.memory().clone(),
     };
     Http2Connection::new(socket, BytesMut::new(), client, handler, LIMITS, handle)
 }
@@ -70,6 +71,51 @@ fn long_body() -> (mpsc::Sender<Result<Message, crate::status::Status>>, Body) {
     let (sink, source) = mpsc::channel(4);
     sink.try_send(Ok(Message::Encoded(vec![7; 100_000].into()))).unwrap();
     (sink, Body::from_channel(source, std::sync::Arc::new(())))
+}
+
+#[tokio::test]
+async fn end_of_a_response_leaves_a_socket_that_buffers_as_tls_does() {
+    let (ours, theirs) = tokio::io::duplex(1024);
+    let respond = || StreamResponse::Body(Body::unary(Message::Encoded(vec![7; 40_000].into())));
+    let buffered = tokio::io::BufWriter::with_capacity(64 * 1024, ours);
+    tokio::spawn(connection(buffered, Arc::new(move |_, _, _| Box::pin(async move { respond() }))));
+    let (mut client, connection) = h2::client::handshake(theirs).await.unwrap();
+    tokio::spawn(connection);
+    let (response, _) = client.send_request(request("/long"), true).unwrap();
+    let mut body = with_timeout(response).await.unwrap().into_body();
+    let mut received = 0;
+    while let Some(data) = with_timeout(body.data()).await {
+        received += data.unwrap().len();
+    }
+    assert_eq!(received, 40_005);
+}
+
+#[tokio::test]
+async fn unread_stream_is_reset_and_the_other_calls_of_its_connection_go_on() {
+    let (sink, body) = long_body();
+    let body = std::sync::Mutex::new(Some(body));
+    let handler: StreamHandler = Arc::new(move |head, _, _| match &head.path[..] {
+        b"/long" => Box::pin(std::future::ready(StreamResponse::Body(body.lock().unwrap().take().unwrap()))),
+        _ => Box::pin(pending()),
+    });
+    let (ours, theirs) = tokio::io::duplex(64 * 1024);
+    let mut server = connection(ours, handler);
+    let tracker = ConnectionTracker::new(1, usize::MAX, Default::default());
+    server.handle = tracker.try_admit().unwrap();
+    tokio::spawn(server);
+    let (mut client, mut connection) =
+        h2::client::Builder::new().initial_window_size(1000).handshake::<_, Bytes>(theirs).await.unwrap();
+    let mut pings = connection.ping_pong().unwrap();
+    tokio::spawn(connection);
+    let (mut other, _) = client.send_request(request("/waits"), true).unwrap();
+    let (response, _) = client.send_request(request("/long"), true).unwrap();
+    let mut unread = with_timeout(response).await.unwrap().into_body();
+    with_timeout(unread.data()).await.unwrap().unwrap();
+
+    assert!(tracker.close_stalled(Duration::ZERO));
+    with_timeout(sink.closed()).await;
+    with_timeout(pings.ping(h2::Ping::opaque())).await.unwrap();
+    assert!(futures_util::FutureExt::now_or_never(&mut other).is_none());
 }
 
 #[tokio::test]
@@ -347,7 +393,7 @@ fn frame(kind: u8, flags: u8, stream: u8, payload: &[u8]) -> Vec<u8> {
     [&[0, 0, payload.len() as u8, kind, flags, 0, 0, 0, stream], payload].concat()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn unread_responses_count_until_they_are_sent_or_reset() {
     const LEN: usize = 10 << 20;
     let handler: StreamHandler = Arc::new(|_, _, _| Box::pin(async { StreamResponse::Body(long_list(LEN)) }));
@@ -355,7 +401,7 @@ async fn unread_responses_count_until_they_are_sent_or_reset() {
     let request = |stream| frame(1, 5, stream, &[0x83, 0x86, 0x04, 0x02, b'/', b'a']);
     let reset = |stream| frame(3, 0, stream, &[0, 0, 0, 8]);
     let (mut connection, written) = connect_and_request(b"", usize::MAX, handler);
-    let tracker = ConnectionTracker::new(1, 3 * LEN / 2);
+    let tracker = ConnectionTracker::new(1, 3 * LEN / 2, Default::default());
     connection.handle = tracker.try_admit().expect("a permit");
     let woken = Arc::<Woken>::default();
     run(&mut connection, &woken, &written);
@@ -372,11 +418,18 @@ async fn unread_responses_count_until_they_are_sent_or_reset() {
 
     // Two responses exceed the limit for all connections.
     connection.socket.input = Cursor::new([window(0), request(5), request(7)].concat());
-    assert_closes(&mut connection, &woken);
+    run(&mut connection, &woken, &written);
+    assert_closes(&mut connection, &woken, &tracker).await;
 }
 
-/// Polls a connection until it ends, without new input.
-fn assert_closes(connection: &mut Http2Connection<TestSocket>, woken: &Arc<Woken>) {
+/// Lets a connection stall, and polls it until it ends.
+async fn assert_closes(
+    connection: &mut Http2Connection<TestSocket>,
+    woken: &Arc<Woken>,
+    tracker: &ConnectionTracker,
+) {
+    tokio::time::advance(Duration::from_secs(2)).await;
+    assert!(tracker.close_stalled(Duration::from_secs(1)));
     let waker = Waker::from(woken.clone());
     woken.0.store(true, Ordering::Relaxed);
     while Pin::new(&mut *connection).poll(&mut Context::from_waker(&waker)).is_pending() {
@@ -384,8 +437,8 @@ fn assert_closes(connection: &mut Http2Connection<TestSocket>, woken: &Arc<Woken
     }
 }
 
-#[tokio::test]
-async fn connection_with_too_many_unread_streams_is_closed() {
+#[tokio::test(start_paused = true)]
+async fn unread_streams_are_reset_down_to_the_budget_and_a_connection_without_other_calls_is_closed() {
     const STREAMS: u8 = 50;
     let sinks = std::sync::Mutex::new(Vec::new());
     let handler: StreamHandler = Arc::new(move |_, _, _| {
@@ -397,7 +450,7 @@ async fn connection_with_too_many_unread_streams_is_closed() {
     let request = |nth| frame(1, 5, 2 * nth + 1, &[0x83, 0x86, 0x04, 0x02, b'/', b'a']);
     let (mut connection, written) = connect_and_request(b"", usize::MAX, handler);
     let len = 100_000 * usize::from(STREAMS);
-    let tracker = ConnectionTracker::new(1, len * 6 / 5);
+    let tracker = ConnectionTracker::new(1, len * 6 / 5, Default::default());
     connection.handle = tracker.try_admit().expect("a permit");
     let woken = Arc::<Woken>::default();
     run(&mut connection, &woken, &written);
@@ -413,7 +466,19 @@ async fn connection_with_too_many_unread_streams_is_closed() {
 
     let more = (STREAMS..STREAMS + 70).flat_map(request);
     connection.socket.input = Cursor::new(window(0).into_iter().chain(more).collect());
-    assert_closes(&mut connection, &woken);
+    run(&mut connection, &woken, &written);
+    tokio::time::advance(Duration::from_secs(2)).await;
+    while tracker.close_stalled(Duration::from_secs(1)) {
+        run(&mut connection, &woken, &written);
+    }
+    let unread = connection.streams.values().filter(|open| open.unread_bytes > 0).count();
+    assert_eq!((unread, connection.streams.len() - unread), (60, STREAMS.into()));
+
+    let resets = (0..STREAMS).flat_map(|nth| frame(3, 0, 2 * nth + 1, &[0, 0, 0, 8]));
+    let more = (STREAMS + 70..STREAMS + 75).flat_map(request);
+    connection.socket.input = Cursor::new(resets.chain(more).collect());
+    run(&mut connection, &woken, &written);
+    assert_closes(&mut connection, &woken, &tracker).await;
 }
 
 #[derive(Default)]

@@ -3,10 +3,15 @@
 //! Each stream can send its initial window. Longer bodies get additional windows from a budget that all streams of the
 //! connection share. When the budget is exhausted, one stream still gets windows until its body is complete, and the
 //! others wait in order. Therefore at least one body can always be completed.
+//!
+//! Thousands of initial windows add up, too. While they do, the client is told to use narrow ones. This side keeps
+//! accepting the wide ones, so that it need not know when the client has seen that setting.
 
 use std::collections::VecDeque;
 
-use super::{Connection, Limits};
+use bytes::BufMut as _;
+
+use super::{Connection, INITIAL_WINDOW_SIZE, Limits};
 use crate::frame;
 use crate::stream::{Stream, StreamId};
 
@@ -14,12 +19,20 @@ use crate::stream::{Stream, StreamId};
 const LONG_BODY_BYTES: u32 = 8 * 1024;
 /// Size of each additional window.
 const GRANT_BYTES: u32 = 1 << 20;
+/// Initial window of a stream while incomplete bodies take more than twice [`Limits::body_windows_bytes`].
+const NARROW_WINDOW_BYTES: u32 = 1024;
+/// Takes the place of that limit while all connections together hold too much.
+const SHORTAGE_BODIES_BYTES: usize = 128 << 10;
 
 #[derive(Debug)]
 pub(super) struct Budget {
     /// Size of heads and unreleased bodies.
     held: usize,
     held_max: usize,
+    /// The part of `held` that heads take.
+    heads: usize,
+    is_narrow: bool,
+    is_short_of_memory: bool,
     /// Total size of additional windows.
     granted: usize,
     granted_max: usize,
@@ -33,6 +46,9 @@ impl Budget {
     pub fn new(limits: &Limits) -> Budget {
         Budget {
             held: 0,
+            heads: 0,
+            is_narrow: false,
+            is_short_of_memory: false,
             held_max: limits.requests_bytes,
             granted: 0,
             granted_max: limits.body_windows_bytes,
@@ -48,12 +64,14 @@ impl Budget {
     /// Adds the size of a head. Returns the size to subtract when the stream ends.
     pub fn hold_head(&mut self, bytes: usize) -> u32 {
         self.held += bytes;
+        self.heads += bytes;
         bytes as u32
     }
 
     /// Releases the body of a stream, because it is complete or no longer needed. Returns whether windows became
     /// available for other streams.
     fn end_body(&mut self, id: StreamId, stream: &mut Stream) -> bool {
+        stream.needs_data = false;
         stream.waits_for_grant = false;
         self.held -= std::mem::take(&mut stream.unreleased) as usize;
         let granted = std::mem::take(&mut stream.granted);
@@ -86,12 +104,18 @@ impl Connection {
         self.budget.held + self.block.as_ref().map_or(0, |block| block.bytes.len())
     }
 
+    /// Sets whether all connections together hold too much memory.
+    pub fn set_short_of_memory(&mut self, is_short: bool) {
+        self.budget.is_short_of_memory = is_short;
+    }
+
     /// Releases processed bytes of a request's body, so that the client can send more. Not necessary for complete or
     /// reset requests.
     pub fn release(&mut self, id: StreamId, len: usize) {
         let Some(stream) = self.streams.get_mut(&id).filter(|stream| !stream.remote_closed) else { return };
         let len = stream.unreleased.min(len as u32);
         stream.unreleased -= len;
+        stream.has_released = true;
         self.budget.held -= len as usize;
         let withheld = stream.surplus.min(len);
         stream.surplus -= withheld;
@@ -104,7 +128,13 @@ impl Connection {
     pub(super) fn return_stream_window(&mut self, id: StreamId, len: usize) {
         let Some(stream) = self.streams.get_mut(&id) else { return };
         stream.released += len as u32;
-        if stream.released >= self.limits.stream_window_bytes / 2 {
+        if self.budget.is_narrow && stream.has_released && !stream.is_widened {
+            // A narrow window would limit the rate of keep-alives.
+            stream.is_widened = true;
+            stream.released += self.limits.stream_window_bytes - NARROW_WINDOW_BYTES;
+        }
+        let released_min = if self.budget.is_narrow { 1 } else { self.limits.stream_window_bytes / 2 };
+        if stream.released >= released_min {
             let released = std::mem::take(&mut stream.released);
             stream.receive_window += i64::from(released);
             self.output.put(|out| frame::put_window_update(out, id, released));
@@ -124,13 +154,50 @@ impl Connection {
     pub(super) fn remove(&mut self, id: StreamId) -> Option<Stream> {
         let mut stream = self.streams.remove(&id)?;
         self.budget.held -= stream.head_bytes as usize;
+        self.budget.heads -= stream.head_bytes as usize;
         if stream.is_blocked {
             self.blocked.remove(&(stream.send_credit, id));
         }
         if self.budget.end_body(id, &mut stream) {
             self.grant_waiting();
         }
+        self.adjust_initial_windows();
         Some(stream)
+    }
+
+    /// Narrows or widens the initial windows, if the size of the incomplete bodies calls for it.
+    #[inline]
+    fn adjust_initial_windows(&mut self) {
+        let Budget { held, heads, granted_max, is_narrow, .. } = self.budget;
+        let usual_max = if self.budget.is_short_of_memory {
+            SHORTAGE_BODIES_BYTES
+        } else {
+            granted_max.max(SHORTAGE_BODIES_BYTES)
+        };
+        let bodies_max = if is_narrow { usual_max } else { 2 * usual_max };
+        if (held - heads > bodies_max) != is_narrow && self.limits.stream_window_bytes > NARROW_WINDOW_BYTES {
+            self.set_narrow(!is_narrow);
+        }
+    }
+
+    #[cold]
+    fn set_narrow(&mut self, is_narrow: bool) {
+        self.budget.is_narrow = is_narrow;
+        let window = if is_narrow { NARROW_WINDOW_BYTES } else { self.limits.stream_window_bytes };
+        self.output.put(|out| {
+            frame::put_head(out, 6, frame::SETTINGS, 0, 0);
+            out.put_u16(INITIAL_WINDOW_SIZE);
+            out.put_u32(window);
+        });
+
+        // The setting also applies to open streams, which may now have no window left.
+        let open = self.streams.iter().filter(|(_, stream)| is_narrow && !stream.remote_closed);
+        for (id, needs_data) in Vec::from_iter(open.map(|(id, stream)| (*id, stream.needs_data))) {
+            self.return_stream_window(id, 0);
+            if needs_data {
+                self.extend_window(id);
+            }
+        }
     }
 
     /// Releases the body of a stream, because it is complete or no longer needed.
@@ -146,6 +213,8 @@ impl Connection {
         let Some(stream) = self.streams.get_mut(&id) else { return true };
         stream.unreleased += len as u32;
         self.budget.held += len;
+        stream.needs_data &= len == 0;
+        self.adjust_initial_windows();
         self.budget.held <= self.budget.held_max || self.budget.exempt == Some(id)
     }
 
@@ -154,7 +223,9 @@ impl Connection {
     pub fn extend_window(&mut self, id: StreamId) {
         let Some(stream) = self.streams.get_mut(&id).filter(|stream| !stream.remote_closed) else { return };
         let is_short_of_window = stream.receive_window < i64::from(self.limits.stream_window_bytes);
-        if stream.unreleased < LONG_BODY_BYTES || !is_short_of_window || stream.waits_for_grant {
+        stream.needs_data = true;
+        let is_long = stream.unreleased >= if self.budget.is_narrow { 1 } else { LONG_BODY_BYTES };
+        if !is_long || !is_short_of_window || stream.waits_for_grant {
             return;
         }
         if self.budget.grant(id) {

@@ -142,6 +142,7 @@ impl Connection {
         } else {
             self.return_stream_window(id, padded_len - bytes.len());
             if !self.hold_body(id, bytes.len()) {
+                self.refused += 1;
                 return self.reset_invalid(id, Reason::EnhanceYourCalm, events);
             }
         }
@@ -251,6 +252,7 @@ impl Connection {
             }
             Decoded::Malformed => Reason::Protocol,
         };
+        self.refused += u32::from(reason != Reason::Protocol && self.goaway_last_stream.is_none());
         self.put_reset(id, reason);
         Ok(())
     }

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use crate::*;
+use crate::connection::*;
 
 const MB: usize = 1 << 20;
 
@@ -120,7 +120,7 @@ fn incomplete_bodies_stay_within_budget_and_can_be_completed() {
 #[test]
 fn canceled_body_lets_the_next_one_continue() {
     let limits = Limits { body_windows_bytes: 0, ..LIMITS };
-    let mut uploads = Uploads::new(limits, 3, MB / 2);
+    let mut uploads = Uploads::new(Limits { stream_window_bytes: 65_535, ..limits }, 3, 100_000);
     uploads.send(1);
     let unfinished = |uploads: &Uploads| uploads.left.iter().filter(|(_, left, _)| *left > 1).count();
     assert_eq!(unfinished(&uploads), 2, "one body continues at a time");

@@ -2,7 +2,7 @@
 
 use proptest::prelude::*;
 
-use crate::*;
+use crate::connection::*;
 
 #[test]
 fn request_and_response_are_encoded_correctly() {

@@ -1,6 +1,6 @@
 //! Streams that are reset.
 
-use crate::*;
+use crate::connection::*;
 
 #[test]
 fn request_can_be_canceled_before_and_during_the_response() {

@@ -1,6 +1,6 @@
 //! Protocol violations end the stream or the connection as RFC 9113 requires.
 
-use crate::*;
+use crate::connection::*;
 
 /// Errors after the connection preface.
 #[test]

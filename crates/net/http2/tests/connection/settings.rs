@@ -1,6 +1,6 @@
 //! Dynamic table size updates. Required for clients that announce a smaller table than the default (RFC 7541, 4.2).
 
-use crate::*;
+use crate::connection::*;
 
 fn blocks(client: &mut Client) -> Vec<Vec<u8>> {
     client.frames().into_iter().filter(|f| f.kind == HEADERS).map(|f| f.payload).collect()

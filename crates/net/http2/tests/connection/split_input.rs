@@ -2,7 +2,7 @@
 
 use proptest::prelude::*;
 
-use crate::*;
+use crate::connection::*;
 
 /// Returns input with frames of most types.
 fn input() -> Vec<u8> {

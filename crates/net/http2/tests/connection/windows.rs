@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use proptest::prelude::*;
 
-use crate::*;
+use crate::connection::*;
 
 /// Initial size of all windows.
 const DEFAULT: usize = 65_535;

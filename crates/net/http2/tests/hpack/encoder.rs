@@ -2,8 +2,8 @@
 
 use std::collections::VecDeque;
 
-use crate::Field;
-use crate::codes::{CODES, STATIC};
+use crate::hpack::Field;
+use crate::hpack::codes::{CODES, STATIC};
 
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub enum Form {

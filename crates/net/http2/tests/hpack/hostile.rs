@@ -3,11 +3,11 @@
 use http2::hpack::Decoder;
 use proptest::prelude::*;
 
-use crate::codes::CODES;
-use crate::encoder::{Encoder, huffman, integer};
-use crate::rfc::{REQUESTS, REQUESTS_HUFFMAN, RESPONSES, RESPONSES_HUFFMAN};
-use crate::round_trip::blocks;
-use crate::{fields, hex, lines};
+use crate::hpack::codes::CODES;
+use crate::hpack::encoder::{Encoder, huffman, integer};
+use crate::hpack::rfc::{REQUESTS, REQUESTS_HUFFMAN, RESPONSES, RESPONSES_HUFFMAN};
+use crate::hpack::round_trip::blocks;
+use crate::hpack::{fields, hex, lines};
 
 /// Returns a literal field with the Huffman-encoded value `coded`.
 fn huffman_field(coded: &[u8]) -> Vec<u8> {

@@ -2,7 +2,7 @@
 
 use http2::hpack::Decoder;
 
-use crate::{hex, lines};
+use crate::hpack::{hex, lines};
 
 pub const REQUESTS: [&str; 3] = [
     "8286 8441 0f77 7777 2e65 7861 6d70 6c65 2e63 6f6d",

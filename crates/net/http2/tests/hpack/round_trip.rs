@@ -3,8 +3,8 @@
 use http2::hpack::Decoder;
 use proptest::prelude::*;
 
-use crate::encoder::{Encoder, Form};
-use crate::{Field, fields};
+use crate::hpack::encoder::{Encoder, Form};
+use crate::hpack::{Field, fields};
 
 #[derive(Clone, Debug)]
 pub struct Block {

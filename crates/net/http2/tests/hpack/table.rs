@@ -2,9 +2,9 @@
 
 use http2::hpack::Decoder;
 
-use crate::codes::STATIC;
-use crate::encoder::{Encoder, Form, integer, text};
-use crate::{fields, hex, lines};
+use crate::hpack::codes::STATIC;
+use crate::hpack::encoder::{Encoder, Form, integer, text};
+use crate::hpack::{fields, hex, lines};
 
 /// Refers to the newest entry of the dynamic table, which follows the 61 entries of the static table.
 const NEWEST: u8 = 0x80 | 62;

@@ -2,8 +2,8 @@
 
 use http2::hpack::{Decoder, put_indexed, put_literal, put_status, put_table_size, put_with_indexed_name};
 
-use crate::codes::STATIC;
-use crate::lines;
+use crate::hpack::codes::STATIC;
+use crate::hpack::lines;
 
 /// Returns the decoded fields and the length of a block that must not change the dynamic table.
 fn read(write: impl FnOnce(&mut Vec<u8>)) -> (String, usize) {

@@ -1,4 +1,20 @@
 //! Azure Blob Storage: its settings, from the variables of Azure's tools and of `object_store`, and deletes.
+//!
+//! `az://CONTAINER/PREFIX` needs the role Storage Blob Data Contributor, or a SAS with the permissions read, write,
+//! list and, for retention, delete. `AZURE_STORAGE_CONNECTION_STRING` replaces the variables for account, endpoint, key
+//! and SAS.
+//!
+//! The sources of each setting, in order:
+//!
+//! - **account:** `AZURE_STORAGE_ACCOUNT`, `AZURE_STORAGE_ACCOUNT_NAME`.
+//! - **credentials:** `AZURE_STORAGE_KEY` or `AZURE_STORAGE_ACCOUNT_KEY`; `AZURE_STORAGE_SAS_TOKEN`; `AZURE_CLIENT_ID`
+//!   and `AZURE_TENANT_ID` with `AZURE_CLIENT_SECRET` or `AZURE_FEDERATED_TOKEN_FILE`; the metadata service, for a
+//!   managed identity.
+//! - **endpoint:** `AZURE_STORAGE_ENDPOINT`; with `AZURE_STORAGE_USE_EMULATOR=true`, `AZURITE_BLOB_STORAGE_URL` or
+//!   `http://127.0.0.1:10000`; `https://ACCOUNT.blob.core.windows.net`.
+//! - **Entra ID:** `AZURE_AUTHORITY_HOST`, that of the public cloud.
+//!
+//! Client certificates, passwords and `az login` are not supported.
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use object_store::azure::{

@@ -1,4 +1,17 @@
 //! The settings of Google Cloud Storage, from the variables and files of Google's tools and of `object_store`.
+//!
+//! `gs://BUCKET/PREFIX` needs `storage.objects.create`, `.get`, `.list` and, for retention, `.delete`.
+//!
+//! The sources of each setting, in order:
+//!
+//! - **credentials:** a token in `GOOGLE_BEARER_TOKEN` or `GOOGLE_OAUTH_ACCESS_TOKEN`; a JSON key in
+//!   `GOOGLE_SERVICE_ACCOUNT_KEY`; a file in `GOOGLE_SERVICE_ACCOUNT`, `GOOGLE_SERVICE_ACCOUNT_PATH` or
+//!   `GOOGLE_APPLICATION_CREDENTIALS`; the file of `gcloud auth application-default login` in `CLOUDSDK_CONFIG` or
+//!   `~/.config/gcloud`; the metadata service, also for workload identity in GKE.
+//! - **endpoint:** `STORAGE_EMULATOR_HOST`, which gets no credentials; `GOOGLE_BASE_URL`; Google.
+//!
+//! Files must be of type `service_account` or `authorized_user`. Federation (`external_account`) and impersonation are
+//! refused.
 
 use object_store::gcp::GoogleCloudStorageBuilder as Builder;
 use object_store::{ClientOptions, RetryConfig};

@@ -77,7 +77,7 @@ impl Bucket {
         // The URL is not quoted, because it may contain a password.
         let invalid = "invalid backup URL; use file:///ABSOLUTE/DIR, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or \
                        az://CONTAINER/PREFIX, with the endpoint and the credentials in environment variables \
-                       (docs/backup-stores.md)";
+                       (docs/backup.md)";
         let (cloud, name, prefix) = parse_url(url).ok_or_else(|| Error::Failed(invalid.into()))?;
         let (client, last_log) = Default::default();
         let bucket = Bucket { cloud, name: name.into(), prefix, environment, client, last_log };
@@ -201,7 +201,13 @@ impl Bucket {
             Cloud::Google => "bucket",
             Cloud::Azure => "account, container",
         };
-        Error::Failed(format!("{}; check the {settings} and credentials", words.join(" ")))
+        let text = format!("{}; check the {settings} and credentials", words.join(" "));
+        match error {
+            object_store::Error::PermissionDenied { .. } | object_store::Error::Unauthenticated { .. } => {
+                Error::Denied(text)
+            }
+            _ => Error::Failed(text),
+        }
     }
 }
 

@@ -1,4 +1,29 @@
 //! The settings of S3, from the variables and files of AWS's tools.
+//!
+//! `s3://BUCKET/PREFIX` needs `s3:PutObject`, `s3:GetObject`, `s3:ListBucket` and, for retention, `s3:DeleteObject`.
+//! SSE-KMS also needs `kms:GenerateDataKey` and `kms:Decrypt`. Names in lower case are settings of the profile.
+//!
+//! The sources of each setting, in order:
+//!
+//! - **profile:** `AWS_PROFILE` or `default`, in `AWS_SHARED_CREDENTIALS_FILE` and `AWS_CONFIG_FILE`, by default in
+//!   `~/.aws`.
+//! - **endpoint:** `AWS_ENDPOINT_URL_S3`, `AWS_ENDPOINT_URL`, `AWS_ENDPOINT`, `endpoint_url` below `s3` in the
+//!   profile's `services` section or the profile, `endpoint_url`, Amazon S3.
+//! - **region:** `AWS_REGION`, `AWS_DEFAULT_REGION`, `region`, `us-east-1`.
+//! - **credentials:** `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY` and `AWS_SESSION_TOKEN`; those of the profile; a web
+//!   identity; the metadata service.
+//! - **web identity:** `AWS_WEB_IDENTITY_TOKEN_FILE` and `AWS_ROLE_ARN`; `web_identity_token_file` and `role_arn`.
+//! - **STS, which gets the token of a web identity:** `AWS_ENDPOINT_URL_STS`, `AWS_ENDPOINT_URL`, `AWS_ENDPOINT`,
+//!   `endpoint_url` below `sts`, `endpoint_url`; Amazon's only if the bucket is at Amazon.
+//! - **bucket in the host name:** `AWS_VIRTUAL_HOSTED_STYLE_REQUEST=true`, `addressing_style = virtual` below `s3`. The
+//!   bucket stays in the path by default, for an IP address, and with HTTPS if its name has a dot.
+//! - **encryption by the server:** `AWS_SERVER_SIDE_ENCRYPTION` (`AES256`, `aws:kms` or `aws:kms:dsse`),
+//!   `AWS_SSE_KMS_KEY_ID` (implies `aws:kms`) and `AWS_SSE_BUCKET_KEY_ENABLED`; the default of the bucket.
+//! - **trusted CAs:** `AWS_CA_BUNDLE`, `ca_bundle`, those of the system.
+//!
+//! Profiles that need `credential_process`, SSO, or `role_arn` without a web identity are refused. For `etcdutl`, run
+//! `eval "$(aws configure export-credentials --format env)"` first. Google through `s3://` and S3 directory buckets
+//! cannot work.
 
 use object_store::RetryConfig;
 use object_store::aws::{AmazonS3Builder as Builder, AmazonS3ConfigKey as Key, Checksum};

@@ -1,4 +1,4 @@
-//! Limits on the memory that clients can make the proxy hold (docs/bounds.md).
+//! Limits on the memory that clients can make the proxy hold.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};

@@ -1,4 +1,8 @@
 //! Looks up names by the rules of Go's resolver, which are the same with every C library.
+//!
+//! Uses the order of `files` and `dns` in nsswitch.conf, /etc/hosts, and from resolv.conf three name servers, `search`,
+//! `domain`, `ndots`, `timeout`, `attempts`, `use-vc` and `single-request`. If nsswitch.conf lists other sources,
+//! builds with glibc ask the C library last; macOS always does.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 

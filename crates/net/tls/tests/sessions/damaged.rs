@@ -1,5 +1,7 @@
 //! Tests with random and damaged handshakes and files, which must not cause a panic.
 
+use std::time::Duration;
+
 use proptest::prelude::*;
 use tls::{Acceptor, Connector, Files, Protocols, Role};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -90,7 +92,8 @@ fn damaged_files_do_not_cause_a_panic() {
         let _ = tls::certificate_expiries(&files);
         let _ = Connector::new(&(&files).into(), &Protocols::default(), &[]);
         if let Ok(acceptor) = Acceptor::new(&files, &Protocols::default(), Role::Client) {
-            let _ = run(open(&acceptor, &alice, "localhost"));
+            // Some damage leaves both sides waiting for the other.
+            let _ = run(async { tokio::time::timeout(Duration::from_secs(1), open(&acceptor, &alice, "localhost")).await });
         }
     });
 }

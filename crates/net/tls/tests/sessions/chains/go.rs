@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use cluster::http::Request;
 use cluster::reference::Reference;
-use cluster::{Process, free_port, process};
+use cluster::{Member, Ports, Process, process};
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -31,17 +31,14 @@ pub struct Etcd {
 impl Etcd {
     /// Starts a server that trusts the CAs of all chains.
     pub async fn start(reference: &Reference, pki: &TestPki, chains: &[Chain]) -> Etcd {
-        let (port, files, data_dir) = (free_port(), pki.server(), tempfile::tempdir().unwrap());
+        let (ports, files, data_dir) = (Ports::free(), pki.server(), tempfile::tempdir().unwrap());
         let trusted: String = chains.iter().map(|chain| chain.trusted.as_str()).collect();
-        let url = format!("https://127.0.0.1:{port}");
-        let mut command = process::command(&reference.etcd);
+        let (port, mut member) = (ports.client, Member::new(&reference.etcd, data_dir.path(), ports));
+        member.client_scheme = "https";
+        let mut command = member.command().unwrap();
         command
-            .args(["--listen-client-urls", &url, "--advertise-client-urls", &url])
-            .args(["--listen-peer-urls", &format!("http://127.0.0.1:{}", free_port())])
             .args(["--cert-file", &files.cert_file, "--key-file", &files.key_file])
             .args(["--trusted-ca-file", &pki.write("all.pem", trusted + &pki.authority().pem())])
-            .arg("--data-dir")
-            .arg(data_dir.path())
             .stderr(File::create(pki.path("log")).unwrap());
         let (process, log) = (Process::spawn(&mut command).unwrap(), File::open(pki.path("log")).unwrap());
         let mut etcd = Etcd { _process: process, _data_dir: data_dir, port, log, unread: String::new() };

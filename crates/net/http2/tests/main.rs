@@ -1,0 +1,4 @@
+//! Connections and header compression.
+
+mod connection;
+mod hpack;

@@ -1,0 +1,4 @@
+//! Requests and responses of the JSON gateway.
+
+mod requests;
+mod responses;
