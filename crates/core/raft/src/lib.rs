@@ -37,7 +37,7 @@ pub use ready::{Event, Persist, Ready};
 pub use search::Timeout;
 pub use spill::LogRead;
 pub use types::{
-    ConfChange, ConfChangeKind, ConfChangeV2, ConfState, Entry, EntryKind, HardState, Index, MemberId,
+    ConfChange, ConfChangeKind, ConfChangeV2, ConfState, Entry, EntryKind, HardState, Index, Loss, MemberId,
     ReadState, RestoredState, Role, Snapshot, SoftState, Term, Transition,
 };
 

@@ -8,7 +8,7 @@ use crate::read_index::ReadQueue;
 use crate::tracker::{ProgressState, Tracker};
 use crate::{
     CAMPAIGN_TRANSFER, ConfChange, ConfChangeV2, ConfState, Entry, EntryKind, Error, Event, HardState, Index,
-    LogRead, MemberId, Message, MessageKind, ReadState, RestoredState, Role, Snapshot, SoftState, Term,
+    LogRead, Loss, MemberId, Message, MessageKind, ReadState, RestoredState, Role, Snapshot, SoftState, Term,
     confchange,
 };
 
@@ -73,8 +73,8 @@ pub struct Raft {
     /// Whether the next [`Raft::ready`] must send appends, because there are new entries or a new commit index.
     pub(crate) append_due: bool,
 
-    /// Term and commit index of a heartbeat that exceeded the last index of this log.
-    pub(crate) missing_commit: (Term, Index),
+    /// See [`Raft::loss`].
+    pub(crate) loss: Option<Loss>,
     /// Term and index of the latest response that accepted an append.
     pub(crate) acknowledged: (Term, Index),
     /// Ticks since a message raised the term by more than [`TERM_INCREMENT_MAX`].
@@ -124,7 +124,7 @@ impl Raft {
             pending_conf_index: Index(0),
             uncommitted_bytes: 0,
             append_due: false,
-            missing_commit: Default::default(),
+            loss: None,
             acknowledged: Default::default(),
             ticks_since_term_jump: config.election_ticks,
             election_elapsed: 0,
@@ -256,7 +256,12 @@ impl Raft {
             || (self.vote.is_none() && self.leader.is_none())
             || (is_pre_vote && request.term > self.term);
         let is_up_to_date = self.log.is_up_to_date(request.index, request.log_term);
-        let grant = can_vote && is_up_to_date && !self.has_lost_entries();
+        let covers_loss = self.loss.is_none_or(|loss| {
+            // An entry of a later leader follows all that were committed before. Term 0 stands for an unknown one.
+            let has_later_entry = loss.term > Term(0) && request.log_term > loss.term;
+            has_later_entry || request.from == loss.leader && request.index >= loss.index
+        });
+        let grant = can_vote && is_up_to_date && covers_loss;
         if !grant {
             self.commit_from_vote(request);
         }
@@ -306,14 +311,19 @@ impl Raft {
     /// Returns whether this member may become a candidate: a voter with no pending snapshot and no lost entries.
     pub(crate) fn is_promotable(&self) -> bool {
         !self.log.unstable.has_pending_snapshot()
-            && !self.has_lost_entries()
+            && self.loss.is_none()
             && self.tracker.membership.voters.contains(self.id)
     }
 
-    /// Returns whether this member has lost entries that it had acknowledged to a leader. Until they are replicated
-    /// again, this member neither votes nor campaigns: it could help to elect a leader that lacks committed entries.
-    pub(crate) fn has_lost_entries(&self) -> bool {
-        self.log.last_index() < self.missing_commit.1
+    /// Returns the proof that this member lacks entries that it had acknowledged. It could help to elect a leader without
+    /// them, so it does not campaign, and votes only for a member that has them all. The caller must store this.
+    pub fn loss(&self) -> Option<Loss> {
+        self.loss
+    }
+
+    /// Sets the stored [`Raft::loss`]. Must be called before the first step.
+    pub fn restore_loss(&mut self, loss: Option<Loss>) {
+        self.loss = loss;
     }
 
     /// Returns whether a message from the leader arrived within the election timeout.
@@ -401,13 +411,6 @@ impl Raft {
     /// Requests a transfer of leadership to `to`. A follower forwards the request to the leader.
     pub fn transfer_leader(&mut self, to: MemberId) {
         self.step(Message { kind: MessageKind::TransferLeader, from: to, to: self.id, ..Message::default() });
-    }
-
-    /// Reports that a message of `peer` is arriving. It counts as recently active, which safety does not depend on.
-    pub fn report_active(&mut self, peer: MemberId) {
-        if let Some(progress) = self.tracker.progress.get_mut(&peer) {
-            progress.recent_active = true;
-        }
     }
 
     /// Reports that a message to `peer` could not be delivered.

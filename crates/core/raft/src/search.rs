@@ -1,4 +1,4 @@
-//! Hooks for the crate `search`, which fires timers in any order instead of counting ticks (docs/search.md).
+//! Hooks for the crate `search`, which fires timers in any order instead of counting ticks (docs/testing.md).
 
 use std::hash::{Hash, Hasher};
 
@@ -29,10 +29,13 @@ impl Raft {
     }
 
     /// Hashes the state that remains after [`Raft::ready`], except what only ticks read.
+    ///
+    /// A new field that has an effect without ticks must be hashed here, or the search takes different states for
+    /// equal.
     pub fn hash_untimed(&self, state: &mut impl Hasher) {
         (self.id, self.term, self.vote, self.role, self.leader, self.has_active_leader()).hash(state);
         (&self.log, &self.tracker, &self.reads, self.transferee, self.pending_conf_index).hash(state);
-        (self.uncommitted_bytes, self.missing_commit, self.acknowledged).hash(state);
+        (self.uncommitted_bytes, self.loss, self.acknowledged).hash(state);
         (self.synced_commit, self.prev_hard_state).hash(state);
     }
 }

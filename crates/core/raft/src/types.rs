@@ -259,3 +259,14 @@ pub struct RestoredState {
     /// Applied index of the store; at least `snapshot_index`.
     pub applied: Index,
 }
+
+/// A leader's proof that this member has lost entries that it had acknowledged.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Hash, Debug)]
+pub struct Loss {
+    /// The term of the leader.
+    pub term: Term,
+    /// The leader.
+    pub leader: MemberId,
+    /// The member had acknowledged this entry, and perhaps later ones.
+    pub index: Index,
+}

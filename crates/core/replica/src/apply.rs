@@ -11,10 +11,11 @@
 //! Entries may be applied before this member has synced them, but must not reach the database before. The caller waits
 //! for the WAL as [`Applier::sync_before`] and [`SealedBuffer`] say.
 
+use mvcc::{CompactionRead, NextStep};
 use raft::{ConfChange, ConfState, Entry, Index, MemberId, Message, Role, Snapshot, SoftState, Term};
 use store::{ApplyError, ConfChangeOutcome, DecodedEntry, Outcome, Store};
 
-use crate::admission::Record;
+use crate::data::admission::Record;
 use crate::mutation::InjectedMutation;
 use crate::results::{AppliedEntry, ApplyJob, ApplyResults, ControlJob, EntryOutcome, Fatal};
 use crate::{BatchEntry, Database, LeaseUpdate, Mutation, PinRequest, Pinned, SyncedIndex};
@@ -84,6 +85,8 @@ pub struct ApplyOutput {
 pub enum Compaction {
     /// Records are deleted faster than they are committed. Nothing is done until [`ControlJob::Committed`].
     Delayed,
+    /// Nothing is done until the [`CompactionRead`] has run.
+    Reading,
     /// The disk has no space for the pages that a step changes. The caller tries again after a pause.
     Postponed,
     /// More records must be processed.
@@ -276,7 +279,9 @@ impl Applier {
     fn begin_history(&mut self, request: &[u8]) {
         self.awaits_first_request = false;
         // The next comparison repeats a failed save.
-        let _ = self.database.update_standing(|own| own.history = Some(crate::standing::history_of(request)));
+        let _ = self
+            .database
+            .update_standing(|own| own.history = Some(crate::data::standing::history_of(request)));
     }
 
     /// Pins the state as soon as the requested entry is applied. May block. After an error the process must exit.
@@ -547,11 +552,20 @@ impl Applier {
         })
     }
 
-    /// Processes at most `budget` records of a compaction. After an error the process must exit.
-    pub fn compact(&mut self, budget: usize) -> Result<Compaction, Fatal> {
+    /// Processes at most `budget` records of a compaction. `read` passes its work to another thread. After an error the
+    /// process must exit.
+    pub fn compact(&mut self, budget: usize, read: impl FnOnce(CompactionRead)) -> Result<Compaction, Fatal> {
         if !self.store.needs_maintenance() {
             self.is_compaction_scheduled = false;
             return Ok(Compaction::Canceled);
+        }
+        match self.store.prepare_maintenance(budget) {
+            NextStep::Ready => {}
+            NextStep::Reading => return Ok(Compaction::Reading),
+            NextStep::Read(work) => {
+                read(work);
+                return Ok(Compaction::Reading);
+            }
         }
         let Database { disk, dir, .. } = &self.database;
         let (free_bytes, batch_bytes) =

@@ -1,11 +1,13 @@
 //! Steps the node and splits its output into work items, in the order in which the caller must process them.
 
 use node::{Input, Node, Output, ProposalError, ReadState, Resignation, Sickness, SuspiciousMessage};
-use raft::{Event, Index, MemberId, Message, SoftState};
+use raft::{Event, Index, Loss, MemberId, Message, SoftState};
 
 use crate::access::AccessChanges;
 use crate::mutation::InjectedMutation;
-use crate::{Applier, ApplyJob, ControlJob, EntryBatch, FileJob, LogJob, Mutation, Sleep, SyncedIndex};
+use crate::{
+    Applier, ApplyJob, ControlJob, EntryBatch, FileJob, Finding, LogJob, Mutation, Sleep, SyncedIndex,
+};
 
 /// Maximum number of entries that may be applied at once on the thread that steps the node.
 const ENTRIES_MAX: usize = 8;
@@ -23,19 +25,14 @@ pub enum Work {
     AccessChange(Index),
     /// This member tries to give up its leadership. Write that to the log output.
     Resigning(Resignation),
-    /// See [`Output::takes_over_for`]. Write that to the log output.
-    TakingOver(MemberId),
     /// See [`Output::check_link`].
     CheckLink(MemberId),
     /// [`Node::sickness`] has changed.
     Sickness(Option<Sickness>),
     /// The leader has proved the log of this member wrong. End the member.
-    Contradicted {
-        /// The reason.
-        ban: crate::Ban,
-        /// False if the member was just restored: it has promised nothing, and may start once the old cluster has stopped.
-        is_lasting: bool,
-    },
+    Contradicted(Finding),
+    /// Store this as [`crate::Past::loss`]. Must be durable before messages are sent.
+    Loss(Option<Loss>),
     /// Send messages.
     Send(Vec<Message>),
     /// Pass this to the [`crate::LogWriter`], which persists it, then report [`Input::Persisted`].
@@ -92,8 +89,10 @@ pub struct Consensus {
     synced: SyncedIndex,
     /// Latest value of [`Work::Sickness`].
     sickness: Option<Sickness>,
-    /// Whether the log begins with a restore ([`wal::origin`]).
-    pub has_origin: bool,
+    /// Latest value of [`Work::Loss`].
+    loss: Option<Loss>,
+    /// The commit index when the lost entries were back in memory.
+    regained: Option<Index>,
     /// Sequence number of the last write, until it is persisted.
     unpersisted: Option<u64>,
     /// Latest value of [`Work::Sleep`].
@@ -107,10 +106,11 @@ impl Consensus {
         let synced = SyncedIndex::default();
         synced.advance(node.raft().committed());
         Consensus {
+            loss: node.raft().loss(),
+            regained: None,
             node,
             synced,
             sickness: None,
-            has_origin: false,
             output: Output::default(),
             writes_inline: false,
             leadership: None,
@@ -205,32 +205,52 @@ impl Consensus {
         }
     }
 
+    /// Returns whether the log ends with a restore. The first election has the term 2, and only a restore takes a snapshot
+    /// before it.
+    fn is_just_restored(&self) -> bool {
+        let raft = self.node.raft();
+        raft.first_index() > Index(1) && raft.term_at(raft.last_index()) == Some(raft::Term(1))
+    }
+
+    #[cold]
+    fn follow_loss(&mut self) -> Option<Work> {
+        let raft = self.node.raft();
+        if raft.loss().is_none() && self.synced.get() < *self.regained.get_or_insert(raft.committed()) {
+            return None;
+        }
+        (self.loss, self.regained) = (raft.loss(), None);
+        // A restored member has promised nothing to the old cluster, and must be free to vote in the new one.
+        let meets_old_cluster = self.loss.is_some() && self.is_just_restored();
+        Some(if meets_old_cluster {
+            Work::Contradicted(Finding::OldClusterRuns)
+        } else {
+            Work::Loss(self.loss)
+        })
+    }
+
     /// Returns the next work item of the current output.
     pub fn next_work(&mut self) -> Option<Work> {
         if std::mem::take(&mut self.local_reads_changed) {
             return Some(Work::LocalReads(self.local_reads));
         }
-        let output = &mut self.output;
-        if let Some(contradiction) = output.contradiction.take() {
-            let raft = self.node.raft();
-            // The first election has the term 2, and only a restore takes a snapshot before it.
-            let is_restored =
-                raft.first_index() > Index(1) && raft.term_at(raft.last_index()) == Some(raft::Term(1));
-            // A member that was left out of the restore must not ban those that took part.
-            let meets_old_member = self.has_origin && contradiction == node::Contradiction::OtherHistory;
-            return Some(Work::Contradicted {
-                ban: contradiction.into(),
-                is_lasting: !is_restored && !meets_old_member,
-            });
+        if self.node.raft().loss() != self.loss
+            && let Some(work) = self.follow_loss()
+        {
+            return Some(work);
         }
+        if let Some(contradiction) = self.output.contradiction.take() {
+            return Some(Work::Contradicted(match contradiction {
+                _ if self.is_just_restored() => Finding::OldClusterRuns,
+                node::Contradiction::LostEntries => Finding::LeaderExpectsEntries,
+                node::Contradiction::OtherHistory => Finding::OtherHistory,
+            }));
+        }
+        let output = &mut self.output;
         if std::mem::take(&mut output.elects_early) {
             return Some(Work::EarlyElection);
         }
         if let Some(resignation) = output.resignation.take() {
             return Some(Work::Resigning(resignation));
-        }
-        if let Some(member) = output.takes_over_for.take() {
-            return Some(Work::TakingOver(member));
         }
         if let Some(peer) = output.check_link.take() {
             return Some(Work::CheckLink(peer));

@@ -6,6 +6,9 @@
 /// A bounded queue of batches of type `T`.
 pub struct EventQueue<T> {
     batches_max: usize,
+    bytes_max: usize,
+    /// Size of the records in `batches`.
+    bytes: usize,
     /// Number of open watch streams.
     streams: usize,
     batches: Vec<T>,
@@ -16,9 +19,17 @@ pub struct EventQueue<T> {
 }
 
 impl<T> EventQueue<T> {
-    /// Creates a queue that drops batches while it contains `batches_max`.
-    pub fn new(batches_max: usize) -> EventQueue<T> {
-        EventQueue { batches_max, streams: 0, batches: Vec::new(), missed: None, is_woken: false }
+    /// Creates a queue that drops batches while it contains `batches_max`, or records of `bytes_max`.
+    pub fn new(batches_max: usize, bytes_max: usize) -> EventQueue<T> {
+        EventQueue {
+            batches_max,
+            bytes_max,
+            bytes: 0,
+            streams: 0,
+            batches: Vec::new(),
+            missed: None,
+            is_woken: false,
+        }
     }
 
     /// Counts an open watch stream. Must be called before the stream is passed to the watch thread.
@@ -35,8 +46,9 @@ impl<T> EventQueue<T> {
     /// the last batch, and readers of the store must already see it. Returns whether the caller must wake the watch
     /// thread.
     #[must_use]
-    pub fn push(&mut self, batches: &mut Vec<T>, revision: i64) -> bool {
-        if self.streams > 0 && self.batches.len() < self.batches_max {
+    pub fn push(&mut self, batches: &mut Vec<T>, revision: i64, bytes_of: impl Fn(&T) -> usize) -> bool {
+        if self.streams > 0 && self.batches.len() < self.batches_max && self.bytes < self.bytes_max {
+            self.bytes += batches.iter().map(bytes_of).sum::<usize>();
             self.batches.append(batches);
         } else {
             self.missed = Some(revision);
@@ -57,6 +69,7 @@ impl<T> EventQueue<T> {
     /// handles new streams.
     pub fn take(&mut self, into: &mut Vec<T>) -> Option<i64> {
         self.is_woken = false;
+        self.bytes = 0;
         std::mem::swap(&mut self.batches, into);
         self.missed.take()
     }
@@ -68,5 +81,23 @@ impl<T> EventQueue<T> {
 
     fn must_wake(&mut self) -> bool {
         self.streams > 0 && !std::mem::replace(&mut self.is_woken, true)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn large_values_fill_the_queue_before_their_number_does() {
+        let mut queue = EventQueue::new(100, 1000);
+        queue.open_stream();
+        for revision in 1..=3 {
+            let _ = queue.push(&mut vec![600], revision, |bytes| *bytes);
+        }
+        let mut taken = Vec::new();
+        assert_eq!((queue.take(&mut taken), taken.len()), (Some(3), 2));
+        let _ = queue.push(&mut vec![600], 4, |bytes| *bytes);
+        assert_eq!(queue.batches(), [600]);
     }
 }

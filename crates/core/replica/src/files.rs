@@ -232,10 +232,16 @@ impl SnapshotFiles {
 
     fn segments_to_keep(&self) -> Result<usize, wal::Error> {
         let keep = self.keep.segments;
-        let has_room = || self.disk.free_bytes(&self.wal_dir).is_ok_and(|bytes| bytes >= HOLD_FREE_BYTES_MIN);
-        let worth = self.followers.bytes_max / wal::Options::default().segment_bytes;
-        let worth = usize::try_from(worth).unwrap_or(usize::MAX).max(HELD_SEGMENTS_MAX);
-        let count = |first: Option<Index>, extra| match first.filter(|_| keep > 0 && has_room()) {
+        let (free_bytes, segment_bytes) =
+            (self.disk.free_bytes(&self.wal_dir).unwrap_or(0), wal::Options::default().segment_bytes);
+        // A follower may never return, so at least as much space stays free as it takes.
+        let worth = (self.followers.bytes_max / segment_bytes)
+            .max(HELD_SEGMENTS_MAX as u64)
+            .min(free_bytes / segment_bytes);
+        let worth = usize::try_from(worth).unwrap_or(usize::MAX);
+        let count = |first: Option<Index>, extra| match first
+            .filter(|_| keep > 0 && free_bytes >= HOLD_FREE_BYTES_MIN)
+        {
             Some(first) => Wal::segments_from(&*self.disk, &self.wal_dir, first)
                 .map(|count| count.clamp(keep, keep.saturating_add(extra))),
             None => Ok(keep),

@@ -16,6 +16,7 @@ use store::lease::clock::{CHECKPOINTS_MAX, EXPIRED_MAX};
 use store::lease::{ClockOptions, LeaseClock, Renewal};
 
 use crate::Mutation;
+use crate::expiry::{ExpiryQueue, LeasedKeys};
 use crate::mutation::InjectedMutation;
 
 /// A change of the lease clock that results from applied entries.
@@ -41,6 +42,7 @@ pub enum Confirmation {
 /// The lease clock, and the rules for using it. All times are milliseconds of one monotonic clock.
 pub struct Lessor {
     clock: LeaseClock,
+    expired: ExpiryQueue,
     election_ms: u64,
     /// Term in which the clock was started.
     term: Term,
@@ -71,6 +73,7 @@ impl Lessor {
     pub fn new(options: ClockOptions, election_ms: u64) -> Lessor {
         Lessor {
             clock: LeaseClock::new(options),
+            expired: ExpiryQueue::default(),
             election_ms,
             term: Term(0),
             revoking: BTreeMap::new(),
@@ -110,7 +113,10 @@ impl Lessor {
                 self.clock.promote(now_ms, self.election_ms + early_ms, leases);
             }
             LeaseUpdate::Changed(change) => self.clock.observe(now_ms, change),
-            LeaseUpdate::Stopped => self.clock.demote(),
+            LeaseUpdate::Stopped => {
+                self.clock.demote();
+                self.expired = ExpiryQueue::default();
+            }
         }
     }
 
@@ -139,10 +145,15 @@ impl Lessor {
         (is_certain && term == self.term).then_some(renewal)
     }
 
-    /// Collects the expired leases. Returns `None` if there are none and no checkpoint is due, or if the clock does not
-    /// run.
-    pub fn collect_due(&mut self, now_ms: u64, term: Term) -> Option<DueLeases> {
-        let expired = self.clock.take_expired(now_ms, EXPIRED_MAX);
+    /// Returns the time until [`Lessor::collect_due`] continues with leases that are already due.
+    pub fn backlog_wait_ms(&self, now_ms: u64) -> Option<u64> {
+        if self.clock.is_due(now_ms) { Some(0) } else { self.expired.wait_ms(now_ms) }
+    }
+
+    /// Collects the expired leases whose turn it is. Returns `None` if there are none and no checkpoint is due, or if the
+    /// clock does not run.
+    pub fn collect_due(&mut self, now_ms: u64, term: Term, keys: &impl LeasedKeys) -> Option<DueLeases> {
+        let expired = self.expired.pass(self.clock.take_expired(now_ms, EXPIRED_MAX), keys, now_ms);
         let is_due = !expired.is_empty() || self.clock.is_checkpoint_due(now_ms);
         is_due.then_some(DueLeases { expired, checkpoints: None, term })
     }
@@ -250,6 +261,7 @@ mod tests {
     use proto::etcdserverpb::{InternalRaftRequest, PutRequest};
 
     use super::*;
+    use crate::expiry::tests::Attached;
 
     const RENEWED: Option<Renewal> = Some(Renewal::Renewed { ttl: 150 });
 
@@ -282,7 +294,7 @@ mod tests {
     #[test]
     fn revocation_of_an_expired_lease_does_not_end_a_new_one_with_its_id() {
         let mut lessor = leading(None);
-        let due = lessor.collect_due(151_000, Term(1)).unwrap();
+        let due = lessor.collect_due(151_000, Term(1), &Attached(0)).unwrap();
         let read_set = lessor.revocation(&due, 1, 151_000, Index(7)).unwrap().read_set.unwrap();
         for (id, expected) in [(1, true), (2, false)] {
             let request =
@@ -300,7 +312,7 @@ mod tests {
         let mut lessor = leading(Some(60_000));
         // Lease 2 is granted later, so its checkpoint is not due.
         lessor.update(1000, LeaseUpdate::Changed(LeaseChange::Granted { id: 2, ttl: 150 }));
-        let due = lessor.collect_due(60_000, Term(1)).unwrap();
+        let due = lessor.collect_due(60_000, Term(1), &Attached(0)).unwrap();
         let due = lessor.confirm_due(due, 60_000, Term(1), Index(7)).unwrap();
         let (request, precondition) = due.checkpoints.unwrap();
         assert_eq!(request.checkpoints, [LeaseCheckpoint { id: 1, remaining_ttl: 91 }]);

@@ -31,68 +31,61 @@
 //! [`DataDir`] creates or reads the files when a member starts. [`Stage::STOP_ORDER`] is the order in which it stops.
 
 mod access;
-mod admission;
 mod apply;
-mod ban;
 mod batch;
-mod cause;
-mod compaction;
-mod comparison;
 mod consensus;
-mod database;
+mod data;
 mod event_queue;
+mod expiry;
 mod files;
 mod inbox;
 mod leases;
 mod log;
 mod mutation;
-mod own_alarm;
 mod pace;
 mod reads;
-mod received;
-mod recovery;
 mod results;
-mod schedule;
-mod space;
 mod stage;
-mod standing;
-mod start;
 mod synced;
+mod upkeep;
 
 pub use apply::{
     Applier, ApplyOutput, BufferLimits, Compaction, OPS_FACTOR_MAX, SealedBuffer, apply_conf_change,
     conf_state,
 };
-pub use ban::Ban;
 pub use batch::{BatchEntry, EntryBatch};
-pub use cause::{Cause, Classify};
-pub use compaction::{AutoCompaction, RetainedRevisions};
-pub use comparison::{Agreement, Comparison, PinRequest, Pinned, Rendezvous, Roll, Verdict};
 pub use consensus::{Consensus, Work};
-pub use database::Database;
+pub use data::cause::{Cause, Classify};
+pub use data::database::Database;
+pub use data::reading::{Doubt, Findings, Reading};
+pub use data::received::{
+    InstallOutput, Installation, ReceivedDatabase, SnapshotError, UNUSABLE_DATABASE, check_snapshot,
+};
+pub use data::standing::{Condition, Origin, Past, Standing};
+pub use data::start::{
+    CheckedCopy, DataDir, DataDirError, FirstStart, Ids, Repair, RestartOptions, StartEnv, StartEvent,
+    StartedMember,
+};
+pub use data::verdict::{Action, Finding, Purpose, Rival};
+pub use data::{founding, replay};
 pub use event_queue::EventQueue;
+pub use expiry::LeasedKeys;
 pub use files::{FileJob, FileOutput, FileStep, ReadEntries, Retention, SnapshotFiles};
 pub use inbox::{Inbox, Sleep};
 pub use leases::{Confirmation, DueLeases, LeaseUpdate, Lessor, clear_checkpoint_request};
 pub use log::{LogJob, LogOutput, LogStep, LogWriter};
 #[doc(hidden)]
 pub use mutation::{InjectedMutation, Mutation};
-pub use own_alarm::{OriginFile, OwnAlarm};
 pub use pace::{Pace, PaceSample};
 pub use reads::{ReadQueue, ReadRound};
-pub use received::{
-    InstallOutput, Installation, ReceivedDatabase, SnapshotError, UNUSABLE_DATABASE, check_snapshot,
-};
-pub use recovery::{Obstacle, Recovery, RecoveryStep};
 pub use results::{
     AppliedEntry, ApplyJob, ApplyResponse, ApplyResult, ApplyResults, ControlJob, EntryOutcome, Fatal,
 };
-pub use schedule::{Duty, Schedule};
-pub use space::{SpaceAction, SpaceKeeper, SpaceLimits, SpaceState, Turn};
 pub use stage::Stage;
-pub use standing::Standing;
-pub use start::{
-    CheckedCopy, DataDir, DataDirError, FirstStart, Ids, Repair, RestartOptions, StartEnv, StartEvent,
-    StartedMember,
-};
 pub use synced::SyncedIndex;
+pub use upkeep::compaction::{AutoCompaction, RetainedRevisions};
+pub use upkeep::comparison::{Agreement, Comparison, PinRequest, Pinned, Rendezvous, Roll, Verdict};
+pub use upkeep::own_alarm::{OriginFile, OwnAlarm};
+pub use upkeep::recovery::{Obstacle, Recovery, RecoveryStep};
+pub use upkeep::schedule::{Duty, Schedule};
+pub use upkeep::space::{SpaceAction, SpaceKeeper, SpaceLimits, SpaceState, Turn};

@@ -74,3 +74,7 @@ impl SnapshotRecord {
         HardState { term: state.term.max(self.term), vote, commit: state.commit.max(self.index) }
     }
 }
+
+/// The name of a directory that a tool puts among the segments while it exchanges the files of a member. Go etcd takes it
+/// for an unreadable segment, so it does not start either.
+pub const FENCE: &str = "ffffffffffffffff-0000000000000000.wal";

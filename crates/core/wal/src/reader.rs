@@ -56,9 +56,13 @@ impl Wal {
         replay(disk, dir, Replayer { omits_data: true, ..Replayer::new(&start) })
     }
 
-    /// Returns whether `dir` contains a WAL.
+    /// Returns whether `dir` contains a WAL. One that cannot be listed counts, so that nobody takes it for lost.
     pub fn exists(disk: &dyn Disk, dir: &Path) -> bool {
-        disk.list(dir).is_ok_and(|names| names.iter().any(|name| name.ends_with(".wal")))
+        use std::io::ErrorKind::{NotADirectory, NotFound};
+        match disk.list(dir) {
+            Ok(names) => names.iter().any(|name| name.ends_with(".wal")),
+            Err(error) => !matches!(error.kind(), NotFound | NotADirectory),
+        }
     }
 }
 

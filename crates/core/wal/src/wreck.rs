@@ -49,9 +49,11 @@ impl Wreck {
     /// Reads the segments in `dir`, and the copies that a start has made before it cut one off.
     pub fn read(disk: &dyn Disk, dir: &Path) -> Result<Wreck, Error> {
         let (mut log, mut copies) = (Wreck::default(), Vec::new());
-        for name in
-            if disk.exists(dir) { disk.list(dir).map_err(Error::io("list", dir))? } else { Vec::new() }
-        {
+        let names = match disk.list(dir) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
+            listed => listed.map_err(Error::io("list", dir))?,
+        };
+        for name in names {
             let Some(parsed) = Name::parse(name.trim_end_matches(".broken")) else { continue };
             let path = dir.join(&name);
             let file = disk.open(&path, Open::read()).map_err(Error::io("open", &path))?;
@@ -166,6 +168,11 @@ impl Wreck {
             .map(|index| std::mem::replace(&mut next, index.saturating_add(1))..=index - 1)
             .filter(|gap| !gap.is_empty())
             .collect()
+    }
+
+    /// Returns the last entry that the log reaches from `index` without a gap.
+    pub fn reach(&self, index: u64) -> u64 {
+        self.gaps_after(index).first().map_or(self.known_index.max(index), |gap| gap.start() - 1)
     }
 
     /// Returns the readable entries after `index`.

@@ -2,7 +2,7 @@
 //! and the WAL must be usable. `BALSA_LONG=1` runs more scripts.
 #![allow(clippy::unwrap_used)]
 
-mod model;
+use crate::model;
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! Damaged WALs: reading must report the damage with file and offset, or return the original content.
 #![allow(clippy::unwrap_used)]
 
-mod model;
+use crate::model;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

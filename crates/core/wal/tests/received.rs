@@ -2,7 +2,7 @@
 //! point, the member must start with all acknowledged records and be able to continue.
 #![allow(clippy::unwrap_used)]
 
-mod model;
+use crate::model;
 
 use std::path::Path;
 use std::sync::Arc;

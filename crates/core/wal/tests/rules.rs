@@ -1,7 +1,7 @@
 //! Reading and writing of segments, records and snapshots.
 #![allow(clippy::unwrap_used)]
 
-mod model;
+use crate::model;
 
 use std::path::Path;
 use std::sync::Arc;

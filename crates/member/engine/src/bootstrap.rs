@@ -4,6 +4,7 @@
 pub mod discovery;
 mod dns;
 mod env;
+mod founding;
 pub mod join;
 mod old_peers;
 pub mod registry;
@@ -24,6 +25,8 @@ use thiserror::Error;
 use wal::Wal;
 
 pub use self::env::{Env, StartDurations};
+pub use self::founding::{BackupContent, BackupProbe};
+pub use crate::end::StartError;
 use crate::peer::client::Dialer;
 use crate::peer::rpc_client::Cluster;
 use logging as log;
@@ -39,9 +42,6 @@ pub enum Error {
     #[error("failed to join discovery cluster ({0})")]
     Discovery(#[from] registry::Error),
 }
-
-/// Any error of a start, including those of listeners, certificates and threads.
-pub type StartError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Permissions of directories that the member creates.
 const DIR_PERMISSIONS: u32 = 0o700;
@@ -98,11 +98,22 @@ pub struct Files {
     waits_for_lock: bool,
 }
 
+/// Describes the files of a member.
+pub fn data_dir(disk: &Arc<dyn Disk>, config: &Settings) -> DataDir {
+    let backup = &config.backup;
+    let mut flags = Vec::new();
+    if !backup.url.is_empty() {
+        flags.push(format!("--backup-url={}", backup.url));
+        flags.extend((!backup.key_file.is_empty()).then(|| format!("--key-file={}", backup.key_file)));
+        flags.extend(backup.cloud_metadata.then(|| "--cloud-metadata".into()));
+    }
+    DataDir::new(database(disk, config), config.wal_path(), wal::Options::default()).with_backup_flags(flags)
+}
+
 impl Files {
     /// Describes the files, without accessing the disk. See [`crate::Host::waits_for_lock`].
-    pub fn new(disk: &Arc<dyn Disk>, config: &Config, waits_for_lock: bool) -> Files {
-        let dir = DataDir::new(database(disk, config), config.wal_path(), wal::Options::default());
-        Files { disk: disk.clone(), dir, waits_for_lock }
+    pub fn new(disk: &Arc<dyn Disk>, config: &Settings, waits_for_lock: bool) -> Files {
+        Files { disk: disk.clone(), dir: data_dir(disk, config), waits_for_lock }
     }
 
     /// Returns whether the member has been started before.
@@ -127,6 +138,35 @@ impl Files {
         // discovery service.
         prepare_dirs(&self.disk, config)?;
         self.create(&*discovery::complete(config, dialer).await?, joined)
+    }
+
+    /// Like [`Files::first_start`], with `--auto-bootstrap`. Answers other members on `listeners` while it waits.
+    pub async fn auto_start(
+        &self,
+        config: &Arc<Settings>,
+        dialer: &Dialer,
+        listeners: &[crate::listeners::BoundListener],
+        limits: grpc::connections::Limits,
+        backup: &BackupProbe,
+    ) -> Result<RestoredMember, StartError> {
+        if discovery::uses_registry(config) {
+            return Err("--auto-bootstrap needs a list of members, and cannot use a discovery service; remove one of the two".into());
+        }
+        let files_appear = async {
+            while !self.exist() {
+                tokio::time::sleep(std::time::Duration::from_millis(200)).await;
+            }
+        };
+        let plan = tokio::select! {
+            plan = founding::wait(config, dialer, listeners, limits, backup) => Some(plan?),
+            () = files_appear => None,
+        };
+        // A volume may have been mounted, or a backup restored.
+        let Some((start, remotes)) = plan.filter(|_| !self.exist()) else {
+            return Ok(self.restart(config, dialer).await?);
+        };
+        prepare_dirs(&self.disk, config)?;
+        Ok(self.create_as(config, start, remotes)?)
     }
 
     /// Restores the member from its files.
@@ -159,15 +199,27 @@ impl Files {
 
     /// Creates the files. `joined` is the running cluster that the member joins.
     fn create(&self, config: &Settings, joined: Option<Cluster>) -> Result<RestoredMember, Error> {
+        let start = plan_first_start(config, joined.as_ref())?;
+        self.create_as(config, start, joined.map(|cluster| cluster.members).unwrap_or_default())
+    }
+
+    fn create_as(
+        &self,
+        config: &Settings,
+        start: FirstStart,
+        remotes: Vec<store::Member>,
+    ) -> Result<RestoredMember, Error> {
         let env = Env::new(config, self.waits_for_lock);
-        let started = self.dir.first_start(&env, plan_first_start(config, joined.as_ref())?)?;
-        let remotes = joined.map(|cluster| cluster.members).unwrap_or_default();
+        let started = self.dir.first_start(&env, start)?;
         Ok(RestoredMember { was_initialized: false, remotes, ..RestoredMember::new(started, config, &env) })
     }
 
     fn open(&self, config: &Settings) -> Result<RestoredMember, Error> {
         let (env, initial) = (Env::new(config, self.waits_for_lock), initial_members(config));
-        let is_new = config.initial_cluster_state == ClusterState::New;
+        // With `--auto-bootstrap`, only the files tell whether the member has founded or joined.
+        let has_joined =
+            config.auto_bootstrap && database(&self.disk, config).origin(&config.wal_path()).is_none();
+        let is_new = config.initial_cluster_state == ClusterState::New && !has_joined;
         let options = RestartOptions {
             initial_members: is_new.then(|| initial.as_deref().unwrap_or_default()),
             force_new_cluster: config.force_new_cluster,
@@ -218,6 +270,9 @@ fn prepare_dirs(disk: &Arc<dyn Disk>, config: &Config) -> Result<(), Error> {
     // The parent of an existing WAL directory need not be writable.
     let wal_path = config.wal_path();
     let wal_dir = if disk.exists(&wal_path) { &wal_path } else { disk::parent(&wal_path) };
+    // Other members may probe the same parent at the same time, but their logs have other names.
+    let mut probe_name = std::ffi::OsString::from(".touch.");
+    probe_name.push(wal_path.file_name().unwrap_or_default());
     let member_dirs = [Path::new(&config.data_dir).to_owned(), config.member_dir(), config.snap_path()];
     member_dirs.iter().for_each(|dir| warn_if_exposed(disk, dir));
     for dir in member_dirs.into_iter().chain([wal_dir.to_owned()]) {
@@ -229,7 +284,7 @@ fn prepare_dirs(disk: &Arc<dyn Disk>, config: &Config) -> Result<(), Error> {
             false => disk::create_dir_synced(disk, &dir, DIR_PERMISSIONS),
         };
         created.map_err(access_error)?;
-        let probe = dir.join(".touch");
+        let probe = dir.join(&probe_name);
         disk.open(&probe, Open::truncate(0o600)).map_err(access_error)?;
         disk.remove(&probe).map_err(access_error)?;
     }
@@ -357,9 +412,9 @@ pub(crate) mod tests {
         config: &Config,
         joined: Option<Cluster>,
     ) -> Result<RestoredMember, Error> {
+        let config = &Settings::from(config.clone());
         let files = Files::new(disk, config, false);
         prepare_dirs(disk, config)?;
-        let config = &Settings::from(config.clone());
         if files.exist() { files.open(config) } else { files.create(config, joined) }
     }
 

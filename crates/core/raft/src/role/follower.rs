@@ -110,12 +110,12 @@ impl Raft {
         if let Some(last_matching) = self.log.try_append(index, log_term, entries) {
             let commits = self.log.commit_to(commit.min(last_matching));
             if commit <= last_matching
-                && self.missing_commit.0 < self.term
+                && self.loss.is_some_and(|loss| loss.term < self.term)
                 && self.log.term(commit) == Some(self.term)
             {
                 // The leader has committed an entry of its own term, and this log matches the leader's log up to that
                 // entry. So this log has all entries that were committed before.
-                self.missing_commit = Default::default();
+                self.loss = None;
             }
             // The response would wake the leader for nothing. If the leader does wait for it, it asks again after the
             // next heartbeat, and an append that commits nothing is answered unless the first answer still waits.
@@ -141,15 +141,19 @@ impl Raft {
         // The commit index of a heartbeat never exceeds what this member has acknowledged. If it exceeds the log, then
         // entries were lost here, or the message is not from the leader. In both cases nothing is committed.
         if message.commit > self.log.last_index() {
-            self.missing_commit = (self.term, message.commit);
-        } else {
-            self.log.commit_to(message.commit);
-            if self.missing_commit.0 == self.term {
-                // A leader never lowers the commit index that it sends to a member. So the earlier, higher commit
-                // index did not come from this leader.
-                self.missing_commit = Default::default();
+            if self.loss.is_none_or(|loss| loss.term < self.term) {
+                self.loss =
+                    Some(crate::Loss { term: self.term, leader: message.from, index: message.commit });
             }
+            // This leader never sends the entries again. If it needs this member, silence makes it begin a term in which it does.
+            return;
         }
+        self.log.commit_to(message.commit);
+        // A leader never lowers the commit index that it sends to a member. So either its snapshot has arrived, or the
+        // higher index did not come from it.
+        self.loss.take_if(|loss| loss.term == self.term);
+        // An entry of a later leader follows all that were committed before.
+        self.loss.take_if(|_| self.log.term(message.commit) == Some(self.term));
         let mut response = self.message(MessageKind::HeartbeatResp, message.from);
         response.context = message.context;
         self.send(response);

@@ -32,6 +32,12 @@ impl Raft {
         if to == self.id || progress.is_paused() {
             return false;
         }
+        if let Some(index) = progress.foreign_commit {
+            // No entry has the term 0. So the follower either finds its history contradicted, or rejects the claim.
+            progress.paused = true;
+            self.send(Message { index, ..self.message(MessageKind::App, to) });
+            return false;
+        }
         let prev = progress.next.prev();
         let Some(log_term) = self.log.term(prev) else { return self.send_spilled(to, even_if_empty) };
         let is_full = progress.state == ProgressState::Replicate && progress.inflights.is_full();
@@ -75,6 +81,8 @@ impl Raft {
         let (first, last) = (self.first_available_index(), self.log.last_index());
         let Some(progress) = self.tracker.progress.get_mut(&message.from) else { return };
         progress.recent_active = true;
+        let is_foreign = message.index > last && !message.reject && progress.state == ProgressState::Probe;
+        progress.foreign_commit = is_foreign.then_some(message.index);
         if message.from == self.id || message.index > last {
             return;
         }
@@ -122,6 +130,10 @@ impl Raft {
     }
 
     pub(crate) fn handle_unreachable(&mut self, peer: MemberId) {
+        // The peer may come back with other files.
+        if let Some(progress) = self.tracker.progress.get_mut(&peer) {
+            progress.foreign_commit = None;
+        }
         // Messages sent without waiting for responses are probably lost.
         if let Some(progress) =
             self.tracker.progress.get_mut(&peer).filter(|p| p.state == ProgressState::Replicate)

@@ -33,6 +33,8 @@ pub(crate) struct Progress {
     pub(crate) awaits_read: bool,
     /// The follower has denied an entry that it had acknowledged. Until it accepts an append, these have no entries.
     pub(crate) denies_matched: bool,
+    /// The follower says that it has committed this entry, which the leader did not have.
+    pub(crate) foreign_commit: Option<Index>,
     /// A probe for `next` has been sent, and may still be on its way.
     pub(crate) has_probed: bool,
     /// Highest commit index sent to the follower.
@@ -52,6 +54,7 @@ impl Progress {
             is_learner,
             awaits_read: false,
             denies_matched: false,
+            foreign_commit: None,
             has_probed: false,
             sent_commit: Index(0),
             inflights,
@@ -71,6 +74,7 @@ impl Progress {
     fn set_state(&mut self, state: ProgressState) {
         self.state = state;
         self.denies_matched = false;
+        self.foreign_commit = None;
         self.has_probed = false;
         self.paused = false;
         self.inflights.clear();

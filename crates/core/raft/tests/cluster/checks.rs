@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use raft::{Entry, Index, MemberId, Message, MessageKind, Raft, Role, SoftState, Term};
 
-use crate::member::{Disk, Store, mix};
+use crate::cluster::member::{Disk, Store, mix};
 
 #[derive(Default)]
 pub struct Checks {

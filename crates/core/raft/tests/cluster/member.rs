@@ -8,7 +8,7 @@ use raft::{
     MemberId, Message, MessageKind, Persist, Raft, Ready, RestoredState, Snapshot, Term,
 };
 
-use crate::checks::Checks;
+use crate::cluster::checks::Checks;
 
 /// Persisted state, as a WAL would have it.
 #[derive(Clone, Default)]

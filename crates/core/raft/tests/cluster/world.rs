@@ -8,8 +8,8 @@ use raft::{
     Transition,
 };
 
-use crate::checks::Checks;
-use crate::member::Member;
+use crate::cluster::checks::Checks;
+use crate::cluster::member::Member;
 
 /// Kinds of faults to inject.
 #[derive(Clone, Copy, Debug)]

@@ -8,7 +8,7 @@ use raft_rs::eraftpb::{
 use raft_rs::storage::MemStorage;
 use raft_rs::{Config, ProgressState, RawNode, SnapshotStatus, StateRole, Storage};
 
-use crate::{Action, Change, Implementation, Settings, State};
+use crate::differential::{Action, Change, Implementation, Settings, State};
 
 pub(crate) struct Member {
     node: RawNode<MemStorage>,

@@ -6,7 +6,7 @@ use raft::{
     MemberId, Message, Raft, RestoredState, Role, Snapshot, Term,
 };
 
-use crate::{Action, Change, Implementation, Settings, State};
+use crate::differential::{Action, Change, Implementation, Settings, State};
 
 pub(crate) struct Member {
     raft: Raft,

@@ -3,20 +3,21 @@
 use raft::MessageKind::{Heartbeat, Hup, PreVote, Vote};
 use raft::Role;
 
-use crate::*;
+use crate::rules::*;
 
 fn request(kind: MessageKind, term: u64) -> Message {
     Message { term: Term(term), index: Index(9), log_term: Term(term), ..message(kind, 3) }
 }
 
-/// Returns whether the member would vote and campaign if it lost its leader now.
+/// Returns whether the member would campaign if it lost its leader now. If not, it must refuse a log of term 2 too.
 fn takes_part(raft: &Raft) -> bool {
     let mut raft = raft.clone();
     raft.forget_leader();
-    let votes = !answers(&mut raft, request(Vote, 9))[0].reject;
+    let votes = !answers(&mut raft, Message { log_term: Term(2), ..request(Vote, 9) })[0].reject;
     raft.campaign();
-    assert_eq!(raft.soft_state().role == Role::Candidate, votes);
-    votes
+    let campaigns = raft.soft_state().role == Role::Candidate;
+    assert!(campaigns || !votes);
+    campaigns
 }
 
 #[test]
@@ -27,7 +28,7 @@ fn member_that_has_lost_entries_stays_out_of_elections_until_it_has_all_committe
         |commit| Message { term: Term(3), entries: entries(2..=2, Term(3)), ..append(1, 2, commit) };
     for (message, expected) in [
         (append(1, 3, 3), false),
-        (append(1, 4, 3), true),
+        (append(1, 4, 3), false),
         (heartbeat(2, 1), true),
         (heartbeat(3, 1), false),
         (of_next_term(1), false),
@@ -38,6 +39,34 @@ fn member_that_has_lost_entries_stays_out_of_elections_until_it_has_all_committe
         answers(&mut raft, heartbeat(2, 4));
         answers(&mut raft, message.clone());
         assert_eq!(takes_part(&raft), expected, "{message:?}");
+    }
+}
+
+#[test]
+fn member_that_has_lost_entries_votes_only_for_one_that_still_has_them() {
+    for (term, leader, index, is_granted) in
+        [(9, 3, 9, true), (9, 3, 10, false), (9, 2, 9, false), (8, 2, 9, true), (0, 0, 0, false)]
+    {
+        let mut raft = follower(config());
+        raft.restore_loss(Some(raft::Loss {
+            term: Term(term),
+            leader: raft::MemberId(leader),
+            index: Index(index),
+        }));
+        raft.forget_leader();
+        assert_eq!(!answers(&mut raft, request(Vote, 9))[0].reject, is_granted);
+    }
+}
+
+#[test]
+fn acknowledgement_beyond_the_log_is_challenged_until_it_is_withdrawn() {
+    let mut raft = leader(3, config());
+    let term = raft.soft_state().term;
+    raft.report_unreachable(raft::MemberId(3));
+    for reject in [false, true] {
+        answers(&mut raft, Message { term, index: Index(50), reject, ..message(AppResp, 3) });
+        let sent = answers(&mut raft, Message { term, ..message(MessageKind::HeartbeatResp, 3) });
+        assert_eq!((sent[0].index, sent[0].log_term) == (Index(50), Term(0)), !reject);
     }
 }
 

@@ -3,7 +3,7 @@
 use raft::MessageKind::{Heartbeat, Prop, Snap, TransferLeader};
 use raft::Snapshot;
 
-use crate::*;
+use crate::rules::*;
 
 fn snapshot(index: u64, term: Term, conf_state: ConfState) -> Message {
     let snapshot = Snapshot { index: Index(index), term, conf_state, ..Snapshot::default() };

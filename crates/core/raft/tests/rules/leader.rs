@@ -3,7 +3,7 @@
 use raft::MessageKind::{Heartbeat, HeartbeatResp, Snap, TimeoutNow};
 use raft::{LogRead, ProposeError, Role};
 
-use crate::*;
+use crate::rules::*;
 
 /// Returns the preceding index and the number of entries of each append to member 2.
 fn appends(messages: Vec<Message>) -> Vec<(u64, usize)> {
@@ -41,7 +41,7 @@ fn heartbeats_follow_their_interval() {
 fn leader_stays_while_a_quorum_is_active_and_then_sends_no_heartbeat() {
     let mut raft = leader(3, config());
     tick(&mut raft, 10);
-    raft.report_active(MemberId(2));
+    answers(&mut raft, Message { term: TERM, ..message(raft::MessageKind::HeartbeatResp, 2) });
     assert_eq!(kinds(&tick(&mut raft, 19)), [Heartbeat; 38]);
     assert_eq!((tick(&mut raft, 1), raft.soft_state().role), (Vec::new(), Role::Follower));
 }

@@ -2,7 +2,7 @@
 
 use raft::MessageKind::{Heartbeat, HeartbeatResp, ReadIndex, ReadIndexResp};
 
-use crate::*;
+use crate::rules::*;
 
 fn confirmation(from: u64, position: u64) -> Message {
     Message { context: position.to_le_bytes().to_vec().into(), ..message(HeartbeatResp, from) }

@@ -62,7 +62,7 @@ fn snapshots_beyond_the_limit_are_skipped() {
 fn with_received_database() -> (Applier, Snapshot) {
     let (mut leader, applier) = (new_applier(), new_applier());
     put_and_compact(&mut leader);
-    while leader.compact(1).unwrap() == Compaction::Unfinished {}
+    while step(&mut leader) == Compaction::Unfinished {}
     leader.commit().unwrap();
     let source = leader.store().backend().read().snapshot_source();
     let mut bytes = vec![0; source.len() as usize];
@@ -90,7 +90,7 @@ fn snapshot_cancels_a_compaction_and_restarts_a_defragmentation() {
     assert!(applier.take_output().unwrap().starts_compaction);
     applier.store().start_defragment();
     applier.control(ControlJob::Restore(snapshot), &mut ApplyResults::<()>::default()).unwrap();
-    assert_eq!(applier.compact(1).unwrap(), Compaction::Canceled);
+    assert_eq!(step(&mut applier), Compaction::Canceled);
     assert!(applier.store().is_defragmenting() && applier.take_output().unwrap().starts_defragmentation);
     put_and_compact(&mut applier);
     assert!(applier.take_output().unwrap().starts_compaction);
@@ -104,7 +104,7 @@ fn compaction_waits_for_space_only_if_overwriting_takes_some() {
     disk.leave_free(0);
     for (copies, expected) in [(true, Compaction::Postponed), (false, Compaction::Unfinished)] {
         disk.set_copy_on_write(copies);
-        assert_eq!(applier.compact(1).unwrap(), expected);
+        assert_eq!(step(&mut applier), expected);
     }
 }
 
@@ -119,14 +119,14 @@ fn compaction_stays_at_most_one_buffer_ahead_of_the_commit() {
     put_and_compact(&mut applier);
     applier.commit().unwrap();
     let mut sealed = Vec::new();
-    while applier.compact(1).unwrap() == Compaction::Unfinished {
+    while step(&mut applier) == Compaction::Unfinished {
         sealed.extend(applier.take_output().unwrap().sealed);
     }
-    assert_eq!((applier.compact(1).unwrap(), sealed.len()), (Compaction::Delayed, 1));
+    assert_eq!((step(&mut applier), sealed.len()), (Compaction::Delayed, 1));
     applier.store().committer().commit_sealed().unwrap();
     applier.control(ControlJob::Committed(sealed[0].number), &mut ApplyResults::<()>::default()).unwrap();
     assert!(applier.take_output().unwrap().sealed.is_some());
-    assert_eq!(applier.compact(1).unwrap(), Compaction::Unfinished);
+    assert_eq!(step(&mut applier), Compaction::Unfinished);
 }
 
 #[test]
@@ -142,4 +142,26 @@ fn small_buffer_is_sealed_when_writes_pause() {
         applier.store().committer().commit_sealed().unwrap()
     });
     assert_eq!(is_sealed.iter().position(|is_sealed| *is_sealed), Some(6));
+}
+
+/// Runs a step of one record, with its read.
+fn step(applier: &mut Applier) -> Compaction {
+    match applier.compact(1, CompactionRead::run).unwrap() {
+        Compaction::Reading => step(applier),
+        progress => progress,
+    }
+}
+
+#[test]
+fn compaction_waits_for_its_read_which_cannot_touch_a_later_database() {
+    let (mut applier, snapshot) = with_received_database();
+    put_and_compact(&mut applier);
+    let mut reads = Vec::new();
+    let steps = [(); 3].map(|()| applier.compact(100, |read| reads.push(read)).unwrap());
+    assert_eq!((steps, reads.len()), ([Compaction::Unfinished, Compaction::Reading, Compaction::Reading], 1));
+    applier.control(ControlJob::Restore(snapshot), &mut ApplyResults::<()>::default()).unwrap();
+    put_and_compact(&mut applier);
+    reads.into_iter().for_each(CompactionRead::run);
+    while step(&mut applier) == Compaction::Unfinished {}
+    assert_eq!(applier.store().reader().finished_compaction(3).unwrap().deleted, 1);
 }

@@ -88,6 +88,9 @@ impl StartEnv for Env<'_> {
 
     fn report(&self, event: StartEvent<'_>) {
         match event {
+            StartEvent::Doubt(finding) => {
+                log::warning!("starting with doubtful data", "reason" = finding.explain())
+            }
             StartEvent::RenamingDatabase { from, to } => log::warning!(
                 "renamed the existing database, because a joining member must start with an empty one",
                 "path" = log::Value::text(from.display()),

@@ -143,7 +143,7 @@ fn format_cluster(cluster: &Cluster) -> String {
 }
 
 /// Whether at least one member reports a cluster version, and no member reports an incompatible one.
-async fn is_compatible(cluster: &Cluster, own_id: u64, config: &Config, dialer: &Dialer) -> bool {
+pub(super) async fn is_compatible(cluster: &Cluster, own_id: u64, config: &Config, dialer: &Dialer) -> bool {
     let timeout = config.request_timeout();
     let (mut lowest, mut highest) = (Version::V3_0, own_version(config));
     if is_downgrading(cluster, own_id, dialer, timeout).await {

@@ -1,4 +1,6 @@
 //! Keeps a member out of clusters with etcd 3.4 or older, which crashes at the entry with which it publishes its name.
+//!
+//! A member of 3.4 that is down during this check can only return as Balsa.
 
 use futures_util::future::join_all;
 use settings::Config;

@@ -9,9 +9,11 @@ use disk::Disk;
 use raft::Index;
 
 use crate::Mutation;
+use crate::data::standing::SharedStanding;
 use crate::mutation::InjectedMutation;
-use crate::standing::SharedStanding;
 
+/// See [`Database::rival_urls`].
+const RIVAL_FILE: &str = "rival-urls";
 /// Permissions of the directory.
 const DIR_PERMISSIONS: u32 = 0o700;
 
@@ -40,6 +42,23 @@ impl Database {
     /// Returns the path of the file.
     pub fn path(&self) -> PathBuf {
         self.dir.join("db")
+    }
+
+    /// Returns the peer URLs of the cluster to which this member has last yielded. They forbid nothing, and only let the
+    /// next start ask before it serves.
+    pub fn rival_urls(&self) -> io::Result<Vec<String>> {
+        let file = self.disk.open(&self.dir.with_file_name(RIVAL_FILE), disk::Open::read())?;
+        let bytes = disk::read_what_is_left(&*file, 0, file.len()?.min(1 << 16) as usize);
+        Ok(String::from_utf8_lossy(&bytes).lines().map(String::from).collect())
+    }
+
+    /// Sets the [`Database::rival_urls`].
+    pub fn set_rival_urls(&self, urls: &[String]) -> io::Result<()> {
+        let path = self.dir.with_file_name(RIVAL_FILE);
+        if urls.is_empty() {
+            return self.disk.remove(&path);
+        }
+        self.disk.open(&path, disk::Open::truncate(0o600))?.write_at(urls.join("\n").as_bytes(), 0)
     }
 
     /// Creates the directory.

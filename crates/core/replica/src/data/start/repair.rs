@@ -17,9 +17,9 @@ use store::{Digest, Members, Store};
 
 use super::log::ReadLog;
 use super::{DataDir, DataDirError, Ids, Result, StartEnv, damage};
-use crate::admission::{Record, conf_changes};
-use crate::comparison::is_same_state;
+use crate::data::admission::{Record, conf_changes};
 use crate::files::EncodedSnapshot;
+use crate::upkeep::comparison::is_same_state;
 use crate::{Database, Mutation, ReceivedDatabase, conf_state};
 
 const REPAIRED: &str = "db.repaired.";
@@ -49,7 +49,7 @@ impl Database {
 
     /// Returns whether an earlier process has found damage, and has left no copy that a start would install.
     pub fn needs_copy(&self) -> bool {
-        self.load_standing().is_ok_and(|standing| standing.is_damaged)
+        self.load_standing().is_ok_and(|standing| standing.is_damaged())
             && self.times(REPAIRED).is_ok_and(|copies| copies.is_empty())
     }
 
@@ -96,9 +96,7 @@ impl DataDir {
     /// The member was repaired too often, or its WAL is damaged or in use.
     pub fn begin_repair(&self, now_s: u64) -> Result<Repair<'_>> {
         let database = &self.database;
-        if let Some(ban) = database.ban() {
-            return Err(DataDirError::DamagedLog(ban.to_string()));
-        }
+        self.admit(crate::Purpose::Repair)?;
         database.check_repair_limit(now_s)?;
         let earliest_s = database.last_repair_s().map_or(0, |last_s| last_s.saturating_add(1));
         let repair = Repair::open(self, now_s.max(earliest_s)).map_err(|error| self.with_advice(error))?;

@@ -55,7 +55,9 @@ impl Classify for mvcc::Error {
     fn classify(&self) -> Cause {
         match self {
             // A wrong revision is only fatal if it was read from the file.
-            Self::Damaged(_) | Self::Compacted | Self::FutureRevision => Cause::DamagedDatabase,
+            Self::Damaged(_) | Self::Compacted | Self::FutureRevision | Self::TooLong => {
+                Cause::DamagedDatabase
+            }
             Self::Backend(error) => error.classify(),
         }
     }

@@ -6,7 +6,7 @@ use raft::{Entry, EntryKind, Index, Snapshot};
 use store::{Members, Store};
 
 use super::{DataDirError, Result};
-use crate::apply::apply_conf_change;
+use crate::replay;
 
 /// Takes the members from the v2 store of the newest snapshot and the entries after it, because etcd 3.5 does not always
 /// update their records in the database. Without the file of the snapshot, the members stay.
@@ -30,17 +30,8 @@ pub(super) fn lacks_v2_store(snapshot: &Snapshot) -> bool {
 fn roll_forward(store: &mut Store, entries: &[Entry]) {
     let consistent = store.consistent_index();
     for entry in entries.iter().take_while(|e| e.index.0 <= consistent) {
-        match entry.kind {
-            EntryKind::ConfChange | EntryKind::ConfChangeV2 => {
-                apply_conf_change(store, entry);
-            }
-            EntryKind::Normal => {
-                store.apply(
-                    store::Entry { index: entry.index.0, term: entry.term.0, data: &entry.data },
-                    |_| false,
-                );
-            }
-        }
+        // The member has already survived this entry.
+        let _ = replay::apply_in_memory(store, entry);
     }
 }
 
@@ -77,7 +68,7 @@ mod tests {
     use wal::{SnapshotRecord, codec};
 
     use super::*;
-    use crate::start::tests::{Env, data_dir, restart};
+    use crate::data::start::tests::{Env, data_dir, restart};
     use crate::{Ids, StartedMember};
 
     const LEARNER: u64 = 5;
@@ -116,7 +107,7 @@ mod tests {
         started.wal.append(Some(&state), &entries[1..]).unwrap();
         started.wal.sync().unwrap();
         for entry in &entries {
-            apply_conf_change(&mut started.store, entry).0.result.unwrap();
+            crate::apply_conf_change(&mut started.store, entry).0.result.unwrap();
         }
         started.store.commit().unwrap();
         started

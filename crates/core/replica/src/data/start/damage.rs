@@ -4,7 +4,7 @@ use store::{Inspection, Members, Store};
 
 use super::log::ReadLog;
 use super::{DataDirError, Result};
-use crate::admission::conf_changes;
+use crate::data::admission::conf_changes;
 use crate::{Cause, Classify};
 
 /// A database that is further ahead of the WAL has a damaged index. If it is less far ahead, the WAL may have lost
@@ -32,26 +32,34 @@ impl super::DataDir {
             ),
             _ => return error,
         };
-        let member_dir = disk::parent(&self.database.dir);
-        let wal_flag = if self.log.dir == member_dir.join("wal") {
-            String::new()
-        } else {
-            format!(" --old-wal-dir {} --wal-dir NEW-WAL-DIR", self.log.dir.display())
-        };
-        let salvage = format!(
-            "run 'etcdutl salvage {}{wal_flag} --data-dir NEW-DIR', which changes none of these files",
-            disk::parent(member_dir).display()
-        );
+        let salvage = self.salvage_command();
         kind(match wal::Wreck::read(&*self.log.disk, &self.log.dir).ok().and_then(|log| log.voter_count()) {
-            Some(1) => format!("{error}; this is the only voter, so {salvage}"),
-            Some(_) => format!(
-                "{error}; if a quorum of the other members is intact, {with_others}. Otherwise run 'etcdctl diagnostic'"
+            Some(1) => format!(
+                "{error}; this is the only voter, so run '{salvage} --in-place', which keeps the old files"
             ),
-            None => format!(
-                "{error}; if a quorum of the other members is intact, {with_others}. Otherwise {salvage}"
+            _ => format!(
+                "{error}; if a quorum of the other members is intact, {with_others}. Otherwise run '{salvage} --dry-run' to see \
+                 what these files still have, and compare that with 'etcdctl diagnostic'"
             ),
         })
     }
+
+    /// Returns the command that salvages these files, without its mode.
+    pub fn salvage_command(&self) -> String {
+        let member_dir = disk::parent(&self.database.dir);
+        let mut words = vec![disk::parent(member_dir).display().to_string()];
+        if self.log.dir != member_dir.join("wal") {
+            words.extend(["--old-wal-dir".into(), self.log.dir.display().to_string()]);
+        }
+        let words = Vec::from_iter(words.iter().chain(&self.backup_flags).map(|word| shell_word(word)));
+        format!("etcdutl salvage {}", words.join(" "))
+    }
+}
+
+fn shell_word(word: &str) -> String {
+    let escape =
+        |c: char| if c.is_alphanumeric() || "/._-:=".contains(c) { c.to_string() } else { format!("\\{c}") };
+    word.chars().map(escape).collect()
 }
 
 /// Fails if the WAL may have lost entries that the database has. A repair must not hide that, whatever else is damaged.

@@ -12,6 +12,26 @@ use super::{DataDirError, Log, Result, StartEnv, StartEvent};
 /// Peer URL of a member whose log does not contain its own addition yet, as in etcd.
 const DEFAULT_PEER_URL: &str = "http://localhost:2380";
 
+/// Commits the whole log if this member is the only voter already. It has acknowledged those entries, although a crash
+/// may have lost the commit index.
+pub(super) fn commit_own_entries<W>(log: &mut Log<W>, store: &Store, member_id: u64) {
+    if let Some(last) = log.entries.last().map(|entry| entry.index)
+        && committed_members(log, store).voters().eq([member_id])
+    {
+        log.hard_state.commit = log.hard_state.commit.max(last);
+    }
+}
+
+fn committed_members<W>(log: &Log<W>, store: &Store) -> Members {
+    let committed = log.entries.iter().take_while(|entry| entry.index <= log.hard_state.commit);
+    let mut members = store.members().clone();
+    for entry in committed.filter(|entry| entry.index.0 > store.consistent_index()) {
+        // A committed change may be refused, too. It then has no effect.
+        let _ = preview(store, &mut members, entry);
+    }
+    members
+}
+
 /// Returns the entries that make this member the only voter and remove all others.
 ///
 /// # Errors
@@ -22,19 +42,14 @@ pub(super) fn plan<W>(
     store: &Store,
     member_id: u64,
 ) -> Result<Vec<Entry>> {
-    let (database, Log { hard_state, entries, .. }) = (&dir.database, log);
+    let (database, Log { hard_state, .. }) = (&dir.database, log);
     let refusal = |reason: String| DataDirError::CannotForce { member_id, reason, database: database.path() };
     // The WAL must not have an uncommitted snapshot. Once the new cluster has reached the index of such a snapshot, a
     // restart would install the data of the old cluster.
     if wal::highest_snapshot_index(database.disk.as_ref(), &dir.log.dir)? > hard_state.commit {
         return Err(refusal("it was interrupted while it saved a snapshot from the leader".into()));
     }
-    let committed = entries.partition_point(|entry| entry.index <= hard_state.commit);
-    let mut members = store.members().clone();
-    for entry in entries[..committed].iter().filter(|entry| entry.index.0 > store.consistent_index()) {
-        // A committed change may be refused, too. It then has no effect.
-        let _ = preview(store, &mut members, entry);
-    }
+    let mut members = committed_members(log, store);
 
     // A member that has never received a message has the term 0, which is not valid for entries.
     let term = hard_state.term.max(Term(1));
@@ -54,15 +69,13 @@ pub(super) fn plan<W>(
 
 /// Replaces the uncommitted entries by those of [`plan`], and commits them. The result is durable, so later starts do not
 /// need the flag.
-pub(super) fn write(env: &impl StartEnv, log: &mut Log, mut forced: Vec<Entry>) -> Result<()> {
+pub(super) fn write(env: &impl StartEnv, log: &mut Log, forced: Vec<Entry>) -> Result<()> {
     let Log { wal, hard_state, entries, .. } = log;
     let committed = entries.partition_point(|entry| entry.index <= hard_state.commit);
     hard_state.term = hard_state.term.max(Term(1));
     let count = entries.len() - committed;
-    if forced.is_empty() && count > 0 {
-        // Entries in the WAL can only be discarded by overwriting the first of them.
-        forced.push(Entry { term: hard_state.term, index: hard_state.commit.next(), ..Entry::default() });
-    }
+    // Entries in the WAL can only be discarded by overwriting the first of them.
+    assert!(count == 0 || !forced.is_empty(), "the only member has committed all its entries");
 
     env.report(StartEvent::DiscardingEntries { count });
     hard_state.commit = Index(hard_state.commit.0 + forced.len() as u64);
@@ -105,7 +118,7 @@ mod tests {
 
     use super::*;
     use crate::apply::apply_conf_change;
-    use crate::start::tests::{Env, data_dir, restart};
+    use crate::data::start::tests::{Env, data_dir, restart};
     use crate::{Ids, RestartOptions, StartedMember};
 
     const IDS: Ids = Ids { member: 1, cluster: 1 };
@@ -170,7 +183,15 @@ mod tests {
 
     #[test]
     fn discarded_entries_do_not_return_after_a_restart() {
-        assert_only_voter(&files(&[add(member(1)), add(member(2))], 1));
+        assert_only_voter(&files(&[add(member(1)), add(member(2)), add(member(3))], 2));
+    }
+
+    #[test]
+    fn only_voter_keeps_the_entries_after_its_stored_commit_index() {
+        let changes = [add(member(1)), add(Member { is_learner: true, ..member(2) })];
+        let disk = files(&changes, 1);
+        assert_eq!(force(&disk).unwrap().restored.entries[1].data, codec::encode_conf_change(&changes[1]));
+        assert_only_voter(&disk);
     }
 
     #[test]

@@ -12,7 +12,7 @@ use raft::Index;
 use store::{Digest, PinnedState};
 
 use crate::mutation::InjectedMutation;
-use crate::{Mutation, Standing};
+use crate::{Condition, Mutation, Standing};
 
 /// Asks the [`crate::Applier`] for its state after one entry.
 pub struct PinRequest {
@@ -79,8 +79,8 @@ impl Roll {
         if let Some(before) = self.standings.get(&id) {
             self.replaced.extend((standing.generation != before.generation).then_some(id));
             standing.is_copy |= before.is_copy;
-            if before.is_damaged && !standing.is_damaged {
-                (standing.is_damaged, standing.is_unreadable) = (true, before.is_unreadable);
+            if before.is_damaged() && !standing.is_damaged() {
+                standing.condition = before.condition;
             }
         }
         self.standings.insert(id, standing);
@@ -248,7 +248,7 @@ impl Comparison {
     }
 
     fn is_damaged(&self, member: u64) -> bool {
-        self.standing(member).is_damaged || matches!(self.digests.get(&member), Some(Err(_)))
+        self.standing(member).is_damaged() || matches!(self.digests.get(&member), Some(Err(_)))
     }
 
     /// Returns the members whose digest meets `condition`, except those that are known to be damaged.
@@ -324,18 +324,20 @@ impl Comparison {
     pub fn standing_after(&self, member: u64) -> Standing {
         let mut own = Standing { opponents: BTreeMap::new(), is_outvoted: false, ..self.standing(member) };
         let is_readable = self.readable == Some(member) || matches!(self.digests.get(&member), Some(Ok(_)));
-        if own.is_unreadable && is_readable {
-            (own.is_damaged, own.is_unreadable) = (false, false);
+        if own.condition == Condition::Unreadable && is_readable {
+            own.condition = Condition::Sound;
         }
         match self.verdict(member) {
             Verdict::Intact => {
                 let confirms = self.agreement().is_some_and(|agreed| agreed.confirms_copies);
                 own.is_copy &= !confirms;
                 // A copy of the damaged database must not clear it.
-                own.is_damaged &= !confirms;
+                if confirms {
+                    own.condition = Condition::Sound;
+                }
                 own.history = self.shared_history(member);
             }
-            Verdict::Damaged(_) if is_readable => own.is_damaged = true,
+            Verdict::Damaged(_) if is_readable => own.condition = Condition::Wrong,
             Verdict::Damaged(_) => own.set_unreadable(),
             Verdict::Split(opponents) => {
                 own.opponents = opponents.into_iter().map(|id| (id, self.roll.generation_of(id))).collect();
@@ -371,9 +373,16 @@ impl Comparison {
         others.filter_map(|id| self.standing(id).history).max_by_key(|history| Some(*history) == own).or(own)
     }
 
+    /// Returns the members that are intact, and would learn nothing else from a comparison of their own.
+    pub fn confirmed_members(&self) -> impl Iterator<Item = u64> {
+        let is_confirmed =
+            |id: &u64| self.verdict(*id) == Verdict::Intact && self.standing_after(*id) == self.standing(*id);
+        self.digests.keys().copied().filter(is_confirmed)
+    }
+
     /// Returns the members that would change their standing if they compared now.
     pub fn unaware_members(&self) -> impl Iterator<Item = u64> {
-        let doubts = |standing: Standing| (standing.is_damaged, standing.is_disputed(), standing.is_copy);
+        let doubts = |standing: Standing| (standing.is_damaged(), standing.is_disputed(), standing.is_copy);
         self.digests
             .keys()
             .copied()
@@ -445,7 +454,11 @@ mod tests {
         let own = || member(1, 0, |own| own.opponents = [(2, 0)].into());
         let absent = compare([own(), member(3, 0, |own| own.is_copy = true)]);
         assert!([1, 3].iter().all(|id| absent.standing_after(*id).is_disputed()));
-        assert!(!compare([own(), member(2, 9, |own| own.is_damaged = true)]).standing_after(1).is_suspect());
+        assert!(
+            !compare([own(), member(2, 9, |own| own.condition = Condition::Wrong)])
+                .standing_after(1)
+                .is_suspect()
+        );
         assert!(
             !compare([member(1, 0, |own| own.opponents = [(4, 0)].into())]).standing_after(1).is_suspect()
         );

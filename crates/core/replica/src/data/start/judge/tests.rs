@@ -8,7 +8,7 @@ use prost::Message;
 use proto::etcdserverpb::{InternalRaftRequest, PutRequest};
 use raft::{Entry, HardState, Index, Term};
 
-use crate::start::tests::{Env, data_dir, restart};
+use crate::data::start::tests::{Env, data_dir, restart};
 use crate::{Ids, RestartOptions, StartedMember, apply_conf_change};
 
 const DB: &str = "/snap/db";

@@ -8,7 +8,7 @@ use disk::{Disk, File, Open};
 use raft::{Index, MemberId, Message};
 
 use crate::Mutation;
-use crate::admission::Record;
+use crate::data::admission::Record;
 use crate::mutation::InjectedMutation;
 
 /// Disk space that even a small database must leave free, for the entries that follow it.

@@ -23,10 +23,10 @@ use self::log::{Log, LogFiles};
 pub use self::repair::{CheckedCopy, Repair};
 use crate::files::EncodedSnapshot;
 use crate::mutation::InjectedMutation;
-use crate::{Database, Mutation, Standing};
+use crate::{Classify, Database, Finding, Findings, Mutation, Origin, Past, Purpose, Standing};
 
 /// The ids of a member and of its cluster.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ids {
     /// Id of the member.
     pub member: u64,
@@ -66,6 +66,8 @@ pub trait StartEnv {
 #[derive(Clone, Copy, Debug)]
 #[allow(missing_docs, reason = "the fields are described with their variants")]
 pub enum StartEvent<'a> {
+    /// The member starts despite this finding.
+    Doubt(Finding),
     /// A joining member renames the database of an earlier member.
     RenamingDatabase { from: &'a Path, to: &'a Path },
     /// The database is at index `applied`. It is replaced by the one that was received with the newer `snapshot`.
@@ -181,6 +183,8 @@ pub enum FirstStart {
 pub struct DataDir {
     database: Database,
     log: LogFiles,
+    /// The flags with which a rescue finds the backup of the member.
+    backup_flags: Vec<String>,
 }
 
 impl DataDir {
@@ -192,7 +196,13 @@ impl DataDir {
             options,
             mutation: InjectedMutation::default(),
         };
-        DataDir { database, log }
+        DataDir { database, log, backup_flags: Vec::new() }
+    }
+
+    /// Adds flags for the backup to the commands in errors.
+    #[must_use]
+    pub fn with_backup_flags(self, backup_flags: Vec<String>) -> DataDir {
+        DataDir { backup_flags, ..self }
     }
 
     /// Injects a bug. Has no effect without the feature `mutations`.
@@ -225,40 +235,48 @@ impl DataDir {
     /// Fails if that database has applied more entries than the new log begins with. It then belongs to another log,
     /// which may contain writes that are missing in the database.
     fn create(&self, env: &impl StartEnv, ids: Ids, members: &[Member]) -> Result<StartedMember> {
-        let mut backend = self.open_backend(env)?;
+        let mut backend = env.open_backend(&self.database)?;
         let applied = consistent_index(&backend)?;
         if applied > Index(members.len() as u64) {
-            return Err(DataDirError::Damaged(format!(
-                "the database {} contains entries up to index {applied}, but there is no log in {}: start with the \
-                 --wal-dir that contains the log, or if that is lost, run 'etcdctl member replace', or 'etcdutl salvage' for the \
-                 only member",
-                self.database.path().display(),
-                self.log.dir.display()
-            )));
+            return Err(self.missing_log(applied));
         }
         if applied > Index(0) {
             reset_members_and_index(&mut backend)?;
         }
-        let began_empty = applied == Index(0);
-        let is_founder = began_empty && members.len() == 1;
-        let (store, mut log) = self.create_files(
-            env,
-            backend,
-            ids,
-            Standing { is_founder, began_empty, ..Standing::default() },
-        )?;
+        let origin = match (applied, members) {
+            (Index(0), [_]) => Origin::Founder,
+            (Index(0), _) => Origin::Cofounder,
+            _ => Origin::Other,
+        };
+        let standing = Standing { past: Past { origin, ..Past::default() }, ..Standing::default() };
+        let (store, mut log) = self.create_files(env, backend, ids, standing)?;
         log.seed(members)?;
         Ok(log.into_started(ids, store))
+    }
+
+    fn missing_log(&self, applied: Index) -> DataDirError {
+        DataDirError::Damaged(format!(
+            "the database {} contains entries up to index {applied}, but there is no log in {}: mount its volume, or start \
+             with the --wal-dir that contains the log. If it is lost, run 'etcdctl member replace', or for the only member \
+             '{} --in-place'",
+            self.database.path().display(),
+            self.log.dir.display(),
+            self.salvage_command()
+        ))
     }
 
     /// Starts a member that joins a running cluster. Its log and database are empty, because the leader replicates all
     /// data. The database of an earlier member is renamed and kept.
     fn join(&self, env: &impl StartEnv, ids: Ids) -> Result<StartedMember> {
-        let mut backend = self.open_backend(env)?;
-        if consistent_index(&backend)? > Index(0) || backend.range(Bucket::Key, b"", None).next().is_some() {
+        let mut backend = env.open_backend(&self.database)?;
+        let applied = consistent_index(&backend)?;
+        if backend.get(Bucket::Members, format!("{:x}", ids.member).as_bytes())?.is_some() {
+            return Err(self.missing_log(applied));
+        }
+        if applied > Index(0) || backend.range(Bucket::Key, b"", None).next().is_some() {
             drop(backend);
             self.rename_database(env)?;
-            backend = self.open_backend(env)?;
+            backend = env.open_backend(&self.database)?;
         }
         let (store, log) = self.create_files(env, backend, ids, Standing::default())?;
         Ok(log.into_started(ids, store))
@@ -269,17 +287,42 @@ impl DataDir {
     /// # Errors
     /// The files cannot be used.
     pub fn restart(&self, env: &impl StartEnv, options: RestartOptions<'_>) -> Result<StartedMember> {
+        let purpose = if options.force_new_cluster { Purpose::Force } else { Purpose::Serve };
+        for finding in self.admit(purpose)? {
+            env.report(StartEvent::Doubt(finding));
+        }
         self.resume_repair(env)
             .and_then(|()| self.load(env, options))
             .map_err(|error| self.with_advice(error))
     }
 
-    /// Judges the files as [`DataDir::restart`] does, without changing them.
+    /// Reads the files as [`DataDir::restart`] does, without changing them.
     ///
     /// # Errors
-    /// The member would not start.
-    pub fn check(&self, env: &impl StartEnv) -> Result<()> {
-        self.judge(env, RestartOptions::default()).map(drop).map_err(|error| self.with_advice(error))
+    /// The directory cannot be read.
+    pub fn inspect(&self, env: &impl StartEnv) -> io::Result<Findings> {
+        let mut findings = Findings::stored(&self.database)?;
+        if let Err(error) = self.judge(env, RestartOptions::default()) {
+            let finding =
+                if error.classify().is_repairable() { Finding::DamagedDatabase } else { Finding::DamagedLog };
+            findings.add(finding, self.with_advice(error).to_string());
+        }
+        Ok(findings)
+    }
+
+    /// Fails if a stored finding forbids `purpose`. Returns those that call for a warning.
+    fn admit(&self, purpose: Purpose) -> Result<Vec<Finding>> {
+        if self.log.disk.exists(&self.log.dir.join(wal::FENCE)) {
+            return Err(DataDirError::Damaged(
+                "'etcdutl recover' or 'salvage' is exchanging the files; if it was interrupted, run it again"
+                    .into(),
+            ));
+        }
+        let findings = Findings::stored(&self.database).map_err(|error| self.database.disk_error(error))?;
+        match findings.admit(purpose) {
+            Ok(warnings) => Ok(warnings.into_iter().map(|doubt| doubt.finding).collect()),
+            Err(doubt) => Err(DataDirError::DamagedLog(doubt.finding.explain())),
+        }
     }
 
     fn load(&self, env: &impl StartEnv, options: RestartOptions<'_>) -> Result<StartedMember> {
@@ -297,6 +340,9 @@ impl DataDir {
             (Index(store.consistent_index()), log.last_index(), log.snapshot());
         // The commit index in the WAL may be outdated, because a change of it alone is not synced.
         log.hard_state.commit = log.hard_state.commit.max(snapshot).max(applied);
+        if options.force_new_cluster {
+            force::commit_own_entries(&mut log, &store, ids.member);
+        }
         if options.force_new_cluster && seed.is_none() {
             force::plan(self, &log, &store, ids.member)?;
         }
@@ -322,6 +368,7 @@ impl DataDir {
             env.report(StartEvent::AdoptingDatabase { applied, last });
             self.record_snapshot(&mut log, &store)?;
         }
+        self.forget_regained_loss(&log)?;
         if had_false_members {
             env.report(StartEvent::CorrectedMembers);
         }
@@ -342,6 +389,19 @@ impl DataDir {
         Ok(log.into_started(ids, store))
     }
 
+    /// Go etcd may have caught up on these files, or may have been forced. It leaves the marker.
+    fn forget_regained_loss(&self, log: &Log) -> Result<()> {
+        let committed = log.entries.iter().rfind(|entry| entry.index <= log.hard_state.commit);
+        let term = committed.map_or(log.snapshot().1, |entry| entry.term);
+        let is_regained = |loss: &mut raft::Loss| !loss.leader.is_none() && loss.term < term;
+        if self.database.stored_findings().is_ok_and(|findings| findings.contains(&Finding::LostEntries)) {
+            self.database
+                .update_past(|past| _ = past.loss.take_if(is_regained))
+                .map_err(|error| self.database.disk_error(error))?;
+        }
+        Ok(())
+    }
+
     /// Continues the log after the state of the store, as after a snapshot from the leader.
     fn record_snapshot(&self, log: &mut Log, store: &Store) -> Result<()> {
         let record = EncodedSnapshot::new(repair::snapshot_of(store))
@@ -352,14 +412,6 @@ impl DataDir {
         Ok(())
     }
 
-    /// Opens the database, then removes temporary files. Until the database is locked, another process may still be
-    /// writing them.
-    fn open_backend(&self, env: &impl StartEnv) -> Result<Backend> {
-        let backend = env.open_backend(&self.database)?;
-        wal::snap::remove_leftovers(self.database.disk.as_ref(), &self.database.dir)?;
-        Ok(backend)
-    }
-
     /// Writes the database, then creates the WAL, whose existence marks the member as initialized.
     fn create_files(
         &self,
@@ -368,6 +420,8 @@ impl DataDir {
         ids: Ids,
         standing: Standing,
     ) -> Result<(Store, Log)> {
+        // Until the database is locked, another process may still be writing temporary files.
+        wal::snap::remove_leftovers(self.database.disk.as_ref(), &self.database.dir)?;
         let mut store = env.open_store(backend, ids)?;
         store.commit()?;
         env.defragment_if_due(store.backend_mut())?;

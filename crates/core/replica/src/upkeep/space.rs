@@ -1,4 +1,4 @@
-//! Decides when a member defragments, and when it clears its NOSPACE alarm (docs/operations.md#space).
+//! Decides when a member defragments, and when it clears its NOSPACE alarm.
 
 use proto::etcdserverpb::AlarmType;
 use store::StoreReader;

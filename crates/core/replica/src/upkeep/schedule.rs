@@ -4,6 +4,8 @@ use crate::{Comparison, Roll, Standing};
 /// Time from the start to the first comparison, in which clients reconnect. With `--auto-repair` there is no delay.
 const START_DELAY_MS: u64 = 10_000;
 const INTERVAL_MS: u64 = 3_600_000;
+/// The member with the lowest id runs the hourly comparison. Each further one leaves it this long, plus the time to read.
+const TURN_MS: u64 = 60_000;
 /// The pause after a comparison without a result doubles each time.
 const RETRY_MIN_MS: u64 = 250;
 /// Limit of that pause while too few members respond, so that nobody hashes.
@@ -29,7 +31,10 @@ pub enum Duty {
 /// The schedule of one process. Times are milliseconds since its start.
 pub struct Schedule {
     id: u64,
+    /// When this member needs a comparison of its own.
     compare_ms: u64,
+    /// When it compares without a reason, unless another member does so first.
+    routine_ms: u64,
     /// Whether the member has not read its whole file since its start, or since the last request.
     needs_reading: bool,
     /// When the member has last done so.
@@ -51,6 +56,7 @@ impl Schedule {
         Schedule {
             id,
             compare_ms: if repair_ms.is_some() { 0 } else { START_DELAY_MS },
+            routine_ms: INTERVAL_MS,
             needs_reading: true,
             read_ms: 0,
             rests_until_ms: 0,
@@ -78,13 +84,13 @@ impl Schedule {
         if self.generation.replace(own.generation).is_some_and(|before| before != own.generation) {
             (self.compare_ms, self.retry_ms) = (0, RETRY_MIN_MS);
         }
-        if own.is_damaged && self.has_source && self.repair_ms.is_some_and(|due_ms| due_ms <= now_ms) {
+        if own.is_damaged() && self.has_source && self.repair_ms.is_some_and(|due_ms| due_ms <= now_ms) {
             // Members that have given way to each other try again at different times.
             let rank = self.roll.listed.range(..self.id).count() as u64;
             self.repair_ms = Some(now_ms + REPAIR_RETRY_MS * (1 + rank));
             Some(Duty::Repair)
         } else if self.next_comparison_ms() <= now_ms {
-            self.compare_ms = now_ms + INTERVAL_MS;
+            (self.compare_ms, self.routine_ms) = (u64::MAX, now_ms + INTERVAL_MS);
             Some(Duty::Compare)
         } else if (own.is_suspect() || own.is_copy) && self.survey_ms <= now_ms {
             self.survey_ms = now_ms + if own.is_suspect() { SUSPECT_SURVEY_MS } else { COPY_SURVEY_MS };
@@ -96,7 +102,14 @@ impl Schedule {
 
     /// Returns the time of the next comparison.
     pub fn next_comparison_ms(&self) -> u64 {
-        self.compare_ms.max(self.rests_until_ms)
+        self.compare_ms.min(self.routine_ms).max(self.rests_until_ms)
+    }
+
+    /// Records that a comparison has [confirmed](Comparison::confirmed_members) this member, whoever has run it.
+    pub fn confirmed(&mut self, now_ms: u64, size_bytes: u64) {
+        let rank = self.roll.standings.range(..self.id).count() as u64;
+        self.routine_ms = now_ms + INTERVAL_MS + rank * (TURN_MS + size_bytes / PAUSE_BYTES_PER_MS);
+        self.read_ms = now_ms;
     }
 
     /// Schedules a comparison if a member has come, gone or changed its standing since the last one.
@@ -122,10 +135,45 @@ impl Schedule {
         self.rests_until_ms =
             now_ms + RETRY_MIN_MS + if has_hashed { size_bytes / PAUSE_BYTES_PER_MS } else { 0 };
         if is_final {
+            self.confirmed(now_ms, size_bytes);
             self.retry_ms = RETRY_MIN_MS;
         } else {
             self.retry_ms = (2 * self.retry_ms).min(if has_hashed { INTERVAL_MS } else { RETRY_MAX_MS });
             self.compare_ms = self.compare_ms.min(now_ms + self.retry_ms);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_comparison_an_hour_serves_all_and_another_member_takes_over() {
+        let own = Standing::default();
+        let mut members = [1, 2, 3].map(|id| Schedule::new(id, None));
+        for member in &mut members {
+            member.next(START_DELAY_MS, &own);
+            (1..=3).for_each(|id| member.roll.add(id, own.clone(), []));
+            member.confirmed(0, 0);
+        }
+        let mut rounds = Vec::new();
+        for minute in 1..250 {
+            let (now_ms, running) = (minute * 60_000, &mut members[usize::from(minute > 150)..]);
+            let due = Vec::from_iter(
+                running.iter_mut().filter_map(|member| member.next(now_ms, &own).map(|_| member.id)),
+            );
+            running.iter_mut().filter(|_| !due.is_empty()).for_each(|member| member.confirmed(now_ms, 0));
+            rounds.extend(due.into_iter().map(|id| (minute, id)));
+        }
+        assert_eq!(rounds, [(60, 1), (120, 1), (181, 2), (242, 2)]);
+
+        members[2].request();
+        members[2].confirmed(0, 0);
+        assert_eq!(
+            members[2].next(0, &own),
+            Some(Duty::Compare),
+            "a doubt needs a comparison that begins after it"
+        );
     }
 }

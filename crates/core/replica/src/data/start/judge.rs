@@ -8,7 +8,7 @@ use super::log::ReadLog;
 use super::{
     DataDir, DataDirError, Ids, RestartOptions, Result, StartEnv, consistent_index, damage, etcd_3_5,
 };
-use crate::admission::{Record, same_roles};
+use crate::data::admission::{Record, same_roles};
 
 /// The files of a member that may start.
 pub(super) struct Judged {
@@ -26,9 +26,6 @@ pub(super) struct Judged {
 impl DataDir {
     pub(super) fn judge(&self, env: &impl StartEnv, options: RestartOptions<'_>) -> Result<Judged> {
         let (database, ids) = (&self.database, self.log.ids()?);
-        if let Some(ban) = database.ban().filter(|_| !options.force_new_cluster) {
-            return Err(DataDirError::Damaged(database.explain(ban)));
-        }
         let backend =
             database.has_content(&database.path()).then(|| env.open_backend(database)).transpose()?;
         let applied = backend.as_ref().map_or(Ok(Index(0)), consistent_index)?;
@@ -104,6 +101,11 @@ impl Judged {
             && damage::may_be_ahead(store, &database, log)
         {
             return Ok(());
+        }
+        // Only a restore takes a snapshot before the first election. etcdctl 3.4 resets the index of the database, and leaves
+        // the term and the members of the old cluster.
+        if snapshot.term.0 == 1 && snapshot.index.0 == database.index && database.term > 1 {
+            (database.term, database.is_legacy, database.conf_state) = (0, true, None);
         }
         damage::check_position(&database, log, options.repairs)?;
         let stored = database.members.clone();

@@ -1,0 +1,126 @@
+//! Decides whether a member without data founds a cluster, joins one, or waits (`--auto-bootstrap`).
+
+use store::Member;
+
+use crate::Ids;
+
+/// What another member says about itself.
+#[derive(Clone, Debug)]
+pub enum Answer {
+    /// It has no data, and would found the cluster with this id.
+    Empty(u64),
+    /// It belongs to a cluster.
+    Runs {
+        /// The id of that cluster.
+        cluster: u64,
+        /// Its members.
+        members: Vec<Member>,
+        /// Whether the answering member has founded it without data.
+        began_empty: bool,
+    },
+    /// It was not reached, or knows a reason against a new cluster.
+    Objects(String),
+}
+
+/// What a member without data does.
+#[derive(Debug, PartialEq)]
+pub enum Step {
+    /// Create the cluster of `--initial-cluster`.
+    Found,
+    /// Join the cluster with these members.
+    Join(Ids, Vec<Member>),
+    /// Say this, and ask again.
+    Wait(String),
+}
+
+/// Decides by the `answers` of all others, each with its name. `own` and `new_cluster` are what the settings would create.
+/// `objection` is this member's own reason against that.
+pub fn decide(own: &Member, new_cluster: u64, objection: Option<&str>, answers: &[(String, Answer)]) -> Step {
+    // Members publish their client URLs at their first start.
+    let has_run = |id: u64| {
+        answers.iter().any(|(_, answer)| match answer {
+            Answer::Runs { members, .. } => {
+                members.iter().any(|member| member.id == id && !member.client_urls.is_empty())
+            }
+            Answer::Empty(_) | Answer::Objects(_) => false,
+        })
+    };
+    let name = &own.name;
+    let mut refusal = None;
+    let are_all_heard = answers.iter().all(|(_, answer)| !matches!(answer, Answer::Objects(_)));
+    for (other, answer) in answers {
+        let Answer::Runs { cluster, members, began_empty } = answer else { continue };
+        refusal = Some(
+            match members.iter().find(|member| initial::same_urls(&member.peer_urls, &own.peer_urls)) {
+                None => format!(
+                    "the cluster of {other} does not list this member; run there: etcdctl member add {name} --learner --peer-urls={}",
+                    own.peer_urls.join(",")
+                ),
+                Some(listed) if has_run(listed.id) => format!(
+                    "this member has run before in the cluster of {other}; mount the volume with its data, or if that is lost, \
+                 run there: etcdctl member replace {name}"
+                ),
+                // A member that has never seen a quorum does not know what the silent ones have done.
+                Some(_)
+                    if objection.is_some()
+                        && !are_all_heard
+                        && !members.iter().any(|member| has_run(member.id)) =>
+                {
+                    continue;
+                }
+                Some(listed) if *began_empty && (*cluster, listed.id) == (new_cluster, own.id) => {
+                    return Step::Found;
+                }
+                Some(listed) => {
+                    return Step::Join(Ids { member: listed.id, cluster: *cluster }, members.clone());
+                }
+            },
+        );
+    }
+
+    let mut objections = answers.iter().filter_map(|(other, answer)| match answer {
+        Answer::Empty(cluster) if *cluster != new_cluster => Some(format!(
+            "{other} has another initial-cluster or token; give all members the folders of one 'etcdutl init'"
+        )),
+        Answer::Objects(reason) => {
+            Some(format!("a new cluster needs all its members, and {other} is not ready: {reason}"))
+        }
+        Answer::Empty(_) | Answer::Runs { .. } => None,
+    });
+    refusal.or(objection.map(str::to_owned)).or_else(|| objections.next()).map_or(Step::Found, Step::Wait)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn member(id: u64, has_run: bool) -> Member {
+        let client_urls = Vec::from_iter(has_run.then(|| "http://a:1".into()));
+        Member { id, peer_urls: vec!["http://a:2".into()], client_urls, ..Member::default() }
+    }
+
+    fn runs(id: u64, has_run: bool, began_empty: bool) -> Answer {
+        Answer::Runs { cluster: 7, members: vec![member(id, has_run)], began_empty }
+    }
+
+    #[test]
+    fn cluster_is_founded_only_if_nobody_knows_of_another() {
+        let silent = || Answer::Objects("down".into());
+        let foreign = Answer::Runs { cluster: 8, members: Vec::new(), began_empty: true };
+        for (objection, answers, expected) in [
+            (None, [Answer::Empty(7), Answer::Empty(7)], "Found"),
+            (Some("backup"), [Answer::Empty(7), Answer::Empty(7)], "backup"),
+            (None, [Answer::Empty(7), silent()], "is not ready"),
+            (None, [Answer::Empty(7), Answer::Empty(8)], "another initial-cluster"),
+            (None, [Answer::Empty(7), foreign], "member add"),
+            (None, [runs(1, false, true), silent()], "Found"),
+            (Some("backup"), [runs(1, false, true), silent()], "backup"),
+            (None, [runs(1, false, false), Answer::Empty(7)], "Join(Ids { member: 1,"),
+            (None, [runs(1, false, true), runs(1, true, true)], "member replace"),
+            (Some("backup"), [runs(1, true, true), runs(5, false, true)], "Join(Ids { member: 5,"),
+        ] {
+            let step = decide(&member(1, false), 7, objection, &answers.map(|answer| ("m2".into(), answer)));
+            assert!(format!("{step:?}").contains(expected), "{step:?} lacks {expected}");
+        }
+    }
+}

@@ -1,0 +1,139 @@
+//! The empty files that preserve a [`Standing`]. An empty file appears atomically, and needs no free block. Go etcd
+//! ignores these files.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::PathBuf;
+
+use disk::Open;
+use raft::{Index, Loss, MemberId, Term};
+
+use crate::{Condition, Database, Origin, Past, Standing};
+
+/// The only marker beside the database. The others are in the directory above.
+pub(super) const DAMAGED: &str = "db.needs-repair";
+const UNREADABLE: &str = "data.unreadable";
+const FOUNDER: &str = "data.founder";
+const BEGAN_EMPTY: &str = "data.began-empty";
+const COPY: &str = "data.copied";
+const FALSE_MEMBERS: &str = "data.banned.false-members";
+// These are followed by hexadecimal numbers.
+const HISTORY: &str = "data.history.";
+const GENERATION: &str = "data.generation.";
+const DISPUTE: &str = "data.disputed.";
+const LOSS: &str = "data.lost-entries.";
+/// Version 0.1.1 also stores quarrels under this prefix. They are dropped.
+const BANNED: &str = "data.banned.";
+/// The loss of entries as version 0.1.1 stores it, without the leader.
+const UNNAMED_LOSS: &str = "data.banned.lost-entries";
+
+/// Returns the numbers of each name that has `N` of them after `prefix`.
+fn numbers<const N: usize>(names: &[String], prefix: &str) -> impl Iterator<Item = [u64; N]> {
+    names.iter().filter_map(move |name| {
+        let parts = name.strip_prefix(prefix)?.split('.').map(|part| u64::from_str_radix(part, 16).ok());
+        parts.collect::<Option<Vec<u64>>>()?.try_into().ok()
+    })
+}
+
+impl Database {
+    /// Returns the stored standing, and the files that store it.
+    pub(super) fn read_markers(&self) -> io::Result<(Standing, BTreeSet<PathBuf>)> {
+        let names = self.disk.list(disk::parent(&self.dir))?;
+        let has = |wanted: &str| names.iter().any(|name| name == wanted);
+        let highest = |prefix| numbers(&names, prefix).map(|[number]| number).max();
+
+        let origin = match (has(FOUNDER), has(BEGAN_EMPTY)) {
+            (true, _) => Origin::Founder,
+            (false, true) => Origin::Cofounder,
+            (false, false) => Origin::Other,
+        };
+        let loss = numbers(&names, LOSS).max().map(|[term, leader, index]| Loss {
+            term: Term(term),
+            leader: MemberId(leader),
+            index: Index(index),
+        });
+        let loss = loss.or(has(UNNAMED_LOSS).then(Loss::default));
+        let standing = Standing {
+            condition: Condition::of(self.is_marked(), has(UNREADABLE)),
+            past: Past { origin, loss, has_false_members: has(FALSE_MEMBERS) },
+            opponents: numbers(&names, DISPUTE).map(|[id, generation]| (id, generation)).collect(),
+            is_copy: has(COPY),
+            history: highest(HISTORY),
+            generation: highest(GENERATION).unwrap_or(0),
+            is_outvoted: false,
+        };
+
+        // A crash can leave the old and the new name.
+        let is_marker = |name: &&String| {
+            [UNREADABLE, FOUNDER, BEGAN_EMPTY, COPY].contains(&name.as_str())
+                || [HISTORY, GENERATION, DISPUTE, LOSS, BANNED].iter().any(|prefix| name.starts_with(prefix))
+        };
+        let mut files =
+            BTreeSet::from_iter(names.iter().filter(is_marker).map(|name| self.dir.with_file_name(name)));
+        files.extend(standing.is_damaged().then(|| self.dir.join(DAMAGED)));
+        Ok((standing, files))
+    }
+
+    /// Replaces the files `old`. Creates files before it removes others, so that a crash leaves the member no less suspect.
+    pub(super) fn write_markers(&self, old: &BTreeSet<PathBuf>, standing: &Standing) -> io::Result<()> {
+        let mut new =
+            BTreeSet::from_iter(names_of(standing).iter().map(|name| self.dir.with_file_name(name)));
+        new.extend(standing.is_damaged().then(|| self.dir.join(DAMAGED)));
+        for path in new.difference(old) {
+            self.disk.open(path, Open::create(0o600))?;
+            self.disk.sync_dir(disk::parent(path))?;
+        }
+        // `DAMAGED` goes first. Alone, it would mean that the data is wrong.
+        for path in old.iter().rev().filter(|path| !new.contains(*path)) {
+            self.disk.remove(path)?;
+            self.disk.sync_dir(disk::parent(path))?;
+        }
+        Ok(())
+    }
+}
+
+fn names_of(standing: &Standing) -> Vec<String> {
+    let Past { origin, loss, has_false_members } = standing.past;
+    let plain = [
+        (COPY, standing.is_copy),
+        (UNREADABLE, standing.condition == Condition::Unreadable),
+        (FOUNDER, origin == Origin::Founder),
+        (BEGAN_EMPTY, origin != Origin::Other),
+        (FALSE_MEMBERS, has_false_members),
+    ];
+    let mut names =
+        Vec::from_iter(plain.iter().filter(|(_, is_set)| *is_set).map(|(name, _)| name.to_string()));
+    names.extend(standing.opponents.iter().map(|(id, generation)| format!("{DISPUTE}{id:x}.{generation:x}")));
+    names.extend((standing.generation > 0).then(|| format!("{GENERATION}{:x}", standing.generation)));
+    names.extend(standing.history.map(|history| format!("{HISTORY}{history:x}")));
+    names.extend(loss.map(|loss| format!("{LOSS}{:x}.{:x}.{:x}", loss.term.0, loss.leader.0, loss.index.0)));
+    names
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use disk::{Disk, MemDisk};
+
+    use super::*;
+    use crate::Finding;
+
+    #[test]
+    fn bans_of_0_1_1_keep_their_facts_and_lose_their_quarrels() {
+        for (name, expected) in [
+            ("lost-entries", &[Finding::LostEntries][..]),
+            ("false-members", &[Finding::FalseMembers]),
+            ("other-history", &[]),
+            ("second-cluster", &[]),
+        ] {
+            let disk = Arc::new(MemDisk::new(0));
+            let database = || Database::new(disk.clone(), "/member/snap".into(), backend::Options::default());
+            database().create_dir().unwrap();
+            disk.open(format!("/member/{BANNED}{name}").as_ref(), Open::create(0o600)).unwrap();
+            for _ in 0..2 {
+                assert_eq!(database().load_standing().unwrap().findings(), expected, "{name}");
+            }
+        }
+    }
+}

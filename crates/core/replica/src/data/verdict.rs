@@ -1,0 +1,192 @@
+//! The table from findings about a data directory to actions.
+//!
+//! A refusal lasts as long as its cause. Facts about a member's own files are stored with them. A quarrel with other
+//! members is judged anew in each run, and only a cluster that has a leader can win it.
+
+use store::{Member, Members};
+
+use crate::Origin;
+
+/// A reason to doubt a data directory.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the texts describe them")]
+pub enum Finding {
+    // Facts about the files.
+    #[error("the database cannot be loaded")]
+    DamagedDatabase,
+    #[error("the log is damaged, so the last writes may be missing")]
+    DamagedLog,
+    #[error("the database is marked as damaged by the file db.needs-repair: parts of it could not be read")]
+    Unreadable,
+    #[error(
+        "the database is marked as damaged by the file db.needs-repair: it differs from that of other members"
+    )]
+    Wrong,
+    #[error("the database differs from that of another member, and either may be right")]
+    Disputed,
+    #[error(
+        "this member has lost log entries that it had acknowledged: its data directory was emptied, or is an older copy"
+    )]
+    LostEntries,
+    #[error("this member takes voters for learners, so it may have committed entries without a quorum")]
+    FalseMembers,
+
+    // Quarrels with a cluster that has a leader.
+    #[error("this member has lost log entries that it had acknowledged, and the leader still counts on them")]
+    LeaderExpectsEntries,
+    #[error("this member was restored, but the old cluster with the same ids still runs")]
+    OldClusterRuns,
+    #[error(
+        "the leader lacks entries that this member has committed: one side has lost its data or was restored, and this \
+         member may have the only copy of those entries"
+    )]
+    OtherHistory,
+    #[error(
+        "this member has begun a second cluster without data, while a cluster that has a leader still lists it"
+    )]
+    SecondCluster,
+    #[error(
+        "another cluster that has a leader lists this member too, so clients may be split between two histories"
+    )]
+    Conflict,
+}
+
+/// What is to be done with a data directory.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[allow(missing_docs, reason = "these are the columns of the table")]
+pub enum Purpose {
+    Serve,
+    Force,
+    Repair,
+    Backup,
+    Check,
+    Restore,
+    Recover,
+    Salvage,
+}
+
+/// What a finding means for a purpose.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Action {
+    /// It does not matter.
+    Go,
+    /// Go on, and tell the operator.
+    Warn,
+    /// End, and leave the files as they are.
+    Stop,
+}
+
+/// A cluster that has a leader, as a member that has called this one describes it.
+pub struct Rival {
+    /// Whether it has the cluster id of this member.
+    pub has_same_id: bool,
+    /// Whether it has a leader now.
+    pub has_leader: bool,
+    /// Its members.
+    pub members: Vec<Member>,
+}
+
+impl Rival {
+    /// Returns whether it lists the member, by its id or by a peer URL.
+    pub fn lists(&self, id: u64, urls: &[String]) -> bool {
+        self.members.iter().any(|member| {
+            self.has_same_id && member.id == id || member.peer_urls.iter().any(|url| urls.contains(url))
+        })
+    }
+}
+
+impl Finding {
+    /// Returns what the finding means for a purpose.
+    #[rustfmt::skip]
+    pub fn action(self, purpose: Purpose) -> Action {
+        use Action::{Go, Stop, Warn};
+        let row = match self {
+            //                           Serve Force Repair Backup Check Restore Recover Salvage
+            Finding::DamagedDatabase => [Stop, Stop, Go,    Stop,  Stop, Stop,   Stop,   Go  ],
+            Finding::DamagedLog      => [Stop, Stop, Stop,  Stop,  Stop, Warn,   Warn,   Warn],
+            Finding::Unreadable      => [Warn, Warn, Go,    Stop,  Stop, Warn,   Stop,   Go  ],
+            Finding::Wrong           => [Warn, Warn, Go,    Stop,  Stop, Warn,   Stop,   Warn],
+            Finding::Disputed        => [Warn, Warn, Go,    Stop,  Warn, Warn,   Warn,   Warn],
+            Finding::LostEntries     => [Warn, Warn, Go,    Go,    Stop, Warn,   Warn,   Warn],
+            Finding::FalseMembers    => [Stop, Warn, Stop,  Stop,  Stop, Warn,   Warn,   Warn],
+            // Only a running member has quarrels.
+            Finding::LeaderExpectsEntries
+            | Finding::OldClusterRuns
+            | Finding::OtherHistory
+            | Finding::SecondCluster => return Stop,
+            Finding::Conflict        => return Warn,
+        };
+        row[purpose as usize]
+    }
+
+    /// Returns what the operator of the member can do.
+    pub fn advice(self) -> &'static str {
+        match self {
+            Finding::DamagedDatabase
+            | Finding::DamagedLog
+            | Finding::Unreadable
+            | Finding::Wrong
+            | Finding::Disputed => "Run 'etcdctl diagnostic'",
+            Finding::LostEntries => {
+                "Until it has caught up, it votes only for the leader that has noticed the loss. If no leader can be elected, \
+                 run 'etcdctl diagnostic'. To accept the loss, stop the member and remove its file member/data.*lost-entries*"
+            }
+            Finding::FalseMembers => {
+                "If the other members have the right data, move this data directory away and run 'etcdctl member replace' on \
+                 their endpoints. Otherwise stop them for good, and start this one with --force-new-cluster"
+            }
+            Finding::LeaderExpectsEntries => {
+                "Check that the right volumes are mounted. The member catches up under the next leader: run 'etcdctl \
+                 move-leader', or 'etcdctl member replace'"
+            }
+            Finding::OldClusterRuns => {
+                "Stop all its members and restore them too, or run 'etcdctl member replace' to join it"
+            }
+            Finding::OtherHistory | Finding::SecondCluster | Finding::Conflict => {
+                "Keep a copy of this data directory. If the others have the right data, stop this member, move the directory \
+                 away and run 'etcdctl member replace' on their endpoints. If this member has it, stop the others, or run \
+                 'etcdctl member remove' there if they only remember its address"
+            }
+        }
+    }
+
+    /// Returns the finding with its advice.
+    pub fn explain(self) -> String {
+        format!("{self}. {}", self.advice())
+    }
+
+    /// Judges a member whom the cluster of `caller` [lists](Rival::lists). `own` must be read linearizably after `rival`.
+    pub fn of_rival(
+        rival: &Rival,
+        caller: u64,
+        own: &Members,
+        origin: Origin,
+        has_data: bool,
+    ) -> Option<Finding> {
+        let is_stranger =
+            !own.list.contains_key(&caller) && rival.members.iter().any(|member| member.id == caller);
+        if rival.has_same_id && !is_stranger {
+            return None;
+        }
+        let is_alone = origin == Origin::Founder && own.voters().count() == 1 && own.removed.is_empty();
+        if !rival.has_leader {
+            // It may be a forgotten member, or lack a quorum because this one has lost its data.
+            return (is_alone && rival.has_same_id).then_some(Finding::Conflict);
+        }
+        // A cluster with another id may only remember an address that has a new owner.
+        let yields = is_alone && (rival.has_same_id || !has_data);
+        Some(if yields { Finding::SecondCluster } else { Finding::Conflict })
+    }
+
+    /// Judges a member by the lists of the others. No voter becomes a learner again, so `own`, which must be read
+    /// linearizably after `others`, cannot have learners that most of them know as voters. A single one proves nothing:
+    /// old releases of etcd list a learner as a voter after its update, and the quorums of both sides still overlap.
+    pub fn of_learners(own: &Members, others: &[Vec<Member>]) -> Option<Finding> {
+        let is_voter = |id| {
+            let witnesses =
+                others.iter().filter(|list| list.iter().any(|member| member.id == id && !member.is_learner));
+            2 * witnesses.count() >= own.list.len()
+        };
+        (own.learners().filter(|id| is_voter(*id)).count() > 1).then_some(Finding::FalseMembers)
+    }
+}

@@ -1,0 +1,8 @@
+//! Decisions of the work that keeps a member healthy: compaction, space, comparisons and repairs.
+
+pub mod compaction;
+pub mod comparison;
+pub mod own_alarm;
+pub mod recovery;
+pub mod schedule;
+pub mod space;

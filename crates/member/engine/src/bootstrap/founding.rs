@@ -1,0 +1,268 @@
+//! `--auto-bootstrap`: a member without data asks the others and answers them, until [`founding::decide`] lets it start.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use grpc::connections::Limits;
+use grpc::http1::{Http1Connection, ResponseFuture};
+use grpc::server::{Server, Service};
+use http::{Request, StatusCode};
+use logging as log;
+use parking_lot::Mutex;
+use replica::founding::{self, Answer, Step};
+use replica::{FirstStart, Ids};
+use settings::{ClusterState, Settings};
+use store::Member;
+use tokio::sync::watch;
+
+use super::{Error, StartError, join, new_cluster, old_peers, own_member};
+use crate::listeners::BoundListener;
+use crate::peer::client::Dialer;
+use crate::peer::identity::{self, header_str};
+use crate::peer::rpc_client::Cluster;
+
+/// Pause before each round of questions. A cluster that lists this member calls it several times meanwhile.
+const ROUND_PAUSE: Duration = Duration::from_millis(500);
+const TIMEOUT: Duration = Duration::from_secs(3);
+/// Time after which the own objection is checked again, and the reason for waiting is logged again.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(10);
+const CALLERS_MAX: usize = 16;
+const ANSWER_BYTES_MAX: usize = 1 << 20;
+/// Begins the body of [`Answer::Empty`]. The cluster id follows.
+const EMPTY: &str = "empty, and ready to found cluster ";
+
+/// See [`crate::Hooks::backup_has_history`].
+pub type BackupProbe = Arc<dyn Fn() -> BackupContent + Send + Sync>;
+
+/// What a member without data finds in its backup.
+pub enum BackupContent {
+    /// No cluster has written to it, or there is none.
+    Empty,
+    /// A cluster has written to it.
+    History,
+    /// The store answers, but does not let this member read it.
+    Denied(String),
+    /// The store does not answer.
+    Unreachable(String),
+}
+
+/// What the peer port of a waiting member says and hears.
+struct Lobby {
+    answer: String,
+    /// The members that have called since the last round, with their URLs.
+    callers: BTreeMap<String, Vec<String>>,
+}
+
+/// Waits until the member may start. Returns how, and the members of a cluster that it joins.
+pub async fn wait(
+    config: &Settings,
+    dialer: &Dialer,
+    listeners: &[BoundListener],
+    limits: Limits,
+    backup: &BackupProbe,
+) -> Result<(FirstStart, Vec<Member>), StartError> {
+    let lobby =
+        Arc::new(Mutex::new(Lobby { answer: "it is checking its backup".into(), callers: BTreeMap::new() }));
+    let (stop, stopping) = watch::channel(false);
+    let server = Server::start("lobby", 1, limits, Arc::default(), stopping, |_| ())?;
+    for BoundListener { listener, security } in listeners {
+        let lobby = lobby.clone();
+        let handler = move |request: Request<_>, _: &Arc<Http1Connection>| -> ResponseFuture {
+            let mut lobby = lobby.lock();
+            if let Some((id, urls)) = identity::sender_of(request.headers())
+                && lobby.callers.len() < CALLERS_MAX
+            {
+                lobby.callers.insert(format!("member {id}"), urls);
+            }
+            Box::pin(std::future::ready(grpc::page::text_response(
+                StatusCode::SERVICE_UNAVAILABLE,
+                lobby.answer.clone(),
+            )))
+        };
+        let service = Service {
+            http1: Arc::new(handler),
+            http2: None,
+            http2_requires_tls: false,
+            security: security.clone(),
+        };
+        server.listen(listener.try_clone()?, service);
+    }
+    let plan = ask_until_decided(config, dialer, &lobby, backup).await;
+    stop.send_replace(true);
+    Ok(plan?)
+}
+
+async fn ask_until_decided(
+    config: &Settings,
+    dialer: &Dialer,
+    lobby: &Mutex<Lobby>,
+    backup: &BackupProbe,
+) -> Result<(FirstStart, Vec<Member>), Error> {
+    let (initial, member) = new_cluster(config)?;
+    let (own, cluster) = (own_member(&initial, config)?, initial::cluster_id(&initial));
+    // A cluster that has called once still exists when it stops calling, as it does between a removal and an addition.
+    let mut clusters = BTreeMap::new();
+    loop {
+        let objection = find_objection(config, &initial, backup).await;
+        lobby.lock().answer = objection.clone().unwrap_or_else(|| format!("{EMPTY}{cluster:x}"));
+        let (checked, mut logged) = (Instant::now(), String::new());
+        while checked.elapsed() < REPEAT_INTERVAL {
+            tokio::time::sleep(ROUND_PAUSE).await;
+            let listed = initial
+                .iter()
+                .filter(|other| other.id != member)
+                .map(|other| (other.name.clone(), other.peer_urls.clone()));
+            let mut callers = std::mem::take(&mut lobby.lock().callers);
+            callers.extend(clusters.clone());
+            let called = callers
+                .clone()
+                .into_iter()
+                .map(|(name, urls)| (name, identity::callable(&own.peer_urls, urls)));
+            let mut answers =
+                join_all(called.chain(listed).map(async |(name, urls)| (name, ask(dialer, &urls).await)))
+                    .await;
+            for ((name, urls), (_, answer)) in callers.into_iter().zip(&mut answers) {
+                match answer {
+                    Answer::Runs { .. } if clusters.len() < CALLERS_MAX => _ = clusters.insert(name, urls),
+                    Answer::Objects(reason) if clusters.contains_key(&name) => {
+                        reason.push_str("; if its cluster is gone for good, restart this member");
+                    }
+                    _ => {}
+                }
+            }
+
+            let reason = match founding::decide(own, cluster, objection.as_deref(), &answers) {
+                Step::Found => return Ok((FirstStart::Create(Ids { member, cluster }, initial), Vec::new())),
+                Step::Join(ids, members) => {
+                    let joined = Cluster { id: ids.cluster, members };
+                    old_peers::refuse(&joined.members, config, dialer).await?;
+                    if join::is_compatible(&joined, ids.member, config, dialer).await {
+                        return Ok((FirstStart::Join(ids), joined.members));
+                    }
+                    "the cluster that lists this member has no version yet, or an incompatible one; run 'etcdctl \
+                     diagnostic'. If the others were restored, restore here too. To found a cluster with Go etcd or an \
+                     earlier Balsa, start once without --auto-bootstrap".into()
+                }
+                // Nobody can change this outcome but the operator.
+                Step::Wait(reason) if answers.is_empty() => return Err(Error::Config(reason)),
+                Step::Wait(reason) => reason,
+            };
+            if reason != logged {
+                log::warning!(
+                    "this member has no data, and waits",
+                    "data-dir" = &config.data_dir,
+                    "reason" = &reason
+                );
+                logged = reason;
+            }
+        }
+    }
+}
+
+/// Returns this member's reason against a new cluster.
+async fn find_objection(config: &Settings, initial: &[Member], backup: &BackupProbe) -> Option<String> {
+    if config.initial_cluster_state != ClusterState::New {
+        return Some(
+            "initial-cluster-state is 'existing', and no cluster answers; start the other members".into(),
+        );
+    }
+    if database_has_entries(config) {
+        return Some(format!(
+            "there is a database, but no log in {}; mount its volume. If the log is lost, and this was the only member, run \
+             '{} --in-place'",
+            config.wal_path().display(),
+            super::data_dir(&(Arc::new(disk::OsDisk) as _), config).salvage_command()
+        ));
+    }
+    if let Some(other) = other_data_dir(Path::new(&config.data_dir), initial) {
+        return Some(format!(
+            "{} is empty, but {} has the data of a member; set data-dir to that, or move it out of {} to begin anew",
+            config.data_dir,
+            other.display(),
+            disk::parent(Path::new(&config.data_dir)).display()
+        ));
+    }
+    let backup_probe = backup.clone();
+    let content = tls::blocking::run(move || backup_probe()).await;
+    match content.unwrap_or_else(|| BackupContent::Denied("no thread is available".into())) {
+        BackupContent::Empty => None,
+        BackupContent::History => {
+            let settings = match config.redacted_flags.get("config-file").filter(|file| !file.is_empty()) {
+                Some(file) => format!("--config-file={file}"),
+                None => "--help".into(),
+            };
+            Some(format!(
+                "the backup has the history of a cluster; stop all members and run 'etcdutl backup restore {settings}' on \
+                 each, or set another backup-url to begin anew"
+            ))
+        }
+        BackupContent::Denied(error) => Some(format!(
+            "the backup may have the history of a cluster, but cannot be read: {error}. To begin without it, remove backup-url"
+        )),
+        // A new cluster must not depend on its backup. It begins a timeline of its own, and overwrites nothing.
+        BackupContent::Unreachable(error) => {
+            log::warning!(
+                "cannot check whether the backup has the history of an earlier cluster",
+                "error" = error
+            );
+            None
+        }
+    }
+}
+
+/// An interrupted first start leaves a database without entries.
+fn database_has_entries(config: &Settings) -> bool {
+    let options = backend::Options { read_only: true, map_min_bytes: 0, ..backend::Options::default() };
+    let backend = backend::Backend::open(Arc::new(disk::OsDisk), &config.db_path(), options);
+    match backend {
+        Ok(backend) => !store::Inspection::of(&backend).is_ok_and(|database| database.index == 0),
+        Err(_) => config.db_path().metadata().is_ok_and(|file| file.len() > 0),
+    }
+}
+
+/// Returns a data directory beside or above `own`, as a change of the settings leaves it.
+fn other_data_dir(own: &Path, initial: &[Member]) -> Option<PathBuf> {
+    let parent = disk::parent(own);
+    let siblings = std::fs::read_dir(parent).ok()?.flatten().map(|entry| entry.path());
+    // One that cannot be read counts if it has a name that the package or `init` gives.
+    let has_usual_name =
+        |dir: &Path| dir.ends_with("default") || initial.iter().any(|member| dir.ends_with(&member.name));
+    // Several members can share a machine, each in a directory of its name.
+    let is_of_peer =
+        |dir: &Path| initial.len() > 1 && initial.iter().any(|member| dir.ends_with(&member.name));
+    siblings
+        .filter(|dir| dir.file_name() != own.file_name() && !is_of_peer(dir))
+        .chain([parent.to_owned()])
+        .find(|dir| dir.join("member/snap/db").try_exists().unwrap_or_else(|_| has_usual_name(dir)))
+}
+
+async fn ask(dialer: &Dialer, urls: &[String]) -> Answer {
+    let mut problem = String::from("it has no usable peer URL");
+    for url in urls {
+        match ask_at(dialer, url).await {
+            Ok(answer) => return answer,
+            Err(error) => problem = error.to_string(),
+        }
+    }
+    Answer::Objects(problem)
+}
+
+async fn ask_at(dialer: &Dialer, url: &str) -> Result<Answer, StartError> {
+    let request = Request::get("/members").body(Bytes::new())?;
+    let response = dialer.request(url, request, ANSWER_BYTES_MAX, TIMEOUT).await?;
+    if response.status() != StatusCode::OK {
+        let text = String::from_utf8_lossy(response.body());
+        let cluster = text.strip_prefix(EMPTY).ok_or(&*text)?;
+        return Ok(Answer::Empty(u64::from_str_radix(cluster, 16)?));
+    }
+    let members: Option<Vec<Member>> = serde_json::from_slice(response.body())?;
+    Ok(Answer::Runs {
+        cluster: u64::from_str_radix(header_str(response.headers(), identity::CLUSTER_ID), 16)?,
+        members: members.filter(|members| !members.is_empty()).ok_or("it is still starting")?,
+        began_empty: header_str(response.headers(), identity::ORIGIN) == wal::origin::EMPTY,
+    })
+}
