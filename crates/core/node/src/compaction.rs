@@ -2,17 +2,11 @@
 
 use std::collections::VecDeque;
 
-use raft::{Entry, Index, Raft};
+use raft::{Entry, Index, MemberId, Raft};
 
 use crate::Config;
 use crate::holds::{Holds, LogHold};
 
-/// The entries that are kept for a follower may take this much memory, or an eighth of the database's size if that is
-/// more.
-const MISSING_BYTES_MAX: usize = 256 << 20;
-/// What a snapshot costs besides its size, as a size of entries: several syncs, and a new key index. It also covers the
-/// write buffers, which the size of the database does not include yet.
-const SNAPSHOT_BYTES: usize = 16 << 20;
 /// Memory that an entry takes besides its data.
 const ENTRY_BYTES: usize = 128;
 
@@ -47,6 +41,16 @@ struct Sizes {
 impl Sizes {
     fn memory_bytes(&self) -> usize {
         self.kept_bytes + self.kept.len() * ENTRY_BYTES
+    }
+
+    /// Returns the newest entry that does not fit into `bytes` together with all later ones.
+    fn last_beyond(&self, bytes: usize) -> Option<Index> {
+        let mut total = 0;
+        let beyond = self.kept.iter().rfind(|(_, size)| {
+            total += size + ENTRY_BYTES;
+            total > bytes
+        });
+        beyond.map(|(index, _)| *index)
     }
 
     /// Forgets the entries up to `keep_after`, and further applied ones until the rest fits. Returns the last of the
@@ -115,12 +119,20 @@ impl Compaction {
 
     /// Shortens the log in memory regardless of the snapshots on disk. Followers that are further behind receive a
     /// snapshot of the store, or during a hold entries from the WAL.
-    pub(crate) fn compact(&mut self, raft: &mut Raft) {
+    pub(crate) fn compact(&mut self, raft: &mut Raft, now: u64) {
         let (first, applied) = (raft.first_index(), raft.applied_index());
+        let bytes_max = self.held_bytes_max.min(self.sizes.bytes_max);
+        if self.sizes.memory_bytes() > bytes_max
+            && let Some(middle) = self.sizes.last_beyond(bytes_max / 2)
+        {
+            // A follower that lacks half of these bytes would soon lack entries that have left memory.
+            for (peer, after) in self.needs(raft).filter(|(_, after)| *after < middle) {
+                self.holds.wait_for(peer, after, now);
+            }
+        }
         if !self.holds.is_empty() {
             // Entries are spilled in steps. If some were spilled during each read, a follower would never get from the
             // WAL to the entries in memory.
-            let bytes_max = self.held_bytes_max.min(self.sizes.bytes_max);
             let is_full = |sizes: &Sizes| sizes.memory_bytes() > bytes_max - bytes_max / 8;
             if self.sizes.memory_bytes() > bytes_max
                 && let Some(index) =
@@ -159,26 +171,19 @@ impl Compaction {
     /// Returns the last entry that no follower needs, at least the catch-up entries before `index`.
     fn keep_after(&self, index: Index, raft: &Raft) -> Index {
         let by_count = Index(index.0.saturating_sub(self.catch_up_entries));
-        if !self.keeps_missing_entries {
-            return by_count;
-        }
-        let (sizes, database_bytes) =
-            (&self.sizes, usize::try_from(self.holds.database_bytes).unwrap_or(usize::MAX));
-        let memory_bytes_max = MISSING_BYTES_MAX.max(database_bytes / 8).min(sizes.bytes_max);
-        if sizes.kept_bytes > database_bytes.saturating_add(SNAPSHOT_BYTES)
-            || sizes.memory_bytes() > memory_bytes_max
-        {
-            return by_count;
-        }
-        // A follower that lacks compacted entries gets a snapshot in any case. One that has not answered this leader,
-        // such as its predecessor, is assumed to be at most the catch-up entries behind the start of the term.
-        let first = raft.first_available_index();
-        let needed = raft.progress().filter_map(|peer| match peer.matched {
+        self.needs(raft).map(|(_, after)| after).fold(by_count, Index::min)
+    }
+
+    /// Returns the followers that can catch up from memory, each with the last entry that it does not need.
+    fn needs<'a>(&self, raft: &'a Raft) -> impl Iterator<Item = (MemberId, Index)> + use<'a> {
+        let (first, keeps, margin) = (raft.first_index(), self.keeps_missing_entries, self.catch_up_entries);
+        // One that has not answered this leader, such as its predecessor, is assumed to be at most the catch-up entries
+        // behind the start of the term.
+        raft.progress().filter(move |_| keeps).filter_map(move |peer| match peer.matched {
             Index(0) => {
-                (peer.next >= first).then(|| Index(peer.next.prev().0.saturating_sub(self.catch_up_entries)))
+                (peer.next >= first).then(|| (peer.id, Index(peer.next.prev().0.saturating_sub(margin))))
             }
-            matched => (matched.next() >= first).then_some(matched),
-        });
-        needed.fold(by_count, Index::min)
+            matched => (matched.next() >= first).then_some((peer.id, matched)),
+        })
     }
 }

@@ -62,8 +62,13 @@ impl Evidence {
 
     /// Returns the contradiction once it is proved. An unapplied entry may still remove the leader.
     pub(crate) fn take_proof(&mut self, raft: &Raft, election_ticks: u32) -> Option<Contradiction> {
+        let needed_ticks = match self.0?.contradiction {
+            // A leader that needs this member steps down sooner, and its next term brings the entries back.
+            Contradiction::LostEntries => 3 * election_ticks,
+            Contradiction::OtherHistory => election_ticks,
+        };
         let is_proved =
-            |doubt: &mut Doubt| doubt.ticks >= election_ticks && raft.applied_index() >= raft.committed();
+            |doubt: &mut Doubt| doubt.ticks >= needed_ticks && raft.applied_index() >= raft.committed();
         let doubt = self.0.take_if(is_proved)?;
         self.0 = Some(Doubt { ticks: 0, ..doubt });
         let leader = raft.soft_state().leader;

@@ -45,8 +45,8 @@ impl ElectionTimer {
             *self = ElectionTimer::default();
         }
         // A member of a bad rank may have the only complete log, so it must campaign in the end.
-        let yields =
-            health.rank(config, raft).is_some_and(|(rank, _)| rank >= Rank::Stuck || !self.is_needed);
+        let (rank, _) = health.rank(config, raft);
+        let yields = rank >= Rank::Stuck || rank > Rank::Well && !self.is_needed;
         raft.set_abstaining(log_ticks >= limits.quick || (yields && self.leaderless_ticks < limits.election));
 
         let clients_wait = health.stalls.quorum.ticks >= limits.timeout

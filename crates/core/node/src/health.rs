@@ -20,21 +20,26 @@ use forwarded::Forwarded;
 pub use link_check::LARGE_BYTES;
 use link_check::LinkCheck;
 pub(crate) use note::Note;
-pub(crate) use rank::Rank;
-pub use rank::Unfit;
+pub use rank::Rank;
 
-/// Why a member cannot serve.
+/// What is wrong with a member. It decides the member's [`Rank`] as a leader, and its [`Sickness`] towards clients.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Ailment {
-    /// The WAL makes no progress, and the store cannot run further ahead of it.
+    /// It has found no quorum since its start.
+    Starting,
+    /// It knows that its data is wrong.
+    WrongData,
+    /// The WAL makes no progress.
     Log,
     /// The store does not keep up with the committed entries.
     Apply,
+    /// A commit of the database does not end.
+    Commit,
     /// Entries that the leader has committed do not arrive in time.
     Behind,
     /// No leader with a quorum answers.
     Link,
-    /// Only small messages reach the leader.
+    /// Only small messages reach the leader, or from a leader its quorum.
     LargePackets,
 }
 
@@ -45,6 +50,14 @@ pub struct Sickness {
     pub ailment: Ailment,
     /// Whether another member is known to serve them. If not, there may be no quorum anywhere.
     pub others_serve: bool,
+}
+
+impl Sickness {
+    /// Returns the state of a member that knows nothing about the others.
+    #[must_use]
+    pub fn alone(ailment: Ailment) -> Sickness {
+        Sickness { ailment, others_serve: false }
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -236,44 +249,18 @@ impl Health {
         self.messages.extend(others.map(|to| note.to(raft, to)));
     }
 
-    /// Returns the members that would take over, if writes are stuck on a dead link to the leader. Only a new term can
-    /// tell whether they are lost.
-    pub(crate) fn rescuers(&self, config: &Config, raft: &Raft) -> impl Iterator<Item = MemberId> {
-        let is_dead = match (self.ailment, self.probe.and_then(|probe| probe.index)) {
-            (Some(Ailment::Link), _) => !raft.has_active_leader(),
-            // A member that is further behind may be receiving a snapshot, which a new leader would start again.
-            (Some(Ailment::Behind), Some(index)) => {
-                self.is_left_behind() && index.0 < raft.committed().0.saturating_add(config.catch_up_entries)
-            }
-            _ => false,
-        };
-        let is_needed = is_dead && self.sends_clients_away() && self.forwarded.is_stuck(self.limits.quick);
-        self.answers
-            .iter()
-            .filter(move |(_, (_, answer))| is_needed && *answer == Note::CanLead)
-            .map(|(id, _)| *id)
-    }
-
-    /// Returns what this member says about itself to the sender of `question`.
-    pub(crate) fn answer(&self, config: &Config, raft: &Raft, question: &Message) -> Note {
-        let soft = raft.soft_state();
+    /// Returns what this member says about itself.
+    fn answer(&self, raft: &Raft) -> Note {
         let serves =
             (self.is_quick && self.ailment.is_none()) || raft.has_mutation(Mutation::HealthUnchecked);
-        let can_lead = self.reported_rank(config) == Rank::Well
-            && soft.role == Role::Follower
-            && question.log_term == soft.term;
-        match (serves, can_lead) {
-            (false, _) => Note::Unsure,
-            (true, false) => Note::Serving,
-            (true, true) => Note::CanLead,
-        }
+        if serves { Note::Serving } else { Note::Unsure }
     }
 
     /// Processes a question or an answer.
-    pub(crate) fn receive(&mut self, config: &Config, raft: &Raft, note: Note, message: &Message) {
+    pub(crate) fn receive(&mut self, raft: &Raft, note: Note, message: &Message) {
         if note == Note::Ask {
             self.asked_until = self.now + self.limits.timeout;
-            self.messages.push(self.answer(config, raft, message).to(raft, message.from));
+            self.messages.push(self.answer(raft).to(raft, message.from));
         } else {
             self.answers.insert(message.from, (self.now, note));
         }

@@ -10,8 +10,9 @@ use crate::Config;
 /// loads a snapshot.
 const LOAD_BYTES: u64 = 1 << 30;
 /// The held WAL may have this multiple of the database's size. A follower can only catch up if it receives faster than
-/// clients write, and then less than one database is written during its snapshot.
-const WAL_DATABASES: u64 = 2;
+/// clients write, and then less than one database is written during its snapshot. Under Kubernetes, a database has at least
+/// the writes of five minutes, so this also lasts for an absence of a quarter of an hour.
+const WAL_DATABASES: u64 = 3;
 
 /// The part of the WAL that followers need.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -30,10 +31,11 @@ struct Hold {
     until: u64,
 }
 
-/// The followers that receive a snapshot, or catch up after one.
+/// The followers that are far behind, receive a snapshot, or catch up.
 #[derive(Clone, Hash, Default, Debug)]
 pub(crate) struct Holds {
     held_ticks: u64,
+    absent_ticks: u64,
     report_ticks: u64,
     catch_up_entries: u64,
     pub(crate) database_bytes: u64,
@@ -44,8 +46,14 @@ pub(crate) struct Holds {
 
 impl Holds {
     pub(crate) fn new(config: &Config) -> Holds {
-        let Config { held_ticks, catch_up_entries, .. } = *config;
-        Holds { held_ticks, catch_up_entries, report_ticks: config.election_ticks.into(), ..Holds::default() }
+        let Config { held_ticks, absent_ticks, catch_up_entries, .. } = *config;
+        Holds {
+            held_ticks,
+            absent_ticks,
+            catch_up_entries,
+            report_ticks: config.election_ticks.into(),
+            ..Holds::default()
+        }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -71,6 +79,14 @@ impl Holds {
         }
     }
 
+    /// Begins a hold for a follower that needs the entries after `after`, before they leave memory.
+    pub(crate) fn wait_for(&mut self, peer: MemberId, after: Index, now: u64) {
+        let until = self.deadline(now).saturating_add(self.absent_ticks);
+        self.is_report_due |= !self.peers.contains_key(&peer);
+        let hold = self.peers.entry(peer).or_insert(Hold { after, until });
+        hold.until = hold.until.max(until);
+    }
+
     pub(crate) fn on_snapshot_sent(&mut self, peer: MemberId, ok: bool, now: u64) {
         let until = if ok { self.deadline(now) } else { now };
         self.peers.entry(peer).and_modify(|hold| hold.until = until);
@@ -88,6 +104,8 @@ impl Holds {
             let Some(peer) = raft.progress().find(|peer| peer.id == *id) else { return false };
             if hold.after < peer.matched && peer.matched < caught_up {
                 hold.until = hold.until.max(deadline);
+            } else if hold.after <= peer.matched && caught_up <= peer.matched {
+                hold.until = hold.until.min(deadline);
             }
             hold.after = hold.after.max(peer.matched);
             hold.until > now

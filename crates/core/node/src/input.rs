@@ -130,12 +130,6 @@ pub enum Input {
     },
     /// The process that an [`Input::PeerDown`] was about has turned out to be alive.
     PeerSurvived,
-    /// A part of a long message has arrived from the only peer that still runs. On a narrow link, the responses to
-    /// heartbeats wait behind it, and no other leader could avoid that link.
-    PartArrived {
-        /// The sender.
-        peer: MemberId,
-    },
     /// The result of a [`crate::Output::check_link`].
     LinkChecked {
         /// The peer.

@@ -8,9 +8,8 @@ use bytes::Bytes;
 use raft::{Index, MemberId, Message, MessageKind, Raft, Role};
 
 use crate::Config;
-use crate::health::{Health, Note, Rank, Unfit};
+use crate::health::{Ailment, Health, Note, Rank};
 use crate::limits::{Limits, PAUSE_FACTOR};
-use crate::stalls::Stall;
 
 /// Returns the context of a `TimeoutNow` from a leader of this rank. Go etcd ignores it. Releases that send no rank decline
 /// by this text if they are no better.
@@ -25,8 +24,12 @@ fn context(rank: Rank) -> &'static [u8] {
 /// An attempt of the leader to give up its leadership.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Resignation {
-    /// The reason.
-    pub cause: Unfit,
+    /// The rank of the leader.
+    pub rank: Rank,
+    /// Why it is slow or stuck.
+    pub ailment: Option<Ailment>,
+    /// For how long a stage has made no progress, or 0.
+    pub stalled_ticks: u64,
     /// The voter that was asked to take over.
     pub to: MemberId,
 }
@@ -95,10 +98,6 @@ impl Leadership {
         self.now += 1;
         self.followers.retain(|_, (_, heard_at)| self.now <= *heard_at + self.limits.lasting);
         self.asked.retain(|_, until| self.now < *until);
-        let rescuer = self.choose(raft, health.rescuers(config, raft)).filter(|_| config.moves_leadership());
-        if let Some(to) = rescuer.filter(|_| self.take_precaution(raft, health)) {
-            health.messages.push(Note::TakeOver.to(raft, to));
-        }
         let resignation = self.resign(config, raft, health);
         self.earlier_commit = raft.committed();
         resignation
@@ -128,7 +127,10 @@ impl Leadership {
         raft: &mut Raft,
         health: &mut Health,
     ) -> Option<Resignation> {
-        let (rank, cause) = health.rank(config, raft).filter(|_| raft.soft_state().role == Role::Leader)?;
+        let (rank, ailment) = health.rank(config, raft);
+        if rank == Rank::Well || raft.soft_state().role != Role::Leader {
+            return None;
+        }
         if self.asked.contains_key(&raft.transferee()) && self.rank_of(raft.transferee()) == Rank::Leaving {
             // A transfer to the leader itself cancels the pending one.
             raft.transfer_leader(raft.id());
@@ -140,11 +142,11 @@ impl Leadership {
             raft.progress().filter(|peer| !peer.is_learner && peer.id != raft.id()).collect();
         let are_quorum =
             2 * others.iter().filter(|peer| self.rank_of(peer.id) < Rank::Stuck).count() > others.len() + 1;
-        let can_elect = match cause {
+        let can_elect = match ailment {
             // This member cannot vote. A commit that it has no part in shows that the others can do without it.
-            Unfit::Stalled(Stall::Log, _) => are_quorum && raft.committed() > raft.persisted_index(),
+            Some(Ailment::Log) => are_quorum && raft.committed() > raft.persisted_index(),
             // This member has the longest log, and would refuse its vote.
-            Unfit::Undelivered => are_quorum,
+            Some(Ailment::LargePackets) => are_quorum,
             _ => true,
         };
         // Proposals wait while a successor catches up.
@@ -159,11 +161,12 @@ impl Leadership {
         }
         self.asked
             .insert(to, self.now + if rank < Rank::Stuck { self.limits.memory } else { self.limits.lasting });
-        match cause {
-            Unfit::Undelivered => raft.step_down(Some(to)),
+        match ailment {
+            Some(Ailment::LargePackets) => raft.step_down(Some(to)),
             _ => raft.transfer_leader(to),
         }
-        Some(Resignation { cause, to })
+        let stalled_ticks = ailment.map_or(0, |ailment| health.stalled_ticks(ailment));
+        Some(Resignation { rank, ailment, stalled_ticks, to })
     }
 
     /// Lets a planned stop ask each voter once more.

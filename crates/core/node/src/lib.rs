@@ -25,9 +25,10 @@ mod proposals;
 mod reads;
 mod repetition;
 mod stalls;
+pub mod steering;
 
 pub use contradiction::Contradiction;
-pub use health::{Ailment, LARGE_BYTES, Sickness, Unfit};
+pub use health::{Ailment, LARGE_BYTES, Rank, Sickness};
 pub use holds::LogHold;
 pub use input::{Input, Precondition, Proposal, ReadSet};
 pub use leadership::Resignation;
@@ -61,8 +62,7 @@ pub struct Config {
     pub snapshot_count: u64,
     /// Number of applied entries that compaction keeps in memory for slow followers.
     pub catch_up_entries: u64,
-    /// Whether a leader also keeps the entries that a follower lacks, while they are smaller than a snapshot
-    /// ([`Input::DatabaseSize`]).
+    /// Whether a leader also keeps the entries that a follower lacks: first in memory, and then in its WAL.
     pub keeps_missing_entries: bool,
     /// Limit on the size of the applied entries in memory, and of the entries between two snapshots, which a restart
     /// reads into memory.
@@ -72,8 +72,12 @@ pub struct Config {
     /// The entries after a sent snapshot are held until its receiver has made no progress, or has not been behind, for
     /// this many ticks. A large database extends the time.
     pub held_ticks: u64,
+    /// Further ticks for a follower that has fallen behind, and may be down.
+    pub absent_ticks: u64,
     /// Limit on the memory of the applied entries during such a hold. Older ones are read from the WAL.
     pub held_bytes_max: usize,
+    /// Limit on the proposals that wait for a leader.
+    pub waiting_proposals_max: usize,
     /// Number of ticks that a proposal waits for a leader. Must be at least the request timeout of the server.
     pub proposal_ticks: u64,
     /// Whether clients and the leadership move away from a member whose disk or links fail.
@@ -125,6 +129,8 @@ impl Config {
             log_bytes_max: None,
             compaction_step: 100,
             held_ticks: 300,
+            absent_ticks: 9000,
+            waiting_proposals_max: 5000,
             held_bytes_max: 64 << 20,
             // 5 s plus two election timeouts, at the default tick of 100 ms.
             proposal_ticks: 70,

@@ -105,7 +105,7 @@ impl MessageFilter {
 }
 
 const LOST_LOG: &str = "the leader expects entries that are missing here: the log was corrupted, truncated or lost; \
-                        remove this member and add it again";
+                        this member cannot catch up under this leader";
 
 /// Returns the problem if the message is malformed or comes from a member that may not send it. A message of a correct
 /// member only fails this check if the network has delayed it.

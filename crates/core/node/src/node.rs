@@ -41,8 +41,6 @@ pub struct Node {
     /// See [`Output::resignation`].
     resignation: Option<Resignation>,
     health: Health,
-    /// See [`Output::takes_over_for`].
-    takes_over_for: Option<MemberId>,
     failover: Option<Failover>,
     trust: Trust,
     /// See [`Output::elects_early`].
@@ -84,14 +82,13 @@ impl Node {
         let mut node = Node {
             message_filter: MessageFilter::new(config.election_ticks),
             evidence: Evidence::default(),
-            proposals: Proposals::default(),
+            proposals: Proposals::new(config.waiting_proposals_max),
             reads: Reads::new(config.seed << 20),
             compaction: Compaction::new(&config),
             election: ElectionTimer::default(),
             leadership: Leadership::new(&config),
             resignation: None,
             health: Health::new(&config),
-            takes_over_for: None,
             failover: None,
             trust: Trust::default(),
             elects_early: false,
@@ -138,7 +135,6 @@ impl Node {
             Input::PeerDown { peer, turn } => self.peer_down(peer, turn),
             Input::LinkChecked { peer, loses_large } => self.health.link.record(peer, loses_large),
             Input::Receiving { parts } => self.health.received_parts = parts,
-            Input::PartArrived { peer } => self.raft.report_active(peer),
             Input::HandOver => {
                 self.health.is_leaving = true;
                 self.leadership.forget_offers();
@@ -179,6 +175,11 @@ impl Node {
         }
     }
 
+    /// See [`Raft::restore_loss`].
+    pub fn restore_loss(&mut self, loss: Option<raft::Loss>) {
+        self.raft.restore_loss(loss);
+    }
+
     fn receive(&mut self, message: Message) {
         if !self.message_filter.accept(&self.raft, &message, self.now)
             || !self.evidence.admit(&self.raft, &message, self.now)
@@ -192,10 +193,7 @@ impl Node {
             let deadline = self.leader_deadline();
             self.proposals.add_forwarded(&mut self.raft, message, deadline);
         } else if message.kind == MessageKind::TimeoutNow
-            && self
-                .health
-                .rank(&self.config, &self.raft)
-                .is_some_and(|(rank, _)| leadership::declines(&message, rank))
+            && leadership::declines(&message, self.health.rank(&self.config, &self.raft).0)
         {
             // A transfer to the leader itself cancels the pending one, also in Go etcd.
             self.raft.transfer_leader(message.from);
@@ -213,12 +211,7 @@ impl Node {
     fn receive_note(&mut self, note: Note, message: &Message) {
         match note {
             Note::Precaution => self.leadership.begin_pause(),
-            Note::TakeOver if self.health.answer(&self.config, &self.raft, message) == Note::CanLead => {
-                self.raft.transfer_leader(self.raft.id());
-                self.takes_over_for = Some(message.from);
-            }
-            Note::TakeOver => {}
-            _ => self.health.receive(&self.config, &self.raft, note, message),
+            _ => self.health.receive(&self.raft, note, message),
         }
     }
 
@@ -343,7 +336,6 @@ impl Node {
             elects_early: std::mem::take(&mut self.elects_early),
             contradiction: self.evidence.take_proof(&self.raft, self.config.election_ticks),
             resignation: self.resignation.take(),
-            takes_over_for: self.takes_over_for.take(),
             check_link: self.health.link.due.pop_first(),
             leadership: ready.soft_state,
             conf_state: self.conf_state.take(),
@@ -497,7 +489,7 @@ impl Node {
     fn advance_applied(&mut self) {
         let barrier = self.conf_changes.front().map_or(Index(u64::MAX), |index| index.prev());
         self.raft.on_applied(self.applied.min(barrier));
-        self.compaction.compact(&mut self.raft);
+        self.compaction.compact(&mut self.raft, self.now);
         self.campaign_if_single_voter();
     }
 

@@ -57,8 +57,6 @@ pub struct Output {
     pub contradiction: Option<crate::Contradiction>,
     /// Set if this member tries to give up its leadership.
     pub resignation: Option<Resignation>,
-    /// Set if this member has asked for the leadership, because the given member does not reach the leader.
-    pub takes_over_for: Option<MemberId>,
     /// A peer to send a large request to, beside the streams. Acknowledged with [`crate::Input::LinkChecked`].
     pub check_link: Option<MemberId>,
     /// Set if leader, role or term changed.

@@ -7,8 +7,6 @@ use raft::{ConfChange, Entry, EntryKind, MemberId, Message, Mutation, ProposeErr
 use crate::inflight::Inflight;
 use crate::{Proposal, ProposalError};
 
-/// Maximum number of queued proposals.
-const PENDING_MAX: usize = 5000;
 /// A batch is complete when it reaches this size. Followers forward each batch in one message.
 const BATCH_BYTES: usize = 1 << 20;
 
@@ -27,6 +25,7 @@ struct Pending {
 #[derive(Clone, Hash, Default, Debug)]
 pub(crate) struct Proposals {
     pending: VecDeque<Pending>,
+    pending_max: usize,
     failed: Vec<(u64, ProposalError)>,
     pub(crate) inflight: Inflight,
     /// Whether proposals wait because the leader is muted.
@@ -34,6 +33,9 @@ pub(crate) struct Proposals {
 }
 
 impl Proposals {
+    pub(crate) fn new(pending_max: usize) -> Proposals {
+        Proposals { pending_max, ..Proposals::default() }
+    }
     pub(crate) fn add(&mut self, proposal: Proposal, deadline: u64) {
         let Proposal { id, data } = proposal;
         self.push(Pending {
@@ -87,7 +89,7 @@ impl Proposals {
 
     /// Returns whether the queue is full.
     pub(crate) fn is_full(&self) -> bool {
-        self.pending.len() >= PENDING_MAX
+        self.pending.len() >= self.pending_max
     }
 
     pub(crate) fn fail(&mut self, id: u64, reason: ProposalError) {

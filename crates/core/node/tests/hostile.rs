@@ -588,7 +588,7 @@ fn member_with_an_older_disk_ends() {
         cluster.converge();
         cluster.disks.insert(follower, old);
         cluster.crash(follower);
-        idle(cluster, 12, 0);
+        idle(cluster, 32, 0);
         assert_eq!(cluster.contradictions, [(follower, node::Contradiction::LostEntries)].into());
     });
 }
@@ -609,6 +609,31 @@ fn member_ends_if_the_majority_has_lost_its_committed_entries() {
         idle(cluster, 15, 0);
         assert_eq!(cluster.contradictions, [(3, node::Contradiction::OtherHistory)].into());
         assert_eq!(cluster.disks[&3].entries, kept);
+    });
+}
+
+#[test]
+fn majority_with_older_disks_catches_up_in_the_next_term() {
+    each_seed(5, |cluster| {
+        cluster.converge();
+        let old = cluster.disks.clone();
+        cluster.converge();
+        let leader = cluster.leader().unwrap().0.0;
+        let committed = cluster.nodes[&leader].raft().committed();
+        for id in (1..=MEMBERS).filter(|id| *id != leader) {
+            cluster.disks.insert(id, old[&id].clone());
+            cluster.crash(id);
+        }
+        idle(cluster, 100, 0);
+        assert_eq!((cluster.contradictions.len(), cluster.leader().unwrap().0.0), (0, leader));
+        for node in cluster.nodes.values() {
+            assert!(
+                node.raft().loss().is_none() && node.raft().committed() > committed,
+                "{:?} {:?} {committed}",
+                node.raft().loss(),
+                node.status()
+            );
+        }
     });
 }
 

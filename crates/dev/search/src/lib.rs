@@ -1,4 +1,4 @@
-//! Bounded exhaustive search of clusters of real [`node::Node`]s, for Balsa's departures from Raft (docs/search.md).
+//! Bounded exhaustive search of clusters of real [`node::Node`]s, for Balsa's departures from Raft (docs/testing.md).
 //!
 //! A [`Scenario`] is a script with a default schedule. A [`Search`] runs every execution that deviates from this
 //! schedule at most a given number of times, and checks each step.

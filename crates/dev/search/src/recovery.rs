@@ -37,7 +37,7 @@ impl World {
         self.ids().try_for_each(|id| self.step(id, &Step::AcceptUnknownVoters, context))
     }
 
-    /// Returns whether a running voter knows the latest membership, and a quorum of it runs Balsa (docs/decisions/0028).
+    /// Returns whether a running voter knows the latest membership, and a quorum of it runs Balsa (docs/consensus.md).
     fn must_recover_without_stopped(&self) -> bool {
         self.ids().any(|id| self.can_lead(id)) && self.members.iter().all(|member| !member.is_go)
     }

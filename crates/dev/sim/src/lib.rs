@@ -26,10 +26,10 @@
 //! | code | reason | tests |
 //! |---|---|---|
 //! | flipped bits in WALs, and malformed entries or messages | simulated members are correct | the crates that read these formats; `node/tests/hostile.rs`, `server/tests/compat` |
-//! | starts after an operator has moved, deleted or restored single files | the checkers assume that only members change files | `replica/src/start`, `engine/src/bootstrap` |
-//! | `--force-new-cluster` with a peer URL that is taken | simulated members have no default URLs | `replica/src/start/force.rs` |
-//! | logs with v2 requests | only etcd 3.5 writes them | `replica/src/start/etcd_3_5.rs`, `server/tests/compat/data_dir.rs` |
-//! | a snapshot that cancels a compaction; `--force-new-cluster` with an uncommitted snapshot, or on a sole member with uncommitted entries | the fault model permits these, but a coverage run of ten minutes did not reach them | `replica/src/apply.rs`, `replica/src/start/force.rs` |
+//! | starts after an operator has moved, deleted or restored single files | the checkers assume that only members change files | `replica/src/data/start`, `engine/src/bootstrap` |
+//! | `--force-new-cluster` with a peer URL that is taken | simulated members have no default URLs | `replica/src/data/start/force.rs` |
+//! | logs with v2 requests | only etcd 3.5 writes them | `replica/src/data/start/etcd_3_5.rs`, `server/tests/compat/data_dir.rs` |
+//! | a snapshot that cancels a compaction; `--force-new-cluster` with an uncommitted snapshot, or on a sole member with uncommitted entries | the fault model permits these, but a coverage run of ten minutes did not reach them | `replica/src/apply.rs`, `replica/src/data/start/force.rs` |
 //! | fatal errors of apply, such as an unsupported cluster version | all simulated members have the same version | `store/testdata` |
 //! | fixed limits of queued proposals, reads and snapshots | a run has too few requests to reach them | `node/tests/limits.rs`, `replica/src/apply.rs` |
 //! | two clusters with the same ids | the checkers know one log | `server/tests/cluster/repair.rs` |
@@ -58,6 +58,7 @@ mod failure;
 mod faults;
 mod lease_checker;
 mod ledger;
+mod links;
 mod log_model;
 mod model;
 mod process;
@@ -69,6 +70,7 @@ mod workload;
 
 pub use cluster::{Cluster, Summary};
 pub use failure::Failure;
+pub use links::Links;
 pub use replica::Mutation;
 pub use simulation::{Report, Simulation};
 pub use steady::Steady;

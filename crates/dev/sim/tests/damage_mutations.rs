@@ -1,5 +1,4 @@
 //! Checks that the simulation with damaged databases detects bugs in comparisons and repairs.
-#![cfg(feature = "mutations")]
 
 use sim::Cluster;
 use sim::Mutation::{self, *};

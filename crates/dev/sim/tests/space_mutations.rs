@@ -1,5 +1,4 @@
 //! The simulator detects bugs in the handling of full disks, of turns to defragment, and of NOSPACE alarms.
-#![cfg(feature = "mutations")]
 
 use sim::{Cluster, Mutation};
 

@@ -42,7 +42,7 @@ impl Forwarded {
         self.oldest.as_ref().map_or(0, |sample| sample.ticks)
     }
 
-    pub(super) fn is_stuck(&self, ticks: u64) -> bool {
+    fn is_stuck(&self, ticks: u64) -> bool {
         self.oldest.as_ref().is_some_and(|sample| sample.ticks >= ticks)
     }
 }

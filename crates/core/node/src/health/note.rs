@@ -11,12 +11,8 @@ pub(crate) enum Note {
     Unsure,
     /// I do.
     Serving,
-    /// I do, and could take over from your leader.
-    CanLead,
-    /// Please do.
-    TakeOver,
     /// I move the leadership as a precaution.
-    Precaution,
+    Precaution = 6,
 }
 
 impl Note {
@@ -30,7 +26,13 @@ impl Note {
         if message.kind != MessageKind::HeartbeatResp || message.term.0 > 0 {
             return None;
         }
-        let notes = [Note::Ask, Note::Unsure, Note::Serving, Note::CanLead, Note::TakeOver, Note::Precaution];
-        notes.into_iter().find(|note| *note as u64 == message.reject_hint.0)
+        match message.reject_hint.0 {
+            1 => Some(Note::Ask),
+            // Version 0.1.1 sends 5 if it is cut off, and 4 instead of 3 if it could lead.
+            2 | 5 => Some(Note::Unsure),
+            3 | 4 => Some(Note::Serving),
+            6 => Some(Note::Precaution),
+            _ => None,
+        }
     }
 }

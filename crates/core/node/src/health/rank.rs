@@ -9,13 +9,19 @@ use crate::stalls::Stall;
 
 /// Best first. A follower sends the number as `reject_hint` of its heartbeat responses, where Go etcd sends 0.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
-pub(crate) enum Rank {
+pub enum Rank {
+    /// Nothing speaks against it.
     #[default]
     Well,
+    /// See [`Config::avoids_leadership`].
     Arbiter,
+    /// A stage has stalled.
     Slow,
+    /// See [`crate::Input::Suspect`].
     Suspect,
+    /// A stage hangs, or its appends do not reach a quorum.
     Stuck,
+    /// See [`crate::Input::HandOver`].
     Leaving,
 }
 
@@ -26,32 +32,29 @@ impl Rank {
     }
 }
 
-/// Why a member should not lead.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Unfit {
-    /// A stage has made no progress for this number of ticks.
-    Stalled(Stall, u64),
-    /// See [`crate::Input::Suspect`].
-    Suspect,
-    /// Its appends do not reach a quorum.
-    Undelivered,
-    /// See [`Config::avoids_leadership`].
-    Arbiter,
-    /// See [`crate::Input::HandOver`].
-    Leaving,
-}
-
 impl Health {
-    /// Returns the present rank with its cause, or `None` if the member is well.
-    pub(crate) fn rank(&self, config: &Config, raft: &Raft) -> Option<(Rank, Unfit)> {
-        let observed = self.observed_rank(raft, self.limits.stall).filter(|_| config.moves_leadership());
-        observed.into_iter().chain(self.given_rank(config)).max_by_key(|(rank, _)| *rank)
+    /// Returns the present rank, with the ailment that makes it slow or stuck.
+    pub(crate) fn rank(&self, config: &Config, raft: &Raft) -> (Rank, Option<Ailment>) {
+        let given = self.given_rank(config);
+        match self.observed_rank(raft, self.limits.stall).filter(|_| config.moves_leadership()) {
+            Some((observed, ailment)) if observed > given => (observed, Some(ailment)),
+            _ => (given, None),
+        }
     }
 
     /// Returns the rank as a successor. It is stricter than [`Health::rank`], so that a fault that all members share, or
     /// have in turn, moves no leadership.
     pub(crate) fn reported_rank(&self, config: &Config) -> Rank {
-        self.given_rank(config).map_or(Rank::Well, |(rank, _)| rank).max(self.remembered.0)
+        self.given_rank(config).max(self.remembered.0)
+    }
+
+    /// Returns for how long the stage with this ailment has made no progress.
+    pub(crate) fn stalled_ticks(&self, ailment: Ailment) -> u64 {
+        let stages = [Stall::Log, Stall::Apply, Stall::Commit];
+        stages
+            .into_iter()
+            .find(|stage| ailment_of(*stage) == ailment)
+            .map_or(0, |stage| self.stalls.ticks(stage))
     }
 
     pub(super) fn remember_stalls(&mut self, raft: &Raft) {
@@ -61,21 +64,34 @@ impl Health {
         }
     }
 
-    fn given_rank(&self, config: &Config) -> Option<(Rank, Unfit)> {
-        let leaving = self.is_leaving.then_some((Rank::Leaving, Unfit::Leaving));
-        leaving
-            .or(self.is_suspect.then_some((Rank::Suspect, Unfit::Suspect)))
-            .or(config.avoids_leadership.then_some((Rank::Arbiter, Unfit::Arbiter)))
+    fn given_rank(&self, config: &Config) -> Rank {
+        if self.is_leaving {
+            Rank::Leaving
+        } else if self.is_suspect {
+            Rank::Suspect
+        } else if config.avoids_leadership {
+            Rank::Arbiter
+        } else {
+            Rank::Well
+        }
     }
 
-    fn observed_rank(&self, raft: &Raft, stall_ticks: u64) -> Option<(Rank, Unfit)> {
+    fn observed_rank(&self, raft: &Raft, stall_ticks: u64) -> Option<(Rank, Ailment)> {
         if self.link.blocks_quorum(raft) {
-            return Some((Rank::Stuck, Unfit::Undelivered));
+            return Some((Rank::Stuck, Ailment::LargePackets));
         }
         let hung = self.stalls.exceeding(stall_ticks.saturating_mul(LASTING_TIMEOUTS.into()));
         let stall = hung.or(self.stalls.exceeding(stall_ticks))?;
         let rank =
             if hung.is_some() || self.ailment == Some(Ailment::Log) { Rank::Stuck } else { Rank::Slow };
-        Some((rank, Unfit::Stalled(stall, self.stalls.ticks(stall))))
+        Some((rank, ailment_of(stall)))
+    }
+}
+
+fn ailment_of(stage: Stall) -> Ailment {
+    match stage {
+        Stall::Log => Ailment::Log,
+        Stall::Apply => Ailment::Apply,
+        Stall::Commit => Ailment::Commit,
     }
 }

@@ -1,4 +1,4 @@
-//! Hooks for the crate `search`, which fires timers in any order instead of counting ticks (docs/search.md).
+//! Hooks for the crate `search`, which fires timers in any order instead of counting ticks (docs/testing.md).
 
 use std::hash::{Hash, Hasher};
 
@@ -26,6 +26,9 @@ impl Node {
     }
 
     /// Hashes the state that remains after [`Node::take_output`], except what has no effect without ticks.
+    ///
+    /// A new field that has an effect without ticks must be hashed here, or the search takes different states for
+    /// equal.
     pub fn hash_untimed(&self, state: &mut impl Hasher) {
         self.raft.hash_untimed(state);
         (&self.message_filter, &self.evidence, &self.proposals, &self.reads, &self.compaction).hash(state);

@@ -176,6 +176,7 @@ impl Backup {
                 replay.advance(Target::Index(index), &mut |_| ())?;
                 check(&replay, replay.mark().index == index).map_err(Error::Failed)?;
             }
+            check(&replay, replay.mark().term == span.last.term).map_err(Error::Failed)?;
             let last_revision = replay.mark().revision;
             drop(replay);
             for _ in 0..span.base_count() {

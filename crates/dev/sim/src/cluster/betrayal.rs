@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use disk::{Disk, MemDisk, Open};
 use raft::{Entry, Index, MemberId, Role};
-use replica::{Ban, StartedMember};
+use replica::{Finding, Rival, StartedMember};
 use store::Store;
 
 use super::world::World;
@@ -120,7 +120,7 @@ impl World {
         Ok(())
     }
 
-    /// Gives up to half of the members of a settled cluster an empty or an older disk. Each must end, and stay down.
+    /// Gives up to half of the members of a settled cluster an empty or an older disk. Each must end, and remember its loss.
     pub fn return_with_old_disks(&mut self) -> Result<()> {
         let Some(leadership @ (leader, _)) = self.leadership() else { return Ok(()) };
         let members = self.members[&leader].process.as_ref().ok_or("no leader")?.store().members().clone();
@@ -150,9 +150,14 @@ impl World {
             }
             if own.voters().eq([id]) {
                 // It would elect itself, and the ledger knows only one cluster.
-                let is_founder = boot::database(&disk).load_standing()?.is_founder;
-                let ban = Ban::of_founder(id, &own, leader, &Vec::from_iter(members.list.values().cloned()));
-                if own.list.len() == 1 && own.removed.is_empty() && !(is_founder && ban.is_some()) {
+                let origin = boot::database(&disk).load_standing()?.past.origin;
+                let rival = Rival {
+                    has_same_id: true,
+                    has_leader: true,
+                    members: members.list.values().cloned().collect(),
+                };
+                let finding = Finding::of_rival(&rival, leader, &own, origin, true);
+                if own.list.len() == 1 && own.removed.is_empty() && finding != Some(Finding::SecondCluster) {
                     return Err(format!("member {id} becomes a second cluster").into());
                 }
             } else if restored.entries.last().map_or(restored.snapshot_index, |entry| entry.index)
@@ -188,7 +193,8 @@ impl World {
             self.advance_time(if is_busy { 1 } else { 10 });
         }
         for (id, _) in victims {
-            if self.start_betrayed(&copy(&self.members[&id].disk), self.members[&id].identity)?.is_some() {
+            let loss = boot::database(&copy(&self.members[&id].disk)).load_standing()?.past.loss;
+            if loss.map(|loss| (loss.leader.0, loss.term)) != Some(leadership) {
                 return Err(format!("member {id} has forgotten that it has lost entries").into());
             }
             self.summary.bans += 1;
@@ -219,14 +225,7 @@ impl World {
 
 fn apply(store: &mut Store, entries: &[Entry]) -> Result<()> {
     for entry in entries {
-        if entry.changes_members() {
-            replica::apply_conf_change(store, entry);
-        } else {
-            store.apply(store::Entry { index: entry.index.0, term: entry.term.0, data: &entry.data }, |_| {
-                false
-            });
-        }
-        while store.maintain(1000)? {}
+        replica::replay::apply(store, entry).map_err(|error| error.to_string())?;
     }
     Ok(store.commit()?)
 }

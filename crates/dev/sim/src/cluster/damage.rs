@@ -142,7 +142,7 @@ impl World {
 
     /// Creates the marker as an operator does, if the member is disputed.
     fn settle_dispute(&mut self, id: u64) {
-        let is_unaware = self.standing(id).is_some_and(|own| !own.is_damaged);
+        let is_unaware = self.standing(id).is_some_and(|own| !own.is_damaged());
         let is_disputed = self.standing(id).is_some_and(|own| own.is_disputed());
         let is_accused = self
             .members

@@ -222,7 +222,7 @@ impl World {
 
     fn survey(&self, id: u64, mut roll: Roll) -> Roll {
         if self.members[&id].process.is_none() {
-            roll.add(id, Standing { is_damaged: true, ..Standing::default() }, []);
+            roll.add(id, Standing { condition: replica::Condition::Wrong, ..Standing::default() }, []);
         }
         for (other, process) in self.responding(id) {
             roll.add_removed(process.store().members().removed.iter().copied());
@@ -306,6 +306,12 @@ impl World {
             self.integrity(other).into_iter().for_each(Integrity::request);
         }
         let Some(before) = own else { return self.attempt_repair(id, &comparison, &pins) };
+        let now_ms = self.now_ms();
+        for other in comparison.confirmed_members() {
+            if let Some(Integrity { schedule: Some((schedule, started_ms)), .. }) = self.integrity(other) {
+                schedule.confirmed(now_ms - *started_ms, 0);
+            }
+        }
         drop(pins);
         self.record_verdict(id, &before, &comparison)
     }

@@ -492,7 +492,7 @@ impl World {
         let reason = match halt {
             Halt::Violation(_)
                 if self.members[&id].is_betrayed
-                    && self.standing(id).is_some_and(|own| own.ban.is_some()) =>
+                    && self.standing(id).is_some_and(|own| own.past.loss.is_some()) =>
             {
                 self.remove_process(id, Departure::DiskLost);
                 return Ok(());

@@ -143,7 +143,7 @@ impl Process {
             }
             ApplyResult::Events(events) => {
                 let revision = events.last().map_or(0, |last| last.revision);
-                self.watch_is_woken |= self.events.push(events, revision);
+                self.watch_is_woken |= self.events.push(events, revision, |batch| batch.put_bytes());
                 events.clear();
             }
             ApplyResult::Restored(revision) if self.is_damaged || crate::boot::is_altered(self.store()) => {
@@ -235,12 +235,20 @@ impl Process {
         Ok("defragment".into())
     }
 
-    /// A step of a compaction.
+    /// A step of a compaction, on the apply thread or in the background.
     pub(super) fn compact(&mut self, env: &mut Env<'_>) -> ActionResult {
+        if !env.rng.once_in(4)
+            && let Some(read) = self.compaction_reads.pop()
+        {
+            read.run();
+            return Ok("read records for a compaction".into());
+        }
         let budget = 1 + env.rng.below(12) as usize;
-        let done = self.applier.compact(budget).map_err(exit_with_context("compact"))?;
-        self.is_compaction_scheduled =
-            matches!(done, Compaction::Delayed | Compaction::Postponed | Compaction::Unfinished);
+        let done = self
+            .applier
+            .compact(budget, |read| self.compaction_reads.push(read))
+            .map_err(exit_with_context("compact"))?;
+        self.is_compaction_scheduled = !matches!(done, Compaction::Finished | Compaction::Canceled);
         Ok(format!("compact {budget} records: {done:?}{}", self.dispatch_buffer()?))
     }
 
@@ -284,7 +292,7 @@ impl Process {
     pub(super) fn deliver(&mut self, env: &mut Env<'_>) -> Result<String, String> {
         let waiting: Vec<_> = env.watchers.streams().filter(|id| self.hub.outbox_len(*id) > 0).collect();
         let stream = *env.rng.pick(&waiting);
-        let outputs = self.hub.poll(stream, 1 + env.rng.below(1000) as usize);
+        let outputs = mvcc::watch::merge(self.hub.poll(stream, 1 + env.rng.below(1000) as usize));
         let count = outputs.len();
         let (id, revision) = (self.id(), self.store().revision());
         for output in outputs {

@@ -144,9 +144,10 @@ impl Process {
                     self.early_elections += 1;
                     self.lessor.cover_early_election(self.clock_ms(env.ledger.leases.now_ms));
                 }
-                Work::Contradicted { ban, .. } => {
-                    let _ = self.applier.database().mark_banned(ban);
-                    return Err(Halt::Violation(ban.to_string()));
+                Work::Contradicted(finding) => return Err(Halt::Violation(finding.to_string())),
+                Work::Loss(loss) => {
+                    let stored = self.applier.database().update_past(|past| past.loss = loss);
+                    stored.map_err(|error| Halt::Exited(error.to_string()))?;
                 }
                 Work::CheckLink(peer) => self.out.push(Outgoing::LinkCheck(peer.0)),
                 Work::Send(messages) => self.send(messages, env.log_model)?,
@@ -171,11 +172,7 @@ impl Process {
                     }
                     self.files.push(job);
                 }
-                Work::Log { .. }
-                | Work::Resigning(_)
-                | Work::AccessChange(_)
-                | Work::TakingOver(_)
-                | Work::Sickness(_) => {}
+                Work::Log { .. } | Work::Resigning(_) | Work::AccessChange(_) | Work::Sickness(_) => {}
                 Work::Leadership(state) => {
                     if state.role == Role::Leader {
                         let raft = self.consensus.node().raft();
@@ -288,9 +285,6 @@ fn describe_output(output: &Output) -> String {
     }
     if let Some(index) = output.snapshot_due {
         line += &format!(", snapshot due at {index}");
-    }
-    if let Some(member) = output.takes_over_for {
-        line += &format!(", takes over for {member}");
     }
     if !output.failed.is_empty() {
         line += &format!(", rejected {:?}", output.failed);

@@ -85,7 +85,8 @@ impl Process {
 
     pub(super) fn leases_are_due(&self, now_ms: u64) -> bool {
         let (now_ms, clock) = (self.clock_ms(now_ms), self.lessor.clock());
-        !self.confirms_leases && (clock.is_due(now_ms) || clock.is_checkpoint_due(now_ms))
+        !self.confirms_leases
+            && (self.lessor.backlog_wait_ms(now_ms) == Some(0) || clock.is_checkpoint_due(now_ms))
     }
 
     /// Returns a new request id and the encoded request.
@@ -97,7 +98,7 @@ impl Process {
     /// Collects expired leases. They are revoked after a linearizable read.
     pub(super) fn expire(&mut self, env: &mut Env<'_>) -> String {
         let (now_ms, term) = (self.clock_ms(env.ledger.leases.now_ms), self.soft_state().term);
-        let Some(due) = self.lessor.collect_due(now_ms, term) else {
+        let Some(due) = self.lessor.collect_due(now_ms, term, &Magnified(self.store().reader())) else {
             return String::new();
         };
         let line = format!("leases {:?} have expired", due.expired);
@@ -127,5 +128,21 @@ impl Process {
             self.propose_as_leader(self.next_id, data, precondition);
         }
         format!("propose to revoke {:?}", due.expired)
+    }
+}
+
+/// Lets the few keys of a lease count as many, so that leases wait for their turn.
+struct Magnified(store::StoreReader);
+
+impl replica::LeasedKeys for Magnified {
+    fn ttl(&self, lease: i64) -> i64 {
+        self.0.ttl(lease)
+    }
+    fn count(&self, lease: i64) -> usize {
+        1000 * self.0.lease_key_count(lease)
+    }
+
+    fn attachments(&self) -> u64 {
+        self.0.lease_attachments()
     }
 }

@@ -89,7 +89,7 @@ impl Process {
         }
     }
 
-    /// Returns the number of segments that followers need, if these are within the limits of docs/bounds.md.
+    /// Returns the number of segments that followers need, if these are within the limits of `replica/src/files.rs`.
     fn held_segments(&self) -> Option<usize> {
         let count = wal::Wal::segments_from(&self.disk, WAL_DIR.as_ref(), self.held?).ok()?;
         (count <= 64 && self.disk.free_bytes(WAL_DIR.as_ref()).ok()? >= 1 << 30).then_some(count)

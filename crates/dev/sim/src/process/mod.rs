@@ -209,6 +209,8 @@ pub(crate) struct Process {
     is_interval_running: bool,
     /// The timer for steps of a compaction is running.
     is_compaction_scheduled: bool,
+    /// Work for the background threads.
+    compaction_reads: Vec<mvcc::CompactionRead>,
     /// The timer for steps of a defragmentation is running.
     is_defragmentation_scheduled: bool,
     /// Results of the applier that were not passed on yet.
@@ -285,7 +287,7 @@ impl Process {
         config.snapshot_count = SNAPSHOT_COUNT;
         config.catch_up_entries = CATCH_UP_ENTRIES;
         config.compaction_step = COMPACTION_STEP;
-        config.held_ticks = HELD_TICKS;
+        (config.held_ticks, config.absent_ticks) = (HELD_TICKS, 2 * HELD_TICKS);
         config.held_bytes_max = [0, 300, 2000][seed as usize % 3];
         (config.backlog_bytes_max, config.uncommitted_bytes_max) = (BACKLOG_BYTES_MAX, 2 * BACKLOG_BYTES_MAX);
         match mutation {
@@ -314,7 +316,7 @@ impl Process {
             config.mutation = mutation.and_then(to_raft_mutation);
         }
         #[cfg_attr(not(feature = "mutations"), allow(unused_mut))]
-        let mut hub = WatchHub::new(store.revision());
+        let mut hub = WatchHub::new(store.revision()).with_bursts();
         #[cfg(feature = "mutations")]
         if mutation == Some(Mutation::CatchUpSkipsRevision) {
             hub.skip_at_catch_up();
@@ -341,8 +343,9 @@ impl Process {
             *rng.pick(&[RetainedRevisions::Period(RETAINED_MS), RetainedRevisions::Count(RETAINED_COUNT)]);
         let compaction = AutoCompaction::new(retain, now_ms, store.revision());
         let applied = restored.applied;
-        let node =
+        let mut node =
             Node::new(config, restored).map_err(|error| format!("the node does not start: {error}"))?;
+        node.restore_loss(boot::database(disk).load_standing().ok().and_then(|own| own.past.loss));
         let mut consensus = Consensus::new(node);
         consensus.inject(mutation);
         let mut applier =
@@ -378,6 +381,7 @@ impl Process {
             flushes: Vec::new(),
             is_interval_running: first.starts_interval,
             is_compaction_scheduled: first.starts_compaction,
+            compaction_reads: Vec::new(),
             is_defragmentation_scheduled: first.starts_defragmentation,
             results: ApplyResults::default(),
             published: applier.index(),
@@ -402,7 +406,7 @@ impl Process {
             reads,
             rounds: Vec::new(),
             readable: VecDeque::new(),
-            events: EventQueue::new(1 + seed as usize % 20),
+            events: EventQueue::new(1 + seed as usize % 20, 1 << (8 + seed % 13)),
             watch_is_woken: false,
             next_id: LEASE_CLOCK_REQUEST | seed << 20,
             removed,
@@ -479,7 +483,7 @@ impl Process {
             Action::Interval => self.is_interval_running,
             Action::Commit => self.to_commit.front().is_some_and(|buffer| self.is_synced(buffer.index)),
             Action::Defragment => self.is_defragmentation_scheduled,
-            Action::Compact => self.is_compaction_scheduled,
+            Action::Compact => self.is_compaction_scheduled || !self.compaction_reads.is_empty(),
             Action::Distribute => self.watch_is_woken,
             Action::CatchUp => self.hub.has_lagging(),
             Action::Deliver => watchers.streams().any(|stream| self.hub.outbox_len(stream) > 0),

@@ -1,8 +1,8 @@
 //! Where the other members are, if their addresses may have changed (`--update-peer-urls`).
 //!
 //! Raft's safety rests on ids, which each stream checks, so any address may be tried. The danger is a copy of a cluster
-//! that reaches its original. Therefore a member that has moved never dials a stored URL, and no member follows the call of
-//! a peer that it already reaches.
+//! that reaches its original. Therefore `--initial-cluster` takes the place of the stored URLs, and no member follows the
+//! call of a peer that it already reaches.
 
 use std::collections::BTreeMap;
 
@@ -43,7 +43,8 @@ impl Addresses {
     /// Returns the URLs to try in turn.
     pub(super) fn of(&self, member: &Member) -> Vec<String> {
         let mut urls = self.claimed_by(member.id).unwrap_or_default();
-        let stored = member.peer_urls.iter().filter(|url| !self.former.contains(url));
+        let is_listed = self.listed.contains_key(&member.name);
+        let stored = member.peer_urls.iter().filter(|url| !is_listed && !self.former.contains(url));
         for url in stored.chain(self.listed.get(&member.name).into_iter().flatten()) {
             urls.extend((!urls.contains(url)).then(|| url.clone()));
         }

@@ -34,6 +34,15 @@ pub enum Error {
     Timeout,
 }
 
+impl Error {
+    /// Returns whether the time of the request has passed, or the kernel has given up retransmitting it.
+    pub fn is_timeout(&self) -> bool {
+        let Error::Http(error) = self else { return matches!(self, Error::Timeout) };
+        let cause = std::error::Error::source(error).and_then(|cause| cause.downcast_ref::<std::io::Error>());
+        cause.is_some_and(|cause| cause.kind() == std::io::ErrorKind::TimedOut)
+    }
+}
+
 /// Returns Go's error text for a failed request. If the connection failed, this is the text of the cause.
 fn http_text(error: &hyper::Error) -> String {
     match std::error::Error::source(error).and_then(|cause| cause.downcast_ref()) {
@@ -52,11 +61,10 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Host(pub Option<IpAddr>);
 
-/// Limit on idle connections to one URL. Further ones are closed.
-const IDLE_MAX: usize = 4;
-const PATIENT_IDLE_MAX: usize = 16;
+/// Limit on idle connections to one URL. A leader of Go etcd needs one for each concurrent renewal of a lease.
+const IDLE_MAX: usize = 1024;
 /// A firewall may have forgotten a connection that was idle for longer.
-const PATIENT_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Opens all connections to other members. Cheap to clone.
 #[derive(Clone)]
@@ -68,9 +76,6 @@ pub struct Dialer {
     read_timeout: Duration,
     /// Idle connections, by URL.
     idle: Arc<Pool<Body>>,
-    /// See [`Dialer::patient`].
-    patient_idle: Arc<Pool<Body>>,
-    is_patient: bool,
 }
 
 /// TLS settings for connections to peers. Without certificate files, the certificate authorities of the system are
@@ -115,16 +120,8 @@ impl Dialer {
             local_address: choose_local_address(config),
             timeout: Duration::from_millis(1000 + config.election_ms),
             read_timeout: config.raft_read_timeout,
-            idle: Arc::new(Pool::new(IDLE_MAX, Duration::MAX)),
-            patient_idle: Arc::new(Pool::new(PATIENT_IDLE_MAX, PATIENT_IDLE_TIMEOUT)),
-            is_patient: false,
+            idle: Arc::new(Pool::new(IDLE_MAX, IDLE_TIMEOUT)),
         })
-    }
-
-    /// Returns a dialer with connections of its own, each of which it keeps until a request on it fails, as Go etcd does.
-    /// On a lossy link, a new connection can take longer than a lease has left.
-    pub(super) fn patient(&self) -> Dialer {
-        Dialer { idle: self.patient_idle.clone(), is_patient: true, ..self.clone() }
     }
 
     /// Returns the time without any data after which a stream is considered lost.
@@ -191,9 +188,8 @@ impl Dialer {
         let body = if body.is_empty() { Body::Empty } else { Body::from_bytes(body) };
         let exchange = async {
             let request = with_host(url, Request::from_parts(head, body))?;
-            let send_timeout = if self.is_patient { 2 * self.read_timeout } else { self.timeout };
             let dial =
-                async { Box::pin(self.connect(url, Some(send_timeout))).await.map(|(stream, _)| stream) };
+                async { Box::pin(self.connect(url, Some(self.timeout))).await.map(|(stream, _)| stream) };
             let (response, connection) = self.idle.send(url, request, dial).await?;
             let (head, body) = response.into_parts();
             let body = collect(body, body_max).await?;
@@ -201,7 +197,7 @@ impl Dialer {
             Ok(Response::from_parts(head, body))
         };
         let response = tokio::time::timeout(timeout, exchange).await.unwrap_or(Err(Error::Timeout));
-        if response.is_err() && !self.is_patient {
+        if response.is_err() {
             // The host may have failed without closing its connections. Discard all idle connections to it, so that the
             // next request opens a new one.
             self.idle.discard(url);
@@ -311,26 +307,6 @@ pub(super) mod tests {
         for (response, expected) in [(ok, true), (failed, false), ("", false)] {
             let (url, _server) = serve_once(response.as_bytes()).await;
             assert_eq!(dialer.reconnect(&url).await, expected, "{response}");
-        }
-    }
-
-    #[tokio::test]
-    async fn failed_request_leaves_the_connections_of_the_patient_dialer_open() {
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let url = format!("http://{}", listener.local_addr().unwrap());
-        tokio::spawn(async move {
-            let (mut socket, _) = listener.accept().await.unwrap();
-            drop(listener);
-            while let Ok(1..) = socket.read(&mut [0; 4096]).await {
-                socket.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok").await.unwrap();
-            }
-        });
-        let dialer = Dialer::new(&Config::default()).unwrap();
-        for (dialer, succeeds) in
-            [(dialer.patient(), true), (dialer.clone(), false), (dialer.patient(), true)]
-        {
-            let request = Request::get("/").body(Bytes::new()).unwrap();
-            assert_eq!(dialer.request(&url, request, 2, Duration::from_secs(5)).await.is_ok(), succeeds);
         }
     }
 

@@ -20,35 +20,7 @@ const RESERVE_BYTES: usize = 2 << 20;
 /// Memory that each entry of a message takes besides its data. It counts towards [`MESSAGE_BYTES_MAX`].
 const ENTRY_BYTES: u64 = 64;
 
-/// A kind of stream.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Kind {
-    /// All messages except appends. Also appends, while no msgapp stream is open.
-    Message,
-    /// Appends.
-    MsgApp,
-}
-
-impl Kind {
-    /// Both kinds, in the order in which the streams are opened.
-    pub const ALL: [Kind; 2] = [Kind::MsgApp, Kind::Message];
-
-    /// Returns the name in URL paths.
-    pub fn path(self) -> &'static str {
-        match self {
-            Kind::Message => "message",
-            Kind::MsgApp => "msgapp",
-        }
-    }
-
-    /// Returns the name in log lines.
-    pub fn name(self) -> &'static str {
-        match self {
-            Kind::Message => "stream Message",
-            Kind::MsgApp => "stream MsgApp v2",
-        }
-    }
-}
+pub use link::Kind;
 
 /// Types of the frames of a msgapp stream.
 const HEARTBEAT: u8 = 0;

@@ -11,7 +11,6 @@ use settings::Settings;
 use tokio::io::AsyncReadExt;
 
 use super::client::{Dialer, Error};
-use super::codec::Kind;
 use super::{Peer, Peers};
 use crate::applied::Leadership;
 
@@ -20,26 +19,6 @@ const ATTEMPTS_MAX: usize = 4;
 /// A process that exits closes its sockets one by one, and its listener may be the last. A connection that stays open
 /// for this time shows that the process lives.
 const EXIT_TIME: Duration = Duration::from_millis(250);
-
-/// What is known about the process of a peer.
-#[derive(Default)]
-pub(super) struct PeerProcess {
-    /// The last value of the header [`super::identity::INCARNATION`]. Go etcd sends none.
-    incarnation: String,
-    is_reported_down: bool,
-}
-
-impl PeerProcess {
-    pub(super) fn is_balsa(&self) -> bool {
-        !self.incarnation.is_empty()
-    }
-    /// Records a new stream from the peer. Returns whether it comes from the process that was reported as down.
-    pub(super) fn has_survived(&mut self, incarnation: &str) -> bool {
-        let before =
-            std::mem::replace(self, PeerProcess { incarnation: incarnation.into(), is_reported_down: false });
-        before.is_reported_down && !incarnation.is_empty() && before.incarnation == incarnation
-    }
-}
 
 /// Reports to the node that the leader is down.
 #[derive(Clone)]
@@ -74,16 +53,14 @@ impl FailureDetector {
                 return;
             }
         }
-        // A proxy before the peer's listener does not carry the streams that the peer has opened.
-        let closed = async {
-            while Kind::ALL.into_iter().all(|kind| peer.queue(kind).is_attached()) {
+        let is_down = async {
+            while !peer.link.lock().report_down() {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };
-        if tokio::time::timeout(EXIT_TIME, closed).await.is_err() {
+        if tokio::time::timeout(EXIT_TIME, is_down).await.is_err() {
             return;
         }
-        peer.process.lock().is_reported_down = true;
         peers.input(Input::PeerDown { peer: peer.id, turn: 0 });
         if before.leader != peer.id {
             return;
@@ -121,14 +98,6 @@ mod tests {
     use tokio::net::TcpSocket;
 
     use super::*;
-
-    #[test]
-    fn only_the_same_process_refutes_evidence() {
-        for (before, after, expected) in [("1", "1", true), ("1", "2", false), ("", "", false)] {
-            let mut process = PeerProcess { incarnation: before.into(), is_reported_down: true };
-            assert_eq!([process.has_survived(after), process.has_survived(after)], [expected, false]);
-        }
-    }
 
     #[tokio::test]
     async fn only_a_port_without_a_listener_is_evidence() {

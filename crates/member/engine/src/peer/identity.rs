@@ -32,7 +32,7 @@ pub const RAFT_TO: &str = "x-raft-to";
 /// Header of a stream's response with a number that changes at each start of the member.
 pub const INCARNATION: &str = "x-balsa-incarnation";
 /// Header with the [`wal::origin`] of a restored sender.
-const ORIGIN: &str = "x-balsa-restored";
+pub const ORIGIN: &str = "x-balsa-restored";
 
 /// Identity of this member, as it is sent to other members.
 #[derive(Clone, Debug)]
@@ -137,20 +137,37 @@ pub fn header_str<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
     headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or("")
 }
 
+/// Returns the id and the peer URLs that the sender of a request claims.
+pub fn sender_of(headers: &HeaderMap) -> Option<(MemberId, Vec<String>)> {
+    let urls: Vec<String> = header_str(headers, PEER_URLS).split(',').map(str::to_owned).collect();
+    let from = parse_id(header_str(headers, SERVER_FROM))?;
+    urls.iter().all(|url| golang::Url::parse(url).is_ok()).then_some((from, urls))
+}
+
+/// Returns the URLs at which a member with the URLs `own` calls a stranger back: a few, and with TLS if it has that.
+pub fn callable(own: &[String], claimed: Vec<String>) -> Vec<String> {
+    const URLS_MAX: usize = 4;
+    let is_secure = |url: &String| url.starts_with("https:") || url.starts_with("unixs:");
+    let needs_tls = own.iter().all(is_secure);
+    claimed.into_iter().filter(|url| is_secure(url) || !needs_tls).take(URLS_MAX).collect()
+}
+
 impl Peers {
     /// Adds the sender of a request as a remote peer, so that this member can respond to its messages.
     pub fn add_sender(&self, headers: &HeaderMap) {
-        let Some(from) = parse_id(header_str(headers, SERVER_FROM)) else { return };
-        let urls: Vec<String> = header_str(headers, PEER_URLS).split(',').map(str::to_owned).collect();
-        if urls.iter().all(|url| golang::Url::parse(url).is_ok()) {
+        if let Some((from, urls)) = sender_of(headers) {
             self.add_remote(from, &urls);
-            if parse_id(header_str(headers, RAFT_TO)) == Some(self.identity().id) {
-                self.0.stranger.send_replace(Some((from, urls)));
-            }
         }
     }
 
-    /// Waits until an unknown member asks this one for a stream under its own id. Returns the id and the URLs that it claims.
+    /// Notes the sender of a request for a stream that this member has refused. It may belong to another cluster.
+    pub fn note_stranger(&self, headers: &HeaderMap) {
+        if let Some(sender) = sender_of(headers) {
+            self.0.stranger.send_replace(Some(sender));
+        }
+    }
+
+    /// Waits for a call of [`Peers::note_stranger`]. Returns the id and the URLs that it claims.
     pub async fn next_stranger(&self) -> Option<(MemberId, Vec<String>)> {
         // `self` owns the sender, so the wait cannot fail.
         let _ = self.0.stranger.subscribe().wait_for(Option::is_some).await;

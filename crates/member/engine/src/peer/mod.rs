@@ -1,11 +1,11 @@
 //! Exchanges messages with the other members of the cluster, with etcd's peer protocol (docs/formats/peers.md).
 //!
 //! Each member opens two streams to every other member and receives messages from them ([`stream_reader`]). It sends
-//! messages over the streams that the others have opened ([`stream_writer`]). Without a stream, each message is sent in
-//! a separate request ([`pipeline`]). All tasks run on the event loop of the peer listeners, so that neither clients
+//! messages over the streams that the others have opened ([`stream_writer`]). The crate `link` decides which message goes into
+//! a request instead ([`pipeline`]). All tasks run on the event loop of the peer listeners, so that neither clients
 //! nor the disk delay a heartbeat.
 //!
-//! The limits of all queues are in docs/bounds.md. If a queue is full, messages are dropped and the peer is reported to
+//! The crate `link` has the limits of the queues. If a queue is full, messages are dropped and the peer is reported to
 //! the node as unreachable.
 
 mod addresses;
@@ -18,9 +18,7 @@ mod pipeline;
 mod prefix_reads;
 mod probe;
 pub mod rpc_client;
-mod silence;
 pub mod snapshot;
-mod stream_queue;
 mod stream_reader;
 pub mod stream_writer;
 
@@ -228,12 +226,6 @@ impl Peers {
         self.0.table.read().get(&id).filter(|peer| !peer.is_remote).cloned()
     }
 
-    /// Returns whether all other peers refuse connections, so that any leader would need the link to `peer`.
-    fn is_only_one_left(&self, peer: MemberId) -> bool {
-        let is_gone = |other: &Peer| other.is_remote || other.problem() == Some("refused");
-        self.0.table.read().values().all(|other| other.id == peer || is_gone(other))
-    }
-
     /// Returns since when a member has been reachable, or `None` if it is not.
     pub fn active_since(&self, id: MemberId) -> Option<Instant> {
         self.get(id)?.active_since()
@@ -382,7 +374,7 @@ impl Peers {
 
 impl Outbox for Peers {
     fn received_parts(&self, peer: MemberId) -> u64 {
-        self.get(peer).map_or(0, |peer| peer.received_parts.load(std::sync::atomic::Ordering::Relaxed) as u64)
+        self.get(peer).map_or(0, |peer| peer.link.lock().contact.received_parts)
     }
 
     fn check_link(&self, peer: MemberId, election_timeout: Duration) {

@@ -1,22 +1,59 @@
-//! Another member of the cluster: its URLs, its queues of outgoing messages, and whether it is reachable.
+//! Another member of the cluster: its URLs, its [`Link`], and the tasks that carry out what the link decides.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
+use std::task::Waker;
 use std::time::{Duration, Instant};
 
+use link::{Contact, Kind, Link, Problem, Route};
 use logging as log;
 use parking_lot::Mutex;
-use raft::{MemberId, Message, MessageKind};
-use tokio::sync::mpsc;
+use raft::{MemberId, Message};
+use tokio::sync::Notify;
 
 use super::client::Host;
-use super::codec::Kind;
-use super::failure_detector::PeerProcess;
-use super::silence::Silence;
-use super::stream_queue::{Refused, StreamQueue};
 use super::{Peers, pipeline, probe, stream_reader};
 use crate::metrics::Counter;
 use crate::stats::Stats;
+
+/// Longer messages are left to the peer loop, so that the thread that steps the node does not encrypt them.
+const INLINE_BYTES_MAX: usize = 16 << 10;
+
+/// The writer of a stream.
+pub(super) trait Sink: Send + Sync {
+    /// Writes the queued messages on the calling thread, without blocking. Leaves the rest to `task`.
+    fn write_now(&self, task: &Waker);
+}
+
+/// The two ways to make a stream write.
+#[derive(Default)]
+pub(super) struct WriterHandle {
+    /// Set while the stream is idle.
+    pub task: Option<Waker>,
+    pub sink: Option<Weak<dyn Sink>>,
+}
+
+impl Drop for WriterHandle {
+    /// Wakes the stream, which then notices that it was ended.
+    fn drop(&mut self) {
+        self.task.take().into_iter().for_each(Waker::wake);
+    }
+}
+
+/// Where a member is.
+#[derive(Default)]
+struct Location {
+    urls: Arc<Vec<String>>,
+    /// Index of the URL in use, modulo the number of URLs.
+    current: usize,
+    /// The URL and the address of the last stream from the member.
+    reached: Option<(String, Option<Host>)>,
+}
+
+impl Location {
+    fn url(&self) -> &str {
+        self.urls.get(self.current % self.urls.len().max(1)).map_or("", String::as_str)
+    }
+}
 
 /// Another member.
 pub struct Peer {
@@ -27,34 +64,15 @@ pub struct Peer {
     pub is_remote: bool,
     local: MemberId,
     stats: Arc<Stats>,
-    urls: Mutex<Arc<Vec<String>>>,
-    /// Index of the URL in use, modulo the number of URLs.
-    current_url: AtomicUsize,
-    /// Number of open streams from the member.
-    pub(super) incoming_streams: AtomicUsize,
-    /// Number of reads from the streams that were part of a long message.
-    pub(super) received_parts: AtomicUsize,
-    pub(super) process: Mutex<PeerProcess>,
-    /// The URL of the last stream from the member, or a word for why it has failed.
-    pub(super) last_stream: Mutex<Result<String, &'static str>>,
-    pub(super) fastest_probe: Mutex<Option<Duration>>,
+    location: Mutex<Location>,
+    pub(super) link: Mutex<Link<WriterHandle>>,
+    /// The moment from which the link counts time.
+    start: Instant,
+    /// Notified when a [`link::Lane`] has work.
+    pub(super) lanes: [Notify; 2],
     /// Locked during a check of the link.
     pub(super) link_check: tokio::sync::Mutex<()>,
-    messages: StreamQueue,
-    appends: StreamQueue,
-    pub(super) silence: Mutex<Silence>,
-    /// Whether the message stream from the member is missing because of a timeout.
-    pub(super) has_timed_out: AtomicBool,
-    pipeline: mpsc::Sender<Message>,
-    /// Raft does not repeat proposals, so other messages must not crowd them out.
-    proposal_pipeline: mpsc::Sender<Message>,
-    /// Since when the member has been reachable.
-    active: Mutex<Option<Instant>>,
-    /// Address at which the member was last reached.
-    host: Mutex<Option<Host>>,
     tasks: Mutex<Vec<tokio::task::AbortHandle>>,
-    /// Time until the last probe of the URL in use succeeded or failed.
-    pub last_probe: Mutex<Duration>,
     /// Counts bytes sent to the member.
     pub sent_bytes: Arc<Counter>,
     /// Counts bytes received from the member.
@@ -67,35 +85,21 @@ impl Peer {
         let local = peers.identity().id;
         let (local_id, remote_id) = (local.to_string(), id.to_string());
         log::info!("starting remote peer", "remote-peer-id" = remote_id.clone());
-        let (pipeline, requests) = mpsc::channel(pipeline::WAITING_MAX);
-        let (proposal_pipeline, proposals) = mpsc::channel(pipeline::WAITING_MAX);
         let peer = Arc::new(Peer {
             id,
             is_remote,
             local,
             stats: peers.0.deps.stats.clone(),
-            urls: Mutex::new(Arc::new(urls.to_vec())),
-            current_url: AtomicUsize::new(0),
-            incoming_streams: AtomicUsize::new(0),
-            received_parts: AtomicUsize::new(0),
-            process: Mutex::default(),
-            last_stream: Mutex::new(Err("unreachable")),
-            fastest_probe: Mutex::default(),
+            location: Mutex::new(Location { urls: Arc::new(urls.to_vec()), ..Location::default() }),
+            link: Mutex::default(),
+            start: Instant::now(),
+            lanes: Default::default(),
             link_check: tokio::sync::Mutex::default(),
-            messages: StreamQueue::default(),
-            appends: StreamQueue::default(),
-            silence: Mutex::new(Silence::new(Instant::now())),
-            pipeline,
-            proposal_pipeline,
-            has_timed_out: AtomicBool::new(false),
-            active: Mutex::new(None),
-            host: Mutex::new(None),
             tasks: Mutex::default(),
-            last_probe: Mutex::default(),
             sent_bytes: peers.metrics().etcd_network_peer_sent_bytes_total.with(&[&remote_id]),
             received_bytes: peers.metrics().etcd_network_peer_received_bytes_total.with(&[&remote_id]),
         });
-        let mut tasks = pipeline::start(peers, &peer, [requests, proposals]);
+        let mut tasks = pipeline::start(peers, &peer);
         if !is_remote {
             peers.metrics().etcd_network_known_peers.with(&[&local_id, &remote_id]).set(1.0);
             peers.metrics().etcd_network_active_peers.with(&[&local_id, &remote_id]).set(0.0);
@@ -120,7 +124,7 @@ impl Peer {
         if self.urls()[..] == *urls {
             return;
         }
-        *self.urls.lock() = Arc::new(urls.to_vec());
+        self.location.lock().urls = Arc::new(urls.to_vec());
         log::info!(
             "updated remote peer",
             "local-member-id" = local.to_string(),
@@ -130,38 +134,38 @@ impl Peer {
     }
 
     pub(super) fn reached_at(&self) -> Option<String> {
-        self.last_stream.lock().clone().ok()
+        let (url, _) = self.location.lock().reached.clone()?;
+        self.problem().is_none().then_some(url)
     }
 
     /// Returns `refused`, `unreachable`, `certificate` or `rejected` if there is no stream from the member.
     pub fn problem(&self) -> Option<&'static str> {
-        self.last_stream.lock().clone().err()
+        self.link.lock().contact.problem().map(Problem::name)
     }
 
     /// Returns the URL in use.
     pub fn url(&self) -> String {
-        let urls = self.urls();
-        urls.get(self.current_url.load(Ordering::Relaxed) % urls.len().max(1)).cloned().unwrap_or_default()
+        self.location.lock().url().to_owned()
     }
 
     /// Switches to the next URL, because `url` could not be reached.
     pub(super) fn url_failed(&self, url: &str) {
-        if self.url() == url {
-            self.current_url.fetch_add(1, Ordering::Relaxed);
+        let mut location = self.location.lock();
+        if location.url() == url {
+            location.current += 1;
         }
     }
 
     /// Returns all URLs of the member.
     pub fn urls(&self) -> Arc<Vec<String>> {
-        self.urls.lock().clone()
+        self.location.lock().urls.clone()
     }
 
     /// Stops the tasks and closes the streams.
     pub(super) fn stop(&self) {
         log::info!("stopping remote peer", "remote-peer-id" = self.id.to_string());
         self.tasks.lock().drain(..).for_each(|task| task.abort());
-        self.messages.close();
-        self.appends.close();
+        self.link.lock().close();
         if !self.is_remote {
             let labels = [&*self.local.to_string(), &*self.id.to_string()];
             self.stats.metrics.etcd_network_known_peers.with(&labels).set(0.0);
@@ -170,96 +174,108 @@ impl Peer {
         log::info!("stopped remote peer", "remote-peer-id" = self.id.to_string());
     }
 
-    /// Returns the queue of messages for one kind of stream.
-    pub(super) fn queue(&self, kind: Kind) -> &StreamQueue {
-        match kind {
-            Kind::Message => &self.messages,
-            Kind::MsgApp => &self.appends,
+    /// Returns the time for the link.
+    pub(super) fn now(&self) -> Duration {
+        self.start.elapsed()
+    }
+
+    /// Queues a message. Returns false if its queue is full. [`Peer::flush`] must follow.
+    pub(super) fn send(&self, message: Message) -> bool {
+        let route = self.link.lock().send(message, self.now());
+        if let Route::Request(lane) = route {
+            self.lanes[lane as usize].notify_one();
         }
+        route != Route::Dropped
     }
 
-    /// Returns whether a message must not be lost, and the peer may have given up the open connections. Without
-    /// a stream from the peer, silence means nothing, and a new connection would hardly succeed.
-    pub(super) fn needs_new_connection(&self, message: &Message) -> bool {
-        message.kind == MessageKind::Prop
-            && self.incoming_streams.load(Ordering::Relaxed) > 0
-            && self.silence.lock().casts_doubt(Instant::now())
-    }
-
-    /// Returns whether a message would show a member of Go etcd its leader before this member has replaced a stream that
-    /// it gave up. That member would write its waiting proposals into the old stream.
-    pub(super) fn is_premature(&self, message: &Message) -> bool {
-        matches!(message.kind, MessageKind::Heartbeat | MessageKind::App)
-            && self.has_timed_out.load(Ordering::Relaxed)
-            && !self.process.lock().is_balsa()
-    }
-
-    /// Queues a message for a stream, or for a single request if there is none or it is in doubt. Returns false if
-    /// the queue is full.
-    pub(super) fn send(&self, mut message: Message) -> bool {
-        let pipeline =
-            if message.kind == MessageKind::Prop { &self.proposal_pipeline } else { &self.pipeline };
-        if self.needs_new_connection(&message)
-            && let Ok(place) = pipeline.try_reserve()
-        {
-            place.send(message);
-            return true;
-        }
-        // Appends have their own stream. While it is not open, they are sent over the message stream.
-        let kinds = [Kind::MsgApp, Kind::Message];
-        let kinds = if message.kind == MessageKind::App { &kinds[..] } else { &kinds[1..] };
-        for kind in kinds {
-            match self.queue(*kind).push(message) {
-                Ok(()) => return true,
-                Err(Refused::Full) => return false,
-                Err(Refused::Detached(unsent)) => message = *unsent,
+    /// Starts to send what waits for the streams. Writing a few messages takes less time than waking the peer loop
+    /// (docs/decisions/0012).
+    pub(super) fn flush(&self) {
+        let mut inline = [None, None];
+        let mut link = self.link.lock();
+        for (kind, inline) in Kind::ALL.into_iter().zip(&mut inline) {
+            for (_, bytes, writer) in link.writers(kind) {
+                let Some(task) = writer.task.take_if(|_| bytes > 0) else { continue };
+                match &writer.sink {
+                    Some(sink) if bytes <= INLINE_BYTES_MAX && inline.is_none() => {
+                        *inline = Some((sink.clone(), task))
+                    }
+                    _ => task.wake(),
+                }
             }
         }
-        pipeline.try_send(message).is_ok()
+        drop(link);
+        for (sink, task) in inline.into_iter().flatten() {
+            sink.upgrade().into_iter().for_each(|sink| sink.write_now(&task));
+        }
     }
 
-    /// Starts to send what [`Peer::send`] has queued for the streams.
-    pub(super) fn flush(&self) {
-        self.appends.flush();
-        self.messages.flush();
+    /// Returns whether the member has opened both its streams, and so counts this one as connected.
+    pub fn has_connected(&self) -> bool {
+        let link = self.link.lock();
+        Kind::ALL.into_iter().all(|kind| link.is_attached(kind)) && link.contact.active_since().is_some()
     }
 
-    /// Records the address at which the member was reached.
-    pub(super) fn set_host(&self, host: Option<Host>) {
-        *self.host.lock() = host;
+    /// Records where the member was reached.
+    pub(super) fn set_reached(&self, url: &str, host: Option<Host>) {
+        self.location.lock().reached = Some((url.into(), host));
     }
 
     /// Returns the address at which the member was last reached.
     pub(super) fn host(&self) -> Option<Host> {
-        *self.host.lock()
+        self.location.lock().reached.as_ref()?.1
+    }
+
+    /// Returns the time until the last probe of the URL in use succeeded or failed.
+    pub fn last_probe(&self) -> Duration {
+        self.link.lock().contact.last_probe
     }
 
     /// Returns since when the member has been reachable, or `None` if it is not.
     pub fn active_since(&self) -> Option<Instant> {
-        *self.active.lock()
+        let since = self.link.lock().contact.active_since()?;
+        Some(self.start + since)
     }
 
     /// Records that the member was reached.
     pub(super) fn mark_active(&self) {
-        let mut active = self.active.lock();
-        if active.is_none() && !self.is_remote {
-            *active = Some(Instant::now());
-            log::info!("peer became active", "peer-id" = self.id.to_string());
-            let labels = [&*self.local.to_string(), &*self.id.to_string()];
-            self.stats.metrics.etcd_network_active_peers.with(&labels).set(1.0);
-        }
+        self.observe(&"", Contact::succeeded);
     }
 
     /// Records that the member could not be reached.
     pub(super) fn mark_inactive(&self, reason: &dyn std::fmt::Display) {
-        if self.active.lock().take().is_some() {
+        self.observe(reason, |contact, _| contact.failed());
+    }
+
+    /// Tells the link of an event. If the member becomes active, or inactive for `reason`, that is logged and counted.
+    pub(super) fn observe<T>(
+        &self,
+        reason: &dyn std::fmt::Display,
+        event: impl FnOnce(&mut Contact, Duration) -> T,
+    ) -> T {
+        let mut link = self.link.lock();
+        let was_active = link.contact.active_since().is_some();
+        let result = event(&mut link.contact, self.now());
+        let is_active = link.contact.active_since().is_some();
+        drop(link);
+        if is_active != was_active && !self.is_remote {
+            self.report_activity(is_active, reason);
+        }
+        result
+    }
+
+    #[cold]
+    fn report_activity(&self, is_active: bool, reason: &dyn std::fmt::Display) {
+        let labels = [&*self.local.to_string(), &*self.id.to_string()];
+        self.stats.metrics.etcd_network_active_peers.with(&labels).set_bool(is_active);
+        if is_active {
+            log::info!("peer became active", "peer-id" = self.id.to_string());
+        } else {
             log::warning!(
                 "peer became inactive (message send to peer failed)",
                 "peer-id" = self.id.to_string(),
                 "error" = reason.to_string()
             );
-            let labels = [&*self.local.to_string(), &*self.id.to_string()];
-            self.stats.metrics.etcd_network_active_peers.with(&labels).set(0.0);
             self.stats.metrics.etcd_network_disconnected_peers_total.with(&labels).inc();
         }
     }

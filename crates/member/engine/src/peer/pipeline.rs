@@ -1,21 +1,16 @@
-//! Sends messages to a peer as single HTTP requests, while the peer has no stream open, or
-//! [may have given it up](super::silence).
+//! Sends messages to a peer as single HTTP requests, when its link says so.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use http::{HeaderValue, Method, Request, StatusCode, header};
-use raft::{Message, MessageKind};
-use tokio::sync::{Mutex, mpsc};
+use link::Lane;
+use logging as log;
+use raft::Message;
 use wal::codec;
 
-use super::codec::Kind;
 use super::{Peer, Peers};
-use logging as log;
-
-/// Limit on the messages that wait to be sent.
-pub(super) const WAITING_MAX: usize = 64;
 /// Number of concurrent requests.
 const PARALLEL: usize = 4;
 /// Timeout of a request.
@@ -26,66 +21,44 @@ const DOUBT_INTERVAL: Duration = Duration::from_millis(50);
 const RESPONSE_BYTES_MAX: usize = 64 * 1024;
 
 /// Starts the tasks that send the messages of each queue.
-pub(super) fn start(
-    peers: &Peers,
-    peer: &Arc<Peer>,
-    queues: [mpsc::Receiver<Message>; 2],
-) -> Vec<tokio::task::AbortHandle> {
+pub(super) fn start(peers: &Peers, peer: &Arc<Peer>) -> Vec<tokio::task::AbortHandle> {
     log::info!(
         "started HTTP pipelining with remote peer",
         "local-member-id" = peers.identity().id.to_string(),
         "remote-peer-id" = peer.id.to_string()
     );
-    let shared =
-        queues.into_iter().flat_map(|queue| std::iter::repeat_n(Arc::new(Mutex::new(queue)), PARALLEL));
-    shared.map(|waiting| peers.spawn(run(peers.clone(), peer.clone(), waiting))).collect()
+    let lanes = [Lane::Messages, Lane::Proposals].repeat(PARALLEL);
+    lanes.into_iter().map(|lane| peers.spawn(run(peers.clone(), peer.clone(), lane))).collect()
 }
 
-async fn run(peers: Peers, peer: Arc<Peer>, waiting: Arc<Mutex<mpsc::Receiver<Message>>>) {
+async fn run(peers: Peers, peer: Arc<Peer>, lane: Lane) {
     loop {
-        let next = waiting.lock().await.recv().await;
-        let Some(message) = next else { return };
-        if peer.is_premature(&message) {
-            peers.report_unreachable(peer.id);
-            continue;
-        }
-        let url = peer.url();
-        if message.kind == MessageKind::Prop
-            && !bypasses_stream(&peers, &peer, &message, &url).await
-            && peer.queue(Kind::Message).push(message.clone()).is_ok()
-        {
-            peer.flush();
-            continue;
-        }
-        match post(&peers, &peer, &message, &url).await {
-            Ok(()) => peer.mark_active(),
-            Err(reason) => {
-                peer.url_failed(&url);
-                peer.mark_inactive(&reason);
-                peers.report_unreachable(peer.id);
-            }
+        let (next, url) = (peer.link.lock().next_request(lane, peer.now()), peer.url());
+        peer.flush();
+        match next {
+            None => peer.lanes[lane as usize].notified().await,
+            Some(link::Request::Reconnect) => reconnect(&peers, &peer, &url).await,
+            Some(link::Request::Post(message)) => match post(&peers, &peer, &message, &url).await {
+                Ok(()) => peer.mark_active(),
+                Err(reason) => {
+                    peer.url_failed(&url);
+                    peer.mark_inactive(&reason);
+                    peers.report_unreachable(peer.id);
+                }
+            },
         }
     }
 }
 
-/// Returns whether the stream is in doubt, and a new connection is ready instead.
-async fn bypasses_stream(peers: &Peers, peer: &Peer, proposal: &Message, url: &str) -> bool {
+async fn reconnect(peers: &Peers, peer: &Peer, url: &str) {
     let doubt = async {
-        while peer.needs_new_connection(proposal) {
+        while peer.link.lock().is_in_doubt(peer.now()) {
             tokio::time::sleep(DOUBT_INTERVAL).await;
         }
     };
-    let connecting = async {
-        if !peer.silence.lock().has_reconnected(Instant::now()) {
-            peers.dialer().reconnect(url).await.then_some(())?;
-            peer.silence.lock().reconnected_at = Some(Instant::now());
-        }
-        Some(())
-    };
     tokio::select! {
-        biased;
-        () = doubt => false,
-        connected = connecting => connected.is_some(),
+        () = doubt => {}
+        has_succeeded = peers.dialer().reconnect(url) => peer.link.lock().reconnected(has_succeeded, peer.now()),
     }
 }
 

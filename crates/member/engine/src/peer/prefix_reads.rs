@@ -12,7 +12,6 @@ use parking_lot::RwLock;
 use raft::{Entry, Index, Message, MessageKind};
 
 use super::Peers;
-use super::codec::Kind;
 
 /// The type of a hint. Raft only uses it within a member, so all other versions drop it.
 const HINT: MessageKind = MessageKind::Beat;
@@ -81,11 +80,9 @@ impl Peers {
             entries: vec![Entry { data: Bytes::copy_from_slice(name), ..Entry::default() }],
             ..Message::default()
         };
-        for peer in self.0.table.read().values().filter(|peer| peer.process.lock().is_balsa()) {
-            let queue = peer.queue(Kind::Message);
-            if queue.is_short() && queue.push(Message { to: peer.id, ..hint.clone() }).is_ok() {
-                queue.flush();
-            }
+        for peer in self.0.table.read().values() {
+            peer.link.lock().send_hint(Message { to: peer.id, ..hint.clone() });
+            peer.flush();
         }
     }
 }

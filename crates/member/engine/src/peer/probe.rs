@@ -31,17 +31,16 @@ pub(super) async fn check_link(peers: Peers, id: raft::MemberId, election_timeou
         // Unlike a body, a header must arrive before any response.
         let request = Request::get("/raft/probing").header("x-padding", "x".repeat(bytes)).body(Bytes::new());
         let response = peers.dialer().request(&url, request.unwrap_or_default(), PROBE_BYTES_MAX, timeout);
-        matches!(response.await, Err(super::client::Error::Timeout))
+        response.await.is_err_and(|error| error.is_timeout())
     };
-    // A link that loses large packets is idle. One that delays a request may be full, and gets no larger one.
-    let idle_time = election_timeout / 10 + peer.fastest_probe.lock().unwrap_or_default() * 3;
+    let idle_time = peer.link.lock().contact.idle_time(election_timeout);
     let (mut start, quick, mut loses_large) = (Instant::now(), election_timeout / 2, false);
     if times_out(1, election_timeout).await {
         if may_fail_in_handshake(&peers, &url, quick).await {
             return;
         }
     } else {
-        if start.elapsed() > idle_time {
+        if !peer.link.lock().contact.tries_large(start.elapsed(), election_timeout) {
             return;
         }
         for bytes in PADDING_BYTES {
@@ -51,12 +50,13 @@ pub(super) async fn check_link(peers: Peers, id: raft::MemberId, election_timeou
             loses_large = times_out(bytes, timeout).await
                 && (!times_out(1, quick).await
                     || (may_fail_in_handshake(&peers, &url, idle_time).await
-                        && peer.silence.lock().length(Instant::now()) < quick));
-            if loses_large || start.elapsed() > idle_time {
+                        && peer.link.lock().contact.silence(peer.now()) < quick));
+            if loses_large || !peer.link.lock().contact.tries_large(start.elapsed(), election_timeout) {
                 break;
             }
         }
     }
+    peer.link.lock().contact.checked(loses_large);
     peers.input(node::Input::LinkChecked { peer: id, loses_large });
 }
 
@@ -65,6 +65,31 @@ pub(super) async fn check_link(peers: Peers, id: raft::MemberId, election_timeou
 async fn may_fail_in_handshake(peers: &Peers, url: &str, timeout: Duration) -> bool {
     let Some(plain) = url.strip_prefix("https://").map(|host| format!("http://{host}")) else { return false };
     matches!(tokio::time::timeout(timeout, peers.dialer().connect(&plain, None)).await, Ok(Ok(_)))
+}
+
+/// Returns to the stored URLs of a peer if `--initial-cluster` has outdated ones. The member there must know the present URLs
+/// of this one, which the original of a copied cluster does not.
+async fn try_stored_urls(peers: &Peers, peer: &Peer) {
+    let (deps, own) = (&peers.0.deps, peers.identity());
+    let members = deps.store.members();
+    let Some(member) = members.list.get(&peer.id.0) else { return };
+    if !deps.addresses.is_enabled
+        || peer.problem().is_none()
+        || member.peer_urls.iter().any(|url| peer.urls().contains(url))
+    {
+        return;
+    }
+    let is_own =
+        |listed: &store::Member| listed.id == own.id.0 && initial::same_urls(&listed.peer_urls, &own.urls);
+    if members.list.values().any(is_own)
+        && let Ok(cluster) =
+            super::rpc_client::cluster(peers.dialer(), &member.peer_urls, INTERVAL, false, |_| true).await
+        && cluster.id == own.cluster_id
+        && cluster.members.iter().any(is_own)
+    {
+        deps.addresses.claim(member.id, member.peer_urls.clone());
+        peer.set_urls(&deps.addresses.of(member), own.id);
+    }
 }
 
 /// Probes a peer. Never returns.
@@ -81,19 +106,19 @@ pub(super) async fn run(peers: Peers, peer: Arc<Peer>) {
     let mut round_trip = Duration::ZERO;
     loop {
         tokio::time::sleep(INTERVAL).await;
+        try_stored_urls(&peers, &peer).await;
         for url in peer.urls().iter() {
             let (start, sent) = (Instant::now(), SystemTime::now());
             let request = Request::get("/raft/probing").body(Bytes::new()).unwrap_or_default();
             let response = peers.dialer().request(url, request, PROBE_BYTES_MAX, INTERVAL).await;
             if *url == peer.url() {
-                *peer.last_probe.lock() = start.elapsed();
+                peer.link.lock().contact.last_probe = start.elapsed();
             }
             let reason = match response {
                 Ok(response) if response.status() == StatusCode::OK => {
                     round_trip = start.elapsed();
                     histogram.observe_time(round_trip);
-                    let mut fastest = peer.fastest_probe.lock();
-                    *fastest = Some(round_trip.min(fastest.unwrap_or(round_trip)));
+                    peer.link.lock().contact.probed(round_trip);
                     let drift = clock_drift(response.body(), sent, round_trip).unwrap_or_default();
                     if drift > CLOCK_DRIFT_MAX && is_warning_due() {
                         log::warning!(

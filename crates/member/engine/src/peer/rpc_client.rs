@@ -12,8 +12,14 @@ use serde::Deserialize;
 use super::client::Dialer;
 use logging as log;
 
-/// Limit on the length of a response: a member list, a hash, or a lease with its keys.
+/// Limit on the length of a response, such as a member list or a hash.
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
+/// The keys of a lease may fill a gRPC message.
+const LEASE_KEYS_BYTES_MAX: usize = i32::MAX as usize;
+const TIME_TO_LIVE_PATH: &str = "/leases/internal";
+/// The route that renews many leases. The request has their ids and the response their TTLs, each as 8 bytes in
+/// big-endian order. A TTL is 0 for a lease that does not exist, and negative for one that needs a request of its own.
+pub const RENEWALS_PATH: &str = "/balsa/leases";
 
 /// Why a request to another member failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -112,7 +118,9 @@ impl<'a> PeerRequest<'a> {
         }
         let failed = |error: &dyn std::fmt::Display| RequestError::Failed(error.to_string());
         let request = request.body(self.body.clone()).map_err(|error| failed(&error))?;
-        let sent = self.dialer.request(url, request, RESPONSE_BYTES_MAX, timeout);
+        let bytes_max =
+            if self.path == TIME_TO_LIVE_PATH { LEASE_KEYS_BYTES_MAX } else { RESPONSE_BYTES_MAX };
+        let sent = self.dialer.request(url, request, bytes_max, timeout);
         let response = sent.await.map_err(|error| failed(&error))?;
         if response.status() == StatusCode::OK {
             return Ok(response);
@@ -238,11 +246,35 @@ pub async fn renew(
     id: i64,
     timeout: Duration,
 ) -> Result<Option<i64>, RequestError> {
-    let dialer = dialer.patient();
-    let request = PeerRequest::post(&dialer, "/leases", pb::LeaseKeepAliveRequest { id }.encode_to_vec());
+    let request = PeerRequest::post(dialer, "/leases", pb::LeaseKeepAliveRequest { id }.encode_to_vec());
     let decode =
         |response: &http::Response<Bytes>| pb::LeaseKeepAliveResponse::decode(response.body().clone()).ok();
     none_if_not_found(request.send_any(urls, timeout, decode).await.map(|response| response.ttl))
+}
+
+/// Renews many leases at the leader; see [`RENEWALS_PATH`]. Returns `None` if the leader lacks that route.
+pub async fn renew_all(
+    dialer: &Dialer,
+    urls: &[String],
+    ids: &[i64],
+    timeout: Duration,
+) -> Result<Option<Vec<i64>>, RequestError> {
+    let request = PeerRequest::post(dialer, RENEWALS_PATH, encode_numbers(ids));
+    let decode = |response: &http::Response<Bytes>| {
+        decode_numbers(response.body()).filter(|ttls| ttls.len() == ids.len())
+    };
+    none_if_not_found(request.send_any(urls, timeout, decode).await)
+}
+
+/// Encodes a body for [`RENEWALS_PATH`].
+pub fn encode_numbers(numbers: &[i64]) -> Vec<u8> {
+    numbers.iter().flat_map(|number| number.to_be_bytes()).collect()
+}
+
+/// Decodes a body of [`RENEWALS_PATH`].
+pub fn decode_numbers(body: &[u8]) -> Option<Vec<i64>> {
+    let (numbers, rest) = body.as_chunks();
+    rest.is_empty().then(|| numbers.iter().copied().map(i64::from_be_bytes).collect())
 }
 
 /// Requests the remaining time of a lease from the leader. Returns `None` if the lease does not exist.
@@ -253,7 +285,7 @@ pub async fn time_to_live(
     timeout: Duration,
 ) -> Result<Option<pb::LeaseTimeToLiveResponse>, RequestError> {
     let request = leasepb::LeaseInternalRequest { lease_time_to_live_request: Some(request) };
-    let request = PeerRequest::post(dialer, "/leases/internal", request.encode_to_vec());
+    let request = PeerRequest::post(dialer, TIME_TO_LIVE_PATH, request.encode_to_vec());
     let decode = |response: &http::Response<Bytes>| {
         leasepb::LeaseInternalResponse::decode(response.body().clone()).ok()?.lease_time_to_live_response
     };

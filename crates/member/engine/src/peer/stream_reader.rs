@@ -1,15 +1,14 @@
 //! Receives messages from a peer: opens a stream to the peer, and reopens it whenever it ends.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use http::{HeaderValue, Request, StatusCode};
 use hyper::body::Incoming;
+use link::Problem;
 use raft::MemberId;
 use thiserror::Error;
 
-use super::client::Host;
 use super::codec::{self, Decoder, Kind};
 use super::{Peer, Peers, client, identity};
 use grpc::response_body::Body;
@@ -17,8 +16,6 @@ use logging as log;
 
 /// Pause before the stream is reopened, except after a timeout.
 const RETRY: Duration = Duration::from_millis(100);
-/// Least time between two reports that a long message is arriving.
-const REPORT_INTERVAL: Duration = Duration::from_millis(50);
 /// Limit on the length of the response body that gives the reason of a refusal.
 const REASON_BYTES_MAX: usize = 64 * 1024;
 
@@ -44,19 +41,19 @@ enum Error {
 }
 
 impl Error {
-    fn problem(&self) -> &'static str {
+    fn problem(&self) -> Problem {
         match self {
             Error::Client(client::Error::Dial(.., cause))
                 if cause.kind() == std::io::ErrorKind::ConnectionRefused =>
             {
-                "refused"
+                Problem::Refused
             }
-            _ if ["tls:", "x509:"].iter().any(|word| self.to_string().contains(word)) => "certificate",
+            _ if ["tls:", "x509:"].iter().any(|word| self.to_string().contains(word)) => Problem::Certificate,
             Error::Refused(_)
             | Error::Status(_)
             | Error::Version
-            | Error::Client(client::Error::Http(_) | client::Error::Tls(_)) => "rejected",
-            _ => "unreachable",
+            | Error::Client(client::Error::Http(_) | client::Error::Tls(_)) => Problem::Rejected,
+            _ => Problem::Unreachable,
         }
     }
 }
@@ -73,16 +70,12 @@ pub(super) async fn run(peers: Peers, peer: Arc<Peer>, kind: Kind) {
     loop {
         let url = peer.url();
         let error = match dial(&peers, &peer, kind, &url).await {
-            Ok((body, host)) => {
-                peer.mark_active();
-                peer.set_host(host);
-                peer.has_timed_out.fetch_and(kind != Kind::Message, Ordering::Relaxed);
-                *peer.last_stream.lock() = Ok(url);
+            Ok(body) => {
                 log_stream(kind, local, remote, None);
-                peer.incoming_streams.fetch_add(1, Ordering::Relaxed);
                 let error = read(&peers, &peer, kind, body).await;
                 // A message on the other stream would refute the evidence, although it was sent earlier.
-                if peer.incoming_streams.fetch_sub(1, Ordering::Relaxed) == 1
+                let was_last = peer.link.lock().contact.stream_closed();
+                if was_last
                     && matches!(error, Error::Ended | Error::Broken(_))
                     && let Some(detector) = peers.0.deps.failover.clone()
                 {
@@ -97,25 +90,25 @@ pub(super) async fn run(peers: Peers, peer: Arc<Peer>, kind: Kind) {
                 error
             }
         };
-        if peer.incoming_streams.load(Ordering::Relaxed) == 0 {
-            *peer.last_stream.lock() = Err(error.problem());
-        }
-        peer.mark_inactive(&format_args!(
-            "failed to dial or read {} from peer {remote}: {error}",
-            kind.name()
-        ));
-        if matches!(error, Error::Removed) {
+        let reason = format!("failed to dial or read {} from peer {remote}: {error}", kind.name());
+        peer.observe(&reason, |contact, _| contact.stream_failed(error.problem()));
+        if matches!(error, Error::Removed) && has_leader(&peers, &url).await {
             (peers.0.deps.removed)();
             return;
         }
-        let has_timed_out = matches!(error, Error::Client(client::Error::Timeout));
-        if kind == Kind::Message {
-            peer.has_timed_out.store(has_timed_out, Ordering::Relaxed);
-        }
-        if !has_timed_out {
+        if !matches!(error, Error::Client(client::Error::Timeout)) {
             tokio::time::sleep(RETRY).await;
         }
     }
+}
+
+/// Returns whether the member at `url` has a leader now. A forgotten machine can remember the removal of an id that a
+/// cluster with the same names has again.
+async fn has_leader(peers: &Peers, url: &str) -> bool {
+    // All releases answer this after a linearizable read.
+    super::rpc_client::downgrade_enabled(peers.dialer(), &[url.into()], peers.dialer().read_timeout())
+        .await
+        .is_ok()
 }
 
 /// Logs that a stream was opened, or that it ended with `error`.
@@ -139,7 +132,7 @@ fn log_stream(kind: Kind, local: MemberId, remote: MemberId, error: Option<&Erro
 }
 
 /// Opens a stream from `peer`. Returns the body of the response, which contains the messages.
-async fn dial(peers: &Peers, peer: &Peer, kind: Kind, url: &str) -> Result<(Incoming, Option<Host>), Error> {
+async fn dial(peers: &Peers, peer: &Peer, kind: Kind, url: &str) -> Result<Incoming, Error> {
     let (own, remote) = (peers.identity(), peer.id);
     let mut request = Request::new(Body::Empty);
     *request.uri_mut() =
@@ -156,19 +149,16 @@ async fn dial(peers: &Peers, peer: &Peer, kind: Kind, url: &str) -> Result<(Inco
             Err(Error::Version)
         }
         StatusCode::OK => {
-            if peer
-                .process
-                .lock()
-                .has_survived(identity::header_str(response.headers(), identity::INCARNATION))
-            {
+            peer.set_reached(url, response.extensions().get().copied());
+            let incarnation = identity::header_str(response.headers(), identity::INCARNATION);
+            if peer.observe(&"", |contact, now| contact.stream_opened(incarnation, now)) {
                 log::warning!(
                     "a peer that refused connections was running; elections wait for the election timeout for now",
                     "remote-peer-id" = remote.to_string()
                 );
                 peers.input(node::Input::PeerSurvived);
             }
-            let host = response.extensions().get().copied();
-            Ok((response.into_body(), host))
+            Ok(response.into_body())
         }
         StatusCode::GONE => Err(Error::Removed),
         StatusCode::PRECONDITION_FAILED => {
@@ -208,7 +198,6 @@ async fn read(peers: &Peers, peer: &Peer, kind: Kind, mut body: Incoming) -> Err
     let (half, mut is_second_half) = (peers.dialer().read_timeout() / 2, false);
     // Unlike a new timer, a later deadline does not touch the runtime.
     let mut silence = std::pin::pin!(tokio::time::sleep(half));
-    let mut next_report = tokio::time::Instant::now();
     loop {
         let piece = tokio::select! {
             biased;
@@ -227,16 +216,11 @@ async fn read(peers: &Peers, peer: &Peer, kind: Kind, mut body: Incoming) -> Err
             None if is_over => return client::Error::Timeout.into(),
             None => continue,
         };
-        peer.silence.lock().hear(now.into_std());
-        // A request from before the streams were opened can fail late, and nothing else would undo its verdict.
-        if peer.incoming_streams.load(Ordering::Relaxed) == Kind::ALL.len() {
-            peer.mark_active();
-        }
+        peer.observe(&"", |contact, now| {
+            contact.hear(now);
+            contact.received_parts += u64::from(piece.len() >= node::LARGE_BYTES);
+        });
         peer.received_bytes.add(piece.len() as u64);
-        let is_part = piece.len() >= node::LARGE_BYTES;
-        if is_part {
-            peer.received_parts.fetch_add(1, Ordering::Relaxed);
-        }
         decoder.push_copy(&piece);
         drop(piece);
         let malformed = loop {
@@ -246,12 +230,6 @@ async fn read(peers: &Peers, peer: &Peer, kind: Kind, mut body: Incoming) -> Err
                 Err(error) => break Some(error),
             }
         };
-        if kind == Kind::Message && is_part && received.is_empty() && now >= next_report {
-            next_report = now + REPORT_INTERVAL;
-            if peers.is_only_one_left(peer.id) {
-                peers.input(node::Input::PartArrived { peer: peer.id });
-            }
-        }
         peers.receive_all(&mut received);
         if let Some(error) = malformed {
             return error.into();

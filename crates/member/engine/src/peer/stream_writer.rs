@@ -5,7 +5,7 @@ use std::io::{self, Write as _};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use grpc::listener::Socket;
 use http::{Response, Version};
@@ -17,8 +17,7 @@ use tokio::time::MissedTickBehavior;
 
 use super::client::Host;
 use super::codec::{ChunkBuffer, Encoder, Kind};
-use super::silence::Silence;
-use super::stream_queue::Sink;
+use super::peer_state::Sink;
 use super::{Peer, Peers};
 
 /// Interval of keep-alives: a third of the shortest read timeout that a member can have.
@@ -60,10 +59,8 @@ struct Writer {
 /// Writes `head`, and then messages until the stream ends.
 pub async fn run(peers: Peers, request: StreamRequest, head: Response<()>, socket: Socket) {
     let StreamRequest { peer, kind, host } = request;
-    let stream = peer.queue(kind).attach(peer.host() == Some(host));
-    if kind == Kind::Message {
-        *peer.silence.lock() = Silence::new(Instant::now());
-    }
+    let is_from_peer_host = peer.host() == Some(host);
+    let stream = peer.link.lock().attach(kind, is_from_peer_host, peer.now());
     log::info!(
         "set message encoder",
         "from" = peers.identity().id.to_string(),
@@ -86,7 +83,9 @@ pub async fn run(peers: Peers, request: StreamRequest, head: Response<()>, socke
         spliced: Default::default(),
         has_ended: false,
     }));
-    peer.queue(kind).set_sink(stream, Arc::<Mutex<Writer>>::downgrade(&writer));
+    if let Some((.., handle)) = peer.link.lock().writers(kind).find(|(number, ..)| *number == stream) {
+        handle.sink = Some(Arc::<Mutex<Writer>>::downgrade(&writer));
+    }
     let mut keep_alives = tokio::time::interval(KEEP_ALIVE_INTERVAL);
     keep_alives.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let serving = std::future::poll_fn(|cx| {
@@ -157,7 +156,13 @@ impl Writer {
 
     /// Fills the output with the next chunk, which is empty at the end of the stream.
     fn poll_chunk(&mut self, cx: &Context<'_>) -> Poll<io::Result<()>> {
-        let is_open = self.peer.queue(self.kind).take(self.stream, cx.waker(), &mut self.taken).is_some();
+        let is_open = match self.peer.link.lock().take(self.kind, self.stream, &mut self.taken) {
+            Some(handle) if self.taken.is_empty() => {
+                handle.task = Some(cx.waker().clone());
+                true
+            }
+            handle => handle.is_some(),
+        };
         for message in self.taken.drain(..) {
             self.encoder.put(&message, &mut self.peers.0.entries.lock(), &mut self.pieces);
         }
@@ -205,7 +210,9 @@ impl Sink for Mutex<Writer> {
 
 impl Drop for Writer {
     fn drop(&mut self) {
-        if let Some(lost) = self.peer.queue(self.kind).detach(self.stream) {
+        let detached = self.peer.link.lock().detach(self.kind, self.stream);
+        if let Some(lost) = detached {
+            self.peer.lanes[link::Lane::Proposals as usize].notify_one();
             if lost || !self.output.is_empty() {
                 self.peers.report_unreachable(self.peer.id);
             }

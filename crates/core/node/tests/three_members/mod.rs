@@ -455,28 +455,35 @@ fn false_evidence_of_a_minority_does_not_depose_the_leader() {
 
 #[test]
 #[cfg_attr(miri, ignore = "takes minutes")]
-fn leader_keeps_what_a_follower_lacks_while_that_is_cheaper_than_a_snapshot() {
-    let data = Bytes::from(vec![1; 100 << 10]);
-    for (database_mib, count, catches_up) in [(100, 500, true), (10, 500, false), (1000, 3000, false)] {
+fn leader_keeps_what_an_absent_follower_lacks_in_its_wal_for_a_time() {
+    let data = Bytes::from(vec![1; 10 << 10]);
+    for (count, ticks, in_memory, is_available) in
+        [(50, 200, true, true), (500, 90, false, true), (500, 200, false, false)]
+    {
         let mut cluster = Cluster::with_config(|config| Config {
             catch_up_entries: 10,
+            compaction_step: 1,
             keeps_missing_entries: true,
+            held_bytes_max: 1 << 20,
+            held_ticks: 10,
+            absent_ticks: 100,
             ..config
         });
         cluster.elect(1);
-        cluster.feed(1, [Input::DatabaseSize { bytes: database_mib << 20 }]);
         cluster.isolated = Some(3);
+        let missed = cluster.nodes[&1].raft().committed().next();
         for id in 0..count {
             cluster.feed(1, [Input::Propose(Proposal { id, data: data.clone() })]);
             cluster.settle();
         }
         cluster.feed(1, [Input::SnapshotSaved { index: Index(count) }]);
-        cluster.isolated = None;
-        cluster.tick(1, 2);
-        assert_eq!(cluster.applied(3).len() as u64, if catches_up { count } else { 0 });
-        cluster.feed(1, [proposal(0)]);
-        cluster.settle();
-        assert!(cluster.nodes[&1].status().first_index > Index(count - 200), "the memory is released");
+        cluster.tick_all(ticks);
+        let raft = cluster.nodes[&1].raft();
+        assert_eq!(
+            (raft.first_index() <= missed, raft.first_available_index() <= missed),
+            (in_memory, is_available)
+        );
+        assert!(raft.committed().0 - raft.first_index().0 < 110, "the memory is limited");
     }
 }
 
@@ -561,17 +568,6 @@ fn early_election_does_not_split_the_votes_on_long_links() {
         let status = cluster.nodes[&2].status();
         assert_eq!((status.role, status.term.0), (Role::Leader, term.0 + 1), "{delay_turns}");
     }
-}
-
-#[test]
-fn leader_keeps_its_quorum_while_a_long_message_of_a_follower_arrives() {
-    let mut cluster = Cluster::new();
-    cluster.elect(1);
-    cluster.isolated = Some(1);
-    (0..30).for_each(|_| cluster.feed(1, [Input::PartArrived { peer: MemberId(2) }, Input::Tick]));
-    assert_eq!(cluster.nodes[&1].status().role, Role::Leader);
-    cluster.tick(1, 20);
-    assert_ne!(cluster.nodes[&1].status().role, Role::Leader);
 }
 
 #[test]
@@ -710,20 +706,22 @@ fn write_that_vanishes_with_its_leader_is_lost_only_if_it_was_bound() {
 }
 
 #[test]
-fn cut_link_moves_the_leadership_at_once_for_stuck_writes_and_never_to_an_arbiter() {
+fn follower_with_a_cut_link_sends_its_clients_away_and_deposes_nobody() {
     let sick = Some(Sickness { ailment: Ailment::Link, others_serve: true });
-    for (writes, arbiter, leader, sickness) in [(1, 0, 2, None), (0, 0, 1, sick), (1, 2, 1, sick)] {
-        let mut cluster =
-            Cluster::with_config(|config| Config { avoids_leadership: config.id.0 == arbiter, ..config });
+    for writes in [0, 1] {
+        let mut cluster = Cluster::new();
         cluster.elect(1);
         cluster.tick_all(3);
         cluster.cut = [1, 3];
         cluster.feed(3, (0..writes).map(proposal));
-        cluster.tick_all(25);
-        assert_eq!((leaders(&cluster)[0].0, cluster.nodes[&3].sickness()), (leader, sickness));
-        assert_eq!(cluster.failed(3).contains(&(0, ProposalError::Lost)), leader == 2);
-        cluster.tick_all(600);
-        assert_eq!(cluster.nodes[&3].sickness().is_some(), leader == 1);
+        for ticks in [25, 600] {
+            cluster.tick_all(ticks);
+            assert_eq!((leaders(&cluster)[0].0, cluster.nodes[&3].sickness()), (1, sick));
+        }
+        assert!(!cluster.failed(3).contains(&(0, ProposalError::Lost)), "nobody knows its fate");
+        cluster.cut = [0, 0];
+        cluster.tick_all(100);
+        assert_eq!((leaders(&cluster)[0].0, cluster.nodes[&3].sickness()), (1, None));
     }
 }
 

@@ -1,0 +1,231 @@
+//! The link from a member to one peer, as a state machine without sockets or clocks (docs/consensus.md).
+//!
+//! This crate is internal to Balsa. Its API may change in any release.
+//!
+//! The peer opens streams on which it gets messages, and this member opens streams on which it hears the peer. Raft repeats
+//! all messages that are lost, except proposals. Those it would execute twice if they arrived twice. There are three rules:
+//!
+//! 1. A message goes to the streams, or into a request of its own if there is none.
+//! 2. While it is in doubt which stream the peer reads, a proposal goes into a request on a new connection.
+//! 3. If that connection cannot be had, or the doubt ends first, the proposal goes to the likeliest stream after all.
+//!
+//! A proposal moves between queues, but is never copied, and never returns once the caller has taken it.
+
+mod contact;
+mod kind;
+mod streams;
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use raft::{Message, MessageKind};
+
+pub use contact::{Contact, LONG_SILENCE, Problem};
+pub use kind::Kind;
+use streams::{Refused, Streams, is_proposal};
+
+/// Limit on the messages that wait in each [`Lane`].
+const REQUESTS_MAX: usize = 64;
+
+/// A queue for single requests. Proposals have their own, so that other messages cannot crowd them out.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[allow(missing_docs)]
+pub enum Lane {
+    Messages,
+    Proposals,
+}
+
+/// Where a message has gone.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Route {
+    /// [`Link::take`] returns it.
+    Stream,
+    /// [`Link::next_request`] returns it.
+    Request(Lane),
+    /// Its queue is full.
+    Dropped,
+}
+
+/// The next work for a [`Lane`].
+#[derive(Debug)]
+pub enum Request {
+    /// Send the message once.
+    Post(Box<Message>),
+    /// Replace the idle connections, and call [`Link::reconnected`]. May be given up when [`Link::is_in_doubt`] ends.
+    Reconnect,
+}
+
+/// All that a member knows about its link to a peer. Times count from any fixed moment.
+#[derive(Default)]
+pub struct Link<W = ()> {
+    /// What this member hears of the peer.
+    pub contact: Contact,
+    streams: [Streams<W>; 2],
+    requests: [VecDeque<Message>; 2],
+    /// When the idle connections were replaced, if the peer has opened no stream since.
+    reconnected_at: Option<Duration>,
+}
+
+impl<W: Default> Link<W> {
+    /// Queues a message.
+    pub fn send(&mut self, message: Message, now: Duration) -> Route {
+        let lane = if is_proposal(&message) { Lane::Proposals } else { Lane::Messages };
+        let has_room = self.requests[lane as usize].len() < REQUESTS_MAX;
+        let message = if lane == Lane::Proposals && has_room && self.is_in_doubt(now) {
+            message
+        } else {
+            let is_append = message.kind == MessageKind::App && self.is_attached(Kind::MsgApp);
+            let kind = if is_append { Kind::MsgApp } else { Kind::Message };
+            match self.streams[kind as usize].push(message) {
+                Ok(()) => return Route::Stream,
+                Err(Refused::Detached(message)) if has_room => *message,
+                Err(_) => return Route::Dropped,
+            }
+        };
+        self.requests[lane as usize].push_back(message);
+        Route::Request(lane)
+    }
+
+    /// Queues a message that only Balsa understands, and that is not worth a wait.
+    pub fn send_hint(&mut self, message: Message) {
+        let streams = &mut self.streams[Kind::Message as usize];
+        if self.contact.is_balsa() && streams.is_short() {
+            let _ = streams.push(message);
+        }
+    }
+
+    /// Returns whether the peer may have given up the stream that would get a proposal.
+    pub fn is_in_doubt(&self, now: Duration) -> bool {
+        self.streams[Kind::Message as usize].open.len() > 1 || self.contact.was_silent(now)
+    }
+
+    /// Returns the next work for a lane. May move proposals to a stream.
+    pub fn next_request(&mut self, lane: Lane, now: Duration) -> Option<Request> {
+        self.requests[lane as usize].front()?;
+        if lane == Lane::Proposals {
+            let is_fresh = |at| now < at + LONG_SILENCE || !self.contact.was_silent(now);
+            if !self.is_in_doubt(now) {
+                self.move_proposals_to_stream();
+            } else if !self.reconnected_at.is_some_and(is_fresh) {
+                return Some(Request::Reconnect);
+            }
+        }
+        self.requests[lane as usize].pop_front().map(|message| Request::Post(Box::new(message)))
+    }
+
+    /// Reports the result of [`Request::Reconnect`]. May move proposals to a stream.
+    pub fn reconnected(&mut self, has_succeeded: bool, now: Duration) {
+        if has_succeeded || !self.is_attached(Kind::Message) {
+            self.reconnected_at = Some(now);
+        } else {
+            self.move_proposals_to_stream();
+        }
+    }
+
+    fn move_proposals_to_stream(&mut self) {
+        if !self.is_attached(Kind::Message) {
+            return;
+        }
+        for proposal in self.requests[Lane::Proposals as usize].drain(..) {
+            // A full stream drops it, as in `send`.
+            let _ = self.streams[Kind::Message as usize].push(proposal);
+        }
+    }
+
+    /// Adds a stream that the peer has opened, and returns its number.
+    pub fn attach(&mut self, kind: Kind, is_from_peer_host: bool, now: Duration) -> u64 {
+        if kind == Kind::Message {
+            self.contact.end_silence(now);
+            self.reconnected_at = None;
+        }
+        self.streams[kind as usize].attach(is_from_peer_host)
+    }
+
+    /// Removes a stream that was closed. If it was the last of its kind, returns whether messages were lost. Its unwritten
+    /// proposals then move to their lane.
+    pub fn detach(&mut self, kind: Kind, stream: u64) -> Option<bool> {
+        let streams = &mut self.streams[kind as usize];
+        let lane = &mut self.requests[Lane::Proposals as usize];
+        lane.extend(streams.take_last_proposals(stream, REQUESTS_MAX - lane.len()));
+        let has_lost = streams.detach(stream);
+        self.assert_invariants();
+        has_lost
+    }
+
+    /// Records that the host of the peer refuses connections. Returns false while streams in either direction refute that:
+    /// a proxy before the peer's listener does not carry those that the peer has opened.
+    pub fn report_down(&mut self) -> bool {
+        !Kind::ALL.into_iter().all(|kind| self.is_attached(kind)) && self.contact.report_down()
+    }
+
+    /// Returns whether the peer has a stream open.
+    pub fn is_attached(&self, kind: Kind) -> bool {
+        !self.streams[kind as usize].open.is_empty()
+    }
+
+    /// Moves a batch of messages for a stream to `into`. Returns `None` if the link has ended the stream.
+    pub fn take(&mut self, kind: Kind, stream: u64, into: &mut Vec<Message>) -> Option<&mut W> {
+        self.streams[kind as usize].take(stream, into)
+    }
+
+    /// Returns the number, the size of the waiting messages and the writer of each stream.
+    pub fn writers(&mut self, kind: Kind) -> impl Iterator<Item = (u64, usize, &mut W)> {
+        self.streams[kind as usize]
+            .open
+            .iter_mut()
+            .map(|stream| (stream.number, stream.waiting_bytes, &mut stream.writer))
+    }
+
+    /// Ends all streams to the peer.
+    pub fn close(&mut self) {
+        self.streams.iter_mut().for_each(Streams::close);
+    }
+
+    /// Lets a new stream copy the proposals of an old one.
+    #[cfg(feature = "mutations")]
+    pub fn inject_copied_proposals(&mut self) {
+        self.streams[Kind::Message as usize].copies_proposals = true;
+    }
+
+    /// Panics if the state is impossible.
+    pub fn assert_invariants(&self) {
+        self.streams.iter().for_each(Streams::assert_invariants);
+        self.contact.assert_invariants();
+        assert!(self.requests.iter().all(|lane| lane.len() <= REQUESTS_MAX));
+        assert!(!self.requests[Lane::Messages as usize].iter().any(is_proposal));
+    }
+
+    /// Returns whether anything is held against the link. That must end once it has worked for a while.
+    pub fn is_suspect(&self, now: Duration) -> bool {
+        self.is_in_doubt(now) || self.contact.is_suspect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: Duration = Duration::ZERO;
+
+    #[test]
+    fn peer_behind_a_stopped_proxy_is_not_down() {
+        let mut link = Link::<()>::default();
+        let streams = Kind::ALL.map(|kind| link.attach(kind, true, NOW));
+        link.contact.stream_opened("1", NOW);
+        link.contact.stream_closed();
+        link.contact.stream_failed(Problem::Refused);
+        assert!(!link.report_down());
+        link.detach(Kind::ALL[0], streams[0]);
+        assert!(link.report_down());
+    }
+
+    #[test]
+    fn unwritten_proposal_of_the_last_stream_is_posted_once() {
+        let mut link = Link::<()>::default();
+        let stream = link.attach(Kind::Message, true, NOW);
+        assert_eq!(link.send(Message { kind: MessageKind::Prop, ..Message::default() }, NOW), Route::Stream);
+        assert_eq!(link.detach(Kind::Message, stream), Some(false));
+        assert!(matches!(link.next_request(Lane::Proposals, NOW), Some(Request::Post(_))));
+        assert!(link.next_request(Lane::Proposals, NOW).is_none());
+    }
+}

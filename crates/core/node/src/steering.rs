@@ -1,0 +1,121 @@
+//! The table that decides where a call goes: from the condition of the member, the client and the call to an action
+//! (docs/decisions/0043). A client that is not known to repeat calls waits, as with Go etcd, unless the data is wrong.
+
+use crate::{Ailment, Sickness};
+
+/// The library of a client.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Client {
+    /// etcd's Go client.
+    Go,
+    /// gRPC for Java, which jetcd uses.
+    Java,
+    /// One that says that it has another endpoint, as Balsa's does.
+    WithAlternative,
+    /// It may repeat nothing.
+    Other,
+}
+
+/// What a client asks for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[allow(missing_docs, reason = "the fields are described with their variants")]
+pub enum Call {
+    /// A request that needs a quorum. If it `is_small`, it fits into a small packet.
+    Request { is_small: bool, is_unary: bool },
+    /// A request that requires a leader, while there is none.
+    Leaderless,
+    /// Likewise, a new stream of watches or renewals.
+    LeaderlessStream { is_watch: bool },
+    /// A stream of watches. With a token, the client logs in before it opens another, which a sick member cannot serve.
+    Watch { has_token: bool },
+    /// The renewal of a lease.
+    Renewal { has_token: bool },
+}
+
+/// What a member does with a call.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Action {
+    /// Handle it as usual, so that it waits or fails as with Go etcd.
+    Keep,
+    /// Let it in although there is no leader. It may have been moved here, and ends as any open stream.
+    Admit,
+    /// Send it away. If it comes back, the client has no other endpoint, so keep it.
+    Move,
+    /// Like `Move`, but send it away again after each part of its time. Equal requests are no proof of a repetition, and
+    /// Go's client has attempts to spare.
+    MoveInParts,
+    /// Never serve it.
+    Refuse,
+}
+
+/// Returns what a sick member does with a call.
+#[rustfmt::skip]
+#[must_use]
+pub fn decide(sickness: Sickness, client: Client, call: Call) -> Action {
+    use Action::{Admit, Keep, Move, MoveInParts, Refuse};
+    use Ailment::{LargePackets, Link, Starting, WrongData};
+    use Call::{Leaderless, LeaderlessStream, Renewal, Request, Watch};
+    use Client::{Go, Java, Other};
+
+    match (call, client, sickness.ailment, sickness.others_serve) {
+        (_,                                    _,         WrongData,    _)     => Refuse,
+        (_,                                    Other,     _,            _)     => Keep,
+        (_,                                    Go,        Starting,     _)     => MoveInParts,
+        (_,                                    _,         Starting,     _)     => Move,
+
+        (Request { is_small: true, .. },       _,         LargePackets, _)     => Keep,
+        (Request { is_unary: true, .. },       Go,        _,            true)  => MoveInParts,
+        (Request { .. },                       _,         _,            _)     => Move,
+
+        (Leaderless,                           _,         _,            true)  => Move,
+        (LeaderlessStream { .. },              _,         _,            true)  => Admit,
+        // Others may serve without saying so, and round robin can bring each new watch back here.
+        (LeaderlessStream { is_watch: true },  Go,        _,            false) => Move,
+        (Leaderless | LeaderlessStream { .. }, _,         _,            false) => Keep,
+
+        (Watch { has_token: true },            Go | Java, _,            _)     => Keep,
+        (Watch { .. },                         _,         LargePackets, _)     => Keep,
+        (Watch { .. },                         _,         _,            true)  => Move,
+        (Watch { .. },                         _,         _,            false) => Keep,
+
+        // jetcd reports the end of the stream to the application.
+        (Renewal { .. },                       Java,      _,            _)     => Keep,
+        (Renewal { has_token: true },          Go,        _,            _)     => Keep,
+        // A renewal needs only the link to the leader.
+        (Renewal { .. },                       _,         Link,         _)     => Move,
+        (Renewal { .. },                       _,         _,            _)     => Keep,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn calls() -> impl Iterator<Item = Call> {
+        [false, true].into_iter().flat_map(|flag| {
+            [
+                Call::Request { is_small: flag, is_unary: true },
+                Call::Request { is_small: flag, is_unary: false },
+                Call::Leaderless,
+                Call::LeaderlessStream { is_watch: flag },
+                Call::Watch { has_token: flag },
+                Call::Renewal { has_token: flag },
+            ]
+        })
+    }
+
+    #[test]
+    fn only_wrong_data_is_refused_and_only_clients_that_repeat_are_moved() {
+        use Ailment::*;
+        for ailment in [Starting, WrongData, Log, Apply, Commit, Behind, Link, LargePackets] {
+            for (call, others_serve) in calls().flat_map(|call| [(call, false), (call, true)]) {
+                let action = |client| decide(Sickness { ailment, others_serve }, client, call);
+                for client in [Client::Go, Client::Java, Client::WithAlternative, Client::Other] {
+                    assert_eq!(action(client) == Action::Refuse, ailment == WrongData);
+                    assert!(action(client) != Action::MoveInParts || client == Client::Go);
+                }
+                assert!(ailment == WrongData || action(Client::Other) == Action::Keep);
+            }
+        }
+    }
+}

@@ -1,0 +1,6 @@
+//! Nodes alone and in clusters, without I/O.
+
+mod hostile;
+mod limits;
+mod single_voter;
+mod three_members;

@@ -1,0 +1,20 @@
+//! Simulations with fixed seeds, and the injected bugs that they must find.
+
+mod backup;
+mod cluster;
+#[cfg(feature = "mutations")]
+mod cluster_mutations;
+mod damage;
+#[cfg(feature = "mutations")]
+mod damage_mutations;
+mod links;
+#[cfg(feature = "mutations")]
+mod links_mutations;
+#[cfg(feature = "mutations")]
+mod sick_mutations;
+mod single_member;
+#[cfg(feature = "mutations")]
+mod single_member_mutations;
+#[cfg(feature = "mutations")]
+mod space_mutations;
+mod steady;
