@@ -4,7 +4,7 @@
 //! passwords or tokens. [`Writer`] formats records as JSON lines, linked by a hash chain ([`chain`]). [`verify`] finds
 //! lines that were changed, added, moved or removed. [`Policy`] decides which requests are recorded.
 //!
-//! `docs/audit.md` describes the format.
+//! `docs/formats/audit.md` describes the format.
 pub mod chain;
 mod line;
 pub mod policy;

@@ -145,6 +145,9 @@ impl Rule {
     /// Compares the keys and ranges of a request with the prefixes of the rule. A rule with level `metadata` matches if
     /// any key can have one of the prefixes. A rule with level `none` only matches if all keys have one. Otherwise a
     /// client could keep the access to a key out of the log by adding another key to the request.
+    ///
+    /// If the keys of a request are unknown, for example because it was refused before it was decoded, it matches every
+    /// rule with level `metadata` and none with level `none`.
     fn matches_keys(&self, keys: &Keys) -> bool {
         let has_prefix = |compare: fn(&[u8], &[u8], &[u8]) -> bool, operation: Operation<'_>| {
             self.keys.iter().any(|prefix| compare(prefix, operation.key, operation.range_end))

@@ -10,7 +10,7 @@ const NEIGHBOUR_BYTES: usize = 32 << 10;
 const FREED_PER_WRITTEN: usize = 8;
 
 /// The result of a scan of consecutive records in the bucket `key`, for [`crate::Backend::prune`].
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub struct Pruning {
     pub(crate) keys: Vec<Bytes>,
     kept_bytes: usize,
@@ -18,6 +18,11 @@ pub struct Pruning {
 }
 
 impl Pruning {
+    /// Adds the records that an earlier step has kept.
+    pub fn keep_all(&mut self, earlier: &Pruning) {
+        self.kept_bytes += earlier.kept_bytes;
+    }
+
     /// Adds a record that stays.
     pub fn keep(&mut self, key: &[u8], value: &[u8]) {
         self.kept_bytes += key.len() + value.len();

@@ -1,7 +1,7 @@
 //! Power failures, failed syncs and full disks, at every write and sync of a run.
 #![allow(clippy::unwrap_used)]
 
-mod seeds;
+use crate::seeds;
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! Damaged and malicious files must cause errors, never panics or endless loops.
 #![allow(clippy::unwrap_used)]
 
-mod seeds;
+use crate::seeds;
 
 use std::path::Path;
 use std::sync::Arc;

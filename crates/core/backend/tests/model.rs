@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used)]
 
-mod seeds;
+use crate::seeds;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

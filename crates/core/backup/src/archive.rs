@@ -115,7 +115,8 @@ impl Archive<'_> {
         Ok(self.stamps(&name::dir(timeline, kind), "")?.into_keys().collect())
     }
 
-    pub(crate) fn timelines(self) -> Result<Vec<u64>, Error> {
+    /// Returns the numbers of all timelines.
+    pub fn timelines(self) -> Result<Vec<u64>, Error> {
         Ok(self.stamps(name::TIMELINES, "")?.into_keys().map(Name::timeline).collect())
     }
 

@@ -149,6 +149,11 @@ impl Catalog {
                 if (log.reached.index, log.reached.time_ms) > (first.index, first.time_ms) {
                     (last.time_ms, last.revision) = (log.reached.time_ms, log.reached.revision);
                 }
+                last.term = log
+                    .entries
+                    .iter()
+                    .map(|entry| entry.term())
+                    .fold(last.term.max(log.reached.term), u64::max);
                 clock = log.clock.unwrap_or_else(|| Clock::unknown(number));
                 break;
             }

@@ -27,6 +27,9 @@ pub enum Error {
     /// The backup does not contain the requested moment, or contains it more than once.
     #[error("{0}")]
     NotCovered(String),
+    /// The object store refuses access.
+    #[error("{0}")]
+    Denied(String),
     /// The object store, a local file or the member has failed.
     #[error("{0}")]
     Failed(String),
@@ -52,7 +55,7 @@ impl Error {
             Error::Damaged { name, .. } | Error::Unreadable { name, .. } | Error::Archived(name) => {
                 Some(name)
             }
-            Error::NotCovered(_) | Error::Failed(_) => None,
+            Error::NotCovered(_) | Error::Denied(_) | Error::Failed(_) => None,
         }
     }
 

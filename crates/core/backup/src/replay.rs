@@ -8,6 +8,7 @@ use backend::{Backend, Bucket};
 use disk::{Disk, Open};
 use mvcc::EventBatch;
 use raft::Entry;
+use replica::replay;
 use store::{Digest, Store};
 
 use crate::archive::Logs;
@@ -15,9 +16,6 @@ use crate::name::Name;
 use crate::record::{Base, Link, Log};
 use crate::{Archive, Error, Mark, Span, Target, clock};
 
-/// The write buffer is committed at this size, or at this number of changes.
-const BUFFER_BYTES: usize = 16 << 20;
-const BUFFER_OPS: usize = 50_000;
 /// Parts of a base that are fetched at the same time.
 const PARTS_MAX: usize = 4;
 
@@ -133,13 +131,9 @@ impl<'a> Replay<'a> {
         observer: &mut dyn FnMut(Event<'_>),
     ) -> Result<Replay<'a>, Error> {
         download(archive, base, scratch, observer)?;
-        let hash_password =
-            Some(store::HashPassword { hash: |text, cost| bcrypt::hash(text, cost).ok(), cost: 10 });
-        let options =
-            store::Options { quota_bytes: -1, lease_ttl_min: 0, hash_password, ..Default::default() };
         let store = Backend::open(scratch.disk.clone(), &scratch.path, scratch.options.clone())
             .map_err(store::Error::from)
-            .and_then(|backend| Store::open(backend, options))
+            .and_then(replay::open)
             .map_err(|error| Error::damaged(base.name(), format!("has an unusable database: {error}")))?;
         if !(base.after.index..=base.mark.index).contains(&store.consistent_index()) {
             return Err(Error::damaged(base.name(), "has a database of another index"));
@@ -212,39 +206,14 @@ impl<'a> Replay<'a> {
     }
 
     fn apply(&mut self, entry: &Entry) -> Result<Option<Arc<EventBatch>>, Error> {
-        let mut events = None;
-        if entry.changes_members() {
-            replica::apply_conf_change(&mut self.store, entry);
-        } else {
-            let (index, term) = (entry.index.0, entry.term.0);
-            let outcome = self.store.apply(store::Entry { index, term, data: &entry.data }, |_| false);
-            if let Some(error) = outcome.result.err().filter(store::ApplyError::is_fatal) {
-                return Err(Error::Failed(format!(
-                    "cannot apply entry {index}: {error}; choose an earlier moment"
-                )));
-            }
-            events = outcome.events;
-        }
-        self.maintain().map_err(|error| self.scratch.error(error))?;
-        Ok(events)
-    }
-
-    /// Completes a compaction, and keeps the write buffer small.
-    fn maintain(&mut self) -> Result<(), store::Error> {
-        loop {
-            if self.store.pending_bytes() >= BUFFER_BYTES || self.store.pending_ops() >= BUFFER_OPS {
-                self.store.commit()?;
-                self.store.backend().read().advise_dont_need();
-            }
-            if !self.store.needs_maintenance() {
-                return Ok(());
-            }
-            self.store.maintain(1000)?;
-        }
+        replay::apply(&mut self.store, entry).map_err(|error| match error {
+            replay::Error::Entry(..) => Error::Failed(format!("{error}; choose an earlier moment")),
+            replay::Error::Store(error) => self.scratch.error(error),
+        })
     }
 
     fn commit(&mut self) -> Result<(), Error> {
-        self.maintain().and_then(|()| self.store.commit()).map_err(|error| self.scratch.error(error))
+        replay::finish(&mut self.store).map_err(|error| self.scratch.error(error))
     }
 
     /// Checks and hashes the database, which began as `base`.

@@ -3,6 +3,9 @@
 //! The log is one queue for all clients, so it must stay short. But a slow disk or a long link is only kept busy by many
 //! writes at a time. The window therefore grows until writes take twice as long as with the smallest one. While light
 //! clients write too, the smallest window is smaller still: their latency is worth some throughput of the heavy ones.
+//!
+//! To measure the base latency, the window shrinks for as long as that lowers the latency. It only does so once writes
+//! queue up on the path, because a window below the rate times the base latency would itself cause a backlog.
 
 use std::time::Duration;
 
@@ -25,6 +28,8 @@ pub struct Window {
     is_shared: bool,
     /// Whether a light client has written since `base_since`.
     has_light_client: bool,
+    /// Whether the window shrinks to measure the base latency.
+    is_draining: bool,
 }
 
 /// One window of writes that began after the last change.
@@ -49,6 +54,7 @@ impl Window {
             round: Round::default(),
             is_shared: false,
             has_light_client: false,
+            is_draining: false,
         }
     }
 
@@ -77,12 +83,23 @@ impl Window {
     }
 
     fn next(&mut self, latency: Duration, now: Duration, is_behind: bool) -> u64 {
+        if self.is_draining {
+            self.is_draining = latency < self.base * 5 / 6;
+            self.base = latency;
+            return if self.is_draining { self.bytes / 3 * 2 } else { self.bytes / 2 * 3 };
+        }
+
         self.base = self.base.min(latency);
         let is_old = now > self.base_since + BASE_AGE.max(self.base * BASE_ROUNDS);
-        if is_old || (self.has_light_client && !self.is_shared) {
-            (self.base, self.base_since) = (Duration::MAX, now);
+        let is_due = is_old || (self.has_light_client && !self.is_shared);
+        let is_saturated = latency > self.base * 4 / 3;
+        if is_due && is_saturated {
+            let rate_times_base = self.bytes as f64 * self.base.div_duration_f64(latency);
             self.is_shared = std::mem::take(&mut self.has_light_client);
-            0
+            self.is_draining = true;
+            self.base = latency;
+            self.base_since = now;
+            rate_times_base as u64
         } else if is_behind || latency > HARMLESS.max(self.base * 2) {
             self.bytes / 3 * 2
         } else {
@@ -121,10 +138,26 @@ mod tests {
     #[test]
     fn window_is_smaller_only_while_light_clients_write() {
         let (mut window, mut now) = (Window::new(256 << 20), Duration::ZERO);
-        window.observe_light_client();
-        assert_eq!(window.observe(Window::BYTES_MIN, now, now, false), SHARED_BYTES_MIN);
+        let mut smallest = u64::MAX;
+        for _ in 0..20 {
+            window.observe_light_client();
+            let end = now + Duration::from_nanos(window.bytes * 50);
+            smallest = smallest.min(window.observe(window.bytes, now, end, false));
+            now = end;
+        }
+        assert_eq!(smallest, SHARED_BYTES_MIN);
         saturate(&mut window, &mut now, 1);
         assert!(!window.is_shared && window.bytes >= Window::BYTES_MIN);
+    }
+
+    #[test]
+    fn light_client_does_not_shrink_the_window_of_a_long_path_without_a_queue() {
+        let (mut window, delay) = (Window::new(256 << 20), Duration::from_millis(800));
+        for round in 0..100 {
+            let before = window.bytes;
+            window.observe_light_client();
+            assert!(window.observe(before, delay * round, delay * (round + 1), false) >= before);
+        }
     }
 
     #[test]

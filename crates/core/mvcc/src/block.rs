@@ -9,6 +9,7 @@ use std::cmp::Ordering;
 use crate::Revision;
 use crate::histories::Histories;
 use crate::history::History;
+use crate::lease_ids::LeaseIds;
 
 /// Maximum number of keys in a block. Small in unit tests, so that they cover many blocks.
 pub(crate) const BLOCK_MAX: usize = if cfg!(test) { 4 } else { 128 };
@@ -31,6 +32,8 @@ pub(crate) struct Block {
     /// The [`head`] of each suffix.
     heads: Vec<u64>,
     histories: Histories,
+    /// The lease in the newest record of each key.
+    pub leases: LeaseIds,
 }
 
 impl Keys {
@@ -69,7 +72,50 @@ impl Keys {
         self.ends.push(self.bytes.len() as u32);
     }
 
-    fn insert(&mut self, pos: usize, key: &[u8]) {
+    pub fn iter_from(&self, pos: usize) -> impl Iterator<Item = &[u8]> {
+        (pos..self.len()).map(|pos| self.get(pos))
+    }
+
+    /// Returns the position of `key` among sorted keys, or as an error the position to insert it at.
+    pub fn find(&self, key: &[u8]) -> Result<usize, usize> {
+        match self.len() {
+            len if len == 0 || self.get(len - 1) < key => Err(len),
+            len => self.find_between(key, 0, len),
+        }
+    }
+
+    #[inline]
+    fn find_between(&self, key: &[u8], mut low: usize, mut high: usize) -> Result<usize, usize> {
+        while low < high {
+            let middle = low + (high - low) / 2;
+            match self.get(middle).cmp(key) {
+                Ordering::Less => low = middle + 1,
+                Ordering::Equal => return Ok(middle),
+                Ordering::Greater => high = middle,
+            }
+        }
+        Err(low)
+    }
+
+    pub fn remove(&mut self, pos: usize) {
+        let (start, end) = (self.start(pos), self.ends.remove(pos) as usize);
+        self.bytes.drain(start..end);
+        self.ends[pos..].iter_mut().for_each(|later| *later -= (end - start) as u32);
+        if self.bytes.len() < self.bytes.capacity() / 4 {
+            *self = self.clone();
+        }
+    }
+
+    pub fn split_off(&mut self, pos: usize) -> Keys {
+        let start = self.start(pos);
+        let ends = self.ends.drain(pos..).map(|end| end - start as u32).collect();
+        let upper = Keys { bytes: self.bytes.split_off(start), ends };
+        // An allocator may keep the memory of a buffer that shrinks to half.
+        *self = self.clone();
+        upper
+    }
+
+    pub fn insert(&mut self, pos: usize, key: &[u8]) {
         let start = self.start(pos);
         if self.bytes.capacity() - self.bytes.len() < key.len() {
             self.bytes.reserve_exact(key.len() + self.bytes.len() / 8);
@@ -168,17 +214,8 @@ impl Block {
         if self.heads.get(from) == Some(&head) && self.suffixes.get(from) == suffix {
             return Ok(from);
         }
-        let (mut low, mut high) = (from, from);
-        high += self.heads[from..].iter().take_while(|other| **other == head).count();
-        while low < high {
-            let middle = low + (high - low) / 2;
-            match self.suffixes.get(middle).cmp(suffix) {
-                Ordering::Less => low = middle + 1,
-                Ordering::Equal => return Ok(middle),
-                Ordering::Greater => high = middle,
-            }
-        }
-        Err(low)
+        let same_heads = self.heads[from..].iter().take_while(|other| **other == head).count();
+        self.suffixes.find_between(suffix, from, from + same_heads)
     }
 
     /// Whether the block can take another key.
@@ -194,6 +231,7 @@ impl Block {
         let histories = self.histories.apply_delete_all();
         reserve_eighth(histories);
         histories.insert(pos, history);
+        self.leases.insert(pos);
         match key.strip_prefix(&self.prefix[..]) {
             Some(suffix) if !self.heads.is_empty() => {
                 self.suffixes.insert(pos, suffix);
@@ -212,7 +250,8 @@ impl Block {
     pub fn split_off(&mut self, pos: usize) -> Block {
         let (left, right) = (self.keys(0..pos), self.keys(pos..self.len()));
         let histories = self.histories.apply_delete_all();
-        let right = Block::new(&right, histories.split_off(pos));
+        let right =
+            Block { leases: self.leases.split_off(pos), ..Block::new(&right, histories.split_off(pos)) };
         histories.shrink_to_fit();
         self.set_keys(&left);
         right
@@ -220,6 +259,9 @@ impl Block {
 
     /// Appends the keys of the next block.
     pub fn append(&mut self, mut next: Block) {
+        for (pos, lease) in (self.len()..).zip(next.leases.iter()) {
+            self.leases.replace(pos, lease);
+        }
         let mut keys = self.keys(0..self.len());
         (0..next.len()).for_each(|pos| keys.push(&next.prefix, next.suffixes.get(pos)));
         self.histories.apply_delete_all().append(next.histories.apply_delete_all());
@@ -234,9 +276,10 @@ impl Block {
         if !histories[first..].iter().any(History::is_empty) {
             return false;
         }
-        let mut keys = Keys::default();
+        let (mut keys, mut leases) = (Keys::default(), std::mem::take(&mut self.leases));
         for (pos, history) in histories.iter().enumerate() {
             if !history.is_empty() {
+                self.leases.replace(keys.len(), leases.replace(pos, 0));
                 keys.push(&self.prefix, self.suffixes.get(pos));
             }
         }

@@ -1,13 +1,17 @@
 //! Compaction. A request takes effect immediately. Records are deleted in small steps between other writes.
+//!
+//! etcd's hash needs all records, also those that stay. Another thread can read them ([`CompactionRead`]), so that the writer
+//! only queues the deletes.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use backend::{Backend, Bucket, Pruning, schema};
+use backend::{Backend, Bucket, Pruning, ReadTx, schema};
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use crate::hash::{Digest, HashKv};
 use crate::kv::Kv;
-use crate::prefix_quota::Ledger;
 use crate::revision_set::RevisionSet;
 use crate::{Error, Revision, record};
 
@@ -15,6 +19,9 @@ use crate::{Error, Revision, record};
 const STEP_MAX: usize = 1000;
 /// A step ends after reading this many bytes of records, because each has to be read from the file and hashed.
 const STEP_BYTES_MAX: usize = 1 << 20;
+
+/// While it finds nothing to delete, another thread reads this many steps in a row.
+const EMPTY_STEPS_MAX: usize = 8;
 
 /// Progress after a compaction step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,15 +42,49 @@ pub enum CompactProgress {
     },
 }
 
+/// What must happen before [`Kv::compact_step`], so that it reads no record.
+pub enum NextStep {
+    /// Nothing.
+    Ready,
+    /// This read must run.
+    Read(CompactionRead),
+    /// An earlier read must end.
+    Reading,
+}
+
+/// Reads and hashes the next records of a compaction, on any thread. Has no effect if the store is replaced meanwhile.
+pub struct CompactionRead {
+    scan: Arc<Mutex<Scan>>,
+    tx: ReadTx,
+    budget: usize,
+}
+
+impl CompactionRead {
+    /// Blocks on the disk. The next step reports an error.
+    pub fn run(self) {
+        let mut scan = self.scan.lock();
+        let mut found = scan.read(&self.tx, self.budget);
+        for _ in 1..EMPTY_STEPS_MAX {
+            let Some(earlier) = found.as_ref().ok().filter(|found| found.count == 0 && !found.is_last) else {
+                break;
+            };
+            found = scan.read(&self.tx, self.budget).map(|mut later| {
+                later.pruning.keep_all(&earlier.pruning);
+                later
+            });
+        }
+        // The next commit can reuse the pages that the transaction has pinned.
+        drop(self.tx);
+        scan.found = Some(found);
+    }
+}
+
 /// A compaction in progress.
 #[derive(Debug)]
 pub(crate) struct Compaction {
     revision: i64,
-    stores_hash: bool,
     phase: Phase,
-    /// Revisions to keep among the records not yet visited.
-    keep: RevisionSet,
-    digest: Digest,
+    scan: Arc<Mutex<Scan>>,
     deleted: u64,
 }
 
@@ -51,20 +92,48 @@ pub(crate) struct Compaction {
 enum Phase {
     /// Removing compacted revisions from the index. All keys up to this one are done.
     Index(Option<Bytes>),
-    /// Deleting records that are not kept, from this bucket key on.
-    Records(Bytes),
+    /// Deleting records that are not kept.
+    Records,
+    /// Likewise, and a [`CompactionRead`] finds those of the next step.
+    Reading,
+}
+
+/// The walk of a compaction through the records.
+#[derive(Debug)]
+struct Scan {
+    /// The bucket keys that are left.
+    from: Bytes,
+    end: [u8; 8],
+    /// Revisions to keep among them.
+    keep: RevisionSet,
+    digest: Option<Digest>,
+    has_ledger: bool,
+    /// The result of a [`CompactionRead`].
+    found: Option<Result<Found, Error>>,
+}
+
+/// The records that one step deletes.
+#[derive(Debug, Default)]
+struct Found {
+    pruning: Pruning,
+    count: u64,
+    /// For prefix quotas: the key, the length and the revision of each.
+    freed: Vec<(Vec<u8>, usize, Revision)>,
+    is_last: bool,
 }
 
 impl Compaction {
     pub fn new(revision: i64, previous: i64, stores_hash: bool) -> Compaction {
-        Compaction {
-            revision,
-            stores_hash,
-            phase: Phase::Index(None),
+        let scan = Scan {
+            from: Bytes::copy_from_slice(&Revision::default().to_bytes()),
+            // Greater than every bucket key of the compact revision, and not greater than any of the next one.
+            end: revision.saturating_add(1).to_be_bytes(),
             keep: RevisionSet::default(),
-            digest: Digest::new(revision, previous),
-            deleted: 0,
-        }
+            digest: stores_hash.then(|| Digest::new(revision, previous)),
+            has_ledger: false,
+            found: None,
+        };
+        Compaction { revision, phase: Phase::Index(None), scan: Arc::new(Mutex::new(scan)), deleted: 0 }
     }
 }
 
@@ -103,6 +172,22 @@ impl Kv {
         !self.compactions.is_empty()
     }
 
+    /// Lets another thread do the reading of the next step. Once called, it must return [`NextStep::Ready`] before that step.
+    pub fn prepare_compact_step(&mut self, backend: &Backend, budget: usize) -> NextStep {
+        let Some(job) = self.compactions.front_mut() else { return NextStep::Ready };
+        match job.phase {
+            Phase::Records => {
+                job.phase = Phase::Reading;
+                let budget = budget.clamp(1, STEP_MAX);
+                NextStep::Read(CompactionRead { scan: job.scan.clone(), tx: backend.read(), budget })
+            }
+            Phase::Reading if job.scan.try_lock().is_none_or(|scan| scan.found.is_none()) => {
+                NextStep::Reading
+            }
+            Phase::Reading | Phase::Index(_) => NextStep::Ready,
+        }
+    }
+
     /// Performs a bounded step of the oldest compaction: visits about `budget` keys or records (capped at 1000), and
     /// at most about 1 MiB of records.
     ///
@@ -111,29 +196,28 @@ impl Kv {
     pub fn compact_step(&mut self, backend: &mut Backend, budget: usize) -> Result<CompactProgress, Error> {
         let budget = budget.clamp(1, STEP_MAX);
         let Some(job) = self.compactions.front_mut() else { return Ok(CompactProgress::Idle) };
-        match &job.phase {
-            Phase::Index(after) => {
-                let keep = &mut job.keep;
-                let last =
-                    self.shared.index.write().compact(after.as_deref(), job.revision, budget, |revision| {
-                        keep.insert(revision);
-                    });
-                job.phase = match last {
-                    Some(last) => Phase::Index(Some(last)),
-                    None => {
-                        job.digest.set_keep_is_empty(job.keep.is_empty());
-                        Phase::Records(Bytes::copy_from_slice(&Revision::default().to_bytes()))
-                    }
-                };
-            }
-            Phase::Records(from) => {
-                match job.delete_records(backend, self.shared.ledger.as_ref(), from.clone(), budget)? {
-                    Some(next) => job.phase = Phase::Records(next),
-                    None => return Ok(self.finish(backend)),
-                }
-            }
+        let mut scan = job.scan.lock();
+        if let Phase::Index(after) = &job.phase {
+            let keep = |revision| scan.keep.insert(revision);
+            let last = self.shared.index.write().compact(after.as_deref(), job.revision, budget, keep);
+            job.phase = if last.is_some() { Phase::Index(last) } else { Phase::Records };
+            let keeps_nothing = scan.keep.is_empty();
+            scan.digest.iter_mut().for_each(|digest| digest.set_keep_is_empty(keeps_nothing));
+            scan.has_ledger = self.shared.ledger.is_some();
+            return Ok(CompactProgress::More);
         }
-        Ok(CompactProgress::More)
+
+        assert_eq!(matches!(job.phase, Phase::Reading), scan.found.is_some(), "a step overtakes its read");
+        let found = scan.found.take().unwrap_or_else(|| scan.read(&backend.read(), budget));
+        drop(scan);
+        job.phase = Phase::Records;
+        let Found { pruning, count, freed, is_last } = found?;
+        job.deleted += count;
+        backend.prune(pruning);
+        if let Some(ledger) = &self.shared.ledger {
+            freed.into_iter().for_each(|(key, bytes, revision)| ledger.remove(&key, bytes, revision));
+        }
+        Ok(if is_last { self.finish(backend) } else { CompactProgress::More })
     }
 
     fn finish(&mut self, backend: &mut Backend) -> CompactProgress {
@@ -145,30 +229,20 @@ impl Kv {
         );
         self.stored_finished_revision = Some(job.revision);
         self.shared.finished.store(job.revision, Ordering::Release);
-        let mut hash = None;
-        if job.stores_hash {
-            let stored = job.digest.finish(self.current_revision());
-            self.shared.hashes.lock().store(stored);
-            hash = Some(stored);
+        let hash = job.scan.lock().digest.as_ref().map(|digest| digest.finish(self.current_revision()));
+        if let Some(hash) = hash {
+            self.shared.hashes.lock().store(hash);
         }
         CompactProgress::Done { revision: job.revision, deleted: job.deleted, hash }
     }
 }
 
-impl Compaction {
-    /// Deletes the next records that are not kept. Returns the bucket key to continue at, or `None` at the end.
-    fn delete_records(
-        &mut self,
-        backend: &mut Backend,
-        ledger: Option<&Ledger>,
-        from: Bytes,
-        budget: usize,
-    ) -> Result<Option<Bytes>, Error> {
-        // Greater than every bucket key of the compact revision, and not greater than any of the next one.
-        let end = self.revision.saturating_add(1).to_be_bytes();
-        let (mut pruning, mut count) = (Pruning::default(), 0);
-        let read = backend.read().for_each(Bucket::Key, &from, Some(&end), |key, value| {
-            if count == budget || pruning.scanned_bytes() >= STEP_BYTES_MAX {
+impl Scan {
+    /// Finds the next records that are not kept.
+    fn read(&mut self, tx: &ReadTx, budget: usize) -> Result<Found, Error> {
+        let (mut found, mut count) = (Found::default(), 0);
+        let read = tx.for_each(Bucket::Key, &self.from, Some(&self.end), |key, value| {
+            if count == budget || found.pruning.scanned_bytes() >= STEP_BYTES_MAX {
                 return Err(Stop::Full(Bytes::copy_from_slice(key)));
             }
             count += 1;
@@ -176,27 +250,29 @@ impl Compaction {
             // Dropping a large set at the end would delay entries.
             self.keep.prune_below(stored.revision);
             let kept = self.keep.contains(stored.revision);
-            if self.stores_hash {
-                self.digest.record(stored, kept, key, value);
+            if let Some(digest) = &mut self.digest {
+                digest.record(stored, kept, key, value);
             }
             if kept {
-                pruning.keep(key, value);
+                found.pruning.keep(key, value);
             } else {
-                pruning.delete(key, value);
-                self.deleted += 1;
-                if let Some(ledger) = ledger {
-                    ledger.remove(value, stored.revision);
+                found.pruning.delete(key, value);
+                found.count += 1;
+                // A compaction must not fail only on members with quotas.
+                if self.has_ledger
+                    && let Ok(fields) = record::fields(value, stored.revision)
+                {
+                    found.freed.push((fields.key.to_vec(), value.len(), stored.revision));
                 }
             }
             Ok(())
         });
-        let next = match read {
-            Ok(()) => None,
-            Err(Stop::Full(next)) => Some(next),
+        match read {
+            Ok(()) => found.is_last = true,
+            Err(Stop::Full(next)) => self.from = next,
             Err(Stop::Failed(error)) => return Err(error),
-        };
-        backend.prune(pruning);
-        Ok(next)
+        }
+        Ok(found)
     }
 }
 

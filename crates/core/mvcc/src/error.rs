@@ -11,6 +11,9 @@ pub enum Error {
     /// The requested revision is newer than the current one.
     #[error("required revision is a future revision")]
     FutureRevision,
+    /// The records exceed [`crate::RangeQuery::bytes_max`].
+    #[error("the result is too long")]
+    TooLong,
     /// Stored records are malformed or inconsistent; the text names the record and the problem.
     #[error("damaged key-value store: {0}")]
     Damaged(String),

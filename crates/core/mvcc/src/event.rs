@@ -71,6 +71,11 @@ impl EventBatch {
         self.events.iter().filter(|event| event.kind == EventKind::Put)
     }
 
+    /// Returns the size of the records that were put.
+    pub fn put_bytes(&self) -> usize {
+        self.puts().map(|event| event.record.len()).sum()
+    }
+
     /// Calls `each` with the key of each change.
     pub(crate) fn for_each_key(&self, mut each: impl FnMut(&[u8])) {
         self.walk(

@@ -5,15 +5,16 @@ use std::ops::{ControlFlow, Range};
 use bytes::Bytes;
 
 use crate::Revision;
-use crate::block::{BLOCK_MAX, Block, head, shared_len};
+use crate::block::{BLOCK_MAX, Block};
 use crate::history::History;
 use crate::key_index::KeyMeta;
+use crate::slots::{Slot, Slots};
 
 /// In budgets for deletes, a key counts as one, plus one for each multiple of this length in bytes.
 pub(crate) const LONG_KEY: usize = 256;
 
 /// A range of keys, as `key` and `range_end` of etcd's requests express it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum KeyRange {
     /// One key.
     One(Bytes),
@@ -62,55 +63,35 @@ impl KeyRange {
     }
 }
 
-/// All keys with their histories, as a tree of two levels: sorted blocks of sorted keys. Each slot has the number of
-/// existing keys in its block, so that counting does not have to visit them.
+/// All keys with their histories and leases, as sorted blocks of sorted keys. Each slot has the number of existing keys in
+/// its block, so that counting does not have to visit them.
 #[derive(Debug, Default)]
 pub(crate) struct Index {
-    slots: Vec<Slot>,
-    /// Common prefix of the first keys of all blocks.
-    shared: Vec<u8>,
-}
-
-/// A non-empty block, with the data that searching and counting need.
-#[derive(Debug)]
-struct Slot {
-    /// Head of the first key, after the prefix in [`Index::shared`].
-    head: [u64; 2],
-    /// Main part of the newest revision of all keys in the block.
-    newest: i64,
-    /// Number of keys in the block.
-    len: u32,
-    /// Number of keys that exist at the newest revision.
-    live: u32,
-    block: Box<Block>,
+    slots: Slots,
 }
 
 /// A block and a position in it. The position after the last key of a block is equivalent to the start of the next one.
 type Position = (usize, usize);
 
-impl Slot {
-    fn new(block: Block) -> Slot {
-        let histories = block.histories();
-        let live = (0..block.len()).filter(|pos| histories.exists(*pos)).count() as u32;
-        let newest = histories.newest();
-        Slot { head: [0; 2], newest, len: block.len() as u32, live, block: Box::new(block) }
-    }
-
-    fn insert(&mut self, pos: usize, key: &[u8], history: History) {
-        self.len += 1;
-        self.live += u32::from(history.exists());
-        self.newest = self.newest.max(history.newest().map_or(0, |newest| newest.main));
-        self.block.insert(pos, key, history);
-    }
-}
-
 impl Index {
     /// Creates an index from blocks in key order.
     pub fn new(blocks: impl IntoIterator<Item = Block>) -> Index {
-        let slots = blocks.into_iter().filter(|block| block.len() > 0).map(Slot::new).collect();
-        let mut index = Index { slots, shared: Vec::new() };
-        index.update_heads(0..index.slots.len());
-        index
+        let mut slots = Slots::default();
+        for block in blocks.into_iter().filter(|block| block.len() > 0) {
+            slots.insert(slots.len(), Slot::new(block));
+        }
+        Index { slots }
+    }
+
+    /// Passes each existing key that has a lease to `each`, in order.
+    pub fn for_each_leased(&self, mut each: impl FnMut(&[u8], i64)) {
+        let mut key = Vec::new();
+        for Slot { block, .. } in self.slots.iter_from(0) {
+            for (pos, lease) in block.leases.iter().enumerate().filter(|(_, lease)| *lease != 0) {
+                block.read_key(pos, &mut key);
+                each(&key, lease);
+            }
+        }
     }
 
     /// Returns the key at revision `at`, or `None` if it did not exist.
@@ -125,25 +106,26 @@ impl Index {
         self.slots.get(number).is_some_and(|slot| slot.block.histories().contains(pos, revision))
     }
 
-    /// Records a put and returns the new state of the key, or `None` if `revision` is not newer than all before. For
-    /// `record_len` see [`KeyIndex::put`](crate::key_index::KeyIndex::put).
+    /// Records a put and returns the new state of the key with its previous lease, or `None` if `revision` is not newer than
+    /// all before. For `record_len` see [`KeyIndex::put`](crate::key_index::KeyIndex::put).
     pub fn put(
         &mut self,
         key: &[u8],
         revision: Revision,
+        lease: i64,
         record_len: impl FnOnce(i64, i64) -> u32,
-    ) -> Option<KeyMeta> {
+    ) -> Option<(KeyMeta, i64)> {
         let (number, pos) = match self.find(key) {
             Ok(found) => found,
             Err(pos) => {
                 let (create_revision, version) = (revision.main, 1);
                 let record_len = record_len(create_revision, version);
                 let meta = KeyMeta { modified: revision, create_revision, version, record_len };
-                self.insert(pos, key, History::from_put(meta));
-                return Some(meta);
+                self.insert(pos, key, History::from_put(meta), lease);
+                return Some((meta, 0));
             }
         };
-        let slot = self.slots.get_mut(number)?;
+        let slot = &mut self.slots[number];
         let history = slot.block.histories_mut().apply_delete_all().get_mut(pos)?;
         let existed = history.exists();
         if !history.put(revision, record_len) {
@@ -151,11 +133,11 @@ impl Index {
         }
         slot.live += u32::from(!existed);
         slot.newest = slot.newest.max(revision.main);
-        history.get(i64::MAX)
+        Some((history.get(i64::MAX)?, slot.block.leases.replace(pos, lease)))
     }
 
     /// Deletes the existing keys of `range` in order: the first at revision `first`, each following one at the next
-    /// sub-revision. Passes each deleted key, in two parts, to `each`.
+    /// sub-revision. Passes each deleted key, in two parts, and its lease to `each`.
     ///
     /// Stops after about `budget` keys; long keys count as several (see [`LONG_KEY`]). Returns the last key visited if
     /// there may be more.
@@ -167,11 +149,11 @@ impl Index {
         range: &KeyRange,
         budget: usize,
         first: Revision,
-        mut each: impl FnMut(&[u8], &[u8]),
+        mut each: impl FnMut(&[u8], &[u8], i64),
     ) -> Result<Option<Bytes>, Revision> {
         let Some((from, to)) = self.span(range) else { return Ok(None) };
         let (mut count, mut tombstone) = (0, first);
-        for (slot, positions) in slot_ranges(self.slots.iter_mut(), |slot| slot.len, from, to) {
+        for (slot, positions) in slot_ranges(self.slots.iter_mut_from(from.0), |slot| slot.len, from, to) {
             let block = &mut slot.block;
             let last = positions.end - 1;
             count += positions.len();
@@ -181,8 +163,9 @@ impl Index {
                 if !block.histories().exists(pos) {
                     continue;
                 }
+                let lease = block.leases.replace(pos, 0);
                 let (start, rest) = block.key(pos);
-                each(start, rest);
+                each(start, rest, lease);
                 count += (start.len() + rest.len()) / LONG_KEY;
                 if !whole_block && !block.histories_mut().apply_delete_all()[pos].tombstone(tombstone) {
                     return Err(tombstone);
@@ -274,51 +257,39 @@ impl Index {
         budget: usize,
         mut kept: impl FnMut(Revision),
     ) -> Option<Bytes> {
-        let first = after.map_or(0, |after| {
+        let mut number = after.map_or(0, |after| {
             let (number, pos) = self.pos_after(after);
             let is_done = self.slots.get(number).is_some_and(|slot| pos >= slot.block.len());
             number + usize::from(is_done)
         });
-        let (mut end, mut done, mut last, mut removed) = (first, 0, None, false);
-        for slot in self.slots.get_mut(first..).unwrap_or_default() {
-            if done >= budget {
-                break;
-            }
+        let (mut done, mut last) = (0, None);
+        while done < budget && number < self.slots.len() {
+            let slot = &mut self.slots[number];
             done += slot.block.len();
             last = Some(slot.block.last_key());
-            removed |= slot.block.compact(after, at, &mut kept);
+            let has_removed = slot.block.compact(after, at, &mut kept);
             slot.len = slot.block.len() as u32;
-            end += 1;
-        }
-        let complete = end >= self.slots.len();
-        if removed {
-            self.merge_small(first.saturating_sub(1)..end);
-        }
-        last.filter(|_| !complete).map(Bytes::from)
-    }
-
-    /// Merges small adjacent blocks of a range, and removes empty ones.
-    fn merge_small(&mut self, range: Range<usize>) {
-        let (start, mut end) = (range.start, range.start);
-        for number in range.clone() {
-            let (before, rest) = self.slots.split_at_mut(number);
-            let slot = &mut rest[0];
-            match before[start..end].last_mut() {
-                _ if slot.block.len() == 0 => {}
-                Some(left) if left.block.len() + slot.block.len() <= BLOCK_MAX / 2 => {
-                    left.block.append(std::mem::take(&mut *slot.block));
-                    left.len += slot.len;
-                    left.live += slot.live;
-                    left.newest = left.newest.max(slot.newest);
+            if !self.dissolve_if_small(number) {
+                if has_removed {
+                    self.slots.first_key_changed(number);
                 }
-                _ => {
-                    self.slots.swap(end, number);
-                    end += 1;
-                }
+                number += 1;
             }
         }
-        self.slots.drain(end..range.end);
-        self.update_heads(start..end);
+        last.filter(|_| number < self.slots.len()).map(Bytes::from)
+    }
+
+    /// Removes a block that is empty, or merges it into the previous one if both are small. Returns whether it is gone.
+    fn dissolve_if_small(&mut self, number: usize) -> bool {
+        let len = self.slots[number].len as usize;
+        let fits = number > 0 && self.slots[number - 1].len as usize + len <= BLOCK_MAX / 2;
+        if len == 0 {
+            self.slots.remove(number);
+        } else if fits {
+            let slot = self.slots.remove(number);
+            self.slots[number - 1].append(slot);
+        }
+        len == 0 || fits
     }
 
     /// Passes the revisions that a hash at `at` includes to `kept`, for at most `budget` keys after `after`. Returns
@@ -350,46 +321,13 @@ impl Index {
 
     /// Returns the number of keys, including deleted ones that are not compacted yet.
     pub fn len(&self) -> usize {
-        self.slots.iter().map(|slot| slot.len as usize).sum()
+        self.slots.iter_from(0).map(|slot| slot.len as usize).sum()
     }
 
     /// Returns the position of `key`, or as an error the position to insert it at.
     fn find(&self, key: &[u8]) -> Result<Position, Position> {
-        let number = self.block_of(key);
-        let Some(slot) = self.slots.get(number) else { return Err((0, 0)) };
+        let Some((number, slot)) = self.slots.find(key) else { return Err((0, 0)) };
         slot.block.find(key).map(|pos| (number, pos)).map_err(|pos| (number, pos))
-    }
-
-    /// Returns the last block whose first key is less than or equal to `key`, or else the first block.
-    fn block_of(&self, key: &[u8]) -> usize {
-        let Some(rest) = key.strip_prefix(&self.shared[..]) else {
-            return if *key < self.shared[..] { 0 } else { self.slots.len().saturating_sub(1) };
-        };
-        let head = long_head(rest);
-        let from = self.slots.partition_point(|slot| slot.head < head);
-        let same_head = |slot: &Slot| slot.head == head;
-        if !self.slots.get(from).is_some_and(same_head) {
-            return from.saturating_sub(1);
-        }
-        let not_above = |slot: &Slot| same_head(slot) && slot.block.begins_at_or_before(key);
-        (from + self.slots[from..].partition_point(not_above)).saturating_sub(1)
-    }
-
-    /// Updates the heads of the blocks in `changed`, whose first keys have changed. Updates all heads if the common
-    /// prefix has changed.
-    fn update_heads(&mut self, changed: Range<usize>) {
-        let ends = self.slots.first().zip(self.slots.last());
-        let shared = ends.map_or_else(Vec::new, |(first, last)| {
-            let mut shared = first.block.first_key();
-            shared.truncate(shared_len(&shared, &last.block.first_key()));
-            shared
-        });
-        let prefix_changed = shared != self.shared;
-        let count = self.slots.len();
-        self.shared = shared;
-        for slot in &mut self.slots[if prefix_changed { 0..count } else { changed }] {
-            slot.head = long_head(&slot.block.first_key()[self.shared.len()..]);
-        }
     }
 
     /// Returns the position of the first key greater than or equal to `key`.
@@ -410,16 +348,16 @@ impl Index {
     }
 
     fn slot_ranges(&self, from: Position, to: Position) -> impl Iterator<Item = (&Slot, Range<usize>)> {
-        slot_ranges(self.slots.iter(), |slot| slot.len, from, to)
+        slot_ranges(self.slots.iter_from(from.0), |slot| slot.len, from, to)
     }
 
-    fn insert(&mut self, (mut number, mut pos): Position, key: &[u8], history: History) {
+    fn insert(&mut self, (mut number, mut pos): Position, key: &[u8], history: History, lease: i64) {
         let count = self.slots.len();
         let full = self.slots.get(number).is_some_and(|slot| !slot.block.has_capacity(key));
         if !full && count > 0 {
-            self.slots[number].insert(pos, key, history);
+            self.slots[number].insert(pos, key, history, lease);
             if pos == 0 {
-                self.update_heads(number..number + 1);
+                self.slots.first_key_changed(number);
             }
             return;
         }
@@ -429,49 +367,41 @@ impl Index {
             if pos > block_len / 2 {
                 (number, pos) = (number + 1, pos - block_len / 2);
             }
-            return self.insert((number, pos), key, history);
+            return self.insert((number, pos), key, history, lease);
         }
         // Inserting keys in ascending order leaves full blocks. A key between two blocks goes to the second one, so
         // that inserting in descending order does not create a block for each key.
         if pos > 0 && self.slots.get(number + 1).is_some_and(|next| next.block.has_capacity(key)) {
-            return self.insert((number + 1, 0), key, history);
+            return self.insert((number + 1, 0), key, history, lease);
         }
         let at = if pos > 0 { number + 1 } else { number };
         let mut slot = Slot::new(Block::default());
-        slot.insert(0, key, history);
+        slot.insert(0, key, history, lease);
         self.slots.insert(at, slot);
-        self.update_heads(at..at + 1);
     }
 
     fn split(&mut self, number: usize, pos: usize) {
         let mut left = std::mem::take(&mut *self.slots[number].block);
         let right = left.split_off(pos);
-        let head = self.slots[number].head;
-        self.slots[number] = Slot { head, ..Slot::new(left) };
+        self.slots[number] = Slot::new(left);
+        self.slots.first_key_changed(number);
         self.slots.insert(number + 1, Slot::new(right));
-        self.update_heads(number + 1..number + 2);
     }
 }
 
-/// Returns the slots between two positions, with the positions in each that belong to the span.
+/// Returns the slots between two positions, with the positions in each that belong to the span. `slots` begins at `from`.
 fn slot_ranges<S>(
     slots: impl Iterator<Item = S>,
     len: impl Fn(&S) -> u32,
     from: Position,
     to: Position,
 ) -> impl Iterator<Item = (S, Range<usize>)> {
-    let pieces = slots.enumerate().take(to.0.saturating_add(1)).skip(from.0).map(move |(number, slot)| {
+    let pieces = (from.0..to.0 + 1).zip(slots).map(move |(number, slot)| {
         let start = if number == from.0 { from.1 } else { 0 };
         let end = if number == to.0 { to.1 } else { len(&slot) as usize };
         (slot, start..end)
     });
     pieces.filter(|(_, positions)| !positions.is_empty())
-}
-
-/// Returns the first 16 bytes of `rest`. Longer than the heads within a block, because the first keys of all blocks
-/// have a shorter common prefix.
-fn long_head(rest: &[u8]) -> [u64; 2] {
-    [head(rest, 0), head(rest, 8)]
 }
 
 #[cfg(test)]
@@ -496,9 +426,9 @@ mod tests {
 
     fn check_shape(index: &Index) {
         let mut last = Vec::new();
-        for slot in &index.slots {
+        index.slots.assert_invariants();
+        for slot in index.slots.iter_from(0) {
             assert!((1..=BLOCK_MAX).contains(&slot.block.len()) && slot.len as usize == slot.block.len());
-            assert_eq!(slot.head, long_head(&slot.block.first_key()[index.shared.len()..]));
             let mut key = Vec::new();
             for pos in 0..slot.block.len() {
                 slot.block.read_key(pos, &mut key);
@@ -567,7 +497,9 @@ mod tests {
                 let key = [random.u8(..64)];
                 let revision = Revision::new(main, 0);
                 if random.i64(0..400) > main {
-                    index.put(&key, revision, len_of).unwrap();
+                    // Two thirds of the records have a lease, which follows from their revision.
+                    let previous = index.get(&key, main).map_or(0, |meta| meta.modified.main % 3);
+                    assert_eq!(index.put(&key, revision, main % 3, len_of).unwrap().1, previous);
                     match model.get_mut(&key[..]) {
                         Some(history) => assert!(history.put(revision, len_of)),
                         None => {
@@ -590,7 +522,7 @@ mod tests {
                     while let Some(range) = rest {
                         let first = Revision::new(main, visited.len() as i64);
                         let last =
-                            index.delete(&range, 9, first, |a, b| visited.push([a, b].concat())).unwrap();
+                            index.delete(&range, 9, first, |a, b, _| visited.push([a, b].concat())).unwrap();
                         rest = last.and_then(|last| range.after(&last));
                         check_shape(&index);
                     }
@@ -614,6 +546,9 @@ mod tests {
                 }
                 check_shape(&index);
                 assert_eq!(index.len(), model.len());
+                index.for_each_leased(|key, lease| {
+                    assert_eq!(lease, model[key].get(main).unwrap().modified.main % 3)
+                });
                 for (key, history) in &model {
                     let sub = random.i64(0..4);
                     let known = Revision::new(main - random.i64(0..40), sub);
@@ -635,12 +570,12 @@ mod tests {
     fn keys_in_ascending_or_descending_order_fill_their_blocks() {
         let (mut rising, mut falling, mut between) = (Index::default(), Index::default(), Index::default());
         for n in 0..40u8 {
-            rising.put(&[n], Revision::new(2, i64::from(n)), len_of).unwrap();
-            falling.put(&[100 - n], Revision::new(2, i64::from(n)), len_of).unwrap();
-            between.put(&[n, n], Revision::new(2, i64::from(n)), len_of).unwrap();
+            rising.put(&[n], Revision::new(2, i64::from(n)), 0, len_of).unwrap();
+            falling.put(&[100 - n], Revision::new(2, i64::from(n)), 0, len_of).unwrap();
+            between.put(&[n, n], Revision::new(2, i64::from(n)), 0, len_of).unwrap();
         }
         for n in (0..40u8).rev() {
-            between.put(&[3, 3, n], Revision::new(3, i64::from(n)), len_of).unwrap();
+            between.put(&[3, 3, n], Revision::new(3, i64::from(n)), 0, len_of).unwrap();
         }
         let blocks = |index: &Index| {
             check_shape(index);
@@ -654,18 +589,18 @@ mod tests {
     fn range_delete_proceeds_in_order_and_in_parts() {
         let mut index = Index::default();
         for n in 0..30u8 {
-            index.put(&[n], Revision::new(2, i64::from(n)), len_of).unwrap();
+            index.put(&[n], Revision::new(2, i64::from(n)), 0, len_of).unwrap();
         }
         let (mut rest, mut deleted) = (Some(KeyRange::Between(vec![3].into(), vec![20].into())), Vec::new());
         while let Some(range) = rest {
             let first = Revision::new(3, deleted.len() as i64);
-            let last = index.delete(&range, 5, first, |a, b| deleted.push([a, b].concat()[0])).unwrap();
+            let last = index.delete(&range, 5, first, |a, b, _| deleted.push([a, b].concat()[0])).unwrap();
             rest = last.and_then(|last| range.after(&last));
             check_shape(&index);
         }
         assert_eq!(deleted, (3..20).collect::<Vec<_>>());
         assert_eq!(index.count(&KeyRange::From(Bytes::new()), 3, 1000), (13, None));
-        let again = index.delete(&KeyRange::From(Bytes::new()), 1, Revision::new(1, 0), |_, _| {});
+        let again = index.delete(&KeyRange::From(Bytes::new()), 1, Revision::new(1, 0), |_, _, _| {});
         assert_eq!(again, Err(Revision::new(1, 0)));
     }
 
@@ -674,11 +609,11 @@ mod tests {
         let mut index = Index::default();
         let long = |n: u8| [&[b'k'; 1000][..], &[n]].concat();
         for n in [3, 1, 2, 0] {
-            index.put(&long(n), Revision::new(2, i64::from(n)), len_of).unwrap();
+            index.put(&long(n), Revision::new(2, i64::from(n)), 0, len_of).unwrap();
         }
         assert_eq!(index.slots.len(), 1, "the keys have a long common prefix");
-        index.put(b"a", Revision::new(3, 0), len_of).unwrap();
-        index.put(b"z", Revision::new(3, 1), len_of).unwrap();
+        index.put(b"a", Revision::new(3, 0), 0, len_of).unwrap();
+        index.put(b"z", Revision::new(3, 1), 0, len_of).unwrap();
         check_shape(&index);
         assert_eq!(index.slots.len(), 3);
         for key in [long(0), long(1), long(2), long(3), b"a".into(), b"z".into()] {

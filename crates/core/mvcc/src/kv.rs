@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use backend::Backend;
-use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 
 use crate::compact::Compaction;
@@ -71,11 +70,11 @@ pub struct Kv {
 
 impl Kv {
     /// Rebuilds the index from the outline or a scan of all records, and resumes an interrupted compaction (see
-    /// [`Kv::compact_step`]). Also returns the keys attached to leases, with the lease IDs.
+    /// [`Kv::compact_step`]).
     ///
     /// # Errors
     /// [`Error::Damaged`] if a record or a stored compact revision is malformed, [`Error::Backend`].
-    pub fn open(backend: &mut Backend) -> Result<(Kv, Vec<(Bytes, i64)>), Error> {
+    pub fn open(backend: &mut Backend) -> Result<Kv, Error> {
         Kv::open_with_quotas(backend, &Rules::default())
     }
 
@@ -83,8 +82,13 @@ impl Kv {
     ///
     /// # Errors
     /// As [`Kv::open`].
-    pub fn open_with_quotas(backend: &mut Backend, rules: &Rules) -> Result<(Kv, Vec<(Bytes, i64)>), Error> {
+    pub fn open_with_quotas(backend: &mut Backend, rules: &Rules) -> Result<Kv, Error> {
         crate::restore::open(&backend.read(), backend.take_outline(), rules)
+    }
+
+    /// Passes each existing key whose record has a lease to `each`, in order, with the id of the lease.
+    pub fn for_each_leased(&self, each: impl FnMut(&[u8], i64)) {
+        self.shared.index.read().for_each_leased(each);
     }
 
     /// Checks that no record was missing when the store was opened.

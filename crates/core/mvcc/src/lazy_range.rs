@@ -14,7 +14,7 @@ use prost::encoding::{decode_varint, encode_varint, encoded_len_varint};
 use crate::key_index::KeyMeta;
 use crate::revision::REVISION_LEN;
 use crate::select::{self, Sink};
-use crate::{Error, KvReader, RangeQuery, RangeResult, Revision, SortOrder, SortTarget, View};
+use crate::{Error, KvReader, RangeQuery, RangeResult, Revision, View};
 
 /// Tag of field 2 (`RangeResponse.kvs`), length-delimited.
 const FIELD_TAG: u8 = 0x12;
@@ -125,15 +125,10 @@ impl LazyRange {
         let limit = usize::try_from(query.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX);
         let mut first_pass =
             FirstPass { view: &view, limit, selection: Selection::default(), unknown: Vec::new() };
-        let count = if query.sort_target == SortTarget::Key && query.sort_order != SortOrder::Descend {
+        let count = if query.is_in_key_order() {
             select::walk(&view.shared.index, query, view.revision(), &mut first_pass)?
         } else {
-            let mut selected = view.select(query)?;
-            if query.sort_target == SortTarget::Value {
-                select::sort_by_stored_value(&mut selected.found, query, |revisions| {
-                    view.records(revisions)
-                })?;
-            }
+            let selected = view.select(query)?;
             for found in &selected.found {
                 if first_pass.add(&found.meta).is_break() {
                     break;
@@ -385,20 +380,9 @@ fn encoded_len(len: usize) -> usize {
     1 + encoded_len_varint(len as u64) + len
 }
 
-/// Returns the records at `revisions`, in the same order.
-pub(crate) fn look_up(
-    tx: &ReadTx,
-    revisions: &[Revision],
-    missing: impl Fn(Revision) -> Error,
-) -> Result<Vec<Bytes>, Error> {
-    let mut records = vec![Bytes::new(); revisions.len()];
-    find(tx, revisions, missing, |nth, record| records[nth] = record.into())?;
-    Ok(records)
-}
-
 /// Looks up the records at `revisions` without copying them. Passes each with its position in `revisions` to `each`, in
 /// file order.
-fn find<'a>(
+pub(crate) fn find<'a>(
     tx: &'a ReadTx,
     revisions: &[Revision],
     missing: impl Fn(Revision) -> Error,

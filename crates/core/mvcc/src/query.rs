@@ -49,6 +49,10 @@ pub struct RangeQuery {
     pub sort_target: SortTarget,
     /// Return records without value and, unless sorted by value, without lease.
     pub keys_only: bool,
+    /// With `keys_only`, return the lease all the same. It is not in the index, so the records are read.
+    pub keeps_lease: bool,
+    /// Limit on the records of a result in memory.
+    pub bytes_max: Option<usize>,
     /// Return only the count.
     pub count_only: bool,
     /// Minimum mod revision; 0 if unlimited.
@@ -103,11 +107,19 @@ impl RangeQuery {
         }
     }
 
+    /// Whether [`crate::KvReader::maybe_lazy_range`] needs only a few bytes for each key.
+    pub fn is_streamed(&self) -> bool {
+        self.count_only || (!self.keys_only && self.is_in_key_order())
+    }
+
+    pub(crate) fn is_in_key_order(&self) -> bool {
+        self.sort_target == SortTarget::Key && self.sort_order != SortOrder::Descend
+    }
+
     /// Whether the limit truncates in key order. Also true for an unfiltered query with another sort target but no
     /// direction, which etcd truncates before sorting.
     pub(crate) fn truncates_in_key_order(&self) -> bool {
-        let by_key = self.sort_target == SortTarget::Key && self.sort_order != SortOrder::Descend;
-        by_key || (self.sort_order == SortOrder::None && !self.has_filters())
+        self.is_in_key_order() || (self.sort_order == SortOrder::None && !self.has_filters())
     }
 
     pub(crate) fn has_filters(&self) -> bool {

@@ -6,6 +6,7 @@ use backend::{Bucket, ReadTx};
 use bytes::Bytes;
 
 use crate::index::KeyRange;
+use crate::key_index::KeyMeta;
 use crate::kv::Shared;
 use crate::prefix_quota::Rules;
 use crate::{Error, Event, RangeQuery, RangeResult, Revision, SortOrder, SortTarget, lazy_range, select};
@@ -37,7 +38,7 @@ impl KvReader {
     /// # Errors
     /// See [`crate::Kv::open`].
     pub fn open(backend: backend::Reader) -> Result<KvReader, Error> {
-        let (kv, _) = crate::restore::open(&backend.read(), None, &Rules::default())?;
+        let kv = crate::restore::open(&backend.read(), None, &Rules::default())?;
         Ok(KvReader::new(kv.shared, backend))
     }
 
@@ -123,7 +124,9 @@ impl View {
     }
 
     pub(crate) fn select(&self, query: &RangeQuery) -> Result<select::SelectedKeys, Error> {
-        let selected = select::select(&self.shared.index, query, self.revision)?;
+        let records = select::Records { tx: &self.tx, missing: &|revision| self.missing(revision) };
+        let selected = select::select(&self.shared.index, query, self.revision, Some(records));
+        let selected = selected.inspect_err(|error| self.shared.note(error))?;
         self.check()?;
         Ok(selected)
     }
@@ -133,7 +136,8 @@ impl View {
         selected: select::SelectedKeys,
         query: &RangeQuery,
     ) -> Result<RangeResult, Error> {
-        let fetched = select::fetch(selected, query, |revisions| self.records(revisions));
+        let records = select::Records { tx: &self.tx, missing: &|revision| self.missing(revision) };
+        let fetched = select::fetch(selected, query, Some(records), |revision| self.record(revision));
         let mut result = fetched.inspect_err(|error| self.shared.note(error))?;
         result.revision = self.current;
         Ok(result)
@@ -145,23 +149,32 @@ impl View {
     /// # Errors
     /// [`Error::Damaged`] if the record is missing.
     pub(crate) fn fill_prev(&self, event: &mut Event) -> Result<(), Error> {
-        let before = event.mod_revision - 1;
-        if event.create_revision == event.mod_revision {
-            return Ok(());
-        }
-        let meta = self.shared.index.read().get(&event.key, before);
-        if let Some(meta) = meta.filter(|_| before >= self.shared.compacted()) {
-            event.prev_kv = Some(self.record(meta.modified)?);
-        }
+        event.prev_kv = self.previous(event).map(|meta| self.record(meta.modified)).transpose()?;
         Ok(())
     }
 
-    /// Returns the records at `revisions`, in the same order.
-    pub(crate) fn records(&self, revisions: &[Revision]) -> Result<Vec<Bytes>, Error> {
-        if let [revision] = revisions {
-            return Ok(vec![self.record(*revision)?]);
+    /// Returns the length of the record that [`View::fill_prev`] would add.
+    pub(crate) fn prev_len(&self, event: &Event) -> usize {
+        self.previous(event).map_or(0, |meta| self.record_len(&meta))
+    }
+
+    fn previous(&self, event: &Event) -> Option<KeyMeta> {
+        if event.create_revision == event.mod_revision {
+            return None;
         }
-        lazy_range::look_up(&self.tx, revisions, |revision| self.missing(revision))
+        let before = event.mod_revision - 1;
+        let meta = self.shared.index.read().get(&event.key, before);
+        meta.filter(|_| before >= self.shared.compacted())
+    }
+
+    /// Returns the length of a record, or 0 if it is unreadable. Reading it then reports the error.
+    pub(crate) fn record_len(&self, meta: &KeyMeta) -> usize {
+        let mut len = meta.record_len as usize;
+        if len == 0 {
+            let _ =
+                lazy_range::find(&self.tx, &[meta.modified], Error::missing, |_, record| len = record.len());
+        }
+        len
     }
 
     fn record(&self, revision: Revision) -> Result<Bytes, Error> {

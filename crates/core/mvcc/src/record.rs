@@ -11,12 +11,6 @@ use proto::mvccpb::KeyValue;
 use crate::revision::REVISION_LEN;
 use crate::{Error, Event, EventKind, RecordKey, Revision};
 
-/// Decodes a stored record. `revision` is only used in the error.
-pub(crate) fn decode(record: &Bytes, revision: Revision) -> Result<KeyValue, Error> {
-    KeyValue::decode(record.clone())
-        .map_err(|error| Error::Damaged(format!("record of revision {revision} does not decode: {error}")))
-}
-
 /// Decodes a key of bucket `key`.
 pub(crate) fn decode_key(key: &[u8]) -> Result<RecordKey, Error> {
     RecordKey::from_bytes(key)
@@ -102,6 +96,7 @@ pub(crate) struct Fields<'a> {
     pub create_revision: i64,
     pub version: i64,
     pub lease: i64,
+    pub value: &'a [u8],
 }
 
 /// Decodes the fields of a stored record without copying, and checks that it belongs to `revision`.
@@ -116,7 +111,7 @@ pub(crate) fn fields(record: &[u8], revision: Revision) -> Result<Fields<'_>, Er
 
 /// Appends a record with only the fields that a start needs, as [`backend::Summarize`].
 pub fn summarize(record: &[u8], out: &mut Vec<u8>) -> bool {
-    let Some((Fields { key, create_revision, version, lease }, _)) = read_fields(record) else {
+    let Some((Fields { key, create_revision, version, lease, .. }, _)) = read_fields(record) else {
         return false;
     };
     encode_key_of_field(1, WireType::LengthDelimited, out);
@@ -142,6 +137,8 @@ fn read_fields(mut rest: &[u8]) -> Option<(Fields<'_>, i64)> {
                 rest = remaining;
                 if tag == 1 {
                     fields.key = bytes;
+                } else {
+                    fields.value = bytes;
                 }
             }
             (2 | 3 | 4 | 6, WireType::Varint) => {
@@ -192,13 +189,14 @@ mod tests {
         record.extend([0x5a, 2, 1, 2, 0x20, 9]);
         for len in 0..=record.len() {
             let truncated = Bytes::copy_from_slice(&record[..len]);
-            let decoded = decode(&truncated, Revision::default()).ok();
+            let decoded = KeyValue::decode(truncated.clone()).ok();
             let read = fields(&truncated, Revision::new(400, 0)).ok();
             let expected = decoded.as_ref().map(|kv| Fields {
                 key: &kv.key,
                 create_revision: kv.create_revision,
                 version: kv.version,
                 lease: kv.lease,
+                value: &kv.value,
             });
             assert_eq!(read, expected, "the first {len} bytes");
         }

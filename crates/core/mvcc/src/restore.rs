@@ -1,4 +1,4 @@
-//! Opening a store: rebuilds the index and the list of leased keys from the outline, or a scan of all records.
+//! Opening a store: rebuilds the index from the outline, or a scan of all records.
 //!
 //! The records are stored in revision order, but the index needs key order. The scan is therefore split into parts.
 //! Several threads sort each part by key into a run, and the runs are merged.
@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
 
 use backend::{Bucket, Outline, ReadTx, schema};
-use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 
 use crate::compact::Compaction;
@@ -28,11 +27,7 @@ const FIRST: Revision = Revision::new(1, 0);
 const END: Revision = Revision::new(i64::MAX, i64::MAX);
 
 /// Builds the index. Missing records are no error, because tools can use the others: see [`Kv::check_complete`].
-pub(crate) fn open(
-    backend: &ReadTx,
-    outline: Option<Outline>,
-    rules: &Rules,
-) -> Result<(Kv, Vec<(Bytes, i64)>), Error> {
+pub(crate) fn open(backend: &ReadTx, outline: Option<Outline>, rules: &Rules) -> Result<Kv, Error> {
     let stored_scheduled_revision = read_compact_revision(backend, schema::meta::SCHEDULED_COMPACT)?;
     let stored_finished_revision = read_compact_revision(backend, schema::meta::FINISHED_COMPACT)?;
     let finished = stored_finished_revision.unwrap_or(-1);
@@ -45,7 +40,6 @@ pub(crate) fn open(
     }
     let mut sequence = Sequence::after(finished.max(scheduled));
     let gap = runs.iter().flat_map(Run::revisions).find_map(|revision| sequence.add(revision).err());
-    let merged = run::merge(&runs)?;
     let mut compactions = VecDeque::new();
     // Unlike etcd, this also resumes an interrupted compaction of revision 0, so that all members refuse the same
     // revisions.
@@ -53,7 +47,7 @@ pub(crate) fn open(
     if resumes {
         compactions.push_back(Compaction::new(scheduled, finished, false));
     }
-    let index = Index::new(merged.blocks);
+    let index = Index::new(run::merge(&runs)?);
     let shared = Shared {
         ledger: Ledger::open(rules, &runs, &index),
         index: RwLock::new(index),
@@ -63,9 +57,7 @@ pub(crate) fn open(
         hashes: Mutex::new(StoredHashes::default()),
         damage: Mutex::new(gap),
     };
-    let kv =
-        Kv { shared: Arc::new(shared), compactions, stored_scheduled_revision, stored_finished_revision };
-    Ok((kv, merged.attached))
+    Ok(Kv { shared: Arc::new(shared), compactions, stored_scheduled_revision, stored_finished_revision })
 }
 
 /// Returns the bounds of the parts of a scan.

@@ -6,18 +6,20 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use backend::Summary;
-use bytes::Bytes;
 use parking_lot::Mutex;
 
 use crate::block::{BLOCK_MAX, BYTES_MAX, Block, Keys, head, shared_len};
 use crate::history::History;
 use crate::key_index::KeyMeta;
+use crate::lease_ids::LeaseIds;
 use crate::{Error, Revision, record};
 
 /// Maximum number of threads used to open a store.
 const THREADS_MAX: usize = 8;
 /// Number of parts of the key space that are merged in parallel.
 const PARTS: usize = if cfg!(test) { 3 } else { 16 };
+/// See [`Run::preload`].
+const PRELOADED: usize = 32;
 /// Keys sampled from each run to partition the key space.
 const SAMPLES: usize = 64;
 
@@ -107,22 +109,26 @@ impl Run {
         self.keys.get(self.order[pos] as usize)
     }
 
+    /// Loads the next keys and records in key order. They are scattered, and here their cache misses overlap.
+    fn preload(&self, from: usize) {
+        for pos in self.order[from..].iter().take(PRELOADED).map(|pos| *pos as usize) {
+            let (key, record) = (self.keys.get(pos), &self.records[pos]);
+            std::hint::black_box((
+                key.first().copied(),
+                key.last().copied(),
+                record.revision.main,
+                record.len,
+            ));
+        }
+    }
+
     fn pos_of(&self, key: &[u8]) -> usize {
         self.order.partition_point(|pos| self.keys.get(*pos as usize) < key)
     }
 }
 
-/// The index contents built from all records.
-#[derive(Default)]
-pub(crate) struct MergedIndex {
-    /// In key order.
-    pub blocks: Vec<Block>,
-    /// Existing keys that are attached to a lease, with the lease's ID.
-    pub attached: Vec<(Bytes, i64)>,
-}
-
-/// Merges sorted runs, the oldest first.
-pub(crate) fn merge(runs: &[Run]) -> Result<MergedIndex, Error> {
+/// Merges sorted runs, the oldest first, into blocks in key order.
+pub(crate) fn merge(runs: &[Run]) -> Result<Vec<Block>, Error> {
     let cuts = split_keys(runs);
     let positions: Vec<Vec<usize>> = runs
         .iter()
@@ -136,12 +142,7 @@ pub(crate) fn merge(runs: &[Run]) -> Result<MergedIndex, Error> {
         let range = |positions: &Vec<usize>| positions[*part]..positions[part + 1];
         merge_part(runs, positions.iter().map(range).collect())
     })?;
-    let mut all = MergedIndex::default();
-    for part in merged {
-        all.blocks.extend(part.blocks);
-        all.attached.extend(part.attached);
-    }
-    Ok(all)
+    Ok(merged.into_iter().flatten().collect())
 }
 
 /// Returns keys that split the key space into parts of similar size.
@@ -159,10 +160,10 @@ fn split_keys(runs: &[Run]) -> Vec<&[u8]> {
 }
 
 /// Merges one range of each run.
-fn merge_part(runs: &[Run], mut ranges: Vec<Range<usize>>) -> Result<MergedIndex, Error> {
+fn merge_part(runs: &[Run], mut ranges: Vec<Range<usize>>) -> Result<Vec<Block>, Error> {
     let ends = runs.iter().zip(&ranges).filter(|(_, range)| !range.is_empty());
     let mut ends = ends.flat_map(|(run, range)| [run.key(range.start), run.key(range.end - 1)]);
-    let Some(first) = ends.next() else { return Ok(MergedIndex::default()) };
+    let Some(first) = ends.next() else { return Ok(Vec::new()) };
     let shared = ends.fold(first.len(), |shared, key| shared_len(&first[..shared], key));
     let next_of = |number: usize, pos: usize| {
         let key = runs[number].key(pos);
@@ -182,6 +183,9 @@ fn merge_part(runs: &[Run], mut ranges: Vec<Range<usize>>) -> Result<MergedIndex
         if range.start >= range.end {
             std::collections::binary_heap::PeekMut::pop(least);
         } else {
+            if range.start.is_multiple_of(PRELOADED) {
+                run.preload(range.start);
+            }
             *least = next_of(number, range.start);
         }
     }
@@ -193,9 +197,8 @@ fn merge_part(runs: &[Run], mut ranges: Vec<Range<usize>>) -> Result<MergedIndex
 struct BlockBuilder {
     keys: Keys,
     histories: Vec<History>,
-    /// Lease of the last key; 0 if none.
-    lease: i64,
-    merged: MergedIndex,
+    leases: LeaseIds,
+    blocks: Vec<Block>,
 }
 
 impl BlockBuilder {
@@ -214,7 +217,6 @@ impl BlockBuilder {
                 };
             }
             _ => {
-                self.end_key();
                 if self.keys.len() >= BLOCK_MAX || self.keys.bytes_len() + key.len() > BYTES_MAX {
                     self.end_block();
                 }
@@ -230,31 +232,24 @@ impl BlockBuilder {
                 });
             }
         }
-        self.lease = if record.tombstone { 0 } else { record.lease };
+        self.leases.replace(self.keys.len() - 1, if record.tombstone { 0 } else { record.lease });
         Ok(())
-    }
-
-    fn end_key(&mut self) {
-        let lease = std::mem::take(&mut self.lease);
-        if lease != 0 {
-            let key = self.keys.get(self.keys.len() - 1);
-            self.merged.attached.push((Bytes::copy_from_slice(key), lease));
-        }
     }
 
     fn end_block(&mut self) {
         if self.keys.len() > 0 {
             let mut histories = std::mem::take(&mut self.histories);
             histories.shrink_to_fit();
-            self.merged.blocks.push(Block::new(&self.keys, histories));
+            let mut block = Block::new(&self.keys, histories);
+            block.leases = std::mem::take(&mut self.leases);
+            self.blocks.push(block);
             self.keys.clear();
         }
     }
 
-    fn finish(mut self) -> MergedIndex {
-        self.end_key();
+    fn finish(mut self) -> Vec<Block> {
         self.end_block();
-        self.merged
+        self.blocks
     }
 }
 
@@ -285,6 +280,7 @@ pub(crate) fn in_parallel<T: Sync, R: Send>(
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
     use proto::mvccpb::KeyValue;
 
     use super::*;
@@ -313,17 +309,22 @@ mod tests {
             let exists = index.get(&key.clone().into_bytes(), main);
             if let (Some(_), 0) = (exists, main % 5) {
                 let one = KeyRange::One(key.clone().into());
-                assert_eq!(index.delete(&one, 1, revision, |_, _| {}), Ok(Some(key.clone().into())));
+                assert_eq!(index.delete(&one, 1, revision, |_, _, _| {}), Ok(Some(key.clone().into())));
                 records.push((revision.to_tombstone_bytes().to_vec(), record_of(&key, 0, 0, 0, 0)));
             } else {
                 let record = |create, version| record_of(&key, create, main, version, main % 3);
                 let record_len = |create, version| record(create, version).len() as u32;
-                let meta = index.put(key.as_bytes(), revision, record_len).unwrap();
+                let (meta, _) = index.put(key.as_bytes(), revision, main % 3, record_len).unwrap();
                 let stored = record(meta.create_revision, meta.version);
                 records.push((revision.to_bytes().to_vec(), stored));
             }
         }
-        let mut attached = None;
+        let leased = |index: &Index| {
+            let mut all = Vec::new();
+            index.for_each_leased(|key, lease| all.push((key.to_vec(), lease)));
+            all
+        };
+        assert!(leased(&index).len() > 3);
         for part_len in [1, 7, 100, 1000] {
             let part = |part: &[(Vec<u8>, Bytes)]| {
                 let mut run = Run::default();
@@ -333,11 +334,8 @@ mod tests {
             };
             let runs: Vec<Run> = records.chunks(part_len).map(part).collect();
             assert_eq!(runs.last().map(Run::newest), Some(399));
-            let merged = merge(&runs).unwrap();
-            let first = attached.get_or_insert_with(|| merged.attached.clone());
-            assert_eq!(*first, merged.attached);
-            assert!(first.len() > 3);
-            let rebuilt = Index::new(merged.blocks);
+            let rebuilt = Index::new(merge(&runs).unwrap());
+            assert_eq!(leased(&rebuilt), leased(&index));
             for at in 2..400 {
                 let all = |index: &Index| {
                     let mut all = Vec::new();

@@ -1,18 +1,17 @@
 //! Selects, sorts and truncates the keys of a range. Only sorting by value needs the records; everything else is
-//! decided from the index.
+//! decided from the index. Records are compared where they are stored, and only those of the result are copied.
 
 use std::cmp::Ordering;
-use std::collections::VecDeque;
 use std::ops::ControlFlow;
 
-use backend::YieldBudget;
+use backend::{ReadTx, ValueRef, YieldBudget};
 use bytes::Bytes;
 use parking_lot::RwLock;
 use proto::mvccpb::KeyValue;
 
 use crate::index::{Index, KeyRange};
 use crate::key_index::KeyMeta;
-use crate::{Error, RangeQuery, RangeResult, Revision, SortOrder, SortTarget, record};
+use crate::{Error, RangeQuery, RangeResult, Revision, SortOrder, SortTarget, lazy_range, record};
 
 /// Keys visited per acquisition of the index lock, so that a long range does not block the writer.
 const KEYS_PER_LOCK: usize = 256;
@@ -81,129 +80,160 @@ pub(crate) fn walk(
     Ok(if query.skip_count { 0 } else { i64::try_from(count).unwrap_or(i64::MAX) })
 }
 
-/// Collects the keys that a query selects.
+/// Where the records of selected keys are read.
+#[derive(Clone, Copy)]
+pub(crate) struct Records<'a> {
+    pub tx: &'a ReadTx,
+    /// Returns the error for a record that `tx` lacks.
+    pub missing: &'a dyn Fn(Revision) -> Error,
+}
+
+impl<'a> Records<'a> {
+    /// Returns the records of `keys` in the same order, without copying them.
+    fn of(self, keys: &[SelectedKey]) -> Result<Vec<ValueRef<'a>>, Error> {
+        let revisions = Vec::from_iter(keys.iter().map(|found| found.meta.modified));
+        let mut records = Vec::from_iter(keys.iter().map(|_| ValueRef::Pending(Bytes::new())));
+        lazy_range::find(self.tx, &revisions, self.missing, |nth, record| records[nth] = record)?;
+        Ok(records)
+    }
+}
+
+/// Collects the keys that a query selects. With a limit, it holds about twice that many at a time.
 struct Selector<'a> {
     query: &'a RangeQuery,
-    found: VecDeque<SelectedKey>,
+    /// Needed to sort by value.
+    records: Option<Records<'a>>,
+    /// One key more than the limit is kept, to determine `more`.
+    kept_max: usize,
+    found: Vec<SelectedKey>,
 }
 
 impl Sink for Selector<'_> {
     fn on_key(&mut self, key: &[u8], meta: KeyMeta) -> ControlFlow<()> {
-        let (query, limit) = (self.query, limit_of(self.query));
-        let keeps_last = query.sort_target == SortTarget::Key && query.sort_order == SortOrder::Descend;
-        // One key more than the limit is kept, to determine `more`.
-        let over_limit = |found: &VecDeque<SelectedKey>| limit.is_some_and(|limit| found.len() > limit);
-        if keeps_last && over_limit(&self.found) {
-            self.found.pop_front();
-        }
-        let key = if is_index_only(query) { Bytes::copy_from_slice(key) } else { Bytes::new() };
-        self.found.push_back(SelectedKey { key, meta });
-        if query.truncates_in_key_order() && over_limit(&self.found) {
+        let key = if is_index_only(self.query) { Bytes::copy_from_slice(key) } else { Bytes::new() };
+        self.found.push(SelectedKey { key, meta });
+        if self.found.len() >= self.kept_max && self.query.truncates_in_key_order() {
             ControlFlow::Break(())
         } else {
             ControlFlow::Continue(())
         }
     }
+
+    fn after_unlock(&mut self) -> Result<(), Error> {
+        if self.found.len() / 2 >= self.kept_max { self.keep_best() } else { Ok(()) }
+    }
 }
 
-/// Selects the keys of `query` as they were at revision `at`.
-pub(crate) fn select(index: &RwLock<Index>, query: &RangeQuery, at: i64) -> Result<SelectedKeys, Error> {
-    let mut selector = Selector { query, found: VecDeque::new() };
+impl Selector<'_> {
+    /// Sorts the keys, and drops those beyond the limit. Ties stay in key order, and so does a sort by key.
+    fn keep_best(&mut self) -> Result<(), Error> {
+        let Selector { query, found, .. } = self;
+        let mut sort_by = |key: fn(&KeyMeta) -> i64| {
+            found.sort_by(|a, b| apply_sort_order(query, key(&a.meta).cmp(&key(&b.meta))));
+        };
+        match (query.sort_target, self.records) {
+            (SortTarget::Version, _) => sort_by(|meta| meta.version),
+            (SortTarget::Create, _) => sort_by(|meta| meta.create_revision),
+            (SortTarget::Mod, _) => sort_by(|meta| meta.modified.main),
+            (SortTarget::Value, Some(records)) => sort_by_value(found, query, records)?,
+            (SortTarget::Value, None) => {}
+            // An ascending walk ends at the limit, so only a descending one has too many keys.
+            (SortTarget::Key, _) => drop(found.drain(..found.len().saturating_sub(self.kept_max))),
+        }
+        found.truncate(self.kept_max);
+        Ok(())
+    }
+}
+
+/// Selects the keys of `query` as they were at revision `at`. A query for a single key needs no `records`.
+pub(crate) fn select(
+    index: &RwLock<Index>,
+    query: &RangeQuery,
+    at: i64,
+    records: Option<Records<'_>>,
+) -> Result<SelectedKeys, Error> {
+    let kept_max = limit_of(query).map_or(usize::MAX, |limit| limit.saturating_add(1));
+    let mut selector = Selector { query, records, kept_max, found: Vec::new() };
     let count = walk(index, query, at, &mut selector)?;
-    let mut found = Vec::from(selector.found);
-    sort(&mut found, query, |found| &found.meta);
-    Ok(SelectedKeys { found, count })
+    if selector.found.len() > 1 {
+        selector.keep_best()?;
+    }
+    if query.sort_target == SortTarget::Key && query.sort_order == SortOrder::Descend {
+        selector.found.reverse();
+    }
+    Ok(SelectedKeys { found: selector.found, count })
 }
 
-/// Converts a selection into the result of the query. `records` reads stored records.
+/// Converts a selection into the result of the query. Several records are read from `records`, and one with `single`.
 pub(crate) fn fetch(
     selected: SelectedKeys,
     query: &RangeQuery,
-    records: impl FnOnce(&[Revision]) -> Result<Vec<Bytes>, Error>,
+    records: Option<Records<'_>>,
+    single: impl Fn(Revision) -> Result<Bytes, Error>,
 ) -> Result<RangeResult, Error> {
     let SelectedKeys { mut found, count } = selected;
-    let by_value = query.sort_target == SortTarget::Value;
     let limit = limit_of(query).unwrap_or(usize::MAX);
     let more = found.len() > limit;
-    if !by_value {
-        found.truncate(limit);
-    }
-    let mut kvs = if is_index_only(query) {
-        found.into_iter().map(|SelectedKey { key, meta }| record_from_index(key, meta)).collect()
-    } else {
-        records(&found.iter().map(|found| found.meta.modified).collect::<Vec<_>>())?
+    found.truncate(limit);
+
+    let copy = |stored: ValueRef<'_>, found: &SelectedKey| match query.keys_only {
+        true => without_value(&stored, found.meta),
+        false => Ok(stored.into()),
     };
-    if by_value {
-        kvs = sort_and_truncate_records(kvs, query, limit)?;
-    }
+    let kvs = if is_index_only(query) {
+        found.into_iter().map(|SelectedKey { key, meta }| record_from_index(key, meta, 0)).collect()
+    } else if let Some(records) = records.filter(|_| found.len() > 1) {
+        let stored = records.of(&found)?;
+        let exceeds = |max| stored.iter().map(|record| record.len()).sum::<usize>() > max;
+        if !query.keys_only && query.bytes_max.is_some_and(exceeds) {
+            return Err(Error::TooLong);
+        }
+        stored.into_iter().zip(&found).map(|(stored, found)| copy(stored, found)).collect::<Result<_, _>>()?
+    } else {
+        let read = |found: &SelectedKey| copy(ValueRef::Pending(single(found.meta.modified)?), found);
+        found.iter().map(read).collect::<Result<_, _>>()?
+    };
     Ok(RangeResult { kvs, count, more, revision: 0 })
 }
 
-fn limit_of(query: &RangeQuery) -> Option<usize> {
+pub(crate) fn limit_of(query: &RangeQuery) -> Option<usize> {
     (query.limit > 0).then(|| usize::try_from(query.limit).unwrap_or(usize::MAX))
 }
 
 /// Whether the query can be answered without reading records.
 fn is_index_only(query: &RangeQuery) -> bool {
-    query.keys_only && query.sort_target != SortTarget::Value
+    query.keys_only && !query.keeps_lease && query.sort_target != SortTarget::Value
 }
 
-/// Sorts by any target except the value. Ties stay in key order.
-fn sort(found: &mut [SelectedKey], query: &RangeQuery, meta: impl Fn(&SelectedKey) -> &KeyMeta) {
-    let mut by = |key: fn(&KeyMeta) -> i64| {
-        found.sort_by(|a, b| apply_sort_order(query, key(meta(a)).cmp(&key(meta(b)))));
-    };
-    match query.sort_target {
-        SortTarget::Version => by(|meta| meta.version),
-        SortTarget::Create => by(|meta| meta.create_revision),
-        SortTarget::Mod => by(|meta| meta.modified.main),
-        SortTarget::Key if query.sort_order == SortOrder::Descend => found.reverse(),
-        SortTarget::Key | SortTarget::Value => {}
-    }
-}
-
-/// Sorts the selected keys by value. `records` reads stored records.
-pub(crate) fn sort_by_stored_value(
+fn sort_by_value(
     found: &mut Vec<SelectedKey>,
     query: &RangeQuery,
-    records: impl FnOnce(&[Revision]) -> Result<Vec<Bytes>, Error>,
+    records: Records<'_>,
 ) -> Result<(), Error> {
-    let records = records(&found.iter().map(|found| found.meta.modified).collect::<Vec<_>>())?;
+    let records = records.of(found)?;
     let mut by_value = Vec::with_capacity(records.len());
-    for (found, stored) in found.drain(..).zip(records) {
-        by_value.push((record::decode(&stored, found.meta.modified)?.value, found));
+    for (found, stored) in found.drain(..).zip(&records) {
+        by_value.push((record::fields(stored, found.meta.modified)?.value, found));
     }
-    by_value.sort_by(|a, b| apply_sort_order(query, a.0.cmp(&b.0)));
+    by_value.sort_by(|a, b| apply_sort_order(query, a.0.cmp(b.0)));
     found.extend(by_value.into_iter().map(|(_, found)| found));
     Ok(())
 }
 
-fn sort_and_truncate_records(kvs: Vec<Bytes>, query: &RangeQuery, limit: usize) -> Result<Vec<Bytes>, Error> {
-    let mut decoded = Vec::with_capacity(kvs.len());
-    for stored in kvs {
-        let kv = record::decode(&stored, Revision::default())?;
-        decoded.push((kv, stored));
-    }
-    decoded.sort_by(|a, b| apply_sort_order(query, a.0.value.cmp(&b.0.value)));
-    decoded.truncate(limit);
-    let to_record = |(mut kv, stored): (KeyValue, Bytes)| {
-        if !query.keys_only {
-            return stored;
-        }
-        kv.value = Bytes::new();
-        record::encode_put(&kv)
-    };
-    Ok(decoded.into_iter().map(to_record).collect())
+fn without_value(stored: &[u8], meta: KeyMeta) -> Result<Bytes, Error> {
+    let fields = record::fields(stored, meta.modified)?;
+    Ok(record_from_index(Bytes::copy_from_slice(fields.key), meta, fields.lease))
 }
 
 fn apply_sort_order(query: &RangeQuery, ascending: Ordering) -> Ordering {
     if query.sort_order == SortOrder::Descend { ascending.reverse() } else { ascending }
 }
 
-/// Builds a record from the index: without value and lease.
-fn record_from_index(key: Bytes, meta: KeyMeta) -> Bytes {
+/// Builds a record without a value.
+fn record_from_index(key: Bytes, meta: KeyMeta, lease: i64) -> Bytes {
     record::encode_put(&KeyValue {
         key,
+        lease,
         create_revision: meta.create_revision,
         mod_revision: meta.modified.main,
         version: meta.version,

@@ -12,9 +12,8 @@ use crate::deletes::Deletes;
 use crate::index::{Index, KeyRange, LONG_KEY};
 use crate::key_index::KeyMeta;
 use crate::kv::Shared;
-use crate::{
-    Error, Event, EventBatch, EventKind, RangeQuery, RangeResult, Revision, lazy_range, record, select,
-};
+use crate::lease_ids::LeaseIds;
+use crate::{Error, Event, EventBatch, EventKind, RangeQuery, RangeResult, Revision, record, select};
 
 /// Keys deleted per acquisition of the index lock. Readers are blocked during this time.
 const KEYS_PER_LOCK: usize = 512;
@@ -32,12 +31,15 @@ pub struct PutOutcome {
     pub create_revision: i64,
     /// New version of the key.
     pub version: i64,
+    /// The lease that the key had before, or 0.
+    pub previous_lease: i64,
 }
 
 /// The keys removed by a delete.
 #[derive(Debug, Default)]
 pub struct DeletedKeys {
     parts: Vec<Arc<Deletes>>,
+    leases: LeaseIds,
 }
 
 impl DeletedKeys {
@@ -51,6 +53,11 @@ impl DeletedKeys {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.parts.is_empty()
+    }
+
+    /// Returns the keys that had a lease, each with its id.
+    pub fn leased(&self) -> impl Iterator<Item = (&[u8], i64)> {
+        self.keys().zip(self.leases.iter()).filter(|(_, lease)| *lease != 0)
     }
 
     /// Returns the keys in order.
@@ -102,8 +109,9 @@ impl<'a> WriteTxn<'a> {
                 old.map_or((revision.main, 1), |old| (old.create_revision, old.version.saturating_add(1)));
             ledger.put(&kv.key, old, revision.main, record_len(created, version) as usize);
         }
-        let meta = self.shared.index.write().put(&kv.key, revision, record_len);
-        let KeyMeta { create_revision, version, .. } = meta.ok_or_else(|| revision_order_error(revision))?;
+        let done = self.shared.index.write().put(&kv.key, revision, lease, record_len);
+        let (KeyMeta { create_revision, version, .. }, previous_lease) =
+            done.ok_or_else(|| revision_order_error(revision))?;
         (kv.create_revision, kv.version) = (create_revision, version);
         let stored = record::encode_put(&kv);
         self.backend.put(Bucket::Key, Bytes::copy_from_slice(&revision.to_bytes()), stored.clone());
@@ -116,7 +124,7 @@ impl<'a> WriteTxn<'a> {
             prev_kv: None,
         });
         self.changes += 1;
-        Ok(PutOutcome { revision: revision.main, create_revision, version })
+        Ok(PutOutcome { revision: revision.main, create_revision, version, previous_lease })
     }
 
     /// Deletes all existing keys of the range in key order, including those put by this transaction.
@@ -192,12 +200,10 @@ impl<'a> WriteTxn<'a> {
         if at < self.shared.compacted() {
             return Err(Error::Compacted);
         }
-        let result = select::select(&self.shared.index, query, at)?;
-        let records = |all: &[Revision]| match all {
-            [revision] => Ok(vec![self.record(*revision)?]),
-            all => lazy_range::look_up(&self.backend.read(), all, Error::missing),
-        };
-        let mut result = select::fetch(result, query, records)?;
+        let tx = (!query.end.is_empty()).then(|| self.backend.read());
+        let records = tx.as_ref().map(|tx| select::Records { tx, missing: &Error::missing });
+        let selected = select::select(&self.shared.index, query, at, records)?;
+        let mut result = select::fetch(selected, query, records, |revision| self.record(revision))?;
         result.revision = current;
         Ok(result)
     }
@@ -254,17 +260,20 @@ impl<'a> WriteTxn<'a> {
 struct PendingDeletes {
     open: Deletes,
     done: DeletedKeys,
+    count: usize,
 }
 
 impl PendingDeletes {
     fn new(first: Revision) -> PendingDeletes {
-        PendingDeletes { open: Deletes::new(first), done: DeletedKeys::default() }
+        PendingDeletes { open: Deletes::new(first), done: DeletedKeys::default(), count: 0 }
     }
 
     /// Deletes some keys of the range. Returns the last key visited if there may be more.
     fn delete(&mut self, index: &mut Index, range: &KeyRange) -> Result<Option<Bytes>, Error> {
         let first = self.open.next();
-        let each = |start: &[u8], rest: &[u8]| {
+        let each = |start: &[u8], rest: &[u8], lease| {
+            self.done.leases.replace(self.count, lease);
+            self.count += 1;
             self.open.push(start, rest);
             if self.open.keys_bytes() >= BATCH_BYTES_MAX {
                 self.close();
@@ -295,7 +304,7 @@ mod tests {
     fn long_deletes_are_split_into_parts_with_consecutive_revisions() {
         let mut index = Index::default();
         let long = |n: u8| [&[n; 2], &[b'k'; 30_000][..]].concat();
-        (0..20).for_each(|n| assert!(index.put(&long(n), Revision::new(2, n.into()), len_of).is_some()));
+        (0..20).for_each(|n| assert!(index.put(&long(n), Revision::new(2, n.into()), 0, len_of).is_some()));
         let mut deleting = PendingDeletes::new(Revision::new(3, 5));
         let mut rest = Some(KeyRange::From(Bytes::new()));
         while let Some(range) = rest {

@@ -220,6 +220,7 @@ pub(crate) fn kv_error(error: mvcc::Error) -> ApplyError {
     match error {
         mvcc::Error::Compacted => ApplyError::Compacted,
         mvcc::Error::FutureRevision => ApplyError::FutureRevision,
+        mvcc::Error::TooLong => ApplyError::ResponseTooLong,
         other => ApplyError::Fatal(crate::FatalKind::UnreadableRecord, other.to_string()),
     }
 }

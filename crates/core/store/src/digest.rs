@@ -1,6 +1,10 @@
-//! Hashes of the replicated state after one entry. They omit what may differ between intact members (docs/repair.md).
+//! Hashes of the replicated state after one entry. They omit what may differ between intact members
+//! (docs/integrity.md).
 //!
 //! Members of different releases compare digests. A change of what is hashed needs new peer paths.
+//!
+//! Passwords that were set under etcd 3.4 have another salt on each member. Set them again, or a member may be reported
+//! because of them.
 use std::sync::Arc;
 
 use backend::Bucket;

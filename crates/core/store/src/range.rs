@@ -36,8 +36,14 @@ pub fn query(r: &pb::RangeRequest) -> RangeQuery {
         max_mod_revision: r.max_mod_revision,
         min_create_revision: r.min_create_revision,
         max_create_revision: r.max_create_revision,
-        skip_count: false,
+        ..RangeQuery::default()
     }
+}
+
+/// Returns whether a range with `keys_only` returns leases in this version of etcd.
+#[must_use]
+pub fn keys_have_leases(version: crate::Version) -> bool {
+    version < crate::Version::V3_7
 }
 
 /// Returns the decoded response for a Range within a Txn. A plain Range response contains the stored records unchanged.

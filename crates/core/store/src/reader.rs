@@ -188,9 +188,25 @@ impl StoreReader {
     /// Returns the keys attached to a lease in ascending order.
     #[must_use]
     pub fn lease_keys(&self, id: i64) -> Vec<Bytes> {
-        collect_in_pages(|last| {
-            self.shared.leases.lock().keys_after(id, last).take(PAGE_MAX).cloned().collect()
-        })
+        collect_in_pages(|last| self.shared.leases.lock().keys_after(id, last).take(PAGE_MAX).collect())
+    }
+
+    /// Returns the number of keys that are attached to a lease.
+    #[must_use]
+    pub fn lease_key_count(&self, id: i64) -> usize {
+        self.shared.leases.lock().keys(id).map_or(0, |keys| keys.len())
+    }
+
+    /// Returns a counter of the keys that were attached to leases. A snapshot resets it.
+    #[must_use]
+    pub fn lease_attachments(&self) -> u64 {
+        self.shared.leases.lock().attachments
+    }
+
+    /// Returns the number of leases.
+    #[must_use]
+    pub fn lease_count(&self) -> usize {
+        self.shared.leases.lock().len()
     }
 
     /// Returns all leases, sorted by id.

@@ -13,7 +13,6 @@ use parking_lot::Mutex;
 use crate::alarm::Alarms;
 use crate::auth::{self, AuthState};
 use crate::lease::LeaseTable;
-use crate::lease::table::KeyLeases;
 use crate::reader::{FinishedCompaction, Shared};
 use crate::record::{damaged, decode_u64};
 use crate::{ConfState, Error, Members, Options, StoreReader, Version, membership, v2};
@@ -27,7 +26,6 @@ pub struct Store {
     pub(crate) auth: Arc<AuthState>,
     pub(crate) members: Arc<Members>,
     pub(crate) alarms: Arc<Alarms>,
-    pub(crate) key_leases: KeyLeases,
     /// Position of the last applied entry.
     pub(crate) position: Position,
     /// Position that was last put into the bucket `meta`. It may not be committed yet.
@@ -90,14 +88,11 @@ impl Store {
     /// Loads the state from the database, and checks all that it reads. Does not change the file.
     pub fn open(mut backend: Backend, options: Options) -> Result<Self, Error> {
         let storage_version = check_storage_version(&backend, options.emulated_version)?;
-        let (kv, attached) = Kv::open_with_quotas(&mut backend, &options.prefix_quotas)?;
+        let kv = Kv::open_with_quotas(&mut backend, &options.prefix_quotas)?;
         kv.check_complete()?;
-        let (leases, alarms, auth) = load_tables(&mut backend, options.lease_ttl_min)?;
+        let (mut leases, alarms, auth) = load_tables(&mut backend, options.lease_ttl_min)?;
+        kv.for_each_leased(|key, lease| leases.move_key(key, 0, lease));
         let leases = Mutex::new(leases);
-        let mut key_leases = KeyLeases::default();
-        for (key, lease) in attached {
-            key_leases.set(&key, lease, || leases.lock());
-        }
         let (alarms, auth) = (Arc::new(alarms), Arc::new(auth));
         let members = Arc::new(membership::load(&backend)?);
         check_cluster_version(members.cluster_version, options.emulated_version)?;
@@ -123,7 +118,6 @@ impl Store {
             auth,
             members,
             alarms,
-            key_leases,
             position,
             written: position,
             conf_state: None,
@@ -152,12 +146,11 @@ impl Store {
     /// Like [`Store::restore`], for a store that was opened with the options of this one.
     pub fn replace(&mut self, mut opened: Store, index: u64, term: u64) -> Result<(), Error> {
         opened.write_position();
-        let Store { backend, kv, shared, auth, members, alarms, key_leases, position, written, .. } = opened;
+        let Store { backend, kv, shared, auth, members, alarms, position, written, .. } = opened;
         // Replace permissions first, so that new data is never read with old permissions.
         self.auth = auth;
         self.publish_auth();
         self.kv.replace(kv, &mut self.backend, backend);
-        self.key_leases = key_leases;
         std::mem::swap(&mut *self.shared.leases.lock(), &mut *shared.leases.lock());
         (self.members, self.alarms) = (members, alarms);
         self.shared.owns_nospace.store(false, Ordering::Release);
@@ -263,6 +256,11 @@ impl Store {
         self.kv.is_compacting()
     }
 
+    /// See [`Kv::prepare_compact_step`].
+    pub fn prepare_maintenance(&mut self, budget: usize) -> mvcc::NextStep {
+        self.kv.prepare_compact_step(&self.backend, budget)
+    }
+
     /// Processes at most `budget` records of a compaction (up to 1000). Returns whether there is more to do.
     pub fn maintain(&mut self, budget: usize) -> Result<bool, Error> {
         let progress = self.kv.compact_step(&mut self.backend, budget)?;
@@ -286,7 +284,7 @@ impl Store {
     /// Panics if the parts of the state contradict each other. Visits all leased keys, so only tests call it.
     pub fn assert_invariants(&self) {
         self.kv.assert_invariants();
-        self.key_leases.assert_matches(&self.shared.leases.lock());
+        self.shared.leases.lock().assert_matches(&self.kv);
         assert!(self.written.index <= self.position.index, "the stored index is ahead of the applied one");
         assert!(
             self.members.list.keys().all(|id| !self.members.removed.contains(id)),

@@ -16,6 +16,21 @@ use crate::apply::kv::{StoreWrite, decode, reads_previous};
 use crate::apply::{header, kv_error};
 use crate::{ApplyError, Outcome, Response, Store, range};
 
+/// How the ranges of a txn are answered. The state does not depend on this.
+#[derive(Clone, Copy, Debug)]
+pub struct ReadOptions {
+    /// Limit on the records of all ranges.
+    pub response_bytes: usize,
+    /// See [`RangeQuery::keeps_lease`].
+    pub keeps_lease: bool,
+}
+
+impl Default for ReadOptions {
+    fn default() -> ReadOptions {
+        ReadOptions { response_bytes: crate::Options::default().txn_response_bytes, keeps_lease: false }
+    }
+}
+
 impl Store {
     pub(crate) fn txn(
         &mut self,
@@ -24,7 +39,11 @@ impl Store {
         outcome: &mut Outcome,
     ) -> Result<Response, ApplyError> {
         let compact_revision = self.kv.compact_revision();
-        let mut budget = ResponseBudget::new(needs_response, self.options.txn_response_bytes);
+        let options = ReadOptions {
+            response_bytes: self.options.txn_response_bytes,
+            keeps_lease: range::keys_have_leases(self.options.emulated_version),
+        };
+        let mut budget = ResponseBudget::new(needs_response, options);
         let mut write = self.begin();
         let mut branches = Vec::new();
         evaluate_compares(&write, r, &mut branches, &mut outcome.reads.checks)?;
@@ -41,20 +60,19 @@ impl Store {
 }
 
 /// Executes a read-only Txn (see [`crate::check::is_txn_read_only`]) on a reader, at one revision. Calls `is_canceled`
-/// before each compare and range; once it returns true, the response is incomplete. The ranges may return
-/// `response_bytes` in total.
+/// before each compare and range; once it returns true, the response is incomplete.
 ///
 /// # Errors
 /// Returns the same errors as a Txn applied from the log, and [`ApplyError::Fatal`] if the store is corrupt.
 pub fn execute_read_only(
     kv: &KvReader,
     r: &pb::TxnRequest,
-    response_bytes: usize,
+    options: ReadOptions,
     is_canceled: impl Fn() -> bool,
 ) -> Result<pb::TxnResponse, ApplyError> {
     loop {
         let view = kv.view(0).map_err(kv_error)?;
-        match read_at(kv, &view, r, response_bytes, &is_canceled) {
+        match read_at(kv, &view, r, options, &is_canceled) {
             // The revision of the view has been compacted. The client did not request a specific revision, so read a
             // newer one.
             Err(ApplyError::Compacted) if view.revision() < kv.compact_revision() => {}
@@ -93,7 +111,7 @@ fn read_at(
     kv: &KvReader,
     view: &View,
     r: &pb::TxnRequest,
-    response_bytes: usize,
+    options: ReadOptions,
     is_canceled: &dyn Fn() -> bool,
 ) -> Result<pb::TxnResponse, ApplyError> {
     let mut succeeded = true;
@@ -116,12 +134,12 @@ fn read_at(
     };
     ranges().try_for_each(|range| check_revision(range.revision, current, kv.compact_revision()))?;
     let mut responses = Vec::new();
-    let mut budget = ResponseBudget::new(true, response_bytes);
+    let mut budget = ResponseBudget::new(true, options);
     for request in ranges() {
         if is_canceled() {
             return Ok(pb::TxnResponse::default());
         }
-        let query = range::query(request);
+        let query = budget.query(request);
         let result = match request.revision {
             ..=0 => view.range(&query),
             revision => kv.view(revision).and_then(|view| view.range(&query)),
@@ -140,31 +158,70 @@ fn read_at(
 struct ResponseBudget {
     needs_response: bool,
     bytes: usize,
-    bytes_max: usize,
+    options: ReadOptions,
 }
 
 impl ResponseBudget {
-    fn new(needs_response: bool, bytes_max: usize) -> ResponseBudget {
-        ResponseBudget { needs_response, bytes: 0, bytes_max }
+    fn new(needs_response: bool, options: ReadOptions) -> ResponseBudget {
+        ResponseBudget { needs_response, bytes: 0, options }
+    }
+
+    /// Returns a query that fails before it reads more than is left.
+    fn query(&self, request: &pb::RangeRequest) -> RangeQuery {
+        let bytes_max = Some(self.options.response_bytes.saturating_sub(self.bytes));
+        RangeQuery { bytes_max, keeps_lease: self.options.keeps_lease, ..range::query(request) }
+    }
+
+    /// Reads a range of a txn that writes. Such a txn must run to its end, even if its response is too long.
+    fn read(
+        &mut self,
+        write: &mut StoreWrite<'_>,
+        request: &pb::RangeRequest,
+    ) -> Result<pb::RangeResponse, ApplyError> {
+        if self.must_read_ranges() {
+            match write.range(&self.query(request)) {
+                Err(ApplyError::ResponseTooLong) => self.bytes = usize::MAX,
+                response => return Ok(self.charge(response?)),
+            }
+        }
+        Ok(pb::RangeResponse::default())
+    }
+
+    /// Reads the records that a delete is about to remove. The delete itself counts that read.
+    ///
+    /// They are returned whatever their size, because the client cannot read them again. The member has estimated that
+    /// size before it has proposed the txn.
+    fn read_deleted(
+        &self,
+        write: &mut StoreWrite<'_>,
+        delete: &pb::DeleteRangeRequest,
+    ) -> Result<Vec<KeyValue>, ApplyError> {
+        if !self.must_read_ranges() {
+            return Ok(Vec::new());
+        }
+        let reads = write.reads;
+        let found = write.range(&RangeQuery::range(delete.key.clone(), delete.range_end.clone()))?;
+        write.reads = reads;
+        Ok(found.kvs)
     }
 
     /// Returns whether further ranges must be read.
     fn must_read_ranges(&self) -> bool {
-        self.needs_response && self.bytes <= self.bytes_max
+        self.needs_response && self.bytes <= self.options.response_bytes
     }
 
     /// Counts a response. Drops its records if the total exceeds the limit.
     fn charge(&mut self, mut response: pb::RangeResponse) -> pb::RangeResponse {
         let bytes = |kv: &KeyValue| size_of::<KeyValue>() + kv.key.len() + kv.value.len();
         self.bytes += response.kvs.iter().map(bytes).sum::<usize>();
-        if self.bytes > self.bytes_max {
+        if self.bytes > self.options.response_bytes {
             response.kvs = Vec::new();
         }
         response
     }
 
     fn check(&self) -> Result<(), ApplyError> {
-        if self.bytes > self.bytes_max { Err(ApplyError::ResponseTooLong) } else { Ok(()) }
+        if self.bytes > self.options.response_bytes { Err(ApplyError::ResponseTooLong) } else { Ok(()) }
     }
 }
 
@@ -252,14 +309,14 @@ fn execute<'p>(
     let mut responses = Vec::with_capacity(ops.len());
     for op in ops {
         let response = match &op.request {
-            Some(Op::RequestRange(r)) => {
-                let response =
-                    if budget.must_read_ranges() { write.range(r)? } else { pb::RangeResponse::default() };
-                Some(OpResponse::ResponseRange(budget.charge(response)))
-            }
+            Some(Op::RequestRange(r)) => Some(OpResponse::ResponseRange(budget.read(write, r)?)),
             Some(Op::RequestPut(r)) => Some(OpResponse::ResponsePut(write.put(r, budget.needs_response)?)),
             Some(Op::RequestDeleteRange(r)) => {
-                Some(OpResponse::ResponseDeleteRange(write.delete_range(r, budget.needs_response)?))
+                let prev_kvs = if r.prev_kv { budget.read_deleted(write, r)? } else { Vec::new() };
+                Some(OpResponse::ResponseDeleteRange(pb::DeleteRangeResponse {
+                    prev_kvs,
+                    ..write.delete_range(r, false)?
+                }))
             }
             Some(Op::RequestTxn(nested)) => {
                 let mut response = execute(write, nested, branches, budget)?;
@@ -339,7 +396,7 @@ mod tests {
     fn ranges_of_a_txn_return_a_limited_number_of_bytes() {
         let long = KeyValue { value: vec![0; 300 << 20].into(), ..Default::default() };
         let range = || pb::RangeResponse { kvs: vec![long.clone()], count: 1, ..Default::default() };
-        let mut budget = ResponseBudget::new(true, crate::Options::default().txn_response_bytes);
+        let mut budget = ResponseBudget::new(true, ReadOptions::default());
         assert_eq!(budget.charge(range()).kvs.len(), 1);
         assert!(budget.must_read_ranges() && budget.check().is_ok());
         assert_eq!(budget.charge(range()).kvs.len(), 0);
@@ -353,7 +410,7 @@ mod tests {
         let disk = Arc::new(disk::MemDisk::new(0));
         let path = std::path::Path::new("/db");
         let mut backend = backend::Backend::open(disk, path, backend::Options::default()).unwrap();
-        let (mut kv, _) = mvcc::Kv::open(&mut backend).unwrap();
+        let mut kv = mvcc::Kv::open(&mut backend).unwrap();
         let reader = kv.reader(&backend);
         let range = pb::RangeRequest { key: "k".into(), ..Default::default() };
         let ops = vec![pb::RequestOp { request: Some(Op::RequestRange(range)) }; 50];
@@ -375,7 +432,7 @@ mod tests {
                 done.store(true, Relaxed);
             });
             while !done.load(Relaxed) {
-                let response = execute_read_only(&reader, &txn, usize::MAX, || false);
+                let response = execute_read_only(&reader, &txn, ReadOptions::default(), || false);
                 if response.is_err() {
                     done.store(true, Relaxed);
                 }

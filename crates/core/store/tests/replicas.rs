@@ -4,7 +4,7 @@
 
 #[path = "../../../proto/tests/mutate/mod.rs"]
 mod mutate;
-mod support;
+use crate::support;
 
 use bytes::Bytes;
 use fastrand::Rng;

@@ -1,7 +1,7 @@
 //! Opens files of other etcd versions, and files that must be rejected.
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
-mod support;
+use crate::support;
 
 use disk::MemDisk;
 use prost::Message;

@@ -1,11 +1,11 @@
 //! A server process: started on free loopback ports, stopped with SIGTERM. Its resource usage is read from the kernel.
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::sync::MutexGuard;
 use std::time::Duration;
 
 use cluster::http::Request;
-use cluster::{Process, free_port};
+use cluster::{Cluster, Ports, Process, Setup, process};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use prost::Message;
@@ -18,6 +18,7 @@ use crate::encryption::Protocol;
 use crate::wire::{Client, Socket};
 use crate::{Result, certificates, files, request};
 
+const QUOTA: &str = "--quota-backend-bytes=8589934592";
 const START_MAX: Duration = Duration::from_secs(120);
 const STOP_MAX: Duration = Duration::from_secs(60);
 
@@ -41,37 +42,7 @@ pub struct Member {
     /// Contains `data` and `log`.
     dir: PathBuf,
     pub port: u16,
-    identity: Identity,
-    process: Process,
-}
-
-/// Name and ports of a member.
-#[derive(Clone, Debug)]
-struct Identity {
-    name: String,
-    port: u16,
-    peer_port: u16,
-    /// Differs from `peer_port` if a proxy listens there.
-    listen_peer_port: u16,
-    /// Value of `--initial-cluster`.
-    cluster: String,
-    /// Whether the member joins a running cluster.
-    is_joining: bool,
-}
-
-impl Identity {
-    /// Creates a member on free ports, in a cluster of its own.
-    fn on_free_ports(name: String) -> Identity {
-        let (port, peer_port) = (free_port(), free_port());
-        Identity {
-            cluster: format!("{name}={}", url(peer_port)),
-            name,
-            port,
-            peer_port,
-            listen_peer_port: peer_port,
-            is_joining: false,
-        }
-    }
+    server: cluster::Member,
 }
 
 /// Resource usage of a process.
@@ -98,7 +69,9 @@ impl std::ops::Add for Cost {
 impl Member {
     /// Starts `program` with its data below `dir` and waits until it is healthy.
     pub fn start(program: Program, dir: &Path) -> Result<Member> {
-        let mut member = Member::start_process(program, dir, Identity::on_free_ports("default".into()))?;
+        let server = cluster::Member::new(&program.binary, dir, Ports::free());
+        let mut member = Member::new(program, dir, server)?;
+        member.restart()?;
         member.wait_healthy()?;
         Ok(member)
     }
@@ -111,30 +84,37 @@ impl Member {
         count: usize,
         round_trip: Option<Duration>,
     ) -> Result<Vec<Member>> {
-        let identities = (0..count).map(|nth| Identity::on_free_ports(format!("m{nth}"))).collect::<Vec<_>>();
-        let cluster =
-            identities.iter().map(|identity| identity.cluster.as_str()).collect::<Vec<_>>().join(",");
-        let started = identities.into_iter().map(|mut identity| {
-            if let Some(round_trip) = round_trip {
-                identity.listen_peer_port = free_port();
-                crate::distance::forward(identity.peer_port, identity.listen_peer_port, round_trip)?;
-            }
-            let dir = dir.join(&identity.name);
-            Member::start_process(program.clone(), &dir, Identity { cluster: cluster.clone(), ..identity })
-        });
-        let mut members = started.collect::<Result<Vec<_>>>()?;
+        let setup = Setup { has_links: round_trip.is_some(), ..Setup::new(&program.binary, count, dir) };
+        let mut cluster = Cluster::prepare(setup)?;
+        if let Some(round_trip) = round_trip {
+            cluster.links().set_round_trip(round_trip);
+        }
+        let new = |server: cluster::Member| Member::new(program.clone(), &dir.join(&server.name), server);
+        let mut members = cluster.members.drain(..).map(new).collect::<Result<Vec<_>>>()?;
+
+        let entries = Vec::from_iter(members.iter().map(|member| member.server.entry())).join(",");
+        for member in &mut members {
+            member.server.initial_cluster = Some(entries.clone());
+            member.restart()?;
+        }
         members.iter_mut().try_for_each(Member::wait_healthy)?;
         Ok(members)
     }
 
     /// Adds a learner to the cluster and starts it. Does not wait until it has caught up.
     pub fn add_learner(&self) -> Result<Member> {
-        let identity = Identity::on_free_ports("learner".into());
-        let add = MemberAddRequest { peer_ur_ls: vec![url(identity.peer_port)], is_learner: true };
+        let dir = self.dir.join("learner");
+        let server = cluster::Member::new(&self.program.binary, &dir, Ports::free());
+        let mut learner = Member::new(self.program.clone(), &dir, server)?;
+        let add = MemberAddRequest { peer_ur_ls: vec![learner.server.peer_url()], is_learner: true };
         Client::connect(self.port, 1, false)?.unary("/etcdserverpb.Cluster/MemberAdd", &add)?;
-        let cluster = format!("{},{}", self.identity.cluster, identity.cluster);
-        let dir = self.dir.join(&identity.name);
-        Member::start_process(self.program.clone(), &dir, Identity { cluster, is_joining: true, ..identity })
+
+        let others = self.server.initial_cluster.clone().unwrap_or_else(|| self.server.entry());
+        learner.server.name = "learner".into();
+        learner.server.initial_cluster = Some(format!("{others},{}", learner.server.entry()));
+        learner.server.joins = true;
+        learner.restart()?;
+        Ok(learner)
     }
 
     /// Kills the learner, and removes it from the cluster and the disk.
@@ -150,31 +130,54 @@ impl Member {
         Ok(())
     }
 
-    /// Starts the process without waiting until it is healthy.
-    fn start_process(program: Program, dir: &Path, identity: Identity) -> Result<Member> {
+    /// Returns a member that has not been started, with its files below `dir`.
+    fn new(program: Program, dir: &Path, mut server: cluster::Member) -> Result<Member> {
         std::fs::create_dir_all(dir)?;
-        let process = spawn(&program, dir, &identity)?;
-        Ok(Member { program, dir: dir.to_owned(), port: identity.port, identity, process })
+        server.data_dir = dir.join("data");
+        server.log = dir.join("log");
+        // The user may have set credentials for a backup.
+        server.inherits_environment = true;
+        server.wrapper.clone_from(&program.wrapper);
+        if certificates::client().is_some() {
+            server.client_scheme = "https";
+            server.peer_scheme = "https";
+            server.tls_flags = certificates::flags().to_vec();
+        }
+        Ok(Member { program, dir: dir.to_owned(), port: server.ports.client, server })
     }
 
-    /// Starts a stopped or killed member again on the same data and ports. Does not wait until it is healthy.
+    /// Starts the member on its data and ports. Does not wait until it is healthy.
     pub fn restart(&mut self) -> Result<()> {
-        self.process.child.wait()?;
-        self.process = spawn(&self.program, &self.dir, &self.identity)?;
-        Ok(())
+        self.spawn(Vec::new())
     }
 
     /// Like [`Member::restart`], with a continuous backup until the next restart, unless the user has set one up.
     pub fn restart_with_backup(&mut self) -> Result<()> {
-        let mut program = self.program.clone();
-        if !program.user_flags.iter().any(|flag| flag.starts_with("--backup-url")) {
-            std::fs::create_dir_all(self.backup_dir())?;
-            let url = format!("--backup-url=file://{}", self.backup_dir().canonicalize()?.display());
-            program.user_flags.extend([url, "--backup-unencrypted".into()]);
+        if self.program.user_flags.iter().any(|flag| flag.starts_with("--backup-url")) {
+            return self.restart();
         }
-        self.process.child.wait()?;
-        self.process = spawn(&program, &self.dir, &self.identity)?;
+        std::fs::create_dir_all(self.backup_dir())?;
+        let url = format!("--backup-url=file://{}", self.backup_dir().canonicalize()?.display());
+        self.spawn(vec![url, "--backup-unencrypted".into()])
+    }
+
+    fn spawn(&mut self, more_flags: Vec<String>) -> Result<()> {
+        if self.program.is_kine {
+            let mut command = process::command(&self.program.binary);
+            command.arg(format!("--listen-address={}", self.server.endpoint()));
+            self.server.run(command.arg("--metrics-bind-address=0").current_dir(&self.dir))?;
+        } else {
+            let fixed = [QUOTA].iter().chain(self.program.flags).map(ToString::to_string);
+            self.server.flags = fixed.chain(self.program.user_flags.clone()).chain(more_flags).collect();
+            self.server.spawn()?;
+        }
+        // Scenarios measure how long a start takes.
+        self.process()?.poll_interval = Duration::from_millis(2);
         Ok(())
+    }
+
+    fn process(&self) -> Result<MutexGuard<'_, Process>> {
+        Ok(self.server.process().ok_or("the member has not been started")?)
     }
 
     pub fn backup_dir(&self) -> PathBuf {
@@ -201,18 +204,18 @@ impl Member {
         what: &str,
         condition: impl Fn(u16) -> bool,
     ) -> Result<()> {
-        Ok(self.process.wait_until(what, timeout, |_| condition(self.port))?)
+        Ok(self.server.wait_until(what, timeout, || condition(self.port))?)
     }
 
     /// Sends SIGKILL. Does not wait for the process to end.
     pub fn kill(&mut self) -> Result<()> {
-        Ok(self.process.child.kill()?)
+        Ok(self.process()?.child.kill()?)
     }
 
     /// Kills the process, and removes its data from the page cache.
     pub fn kill_and_evict(&mut self) -> Result<()> {
         self.kill()?;
-        self.process.child.wait()?;
+        self.process()?.child.wait()?;
         for path in files::below(&self.dir.join("data"))? {
             files::evict(&std::fs::File::open(path)?)?;
         }
@@ -222,10 +225,10 @@ impl Member {
     /// Sends SIGTERM and waits for the process to end.
     pub fn stop(&mut self) -> Result<()> {
         // `Process::stop` runs the program `kill`, which would add to the measured time.
-        if self.process.exit_status().is_none() {
+        if self.server.is_running() {
             kill(self.pid(), Signal::SIGTERM)?;
         }
-        self.process.wait_exit(STOP_MAX)?;
+        self.process()?.wait_exit(STOP_MAX)?;
         Ok(())
     }
 
@@ -234,7 +237,7 @@ impl Member {
     }
 
     pub fn pid(&self) -> Pid {
-        Pid::from_raw(self.process.pid() as i32)
+        Pid::from_raw(self.server.pid().expect("a member is started when it is created") as i32)
     }
 
     #[cfg(not(target_os = "linux"))]
@@ -267,7 +270,7 @@ impl Member {
     /// Returns the id of each thread, and its voluntary and involuntary context switches.
     pub fn context_switches(&self) -> Result<Vec<(u32, u64)>> {
         let mut threads = Vec::new();
-        for entry in std::fs::read_dir(format!("/proc/{}/task", self.process.pid()))? {
+        for entry in std::fs::read_dir(format!("/proc/{}/task", self.pid()))? {
             let thread: u32 = entry?.file_name().to_string_lossy().parse()?;
             let counts = ["voluntary_ctxt_switches:", "nonvoluntary_ctxt_switches:"]
                 .map(|label| self.proc_number(&format!("task/{thread}/status"), label));
@@ -280,49 +283,12 @@ impl Member {
     }
 
     fn proc_number(&self, file: &str, label: &str) -> Result<u64> {
-        let path = format!("/proc/{}/{file}", self.process.pid());
+        let path = format!("/proc/{}/{file}", self.pid());
         let text = std::fs::read_to_string(&path)?;
         let line = text.lines().find_map(|line| line.strip_prefix(label));
         let number = line.and_then(|rest| rest.split_whitespace().next());
         Ok(number.ok_or_else(|| format!("{path} has no {label}"))?.parse()?)
     }
-}
-
-fn spawn(program: &Program, dir: &Path, identity: &Identity) -> Result<Process> {
-    let Identity { name, port, peer_port, listen_peer_port, cluster, is_joining } = identity;
-    let binary = program.binary.as_os_str();
-    let line: Vec<&OsStr> = program.wrapper.iter().map(OsString::as_os_str).chain([binary]).collect();
-    let (client, peer) = (url(*port), url(*peer_port));
-    let mut command = Command::new(line[0]);
-    if program.is_kine {
-        command
-            .current_dir(dir)
-            .args([&format!("--listen-address=127.0.0.1:{port}"), "--metrics-bind-address=0"]);
-        return Ok(Process::spawn_logged(&mut command, &dir.join("log"))?);
-    }
-    command
-        .args(&line[1..])
-        .arg("--data-dir")
-        .arg(dir.join("data"))
-        .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
-        .args(["--listen-peer-urls", &url(*listen_peer_port), "--initial-advertise-peer-urls", &peer])
-        .args(["--name", name, "--initial-cluster", cluster])
-        .args(is_joining.then_some("--initial-cluster-state=existing"))
-        .args(["--quota-backend-bytes", "8589934592"])
-        .args(program.flags)
-        .args(&program.user_flags)
-        .args(certificates::flags())
-        .stdin(Stdio::null());
-    let mut process = Process::spawn_logged(&mut command, &dir.join("log"))?;
-    // Scenarios measure how long a start takes.
-    process.poll_interval = Duration::from_millis(2);
-    Ok(process)
-}
-
-/// Returns the URL of a port of a member.
-fn url(port: u16) -> String {
-    let scheme = if certificates::client().is_some() { "https" } else { "http" };
-    format!("{scheme}://127.0.0.1:{port}")
 }
 
 pub fn status(port: u16) -> Result<StatusResponse> {

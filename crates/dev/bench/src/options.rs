@@ -192,10 +192,7 @@ mod tests {
 
     #[test]
     fn group_selects_its_scenarios() {
-        assert_eq!(
-            parse("kubernetes").unwrap().scenarios,
-            ["kubernetes-200", "kubernetes-no-prev", "kubernetes-max"]
-        );
+        assert_eq!(parse("kubernetes").unwrap().scenarios, ["kubernetes-200", "kubernetes-max"]);
     }
 
     #[test]

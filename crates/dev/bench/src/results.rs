@@ -10,7 +10,7 @@ const RATE: &str = "operations per second";
 pub const SCENARIOS: &[(&str, u64, &[&str])] = &[
     ("kubernetes-200", 66, &[CPU_MICROS, "write, p50, ms", "write, p99, ms", "until the event, p99, ms",
         "resident after, largest member, MiB"]),
-    ("kubernetes-no-prev", 50, &[CPU_MICROS, "write, p50, ms", "write, p99, ms"]),
+    ("nodes-5k", 100, &[]),
     ("large-values", 100, &[]),
     ("apiserver-1", 100, &[]),
     ("apiserver-3", 100, &[]),

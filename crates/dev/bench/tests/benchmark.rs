@@ -8,7 +8,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Output;
 
-use cluster::{Cluster, Process, Setup, WAIT_MAX, free_port, process, reference};
+use cluster::{Cluster, Member, Ports, Process, Setup, WAIT_MAX, free_port, process, reference};
 use proto::etcdserverpb::{
     AuthEnableRequest, AuthRoleAddRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, PutRequest,
     RangeRequest,
@@ -214,7 +214,7 @@ fn servers_are_compared_and_plotted() {
     command.args(["put", "--total=10", "--endpoints", &first, "--report"]).arg(&path);
     command.stdout(closed).status().unwrap();
     assert!(std::fs::read_to_string(path).unwrap().contains("<svg"), "written despite a closed stdout");
-    let wrong = run(Path::new(BENCHMARK), "put --total=10 --report=/nonexistent/page", &first);
+    let wrong = run(Path::new(BENCHMARK), "put --total=10 --report=/proc/nonexistent/page", &first);
     assert!(wrong.stdout.is_empty() && !wrong.status.success(), "{wrong:?}");
 }
 
@@ -239,7 +239,7 @@ fn load_is_distributed_among_all_endpoints_or_sent_to_the_leader() {
     for given in endpoints.iter().chain([&with_closed_port]) {
         let counts = ranges_per_member("range a --total=300 --target-leader", given);
         for (member, count) in cluster.members.iter().zip(counts) {
-            let metrics = cluster::http_get(member.client_port, "/metrics").unwrap();
+            let metrics = cluster::http_get(member.ports.client, "/metrics").unwrap();
             assert_eq!(count >= 300, metrics.contains("\netcd_server_is_leader 1\n"), "{given}");
         }
     }
@@ -251,23 +251,15 @@ fn loads_run_over_tls_with_a_client_certificate() {
     bench::create_certificates(dir.path()).unwrap();
     let [ca, certificate, key] =
         ["ca.crt", "tls.crt", "tls.key"].map(|file| dir.path().join(file).display().to_string());
-    let client = format!("https://127.0.0.1:{}", free_port());
-    let peer = format!("http://127.0.0.1:{}", free_port());
-    let metrics = free_port();
     let etcd = reference::balsa(Path::new(BENCHMARK));
-    let mut command = process::command(etcd);
-    command
-        .arg("--data-dir")
-        .arg(dir.path().join("data"))
-        .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
-        .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
-        .args(["--initial-cluster", &format!("default={peer}")])
-        .args(["--listen-metrics-urls", &format!("http://127.0.0.1:{metrics}")])
-        .args(["--cert-file", &certificate, "--key-file", &key])
-        .args(["--trusted-ca-file", &ca, "--client-cert-auth"])
-        .stderr(std::process::Stdio::null());
-    let mut member = Process::spawn(&mut command).unwrap();
-    member.wait_healthy(metrics).unwrap();
+    let mut member = Member::new(&etcd, &dir.path().join("data"), Ports::free());
+    member.client_scheme = "https";
+    member.metrics_port = Some(free_port());
+    let flags =
+        ["--cert-file", &certificate, "--key-file", &key, "--trusted-ca-file", &ca, "--client-cert-auth"];
+    member.flags = flags.map(String::from).into();
+    member.start().unwrap();
+    let client = member.client_url();
     let line = format!("put --total=50 --clients=2 --cacert={ca} --cert={certificate} --key={key}");
     let with_certificate = run(Path::new(BENCHMARK), &line, &client);
     let without = run(Path::new(BENCHMARK), &format!("put --total=50 --cacert={ca}"), &client);
@@ -346,4 +338,13 @@ fn kubernetes_deletes_its_keys_after_a_signal() {
     load.wait_until("the keys", WAIT_MAX, |_| count_keys(&cluster, 0) == Some(20)).unwrap();
     load.signal("INT");
     assert_eq!((load.wait_exit(WAIT_MAX).unwrap().code(), count_keys(&cluster, 0)), (Some(1), Some(0)));
+}
+
+#[test]
+fn nodes_sees_all_events_and_deletes_its_keys() {
+    let (_dir, cluster) = start(3, &[]);
+    let line = "nodes --nodes=20 --duration=3s --size-percent=10 --stock-percent=1 --compact-interval=1s";
+    let report = succeed(line, &cluster.endpoints());
+    assert!(report.matches("Requests/sec:").count() == 4 && !report.contains("Error"), "{report}");
+    assert_eq!((count_keys(&cluster, 0), count_keys(&cluster, 2)), (Some(0), None));
 }

@@ -27,9 +27,21 @@ pub struct Wreck {
 pub struct Root {
     /// Whether both meta pages are valid, and this is the root of the newer one.
     pub is_newest: bool,
+    /// Whether a valid meta page names it.
+    pub is_stored: bool,
     /// Whether buckets are missing, or pages differ from their fingerprints.
     pub is_damaged: bool,
     buckets: BTreeMap<Bucket, Bytes>,
+}
+
+/// The highest node of a bucket.
+pub struct Top {
+    /// Its page.
+    pub page: PageId,
+    /// Whether it has children.
+    pub is_branch: bool,
+    /// Its first key.
+    pub first: Vec<u8>,
 }
 
 /// A key and its value.
@@ -96,7 +108,12 @@ impl Wreck {
                 .unwrap_or_default()
                 .chunks_exact(fingerprint::ITEM_BYTES)
                 .all(matches);
-            Root { is_newest: at == 0 && metas.len() == 2, is_damaged: root.is_damaged || !is_fresh, ..root }
+            Root {
+                is_stored: true,
+                is_newest: at == 0 && metas.len() == 2,
+                is_damaged: root.is_damaged || !is_fresh,
+                ..root
+            }
         };
         metas.iter().enumerate().map(root).collect()
     }
@@ -110,7 +127,20 @@ impl Wreck {
                 .find(|bucket| record.is_bucket && bucket.name().as_bytes() == record.key);
             buckets.extend(bucket.map(|bucket| (bucket, Bytes::copy_from_slice(record.value))));
         });
-        Root { is_newest: false, is_damaged: !holes.is_empty() || buckets.len() < Bucket::ALL.len(), buckets }
+        Root {
+            is_stored: false,
+            is_newest: false,
+            is_damaged: !holes.is_empty() || buckets.len() < Bucket::ALL.len(),
+            buckets,
+        }
+    }
+
+    /// Returns the highest node of a bucket, unless it is inline or unreadable.
+    pub fn top(&self, root: &Root, bucket: Bucket) -> Option<Top> {
+        let (id, _) = page::bucket_header(0, root.buckets.get(&bucket)?).ok()?;
+        let (header, bytes) = self.node(id)?;
+        let page = Page::new(header, &bytes).ok()?;
+        Some(Top { page: id, is_branch: !page.leaf, first: page.key_at(0).unwrap_or_default().to_vec() })
     }
 
     /// Passes on the readable records of a bucket in their order, and returns where others are missing.

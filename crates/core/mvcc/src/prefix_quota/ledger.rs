@@ -12,7 +12,7 @@ use crate::index::{Index, KeyRange};
 use crate::key_index::KeyMeta;
 use crate::run::Run;
 use crate::usage::RECORD_BYTES;
-use crate::{KvReader, Revision, record};
+use crate::{KvReader, Revision};
 
 /// With this many accounts, the emptier half is forgotten.
 const ACCOUNTS_MAX: usize = if cfg!(test) { 8 } else { 32_768 };
@@ -100,12 +100,10 @@ impl Ledger {
     }
 
     /// Subtracts a compacted record.
-    pub fn remove(&self, record: &[u8], revision: Revision) {
-        // A compaction must not fail only on members with quotas.
-        let Ok(fields) = record::fields(record, revision) else { return };
-        self.change(fields.key, |account| {
+    pub fn remove(&self, key: &[u8], record_bytes: usize, revision: Revision) {
+        self.change(key, |account| {
             if revision.main >= account.since {
-                account.used_bytes = account.used_bytes.saturating_sub(size(record.len()));
+                account.used_bytes = account.used_bytes.saturating_sub(size(record_bytes));
                 account.freed_bytes =
                     account.freed_bytes.min(account.used_bytes.saturating_sub(account.live_bytes));
             }

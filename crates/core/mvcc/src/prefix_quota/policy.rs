@@ -1,4 +1,4 @@
-//! The puts that pass although their prefix is full. docs/bounds.md has them as a table.
+//! The puts that pass although their prefix is full.
 
 use super::kubernetes::Content;
 use super::ledger::Account;

@@ -24,9 +24,10 @@ const STREAMS_MAX: usize = 512;
 const WATCHERS_MAX: usize = 2048;
 /// A step ends after copying this number of events, unless a single watcher needs more.
 const COPIES_MAX: usize = 100_000;
+const COPIES_BYTES_MAX: usize = 16 << 20;
 /// Maximum number of revisions per response.
 const REVISIONS_MAX: i64 = 1000;
-/// Maximum size of the records read in one step, unless a single revision is larger.
+/// Maximum size of the records read in one step, including previous ones, unless a single revision is larger.
 const WINDOW_BYTES_MAX: usize = 512 << 10;
 
 /// Progress after a catch-up step.
@@ -60,6 +61,29 @@ struct Step {
     window: Option<Window>,
     /// Number of events copied so far.
     copied: usize,
+    /// Size of the responses that were built for single watchers so far.
+    copied_bytes: usize,
+    /// A longer response waits for memory.
+    unreserved_bytes: usize,
+}
+
+impl Step {
+    fn new(reader: &KvReader, budget: usize, streams: usize, unreserved_bytes: usize) -> Result<Step, Error> {
+        Ok(Step {
+            view: reader.view(0)?,
+            compacted: reader.compact_revision(),
+            budget,
+            watchers_per_stream: WATCHERS_MAX / streams.max(1),
+            window: None,
+            copied: 0,
+            copied_bytes: 0,
+            unreserved_bytes,
+        })
+    }
+
+    fn is_over(&self) -> bool {
+        self.copied >= COPIES_MAX || self.copied_bytes >= COPIES_BYTES_MAX
+    }
 }
 
 impl WatchHub {
@@ -70,14 +94,11 @@ impl WatchHub {
     /// # Errors
     /// As [`WatchHub::notify`].
     pub fn catch_up_step(&mut self, reader: &KvReader, budget: usize) -> Result<CatchUp, Error> {
-        let view = reader.view(0)?;
-        let compacted = reader.compact_revision();
         let streams = match self.catch_up_order {
             Order::RoundRobin => self.catch_up_streams.next(STREAMS_MAX),
             Order::OldestFirst => self.catch_up_streams.after(self.oldest_first_cursor, STREAMS_MAX),
         };
-        let watchers_per_stream = WATCHERS_MAX / streams.len().max(1);
-        let mut step = Step { view, compacted, budget, watchers_per_stream, window: None, copied: 0 };
+        let mut step = Step::new(reader, budget, streams.len(), self.unreserved_bytes)?;
         match self.catch_up_order {
             Order::RoundRobin => {
                 self.serve_round_robin(&streams, &mut step)?;
@@ -90,6 +111,30 @@ impl WatchHub {
         }
         self.finish_step(&streams, step);
         Ok(if self.has_lagging() { CatchUp::More } else { CatchUp::Idle })
+    }
+
+    /// Makes lagging watchers wait for memory before a response of more than `bytes`.
+    pub fn set_unreserved_bytes(&mut self, bytes: usize) {
+        self.unreserved_bytes = bytes;
+    }
+
+    /// Returns the streams that have begun to wait for memory since the last call, and how much each needs.
+    pub fn take_memory_requests(&mut self) -> Vec<(StreamId, usize)> {
+        std::mem::take(&mut self.memory_requests)
+    }
+
+    /// Builds the response for which a stream has waited. The caller has reserved its memory.
+    ///
+    /// # Errors
+    /// As [`WatchHub::notify`].
+    pub fn serve_reserved(&mut self, id: StreamId, reader: &KvReader, budget: usize) -> Result<(), Error> {
+        let Some(stream) = self.streams.get_mut(&id) else { return Ok(()) };
+        let Some(serial) = stream.awaits_memory.take() else { return Ok(()) };
+        let mut step = Step::new(reader, budget, 1, usize::MAX)?;
+        self.serve(serial, &mut step)?;
+        self.catch_up_streams.insert(id);
+        self.finish_step(&[id], step);
+        Ok(())
     }
 
     fn finish_step(&mut self, streams: &[StreamId], step: Step) {
@@ -110,7 +155,8 @@ impl WatchHub {
 
     /// Returns the stream if it has lagging watchers and space in its outbox.
     fn servable(&self, id: StreamId) -> Option<&Stream> {
-        self.streams.get(&id).filter(|stream| !stream.lagging.is_empty() && !stream.is_full(self.outbox_max))
+        let stream = self.streams.get(&id).filter(|stream| !stream.lagging.is_empty())?;
+        (!stream.is_full(self.outbox_max) && stream.awaits_memory.is_none()).then_some(stream)
     }
 
     fn serve_oldest_first(&mut self, streams: &[StreamId], step: &mut Step) -> Result<(), Error> {
@@ -123,7 +169,7 @@ impl WatchHub {
         }
         watchers.sort_unstable();
         for (_, id, serial) in watchers {
-            if self.is_full(id) || step.copied >= COPIES_MAX {
+            if self.servable(id).is_none() || step.is_over() {
                 continue;
             }
             if !self.serve(serial, step)? {
@@ -138,7 +184,7 @@ impl WatchHub {
         // The next step in this order begins with the first stream that needs another window.
         let mut in_turn = true;
         for &id in streams {
-            if step.copied >= COPIES_MAX {
+            if step.is_over() {
                 break;
             }
             in_turn &= self.serve_stream(id, step)?;
@@ -157,7 +203,7 @@ impl WatchHub {
         let mut last_served = None;
         let mut in_turn = true;
         for serial in stream.lagging.next_in_turn(step.watchers_per_stream) {
-            if self.is_full(id) || step.copied >= COPIES_MAX {
+            if self.servable(id).is_none() || step.is_over() {
                 break;
             }
             in_turn &= self.serve(serial, step)?;
@@ -180,6 +226,7 @@ impl WatchHub {
     }
 
     fn try_serve(&mut self, serial: Serial, step: &mut Step) -> Result<bool, Error> {
+        let bytes_max = self.response_bytes_max();
         let Some(watcher) = self.watchers.get_mut(&serial) else { return Ok(true) };
         let State::Lagging { next } = watcher.state else { return Ok(true) };
         let current = step.view.revision();
@@ -191,18 +238,36 @@ impl WatchHub {
             self.advance(serial, next, current);
             return Ok(true);
         }
+        let prev_kv = watcher.options.prev_kv;
         let window = match &mut step.window {
             Some(window) => window,
-            none => none.insert(match self.window.take().filter(|window| window.contains(next)) {
+            none => none.insert(match self.window.take().filter(|window| window.serves(next, prev_kv)) {
                 Some(window) => window,
-                None => Window::read(&step.view, next, step.budget)?,
+                None => Window::read(&step.view, next, step.budget, prev_kv)?,
             }),
         };
-        if !window.contains(next) {
+        if !window.serves(next, prev_kv) {
             return Ok(false);
         }
+        if window.bytes > step.unreserved_bytes.min(bytes_max) {
+            let (bytes, previous_bytes) = window.bytes_for(watcher);
+            if previous_bytes > bytes_max {
+                return Err(Error::TooLong);
+            }
+            if bytes > step.unreserved_bytes
+                && let Some(stream) = self.streams.get_mut(&watcher.stream)
+            {
+                stream.awaits_memory = Some(serial);
+                self.memory_requests.push((watcher.stream, bytes));
+                return Ok(true);
+            }
+        }
+
         let last = window.last;
         if let Some(events) = window.changes_for(watcher, next, &step.view, &mut step.copied)? {
+            if Arc::strong_count(&events) == 1 {
+                step.copied_bytes += events.encoded_len();
+            }
             watcher.is_idle = false;
             let (id, stream, fragment) = (watcher.id, watcher.stream, watcher.options.fragment);
             self.push(stream, id, current, Kind::Events { events, fragment });
@@ -248,21 +313,51 @@ pub(super) struct Window {
     /// The same events with previous records, once a watcher has needed them.
     with_prev: Option<Arc<EventList>>,
     search: KeySearch,
+    /// The length of the previous record of each event, if the window was cut with regard to them.
+    previous_lens: Option<Vec<usize>>,
+    /// Memory of the longest possible response.
+    bytes: usize,
 }
 
 impl Window {
     /// Reads the events from revision `first` on.
-    fn read(view: &View, first: i64, budget: usize) -> Result<Window, Error> {
+    fn read(view: &View, first: i64, budget: usize, prev_kv: bool) -> Result<Window, Error> {
         let mut events = Vec::new();
-        let last = read_window(view, first, budget, |event| events.push(event))?;
+        let mut previous_lens = prev_kv.then(Vec::new);
+        let last = read_window(view, first, budget, |event| {
+            let previous_len = if prev_kv { view.prev_len(&event) } else { 0 };
+            previous_lens.iter_mut().for_each(|lens| lens.push(previous_len));
+            events.push(event);
+            previous_len
+        })?;
+
         // Outboxes do not count unused capacity.
         events.shrink_to_fit();
         let events = Arc::new(EventList::new(events));
-        Ok(Window { first, last, events, with_prev: None, search: KeySearch::default() })
+        let bytes = events.memory_bytes() + previous_lens.iter().flatten().sum::<usize>();
+        Ok(Window {
+            first,
+            last,
+            events,
+            with_prev: None,
+            search: KeySearch::default(),
+            previous_lens,
+            bytes,
+        })
     }
 
-    fn contains(&self, revision: i64) -> bool {
-        (self.first..=self.last).contains(&revision)
+    fn serves(&self, revision: i64, prev_kv: bool) -> bool {
+        (self.first..=self.last).contains(&revision) && (self.previous_lens.is_some() || !prev_kv)
+    }
+
+    /// Returns the memory of the response for a watcher at most, and the part of it that previous records take.
+    fn bytes_for(&mut self, watcher: &Watcher) -> (usize, usize) {
+        let positions = self.search.positions(&self.events, &watcher.range);
+        let wanted = || positions.iter().copied().filter(|pos| watcher.wants(&self.events[*pos]));
+        let lens = self.previous_lens.as_ref().filter(|_| watcher.options.prev_kv);
+        let previous_bytes = lens.map_or(0, |lens| wanted().map(|pos| lens[pos]).sum());
+        let own_bytes: usize = wanted().map(|pos| size_of::<Event>() + self.events[pos].encoded_len()).sum();
+        (own_bytes + previous_bytes, previous_bytes)
     }
 
     /// Returns the events from revision `next` on that match a watcher, or `None` if there are none. Adds the number of
@@ -313,8 +408,14 @@ fn changes(mut events: Vec<Event>, prev_kv: bool, view: &View) -> Result<Arc<Eve
     Ok(Arc::new(EventList::new(events)))
 }
 
-/// Passes the events from revision `first` on to `each`, whole revisions only. Returns the last revision covered.
-fn read_window(view: &View, first: i64, budget: usize, mut each: impl FnMut(Event)) -> Result<i64, Error> {
+/// Passes the events from revision `first` on to `each`, which returns how many bytes it adds to one. Reads whole
+/// revisions only, and returns the last one covered.
+fn read_window(
+    view: &View,
+    first: i64,
+    budget: usize,
+    mut each: impl FnMut(Event) -> usize,
+) -> Result<i64, Error> {
     let current = view.revision();
     let bound = |revision: i64| Revision::new(revision, 0).to_bytes();
     let end = first.saturating_add(REVISIONS_MAX).min(current + 1);
@@ -331,7 +432,7 @@ fn read_window(view: &View, first: i64, budget: usize, mut each: impl FnMut(Even
         records += 1;
         size += value.len();
         last = Some(main);
-        each(event_of(stored, value)?);
+        size += each(event_of(stored, value)?);
     }
     sequence.finish(end - 1).map(|()| end - 1)
 }

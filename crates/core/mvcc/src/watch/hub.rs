@@ -13,25 +13,34 @@
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use super::catch_up::{Order, Window};
 use super::key_search::KeySearch;
 use super::range_map::RangeMap;
 use super::round_robin_set::RoundRobinSet;
+use super::shared_events::SharedEvents;
 use super::stream::{OutboxMax, Stream};
 use super::watcher::{Serial, State, Watcher};
 use super::{EventList, Kind, Refusal, StreamId, WatchId, WatchOutput, WatchSpec};
-use crate::{Error, EventBatch, KvReader};
+use crate::{Error, Event, EventBatch, KvReader};
 
 /// Default limit for the outboxes of all streams together, as long as each can hold [`OUTBOX_MIN_BYTES`].
 const OUTBOXES_BYTES: usize = 1 << 30;
 const OUTBOX_MIN_BYTES: usize = 64 << 10;
-/// Maximum number of hits (pairs of an event and a watcher of its key) in a batch. With more hits, the watchers read
-/// the events from the store.
+/// See [`WatchHub::with_bursts`].
+const BURST_FACTOR_MAX: usize = 16;
+const BURSTS_PER_BUDGET: usize = 8;
+/// Maximum number of hits (pairs of an event and a watcher of its key) in a batch. With more hits, each watcher
+/// searches the events instead.
 const HITS_MAX: usize = 512 * 1024;
+/// A longer list of events counts against the budget of all streams until it is read.
+const LONG_LIST_BYTES: usize = 1 << 20;
 /// The buffer for hits is only kept for reuse if it has at most this many elements.
 const HITS_KEPT_MAX: usize = 64 * 1024;
+
+/// The reason for canceling a watcher whose next response does not fit into the memory.
+pub const TOO_LONG: &str = "rpc error: code = ResourceExhausted desc = etcdserver: the previous values of one revision are too long; read the keys again and watch from there, or raise the memory limit of the member";
 
 /// All watchers of a member.
 #[derive(Debug)]
@@ -58,10 +67,17 @@ pub struct WatchHub {
     pub(super) prefix_reads: BTreeSet<(i64, bytes::Bytes)>,
     /// Current limit for the outbox of each stream.
     pub(super) outbox_max: OutboxMax,
-    /// Limit in bytes while there are few streams.
-    outbox_bytes: usize,
+    /// The limit while there are few streams, and by how much it grows if they are very few.
+    usual_max: OutboxMax,
+    burst_factor: usize,
     /// Limit for the outboxes of all streams together.
     outboxes_bytes: usize,
+    /// A lagging watcher waits for memory before it gets a longer response.
+    pub(super) unreserved_bytes: usize,
+    /// The streams that have begun to wait, each with the size of the response.
+    pub(super) memory_requests: Vec<(StreamId, usize)>,
+    /// The long lists that synced watchers have received, with their sizes. A list lives until all have taken it.
+    long_lists: Vec<(Weak<EventList>, usize)>,
     /// Reusable buffer: watchers whose range contains an event's key, with the event's position.
     hits: Vec<(Serial, usize)>,
     #[cfg(feature = "mutations")]
@@ -95,6 +111,13 @@ impl WatchHub {
         WatchHub { outboxes_bytes, ..self }
     }
 
+    /// Lets the outboxes grow into a part of their common limit. A watcher then stays synced in the burst after a stall, and
+    /// need not read the revisions of all other keys too.
+    #[must_use]
+    pub fn with_bursts(self) -> WatchHub {
+        WatchHub { burst_factor: BURST_FACTOR_MAX, ..self }
+    }
+
     /// Like [`WatchHub::new`], with another limit for the outbox of each stream.
     pub fn with_outbox_max(current_revision: i64, outbox_max: OutboxMax) -> WatchHub {
         WatchHub {
@@ -111,8 +134,12 @@ impl WatchHub {
             progress_requests: BTreeSet::new(),
             prefix_reads: BTreeSet::new(),
             outbox_max,
-            outbox_bytes: outbox_max.bytes,
+            usual_max: outbox_max,
+            burst_factor: 1,
             outboxes_bytes: OUTBOXES_BYTES,
+            unreserved_bytes: usize::MAX,
+            memory_requests: Vec::new(),
+            long_lists: Vec::new(),
             hits: Vec::new(),
             #[cfg(feature = "mutations")]
             skips_at_catch_up: false,
@@ -134,6 +161,11 @@ impl WatchHub {
     #[cfg(feature = "mutations")]
     pub fn forget_missed(&mut self) {
         self.forgets_missed = true;
+    }
+
+    /// Returns the limit on the previous records in one response.
+    pub(super) fn response_bytes_max(&self) -> usize {
+        self.outboxes_bytes.saturating_mul(2)
     }
 
     /// Returns the newest revision distributed.
@@ -235,7 +267,7 @@ impl WatchHub {
         }
     }
 
-    /// Cancels a watcher whose next events are damaged. Returns any other error.
+    /// Cancels a watcher whose next events are damaged or too long. Returns any other error.
     #[cold]
     pub(super) fn cancel_unreadable(
         &mut self,
@@ -243,12 +275,14 @@ impl WatchHub {
         error: Error,
         store: &crate::kv::Shared,
     ) -> Result<(), Error> {
-        if !error.is_damage() {
-            return Err(error);
-        }
+        let reason = match error {
+            Error::TooLong => TOO_LONG.into(),
+            _ if error.is_damage() => error.to_string().into(),
+            _ => return Err(error),
+        };
         store.note(&error);
         if let Some(watcher) = self.remove(serial) {
-            self.push(watcher.stream, watcher.id, 0, Kind::Revoked(error.to_string().into()));
+            self.push(watcher.stream, watcher.id, 0, Kind::Revoked(reason));
         }
         Ok(())
     }
@@ -277,7 +311,12 @@ impl WatchHub {
     /// Divides `outboxes_bytes` among the streams if there are many.
     fn share_outboxes(&mut self) {
         let share = self.outboxes_bytes / self.streams.len().max(1);
-        self.outbox_max.bytes = self.outbox_bytes.min(share.max(OUTBOX_MIN_BYTES));
+        let OutboxMax { responses, bytes } = self.usual_max;
+        let factor = (share / BURSTS_PER_BUDGET / bytes.max(1)).clamp(1, self.burst_factor);
+        self.outbox_max = OutboxMax {
+            responses: factor * responses,
+            bytes: (factor * bytes).min(share.max(OUTBOX_MIN_BYTES)),
+        };
     }
 
     pub(super) fn remove(&mut self, serial: Serial) -> Option<Watcher> {
@@ -316,20 +355,11 @@ impl WatchHub {
             }
             pos += 1;
         });
-        if hits.len() > HITS_MAX {
-            hits.clear();
-            let (events, mut search) = (batch.events(), KeySearch::default());
-            self.start_lagging(batch.revision, |watcher| {
-                !search.positions(events, &watcher.range).is_empty()
-            });
-        }
-        hits.sort_unstable();
-        let mut shared = SharedEvents::new(batch, reader);
-        let mut wanted = Vec::new();
-        for hits in hits.chunk_by(|a, b| a.0 == b.0) {
-            if let Err(error) = self.deliver(hits, &mut wanted, &mut shared) {
-                self.cancel_unreadable(hits[0].0, error, &reader.shared)?;
-            }
+        if !hits.is_empty() {
+            let mut shared = SharedEvents::new(batch.events(), reader, self.free_list_bytes());
+            self.distribute(&mut hits, batch.events(), &mut shared, reader)?;
+            let long = shared.lists().filter(|list| list.memory_bytes() > LONG_LIST_BYTES);
+            self.long_lists.extend(long.map(|list| (Arc::downgrade(list), list.memory_bytes())));
         }
         if hits.capacity() <= HITS_KEPT_MAX {
             hits.clear();
@@ -339,38 +369,78 @@ impl WatchHub {
         Ok(())
     }
 
-    /// Sends a synced watcher the matching events of a batch. `hits` are the positions of the events in its range.
-    /// `wanted` is a reusable buffer.
+    /// Returns the limit on the previous records that synced watchers get for a revision. With more, they lag, and reserve
+    /// the memory first. So streams that are not read cannot collect long lists.
+    fn free_list_bytes(&mut self) -> usize {
+        self.long_lists.retain(|(list, _)| list.strong_count() > 0);
+        let unread_bytes = self.long_lists.iter().map(|(_, bytes)| bytes).sum();
+        self.outboxes_bytes.saturating_sub(unread_bytes).max(LONG_LIST_BYTES.min(self.outboxes_bytes))
+    }
+
+    fn distribute(
+        &mut self,
+        hits: &mut [(Serial, usize)],
+        events: &[Event],
+        shared: &mut SharedEvents<'_>,
+        reader: &KvReader,
+    ) -> Result<(), Error> {
+        let mut deliver = |hub: &mut WatchHub, serial: Serial, positions: &[usize]| {
+            let delivered = hub.deliver(serial, positions, shared);
+            delivered.or_else(|error| hub.cancel_unreadable(serial, error, &reader.shared))
+        };
+
+        if hits.len() > HITS_MAX {
+            let mut search = KeySearch::default();
+            for serial in Vec::from_iter(self.watchers.keys().copied()) {
+                let positions = search.positions(events, &self.watchers[&serial].range);
+                if !positions.is_empty() {
+                    deliver(self, serial, positions)?;
+                }
+            }
+            return Ok(());
+        }
+
+        hits.sort_unstable();
+        let mut positions = Vec::new();
+        for hits in hits.chunk_by(|a, b| a.0 == b.0) {
+            positions.clear();
+            positions.extend(hits.iter().map(|hit| hit.1));
+            deliver(self, hits[0].0, &positions)?;
+        }
+        Ok(())
+    }
+
+    /// Sends a synced watcher the matching events of a batch. `positions` are those of the events in its range.
+    #[inline]
     fn deliver(
         &mut self,
-        hits: &[(Serial, usize)],
-        wanted: &mut Vec<usize>,
+        serial: Serial,
+        positions: &[usize],
         shared: &mut SharedEvents<'_>,
     ) -> Result<(), Error> {
-        let (revision, serial) = (self.revision, hits[0].0);
+        let revision = self.revision;
         let Some(watcher) = self.watchers.get_mut(&serial) else { return Ok(()) };
         if !matches!(watcher.state, State::Synced { from } if from <= revision) {
             return Ok(());
         }
-        let batch = shared.batch;
-        wanted.clear();
-        let events = batch.events();
-        wanted.extend(hits.iter().map(|hit| hit.1).filter(|pos| watcher.wants(&events[*pos])));
-        let Some(stream) = self.streams.get_mut(&watcher.stream).filter(|_| !wanted.is_empty()) else {
-            return Ok(());
+        let Some(stream) = self.streams.get_mut(&watcher.stream) else { return Ok(()) };
+        let events = match shared.list(watcher, positions) {
+            Ok(None) => return Ok(()),
+            Ok(Some(events)) if stream.admits(revision, self.outbox_max) => events,
+            Ok(Some(_)) | Err(Error::TooLong) => {
+                watcher.state = State::Lagging { next: revision };
+                self.ranges.remove(&watcher.range, serial);
+                stream.lagging.insert(serial, revision);
+                if !stream.is_full(self.outbox_max) {
+                    self.catch_up_streams.insert(watcher.stream);
+                }
+                return Ok(());
+            }
+            Err(error) => return Err(error),
         };
-        if stream.is_full(self.outbox_max) {
-            watcher.state = State::Lagging { next: revision };
-            self.ranges.remove(&watcher.range, serial);
-            stream.lagging.insert(serial, revision);
-            return Ok(());
-        }
-        let all = shared.all(watcher.options.prev_kv)?;
-        let subset = || Arc::new(EventList::new(wanted.iter().map(|pos| all[*pos].clone()).collect()));
-        let events = if wanted.len() == all.len() { all } else { &subset() };
         watcher.is_idle = false;
         watcher.known_revision = revision;
-        if stream.push_events(watcher.id, revision, events, watcher.options.fragment) {
+        if stream.push_events(watcher.id, revision, &events, watcher.options.fragment) {
             self.ready.push(watcher.stream);
         }
         Ok(())
@@ -388,17 +458,15 @@ impl WatchHub {
         if self.forgets_missed {
             return;
         }
-        self.start_lagging(unseen, |_| true);
+        self.start_lagging(unseen);
         self.answer_progress_requests();
     }
 
-    /// Makes the synced watchers for which `is_affected` returns true read the events from revision `unseen` on from
-    /// the store.
-    fn start_lagging(&mut self, unseen: i64, mut is_affected: impl FnMut(&Watcher) -> bool) {
+    /// Makes the synced watchers read the events from revision `unseen` on from the store.
+    fn start_lagging(&mut self, unseen: i64) {
         for (serial, watcher) in &mut self.watchers {
             if let State::Synced { from } = watcher.state
                 && from <= self.revision
-                && is_affected(watcher)
                 && let Some(stream) = self.streams.get_mut(&watcher.stream)
             {
                 let next = from.max(unseen);
@@ -415,6 +483,7 @@ impl WatchHub {
     /// revision.
     pub fn progress(&mut self, stream: StreamId, current_revision: i64) {
         let Some(slot) = self.streams.get_mut(&stream) else { return };
+        slot.requests_progress = true;
         let has_future = slot.future_starts.last().is_some_and(|(start, _)| *start > current_revision);
         if slot.watchers.is_empty() || !slot.lagging.is_empty() || has_future {
             return;
@@ -525,36 +594,5 @@ impl WatchHub {
     /// Returns the revision for the header of the stream's next response.
     fn header(&self, stream: StreamId) -> i64 {
         self.streams.get(&stream).map_or(0, |slot| slot.newest_header).max(self.revision)
-    }
-}
-
-/// The events of a batch, in one copy shared by all watchers that receive all of them.
-struct SharedEvents<'a> {
-    batch: &'a EventBatch,
-    reader: &'a KvReader,
-    plain: Option<Arc<EventList>>,
-    with_prev: Option<Arc<EventList>>,
-}
-
-impl<'a> SharedEvents<'a> {
-    fn new(batch: &'a EventBatch, reader: &'a KvReader) -> SharedEvents<'a> {
-        SharedEvents { batch, reader, plain: None, with_prev: None }
-    }
-
-    /// Returns all events, with previous records if `prev_kv` is set.
-    fn all(&mut self, prev_kv: bool) -> Result<&Arc<EventList>, Error> {
-        let copy = if prev_kv { &mut self.with_prev } else { &mut self.plain };
-        let all = match copy.take() {
-            Some(all) => all,
-            None => {
-                let mut events = self.batch.events().to_vec();
-                if prev_kv {
-                    let view = self.reader.view(0)?;
-                    events.iter_mut().try_for_each(|event| view.fill_prev(event))?;
-                }
-                Arc::new(EventList::new(events))
-            }
-        };
-        Ok(copy.insert(all))
     }
 }

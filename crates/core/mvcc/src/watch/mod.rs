@@ -8,11 +8,12 @@ mod range_map;
 mod read_progress;
 mod response;
 mod round_robin_set;
+mod shared_events;
 mod stream;
 mod watcher;
 
 pub use catch_up::CatchUp;
-pub use hub::{HubStats, WatchHub};
-pub use response::{EventList, Kind, Refusal, WatchOutput, encode, split};
+pub use hub::{HubStats, TOO_LONG, WatchHub};
+pub use response::{EventList, Kind, Refusal, WatchOutput, encode, merge, split};
 pub use stream::OutboxMax;
 pub use watcher::{StreamId, WatchId, WatchSpec};

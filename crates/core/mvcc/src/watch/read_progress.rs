@@ -13,7 +13,8 @@ const WAITING_MAX: usize = 4096;
 
 impl WatchHub {
     /// Once `revision` is distributed, notifies the watchers with `progress_notify` whose range starts at `prefix`.
-    /// Those that lag, or know that revision already, get nothing.
+    /// Those that lag, or know that revision already, get nothing, and neither do those whose client has never sent a
+    /// progress request on their stream.
     pub fn progress_after_read(&mut self, prefix: Bytes, revision: i64) {
         self.prefix_reads.insert((revision, prefix));
         if self.prefix_reads.len() > WAITING_MAX {
@@ -34,6 +35,7 @@ impl WatchHub {
                     && watcher.known_revision < read_at
                     && watcher.start_revision <= revision
                     && let Some(stream) = self.streams.get_mut(&watcher.stream)
+                    && stream.requests_progress
                     && stream.newest_header <= revision
                     && !stream.is_full(self.outbox_max)
                 {

@@ -82,6 +82,31 @@ impl EventList {
         self.encoded_len
     }
 
+    /// Returns the approximate memory use.
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.encoded_len + self.len() * size_of::<Event>()
+    }
+
+    /// Cuts [`EventList::encoded`] into the fragments of [`split`], without copying it.
+    pub fn fragments(&self, overhead_bytes: usize, limit_bytes: usize) -> Vec<Vec<Bytes>> {
+        let mut rest = Vec::from_iter(self.encoded().iter().rev().cloned());
+        let cut = |part: Range<usize>| {
+            let mut left: usize = self.events[part].iter().map(field_len).sum();
+            let mut chunks = Vec::new();
+            while left > 0
+                && let Some(mut chunk) = rest.pop()
+            {
+                if chunk.len() > left {
+                    rest.push(chunk.split_off(left));
+                }
+                left -= chunk.len();
+                chunks.push(chunk);
+            }
+            chunks
+        };
+        split(self, overhead_bytes, limit_bytes).into_iter().map(cut).collect()
+    }
+
     /// Returns the encoded field `WatchResponse.events` in chunks, like [`encode`].
     pub fn encoded(&self) -> &[Bytes] {
         self.encoded.get_or_init(|| encode(&self.events))
@@ -175,7 +200,7 @@ impl Kind {
     /// Returns the approximate memory use of a response.
     pub(super) fn cost_bytes(&self) -> usize {
         let events = match self {
-            Kind::Events { events, .. } => events.encoded_len() + events.len() * size_of::<Event>(),
+            Kind::Events { events, .. } => events.memory_bytes(),
             _ => 0,
         };
         size_of::<WatchOutput>() + events
@@ -206,6 +231,40 @@ impl Refusal {
             Refusal::Other(reason) => reason,
         }
     }
+}
+
+/// Merges consecutive responses with events for one watcher, which saves its client much work. A few stay apart, so that a
+/// client that keeps up gets each revision in its own response, as from etcd.
+pub fn merge(outputs: Vec<WatchOutput>) -> Vec<WatchOutput> {
+    const RESPONSES_MIN: usize = 6;
+    const BYTES_MAX: usize = 256 << 10;
+    if outputs.len() < RESPONSES_MIN {
+        return outputs;
+    }
+    let (mut merged, mut rest) = (Vec::new(), outputs.into_iter());
+    while let Some(first) = rest.as_slice().first() {
+        let (mut lists, mut bytes) = (Vec::new(), 0);
+        for output in rest.as_slice() {
+            let Kind::Events { events, .. } = &output.kind else { break };
+            bytes += events.encoded_len();
+            if bytes > BYTES_MAX || (output.watch_id, &output.others) != (first.watch_id, &first.others) {
+                break;
+            }
+            lists.push(events);
+        }
+        let count = lists.len();
+        if count < RESPONSES_MIN {
+            merged.extend(rest.by_ref().take(count.max(1)));
+            continue;
+        }
+
+        let all = EventList::new(lists.iter().flat_map(|list| list.iter().cloned()).collect());
+        merged.extend(rest.nth(count - 1));
+        if let Some(WatchOutput { kind: Kind::Events { events, .. }, .. }) = merged.last_mut() {
+            *events = Arc::new(all);
+        }
+    }
+    merged
 }
 
 /// Splits the events of a response into fragments, each as long as possible with an encoded size below `limit_bytes`,

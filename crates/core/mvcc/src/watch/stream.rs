@@ -22,6 +22,14 @@ impl Default for OutboxMax {
     }
 }
 
+/// What the events of one revision take of an outbox.
+#[derive(Clone, Copy, Debug, Default)]
+struct RevisionLoad {
+    revision: i64,
+    responses: usize,
+    bytes: usize,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Stream {
     pub watchers: BTreeMap<WatchId, Serial>,
@@ -30,6 +38,15 @@ pub(super) struct Stream {
     /// Number and approximate size of the responses in the outbox.
     responses: usize,
     outbox_bytes: usize,
+    /// The newest revision that synced watchers have received.
+    newest: RevisionLoad,
+    /// One revision that fills the outbox by itself. It does not count for the following ones, because even the fastest
+    /// client would lag after it, and a compaction could then cancel its watchers.
+    oversized: RevisionLoad,
+    /// The lagging watcher that waits for [`WatchHub::serve_reserved`](super::WatchHub::serve_reserved).
+    pub awaits_memory: Option<Serial>,
+    /// Whether the client has ever sent a progress request.
+    pub requests_progress: bool,
     /// Whether the stream is in [`WatchHub::ready`](super::WatchHub).
     is_ready: bool,
     /// Lagging watchers.
@@ -62,6 +79,23 @@ impl Stream {
         self.responses >= max.responses || self.outbox_bytes >= max.bytes
     }
 
+    /// Returns whether synced watchers can receive a new revision. The answer is the same for all of them.
+    #[inline]
+    pub fn admits(&mut self, revision: i64, max: OutboxMax) -> bool {
+        if self.newest.revision == revision {
+            return true;
+        }
+        if self.oversized.responses == 0 && self.newest.bytes >= max.bytes {
+            self.oversized = self.newest;
+        }
+        let has_space = self.responses - self.oversized.responses < max.responses
+            && self.outbox_bytes.saturating_sub(self.oversized.bytes) < max.bytes;
+        if has_space {
+            self.newest = RevisionLoad { revision, ..RevisionLoad::default() };
+        }
+        has_space
+    }
+
     pub fn waiting(&self) -> usize {
         self.responses
     }
@@ -84,6 +118,8 @@ impl Stream {
         events: &Arc<EventList>,
         fragment: bool,
     ) -> bool {
+        self.newest.responses += 1;
+        self.newest.bytes += size_of::<WatchOutput>() + events.memory_bytes();
         if let Some(last) = self.outbox.back_mut()
             && last.try_add_watcher(watch_id, events, fragment)
         {
@@ -110,6 +146,7 @@ impl Stream {
             output.watch_id = output.others.remove(0);
             true
         });
+        (self.newest, self.oversized) = Default::default();
         self.responses = self.outbox.iter().map(WatchOutput::response_count).sum();
         self.outbox_bytes = self.outbox.iter().map(WatchOutput::cost_bytes).sum();
     }
@@ -128,6 +165,12 @@ impl Stream {
         {
             taken_bytes += output.cost_bytes();
             self.responses -= output.response_count();
+            for load in [&mut self.newest, &mut self.oversized] {
+                if load.revision == output.revision {
+                    load.responses = load.responses.saturating_sub(output.response_count());
+                    load.bytes = load.bytes.saturating_sub(output.cost_bytes());
+                }
+            }
             taken.push(output);
         }
         self.outbox_bytes -= taken_bytes;

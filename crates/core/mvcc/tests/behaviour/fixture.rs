@@ -48,7 +48,7 @@ impl Store {
     fn open(disk: MemDisk) -> Store {
         let path = Path::new("/d/db");
         let mut backend = Backend::open(Arc::new(disk.clone()), path, Options::default()).unwrap();
-        let (kv, _attached) = Kv::open(&mut backend).unwrap();
+        let kv = Kv::open(&mut backend).unwrap();
         Store { backend, kv, disk }
     }
 
@@ -61,8 +61,9 @@ impl Store {
 
     /// Reopens the store from the backend. Returns the keys attached to leases.
     pub fn reopen(&mut self) -> Vec<(Bytes, i64)> {
-        let (kv, attached) = Kv::open(&mut self.backend).unwrap();
-        self.kv = kv;
+        self.kv = Kv::open(&mut self.backend).unwrap();
+        let mut attached = Vec::new();
+        self.kv.for_each_leased(|key, lease| attached.push((Bytes::copy_from_slice(key), lease)));
         attached
     }
 

@@ -116,7 +116,7 @@ fn hashes_of_a_random_history_match_go_etcd() {
     let dir = etcd.stop();
     let path = dir.path().join("member/snap/db");
     let mut backend = Backend::open(Arc::new(disk::OsDisk), &path, Options::default()).unwrap();
-    let (kv, _) = Kv::open(&mut backend).unwrap();
+    let kv = Kv::open(&mut backend).unwrap();
     let hash = kv.reader(&backend).hash_kv(current).unwrap();
     assert_eq!(
         (kv.current_revision(), (hash.hash, hash.compact_revision)),

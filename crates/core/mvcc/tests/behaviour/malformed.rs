@@ -14,7 +14,7 @@ fn open_with_records(records: Vec<(Vec<u8>, Vec<u8>)>) -> (Store, Result<(), Err
     for (key, value) in records {
         store.backend.put(Bucket::Key, key.into(), value.into());
     }
-    let result = Kv::open(&mut store.backend).map(|(kv, _)| store.kv = kv);
+    let result = Kv::open(&mut store.backend).map(|kv| store.kv = kv);
     (store, result)
 }
 
@@ -163,7 +163,7 @@ fn random_records_never_panic() {
         if rng.u64(..3) == 0 {
             store.backend.put(Bucket::Meta, "scheduledCompactRev".into(), at(rng.i64(0..8), 0).into());
         }
-        let Ok((kv, _)) = Kv::open(&mut store.backend) else { return };
+        let Ok(kv) = Kv::open(&mut store.backend) else { return };
         store.kv = kv;
         use_everything(&mut store, &mut rng);
     });

@@ -197,6 +197,8 @@ fn random_query(rng: &mut Rng, model: &Model) -> RangeQuery {
         ][rng.usize(..5)],
         keys_only: rng.u64(..4) == 0,
         count_only: rng.u64(..8) == 0,
+        keeps_lease: false,
+        bytes_max: None,
         min_mod_revision: bound(rng),
         max_mod_revision: bound(rng),
         min_create_revision: bound(rng),

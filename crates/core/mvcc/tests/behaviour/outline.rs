@@ -27,7 +27,7 @@ fn open_backend(disk: &MemDisk, has_outline: bool) -> Backend {
 impl Store {
     fn open(disk: &MemDisk, has_outline: bool) -> Store {
         let mut backend = open_backend(disk, has_outline);
-        Store { kv: Kv::open(&mut backend).unwrap().0, backend }
+        Store { kv: Kv::open(&mut backend).unwrap(), backend }
     }
 
     /// Commits `count` times, with puts, deletes and steps of compactions and defragmentations.

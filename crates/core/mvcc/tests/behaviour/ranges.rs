@@ -186,3 +186,19 @@ fn unread_lazy_range_returns_compacted_error_after_compaction() {
     force_page_reuse(&mut store);
     assert!(matches!(records_of(lazy, BytesMut::new()), Err(Error::Compacted)));
 }
+
+#[test]
+fn top_of_a_long_sorted_range_is_the_start_of_the_whole_result() {
+    use mvcc::{RangeQuery, SortOrder, SortTarget};
+    let mut store = Store::new();
+    (0..1500).for_each(|n| _ = store.put(&format!("k{}", n * 7 % 1000), &(n % 13).to_string()));
+    for sort_target in
+        [SortTarget::Key, SortTarget::Version, SortTarget::Create, SortTarget::Mod, SortTarget::Value]
+    {
+        for sort_order in [SortOrder::Ascend, SortOrder::Descend] {
+            let query = |limit| RangeQuery { sort_target, sort_order, limit, ..RangeQuery::range("k", "l") };
+            let [top, whole] = [10, 0].map(|limit| store.reader().range(&query(limit)).unwrap());
+            assert_eq!((&top.kvs[..], top.more, top.count), (&whole.kvs[..10], true, 1000));
+        }
+    }
+}

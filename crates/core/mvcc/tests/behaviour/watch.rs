@@ -12,6 +12,8 @@ use mvcc::{Event, EventBatch, EventKind};
 use crate::fixture::{RandomKeys, Store, for_seeds, kv_of, long_tests_enabled};
 use crate::model::{Model, random_txn, within};
 
+mod large;
+
 const STREAM: StreamId = StreamId(7);
 
 /// A store whose writes are passed to a hub.
@@ -681,27 +683,6 @@ fn stream_with_many_lagging_watchers_does_not_delay_others() {
     assert_eq!(w.hub.poll(other, usize::MAX).len(), 2, "the event arrives in the first step");
 }
 
-#[test]
-fn batch_with_too_many_matches_is_read_from_the_store() {
-    const WATCHERS: u64 = 300;
-    let mut w = WatchedStore::new();
-    for stream in 0..WATCHERS {
-        w.hub.add(StreamId(stream), all(), 1).unwrap();
-    }
-    let other = StreamId(WATCHERS);
-    w.hub.add(other, WatchSpec { key: "z".into(), ..WatchSpec::default() }, 1).unwrap();
-    let batch = w.put_many(2000);
-    w.notify(&batch);
-    assert_eq!(w.hub.stats().lagging as u64, WATCHERS, "all watchers of the keys lag, and no others");
-    w.put("z", "1");
-    assert_eq!(w.hub.poll(other, usize::MAX).len(), 2, "lagging watchers do not delay a synced one");
-    w.catch_up();
-    for stream in 0..WATCHERS {
-        let outputs = w.hub.poll(StreamId(stream), usize::MAX);
-        assert_eq!(outputs.iter().flat_map(revisions).count(), 2001);
-    }
-}
-
 /// Returns a stream with 40,000 lagging watchers, and the time that their creation took.
 fn many_lagging_watchers() -> (WatchedStore, Duration) {
     let mut w = WatchedStore::new();
@@ -960,4 +941,25 @@ fn every_watcher_receives_its_events_once_and_in_order() {
             assert_eq!(received, expected, "watcher {id} of {stream:?}: {:?}", watcher.spec);
         }
     });
+}
+
+#[test]
+fn many_queued_responses_of_a_watcher_become_one() {
+    let mut store = Store::new();
+    let ids = [[1; 7], [2, 2, 1, 1, 1, 1, 1]].concat();
+    let outputs = ids.into_iter().map(|watch_id| {
+        let batch = store.put("key", "value");
+        let events = mvcc::watch::EventList::new(batch.events().to_vec()).into();
+        WatchOutput {
+            watch_id,
+            others: vec![],
+            revision: batch.revision,
+            kind: Kind::Events { events, fragment: false },
+        }
+    });
+    let outputs = Vec::from_iter(outputs);
+    let merged = mvcc::watch::merge(outputs.clone());
+    let Kind::Events { events, .. } = &merged[0].kind else { panic!("{merged:?}") };
+    assert!(events.iter().map(|event| event.mod_revision).eq(2..=8));
+    assert_eq!((merged[0].revision, &merged[1..]), (8, &outputs[7..]));
 }

@@ -11,7 +11,6 @@ use proto::mvccpb::KeyValue;
 
 use super::{header, kv_error};
 use crate::lease::LeaseTable;
-use crate::lease::table::KeyLeases;
 use crate::{ApplyError, Outcome, Response, Store, range};
 
 impl Store {
@@ -43,7 +42,7 @@ impl Store {
     }
 
     pub(super) fn range(&mut self, r: &pb::RangeRequest) -> Result<Response, ApplyError> {
-        self.begin().range(r).map(Response::Range)
+        self.begin().range(&range::query(r)).map(Response::Range)
     }
 
     pub(super) fn compact(&mut self, r: &pb::CompactionRequest) -> Result<Response, ApplyError> {
@@ -53,12 +52,7 @@ impl Store {
     }
 
     pub(crate) fn begin(&mut self) -> StoreWrite<'_> {
-        StoreWrite {
-            txn: self.kv.begin(&mut self.backend),
-            reads: 0,
-            key_leases: &mut self.key_leases,
-            leases: &self.shared.leases,
-        }
+        StoreWrite { txn: self.kv.begin(&mut self.backend), reads: 0, leases: &self.shared.leases }
     }
 }
 
@@ -67,7 +61,6 @@ pub(crate) struct StoreWrite<'a> {
     pub txn: WriteTxn<'a>,
     /// Number of reads for the operations so far. It includes skipped reads of previous records, which etcd counts.
     pub reads: u64,
-    key_leases: &'a mut KeyLeases,
     leases: &'a Mutex<LeaseTable>,
 }
 
@@ -102,7 +95,9 @@ impl StoreWrite<'_> {
             prev_kv = old.filter(|_| r.prev_kv);
         }
         let done = self.txn.put(r.key.clone(), value, lease).map_err(kv_error)?;
-        self.key_leases.set(&r.key, lease, || self.leases.lock());
+        if lease != 0 || done.previous_lease != 0 {
+            self.leases.lock().move_key(&r.key, done.previous_lease, lease);
+        }
         Ok(pb::PutResponse { header: header(done.revision), prev_kv })
     }
 
@@ -119,7 +114,7 @@ impl StoreWrite<'_> {
             prev_kvs = before.kvs.iter().map(decode).collect::<Result<_, _>>()?;
         }
         let deleted = self.txn.delete_range(r.key.clone(), r.range_end.clone()).map_err(kv_error)?;
-        deleted.keys().for_each(|key| self.key_leases.set(key, 0, || self.leases.lock()));
+        deleted.leased().for_each(|(key, lease)| self.leases.lock().move_key(key, lease, 0));
         let response = pb::DeleteRangeResponse {
             header: header(self.txn.revision()),
             deleted: i64::try_from(deleted.len()).unwrap_or(i64::MAX),
@@ -128,9 +123,9 @@ impl StoreWrite<'_> {
         Ok(response)
     }
 
-    pub fn range(&mut self, r: &pb::RangeRequest) -> Result<pb::RangeResponse, ApplyError> {
+    pub fn range(&mut self, query: &RangeQuery) -> Result<pb::RangeResponse, ApplyError> {
         self.reads += 1;
-        let result = self.txn.range(&range::query(r)).map_err(kv_error)?;
+        let result = self.txn.range(query).map_err(kv_error)?;
         range::response(result)
             .map_err(|e| ApplyError::Fatal(crate::FatalKind::UnreadableRecord, e.to_string()))
     }

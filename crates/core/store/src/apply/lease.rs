@@ -37,14 +37,11 @@ impl Store {
             if leases.get(id).is_none() {
                 return Err(ApplyError::LeaseNotFound);
             }
-            leases.keys(id).into_iter().flatten().cloned().collect()
+            leases.keys_after(id, None).collect()
         };
         let mut txn = self.kv.begin(&mut self.backend);
         txn.delete_keys(&keys).map_err(kv_error)?;
         outcome.events = txn.finish();
-        for key in &keys {
-            self.key_leases.set(key, 0, || self.shared.leases.lock());
-        }
         self.shared.leases.lock().remove(id, &mut self.backend);
         outcome.leases.push(LeaseChange::Revoked { id });
         Ok(Response::LeaseRevoke(

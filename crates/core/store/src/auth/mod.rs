@@ -5,10 +5,9 @@ pub mod perms;
 pub(crate) mod record;
 mod session;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use proto::authpb;
 
 use crate::ApplyError;
@@ -93,7 +92,7 @@ impl AuthState {
     pub(crate) fn check_read_keys(
         &self,
         identity: Identity<'_>,
-        keys: &BTreeSet<Bytes>,
+        keys: &mvcc::KeySet,
     ) -> Result<(), ApplyError> {
         if keys.is_empty() { Ok(()) } else { self.check(identity, |user| user.read.covers_keys(keys)) }
     }
@@ -102,7 +101,7 @@ impl AuthState {
     pub(crate) fn check_write_keys(
         &self,
         identity: Identity<'_>,
-        keys: &BTreeSet<Bytes>,
+        keys: &mvcc::KeySet,
     ) -> Result<(), ApplyError> {
         if keys.is_empty() { Ok(()) } else { self.check(identity, |user| user.write.covers_keys(keys)) }
     }

@@ -2,8 +2,6 @@
 
 mod tree;
 
-use std::collections::BTreeSet;
-use std::ops::Bound;
 use std::sync::OnceLock;
 
 use bytes::Bytes;
@@ -92,13 +90,13 @@ impl Intervals {
     /// Returns whether the union covers all keys of the set. Looks up only one key per interval, because the check
     /// runs often and the sets can be large.
     #[must_use]
-    pub fn covers_keys(&self, keys: &BTreeSet<Bytes>) -> bool {
-        let mut next = keys.first();
+    pub fn covers_keys(&self, keys: &mvcc::KeySet) -> bool {
+        let mut next = keys.iter_from(b"").next();
         while let Some(key) = next {
             match self.end_of_interval(key) {
                 Some(None) => return true,
                 Some(Some(end)) if end > key => {
-                    next = keys.range::<[u8], _>((Bound::Included(end), Bound::Unbounded)).next();
+                    next = keys.iter_from(end).next();
                 }
                 _ => return false,
             }
@@ -238,8 +236,9 @@ mod tests {
         let keys = ["a", "b", "cz", "d", "da", "e", "f", "g", "h", "k", "z"];
         for chosen in 0..1_u32 << keys.len() {
             let chosen = keys.iter().enumerate().filter(|(n, _)| chosen >> n & 1 == 1);
-            let set: BTreeSet<Bytes> = chosen.map(|(_, key)| Bytes::from(*key)).collect();
-            let expected = set.iter().all(|key| user.read.covers(KeyRange::point(key)));
+            let mut set = mvcc::KeySet::default();
+            chosen.for_each(|(_, key)| _ = set.insert(key.as_bytes()));
+            let expected = set.iter_from(b"").all(|key| user.read.covers(KeyRange::point(key)));
             assert_eq!(user.read.covers_keys(&set), expected, "{set:?}");
         }
     }

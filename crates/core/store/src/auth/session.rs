@@ -19,6 +19,14 @@ pub struct Session {
 }
 
 impl AuthState {
+    /// Returns whether a session may have other permissions than it had in the state `before`.
+    #[must_use]
+    pub fn differs_for(&self, session: &Session, before: &AuthState) -> bool {
+        // Each change of a user or of its roles replaces the entry.
+        let user = |state: &AuthState| state.users.get(&session.user).map(std::sync::Arc::as_ptr);
+        self.enabled && (!before.enabled || user(self).is_none() || user(self) != user(before))
+    }
+
     /// Starts a session for a user that was authenticated at the current auth revision.
     ///
     /// # Errors

@@ -117,23 +117,38 @@ impl LeaseClock {
     ) {
         self.demote();
         self.primary = true;
-        let mut by_expiry = Vec::new();
-        for (id, ttl, remaining_ttl) in leases {
-            let renewals_from_ms = now_ms.saturating_add(extend_ms);
-            let mut timer = Timer { ttl, remaining_ttl, renewals_from_ms, ..Timer::default() };
-            timer.expiry_ms = renewals_from_ms.saturating_add(timer.lease_ms());
-            by_expiry.push((timer.expiry_ms, id, timer));
-        }
-        by_expiry.sort_unstable_by_key(|&(end, id, _)| (end, id));
+        let renewals_from_ms = now_ms.saturating_add(extend_ms);
+        let mut timers = Vec::from_iter(leases.into_iter().map(|(id, ttl, remaining_ttl)| {
+            let timer = Timer { ttl, remaining_ttl, renewals_from_ms, ..Timer::default() };
+            (id, Timer { expiry_ms: renewals_from_ms.saturating_add(timer.lease_ms()), ..timer })
+        }));
+        let mut by_expiry =
+            Vec::from_iter(timers.iter().enumerate().map(|(at, (id, timer))| (timer.expiry_ms, *id, at)));
+        by_expiry.sort_unstable();
         if by_expiry.len() >= SPREAD_FROM {
             for i in SPREAD_PER_SECOND..by_expiry.len() {
-                let earliest = by_expiry[i - SPREAD_PER_SECOND].2.expiry_ms.saturating_add(SECOND_MS);
-                by_expiry[i].2.expiry_ms = by_expiry[i].2.expiry_ms.max(earliest);
+                let earliest = by_expiry[i - SPREAD_PER_SECOND].0.saturating_add(SECOND_MS);
+                by_expiry[i].0 = by_expiry[i].0.max(earliest);
             }
         }
-        for (_, id, timer) in by_expiry {
-            self.start(now_ms, id, timer);
+        for &(expiry_ms, _, at) in &by_expiry {
+            let timer = &mut timers[at].1;
+            timer.expiry_ms = expiry_ms;
+            timer.due_ms = expiry_ms;
+            timer.checkpoint_ms = self.checkpoint_time(now_ms, timer);
         }
+
+        // Writes wait meanwhile. Building a tree from a sorted list is much faster than inserting each lease.
+        self.due = by_expiry.into_iter().map(|(expiry_ms, id, _)| (expiry_ms, id)).collect();
+        self.checkpoints =
+            timers.iter().filter_map(|(id, timer)| Some((timer.checkpoint_ms?, *id))).collect();
+        self.timers = timers.into_iter().collect();
+    }
+
+    /// Returns when a lease gets its next checkpoint, if it lives longer than their interval.
+    fn checkpoint_time(&self, now_ms: u64, timer: &Timer) -> Option<u64> {
+        let interval_ms = self.options.checkpoint_ms?;
+        (timer.expiry_ms.saturating_sub(now_ms) > interval_ms).then(|| now_ms.saturating_add(interval_ms))
     }
 
     /// Stops the clock when this member is no longer leader.

@@ -1,13 +1,12 @@
 //! Leases and the keys attached to them. The bucket `lease` stores the leases; the attached keys are restored from the
 //! records of the keys.
 
-use std::collections::hash_map::DefaultHasher;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::hash::BuildHasherDefault;
+use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use backend::{Backend, Bucket};
 use bytes::Bytes;
+use mvcc::{KeySet, Kv};
 use prost::Message;
 use proto::leasepb;
 
@@ -29,13 +28,15 @@ pub struct Lease {
 struct LeaseEntry {
     ttl: i64,
     remaining_ttl: i64,
-    keys: BTreeSet<Bytes>,
+    keys: KeySet,
 }
 
 /// All leases. Protected by a mutex, which must only be held for a short time.
 #[derive(Debug, Default)]
 pub struct LeaseTable {
     leases: BTreeMap<i64, LeaseEntry>,
+    /// Counts each key that is attached to a lease.
+    pub(crate) attachments: u64,
 }
 
 impl LeaseTable {
@@ -46,17 +47,42 @@ impl LeaseTable {
     }
 
     /// Returns the keys attached to a lease, or `None` if it does not exist.
-    pub(crate) fn keys(&self, id: i64) -> Option<&BTreeSet<Bytes>> {
+    pub(crate) fn keys(&self, id: i64) -> Option<&KeySet> {
         self.leases.get(&id).map(|entry| &entry.keys)
     }
 
     /// Returns the attached keys after `last`, or all of them.
-    pub(crate) fn keys_after(&self, id: i64, last: Option<&Bytes>) -> impl Iterator<Item = &Bytes> {
-        let from = last.map_or(Bound::Unbounded, Bound::Excluded);
-        self.leases
-            .get(&id)
-            .into_iter()
-            .flat_map(move |entry| entry.keys.range::<Bytes, _>((from, Bound::Unbounded)))
+    pub(crate) fn keys_after(&self, id: i64, last: Option<&Bytes>) -> impl Iterator<Item = Bytes> {
+        let from = last.map(|last| mvcc::key_after(last)).unwrap_or_default();
+        self.keys(id).map(|keys| keys.iter_from(&from)).into_iter().flatten().map(Bytes::copy_from_slice)
+    }
+
+    /// Moves a key from one lease to another. Either may be 0, or one that no longer exists.
+    pub(crate) fn move_key(&mut self, key: &[u8], from: i64, to: i64) {
+        if from != 0
+            && from != to
+            && let Some(entry) = self.leases.get_mut(&from)
+        {
+            entry.keys.remove(key);
+        }
+        if to != 0
+            && let Some(entry) = self.leases.get_mut(&to)
+        {
+            self.attachments += u64::from(entry.keys.insert(key));
+        }
+    }
+
+    /// Panics unless the leases list exactly the keys that refer to them.
+    pub(crate) fn assert_matches(&self, kv: &Kv) {
+        let mut count = 0;
+        kv.for_each_leased(|key, id| {
+            if let Some(keys) = self.keys(id) {
+                assert_eq!(keys.iter_from(key).next(), Some(key), "lease {id:x} does not list its key");
+                count += 1;
+            }
+        });
+        let listed: usize = self.leases.values().map(|entry| entry.keys.len()).sum();
+        assert_eq!(listed, count, "a lease has the key of another");
     }
 
     /// Returns all leases, sorted by id.
@@ -136,58 +162,4 @@ fn bucket_key(id: i64) -> [u8; 8] {
 fn save(backend: &mut Backend, lease: Lease) {
     let record = leasepb::Lease { id: lease.id, ttl: lease.ttl, remaining_ttl: lease.remaining_ttl };
     backend.put(Bucket::Lease, Bytes::copy_from_slice(&bucket_key(lease.id)), record.encode_to_vec().into());
-}
-
-/// The lease of each key. Used only by the apply thread. The map is never iterated, so its order cannot affect the
-/// state.
-#[derive(Debug, Default)]
-pub(crate) struct KeyLeases {
-    by_key: HashMap<Bytes, i64, BuildHasherDefault<DefaultHasher>>,
-}
-
-impl KeyLeases {
-    /// Panics unless `table` attaches the same keys to the same leases.
-    pub fn assert_matches(&self, table: &LeaseTable) {
-        let mut count = 0;
-        for (id, entry) in &table.leases {
-            assert!(
-                entry.keys.iter().all(|key| self.lease_of(key) == *id),
-                "lease {id:x} has the key of another"
-            );
-            count += entry.keys.len();
-        }
-        assert_eq!(count, self.by_key.len(), "a key is attached to a lease that does not list it");
-    }
-
-    /// Returns the lease of a key, or 0.
-    pub fn lease_of(&self, key: &[u8]) -> i64 {
-        if self.by_key.is_empty() { 0 } else { self.by_key.get(key).copied().unwrap_or(0) }
-    }
-
-    /// Attaches `key` to `lease`, or detaches it if `lease` is 0. Calls `table`, which locks the lease table, only if
-    /// something changes.
-    pub fn set<G: std::ops::DerefMut<Target = LeaseTable>>(
-        &mut self,
-        key: &[u8],
-        lease: i64,
-        table: impl FnOnce() -> G,
-    ) {
-        let old = self.lease_of(key);
-        if old == lease {
-            return;
-        }
-        let mut table = table();
-        if let Some(entry) = table.leases.get_mut(&old) {
-            entry.keys.remove(key);
-        }
-        // A key may refer to a lease that no longer exists. It then has no lease.
-        let Some(entry) = table.leases.get_mut(&lease) else {
-            self.by_key.remove(key);
-            return;
-        };
-        // Copy the key: a slice would keep the whole log entry in memory.
-        let key = Bytes::copy_from_slice(key);
-        entry.keys.insert(key.clone());
-        self.by_key.insert(key, lease);
-    }
 }

@@ -10,9 +10,9 @@ use proto::membershippb as mpb;
 use proto::raftpb;
 use store::{ApplyError, ConfChangeContext, Identity, Member, Options, Version};
 
-use crate::show;
+use crate::script::show;
+use crate::script::words::{Args, Word, words};
 use crate::support::{Machine, contents};
-use crate::words::{Args, Word, words};
 
 /// A member and the user who sends requests to it.
 pub struct Session {

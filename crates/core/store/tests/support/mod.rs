@@ -1,5 +1,5 @@
 //! Test support: a store on a simulated disk with its log, and random requests.
-#![allow(dead_code, reason = "each test binary uses its part")]
+#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 pub mod generate;
 

@@ -109,6 +109,7 @@ static ROOT: Command = Command {
         &help::COMPLETION,
         &help::COMMAND,
         &kubernetes::COMMAND,
+        &kubernetes::NODES,
         &lease_keepalive::COMMAND,
         &mvcc::COMMAND,
         &put::COMMAND,

@@ -3,6 +3,7 @@
 //! Each server has one connection. It carries a watch of all objects with their previous values, and an equal share of
 //! the writes, lists and compactions. A write is in progress until its response and all its events have arrived, so a
 //! server cannot gain throughput by letting its watchers fall behind.
+pub mod calls;
 mod objects;
 mod run;
 
@@ -29,7 +30,10 @@ pub struct Schedule {
 pub enum Operation {
     Write,
     Event,
+    /// Any read.
     List,
+    /// The write of a node's lease.
+    Renewal,
 }
 
 /// Receives the results of a load.

@@ -5,14 +5,9 @@ use bytes::{Buf, Bytes};
 use client::range::prefix_end;
 use fastrand::Rng;
 use prost::Message;
-use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
-use proto::etcdserverpb::request_op::Request;
-use proto::etcdserverpb::response_op::Response;
-use proto::etcdserverpb::watch_request::RequestUnion;
-use proto::etcdserverpb::{
-    Compare, RangeRequest, RequestOp, TxnRequest, TxnResponse, WatchCreateRequest, WatchRequest,
-};
+use proto::etcdserverpb::{RangeRequest, TxnRequest, TxnResponse};
 
+use super::calls;
 use crate::Result;
 use crate::request;
 use crate::wire::Client;
@@ -24,24 +19,7 @@ const BATCH_BYTES: usize = 256 << 10;
 /// A key, and the revision of its last known change.
 pub struct Object {
     number: usize,
-    mod_revision: i64,
-}
-
-impl Object {
-    /// Takes the revision from the response to an update. Fails if the compare has failed.
-    pub fn refresh(&mut self, response: Bytes) -> Result<()> {
-        let response = TxnResponse::decode(response)?;
-        if response.succeeded {
-            self.mod_revision = request::revision(response.header)?;
-            return Ok(());
-        }
-        if let Some(Response::ResponseRange(range)) =
-            response.responses.into_iter().find_map(|op| op.response)
-        {
-            self.mod_revision = range.kvs.first().map_or(0, |kv| kv.mod_revision);
-        }
-        Err("the key has changed since its last acknowledged write".into())
-    }
+    pub mod_revision: i64,
 }
 
 /// Numbered keys below a prefix, with values of random sizes.
@@ -54,7 +32,6 @@ pub struct Objects {
     random: Rng,
     /// Objects without a write in progress.
     idle: Vec<Object>,
-    pub watches_prev_kv: bool,
 }
 
 impl Objects {
@@ -63,15 +40,7 @@ impl Objects {
 
     pub fn new(prefix: &str, count: usize, value_bytes: RangeInclusive<usize>) -> Objects {
         let (content, random) = (request::value(*value_bytes.end()), Rng::with_seed(count as u64));
-        Objects {
-            prefix: prefix.to_owned(),
-            count,
-            value_bytes,
-            content,
-            random,
-            idle: Vec::new(),
-            watches_prev_kv: true,
-        }
+        Objects { prefix: prefix.to_owned(), count, value_bytes, content, random, idle: Vec::new() }
     }
 
     /// Creates the next objects and returns their revision, or `None` if all exist.
@@ -97,18 +66,7 @@ impl Objects {
         let object = self.idle.swap_remove(self.random.usize(..self.idle.len()));
         let key = self.key(object.number);
         let value = [&call.to_be_bytes(), &self.value()[Objects::VALUE_BYTES_MIN..]].concat();
-        let get = RangeRequest { key: key.clone(), ..RangeRequest::default() };
-        let txn = TxnRequest {
-            compare: vec![Compare {
-                key: key.clone(),
-                target: CompareTarget::Mod.into(),
-                result: CompareResult::Equal.into(),
-                target_union: Some(TargetUnion::ModRevision(object.mod_revision)),
-                ..Compare::default()
-            }],
-            success: vec![request::put_op(key, value.into())],
-            failure: vec![RequestOp { request: Some(Request::RequestRange(get)) }],
-        };
+        let txn = calls::guarded(key.clone(), object.mod_revision, request::put_op(key, value.into()));
         (object, txn.encode_to_vec())
     }
 
@@ -131,15 +89,7 @@ impl Objects {
 
     /// Returns a request that watches all objects.
     pub(super) fn watch(&self, start_revision: i64) -> Vec<u8> {
-        let (key, range_end) = client::range::prefix(self.prefix.as_bytes());
-        let create = WatchCreateRequest {
-            key,
-            range_end,
-            start_revision,
-            prev_kv: self.watches_prev_kv,
-            ..Default::default()
-        };
-        WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }.encode_to_vec()
+        calls::watch(&self.prefix, start_revision, true)
     }
 
     fn key(&self, number: usize) -> Bytes {

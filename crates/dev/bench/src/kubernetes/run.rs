@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use prost::Message;
-use proto::etcdserverpb::{CompactionRequest, WatchResponse};
+use proto::etcdserverpb::CompactionRequest;
 
 use super::objects::{Object, call_of};
-use super::{Observer, Operation, Schedule, Workload};
+use super::{Observer, Operation, Schedule, Workload, calls};
 use crate::Result;
 use crate::request;
 use crate::wire::Event;
@@ -155,7 +155,7 @@ impl<'a> Run<'a> {
             match event {
                 Event::Message { call, body, .. } => match self.calls.get_mut(&call) {
                     Some(call) => call.response = body.into(),
-                    None => self.handle_events(call as usize, WatchResponse::decode(Bytes::from(body))?)?,
+                    None => self.handle_events(call as usize, body.into())?,
                 },
                 Event::Ended { call, result } => self.handle_end(call, result)?,
             }
@@ -165,13 +165,15 @@ impl<'a> Run<'a> {
 
     fn handle_end(&mut self, number: u32, result: std::result::Result<(), String>) -> Result<()> {
         let Some(call) = self.calls.get_mut(&number) else {
-            return Err(format!("a watch ended: {}", result.err().as_deref().unwrap_or("EOF")).into());
+            return Err(calls::watch_ended(result).into());
         };
         call.has_ended = true;
         let response = std::mem::take(&mut call.response);
         match (&mut call.kind, result) {
             (Kind::Write(object), result) => {
-                let result = result.and_then(|()| object.refresh(response).map_err(|e| e.to_string()));
+                let result = result.and_then(|()| {
+                    calls::refresh(&mut object.mod_revision, response).map_err(|e| e.to_string())
+                });
                 if result.is_err() {
                     call.missing_events = 0;
                 }
@@ -191,23 +193,16 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    fn handle_events(&mut self, server: usize, response: WatchResponse) -> Result<()> {
-        if response.canceled {
-            let reason = if response.compact_revision > 0 { "compacted" } else { &response.cancel_reason };
-            return Err(format!("a watcher was canceled: {reason}").into());
-        }
-        for event in response.events {
-            let kv = event.kv.ok_or("an event has no key")?;
-            let last = std::mem::replace(&mut self.workload.watched_revisions[server], kv.mod_revision);
-            if kv.mod_revision <= last {
-                return Err(format!("a watcher received revision {} after {last}", kv.mod_revision).into());
-            }
-            let number = call_of(&kv.value).ok_or("another client has changed a key of the benchmark")?;
+    fn handle_events(&mut self, server: usize, response: Bytes) -> Result<()> {
+        for event in calls::events_after(&mut self.workload.watched_revisions[server], response)? {
+            let number = event
+                .kv
+                .and_then(|kv| call_of(&kv.value))
+                .ok_or("another client has changed a key of the benchmark")?;
             // A write that has timed out may be applied nevertheless.
             let Some(call) = self.calls.get_mut(&number) else { continue };
             call.missing_events = call.missing_events.checked_sub(1).ok_or("a write has too many events")?;
-            let is_complete = event.prev_kv.is_some() || !self.workload.objects.watches_prev_kv;
-            let result = is_complete.then_some(()).ok_or_else(|| "the event has no previous value".into());
+            let result = event.prev_kv.map(drop).ok_or_else(|| "the event has no previous value".into());
             self.observer.record(Operation::Event, call.started, result);
             self.remove_if_complete(number);
         }

@@ -10,6 +10,7 @@ use crate::Result;
 use crate::kubernetes::{Objects, Observer, Operation, Schedule, Workload};
 use crate::load::{Failures, histogram, own_cpu};
 use crate::member::Member;
+use crate::nodes::{Model, Nodes};
 use crate::report::Figure;
 use crate::wire::Target;
 
@@ -19,14 +20,13 @@ const SECONDS: u64 = 30;
 const COMPACTIONS: u32 = 3;
 
 /// Runs the workload at a fixed rate, or with 0 at the highest rate.
-pub fn at_rate(env: &mut Env<'_>, writes_per_second: u64, prev_kv: bool) -> Result<Vec<Figure>> {
+pub fn at_rate(env: &mut Env<'_>, writes_per_second: u64) -> Result<Vec<Figure>> {
     let duration = Duration::from_secs(env.options.scaled(SECONDS));
     let (list_interval, compaction_interval) = (Duration::from_secs(1), duration / COMPACTIONS);
     let schedule = Schedule { writes_per_second, duration, list_interval, compaction_interval };
     let targets: Vec<Target> = env.members().map(|member| member.port.into()).collect();
     let (mut warm_up, mut latencies) = (Latencies::new()?, Latencies::new()?);
-    let mut objects = Objects::new("/registry/", KEYS, VALUE_BYTES);
-    objects.watches_prev_kv = prev_kv;
+    let objects = Objects::new("/registry/", KEYS, VALUE_BYTES);
     let mut workload = Workload::start(&targets, objects, &warm_up)?;
     workload.run(Schedule { duration: duration / 10, ..schedule }, &mut warm_up)?;
     std::thread::sleep(DEFERRED_WORK_TIME);
@@ -59,6 +59,35 @@ pub fn at_rate(env: &mut Env<'_>, writes_per_second: u64, prev_kv: bool) -> Resu
     ])
 }
 
+/// Runs the load of `count` nodes. Failed requests are a figure, because a server may be too slow for the rate.
+pub fn nodes(env: &mut Env<'_>, count: usize, size_percent: usize) -> Result<Vec<Figure>> {
+    let duration = Duration::from_secs(env.options.scaled(SECONDS));
+    let targets: Vec<Target> = env.members().map(|member| member.port.into()).collect();
+    let event_ttl = Duration::from_secs(3660);
+    let model = Model {
+        prefix: "/registry/".into(),
+        nodes: count,
+        size_percent,
+        stock_percent: 5,
+        event_ttl,
+        watches_prev_kv: true,
+    };
+    let (mut nodes, mut latencies) = (Nodes::new(model), Latencies::new()?);
+    nodes.fill(&targets[0], &latencies)?;
+    std::thread::sleep(DEFERRED_WORK_TIME);
+
+    let cost_before = env.cost()?;
+    nodes.run(&targets, duration, duration / COMPACTIONS, &mut latencies)?;
+    let writes = (latencies.writes.len() + latencies.renewals.len()) as f64;
+    Ok(vec![
+        Figure::less(CPU_MICROS, micros((env.cost()? - cost_before).cpu) / writes),
+        Figure::neither("failed requests", latencies.failures.count as f64),
+        Figure::less("renewal, p99, ms", quantile_ms(&latencies.renewals, 0.99)),
+        Figure::less("until the event, p99, ms", quantile_ms(&latencies.events, 0.99)),
+        Figure::less("anonymous after, largest member, MiB", largest_mib(env, Member::anonymous_bytes)?),
+    ])
+}
+
 /// Returns the context switches of all members by thread.
 fn context_switches(env: &Env<'_>) -> Result<HashMap<u32, u64>> {
     let members = env.members().map(Member::context_switches).collect::<Result<Vec<_>>>()?;
@@ -73,6 +102,7 @@ struct Latencies {
     writes: Histogram<u64>,
     events: Histogram<u64>,
     lists: Histogram<u64>,
+    renewals: Histogram<u64>,
     failures: Failures,
 }
 
@@ -82,6 +112,7 @@ impl Latencies {
             writes: histogram()?,
             events: histogram()?,
             lists: histogram()?,
+            renewals: histogram()?,
             failures: Failures::default(),
         })
     }
@@ -92,6 +123,7 @@ impl Observer for Latencies {
         let latency = match operation {
             Operation::Write => &mut self.writes,
             Operation::Event => &mut self.events,
+            Operation::Renewal => &mut self.renewals,
             Operation::List => &mut self.lists,
         };
         match result {

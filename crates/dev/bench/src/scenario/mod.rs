@@ -104,11 +104,11 @@ pub const GROUPS: &[&str] = &["kubernetes", "apiserver", "failover", "flood"];
 
 #[rustfmt::skip]
 pub const SCENARIOS: &[Scenario] = &[
-    Scenario { name: "kubernetes-200", stage: Stage::Kubernetes, run: |env| kubernetes::at_rate(env, 200, true),
+    Scenario { name: "kubernetes-200", stage: Stage::Kubernetes, run: |env| kubernetes::at_rate(env, 200),
         description: "three members with TLS; 200 conditional writes of 1 to 5 KB per second, watches, lists and compactions" },
-    Scenario { name: "kubernetes-no-prev", stage: Stage::Kubernetes, run: |env| kubernetes::at_rate(env, 200, false),
-        description: "the same with watches without prev_kv, as in Kubernetes 1.38" },
-    Scenario { name: "kubernetes-max", stage: Stage::Kubernetes, run: |env| kubernetes::at_rate(env, 0, true),
+    Scenario { name: "nodes-5k", stage: Stage::Kubernetes, run: |env| kubernetes::nodes(env, 5000, 100),
+        description: "three members with TLS; the load of `benchmark nodes` for 5,000 nodes, with compactions" },
+    Scenario { name: "kubernetes-max", stage: Stage::Kubernetes, run: |env| kubernetes::at_rate(env, 0),
         description: "kubernetes-200 at the highest rate at which the watchers keep up" },
     Scenario { name: "large-values", stage: Stage::Kubernetes, run: cluster::large_values,
         description: "three members with TLS; 300 puts of 1 MB from four clients" },

@@ -2,9 +2,6 @@
 //! `BALSA_UPDATE=1` updates the expected output; review the changes.
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
-#[path = "../support/mod.rs"]
-mod support;
-
 mod command;
 mod show;
 mod words;

@@ -1,0 +1,4 @@
+//! The real and the simulated disk.
+
+mod both_disks;
+mod faults;

@@ -1,0 +1,64 @@
+//! Estimates the memory that a read takes, without copying a key or a record. A query that will fail takes none.
+
+use std::ops::ControlFlow;
+
+use crate::key_index::KeyMeta;
+use crate::select::{self, Sink};
+use crate::{Error, KvReader, RangeQuery, View};
+
+/// Memory of a selected or decoded record beside its bytes.
+const OVERHEAD_BYTES: usize = 96;
+
+impl KvReader {
+    /// Estimates the memory of the result of [`KvReader::range`].
+    pub fn result_bytes(&self, query: &RangeQuery) -> usize {
+        if query.end.is_empty() && query.revision <= 0 && query.wants_records() {
+            let meta = self.shared.index.read().get(&query.key, i64::MAX);
+            return meta.map_or(0, |meta| OVERHEAD_BYTES + meta.record_len as usize);
+        }
+        self.measure(query, query.wants_records()).unwrap_or(0)
+    }
+
+    /// Estimates the memory that [`KvReader::maybe_lazy_range`] takes for a query that is not
+    /// [streamed](RangeQuery::is_streamed).
+    pub fn selection_bytes(&self, query: &RangeQuery) -> usize {
+        // The keys are collected, and then sorted or encoded.
+        2 * self.measure(query, false).unwrap_or(0)
+    }
+
+    fn measure(&self, query: &RangeQuery, counts_records: bool) -> Result<usize, Error> {
+        let view = self.view(query.revision)?;
+        let left = select::limit_of(query).unwrap_or(usize::MAX);
+        let mut sum = Sum { view: &view, counts_records, left, bytes: 0, records: Vec::new() };
+        let query = RangeQuery { skip_count: true, ..query.clone() };
+        select::walk(&self.shared.index, &query, view.revision(), &mut sum)?;
+        Ok(sum.bytes)
+    }
+}
+
+/// Adds up the first keys of a range. They stand for those that a sort would select.
+struct Sum<'a> {
+    view: &'a View,
+    counts_records: bool,
+    left: usize,
+    bytes: usize,
+    /// Records to measure once the index is unlocked.
+    records: Vec<KeyMeta>,
+}
+
+impl Sink for Sum<'_> {
+    fn on_key(&mut self, key: &[u8], meta: KeyMeta) -> ControlFlow<()> {
+        self.bytes += OVERHEAD_BYTES;
+        match self.counts_records {
+            true => self.records.push(meta),
+            false => self.bytes += key.len(),
+        }
+        self.left -= 1;
+        if self.left == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    }
+
+    fn after_unlock(&mut self) -> Result<(), Error> {
+        self.bytes += self.records.drain(..).map(|meta| self.view.record_len(&meta)).sum::<usize>();
+        Ok(())
+    }
+}

@@ -1,0 +1,104 @@
+//! Revisions and responses that exceed the limits of the hub.
+
+use super::*;
+
+fn event_counts(outputs: &[WatchOutput]) -> Vec<usize> {
+    let count = |output: &WatchOutput| {
+        if let Kind::Events { events, .. } = &output.kind { Some(events.len()) } else { None }
+    };
+    outputs.iter().filter_map(count).collect()
+}
+
+/// Returns a store with 8 values of 400 kB, at revision 9.
+fn with_large_values() -> WatchedStore {
+    let mut w = WatchedStore::new();
+    (0..8).for_each(|n| w.put(&format!("k{n}"), &"v".repeat(400_000)));
+    w
+}
+
+#[test]
+fn large_revision_and_its_successors_reach_all_watchers_despite_a_compaction() {
+    let mut w = WatchedStore::with_outbox(4096);
+    (0..60).for_each(|_| _ = w.add(all()));
+    w.add(WatchSpec { key: "k00100".into(), end: "k00200".into(), ..all() }).unwrap();
+    let batch = w.put_many(10_000);
+    w.notify(&batch);
+    w.put("a", "");
+    w.put("b", "");
+    w.store.compact(4);
+    assert_eq!(event_counts(&w.poll()), [vec![10_000; 60], vec![100], vec![1; 120]].concat());
+}
+
+#[test]
+fn previous_values_count_for_the_size_of_a_step() {
+    let mut w = with_large_values();
+    (0..8).for_each(|n| w.delete(&format!("k{n}")));
+    w.add(WatchSpec { prev_kv: true, ..from(10) }).unwrap();
+    w.catch_up();
+    assert_eq!(event_counts(&w.poll()), [2, 2]);
+}
+
+#[test]
+fn long_response_is_built_only_when_its_memory_is_reserved() {
+    let mut w = with_large_values();
+    w.store.delete_range("k", "l");
+    w.hub.set_unreserved_bytes(1 << 20);
+    w.add(WatchSpec { prev_kv: true, ..from(10) }).unwrap();
+    w.catch_up();
+    assert_eq!(event_counts(&w.poll()), [0_usize; 0]);
+    assert!(matches!(w.hub.take_memory_requests()[..], [(STREAM, 3_200_000..3_300_000)]));
+    w.hub.serve_reserved(STREAM, &w.store.reader(), 1000).unwrap();
+    assert_eq!((event_counts(&w.poll()), w.hub.stats().lagging), (vec![8], 0));
+}
+
+#[test]
+fn only_the_watcher_whose_previous_values_cannot_fit_is_canceled() {
+    let mut w = WatchedStore::new();
+    w.put_many(1000);
+    w.hub = WatchHub::new(2).with_outboxes_bytes(1000);
+    w.add(WatchSpec { prev_kv: true, ..all() }).unwrap();
+    w.add(WatchSpec { key: "k00007".into(), prev_kv: true, ..WatchSpec::default() }).unwrap();
+    let batch = w.store.delete_range("k", "l").unwrap();
+    w.notify(&batch);
+    w.catch_up();
+    let outputs = w.poll();
+    assert_eq!(event_counts(&outputs), [1]);
+    assert_eq!((outputs[3].watch_id, &outputs[3].kind), (0, &Kind::Revoked(mvcc::watch::TOO_LONG.into())));
+}
+
+#[test]
+fn read_of_a_prefix_notifies_only_a_stream_that_has_requested_progress() {
+    let mut w = WatchedStore::new();
+    w.add(WatchSpec { key: "p/".into(), end: "p0".into(), progress_notify: true, ..all() }).unwrap();
+    for expected in [0, 1] {
+        w.put("other", "");
+        w.poll();
+        w.hub.progress_after_read("p/".into(), w.hub.revision());
+        assert_eq!(w.poll().len(), expected);
+        w.hub.progress(STREAM, w.hub.revision());
+    }
+}
+
+#[test]
+fn unread_previous_values_make_the_next_large_revision_reserve_its_memory() {
+    let mut w = WatchedStore::new();
+    for key in ["a", "b", "c"].into_iter().flat_map(|prefix| (0..100).map(move |n| format!("{prefix}{n}"))) {
+        w.put(&key, &"v".repeat(30_000));
+    }
+    w.hub = WatchHub::new(301).with_outboxes_bytes(4 << 20);
+    w.hub.set_unreserved_bytes(1 << 20);
+    w.add(WatchSpec { prev_kv: true, ..all() }).unwrap();
+    let delete = |w: &mut WatchedStore, from, to| {
+        let batch = w.store.delete_range(from, to).unwrap();
+        w.notify(&batch);
+    };
+    delete(&mut w, "a", "b");
+    assert_eq!(event_counts(&w.poll()), [100]);
+    delete(&mut w, "b", "c");
+    let unread = w.poll();
+    assert_eq!(event_counts(&unread), [100]);
+    delete(&mut w, "c", "d");
+    w.catch_up();
+    assert_eq!(event_counts(&w.poll()), [0_usize; 0]);
+    assert!(matches!(w.hub.take_memory_requests()[..], [(STREAM, 3_000_000..3_100_000)]));
+}
