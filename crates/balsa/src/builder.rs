@@ -65,6 +65,8 @@ impl Builder {
 
     /// Keeps the data in this directory, which is never deleted. To use it in a later run of your program, also set
     /// [`peer_url`](Builder::peer_url) if the cluster has other members.
+    ///
+    /// A second member on the same directory fails to start, whereas the program `etcd` waits.
     pub fn data_dir(self, dir: impl AsRef<Path>) -> Builder {
         let dir = dir.as_ref();
         let text = dir.to_str().filter(|text| !text.is_empty()).map(str::to_owned);
@@ -99,6 +101,13 @@ impl Builder {
             .configure(|config| config.initial_cluster_state = ClusterState::Existing)
     }
 
+    /// Lets a member without data found a cluster only when all members are empty, like `--auto-bootstrap`. The start
+    /// waits until then, so start the members concurrently.
+    pub fn auto_bootstrap(mut self, is_on: bool) -> Builder {
+        self.config.auto_bootstrap = is_on;
+        self
+    }
+
     /// Lets the members follow a change of their addresses, like `--update-peer-urls`.
     pub fn update_peer_urls(mut self, updates: bool) -> Builder {
         self.config.update_peer_urls = updates;
@@ -124,6 +133,8 @@ impl Builder {
     }
 
     /// Changes the settings in [`Config`], such as TLS or the quota. The settings of the log have no effect.
+    ///
+    /// Fewer combinations of settings are checked than for the flags of `etcd`.
     pub fn configure(mut self, change: impl FnOnce(&mut Config)) -> Builder {
         change(&mut self.config);
         self

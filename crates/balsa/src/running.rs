@@ -58,6 +58,8 @@ impl Member {
 
     /// Hands leadership over and stops the member. Afterwards none of its threads, sockets and file locks is left.
     /// Returns [`End::Stopped`], unless the member had ended for another reason.
+    ///
+    /// Waits up to 2 s for open streams, and gives up on a thread that hangs in a lookup or a long read after 5 s.
     pub async fn stop(self) -> End {
         self.running.stop().await
     }

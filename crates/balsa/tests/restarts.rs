@@ -1,4 +1,4 @@
-//! Counts the threads and descriptors of the process, so this is the only test of its program.
+//! Counts the threads and descriptors of the process, so the test runs in a process of its own.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -34,6 +34,13 @@ fn run_once(builder: &Builder, round: i64) {
 
 #[test]
 fn hundred_starts_and_stops_leave_no_thread_or_descriptor() {
+    cluster::process::run_alone(
+        "restarts::hundred_starts_and_stops_leave_no_thread_or_descriptor",
+        restart_often,
+    );
+}
+
+fn restart_often() {
     let dir = tempfile::tempdir().expect("a directory");
     let audit_log = dir.path().join("audit.log").display().to_string();
     let mut builder = Builder::new().configure(|config| {

@@ -67,6 +67,9 @@ async fn only_a_read_of_the_prefix_brings_progress_and_only_once() {
     kv.put("/pods/a", "").await.unwrap();
     for watcher in &mut watchers {
         watcher.next().await.unwrap();
+        // Only streams that have asked once, as those of Kubernetes do, are notified.
+        watcher.progress().request().await;
+        watcher.next().await.unwrap();
     }
     kv.put("/other", "").await.unwrap();
     kv.get("/pods/missing").await.unwrap();

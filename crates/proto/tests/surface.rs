@@ -1,7 +1,7 @@
 //! Compares the `.proto` files with the tables of etcd's public API in `testdata`, in both directions, and the
 //! generated code with the `.proto` files.
 #![allow(clippy::unwrap_used, reason = "a file of the repository that cannot be read fails the test")]
-mod parse;
+use crate::parse;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

@@ -8,9 +8,6 @@ use parking_lot::Mutex;
 use raft::{Index, Role, SoftState};
 use tokio::sync::watch;
 
-/// A member that falls sick again sooner has the same fault.
-const RECOVERY_TIME: Duration = Duration::from_secs(30);
-
 /// Index and term of the last applied entry, and the cluster version.
 pub struct AppliedState {
     term: AtomicU64,
@@ -104,8 +101,7 @@ pub struct Leadership {
     /// Whether the member has yet to publish itself through a quorum.
     is_starting: AtomicBool,
     started: watch::Sender<bool>,
-    /// The first and the last change of the sickness since the member was last well for [`RECOVERY_TIME`].
-    sick_period: Mutex<Option<(Instant, Instant)>>,
+    sickness_changed: Mutex<Option<Instant>>,
     committed: AtomicU64,
     access_index: AtomicU64,
     /// See [`Leadership::allows_local_reads`].
@@ -127,7 +123,7 @@ impl Leadership {
             is_sick: AtomicBool::new(false),
             is_starting: AtomicBool::new(true),
             started: watch::Sender::new(false),
-            sick_period: Mutex::default(),
+            sickness_changed: Mutex::default(),
             committed: AtomicU64::new(0),
             access_index: AtomicU64::new(0),
             local_reads_min_index: AtomicU64::new(u64::MAX),
@@ -166,21 +162,14 @@ impl Leadership {
 
     /// Publishes why this member cannot serve.
     pub fn publish_sickness(&self, sickness: Option<Sickness>) {
-        let (mut period, now) = (self.sick_period.lock(), Instant::now());
-        let was_sick = self.is_sick.swap(sickness.is_some(), Ordering::AcqRel);
-        let ongoing = period.filter(|(_, last)| was_sick || now < *last + RECOVERY_TIME);
-        *period = Some((ongoing.map_or(now, |(first, _)| first), now));
+        *self.sickness_changed.lock() = Some(Instant::now());
+        self.is_sick.store(sickness.is_some(), Ordering::Release);
         self.sickness.send_replace(sickness);
     }
 
     /// Returns the time since [`Leadership::sickness`] has last changed.
     pub fn sickness_age(&self) -> Duration {
-        self.sick_period.lock().map_or(Duration::ZERO, |(_, last)| last.elapsed())
-    }
-
-    /// Returns for how long a sick member has been sick, with short recoveries.
-    pub fn sick_time(&self) -> Duration {
-        self.sick_period.lock().map_or(Duration::ZERO, |(first, _)| first.elapsed())
+        self.sickness_changed.lock().map_or(Duration::ZERO, |at| at.elapsed())
     }
 
     /// Returns why this member cannot serve writes and linearizable reads, or `None` if it can.

@@ -6,6 +6,9 @@ use replica::{Cause, Classify, Database};
 use thiserror::Error;
 use tokio::sync::Notify;
 
+/// Any error of a start, including those of listeners, certificates and threads.
+pub type StartError = Box<dyn std::error::Error + Send + Sync>;
+
 /// The reason why a member has ended.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
@@ -14,7 +17,9 @@ pub enum End {
     #[error("the member was stopped")]
     Stopped,
     /// It was removed from its cluster. Its data directory cannot be used again.
-    #[error("the member was removed from the cluster; delete its data directory once the others are healthy")]
+    #[error(
+        "the member was removed from the cluster; keep its data directory until you know that the others have all writes"
+    )]
     Removed,
     /// The check at its start found that its data differs from that of the other members.
     #[error("{0}")]
@@ -92,22 +97,22 @@ impl Failure {
         self.0.was_set.notify_one();
     }
 
-    /// Ends the member because the cluster contradicts its files. If that `is_lasting`, later starts are refused.
-    pub fn ban(&self, ban: replica::Ban, is_lasting: bool) {
-        const RESTORED: &str = "this member was restored, but the old cluster with the same ids still runs: stop all its \
-            members and restore them too, or run 'etcdctl member replace' to join it";
-        let text = match self.0.database.as_ref().filter(|_| is_lasting) {
-            Some(database) => match database.mark_banned(ban) {
-                Ok(()) => database.explain(ban),
-                Err(error) => format!("{} (which could not be created: {error})", database.explain(ban)),
-            },
-            None => RESTORED.into(),
-        };
+    /// Ends the member because the cluster contradicts its files.
+    pub fn contradict(&self, finding: replica::Finding) {
         self.set_fatal(Fatal::new(
             "the cluster contradicts the data directory of this member",
-            text,
+            finding.explain(),
             Cause::DamagedLog,
         ));
+    }
+
+    /// Stores a fact about the log, or ends the member. Blocks.
+    pub fn record(&self, change: impl FnOnce(&mut replica::Past)) {
+        if let Some(database) = &self.0.database
+            && let Err(error) = database.update_past(change)
+        {
+            self.set("failed to write a marker in the data directory", &error);
+        }
     }
 
     /// Returns a guard for work without which the member cannot go on. A panic during its lifetime ends the member.

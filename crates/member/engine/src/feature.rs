@@ -47,6 +47,11 @@ pub trait Feature: Send + Sync {
         Vec::new()
     }
 
+    /// Returns a reason for which `/health` must fail although the member serves.
+    fn problem(&self) -> Option<String> {
+        None
+    }
+
     /// Returns the feature's [`health_field`]. Must not block, or reveal keys, names or addresses.
     fn health(&self) -> Option<String> {
         None

@@ -71,6 +71,26 @@ pub enum Field {
     DowngradeInfoSet = 1302,
 }
 
+impl Field {
+    /// Returns whether the member itself needs the result, or an operator who examines it.
+    pub(crate) fn is_upkeep(self) -> bool {
+        use Field::{
+            Alarm, AuthStatus, Authenticate, ClusterMemberAttrSet, ClusterVersionSet, DowngradeInfoSet,
+            LeaseCheckpoint,
+        };
+        matches!(
+            self,
+            Alarm
+                | LeaseCheckpoint
+                | Authenticate
+                | AuthStatus
+                | ClusterVersionSet
+                | ClusterMemberAttrSet
+                | DowngradeInfoSet
+        )
+    }
+}
+
 /// The user of a request: an owned [`Identity`]. The type is named as in etcd.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AuthInfo {
@@ -123,7 +143,9 @@ pub struct Engine {
     /// Linearizable reads that wait for a quorum.
     reads: ReadRounds,
     request_timeout: Duration,
-    background: Background,
+    background: Arc<Background>,
+    /// See [`crate::resources::Budgets::entries`].
+    unapplied_max: u64,
     /// Memory in KiB for large requests that are proposed but not yet applied.
     proposed_kib: Semaphore,
     /// Becomes true when the member stops.
@@ -285,7 +307,7 @@ impl Engine {
         let deadline = tokio::time::Instant::now() + self.request_timeout;
         loop {
             match tokio::time::timeout_at(deadline, self.reads.join()).await {
-                Ok(Ok(Err(status))) if status == status::SICK && !sickness::is_movable() => {}
+                Ok(Ok(Err(status))) if status.referral.is_some() && !sickness::is_movable() => {}
                 Ok(Ok(result)) => return result,
                 Ok(Err(_)) => return Err(status::STOPPED),
                 Err(_) => return Err(status::TIMEOUT),
@@ -338,7 +360,7 @@ impl Engine {
     pub fn remedy_for_damage(&self) -> &'static str {
         match self.store.members().voters().eq([self.id]) {
             true => {
-                "there is no other voter, so stop it and run 'etcdutl salvage', or restore a backup. A restart may be refused"
+                "there is no other voter, so run 'etcdctl diagnostic' for the command that salvages it, or restore a backup. A restart may be refused"
             }
             false => "--auto-repair or 'etcdctl member replace' restores it",
         }

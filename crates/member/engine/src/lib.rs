@@ -17,6 +17,7 @@ mod handle;
 mod host;
 mod life;
 pub mod lifecycle_log;
+pub mod limits;
 pub mod listeners;
 pub mod metrics;
 pub mod peer;

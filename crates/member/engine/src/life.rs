@@ -29,6 +29,9 @@ const CLIENT_PROTOCOL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time within which an HTTP/1.1 client must send its next request, as in etcd.
 const CLIENT_HEAD_TIMEOUT: Duration = Duration::from_secs(300);
 
+/// Time within which the other members call one that has started.
+const CONNECT_TIME: Duration = Duration::from_millis(300);
+
 /// Time for which a removed member still runs, as in etcd, so that the client gets the response to the removal.
 const REMOVED_PAUSE: Duration = Duration::from_secs(1);
 
@@ -89,8 +92,13 @@ impl Life {
             |error: &dyn std::fmt::Display| log::error!("bootstrap failed", "error" = error.to_string());
         let dialer = Dialer::new(&config).inspect_err(|error| failed(error))?;
         let restored = match is_restart {
-            true => files.restart(&config, &dialer).await,
-            false => files.first_start(&config, &dialer).await,
+            true => files.restart(&config, &dialer).await.map_err(StartError::from),
+            false if config.auto_bootstrap => {
+                files
+                    .auto_start(&config, &dialer, &listeners.peers, peer_limits, &hooks.backup_has_history)
+                    .await
+            }
+            false => files.first_start(&config, &dialer).await.map_err(StartError::from),
         };
         let restored = restored.inspect_err(|error| failed(error))?;
         lifecycle_log::booted(&config, &restored);
@@ -104,7 +112,8 @@ impl Life {
         let stats = Stats::new(config.metrics == Metrics::Extensive);
         stats.metrics.go_sched_gomaxprocs_threads.set(resources::cpus() as f64);
         // Peers have an event loop of their own, so that neither clients nor the disk delay messages between members.
-        let peer_server = Server::start("peer", 1, peer_limits, stopping.clone(), |_| ())?;
+        let peer_server =
+            Server::start("peer", 1, peer_limits, stats.refusals.clone(), stopping.clone(), |_| ())?;
         let parts = Parts {
             config,
             host,
@@ -123,12 +132,14 @@ impl Life {
         }
         let (engine, threads) = assemble(parts, restored)?;
         let (hub, waiters, on_loop) = (engine.hub().clone(), engine.waiters().clone(), failure.clone());
-        let client_server = Server::start("client", waiters.loops(), client_limits, stopping, move |index| {
-            on_loop.spawn_task(hub.clone().deliver(index));
-            waiters::enter_event_loop(index);
-            crate::metrics::enter_event_loop(index);
-            on_loop.spawn_task(waiters.clone().deliver(index));
-        });
+        let refusals = engine.stats().refusals.clone();
+        let client_server =
+            Server::start("client", waiters.loops(), client_limits, refusals, stopping, move |index| {
+                on_loop.spawn_task(hub.clone().deliver(index));
+                waiters::enter_event_loop(index);
+                crate::metrics::enter_event_loop(index);
+                on_loop.spawn_task(waiters.clone().deliver(index));
+            });
         let client_server = match client_server {
             Ok(server) => server,
             Err(error) => {
@@ -182,7 +193,7 @@ impl Life {
                 () = stop_requested => End::Stopped,
                 // A member that was removed while it was down learns this from its peers, before it serves clients.
                 () = removed.notified() => {
-                    lifecycle_log::removed();
+                    lifecycle_log::removed(engine.store().members().removed.contains(&engine.id()));
                     End::Removed
                 }
             };
@@ -236,12 +247,28 @@ impl Life {
             () = task::publish::run(engine.clone()) => {}
             () = open_early => {}
         }
+        let _ = tokio::time::timeout(CONNECT_TIME, self.wait_connected()).await;
         self.features.iter().cloned().for_each(Feature::ready);
         engine.leadership().publish_start();
         log::info!("ready to serve client requests");
         lifecycle_log::ready(&self.started);
         open();
         Ok(())
+    }
+
+    /// Returns when the running peers count this member as connected. Scripts wait 5 s from its readiness until they change
+    /// the members, because the peers wait 5 s from this moment.
+    async fn wait_connected(&self) {
+        let members = self.engine.store().members();
+        let peers = members.list.keys().filter_map(|id| self.engine.peers().get(raft::MemberId(*id)));
+        for peer in peers {
+            let mut is_done = false;
+            while !is_done {
+                is_done = peer.has_connected() || peer.problem() == Some(link::Problem::Refused.name());
+                // The last pause lets the response reach the peer.
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        }
     }
 
     /// Returns when a member that has served before has no leader, and reaches too few voters to get one.

@@ -270,10 +270,16 @@ pub fn fast_forwarded(config: &Config, member_id: u64, ticks: u32) {
 }
 
 /// Logs that the member was removed from the cluster. Start scripts, such as Bitnami's, wait for the text of the error.
-pub(crate) fn removed() {
+pub(crate) fn removed(is_in_own_log: bool) {
     log::warning!("server has been removed from the cluster");
     log::warning!("server error", "error" = "the member has been permanently removed from the cluster");
-    log::warning!("data-dir used by this member must be removed");
+    if is_in_own_log {
+        log::warning!("data-dir used by this member must be removed");
+    } else {
+        log::warning!(
+            "another member reports the removal; if that one was recovered or forced, this data directory may have later writes, so keep it"
+        );
+    }
 }
 
 /// Logs that the member begins to stop, or that its start has failed.

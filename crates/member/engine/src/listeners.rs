@@ -12,7 +12,7 @@ use settings::Config;
 use thiserror::Error;
 use tls::{Acceptor, Role};
 
-use crate::bootstrap::StartError;
+use crate::end::StartError;
 
 /// A listening socket and its TLS settings.
 pub struct BoundListener {

@@ -4,30 +4,39 @@
 mod calls;
 pub mod cause;
 pub(crate) mod commit_sampler;
+mod slow;
+mod summary;
 pub mod sync_timer;
 
 use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use grpc::refusals::{Limit, Refusals};
 use logging as log;
 use parking_lot::Mutex;
 use prost::encoding::{DecodeContext, decode_key, decode_varint, skip_field};
 use proto::methods::Method;
-use serde::Serialize;
 
 use crate::metrics::{self, Histogram, Metrics, RpcMetrics};
+use crate::status::{self, Status};
 pub use calls::{CallStats, MethodStats};
+pub use slow::{CallSize, SlowRequest};
+pub use summary::Summary;
 use sync_timer::SyncTimer;
 
 /// The metrics of a member, and what else it measures.
 pub struct Stats {
     /// The metrics of the page `/metrics`.
     pub metrics: Metrics,
+    /// How often clients have reached each limit.
+    pub refusals: Arc<Refusals>,
     /// Syncs of the WAL.
     pub wal_syncs: SyncTimer,
     /// Commits of the backend, each of which writes and syncs the bolt file.
     pub backend_commits: SyncTimer,
+    /// Runs while a commit writes and syncs. Before that, it mostly needs a processor.
+    pub backend_writes: SyncTimer,
     /// Samples of the time from the append of an entry to its commit.
     pub raft_commits: SyncTimer,
     /// When this member last resigned because its appends did not arrive.
@@ -55,8 +64,10 @@ impl Stats {
     pub fn new(is_extensive: bool) -> Arc<Stats> {
         let stats = Stats {
             metrics: Metrics::default(),
+            refusals: Arc::default(),
             wal_syncs: SyncTimer::new(),
             backend_commits: SyncTimer::new(),
+            backend_writes: SyncTimer::new(),
             raft_commits: SyncTimer::new(),
             appends_lost_at: Mutex::default(),
             is_compaction_postponed: false.into(),
@@ -169,47 +180,10 @@ impl Stats {
         }
     }
 
-    /// Counts and logs an entry that took long to apply.
-    pub fn log_slow_apply(&self, took: Duration, expected: Duration, entry: &raft::Entry) {
-        self.metrics.etcd_server_slow_apply_total.inc();
-        log::warning!(
-            "apply request took too long",
-            "took" = took,
-            "expected-duration" = expected,
-            "prefix" = "",
-            "request" = format!("index:{} size:{}", entry.index, entry.data.len())
-        );
-    }
-
-    /// Returns the last slow requests, oldest first.
-    pub fn slow_requests(&self) -> Vec<SlowRequest> {
-        self.slow_requests.lock().iter().cloned().collect()
-    }
-
-    /// Logs and remembers a request that took longer than `--warning-unary-request-duration`. Its content is not logged. As
-    /// in etcd, -1 stands for values that were not counted.
-    pub fn log_slow_request(&self, path: &str, took: Duration, remote: impl std::fmt::Display) {
-        let (time, client) =
-            (golang::local_timestamp(std::time::SystemTime::now() - took), remote.to_string());
-        let (method, seconds) = (path.trim_start_matches('/').to_owned(), took.as_secs_f64());
-        let mut recent = self.slow_requests.lock();
-        if recent.len() == SLOW_REQUESTS_MAX {
-            recent.pop_front();
-        }
-        recent.push_back(SlowRequest { time: time.clone(), method, seconds, client: client.clone() });
-        drop(recent);
-        log::warning!(
-            "request stats",
-            "start time" = time,
-            "time spent" = took,
-            "remote" = client,
-            "response type" = path,
-            "request count" = -1,
-            "request size" = -1,
-            "response count" = -1,
-            "response size" = -1,
-            "request content" = ""
-        );
+    /// Counts and logs a refusal. Clients recognize the returned error by its text, so only the log names the limit.
+    pub fn overloaded(&self, limit: Limit) -> Status {
+        self.refusals.add(limit, None);
+        status::TOO_MANY_REQUESTS
     }
 
     /// Counts the operations on the v2 store with which etcd creates the content of a `.snap` file: it creates the members,
@@ -349,19 +323,6 @@ impl CommitTimes<'_> {
         self.metrics.etcd_disk_backend_commit_duration_seconds.observe_time(took);
         took
     }
-}
-
-/// Number of slow requests that `/debug/vars` shows.
-const SLOW_REQUESTS_MAX: usize = 10;
-
-/// A request that took longer than `--warning-unary-request-duration`. Does not contain keys, because `/debug/vars` is
-/// served without a permission check.
-#[derive(Clone, Serialize)]
-pub struct SlowRequest {
-    time: String,
-    method: String,
-    seconds: f64,
-    client: String,
 }
 
 /// Returns the number of puts and of deletes as etcd counts them: one delete for each range, even if it was empty, and

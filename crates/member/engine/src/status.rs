@@ -2,6 +2,8 @@
 //!
 //! Texts and codes are those of etcd. As in etcd, "too many requests", "not enough started members" and errors without
 //! a mapping have the code Unknown, on which clients rely.
+//!
+//! `client/src/error.rs` repeats the texts that the client recognizes.
 
 pub use grpc::status::{CANCELED, Code, DEADLINE, Status};
 
@@ -10,6 +12,17 @@ macro_rules! statuses {
         $(#[doc = concat!("`", $text, "`")] pub const $name: Status = Status::from_static(Code::$code, $text);)*
     };
 }
+
+/// This member is sick, and another one serves.
+pub const SICK: Status = Status::referring(
+    grpc::status::Referral::OthersServe,
+    "etcdserver: this member cannot serve now, but others can; the request was not executed, send it to another endpoint",
+);
+/// This member knows that its data is wrong.
+pub const WRONG_DATA: Status = Status::referring(
+    grpc::status::Referral::OthersServe,
+    "etcdserver: this member cannot serve now, because its data is damaged; use another member if there is one, and run 'etcdctl diagnostic'",
+);
 
 statuses! {
     EMPTY_KEY = InvalidArgument "etcdserver: key is not provided";
@@ -36,7 +49,8 @@ statuses! {
     COMPACTED = OutOfRange "etcdserver: mvcc: required revision has been compacted";
     FUTURE_REV = OutOfRange "etcdserver: mvcc: required revision is a future revision";
     LEASE_TTL_TOO_LARGE = OutOfRange "etcdserver: too large lease TTL";
-    RESPONSE_TOO_LONG = ResourceExhausted "etcdserver: response of the txn is too long: read in smaller ranges";
+    RESPONSE_TOO_LONG = ResourceExhausted "etcdserver: response of the txn is too long: read in smaller ranges, or raise the memory limit of the member. Any writes of the txn were applied";
+    RESPONSE_WOULD_BE_TOO_LONG = ResourceExhausted "etcdserver: the response would be too long, so nothing was written: use smaller ranges or no prev_kv, or raise the memory limit of the member";
     NO_SPACE = ResourceExhausted "etcdserver: mvcc: database space exceeded";
     LEASE_NOT_FOUND = NotFound "etcdserver: requested lease not found";
     MEMBER_NOT_FOUND = NotFound "etcdserver: member not found";
@@ -68,9 +82,9 @@ statuses! {
     STOPPED = Unavailable "etcdserver: server stopped";
     TIMEOUT = Unavailable "etcdserver: request timed out";
     TIMEOUT_LEADER_FAIL = Unavailable "etcdserver: request timed out, possibly due to previous leader failure";
-    // Not in etcd, which keeps complete responses in memory. Clients retry after this code.
-    COMPACTED_WHILE_SENT = Unavailable "etcdserver: the revision was compacted before the client had read the whole response";
-    SNAPSHOT_TOO_SLOW = Unavailable "etcdserver: the snapshot was aborted because the client read it too slowly";
+    // Not in etcd, which keeps complete responses in memory. Clients retry after this code, and then read a newer revision.
+    COMPACTED_WHILE_SENT = Unavailable "etcdserver: the revision was compacted before the client had read the whole response; read in pages";
+    SNAPSHOT_TOO_SLOW = Unavailable "etcdserver: the snapshot was aborted because the client read it too slowly; it needs 1 MiB/s, so save it closer to the member";
     // Not in etcd, whose members do not judge their own data.
     SNAPSHOT_OF_SUSPECT = FailedPrecondition "etcdserver: the data of this member is damaged or disputed; save a snapshot of another member, or run 'etcdctl diagnostic'";
     // Not in etcd, which has no audit log.
@@ -88,8 +102,6 @@ statuses! {
     TIMEOUT_TRANSFER = Unknown "etcdserver: request timed out, leader transfer took too long";
     PROPOSAL_DROPPED = Unknown "raft proposal dropped";
     // The request was not proposed, so the client can safely send it to another member.
-    SICK = Unavailable "etcdserver: this member cannot serve now, but others can; the request was not executed, send it to another endpoint";
-    WRONG_DATA = Unavailable "etcdserver: this member cannot serve now, because its data is damaged; use another member if there is one, and run 'etcdctl diagnostic'";
     // Not in etcd, which would panic.
     UNEXPECTED_RESULT = Internal "etcdserver: the request got a result of another kind; this is a bug, please report it";
     UNSUPPORTED_PASSWORD = Unknown "auth: authentication failed, password was given for no password user";

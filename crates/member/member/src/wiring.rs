@@ -25,6 +25,7 @@ pub async fn start(
         let hooks = Hooks {
             on_token_change: Arc::new(move |change| observer.observe(change)),
             holds_log: upkeep.holds_log(),
+            backup_has_history: Upkeep::backup_probe(&config),
         };
         let on_bound = || tracer = Tracer::start(&config.tracing);
         let mut life = Life::start(config.clone(), host, hooks, on_bound).await?;

@@ -5,6 +5,7 @@
 
 mod audit;
 mod http;
+mod leases;
 mod member;
 mod quotas;
 mod repetitions;

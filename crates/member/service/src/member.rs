@@ -11,6 +11,7 @@ use futures_util::future::BoxFuture;
 use tokio::sync::Semaphore;
 
 use crate::audit::AuditLog;
+use crate::leases::Forwarder;
 use crate::quotas::{Quotas, RecentSpaceUse};
 use crate::repetitions::Repetitions;
 use crate::tokens::Tokens;
@@ -32,6 +33,7 @@ pub struct Member {
     pub(crate) snapshots: Arc<Transfers>,
     pub(crate) gateway: GatewayLimits,
     pub(crate) repetitions: Repetitions,
+    pub(crate) forwarder: Forwarder,
     pub(crate) traffic: Traffic,
     /// `None` without `--prefix-quota`.
     pub(crate) quotas: Option<Quotas>,
@@ -72,7 +74,7 @@ impl Member {
             traffic: Traffic::new(config),
             quotas: (!config.prefix_quota.is_empty()).then(|| Quotas::new(config)),
             space: RecentSpaceUse::default(),
-            engine,
+            engine: engine.clone(),
             tokens,
             audit,
             tracer,
@@ -80,6 +82,7 @@ impl Member {
             snapshots: Transfers::new(SNAPSHOTS_MAX),
             gateway,
             repetitions: Repetitions::new(),
+            forwarder: Forwarder::new(engine.clone()),
         }
     }
 

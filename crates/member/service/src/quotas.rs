@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use engine::metrics::{Counter, Family, Gauge, Row};
-use engine::status::{self, Code, OrStatus, Status};
+use engine::status::{Code, OrStatus, Status};
 use engine::{AuthInfo, Engine};
 use load::QuotaUse;
 use mvcc::prefix_quota::{Decision, InFlight, Reservation};
@@ -114,17 +114,21 @@ impl Quotas {
                 }
                 Decision::Wait if place.is_none() => {
                     let (flow, bytes) = (before_wait(), write.encoded_len().max(WAITING_BYTES_MIN) as u32);
-                    let memory =
-                        self.waiting_bytes.try_acquire_many(bytes).map_err(|_| status::TOO_MANY_REQUESTS)?;
+                    let memory = self
+                        .waiting_bytes
+                        .try_acquire_many(bytes)
+                        .map_err(|_| engine.stats().overloaded(engine::limits::QUEUED_WRITES))?;
                     let queue = &self.queues[(flow.client ^ flow.prefix ^ flow.connection) as usize % QUEUES];
                     place = Some((
                         memory,
-                        timeout_at(deadline, queue.lock()).await.map_err(|_| status::TOO_MANY_REQUESTS)?,
+                        timeout_at(deadline, queue.lock())
+                            .await
+                            .map_err(|_| engine.stats().overloaded(engine::limits::QUEUED_WRITES))?,
                     ));
                 }
-                Decision::Wait => {
-                    timeout_at(deadline, released).await.map_err(|_| status::TOO_MANY_REQUESTS)?
-                }
+                Decision::Wait => timeout_at(deadline, released)
+                    .await
+                    .map_err(|_| engine.stats().overloaded(engine::limits::QUEUED_WRITES))?,
                 Decision::Refuse(full) => {
                     store
                         .check(auth_info.identity(), |permission| {

@@ -11,6 +11,8 @@ use super::Config;
 pub struct Settings {
     /// The settings that other programs can name as fields.
     pub exported: Config,
+    /// Whether a member without data asks the others whether to found a cluster, to join one, or to wait.
+    pub auto_bootstrap: bool,
     /// Whether this member leads only while no other can.
     pub avoid_leadership: bool,
     /// Whether clients and the leadership move away from a member whose disk, links or process fail.
@@ -26,6 +28,7 @@ impl From<Config> for Settings {
     fn from(exported: Config) -> Settings {
         Settings {
             exported,
+            auto_bootstrap: false,
             avoid_leadership: false,
             avoid_sick_members: true,
             prefix_quota: Vec::new(),

@@ -9,7 +9,7 @@ mod space;
 
 use std::sync::Arc;
 
-use engine::bootstrap::StartError;
+use engine::bootstrap::{BackupContent, StartError};
 use engine::{Engine, Feature};
 use objects::Remote;
 use settings::Settings;
@@ -29,6 +29,17 @@ impl Upkeep {
     /// Checks the settings, and the files that they name.
     pub fn open(config: &Settings) -> Result<Upkeep, StartError> {
         Ok(Upkeep { backup_store: backup::open(&config.backup)? })
+    }
+
+    /// Returns the function for [`engine::Hooks::backup_has_history`].
+    pub fn backup_probe(config: &Settings) -> engine::bootstrap::BackupProbe {
+        let config = config.backup.clone();
+        Arc::new(move || match backup::has_history(&config) {
+            Ok(false) => BackupContent::Empty,
+            Ok(true) => BackupContent::History,
+            Err(::backup::Error::Failed(error)) => BackupContent::Unreachable(error),
+            Err(error) => BackupContent::Denied(error.to_string()),
+        })
     }
 
     /// Whether a feature may need any entry of the log when it starts.

@@ -8,8 +8,8 @@ use super::check::{self, Problem};
 use super::file_keys::{self, Key};
 use super::flags::{Draft, Field, Flag, Status};
 use super::source::Parsed;
-use super::yaml::{self, Entry, Node};
 use crate::log::{self, Line};
+use golang::yaml::{self, Entry, Node};
 
 /// The contents of a configuration file.
 pub(super) struct File {

@@ -102,32 +102,28 @@ pub(super) fn default(flag: &Flag) -> String {
 pub fn flags_markdown() -> String {
     let mut out = String::from(
         "# Flags\n\n\
-         Generated from the flag list in `crates/server/src/config` with `BALSA_WRITE_DOCS=1 cargo test -p balsa-server \
-         flags_md`. The environment variable of a flag is `ETCD_` and its name in upper case with `_` for `-`. *File key* is \
-         the key in the file given with `--config-file`. *Here* shows whether the flag has the effect that it has in etcd. \
-         A member warns at its start about each flag or feature gate that is set but has no effect.\n",
+         <!-- Generated with `BALSA_WRITE_DOCS=1 cargo test -p balsa-server flags_md`. -->\n\n\
+         The environment variable of a flag is `ETCD_` and its name in upper case with `_` for `-`. In the file of \
+         `--config-file`, its key is its name, unless its entry says otherwise. A member warns at its start about each flag \
+         or feature gate that is set but has no effect.\n",
     );
     for group in Group::ALL {
-        let _ = write!(
-            out,
-            "\n## {}\n\n| flag | default | file key | here | meaning |\n|---|---|---|---|---|\n",
-            group.title()
-        );
+        let _ = write!(out, "\n## {}\n\n", group.title());
         for flag in FLAGS.iter().chain(OLD_FLAGS).filter(|f| f.group == group) {
-            let here = match flag.status {
-                Status::Supported => "works".into(),
-                Status::Ignored => "ignored, as in etcd".into(),
-                _ => note(flag).unwrap_or_default(),
+            let default = default(flag);
+            let default = (!default.is_empty()).then(|| format!("default `{default}`"));
+            let key = match flag.key {
+                "" => Some("not in the file".into()),
+                key => (key != flag.name).then(|| format!("file key `{key}`")),
             };
-            let code = |text: &str| if text.is_empty() { String::new() } else { format!("`{text}`") };
-            let _ = writeln!(
-                out,
-                "| `--{}` | {} | {} | {here} | {} |",
-                flag.name,
-                code(&default(flag)),
-                code(flag.key),
-                flag.doc
-            );
+            let effect = match flag.status {
+                Status::Supported => None,
+                Status::Ignored => Some("ignored, as in etcd".into()),
+                _ => note(flag),
+            };
+            let facts: Vec<String> = [default, key, effect].into_iter().flatten().collect();
+            let facts = if facts.is_empty() { String::new() } else { format!(" ({})", facts.join("; ")) };
+            let _ = writeln!(out, "- **`--{}`**{facts}\\\n  {}", flag.name, flag.doc);
         }
     }
     out.push_str("\n## Feature gates\n\n| gate | stage | default | here |\n|---|---|---|---|\n");

@@ -22,7 +22,6 @@ mod help;
 mod source;
 #[cfg(test)]
 mod tests;
-mod yaml;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;

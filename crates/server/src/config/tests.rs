@@ -466,6 +466,7 @@ fn flag_list_has_all_flags_of_etcd() {
     assert_eq!(
         only_in_balsa,
         [
+            "auto-bootstrap",
             "auto-defrag",
             "auto-repair",
             "avoid-leadership",

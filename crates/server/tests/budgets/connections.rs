@@ -374,29 +374,30 @@ async fn incomplete_puts_use_little_memory_and_can_be_completed() {
 #[ignore = "needs 2 GB of memory; run by `just long`"]
 async fn large_requests_that_wait_for_a_quorum_are_limited_to_a_gibibyte() {
     const LEN: usize = 64 << 20;
-    // One is proposed, and the others wait in three quarters of the budget.
-    const REQUESTS_IN_BUDGET: usize = (768 << 20) / LEN;
+    const REQUESTS: usize = 20;
     let mut cluster = Cluster::start_balsa(2, &["--election-timeout=5000", "--max-request-bytes=100000000"]);
     cluster.kill(1);
-    let Ports { client: port, .. } = cluster.nodes[0].ports;
+    let Ports { client: port, .. } = cluster.members[0].ports;
     let metrics = || http_get(port, "/metrics").unwrap_or_default();
     while !metrics().contains("\netcd_server_has_leader 0\n") {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     let mut puts = Vec::new();
-    for _ in 0..REQUESTS_IN_BUDGET + 2 {
+    for _ in 0..REQUESTS {
         let mut client =
             etcd_client::Client::connect([format!("127.0.0.1:{port}")], None).await.expect("an endpoint");
         puts.push(tokio::spawn(async move { client.put("a", vec![0; LEN], None).await }));
-        // Lets the upload complete, because a separate limit applies to incomplete requests.
-        tokio::time::sleep(Duration::from_millis(400)).await;
     }
-    let mut errors = Vec::new();
+    let mut peak = 0_f64;
     for put in puts {
-        errors.push(put.await.expect("a response").expect_err("there is no quorum").to_string());
+        let error = put.await.expect("a response").expect_err("there is no quorum").to_string();
+        assert!(!error.contains("too many requests"), "{error}");
+        let resident = metrics()
+            .lines()
+            .find_map(|line| line.strip_prefix("process_resident_memory_bytes ")?.parse().ok());
+        peak = peak.max(resident.expect("the metric"));
     }
-    let refused = errors.iter().filter(|error| error.contains("too many requests")).count();
-    assert_eq!(refused, 2, "{errors:?}");
+    assert!(peak < f64::from(1 << 30), "{peak} bytes");
 }
 
 /// Small requests with responses of 50 MB that the client does not read.

@@ -15,22 +15,27 @@ fn metric(port: u16, name: &str) -> u64 {
 #[tokio::test]
 async fn flood_over_many_connections_is_refused_and_overtaken_by_another_prefix() {
     const FLOOD: u64 = 40;
-    // This limit leaves room for 3 running and 25 waiting writes of a megabyte.
+    // Larger writes would wait in their clients. The limit leaves room for 35 running and 419 waiting ones.
+    const BYTES: u64 = 60_000;
+    const PER_CONNECTION: u64 = 15;
     let cluster = Cluster::start_balsa(2, &["--election-timeout=5000", "--memory-limit-bytes=268435456"]);
-    let (ports, follower) = (cluster.nodes[cluster.leader()].ports, cluster.follower());
+    let (ports, follower) = (cluster.members[cluster.leader()].ports, cluster.follower());
     cluster.signal(follower, "STOP");
     let mut puts = Vec::new();
     for sent in 1..=FLOOD + 1 {
-        let key = if sent <= FLOOD { "/apps/wild/key" } else { "/apps/quiet/key" };
-        let mut client = Client::connect([ports.endpoint()], None).await.expect("an endpoint");
-        puts.push(tokio::spawn(async move { client.put(key, vec![0; 1_000_000], None).await }));
+        let (key, count) =
+            if sent <= FLOOD { ("/apps/wild/key", PER_CONNECTION) } else { ("/apps/quiet/key", 1) };
+        let client = Client::connect([ports.endpoint()], None).await.expect("an endpoint");
+        for mut client in std::iter::repeat_n(client, count as usize) {
+            puts.push(tokio::spawn(async move { client.put(key, vec![0; BYTES as usize], None).await }));
+        }
         let received = || metric(ports.client, "etcd_network_client_grpc_received_bytes_total");
-        eventually_async("the put has arrived", async || received() >= sent * 1_000_000).await;
+        eventually_async("the put has arrived", async || received() >= puts.len() as u64 * BYTES).await;
     }
     cluster.signal(follower, "CONT");
     let quiet = puts.pop().expect("a put").await.expect("a task").expect("the quiet put succeeds");
     let revision = quiet.header().expect("a header").revision();
-    assert!(revision <= 7, "it waited until revision {revision}");
+    assert!(revision <= 80, "it waited until revision {revision}");
     let mut refused = 0;
     for put in puts {
         if let Err(error) = put.await.expect("a task") {
@@ -38,14 +43,14 @@ async fn flood_over_many_connections_is_refused_and_overtaken_by_another_prefix(
             refused += 1;
         }
     }
-    assert!((11..=13).contains(&refused), "{refused} were refused");
+    assert!((140..=165).contains(&refused), "{refused} were refused");
     assert_eq!(metric(ports.client, "balsa_overload_refused_requests_total"), refused);
 }
 
 #[tokio::test]
 async fn writes_whose_clients_give_up_during_a_stall_stay_within_their_quota() {
     let cluster = Cluster::start_balsa(2, &["--election-timeout=3000", "--prefix-quota=/a/=1MB"]);
-    let (ports, follower) = (cluster.nodes[cluster.leader()].ports, cluster.follower());
+    let (ports, follower) = (cluster.members[cluster.leader()].ports, cluster.follower());
     let mut client = Client::connect([ports.endpoint()], None).await.expect("an endpoint");
     cluster.signal(follower, "STOP");
     for n in 0..20 {

@@ -1,16 +1,15 @@
 //! Handshakes, cipher suites and host names that Go's libraries accept. With `ETCD_GO`, Go etcd 3.7 is tested, too.
 
 use std::path::Path;
-use std::sync::Arc;
 
 use cluster::skip;
 
+use crate::cluster::tls::peer_flags;
 use crate::harness::cluster::Cluster;
 use crate::harness::namespace::Namespace;
 use crate::harness::pki::{Identity, TestCa, Usage};
 use crate::harness::server::eventually;
 use crate::harness::{Member, Ports, free_port, run, servers_3_7};
-use crate::tls::peer_flags;
 
 /// A member with a port that requires client certificates.
 struct Listener {
@@ -137,23 +136,24 @@ fn members_with_unusual_names_need_no_name_server() {
         std::fs::write(dir.join("hosts"), text).expect("a file");
         let script = r#"mount --bind "$1/hosts" /etc/hosts && mount --bind /dev/null /etc/resolv.conf"#;
         let namespace = match Namespace::unprivileged(script, &dir) {
-            Ok(namespace) => Arc::new(namespace),
+            Ok(namespace) => namespace,
             Err(reason) => return skip::not_permitted(format!("no hosts file for the members: {reason}")),
         };
         let authority = TestCa::new(&dir, "authority");
-        let urls = [0, 1, 2].map(|at| format!("https://{}:{}", hosts[at], cluster.nodes[at].peer_port));
-        for (at, node) in cluster.nodes.iter_mut().enumerate() {
+        let urls = [0, 1, 2].map(|at| format!("https://{}:{}", hosts[at], cluster.members[at].peer_port));
+        for (at, node) in cluster.members.iter_mut().enumerate() {
             let member =
                 authority.issue_as(&node.name, &node.name, Usage::Both, &format!("DNS:{}", hosts[at]));
-            (node.peer_scheme, node.namespace) = ("https", Some(namespace.clone()));
+            node.peer_scheme = "https";
+            node.wrapper = namespace.wrapper();
             node.tls_flags = peer_flags(&authority, &member);
             node.flags.push(format!("--initial-advertise-peer-urls={}", urls[at]));
-            node.flags.push(format!("--initial-cluster=m0={},m1={},m2={}", urls[0], urls[1], urls[2]));
+            node.flags.push(format!("--initial-cluster=m1={},m2={},m3={}", urls[0], urls[1], urls[2]));
         }
         (0..3).for_each(|at| cluster.spawn(at));
         (0..3).for_each(|at| cluster.wait(at));
         // An endpoint without a host is on this machine.
-        let endpoint = format!("--endpoints=:{}", cluster.nodes[0].ports.client);
+        let endpoint = format!("--endpoints=:{}", cluster.members[0].ports.client);
         assert_eq!(run(crate::harness::etcdctl(), &[&endpoint, "put", "k", "v"], "").out, b"OK\n");
     }
 }

@@ -11,10 +11,10 @@ use crate::harness::{balsa, run, wheel_or_skip};
 
 /// Adds a voter as kubeadm does.
 fn join(cluster: &mut Cluster, binary: &Path, flags: &[&str]) -> usize {
-    let at = cluster.add_node(binary);
-    cluster.nodes[at].flags.extend(flags.iter().map(ToString::to_string));
-    let url = format!("--peer-urls=http://127.0.0.1:{}", cluster.nodes[at].peer_port);
-    cluster.ctl(0, &["member", "add", &cluster.nodes[at].name, "--learner", &url]);
+    let at = cluster.add(binary);
+    cluster.members[at].flags.extend(flags.iter().map(ToString::to_string));
+    let url = format!("--peer-urls={}", cluster.members[at].peer_url());
+    cluster.ctl(0, &["member", "add", &cluster.members[at].name, "--learner", &url]);
     let id = cluster.member_id_of_url(at);
     cluster.spawn(at);
     eventually("the promotion", || cluster.ctl_of(&[0], &["member", "promote", &id]).code == Some(0));
@@ -30,32 +30,73 @@ fn assert_ends(cluster: &mut Cluster, at: usize, reason: &str) {
 }
 
 #[test]
-fn first_member_with_an_empty_disk_ends_unless_a_new_cluster_is_forced() {
+fn first_member_with_an_empty_disk_yields_only_while_its_cluster_has_a_leader() {
     let mut cluster = Cluster::start_balsa(1, &["--strict-reconfig-check=false"]);
     let alone = format!("--initial-cluster={}", cluster.initial());
-    cluster.nodes[0].flags.push(alone);
+    cluster.members[0].flags.push(alone);
+    join(&mut cluster, &balsa(), &[]);
     join(&mut cluster, &balsa(), &[]);
     cluster.kill(0);
-    std::fs::remove_dir_all(&cluster.nodes[0].data_dir).unwrap();
+    std::fs::remove_dir_all(&cluster.members[0].data_dir).unwrap();
     assert_ends(&mut cluster, 0, "has begun a second cluster");
-    cluster.signal(1, "STOP");
-    assert_ends(&mut cluster, 0, "discovery failed");
-    cluster.signal(1, "CONT");
-
-    cluster.nodes[0].flags.push("--force-new-cluster".into());
+    assert_ends(&mut cluster, 0, "has begun a second cluster");
+    cluster.kill(2);
     cluster.restart(0);
-    let calls = |cluster: &Cluster| cluster.log(0).matches("failed to find remote peer").count();
-    let before = calls(&cluster);
-    eventually("the old member calls", || calls(&cluster) > before + 10);
     cluster.ctl(0, &["put", "key", "value"]);
+
+    // A person who forces a cluster has chosen its data.
+    cluster.stop(0);
+    cluster.restart(2);
+    cluster.members[0].flags.push("--force-new-cluster".into());
+    cluster.spawn(0);
+    cluster.wait_log(0, "clients may be split");
+    assert_eq!(cluster.ctl(0, &["get", "key"]), "key\nvalue\n");
+    let port = cluster.members[0].ports.client;
+    let has_conflict =
+        || Request::new("GET", "/health").close().send(port, b"").unwrap().text().contains("CONFLICT");
+    eventually("the conflict is shown", has_conflict);
+    let metrics = Request::new("GET", "/metrics").close().send(port, b"").unwrap().text();
+    assert!(metrics.contains("balsa_data_contradicted 1"));
+    cluster.kill(2);
+    eventually("the conflict has ended", || !has_conflict());
 }
 
 #[test]
-fn member_with_an_older_disk_ends_also_under_the_next_leader() {
+fn member_with_auto_bootstrap_waits_until_it_is_replaced() {
+    let mut cluster = Cluster::start_balsa(3, &["--auto-bootstrap", "--strict-reconfig-check=false"]);
+    cluster.ctl(0, &["put", "key", "value"]);
+    let id = cluster.member_id_of_url(2);
+    cluster.kill(2);
+    cluster.members[2].erase().unwrap();
+    cluster.spawn(2);
+    cluster.wait_log(2, "etcdctl member replace");
+    cluster.ctl(0, &["member", "remove", &id]);
+    cluster.wait_log(2, "etcdctl member add");
+    cluster.ctl(0, &["member", "add", "new", &format!("--peer-urls={}", cluster.members[2].peer_url())]);
+    cluster.wait(2);
+    assert_eq!(cluster.ctl(2, &["get", "key"]), "key\nvalue\n");
+}
+
+#[test]
+fn joined_member_without_its_log_keeps_its_database() {
+    let mut cluster = Cluster::start_balsa(3, &[]);
+    cluster.ctl(2, &["put", "key", "value"]);
+    cluster.stop(2);
+    let (wal, away) = (cluster.members[2].wal_path(), cluster.dir.path().join("volume"));
+    std::fs::rename(&wal, &away).unwrap();
+    cluster.members[2].joins = true;
+    assert_ends(&mut cluster, 2, "mount its volume");
+    std::fs::rename(away, wal).unwrap();
+    cluster.restart(2);
+    assert!(!cluster.members[2].data_dir.join("member/snap/db.replaced").exists());
+}
+
+#[test]
+fn member_with_an_older_disk_ends_and_catches_up_under_the_next_leader() {
     let mut cluster = Cluster::start_balsa(3, &["--auto-repair"]);
     cluster.move_leader(0);
     cluster.stop(2);
-    let (dir, old) = (cluster.nodes[2].data_dir.clone(), cluster.dir.path().join("old"));
+    let (dir, old) = (cluster.members[2].data_dir.clone(), cluster.dir.path().join("old"));
     assert_eq!(run(Path::new("cp"), &["-a", dir.to_str().unwrap(), old.to_str().unwrap()], "").code, Some(0));
     cluster.restart(2);
     cluster.put_many(0, "key", 20);
@@ -65,7 +106,9 @@ fn member_with_an_older_disk_ends_also_under_the_next_leader() {
     std::fs::rename(old, dir).unwrap();
     assert_ends(&mut cluster, 2, "has lost log entries that it had acknowledged");
     cluster.move_leader(1);
-    assert_ends(&mut cluster, 2, "discovery failed");
+    cluster.restart(2);
+    cluster.wait_log(2, "starting with doubtful data");
+    cluster.wait_converged();
 }
 
 #[test]
@@ -95,16 +138,20 @@ fn unreadable_page_of_the_only_member_fails_readiness_and_the_requests_that_need
     cluster.ctl(0, &["put", "lost", &"precious".repeat(100)]);
     cluster.put_long(0, "filler", 20, 1000);
     cluster.ctl(0, &["put", "last", "the last value"]);
-    let (path, port) = (cluster.nodes[0].data_dir.join("member/snap/db"), cluster.nodes[0].ports.client);
+    let (path, port) = (cluster.members[0].data_dir.join("member/snap/db"), cluster.members[0].ports.client);
     cluster.stop(0);
     cluster.restart(0);
+    // Free pages have old copies of the value. A commit must not reuse one between the search and the damage.
+    cluster.signal(0, "STOP");
     let (bytes, file) =
         (std::fs::read(&path).unwrap(), std::fs::File::options().write(true).open(&path).unwrap());
     let pages = (0..).step_by(4096).zip(bytes.chunks(4096).take(200));
     let hit = Vec::from_iter(pages.filter(|(_, page)| page.windows(8).any(|text| text == b"precious")));
     hit.iter().for_each(|(at, _)| file.write_all_at(&[0; 4096], *at).unwrap());
+    cluster.signal(0, "CONT");
 
-    assert!(cluster.ctl_of(&[0], &["get", "lost"]).err.contains("damaged"));
+    let refused = cluster.ctl_of(&[0], &["get", "lost"]);
+    assert!(refused.err.contains("damaged"), "{}\n{}", refused.err, cluster.logs());
     let page = |path| Request::new("GET", path).close().send(port, b"").unwrap().text();
     eventually("the member is not ready", || page("/readyz").contains("restore a backup"));
     assert!(page("/health").contains("DAMAGED"));
@@ -125,27 +172,56 @@ fn member_that_was_left_out_of_a_restore_does_no_harm() {
     cluster.ctl(2, &["put", "key", "accident"]);
     for at in [0, 1] {
         cluster.kill(at);
-        let node = &cluster.nodes[at];
+        let node = &cluster.members[at];
         std::fs::remove_dir_all(&node.data_dir).unwrap();
-        let dir = format!("--data-dir={}", node.data_dir.display());
-        let url = format!("--initial-advertise-peer-urls=http://127.0.0.1:{}", node.peer_port);
-        cluster.ctl(
-            2,
-            &[
-                "snapshot",
-                "restore",
-                &snapshot,
-                &dir,
-                &url,
-                "--name",
-                &node.name,
-                "--initial-cluster",
-                &cluster.initial(),
-            ],
-        );
+        let flags = node.restore_flags(&cluster.initial());
+        let args = ["snapshot", "restore", &snapshot].into_iter().chain(flags.iter().map(String::as_str));
+        cluster.ctl(2, &Vec::from_iter(args));
     }
     cluster.spawn(0);
     cluster.wait_log(0, "restored to a different state");
     cluster.restart(1);
     assert_eq!(cluster.ctl(0, &["get", "key"]), "key\nsaved\n");
+}
+
+#[test]
+fn forgotten_machine_that_remembers_a_removal_does_not_end_a_new_cluster() {
+    let mut cluster = Cluster::start_balsa(3, &["--strict-reconfig-check=false"]);
+    let id = cluster.member_id_of_url(1);
+    cluster.move_leader(0);
+    cluster.kill(1);
+    cluster.ctl(2, &["member", "remove", &id]);
+    cluster.stop(2);
+    cluster.kill(0);
+    for at in [0, 1] {
+        cluster.members[at].erase().unwrap();
+        cluster.spawn(at);
+    }
+    [0, 1].into_iter().for_each(|at| cluster.wait(at));
+    cluster.spawn(2);
+    // A member that believes the first refusal causes no more than one for each kind of stream.
+    eventually("the member asks again", || cluster.log(2).matches("because it was removed").count() > 2);
+    cluster.ctl(1, &["put", "key", "value"]);
+}
+
+#[test]
+fn emptied_founder_keeps_waiting_after_its_removal() {
+    let mut cluster = Cluster::start_balsa(1, &["--strict-reconfig-check=false", "--auto-bootstrap"]);
+    let alone = format!("--initial-cluster={}", cluster.initial());
+    cluster.members[0].flags.push(alone);
+    join(&mut cluster, &balsa(), &["--strict-reconfig-check=false"]);
+    join(&mut cluster, &balsa(), &[]);
+    cluster.ctl(1, &["put", "key", "value"]);
+    let id = cluster.member_id_of_url(0);
+    cluster.move_leader(1);
+    cluster.kill(0);
+    cluster.members[0].erase().unwrap();
+    cluster.spawn(0);
+    cluster.wait_log(0, "etcdctl member replace");
+    cluster.ctl(1, &["member", "remove", &id]);
+    // Nobody calls it for several rounds.
+    std::thread::sleep(std::time::Duration::from_secs(2));
+    cluster.ctl(1, &["member", "add", "new", &format!("--peer-urls={}", cluster.members[0].peer_url())]);
+    cluster.wait(0);
+    assert_eq!(cluster.ctl(0, &["get", "key"]), "key\nvalue\n");
 }

@@ -44,7 +44,7 @@ fn cluster_with_key(binary: &Path, flags: &[&str]) -> (Cluster, usize) {
 /// Modifies the data of a member while it is stopped.
 fn alter_stopped(cluster: &mut Cluster, at: usize) {
     cluster.stop(at);
-    alter(&cluster.nodes[at].data_dir);
+    alter(&cluster.members[at].data_dir);
 }
 
 #[test]
@@ -64,7 +64,7 @@ fn member_with_corrupt_data_does_not_start() {
             assert!(log.contains(line), "{}: no {line:?} in\n{log}", binary.display());
         }
         cluster.put_many(cluster.leader(), "l", 50);
-        alter(&cluster.nodes[follower].data_dir);
+        alter(&cluster.members[follower].data_dir);
         cluster.restart(follower);
         cluster.wait_converged();
     }

@@ -4,13 +4,13 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use crate::cluster::tls::client_flags;
 use crate::harness::cluster::Cluster;
 use crate::harness::name_server::{NameServer, host, srv};
 use crate::harness::namespace::Namespace;
 use crate::harness::pki::{TestCa, Usage};
 use crate::harness::server::eventually;
 use crate::harness::{Member, Ports, balsa, etcdctl, free_port, reference_or_skip, run};
-use crate::tls::client_flags;
 use cluster::skip;
 use hickory_resolver::proto::rr::Record;
 
@@ -111,16 +111,17 @@ fn check_registry_discovery(mut registry: Registry, binaries: &[&Path; 3]) {
         |line: &str| line.contains(r#""level":"info""#) && line.contains(BOOTSTRAP_LOG_LINE);
     assert!(log.lines().any(is_bootstrap_line), "{log}");
 
-    let fourth = cluster.add_node(&ours);
-    cluster.nodes[fourth].flags = registry.flags();
+    let fourth = cluster.add(&ours);
+    cluster.members[fourth].joins = false;
+    cluster.members[fourth].flags = registry.flags();
     let log = expect_start_failure(&mut cluster, fourth);
     assert!(log.contains("failed to join discovery cluster (discovery: cluster is full)"), "{log}");
     assert!(log.contains("do not reuse discovery token; generate a new one to bootstrap a cluster"), "{log}");
     assert_eq!(registry.members().len(), 3, "the fourth member is not registered");
-    cluster.nodes.pop();
+    cluster.members.pop();
 
     cluster.kill(2);
-    let (data_dir, backup) = (cluster.nodes[2].data_dir.clone(), cluster.dir.path().join("aside"));
+    let (data_dir, backup) = (cluster.members[2].data_dir.clone(), cluster.dir.path().join("aside"));
     std::fs::rename(&data_dir, &backup).expect("renamed");
     let log = expect_start_failure(&mut cluster, 2);
     assert!(
@@ -182,7 +183,7 @@ fn bootstrap_succeeds_after_restarts_of_a_member_and_of_the_discovery_service() 
 #[test]
 fn passwords_in_discovery_endpoints_are_not_logged() {
     let mut cluster = Cluster::unstarted(&[&balsa()], &[]);
-    cluster.nodes[0].flags = vec![
+    cluster.members[0].flags = vec![
         format!("--discovery-token={TOKEN}"),
         format!("--discovery-endpoints=http://user:s3cret@127.0.0.1:{}", free_port()),
         "--discovery-request-timeout=100ms".into(),
@@ -218,7 +219,7 @@ fn members_register_over_tls_and_show_certificates() {
         ]
     };
     let mut cluster = Cluster::unstarted(&[ours.as_path(); 2], &[]);
-    cluster.nodes[0].flags = flags("missing.pem");
+    cluster.members[0].flags = flags("missing.pem");
     let log = expect_start_failure(&mut cluster, 0);
     assert!(
         log.contains("failed to join discovery cluster (open missing.pem: no such file or directory)"),
@@ -226,13 +227,13 @@ fn members_register_over_tls_and_show_certificates() {
     );
 
     // A server with a certificate of an unknown authority may be reachable later: the member tries again.
-    cluster.nodes[0].flags = flags(&unknown.file());
+    cluster.members[0].flags = flags(&unknown.file());
     cluster.spawn(0);
     eventually("another attempt", || cluster.log(0).contains("retry connecting to discovery service"));
     cluster.kill(0);
     assert!(registry.members().is_empty(), "the member registered with a server that it does not trust");
 
-    cluster.nodes.iter_mut().for_each(|node| node.flags = flags(&authority.file()));
+    cluster.members.iter_mut().for_each(|node| node.flags = flags(&authority.file()));
     (0..2).for_each(|at| cluster.spawn(at));
     (0..2).for_each(|at| cluster.wait(at));
     cluster.ctl(0, &["put", "a", "1"]);
@@ -253,9 +254,9 @@ fn start_with_an_empty_log_contacts_the_discovery_service_again() {
     let cluster_id = list["header"]["cluster_id"].as_u64().expect("a number");
     cluster.kill(0);
     // Creates a WAL without entries.
-    let log_dir = cluster.nodes[0].data_dir.join("member/wal");
-    std::fs::remove_dir_all(cluster.nodes[0].data_dir.join("member")).expect("removed");
-    std::fs::create_dir(cluster.nodes[0].data_dir.join("member")).expect("a directory");
+    let log_dir = cluster.members[0].data_dir.join("member/wal");
+    std::fs::remove_dir_all(cluster.members[0].data_dir.join("member")).expect("removed");
+    std::fs::create_dir(cluster.members[0].data_dir.join("member")).expect("a directory");
     let metadata = wal::codec::encode_metadata(raft::MemberId(id), cluster_id);
     wal::Wal::create(Arc::new(disk::OsDisk), &log_dir, &metadata, wal::Options::default()).expect("a log");
     cluster.spawn(0);
@@ -276,19 +277,19 @@ fn errors_of_the_discovery_service_are_those_of_etcd() {
     assert!(log.contains("failed to join discovery cluster (discovery: size key is bad)"), "{log}");
     assert!(registry.members().is_empty());
     registry.ctl(&["put", &key("_config/size"), "1"]);
-    cluster.nodes[0].flags.push("--initial-cluster-state=existing".into());
+    cluster.members[0].flags.push("--initial-cluster-state=existing".into());
     let log = expect_start_failure(&mut cluster, 0);
     assert!(log.contains("discovery URL should not be set when joining existing initial cluster"), "{log}");
-    cluster.nodes[0].flags.pop();
+    cluster.members[0].flags.pop();
 
     registry.ctl(&["user", "add", "root:secret"]);
     registry.ctl(&["user", "grant-role", "root", "root"]);
     registry.ctl(&["auth", "enable"]);
-    cluster.nodes[0].flags.push("--discovery-user=root:wrong".into());
+    cluster.members[0].flags.push("--discovery-user=root:wrong".into());
     let log = expect_start_failure(&mut cluster, 0);
     assert!(log.contains("etcdserver: authentication failed, invalid user ID or password)"), "{log}");
-    cluster.nodes[0].flags.pop();
-    cluster.nodes[0].flags.extend(["--discovery-user=root".into(), "--discovery-password=secret".into()]);
+    cluster.members[0].flags.pop();
+    cluster.members[0].flags.extend(["--discovery-user=root".into(), "--discovery-password=secret".into()]);
     cluster.spawn(0);
     cluster.wait(0);
     assert!(!cluster.log(0).contains("secret"), "a password is not logged");
@@ -305,7 +306,7 @@ impl Dns {
     fn of(cluster: &Cluster, service: &str) -> Result<Dns, String> {
         let mut zone = hosts(cluster);
         zone.push(srv("etcd-server", 0, "nowhere.example.com.", 1));
-        for node in &cluster.nodes {
+        for node in &cluster.members {
             zone.push(srv(service, 0, &host_name(&node.name), node.peer_port));
             zone.push(srv("etcd-client", 0, &host_name(&node.name), node.ports.client));
         }
@@ -324,7 +325,7 @@ fn host_name(member: &str) -> String {
 }
 
 fn hosts(cluster: &Cluster) -> Vec<Record> {
-    cluster.nodes.iter().map(|node| host(&host_name(&node.name), [127, 0, 0, 1])).collect()
+    cluster.members.iter().map(|node| host(&host_name(&node.name), [127, 0, 0, 1])).collect()
 }
 
 /// Members find each other by SRV records. Afterwards, these are no longer needed.
@@ -334,8 +335,8 @@ fn check_dns_discovery(binaries: &[&Path], service: &str, flags: &[&str]) {
         Ok(dns) => dns,
         Err(reason) => return skip::not_permitted(format!("no name server for the members: {reason}")),
     };
-    for node in &mut cluster.nodes {
-        node.namespace = Some(dns.namespace.clone());
+    for node in &mut cluster.members {
+        node.wrapper = dns.namespace.wrapper();
     }
     let all = 0..binaries.len();
     all.clone().for_each(|at| cluster.spawn(at));
@@ -346,7 +347,7 @@ fn check_dns_discovery(binaries: &[&Path], service: &str, flags: &[&str]) {
     cluster.wait_converged();
     let list = cluster.ctl(0, &["member", "list"]);
     assert_eq!(list.lines().count(), binaries.len());
-    for node in &cluster.nodes {
+    for node in &cluster.members {
         // The list contains the member's own name, and the URL of the SRV record instead of the advertised one.
         let url = format!(" {}, http://{}.example.com:{},", node.name, node.name, node.peer_port);
         assert!(list.contains(&url), "{list}");

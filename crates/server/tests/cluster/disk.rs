@@ -12,17 +12,18 @@ use crate::harness::{WAIT_MAX, balsa, reference_or_skip, run};
 #[test]
 fn leader_with_a_stalled_disk_transfers_leadership() {
     let binary = balsa();
-    let mut cluster = Cluster::unstarted(&[binary.as_path(); 3], &["--slow-disk-handover=500ms"]);
-    match SmallDisk::freezable(&cluster.nodes[0].data_dir) {
-        Ok(disk) => cluster.nodes[0].disk = Some(disk),
+    let mut cluster = Cluster::unstarted(&[binary.as_path(); 3], &["--slow-disk-handover=0"]);
+    cluster.members[0].flags = vec!["--slow-disk-handover=500ms".into()];
+    match SmallDisk::freezable(&cluster.members[0].data_dir) {
+        Ok(disk) => cluster.attach(disk),
         Err(reason) => return skip::not_permitted(format!("no file system that can be frozen: {reason}")),
     }
     (0..3).for_each(|member| cluster.spawn(member));
     (0..3).for_each(|member| cluster.wait(member));
-    cluster.move_leader(0);
     cluster.put_many(0, "before", 50);
+    cluster.move_leader(0);
 
-    cluster.nodes[0].disk.as_ref().expect("a small disk").freeze();
+    cluster.disk().freeze();
     let frozen_at = Instant::now();
     // The leader only notices the stalled disk when there are writes.
     let written = std::thread::scope(|scope| {
@@ -37,7 +38,7 @@ fn leader_with_a_stalled_disk_transfers_leadership() {
     written.expect("writes should succeed during the transfer");
     cluster.put_many(cluster.leader(), "after", 50);
     cluster.wait_log(0, "WAL fsync stalled, transferring leadership");
-    cluster.nodes[0].disk.as_ref().expect("a small disk").thaw();
+    cluster.disk().thaw();
     cluster.wait_converged();
 }
 
@@ -45,8 +46,8 @@ fn leader_with_a_stalled_disk_transfers_leadership() {
 fn leader_with_a_stalled_disk_gives_no_stale_answer_about_leases() {
     let binary = balsa();
     let mut cluster = Cluster::unstarted(&[binary.as_path(); 3], &["--slow-disk-handover=0"]);
-    match SmallDisk::freezable(&cluster.nodes[0].data_dir) {
-        Ok(disk) => cluster.nodes[0].disk = Some(disk),
+    match SmallDisk::freezable(&cluster.members[0].data_dir) {
+        Ok(disk) => cluster.attach(disk),
         Err(reason) => return skip::not_permitted(format!("no file system that can be frozen: {reason}")),
     }
     (0..3).for_each(|member| cluster.spawn(member));
@@ -54,7 +55,7 @@ fn leader_with_a_stalled_disk_gives_no_stale_answer_about_leases() {
     cluster.move_leader(0);
     let grant = |at| cluster.ctl(at, &["lease", "grant", "600"]).split(' ').nth(1).expect("an id").to_owned();
     let (kept, revoked) = (grant(0), grant(0));
-    let disk = cluster.nodes[0].disk.as_ref().expect("a small disk");
+    let disk = cluster.disk();
     disk.freeze();
     cluster.ctl(1, &["lease", "revoke", &revoked]);
     let granted = grant(1);
@@ -76,20 +77,21 @@ fn member_with_a_hung_wal_serves_and_its_files_survive_a_crash() {
     let Some(go) = reference_or_skip() else { return };
     let binary = balsa();
     let mut cluster = Cluster::unstarted(&[binary.as_path(); 3], &[]);
-    cluster.nodes.iter_mut().for_each(|node| node.flags = go.emulation_flags());
+    cluster.members.iter_mut().for_each(|node| node.flags = go.emulation_flags());
     let wal_mount = cluster.dir.path().join("log");
     match SmallDisk::freezable(&wal_mount) {
-        Ok(disk) => cluster.nodes[0].disk = Some(disk),
+        Ok(disk) => cluster.attach(disk),
         Err(reason) => return skip::not_permitted(format!("no file system that can be frozen: {reason}")),
     }
-    cluster.nodes[0].flags.push(format!("--wal-dir={}/wal", wal_mount.display()));
+    cluster.members[0].flags.push(format!("--wal-dir={}/wal", wal_mount.display()));
     (0..3).for_each(|member| cluster.spawn(member));
     (0..3).for_each(|member| cluster.wait(member));
     cluster.move_leader(1);
     cluster.put_many(0, "before", 50);
 
     // The database has a working disk, so only the member keeps that file from getting ahead of the WAL.
-    let disk = cluster.nodes[0].disk.take().expect("a small disk");
+    let disk = cluster.small_disk.take().expect("a small disk");
+    cluster.members[0].wrapper.clear();
     disk.freeze();
     cluster.put_many(0, "hung", 50);
     cluster.ctl(1, &["put", "k", "v"]);
@@ -99,7 +101,7 @@ fn member_with_a_hung_wal_serves_and_its_files_survive_a_crash() {
     cluster.signal(0, "KILL");
     let copies = ["go", "balsa"].map(|name| cluster.dir.path().join(name));
     for dir in &copies {
-        copy(&cluster.nodes[0].data_dir, dir);
+        copy(&cluster.members[0].data_dir, dir);
         copy(&disk.namespace.host_path(&wal_mount.join("wal")), &dir.join("member/wal"));
     }
     disk.thaw();
@@ -108,8 +110,8 @@ fn member_with_a_hung_wal_serves_and_its_files_survive_a_crash() {
     for (dir, (binary, flags)) in
         copies.into_iter().zip([(go.etcd.clone(), Vec::new()), (binary, go.emulation_flags())])
     {
-        let node = &mut cluster.nodes[0];
-        (node.data_dir, node.binary, node.flags) = (dir, binary, flags);
+        let node = &mut cluster.members[0];
+        (node.data_dir, node.program, node.flags) = (dir, binary, flags);
         cluster.restart(0);
         assert_eq!(cluster.wait_converged(), 102);
         cluster.kill(0);
@@ -129,7 +131,7 @@ fn put_until_error(cluster: &Cluster) -> i64 {
     let value = "x".repeat(1 << 20);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     runtime.block_on(async {
-        let endpoint = cluster.nodes[0].ports.endpoint();
+        let endpoint = cluster.members[0].ports.endpoint();
         let mut client = etcd_client::Client::connect([endpoint], None).await.expect("a client");
         let mut acknowledged = 0;
         while client.put(format!("k/{acknowledged}"), value.as_str(), None).await.is_ok() {
@@ -153,16 +155,16 @@ fn member_with_a_full_wal_disk_exits_and_keeps_acknowledged_writes() {
     let mut cluster = Cluster::unstarted(&[binary.as_path()], &[]);
     let wal_mount = cluster.dir.path().join("log");
     match SmallDisk::in_memory(&wal_mount) {
-        Ok(disk) => cluster.nodes[0].disk = Some(disk),
+        Ok(disk) => cluster.attach(disk),
         Err(reason) => return skip::not_permitted(format!("no small file system: {reason}")),
     }
-    cluster.nodes[0].flags.push(format!("--wal-dir={}/wal", wal_mount.display()));
+    cluster.members[0].flags.push(format!("--wal-dir={}/wal", wal_mount.display()));
     cluster.restart(0);
-    cluster.nodes[0].disk.as_ref().expect("a small disk").fill();
+    cluster.disk().fill();
     // The space of the current segment is already allocated, but not that of the next one.
     let acknowledged = put_until_error(&cluster);
     assert_exits_with_enospc(&mut cluster, "failed to save Raft hard state and entries");
-    cluster.nodes[0].disk.as_ref().expect("a small disk").free_some(2 << 20);
+    cluster.disk().free_some(2 << 20);
     cluster.restart(0);
     let output = cluster.ctl(0, &["get", "k/", "--prefix", "--count-only", "-w", "fields"]);
     let count = output.lines().find_map(|line| line.strip_prefix("\"Count\" : ")?.parse::<i64>().ok());

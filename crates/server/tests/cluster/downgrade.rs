@@ -16,14 +16,14 @@ const CHECK_TIME_FLAG: &str = "--downgrade-check-time=500ms";
 fn with_client<T>(cluster: &Cluster, at: usize, call: impl AsyncFnOnce(Client) -> T) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     runtime.block_on(async {
-        let endpoint = cluster.nodes[at].ports.endpoint();
+        let endpoint = cluster.members[at].ports.endpoint();
         call(Client::connect([endpoint], None).await.expect("a client")).await
     })
 }
 
 /// Returns cluster version, storage version and the target of the active downgrade according to a member.
 fn versions(cluster: &Cluster, at: usize) -> (String, String, String) {
-    let page = http_get(cluster.nodes[at].ports.client, "/version").unwrap_or_default();
+    let page = http_get(cluster.members[at].ports.client, "/version").unwrap_or_default();
     let found: serde_json::Value = serde_json::from_str(&page).unwrap_or_default();
     let cluster_version = found["etcdcluster"].as_str().unwrap_or_default().to_owned();
     let status = with_client(cluster, at, async |mut client| client.status().await.expect("a status"));
@@ -43,7 +43,7 @@ fn wait_versions(cluster: &Cluster, cluster_version: &str, storage_version: &str
     let expected = (cluster_version.to_owned(), storage_version.to_owned(), target.to_owned());
     let start = Instant::now();
     loop {
-        let found: Vec<_> = (0..cluster.nodes.len()).map(|at| versions(cluster, at)).collect();
+        let found: Vec<_> = (0..cluster.members.len()).map(|at| versions(cluster, at)).collect();
         if found.iter().all(|found| *found == expected) {
             return;
         }

@@ -21,8 +21,8 @@ fn rounds() -> usize {
 /// Kills the leader with SIGKILL. Returns the time until a write that was sent later is acknowledged.
 fn failover(cluster: &mut Cluster) -> Duration {
     let leader = cluster.leader();
-    let others = (0..cluster.nodes.len()).filter(|at| *at != leader);
-    let endpoints: Vec<String> = others.map(|at| cluster.nodes[at].ports.endpoint()).collect();
+    let others = (0..cluster.members.len()).filter(|at| *at != leader);
+    let endpoints: Vec<String> = others.map(|at| cluster.members[at].ports.endpoint()).collect();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let elapsed = runtime.block_on(async {
         let mut clients = Vec::new();
@@ -100,7 +100,7 @@ fn followers_notice_a_killed_leader_and_no_write_is_lost() {
     }
     load.finish();
     cluster.wait_converged();
-    assert!((0..3).any(|at| cluster.log(at).contains(EVIDENCE)));
+    cluster::eventually("the evidence is logged", || (0..3).any(|at| cluster.log(at).contains(EVIDENCE)));
 }
 
 #[test]
@@ -138,7 +138,7 @@ fn watcher_that_requires_a_leader_waits_for_an_early_election() {
     let (leader, follower) = (cluster.leader(), cluster.follower());
     // The follower does not give up on the election during the test.
     cluster.kill(follower);
-    cluster.nodes[follower].flags.push("--election-timeout=50000".into());
+    cluster.members[follower].flags.push("--election-timeout=50000".into());
     cluster.restart(follower);
     cluster.move_leader(leader);
     cluster.wait_converged();
@@ -149,7 +149,7 @@ fn watcher_that_requires_a_leader_waits_for_an_early_election() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     runtime.block_on(async {
         let options = ConnectOptions::new().with_require_leader(true);
-        let endpoint = cluster.nodes[follower].ports.endpoint();
+        let endpoint = cluster.members[follower].ports.endpoint();
         let mut client = Client::connect([endpoint], Some(options)).await.expect("a client");
         let mut created = std::pin::pin!(async { client.watch("k", None).await?.message().await });
         let early = tokio::time::timeout(Duration::from_millis(300), &mut created).await;
@@ -163,7 +163,7 @@ fn watcher_that_requires_a_leader_waits_for_an_early_election() {
 #[test]
 fn arbiter_hands_the_leadership_back_and_completes_a_quorum() {
     let mut cluster = Cluster::unstarted(&[balsa().as_path(); 3], &[]);
-    cluster.nodes[2].flags.push("--avoid-leadership".into());
+    cluster.members[2].flags.push("--avoid-leadership".into());
     (0..3).for_each(|at| cluster.spawn(at));
     (0..3).for_each(|at| cluster.wait(at));
     let arbiter = cluster.member_id(2);

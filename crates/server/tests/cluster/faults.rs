@@ -117,7 +117,7 @@ const DISK_FAULTS: &[Fault] = &[
 /// A member exits after a failed write, because the state of the disk is unknown. It must keep all acknowledged writes.
 #[allow(clippy::print_stdout, reason = "shown if the test fails")]
 fn fill(cluster: &mut Cluster) {
-    cluster.nodes[SMALL_DISK_MEMBER].disk.as_ref().expect("a small disk").fill();
+    cluster.disk().fill();
     // Writes that fit into allocated space still succeed.
     let large_value = "x".repeat(64 << 10);
     let until = Instant::now() + WAIT_MAX;
@@ -133,12 +133,12 @@ fn fill(cluster: &mut Cluster) {
 }
 
 fn free_disk(cluster: &mut Cluster) {
-    cluster.nodes[SMALL_DISK_MEMBER].disk.as_ref().expect("a small disk").free();
+    cluster.disk().free();
     restart_all(cluster);
 }
 
 fn restart_all(cluster: &mut Cluster) {
-    let stopped: Vec<usize> = (0..3).filter(|at| cluster.nodes[*at].member.is_none()).collect();
+    let stopped: Vec<usize> = (0..3).filter(|at| !cluster.is_started(*at)).collect();
     stopped.iter().for_each(|at| cluster.spawn(*at));
     stopped.iter().for_each(|at| cluster.wait(*at));
 }
@@ -173,7 +173,7 @@ fn cluster_is_linearizable_under_faults() {
     let mut cluster = Cluster::start_with_links(3, &FLAGS);
     let pause = if long_tests_enabled() { Duration::from_millis(10) } else { Duration::ZERO };
     let load = Load::paced(&cluster.endpoints(), pause);
-    let disk_faults = if cluster.nodes[SMALL_DISK_MEMBER].disk.is_some() { DISK_FAULTS } else { &[] };
+    let disk_faults = if cluster.small_disk.is_some() { DISK_FAULTS } else { &[] };
     let mut gaps: Gaps = FAULTS.iter().chain(disk_faults).map(|(what, ..)| (*what, Vec::new())).collect();
     let start = Instant::now();
     let is_over = || long_tests_enabled() && start.elapsed() > Duration::from_secs(3600);

@@ -217,7 +217,7 @@ if alice get /config/color; then echo "the revoked certificate is accepted after
 #[test]
 fn tests_mentioned_in_the_security_guide_exist() {
     let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").display().to_string();
-    let code_spans = GUIDE.split('`').skip(1).step_by(2);
+    let code_spans = include_str!("../security.md").split('`').skip(1).step_by(2);
     let is_test = |name: &&str| {
         name.matches('_').count() > 2 && name.bytes().all(|b| b == b'_' || b.is_ascii_alphanumeric())
     };

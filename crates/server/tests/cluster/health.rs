@@ -31,7 +31,7 @@ fn details_at(port: u16, parameters: &str) -> Value {
 
 /// Returns the page of a member, without a check that needs other members.
 fn details(cluster: &Cluster, at: usize) -> Value {
-    details_at(cluster.nodes[at].ports.client, "&serializable=true")
+    details_at(cluster.members[at].ports.client, "&serializable=true")
 }
 
 fn number(value: &Value) -> f64 {
@@ -48,8 +48,8 @@ fn peer(page: &Value, id: &str) -> Value {
 fn start_freezable(members: usize) -> Option<Cluster> {
     let binary = balsa();
     let mut cluster = Cluster::unstarted(&vec![binary.as_path(); members], &[]);
-    match SmallDisk::freezable(&cluster.nodes[0].data_dir) {
-        Ok(disk) => cluster.nodes[0].disk = Some(disk),
+    match SmallDisk::freezable(&cluster.members[0].data_dir) {
+        Ok(disk) => cluster.attach(disk),
         Err(reason) => {
             skip::not_permitted(format!("no file system that can be frozen: {reason}"));
             return None;
@@ -69,7 +69,7 @@ fn single_member_shows_its_state_on_client_and_metrics_listeners() {
     let metrics = free_port();
     let listen = format!("--listen-metrics-urls=http://127.0.0.1:{metrics}");
     let cluster = Cluster::start_balsa(1, &[&listen, "--quota-backend-bytes=1000000"]);
-    let (id, client) = (cluster.member_id(0), cluster.nodes[0].ports.client);
+    let (id, client) = (cluster.member_id(0), cluster.members[0].ports.client);
     cluster.put_long(0, "key", 10, 10_000);
     eventually("the puts are in the file", || {
         let page = details(&cluster, 0);
@@ -150,12 +150,14 @@ fn each_certificate_file_is_listed_once_with_its_days_left() {
 #[test]
 fn cluster_shows_roles_the_lag_of_peers_and_the_loss_of_its_leader() {
     let mut cluster = Cluster::start_balsa(2, &["--strict-reconfig-check=false"]);
-    let (leader, follower, learner) = (cluster.leader(), cluster.follower(), cluster.add_node(&balsa()));
-    let url = format!("--peer-urls=http://127.0.0.1:{}", cluster.nodes[learner].peer_port);
-    cluster.ctl(leader, &["member", "add", &cluster.nodes[learner].name, "--learner", &url]);
+    let (leader, follower, learner) = (cluster.leader(), cluster.follower(), cluster.add(&balsa()));
+    let url = format!("--peer-urls={}", cluster.members[learner].peer_url());
+    cluster.ctl(leader, &["member", "add", &cluster.members[learner].name, "--learner", &url]);
     let ids: Vec<String> = (0..3).map(|at| cluster.member_id_of_url(at)).collect();
     cluster.spawn(learner);
-    eventually("the learner serves", || http_get(cluster.nodes[learner].ports.client, "/version").is_some());
+    eventually("the learner serves", || {
+        http_get(cluster.members[learner].ports.client, "/version").is_some()
+    });
     for (at, role) in [(leader, "leader"), (follower, "follower"), (learner, "learner")] {
         let lag = if at == leader { json!(0) } else { Value::Null };
         eventually(role, || {
@@ -176,7 +178,7 @@ fn cluster_shows_roles_the_lag_of_peers_and_the_loss_of_its_leader() {
 
     cluster.kill(leader);
     eventually("an election starts", || details(&cluster, follower)["role"] == "candidate");
-    let page = details_at(cluster.nodes[follower].ports.client, "");
+    let page = details_at(cluster.members[follower].ports.client, "");
     assert_eq!((&page["health"], &page["reason"]), (&json!("false"), &json!("RAFT NO LEADER")));
     assert_eq!(page.get("leader_id"), Some(&Value::Null));
     assert_eq!(peer(&page, &ids[leader])["connected"], false);
@@ -186,7 +188,7 @@ fn cluster_shows_roles_the_lag_of_peers_and_the_loss_of_its_leader() {
 #[test]
 fn follower_with_a_stalled_disk_shows_the_hanging_sync_and_its_lag() {
     let Some(cluster) = start_freezable(3) else { return };
-    let (id, disk) = (cluster.member_id(0), cluster.nodes[0].disk.as_ref().expect("a small disk"));
+    let (id, disk) = (cluster.member_id(0), cluster.disk());
     cluster.move_leader(1);
     disk.freeze();
     cluster.put_many(1, "key", 20);
@@ -196,7 +198,7 @@ fn follower_with_a_stalled_disk_shows_the_hanging_sync_and_its_lag() {
             && page["reason"] == "DEGRADED: the disk hangs"
             && page["faults"][0]["cause"] == "hung_disk"
     });
-    eventually("the follower is ready", || get(cluster.nodes[0].ports.client, "/readyz").1 == "ok\n");
+    eventually("the follower is ready", || get(cluster.members[0].ports.client, "/readyz").1 == "ok\n");
     cluster.wait_log(0, "the disk hangs");
     assert!(number(&peer(&details(&cluster, 1), &id)["lag_entries"]) >= 20.0);
     disk.thaw();
@@ -210,10 +212,10 @@ fn follower_with_a_stalled_disk_shows_the_hanging_sync_and_its_lag() {
 #[test]
 fn single_member_with_a_stalled_disk_shows_the_hanging_sync() {
     let Some(cluster) = start_freezable(1) else { return };
-    let disk = cluster.nodes[0].disk.as_ref().expect("a small disk");
+    let disk = cluster.disk();
     // An event loop with only one connection would sync the put itself.
     let loops = std::thread::available_parallelism().map_or(1, usize::from);
-    let connect = |_| TcpStream::connect(cluster.nodes[0].ports.endpoint()).expect("a connection");
+    let connect = |_| TcpStream::connect(cluster.members[0].ports.endpoint()).expect("a connection");
     let _idle: Vec<TcpStream> = (0..2 * loops).map(connect).collect();
     disk.freeze();
     std::thread::scope(|scope| {
@@ -228,7 +230,7 @@ fn member_without_a_link_to_the_leader_is_alive_but_not_ready() {
     // Without a handover, the leader stays where it is.
     let cluster = Cluster::start_with_links(3, &["--slow-disk-handover=0"]);
     let (leader, sick) = (cluster.leader(), cluster.follower());
-    let port = cluster.nodes[sick].ports.client;
+    let port = cluster.members[sick].ports.client;
     eventually("the member is not ready", || {
         // On a busy machine, the cut may have preceded an election, or the member's first probe of itself.
         cluster.links().heal();

@@ -9,15 +9,15 @@ use crate::harness::{balsa, etcdctl, free_port, http_get, run};
 
 /// Adds a learner without starting it. Returns its number and its id.
 fn add_learner(cluster: &mut Cluster, binary: &Path) -> (usize, String) {
-    let at = cluster.add_node(binary);
-    let url = format!("--peer-urls=http://127.0.0.1:{}", cluster.nodes[at].peer_port);
-    cluster.ctl(0, &["member", "add", &cluster.nodes[at].name, "--learner", &url]);
+    let at = cluster.add(binary);
+    let url = format!("--peer-urls={}", cluster.members[at].peer_url());
+    cluster.ctl(0, &["member", "add", &cluster.members[at].name, "--learner", &url]);
     (at, cluster.member_id_of_url(at))
 }
 
 fn start_learner(cluster: &mut Cluster, at: usize) {
     cluster.spawn(at);
-    let port = cluster.nodes[at].ports.client;
+    let port = cluster.members[at].ports.client;
     eventually("the learner serves clients", || {
         http_get(port, "/metrics").is_some_and(|page| page.contains("\netcd_server_is_learner 1\n"))
     });
@@ -52,8 +52,8 @@ fn user_known_by_certificate_promotes_a_learner_through_a_follower() {
     let server = authority.issue("server", Usage::Both);
     let (root, guest) = (authority.issue("root", Usage::Client), authority.issue("guest", Usage::Client));
     let secure = format!("https://127.0.0.1:{}", free_port());
-    cluster.nodes[1].tls_flags = vec![
-        format!("--listen-client-urls=http://127.0.0.1:{},{secure}", cluster.nodes[1].ports.client),
+    cluster.members[1].tls_flags = vec![
+        format!("--listen-client-urls=http://127.0.0.1:{},{secure}", cluster.members[1].ports.client),
         format!("--cert-file={}", server.cert),
         format!("--key-file={}", server.key),
         format!("--trusted-ca-file={}", authority.file()),

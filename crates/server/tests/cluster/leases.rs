@@ -19,14 +19,14 @@ async fn grant(connection: &Connection) {
 }
 
 fn has_line(cluster: &Cluster, at: usize, line: &str) -> bool {
-    http_get(cluster.nodes[at].ports.client, "/metrics").is_some_and(|page| page.lines().any(|l| l == line))
+    http_get(cluster.members[at].ports.client, "/metrics").is_some_and(|page| page.lines().any(|l| l == line))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn deposed_leader_passes_waiting_requests_to_its_successor() {
     let cluster = Cluster::start_balsa(3, &[]);
     let old = cluster.leader();
-    let connection = Connection::open(cluster.nodes[old].ports.client).await;
+    let connection = Connection::open(cluster.members[old].ports.client).await;
     grant(&connection).await;
     let request = pb::LeaseKeepAliveRequest { id: LEASE };
     let renewed = connection.unary::<pb::LeaseKeepAliveResponse>(KEEP_ALIVE, None, &request).await;
@@ -51,7 +51,7 @@ async fn deposed_leader_passes_waiting_requests_to_its_successor() {
 async fn leader_renews_a_lease_only_while_it_reaches_a_quorum() {
     let cluster = Cluster::start_with_links(3, &[]);
     let leader = cluster.leader();
-    let connection = Connection::open(cluster.nodes[leader].ports.client).await;
+    let connection = Connection::open(cluster.members[leader].ports.client).await;
     grant(&connection).await;
     cluster.links().isolate(leader);
     let mut renewal = connection.call(KEEP_ALIVE, None, &pb::LeaseKeepAliveRequest { id: LEASE }).await;
@@ -63,7 +63,7 @@ async fn leader_renews_a_lease_only_while_it_reaches_a_quorum() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn lease_has_its_time_during_changes_of_the_leader() {
     let cluster = Cluster::start_balsa(3, &[]);
-    let connection = Connection::open(cluster.nodes[0].ports.client).await;
+    let connection = Connection::open(cluster.members[0].ports.client).await;
     grant(&connection).await;
     let (stop, mut stopped) = tokio::sync::oneshot::channel::<()>();
     let asking = tokio::spawn(async move {
@@ -76,4 +76,26 @@ async fn lease_has_its_time_during_changes_of_the_leader() {
     (1..30).for_each(|nth| cluster.move_leader(nth % 2));
     let _ = stop.send(());
     asking.await.expect("no failed request");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn follower_answers_many_renewals_in_order_with_either_leader() {
+    let Some(go) = crate::harness::wheel_or_skip() else { return };
+    let balsa = crate::harness::balsa();
+    let mut cluster = Cluster::unstarted(&[&balsa, &balsa, &go.etcd], &[]);
+    (0..2).for_each(|at| cluster.members[at].flags.push("--emulated-version=3.5".into()));
+    (0..3).for_each(|at| cluster.spawn(at));
+    (0..3).for_each(|at| cluster.wait(at));
+    let port = cluster.members[0].ports.client;
+    grant(&Connection::open(port).await).await;
+    let ids = Vec::from_iter((0..600).map(|n| if n % 100 == 3 { 8 } else { LEASE }));
+    let body = String::from_iter(ids.iter().map(|id| format!(r#"{{"ID":{id}}}"#)));
+    for leader in [1, 2, 1] {
+        cluster.move_leader(leader);
+        let request = cluster::http::Request::new("POST", "/v3/lease/keepalive").close();
+        let text = request.send(port, body.as_bytes()).unwrap().text();
+        let answers =
+            text.lines().filter(|line| line.starts_with('{')).map(|line| line.contains(r#""TTL":"600""#));
+        assert!(answers.eq(ids.iter().map(|id| *id == LEASE)), "{text}");
+    }
 }

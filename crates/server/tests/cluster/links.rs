@@ -13,7 +13,7 @@ fn others_replace_a_leader_whose_links_are_full_of_long_proposals() {
     cluster.move_leader(0);
     for at in [1, 2] {
         cluster.links().delay(at, 0, Duration::from_millis(400));
-        let port = cluster.nodes[at].ports.client;
+        let port = cluster.members[at].ports.client;
         let put = format!(r#"{{"key":"AAAA","value":"{}"}}"#, "A".repeat(1_900_000));
         std::thread::spawn(move || Request::new("POST", "/v3/kv/put").send(port, put.as_bytes()));
     }

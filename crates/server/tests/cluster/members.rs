@@ -26,9 +26,9 @@ fn eventually(cluster: &Cluster, at: usize, args: &[&str]) -> String {
 
 /// Adds a member as learner, and promotes it. Returns its number.
 fn join(cluster: &mut Cluster) -> usize {
-    let at = cluster.add_node(&balsa());
-    let node = &cluster.nodes[at];
-    let (name, url) = (node.name.clone(), format!("--peer-urls=http://127.0.0.1:{}", node.peer_port));
+    let at = cluster.add(&balsa());
+    let node = &cluster.members[at];
+    let (name, url) = (node.name.clone(), format!("--peer-urls={}", node.peer_url()));
     let follower = cluster.follower();
     eventually(cluster, follower, &["member", "add", &name, "--learner", &url]);
     cluster.spawn(at);
@@ -63,7 +63,7 @@ fn change_members(initial_count: usize) {
     eventually(&cluster, leader, &["member", "remove", &id]);
     assert_eq!(cluster.wait_exit(leader), Some(0), "{}", cluster.log(leader));
     cluster.wait_log(leader, r#""error":"the member has been permanently removed from the cluster""#);
-    cluster.nodes[leader].is_removed = true;
+    cluster.members[leader].is_removed = true;
     let next = cluster.leader();
     cluster.put_many(next, "m", 50);
 
@@ -72,14 +72,13 @@ fn change_members(initial_count: usize) {
     let id = cluster.member_id(dead);
     cluster.kill(dead);
     eventually(&cluster, next, &["member", "remove", &id]);
-    cluster.nodes[dead].is_removed = true;
+    cluster.members[dead].is_removed = true;
     let sixth = join(&mut cluster);
     cluster.put_many(sixth, "n", 50);
     cluster.wait_converged();
 
     // Kills all members at the same time.
-    let running: Vec<usize> =
-        (0..cluster.nodes.len()).filter(|at| cluster.nodes[*at].member.is_some()).collect();
+    let running: Vec<usize> = (0..cluster.members.len()).filter(|at| cluster.is_started(*at)).collect();
     running.iter().for_each(|at| cluster.kill(*at));
     // The removed leader must exit after its start, although no other member is running.
     cluster.spawn(leader);
@@ -106,8 +105,8 @@ fn log_shows_whether_a_restarted_member_still_belongs_to_the_cluster() {
 
         // Another cluster takes over the address of the first member.
         cluster.kill(0);
-        cluster.nodes[0].data_dir = cluster.dir.path().join("other");
-        cluster.nodes[0].flags = vec!["--initial-cluster-token=other".into()];
+        cluster.members[0].data_dir = cluster.dir.path().join("other");
+        cluster.members[0].flags = vec!["--initial-cluster-token=other".into()];
         cluster.spawn(0);
         (0..2).for_each(|at| drop(cluster.wait_log(at, r#""error":"cluster ID mismatch""#)));
     }
@@ -116,20 +115,21 @@ fn log_shows_whether_a_restarted_member_still_belongs_to_the_cluster() {
 #[test]
 fn first_start_waits_until_its_name_can_be_resolved() {
     let mut cluster = Cluster::unstarted(&[&balsa()], &[]);
-    let (hosts, port) = (cluster.dir.path().join("hosts"), cluster.nodes[0].peer_port);
+    let (hosts, port) = (cluster.dir.path().join("hosts"), cluster.members[0].peer_port);
     std::fs::write(&hosts, "").expect("a file");
     std::fs::write(cluster.dir.path().join("nsswitch.conf"), "hosts: files\n").expect("a file");
     let mount = r#"mount --bind "$1/hosts" /etc/hosts && mount --bind "$1/nsswitch.conf" /etc/nsswitch.conf"#;
-    match Namespace::unprivileged(mount, cluster.dir.path()) {
-        Ok(namespace) => cluster.nodes[0].namespace = Some(Arc::new(namespace)),
+    let namespace = match Namespace::unprivileged(mount, cluster.dir.path()) {
+        Ok(namespace) => namespace,
         Err(reason) => return skip::not_permitted(format!("no hosts file for the member: {reason}")),
-    }
-    cluster.nodes[0].flags = vec![format!("--initial-cluster=m0=http://m0.example.com:{port}")];
+    };
+    cluster.members[0].wrapper = namespace.wrapper();
+    cluster.members[0].flags = vec![format!("--initial-cluster=m1=http://m1.example.com:{port}")];
     cluster.spawn(0);
     cluster.wait_log(0, "failed to resolve URL Host");
-    std::fs::write(&hosts, "127.0.0.1 m0.example.com\n").expect("a file");
+    std::fs::write(&hosts, "127.0.0.1 m1.example.com\n").expect("a file");
     cluster.wait(0);
-    assert!(cluster.ctl(0, &["member", "list"]).contains("http://m0.example.com:"));
+    assert!(cluster.ctl(0, &["member", "list"]).contains("http://m1.example.com:"));
 }
 
 #[test]
@@ -140,17 +140,17 @@ fn data_and_wal_directories_may_be_mount_points_in_a_read_only_directory() {
         mount -t tmpfs none data && mount -t tmpfs none wal && mkdir data/lost+found wal/lost+found &&
         mount -o remount,bind,ro "$1""#;
     let namespace = match Namespace::unprivileged(mount, &root) {
-        Ok(namespace) => Arc::new(namespace),
+        Ok(namespace) => namespace,
         Err(reason) => return skip::not_permitted(format!("no mount points for the member: {reason}")),
     };
-    cluster.nodes[0].namespace = Some(namespace.clone());
-    cluster.nodes[0].flags =
+    cluster.members[0].wrapper = namespace.wrapper();
+    cluster.members[0].flags =
         ["data", "wal"].map(|dir| format!("--{dir}-dir={}", root.join(dir).display())).into();
     cluster.restart(0);
     cluster.ctl(0, &["put", "k", "value"]);
     for server in servers_3_7() {
         cluster.kill(0);
-        cluster.nodes[0].binary = server;
+        cluster.members[0].program = server;
         cluster.restart(0);
         assert!(cluster.ctl(0, &["get", "k"]).contains("value"));
     }
@@ -204,7 +204,7 @@ fn leadership_transfer_does_not_cause_failed_writes() {
     let mut writers: [Vec<_>; 3] = std::array::from_fn(|at| {
         let start = |_| {
             let (endpoint, stop, written) =
-                (cluster.nodes[at].ports.endpoint(), stops[at].clone(), written[at].clone());
+                (cluster.members[at].ports.endpoint(), stops[at].clone(), written[at].clone());
             std::thread::spawn(move || write_until(&endpoint, &stop, &written))
         };
         (0..WRITERS).map(start).collect()

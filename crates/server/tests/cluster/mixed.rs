@@ -33,7 +33,7 @@ fn simple_tokens_are_accepted_by_members_of_both_implementations() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     for &(issuer, verifier) in directions {
         runtime.block_on(async {
-            let open = |at: usize| Connection::open(cluster.nodes[at].ports.client);
+            let open = |at: usize| Connection::open(cluster.members[at].ports.client);
             let (issuer, verifier) = (open(issuer).await, open(verifier).await);
             // A linearizable read waits until the member has enabled auth. It is refused afterwards.
             let read = pb::RangeRequest { key: "a".into(), ..Default::default() };

@@ -24,7 +24,7 @@ struct Target {
 
 impl Target {
     fn new(cluster: &Cluster, at: usize) -> Target {
-        let port = cluster.nodes[at].ports.peer;
+        let port = cluster.members[at].ports.peer;
         let cluster_id = http::cluster_id(port).expect("the cluster's id");
         Target { port, from: Ipv4Addr::LOCALHOST, id: cluster.member_id(at), cluster_id }
     }
@@ -173,7 +173,7 @@ fn lock_is_not_granted_to_an_expired_session_and_survives_a_new_leader() {
     let mut cluster = Cluster::start_balsa(3, &[]);
     let leader = cluster.leader();
     let follower = cluster.follower();
-    let endpoint = cluster.nodes[follower].ports.endpoint();
+    let endpoint = cluster.members[follower].ports.endpoint();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
         .enable_all()

@@ -16,7 +16,7 @@ fn with_client(cluster: &Cluster, work: impl AsyncFnOnce(Client)) {
 
 /// Returns the used and the live bytes of the first pattern.
 fn sizes(cluster: &Cluster, at: usize) -> [f64; 2] {
-    let page = http_get(cluster.nodes[at].ports.client, "/metrics").expect("metrics");
+    let page = http_get(cluster.members[at].ports.client, "/metrics").expect("metrics");
     ["balsa_prefix_quota_used_bytes", "balsa_prefix_quota_live_bytes"].map(|name| {
         let line = page.lines().find(|line| line.starts_with(name));
         line.and_then(|line| line.rsplit(' ').next()?.parse().ok()).expect("a value")

@@ -30,7 +30,7 @@ fn start(flags: &[&str]) -> Cluster {
 }
 
 fn database(cluster: &Cluster, at: usize) -> PathBuf {
-    cluster.nodes[at].data_dir.join("member/snap/db")
+    cluster.members[at].data_dir.join("member/snap/db")
 }
 
 /// Flips `bits` in the bytes of a database that `choose` returns.
@@ -65,12 +65,12 @@ fn remove_kept_files(cluster: &Cluster, at: usize) -> usize {
 }
 
 fn wait_state(cluster: &Cluster, at: usize, wanted: &str) {
-    let page = || http_get(cluster.nodes[at].ports.client, "/health?detailed=true&serializable=true");
+    let page = || http_get(cluster.members[at].ports.client, "/health?detailed=true&serializable=true");
     let has_state =
         |page: String| serde_json::from_str(&page).is_ok_and(|page: Value| page["data"]["state"] == wanted);
     let begun = Instant::now();
     while !page().is_some_and(has_state) {
-        assert!(begun.elapsed() < WAIT_MAX, "m{at} is not {wanted}\n{}", cluster.logs());
+        assert!(begun.elapsed() < WAIT_MAX, "member {at} is not {wanted}\n{}", cluster.logs());
         std::thread::sleep(Duration::from_millis(30));
     }
 }
@@ -98,6 +98,8 @@ fn damage_is_reported_by_default_and_nothing_is_changed() {
     for _ in 0..2 {
         let refused = cluster.ctl_of(&[2], &["get", "fixed", "--consistency=s", "--command-timeout=2s"]);
         assert!(refused.out.is_empty() && refused.err.contains("its data is damaged"), "{}", refused.err);
+        let refused = cluster.ctl_of(&[2], &["put", "fixed", "new", "--command-timeout=2s"]);
+        assert!(refused.out.is_empty() && refused.err.contains("its data is damaged"), "{}", refused.err);
         assert_eq!(cluster.ctl_of(&[2, 0], &["get", "fixed"]).out, b"fixed\nprecious\n");
         cluster.stop(2);
         cluster.spawn(2);
@@ -107,7 +109,7 @@ fn damage_is_reported_by_default_and_nothing_is_changed() {
     assert!(String::from_utf8_lossy(&explained.out).contains("fixed"), "{}", explained.err);
     let printed = cluster.ctl_of(&[0], &["diagnostic"]);
     let report = String::from_utf8_lossy(&printed.out);
-    assert!(report.contains("m2 has found that its data is damaged"), "{report}{}", printed.err);
+    assert!(report.contains("m3 has found that its data is damaged"), "{report}{}", printed.err);
     assert_eq!(report.matches("has found that").count(), 1);
 
     cluster.stop(2);
@@ -115,7 +117,7 @@ fn damage_is_reported_by_default_and_nothing_is_changed() {
     cluster.spawn(2);
     assert_eq!(cluster.wait_exit(2), Some(1));
     cluster.wait_log(2, "start this one with --auto-repair");
-    cluster.nodes[2].flags.push("--auto-repair".into());
+    cluster.members[2].flags.push("--auto-repair".into());
     cluster.restart(2);
     cluster.wait_converged();
     assert_eq!(std::fs::read(&kept_files(&cluster, 2)[0]).unwrap(), [1; 10_000]);
@@ -228,7 +230,7 @@ fn copy_of_unnoticed_damage_causes_a_dispute_that_the_operator_settles() {
     let path = dir.path().join("file").display().to_string();
     let refused = cluster.ctl_of(&[0], &["snapshot", "save", &path]).err;
     assert!(refused.contains("damaged or disputed"), "{refused}");
-    let replace = ["member", "replace", "m1", "--no-wait", "--command-timeout=1s", "--state-dir", &path];
+    let replace = ["member", "replace", "m2", "--no-wait", "--command-timeout=1s", "--state-dir", &path];
     eventually("the refusal", || cluster.ctl_of(&[0], &replace).err.contains("db.needs-repair"));
 
     cluster.restart(1);
@@ -242,7 +244,7 @@ fn return_with_dispute(damaged: usize) -> Cluster {
     let mut cluster = with_lagging_member();
     flip(&cluster, damaged, 1, starts_of(b"precious"));
     let dispute = format!("member/data.disputed.{}.0", cluster.member_id(0));
-    std::fs::write(cluster.nodes[2].data_dir.join(dispute), "").expect("the file");
+    std::fs::write(cluster.members[2].data_dir.join(dispute), "").expect("the file");
     cluster.spawn(2);
     cluster
 }
@@ -278,7 +280,7 @@ fn two_members_that_started_empty_do_not_outvote_the_one_with_the_data() {
     eventually("a new cluster in the old term", || {
         for at in [1, 2] {
             cluster.kill(at);
-            std::fs::remove_dir_all(&cluster.nodes[at].data_dir).unwrap();
+            std::fs::remove_dir_all(&cluster.members[at].data_dir).unwrap();
         }
         [1, 2].into_iter().for_each(|at| cluster.spawn(at));
         [1, 2].into_iter().for_each(|at| cluster.wait(at));
@@ -316,17 +318,17 @@ fn missing_database_is_repaired_and_go_etcd_starts_on_the_result() {
     cluster.restart(2);
     cluster.wait_log(2, "repaired the database");
     cluster.stop(2);
-    (cluster.nodes[2].binary, cluster.nodes[2].flags) = (reference.etcd.clone(), Vec::new());
+    (cluster.members[2].program, cluster.members[2].flags) = (reference.etcd.clone(), Vec::new());
     cluster.restart(2);
     cluster.stop(1);
     cluster.restart(1);
     wait_state(&cluster, 1, "intact");
-    let metrics = http_get(cluster.nodes[2].ports.client, "/metrics").unwrap();
+    let metrics = http_get(cluster.members[2].ports.client, "/metrics").unwrap();
     assert!(metrics.contains("\netcd_mvcc_hash_rev_duration_seconds_count 0\n"));
 
     cluster.put_many(2, "go", 10);
     cluster.stop(2);
-    (cluster.nodes[2].binary, cluster.nodes[2].flags) = (balsa(), cluster.nodes[0].flags.clone());
+    (cluster.members[2].program, cluster.members[2].flags) = (balsa(), cluster.members[0].flags.clone());
     cluster.spawn(2);
     wait_state(&cluster, 2, "intact");
     assert_eq!(kept_files(&cluster, 2).len(), 0, "the file that Go etcd has written needs no repair");
@@ -339,7 +341,7 @@ fn only_members_of_the_cluster_get_a_copy() {
     let (id, member) = (response["header"]["cluster_id"].as_u64().unwrap(), cluster.member_id(1));
     for (id, from, status) in [(id ^ 1, &*member, 412), (id, "abc", 403), (id, &member, 409)] {
         let request = Request::new("POST", "/balsa/data/1/copy/1").peer(&format!("{id:x}"), from);
-        let response = request.send(cluster.nodes[0].ports.peer, b"").unwrap();
+        let response = request.send(cluster.members[0].ports.peer, b"").unwrap();
         assert_eq!(response.status, status, "{}", response.text());
     }
 }

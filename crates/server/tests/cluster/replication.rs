@@ -65,6 +65,20 @@ fn new_leader_is_elected_when_the_leader_is_killed() {
 }
 
 #[test]
+fn rebooted_follower_gets_what_has_left_the_leaders_memory_from_its_wal() {
+    // The limit leaves 4 MiB for the entries. A new leader would not hold them.
+    let flags = ["--memory-limit-bytes=268435456", "--slow-disk-handover=0", "--election-timeout=3000"];
+    let mut cluster = Cluster::start_balsa(3, &flags);
+    let (leader, follower) = (cluster.leader(), cluster.follower());
+    cluster.kill(follower);
+    cluster.put_long(leader, "k", 600, 64 << 10);
+    cluster.restart(follower);
+    cluster.wait_converged();
+    cluster.wait_log(leader, "sending entries from the WAL");
+    assert!(!cluster.log(leader).contains("sending database snapshot"));
+}
+
+#[test]
 fn member_that_is_far_behind_receives_a_snapshot() {
     let mut cluster = Cluster::start_balsa(3, &SHORT_LOG);
     cluster.ctl(0, &["put", "a", "1"]);
@@ -129,11 +143,11 @@ fn watch_receives_each_event_once_while_its_member_applies_a_snapshot() {
     let cluster = Cluster::start_balsa(3, &SHORT_LOG);
     cluster.ctl(0, &["put", "a", "1"]);
     let (follower, leader) = (cluster.follower(), cluster.leader());
-    let endpoint = cluster.nodes[follower].ports.endpoint();
+    let endpoint = cluster.members[follower].ports.endpoint();
     let watcher = std::thread::spawn(move || watch_revisions(&endpoint, 300));
     eventually("the watch is registered", || {
         let page =
-            crate::harness::http_get(cluster.nodes[follower].ports.client, "/metrics").unwrap_or_default();
+            crate::harness::http_get(cluster.members[follower].ports.client, "/metrics").unwrap_or_default();
         page.contains("etcd_debugging_mvcc_watcher_total 1\n")
     });
     cluster.signal(follower, "-STOP");
@@ -190,7 +204,7 @@ fn balsa_and_go_etcd_exchange_snapshots_and_entries() {
     let Some(reference) = reference_or_skip() else { return };
     let (ours, theirs) = (balsa(), reference.etcd.clone());
     let mut cluster = Cluster::unstarted(&[&theirs, &ours, &ours], &["--snapshot-count=100"]);
-    for node in &mut cluster.nodes[1..] {
+    for node in &mut cluster.members[1..] {
         node.flags.push("--snapshot-catchup-entries=50".into());
         node.flags.extend(reference.emulation_flags());
     }

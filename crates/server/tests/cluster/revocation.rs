@@ -7,11 +7,11 @@ use cluster::http::Request;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
+use crate::cluster::tls::peer_flags;
 use crate::harness::cluster::Cluster;
 use crate::harness::pki::{Identity, TestCa, Usage};
 use crate::harness::server::eventually;
 use crate::harness::{Member, Ports, balsa, free_port};
-use crate::tls::peer_flags;
 
 const CLOSED: &str = "closed connection because its certificate is revoked";
 
@@ -34,7 +34,7 @@ fn revoked_member_neither_receives_nor_writes() {
     let authority = TestCa::new(&dir, "authority");
     let members = ["m0", "m1", "m2", "former"].map(|name| authority.issue(name, Usage::Both));
     let list = revoke(&authority, &members[3], &dir);
-    for (at, node) in cluster.nodes.iter_mut().enumerate() {
+    for (at, node) in cluster.members.iter_mut().enumerate() {
         node.peer_scheme = "https";
         node.tls_flags = peer_flags(&authority, &members[at]);
         // The member that is going to be revoked does not cooperate.

@@ -77,7 +77,9 @@ fn alarm_stays_if_an_operator_has_raised_it_or_the_flag_is_off() {
     automatic.wait_log(0, CLEARED);
     assert_eq!([&held, &manual, &automatic].map(|cluster| accepts_writes(cluster, 0)), [false, false, true]);
     manual.ctl(0, &["alarm", "disarm"]);
-    eventually("the origin is forgotten", || !manual.nodes[0].data_dir.join("member/nospace.quota").exists());
+    eventually("the origin is forgotten", || {
+        !manual.members[0].data_dir.join("member/nospace.quota").exists()
+    });
     assert!(!manual.log(0).contains("automatic defragmentation"));
 }
 
@@ -85,9 +87,9 @@ fn alarm_stays_if_an_operator_has_raised_it_or_the_flag_is_off() {
 fn restart_with_a_higher_quota_clears_the_alarm() {
     let mut cluster = Cluster::start_balsa(1, &["--quota-backend-bytes=10000000"]);
     fill(&cluster);
-    eventually("the origin is saved", || cluster.nodes[0].data_dir.join("member/nospace.quota").exists());
+    eventually("the origin is saved", || cluster.members[0].data_dir.join("member/nospace.quota").exists());
     cluster.stop(0);
-    cluster.nodes[0].flags.push("--quota-backend-bytes=100000000".into());
+    cluster.members[0].flags.push("--quota-backend-bytes=100000000".into());
     cluster.restart(0);
     cluster.wait_log(0, CLEARED);
     assert!(accepts_writes(&cluster, 0));

@@ -14,7 +14,7 @@ fn paused_leader_reports_late_heartbeats() {
     std::thread::sleep(std::time::Duration::from_millis(400));
     cluster.signal(leader, "CONT");
     cluster.wait_log(leader, "leader failed to send out heartbeat on time");
-    let page = http_get(cluster.nodes[leader].ports.client, "/metrics").expect("metrics");
+    let page = http_get(cluster.members[leader].ports.client, "/metrics").expect("metrics");
     let count = page.lines().find_map(|line| line.strip_prefix("etcd_server_heartbeat_send_failures_total "));
     assert!(count.is_some_and(|count| count != "0"), "{count:?}");
 }
@@ -26,7 +26,7 @@ fn member_without_a_quorum_reports_unanswered_reads() {
     }
     let mut cluster = Cluster::start_balsa(2, &[]);
     cluster.kill(1);
-    let port = cluster.nodes[0].ports.client;
+    let port = cluster.members[0].ports.client;
     eventually("the leader is lost", || {
         http_get(port, "/metrics").is_some_and(|page| page.contains("\netcd_server_has_leader 0\n"))
     });

@@ -1,11 +1,12 @@
 //! What the clients of a sick member see.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use prost::Message as _;
 use proto::etcdserverpb as pb;
 
+use crate::harness::WAIT_MAX;
 use crate::harness::cluster::Cluster;
 use crate::harness::grpc::{Connection, Transport};
 use crate::harness::server::{eventually, eventually_async};
@@ -70,7 +71,7 @@ async fn clients_leave_a_member_that_is_cut_from_the_leader_and_come_back() {
     let leader = cluster.leader();
     let (sick, other) = ((leader + 1) % 3, (leader + 2) % 3);
     let leader_id = cluster.member_id(leader);
-    let port = cluster.nodes[sick].ports.client;
+    let port = cluster.members[sick].ports.client;
     let (grpc, http) = (Connection::open(port).await, Connection::open_with(port, Transport::Gateway).await);
     let create = pb::WatchCreateRequest { key: "k".into(), ..Default::default() };
     let watch =
@@ -135,7 +136,7 @@ async fn clients_leave_a_member_that_is_cut_from_the_leader_and_come_back() {
 async fn isolated_member_admits_calls_that_come_back() {
     let cluster = Cluster::start_with_links(3, &FLAGS);
     let sick = cluster.follower();
-    let port = cluster.nodes[sick].ports.client;
+    let port = cluster.members[sick].ports.client;
     cluster.links().isolate(sick);
     eventually_async("refusals of the first attempts", async || {
         errors_of(port, "grpc-go/1.82.1", 9).await[7..] == [REPEAT, ADMITTED]
@@ -143,7 +144,34 @@ async fn isolated_member_admits_calls_that_come_back() {
     })
     .await;
     assert_eq!(errors_of(port, "unknown", 1).await, [ADMITTED]);
-    eventually("a write at the next endpoint", || {
-        cluster.ctl_of(&[sick, (sick + 1) % 3], &["put", "k", "v"]).code == Some(0)
-    });
+    let start = Instant::now();
+    loop {
+        let put = cluster.ctl_of(&[sick, (sick + 1) % 3], &["put", "k", "v"]);
+        if put.code == Some(0) {
+            break;
+        }
+        assert!(start.elapsed() < WAIT_MAX, "no write at the next endpoint: {}\n{}", put.err, cluster.logs());
+    }
+}
+
+#[tokio::test]
+async fn go_client_keeps_its_connection_while_the_quorum_stays_lost() {
+    let mut cluster = Cluster::start_balsa(3, &FLAGS);
+    [1, 2].into_iter().for_each(|at| cluster.kill(at));
+    let port = cluster.members[0].ports.client;
+    let get = async |client: h2::client::SendRequest<Bytes>, key: u8| {
+        let range = request("/etcdserverpb.KV/Range", "grpc-go/1.82.1");
+        let (response, mut body) = client.ready().await.ok()?.send_request(range, false).ok()?;
+        body.send_data(vec![0, 0, 0, 0, 3, 10, 1, key].into(), true).ok()?;
+        let response = tokio::time::timeout(Duration::from_secs(5), response).await.ok()?.ok()?;
+        Some(response.headers().get("grpc-message")?.to_str().ok()?.contains("still cannot serve"))
+    };
+    eventually_async("a lasting fault", async || get(connect(port).await, 0).await == Some(true)).await;
+
+    // After a second of other refusals, the member would end the connection.
+    let client = connect(port).await;
+    for key in 1..=4 {
+        assert_eq!(get(client.clone(), key).await, Some(true));
+        tokio::time::sleep(Duration::from_millis(600)).await;
+    }
 }

@@ -37,7 +37,7 @@ fn tls_cluster(binary: &Path) -> (Cluster, TestCa, Identity) {
     let mut cluster = Cluster::unstarted(&[binary; 3], &[]);
     let authority = TestCa::new(cluster.dir.path(), "authority");
     let member = authority.issue("member", Usage::Both);
-    for node in &mut cluster.nodes {
+    for node in &mut cluster.members {
         node.peer_scheme = "https";
         node.tls_flags = peer_flags(&authority, &member);
         node.tls_flags.extend(client_flags(&authority, &member, node.ports.client));
@@ -75,7 +75,7 @@ fn members_of_a_go_cluster_with_tls_are_replaced_by_balsa_and_back() {
     let Some(go) = reference_or_skip() else { return };
     let (ours, theirs) = (balsa(), go.etcd.clone());
     let (mut cluster, authority, member) = tls_cluster(&theirs);
-    for node in &mut cluster.nodes {
+    for node in &mut cluster.members {
         // Not every version of etcd supports an address with and without TLS.
         node.tls_flags = peer_flags(&authority, &member);
     }
@@ -101,15 +101,15 @@ fn plain_cluster_becomes_one_with_tls_member_by_member() {
     // First, all members get the files for TLS. Then the URLs are changed one after the other.
     for at in 0..3 {
         cluster.stop(at);
-        cluster.nodes[at].tls_flags = peer_flags(&authority, &member);
+        cluster.members[at].tls_flags = peer_flags(&authority, &member);
         cluster.restart(at);
     }
     for at in 0..3 {
-        let (id, port) = (cluster.member_id(at), cluster.nodes[at].peer_port);
+        let (id, port) = (cluster.member_id(at), cluster.members[at].peer_port);
         let url = format!("--peer-urls=https://127.0.0.1:{port}");
         cluster.ctl(cluster.leader(), &["member", "update", &id, &url]);
         cluster.stop(at);
-        cluster.nodes[at].peer_scheme = "https";
+        cluster.members[at].peer_scheme = "https";
         cluster.restart(at);
     }
     load.wait_for_total(100);
@@ -162,7 +162,7 @@ fn certificates_authority_and_revocations_are_renewed_under_load() {
     let (good, bad) = (old.issue("good", Usage::Client), old.issue("bad", Usage::Client));
     let other = old.issue("other", Usage::Client);
     old.revoke(&other, &crl);
-    for node in &mut cluster.nodes {
+    for node in &mut cluster.members {
         for flag in &mut node.tls_flags {
             *flag = flag.replace(&old.file(), &bundle.display().to_string());
         }
@@ -178,7 +178,7 @@ fn certificates_authority_and_revocations_are_renewed_under_load() {
             key_file: good.key.clone(),
             ..Default::default()
         }),
-        ..client::Options::new([format!("https://{}", cluster.nodes[at].ports.endpoint())])
+        ..client::Options::new([format!("https://{}", cluster.members[at].ports.endpoint())])
     };
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
@@ -250,7 +250,7 @@ fn cluster_of_configuration_files_serves_clients_with_certificates() {
     let (mut cluster, authority, member) = tls_cluster(&binary);
     let initial = cluster.initial();
     for at in 0..3 {
-        let (node, plain) = (&cluster.nodes[at], crate::harness::free_port());
+        let (node, plain) = (&cluster.members[at], crate::harness::free_port());
         let (name, dir) = (&node.name, node.data_dir.display());
         let (client, peer) = (node.ports.client, node.ports.peer);
         let (cert, key, ca) = (&member.cert, &member.key, authority.file());
@@ -270,7 +270,8 @@ fn cluster_of_configuration_files_serves_clients_with_certificates() {
         );
         let file = cluster.dir.path().join(format!("{name}.yaml"));
         std::fs::write(&file, text).expect("a file");
-        cluster.nodes[at].config_file = Some(file);
+        // A member with a file ignores its other flags.
+        cluster.members[at].flags.push(format!("--config-file={}", file.display()));
     }
     (0..3).for_each(|at| cluster.spawn(at));
 
@@ -288,5 +289,5 @@ fn cluster_of_configuration_files_serves_clients_with_certificates() {
     for line in ["ignoring client auto TLS since certs given", "ignoring peer auto TLS since certs given"] {
         cluster.wait_log(0, line);
     }
-    assert!(!cluster.nodes[0].data_dir.join("fixtures").exists());
+    assert!(!cluster.members[0].data_dir.join("fixtures").exists());
 }

@@ -398,6 +398,8 @@ fn check_perf_has_the_same_result_for_throughput_as_with_go_etcd() {
         |all: &[(String, String)]| all.iter().map(|(_, criterion)| criterion.clone()).collect::<Vec<_>>();
     assert_eq!(criteria(&ours), ["Throughput", "Slowest", "Stddev", ""], "{ours:?}");
     assert_eq!(criteria(&ours), criteria(&go));
-    // If the machine is too busy for one server, it may be too busy for both.
-    assert!(ours[0].0 == "PASS" || go[0].0 != "PASS", "{ours:?} compared with {go:?}");
+    // The verdict is a timing, so it needs a machine that runs nothing else.
+    if crate::harness::long_tests_enabled() {
+        assert!(ours[0].0 == "PASS" || go[0].0 != "PASS", "{ours:?} compared with {go:?}");
+    }
 }

@@ -1,9 +1,9 @@
 //! Committed entries with arbitrary content, from another member or in an existing log. Members must continue, stay
 //! consistent, and be able to restart.
+use crate::compat::mutate::{Change, groups, mutate_message, nested_txn, put_bytes};
 use crate::harness::cluster::Cluster;
 use crate::harness::server::{Server, eventually};
 use crate::harness::{Ports, long_tests_enabled};
-use crate::mutate::{Change, groups, mutate_message, nested_txn, put_bytes};
 use bytes::Bytes;
 use cluster::http;
 use prost::Message as _;
@@ -235,7 +235,7 @@ fn forward(cluster: &Cluster, ids: &[u64], (from, to): (usize, usize), entries: 
         ..Default::default()
     };
     let body = message.encode_to_vec();
-    let port = cluster.nodes[to].ports.peer;
+    let port = cluster.members[to].ports.peer;
     let cluster_id = http::cluster_id(port).expect("an id");
     let request = http::Request::new("POST", "/raft").peer(&cluster_id, &format!("{:x}", ids[from]));
     let response = request.send(port, &body).expect("a response");

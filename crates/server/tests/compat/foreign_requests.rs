@@ -1,9 +1,9 @@
 //! Compares the responses to random requests, and the resulting data, between Balsa and Go etcd. The requests are also
 //! malformed, so client libraries would refuse to send most of them.
+use crate::compat::mutate::{Change, groups, mutate_message, nested_txn};
 use crate::harness::cluster::Cluster;
 use crate::harness::grpc::{CallResult, Connection};
 use crate::harness::{Member, Ports, Reference, balsa, long_tests_enabled, reference_or_skip};
-use crate::mutate::{Change, groups, mutate_message, nested_txn};
 use prost::Message as _;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::compare::TargetUnion;
@@ -275,7 +275,7 @@ fn assert_members_stay_consistent(
 ) {
     let (mut random, seeds) = (StdRng::seed_from_u64(5), seeds());
     for round in 0..rounds {
-        let ports: Vec<u16> = cluster.nodes.iter().map(|node| node.ports.client).collect();
+        let ports: Vec<u16> = cluster.members.iter().map(|node| node.ports.client).collect();
         run(async {
             let mut connections = Vec::new();
             for port in ports {
@@ -285,13 +285,13 @@ fn assert_members_stay_consistent(
                 let (method, bytes) = request(&mut random, &seeds, change);
                 if !skips(method, &bytes) {
                     let response = call(&connections[n % 3], method, &bytes).await;
-                    let log = || cluster.nodes[n % 3].member.as_ref().map(Member::log_tail);
+                    let log = || cluster.members[n % 3].log_tail();
                     assert!(
                         response.is_some(),
                         "round {round}, member {}: no response to {method} {}\n{}",
                         n % 3,
                         shorten(&bytes),
-                        log().unwrap_or_default()
+                        log()
                     );
                 }
             }
@@ -336,7 +336,7 @@ fn member_in_a_go_cluster_stays_consistent_with_random_requests() {
     let Some(reference) = reference_or_skip() else { return };
     let (go, ours) = (reference.etcd.as_path(), balsa());
     let mut cluster = Cluster::unstarted(&[&ours, go, go], &["--bcrypt-cost=4"]);
-    cluster.nodes[0].flags.extend(reference.emulation_flags());
+    cluster.members[0].flags.extend(reference.emulation_flags());
     (0..3).for_each(|at| cluster.spawn(at));
     (0..3).for_each(|at| cluster.wait(at));
     // Invalid alarms and long names crash members of Go etcd, and a compaction to revision 0 makes them return an old

@@ -467,7 +467,7 @@ fn compare(binary: &Path, members: usize, token: &str, is_old: bool, transport: 
     let flags = [token, "--bcrypt-cost=4", "--unsafe-no-fsync"];
     let cluster = Cluster::start(&vec![binary; members], &flags);
     let is_go = binary != balsa();
-    let mut cases = cases(&format!("http://127.0.0.1:{}", cluster.nodes[0].peer_port));
+    let mut cases = cases(&cluster.members[0].peer_url());
     // Go etcd ends Observe without an error.
     cases.retain(|case| !(is_go && case.path.ends_with("/Observe") || is_old && case.name == KILLS_GO));
     let mut expected = expected(is_old);
@@ -486,7 +486,7 @@ fn compare(binary: &Path, members: usize, token: &str, is_old: bool, transport: 
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let mut different = String::new();
     for at in (0..members).filter(|at| *at == leader || *at == (leader + 1) % members) {
-        let port = cluster.nodes[at].ports.client;
+        let port = cluster.members[at].ports.client;
         let actual = runtime.block_on(async { Calls::open(port, is_go, transport).await.all(&cases).await });
         for (name, row) in actual.iter().filter(|(name, row)| expected.get(*name) != Some(*row)) {
             let role = if at == leader { "leader" } else { "follower" };

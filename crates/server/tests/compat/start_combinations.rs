@@ -229,7 +229,7 @@ async fn combinations_of_files_are_accepted_if_go_etcd_accepts_them() {
                 flags.push(format!("--wal-dir={}", dir.with_extension("wal").display()));
             }
             let is_go = n > 0;
-            let timeout = Duration::from_secs(if is_go { 10 } else { 60 });
+            let timeout = Duration::from_secs(if is_go && !matches!(expected, Serves(_)) { 10 } else { 60 });
             let mut member = Member::spawn(binary, &dir, fixture.ports, &flags);
             let healthy = becomes_healthy(&mut member, timeout);
             let served = if healthy { keys_served(fixture.ports.endpoint()).await } else { None };

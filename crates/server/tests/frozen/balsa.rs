@@ -15,7 +15,7 @@ use server::config::AutoCompaction;
 use server::log::Line;
 use tls::{Files, Protocols};
 
-use crate::checks::*;
+use crate::frozen::checks::*;
 
 types! {
     Builder [Auto + Clone + Debug + Default];

@@ -18,7 +18,7 @@ use proto::etcdserverpb::*;
 use proto::v3lockpb;
 use tonic::{Code, Status};
 
-use crate::checks::*;
+use crate::frozen::checks::*;
 
 types! {
     KeepAlive [Shared];

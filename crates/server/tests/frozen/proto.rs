@@ -14,7 +14,7 @@ use proto::{
     authpb, grpc, leasepb, lenient, membershippb, mvccpb, raftpb, snappb, v3electionpb, v3lockpb, walpb,
 };
 
-use crate::checks::*;
+use crate::frozen::checks::*;
 
 types! {
     lenient::CopyingBuf<'static> [Auto + Buf];

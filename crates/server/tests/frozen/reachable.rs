@@ -5,7 +5,7 @@ use std::fmt::Display;
 use member::StartError;
 use tls::{Files, Protocols};
 
-use crate::checks::*;
+use crate::frozen::checks::*;
 
 types! {
     tls::Error [Data + Eq + Display + std::error::Error];

@@ -17,7 +17,7 @@ use server::config::{AutoCompaction, Exit};
 use server::lifecycle_log::StartTimes;
 use server::log::{Format, Level, Line, Rotation, Value};
 
-use crate::checks::*;
+use crate::frozen::checks::*;
 
 types! {
     StartTimes [Auto];

@@ -2,8 +2,8 @@
 
 use serde_json::json;
 
-use crate::fixture::Listener::{Http2, HttpOnly, Plain, Tls};
-use crate::fixture::{assert_error, call, gateways, post};
+use crate::gateway::fixture::Listener::{Http2, HttpOnly, Plain, Tls};
+use crate::gateway::fixture::{assert_error, call, gateways, post};
 use crate::harness::http::{Endpoint, Exchange};
 use crate::harness::pki::Usage;
 

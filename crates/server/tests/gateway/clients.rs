@@ -2,7 +2,7 @@
 
 use cluster::{guide, process, reference, skip};
 
-use crate::fixture::{Listener, gateways};
+use crate::gateway::fixture::{Listener, gateways};
 use crate::harness::balsa;
 
 /// etcd3gw with its dependencies.

@@ -4,10 +4,10 @@ use futures_util::future::join_all;
 use proto::etcdserverpb as pb;
 use serde_json::{Value, json};
 
-use crate::fixture::{BOTH_VERSIONS, Gateway, assert_error, base64, gateways};
+use crate::gateway::fixture::{BOTH_VERSIONS, Gateway, assert_error, base64, gateways};
+use crate::gateway::streams::open_watch;
 use crate::harness::grpc::Connection;
 use crate::harness::{balsa, http_get};
-use crate::streams::open_watch;
 
 #[tokio::test]
 async fn all_clients_share_max_concurrent_streams() {
@@ -27,18 +27,17 @@ async fn all_clients_share_max_concurrent_streams() {
 }
 
 #[tokio::test]
-async fn waiting_requests_have_a_budget() {
-    let flags = ["--max-concurrent-streams=1", "--max-request-bytes=20000000"];
+async fn large_requests_beyond_the_budget_wait_their_turn() {
+    let flags = ["--max-concurrent-streams=1", "--memory-limit-bytes=67108864"];
     let Some(gateway) = Gateway::start(&balsa(), BOTH_VERSIONS[0], &flags) else { return };
-    let _only_stream = open_watch(&gateway, "a").await;
-    // Four of these fill the budget.
-    let body = format!(r#"{{"padding":"{}"}}"#, "x".repeat(60 << 20));
-    let mut waiting = Vec::new();
-    for _ in 0..5 {
-        waiting.push(gateway.post("/v3/kv/put", &body).await);
-    }
-    let heads = waiting.iter_mut().map(|exchange| Box::pin(exchange.head()));
-    assert_eq!(futures_util::future::select_all(heads).await.0.status, 429);
+    let only_stream = open_watch(&gateway, "a").await;
+    let body = format!(r#"{{"key":"aw==","padding":"{}"}}"#, "x".repeat(3 << 20));
+    let put = |_| async { gateway.post("/v3/kv/put", &body).await.head().await.status };
+    let release = async {
+        tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+        drop(only_stream);
+    };
+    assert_eq!(tokio::join!(join_all((0..14).map(put)), release).0, [200; 14]);
 }
 
 #[tokio::test]
@@ -100,7 +99,7 @@ async fn stalled_body_is_refused_but_an_idle_stream_stays() {
             stalled.push(exchange);
         }
         let mut stalls_later = gateway.endpoint.begin("/v3/watch").await;
-        stalls_later.write(&(crate::fixture::watch("k") + "{")).await;
+        stalls_later.write(&(crate::gateway::fixture::watch("k") + "{")).await;
         assert_eq!(gateway.result(&mut stalls_later).await, json!({"created": true}));
         assert_eq!(gateway.message(&mut stalls_later).await.expect("an error")["error"]["code"], 4);
         for exchange in stalled {

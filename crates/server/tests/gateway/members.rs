@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::fixture::{assert_error, call, post};
+use crate::gateway::fixture::{assert_error, call, post};
 use crate::harness::cluster::Cluster;
 use crate::harness::http::Endpoint;
 use crate::harness::server::eventually_async;
@@ -11,12 +11,12 @@ use crate::harness::servers_3_7;
 #[tokio::test]
 async fn cluster_grows_through_the_gateway_and_reports_the_loss_of_its_quorum() {
     for binary in servers_3_7() {
-        let flags = ["--heartbeat-interval=30", "--election-timeout=300", "--strict-reconfig-check=false"];
+        let flags = ["--strict-reconfig-check=false"];
         let mut cluster = Cluster::start(&[&binary], &flags);
-        let first = Endpoint::plain(cluster.nodes[0].ports.client);
-        let second = cluster.add_node(&binary);
-        cluster.nodes[second].flags.extend(flags.map(str::to_owned));
-        let url = format!("http://127.0.0.1:{}", cluster.nodes[second].peer_port);
+        let first = Endpoint::plain(cluster.members[0].ports.client);
+        let second = cluster.add(&binary);
+        cluster.members[second].flags.extend(flags.map(str::to_owned));
+        let url = cluster.members[second].peer_url();
         let added =
             call(&first, "/v3/cluster/member/add", json!({"peerURLs": [url], "isLearner": true})).await;
         let id = &added["member"]["ID"];

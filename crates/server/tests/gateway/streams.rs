@@ -4,7 +4,7 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
-use crate::fixture::{BOTH_VERSIONS, Gateway, Listener, assert_matches, base64, gateways, watch};
+use crate::gateway::fixture::{BOTH_VERSIONS, Gateway, Listener, assert_matches, base64, gateways, watch};
 use crate::harness::http::Exchange;
 use crate::harness::server::eventually_async;
 

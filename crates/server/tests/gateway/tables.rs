@@ -24,7 +24,7 @@ use cluster::guide::matches_pattern;
 use proto::methods::Method;
 use serde_json::{Value, json};
 
-use crate::fixture::{Gateway, Listener, base64, gateways, matches};
+use crate::gateway::fixture::{Gateway, Listener, base64, gateways, matches};
 use crate::harness::http::Exchange;
 
 const HEADER: &str = r#""header":{"cluster_id":"…","member_id":"…","revision":"…","raft_term":"…"}"#;

@@ -6,8 +6,8 @@ use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest as _;
 use tokio_tungstenite::tungstenite::{Error, Message};
 
-use crate::fixture::Listener::{HttpOnly, Plain, Tls};
-use crate::fixture::{Gateway, assert_matches, base64, gateways, is_pending, watch, without_header};
+use crate::gateway::fixture::Listener::{HttpOnly, Plain, Tls};
+use crate::gateway::fixture::{Gateway, assert_matches, base64, gateways, is_pending, watch, without_header};
 use crate::harness::http::Socket;
 use crate::harness::server::eventually_async;
 

@@ -175,7 +175,7 @@ impl Load {
         let start = Instant::now();
         for (at, completed) in self.shared.completed.iter().enumerate() {
             while writes(completed) < before[at] + WRITES {
-                assert!(start.elapsed() < WAIT_MAX, "m{at} acknowledges no writes\n{}", cluster.logs());
+                assert!(start.elapsed() < WAIT_MAX, "member {at} acknowledges no writes\n{}", cluster.logs());
                 std::thread::sleep(Duration::from_millis(20));
             }
         }

@@ -1,5 +1,4 @@
 //! Helpers for tests with real processes: paths of programs, starting and killing members, running etcdctl.
-#![allow(dead_code, missing_docs, reason = "each test binary uses its part")]
 pub mod cluster;
 mod gateway;
 pub mod grpc;
@@ -8,21 +7,21 @@ pub mod http;
 pub mod latency_probe;
 pub mod load;
 pub mod name_server;
-pub mod pki;
 pub mod replace;
 pub mod server;
 pub mod small_disk;
 
 use std::io::Read;
+use std::ops::{Deref, DerefMut};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
-use ::cluster::{Process, process};
+use ::cluster::process;
 
-/// Time within which a member must end.
-const EXIT_MAX: Duration = Duration::from_secs(30);
+/// The flag for a command that must succeed, also on a busy machine.
+const PATIENT: &str = "--command-timeout=60s";
 
 /// Like `unwrap`, but keeps the lines of the log in the error readable.
 pub fn or_fail<T>(result: Result<T, String>) -> T {
@@ -48,7 +47,7 @@ pub fn long_tests_enabled() -> bool {
 }
 
 pub use ::cluster::reference::Reference;
-pub use ::cluster::{WAIT_MAX, free_port, http_get, namespace};
+pub use ::cluster::{Ports, WAIT_MAX, free_port, http_get, namespace, pki};
 
 /// Returns the Go etcd to compare with: the one that `ETCD_GO` names, or 3.5.1. If there is none, reports that the
 /// comparison is skipped.
@@ -69,72 +68,52 @@ pub fn wheel_or_skip() -> Option<&'static Reference> {
     Reference::wheel_or_skip(env!("CARGO_TARGET_TMPDIR"))
 }
 
-/// Client and peer port of a member. Two members that are started one after the other on the same ports have the same
-/// ids.
-#[derive(Clone, Copy, Debug)]
-pub struct Ports {
-    pub client: u16,
-    pub peer: u16,
-}
+/// A running member whose methods panic instead of failing.
+pub struct Member(::cluster::Member);
 
-impl Ports {
-    pub fn free() -> Ports {
-        Ports { client: free_port(), peer: free_port() }
-    }
-    pub fn endpoint(&self) -> String {
-        format!("127.0.0.1:{}", self.client)
+impl Deref for Member {
+    type Target = ::cluster::Member;
+
+    fn deref(&self) -> &::cluster::Member {
+        &self.0
     }
 }
 
-/// A running etcd process. It is killed when this is dropped.
-pub struct Member {
-    process: Process,
-    pub ports: Ports,
-    pub data_dir: PathBuf,
-    pub log: PathBuf,
+impl DerefMut for Member {
+    fn deref_mut(&mut self) -> &mut ::cluster::Member {
+        &mut self.0
+    }
 }
 
 impl Member {
     /// Starts `binary` with `data_dir`, and waits until it is healthy.
-    pub fn start(
-        binary: &Path,
-        data_dir: &Path,
-        ports: Ports,
-        more: &[impl AsRef<std::ffi::OsStr>],
-    ) -> Member {
+    pub fn start(binary: &Path, data_dir: &Path, ports: Ports, more: &[impl AsRef<str>]) -> Member {
         let mut member = Member::spawn(binary, data_dir, ports, more);
         member.wait_healthy();
         member
     }
 
     /// Starts a member without waiting.
-    pub fn spawn(
-        binary: &Path,
-        data_dir: &Path,
-        ports: Ports,
-        more: &[impl AsRef<std::ffi::OsStr>],
-    ) -> Member {
-        let location = server::Invocation::flags(&server::location_flags(data_dir, ports));
-        Member::run(process::command(binary).args(location.args).args(more), data_dir, ports)
+    pub fn spawn(binary: &Path, data_dir: &Path, ports: Ports, more: &[impl AsRef<str>]) -> Member {
+        let mut member = ::cluster::Member::new(binary, data_dir, ports);
+        member.flags = more.iter().map(|flag| flag.as_ref().to_owned()).collect();
+        or_fail(member.spawn());
+        Member(member)
     }
 
     /// Starts a command without waiting. `data_dir` and `ports` must be those that it contains.
     pub fn run(command: &mut Command, data_dir: &Path, ports: Ports) -> Member {
-        let log = data_dir.with_extension("log");
-        let process = or_fail(Process::spawn_logged(command, &log));
-        Member { process, ports, data_dir: data_dir.to_path_buf(), log }
+        let mut member = ::cluster::Member::new(&balsa(), data_dir, ports);
+        or_fail(member.run(command));
+        Member(member)
     }
 
     pub fn wait_healthy(&mut self) {
-        or_fail(self.process.wait_healthy(self.ports.client));
-    }
-
-    pub fn log_tail(&self) -> String {
-        self.process.log_tail()
+        or_fail(self.0.wait_healthy());
     }
 
     pub fn pid(&self) -> u32 {
-        self.process.pid()
+        self.0.pid().expect("a running member")
     }
 
     /// Returns a quantity of `/proc/PID/status`, such as `RssAnon:`.
@@ -145,17 +124,17 @@ impl Member {
     }
 
     pub fn has_exited(&mut self) -> bool {
-        self.process.exit_status().is_some()
+        !self.is_running()
     }
 
     /// Kills the process with SIGKILL.
     pub fn kill(self) {
-        drop(self.process);
+        drop(self);
     }
 
-    /// Sends SIGTERM and waits up to 30 s. Returns the exit code, or `None` if the signal ended the process.
+    /// Sends SIGTERM and waits. Returns the exit code, or `None` if the signal ended the process.
     pub fn stop(mut self) -> Option<i32> {
-        or_fail(self.process.stop(EXIT_MAX)).code()
+        or_fail(self.0.stop()).code()
     }
 }
 

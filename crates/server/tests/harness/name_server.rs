@@ -55,6 +55,7 @@ impl Drop for NameServer {
 }
 
 /// Returns a resolver that uses this server.
+#[allow(dead_code, reason = "only the tests of etcdctl use this")]
 pub fn resolver(server: &NameServer) -> tls::net::Resolver {
     tls::net::Resolver::with_server(server.address)
 }

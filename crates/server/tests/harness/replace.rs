@@ -14,11 +14,11 @@ const GAP_MAX: Duration = Duration::from_secs(5);
 /// members.
 #[allow(clippy::print_stdout, reason = "shown if the test fails")]
 pub fn replace_all(cluster: &mut Cluster, load: &Load, by: &Path, flags: &[String]) {
-    for at in 0..cluster.nodes.len() {
+    for at in 0..cluster.members.len() {
         let from = Instant::now();
         cluster.stop(at);
-        cluster.nodes[at].binary = by.to_owned();
-        cluster.nodes[at].flags = flags.to_vec();
+        cluster.members[at].program = by.to_owned();
+        cluster.members[at].flags = flags.to_vec();
         cluster.restart(at);
         cluster.move_leader(at);
         load.wait_for_writes(cluster);
@@ -42,6 +42,6 @@ pub fn assert_hashes_equal(cluster: &Cluster) {
             }
         }
     };
-    let hashes: Vec<i64> = (0..cluster.nodes.len()).map(hash).collect();
+    let hashes: Vec<i64> = (0..cluster.members.len()).map(hash).collect();
     assert!(hashes.windows(2).all(|pair| pair[0] == pair[1]), "{hashes:?} at revision {revision}");
 }

@@ -1,15 +1,16 @@
 //! Starts servers with exactly the given arguments, environment variables and log output.
 use std::ffi::OsString;
 use std::net::TcpStream;
+use std::ops::Deref;
 use std::os::unix::process::ExitStatusExt;
-use std::path::{Path, PathBuf};
-use std::process::Stdio;
+use std::path::Path;
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 pub use cluster::eventually;
 use cluster::{Process, process};
 
-use super::{CommandOutput, EXIT_MAX, Ports, WAIT_MAX, balsa, etcdctl, http_get, or_fail, run};
+use super::{CommandOutput, Member, PATIENT, Ports, WAIT_MAX, balsa, etcdctl, http_get, or_fail, run};
 
 /// Arguments and environment variables of a server.
 #[derive(Clone, Debug, Default)]
@@ -24,18 +25,28 @@ impl Invocation {
         let args = flags.iter().map(|(name, value)| format!("--{name}={value}").into()).collect();
         Invocation { args, env: Vec::new() }
     }
+
+    fn command(&self) -> Command {
+        let mut command = process::command(balsa());
+        command.args(&self.args).envs(self.env.iter().cloned());
+        command
+    }
 }
 
 /// Returns the flags for data directory and ports of a single member.
 pub fn location_flags(data_dir: &Path, ports: Ports) -> Vec<(&'static str, String)> {
-    cluster::location_flags(data_dir, ports.client, ports.peer)
+    cluster::Member::new(&balsa(), data_dir, ports).location()
 }
 
-/// A running server. It is killed when this is dropped.
-pub struct Server {
-    process: Process,
-    pub ports: Ports,
-    pub data_dir: PathBuf,
+/// A running member of Balsa, with its log and its `etcdctl`. It is killed when this is dropped.
+pub struct Server(Member);
+
+impl Deref for Server {
+    type Target = Member;
+
+    fn deref(&self) -> &Member {
+        &self.0
+    }
 }
 
 impl Server {
@@ -47,16 +58,13 @@ impl Server {
 
     /// Starts a server without waiting.
     pub fn spawn(data_dir: &Path, ports: Ports, more: &[(&'static str, &str)]) -> Server {
-        let mut flags = location_flags(data_dir, ports);
-        flags.extend(more.iter().map(|(name, value)| (*name, (*value).to_owned())));
-        Server::run(data_dir, ports, &Invocation::flags(&flags))
+        let flags = Vec::from_iter(more.iter().map(|(name, value)| format!("--{name}={value}")));
+        Server(Member::spawn(&balsa(), data_dir, ports, &flags))
     }
 
     /// Starts a server with exactly this invocation. `data_dir` and `ports` must be those that it contains.
     pub fn run(data_dir: &Path, ports: Ports, invocation: &Invocation) -> Server {
-        let stderr = data_dir.with_extension("stderr");
-        let file = std::fs::File::options().create(true).append(true).open(&stderr).expect("log file");
-        Server::run_with_stderr(data_dir, ports, invocation, file)
+        Server(Member::run(&mut invocation.command(), data_dir, ports))
     }
 
     /// Starts a server with another standard error.
@@ -66,21 +74,19 @@ impl Server {
         invocation: &Invocation,
         stderr: impl Into<Stdio>,
     ) -> Server {
-        let mut command = process::command(balsa());
-        command.args(&invocation.args).envs(invocation.env.iter().cloned());
-        let mut process = or_fail(Process::spawn(command.stdout(Stdio::null()).stderr(stderr)));
-        process.log = Some(data_dir.with_extension("stderr"));
-        Server { process, ports, data_dir: data_dir.to_path_buf() }
+        let mut member = cluster::Member::new(&balsa(), data_dir, ports);
+        member.adopt(or_fail(Process::spawn(invocation.command().stdout(Stdio::null()).stderr(stderr))));
+        Server(Member(member))
     }
 
     pub fn wait_healthy(mut self) -> Server {
-        or_fail(self.process.wait_healthy(self.ports.client));
+        self.0.wait_healthy();
         self
     }
 
     /// Returns the standard error of the server.
     pub fn log(&self) -> String {
-        self.process.log()
+        std::fs::read_to_string(&self.log).unwrap_or_default()
     }
 
     /// Waits until the log contains `text`, and returns the log.
@@ -97,7 +103,7 @@ impl Server {
 
     /// Runs an etcdctl command that must succeed, and returns its output.
     pub fn ctl_ok(&self, args: &[&str]) -> String {
-        let printed = self.ctl(args, "");
+        let printed = self.ctl(&[&[PATIENT], args].concat(), "");
         assert_eq!(printed.code, Some(0), "{args:?}: {}\n{}", printed.err, self.log());
         String::from_utf8_lossy(&printed.out).into_owned()
     }
@@ -109,17 +115,13 @@ impl Server {
         line.rsplit(' ').next()?.parse().ok()
     }
 
-    pub fn pid(&self) -> u32 {
-        self.process.pid()
-    }
-
     pub fn signal(&self, name: &str) {
-        self.process.signal(name.trim_start_matches('-'));
+        self.0.signal(name.trim_start_matches('-'));
     }
 
     /// Waits until the server has ended. Returns its exit code or signal, and its log.
     pub fn end(mut self) -> (Option<i32>, Option<i32>, String) {
-        let status = or_fail(self.process.wait_exit(EXIT_MAX));
+        let status = or_fail(self.0.wait_exit());
         (status.code(), status.signal(), self.log())
     }
 

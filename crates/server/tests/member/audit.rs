@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::harness::grpc::{CallStatus, Connection, ResponseStream, Transport};
 use crate::harness::server::{Server, eventually_async};
-use crate::log_outputs::full_pipe;
+use crate::member::log_outputs::full_pipe;
 use proto::authpb::Permission;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request as Op;

@@ -108,8 +108,11 @@ async fn balsa_and_go_etcd_accept_and_refuse_the_same_tokens() {
         assert_eq!(use_token(member, &fresh).await, VALID);
     }
     assert_eq!(use_token(&ours, &good).await, OLD);
-    let log = std::fs::read_to_string(dir.path().join("ours.log")).expect("the log");
-    assert!(log.contains("\"msg\":\"invalid auth token\",\"token-fingerprint\":\""), "{log}");
+    let read_log = || std::fs::read_to_string(&ours.log).expect("the log");
+    cluster::eventually("the token is logged", || {
+        read_log().contains("\"msg\":\"invalid auth token\",\"token-fingerprint\":\"")
+    });
+    let log = read_log();
     let signature = good.rsplit('.').next().expect("three parts");
     assert!(!log.contains(signature), "the log contains no token");
 }

@@ -13,7 +13,6 @@ use cluster::{process, skip};
 fn unusual_flags(dir: &Path, metrics: u16) -> Vec<(&'static str, String, Kind)> {
     let path = |name: &str| dir.join(name).display().to_string();
     vec![
-        ("name", "default".into(), Kind::Text),
         ("wal-dir", path("log-of-its-own"), Kind::Text),
         ("max-txn-ops", "2".into(), Kind::Bare),
         ("max-request-bytes", "2000".into(), Kind::Bare),
@@ -30,7 +29,7 @@ fn unusual_flags(dir: &Path, metrics: u16) -> Vec<(&'static str, String, Kind)> 
         ("grpc-keepalive-timeout", "1s".into(), Kind::Nanoseconds(1_000_000_000)),
         ("warning-unary-request-duration", "1ns".into(), Kind::Nanoseconds(1)),
         ("warning-apply-duration", "1ns".into(), Kind::Nanoseconds(1)),
-        ("watch-progress-notify-interval", "200ms".into(), Kind::Nanoseconds(200_000_000)),
+        ("watch-progress-notify-interval", "500ms".into(), Kind::Nanoseconds(500_000_000)),
         ("feature-gates", "PriorityRequest=true".into(), Kind::Text),
         ("unsafe-no-fsync", "true".into(), Kind::Bare),
         ("emulated-version", "3.6".into(), Kind::Text),
@@ -168,7 +167,7 @@ fn check_effects(source: Source) {
         // Searching the text is faster than searching bytes, because this test is not optimised.
         std::fs::read(&database).is_ok_and(|bytes| String::from_utf8_lossy(&bytes).contains("$2a$04$"))
     });
-    let lines = std::fs::read_to_string(dir.join("lines.log")).expect("the log file");
+    let lines = || std::fs::read_to_string(dir.join("lines.log")).expect("the log file");
     for text in [
         r#""suffix": "snap", "max": 1,"#,
         "\twarn\t",
@@ -176,7 +175,7 @@ fn check_effects(source: Source) {
         "\tapply request took too long\t",
         "\tsaved snapshot to disk\t",
     ] {
-        assert!(lines.contains(text), "{source:?}: {text:?} is missing in\n{lines}");
+        eventually(&format!("{source:?}: {text:?} is logged"), || lines().contains(text));
     }
 }
 
@@ -349,11 +348,14 @@ fn bootstrap_defragmentation_depends_on_the_threshold() {
     for _ in 0..4 {
         assert_eq!(server.ctl(&["put", "k"], &value).code, Some(0));
     }
+    // A value that is compacted while it is still in the write buffer never takes space in the file.
+    let in_use = || server.metric("etcd_mvcc_db_total_size_in_use_in_bytes").expect("the metric");
+    eventually("the values are in the file", || in_use() > 4e6);
     server.ctl_ok(&["compact", "5", "--physical"]);
-    // The first commit may have begun before the compaction.
-    for _ in 0..2 {
+    eventually("their pages are free", || {
         put_and_wait_for_commit(&server, "other");
-    }
+        in_use() < 2e6
+    });
     server.signal("-TERM");
     server.end();
     for (threshold, line) in [("1000", "Skipping defragmentation"), ("1", "finished defragmenting directory")]
@@ -363,6 +365,20 @@ fn bootstrap_defragmentation_depends_on_the_threshold() {
         server.signal("-TERM");
         server.end();
     }
+}
+
+#[test]
+fn members_with_their_logs_below_one_parent_start_together() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let parent = dir.path().join("logs");
+    // A member that probed the parent with a fixed name would fail on this, as it does on the probe of another member.
+    std::fs::create_dir_all(parent.join(".touch")).expect("a directory");
+    let servers = ["a", "b", "c", "d"].map(|name| {
+        let wal_dir = parent.join(name).display().to_string();
+        Server::spawn(&dir.path().join(name), Ports::free(), &[("wal-dir", &wal_dir)])
+    });
+    let _servers = servers.map(Server::wait_healthy);
+    assert_eq!(count(&parent, ""), 5, "no probe is left");
 }
 
 #[test]
@@ -412,12 +428,12 @@ fn invalid_flags_have_the_same_errors_as_in_etcd() {
         (&["stray"][..], &[][..], r#""stray" is not a valid flag"#),
         (&[], &[("ETCD_SNAPSHOT_COUNT", "x")], r#"invalid value "x" for ETCD_SNAPSHOT_COUNT: parse error"#),
         (&["--auto-compaction-mode=foo"], &[], r#"unknown auto-compaction-mode "foo""#),
-        (&["--config-file=/nonexistent"], &[], "open /nonexistent: no such file or directory"),
+        (&["--config-file=/proc/nonexistent"], &[], "open /proc/nonexistent: no such file or directory"),
         (&["--listen-client-urls=http://127.0.0.1:1"], &[], advertise),
         (
-            &["--log-outputs=/nonexistent/x"],
+            &["--log-outputs=/proc/nonexistent/x"],
             &[],
-            r#"open sink "/nonexistent/x": open /nonexistent/x: no such file or directory"#,
+            r#"open sink "/proc/nonexistent/x": open /proc/nonexistent/x: no such file or directory"#,
         ),
     ];
     for (args, env, error) in invalid_settings {

@@ -154,6 +154,7 @@ fn keys_of_the_v2_api_in_the_log_or_in_a_snapshot_cause_a_warning() {
             run(etcdctl(), &["--endpoints", &ports.endpoint(), "put", "a", "1"], "");
         }
         old.stop();
+        std::fs::remove_file(data.with_extension("log")).expect("the log of Go etcd");
         let log = Server::spawn(&data, ports, &[]).wait_log("ready to serve client requests");
         assert_eq!(log.contains("dropping keys of the v2 API"), writes_key, "{log}");
     }

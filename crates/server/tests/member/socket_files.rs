@@ -94,15 +94,13 @@ fn members_can_form_a_cluster_over_unix_sockets() {
     let initial = format!("a={},b={}", urls[0], urls[1]);
     let ports = [Ports::free(), Ports::free()];
     let start = |at: usize| {
-        let client = format!("http://{}", ports[at].endpoint());
-        let mut command = process::command(balsa());
+        let data_dir = dir.path().join(["da", "db"][at]);
+        let mut command = cluster::Member::new(&balsa(), &data_dir, ports[at]).command().expect("a command");
         command
             .current_dir(dir.path())
-            .args(["--name", ["a", "b"][at], "--data-dir", ["da", "db"][at]])
-            .args(["--initial-cluster", &initial, "--initial-advertise-peer-urls", urls[at]])
-            .args(["--listen-peer-urls", urls[at]])
-            .args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
-        Member::run(&mut command, &dir.path().join(["da", "db"][at]), ports[at])
+            .args(["--name", ["a", "b"][at], "--initial-cluster", &initial])
+            .args(["--initial-advertise-peer-urls", urls[at], "--listen-peer-urls", urls[at]]);
+        Member::run(&mut command, &data_dir, ports[at])
     };
     let mut members = [start(0), start(1)];
     members.iter_mut().for_each(Member::wait_healthy);

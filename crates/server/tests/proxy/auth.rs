@@ -4,10 +4,10 @@ use client::{Client, Options, range};
 use proto::authpb::Permission;
 use proto::etcdserverpb::*;
 
-use crate::fixture::{Setup, connect, put, watch_of};
 use crate::harness::http::Endpoint;
 use crate::harness::http_get;
-use crate::watches::Stream;
+use crate::proxy::fixture::{Setup, connect, put, watch_of};
+use crate::proxy::watches::Stream;
 
 const PASSWORD: &str = "the-password";
 

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::fixture::{PATIENCE, Proxy};
+use crate::proxy::fixture::{PATIENCE, Proxy};
 
 const RENEWAL: &[u8] = b"\0\0\0\0\x02\x08\x01";
 const RENEWALS: usize = 2000;

@@ -6,10 +6,10 @@ use proto::etcdserverpb::*;
 use proto::v3electionpb as election;
 use proto::v3lockpb::{LockRequest, UnlockRequest};
 
-use crate::fixture::{Setup, put};
 use crate::harness::grpc::Connection;
 use crate::harness::http::Endpoint;
 use crate::harness::server::eventually_async;
+use crate::proxy::fixture::{Setup, put};
 
 #[tokio::test]
 async fn errors_keep_code_and_text_and_an_empty_operation_does_no_harm() {

@@ -4,12 +4,12 @@ use client::{Options, range};
 use proto::etcdserverpb::*;
 use tempfile::TempDir;
 
-use crate::fixture::{Proxy, Setup, connect, put, start_member};
 use crate::harness::grpc::Connection;
 use crate::harness::http::Endpoint;
 use crate::harness::pki::{TestCa, Usage};
 use crate::harness::server::{Server, eventually, eventually_async, location_flags};
 use crate::harness::{Ports, balsa, free_port, http_get, run};
+use crate::proxy::fixture::{Proxy, Setup, connect, put, start_member};
 
 #[test]
 fn invalid_command_lines_are_refused_with_the_reason() {

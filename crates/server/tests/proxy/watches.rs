@@ -9,8 +9,8 @@ use tokio::sync::mpsc;
 use tonic::transport::Endpoint;
 use tonic::{Status, Streaming};
 
-use crate::fixture::{PATIENCE, Proxy, Setup, connect, put, start_member, watch_of};
 use crate::harness::server::{Server, eventually_async};
+use crate::proxy::fixture::{PATIENCE, Proxy, Setup, connect, put, start_member, watch_of};
 
 /// A watch stream on a connection of its own. It shows all responses, and does not resume.
 pub struct Stream {

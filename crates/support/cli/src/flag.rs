@@ -70,7 +70,7 @@ pub const fn required(flag: Flag) -> Flag {
 pub static HELP: Flag = short('h', flag("help", Kind::Bool, "false", "show this text"));
 
 /// The flags that a command supports, and their values.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Flags {
     known: Vec<&'static Flag>,
     set: BTreeMap<&'static str, String>,

@@ -5,6 +5,7 @@ mod local_time;
 mod number;
 mod text;
 mod url;
+pub mod yaml;
 
 pub use local_time::{local_rfc3339, local_timestamp};
 pub use number::{NumberError, parse_bool, parse_duration, parse_int, parse_long_duration, parse_uint};

@@ -7,8 +7,11 @@ use std::io::Read;
 pub const PREFIXES: [&str; 2] = ["/registry/", "/kubernetes.io/"];
 /// The namespaces that the control plane and the nodes need.
 pub const SYSTEM_NAMESPACES: [&str; 2] = ["kube-system", "kube-node-lease"];
-/// Followed by the format, a CRC-32C of all other bytes, the length of the object as a varint, and the stream.
+/// Followed by the format, a CRC-32C of all other bytes, and the body.
 pub const COMPRESSED_PREFIX: &[u8] = b"\0k8s";
+/// The body is the object itself, because compression would not have shrunk it.
+const STORED: u8 = 0;
+/// The body is the length of the object as a varint, and the stream.
 const DEFLATE: u8 = 1;
 /// The API server accepts requests of 3 MiB.
 const OBJECT_BYTES_MAX: usize = 8 << 20;
@@ -31,19 +34,30 @@ pub fn namespace_of_key(key: &[u8]) -> Option<&[u8]> {
     PREFIXES.iter().find_map(|prefix| namespace(key.strip_prefix(prefix.as_bytes())?))
 }
 
-/// Returns the object in a compressed value, and any other value as it is. A damaged value keeps its prefix.
+/// Returns the object in a compressed value, and any other value as it is. A damaged value keeps its prefix, and
+/// so does one in an unknown format.
 pub fn expand(value: &[u8]) -> Cow<'_, [u8]> {
-    inflate(value).map_or(Cow::Borrowed(value), Cow::Owned)
+    match checked_frame(value) {
+        Some((STORED, object)) => Cow::Borrowed(object),
+        Some((DEFLATE, body)) => inflate(body).map_or(Cow::Borrowed(value), Cow::Owned),
+        _ => Cow::Borrowed(value),
+    }
 }
 
-fn inflate(value: &[u8]) -> Option<Vec<u8>> {
-    let (crc, mut body) =
-        value.strip_prefix(COMPRESSED_PREFIX)?.strip_prefix(&[DEFLATE])?.split_first_chunk()?;
-    if crc32c::crc32c_append(crc32c::crc32c(&value[..=COMPRESSED_PREFIX.len()]), body)
-        != u32::from_le_bytes(*crc)
-    {
-        return None;
-    }
+/// Returns the format of an intact compressed value, if [`expand`] does not know it.
+pub fn unknown_format(value: &[u8]) -> Option<u8> {
+    checked_frame(value).map(|(format, _)| format).filter(|format| ![STORED, DEFLATE].contains(format))
+}
+
+/// Returns the format and the body of a compressed value whose checksum is right.
+fn checked_frame(value: &[u8]) -> Option<(u8, &[u8])> {
+    let (format, rest) = value.strip_prefix(COMPRESSED_PREFIX)?.split_first()?;
+    let (crc, body) = rest.split_first_chunk()?;
+    let expected = crc32c::crc32c_append(crc32c::crc32c(&value[..=COMPRESSED_PREFIX.len()]), body);
+    (expected == u32::from_le_bytes(*crc)).then_some((*format, body))
+}
+
+fn inflate(mut body: &[u8]) -> Option<Vec<u8>> {
     let len = prost::decode_length_delimiter(&mut body).ok().filter(|len| *len <= OBJECT_BYTES_MAX)?;
     let mut object = Vec::new();
     flate2::read::DeflateDecoder::new(body).take(len as u64 + 1).read_to_end(&mut object).ok()?;
@@ -53,6 +67,15 @@ fn inflate(value: &[u8]) -> Option<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn stored_frame_is_expanded_and_an_unknown_one_is_not_damaged() {
+        let frame =
+            |head: &[u8]| [head, &crc32c::crc32c(&[head, b"{}"].concat()).to_le_bytes(), b"{}"].concat();
+        assert_eq!(expand(&frame(b"\0k8s\0")), &b"{}"[..]);
+        assert_eq!(unknown_format(&frame(b"\0k8s\0")), None);
+        assert_eq!(unknown_format(&frame(b"\0k8s\x07")), Some(7));
+    }
 
     #[test]
     fn only_a_whole_value_is_expanded() {

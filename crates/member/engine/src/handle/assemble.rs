@@ -40,6 +40,8 @@ use crate::waiters::{RequestIds, Waiters};
 
 /// After a snapshot was sent to a member, the log entries that follow it are kept for at least this time.
 const SNAPSHOT_HELD: Duration = Duration::from_secs(30);
+/// The entries that a follower misses are kept for this time: ten minutes for a reboot, and some for the start.
+const ABSENT_HELD: Duration = Duration::from_secs(15 * 60);
 /// After refused connections have proved to be false evidence, they start no early election for this time.
 const DISTRUST: Duration = Duration::from_secs(3600);
 
@@ -52,6 +54,8 @@ pub struct Hooks {
     pub on_token_change: Arc<dyn Fn(&store::TokenChange) + Send + Sync>,
     /// Whether the whole log is kept until the first call of [`Engine::hold_log`].
     pub holds_log: bool,
+    /// Returns whether the backup has data, or why that is unknown. Blocks.
+    pub backup_has_history: crate::bootstrap::BackupProbe,
 }
 
 /// What exists before the threads of a member start.
@@ -130,14 +134,14 @@ impl Threads {
 pub fn assemble(parts: Parts, restored: RestoredMember) -> Result<(Arc<Engine>, Threads), StartError> {
     let RestoredMember { member_id, cluster_id, wal: log_file, store, initial_ticks, .. } = restored;
     let (applied, snapshot_index) = (restored.restored.applied, restored.restored.snapshot_index);
-    let node = Node::new(node_config(&parts.config, member_id, snapshot_index), restored.restored)
+    let mut node = Node::new(node_config(&parts.config, member_id, snapshot_index), restored.restored)
         .map_err(|error| replica::DataDirError::DamagedLog(error.to_string()))?;
     let ((raft, raft_jobs), (wal, wal_jobs), (snap, snap_jobs)) = (mailbox(), mailbox(), mailbox());
     let ((apply, apply_jobs), (commit, commit_jobs)) = (mailbox(), mailbox());
     let mut threads = Threads { handles: HashMap::new(), raft, wal, snap, apply, commit };
 
-    let mut consensus = Consensus::new(node);
-    consensus.has_origin = ::wal::origin::read(&*parts.disk, &parts.config.wal_path()).is_some();
+    node.restore_loss(parts.database.standing().past.loss);
+    let consensus = Consensus::new(node);
     let synced = consensus.synced().clone();
     let ids = Ids { member: member_id, cluster: cluster_id };
     let engine = Arc::new(new_engine(&parts, ids, &store, applied, &synced, &mut threads)?);
@@ -211,7 +215,7 @@ fn new_engine(
     let (config, stats, reader) = (parts.config.clone(), parts.stats.clone(), store.reader());
     let (budgets, loops) = (Budgets::new(&config), config.event_loops as usize);
     stats.metrics.etcd_debugging_mvcc_keys_total.set_int(apply::key_count(&reader));
-    let background = Background::new()?;
+    let background = Arc::new(Background::new()?);
     let (hub, watch_thread) =
         Hub::start(reader.clone(), loops, budgets.outboxes, stats.clone(), &parts.failure)?;
     threads.handles.insert(Stage::Watch, watch_thread);
@@ -243,6 +247,7 @@ fn new_engine(
         reads: ReadRounds::default(),
         request_timeout: config.request_timeout(),
         background,
+        unapplied_max: budgets.entries() as u64,
         stop: parts.stop.clone(),
         defragmenting: AtomicUsize::new(0),
         nospace_raised: Notify::new(),
@@ -312,6 +317,8 @@ fn new_apply(
         raft: threads.raft.clone(),
         snap: threads.snap.clone(),
         commit: threads.commit.clone(),
+        jobs: threads.apply.clone(),
+        background: engine.background.clone(),
         waiters: engine.waiters.clone(),
         applied: engine.applied.clone(),
         hub: engine.hub.clone(),
@@ -372,6 +379,8 @@ fn node_config(config: &Settings, id: u64, snapshot_index: Index) -> node::Confi
         pre_vote: config.pre_vote,
         proposal_ticks: ticks(config.request_timeout()),
         held_ticks: ticks(SNAPSHOT_HELD),
+        absent_ticks: ticks(ABSENT_HELD),
+        waiting_proposals_max: budgets.entries(),
         held_bytes_max: budgets.backlog / 4,
         snapshot_index,
         snapshot_count: config.snapshot_count,

@@ -14,14 +14,11 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::sickness::is_movable;
 use super::{AuthInfo, Engine, Field, Span};
+use crate::limits;
 use crate::stats::Stats;
 use crate::status::{self, OrStatus, Status};
 use crate::waiters::{PendingRequest, RequestResult};
 
-/// New proposals are refused while more than this number of committed entries are not applied yet.
-const APPLY_GAP_MAX: u64 = 5000;
-/// The same limit for lease revocations if the feature `PriorityRequest` is enabled.
-const APPLY_GAP_PRIORITY_MAX: u64 = 10_000;
 /// With more waiting requests than this, the raft thread collects proposals into batches.
 const UNBATCHED_MAX: usize = 4;
 /// Time for the node to confirm that a proposal still waits in its queue.
@@ -84,7 +81,8 @@ impl Engine {
         precondition: Option<Precondition>,
     ) -> Result<Result<Response, ApplyError>, Status> {
         self.check_apply_gap(field)?;
-        let pending = self.waiters.register(&self.ids).ok_or(status::TOO_MANY_REQUESTS)?;
+        let pending =
+            self.waiters.register(&self.ids).ok_or_else(|| self.stats.overloaded(limits::ACTIVE_REQUESTS))?;
         let observe = |success| self.stats.observe_request(field as u32, pending.since().elapsed(), success);
         let id = pending.id();
         let data = encode_request(id, auth_info, field, request);
@@ -92,7 +90,8 @@ impl Engine {
             observe(false);
             return Err(status::REQUEST_TOO_LARGE);
         }
-        let _permit = reserve(&self.proposed_kib, data.len())?;
+        let _permit = reserve(&self.proposed_kib, data.len())
+            .map_err(|_| self.stats.overloaded(limits::QUEUED_WRITES))?;
         let proposal = Proposal { id, data };
         span.add_event("Send raft proposal");
         let input = match precondition {
@@ -108,6 +107,10 @@ impl Engine {
                 if raise_nospace {
                     self.raise_nospace().await;
                 }
+                // The entry is committed, so the error must not make the client repeat it.
+                if self.database.is_wrong() && !field.is_upkeep() {
+                    return Err(Status::unknown(status::WRONG_DATA.message));
+                }
                 Ok(result)
             }
             RequestResult::Refused(reason) => Err(proposal_failed(&self.stats, reason)),
@@ -122,7 +125,8 @@ impl Engine {
         node: u64,
         context: Vec<u8>,
     ) -> Result<Vec<store::Member>, Status> {
-        let pending = self.waiters.register(&self.ids).ok_or(status::TOO_MANY_REQUESTS)?;
+        let pending =
+            self.waiters.register(&self.ids).ok_or_else(|| self.stats.overloaded(limits::ACTIVE_REQUESTS))?;
         let id = pending.id();
         let change =
             ::raft::ConfChange { id, kind, node_id: ::raft::MemberId(node), context: context.into() };
@@ -200,9 +204,9 @@ impl Engine {
     #[inline]
     fn check_apply_gap(&self, field: Field) -> Result<(), Status> {
         let priority = field == Field::LeaseRevoke && self.config.features.priority_request;
-        let limit = if priority { APPLY_GAP_PRIORITY_MAX } else { APPLY_GAP_MAX };
+        let limit = if priority { 2 * self.unapplied_max } else { self.unapplied_max };
         if self.leadership.commit_index() > self.applied.index() + limit {
-            return Err(status::TOO_MANY_REQUESTS);
+            return Err(self.stats.overloaded(limits::UNAPPLIED_ENTRIES));
         }
         Ok(())
     }
@@ -254,7 +258,7 @@ fn proposal_failed(stats: &Stats, reason: ProposalError) -> Status {
     match reason {
         ProposalError::Dropped => status::PROPOSAL_DROPPED,
         ProposalError::NoLeader => status::DEADLINE,
-        ProposalError::TooManyRequests => status::TOO_MANY_REQUESTS,
+        ProposalError::TooManyRequests => stats.overloaded(limits::ACTIVE_REQUESTS),
         ProposalError::ConfChangePending => status::TIMEOUT,
         ProposalError::Lost | ProposalError::LeaderLost => status::TIMEOUT_LEADER_FAIL,
         ProposalError::Sick => status::SICK,

@@ -85,7 +85,10 @@ impl ReadRounds {
         let mut changes = engine.leadership.subscribe();
         let reporter = engine.reads.reporter.try_lock();
         while Instant::now() < deadline {
-            let pending = engine.waiters.register(&engine.ids).ok_or(status::TOO_MANY_REQUESTS)?;
+            let pending = engine
+                .waiters
+                .register(&engine.ids)
+                .ok_or_else(|| engine.stats.overloaded(crate::limits::ACTIVE_REQUESTS))?;
             engine.push(Input::ReadIndex { id: pending.id() })?;
             tokio::select! {
                 result = pending.wait() => match result {

@@ -15,6 +15,8 @@ crate::define_metrics! {
         "The total number of requests refused because the audit log could not be written (--audit-log-mode=blocking).";
     balsa_audit_write_failures_total: Counter = "counter" Counter::default(),
         "The total number of failures to write the audit log; retries are not counted.";
+    balsa_limit_reached_total: Family<Counter> = "counter" Family::new(&["limit"], Counter::default),
+        "The total number of requests refused and connections closed, by the limit that they reached.";
     balsa_log_dropped_lines_total: Gauge = "counter" Gauge::default(),
         "The total number of log lines dropped because an output was blocked or failed.";
     balsa_overload_delayed_requests_total: Counter = "counter" Counter::default(),

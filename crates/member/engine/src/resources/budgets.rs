@@ -1,4 +1,4 @@
-//! The large memory budgets of docs/bounds.md, which shrink with the memory limit of the member.
+//! The large memory budgets, which shrink with the memory limit of the member.
 
 use settings::Config;
 
@@ -24,7 +24,7 @@ pub struct Budgets {
     pub gateway: usize,
     /// The outboxes of all watch streams.
     pub outboxes: usize,
-    /// The ranges in the response of one txn.
+    /// The records in the response of one txn or delete. Only one of this size is built at a time.
     pub txn_response: usize,
     /// Keys and values from which the write buffer is committed before the batch interval has passed.
     pub write_buffer: usize,
@@ -33,6 +33,12 @@ pub struct Budgets {
 }
 
 impl Budgets {
+    /// Returns how many writes may wait for a leader, and how many committed ones to be applied.
+    pub fn entries(&self) -> usize {
+        /// A typical write of Kubernetes.
+        const ENTRY_BYTES: usize = 2048;
+        self.backlog / ENTRY_BYTES
+    }
     /// Returns the budgets for the settings after [`super::resolve`].
     pub fn new(config: &Config) -> Budgets {
         let limit = u64::try_from(config.memory_limit_bytes).ok().filter(|bytes| *bytes > 0);
@@ -50,7 +56,7 @@ impl Budgets {
             backlog: shrink(256, 16 * MIB),
             gateway: shrink(256, floor),
             outboxes: shrink(1024, floor),
-            txn_response: shrink(512, floor),
+            txn_response: shrink(1536, floor),
             write_buffer: shrink(32, 4 * MIB),
             log: limit.map(|bytes| to_usize((bytes / 8).max(8 * MIB))),
         }
@@ -70,11 +76,11 @@ mod tests {
 
     #[test]
     fn budgets_shrink_in_proportion_to_the_limit_down_to_a_floor() {
-        let (full, request) = ([512, 512, 1024, 256, 1024, 512, 32], Config::default().max_request_bytes);
+        let (full, request) = ([512, 512, 1024, 256, 1024, 1536, 32], Config::default().max_request_bytes);
         assert_eq!(in_mib(-1, request), (full, None));
         assert_eq!(in_mib(64 << 30, request), (full, Some(8192)));
         assert_eq!(in_mib(i64::MAX, u64::MAX).0, full);
-        assert_eq!(in_mib(2 << 30, request), ([128, 128, 256, 64, 256, 128, 8], Some(256)));
+        assert_eq!(in_mib(2 << 30, request), ([128, 128, 256, 64, 256, 384, 8], Some(256)));
         assert_eq!(in_mib(1, request), ([32, 64, 32, 32, 32, 32, 4], Some(8)));
     }
 

@@ -18,6 +18,14 @@ pub struct ConnectionLimits {
     pub peers: usize,
 }
 
+impl ConnectionLimits {
+    /// Returns how many connections a follower may open to its leader. It takes the descriptors of its peer listeners,
+    /// which only a leader needs.
+    pub fn to_leader(self) -> usize {
+        self.peers - self.peers / 8
+    }
+}
+
 /// Divides the limit on file descriptors between clients and peers.
 ///
 /// # Errors

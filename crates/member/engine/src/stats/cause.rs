@@ -83,21 +83,35 @@ impl Cause {
 impl From<Ailment> for Cause {
     fn from(ailment: Ailment) -> Cause {
         match ailment {
-            Ailment::Log => Cause::HungDisk,
-            Ailment::Apply => Cause::SlowApply,
+            Ailment::Log | Ailment::Commit => Cause::HungDisk,
+            Ailment::Apply | Ailment::WrongData => Cause::SlowApply,
             Ailment::Behind => Cause::MissingEntries,
-            Ailment::Link => Cause::NoQuorum,
+            Ailment::Link | Ailment::Starting => Cause::NoQuorum,
             Ailment::LargePackets => Cause::LostAppends,
         }
     }
 }
 
 impl Stats {
+    /// Returns a number that stays the same while a commit waits for the disk. One that only lacks CPU has none.
+    pub fn blocked_commit(&self, election_timeout: Duration) -> Option<u64> {
+        let DiskLimits { hung_commit, .. } = DiskLimits::new(election_timeout);
+        // A read can hang too.
+        let is_overdue = self.backend_commits.running() > Some(3 * hung_commit);
+        self.backend_commits
+            .running_number()
+            .filter(|_| is_overdue || self.backend_writes.running().is_some())
+    }
+
     /// Returns what is wrong with the disk now.
     pub fn disk_fault(&self, election_ms: u64) -> Option<Cause> {
         let DiskLimits { hung_sync, hung_commit, slow_sync, period } =
             DiskLimits::new(Duration::from_millis(election_ms));
-        if self.wal_syncs.running() > Some(hung_sync) || self.backend_commits.running() > Some(hung_commit) {
+        // Before it writes, a large commit reads and computes for long on a healthy disk too.
+        if self.wal_syncs.running() > Some(hung_sync)
+            || self.backend_writes.running() > Some(hung_commit)
+            || self.backend_commits.running() > Some(4 * hung_commit)
+        {
             return Some(Cause::HungDisk);
         }
         let syncs = self.wal_syncs.within(period, Instant::now());

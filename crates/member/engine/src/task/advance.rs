@@ -47,6 +47,11 @@ pub async fn run(engine: Arc<Engine>) {
         "election-timeout" = Duration::from_millis(engine.config().election_ms),
         "active-remote-members" = active_peers(&engine)
     );
+    // The timeout has been running since the start, so the ticks could end it before a leader is heard.
+    tokio::time::sleep(engine.config().tick() * (TICKS_LEFT + 1)).await;
+    if engine.leadership().has_leader() {
+        return;
+    }
     for _ in 0..ticks {
         if engine.push(Input::Tick).is_err() {
             return;

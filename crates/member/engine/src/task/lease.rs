@@ -22,29 +22,27 @@ pub async fn run<S: Span + 'static>(engine: Arc<Engine>, begin_span: impl Fn(&pb
     let slots = Arc::new(Semaphore::new(PARALLEL));
     let mut ticks = tokio::time::interval(INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    // If one round does not handle all due leases, the next round starts immediately. `slots` limits the number of
-    // concurrent proposals.
-    let mut more = false;
     loop {
+        let backlog_wait = engine.leases().backlog_wait();
         tokio::select! {
             biased;
             () = engine.wait_stopping() => return,
-            () = tokio::task::yield_now(), if more => {}
+            () = tokio::time::sleep(backlog_wait.unwrap_or_default()), if backlog_wait.is_some() => {}
             _ = ticks.tick() => {}
         }
-        more = false;
-        let (due, has_more_due) = engine.leases().collect_due(engine.leadership().soft_state().term);
-        let Some(due) = due else {
-            more = has_more_due;
-            continue;
-        };
+        if backlog_wait.is_some() {
+            // Behind a slow disk, rounds would otherwise pile up and then be applied at once.
+            drop(slots.acquire_many(PARALLEL as u32).await);
+        }
+        let term = engine.leadership().soft_state().term;
+        let Some(due) = engine.leases().collect_due(term, engine.store()) else { continue };
+        // This also waits until the committed revocations are applied.
         if engine.linearize().await.is_err() {
             continue;
         }
         let applied = Index(engine.applied().index());
         let confirmed = engine.leases().confirm(due, engine.leadership().soft_state().term, applied);
         let Some(mut due) = confirmed else { continue };
-        more = has_more_due;
         engine.stats().metrics.etcd_debugging_server_lease_expired_total.add(due.expired.len() as u64);
         if let Some((request, precondition)) = due.checkpoints.take() {
             // If this fails, the next leader gives the leases more time (docs/decisions/0026).

@@ -18,6 +18,7 @@ use replica::{
 };
 use store::{ApplyError, ConfChangeOutcome};
 
+use super::background::Background;
 use super::compaction_log::CompactionLog;
 use super::mailbox::{Receiver, Sender};
 use super::{jobs, synced};
@@ -44,6 +45,10 @@ pub struct Apply {
     pub snap: Sender<FileJob>,
     /// Writes sealed write buffers to the database.
     pub commit: Sender<jobs::Commit>,
+    /// The queue of this thread.
+    pub jobs: Sender<jobs::Apply>,
+    /// Reads records for compactions.
+    pub background: Arc<Background>,
     /// Clients that wait for responses.
     pub waiters: Arc<Waiters>,
     /// Publishes the applied index.
@@ -88,7 +93,7 @@ pub struct State {
     buffers: Buffers,
     /// Time of the next step of a compaction.
     next_step: Option<Instant>,
-    /// Whether that step also waits for a commit, whose report wakes the thread.
+    /// Whether that step also waits for a commit or a read, whose report wakes the thread.
     is_step_delayed: bool,
     /// Start of the current compaction.
     compaction_begun: Option<Instant>,
@@ -100,7 +105,7 @@ pub struct State {
 /// Runs the apply thread until it receives [`ControlJob::Stop`].
 pub fn run(apply: Arc<Mutex<Apply>>, work: Receiver<jobs::Apply>) {
     apply.lock().open_compaction_log();
-    let mut jobs = Vec::new();
+    let (mut jobs, mut turns) = (Vec::new(), super::turns::Turns::new());
     loop {
         let mut locked = apply.lock();
         let must_stop = locked.unless_failed(|apply| {
@@ -116,8 +121,7 @@ pub fn run(apply: Arc<Mutex<Apply>>, work: Receiver<jobs::Apply>) {
         let next_step = locked.state.next_step.filter(|_| !locked.state.is_step_delayed);
         drop(locked);
         if next_step.is_some_and(|at| at <= Instant::now()) {
-            // Threads that serve clients may be waiting for this core (docs/decisions/0015).
-            std::thread::yield_now();
+            turns.give_way();
             work.take_now(&mut jobs);
         } else {
             work.take(&mut jobs, next_step);
@@ -241,7 +245,9 @@ impl Apply {
             );
         }
         if took > self.warn_after {
-            self.stats.log_slow_apply(took, self.warn_after, entry);
+            let result =
+                if let EntryOutcome::Request(outcome) = outcome { Some(&outcome.result) } else { None };
+            self.stats.log_slow_apply(took, self.warn_after, entry, result);
         }
     }
 
@@ -272,9 +278,16 @@ impl Apply {
         let start = Instant::now();
         let store = self.applier.store().reader();
         self.state.compaction_log.before_step(&store);
-        let progress = self.applier.compact(budget)?;
+        let progress = self.applier.compact(budget, |read| {
+            let (jobs, failure) = (self.jobs.clone(), self.failure.clone());
+            self.background.spawn(move || {
+                let _guard = failure.on_panic("background");
+                read.run();
+                let _ = jobs.push(jobs::Apply::Compact);
+            });
+        })?;
         self.state.compaction_log.after_step(&store);
-        self.state.is_step_delayed = progress == Compaction::Delayed;
+        self.state.is_step_delayed = matches!(progress, Compaction::Delayed | Compaction::Reading);
         let was_postponed =
             self.stats.is_compaction_postponed.swap(progress == Compaction::Postponed, Relaxed);
         let is_finished = match progress {
@@ -285,7 +298,7 @@ impl Apply {
                 self.state.next_step = Some(start + Duration::from_secs(1));
                 return Ok(());
             }
-            Compaction::Delayed => return Ok(()),
+            Compaction::Delayed | Compaction::Reading => return Ok(()),
             Compaction::Canceled => {
                 self.state.next_step = None;
                 return Ok(());

@@ -3,7 +3,7 @@
 //! The threads have a low scheduling priority, so that they do not delay the threads that process requests.
 //!
 //! Work for clients and peers runs in a [`WorkLimit`], which limits how many requests of one kind run at a time, and
-//! runs only one request per connection at a time. Clients take turns, however many connections they have. Work of the
+//! keeps one place free of any single connection. Clients take turns, however many connections they have. Work of the
 //! member itself is not limited.
 
 use std::collections::HashMap;
@@ -41,17 +41,20 @@ pub struct Background {
     pub hashes: WorkLimit,
     /// Hashes for other members.
     pub peer_hashes: WorkLimit,
-    /// Password hashes and token signatures.
+    /// Token signatures.
+    pub signatures: WorkLimit,
+    /// Password hashes.
     pub passwords: WorkLimit,
     /// Compression of `/metrics`.
     pub scrapes: WorkLimit,
 }
 
-/// Limits the concurrency of one kind of work: in total, and to one request per connection.
+/// Limits the concurrency of one kind of work: in total, and for each connection.
 pub struct WorkLimit {
     slots: Arc<Gate>,
     hasher: RandomState,
-    /// For each connection with running or waiting work, a semaphore with a single permit.
+    connection_slots: usize,
+    /// The places of each connection with running or waiting work, and of some idle ones.
     connections: Mutex<HashMap<Remote, Arc<Semaphore>>>,
 }
 
@@ -96,7 +99,9 @@ impl Background {
             reads: limit(cpus),
             hashes: limit(cpus / CPUS_PER_SCAN),
             peer_hashes: limit(cpus / CPUS_PER_SCAN),
-            passwords: limit(cpus),
+            signatures: limit(cpus),
+            // Go's client logs in for each of its streams, so one connection may need all cores.
+            passwords: limit(cpus + 1),
             scrapes: limit(cpus / CPUS_PER_SCAN),
         })
     }
@@ -111,6 +116,11 @@ impl Background {
     /// the member is stopping.
     pub async fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
         self.pool.run(work).await
+    }
+
+    /// Like [`Background::run`], for a caller that does not wait.
+    pub fn spawn(&self, work: impl FnOnce() + Send + 'static) {
+        drop(self.pool.submit(work));
     }
 
     /// Runs `work` that was requested over the connection to `remote`, as soon as `limit` permits. If the future is
@@ -158,15 +168,25 @@ impl Background {
 
 impl WorkLimit {
     pub fn new(slots: usize) -> WorkLimit {
+        let connection_slots = slots.saturating_sub(1).max(1);
         let slots = Gate::new(Limits { window: slots as u64 * SLOT.cost, reserve: 0, queue_bytes: u64::MAX });
-        WorkLimit { slots: Arc::new(slots), hasher: RandomState::new(), connections: Mutex::default() }
+        WorkLimit {
+            slots: Arc::new(slots),
+            connection_slots,
+            hasher: RandomState::new(),
+            connections: Mutex::default(),
+        }
     }
 
-    /// Returns the semaphore of a connection. Removes the semaphores of connections without work.
+    /// Returns the semaphore of a connection. Removes those of idle connections before the table would grow.
     fn connection(&self, remote: Remote) -> Arc<Semaphore> {
         let mut connections = self.connections.lock();
-        connections.retain(|_, semaphore| Arc::strong_count(semaphore) > 1);
-        connections.entry(remote).or_insert_with(|| Arc::new(Semaphore::new(1))).clone()
+        if connections.len() == connections.capacity() {
+            connections.retain(|_, semaphore| Arc::strong_count(semaphore) > 1);
+            let busy = connections.len();
+            connections.reserve(busy);
+        }
+        connections.entry(remote).or_insert_with(|| Arc::new(Semaphore::new(self.connection_slots))).clone()
     }
 }
 
@@ -204,8 +224,8 @@ mod tests {
         for work in work {
             assert_eq!(work.await.unwrap(), Some(true));
         }
-        drop(background.reads.connection(Remote::Unix(3)));
-        assert_eq!(background.reads.connections.lock().len(), 1, "idle connections are removed");
+        (3..1000).for_each(|id| drop(background.reads.connection(Remote::Unix(id))));
+        assert!(background.reads.connections.lock().len() < 10, "idle connections are removed");
     }
 
     #[tokio::test]

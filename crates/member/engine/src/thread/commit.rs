@@ -70,8 +70,14 @@ fn commit(
     }
     let had_outline = committer.has_outline();
     let mut times = CommitTimes::start(stats);
-    let commit = || committer.commit_up_to(synced.get().0, &mut |phase| times.observe_phase(phase));
-    let committed = stats.backend_commits.measure(commit);
+    let mut phase_done = |phase| {
+        times.observe_phase(phase);
+        if phase == backend::Phase::Spill {
+            stats.backend_writes.begin(Instant::now());
+        }
+    };
+    let committed = stats.backend_commits.measure(|| committer.commit_up_to(synced.get().0, &mut phase_done));
+    stats.backend_writes.set_idle();
     committed.inspect_err(|error| failure.set("failed to commit to the backend", error)).ok()?;
     if had_outline && !committer.has_outline() {
         log::info!(

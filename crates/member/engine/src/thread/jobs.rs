@@ -30,7 +30,7 @@ pub enum Apply {
     Pin(replica::PinRequest),
     /// Call this when everything applied so far is committed to the database.
     Flush(FlushCallback),
-    /// Wakes the thread so that it schedules the next compaction step, after another thread has applied entries.
+    /// Wakes the thread so that it schedules the next compaction step, after another thread has applied entries or read records.
     Compact,
 }
 

@@ -58,10 +58,14 @@ impl Leases {
         }
     }
 
-    /// Returns the leases and checkpoints that are due in `term`, and whether more leases are due.
-    pub fn collect_due(&self, term: Term) -> (Option<DueLeases>, bool) {
-        let (now_ms, mut lessor) = (self.now_ms(), self.0.lessor.lock());
-        (lessor.collect_due(now_ms, term), lessor.clock().is_due(now_ms))
+    /// See [`Lessor::collect_due`].
+    pub fn collect_due(&self, term: Term, store: &store::StoreReader) -> Option<DueLeases> {
+        self.0.lessor.lock().collect_due(self.now_ms(), term, store)
+    }
+
+    /// See [`Lessor::backlog_wait_ms`].
+    pub fn backlog_wait(&self) -> Option<Duration> {
+        self.0.lessor.lock().backlog_wait_ms(self.now_ms()).map(Duration::from_millis)
     }
 
     /// See [`Lessor::cover_early_election`].

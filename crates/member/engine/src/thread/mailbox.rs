@@ -1,6 +1,7 @@
 //! The job queue of a thread: many senders push items, and one receiver takes all queued items at once.
 //!
-//! Pushing never blocks. docs/bounds.md describes what limits the length of each queue.
+//! Pushing never blocks. The queues have no limits of their own, because dropping a notification could block the member
+//! forever. Requests and messages are limited before their jobs are added.
 
 use std::sync::Arc;
 use std::time::Instant;

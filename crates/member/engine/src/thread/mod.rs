@@ -14,6 +14,7 @@ pub(crate) mod snap;
 pub(crate) mod space;
 mod sync;
 pub(crate) mod synced;
+mod turns;
 pub(crate) mod wal;
 pub mod watch;
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use logging as log;
-use node::{Input, Resignation, Stall, Unfit};
+use node::{Ailment, Input, Rank, Resignation};
 use parking_lot::Mutex;
 use raft::{ConfState, Event, MemberId, Role, SoftState};
 use replica::{ApplyJob, Consensus, FileJob, LogJob, Work};
@@ -182,7 +182,8 @@ pub fn run(handle: &RaftHandle, mut raft: Raft, jobs: Receiver<jobs::Raft>) {
                 );
             }
             raft.consensus.step(Input::DatabaseSize { bytes: raft.reader.size_bytes() });
-            raft.consensus.step(Input::Committing { commit: raft.stats.backend_commits.running_number() });
+            raft.consensus
+                .step(Input::Committing { commit: raft.stats.blocked_commit(raft.election_timeout) });
             let parts = raft.outbox.received_parts(raft.leadership.soft_state().leader);
             raft.consensus.step(Input::Receiving { parts });
             raft.consensus.step(Input::Tick);
@@ -297,16 +298,17 @@ impl Raft {
         }
     }
 
-    fn log_resignation(&self, Resignation { cause, to }: Resignation) {
-        let action = if cause == Unfit::Undelivered { "stepping down" } else { "transferring leadership" };
+    fn log_resignation(&self, Resignation { rank, ailment, stalled_ticks: ticks, to }: Resignation) {
+        let action =
+            if ailment == Some(Ailment::LargePackets) { "stepping down" } else { "transferring leadership" };
         let (local, to) = (self.consensus.node().raft().id().to_string(), to.to_string());
-        let (what, ticks) = match cause {
-            Unfit::Stalled(Stall::Log, ticks) => ("WAL fsync stalled", ticks),
-            Unfit::Stalled(Stall::Apply, ticks) => ("apply stalled", ticks),
-            Unfit::Stalled(Stall::Commit, ticks) => ("backend commit stalled", ticks),
-            Unfit::Suspect => ("data is damaged or disputed", 0),
-            Unfit::Undelivered => ("heartbeats reach a quorum but appends do not", 0),
-            Unfit::Leaving => {
+        let what = match (ailment, rank) {
+            (Some(Ailment::Log), _) => "WAL fsync stalled",
+            (Some(Ailment::Commit), _) => "backend commit stalled",
+            (Some(Ailment::LargePackets), _) => "heartbeats reach a quorum but appends do not",
+            (Some(_), _) => "apply stalled",
+            (None, Rank::Suspect) => "data is damaged or disputed",
+            (None, Rank::Leaving) => {
                 return log::info!(
                     "leadership transfer starting",
                     "local-member-id" = &local,
@@ -314,7 +316,7 @@ impl Raft {
                     "transferee-member-id" = to
                 );
             }
-            Unfit::Arbiter => {
+            (None, _) => {
                 return log::info!(
                     "transferring leadership, because of --avoid-leadership",
                     "local-member-id" = local,
@@ -348,17 +350,11 @@ impl Raft {
                 Work::LocalReads(index) => self.leadership.set_local_reads_min_index(index),
                 Work::AccessChange(index) => self.leadership.publish_access_index(index.0),
                 Work::Resigning(resignation) => {
-                    if resignation.cause == Unfit::Undelivered {
+                    if resignation.ailment == Some(Ailment::LargePackets) {
                         *self.stats.appends_lost_at.lock() = Some(Instant::now());
                     }
                     self.log_resignation(resignation);
                 }
-                Work::TakingOver(member) => log::warning!(
-                    "asking for the leadership, because another member does not reach the leader; check the network between those two",
-                    "local-member-id" = self.consensus.node().raft().id().to_string(),
-                    "remote-peer-id" = member.to_string(),
-                    "leader-member-id" = self.leadership.soft_state().leader.to_string()
-                ),
                 Work::Sickness(sickness) => self.leadership.publish_sickness(sickness),
                 Work::EarlyElection => {
                     log::warning!(
@@ -370,7 +366,8 @@ impl Raft {
                     // A regular election begins after one to two election timeouts.
                     self.leadership.expect_leader_within(2 * self.election_timeout);
                 }
-                Work::Contradicted { ban, is_lasting } => self.failure.ban(ban, is_lasting),
+                Work::Contradicted(finding) => self.failure.contradict(finding),
+                Work::Loss(loss) => self.failure.record(|past| past.loss = loss),
                 Work::CheckLink(peer) => self.outbox.check_link(peer, self.election_timeout),
                 Work::Send(messages) => self.outbox.send(messages),
                 Work::Persist { job, inline } => match self.log.try_lock().filter(|_| inline) {

@@ -4,7 +4,7 @@
 //! A few events for a few watchers are distributed by an event loop instead, which must wake anyway to send them
 //! (docs/decisions/0012).
 //!
-//! Limits: the hub buffers 1 MiB of responses per stream, and at most [`RESPONSE_BATCHES_MAX`] batches of responses
+//! Limits: the hub buffers up to 16 MiB of responses per stream, and at most [`RESPONSE_BATCHES_MAX`] batches of responses
 //! wait for the connection of a stream. If the queue of event batches is full, batches are dropped, and the watchers
 //! read their events from the store.
 
@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
-use backend::YieldBudget;
+use grpc::memory::{Account, Reservation, Stage};
 use mvcc::watch::{Refusal, StreamId, WatchHub, WatchId, WatchOutput, WatchSpec};
 use mvcc::{EventBatch, KvReader};
 use parking_lot::Mutex;
@@ -28,10 +28,14 @@ use crate::thread::mailbox::{Receiver, Sender, mailbox};
 use crate::thread::space::SpaceRequest;
 use crate::waiters;
 
-/// Limit on the event batches that wait for the watch thread.
-const BATCHES_MAX: usize = 8192;
-/// Limit on the total size of the responses in a batch. A single response may be longer.
-const BATCH_BYTES: usize = 64 << 10;
+/// This many event batches may wait for the watch thread, or one for each such part of the budget of the outboxes.
+const BATCHES_MIN: usize = 8192;
+const BUDGET_PER_BATCH: usize = 32 << 10;
+/// Limits on the size of a batch of responses. A single response may be longer.
+const BATCH_BYTES_MIN: usize = 64 << 10;
+const BATCH_BYTES_MAX: usize = 1 << 20;
+/// Between these limits, the batches of all streams share this part of the budget of the outboxes.
+const BATCHES_PER_BUDGET: usize = 16;
 /// Limit on the batches that wait for a stream.
 const RESPONSE_BATCHES_MAX: usize = 2;
 /// Limit on the requests of a stream that wait for the watch thread.
@@ -40,6 +44,9 @@ const REQUESTS_MAX: usize = 256;
 const COUNT_INTERVAL: Duration = Duration::from_millis(200);
 /// Limit on the records that one catch-up step reads.
 const CATCH_UP_BUDGET: usize = 1000;
+/// A lagging watcher reserves the memory of a longer response; the second size applies while clients hold too much.
+const UNRESERVED_BYTES: usize = 1 << 20;
+const UNRESERVED_BYTES_MIN: usize = 16 << 10;
 /// Limits on the events that an event loop distributes at a time, and on the watchers of the hub while it does.
 const INLINE_EVENTS_MAX: usize = 8;
 const INLINE_WATCHERS_MAX: usize = 512;
@@ -59,6 +66,8 @@ enum Job {
     PrefixRead(bytes::Bytes, i64),
     /// The stream can take another batch.
     Ready(StreamId),
+    /// The memory for which a lagging watcher of the stream has waited.
+    Reserved(StreamId, Reservation),
     Drop(StreamId),
     Stop,
 }
@@ -92,8 +101,18 @@ struct Queue {
     arrived: Notify,
 }
 
+/// Responses for a stream.
+#[derive(Default)]
+pub struct Responses {
+    pub outputs: Vec<WatchOutput>,
+    /// Memory to hold until they are sent.
+    pub memory: Option<Reservation>,
+    /// Memory to reserve for a later response. A client that does not read never gets this far.
+    needed_bytes: Option<usize>,
+}
+
 /// A batch of responses, and the permit to send it to its stream.
-type ResponseBatch = (mpsc::OwnedPermit<Vec<WatchOutput>>, Vec<WatchOutput>);
+type ResponseBatch = (mpsc::OwnedPermit<Responses>, Responses);
 
 /// Backpressure for a client that sends requests faster than it reads responses.
 #[derive(Default)]
@@ -109,7 +128,10 @@ struct Backpressure {
 pub struct WatchStream {
     id: StreamId,
     hub: Hub,
-    outputs: mpsc::Receiver<Vec<WatchOutput>>,
+    outputs: mpsc::Receiver<Responses>,
+    memory: Account,
+    /// The task that waits for memory. The stream itself is not polled while its client does not read.
+    reserving: Option<tokio::task::AbortHandle>,
     /// Set while responses wait in the hub because the channel was full.
     space: Arc<SpaceRequest>,
     backpressure: Arc<Backpressure>,
@@ -134,12 +156,13 @@ impl Hub {
         let (jobs, taken) = mailbox();
         let queues: Vec<Queue> = (0..loops.max(1)).map(|_| Queue::default()).collect();
         let state = WatchThread {
-            hub: WatchHub::new(store.revision()).with_outboxes_bytes(outboxes_bytes),
+            hub: WatchHub::new(store.revision()).with_outboxes_bytes(outboxes_bytes).with_bursts(),
             reader: store.kv().clone(),
             auth: store.auth(),
             store,
             streams: Default::default(),
             batches: Vec::new(),
+            batches_bytes: outboxes_bytes / BATCHES_PER_BUDGET,
             outgoing: queues.iter().map(|_| Vec::new()).collect(),
             last_loop: WATCH_THREAD,
             counted: Instant::now(),
@@ -148,7 +171,10 @@ impl Hub {
         };
         let shared = Arc::new(Shared {
             streams: AtomicU64::new(0),
-            events: Mutex::new(EventQueue::new(BATCHES_MAX)),
+            events: Mutex::new(EventQueue::new(
+                BATCHES_MIN.max(outboxes_bytes / BUDGET_PER_BATCH),
+                outboxes_bytes,
+            )),
             queues,
             state: Mutex::new(Some(state)),
             distributor: AtomicUsize::new(WATCH_THREAD),
@@ -167,7 +193,7 @@ impl Hub {
     pub fn notify(&self, batches: &mut Vec<Arc<EventBatch>>) {
         let Some(last) = batches.last() else { return };
         let (revision, are_few) = (last.revision, are_few(batches));
-        if self.shared.events.lock().push(batches, revision) {
+        if self.shared.events.lock().push(batches, revision, |batch| batch.put_bytes()) {
             match self.shared.queues.get(self.shared.distributor.load(Ordering::Relaxed)) {
                 Some(queue) if are_few => {
                     queue.must_distribute.store(true, Ordering::Release);
@@ -197,8 +223,8 @@ impl Hub {
         self.push(Job::PrefixRead(prefix, revision));
     }
 
-    /// Opens a stream.
-    pub fn open(&self) -> WatchStream {
+    /// Opens a stream on the connection with this memory.
+    pub fn open(&self, memory: &Account) -> WatchStream {
         self.shared.events.lock().open_stream();
         let id = StreamId(self.shared.streams.fetch_add(1, Ordering::Relaxed));
         let (to, outputs) = mpsc::channel(RESPONSE_BATCHES_MAX);
@@ -210,9 +236,21 @@ impl Hub {
             backpressure: backpressure.clone(),
             at,
             caller: Session::default(),
+            memory: memory.clone(),
+            needed_bytes: None,
+            reserved: None,
+            has_new_watcher: false,
         };
         self.push(Job::Open(id, Box::new(output)));
-        WatchStream { id, hub: self.clone(), outputs, space, backpressure }
+        WatchStream {
+            id,
+            hub: self.clone(),
+            outputs,
+            memory: memory.clone(),
+            reserving: None,
+            space,
+            backpressure,
+        }
     }
 
     /// Passes batches to the streams of event loop `at`. Never returns.
@@ -279,16 +317,26 @@ impl WatchStream {
 
     /// Waits for the next responses. Returns `None` if the member is stopping.
     pub async fn next(&mut self) -> Option<Vec<WatchOutput>> {
-        std::future::poll_fn(|cx| self.poll_next(cx)).await
+        std::future::poll_fn(|cx| self.poll_next(cx)).await.map(|responses| responses.outputs)
     }
 
     /// Polls for the next responses. Returns `None` if the member is stopping.
-    pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Vec<WatchOutput>>> {
-        let outputs = ready!(self.outputs.poll_recv(cx));
-        if self.space.take() {
-            self.hub.push(Job::Ready(self.id));
+    pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Responses>> {
+        loop {
+            let Some(responses) = ready!(self.outputs.poll_recv(cx)) else { return Poll::Ready(None) };
+            if self.space.take() {
+                self.hub.push(Job::Ready(self.id));
+            }
+            if let Some(bytes) = responses.needed_bytes {
+                let (id, hub, memory) = (self.id, self.hub.clone(), self.memory.clone());
+                let reserve =
+                    async move { hub.push(Job::Reserved(id, memory.reserve(Stage::Response, bytes).await)) };
+                self.reserving = Some(tokio::spawn(reserve).abort_handle());
+            }
+            if !responses.outputs.is_empty() {
+                return Poll::Ready(Some(responses));
+            }
         }
-        Poll::Ready(outputs)
     }
 }
 
@@ -296,6 +344,7 @@ impl Drop for WatchStream {
     fn drop(&mut self) {
         self.hub.shared.events.lock().close_stream();
         self.hub.push(Job::Drop(self.id));
+        self.reserving.iter().for_each(|task| task.abort());
     }
 }
 
@@ -347,13 +396,32 @@ fn reason(error: ApplyError) -> std::borrow::Cow<'static, str> {
 
 /// The watch thread's end of a stream.
 struct StreamOutput {
-    to: mpsc::Sender<Vec<WatchOutput>>,
+    to: mpsc::Sender<Responses>,
+    memory: Account,
+    /// See [`Responses::needed_bytes`].
+    needed_bytes: Option<usize>,
+    /// The memory of a response in the outbox, and the number of responses up to that one.
+    reserved: Option<(Reservation, usize)>,
     space: Arc<SpaceRequest>,
     backpressure: Arc<Backpressure>,
     /// Number of the event loop on which the stream runs.
     at: usize,
     /// The user who reads the stream.
     caller: Session,
+    /// Whether a watcher may have been checked against another auth state than that of the watch thread.
+    has_new_watcher: bool,
+}
+
+impl StreamOutput {
+    /// Adds the memory that belongs to these outputs. Further memory is only requested in a later batch.
+    fn pack(&mut self, outputs: Vec<WatchOutput>) -> Responses {
+        let Some((_, ahead)) = &mut self.reserved else {
+            return Responses { outputs, memory: None, needed_bytes: self.needed_bytes.take() };
+        };
+        *ahead = ahead.saturating_sub(outputs.iter().map(WatchOutput::response_count).sum());
+        let memory = self.reserved.take_if(|(_, ahead)| *ahead == 0 || outputs.is_empty());
+        Responses { outputs, memory: memory.map(|(memory, _)| memory), needed_bytes: None }
+    }
 }
 
 /// State of the watch thread.
@@ -366,6 +434,8 @@ struct WatchThread {
     streams: std::collections::HashMap<StreamId, Box<StreamOutput>>,
     /// Events that were taken from the queue.
     batches: Vec<Arc<EventBatch>>,
+    /// Size of one batch of responses for each stream.
+    batches_bytes: usize,
     /// Batches of the current round, by event loop.
     outgoing: Vec<Vec<ResponseBatch>>,
     /// The event loop that got the latest responses, and probably gets the next ones.
@@ -379,10 +449,10 @@ struct WatchThread {
 
 /// Runs the watch thread until it receives [`Job::Stop`].
 fn run(jobs: &Receiver<Job>, shared: &Shared) {
-    let (mut taken, mut yields, mut has_lagging) = (Vec::new(), YieldBudget::default(), false);
+    let (mut taken, mut turns, mut has_lagging) = (Vec::new(), super::turns::Turns::new(), false);
     loop {
         if has_lagging {
-            yields.consume(CATCH_UP_BUDGET);
+            turns.give_way();
             jobs.take_now(&mut taken);
         } else {
             jobs.take(&mut taken, Some(Instant::now() + COUNT_INTERVAL * 10));
@@ -401,8 +471,10 @@ impl WatchThread {
     fn round(&mut self, jobs: &mut Vec<Job>, shared: &Shared) -> Result<(), mvcc::Error> {
         let missed = shared.events.lock().take(&mut self.batches);
         self.distribute(missed)?;
-        jobs.drain(..).for_each(|job| self.job(job));
+        jobs.drain(..).try_for_each(|job| self.job(job))?;
         if self.hub.has_lagging() {
+            let is_short = self.streams.values().next().is_some_and(|any| any.memory.is_budget_exceeded());
+            self.hub.set_unreserved_bytes(if is_short { UNRESERVED_BYTES_MIN } else { UNRESERVED_BYTES });
             self.hub.catch_up_step(&self.reader, CATCH_UP_BUDGET)?;
         }
         // Catching up may have read events that are newer than the jobs of this round.
@@ -411,7 +483,7 @@ impl WatchThread {
         Ok(())
     }
 
-    fn job(&mut self, job: Job) {
+    fn job(&mut self, job: Job) -> Result<(), mvcc::Error> {
         match job {
             Job::Open(stream, output) => {
                 self.streams.insert(stream, output);
@@ -440,8 +512,19 @@ impl WatchThread {
                 self.hub.drop_stream(stream);
                 self.streams.remove(&stream);
             }
+            Job::Reserved(stream, mut memory) => {
+                self.hub.serve_reserved(stream, &self.reader, CATCH_UP_BUDGET)?;
+                // The events may be newer than the last check of permissions, and the next job may deliver them.
+                self.revoke();
+                if let Some(output) = self.streams.get_mut(&stream) {
+                    memory.set_awaits_client(true);
+                    output.reserved = Some((memory, self.hub.outbox_len(stream)));
+                    self.deliver(stream);
+                }
+            }
             Job::Wake | Job::Stop => {}
         }
+        Ok(())
     }
 
     /// Adds a watcher, or sends the reason for the refusal to the stream.
@@ -452,6 +535,7 @@ impl WatchThread {
                 // If the hub refuses the watcher, it has already sent the reason to the stream.
                 let _ = self.hub.add(stream, spec, current);
                 self.watchers += 1;
+                self.streams.entry(stream).and_modify(|output| output.has_new_watcher = true);
             }
             Err(error) => self.hub.refuse(stream, Refusal::Other(reason(error)), current),
         }
@@ -467,8 +551,12 @@ impl WatchThread {
         if Arc::ptr_eq(&auth, &self.auth) {
             return;
         }
-        self.auth = auth;
-        for (stream, output) in &self.streams {
+        let before = std::mem::replace(&mut self.auth, auth);
+        for (stream, output) in &mut self.streams {
+            let has_new_watcher = std::mem::take(&mut output.has_new_watcher);
+            if !has_new_watcher && !self.auth.differs_for(&output.caller, &before) {
+                continue;
+            }
             self.hub.revoke(*stream, |key, end| {
                 self.store
                     .check_session(&output.caller, |permission| permission.read(key, end))
@@ -503,8 +591,10 @@ impl WatchThread {
 
     /// Queues batches for a stream until its channel is full. Further responses wait in the hub until [`Job::Ready`].
     fn deliver(&mut self, stream: StreamId) {
-        let Some(output) = self.streams.get(&stream) else { return };
-        while self.hub.outbox_len(stream) > 0 {
+        let batch_bytes =
+            (self.batches_bytes / self.streams.len().max(1)).clamp(BATCH_BYTES_MIN, BATCH_BYTES_MAX);
+        let Some(output) = self.streams.get_mut(&stream) else { return };
+        while self.hub.outbox_len(stream) > 0 || output.needed_bytes.is_some() || output.reserved.is_some() {
             let permit = match output.to.clone().try_reserve_owned() {
                 Ok(permit) => permit,
                 Err(mpsc::error::TrySendError::Full(_)) => {
@@ -516,7 +606,8 @@ impl WatchThread {
                 }
                 Err(mpsc::error::TrySendError::Closed(_)) => return,
             };
-            self.outgoing[output.at].push((permit, self.hub.poll(stream, BATCH_BYTES)));
+            let responses = output.pack(self.hub.poll(stream, batch_bytes));
+            self.outgoing[output.at].push((permit, responses));
             if output.backpressure.full.load(Ordering::Acquire) && !self.hub.is_full(stream) {
                 output.backpressure.full.store(false, Ordering::Release);
                 output.backpressure.changed.notify_one();
@@ -526,6 +617,10 @@ impl WatchThread {
 
     /// Ends a round: sends its responses, wakes each event loop once, and chooses who distributes the next events.
     fn send(&mut self, shared: &Shared) {
+        for (stream, bytes) in self.hub.take_memory_requests() {
+            self.streams.entry(stream).and_modify(|output| output.needed_bytes = Some(bytes));
+            self.deliver(stream);
+        }
         for stream in self.hub.take_ready() {
             self.deliver(stream);
         }

@@ -25,13 +25,16 @@ struct Events {
 
 impl Events {
     fn new(batches_max: usize) -> Arc<Events> {
-        Arc::new(Events { queue: Mutex::new(EventQueue::new(batches_max)), revision: AtomicI64::new(1) })
+        Arc::new(Events {
+            queue: Mutex::new(EventQueue::new(batches_max, usize::MAX)),
+            revision: AtomicI64::new(1),
+        })
     }
 
     /// Models the apply thread.
     fn put(&self, revision: i64, watch_thread: &Sender<WatchJob>) {
         self.revision.store(revision, Ordering::Release);
-        if self.queue.lock().push(&mut vec![revision], revision) {
+        if self.queue.lock().push(&mut vec![revision], revision, |_| 0) {
             assert!(watch_thread.push(WatchJob::Wake).is_ok());
         }
     }

@@ -224,5 +224,12 @@ fn dropped_call_is_recorded_as_canceled() {
 
 fn client() -> Client {
     let remote = grpc::listener::Remote::Unix(0);
-    Client { remote, local: "".into(), is_encrypted: false, certificate: None, uses_gateway: false }
+    Client {
+        remote,
+        local: "".into(),
+        is_encrypted: false,
+        certificate: None,
+        uses_gateway: false,
+        memory: grpc::memory::Account::unlimited(),
+    }
 }

@@ -151,6 +151,11 @@ async fn unhealthy(member: &Arc<Member>, parameters: &Parameters) -> Option<Stri
     if let Err(reason) = check_data(member) {
         return Some(format!("DAMAGED: {reason}"));
     }
+    if let Some(problem) = member.features.iter().find_map(|feature| feature.problem())
+        && !parameters.excludes(problem.split(':').next().unwrap_or_default())
+    {
+        return Some(problem);
+    }
     tokio::select! {
         biased;
         cause = wait_sick(member) => Some(format!("SICK: {}", cause.problem())),
@@ -159,7 +164,7 @@ async fn unhealthy(member: &Arc<Member>, parameters: &Parameters) -> Option<Stri
 }
 
 fn check_data(member: &Member) -> Result<(), String> {
-    match member.database().standing().is_damaged {
+    match member.database().standing().is_damaged() {
         true => Err(format!("the data of this member is damaged; {}", member.remedy_for_damage())),
         false => Ok(()),
     }

@@ -52,6 +52,9 @@ fn text(member: &Arc<Member>) -> String {
     for code in ["200", "500", "503"] {
         metrics.promhttp_metric_handler_requests_total.with(&[code]);
     }
+    for (limit, count) in member.stats().refusals.counts() {
+        metrics.balsa_limit_reached_total.with(&[limit]).set(count);
+    }
     storage(metrics, member);
     consensus(metrics, member);
     identity(metrics, member);

@@ -9,11 +9,13 @@ use engine::peer::identity::{self, header_str};
 use engine::peer::snapshot::ReceiveError;
 use engine::peer::stream_writer::{self, StreamRequest};
 use engine::peer::{client, parse_id};
-use grpc::http1::{Http1Connection, Memory, ResponseFuture};
+use grpc::http1::{Http1Connection, ResponseFuture};
+use grpc::memory::Stage;
 use grpc::response_body::Body;
 use grpc::security::Security;
 use grpc::server::Service;
 use http::{HeaderValue, Method, Request, Response, StatusCode};
+use hyper::body::Body as _;
 use hyper::body::Incoming;
 use logging as log;
 
@@ -42,10 +44,13 @@ async fn handle(
         "/version" => version(member, request.method()),
         "/members" => members(member, request.method()),
         "/raft/probing" => probing(),
-        "/raft" => with_cluster_id(member, receive_message(member, request, connection.memory()).await),
+        "/raft" => with_cluster_id(member, receive_message(member, request, connection).await),
         "/raft/snapshot" => with_cluster_id(member, receive_snapshot(member, request).await),
         path if path.starts_with("/raft/stream/") => {
-            with_stream_headers(member, open_stream(member, &request.map(drop), connection).await)
+            let request = request.map(drop);
+            let refusal = open_stream(member, &request, connection).await;
+            member.peers().note_stranger(request.headers());
+            with_stream_headers(member, refusal)
         }
         _ => peer_requests::serve(member, request).await,
     }
@@ -66,7 +71,7 @@ fn no_content() -> Response<Body> {
 async fn receive_message(
     member: &Arc<Member>,
     request: Request<Incoming>,
-    mut memory: Memory,
+    connection: &Arc<Http1Connection>,
 ) -> Response<Body> {
     if request.method() != Method::POST {
         return method_not_allowed("POST");
@@ -77,6 +82,10 @@ async fn receive_message(
     }
     peers.add_sender(request.headers());
     let length_max = usize::try_from(MESSAGE_BYTES_MAX).unwrap_or(usize::MAX);
+    let announced = request.body().size_hint().lower().min(MESSAGE_BYTES_MAX) as usize;
+    let mut reserved = connection.client.memory.reserve(Stage::Request, announced).await;
+    reserved.set_awaits_client(true);
+    let mut memory = connection.memory();
     let track_memory = |bytes| memory.set(bytes);
     let body =
         client::collect_within(request.into_body(), length_max, peers.dialer().read_timeout(), track_memory);
@@ -203,7 +212,11 @@ fn members(member: &Member, method: &Method) -> Response<Body> {
         return method_not_allowed("GET");
     }
     let list = store::members_to_json(member.store().members().list.values());
-    with_cluster_id(member, typed_response(StatusCode::OK, "application/json", list))
+    let mut response = typed_response(StatusCode::OK, "application/json", list);
+    if let Some(origin) = member.peers().identity().origin.as_ref().and_then(|origin| origin.parse().ok()) {
+        response.headers_mut().insert(identity::ORIGIN, origin);
+    }
+    with_cluster_id(member, response)
 }
 
 fn probing() -> Response<Body> {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use engine::peer::client;
+use engine::peer::{client, rpc_client};
 use engine::status::{self, OrStatus, Status};
 use grpc::response_body::Body;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
@@ -15,20 +15,25 @@ use proto::{etcdserverpb as pb, leasepb};
 use serde::Deserialize;
 
 use super::{method_not_allowed, not_found, text_response, typed_response};
+use crate::leases::{self, KeepAlive};
 use crate::member::Member;
 use crate::rpc::cluster;
-use crate::rpc::lease::{self, LocalRenewal};
+use crate::rpc::lease;
 
 /// Limit on the length of a request body.
 const BODY_BYTES_MAX: usize = 64 << 10;
 /// Time within which the whole request body must arrive.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Time beyond two rounds of heartbeats for which a batch waits for leases that are unknown or expired.
+const BATCH_DELAY_MAX: Duration = Duration::from_millis(100);
+
 /// Serves `request`. Responds with 404 if the path is unknown.
 pub async fn serve(member: &Arc<Member>, request: Request<Incoming>) -> Response<Body> {
     let path = request.uri().path().to_owned();
     match path.as_str() {
         "/leases" => renew(member, request).await,
+        rpc_client::RENEWALS_PATH => renew_all(member, request).await.unwrap_or_else(|refused| refused),
         "/leases/internal" => time_to_live(member, request).await,
         "/members/hashkv" => hash_kv(member, request).await,
         "/downgrade/enabled" => downgrade_enabled(member, request.method()).await,
@@ -89,17 +94,37 @@ async fn renew(member: &Arc<Member>, request: Request<Incoming>) -> Response<Bod
         Ok(request) => request,
         Err(refused) => return refused,
     };
-    let renewal = async { lease::renew_local(member, request.id, member.ask_quorum().await?).await };
-    match renewal.await {
-        Ok(LocalRenewal::Ttl(0)) => refuse(StatusCode::NOT_FOUND, "lease not found"),
-        Ok(LocalRenewal::Ttl(ttl)) => {
-            protobuf(&pb::LeaseKeepAliveResponse { header: None, id: request.id, ttl })
-        }
-        Ok(LocalRenewal::NotPrimary) => {
-            refuse(StatusCode::BAD_REQUEST, status::NOT_PRIMARY_LESSOR.message.as_ref())
-        }
+    let mut lease = [KeepAlive::of(request.id)];
+    let renewal = async { leases::renew_local(member, &mut lease, member.ask_quorum().await?).await };
+    match renewal.await.map(|()| lease[0].ttl) {
+        Ok(Some(0)) => refuse(StatusCode::NOT_FOUND, "lease not found"),
+        Ok(Some(ttl)) => protobuf(&pb::LeaseKeepAliveResponse { header: None, id: request.id, ttl }),
+        Ok(None) => refuse(StatusCode::BAD_REQUEST, status::NOT_PRIMARY_LESSOR.message.as_ref()),
         Err(status) => refuse(StatusCode::BAD_REQUEST, status.message.as_ref()),
     }
+}
+
+async fn renew_all(
+    member: &Arc<Member>,
+    request: Request<Incoming>,
+) -> Result<Response<Body>, Response<Body>> {
+    if request.method() != Method::POST {
+        return Err(method_not_allowed("POST"));
+    }
+    let ids = rpc_client::decode_numbers(&body(request).await?);
+    let ids = ids.ok_or_else(|| refuse(StatusCode::BAD_REQUEST, "error unmarshalling request"))?;
+    let mut all = Vec::from_iter(ids.into_iter().map(KeepAlive::of));
+
+    let start = std::time::Instant::now();
+    let confirmed =
+        member.ask_quorum().await.and_then(|confirmed| confirmed.ok_or(status::NOT_PRIMARY_LESSOR));
+    let confirmation = confirmed.map_err(|status| refuse(StatusCode::BAD_REQUEST, &status.message))?;
+    // A lease that needs the disk must not hold up those of other clients. The follower asks for it again.
+    let renewal = leases::renew_local(member, &mut all, Some(confirmation));
+    let _ = tokio::time::timeout(2 * start.elapsed() + BATCH_DELAY_MAX, renewal).await;
+
+    let ttls = Vec::from_iter(all.iter().map(|lease| lease.ttl.unwrap_or(-1)));
+    Ok(typed_response(StatusCode::OK, "application/octet-stream", rpc_client::encode_numbers(&ttls)))
 }
 
 async fn time_to_live(member: &Arc<Member>, request: Request<Incoming>) -> Response<Body> {
@@ -114,11 +139,19 @@ async fn time_to_live(member: &Arc<Member>, request: Request<Incoming>) -> Respo
     if is_primary && member.store().lease(request.id).is_none() {
         return refuse(StatusCode::NOT_FOUND, "lease not found");
     }
-    let Some(mut response) = is_primary.then(|| lease::local_time_to_live(member, &request)).flatten() else {
-        return refuse(StatusCode::INTERNAL_SERVER_ERROR, status::NOT_PRIMARY_LESSOR.message.as_ref());
+    let leader = member.clone();
+    let answer = move || {
+        let mut response = is_primary.then(|| lease::local_time_to_live(&leader, &request))??;
+        response.header = Some(pb::ResponseHeader::default());
+        Some(protobuf(&leasepb::LeaseInternalResponse { lease_time_to_live_response: Some(response) }))
     };
-    response.header = Some(pb::ResponseHeader::default());
-    protobuf(&leasepb::LeaseInternalResponse { lease_time_to_live_response: Some(response) })
+    // Listing many keys would delay the messages of Raft, which share this event loop.
+    let background = member.background();
+    let response = match request.keys {
+        true => background.run_for(None, &background.reads, move |_| answer()).await.flatten(),
+        false => answer(),
+    };
+    response.unwrap_or_else(|| refuse(StatusCode::INTERNAL_SERVER_ERROR, &status::NOT_PRIMARY_LESSOR.message))
 }
 
 async fn promote(member: &Arc<Member>, request: &Request<Incoming>, id: &str) -> Response<Body> {

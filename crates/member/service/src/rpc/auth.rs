@@ -160,7 +160,16 @@ pub async fn authenticate(
                 let (tokens, applied) = (member.tokens.clone(), std::mem::take(&mut response.token));
                 let signs = tokens.signs();
                 let issue = move || tokens.issue(&request.name, revision, applied);
-                response.token = if signs { run_hash(&call, issue).await?? } else { issue()? };
+                response.token = if signs {
+                    // A login that has passed its check must not queue again behind those that came after it.
+                    let background = member.background();
+                    background
+                        .run_for(None, &background.signatures, |_| issue())
+                        .await
+                        .ok_or(status::STOPPED)??
+                } else {
+                    issue()?
+                };
                 member.fill_header(&mut response.header);
                 Ok(response)
             }

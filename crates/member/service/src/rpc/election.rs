@@ -3,10 +3,11 @@
 
 use engine::status::{self, Status};
 use grpc::response_body::Message;
-use mvcc::watch::WatchSpec;
+use mvcc::watch::{Kind, WatchOutput, WatchSpec};
 use prost::Message as _;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request as Op;
+use proto::mvccpb::KeyValue;
 use proto::v3electionpb as electionpb;
 
 use super::claim::{self, Claim, ClaimClient as _};
@@ -82,22 +83,51 @@ pub async fn observe(call: Call, request: electionpb::LeaderRequest, sink: Sink)
     let mut last = None;
     loop {
         let (found, revision) = client.owner(&prefix).await?;
-        if let Some(record) = found
-            && last != Some((record.create_revision, record.mod_revision))
-        {
-            last = Some((record.create_revision, record.mod_revision));
-            let mut header = Some(pb::ResponseHeader { revision, ..Default::default() });
-            call.member.fill_header(&mut header);
-            let response = electionpb::LeaderResponse { header, kv: Some(record) };
-            send_and_wait(&sink, Message::Encoded(response.encode_to_vec().into())).await?;
-        }
-        let changes = WatchSpec {
-            key: prefix.clone(),
-            end: claim::prefix_end(&prefix),
-            start_revision: revision + 1,
-            ..WatchSpec::default()
+        let changes =
+            |key, end| [WatchSpec { key, end, start_revision: revision + 1, ..WatchSpec::default() }];
+        let Some(leader) = found else {
+            client.wait_for_change(changes(prefix.clone(), claim::prefix_end(&prefix))).await?;
+            continue;
         };
-        client.wait_for_change([changes]).await?;
+
+        // Other candidates do not matter until the key of the leader is deleted.
+        let mut stream = client.watch(changes(leader.key.clone(), Default::default()));
+        let mut values = vec![(leader, revision)];
+        let mut leads = true;
+        loop {
+            for (record, revision) in values.drain(..) {
+                let version = (record.create_revision, record.mod_revision);
+                if last.replace(version) != Some(version) {
+                    let mut header = Some(pb::ResponseHeader { revision, ..Default::default() });
+                    call.member.fill_header(&mut header);
+                    send_and_wait(
+                        &sink,
+                        Message::of(&electionpb::LeaderResponse { header, kv: Some(record) }),
+                    )
+                    .await?;
+                }
+            }
+            if !leads {
+                break;
+            }
+            leads = client.next(&mut stream).await?.iter().all(|output| add_values(output, &mut values));
+        }
+    }
+}
+
+/// Adds the values that a leader has proclaimed. Returns false if its key was deleted, or the watch has ended.
+fn add_values(output: &WatchOutput, values: &mut Vec<(KeyValue, i64)>) -> bool {
+    let mut add = |event: &mvcc::Event| match (event.kind, KeyValue::decode(event.record.clone())) {
+        (mvcc::EventKind::Put, Ok(record)) => {
+            values.push((record, event.mod_revision));
+            true
+        }
+        _ => false,
+    };
+    match &output.kind {
+        Kind::Events { events, .. } => events.iter().all(&mut add),
+        Kind::Created | Kind::Progress => true,
+        _ => false,
     }
 }
 

@@ -8,7 +8,6 @@ use engine::metrics::Counter;
 use engine::stats::MethodStats;
 use engine::status::{self, OrStatus, Status};
 use http::HeaderMap;
-use proto::etcdserverpb::AlarmType;
 use proto::methods::Method;
 use store::permission::PermissionCheck;
 use store::{ApplyError, Session};
@@ -34,6 +33,13 @@ pub enum Conditions {
         /// Whether the call requires a leader.
         requires_leader: bool,
     },
+}
+
+/// The condition that a call fails.
+pub enum Unmet {
+    Voter,
+    RightData,
+    Leader,
 }
 
 impl Conditions {
@@ -62,7 +68,7 @@ impl Conditions {
     }
 
     /// Rejects calls that this member cannot serve at the moment.
-    pub fn admit(&self, member: &Member) -> Result<(), Status> {
+    pub fn admit(&self, member: &Member) -> Result<(), Unmet> {
         let Conditions::Checked { client_requests, served_by_learner, needs_right_data, requires_leader } =
             self
         else {
@@ -70,25 +76,25 @@ impl Conditions {
         };
         client_requests.inc();
         if !served_by_learner && member.is_learner() {
-            return Err(status::NOT_FOR_LEARNER);
+            return Err(Unmet::Voter);
         }
         if *needs_right_data && member.database().is_wrong() {
-            let has_alarm = member.store().alarms().is_active(AlarmType::Corrupt);
-            return Err(if has_alarm { status::CORRUPT } else { status::WRONG_DATA });
+            return Err(Unmet::RightData);
         }
         if *requires_leader && !member.leadership().expects_leader() {
-            return Err(status::NO_LEADER);
+            return Err(Unmet::Leader);
         }
         Ok(())
     }
 }
 
-/// Returns whether the response comes from keys or leases. The other methods are needed to find and mend damage.
+/// Returns whether the response comes from keys, leases or users. The other methods are needed to find and mend damage.
 pub fn needs_right_data(method: Method) -> bool {
-    !matches!(
-        method.info().service,
-        "etcdserverpb.Maintenance" | "etcdserverpb.Cluster" | "etcdserverpb.Auth" | "grpc.health.v1.Health"
-    )
+    !matches!(method, Method::Authenticate | Method::AuthStatus)
+        && !matches!(
+            method.info().service,
+            "etcdserverpb.Maintenance" | "etcdserverpb.Cluster" | "grpc.health.v1.Health"
+        )
 }
 
 /// Returns whether learners serve the method. The handler of Range rejects linearizable reads. Unlike in etcd, a

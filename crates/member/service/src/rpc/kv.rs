@@ -1,13 +1,16 @@
 //! The KV service: Range, RangeStream, Put, DeleteRange, Txn, Compact.
 
 use std::cell::Cell;
+use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use engine::resources::Budgets;
+use engine::stats::Summary;
 use engine::status::{self, OrStatus, Status};
 use engine::thread::background::Cancellation;
 use engine::{AuthInfo, Field};
+use grpc::memory::{Reservation, Stage};
 use grpc::response_body::{Message, Records, list_len};
 use mvcc::{MaybeLazyRange, RangeQuery, RangeResult};
 use prost::Message as _;
@@ -18,7 +21,8 @@ use store::permission::PermissionCheck;
 use store::{ApplyError, DecodeTxnError, Response};
 
 use super::fields::{self, Part};
-use super::{Call, Sink, footprint, frame, send_and_wait, steer};
+use super::memory::{NEGLIGIBLE_BYTES, Returned};
+use super::{Call, KEYS_PER_LOOP_MAX, Sink, footprint, frame, send_and_wait, steer};
 use crate::audit::AuditedCall;
 use crate::member::Member;
 use crate::trace::{Span, StreamedRange};
@@ -29,21 +33,23 @@ struct RangeOutput {
     count: i64,
     more: bool,
     revision: i64,
+    memory: Option<Reservation>,
 }
 
 impl From<RangeResult> for RangeOutput {
     fn from(RangeResult { kvs, count, more, revision }: RangeResult) -> RangeOutput {
-        RangeOutput { records: kvs.into(), count, more, revision }
+        RangeOutput { records: kvs.into(), count, more, revision, memory: None }
     }
 }
 
-impl From<MaybeLazyRange> for RangeOutput {
-    fn from(range: MaybeLazyRange) -> RangeOutput {
+impl RangeOutput {
+    fn new(member: &Member, range: MaybeLazyRange) -> RangeOutput {
         match range {
             MaybeLazyRange::InMemory(result) => result.into(),
             MaybeLazyRange::Lazy(range) => {
                 let (count, more, revision) = (range.total(), range.more(), range.revision());
-                RangeOutput { records: super::records::of(range), count, more, revision }
+                let records = super::records::of(range, member.stats().refusals.clone());
+                RangeOutput { records, count, more, revision, memory: None }
             }
         }
     }
@@ -56,10 +62,15 @@ const MESSAGE_BYTES_MAX: usize = i32::MAX as usize;
 pub async fn range(call: Call, request: pb::RangeRequest) -> Result<Message, Status> {
     let _span = call.span.child(&request);
     call.meter.set_key(&request.key);
+    let _summary = call.summarize_if_slow(&request);
     let start = Instant::now();
     let result = checked_range(&call, &request).await;
     call.member.stats().observe_range(start, result.is_ok());
-    let found = result?;
+    call.log_if_slow("read-only range ", &request, result.as_ref(), |RangeOutput { records, .. }| {
+        format!("range_response_count:{} size:{}", records.len(), records.encoded_len())
+    });
+    let mut found = result?;
+    let memory = found.memory.take();
     let mut header = Some(pb::ResponseHeader { revision: found.revision, ..Default::default() });
     call.member.fill_header(&mut header);
     let (head, records, tail) = encode_parts(header, found);
@@ -68,14 +79,14 @@ pub async fn range(call: Call, request: pb::RangeRequest) -> Result<Message, Sta
     if let Some(turn) = call.meter.turn_to_respond(len, memory_bytes(&records, len)) {
         turn.await;
     }
-    Ok(Message::List { head, records, tail })
+    Ok(Message::List { head, records, tail }.holding(memory))
 }
 
-/// Estimates the memory that a response of `len` bytes takes before it is sent.
+/// Estimates the memory that a response of `len` bytes takes until it is sent. Stored records need one chunk.
 fn memory_bytes(records: &Records, len: usize) -> usize {
     match records {
         Records::InMemory(_) => len,
-        Records::Lazy(records) => (8 << 10) + 20 * records.remaining(),
+        Records::Lazy(records) => len.min(48 << 10) + 4 * records.remaining(),
     }
 }
 
@@ -112,22 +123,49 @@ async fn checked_range(call: &Call, request: &pb::RangeRequest) -> Result<RangeO
     Ok(found)
 }
 
-/// Reads a range: short ones on the event loop, long ones on a background thread.
-async fn read_range(call: &Call, query: RangeQuery) -> Result<RangeOutput, Status> {
+/// Reads a range, and reserves the memory of its response.
+async fn read_range(call: &Call, mut query: RangeQuery) -> Result<RangeOutput, Status> {
     call.member.stats().count_reads(1);
+    query.keeps_lease = query.keys_only && keys_have_leases(&call.member);
+    let mut memory = None;
+    if !query.is_streamed() && !call.member.store().kv().is_short(&query, KEYS_PER_LOOP_MAX) {
+        let (kv, query) = (call.member.store().kv().clone(), query.clone());
+        let bytes = Box::pin(call.long_read(move |_| kv.selection_bytes(&query))).await?;
+        memory = call.reserve(bytes).await;
+    }
+
+    loop {
+        let found = select(call, &query).await?;
+        let bytes = memory_bytes(&found.records, found.records.encoded_len());
+        if memory.is_none() && bytes > NEGLIGIBLE_BYTES {
+            memory = call.meter.memory().try_reserve(Stage::Response, bytes);
+            if memory.is_none() {
+                // A read that waits must hold nothing, so it is repeated afterwards.
+                drop(found);
+                memory = call.reserve(bytes).await;
+                continue;
+            }
+        }
+        call.meter.count_keys(found.count.unsigned_abs().min(query.keys_visited() as u64));
+        return Ok(RangeOutput { memory, ..found });
+    }
+}
+
+/// Selects the records of a range: of a short one on the event loop, of a long one on a background thread.
+async fn select(call: &Call, query: &RangeQuery) -> Result<RangeOutput, Status> {
     let kv = call.member.store().kv();
-    let visited_max = query.keys_visited() as u64;
-    let found: RangeOutput = if kv.is_short(&query, KEYS_PER_LOOP_MAX) {
-        kv.maybe_lazy_range(&query).or_status()?.into()
+    let found = if kv.is_short(query, KEYS_PER_LOOP_MAX) {
+        kv.maybe_lazy_range(query)
     } else {
-        let kv = kv.clone();
+        let (kv, query) = (kv.clone(), query.clone());
         // Box the future of a long read, so that the future of a short read stays small.
-        Box::pin(call.long_read(move |_| kv.maybe_lazy_range(&query).map(RangeOutput::from)))
-            .await?
-            .or_status()?
+        Box::pin(call.long_read(move |_| kv.maybe_lazy_range(&query))).await?
     };
-    call.meter.count_keys(found.count.unsigned_abs().min(visited_max));
-    Ok(found)
+    Ok(RangeOutput::new(&call.member, found.or_status()?))
+}
+
+fn keys_have_leases(member: &Member) -> bool {
+    store::range::keys_have_leases(engine::bootstrap::own_version(member.config()))
 }
 
 /// Encodes the fields before and after the records of a response.
@@ -138,8 +176,6 @@ fn encode_parts(header: Option<pb::ResponseHeader>, found: RangeOutput) -> (Byte
     (head.into(), records, tail.into())
 }
 
-/// Maximum number of keys that a request visits on the event loop. They take about 100 µs.
-pub const KEYS_PER_LOOP_MAX: usize = 512;
 /// Like [`KEYS_PER_LOOP_MAX`], for a read-only Txn. The limit is lower because a Txn copies the records, each of which
 /// may be as large as a request.
 const TXN_KEYS_PER_LOOP_MAX: usize = 16;
@@ -163,6 +199,8 @@ pub async fn range_stream(call: Call, mut request: pb::RangeRequest, sink: Sink)
         return Err(status::RANGE_STREAM_FILTER);
     }
     let _span = call.span.child(&StreamedRange(&request));
+    let original = request.clone();
+    let _summary = call.summarize_if_slow(&original);
     call.meter.set_key(&request.key);
     let caller = call.session().await?;
     let first = checked_range(&call, &pb::RangeRequest { count_only: true, ..request.clone() }).await?;
@@ -211,7 +249,8 @@ fn stream_header(member: &Member, revision: i64) -> Option<pb::ResponseHeader> {
 }
 
 /// Encodes a RangeResponse as field 1 of a RangeStreamResponse.
-fn stream_message(header: Option<pb::ResponseHeader>, found: RangeOutput) -> Result<Message, Status> {
+fn stream_message(header: Option<pb::ResponseHeader>, mut found: RangeOutput) -> Result<Message, Status> {
+    let memory = found.memory.take();
     let (head, records, tail) = encode_parts(header, found);
     let len = list_len(&head, &records, &tail);
     check_len(len)?;
@@ -219,49 +258,54 @@ fn stream_message(header: Option<pb::ResponseHeader>, found: RangeOutput) -> Res
     encoding::encode_key(1, WireType::LengthDelimited, &mut wrapped);
     encoding::encode_varint(len as u64, &mut wrapped);
     wrapped.put_slice(&head);
-    Ok(Message::List { head: wrapped.freeze(), records, tail })
+    Ok(Message::List { head: wrapped.freeze(), records, tail }.holding(memory))
 }
 
 /// KV/Put.
-pub async fn put(call: Call, request: pb::PutRequest) -> Result<pb::PutResponse, Status> {
+pub async fn put(call: Call, request: pb::PutRequest) -> Result<Message, Status> {
+    let _summary = call.summarize_if_slow(&request);
     call.meter.set_key(&request.key);
     store::check::check_put(&request).or_status()?;
-    // The success of any other put does not depend on the data of this member.
-    let reads = request.prev_kv || request.ignore_lease || request.ignore_value || request.lease != 0;
-    if call.member.database().is_wrong() && (reads || call.member.store().is_auth_enabled()) {
-        return Err(status::WRONG_DATA);
-    }
     let span = call.span.child(&request);
     let auth_info = call.auth_info().await?;
     check_quota(&call.member, store::quota::put_cost(&request), &auth_info, |permission| {
         permission.put(&request)
     })
     .await?;
+    let mut memory = None;
+    if request.prev_kv {
+        let returned = Returned::by_write(RangeQuery::key(request.key.clone()));
+        memory = call.reserve_records(returned, &auth_info, |permission| permission.put(&request)).await?;
+    }
     match call.write(&span, &auth_info, Field::Put, &request, 0).await? {
         Response::Put(mut response) => {
             call.meter.count_keys(1);
             call.member.fill_header(&mut response.header);
-            Ok(response)
+            Ok(Message::of(&response).holding(memory))
         }
         _ => Err(status::UNEXPECTED_RESULT),
     }
 }
 
 /// KV/DeleteRange.
-pub async fn delete_range(
-    call: Call,
-    request: pb::DeleteRangeRequest,
-) -> Result<pb::DeleteRangeResponse, Status> {
+pub async fn delete_range(call: Call, request: pb::DeleteRangeRequest) -> Result<Message, Status> {
+    let _summary = call.summarize_if_slow(&request);
     call.meter.set_key(&request.key);
     store::check::check_delete_range(&request).or_status()?;
     let span = call.span.child(&request);
     let auth_info = call.auth_info().await?;
+    let mut memory = None;
+    if request.prev_kv {
+        let returned = Returned::by_write(RangeQuery::range(request.key.clone(), request.range_end.clone()));
+        let check = |permission: &PermissionCheck<'_>| permission.delete_range(&request);
+        memory = call.reserve_records(returned, &auth_info, check).await?;
+    }
     let is_long = footprint::is_long(call.member.store().kv(), &request.key, &request.range_end);
     match call.write(&span, &auth_info, Field::DeleteRange, &request, is_long.into()).await? {
         Response::DeleteRange(mut response) => {
             call.meter.count_keys(response.deleted.unsigned_abs());
             call.member.fill_header(&mut response.header);
-            Ok(response)
+            Ok(Message::of(&response).holding(memory))
         }
         _ => Err(status::UNEXPECTED_RESULT),
     }
@@ -269,24 +313,34 @@ pub async fn delete_range(
 
 /// KV/Txn.
 pub async fn txn(call: Call, bytes: Bytes) -> Result<Message, Status> {
-    let request = decode_txn(&call, bytes).await?;
+    let request = Arc::new(decode_txn(&call, bytes).await?);
+    let _summary = call.summarize_if_slow(&*request);
     call.meter.set_key(footprint::main_key(&request));
-    if let Some(refusal) = steer::refusal(&call, &request) {
+    if let Some(refusal) = steer::refusal(&call, &*request) {
         refusal.await?;
     }
-    let span = call.span.child(&request);
+    let span = call.span.child(&*request);
     let auth_info = call.auth_info().await?;
-    let is_read_only = store::check::is_txn_read_only(&request);
-    let message = if is_read_only && store::txn::keys_visited(&request) > TXN_KEYS_PER_LOOP_MAX {
-        long_read_only_txn(&call, &auth_info, request).await?
+    let is_write = !store::check::is_txn_read_only(&request);
+    let check = |permission: &PermissionCheck<'_>| permission.txn(&request);
+    let memory = call.reserve_records(Returned::by_txn(&request), &auth_info, check).await?;
+
+    let message = if !is_write && store::txn::keys_visited(&request) > TXN_KEYS_PER_LOOP_MAX {
+        let result = long_read_only_txn(&call, &auth_info, request.clone()).await;
+        call.log_if_slow("read-only txn ", &*request, result.as_ref(), |(_, summary)| summary.clone());
+        result?.0
     } else {
-        Message::of(&run_txn(&call, &span, &auth_info, &request).await?)
+        let result = run_txn(&call, &span, &auth_info, &request).await;
+        if !is_write {
+            call.log_if_slow("read-only txn ", &*request, result.as_ref(), Summary::summary);
+        }
+        Message::of(&result?)
     };
     let len = message.encoded_len();
-    if is_read_only && let Some(turn) = call.meter.turn_to_respond(len, len) {
+    if !is_write && let Some(turn) = call.meter.turn_to_respond(len, len) {
         turn.await;
     }
-    Ok(message)
+    Ok(message.holding(memory))
 }
 
 /// Decodes and checks a Txn, on a background thread if that takes long. Frees the receive buffer.
@@ -315,12 +369,12 @@ fn checked_txn(member: &Member, audited: &AuditedCall, bytes: &Bytes) -> Result<
     Ok(request)
 }
 
-/// Runs a read-only Txn that visits many keys, on a background thread.
+/// Runs a read-only Txn that visits many keys, on a background thread. Returns the response and its summary.
 async fn long_read_only_txn(
     call: &Call,
     auth_info: &AuthInfo,
-    request: pb::TxnRequest,
-) -> Result<Message, Status> {
+    request: Arc<pb::TxnRequest>,
+) -> Result<(Message, String), Status> {
     let member = call.member.clone();
     if !store::check::is_txn_serializable(&request) {
         member.linearize().await?;
@@ -332,14 +386,14 @@ async fn long_read_only_txn(
         member.store().check(reader.identity(), |permission| permission.txn(&request)).or_status()?;
         member.fill_header(&mut response.header);
         check_len(response.encoded_len())?;
-        Ok::<_, Status>((Message::of(&response), footprint::keys(&response)))
+        Ok::<_, Status>((Message::of(&response), footprint::keys(&response), response.summary()))
     };
-    let (message, keys) = call.long_read(read).await??;
+    let (message, keys, summary) = call.long_read(read).await??;
     call.meter.count_keys(keys);
     if auth_info.revision != 0 {
         call.member.store().check_still_current(auth_info.identity()).or_status()?;
     }
-    Ok(message)
+    Ok((message, summary))
 }
 
 /// Executes a read-only Txn, and counts its reads.
@@ -349,8 +403,11 @@ fn execute_read_only(
     is_canceled: impl Fn() -> bool,
 ) -> Result<pb::TxnResponse, ApplyError> {
     let (start, reads) = (Instant::now(), Cell::new(0));
-    let response_bytes = Budgets::new(member.config()).txn_response;
-    let response = store::txn::execute_read_only(member.store().kv(), request, response_bytes, || {
+    let options = store::txn::ReadOptions {
+        response_bytes: Budgets::new(member.config()).txn_response,
+        keeps_lease: keys_have_leases(member),
+    };
+    let response = store::txn::execute_read_only(member.store().kv(), request, options, || {
         reads.set(reads.get() + 1);
         is_canceled()
     });

@@ -52,7 +52,7 @@ pub async fn status(call: Call) -> Result<pb::StatusResponse, Status> {
     }
     errors.extend(member.store().alarms().list(pb::AlarmType::None.into()).iter().map(alarm_text));
     let standing = member.database().standing();
-    errors.extend(standing.is_damaged.then(|| "data is damaged".to_owned()));
+    errors.extend(standing.is_damaged().then(|| "data is damaged".to_owned()));
     errors.extend(standing.is_disputed().then(|| "data is disputed".to_owned()));
     let (size, in_use) = member.store().reported_sizes();
     Ok(pb::StatusResponse {
@@ -201,7 +201,8 @@ pub async fn snapshot(call: Call, _: pb::SnapshotRequest, sink: Sink) -> Result<
     let check_permission = || -> Result<(), Status> {
         member.store().check_session(&caller, |permission| permission.admin()).or_status()
     };
-    let transfer = member.snapshots.begin().ok_or(status::TOO_MANY_REQUESTS)?;
+    let transfer =
+        member.snapshots.begin().ok_or_else(|| member.stats().overloaded(engine::limits::SNAPSHOTS))?;
     member.catch_up_as_leader().await?;
     let copy = member.pin_copy().await?;
     let source = copy.source();

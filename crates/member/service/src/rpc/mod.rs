@@ -12,23 +12,27 @@ mod fields;
 mod footprint;
 mod health;
 pub mod intercept;
+pub mod keep_alive;
 pub mod kv;
 pub mod lease;
 mod lock;
 mod maintenance;
+mod memory;
 mod recipe;
 mod records;
+mod slow;
 mod steer;
 mod top;
 mod watch;
 mod write;
 
-use std::future::{Future, poll_fn, ready};
+use std::future::{Future, ready};
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker, ready};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
+use engine::limits;
 use engine::stats::MethodStats;
 use engine::status::{self, Code, Status};
 use engine::thread::background::Cancellation;
@@ -105,6 +109,9 @@ impl Call {
         self.long_read(move |_| frame::decode_streamed(&bytes)).await?
     }
 }
+
+/// Maximum number of keys that a request visits on the event loop. They take about 100 µs.
+const KEYS_PER_LOOP_MAX: usize = 512;
 
 type Handler = fn(Call, Messages) -> StreamResponseFuture;
 
@@ -256,11 +263,10 @@ fn run(
         .as_ref()
         .map(|audit| audit.begin(client, meter.stats.started_at()))
         .unwrap_or_default();
-    let admitted =
-        resolved.conditions.as_ref().map_err(Status::clone).and_then(|conditions| conditions.admit(member));
-    if let Err(status) =
-        admitted.or_else(|status| steer::not_admitted(member, &head, client, deadline, status))
-    {
+    let admitted = resolved.conditions.as_ref().map_err(Status::clone).and_then(|conditions| {
+        conditions.admit(member).or_else(|unmet| steer::not_admitted(member, &head, client, deadline, unmet))
+    });
+    if let Err(status) = admitted {
         let took = meter.stats.started_at().elapsed();
         meter.end(status.code, took);
         audited.end(status.code, None, took);
@@ -294,6 +300,7 @@ fn run(
         let took = meter.stats.started_at().elapsed();
         match &response {
             StreamResponse::Status(status) | StreamResponse::Rejected(_, status) => {
+                report_limit(&meter, status);
                 meter.end(status.code, took);
                 audited.end(status.code, None, took);
             }
@@ -306,7 +313,7 @@ fn run(
             }
         }
         if took > warn_after && !warn_after.is_zero() {
-            meter.stats.member().log_slow_request(path_of(&head), took, remote);
+            meter.log_slow(path_of(&head), took);
         }
         match response {
             StreamResponse::Body(body) if is_compressed => {
@@ -328,6 +335,36 @@ fn run(
             end(in_time.unwrap_or(StreamResponse::Status(status::DEADLINE)))
         }),
     }
+}
+
+/// Counts and logs an error that stands for one limit. `too many requests` stands for several, which report themselves.
+#[cold]
+fn report_limit(meter: &Meter, error: &Status) {
+    let limit = if *error == status::TOO_MANY_OPS {
+        limits::TXN_OPERATIONS
+    } else if [status::RESPONSE_TOO_LONG, status::RESPONSE_WOULD_BE_TOO_LONG].contains(error) {
+        limits::RESPONSE_SIZE
+    } else if *error == status::REQUEST_TOO_LARGE {
+        limits::REQUEST_SIZE
+    } else if *error == status::SNAPSHOT_TOO_SLOW {
+        limits::SLOW_READER
+    } else {
+        return;
+    };
+    meter.report(limit);
+}
+
+/// Returns the response to a request that could not be received.
+#[cold]
+fn not_received(call: &Call, error: Status) -> StreamResponse {
+    if error == frame::TOO_MANY_UPLOADS {
+        call.meter.report(limits::UPLOADS);
+    } else if error == frame::UPLOAD_STALLED {
+        call.meter.report(grpc::refusals::STALLED_CLIENT);
+    } else if error.code == Code::ResourceExhausted {
+        call.meter.report(limits::REQUEST_SIZE);
+    }
+    StreamResponse::Status(error)
 }
 
 /// Returns a function that decompresses the long messages of a client on the background threads.
@@ -406,21 +443,31 @@ fn receive_then(
     begin: impl FnOnce(Call, Bytes) -> StreamResponseFuture + Send + 'static,
 ) -> StreamResponseFuture {
     // The message has usually been received together with the headers, so that no future is needed to wait for it.
-    if let Poll::Ready(received) = messages.poll_one(&mut Context::from_waker(Waker::noop())) {
+    if let Poll::Ready(received) = messages.try_one() {
         return match received {
             Ok(bytes) => begin(call, bytes),
-            Err(status) => Box::pin(ready(StreamResponse::Status(status))),
+            Err(status) => Box::pin(ready(not_received(&call, status))),
         };
     }
     Box::pin(async move {
-        let received = receive_one(&mut messages).await;
+        let received = messages.one(call.meter.memory()).await;
         // Free the request body before a handler that may take long.
         drop(messages);
         match received {
-            Ok(bytes) => begin(call, bytes).await,
-            Err(status) => StreamResponse::Status(status),
+            Ok((bytes, memory)) => {
+                let _memory =
+                    memory.filter(|_| Method::of_path(path_of(&call.head)).is_some_and(keeps_request));
+                begin(call, bytes).await
+            }
+            Err(status) => not_received(&call, status),
         }
     })
+}
+
+/// Returns whether a large request stays reserved until its response. Further writes then wait in their clients, and do
+/// not overflow the queue. Other calls, such as locks, may wait for ever.
+pub fn keeps_request(method: Method) -> bool {
+    matches!(method, Method::KvPut | Method::KvTxn)
 }
 
 fn reply(result: Result<impl Reply, Status>, meter: &Meter) -> StreamResponse {
@@ -446,10 +493,10 @@ where
     F: FnOnce(Call, Q, Sink) -> W,
     W: Future<Output = Result<(), Status>> + Send + 'static,
 {
-    let request = async { call.decode_streamed::<Q>(receive_one(&mut messages).await?).await };
+    let request = async { call.decode_streamed::<Q>(messages.one(call.meter.memory()).await?.0).await };
     let request = match request.await {
         Ok(request) => request,
-        Err(status) => return StreamResponse::Status(status),
+        Err(status) => return not_received(&call, status),
     };
     call.audited.describe(&request);
     if let Some(refusal) = steer::refusal(&call, &request)
@@ -551,6 +598,7 @@ impl StreamEnd {
     fn set(&mut self, error: Option<&Status>) {
         self.code = error.map_or(Code::Ok, |status| status.code);
         self.span.end_call(error);
+        error.inspect(|error| report_limit(&self.meter, error));
     }
 }
 
@@ -597,10 +645,6 @@ fn log_receive_error(member: &Member, status: &Status, api: &str) {
     }
 }
 
-async fn receive_one(messages: &mut Messages) -> Result<Bytes, Status> {
-    poll_fn(|cx| messages.poll_one(cx)).await
-}
-
 fn unknown(path: &str) -> Status {
     let text = match path.strip_prefix('/').unwrap_or(path).rsplit_once('/') {
         None => format!("malformed method name: {path:?}"),
@@ -623,7 +667,7 @@ fn handler(method: Method) -> Handler {
         Method::Watch => |c, m| bidi_stream(c, m, watch::watch),
         Method::LeaseGrant => |c, m| unary(c, m, lease::grant),
         Method::LeaseRevoke => |c, m| unary(c, m, lease::revoke),
-        Method::LeaseKeepAlive => |c, m| bidi_stream(c, m, lease::keep_alive),
+        Method::LeaseKeepAlive => |c, m| bidi_stream(c, m, keep_alive::serve),
         Method::LeaseTimeToLive => |c, m| unary(c, m, lease::time_to_live),
         Method::LeaseLeases => |c, m| unary(c, m, lease::leases),
         Method::ClusterMemberAdd => |c, m| unary(c, m, cluster::add),

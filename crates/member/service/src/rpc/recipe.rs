@@ -3,9 +3,10 @@
 
 use bytes::Bytes;
 use engine::status::{self, Code, OrStatus, Status};
+use engine::thread::watch::WatchStream;
 use engine::{AuthInfo, Field};
 use mvcc::KvReader;
-use mvcc::watch::{Kind, WatchSpec};
+use mvcc::watch::{Kind, WatchOutput, WatchSpec};
 use proto::etcdserverpb as pb;
 use proto::mvccpb::KeyValue;
 use store::Session;
@@ -22,7 +23,7 @@ const SESSION_TTL: i64 = 60;
 fn from_client(status: Status) -> Status {
     match status.code {
         Code::Canceled | Code::DeadlineExceeded => status,
-        _ if status == status::SICK => status,
+        _ if status.referral.is_some() => status,
         _ => Status { code: Code::Unknown, ..status },
     }
 }
@@ -39,7 +40,11 @@ where
         Box::pin(async move {
             let response = work.await.map_err(from_client)?;
             // The call may have waited for hours.
-            if member.database().is_wrong() { Err(from_client(status::WRONG_DATA)) } else { Ok(response) }
+            if member.database().is_wrong() {
+                Err(Status::unknown(status::WRONG_DATA.message))
+            } else {
+                Ok(response)
+            }
         })
     }
 }
@@ -93,18 +98,27 @@ impl LocalClient {
 
     /// Waits for the first event of one of the watches, or until one ends. The caller then reads again.
     pub async fn wait_for_change(&self, specs: impl IntoIterator<Item = WatchSpec>) -> Result<(), Status> {
+        let mut stream = self.watch(specs);
+        while self
+            .next(&mut stream)
+            .await?
+            .iter()
+            .all(|output| matches!(output.kind, Kind::Created | Kind::Progress))
+        {}
+        Ok(())
+    }
+
+    pub fn watch(&self, specs: impl IntoIterator<Item = WatchSpec>) -> WatchStream {
         self.call.audited.begin_wait();
-        let member = &self.call.member;
-        let mut stream = member.hub().open();
+        let stream = self.call.member.hub().open(self.call.meter.memory());
         specs.into_iter().for_each(|spec| stream.sender().add(self.session.clone(), spec));
-        loop {
-            let outputs = tokio::select! {
-                outputs = stream.next() => outputs.ok_or(status::STOPPED)?,
-                () = member.wait_stopping() => return Err(status::STOPPED),
-            };
-            if !outputs.iter().all(|output| matches!(output.kind, Kind::Created | Kind::Progress)) {
-                return Ok(());
-            }
+        stream
+    }
+
+    pub async fn next(&self, stream: &mut WatchStream) -> Result<Vec<WatchOutput>, Status> {
+        tokio::select! {
+            outputs = stream.next() => outputs.ok_or(status::STOPPED),
+            () = self.call.member.wait_stopping() => Err(status::STOPPED),
         }
     }
 }
@@ -135,7 +149,10 @@ impl ClaimClient for LocalClient {
         loop {
             let auth_info = member.own_identity();
             let result = member.propose(&auth_info, Field::Txn, &request).await;
-            if !is_outdated(member, &auth_info, &result) {
+            if matches!(&result, Err(status) if *status == status::TOO_MANY_REQUESTS) {
+                // A claim that stays would block its lock for as long as its lease lives.
+                tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+            } else if !is_outdated(member, &auth_info, &result) {
                 return;
             }
         }
@@ -160,7 +177,7 @@ impl ClaimClient for LocalClient {
         member.stats().count_reads(1);
         let kv = member.store().kv();
         // A name may be the prefix of many other keys, which are all visited to find the oldest.
-        if kv.is_short(&claim::oldest(prefix), kv::KEYS_PER_LOOP_MAX) {
+        if kv.is_short(&claim::oldest(prefix), super::KEYS_PER_LOOP_MAX) {
             return read(kv);
         }
         let kv = kv.clone();

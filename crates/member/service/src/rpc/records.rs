@@ -1,15 +1,18 @@
 //! The records of a long range, which are read from the store while the response is sent.
 
+use std::sync::Arc;
+
 use bytes::{Bytes, BytesMut};
 use engine::status::{self, Status};
+use grpc::refusals::Refusals;
 use grpc::response_body::{LazyRecords, Records};
 use mvcc::LazyRange;
 
-struct StoredRecords(Box<LazyRange>);
+struct StoredRecords(Box<LazyRange>, Arc<Refusals>);
 
 /// Returns the records of `range` for a response.
-pub fn of(range: Box<LazyRange>) -> Records {
-    Records::Lazy(Box::new(StoredRecords(range)))
+pub fn of(range: Box<LazyRange>, refusals: Arc<Refusals>) -> Records {
+    Records::Lazy(Box::new(StoredRecords(range, refusals)))
 }
 
 impl LazyRecords for StoredRecords {
@@ -26,14 +29,17 @@ impl LazyRecords for StoredRecords {
     }
 
     fn read(&mut self, out: &mut BytesMut, until: usize) -> Result<(), Status> {
-        self.0.read(out, until).map_err(|error| read_error(&error))
+        self.0.read(out, until).map_err(|error| read_error(&error, &self.1))
     }
 }
 
 /// Returns the status for a list that could not be read to the end.
-fn read_error(error: &mvcc::Error) -> Status {
+fn read_error(error: &mvcc::Error, refusals: &Refusals) -> Status {
     match error {
-        mvcc::Error::Compacted => status::COMPACTED_WHILE_SENT,
+        mvcc::Error::Compacted => {
+            refusals.add(engine::limits::SLOW_READER, None);
+            status::COMPACTED_WHILE_SENT
+        }
         error => {
             logging::error!(
                 "failed to read a record while streaming a range response",
@@ -56,7 +62,7 @@ mod tests {
         let disk = std::sync::Arc::new(disk::MemDisk::new(0));
         let path = std::path::Path::new("/db");
         let mut backend = backend::Backend::open(disk, path, backend::Options::default()).unwrap();
-        let (mut kv, _) = mvcc::Kv::open(&mut backend).unwrap();
+        let mut kv = mvcc::Kv::open(&mut backend).unwrap();
         for n in 0..1000 {
             let mut txn = kv.begin(&mut backend);
             txn.put(format!("{n:03}").into(), vec![b'v'; 300].into(), 0).unwrap();
@@ -69,7 +75,7 @@ mod tests {
                 backend.commit().unwrap();
             }
             let query = mvcc::RangeQuery::range("0", "\0");
-            let records = of(Box::new(kv.reader(&backend).lazy_range(&query).unwrap()));
+            let records = of(Box::new(kv.reader(&backend).lazy_range(&query).unwrap()), Arc::default());
             let message =
                 Message::List { head: Bytes::new(), records, tail: Bytes::from_static(b"\x20\x01") };
             let announced = 5 + message.encoded_len();

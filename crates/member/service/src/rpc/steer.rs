@@ -1,5 +1,4 @@
-//! Sends the clients of a sick member to other endpoints, each in the way that its library follows. A client that is not
-//! known to repeat calls is never refused: it waits, as with Go etcd (docs/decisions/0043).
+//! Carries out what [`node::steering`] decides, in the way that the library of each client follows.
 
 use std::any::Any;
 use std::future::ready;
@@ -9,28 +8,31 @@ use engine::status::{self, Code, Status};
 use engine::thread::watch::WatchSender;
 use futures_util::future::{BoxFuture, FutureExt as _};
 use grpc::response_body::StreamResponse;
+use grpc::status::Referral;
 use http2::Head;
+use node::steering::{Action, Call as Asked, Client as Library, decide};
 use node::{Ailment, Sickness};
 use proto::etcdserverpb as pb;
 use proto::methods::{Kind, Method};
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
+use super::intercept::Unmet;
 use super::{Call, Client, Remote, path_of};
 use crate::member::Member;
 
 /// Like [`status::SICK`], if no other member is known to serve.
-const CUT_OFF: Status = Status::from_static(
-    Code::Unavailable,
+const CUT_OFF: Status = Status::referring(
+    Referral::Reconnect,
     "etcdserver: this member cannot serve now; the request was not executed, send it to another endpoint",
 );
-/// Like [`CUT_OFF`], after [`BALANCER_TIME`].
-const STILL_CUT_OFF: Status = Status::from_static(
-    Code::Unavailable,
+/// Like [`CUT_OFF`], for streams, during a start, and after [`BALANCER_TIME`].
+const STILL_CUT_OFF: Status = Status::referring(
+    Referral::KeepConnection,
     "etcdserver: this member still cannot serve; the request was not executed, send it to another endpoint",
 );
-/// A load balancer is taken to need this long to notice a fault. After that it may have no ready member, so a client
-/// that gave up its connection would get no other, and would return late.
+/// A load balancer needs about this long to notice a fault. If the quorum is lost, it then has no ready member. A client
+/// that gave up its connection would lose its serializable reads, and return up to two minutes late.
 const BALANCER_TIME: Duration = Duration::from_millis(5500);
 /// etcd's Go client repeats even a write after exactly this text.
 const NO_CONNECTION: Status = Status::from_static(Code::Unavailable, "there is no connection available");
@@ -41,35 +43,27 @@ const STREAM_TIMEOUTS: u32 = node::LASTING_TIMEOUTS - 1;
 /// gRPC may not have kept a longer request for a repetition.
 const REPEATED_BYTES_MAX: usize = 128 << 10;
 
-#[derive(Clone, Copy, PartialEq)]
-enum Library {
-    /// etcd's Go client.
-    Go,
-    /// gRPC for Java, which jetcd uses.
-    Java,
-    /// A client that says that it has another endpoint, as Balsa's does.
-    WithAlternative,
-    Other,
+fn library_of(head: &Head, uses_gateway: bool) -> Library {
+    let agent = head.fields.get(http::header::USER_AGENT).and_then(|agent| agent.to_str().ok());
+    // gRPC appends its name to that of the application.
+    match agent.filter(|_| !uses_gateway).and_then(|agent| agent.rsplit(' ').next()) {
+        Some(name) if name.starts_with("grpc-go/") && head.fields.contains_key("client-api-version") => {
+            Library::Go
+        }
+        Some(name) if name.starts_with("grpc-java") => Library::Java,
+        _ if head.fields.contains_key("balsa-has-alternative") => Library::WithAlternative,
+        _ => Library::Other,
+    }
 }
 
-impl Library {
-    fn of(head: &Head, uses_gateway: bool) -> Library {
-        let agent = head.fields.get(http::header::USER_AGENT).and_then(|agent| agent.to_str().ok());
-        // gRPC appends its name to that of the application.
-        match agent.filter(|_| !uses_gateway).and_then(|agent| agent.rsplit(' ').next()) {
-            Some(name) if name.starts_with("grpc-go/") && head.fields.contains_key("client-api-version") => {
-                Library::Go
-            }
-            Some(name) if name.starts_with("grpc-java") => Library::Java,
-            _ if head.fields.contains_key("balsa-has-alternative") => Library::WithAlternative,
-            _ => Library::Other,
-        }
-    }
+/// Returns the action for a call, if the member is sick.
+fn action(member: &Member, library: Library, asked: Asked) -> Action {
+    member.leadership().sickness().map_or(Action::Keep, |sickness| decide(sickness, library, asked))
 }
 
 /// Returns whether a call that already waits may still be refused. Locks and campaigns have several steps.
 pub fn is_movable(method: Method, head: &Head, uses_gateway: bool) -> bool {
-    Library::of(head, uses_gateway) != Library::Other
+    library_of(head, uses_gateway) != Library::Other
         && !matches!(method, Method::Lock | Method::ElectionCampaign)
 }
 
@@ -79,12 +73,7 @@ pub fn refusal(
     call: &Call,
     request: &(impl prost::Message + 'static),
 ) -> Option<BoxFuture<'static, Result<(), Status>>> {
-    let starting = || {
-        call.member
-            .leadership()
-            .is_starting()
-            .then_some(Sickness { ailment: Ailment::Link, others_serve: false })
-    };
+    let starting = || call.member.leadership().is_starting().then_some(Sickness::alone(Ailment::Starting));
     let sickness = call.member.leadership().sickness().or_else(starting)?;
     let request = needs_quorum(&call.head, request).then(|| request.encode_to_vec())?;
     refuse(call, sickness, &request)
@@ -92,13 +81,18 @@ pub fn refusal(
 
 #[cold]
 fn refuse(call: &Call, sickness: Sickness, request: &[u8]) -> Option<BoxFuture<'static, Result<(), Status>>> {
+    let (library, member) = (library_of(&call.head, call.uses_gateway), call.member.clone());
     // An entry is a little longer than its request.
-    if sickness.ailment == Ailment::LargePackets && request.len() < node::LARGE_BYTES / 2 {
-        return None;
-    }
-    let (library, member) = (Library::of(&call.head, call.uses_gateway), call.member.clone());
-    if may_have_other_endpoint(&member, &call.head, (library, call.remote), call.deadline, request) {
-        let fault_time = election_timeout(&member) * node::LASTING_TIMEOUTS + member.leadership().sick_time();
+    let asked = Asked::Request {
+        is_small: request.len() < node::LARGE_BYTES / 2,
+        is_unary: kind_of(&call.head) == Some(Kind::Unary),
+    };
+    let action = decide(sickness, library, asked);
+    if action != Action::Keep
+        && may_have_other_endpoint(&member, &call.head, (library, call.remote), call.deadline, request)
+    {
+        let fault_time =
+            election_timeout(&member) * node::LASTING_TIMEOUTS + member.leadership().sickness_age();
         let status = match sickness.others_serve {
             true => status::SICK,
             false if fault_time < BALANCER_TIME => CUT_OFF,
@@ -106,9 +100,6 @@ fn refuse(call: &Call, sickness: Sickness, request: &[u8]) -> Option<BoxFuture<'
         };
         return Some(ready(Err(status)).boxed());
     }
-    // Equal requests are no proof of a repetition. Go's client has attempts to spare, so it waits in parts.
-    let waits_in_parts =
-        sickness.others_serve && library == Library::Go && kind_of(&call.head) == Some(Kind::Unary);
     // Its attempts must last until its deadline.
     let time_left =
         call.deadline.map_or(member.request_timeout(), |at| at.saturating_duration_since(Instant::now()));
@@ -117,7 +108,7 @@ fn refuse(call: &Call, sickness: Sickness, request: &[u8]) -> Option<BoxFuture<'
         let recovered = member.wait_sends_clients_away(false);
         tokio::time::timeout(time, recovered).await.map_err(|_| status::SICK)
     };
-    waits_in_parts.then(|| part.boxed())
+    (action == Action::MoveInParts).then(|| part.boxed())
 }
 
 /// Holds back a call to a member that has found no quorum since its start, unless an operator needs it to find out why.
@@ -135,15 +126,19 @@ pub async fn wait_started(
     if is_served || !member.leadership().is_starting() {
         return Ok(());
     }
-    let library = Library::of(head, client.uses_gateway);
-    if may_have_other_endpoint(member, head, (library, client.remote), deadline, &[]) {
+    let library = library_of(head, client.uses_gateway);
+    let action = decide(Sickness::alone(Ailment::Starting), library, Asked::Leaderless);
+    if action != Action::Keep
+        && may_have_other_endpoint(member, head, (library, client.remote), deadline, &[])
+    {
         return Err(if library == Library::Java { status::SICK } else { STILL_CUT_OFF });
     }
     let time_left = deadline.map(|at| at.saturating_duration_since(Instant::now()));
-    let (time, status) = match library {
-        // As in `refuse`, Go's client waits in parts.
-        Library::Go if kind_of(head) == Some(Kind::BidiStream) => (election_timeout(member), STILL_CUT_OFF),
-        Library::Go => {
+    let (time, status) = match action {
+        Action::MoveInParts if kind_of(head) == Some(Kind::BidiStream) => {
+            (election_timeout(member), STILL_CUT_OFF)
+        }
+        Action::MoveInParts => {
             ((time_left.unwrap_or(member.request_timeout()) / 3).max(election_timeout(member)), STILL_CUT_OFF)
         }
         _ => (time_left.unwrap_or(Duration::MAX), status::DEADLINE),
@@ -158,33 +153,37 @@ pub fn not_admitted(
     head: &Head,
     client: &Client,
     deadline: Option<Instant>,
-    status: Status,
+    unmet: Unmet,
 ) -> Result<(), Status> {
-    let library = Library::of(head, client.uses_gateway);
-    match Method::of_path(path_of(head)) {
-        // These return no keys, so a client without another endpoint can go on writing.
-        Some(Method::KvPut | Method::KvCompact)
-            if status == status::WRONG_DATA && library == Library::Other =>
-        {
-            Ok(())
+    let library = library_of(head, client.uses_gateway);
+    let asked = match Method::of_path(path_of(head)) {
+        Some(method @ (Method::Watch | Method::LeaseKeepAlive)) => {
+            Asked::LeaderlessStream { is_watch: method == Method::Watch }
         }
-        // Others may serve without saying so, and round robin can bring each new watch back here.
-        Some(Method::Watch)
-            if (&status, library) == (&status::NO_LEADER, Library::Go)
-                && member.leadership().sickness().is_some_and(|sickness| !sickness.others_serve)
-                && member.repetitions.refuses((client.remote, &head.path), None, 1) =>
+        _ => Asked::Leaderless,
+    };
+    let action = match unmet {
+        Unmet::Voter => return Err(status::NOT_FOR_LEARNER),
+        Unmet::RightData => decide(Sickness::alone(Ailment::WrongData), library, asked),
+        Unmet::Leader => action(member, library, asked),
+    };
+    match (action, asked) {
+        (Action::Admit, _) => Ok(()),
+        (Action::Refuse, _) if member.store().alarms().is_active(pb::AlarmType::Corrupt) => {
+            Err(status::CORRUPT)
+        }
+        (Action::Refuse, _) => Err(status::WRONG_DATA),
+        (Action::Move, Asked::Leaderless)
+            if may_have_other_endpoint(member, head, (library, client.remote), deadline, &[]) =>
+        {
+            Err(status::SICK)
+        }
+        (Action::Move, Asked::LeaderlessStream { .. })
+            if member.repetitions.refuses((client.remote, &head.path), None, 1) =>
         {
             Err(STILL_CUT_OFF)
         }
-        _ if status != status::NO_LEADER || library == Library::Other || !member.sends_clients_away() => {
-            Err(status)
-        }
-        // It may have been moved. If it stays, it ends as any open stream without a leader.
-        Some(Method::Watch | Method::LeaseKeepAlive) => Ok(()),
-        _ if may_have_other_endpoint(member, head, (library, client.remote), deadline, &[]) => {
-            Err(status::SICK)
-        }
-        _ => Err(status),
+        _ => Err(status::NO_LEADER),
     }
 }
 
@@ -243,13 +242,16 @@ fn may_have_other_endpoint(
 /// Returns the response for a failed call. A refusal gets the form after which the client repeats the call.
 #[cold]
 pub fn response(head: &Head, uses_gateway: bool, status: Status) -> StreamResponse {
-    let others_serve = status == status::SICK || status == status::WRONG_DATA;
-    let is_refusal = others_serve || status == CUT_OFF || status == STILL_CUT_OFF;
-    let redirect = if status == STILL_CUT_OFF { StreamResponse::Status } else { StreamResponse::Redirected };
-    let Some(method) = is_refusal.then(|| Method::of_path(path_of(head))).flatten() else {
+    let others_serve = status.referral == Some(Referral::OthersServe);
+    let redirect = if status.referral == Some(Referral::KeepConnection) {
+        StreamResponse::Status
+    } else {
+        StreamResponse::Redirected
+    };
+    let Some(method) = status.referral.and_then(|_| Method::of_path(path_of(head))) else {
         return StreamResponse::Status(status);
     };
-    match (Library::of(head, uses_gateway), method.info().kind) {
+    match (library_of(head, uses_gateway), method.info().kind) {
         (Library::Other | Library::WithAlternative, _) => StreamResponse::Status(status),
         // Reads, watches and keep-alives are repeated after any text, so they keep the clear one.
         (Library::Go, kind)
@@ -262,36 +264,22 @@ pub fn response(head: &Head, uses_gateway: bool, status: Status) -> StreamRespon
     }
 }
 
-/// Returns whether the client opens an ended stream again, and loses nothing if it has no other endpoint. With a
-/// password it would log in first, which a sick member cannot serve.
-fn reopens(call: &Call) -> bool {
-    match Library::of(&call.head, call.uses_gateway) {
-        Library::Go | Library::Java => call.token().is_none(),
-        library => library == Library::WithAlternative,
-    }
-}
-
-/// Returns whether watchers miss events here that they would get elsewhere.
-fn starves_watchers(member: &Member) -> bool {
-    member
-        .leadership()
-        .sickness()
-        .is_some_and(|sickness| sickness.others_serve && sickness.ailment != Ailment::LargePackets)
-}
-
 /// Returns whether a new stream is a watch that should try another endpoint.
 pub fn refuses_watch(call: &Call) -> bool {
-    let client = (Library::of(&call.head, call.uses_gateway), call.remote);
-    starves_watchers(&call.member)
+    let client = (library_of(&call.head, call.uses_gateway), call.remote);
+    action(&call.member, client.0, Asked::Watch { has_token: call.token().is_some() }) == Action::Move
         && path_of(&call.head) == Method::Watch.info().path
-        && reopens(call)
         && may_have_other_endpoint(&call.member, &call.head, client, None, &[])
 }
 
 /// Returns a channel that tells whether a watch stream must end at its next progress notification, and requests that
 /// notification. Returns `None` if the stream always stays.
 pub fn watch_moves(call: &Call, stream: WatchSender) -> Option<watch::Receiver<bool>> {
-    let (member, (moves, receiver)) = reopens(call).then(|| (call.member.clone(), watch::channel(false)))?;
+    let (library, asked) =
+        (library_of(&call.head, call.uses_gateway), Asked::Watch { has_token: call.token().is_some() });
+    let worst = Sickness { ailment: Ailment::Link, others_serve: true };
+    let can_move = decide(worst, library, asked) == Action::Move;
+    let (member, (moves, receiver)) = can_move.then(|| (call.member.clone(), watch::channel(false)))?;
     tokio::spawn(async move {
         let follow = async {
             loop {
@@ -302,7 +290,7 @@ pub fn watch_moves(call: &Call, stream: WatchSender) -> Option<watch::Receiver<b
                 let lasts = tokio::time::timeout(election_timeout(&member) * STREAM_TIMEOUTS, recovered)
                     .await
                     .is_err();
-                if lasts && starves_watchers(&member) {
+                if lasts && action(&member, library, asked) == Action::Move {
                     moves.send_replace(true);
                     stream.progress();
                 }
@@ -337,11 +325,10 @@ pub async fn renewal_moves(call: &Call) -> Status {
 
 /// Returns the error that moves a renewal, if the link to the leader is down and the client can move.
 pub fn refuse_renewal(call: &Call) -> Option<Status> {
-    let sickness =
-        call.member.leadership().sickness().filter(|sickness| sickness.ailment == Ailment::Link)?;
-    // jetcd reports the end to the application.
-    (Library::of(&call.head, call.uses_gateway) != Library::Java && reopens(call))
-        .then_some(if sickness.others_serve { status::SICK } else { STILL_CUT_OFF })
+    let (sickness, library) =
+        (call.member.leadership().sickness()?, library_of(&call.head, call.uses_gateway));
+    let action = decide(sickness, library, Asked::Renewal { has_token: call.token().is_some() });
+    (action == Action::Move).then_some(if sickness.others_serve { status::SICK } else { STILL_CUT_OFF })
 }
 
 /// Returns a channel with the error for a stream of a member whose data is wrong. It is cheaper to poll with each message

@@ -8,10 +8,10 @@ use std::time::Instant;
 use bytes::{BufMut, Bytes};
 use engine::AuthInfo;
 use engine::status::{self, OrStatus, Status};
-use engine::thread::watch::WatchSender;
+use engine::thread::watch::{Responses, WatchSender};
 use grpc::frame::Messages;
 use grpc::response_body::{Batch, Message};
-use mvcc::watch::{EventList, Kind, Refusal, WatchId, WatchOutput, WatchSpec, split};
+use mvcc::watch::{EventList, Kind, Refusal, WatchId, WatchOutput, WatchSpec};
 use prost::{Message as _, encoding};
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::watch_create_request::FilterType;
@@ -50,7 +50,7 @@ pub fn watch(call: Call, messages: Messages) -> impl FnMut(&mut Context<'_>) -> 
     let (member, meter) = (call.member.clone(), call.meter.clone());
     let uses_gateway = call.uses_gateway;
     let limit_bytes = super::message_limit(&member);
-    let mut stream = member.hub().open();
+    let mut stream = member.hub().open(meter.memory());
     let audited = call.audited.clone().into_watches();
     let spans = WatchSpans::of(&call.span);
     let leaves = super::steer::watch_moves(&call, stream.sender());
@@ -63,28 +63,29 @@ pub fn watch(call: Call, messages: Messages) -> impl FnMut(&mut Context<'_>) -> 
             return Poll::Ready(Some(Err(status)));
         }
         let may_send = sent_in_a_row < SENT_IN_A_ROW_MAX;
-        if may_send && let Poll::Ready(outputs) = stream.poll_next(cx) {
+        if may_send && let Poll::Ready(responses) = stream.poll_next(cx) {
+            let Some(Responses { outputs, memory, .. }) = responses else {
+                return Poll::Ready(Some(Err(status::STOPPED)));
+            };
             sent_in_a_row += 1;
             if let Some(audited) = &audited {
-                outputs.iter().flatten().for_each(|output| audited.record_response(output));
+                outputs.iter().for_each(|output| audited.record_response(output));
             }
             if let Some(spans) = &spans {
-                outputs.iter().flatten().for_each(|output| spans.record_response(output));
+                outputs.iter().for_each(|output| spans.record_response(output));
             }
             if uses_gateway {
-                end = outputs.iter().flatten().find_map(revocation);
+                end = outputs.iter().find_map(revocation);
             }
             // The client resumes from this notification. Its last event may have been compacted long ago.
             let is_progress =
                 |output: &WatchOutput| matches!(output.kind, Kind::Progress) && output.watch_id < 0;
-            if leaves
-                .as_ref()
-                .is_some_and(|leaves| outputs.iter().flatten().any(is_progress) && *leaves.borrow())
-            {
+            if leaves.as_ref().is_some_and(|leaves| outputs.iter().any(is_progress) && *leaves.borrow()) {
                 end = Some(status::SICK);
             }
-            let response = outputs.map(|outputs| encode_outputs(&member, &meter, outputs, limit_bytes));
-            return Poll::Ready(Some(response.ok_or(status::STOPPED)));
+            return Poll::Ready(Some(Ok(
+                encode_outputs(&member, &meter, outputs, limit_bytes).holding(memory)
+            )));
         }
         sent_in_a_row = 0;
         if let Poll::Ready(ended) = requests.as_mut().poll(cx) {
@@ -216,10 +217,11 @@ async fn session(call: &Call) -> Result<(AuthInfo, Session), Status> {
 /// Encodes the outputs of the hub for a stream.
 fn encode_outputs(member: &Member, meter: &Meter, outputs: Vec<WatchOutput>, limit_bytes: usize) -> Message {
     let start = Instant::now();
+    let outputs = mvcc::watch::merge(outputs);
     let mut batch = Batch::with_capacity(outputs.iter().map(buffer_bytes).sum());
     let (mut batches, mut events, mut controls) = (0, 0, 0);
     let header = member.bare_header().unwrap_or_default();
-    for output in outputs {
+    for mut output in outputs {
         let responses = output.response_count();
         match &output.kind {
             Kind::Events { events: sent, .. } => {
@@ -228,6 +230,10 @@ fn encode_outputs(member: &Member, meter: &Meter, outputs: Vec<WatchOutput>, lim
                 meter.count_events(sent, responses);
             }
             Kind::Progress | Kind::Compacted { .. } => batches += responses,
+            Kind::Revoked(reason) if reason == mvcc::watch::TOO_LONG => {
+                meter.report(engine::limits::RESPONSE_SIZE);
+                output.revision = member.store().kv().current_revision();
+            }
             Kind::Created | Kind::Refused(_) | Kind::Canceled | Kind::Revoked(_) => controls += responses,
         }
         let header = pb::ResponseHeader { revision: output.revision, ..header };
@@ -274,6 +280,10 @@ fn encode(header: pb::ResponseHeader, output: WatchOutput, limit_bytes: usize, b
         Kind::Canceled => response.canceled = true,
         Kind::Revoked(reason) => {
             response.canceled = true;
+            if reason == mvcc::watch::TOO_LONG {
+                // etcd's Go client drops the reason. Only this field makes it report an error, and its user read again.
+                response.compact_revision = output.revision + 1;
+            }
             response.cancel_reason = reason.into_owned();
         }
         Kind::Compacted { compact_revision } => {
@@ -316,11 +326,11 @@ fn encode_split(
     if overhead_bytes + events.encoded_len() < limit_bytes {
         return add(batch, &response, events.encoded());
     }
-    let parts = split(events, overhead_bytes, limit_bytes);
+    let parts = events.fragments(overhead_bytes, limit_bytes);
     let last = parts.len() - 1;
     for (at, part) in parts.into_iter().enumerate() {
         response.fragment = at < last;
-        add(batch, &response, &mvcc::watch::encode(&events[part]));
+        add(batch, &response, &part);
     }
 }
 

@@ -1,6 +1,6 @@
 //! Simple tokens: random strings that each member stores in memory. Each use extends the lifetime of a token.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use engine::applied::AppliedState;
@@ -22,10 +22,32 @@ struct Token {
     expires: Instant,
 }
 
+#[derive(Default)]
+struct Table {
+    /// Tokens, keyed by their random part. The suffix differs between versions of etcd, and is not secret.
+    tokens: HashMap<String, Token>,
+    by_user: HashMap<String, BTreeSet<String>>,
+    /// The order in which tokens are checked for their expiry.
+    rotation: VecDeque<String>,
+}
+
+impl Table {
+    /// Checks a few tokens. More are checked than added, so expired ones cannot pile up.
+    fn remove_some_expired(&mut self, now: Instant) {
+        for _ in 0..3 {
+            let Some(prefix) = self.rotation.pop_front() else { return };
+            if self.tokens.get(&prefix).is_some_and(|token| token.expires > now) {
+                self.rotation.push_back(prefix);
+            } else if let Some(token) = self.tokens.remove(&prefix) {
+                self.by_user.entry(token.user).and_modify(|own| _ = own.remove(&prefix));
+            }
+        }
+    }
+}
+
 /// The table of simple tokens.
 pub struct Simple {
-    /// Tokens, keyed by their random part. The suffix differs between versions of etcd, and is not secret.
-    table: Mutex<HashMap<String, Token>>,
+    table: Mutex<Table>,
     ttl: Duration,
 }
 
@@ -43,18 +65,23 @@ impl Simple {
         };
         let now = Instant::now();
         let mut table = self.table.lock();
-        table.retain(|_, t| t.expires > now);
-        table.insert(prefix.to_owned(), Token { user: user.to_owned(), expires: now + self.ttl });
+        table.remove_some_expired(now);
+        table.rotation.push_back(prefix.to_owned());
+        table.by_user.entry(user.to_owned()).or_default().insert(prefix.to_owned());
+        table.tokens.insert(prefix.to_owned(), Token { user: user.to_owned(), expires: now + self.ttl });
     }
 
     /// Removes all tokens of a user.
     pub fn forget_user(&self, user: &str) {
-        self.table.lock().retain(|_, t| t.user != user);
+        let mut table = self.table.lock();
+        for prefix in table.by_user.remove(user).unwrap_or_default() {
+            table.tokens.remove(&prefix);
+        }
     }
 
     /// Removes all tokens.
     pub fn forget_all(&self) {
-        self.table.lock().clear();
+        *self.table.lock() = Table::default();
     }
 
     /// Returns the user whom a token authenticates. Waits until the entry that created the token is applied here. The
@@ -69,7 +96,7 @@ impl Simple {
         let index: u64 = suffix.parse().ok()?;
         let created = async {
             applied.wait_for_index(index).await;
-            if !self.table.lock().contains_key(prefix) {
+            if !self.table.lock().tokens.contains_key(prefix) {
                 applied.wait_for_index(index.saturating_add(1)).await;
             }
         };
@@ -78,7 +105,7 @@ impl Simple {
         let revision = auth_revision();
         let mut table = self.table.lock();
         let now = Instant::now();
-        let found = table.get_mut(prefix).filter(|t| t.expires > now)?;
+        let found = table.tokens.get_mut(prefix).filter(|t| t.expires > now)?;
         found.expires = now + self.ttl;
         Some(AuthInfo { user: found.user.clone(), revision })
     }
@@ -109,6 +136,14 @@ mod tests {
         let resolve = |token| tokens.resolve(token, &applied, || 1).now_or_never().expect("no wait");
         assert!(resolve("abc.13").is_some(), "the form of etcd 3.5.1");
         assert!(resolve("xyz.12").is_none());
+    }
+
+    #[test]
+    fn expired_tokens_do_not_pile_up() {
+        let tokens = Simple::new(Duration::ZERO);
+        (0..1000).for_each(|n| tokens.grant("alice", &format!("t{n}.1")));
+        let table = tokens.table.lock();
+        assert_eq!([table.tokens.len(), table.by_user["alice"].len(), table.rotation.len()], [1; 3]);
     }
 
     #[tokio::test]

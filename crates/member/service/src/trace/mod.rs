@@ -1,4 +1,4 @@
-//! OpenTelemetry traces (`--enable-distributed-tracing`), with the spans of etcd (docs/tracing.md).
+//! OpenTelemetry traces (`--enable-distributed-tracing`), with the spans of etcd (docs/monitoring.md).
 //!
 //! [`Tracer::method`] reads the trace context from the metadata of a call, and [`TracedMethod::begin`] creates the span
 //! of the call. Handlers add spans for their requests with [`Span::child`]. Sampling is decided before anything is
@@ -225,6 +225,7 @@ impl SampledSpan {
         if let Some(Status {
             code: Unknown | DeadlineExceeded | Unimplemented | Internal | Unavailable | DataLoss,
             message,
+            ..
         }) = error
         {
             span.set_status(otel::Status::error(text(message.as_bytes())));

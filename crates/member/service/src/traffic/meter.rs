@@ -5,10 +5,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use engine::stats::CallStats;
+use engine::stats::{CallSize, CallStats, Summary};
 use engine::status::Code;
 use grpc::MessageCounter;
 use grpc::listener::{Client, Remote};
+use grpc::memory::Account;
+use grpc::refusals::Limit;
 use load::{Counts, Flow, Name, PREFIX_BYTES_MAX};
 use mvcc::watch::EventList;
 use parking_lot::Mutex;
@@ -28,6 +30,7 @@ const CALLS_PER_SAMPLE: u64 = 61;
 pub struct Caller {
     pub(super) event_loop: Arc<EventLoop>,
     remote: Remote,
+    memory: Account,
     certificate: Option<Arc<tls::ClientCertificate>>,
     /// Hash of the address and the certificate.
     id: u64,
@@ -41,7 +44,15 @@ impl Caller {
         let (remote, certificate) = (client.remote, client.certificate.clone());
         let name = certificate.as_ref().map_or("", |certificate| &certificate.common_name);
         let (id, method) = (event_loop.hash((remote.ip(), name)), (event_loop.hash(method), method));
-        Caller { event_loop, remote, certificate, id, user: OnceLock::new(), method }
+        Caller {
+            event_loop,
+            remote,
+            memory: client.memory.clone(),
+            certificate,
+            id,
+            user: OnceLock::new(),
+            method,
+        }
     }
 
     /// Counts a request that is not a gRPC call.
@@ -125,6 +136,14 @@ pub struct Meter {
     has_failed: AtomicBool,
     was_delayed: AtomicBool,
     is_bidi: bool,
+    /// Set until a slow request is logged.
+    slow: Mutex<Option<Box<SlowRequest>>>,
+}
+
+struct SlowRequest {
+    path: String,
+    summary: String,
+    operation_count: u64,
 }
 
 impl Meter {
@@ -140,8 +159,50 @@ impl Meter {
             took_us: 0.into(),
             has_failed: (!is_bidi).into(),
             was_delayed: false.into(),
+            slow: Mutex::new(None),
             is_bidi,
         })
+    }
+
+    /// Returns the memory of the connection.
+    #[inline]
+    pub fn memory(&self) -> &Account {
+        &self.caller.memory
+    }
+
+    /// Counts and logs that the call has reached a limit.
+    pub fn report(&self, limit: Limit) {
+        self.stats.member().refusals.add(limit, Some(self.caller.remote));
+    }
+
+    /// Keeps the summary of a slow request for [`Meter::log_slow`]. Without that call, as after a cancellation, the
+    /// request is logged when the meter is dropped.
+    #[cold]
+    pub fn summarize(&self, path: &str, request: &dyn Summary) {
+        let slow = SlowRequest {
+            path: path.into(),
+            summary: request.summary(),
+            operation_count: request.operation_count(),
+        };
+        *self.slow.lock() = Some(Box::new(slow));
+    }
+
+    /// Logs a unary call that has ended late.
+    #[cold]
+    pub fn log_slow(&self, path: &str, took: Duration) {
+        let key = || self.prefix.lock().get().map(|key| format!("key:{}", golang::quote(key)));
+        let (content, request_count) = match self.slow.lock().take() {
+            Some(slow) => (slow.summary, slow.operation_count),
+            None => (key().unwrap_or_default(), 0),
+        };
+        let size = CallSize {
+            request_count,
+            // The size of a login would reveal the length of its password.
+            request_bytes: if path.starts_with("/etcdserverpb.Auth/") { 0 } else { self.received_bytes() },
+            response_count: self.keys.load(Relaxed),
+            response_bytes: self.sent_bytes.load(Relaxed),
+        };
+        self.stats.member().log_slow_request(path, took, self.caller.remote.to_string(), &size, &content);
     }
 
     /// Sets the authenticated user.
@@ -179,7 +240,7 @@ impl Meter {
         self.keys.fetch_add(keys, Relaxed);
     }
 
-    pub(super) fn count_delay(&self) {
+    pub fn count_delay(&self) {
         if !self.was_delayed.swap(true, Relaxed) {
             self.stats.member().metrics.balsa_overload_delayed_requests_total.inc();
         }
@@ -234,6 +295,10 @@ impl MessageCounter for Meter {
 
 impl Drop for Meter {
     fn drop(&mut self) {
+        if let Some(path) = self.slow.get_mut().as_ref().map(|slow| slow.path.clone()) {
+            self.log_slow(&path, self.stats.started_at().elapsed());
+        }
+
         let base = match *self.took_us.get_mut() {
             _ if self.is_bidi => Counts::default(),
             0 => request(micros(self.stats.started_at().elapsed())),

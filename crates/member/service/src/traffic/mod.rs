@@ -63,7 +63,7 @@ impl Traffic {
             responses: Responses::new(budgets.client_connections as u64 / 4 / u64::from(count)),
         };
         Traffic {
-            writes: Writes::new(budgets.proposals as u64),
+            writes: Writes::new(budgets.proposals as u64, budgets.entries() as u64),
             loops: (0..count).map(event_loop).map(Arc::new).collect(),
             starts: Mutex::new([Instant::now(); PERIODS]),
         }

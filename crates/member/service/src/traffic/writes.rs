@@ -13,10 +13,11 @@ use super::Meter;
 
 /// The work for a write beside its bytes.
 const COST_MIN: u64 = 2 << 10;
-/// Writes in the largest window, and in the queue.
+/// Writes in the largest window.
 const RUNNING_MAX: u64 = 8192;
-const WAITING_MAX: u64 = 32_768;
-/// With more entries to apply, the window shrinks. At twice this number, the engine refuses whoever comes next.
+/// The queue takes at least this many small writes.
+const WAITING_MIN: u64 = 32_768;
+/// With more entries to apply, the window shrinks, so that writes wait where light clients can overtake them.
 const BEHIND_ENTRIES: u64 = 2500;
 
 /// Periods of the tables after a cancellation in which further ones are expected.
@@ -43,15 +44,15 @@ pub struct Turn<'a> {
 }
 
 impl Writes {
-    /// Running and waiting writes share `budget_bytes`.
-    pub(super) fn new(budget_bytes: u64) -> Writes {
+    /// Running and waiting writes share `budget_bytes`. Up to `waiting_max` of them wait.
+    pub(super) fn new(budget_bytes: u64, waiting_max: u64) -> Writes {
         let queue_bytes = budget_bytes / 4 * 3;
         Writes {
             gate: Gate::new(Limits { window: Window::BYTES_MIN, reserve: Window::BYTES_MIN, queue_bytes }),
             window: Mutex::new(Window::new(budget_bytes / 4)),
             cost_min: COST_MIN.into(),
             canceling_periods: 0.into(),
-            bytes_min: queue_bytes / WAITING_MAX,
+            bytes_min: queue_bytes / waiting_max.max(WAITING_MIN),
             epoch: Instant::now(),
         }
     }
@@ -100,6 +101,7 @@ impl Writes {
             Err(_) if !engine.leadership().has_leader() => Err(status::DEADLINE),
             _ => {
                 engine.stats().metrics.balsa_overload_refused_requests_total.inc();
+                meter.report(engine::limits::QUEUED_WRITES);
                 Err(status::TOO_MANY_REQUESTS)
             }
         }

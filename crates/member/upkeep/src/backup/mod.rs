@@ -74,6 +74,16 @@ pub fn open(config: &settings::Backup) -> Result<Option<Remote>, Error> {
     Ok(Some(remote))
 }
 
+/// Returns whether any cluster has written to the backup. Blocks.
+pub fn has_history(config: &settings::Backup) -> Result<bool, Error> {
+    let Some(remote) = open(config)? else { return Ok(false) };
+    let archive = ::backup::Archive { objects: &remote, keys: &read_keys(&config.key_file)? };
+    // Only the error for a single object tells whether a bucket has denied the access.
+    let timelines =
+        archive.timelines().or_else(|error| backup::Objects::get(&remote, "any").and(Err(error)))?;
+    Ok(!timelines.is_empty())
+}
+
 impl Backup {
     pub fn new(engine: Arc<Engine>, integrity: Arc<Integrity>, remote: Option<Remote>) -> Backup {
         let (state, metrics, thread) = Default::default();

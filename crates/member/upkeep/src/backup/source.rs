@@ -71,13 +71,14 @@ impl Source for MemberSource<'_> {
     fn differs(&self) -> bool {
         let alarms = self.engine.store().alarms().list(AlarmType::Corrupt.into());
         let standing = self.engine.database().standing();
-        let is_needed = standing.is_unreadable && self.engine.store().members().list.len() == 1;
+        let is_needed = standing.condition == replica::Condition::Unreadable
+            && self.engine.store().members().list.len() == 1;
         alarms.iter().any(|alarm| alarm.member_id == self.engine.id())
-            || (standing.is_suspect() && !is_needed)
+            || (forbids_backup(&standing) && !is_needed)
     }
 
     fn may_copy(&self) -> bool {
-        !self.differs() && !self.engine.database().standing().is_suspect()
+        !self.differs() && !forbids_backup(&self.engine.database().standing())
     }
 
     fn mark(&mut self) -> Result<Mark, Error> {
@@ -154,4 +155,11 @@ impl Source for MemberSource<'_> {
     fn release_copy(&mut self) {
         *self.backup.state.copy.lock() = None;
     }
+}
+
+fn forbids_backup(standing: &replica::Standing) -> bool {
+    standing
+        .findings()
+        .iter()
+        .any(|finding| finding.action(replica::Purpose::Backup) == replica::Action::Stop)
 }

@@ -76,7 +76,7 @@ impl Observer {
         self.links.retain(|id, _| members.list.contains_key(id));
         let peers = members.list.keys().filter_map(|id| engine.peers().get(MemberId(*id)));
         let bad = peers.filter_map(|peer| {
-            let is_probe_slow = *peer.last_probe.lock() > probe_max;
+            let is_probe_slow = peer.last_probe() > probe_max;
             let link = self.links.entry(peer.id.0).or_default();
             Some((peer.id, link.observe(peer.received_bytes.get(), is_probe_slow)?))
         });

@@ -1,57 +1,106 @@
-//! Compares the members of this member with those that others list, also members of Go etcd. [`Ban`] decides.
+//! Compares the members of this member with those that others list, also members of Go etcd. [`Finding`] decides.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use engine::Engine;
-use engine::peer::rpc_client;
+use engine::peer::{identity, rpc_client};
 use futures_util::future::join_all;
-use replica::Ban;
+use logging as log;
+use replica::{Action, Finding, Origin, Purpose, Rival};
 use tokio::time::sleep;
+
+use super::Integrity;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause between two calls back. Members ask for a stream ten times a second.
 const CALL_PAUSE: Duration = Duration::from_millis(250);
-/// Number of URLs at which a caller is tried.
-const URLS_MAX: usize = 4;
+const CONFLICT_INTERVAL: Duration = Duration::from_secs(5);
 const LEARNERS_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Returns when other members contradict this one.
-pub async fn find_ban(engine: &Engine) -> Ban {
+/// Returns when the lists of other members end this one.
+pub async fn watch(integrity: &Integrity) -> Finding {
     tokio::select! {
-        ban = watch_strangers(engine), if engine.database().standing().is_founder => ban,
-        ban = watch_learners(engine) => ban,
+        finding = watch_strangers(integrity) => finding,
+        finding = watch_learners(&integrity.engine) => finding,
     }
 }
 
-/// A request proves nothing, so the caller is called back, with peer TLS if this member has it.
-async fn watch_strangers(engine: &Engine) -> Ban {
-    let is_secure = |url: &String| url.starts_with("https:") || url.starts_with("unixs:");
-    let needs_tls = engine.peers().identity().urls.iter().all(is_secure);
+/// Fails while the cluster to which the last run has yielded has a leader, and lists this member.
+pub async fn ask_last_rival(engine: &Engine) -> Result<(), String> {
+    let Ok(urls) = engine.database().rival_urls() else { return Ok(()) };
+    if engine.database().standing().past.origin == Origin::Founder {
+        let answers = join_all(urls.chunks(1).map(|url| rival_at(engine, url))).await;
+        if answers.iter().flatten().any(|rival| rival.has_leader) {
+            return Err(Finding::SecondCluster.explain());
+        }
+    }
+    // If the file stays, the next start asks again.
+    let _ = engine.database().set_rival_urls(&[]);
+    Ok(())
+}
+
+/// A request proves nothing, so the caller is called back.
+async fn watch_strangers(integrity: &Integrity) -> Finding {
+    let engine = &*integrity.engine;
+    let own_urls = &engine.peers().identity().urls;
     loop {
         let Some((caller, urls)) = engine.peers().next_stranger().await else { continue };
-        let urls = Vec::from_iter(urls.into_iter().filter(|url| is_secure(url) || !needs_tls).take(URLS_MAX));
-        if let Some(theirs) = members_at(engine, &urls).await
-            && engine.linearize().await.is_ok()
-            && let Some(ban) = Ban::of_founder(engine.id(), &engine.store().members(), caller.0, &theirs)
-        {
-            return ban;
+        let urls = identity::callable(own_urls, urls);
+        while let Some((finding, rival)) = judge(engine, caller.0, &urls).await {
+            let others = rival
+                .members
+                .into_iter()
+                .flat_map(|member| member.peer_urls)
+                .filter(|url| !own_urls.contains(url));
+            let others = identity::callable(own_urls, urls.iter().take(1).cloned().chain(others).collect());
+            log::error!("found a second cluster", "reason" = finding.explain(), "remote-peer-urls" = &urls);
+            if finding.action(Purpose::Serve) == Action::Stop {
+                // Without the file, the next run waits to be called.
+                let _ = engine.database().set_rival_urls(&others);
+                return finding;
+            }
+            integrity.has_conflict.store(true, Ordering::Relaxed);
+            integrity.update_metrics();
+            sleep(CONFLICT_INTERVAL).await;
         }
+        integrity.has_conflict.store(false, Ordering::Relaxed);
         sleep(CALL_PAUSE).await;
     }
 }
 
-async fn watch_learners(engine: &Engine) -> Ban {
+async fn judge(engine: &Engine, caller: u64, urls: &[String]) -> Option<(Finding, Rival)> {
+    let rival = rival_at(engine, urls).await?;
+    engine.linearize().await.ok()?;
+    let origin = engine.database().standing().past.origin;
+    let has_data = engine.store().kv().current_revision() > 1;
+    Some((Finding::of_rival(&rival, caller, &engine.store().members(), origin, has_data)?, rival))
+}
+
+/// Returns the cluster at `urls`, if it lists this member.
+async fn rival_at(engine: &Engine, urls: &[String]) -> Option<Rival> {
+    let dialer = engine.peers().dialer();
+    // All releases answer this after a linearizable read.
+    let has_leader = rpc_client::downgrade_enabled(dialer, urls, TIMEOUT).await.is_ok();
+    let cluster = rpc_client::cluster(dialer, urls, TIMEOUT, false, |_| true).await.ok()?;
+    let rival =
+        Rival { has_same_id: cluster.id == engine.cluster_id(), has_leader, members: cluster.members };
+    rival.lists(engine.id(), &engine.peers().identity().urls).then_some(rival)
+}
+
+async fn watch_learners(engine: &Engine) -> Finding {
     loop {
         let own = engine.store().members();
         if own.learners().next().is_some() {
             let others = own.list.values().filter(|member| member.id != engine.id());
             let lists = join_all(others.map(|member| members_at(engine, &member.peer_urls))).await;
             let lists = Vec::from_iter(lists.into_iter().flatten());
-            if Ban::of_learners(&own, &lists).is_some()
+            if Finding::of_learners(&own, &lists).is_some()
                 && engine.linearize().await.is_ok()
-                && let Some(ban) = Ban::of_learners(&engine.store().members(), &lists)
+                && let Some(finding) = Finding::of_learners(&engine.store().members(), &lists)
             {
-                return ban;
+                engine.failure().record(|past| past.has_false_members = true);
+                return finding;
             }
         }
         sleep(LEARNERS_INTERVAL).await;

@@ -3,6 +3,8 @@
 use engine::metrics::Gauge;
 
 engine::define_metrics! {
+    balsa_data_contradicted: Gauge = "gauge" Gauge::default(),
+        "1 if a second cluster lists this member, or it has lost acknowledged entries, otherwise 0.";
     balsa_data_damaged: Gauge = "gauge" Gauge::default(),
         "1 if the data of this member is unreadable or differs from that of a quorum, otherwise 0.";
     balsa_data_disputed: Gauge = "gauge" Gauge::default(),

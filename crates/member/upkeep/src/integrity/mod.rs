@@ -1,4 +1,4 @@
-//! Finds and repairs damaged data (docs/repair.md).
+//! Finds and repairs damaged data (docs/integrity.md).
 //!
 //! [`task`] compares the members, with the requests of [`survey`], which [`routes`] serves from the states that are
 //! pinned here. [`repair`] fetches a copy while the member is stopped. [`corruption`] has the optional checks of etcd.
@@ -41,12 +41,18 @@ pub struct Integrity {
     digests: WorkLimit,
     /// Index of the last comparison that had a result, and whether the member was intact.
     compared: Mutex<Option<(Index, bool)>>,
+    /// Index of the last digest that this member has computed.
+    digested: Mutex<Option<Index>>,
+    /// Whether another member has found that digest right, until the schedule knows it.
+    is_confirmed: AtomicBool,
     /// Number of requests for a comparison.
     requested: watch::Sender<u64>,
     /// Number of those requests after which a comparison has begun and ended.
     pub served: watch::Sender<u64>,
     /// Whether this member is about to stop for a repair.
     claims_turn: AtomicBool,
+    /// Whether [`replica::Finding::Conflict`] holds.
+    has_conflict: AtomicBool,
     /// Notified when the member must stop for a repair.
     needs_repair: Arc<Notify>,
     /// Permits one copy of the database at a time.
@@ -72,9 +78,12 @@ impl Integrity {
             repair_hold_ms,
             digests: WorkLimit::new(1),
             compared: Mutex::default(),
+            digested: Mutex::default(),
+            is_confirmed: AtomicBool::new(false),
             requested: watch::Sender::new(0),
             served: watch::Sender::new(0),
             claims_turn: AtomicBool::new(false),
+            has_conflict: AtomicBool::new(false),
             needs_repair,
             copies: Arc::new(Semaphore::new(1)),
             pins: Mutex::default(),
@@ -87,6 +96,21 @@ impl Integrity {
     pub fn request_comparison(&self) -> u64 {
         self.requested.send_modify(|count| *count += 1);
         *self.requested.borrow()
+    }
+
+    /// Takes over the result of another member's comparison, if this one has read its file for it. That clears no doubt.
+    fn accept_confirmation(&self, index: Index) {
+        if self.digested.lock().take_if(|own| *own == index).is_some() {
+            self.is_confirmed.store(true, Ordering::Relaxed);
+            self.record_result(index, true);
+        }
+    }
+
+    fn record_result(&self, index: Index, is_intact: bool) {
+        self.metrics
+            .balsa_data_last_comparison_timestamp_seconds
+            .set(engine::bootstrap::unix_seconds() as f64);
+        *self.compared.lock() = Some((index, is_intact));
     }
 
     /// Returns the state that is pinned at `index` for `member`, and releases it unless `keep` returns true.
@@ -111,7 +135,9 @@ impl Integrity {
 
     fn update_metrics(&self) {
         let standing = self.engine.database().standing();
-        self.metrics.balsa_data_damaged.set_bool(standing.is_damaged);
+        let has_conflict = self.has_conflict.load(Ordering::Relaxed);
+        self.metrics.balsa_data_contradicted.set_bool(has_conflict || standing.past.loss.is_some());
+        self.metrics.balsa_data_damaged.set_bool(standing.is_damaged());
         self.metrics.balsa_data_disputed.set_bool(standing.is_disputed());
     }
 
@@ -160,7 +186,8 @@ impl Integrity {
             pinned.state.digest(&|| caller.is_canceled() || engine.is_stopping())
         });
         let digest = hashed.await?;
-        if digest.is_err() && member != self.engine.id() && !self.engine.database().standing().is_damaged {
+        *self.digested.lock() = matches!(digest, Ok(Some(_))).then_some(index);
+        if digest.is_err() && member != self.engine.id() && !self.engine.database().standing().is_damaged() {
             self.request_comparison();
         }
         digest.map_err(|error| error.to_string()).transpose()
@@ -199,6 +226,7 @@ struct Health {
 impl Feature for Integrity {
     fn check(&self) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async {
+            members::ask_last_rival(&self.engine).await?;
             if !self.engine.config().features.initial_corrupt_check {
                 return Ok(());
             }
@@ -224,10 +252,20 @@ impl Feature for Integrity {
         self.metrics.all()
     }
 
+    fn problem(&self) -> Option<String> {
+        let past = self.engine.database().standing().past;
+        if past.loss.is_some() {
+            return Some(format!("LOST ENTRIES: {}", replica::Finding::LostEntries.explain()));
+        }
+        self.has_conflict
+            .load(Ordering::Relaxed)
+            .then(|| format!("CONFLICT: {}", replica::Finding::Conflict.explain()))
+    }
+
     fn health(&self) -> Option<String> {
         let (index, is_intact) = (*self.compared.lock()).unzip();
         let state = match self.engine.database().standing() {
-            standing if standing.is_damaged => "damaged",
+            standing if standing.is_damaged() => "damaged",
             standing if standing.is_disputed() => "disputed",
             _ if is_intact == Some(true) => "intact",
             _ => "unknown",

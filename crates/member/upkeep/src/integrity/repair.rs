@@ -16,10 +16,8 @@ use engine::{listeners, resources};
 use logging as log;
 use raft::{Index, MemberId};
 use rand::seq::IndexedRandom as _;
-use replica::{
-    Cause, CheckedCopy, Classify, DataDir, DataDirError, Obstacle, Recovery, RecoveryStep, Repair,
-};
-use settings::Config;
+use replica::{Cause, CheckedCopy, Classify, DataDirError, Obstacle, Recovery, RecoveryStep, Repair};
+use settings::{Config, Settings};
 use tokio::sync::Notify;
 
 use super::survey::Survey;
@@ -95,7 +93,7 @@ impl Repairer {
     }
 
     /// Runs the planned repair, if any. Returns when the member should start, on a copy or on its old file.
-    pub async fn run(&mut self, config: &Config) -> Result<(), StartError> {
+    pub async fn run(&mut self, config: &Settings) -> Result<(), StartError> {
         if self.step != RecoveryStep::Start {
             log::warning!("repairing the database with a copy from a quorum", "reason" = &self.damage);
         }
@@ -128,12 +126,12 @@ fn local(error: impl Into<StartError>) -> (Obstacle, StartError) {
     (Obstacle::Local, error.into())
 }
 
-async fn replace_database(mut config: Config) -> Result<(), (Obstacle, StartError)> {
+async fn replace_database(mut config: Settings) -> Result<(), (Obstacle, StartError)> {
     let begun = Instant::now();
     resources::resolve(&mut config);
     listeners::generate_certificates(&mut config).map_err(local)?;
     let (disk, dialer) = (Arc::new(OsDisk) as Arc<dyn Disk>, Dialer::new(&config).map_err(local)?);
-    let dir = DataDir::new(bootstrap::database(&disk, &config), config.wal_path(), wal::Options::default());
+    let dir = bootstrap::data_dir(&disk, &config);
     let repair = dir
         .begin_repair(bootstrap::unix_seconds())
         .map_err(|error| (error.classify().into(), error.into()))?;
@@ -149,7 +147,14 @@ async fn replace_database(mut config: Config) -> Result<(), (Obstacle, StartErro
     let initial = initial.into_iter().filter(|member| member.name != config.name);
     let members: Vec<_> = repair.members().list.into_values().chain(initial).collect();
     if members.iter().all(|member| member.id == repair.ids.member) {
-        return Err((Obstacle::Hopeless, "there is no other member; run 'etcdutl salvage'".into()));
+        return Err((
+            Obstacle::Hopeless,
+            format!(
+                "there is no other member; run '{} --in-place'",
+                bootstrap::data_dir(&disk, &config).salvage_command()
+            )
+            .into(),
+        ));
     }
     let survey = Survey::new(&dialer, &identity, &members).await;
     let fetched = fetch(&config, &repair, &survey).await;

@@ -19,6 +19,10 @@ pub async fn serve(integrity: &Integrity, from: u64, path: &str, query: Option<&
         ("pin", Ok(index)) => json(&integrity.pin_for(from, index, false).await),
         ("pin-copy", Ok(index)) => json(&integrity.pin_for(from, index, true).await),
         ("compare", _) => json(&integrity.request_comparison()),
+        ("confirmed", Ok(index)) => {
+            integrity.accept_confirmation(index);
+            json(&())
+        }
         ("digest", _) if !weighs_standing && (standing.is_suspect() || standing.is_copy) => None,
         ("copy", _) if standing.is_suspect() => None,
         ("digest", Ok(index)) => {

@@ -114,7 +114,11 @@ impl<'a> Survey<'a> {
     pub fn roll(&self, own: Option<&Status>) -> Roll {
         let mut roll = Roll::default();
         if own.is_none() {
-            roll.add(self.identity.id.0, Standing { is_damaged: true, ..Standing::default() }, []);
+            roll.add(
+                self.identity.id.0,
+                Standing { condition: replica::Condition::Wrong, ..Standing::default() },
+                [],
+            );
         }
         // A member without a standing counts as a witness of the same history.
         let history =
@@ -153,10 +157,14 @@ impl<'a> Survey<'a> {
         comparison
     }
 
-    /// Asks the members to compare whose standing `comparison` has shown to be outdated.
+    /// Asks the members to compare whose standing `comparison` has shown to be outdated, and tells the others that they
+    /// need not.
     pub async fn alert(&self, comparison: &Comparison) {
         let unaware: Vec<_> = comparison.unaware_members().filter_map(|id| self.peers.get(&id)).collect();
         join_all(unaware.iter().map(|(url, _)| self.call::<u64>(url, "compare", TIMEOUT))).await;
+        let path = format!("confirmed/{}", comparison.index());
+        let confirmed: Vec<_> = comparison.confirmed_members().filter_map(|id| self.peers.get(&id)).collect();
+        join_all(confirmed.iter().map(|(url, _)| self.call::<()>(url, &path, TIMEOUT))).await;
     }
 
     /// Returns an index at which enough members for a quorum have pinned their state.

@@ -1,5 +1,5 @@
 //! Compares the data of this member with that of the others: after its start, after compactions, and every hour. Unlike
-//! the checks in `corruption`, this is always on and writes nothing to the Raft log (docs/repair.md).
+//! the checks in `corruption`, this is always on and writes nothing to the Raft log (docs/integrity.md).
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -10,19 +10,17 @@ use tokio::time::{Instant, sleep};
 
 use super::Integrity;
 use super::compaction::Tally;
-use super::survey::Survey;
+use super::survey::{Survey, digest_timeout};
 
 /// Interval at which finished compactions and expired pins are noticed.
 const POLL: Duration = Duration::from_secs(1);
-/// Number of polls for which the others may still be compacting.
-const COMPACTION_POLLS: usize = 30;
 
 /// Runs comparisons until the member stops, or must stop for a repair.
 pub async fn run(integrity: &Integrity) {
     let engine = &integrity.engine;
     let last_repair_s = engine.database().last_repair_s().unwrap_or(0);
     integrity.metrics.balsa_data_last_repair_timestamp_seconds.set(last_repair_s as f64);
-    if engine.database().standing().is_damaged {
+    if engine.database().standing().is_damaged() {
         log::error!(
             "the data of this member is marked as damaged, so it is not ready; repair or replace the member, or \
              restore a backup. If the cause is gone, delete the marker",
@@ -42,7 +40,7 @@ pub async fn run(integrity: &Integrity) {
         () = follow_until_repair(integrity, schedule) => integrity.needs_repair.notify_one(),
         () = check_compactions(integrity) => {}
         () = poll => {}
-        ban = super::members::find_ban(engine) => engine.failure().ban(ban, true),
+        finding = super::members::watch(integrity) => engine.failure().contradict(finding),
         () = engine.wait_stopping() => {}
     }
 }
@@ -50,15 +48,15 @@ pub async fn run(integrity: &Integrity) {
 /// Records damage that a request has met. A comparison then confirms or clears it.
 async fn notice_damage(integrity: &Integrity) {
     let (engine, database) = (&integrity.engine, integrity.engine.database().clone());
-    let met = engine.store().kv().take_damage().filter(|_| !database.standing().is_damaged);
+    let met = engine.store().kv().take_damage().filter(|_| !database.standing().is_damaged());
     let is_doubted = database.take_doubt();
     if let Some(error) = &met {
         log_damage(integrity, &error.to_string());
         // The comparison reports an error.
         let _ = engine.background().run(move || database.mark_unreadable()).await;
         engine.publish_standing();
-        integrity.update_metrics();
     }
+    integrity.update_metrics();
     if is_doubted || met.is_some() {
         integrity.request_comparison();
     }
@@ -79,6 +77,9 @@ async fn follow_until_repair(integrity: &Integrity, mut schedule: Schedule) {
         let requested = *requests.borrow_and_update();
         if requested > *integrity.served.borrow() {
             schedule.request();
+        }
+        if integrity.is_confirmed.swap(false, Ordering::Relaxed) {
+            schedule.confirmed(now_ms(), engine.store().size_in_use_bytes());
         }
         match schedule.next(now_ms(), &engine.database().standing()) {
             Some(Duty::Compare) => {
@@ -180,8 +181,11 @@ async fn check_compactions(integrity: &Integrity) {
 
 async fn is_confirmed(integrity: &Integrity, revision: i64) -> bool {
     let engine = &integrity.engine;
-    let Some(own) = integrity.status().compactions.remove(&revision) else { return false };
-    for _ in 0..COMPACTION_POLLS {
+    // A compaction that began during another has no hash. A member that is so far behind must not make all read their files.
+    let Some(own) = integrity.status().compactions.remove(&revision) else { return true };
+    // The others may still be compacting, which reads as much as a digest.
+    let deadline = Instant::now() + digest_timeout(engine.store().size_bytes());
+    while Instant::now() < deadline {
         let (survey, members) = (survey(integrity).await, engine.store().members());
         let hash_of = |id| survey.statuses().find(|status| status.id == id)?.compactions.get(&revision);
         let hashes =
@@ -214,6 +218,5 @@ fn report(integrity: &Integrity, comparison: &Comparison) {
             "index" = index.0
         ),
     }
-    integrity.metrics.balsa_data_last_comparison_timestamp_seconds.set(unix_seconds() as f64);
-    *integrity.compared.lock() = Some((index, verdict == Verdict::Intact));
+    integrity.record_result(index, verdict == Verdict::Intact);
 }

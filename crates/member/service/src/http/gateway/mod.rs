@@ -2,6 +2,9 @@
 //!
 //! A request is converted to a gRPC call and passed to [`rpc::serve`], like a call from a connection. Admission,
 //! deadlines, permissions, budgets, metrics and the audit log therefore apply unchanged. No route has its own handler.
+//!
+//! A large range is converted while the client reads it. If it fails on the way, its JSON is incomplete, and a line
+//! with the error follows.
 
 mod metadata;
 mod requests;
@@ -94,7 +97,8 @@ async fn start_call(
     let count_failure = |_: &Status| {
         Caller::new(&member.traffic, client, rpc::method_name(method)).count_page(0, true, Duration::ZERO);
     };
-    let Input { messages, refusal, memory } = Requests::new(member, method, body, client.remote)
+    let length = headers.get(header::CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
+    let Input { messages, refusal, memory } = Requests::new(member, method, body, length, client)
         .into_input(ignored)
         .await
         .inspect_err(count_failure)?;
@@ -105,7 +109,7 @@ async fn start_call(
         None => free_stream.await,
     };
     let stream = stream?.map_err(|_| status::STOPPED)?;
-    drop(memory);
+    let _memory = memory.and_then(|memory| memory.long).filter(|_| rpc::keeps_request(method));
     let head = http2::Head::post(method.info().path, metadata::of(headers, deadline));
     let client = Client { uses_gateway: true, ..client.clone() };
     let call = rpc::serve(member, Arc::new(head), messages, &client);
@@ -124,7 +128,7 @@ async fn start_call(
     };
     let is_stream = method.info().kind != Kind::Unary;
     let interruption = is_stream.then(|| interruption(method, refusal, input_end).boxed());
-    Ok(Responses::new(method, response, is_stream.then_some(stream), interruption))
+    Ok(Responses::new(method, response, is_stream.then_some(stream), interruption, client.memory))
 }
 
 /// Runs `work`, but does not wait for it after the client has closed its sending side.

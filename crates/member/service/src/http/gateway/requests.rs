@@ -4,9 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use engine::limits;
 use engine::status::{self, Code, Status};
 use futures_util::{StreamExt as _, stream};
-use grpc::listener::Remote;
+use grpc::listener::{Client, Remote};
+use grpc::memory::{Account, Reservation, Stage};
 use grpc::request_body::RequestBody;
 use json::{Ignored, Splitter};
 use proto::methods::{Kind, Method};
@@ -18,10 +20,10 @@ use crate::rpc;
 /// A JSON object may be this many times as long as a gRPC message. Base64 needs a third more; the rest is for names and
 /// indentation.
 const JSON_BYTES_PER_MESSAGE_BYTE: usize = 4;
-/// No request counts more than this, so that each fits into the budget whatever `--max-request-bytes` is.
-const REQUEST_KIB_MAX: u32 = 64 * 1024;
-/// Longer objects are converted on a background thread.
+/// Longer objects reserve their memory before they are read on, and are converted on a background thread.
 const INLINE_BYTES_MAX: usize = 32 * 1024;
+/// Reading more of a body takes one of the few large windows of HTTP/2, which a request must not hold while it waits.
+const UNANNOUNCED_BYTES_MAX: usize = 8 * 1024;
 /// Time for which the rest of a body is discarded before the response. Many clients cannot read a response while they
 /// send, and see a reset if the connection is closed with unread data.
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
@@ -47,7 +49,14 @@ pub struct Input {
     /// Receives the error if a later request of a stream is refused.
     pub refusal: Option<oneshot::Receiver<Status>>,
     /// The memory of the first request, to be held until the call has begun.
-    pub memory: Option<OwnedSemaphorePermit>,
+    pub memory: Option<RequestMemory>,
+}
+
+/// The memory of a complete request.
+pub struct RequestMemory {
+    pub long: Option<Reservation>,
+    /// A short request has arrived before it could be made to wait.
+    _short: Option<OwnedSemaphorePermit>,
 }
 
 /// The requests of one call.
@@ -57,15 +66,39 @@ pub struct Requests {
     body: RequestBody,
     remote: Remote,
     splitter: Splitter,
+    account: Account,
+    /// The memory is reserved once this much of an object has arrived.
+    reserves_at_bytes: usize,
+    /// No object of the body is longer.
+    object_bytes_max: usize,
 }
 
 type LaterRequests = (Requests, oneshot::Sender<Status>);
 
 impl Requests {
-    /// `remote` is the client.
-    pub fn new(member: &Arc<Member>, method: Method, body: RequestBody, remote: Remote) -> Requests {
-        let splitter = Splitter::new(rpc::message_limit(member).saturating_mul(JSON_BYTES_PER_MESSAGE_BYTE));
-        Requests { member: member.clone(), method, body, remote, splitter }
+    /// `length` is that of the body, if the client has announced it.
+    pub fn new(
+        member: &Arc<Member>,
+        method: Method,
+        body: RequestBody,
+        length: Option<usize>,
+        client: &Client,
+    ) -> Requests {
+        let limit = rpc::message_limit(member).saturating_mul(JSON_BYTES_PER_MESSAGE_BYTE);
+        Requests {
+            member: member.clone(),
+            method,
+            body,
+            remote: client.remote,
+            splitter: Splitter::new(limit),
+            account: client.memory.clone(),
+            reserves_at_bytes: match length {
+                Some(..=INLINE_BYTES_MAX) => usize::MAX,
+                Some(_) => 0,
+                None => UNANNOUNCED_BYTES_MAX,
+            },
+            object_bytes_max: length.unwrap_or(limit).min(limit),
+        }
     }
 
     /// Waits for the first request. Stores its unknown names in `ignored`.
@@ -106,6 +139,16 @@ impl Requests {
         self.body
     }
 
+    fn admit_short(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Status> {
+        let kib = u32::try_from(bytes.div_ceil(1024)).unwrap_or(u32::MAX);
+        let permit = self.member.gateway.waiting_kib.clone().try_acquire_many_owned(kib);
+        permit.inspect_err(|_| self.report(limits::WAITING_JSON)).map_err(|_| TOO_MANY_WAITING)
+    }
+
+    fn report(&self, limit: grpc::refusals::Limit) {
+        self.member.stats().refusals.add(limit, Some(self.remote));
+    }
+
     fn is_stream(&self) -> bool {
         self.method.info().kind == Kind::BidiStream
     }
@@ -123,30 +166,50 @@ impl Requests {
         None
     }
 
-    async fn next(&mut self) -> Result<Option<(json::Request, OwnedSemaphorePermit)>, Status> {
+    async fn next(&mut self) -> Result<Option<(json::Request, RequestMemory)>, Status> {
+        let mut long: Option<Reservation> = None;
+        let mut received_bytes = 0;
         let object = loop {
-            if let Some(object) = self.splitter.next_object().map_err(refusal)? {
+            let object = self.splitter.next_object();
+            if matches!(object, Err(json::Error::TooLong(_))) {
+                self.report(limits::REQUEST_SIZE);
+            }
+            if let Some(object) = object.map_err(refusal)? {
                 break object;
             }
             let is_within_object = self.splitter.is_within_object();
             if !is_within_object {
                 self.body.release_capacity();
             }
+            // A stream is not polled while its client does not read, so it must not wait in a queue with others.
+            if received_bytes >= self.reserves_at_bytes && long.is_none() && !self.is_stream() {
+                let memory = self.account.reserve(Stage::Request, self.object_bytes_max).await;
+                long.insert(memory).set_awaits_client(true);
+            }
             let data = match self.is_stream() && !is_within_object || self.body.may_lack_window() {
                 true => self.body.data().await,
                 false => tokio::time::timeout(self.member.request_timeout(), self.body.data())
                     .await
+                    .inspect_err(|_| self.report(grpc::refusals::SILENT_CLIENT))
                     .map_err(|_| STALLED)?,
             };
             match data {
-                Ok(Some(data)) => self.splitter.push(&data),
+                Ok(Some(data)) => {
+                    received_bytes += data.len();
+                    self.splitter.push(&data);
+                }
                 Ok(None) => return self.splitter.finish().map(|()| None).map_err(refusal),
                 Err(_) => return Err(Status::from_static(Code::InvalidArgument, "unexpected EOF")),
             }
         };
-        let kib = u32::try_from(object.len().div_ceil(1024)).unwrap_or(u32::MAX);
-        let memory = self.member.gateway.waiting_kib.clone().try_acquire_many_owned(kib.min(REQUEST_KIB_MAX));
-        let (method, memory) = (self.method, memory.map_err(|_| TOO_MANY_WAITING)?);
+        if let Some(memory) = &mut long {
+            memory.set_awaits_client(false);
+            memory.shrink(object.len());
+        }
+        let short = if long.is_none() { Some(self.admit_short(object.len())?) } else { None };
+        let memory = RequestMemory { long, _short: short };
+
+        let method = self.method;
         let request = if object.len() <= INLINE_BYTES_MAX {
             json::request(method, &object)
         } else {

@@ -5,7 +5,10 @@ use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use engine::status::{Code, Status};
+use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
+use futures_util::future::{MaybeDone, maybe_done};
+use grpc::memory::{Account, Reservation, Stage};
 use grpc::response_body::{Body, Chunk, Chunks};
 use json::Progress;
 use proto::methods::Method;
@@ -23,6 +26,9 @@ pub struct Responses {
     unary_bytes: usize,
     converter: json::Responses,
     out: Vec<u8>,
+    account: Account,
+    /// The memory for `out`, once a message of a stream has turned out to be long.
+    memory: Option<MaybeDone<BoxFuture<'static, Reservation>>>,
     /// The place of a stream in `--max-concurrent-streams`. `None` for a unary call.
     stream: Option<OwnedSemaphorePermit>,
     /// Returns an error that ends the stream early.
@@ -36,6 +42,7 @@ impl Responses {
         grpc: Result<Body, Status>,
         stream: Option<OwnedSemaphorePermit>,
         interruption: Option<BoxFuture<'static, Status>>,
+        account: Account,
     ) -> Responses {
         let unary_bytes = grpc.as_ref().map_or(0, Body::buffered_bytes);
         Responses {
@@ -43,6 +50,8 @@ impl Responses {
             unary_bytes,
             converter: json::Responses::new(method),
             out: Vec::new(),
+            account,
+            memory: None,
             stream,
             interruption,
         }
@@ -79,6 +88,7 @@ impl Responses {
         let next = ready!(next).transpose();
         if !matches!(next, Some(Ok(_))) {
             (self.grpc, self.interruption) = (Ok(None), None);
+            self.memory = None;
         }
         Poll::Ready(next)
     }
@@ -90,6 +100,9 @@ impl Responses {
         };
         if is_stream && self.out.is_empty() {
             self.out.extend_from_slice(br#"{"result":"#);
+        }
+        if let Some(memory) = &mut self.memory {
+            ready!(memory.poll_unpin(cx));
         }
         let len_max = self.out.len() + STEP_BYTES;
         loop {
@@ -107,6 +120,13 @@ impl Responses {
                     Chunk::Status(Ok(())) | Chunk::End => return Poll::Ready(Ok(None)),
                 },
                 Progress::Paused if is_stream => {
+                    if self.memory.is_none() {
+                        // Base64 and the names of fields make JSON longer than protobuf.
+                        let bytes = self.out.len() + 2 * self.converter.left_bytes();
+                        let account = self.account.clone();
+                        let reserve = async move { account.reserve(Stage::Conversion, bytes).await };
+                        self.memory = Some(maybe_done(reserve.boxed()));
+                    }
                     cx.waker().wake_by_ref();
                     return Poll::Pending;
                 }
@@ -114,7 +134,11 @@ impl Responses {
                 Progress::Complete if is_stream => self.out.extend_from_slice(b"}\n"),
                 Progress::Complete => self.grpc = Ok(None),
             }
-            return Poll::Ready(Ok(Some(std::mem::take(&mut self.out).into())));
+            let chunk = std::mem::take(&mut self.out);
+            return Poll::Ready(Ok(Some(match self.memory.take() {
+                Some(MaybeDone::Done(memory)) => memory.attach_to(chunk),
+                _ => chunk.into(),
+            })));
         }
     }
 }

@@ -115,6 +115,7 @@ async fn run(member: Arc<Member>, method: Method, headers: HeaderMap, upgrade: U
                 // Pongs must not pile up for a client that does not read.
                 Ok(_) => sink.lock().await.flush().await.ok()?,
                 Err(Error::Capacity(reason)) => {
+                    member.stats().refusals.add(engine::limits::REQUEST_SIZE, Some(connection.client.remote));
                     return Some(Status::new(Code::ResourceExhausted, reason.to_string()));
                 }
                 Err(_) => break,

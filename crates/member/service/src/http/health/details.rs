@@ -1,4 +1,4 @@
-//! The body of `/health?detailed=true`, an addition of Balsa that docs/operations.md describes.
+//! The body of `/health?detailed=true`, an addition of Balsa that docs/monitoring.md describes.
 //!
 //! The page is needed most when the member is in trouble, so its values come from memory and never wait for the disk or
 //! a quorum. It is served without login, so it has no keys, users, names or addresses. Programs read it: fields may be

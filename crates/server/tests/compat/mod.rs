@@ -1,7 +1,5 @@
 //! Comparisons with Go etcd: requests, commands, files and responses.
 
-#[path = "../harness/mod.rs"]
-mod harness;
 #[path = "../../../proto/tests/mutate/mod.rs"]
 mod mutate;
 

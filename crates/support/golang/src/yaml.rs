@@ -1,12 +1,13 @@
 //! Parses the first document of a YAML text. Scalars are interpreted as in etcd's YAML library, which follows YAML 1.1:
 //! `yes`, `on` and `y` are true. JSON is valid YAML.
+#![allow(missing_docs, reason = "the names are those of YAML")]
 use std::collections::{HashMap, HashSet};
 
 use saphyr_parser::{Event, Parser, ScalarStyle, ScanError};
 
 /// A value.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Node {
+pub enum Node {
     Null,
     Bool(bool),
     Int(i128),
@@ -19,7 +20,7 @@ pub(super) enum Node {
 
 /// An entry of a map.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Entry {
+pub struct Entry {
     pub key: String,
     /// Line of the key. The first line is 1.
     pub line: usize,
@@ -28,7 +29,7 @@ pub(super) struct Entry {
 
 /// The first document of a text.
 #[derive(Debug)]
-pub(super) struct Document {
+pub struct Document {
     pub root: Node,
     /// Line in which `root` begins.
     pub line: usize,
@@ -38,7 +39,7 @@ pub(super) struct Document {
 
 /// Why a text is not valid.
 #[derive(Debug)]
-pub(super) struct Error {
+pub struct Error {
     pub line: usize,
     pub reason: String,
 }
@@ -51,7 +52,7 @@ const NODES_MAX: usize = 100_000;
 const INSERTED_SPACES_MAX: usize = 1000;
 
 /// Decodes a file in UTF-8, or in UTF-16 if it begins with a byte order mark.
-pub(super) fn decode(bytes: Vec<u8>) -> Result<String, Error> {
+pub fn decode(bytes: Vec<u8>) -> Result<String, Error> {
     let invalid = |before: &str| Error {
         line: before.split('\n').count(),
         reason: "invalid character; save the file in UTF-8".into(),
@@ -73,7 +74,7 @@ pub(super) fn decode(bytes: Vec<u8>) -> Result<String, Error> {
 }
 
 /// Parses the first document.
-pub(super) fn parse(text: &str) -> Result<Document, Error> {
+pub fn parse(text: &str) -> Result<Document, Error> {
     let text = &with_missing_spaces(text.trim_start_matches('\u{feff}'));
     let mut reader =
         Reader { text, parser: Parser::new_from_str(text), anchors: HashMap::new(), nodes: 0, line: 1 };
@@ -292,7 +293,7 @@ fn scalar(text: &str) -> Node {
         Some(rest) => (-1, rest),
         None => (1, number.strip_prefix('+').unwrap_or(&number)),
     };
-    if let Ok(n) = golang::parse_uint(digits, 0) {
+    if let Ok(n) = crate::parse_uint(digits, 0) {
         return Node::Int(sign * i128::from(n));
     }
     match is_float(digits).then(|| number.parse::<f64>()) {

@@ -1,8 +1,5 @@
 //! Tests with clusters of several members: faults, failover, membership changes, and clusters with members of Go etcd.
 
-#[path = "../harness/mod.rs"]
-mod harness;
-
 mod connections;
 mod contradictions;
 mod corruption;

@@ -1,9 +1,6 @@
 //! `etcd gateway` and `etcd grpc-proxy` as processes in front of members.
 #![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
-#[path = "../harness/mod.rs"]
-mod harness;
-
 mod auth;
 #[path = "../../../client/tests/retries/calls.rs"]
 mod client_calls;

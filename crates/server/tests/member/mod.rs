@@ -1,8 +1,5 @@
 //! Tests with a single member: flags, log, start and stop, authentication, limits.
 
-#[path = "../harness/mod.rs"]
-mod harness;
-
 mod audit;
 mod auth_jwt;
 mod auth_stream;

@@ -2,9 +2,6 @@
 //! on purpose. docs/differences.md lists these differences.
 #![allow(clippy::print_stdout, reason = "shown if a test fails")]
 
-#[path = "../harness/mod.rs"]
-mod harness;
-
 mod access;
 mod clients;
 mod fixture;

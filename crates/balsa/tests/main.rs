@@ -1,0 +1,5 @@
+//! Embedded members, used as a program would use them.
+
+mod embedding;
+mod restarts;
+mod short_forms;

@@ -1,0 +1,4 @@
+//! The client against scripted servers and with TLS.
+
+mod retries;
+mod tls;
