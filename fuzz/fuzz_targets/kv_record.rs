@@ -29,7 +29,7 @@ fuzz_target!(|input: &[u8]| {
             backend.put(Bucket::Key, Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
         }
     }
-    let Ok((kv, _)) = Kv::open(&mut backend) else { return };
+    let Ok(kv) = Kv::open(&mut backend) else { return };
     let reader = kv.reader(&backend);
     let all =
         RangeQuery { key: Bytes::from_static(b"\0"), end: Bytes::from_static(b"\0"), ..Default::default() };

@@ -26,7 +26,7 @@ fn execute(line: &str) -> Output {
 
 /// Runs a command with a cluster and returns its output.
 fn ctl(cluster: &Cluster, line: &str) -> String {
-    let output = execute(&format!("{line} --endpoints={}", cluster.endpoints()));
+    let output = execute(&format!("--command-timeout=60s {line} --endpoints={}", cluster.endpoints()));
     assert!(output.status.success(), "{line}: {output:?}");
     String::from_utf8(output.stdout).unwrap()
 }
@@ -279,12 +279,8 @@ fn offline_commands_of_version_3_5_work() {
 
     let mut restored =
         Cluster::prepare(Setup::new(&balsa(etcdctl()), 1, &dir.path().join("restored"))).unwrap();
-    let (member, initial) = (&restored.members[0], &restored.initial);
-    let (data_dir, name, url) = (member.data_dir.display(), &member.name, &member.peer_url);
-    let output = execute(&format!(
-        "snapshot restore {snapshot} --data-dir={data_dir} --name={name} --initial-cluster={initial} \
-         --initial-advertise-peer-urls={url}"
-    ));
+    let flags = restored.members[0].restore_flags(&restored.initial()).join(" ");
+    let output = execute(&format!("snapshot restore {snapshot} {flags}"));
     assert!(output.status.success(), "{output:?}");
     restored.start_all().unwrap();
     assert_eq!(content(&restored), "a 1");
@@ -299,7 +295,7 @@ fn lock_is_not_granted_if_the_lease_was_revoked_during_the_wait() {
     let line = format!("--endpoints={} lock --ttl=600 m -- echo locked", cluster.endpoints());
     let waiter = std::thread::spawn(move || execute(&line));
     let is_watching = || {
-        let page = cluster::http_get(cluster.members[0].client_port, "/metrics").unwrap_or_default();
+        let page = cluster::http_get(cluster.members[0].ports.client, "/metrics").unwrap_or_default();
         page.contains("etcd_debugging_mvcc_watcher_total 1\n")
     };
     while !is_watching() {

@@ -5,21 +5,20 @@
 //! The commands in `common.txt` are also compared with the etcdctl of the Go etcd that other tests use, usually 3.5.1.
 //!
 //! To verify or update (`ETCDCTL_RECORD=1`) the recording, set the paths of etcd 3.7.1's programs:
-//! `ETCDCTL_GO=… ETCD_GO=… [ETCDCTL_RECORD=1] cargo test -p balsa-etcdctl --test compare -- --ignored`
+//! `ETCDCTL_GO=… ETCD_GO=… [ETCDCTL_RECORD=1] cargo test -p balsa-etcdctl compare:: -- --ignored`
 use std::fs::File;
-use std::net::TcpStream;
+use std::net::{SocketAddrV4, TcpStream};
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 use std::time::Duration;
 
 use cluster::http::Request;
 use cluster::reference::{Reference, balsa};
-use cluster::{Process, WAIT_MAX, process};
+use cluster::{Member, Ports, WAIT_MAX, process};
 
 const SCRIPT: &str = include_str!("script.txt");
 const COMMON: &str = include_str!("common.txt");
 const CLIENT: &str = "127.77.3.1:12379";
-const PEER: &str = "127.77.3.1:12380";
+const PEER_PORT: u16 = 12380;
 /// Timeouts in seconds for watches and other commands that do not end. If the output differs, the command is repeated
 /// with the next timeout, because the machine may be slow. Therefore commands with `$T` must not write.
 const TIMEOUTS: [&str; 4] = ["0.7", "1.5", "4", "15"];
@@ -51,7 +50,7 @@ fn has_versions() -> bool {
 
 /// A running server with its own directory. Dropping the value stops the server.
 struct Server {
-    _process: Process,
+    _member: Member,
     dir: tempfile::TempDir,
     /// Prevents other tests from using the addresses.
     _lock: File,
@@ -62,20 +61,17 @@ impl Server {
         let lock = File::create(std::env::temp_dir().join("etcdctl-compare.lock")).expect("a lock file");
         lock.lock().expect("the lock");
         let dir = tempfile::tempdir().expect("a scratch directory");
-        let (client, peer) = (format!("http://{CLIENT}"), format!("http://{PEER}"));
-        let mut command = process::command(etcd);
-        command
-            .args(["--name", "n1", "--data-dir"])
-            .arg(dir.path().join("data"))
-            .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
-            .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
-            .args(["--initial-cluster", &format!("n1={peer}"), "--log-level", "error"])
-            .stdout(Stdio::null())
-            .stderr(Stdio::null());
-        let mut process = Process::spawn(&mut command).expect("a server");
+        let address: SocketAddrV4 = CLIENT.parse().expect("an address");
+        let ports = Ports { client: address.port(), peer: PEER_PORT };
+        let mut member = Member::new(etcd, &dir.path().join("data"), ports);
+        member.name = "n1".into();
+        // Commands list the directory.
+        member.log = dir.path().join(".log");
+        member.address = *address.ip();
+        member.spawn().expect("a server");
         // Some responses differ until the versions are set.
-        process.wait_until("the versions", WAIT_MAX, |_| has_versions()).expect("a server");
-        Server { _process: process, dir, _lock: lock }
+        member.wait_until("the versions", WAIT_MAX, has_versions).expect("a server");
+        Server { _member: member, dir, _lock: lock }
     }
 
     /// Runs a command and returns stdout, stderr and exit code.

@@ -1,17 +1,16 @@
 //! Tests of `diagnostic`, `debug` and `top` with running clusters.
 #![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
-#[path = "diagnosis/top.rs"]
 mod top;
 
 use std::collections::BTreeMap;
 use std::io::Read;
 use std::path::Path;
-use std::process::{Output, Stdio};
+use std::process::Output;
 use std::time::{Duration, Instant};
 
 use cluster::reference::balsa;
-use cluster::{Cluster, Process, Setup, WAIT_MAX, free_port, process};
+use cluster::{Cluster, Member, Ports, Setup, WAIT_MAX, free_port, process};
 
 fn etcdctl() -> &'static Path {
     Path::new(env!("CARGO_BIN_EXE_etcdctl"))
@@ -170,20 +169,15 @@ fn archive_of_a_cluster_with_authentication_has_no_secrets() {
 #[test]
 fn members_with_tls_are_reached() {
     let dir = tempfile::tempdir().unwrap();
-    let (client, metrics) =
-        (format!("https://127.0.0.1:{}", free_port()), format!("http://127.0.0.1:{}", free_port()));
-    let peer = format!("http://127.0.0.1:{}", free_port());
-    let mut command = process::command(balsa(etcdctl()));
-    command
-        .args(["--name=m1", "--auto-tls", "--data-dir"])
-        .arg(dir.path().join("m1"))
-        .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
-        .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
-        .args(["--initial-cluster", &format!("m1={peer}"), "--listen-metrics-urls", &metrics])
-        .stderr(Stdio::null());
-    let mut server = Process::spawn(&mut command).unwrap();
+    let mut member = Member::new(&balsa(etcdctl()), &dir.path().join("m1"), Ports::free());
+    member.name = "m1".into();
+    member.client_scheme = "https";
+    member.metrics_port = Some(free_port());
+    member.flags.push("--auto-tls".into());
+    member.spawn().unwrap();
+    let (client, metrics) = (member.client_url(), format!("http://{}", member.metrics_address()));
     let is_healthy = || execute(&client, "endpoint health --insecure-skip-tls-verify").status.success();
-    server.wait_until("health", WAIT_MAX, |_| is_healthy()).unwrap();
+    member.wait_until("health", WAIT_MAX, is_healthy).unwrap();
     let diagnosis = ctl(&client, "diagnostic --insecure-skip-tls-verify");
     let untrusted = ctl(&client, "diagnostic");
     let with_url =
@@ -201,7 +195,6 @@ fn name_of_a_member_puts_no_control_characters_on_the_terminal() {
         Cluster::prepare(Setup::new(&balsa(etcdctl()), 1, &dir.path().join("cluster"))).unwrap();
     let member = &mut cluster.members[0];
     member.name = "a\x1b[2J\n\u{9b}\u{202e}z".to_owned();
-    cluster.initial = format!("{}={}", member.name, member.peer_url);
     cluster.start_all().unwrap();
     let endpoint = cluster.endpoints();
     let (printed, _, files) = archive(dir.path(), &endpoint, "");

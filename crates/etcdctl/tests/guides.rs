@@ -15,20 +15,17 @@ fn check(document: &str) {
 
 #[test]
 fn commands_of_the_operations_guide_work_as_written() {
-    if skip::is_missing("curl", "curl") {
-        return;
-    }
     check(include_str!("../../../docs/operations.md"));
 }
 
 #[test]
-fn commands_of_the_failures_guide_work_as_written() {
-    check(include_str!("../../../docs/failures.md"));
+fn commands_of_an_operator_work_during_outages() {
+    check(include_str!("outages.md"));
 }
 
 #[test]
 fn commands_of_the_migration_guide_work_as_written() {
-    check(include_str!("../../../docs/migration.md"));
+    check(include_str!("../../../docs/switching.md"));
 }
 
 #[test]

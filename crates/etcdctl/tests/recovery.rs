@@ -95,7 +95,11 @@ fn replace_with_interruptions(program: &Path) {
     ctl.check(replace, 1, "stop it first");
     cluster.members[2].kill();
     std::fs::remove_dir_all(&cluster.members[2].data_dir).unwrap();
-    ctl.check(&format!("{replace} --peer-urls={}", cluster.members[0].peer_url), 1, "same name or peer URL");
+    ctl.check(
+        &format!("{replace} --peer-urls={}", cluster.members[0].peer_url()),
+        1,
+        "same name or peer URL",
+    );
     ctl.check(&format!("{replace} --state-dir={}", cluster.members[0].log.display()), 1, "set --state-dir");
     ctl.check("--user=root:pw member list", 0, &old_id);
 
@@ -103,10 +107,11 @@ fn replace_with_interruptions(program: &Path) {
     let settings = ctl.check(&format!("{replace} --no-wait"), 0, "ETCD_NAME=\"m3\"");
     ctl.interrupt(replace, "ETCD_INITIAL_CLUSTER_STATE");
     let initial = settings.lines().find_map(|line| line.strip_prefix("ETCD_INITIAL_CLUSTER=")).unwrap();
-    cluster.initial = initial.trim_matches('"').to_owned();
+    cluster.members[2].initial_cluster = Some(initial.trim_matches('"').to_owned());
+    cluster.members[2].joins = true;
     // The new member may ask either of the others for the members, so both must know the learner.
     ctl.run(&format!("--user=root:pw {EXPLAIN} --cluster"));
-    cluster.spawn(2, "existing").unwrap();
+    cluster.spawn(2).unwrap();
     ctl.check(replace, 0, "replaced by the voting member");
 
     let members = ctl.run("--user=root:pw member list");

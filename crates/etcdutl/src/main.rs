@@ -13,7 +13,7 @@ use std::os::unix::ffi::OsStringExt;
 
 use bytes::Bytes;
 use cli::failure::{Failure, code};
-use cli::{Parsed, help, progress};
+use cli::{Parsed, progress};
 use offline::{Command, file, log, print};
 
 fn main() {
@@ -26,7 +26,7 @@ fn main() {
             Ok(())
         }
         Ok(Parsed::Help(path)) => {
-            print!("{}", help::usage(&path));
+            print!("{}", cmd::help::page(&path));
             Ok(())
         }
         Err(error) => {

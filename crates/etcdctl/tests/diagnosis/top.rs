@@ -61,7 +61,7 @@ fn grpc_and_http_of_all_members_are_counted_exactly() {
         round += 1;
         let prefix = format!("/t/{round}/");
         ctl(&endpoint, &format!("put {prefix}a 1"));
-        put(other.client_port, &format!("{prefix}b"), 3);
+        put(other.ports.client, &format!("{prefix}b"), 3);
         ctl(&other.endpoint(), &format!("get --prefix {prefix}"));
         ctl(&endpoint, &format!("del --prefix {prefix}"));
         assert_fails(&endpoint, &format!("put {prefix}a 1 --lease=1"), "lease not found");
@@ -78,7 +78,7 @@ fn heavy_prefix_is_named_among_unique_ones_but_not_in_the_archive() {
     const HEAVY: &str = "/private\x1b\u{9b}\u{202e}/";
     let dir = tempfile::tempdir().unwrap();
     let cluster = start(dir.path(), 1, &["--unsafe-no-fsync".to_owned()]);
-    let (endpoint, port) = (cluster.endpoints(), cluster.members[0].client_port);
+    let (endpoint, port) = (cluster.endpoints(), cluster.members[0].ports.client);
     (0..600).for_each(|number| put(port, &format!("/{number}/k"), 0));
     eventually("the heavy prefix in top", || {
         put(port, HEAVY, 900_000);
@@ -132,13 +132,15 @@ fn certificate_names_a_client() {
             process::output(process::command("openssl").args(line.split(' ')).current_dir(&dir), "").unwrap();
         assert!(output.status.success(), "{output:?}");
     }
-    let (path, url) = (dir.path().display(), format!("https://127.0.0.1:{}", free_port()));
-    let mut command = process::command(balsa(etcdctl()));
-    command
-        .args(["--cert-file=crt", "--key-file=key", "--trusted-ca-file=ca", "--client-cert-auth"])
-        .args(["--listen-client-urls", &url, "--advertise-client-urls", &url])
-        .arg(format!("--listen-peer-urls=http://127.0.0.1:{}", free_port()));
-    let _server = Process::spawn(command.current_dir(&dir).stderr(Stdio::null())).unwrap();
+    let path = dir.path().display();
+    let mut member =
+        cluster::Member::new(&balsa(etcdctl()), &dir.path().join("data"), cluster::Ports::free());
+    member.client_scheme = "https";
+    let files = [("cert", "crt"), ("key", "key"), ("trusted-ca", "ca")];
+    member.flags = files.map(|(flag, file)| format!("--{flag}-file={path}/{file}")).into();
+    member.flags.push("--client-cert-auth".into());
+    member.spawn().unwrap();
+    let url = member.client_url();
     let flags = format!("--cacert={path}/ca --cert={path}/crt --key={path}/key");
     eventually("the name of the certificate", || {
         execute(&url, &format!("put a 1 {flags}")).status.success()

@@ -21,6 +21,9 @@ pub static COMMAND: Command = Command {
 static VERIFY: Command = Command {
     usage: "verify <filename>...",
     about: "Checks that no lines of an audit log were changed, added, moved or removed",
+    details: "Checks that no lines of an audit log were changed, added, moved or removed.\n\n\
+              Give the files in the order in which they were written. To detect a log that was cut off or\n\
+              rewritten as a whole, pass --hash with a hash from the log of the member.",
     flags: &[flag(
         "hash",
         Kind::Text,

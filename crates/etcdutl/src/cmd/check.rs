@@ -11,6 +11,7 @@ use cli::{Flags, Format, Kind, printable};
 use disk::{Disk, OsDisk};
 use mvcc::KvReader;
 use raft::Index;
+use replica::{Action, Purpose};
 use restore::source::Source;
 use serde::Serialize;
 use wal::Wal;
@@ -21,14 +22,21 @@ use crate::{Command, file, progress};
 pub static COMMAND: Command = Command {
     usage: "check <filename or data directory>",
     about: "Checks the files of a stopped member, or a snapshot",
-    flags: &[flag("wal-dir", Kind::Text, "", "WAL directory (default: in the data directory)")],
+    flags: &[
+        flag("wal-dir", Kind::Text, "", "WAL directory (default: in the data directory)"),
+        offline::settings::CONFIG_FILE,
+    ],
     run: Some(run),
     ..Command::DEFAULTS
 };
 
 fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
-    let [arg] = args else { return Err(Failure::args("check requires exactly one argument")) };
-    let path = file::path(arg);
+    let (flags, settings) = &offline::settings::complete(flags)?;
+    let path = match (args, settings.data_dir()) {
+        ([arg], _) => file::path(arg),
+        ([], Some(dir)) => dir.into(),
+        _ => return Err(Failure::args("check requires exactly one argument")),
+    };
     file::exists(&path)?;
     let format = Format::from_flags(flags)?;
     let mut report = Report::default();
@@ -36,6 +44,7 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
         report.data_dir(&path, flags)?;
     } else {
         report.snapshot(&path, flags)?;
+        report.notes.extend(restore::better_source(&OsDisk, &path, false, 0));
     }
     match format {
         Format::Json => println!("{}", printable(&serde_json::to_string(&report)?)),
@@ -79,6 +88,7 @@ struct Log {
     snapshot_index: u64,
     commit_index: u64,
     last_index: u64,
+    last_term: u64,
 }
 
 impl Report {
@@ -92,10 +102,11 @@ impl Report {
                 "database {file}: revision {revision}, compact revision {compact_revision}, consistent index {consistent_index}"
             );
         }
-        if let Some(Log { dir, snapshot_index, commit_index, last_index }) = &self.log {
+        if let Some(Log { dir, snapshot_index, commit_index, last_index, last_term }) = &self.log {
             println!(
                 "log {dir}: snapshot index {snapshot_index}, commit index {commit_index}, last index {last_index}"
             );
+            println!("last term {last_term}");
         }
         self.notes.iter().for_each(|note| println!("note: {}", printable(note)));
         self.problems.iter().for_each(|problem| println!("problem: {}", printable(problem)));
@@ -183,15 +194,15 @@ impl Report {
             self.compare(&database, &received);
         }
         let database = replica::Database::new(Arc::new(OsDisk), file::snap_dir(data_dir), read_only());
-        if database.is_marked() {
-            self.problem(&database.path(), "is marked as damaged by the file db.needs-repair");
-        }
-        if self.problems.is_empty()
-            && let Err(error) = replica::DataDir::new(database, dir, wal::Options::default()).check(&Start)
-        {
+        let findings = match self.problems.is_empty() {
+            true => replica::DataDir::new(database, dir, wal::Options::default()).inspect(&Start)?,
+            false => replica::Findings::stored(&database)?,
+        };
+        self.notes.extend(findings.calling_for(Purpose::Check, Action::Warn).map(|doubt| doubt.text.clone()));
+        for doubt in findings.calling_for(Purpose::Check, Action::Stop) {
             // The notes describe a start.
             self.notes.clear();
-            self.problem(data_dir, error);
+            self.problem(data_dir, &doubt.text);
         }
         Ok(())
     }
@@ -222,6 +233,7 @@ impl Report {
             dir: dir.display().to_string(),
             snapshot_index: snapshot_index.0,
             commit_index: replay.hard_state.commit.0,
+            last_term: replay.entries.last().map_or(replay.snapshot.term, |entry| entry.term).0,
             last_index: replay.entries.last().map_or(snapshot_index, |entry| entry.index).0,
         });
         Ok(())

@@ -19,6 +19,7 @@ pub static COMMAND: Command = Command {
         let path = file::path(&args[0]);
         file::exists(&path)?;
         let backend = file::read(&path, flags).map_err(|error| file::backend_failure(&path, error))?;
+        file::mention_better_source(&path);
         let failed = |error: mvcc::Error| match error {
             mvcc::Error::Compacted | mvcc::Error::FutureRevision => {
                 Failure::new(code::GENERAL, format!("mvcc: {error}"))

@@ -5,7 +5,7 @@ mod check;
 mod completion;
 mod dump;
 mod hashkv;
-mod help;
+pub mod help;
 mod init;
 mod migrate;
 mod rescue;

@@ -34,9 +34,9 @@ pub fn prepare(dir: &Path, setup: Setup, variables: &[(&str, &str)]) -> Cluster 
         ("ETCD_BACKUP_INTERVAL", "100ms"),
     ];
     let mut cluster = Cluster::prepare(setup).unwrap();
-    cluster
-        .variables
-        .extend(defaults.iter().chain(variables).map(|(name, value)| (name.to_string(), value.to_string())));
+    let variables =
+        defaults.iter().chain(variables).map(|(name, value)| (name.to_string(), value.to_string()));
+    cluster.members.iter_mut().for_each(|member| member.variables.extend(variables.clone()));
     cluster
 }
 
@@ -47,7 +47,7 @@ pub fn start(dir: &Path, count: usize, variables: &[(&str, &str)]) -> Cluster {
 }
 
 pub fn health(cluster: &Cluster, member: usize) -> Value {
-    let page = http_get(cluster.members[member].client_port, "/health?detailed=true").unwrap_or_default();
+    let page = http_get(cluster.members[member].ports.client, "/health?detailed=true").unwrap_or_default();
     page.find('{')
         .map_or(Value::Null, |at| serde_json::from_str::<Value>(&page[at..]).unwrap()["backup"].take())
 }
@@ -111,11 +111,9 @@ fn follower_ships_under_a_go_leader_and_go_restores_the_export() {
     tool(dir, "export", &["s.db"]);
 
     let mut restored = Cluster::prepare(Setup::new(&go.etcd, 1, &dir.join("restored"))).unwrap();
-    let member = &restored.members[0];
-    let flags = ["--data-dir", member.data_dir.to_str().unwrap(), "--initial-cluster", &restored.initial];
-    let command =
-        ["snapshot", "restore", "s.db", "--name=m1", "--initial-advertise-peer-urls", &member.peer_url];
-    run(&go.etcdutl, &[&command[..], &flags].concat(), dir);
+    let flags = restored.members[0].restore_flags(&restored.initial());
+    let flags = Vec::from_iter(flags.iter().map(String::as_str));
+    run(&go.etcdutl, &[&["snapshot", "restore", "s.db"][..], &flags].concat(), dir);
     restored.start_all().unwrap();
     for args in [&["get", "", "--prefix"][..], &["user", "list"], &["lease", "list"]] {
         assert_eq!(ctl(&restored, args), ctl(&cluster, args));
@@ -130,12 +128,12 @@ fn stop_ships_the_rest_and_a_clone_gets_its_own_timeline() {
     wait_shipped(&cluster);
     cluster.members[0].stop().unwrap();
     run(Path::new("cp"), &["-r", data_dir.to_str().unwrap(), "clone"], dir);
-    cluster.variables.push(("ETCD_BACKUP_INTERVAL".into(), "1h".into()));
+    cluster.members[0].variables.push(("ETCD_BACKUP_INTERVAL".into(), "1h".into()));
     cluster.restart(0).unwrap();
     ctl(&cluster, &["put", "original", "x"]);
     cluster.members[0].stop().unwrap();
 
-    cluster.variables.pop();
+    cluster.members[0].variables.pop();
     cluster.members[0].data_dir = dir.join("clone");
     cluster.restart(0).unwrap();
     ctl(&cluster, &["put", "clone", "x"]);

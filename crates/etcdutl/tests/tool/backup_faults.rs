@@ -29,10 +29,9 @@ fn restore(dir: &Path, cluster: &mut Cluster, index: usize, flag: &str) {
     cluster.members[index].kill();
     let member = &cluster.members[index];
     let _ = fs::remove_dir_all(&member.data_dir);
-    let place = ["--data-dir", member.data_dir.to_str().unwrap(), "--name", &member.name, flag];
-    let urls = ["--initial-cluster", &cluster.initial, "--initial-advertise-peer-urls", &member.peer_url];
-    tool(dir, "restore", &[&place[..], &urls].concat());
-    cluster.spawn(index, "new").unwrap();
+    let flags = member.restore_flags(&cluster.initial());
+    tool(dir, "restore", &Vec::from_iter(flags.iter().map(String::as_str).chain([flag])));
+    cluster.spawn(index).unwrap();
 }
 
 #[test]
@@ -106,9 +105,9 @@ fn members_notice_that_they_do_not_share_the_directory() {
     let scratch = tempfile::tempdir().unwrap();
     let dir = scratch.path();
     let mut cluster = prepare(dir, Setup::new(&balsa(), 2, dir), &[]);
-    cluster.spawn(0, "new").unwrap();
-    cluster.variables.push(("ETCD_BACKUP_URL".into(), url(&dir.join("other"))));
-    cluster.spawn(1, "new").unwrap();
+    cluster.spawn(0).unwrap();
+    cluster.members[1].variables.push(("ETCD_BACKUP_URL".into(), url(&dir.join("other"))));
+    cluster.spawn(1).unwrap();
     for member in 0..2 {
         eventually("the problem shows", || {
             health(&cluster, member)["problem"].to_string().contains("the same store")

@@ -37,3 +37,34 @@ fn restore_applies_the_log_beside_the_database() {
         1
     );
 }
+
+#[test]
+fn all_tools_act_on_a_database_that_is_marked_as_wrong() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = start(&balsa(), 1, dir.path(), &[]);
+    ctl(&cluster, &["put", "key", "value"]);
+    cluster.members[0].stop().unwrap();
+    let data = cluster.members[0].data_dir.display().to_string();
+    let said = |line: String| {
+        let (out, err, code) = try_run(etcdutl(), &Vec::from_iter(line.split(' ')), dir.path());
+        (out + &err, code)
+    };
+    for tool in ["snapshot status", "hashkv"] {
+        let (text, code) = said(format!("{tool} {data}/member/snap/db"));
+        assert!(
+            code == 0 && text.contains("The log beside this file may have later writes"),
+            "{tool}: {text}"
+        );
+    }
+
+    std::fs::write(format!("{data}/member/snap/db.needs-repair"), "").unwrap();
+    std::fs::rename(format!("{data}/member/wal"), dir.path().join("wal")).unwrap();
+    for (line, expected) in [
+        (format!("check {data} --wal-dir=wal"), 1),
+        (format!("recover {data} --wal-dir=wal --yes"), 1),
+        (format!("snapshot restore {data}/member/snap/db --skip-hash-check --data-dir=new"), 0),
+    ] {
+        let (text, code) = said(line);
+        assert!(code == expected && text.contains("marked as damaged"), "{text}");
+    }
+}

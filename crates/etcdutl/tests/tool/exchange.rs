@@ -14,7 +14,7 @@ use super::fixture::{
 fn restore(tool: &Path, snapshot: &Path, setup: Setup) -> Cluster {
     let mut cluster = Cluster::prepare(setup).unwrap();
     for member in &cluster.members {
-        restore_member(tool, snapshot, member, &cluster.initial, &[]);
+        restore_member(tool, snapshot, member, &cluster.initial(), &[]);
     }
     cluster.start_all().unwrap();
     cluster
@@ -22,8 +22,8 @@ fn restore(tool: &Path, snapshot: &Path, setup: Setup) -> Cluster {
 
 fn restore_member(tool: &Path, snapshot: &Path, member: &Member, initial: &str, flags: &[&str]) {
     let mut args = vec!["snapshot", "restore", snapshot.to_str().unwrap()];
-    args.extend(["--data-dir", member.data_dir.to_str().unwrap(), "--name", &member.name]);
-    args.extend(["--initial-cluster", initial, "--initial-advertise-peer-urls", &member.peer_url]);
+    let place = member.restore_flags(initial);
+    args.extend(place.iter().map(String::as_str));
     args.extend(flags);
     run(tool, &args, Path::new("."));
 }
@@ -67,7 +67,9 @@ fn snapshots_are_restored_by_each_tool_for_each_server() {
             assert_eq!(records(&found), records(&expected.1), "{case}");
             ctl(&cluster, &["put", "new", "value"]);
             ctl(&cluster, &["user", "get", "alice"]);
-            cluster.members.iter_mut().for_each(|member| member.stop().unwrap());
+            for member in &mut cluster.members {
+                member.stop().unwrap();
+            }
             drop(cluster);
             std::fs::remove_dir_all(&dir).unwrap();
         }
@@ -102,8 +104,8 @@ fn watchers_see_no_revision_twice_after_a_restore_with_a_higher_revision() {
         restore_member(
             etcdutl(),
             &snapshot,
-            member,
-            &cluster.initial,
+            &cluster.members[0],
+            &cluster.initial(),
             &["--bump-revision", "1000", "--mark-compacted"],
         );
         cluster.restart(0).unwrap();

@@ -2,7 +2,6 @@
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::time::Duration;
 
 use cluster::process;
 use disk::{Disk, OsDisk};
@@ -73,13 +72,14 @@ fn interrupted_restore_leaves_nothing() {
         let mut command = process::command(etcdutl());
         let child = process::capture_in_process_group(command.args(args).current_dir(dir)).spawn().unwrap();
         let copy = dir.join("new/member.restoring/snap/db");
-        while !copy.metadata().is_ok_and(|copy| copy.len() > 0) {
-            std::thread::sleep(Duration::from_millis(1));
-        }
+        cluster::eventually("the copy has begun", || copy.metadata().is_ok_and(|copy| copy.len() > 0));
+        // The first restore must not end while the second one runs.
+        process::signal(child.id(), "STOP");
         let (_, error, code) = try_run(etcdutl(), &args, dir);
         assert!(code == 1 && error.contains("another restore to this directory is running"), "{error}");
         assert!(copy.exists(), "the second restore must not remove the files of the first one");
         process::signal(child.id(), signal);
+        process::signal(child.id(), "CONT");
         let status = process::finish(child).unwrap().status;
         assert_eq!(std::os::unix::process::ExitStatusExt::signal(&status), Some(number));
         assert!(!dir.join("new/member").exists() && !dir.join("log").exists(), "{signal}");

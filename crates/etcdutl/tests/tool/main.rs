@@ -13,5 +13,7 @@ mod exchange;
 mod faults;
 mod fixture;
 mod guide;
+mod lived;
+mod rescue;
 mod revert;
 mod salvage;

@@ -24,6 +24,7 @@ struct Files {
     older_db: Vec<u8>,
     wal: Vec<u8>,
     contents: Contents,
+    wal_name: String,
 }
 
 const WAL: &str = "member/wal/0000000000000000-0000000000000000.wal";
@@ -62,18 +63,48 @@ fn write(port: u16, count: usize, revisions: &mut BTreeMap<String, Value>, rng: 
     }
 }
 
-/// Returns the files of a member with its whole log, and of one whose log lacks the first writes.
+/// Sends requests that are logged, but fail.
+fn send_refused(port: u16) {
+    let (key, value) = (BASE64_STANDARD.encode("k/100"), BASE64_STANDARD.encode("refused"));
+    call(port, "auth/user/add", json!({"name": "root", "password": "p"}));
+    call(port, "auth/user/grant", json!({"user": "root", "role": "root"}));
+    call(port, "auth/enable", json!({}));
+    call(port, "kv/deleterange", json!({"key": "AA==", "range_end": "AA=="}));
+    call(port, "kv/put", json!({"key": key, "value": value}));
+    let login = call(port, "auth/authenticate", json!({"name": "root", "password": "p"}));
+    Request::new("POST", "/v3/auth/disable")
+        .headers(&[("Authorization", login["token"].as_str().unwrap())])
+        .send(port, b"{}")
+        .unwrap();
+    call(port, "kv/put", json!({"key": key, "value": value, "lease": 7}));
+}
+
+/// Returns the files of a member with its whole log, and of an aged one, whose first segment is purged.
 fn record(etcd: &Path) -> [Files; 2] {
     let (root, mut rng, mut revisions) =
         (tempfile::tempdir().unwrap(), StdRng::seed_from_u64(1), BTreeMap::new());
     let dirs = ["first", "second", "third"].map(|name| root.path().join(name));
     [0, 1].map(|at| {
-        let ((member, port), read) = (cluster::start_single(etcd, &dirs[at], &[]).unwrap(), |name| {
-            std::fs::read(dirs[at].join(name)).unwrap()
-        });
+        let ((member, port), read) =
+            (cluster::start_single(etcd, &dirs[at], &["--bcrypt-cost=4"]).unwrap(), |name: &str| {
+                std::fs::read(dirs[at].join(name)).unwrap()
+            });
         let all = || call(port, "kv/range", json!({"key": "AA==", "range_end": "AA=="}));
         let mut older_db = Vec::new();
-        for _ in 0..3 {
+        let mut segments = Vec::new();
+        for round in 0..3 {
+            let filler =
+                json!({"failure": [{"request_put": {"key": "AA==", "value": "A".repeat(1_400_000)}}]});
+            while segments.len() <= at && round == 1 {
+                if at == 1 {
+                    call(port, "kv/txn", filler.clone());
+                }
+                segments = disk::OsDisk.list(&dirs[at].join("member/wal")).unwrap();
+                segments.retain(|name| name.ends_with(".wal"));
+            }
+            if (at, round) == (1, 2) {
+                send_refused(port);
+            }
             let revision = all()["header"]["revision"].clone();
             write(port, 100, &mut revisions, &mut rng);
             older_db = read(DB);
@@ -103,13 +134,25 @@ fn record(etcd: &Path) -> [Files; 2] {
             bytes.truncate(bytes.iter().rposition(|byte| *byte != 0).unwrap().next_multiple_of(4096) + 4096);
             bytes
         };
-        Files { db: trim(read(DB)), older_db: trim(older_db), wal: trim(read(WAL)), contents }
+        let wal_name = format!("member/wal/{}", segments[at]);
+        Files { db: trim(read(DB)), older_db: trim(older_db), wal: trim(read(&wal_name)), contents, wal_name }
     })
 }
 
 /// Returns whether a value in the database may have changed without a trace.
 fn damage(Files { db, older_db, wal, .. }: &mut Files, rng: &mut StdRng) -> bool {
-    let kind = rng.random_range(0..12);
+    let kind = rng.random_range(0..15);
+    if kind >= 12 {
+        // A page keeps a node that it had before. Branches have most to lose.
+        let pages = |flags: &[u8]| {
+            Vec::from_iter((8192..db.len()).step_by(4096).filter(|at| flags.contains(&db[at + 8])))
+        };
+        let (targets, nodes) = (pages(if kind == 12 { &[2] } else { &[1] }), pages(&[1, 2]));
+        if let (Some(&to), Some(&from)) = (targets.choose(rng), nodes.choose(rng)) {
+            db.copy_within(from + 8..from + 4096, to + 8);
+        }
+        return false;
+    }
     let (file, unit) = if kind < 8 { (db, 4096) } else { (wal, 512) };
     let at = rng.random_range(0..=file.len()) / unit * unit;
     let part = at..file.len().min(at + unit * rng.random_range(1..4));
@@ -134,8 +177,8 @@ fn damage(Files { db, older_db, wal, .. }: &mut Files, rng: &mut StdRng) -> bool
 
 fn run(files: &Files) -> salvage::Result<(Report, Contents, bool)> {
     let (disk, out) = (Arc::new(MemDisk::new(0)), Path::new("/out"));
-    for (path, bytes) in
-        [(DB, &files.db), (WAL, &files.wal)].map(|(name, bytes)| (PathBuf::from("/d").join(name), bytes))
+    for (path, bytes) in [(DB, &files.db), (&files.wal_name, &files.wal)]
+        .map(|(name, bytes)| (PathBuf::from("/d").join(name), bytes))
     {
         disk::create_dir_synced(&*disk, path.parent().unwrap(), 0o700).unwrap();
         disk.open(&path, Open::truncate(0o600)).unwrap().write_at(bytes, 0).unwrap();
@@ -164,7 +207,7 @@ fn no_damage_passes_for_exact() {
         let (report, contents, _) = run(files).unwrap();
         assert!(report.verdict == verdict && contents == files.contents, "{report:?}");
     }
-    for seed in 0..if std::env::var_os("BALSA_LONG").is_some() { 1000 } else { 200 } {
+    for seed in 0..if std::env::var_os("BALSA_LONG").is_some() { 2000 } else { 200 } {
         let (mut files, mut rng) =
             (originals[seed % originals.len()].clone(), StdRng::seed_from_u64(seed as u64));
         let hidden = (0..rng.random_range(1..4)).filter(|_| damage(&mut files, &mut rng)).count();
@@ -175,16 +218,24 @@ fn no_damage_passes_for_exact() {
             is_right || verdict != Some(Verdict::Exact) && (hidden > 0 || verdict != Some(Verdict::Complete)),
             "seed {seed}: {verdict:?}"
         );
+        assert!(contents.values().all(|value| value != b"refused"), "seed {seed}");
         let kept = files.contents.iter().filter(|(key, value)| contents.get(*key) == Some(value)).count();
         shares
-            .entry(verdict)
+            .entry((
+                if seed % originals.len() < 2 { "Balsa" } else { "Go" },
+                if seed % 2 == 1 { "aged" } else { "young" },
+                verdict,
+            ))
             .or_default()
             .iter_mut()
             .zip([1, is_right.into(), files.contents.len(), kept])
             .for_each(|(sum, count)| *sum += count);
     }
     println!("results, right ones, keys and right keys: {shares:?}");
-    let [_, _, keys, kept] = shares[&Some(Verdict::Lossy)];
+    let [keys, kept] = [2, 3].map(|at| {
+        let lossy = shares.iter().filter(|((.., verdict), _)| *verdict == Some(Verdict::Lossy));
+        lossy.map(|(_, sums)| sums[at]).sum::<usize>()
+    });
     assert!(kept > keys / 10 * 8, "{shares:?}");
     originals.iter().flat_map(|files| [&files.db, &files.wal]).for_each(|bytes| salvage::fuzz(bytes));
 }
@@ -199,7 +250,8 @@ fn lost_users_never_turn_authentication_off() {
     call(port, "auth/enable", json!({}));
     drop(member);
     let wal = std::fs::read(dir.path().join(WAL)).unwrap()[..1 << 20].to_vec();
-    let mut files = Files { db: Vec::new(), older_db: Vec::new(), wal, contents: Contents::new() };
+    let mut files =
+        Files { db: Vec::new(), older_db: Vec::new(), wal, contents: Contents::new(), wal_name: WAL.into() };
     assert!(run(&files).unwrap().2);
     files.wal.truncate(8192);
     assert!(run(&files).unwrap().2, "the entry that enables it is lost");

@@ -39,6 +39,8 @@ pub struct Report {
     pub members: Vec<MemberReport>,
     /// Why the members could not be listed. In this case, `members` only contains the given endpoints.
     pub list_error: Option<String>,
+    /// The given endpoints that lead to no member, each with the reason if it does not respond.
+    pub strays: Vec<(String, Option<String>)>,
     /// Why the cluster could not check the password of the user.
     pub login_error: Option<String>,
     /// Revision up to which the data is hashed.
@@ -137,8 +139,9 @@ pub async fn collect(client: &Client, options: &Options, login_error: Option<Str
     if list_error.is_none() && targets.iter().any(|target| target.client.is_err()) {
         tokio::time::sleep(PAUSE_AFTER_FAILURE).await;
     }
+    let strays = members::strays(client, &targets).await;
     let report = collect_from(client, (targets, list_error), options).await;
-    Report { login_error, public: collect_public(client, &report).await.map(Box::new), ..report }
+    Report { strays, login_error, public: collect_public(client, &report).await.map(Box::new), ..report }
 }
 
 async fn collect_public(client: &Client, report: &Report) -> Option<Report> {
@@ -186,6 +189,7 @@ async fn collect_public(client: &Client, report: &Report) -> Option<Report> {
         list_error,
         login_error,
         public,
+        strays: Vec::new(),
         connection,
         ..*report
     })
@@ -218,6 +222,7 @@ pub async fn collect_from(
         list_error,
         login_error: None,
         hash_revision: 0,
+        strays: Vec::new(),
         public: None,
         connection: Vec::new(),
     };

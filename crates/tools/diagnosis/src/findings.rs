@@ -78,7 +78,8 @@ use Severity::{Critical, Note, Warning};
 
 /// Returns all problems, most severe first.
 pub fn find(report: &Report) -> Vec<Finding> {
-    const RULES: [fn(&Report) -> Vec<Finding>; 27] = [
+    const RULES: [fn(&Report) -> Vec<Finding>; 28] = [
+        outage::strays,
         lists::find,
         leader,
         outage::flags,
@@ -287,9 +288,7 @@ fn damage(report: &Report) -> Vec<Finding> {
             Critical,
             "has found that its data is damaged, and may have served wrong data",
             match report.members.len() {
-                1 if report.list_error.is_none() => {
-                    "There is no other member, so stop it and run `etcdutl salvage`, or restore a backup. A restart may be refused."
-                }
+                1 if report.list_error.is_none() => &outage::salvage(report),
                 _ => {
                     "Restart it with --auto-repair, or run `etcdctl member replace`. Then restart clients that cache data."
                 }

@@ -143,6 +143,25 @@ pub(crate) async fn find_again(client: &Client, known: &[Target]) -> (Vec<Target
     (unlisted.collect(), Some(list_error))
 }
 
+/// Returns the endpoints of `client` that lead to none of `targets`, each with the reason if it does not respond.
+pub(crate) async fn strays(client: &Client, targets: &[Target]) -> Vec<(String, Option<String>)> {
+    let is_used = |endpoint: &&String| {
+        targets.iter().any(|target| target.client.is_ok() && target.endpoint == **endpoint)
+    };
+    let check = async |endpoint: &String| match identify(&client.for_endpoint(endpoint)).await {
+        Ok(id) => targets.iter().all(|target| target.member.id != id).then(|| (endpoint.clone(), None)),
+        // A member that does not respond has its own finding.
+        Err(error) => {
+            targets.iter().all(|target| target.client.is_ok()).then(|| (endpoint.clone(), Some(error)))
+        }
+    };
+    join_all(client.endpoints().iter().filter(|endpoint| !is_used(endpoint)).map(check))
+        .await
+        .into_iter()
+        .flatten()
+        .collect()
+}
+
 /// An endpoint from the flags, with the id of its member.
 type ConfiguredEndpoint = (String, Result<(u64, Client), String>);
 

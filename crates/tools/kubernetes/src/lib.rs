@@ -56,6 +56,8 @@ pub enum Decoded<'a> {
     Cbor,
     /// A value that is not expanded, because it would take too much memory. It can be a Secret.
     TooComplex,
+    /// An intact value that is compressed with this unknown algorithm. It can be a Secret.
+    Unsupported(u8),
     /// A malformed value with a prefix of Kubernetes, and the reason.
     Damaged(String),
     /// Any other text or bytes.
@@ -101,6 +103,9 @@ impl Object {
 pub fn decode(value: &[u8]) -> Decoded<'_> {
     if !value.starts_with(COMPRESSED_PREFIX) {
         return decode_expanded(value);
+    }
+    if let Some(algorithm) = kubestore::unknown_format(value) {
+        return Decoded::Unsupported(algorithm);
     }
     match decode_expanded(&expand(value)) {
         Decoded::Object(object) => Decoded::Object(object),
@@ -176,9 +181,12 @@ impl Decoded<'_> {
         match self {
             Self::Object(object) | Self::UnknownKind(object) => Some(&object.content),
             Self::Json(content) => Some(content),
-            Self::Encrypted { .. } | Self::Cbor | Self::TooComplex | Self::Damaged(_) | Self::Plain(_) => {
-                None
-            }
+            Self::Encrypted { .. }
+            | Self::Cbor
+            | Self::TooComplex
+            | Self::Unsupported(_)
+            | Self::Damaged(_)
+            | Self::Plain(_) => None,
         }
     }
 
@@ -201,6 +209,9 @@ impl Decoded<'_> {
                 format!("encrypted by the API server: provider {provider}, key {}", quote(key_name))
             }
             Self::TooComplex => "too many fields or levels to expand; read the raw value".to_owned(),
+            Self::Unsupported(algorithm) => {
+                format!("compressed with the unsupported algorithm {algorithm}; try a newer Balsa")
+            }
             Self::Cbor => "CBOR, not decoded".to_owned(),
             Self::Damaged(reason) => format!("damaged Kubernetes value: {reason}"),
         })

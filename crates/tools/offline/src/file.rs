@@ -50,6 +50,13 @@ pub fn backend_failure(path: &Path, error: Error) -> Failure {
     restore::Error::database(path, error).into()
 }
 
+/// Says on stderr if a better source lies beside a bolt file.
+pub fn mention_better_source(path: &Path) {
+    if let Some(text) = restore::better_source(&OsDisk, path, false, 0) {
+        eprintln!("{text}");
+    }
+}
+
 /// Opens a bolt file for writing. Waits up to `--timeout` for its lock.
 pub fn open(path: &Path, flags: &Flags) -> Result<Backend, Failure> {
     open_with_retries(path, flags, || Backend::open(Arc::new(OsDisk), path, Options::default()))

@@ -14,6 +14,7 @@ pub mod cmd {
 pub mod file;
 pub mod log;
 pub mod print;
+pub mod settings;
 mod snapshot_hash;
 
 use bytes::Bytes;

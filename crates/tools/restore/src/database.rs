@@ -45,12 +45,13 @@ pub fn copy(
 }
 
 /// Applies `log`, replaces the members of the old cluster and the position in its log, and checks the result as a start
-/// would. Returns the result of [`identify`].
+/// would. Returns the result of [`identify`]. Unless `db` `is_copy` of the source, its builder has judged that source.
 pub fn edit(
     options: &Options,
     members: &[Member],
     db: &Path,
     log: Option<&Path>,
+    is_copy: bool,
     observer: Observer<'_>,
     cancel: &Cancel,
 ) -> Result<(i64, u64), Error> {
@@ -64,8 +65,8 @@ pub fn edit(
     cancel.check()?;
     backend.read().check_buckets().map_err(failed)?;
     observer(Event::CheckFinished);
-    if let Some(dir) = log {
-        backend = crate::replay::apply(backend, &options.snapshot, dir, observer, cancel)?;
+    if is_copy {
+        backend = crate::replay::apply(backend, &options.snapshot, log, observer, cancel)?;
     }
     observer(Event::RemovingMembers);
     for bucket in [Bucket::Members, Bucket::MembersRemoved] {

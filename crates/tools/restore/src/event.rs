@@ -10,6 +10,11 @@ pub type Observer<'a> = &'a mut dyn FnMut(Event<'_>);
 /// Progress of a restore. The variants are in the order in which they occur.
 #[derive(Clone, Copy, Debug)]
 pub enum Event<'a> {
+    /// See [`crate::better_source`].
+    BetterSource {
+        /// The sentence.
+        text: &'a str,
+    },
     /// The target is checked and locked.
     Started {
         /// The WAL directory to create.
@@ -34,14 +39,17 @@ pub enum Event<'a> {
     },
     /// All pages are valid.
     CheckFinished,
+    /// The database is that of a data directory, which may lack writes or have wrong ones.
+    Doubt {
+        /// The findings.
+        text: &'a str,
+    },
     /// The database is that of a data directory, whose log is being applied.
     ApplyingLog {
         /// The directory of the log.
         dir: &'a Path,
         /// Number of entries that the database lacks.
         entries: usize,
-        /// Why later writes may be lost.
-        problem: Option<&'a str>,
     },
     /// The members of the old cluster are being removed.
     RemovingMembers,

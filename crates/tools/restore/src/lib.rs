@@ -25,6 +25,7 @@ use disk::OsDisk;
 use raft::MemberId;
 use store::Member;
 
+pub use self::replay::better_source;
 pub use cancel::Cancel;
 pub use error::Error;
 pub use event::{Event, Observer};
@@ -83,17 +84,21 @@ fn create_files(
     let db = snap.join("db");
     cancel.defer(|| temporary::create_dir(&snap))?;
     let (mut log, mut options) = (None, options.clone());
+    let is_copy = build.is_none();
     let source = match build {
         Some(build) => build(&db, &mut options.revision_bump).map_err(Error::Build)?,
         None => {
             let source = Source::open(&OsDisk, &options.snapshot)?;
             database::copy(&options, &source, &db, observer, cancel)?;
             log = replay::log_beside(&options.snapshot).filter(|_| !source.has_hash);
+            if let Some(text) = better_source(&OsDisk, &options.snapshot, log.is_some(), 0) {
+                observer(Event::BetterSource { text: &text });
+            }
             "a snapshot".into()
         }
     };
     let options = &options;
-    let (revision, hash) = database::edit(options, members, &db, log.as_deref(), observer, cancel)?;
+    let (revision, hash) = database::edit(options, members, &db, log.as_deref(), is_copy, observer, cancel)?;
     let description = format!("revision {revision} from {source} --bump-revision={}", options.revision_bump);
     // Former members must get through to hear of their removal.
     let origin =

@@ -1,138 +1,135 @@
 //! Brings the copy of a member's database up to date with the log beside the original, which has the newest writes.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use backend::Backend;
-use disk::OsDisk;
-use raft::{Entry, Index};
-use store::{Inspection, Store};
-use wal::{Content, Wal};
+use disk::{Disk, OsDisk};
+use replica::{Finding, Purpose, Reading, replay};
+use store::Inspection;
+use wal::{Wal, Wreck};
 
 use crate::{Cancel, Error, Event, Observer};
 
-/// Size of the changes after which they are committed.
-const BUFFER_BYTES: usize = 16 << 20;
+/// Returns the directory of `db` if it is the database in a data directory.
+fn snap_dir_of(db: &Path) -> Option<PathBuf> {
+    let db = std::path::absolute(db).ok().filter(|db| db.ends_with("snap/db"))?;
+    db.parent().map(Path::to_owned)
+}
 
 /// Returns the directory of the log if `db` is the database in a data directory.
 pub fn log_beside(db: &Path) -> Option<PathBuf> {
-    let db = std::path::absolute(db).ok().filter(|db| db.ends_with("snap/db"))?;
-    Some(db.parent()?.with_file_name("wal")).filter(|dir| Wal::exists(&OsDisk, dir))
+    Some(snap_dir_of(db)?.with_file_name("wal")).filter(|dir| Wal::exists(&OsDisk, dir))
 }
 
-/// What a log has after the index of a database.
-#[derive(Default)]
-struct Tail {
-    /// The entries that directly follow.
-    entries: Vec<Entry>,
-    commit: Index,
-    /// The member that has written the log.
-    member: u64,
-    /// Whether the log has begun on restored data, as a snapshot before the first election shows.
-    is_restored: bool,
-    /// Why there may have been more entries.
-    problem: Option<String>,
-}
-
-impl Tail {
-    fn read(dir: &Path, database: &Inspection) -> Tail {
-        let (mut tail, applied, mut term) = (Tail::default(), Index(database.index), None);
-        let read = wal::records(&OsDisk, dir, |record| match record.content() {
-            Ok(Content::Entry(entry)) => {
-                term = if entry.index == applied { Some(entry.term) } else { term };
-                tail.entries.truncate(tail.entries.partition_point(|earlier| earlier.index < entry.index));
-                if entry.index.0.checked_sub(1 + tail.entries.len() as u64) == Some(applied.0) {
-                    tail.entries.push(entry);
-                }
-            }
-            Ok(Content::Snapshot(snapshot)) if snapshot.index >= applied => {
-                tail.is_restored |= snapshot.term.0 == 1;
-                term = if snapshot.index == applied { Some(snapshot.term) } else { term };
-                // A snapshot from the leader does not commit the entries that it replaces.
-                if !tail
-                    .entries
-                    .iter()
-                    .any(|entry| (entry.index, entry.term) == (snapshot.index, snapshot.term))
-                {
-                    tail.entries.retain(|entry| {
-                        entry.index <= tail.commit
-                            || (snapshot.index == applied && entry.term >= snapshot.term)
-                    });
-                }
-            }
-            Ok(Content::State(state)) => tail.commit = state.commit,
-            Ok(Content::Metadata(data)) => {
-                tail.member = wal::codec::decode_metadata(&data).unwrap_or_default().0.0
-            }
-            Ok(Content::Crc | Content::Snapshot(_)) => {}
-            Err(problem) => tail.problem = Some(problem),
-        });
-        let is_foreign = term.is_some_and(|term| database.term > 0 && term.0 != database.term)
-            || (applied.0 > 0 && !database.members.is_known_id(tail.member));
-        let problem = match read {
-            Err(error) if tail.entries.is_empty() => Some(error.to_string()),
-            _ if is_foreign => {
-                tail.entries.clear();
-                Some("the log does not belong to the database".into())
-            }
-            Err(error) => Some(error.to_string()),
-            Ok(Some(end)) => {
-                Some(format!("{} is unreadable from offset {} on", end.file.display(), end.offset))
-            }
-            Ok(None) if tail.commit.0.saturating_sub(applied.0) > tail.entries.len() as u64 => {
-                Some(format!("the log lacks some of the entries up to {}", tail.commit))
-            }
-            Ok(None) => None,
-        };
-        Tail { problem: problem.or(tail.problem), ..tail }
+/// Returns a sentence if a better source lies beside `file`, a database in a member's directory. The caller has reached
+/// the entry `index`, or that of the file.
+pub fn better_source(disk: &dyn Disk, file: &Path, uses_log: bool, index: u64) -> Option<String> {
+    let file = std::path::absolute(file).ok()?;
+    let dir = file.parent().filter(|dir| dir.ends_with("snap"))?;
+    if !uses_log && Wal::exists(disk, &dir.with_file_name("wal")) {
+        return Some(format!(
+            "The log beside this file may have later writes. 'etcdutl salvage {} --dry-run' reads both.",
+            dir.parent()?.parent()?.display()
+        ));
     }
+    let names = disk.list(dir).ok()?;
+    let others = names
+        .iter()
+        .filter(|name| ["db", "db.replaced"].contains(&name.as_str()) || name.ends_with(".snap.db"));
+    let (best, path) =
+        others.map(|name| dir.join(name)).map(|path| (stored_index(disk, &path), path)).max()?;
+    (best > index.max(stored_index(disk, &file)))
+        .then(|| format!("{} is newer: it has index {best}.", path.display()))
 }
 
-/// Applies the entries in `dir` that the member would apply at its next start. `source` is the original database.
+/// Returns the consistent index of a file that may be damaged, or 0.
+fn stored_index(disk: &dyn Disk, path: &Path) -> u64 {
+    let Ok(file) = disk.open(path, disk::Open::read()).map(backend::bolt::wreck::Wreck::new) else {
+        return 0;
+    };
+    let mut index = 0;
+    for root in file.stored_roots().iter().take(1) {
+        file.walk(root, backend::Bucket::Meta, &mut |record| {
+            if record.key == backend::schema::meta::CONSISTENT_INDEX {
+                index = record.value.first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes));
+            }
+        });
+    }
+    index
+}
+
+/// Returns the last entry that the member would apply at its next start, and why there may have been more.
+fn last_to_apply(log: &Wreck, database: &Inspection) -> (u64, Option<String>) {
+    let (applied, member) = (database.index, log.ids.map_or(0, |(id, _)| id.0));
+    let is_foreign = log.term_at(applied).is_some_and(|term| database.term > 0 && term.0 != database.term)
+        || (applied > 0 && !database.members.is_known_id(member));
+    if is_foreign {
+        return (applied, Some("the log does not belong to the database".into()));
+    }
+
+    let mut members = database.members.clone();
+    for (_, change) in log.changes_after(applied).flat_map(|entry| wal::codec::conf_change_of(&entry)) {
+        members.replay(&change);
+    }
+    // The only voter commits all that it has saved.
+    let wanted = if members.voters().eq([member]) { log.known_index } else { log.commit };
+    let reached = log.reach(applied);
+    let problem = (reached < wanted).then(|| format!("the log lacks some of the entries up to {wanted}"));
+    (reached.min(wanted).max(applied), problem)
+}
+
+/// Judges the directory of the original database `source`, and applies the entries in `dir` that its member would apply at
+/// the next start.
 pub fn apply(
     backend: Backend,
     source: &Path,
-    dir: &Path,
+    dir: Option<&Path>,
     observer: Observer<'_>,
     cancel: &Cancel,
 ) -> Result<Backend, Error> {
     let failed = |error: store::Error| Error::content(source, error);
-    let database = Inspection::of(&backend).map_err(failed)?;
-    let Tail { mut entries, commit, member, is_restored, problem } = Tail::read(dir, &database);
-    if database.index == 0 && commit.0 > 0 && (problem.is_some() || is_restored) {
-        return Err(Error::content(
-            source,
-            "the database is empty, and the log beside it cannot rebuild it; use a backup",
-        ));
-    }
-    let mut members = database.members;
-    let changes = entries.iter().filter(|entry| entry.changes_members()).flat_map(wal::codec::conf_change_of);
-    changes.for_each(|(_, change)| members.replay(&change));
-    // The only voter commits all that it has saved.
-    if !members.voters().eq([member]) {
-        entries.retain(|entry| entry.index <= commit);
-    }
-    observer(Event::ApplyingLog { dir, entries: entries.len(), problem: problem.as_deref() });
-    if entries.is_empty() {
-        return Ok(backend);
-    }
-    let options = store::Options { quota_bytes: -1, lease_ttl_min: 0, ..store::Options::default() };
-    let mut store = Store::open(backend, options).map_err(failed)?;
-    // The restore replaces the members.
-    for Entry { index, term, data, .. } in entries.iter().filter(|entry| !entry.changes_members()) {
-        cancel.check()?;
-        let outcome = store.apply(store::Entry { index: index.0, term: term.0, data }, |_| false);
-        if let Some(error) = outcome.result.err().filter(store::ApplyError::is_fatal) {
+    let Reading { log, mut findings } = Reading::of(Arc::new(OsDisk), source, dir).unwrap_or_else(|error| {
+        let mut reading = Reading::of(Arc::new(OsDisk), source, None).unwrap_or_default();
+        reading.findings.add(Finding::DamagedLog, error.to_string());
+        reading
+    });
+    let (mut applied, mut last) = (0, 0);
+    if log.ids.is_some() || log.last().0.0 > 0 {
+        let database = Inspection::of(&backend).map_err(failed)?;
+        let (end, problem) = last_to_apply(&log, &database);
+        if database.index == 0
+            && log.commit > 0
+            && (problem.is_some() || log.has_damaged_end || log.is_restored)
+        {
             return Err(Error::content(
                 source,
-                format!(
-                    "cannot apply entry {index} of the log: {error}; to ignore the log, restore a copy of the file"
-                ),
+                "the database is empty, and the log beside it cannot rebuild it; use a backup",
             ));
         }
-        if store.pending_bytes() >= BUFFER_BYTES {
-            store.commit().map_err(failed)?;
-        }
+        problem.into_iter().for_each(|text| findings.add(Finding::DamagedLog, text));
+        (applied, last) = (database.index, end);
     }
-    store.commit().map_err(failed)?;
+
+    let warnings = findings.admit(Purpose::Restore).map_err(|doubt| Error::content(source, doubt.text))?;
+    if !warnings.is_empty() {
+        let text = Vec::from_iter(warnings.into_iter().map(|doubt| doubt.text)).join("; ");
+        observer(Event::Doubt { text: &text });
+    }
+    let Some(dir) = dir.filter(|_| last > applied) else { return Ok(backend) };
+    observer(Event::ApplyingLog { dir, entries: (last - applied) as usize });
+
+    let mut store = replay::open(backend).map_err(failed)?;
+    let unusable = |what: String| {
+        Error::content(source, format!("{what}; to ignore the log, restore a copy of the file"))
+    };
+    let mut entries = log.entries_after(applied);
+    for index in applied + 1..=last {
+        cancel.check()?;
+        let entry = entries.next().filter(|entry| entry.index.0 == index);
+        let entry = entry.ok_or_else(|| unusable(format!("cannot read entry {index}")))?;
+        replay::apply(&mut store, &entry).map_err(|error| unusable(error.to_string()))?;
+    }
+    replay::finish(&mut store).map_err(failed)?;
     Ok(store.into_backend())
 }

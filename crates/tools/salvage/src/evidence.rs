@@ -8,11 +8,13 @@ use backend::bolt::wreck::{Root, Wreck};
 use backend::schema::meta;
 use bytes::Bytes;
 use disk::Open;
+use replica::{Action, Finding, Findings, Purpose, Reading};
 use restore::source::Source;
 use store::{Member, Members};
 
 use crate::replay::Replayed;
-use crate::{Input, Report, Result, history, keys};
+use crate::traces::Traces;
+use crate::{Input, Position, Report, Result, keys, requests};
 
 /// Older trees have hardly any pages left.
 const TREES_MAX: usize = 6;
@@ -28,11 +30,14 @@ pub(crate) struct Tree {
     pub compacted: i64,
     /// Whether a hash covers the file.
     pub is_proven: bool,
+    /// Whether it looks whole, but lacks keys. See [`Traces::mark_cut_trees`].
+    pub is_cut: bool,
 }
 
 impl Tree {
     pub fn new(file: &Arc<Wreck>, root: Root, is_proven: bool) -> Tree {
-        let mut tree = Tree { file: file.clone(), root, index: 0, term: 0, compacted: 0, is_proven };
+        let mut tree =
+            Tree { file: file.clone(), root, index: 0, term: 0, compacted: 0, is_proven, is_cut: false };
         for (key, value) in tree.table(Bucket::Meta).0 {
             let number = value
                 .first_chunk()
@@ -64,6 +69,7 @@ impl Tree {
 pub struct Evidence {
     pub(crate) input: Input,
     pub(crate) log: wal::Wreck,
+    pub(crate) findings: Findings,
     /// The database, and the older snapshot.
     pub(crate) files: Vec<Arc<Wreck>>,
     /// The trees of both, the newest first.
@@ -71,6 +77,8 @@ pub struct Evidence {
     /// The highest revision of a record on any page, and the highest index in a name.
     pub(crate) revision: i64,
     named_index: u64,
+    /// Those of the first file.
+    pub(crate) traces: Traces,
     /// The entry after which the database had another commit, whose root is lost.
     before_lost_commit: Option<u64>,
 }
@@ -78,10 +86,11 @@ pub struct Evidence {
 impl Evidence {
     /// Reads all files.
     pub fn read(input: Input) -> Result<Evidence> {
-        let (disk, mut log, mut named_index) = (input.disk.clone(), wal::Wreck::default(), 0);
-        if let Some(dir) = &input.wal_dir {
-            let _progress = (input.progress)("reading the log", 0);
-            log = wal::Wreck::read(&*disk, dir)?;
+        let (disk, mut named_index) = (input.disk.clone(), 0);
+        let progress = (input.progress)("reading the log", 0);
+        let Reading { log, findings } = Reading::of(disk.clone(), &input.database, input.wal_dir.as_deref())?;
+        drop(progress);
+        if input.wal_dir.is_some() {
             let index =
                 |name: &String| u64::from_str_radix(name.strip_suffix(".snap")?.split_once('-')?.1, 16).ok();
             named_index = disk
@@ -94,12 +103,14 @@ impl Evidence {
         }
         let mut evidence = Evidence {
             input: input.clone(),
+            findings,
             log,
             files: Vec::new(),
             trees: Vec::new(),
             revision: 0,
             named_index,
             before_lost_commit: None,
+            traces: Traces::default(),
         };
         // A crash can leave the database from the leader under this name.
         let received = input.database.with_file_name(wal::snap::received_db_name(raft::Index(named_index)));
@@ -125,7 +136,7 @@ impl Evidence {
                 .into());
             }
             // A restore keeps ids and counts the entries anew, so the index of a snapshot may belong to another log.
-            if input.wal_dir.is_some() && !history::leads_to(&evidence.log, &evidence.trees[known]) {
+            if input.wal_dir.is_some() && !requests::leads_to(&evidence.log, &evidence.trees[known]) {
                 evidence.trees[known..].iter_mut().for_each(|tree| (tree.index, tree.is_proven) = (0, false));
             }
         }
@@ -150,6 +161,13 @@ impl Evidence {
             && newest.as_ref().is_some_and(|tree| tree.term == 1);
         if is_proven || is_unused {
             trees.truncate(1);
+            for tree in trees.iter().filter(|_| self.files.is_empty()) {
+                self.revision = tree.compacted;
+                file.walk(&tree.root, Bucket::Key, &mut |record| {
+                    self.revision =
+                        self.revision.max(keys::decode(&record).map_or(0, |(key, _)| key.revision.main));
+                });
+            }
         } else {
             if let [newer, older] = &trees[..]
                 && newer.index < older.index
@@ -158,14 +176,17 @@ impl Evidence {
                 self.before_lost_commit = Some(older.index);
             }
             let advance = (self.input.progress)("scanning all pages", file.size_bytes());
-            let roots = file.scan(
-                &mut |record| {
-                    // A snapshot of Go etcd can have free pages from commits after its own. That is a trace of writes, too.
-                    self.revision =
-                        self.revision.max(keys::decode(&record).map_or(0, |(key, _)| key.revision.main));
-                },
-                &advance,
-            );
+            let mut traces = Traces::default();
+            // A scan does not look into inline buckets.
+            for tree in trees.iter().take(1).filter(|tree| file.top(&tree.root, Bucket::Key).is_none()) {
+                file.walk(&tree.root, Bucket::Key, &mut |record| {
+                    self.revision = self.revision.max(traces.add(&record))
+                });
+            }
+            // A snapshot of Go etcd can have free pages from commits after its own. That is a trace of writes, too.
+            let roots =
+                file.scan(&mut |record| self.revision = self.revision.max(traces.add(&record)), &advance);
+            traces.add_deletions(&self.log);
             trees.extend(roots.into_iter().map(|id| Tree::new(&file, file.root(id), false)));
             trees.retain(|tree| {
                 newest
@@ -174,8 +195,14 @@ impl Evidence {
             });
             // A root that its fingerprints reject must not come back without them.
             trees.sort_by_key(|tree| Reverse(tree.index));
-            trees.dedup_by(|later, first| later.index == first.index && first.index > 0);
+            trees.dedup_by(|later, first| {
+                later.index == first.index && first.index > 0 && !later.root.is_stored
+            });
             trees.truncate(TREES_MAX);
+            traces.mark_cut_trees(&mut trees);
+            if self.files.is_empty() {
+                self.traces = traces;
+            }
         }
         self.trees.append(&mut trees);
         self.files.push(file);
@@ -187,9 +214,37 @@ impl Evidence {
         self.trees.iter().map(|tree| tree.index).fold(self.log.known_index.max(self.named_index), u64::max)
     }
 
-    /// Returns the last entry that the log reaches from `index` without a gap.
-    fn reach(&self, index: u64) -> u64 {
-        self.log.gaps_after(index).first().map_or(self.log.known_index.max(index), |gap| gap.start() - 1)
+    /// Returns the term of that entry, as far as it is known.
+    pub(crate) fn last_term(&self) -> u64 {
+        self.trees.first().map_or(0, |tree| tree.term).max(self.log.last().1.0)
+    }
+
+    /// Returns where the files end.
+    pub fn end(&self) -> Position {
+        Position { term: self.last_term(), index: self.last_index(), revision: self.revision }
+    }
+
+    /// Returns the id of the cluster, which only the log has.
+    pub fn cluster_id(&self) -> Option<u64> {
+        self.log.ids.map(|(_, cluster_id)| cluster_id)
+    }
+
+    /// Returns whether the log shows that the member is the only voter.
+    pub fn is_only_voter(&self) -> bool {
+        // etcd 3.5 can store voters as learners.
+        self.log.voter_count().unwrap_or_else(|| self.members().list.len()) == 1
+    }
+
+    /// Returns the members in the newest readable `.snap` file, and its index.
+    fn members_of_snapshot(&self) -> Option<(Members, u64)> {
+        let (disk, dir) = (&*self.input.disk, disk::parent(&self.input.database));
+        let names = disk.list(dir).ok()?;
+        let snapshot = names
+            .iter()
+            .rev()
+            .filter(|name| name.ends_with(".snap"))
+            .find_map(|name| wal::snap::read(disk, &dir.join(name)).ok())?;
+        Some((store::v2::decode(&snapshot.data).ok()?, snapshot.index.0))
     }
 
     /// Returns the trees to which the log may be applied, the best first. `None` is the empty one.
@@ -197,12 +252,17 @@ impl Evidence {
         let is_of_log = |tree: &Tree| {
             tree.term == 0 || self.log.term_at(tree.index).is_none_or(|term| term.0 == tree.term)
         };
-        let usable =
-            self.trees.iter().filter(|tree| !tree.root.is_damaged && tree.index > 0 && is_of_log(tree));
-        let empty = (!self.log.is_restored && self.reach(0) > 0).then_some(None);
+        let usable = self
+            .trees
+            .iter()
+            .filter(|tree| !tree.is_cut && !tree.root.is_damaged && tree.index > 0 && is_of_log(tree));
+        let empty = (!self.log.is_restored && self.log.reach(0) > 0).then_some(None);
         let mut starts = Vec::from_iter(usable.map(Some).chain(empty));
         starts.sort_by_key(|tree| {
-            Reverse((self.reach(tree.map_or(0, |tree| tree.index)), tree.is_none_or(|tree| tree.is_proven)))
+            Reverse((
+                self.log.reach(tree.map_or(0, |tree| tree.index)),
+                tree.is_none_or(|tree| tree.is_proven),
+            ))
         });
         starts
     }
@@ -212,13 +272,13 @@ impl Evidence {
     }
 
     /// Returns the members at the end of the log, as far as they are known.
-    pub(crate) fn members(&self) -> Members {
+    pub fn members(&self) -> Members {
         let stored = self
             .trees
             .iter()
             .map(|tree| (members_of(tree), tree.index))
             .find(|(members, _)| !members.list.is_empty());
-        let (mut members, index) = stored.unwrap_or_default();
+        let (mut members, index) = stored.or_else(|| self.members_of_snapshot()).unwrap_or_default();
         for (_, change) in self.log.changes_after(index).flat_map(|entry| wal::codec::conf_change_of(&entry))
         {
             members.replay(&change);
@@ -235,6 +295,12 @@ impl Evidence {
     /// Adds the reasons for which there may have been later writes than those of the replay.
     pub(crate) fn explain_end(&self, replayed: Option<&Replayed>, report: &mut Report) {
         let (log, last, doubts) = (&self.log, self.log.last().0.0, &mut report.doubts);
+        doubts.extend(restore::better_source(
+            &*self.input.disk,
+            &self.input.database,
+            self.input.wal_dir.is_some(),
+            self.last_index(),
+        ));
         if self.input.wal_dir.is_none() {
             let is_proven =
                 self.trees.iter().any(|tree| tree.is_proven && Arc::ptr_eq(&tree.file, &self.files[0]));
@@ -266,12 +332,15 @@ impl Evidence {
         if log.voter_count().unwrap_or_else(|| self.members().list.len()) > 1 {
             doubts.push("Other members may have later writes. If a quorum of them is intact, run 'etcdctl member replace' instead.".into());
         }
-        let dir = disk::parent(&self.input.database);
-        if self.input.disk.exists(&dir.join("db.needs-repair"))
-            && !self.input.disk.exists(&dir.with_file_name("data.unreadable"))
-            && replayed.is_none_or(|replayed| !replayed.is_proven)
-        {
-            doubts.push("The database was found to differ from that of other members.".into());
+        let is_proven = replayed.is_some_and(|replayed| replayed.is_proven);
+        for doubt in self.findings.calling_for(Purpose::Salvage, Action::Warn) {
+            match doubt.finding {
+                // The sentences above describe that damage.
+                Finding::DamagedLog => {}
+                // A proven result has taken nothing from the database.
+                Finding::Wrong | Finding::Disputed if is_proven => {}
+                _ => doubts.push(format!("The member has found that {}.", doubt.text)),
+            }
         }
     }
 }

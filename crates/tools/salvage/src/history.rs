@@ -1,29 +1,18 @@
-//! Finds the last write of each key in the log, without a state to apply it to, and compares it with the database.
+//! Compares the keys with the part of the log that no replay has reached.
 //!
-//! After a gap, revisions differ, so a replay would fail each transaction of Kubernetes. But such a transaction names the
-//! revision of its key that it replaces, and of all that name the same one, the first has succeeded.
-use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::ops::Bound;
+//! A record of the database gives way only to a write that is known to have followed it: the store admits the request, and
+//! it has no condition, or names exactly the revision of that record. Any other request only puts its keys on the list.
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use bytes::Bytes;
-use prost::Message;
-use proto::etcdserverpb::compare::{CompareResult, TargetUnion};
 use proto::etcdserverpb::request_op::Request;
-use proto::etcdserverpb::{self as pb, InternalRaftRequest};
 use store::Store;
 
-use crate::evidence::Tree;
-use crate::keys::{Keys, Place, Version, decode, hash};
-use crate::{Evidence, Finding, Report};
-
-/// When an operation takes effect.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Condition {
-    Always,
-    /// If its key has this revision, or does not exist for 0.
-    Revision(i64),
-    Unknown,
-}
+use crate::keys::{Keys, Place, Version, hash};
+use crate::requests::{self, Condition, bounds, operations};
+use crate::tables::Gate;
+use crate::{Evidence, Finding, Report, Result};
 
 #[derive(Clone, Copy)]
 struct Write {
@@ -31,286 +20,192 @@ struct Write {
     /// The [`hash`] of the value, or `None` for a deletion.
     value: Option<u64>,
     lease: i64,
-    condition: Condition,
-    /// Whether it has succeeded, even if the database does not show that.
-    is_certain: bool,
 }
 
+/// What the log says about one key.
 #[derive(Default)]
-pub struct History {
-    last: BTreeMap<Bytes, Write>,
-    /// The highest revision that a transaction has named for each key.
-    named: HashMap<Bytes, i64>,
-    /// The last entry that has each value, whether or not it has succeeded.
-    values: HashMap<u64, u64>,
-    /// The deleted ranges with their entries.
-    ranges: Vec<(pb::DeleteRangeRequest, Write)>,
-    revoked: BTreeSet<i64>,
-    leases: BTreeSet<i64>,
-    /// The last entry that the log lacks.
-    gap_index: u64,
+struct Trail {
+    /// The last write after the stored record.
+    newer: Option<Write>,
+    /// Whether a request of unknown outcome has followed.
+    is_doubtful: bool,
+    /// Whether the log has passed the write of the stored record.
+    is_past_record: bool,
+    /// The highest revision that a transaction has named. Of all that name the same one, only the first can succeed.
+    named: i64,
 }
 
-/// Returns the puts and deletions of a request.
-pub fn operations(request: InternalRaftRequest) -> Vec<(Request, Condition)> {
-    let own = request.put.map(Request::RequestPut).or(request.delete_range.map(Request::RequestDeleteRange));
-    let (mut rest, mut found) = (
-        Vec::from_iter(own.or(request.txn.map(Request::RequestTxn)).map(|own| (own, Condition::Always))),
-        Vec::new(),
-    );
-    while let Some((operation, outer)) = rest.pop() {
-        let Request::RequestTxn(txn) = operation else {
-            found.push((operation, outer));
-            continue;
-        };
-        rest.extend(txn.failure.into_iter().filter_map(|op| Some((op.request?, Condition::Unknown))));
-        for operation in txn.success.into_iter().rev().filter_map(|op| op.request) {
-            let inner = if outer == Condition::Always {
-                condition(&txn.compare, &operation)
-            } else {
-                Condition::Unknown
-            };
-            rest.push((operation, inner));
-        }
-    }
-    found
-}
-
-/// Returns whether the log has the last puts of a tree, before the entry that the tree claims to have reached.
-pub fn leads_to(log: &wal::Wreck, tree: &Tree) -> bool {
-    const COMPARED_PUTS: usize = 4;
-    let mut last = Vec::new();
-    tree.file.walk(&tree.root, backend::Bucket::Key, &mut |record| {
-        last.extend(decode(&record).filter(|(_, kv)| kv.version > 0).map(|(_, kv)| hash(&kv.key, &kv.value)));
-        last.drain(..last.len().saturating_sub(COMPARED_PUTS));
-    });
-    let has_puts = !last.is_empty();
-    let entries = log.entries_after(0).take_while(|entry| entry.index.0 <= tree.index);
-    for (operation, _) in
-        entries.flat_map(|entry| InternalRaftRequest::decode(entry.data)).flat_map(operations)
-    {
-        if let Request::RequestPut(put) = operation
-            && last.first() == Some(&hash(&put.key, &put.value))
-        {
-            last.remove(0);
-        }
-    }
-    has_puts && last.is_empty()
-}
-
-fn condition(compares: &[pb::Compare], operation: &Request) -> Condition {
-    let key = match operation {
-        Request::RequestPut(put) => Some(&put.key),
-        Request::RequestDeleteRange(delete) if delete.range_end.is_empty() => Some(&delete.key),
-        _ => None,
-    };
-    match compares {
-        [] => Condition::Always,
-        [only]
-            if Some(&only.key) == key
-                && only.range_end.is_empty()
-                && only.result() == CompareResult::Equal =>
-        {
-            match only.target_union {
-                Some(TargetUnion::ModRevision(revision)) => Condition::Revision(revision),
-                Some(TargetUnion::CreateRevision(0) | TargetUnion::Version(0)) => Condition::Revision(0),
-                _ => Condition::Unknown,
-            }
-        }
-        _ => Condition::Unknown,
-    }
-}
-
-fn bounds(delete: &pb::DeleteRangeRequest) -> (Bound<Bytes>, Bound<Bytes>) {
-    let end = if delete.range_end[..] == [0] {
-        Bound::Unbounded
-    } else {
-        Bound::Excluded(delete.range_end.clone().max(delete.key.clone()))
-    };
-    (Bound::Included(delete.key.clone()), end)
-}
-
-impl History {
-    /// Reads the log. `tables` decide who may write.
-    pub fn read(evidence: &Evidence, tables: &Store) -> History {
-        let (_progress, reader) = ((evidence.input.progress)("comparing with the log", 0), tables.reader());
-        let mut history =
-            History { leases: reader.leases().iter().map(|lease| lease.id).collect(), ..History::default() };
-        let enables = |entry: &raft::Entry| {
-            InternalRaftRequest::decode(entry.data.clone()).is_ok_and(|request| request.auth_enable.is_some())
-        };
-        let enabled_at = evidence
-            .log
-            .entries_after(0)
-            .take_while(|_| reader.is_auth_enabled())
-            .find(enables)
-            .map_or(0, |entry| entry.index.0);
-        let (mut alarms, mut previous) = (BTreeSet::new(), 0);
-        for entry in evidence.log.entries_after(0) {
-            let index = entry.index.0;
-            if std::mem::replace(&mut previous, index) + 1 < index {
-                history.gap_index = index - 1;
-            }
-            let Some(mut request) =
-                InternalRaftRequest::decode(&entry.data[..]).ok().filter(|_| !entry.changes_members())
-            else {
-                continue;
-            };
-            history.revoked.extend(
-                request.lease_revoke.map(|revoke| revoke.id).filter(|id| !history.leases.contains(id)),
-            );
-            match request.alarm.map(|alarm| (alarm.action(), (alarm.member_id, alarm.alarm))) {
-                Some((pb::alarm_request::AlarmAction::Activate, alarm)) => _ = alarms.insert(alarm),
-                Some((pb::alarm_request::AlarmAction::Deactivate, alarm)) => _ = alarms.remove(&alarm),
-                _ => {}
-            }
-            let pb::RequestHeader { username: user, auth_revision, .. } =
-                request.header.take().unwrap_or_default();
-            // The present permissions say nothing about a request from before them.
-            let was_open = !reader.is_auth_enabled() || index < enabled_at && auth_revision == 0;
-            let identity = store::Identity { user: &user, revision: reader.auth().revision };
-            for (operation, condition) in operations(request) {
-                let write = |value, lease, is_allowed: bool| {
-                    let condition = if is_allowed { condition } else { Condition::Unknown };
-                    Write { index, value, lease, condition, is_certain: condition == Condition::Always }
-                };
-                match operation {
-                    Request::RequestPut(put) => {
-                        let value = hash(&put.key, &put.value);
-                        history.values.insert(value, index);
-                        let is_plain = alarms.is_empty() && !put.ignore_value && !put.ignore_lease;
-                        let is_allowed = is_plain
-                            && (was_open
-                                || reader.check(identity, |permission| permission.put(&put)).is_ok());
-                        history.add(put.key, write(Some(value), put.lease, is_allowed));
-                    }
-                    Request::RequestDeleteRange(delete) => {
-                        let write = write(
-                            None,
-                            0,
-                            was_open
-                                || reader
-                                    .check(identity, |permission| permission.delete_range(&delete))
-                                    .is_ok(),
-                        );
-                        if delete.range_end.is_empty() {
-                            history.add(delete.key, write);
-                        } else {
-                            history.last.range_mut(bounds(&delete)).for_each(|(_, last)| *last = write);
-                            history.ranges.push((delete, write));
-                        }
-                    }
-                    _ => {}
-                }
-            }
-        }
-        if evidence.log.has_damaged_end || evidence.last_index() > previous {
-            history.gap_index = u64::MAX;
-        }
-        history
-    }
-
-    fn add(&mut self, key: Bytes, mut write: Write) {
-        if let Condition::Revision(revision) = write.condition {
-            let known = self
-                .last
-                .get(&key)
-                .filter(|last| last.index > self.gap_index && last.condition != Condition::Unknown);
-            let exists = known.map(|last| last.value.is_some() && !self.revoked.contains(&last.lease));
-            let named = self.named.entry(key.clone()).or_default();
-            if revision == 0 && exists == Some(true) || revision > 0 && revision <= *named {
+impl Trail {
+    /// `is_final` means that the log has all later entries.
+    fn follow(&mut self, write: Write, condition: Condition, stored: Option<&Version<'_>>, is_final: bool) {
+        let (value, revision) = stored.map_or((None, 0), |stored| (stored.value, stored.revision.main));
+        let exists = self.newer.map_or(value, |newer| newer.value).is_some();
+        if let Condition::Revision(named @ 1..) = condition {
+            if named <= self.named {
                 return;
             }
-            *named = revision.max(*named);
-            // A write without a condition has a revision that nobody knows.
-            if revision > 0 && known.is_some_and(|last| last.condition == Condition::Always) {
-                write.condition = Condition::Unknown;
-            }
-            write.is_certain = exists == Some(revision > 0);
+            self.named = named;
         }
-        self.last.insert(key, write);
-    }
+        let has_failed = condition == Condition::Revision(0) && write.value.is_none();
+        if condition == Condition::Unknown && write.value.is_none() && stored.is_none() {
+            self.is_doubtful |= exists;
+            return;
+        }
+        if write.value == value && !has_failed {
+            let had_doubt = self.is_doubtful && value.is_none();
+            self.is_doubtful = (self.newer.take().is_some() || had_doubt) && condition == Condition::Unknown;
+            self.is_past_record = value.is_some();
+            return;
+        }
 
-    /// Brings the keys up to date, and reports those that have changed or stay doubtful.
-    pub fn correct(mut self, keys: &mut Keys<'_>, report: &mut Report) {
-        for (delete, write) in self.ranges.iter().rev() {
-            keys.newest
-                .range(bounds(delete))
-                .for_each(|(key, _)| _ = self.last.entry(key.clone()).or_insert(*write));
+        let is_intact = stored.is_some_and(|stored| stored.doubt.is_none()) && self.newer.is_none();
+        let is_later = is_final || self.is_past_record || !is_intact;
+        let replaces = match condition {
+            Condition::Always => is_later,
+            Condition::Revision(0) if exists || has_failed => return,
+            Condition::Revision(0) => is_later,
+            Condition::Revision(named) if named < revision || named == revision && self.newer.is_some() => {
+                return;
+            }
+            Condition::Revision(named) => {
+                exists && named == revision || !is_intact && (exists || self.newer.is_none())
+            }
+            Condition::Unknown => false,
+        };
+        self.is_doubtful = !replaces;
+        if replaces {
+            self.newer = Some(write);
         }
-        for (key, write) in &self.last {
-            let stored = keys.newest.get(key);
-            let value = write.value.filter(|_| !self.revoked.contains(&write.lease));
-            if stored.and_then(|stored| stored.value) == value {
-                keys.spoiled.remove(key);
-                continue;
-            }
-            match self.judge(write, stored, keys.whole_index) {
-                Some(Finding::FromLog) => {
-                    let (revision, lease) =
-                        (mvcc::Revision::new(i64::MAX, write.index as i64), value.map_or(0, |_| write.lease));
-                    keys.newest.insert(
-                        key.clone(),
-                        Version { revision, value, lease, place: Place::Log(write.index), doubt: None },
-                    );
-                    report.add(key, if value.is_some() { Finding::FromLog } else { Finding::DeletedByLog });
-                }
-                finding => finding.into_iter().for_each(|finding| report.add(key, finding)),
-            }
+    }
+}
+
+/// Returns the last entry that the log lacks.
+fn last_gap(evidence: &Evidence) -> u64 {
+    evidence.log.gaps_after(0).last().map_or(0, |gap| *gap.end())
+}
+
+/// Takes later writes from the log, and lists all keys that it may have changed.
+pub fn follow(evidence: &Evidence, tables: &Store, keys: &mut Keys<'_>, report: &mut Report) -> Result<()> {
+    let _progress = (evidence.input.progress)("comparing with the log", 0);
+    let log = &evidence.log;
+    let has_end = !log.has_damaged_end && log.last().0.0 >= evidence.last_index();
+    let final_after = if has_end { last_gap(evidence) } else { u64::MAX };
+    let leases = BTreeSet::from_iter(tables.reader().leases().iter().map(|lease| lease.id));
+    let mut gate = Gate::new(evidence, tables)?;
+    let mut trails = BTreeMap::from_iter(keys.newest.keys().map(|key| (key.clone(), Trail::default())));
+    // For each lease that is gone, whether its revocation may have been denied.
+    let mut revoked = BTreeMap::new();
+
+    for (entry, request) in requests::after(log, keys.whole_index) {
+        if let Some(id) = request.lease_revoke.map(|revoke| revoke.id).filter(|id| !leases.contains(id)) {
+            let user = request.header.as_ref().map_or("", |header| &header.username);
+            let is_checked = user != "root" && (!user.is_empty() || tables.reader().is_auth_enabled());
+            *revoked.entry(id).or_insert(true) &= is_checked;
         }
-        for (key, revision) in &keys.spoiled {
-            match keys.newest.get(key) {
-                Some(version) if version.revision >= *revision => {}
-                Some(Version { value: Some(_), .. }) => report.add(key, Finding::Outdated),
-                _ => report.add(key, Finding::Missing),
+        let (index, operations) = (entry.index.0, operations(request));
+        // A put fails its whole transaction if its lease, or the value that it keeps, does not exist.
+        let may_fail = operations.iter().any(|(operation, _)| match operation {
+            Request::RequestPut(put) => {
+                put.ignore_value || put.ignore_lease || put.lease != 0 && !leases.contains(&put.lease)
             }
-        }
-        keys.newest.retain(|key, version| {
-            let Some(value) = version.value else { return false };
-            let is_revoked = self.revoked.contains(&version.lease);
-            if is_revoked {
-                report.add(key, Finding::DeletedByLog);
-            } else if !self.values.contains_key(&value) {
-                report.unchecked_values += 1;
-                version.doubt.into_iter().for_each(|doubt| report.add(key, doubt));
-            }
-            !is_revoked
+            _ => false,
         });
+        let is_admitted = !operations.is_empty() && !may_fail && gate.admits(&entry);
+        for (operation, condition) in operations {
+            let condition = if is_admitted { condition } else { Condition::Unknown };
+            let follow = |key: &Bytes, trail: &mut Trail, value, lease| {
+                trail.follow(
+                    Write { index, value, lease },
+                    condition,
+                    keys.newest.get(key),
+                    index > final_after,
+                );
+            };
+            match operation {
+                Request::RequestPut(put) => {
+                    follow(
+                        &put.key,
+                        trails.entry(put.key.clone()).or_default(),
+                        Some(hash(&put.key, &put.value)),
+                        put.lease,
+                    );
+                }
+                Request::RequestDeleteRange(delete) => {
+                    trails.range_mut(bounds(&delete)).for_each(|(key, trail)| follow(key, trail, None, 0));
+                }
+                _ => {}
+            }
+        }
     }
 
-    /// Decides between the last write of a key and another state in the database. [`Finding::FromLog`] stands for the write.
-    fn judge(&self, write: &Write, stored: Option<&Version<'_>>, whole_index: u64) -> Option<Finding> {
-        let (value, revision) =
-            (stored.and_then(|stored| stored.value), stored.map_or(0, |stored| stored.revision.main));
-        let logged_at = value.and_then(|value| self.values.get(&value));
-        let (is_applied, is_last) = (write.index <= whole_index, write.index > self.gap_index);
-        // A put with an unknown lease has failed, or has expired.
-        let has_lease = write.lease == 0
-            || self.leases.contains(&write.lease)
-            || !is_applied && self.revoked.contains(&write.lease);
-        match write.condition {
-            _ if !has_lease || write.condition == Condition::Unknown => {
-                (!is_applied).then_some(if value.is_some() { Finding::Outdated } else { Finding::Missing })
+    for (key, trail) in trails {
+        if let Some(Write { index, value, lease }) = trail.newer {
+            let revision = mvcc::Revision::new(i64::MAX, index as i64);
+            keys.newest.insert(
+                key.clone(),
+                Version { revision, value, lease, place: Place::Log(index), doubt: None },
+            );
+            report.add(&key, if value.is_some() { Finding::FromLog } else { Finding::DeletedByLog });
+        }
+        match keys.newest.get_mut(&key).filter(|version| version.value.is_some()) {
+            Some(_) if trail.is_doubtful => report.add(&key, Finding::Outdated),
+            None if trail.is_doubtful => report.add(&key, Finding::Missing),
+            Some(version) if revoked.get(&version.lease) == Some(&true) => {
+                report.add(&key, Finding::Outdated)
             }
-            Condition::Revision(named) if named > 0 && stored.is_some() && revision <= named => {
-                Some(Finding::FromLog)
+            Some(version) if revoked.contains_key(&version.lease) => {
+                version.value = None;
+                report.add(&key, Finding::DeletedByLog);
             }
-            _ if write.is_certain && is_last => Some(Finding::FromLog),
-            Condition::Revision(0) if value.is_none() && is_last && (stored.is_none() || !is_applied) => {
-                Some(Finding::FromLog)
-            }
-            // An entry that the log lacks has changed the key again, or the write has failed.
-            _ if is_applied => (is_last
-                && logged_at.is_none()
-                && value.is_some()
-                && write.condition != Condition::Revision(0))
-            .then_some(Finding::MayBeDamaged),
-            _ if stored.is_none_or(|stored| stored.doubt.is_some())
-                || logged_at.is_some_and(|index| *index < write.index) =>
-            {
-                Some(Finding::FromLog)
-            }
-            _ => Some(if value.is_some() { Finding::Outdated } else { Finding::Missing }),
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// Drops the deleted keys. Lists the values that the log should have but does not, and those that nothing confirms.
+pub fn confirm(evidence: &Evidence, keys: &mut Keys<'_>, report: &mut Report) {
+    for (key, revision) in &keys.spoiled {
+        match keys.newest.get(key) {
+            Some(version) if version.revision >= *revision => {}
+            Some(Version { value: Some(_), .. }) => report.add(key, Finding::Outdated),
+            _ => report.add(key, Finding::Missing),
+        }
+    }
+    keys.newest.retain(|_, version| version.value.is_some());
+
+    let (mut logged, mut rewritten) = (HashSet::new(), HashSet::new());
+    for (operation, _) in
+        requests::after(&evidence.log, last_gap(evidence)).flat_map(|(_, request)| operations(request))
+    {
+        match operation {
+            Request::RequestPut(put) if put.ignore_value => _ = rewritten.insert(put.key),
+            Request::RequestPut(put) => _ = logged.insert(hash(&put.key, &put.value)),
+            _ => {}
+        }
+    }
+    let is_logged = |version: &Version<'_>| version.value.is_some_and(|value| logged.contains(&value));
+    let mut versions =
+        Vec::from_iter(keys.newest.iter().filter(|(_, version)| !matches!(version.place, Place::Log(_))));
+    versions.sort_by_key(|(_, version)| Reverse(version.revision));
+
+    // Entries have no revisions. The log reaches back as far as it has most of the values.
+    let (mut balance, mut best, mut covered) = (0_i64, 0, 0);
+    for (at, (_, version)) in versions.iter().enumerate() {
+        balance += if is_logged(version) { 1 } else { -1 };
+        if balance > best {
+            (best, covered) = (balance, at);
+        }
+    }
+    for (at, (key, version)) in versions.into_iter().enumerate() {
+        if !is_logged(version) {
+            report.unchecked_values += 1;
+            let is_damaged = at < covered && !rewritten.contains(key);
+            is_damaged
+                .then_some(Finding::MayBeDamaged)
+                .or(version.doubt)
+                .into_iter()
+                .for_each(|doubt| report.add(key, doubt));
         }
     }
 }

@@ -102,9 +102,15 @@ impl<'a> Keys<'a> {
                 }
             });
             holes.append(&mut spoiled);
+            holes.extend(tree.is_cut.then(Hole::default));
             holes.sort();
         }
         if is_current {
+            for (key, version) in &keys.newest {
+                if version.value.is_some() && evidence.traces.has_later(key, version.revision) {
+                    report.add(key, Finding::Outdated);
+                }
+            }
             return keys;
         }
         let compacted =
@@ -133,6 +139,17 @@ impl<'a> Keys<'a> {
         }
         report.doubts.extend(describe(&holes));
         keys
+    }
+
+    /// Returns the hashes of the values that a whole tree has at its end.
+    pub fn living(tree: &'a crate::evidence::Tree) -> BTreeMap<Bytes, u64> {
+        let mut living = BTreeMap::new();
+        tree.file.walk(&tree.root, Bucket::Key, &mut |record| match decode(&record) {
+            Some((_, kv)) if kv.version > 0 => _ = living.insert(kv.key.clone(), hash(&kv.key, &kv.value)),
+            Some((_, kv)) => _ = living.remove(&kv.key),
+            None => {}
+        });
+        living
     }
 
     /// Returns the revision of the record, or `None` if it is no use.
@@ -182,7 +199,7 @@ fn describe(holes: &[Hole]) -> Option<String> {
     let to = holes.last()?.1.as_deref().and_then(revision).unwrap_or("the end".into());
     Some(format!(
         "Parts of the database are unreadable ({}, between revision {from} and {to}). A key that was last written there is \
-         missing or outdated, unless the log or a free page had it.",
+         missing or outdated, and one that was deleted there is back, unless the log or a free page had that write.",
         holes.len()
     ))
 }

@@ -2,8 +2,8 @@
 //!
 //! This crate is internal to Balsa. Its API may change in any release.
 //!
-//! `evidence` reads what is left. `replay` applies the log to the most trustworthy tree. `history` compares the result with
-//! the log once more, key by key. If something is amiss, `keys` and `tables` piece together the rest.
+//! `evidence` reads what is left. `replay` applies the log to the most trustworthy tree. `traces` reveals trees that
+//! only look whole. If no replay reaches the end, `keys`, `tables` and `history` piece together the rest.
 
 mod evidence;
 mod history;
@@ -11,8 +11,10 @@ mod keys;
 mod patch;
 mod replay;
 mod report;
+mod requests;
 mod survivor;
 mod tables;
+mod traces;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -20,10 +22,9 @@ use std::sync::Arc;
 use disk::{Disk, MemDisk, Open};
 
 pub use self::evidence::Evidence;
-use self::history::History;
 use self::keys::Keys;
 use self::replay::Replayed;
-pub use self::report::{Finding, Report, Verdict};
+pub use self::report::{Finding, Position, Report, Verdict};
 pub use self::survivor::Survivor;
 
 /// An error whose text says what to do.
@@ -68,13 +69,9 @@ impl Input {
 impl Evidence {
     /// Writes the best possible database to `out`, for a restore. It is not synced.
     pub fn salvage(&self, out: &Path) -> Result<Report> {
-        let (mut report, mut replayed) = (Report::default(), None);
-        for tree in self.starts() {
-            if let Some(found) = replay::run(self, tree, out)? {
-                replayed = Some(found);
-                break;
-            }
-        }
+        let mut report = Report { term: self.last_term(), ..Report::default() };
+        let replayed = self.replay_best(out, &mut report)?;
+        report.last_revision = replayed.as_ref().map_or(0, |replayed| replayed.revision).max(self.revision);
         self.explain_end(replayed.as_ref(), &mut report);
         // A lost end of the log may have enabled authentication.
         let is_guarded = |replayed: &Replayed| !self.log.has_damaged_end || !replayed.is_auth_prepared;
@@ -88,9 +85,11 @@ impl Evidence {
         let doubts = report.doubts.len();
         let tables = tables::gather(self, replayed.as_ref().filter(|_| is_current), &mut report)?;
         let has_same_tables = doubts == report.doubts.len();
-        let (mut keys, history) =
-            (Keys::gather(self, replayed.as_ref(), is_current, &mut report), History::read(self, &tables));
-        history.correct(&mut keys, &mut report);
+        let mut keys = Keys::gather(self, replayed.as_ref(), is_current, &mut report);
+        if !is_current {
+            history::follow(self, &tables, &mut keys, &mut report)?;
+        }
+        history::confirm(self, &mut keys, &mut report);
         report.index = self.last_index();
         if let Some(replayed) = replayed.as_ref().filter(|_| {
             is_current && has_same_tables && report.findings.is_empty() && keys.have_leases(&tables)
@@ -104,6 +103,53 @@ impl Evidence {
         }
         patch::write(self, keys, &tables, out, &mut report)?;
         Ok(report.conclude(Verdict::Lossy))
+    }
+
+    /// Replays the log on the best tree. The last commit is the one that a disk tears, so the commit before it must agree.
+    fn replay_best(&self, out: &Path, report: &mut Report) -> Result<Option<Replayed>> {
+        let (disk, second) = (&self.input.disk, out.with_extension("second"));
+        let mut best: Option<Replayed> = None;
+        for tree in self.starts() {
+            let Some(first) = &best else {
+                best = replay::run(self, tree, out)?;
+                continue;
+            };
+            let is_stored = tree.is_some_and(|tree| tree.root.is_stored);
+            let is_reached = self.is_reached_by(first);
+            if first.is_proven || is_reached && !is_stored {
+                break;
+            }
+            let other = match replay::run(self, tree, &second) {
+                Err(error) if is_reached => {
+                    report
+                        .doubts
+                        .push(format!("The last two commits of the database were not compared: {error}."));
+                    break;
+                }
+                other => other?.filter(|other| self.is_reached_by(other)),
+            };
+            let Some(other) = other else { continue };
+            if is_reached {
+                let (newer, older) = (Keys::living(&first.tree), Keys::living(&other.tree));
+                if newer == older && tables::are_equal(&first.tree, &other.tree) {
+                    break;
+                }
+                report.doubts.push(
+                    "The last two commits of the database lead to different keys, leases or users. The older one was used."
+                        .into(),
+                );
+                for key in newer.keys().chain(older.keys()).filter(|key| newer.get(*key) != older.get(*key)) {
+                    report
+                        .add(key, if older.contains_key(key) { Finding::Outdated } else { Finding::Missing });
+                }
+            }
+            disk.rename(&second, out)?;
+            return Ok(Some(other));
+        }
+        if disk.exists(&second) {
+            disk.remove(&second)?;
+        }
+        Ok(best)
     }
 }
 

@@ -14,7 +14,7 @@ use store::Store;
 
 use crate::keys::{self, Keys, Place, Version};
 use crate::replay::{self, put};
-use crate::{Evidence, Finding, Report, Result, history, tables};
+use crate::{Evidence, Finding, Report, Result, requests, tables};
 
 /// The TTL of a lease that is only known from its keys: that of the events of Kubernetes.
 const LOST_LEASE_SECONDS: i64 = 3600;
@@ -88,7 +88,7 @@ fn read(evidence: &Evidence, key: &Bytes, version: &Version<'_>, revision: Revis
             let request =
                 InternalRaftRequest::decode(evidence.log.entries_after(index - 1).next()?.data).ok()?;
             let value =
-                history::operations(request).into_iter().find_map(|(operation, _)| match operation {
+                requests::operations(request).into_iter().find_map(|(operation, _)| match operation {
                     Request::RequestPut(put) if Some(keys::hash(&put.key, &put.value)) == version.value => {
                         Some(put.value)
                     }

@@ -38,10 +38,7 @@ pub fn open(disk: Arc<dyn Disk>, path: &Path) -> Result<Backend> {
 }
 
 pub fn open_store(backend: Backend) -> Result<Store> {
-    Ok(Store::open(
-        backend,
-        store::Options { quota_bytes: -1, lease_ttl_min: 0, ..store::Options::default() },
-    )?)
+    Ok(replica::replay::open(backend)?)
 }
 
 pub fn put(backend: &mut Backend, bucket: Bucket, key: &[u8], value: &[u8]) -> Result<()> {
@@ -89,28 +86,17 @@ pub fn run(evidence: &Evidence, tree: Option<&Tree>, out: &Path) -> Result<Optio
     let Ok(mut store) = open_store(backend) else { return Ok(None) };
     let mut index = store.consistent_index();
     for entry in evidence.log.entries_after(index) {
-        let input = store::Entry { index: entry.index.0, term: entry.term.0, data: &entry.data };
-        // The restore replaces the members.
-        if input.index != index + 1
-            || !entry.changes_members()
-                && store.apply(input, |_| false).result.is_err_and(|error| error.is_fatal())
-        {
+        if entry.index.0 != index + 1 {
             break;
         }
-        index += 1;
-        while store.needs_maintenance() || store.pending_bytes() >= BUFFER_BYTES {
-            store.maintain(10_000)?;
-            store.commit()?;
+        match replica::replay::apply(&mut store, &entry) {
+            Ok(_) => index += 1,
+            Err(replica::replay::Error::Entry(..)) => break,
+            Err(error) => return Err(error.into()),
         }
     }
-    store.commit()?;
-    let all = RangeRequest {
-        key: "\0".into(),
-        range_end: "\0".into(),
-        count_only: true,
-        ..RangeRequest::default()
-    };
-    let keys = store.reader().kv().range(&store::range::query(&all))?.count as usize;
+    replica::replay::finish(&mut store)?;
+    let keys = count_keys(&store)?;
     let auth = store.reader().auth();
     let is_auth_prepared = !auth.enabled && auth.users.contains_key("root");
     let (revision, version, mut backend) =
@@ -151,4 +137,14 @@ fn has_same_history(tree: &Tree, result: &Backend) -> bool {
         }
     });
     balance >= 0
+}
+
+pub fn count_keys(store: &Store) -> Result<usize> {
+    let all = RangeRequest {
+        key: "\0".into(),
+        range_end: "\0".into(),
+        count_only: true,
+        ..RangeRequest::default()
+    };
+    Ok(store.reader().kv().range(&store::range::query(&all))?.count as usize)
 }

@@ -36,17 +36,36 @@ impl Finding {
     /// Returns the finding in words.
     pub fn explanation(self) -> &'static str {
         match self {
-            Finding::Missing => "missing; create them again",
+            Finding::Missing => "missing, unless they were deleted or refused; create them again",
             Finding::OwnerMissing => {
                 "their owner or claim is missing, so Kubernetes will delete them; take care of them before the controller manager starts"
             }
-            Finding::Outdated => "may have an older value",
+            Finding::Outdated => "may have an older value, or have been deleted",
             Finding::MayBeDamaged => "the value may be damaged",
             Finding::MayBeDeleted => "found outside of the tree, so they may be outdated or deleted",
             Finding::LeaseLost => "their lease is lost; they expire in an hour unless it is renewed",
-            Finding::FromLog => "taken from the log, because the database has another value or none",
+            Finding::FromLog => {
+                "taken from the log, because the database has an older value or none; a transaction among them may have failed"
+            }
             Finding::DeletedByLog => "left out, because the log deletes them",
         }
+    }
+}
+
+/// Where a copy of the data ends.
+#[derive(Clone, Copy, Debug)]
+pub struct Position {
+    /// The term of the last entry.
+    pub term: u64,
+    /// The last entry.
+    pub index: u64,
+    /// The highest revision that is known. A log may add some.
+    pub revision: i64,
+}
+
+impl std::fmt::Display for Position {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "term {}, index {}, revision {}", self.term, self.index, self.revision)
     }
 }
 
@@ -63,6 +82,10 @@ pub struct Report {
     pub revision: i64,
     /// The last entry of which there is a trace.
     pub index: u64,
+    /// The term of that entry.
+    pub term: u64,
+    /// The highest revision of which there is a trace.
+    pub last_revision: i64,
     /// Sentences about losses that cannot be tied to a key.
     pub doubts: Vec<String>,
     /// The worst finding for each key.
@@ -70,6 +93,22 @@ pub struct Report {
 }
 
 impl Report {
+    /// Describes the `store` of a backup that is newer than the member's `files`.
+    pub fn of_backup(store: &store::Store, backup: Position, files: Position) -> crate::Result<Report> {
+        Ok(Report {
+            keys: crate::replay::count_keys(store)?,
+            revision: backup.revision,
+            index: files.index,
+            term: files.term,
+            last_revision: files.revision,
+            doubts: vec![
+                "The data is that of the backup, which is newer than the files. Writes after it are lost."
+                    .into(),
+            ],
+            ..Report::default()
+        })
+    }
+
     pub(crate) fn add(&mut self, key: &[u8], finding: Finding) {
         self.findings
             .entry(Bytes::copy_from_slice(key))

@@ -1,11 +1,12 @@
 //! The intact files of a member whose cluster has lost its quorum.
 use std::path::Path;
 
+use replica::Purpose;
 use store::{Member, Members};
 
 use crate::{Evidence, Result, replay};
 
-const DAMAGED: &str = "use another member, or run 'etcdutl salvage'";
+const DAMAGED: &str = "compare 'etcdutl salvage --dry-run' on this directory with the other members";
 
 /// What `etcdutl recover` shows and keeps.
 pub struct Survivor {
@@ -19,17 +20,23 @@ pub struct Survivor {
     pub index: u64,
     /// The term of that entry.
     pub term: u64,
+    /// The highest revision in the database. The log may add some.
+    pub revision: i64,
     /// Number of entries that the member does not know to be committed.
     pub tail: u64,
 }
 
 impl Evidence {
-    /// Fails if the member has found its own database to be damaged.
-    pub fn check_intact(&self) -> Result<()> {
-        if self.input.disk.exists(&self.input.database.with_extension("needs-repair")) {
-            return Err(format!("the database of this member is known to be damaged; {DAMAGED}").into());
+    /// Fails if the member has found its own database to be damaged. Returns the findings that call for a warning.
+    pub fn check_intact(&self) -> Result<Vec<String>> {
+        // A power cut leaves a damaged end too. `apply_tail` refuses a log that provably lacks committed entries.
+        match self.findings.admit(Purpose::Recover) {
+            Ok(warnings) => Ok(warnings.into_iter().map(|doubt| doubt.text).collect()),
+            Err(doubt) => {
+                Err(format!("the files of this member are known to be damaged ({}); {DAMAGED}", doubt.text)
+                    .into())
+            }
         }
-        Ok(())
     }
 
     /// Describes the member. Fails if the files do not show it as a part of its cluster.
@@ -43,14 +50,14 @@ impl Evidence {
             .get(&id.0)
             .cloned()
             .ok_or(format!("this member was removed, or has never joined; {DAMAGED}"))?;
-        let (index, (applied, term)) =
-            (self.last_index(), self.trees.first().map_or((0, 0), |tree| (tree.index, tree.term)));
+        let (index, applied) = (self.last_index(), self.trees.first().map_or(0, |tree| tree.index));
         Ok(Survivor {
             member,
             cluster_id,
             members,
             index,
-            term: term.max(self.log.last().1.0),
+            term: self.last_term(),
+            revision: self.revision,
             tail: index - self.log.commit.max(applied),
         })
     }

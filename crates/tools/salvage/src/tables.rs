@@ -1,4 +1,5 @@
 //! Pieces together all but the keys: leases, users, roles and the version of the cluster.
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use backend::Bucket;
@@ -6,11 +7,13 @@ use backend::schema::auth;
 use bytes::Bytes;
 use disk::MemDisk;
 use prost::Message;
-use proto::etcdserverpb::InternalRaftRequest;
+use proto::etcdserverpb::alarm_request::AlarmAction;
+use proto::etcdserverpb::{AlarmMember, InternalRaftRequest};
 use store::Store;
 
+use crate::evidence::Tree;
 use crate::replay::{self, Replayed};
-use crate::{Evidence, Report, Result};
+use crate::{Evidence, Report, Result, requests};
 
 pub const BUCKETS: [Bucket; 5] =
     [Bucket::Lease, Bucket::Cluster, Bucket::Auth, Bucket::AuthUsers, Bucket::AuthRoles];
@@ -24,6 +27,62 @@ fn load(tables: &[Table]) -> Result<Store> {
     }
     backend.commit()?;
     replay::open_store(backend)
+}
+
+/// Returns whether two trees have the same users, roles and leases. The remaining time of a lease may differ.
+pub fn are_equal(one: &Tree, other: &Tree) -> bool {
+    let leases = |tree: &Tree| Vec::from_iter(tree.table(Bucket::Lease).0.into_iter().map(|(id, _)| id));
+    let auth = |tree: &Tree| [Bucket::AuthUsers, Bucket::AuthRoles].map(|bucket| tree.table(bucket).0);
+    leases(one) == leases(other) && auth(one) == auth(other)
+}
+
+/// Lets the store decide whether users and alarms have permitted a request, as far back as those are known.
+pub struct Gate {
+    store: Store,
+    /// The last entry that may have changed them.
+    settled_index: u64,
+}
+
+impl Gate {
+    pub fn new(evidence: &Evidence, tables: &Store) -> Result<Gate> {
+        // Each member raises and clears its own alarms.
+        let stored = evidence.trees.first().into_iter().flat_map(|tree| tree.table(Bucket::Alarm).0);
+        let stored = stored.map(|(key, _)| AlarmMember::decode(key).unwrap_or_default());
+        let mut alarms = BTreeSet::from_iter(stored.map(|alarm| (alarm.member_id, alarm.alarm)));
+        let mut settled_index = 0;
+        for (entry, request) in requests::after(&evidence.log, 0) {
+            let action =
+                request.alarm.map(|alarm| alarm.action()).filter(|action| *action != AlarmAction::Get);
+            match (request.alarm.map(|alarm| (alarm.member_id, alarm.alarm)), action) {
+                (Some(alarm), Some(AlarmAction::Activate)) => _ = alarms.insert(alarm),
+                (Some(alarm), Some(AlarmAction::Deactivate)) => _ = alarms.remove(&alarm),
+                _ => {}
+            }
+            let grants =
+                request.auth_user_grant_role.is_some() || request.auth_role_grant_permission.is_some();
+            if action.is_some()
+                || request.auth_disable.is_some()
+                || grants && tables.reader().is_auth_enabled()
+            {
+                settled_index = entry.index.0;
+            }
+        }
+        if !tables.reader().auth().users.is_empty() {
+            settled_index =
+                evidence.log.gaps_after(settled_index).last().map_or(settled_index, |gap| *gap.end());
+        }
+        let copy = |bucket| (bucket, tables.backend().range(bucket, b"", None).flatten().collect());
+        Ok(Gate {
+            store: load(&BUCKETS.map(copy))?,
+            settled_index: if alarms.is_empty() { settled_index } else { u64::MAX },
+        })
+    }
+
+    /// Returns false if the request was refused, or may have been.
+    pub fn admits(&mut self, entry: &raft::Entry) -> bool {
+        let input = store::Entry { index: entry.index.0, term: entry.term.0, data: &entry.data };
+        input.index > self.settled_index && self.store.apply(input, |_| false).result.is_ok()
+    }
 }
 
 /// Returns a store without keys. `current` has all entries.
@@ -59,14 +118,20 @@ pub fn gather(evidence: &Evidence, current: Option<&Replayed>, report: &mut Repo
         });
         found.unwrap_or(((bucket, Vec::new()), None))
     });
-    let index = |tree: Option<&crate::evidence::Tree>| tree.map_or(0, |tree| tree.index);
+    let index = |tree: Option<&Tree>| tree.map_or(0, |tree| tree.index);
     let auth_index = [switch.1, users.1, roles.1].map(index).into_iter().min().unwrap_or(0);
     let mut store = load(&[leases.0, cluster.0, switch.0, users.0, roles.0])?;
     // Each request shows how often users or roles had changed before it.
     let mut seen_revision = None;
     for entry in evidence.log.entries_after(0).filter(|entry| !entry.changes_members()) {
         let request = InternalRaftRequest::decode(entry.data.clone()).unwrap_or_default();
+        // The right to revoke a lease depends on its keys, which this store lacks. A lease that stays expires anyway.
+        let user = request.header.as_ref().map_or("", |header| &header.username);
+        if request.lease_revoke.is_some() && store.reader().is_auth_enabled() && user != "root" {
+            continue;
+        }
         let is_of_lease = request.lease_grant.is_some() || request.lease_revoke.is_some();
+        let known_index = if is_of_lease { index(leases.1) } else { auth_index };
         if request.put.is_some()
             || request.txn.is_some()
             || request.delete_range.is_some()
@@ -75,10 +140,9 @@ pub fn gather(evidence: &Evidence, current: Option<&Replayed>, report: &mut Repo
         {
             seen_revision = seen_revision
                 .max(request.header.map(|header| header.auth_revision & !store::auth::NEVER_OLD));
-        } else if is_of_lease || entry.index.0 > auth_index || request.cluster_version_set.is_some() {
-            store.apply(store::Entry { index: entry.index.0, term: entry.term.0, data: &entry.data }, |_| {
-                false
-            });
+        } else if entry.index.0 > known_index || request.cluster_version_set.is_some() {
+            // An entry that cannot be applied changes nothing.
+            let _ = replica::replay::apply(&mut store, &entry);
         }
     }
     let state = store.reader().auth();

@@ -30,6 +30,8 @@ pub static COMMAND: Command = Command {
               KEYS       keys that were visited, written or deleted\n\
               EVT        events that were sent to watchers\n\
               MEAN, MAX  latency\n\n\
+              Each member reports up to 256 clients and 256 prefixes; beyond that, the least active count too low.\n\
+              A range counts for its first key, and a txn for that of its first operation.\n\n\
               The weight combines requests, bytes, keys and events. If authentication is enabled, the user needs the\n\
               role root. Members of Go etcd do not count their load. With them, a watch on all keys shows the\n\
               writes by prefix, and their metrics show the requests by method.",

@@ -46,8 +46,9 @@ pub fn columns(spans: &[Span]) -> String {
             format!("{}-{}", first.revision, last.revision),
             format!("{}-{}", first.index, last.index),
             span.base_count().to_string(),
+            last.term.to_string(),
         ]
     };
-    let headings = ["TIMELINE", "CLUSTER", "FROM", "TO", "REVISIONS", "INDEXES", "BASES"];
+    let headings = ["TIMELINE", "CLUSTER", "FROM", "TO", "REVISIONS", "INDEXES", "BASES", "TERM"];
     cli::table::columns(&headings, &Vec::from_iter(spans.iter().map(row)))
 }

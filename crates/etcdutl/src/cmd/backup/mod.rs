@@ -23,15 +23,7 @@ use crate::Command;
 pub static COMMAND: Command = Command {
     usage: "backup <subcommand>",
     about: "Inspects and restores continuous backups",
-    shared: &[
-        flag("key-file", Kind::Text, "", "file with the keys of an encrypted backup"),
-        flag(
-            "cloud-metadata",
-            Kind::Bool,
-            "false",
-            "permit asking the cloud's metadata service for credentials",
-        ),
-    ],
+    shared: ACCESS_FLAGS,
     subcommands: &[
         &export::COMMAND,
         &keygen::COMMAND,
@@ -43,19 +35,25 @@ pub static COMMAND: Command = Command {
     ..Command::DEFAULTS
 };
 
+/// The flags that [`Backup::open`] reads.
+pub(super) const ACCESS_FLAGS: &[Flag] = &[KEY_FILE, CLOUD_METADATA];
+pub(super) const KEY_FILE: Flag =
+    flag("key-file", Kind::Text, "", "file with the keys of an encrypted backup");
+pub(super) const CLOUD_METADATA: Flag =
+    flag("cloud-metadata", Kind::Bool, "false", "permit asking the cloud's metadata service for credentials");
 const TIMELINE: Flag = flag("timeline", Kind::Uint, "0", "number of the timeline, if the backup has several");
 /// Number of problems that commands other than `verify` print.
 const WARNINGS_MAX: usize = 5;
 
 /// An open backup.
-struct Backup {
+pub(super) struct Backup {
     remote: Remote,
     keys: Keys,
-    catalog: Catalog,
+    pub catalog: Catalog,
 }
 
 impl Backup {
-    fn open(flags: &Flags, url: &Bytes) -> Result<Backup, Failure> {
+    pub fn open(flags: &Flags, url: &Bytes) -> Result<Backup, Failure> {
         let keys = objects::read_keys(flags.text("key-file"))?;
         let environment = Environment::of_process(flags.is_on("cloud-metadata"));
         let remote = Remote::open(&String::from_utf8_lossy(url), environment)?;
@@ -64,7 +62,7 @@ impl Backup {
         Ok(Backup { remote, keys, catalog })
     }
 
-    fn archive(&self) -> Archive<'_> {
+    pub fn archive(&self) -> Archive<'_> {
         Archive { objects: &self.remote, keys: &self.keys }
     }
 

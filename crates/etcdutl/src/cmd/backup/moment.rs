@@ -153,7 +153,7 @@ pub fn utc(time_ms: u64) -> String {
 }
 
 pub fn to_json(mark: Mark) -> Value {
-    json!({"revision": mark.revision, "index": mark.index, "time": utc(mark.time_ms)})
+    json!({"revision": mark.revision, "term": mark.term, "index": mark.index, "time": utc(mark.time_ms)})
 }
 
 /// Describes a restored state, as text and as JSON.

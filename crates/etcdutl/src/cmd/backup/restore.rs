@@ -26,7 +26,12 @@ pub static COMMAND: Command = Command {
 };
 
 fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
-    let [url] = args else { return Err(Failure::args("backup restore requires the URL of the backup")) };
+    let (flags, settings) = &offline::settings::complete(flags)?;
+    let url = &match (args, settings.get("backup-url")) {
+        ([url], _) => url.clone(),
+        ([], Some(url)) => url.to_owned().into(),
+        _ => return Err(Failure::args("backup restore requires the URL of the backup")),
+    };
     let (is_json, target) = (wants_json(flags)?, moment::target(flags)?);
     let mut options = options(file::path(url), flags)?;
     if options.skip_hash_check {
@@ -59,7 +64,7 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
         mark = replay.mark();
         replay.finish().map(|_| format!("--timeline={} --at-index={}", span.timeline, mark.index))
     };
-    execute(&options, Some(&mut |db, _| replay(db).map_err(|error| error.to_string())))?;
+    execute(&options, flags, Some(&mut |db, _| replay(db).map_err(|error| error.to_string())))?;
     let (text, mut json) = moment::describe(span, mark);
     json["bump_revision"] = bump.into();
     if is_json {

@@ -11,7 +11,7 @@ use cli::failure::code;
 use cli::flag::flag;
 use cli::{Failure, Flags, Kind};
 use folder::Folder;
-use pki::{Authority, Validity};
+use pki::{Authority, Subject, Validity};
 use plan::{Member, Plan};
 use rand::{Rng, TryRngCore};
 
@@ -26,7 +26,8 @@ pub static COMMAND: Command = Command {
               etcdutl init cluster m1=10.0.0.1 m2=10.0.0.2 m3=10.0.0.3\n\n\
               An address is an IP address or a host name. The first is advertised, and the certificates list all.\n\
               Run it again to add a member, a client or the backup. Each run renews the certificates that have\n\
-              expired or will within 30 days. Keys, and your changes to etcd.conf.yml, are kept.",
+              expired or will within 30 days. Keys, and your changes to etcd.conf.yml, are kept.\n\
+              The CAs last ten years, and are renewed when they would expire before a new certificate.",
     flags: &[
         flag(
             "backup-url",
@@ -34,8 +35,18 @@ pub static COMMAND: Command = Command {
             "",
             "turn on the continuous backup with a new key, as in file:///mnt/backup or s3://bucket/path",
         ),
-        flag("client", Kind::List, "", "write <dir>/clients/<name> with a certificate for this user"),
-        flag("days", Kind::Int, "365", "lifetime of new certificates of members and clients"),
+        flag(
+            "client",
+            Kind::List,
+            "",
+            "write <dir>/clients/<name> with a certificate for this user, and <name>-http.pem for HTTP with a password",
+        ),
+        flag(
+            "days",
+            Kind::Int,
+            "365",
+            "lifetime of new certificates of members and clients; later runs remember it",
+        ),
         flag(
             "forget",
             Kind::List,
@@ -67,7 +78,6 @@ fn run(flags: &Flags, args: &[Bytes]) -> std::result::Result<(), Failure> {
 }
 
 fn init(flags: &Flags, dir: &Path, members: &[Bytes]) -> Result<()> {
-    let validity = Validity::new(flags.int("days"), flags.is_on("renew"))?;
     let mut folder = Folder::new(dir)?;
     let stored = folder
         .read(PLAN_FILE)?
@@ -82,6 +92,10 @@ fn init(flags: &Flags, dir: &Path, members: &[Bytes]) -> Result<()> {
     let forgotten = flags.list("forget");
     forgotten.iter().filter(|name| *name != ADMIN).try_for_each(|name| before.forget(name, dir))?;
     let mut plan = before.clone();
+    if flags.changed("days") {
+        plan.days = Some(flags.int("days"));
+    }
+    let validity = Validity::new(plan.days.unwrap_or(flags.int("days")), flags.is_on("renew"))?;
     let members = members.iter().map(|arg| Member::parse(&String::from_utf8_lossy(arg)));
     plan.extend(members.collect::<Result<_>>()?, flags.list("client"), flags.text("backup-url"))?;
 
@@ -101,7 +115,7 @@ fn init(flags: &Flags, dir: &Path, members: &[Bytes]) -> Result<()> {
         let (name, is_new) = (&member.name, before.member(&member.name).is_none());
         for (authority, role) in [(&clients, "server"), (&peers, "peer")] {
             let renews = validity.renews || before.member(name) != Some(member);
-            let subject = (&*format!("{name}-{role}"), member.certified_addresses());
+            let subject = (Subject::Name(&format!("{name}-{role}")), member.certified_addresses());
             authority.issue(&mut folder, [name, role], subject, is_new, Validity { renews, ..validity })?;
         }
         let path = format!("{name}/etcd.conf.yml");
@@ -122,7 +136,17 @@ fn init(flags: &Flags, dir: &Path, members: &[Bytes]) -> Result<()> {
             .into_iter()
             .chain(users)
     {
-        clients.issue(&mut folder, [&place, name], (name, Vec::new()), is_new, validity)?;
+        clients.issue(&mut folder, [&place, name], (Subject::Name(name), Vec::new()), is_new, validity)?;
+        if name != ADMIN {
+            let file = format!("{name}-http");
+            clients.issue(
+                &mut folder,
+                [&place, &file],
+                (Subject::Unit(&file), Vec::new()),
+                true,
+                validity,
+            )?;
+        }
         folder.set(&format!("{place}/env"), texts::env(&plan, &folder.path(&place), name))?;
     }
     // This file is the last, so that it lists nobody whose key is missing.

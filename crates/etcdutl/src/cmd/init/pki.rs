@@ -30,6 +30,15 @@ impl Validity {
     }
 }
 
+/// Whom a certificate names.
+#[derive(Clone, Copy)]
+pub enum Subject<'a> {
+    /// A common name, which etcd takes for a user.
+    Name(&'a str),
+    /// An organizational unit. Once there are users, the JSON gateway refuses certificates with a common name.
+    Unit(&'a str),
+}
+
 pub struct Authority {
     name: &'static str,
     issuer: Issuer<'static, KeyPair>,
@@ -46,10 +55,10 @@ impl Authority {
     ) -> Result<Authority> {
         let (stem, common_name) = (format!("ca/{name}"), format!("etcd {name}"));
         let key = key(folder, &stem, is_new)?;
-        let mut params = params(&common_name, Vec::new(), AUTHORITY_DAYS)?;
+        let mut params = params(Subject::Name(&common_name), Vec::new(), AUTHORITY_DAYS)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let certificate = match lasting(folder, &stem, (&common_name, &key), issued.days)? {
+        let certificate = match lasting(folder, &stem, (Subject::Name(&common_name), &key), issued.days)? {
             Some(certificate) => certificate,
             None => params.self_signed(&key)?.pem(),
         };
@@ -62,13 +71,14 @@ impl Authority {
         &self,
         folder: &mut Folder,
         [dir, file]: [&str; 2],
-        (name, addresses): (&str, Vec<String>),
+        (subject, addresses): (Subject<'_>, Vec<String>),
         is_new: bool,
         validity: Validity,
     ) -> Result<()> {
         let stem = format!("{dir}/{file}");
         let key = key(folder, &stem, is_new)?;
-        if lasting(folder, &stem, (name, &key), RENEWAL_DAYS)?.is_none() || validity.renews {
+        let (Subject::Name(name) | Subject::Unit(name)) = subject;
+        if lasting(folder, &stem, (subject, &key), RENEWAL_DAYS)?.is_none() || validity.renews {
             if let Some(old) = folder.read(&format!("{stem}.pem"))? {
                 folder.set(
                     &format!("{REPLACED}/{name}.{}.pem", chrono::Utc::now().format("%Y%m%d-%H%M%S%.3f")),
@@ -76,7 +86,7 @@ impl Authority {
                 )?;
             }
             let serves = (!addresses.is_empty()).then_some(ExtendedKeyUsagePurpose::ServerAuth);
-            let mut params = params(name, addresses, validity.days)?;
+            let mut params = params(subject, addresses, validity.days)?;
             params.extended_key_usages =
                 serves.into_iter().chain([ExtendedKeyUsagePurpose::ClientAuth]).collect();
             params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -98,9 +108,13 @@ fn key(folder: &mut Folder, stem: &str, is_new: bool) -> Result<KeyPair> {
         .map_err(|_| format!("{stem}.key is not a private key; restore it from a copy"))?)
 }
 
-fn params(common_name: &str, addresses: Vec<String>, days: u32) -> Result<CertificateParams> {
+fn params(subject: Subject<'_>, addresses: Vec<String>, days: u32) -> Result<CertificateParams> {
     let (mut params, now) = (CertificateParams::new(addresses)?, SystemTime::now());
-    params.distinguished_name.push(DnType::CommonName, common_name);
+    params.distinguished_name = rcgen::DistinguishedName::new();
+    match subject {
+        Subject::Name(name) => params.distinguished_name.push(DnType::CommonName, name),
+        Subject::Unit(unit) => params.distinguished_name.push(DnType::OrganizationalUnitName, unit),
+    }
     params.serial_number = Some(rand::random::<[u8; 16]>().to_vec().into());
     // The clocks of other machines may be behind.
     (params.not_before, params.not_after) = ((now - DAY).into(), (now + DAY * days).into());
@@ -108,11 +122,20 @@ fn params(common_name: &str, addresses: Vec<String>, days: u32) -> Result<Certif
 }
 
 /// Returns the certificate if there is one that lasts for `days`. Fails if it belongs to another name or key.
-fn lasting(folder: &Folder, stem: &str, (name, key): (&str, &KeyPair), days: u32) -> Result<Option<String>> {
+fn lasting(
+    folder: &Folder,
+    stem: &str,
+    (subject, key): (Subject<'_>, &KeyPair),
+    days: u32,
+) -> Result<Option<String>> {
+    let subject = match subject {
+        Subject::Name(name) => format!("CN={name}"),
+        Subject::Unit(unit) => format!("OU={unit}"),
+    };
     let Some(text) = folder.read(&format!("{stem}.pem"))? else { return Ok(None) };
     let pem = x509_parser::pem::parse_x509_pem(text.as_bytes()).ok().map(|(_, pem)| pem);
     let certificate = pem.as_ref().and_then(|pem| pem.parse_x509().ok()).filter(|certificate| {
-        certificate.subject().to_string() == format!("CN={name}")
+        certificate.subject().to_string() == subject
             && *certificate.public_key().subject_public_key.data == *key.der_bytes()
     });
     let certificate = certificate.ok_or(format!(

@@ -16,6 +16,9 @@ pub struct Plan {
     pub members: Vec<Member>,
     pub clients: Vec<String>,
     pub backup_url: Option<String>,
+    /// The last `--days`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub days: Option<i64>,
 }
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
@@ -92,6 +95,7 @@ impl Plan {
             members: Vec::new(),
             clients: Vec::new(),
             backup_url: None,
+            days: None,
         }
     }
 

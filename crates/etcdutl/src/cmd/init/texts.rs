@@ -13,7 +13,10 @@ pub fn config(plan: &Plan, member: &Member) -> String {
     let cluster = earlier
         .chain(member.joins.then_some(member))
         .map(|other| format!("{}={}", other.name, other.url(PEER_PORT)));
-    let (cluster, state) = (Vec::from_iter(cluster).join(","), if member.joins { "existing" } else { "new" });
+    let (cluster, state) = (
+        Vec::from_iter(cluster).join(","),
+        if member.joins { "initial-cluster-state: existing\n" } else { "" },
+    );
     let [client, peer] = [CLIENT_PORT, PEER_PORT].map(|port| member.url(port));
     let [listen_client, listen_peer] = [CLIENT_PORT, PEER_PORT].map(|port| member.listen_url(port));
     format!(
@@ -25,11 +28,11 @@ advertise-client-urls: {client}
 listen-peer-urls: {listen_peer}
 initial-advertise-peer-urls: {peer}
 
-# These count only while the member has no data. Once all members run, keep only this member in initial-cluster, and set
-# the state to `existing`. Members that lose their disks can then never form a second, empty cluster.
+# These count only while the member has no data. It founds a cluster only if all listed members are empty, and the backup
+# has no history. Otherwise it joins a cluster that has added it, or logs what it waits for.
+auto-bootstrap: true
 initial-cluster: {cluster}
-initial-cluster-state: {state}
-initial-cluster-token: {token}
+{state}initial-cluster-token: {token}
 
 client-transport-security:
   cert-file: /etc/etcd/server.pem

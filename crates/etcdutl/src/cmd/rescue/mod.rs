@@ -1,13 +1,14 @@
 //! The commands that bring back a cluster that is down.
+mod exchange;
+mod newest;
 mod others;
 pub mod recover;
 pub mod salvage;
 
 use std::fs::{self, File, TryLockError};
-use std::io;
-use std::os::unix::fs::{MetadataExt, lchown};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use ::salvage::Input;
 use cli::failure::{Failure, code};
@@ -15,6 +16,18 @@ use cli::progress;
 
 /// Far more revisions than a member can have missed.
 const REVISION_BUMP: u64 = 1_000_000_000;
+
+/// A supervised member that cannot start holds its database only for a moment.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Returns the argument, or else the data directory of `--config-file`.
+fn source(args: &[bytes::Bytes], settings: &offline::settings::MemberSettings) -> Option<PathBuf> {
+    match args {
+        [] => settings.data_dir().map(PathBuf::from),
+        [path] => Some(crate::file::path(path)),
+        _ => None,
+    }
+}
 
 fn failure(error: impl std::fmt::Display) -> Failure {
     Failure::new(code::GENERAL, error.to_string())
@@ -46,21 +59,12 @@ fn open(path: &Path, wal_dir: &str) -> Result<(Input, Option<File>), Failure> {
         Box::new(move |done| bar.add(done))
     };
     let lock = File::open(&input.database).ok();
-    if let Some(Err(TryLockError::WouldBlock)) = lock.as_ref().map(File::try_lock) {
-        return Err(failure(format!("{} is in use; stop the member first", input.database.display())));
+    let start = Instant::now();
+    while let Some(Err(TryLockError::WouldBlock)) = lock.as_ref().map(File::try_lock) {
+        if start.elapsed() > LOCK_TIMEOUT {
+            return Err(failure(format!("{} is in use; stop the member first", input.database.display())));
+        }
+        std::thread::sleep(Duration::from_millis(20));
     }
     Ok((input, lock))
-}
-
-/// Gives new files the owner of `old`, so that the member can open what root has written.
-fn inherit_owner(path: &Path, old: &fs::Metadata) -> io::Result<()> {
-    let own = fs::symlink_metadata(path)?;
-    if own.is_dir() {
-        fs::read_dir(path)?.try_for_each(|entry| inherit_owner(&entry?.path(), old))?;
-    }
-    if own.uid() == 0 && old.uid() != 0 && rustix::process::geteuid().is_root() {
-        lchown(path, Some(old.uid()), Some(old.gid()))
-    } else {
-        Ok(())
-    }
 }

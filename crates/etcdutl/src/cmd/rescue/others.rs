@@ -14,7 +14,7 @@ pub const LOST: Flag = flag(
     "lost",
     Kind::List,
     "",
-    "names of members that are lost, although their peer URLs accept connections",
+    "names or ids of members that are lost, although their peer URLs accept connections or cannot be resolved",
 );
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -27,26 +27,49 @@ pub fn describe(member: &Member) -> String {
 }
 
 /// Any connection counts as a sign of life, because a request would need the certificates of a peer.
-fn is_listening(member: &Member) -> bool {
-    member.peer_urls.iter().flat_map(|url| golang::Url::parse(url)).any(|url| match url.is_socket_file() {
-        true => UnixStream::connect(&url.host).is_ok(),
-        false => tls::net::lookup_blocking(&url.host)
-            .into_iter()
-            .flatten()
-            .any(|address| TcpStream::connect_timeout(&address, CONNECT_TIMEOUT).is_ok()),
-    })
+fn is_listening(member: &Member) -> Result<bool, String> {
+    for url in &member.peer_urls {
+        let url = golang::Url::parse(url)?;
+        let connects = |address| TcpStream::connect_timeout(&address, CONNECT_TIMEOUT).is_ok();
+        let is_listening = match url.is_socket_file() {
+            true => UnixStream::connect(&url.host).is_ok(),
+            false => tls::net::lookup_blocking(&url.host)
+                .map_err(|error| error.to_string())?
+                .into_iter()
+                .any(connects),
+        };
+        if is_listening {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
-pub fn refuse_living_quorum(survivor: &Survivor, lost: &[String]) -> Result<(), Failure> {
+/// Fails unless all `members` but `own` are known to be down.
+pub fn refuse_living_quorum(
+    members: &store::Members,
+    own: Option<u64>,
+    lost: &[String],
+) -> Result<(), Failure> {
     let _progress = cli::progress::spinner("calling the other members");
+    let is_lost = |member: &Member| lost.contains(&member.name) || lost.contains(&golang::hex(member.id));
+    let mut living = Vec::new();
     // etcd 3.5 can store voters as learners, so all members count.
-    let living = Vec::from_iter(
-        others(survivor).filter(|other| !lost.contains(&other.name) && is_listening(other)).map(describe),
-    );
+    for other in members.list.values().filter(|other| Some(other.id) != own && !is_lost(other)) {
+        let unknown = |error: String| {
+            failure(format!(
+                "cannot tell whether {} runs: {}. If it is lost, add --lost={:x}",
+                describe(other),
+                error.escape_debug(),
+                other.id
+            ))
+        };
+        living.extend(is_listening(other).map_err(unknown)?.then(|| describe(other)));
+    }
     if living.is_empty() {
         return Ok(());
     }
-    let advice = match 2 * (living.len() + 1) > survivor.members.list.len() {
+    let advice = match 2 * (living.len() + 1) > members.list.len() {
         true => {
             "They are a quorum with this member, so start it if it is intact, and run 'etcdctl diagnostic'"
         }
@@ -56,6 +79,19 @@ pub fn refuse_living_quorum(survivor: &Survivor, lost: &[String]) -> Result<(), 
         "other members are running: {}. {advice}. If only a proxy answers there, add --lost=NAME",
         living.join(", ")
     )))
+}
+
+/// Repeats [`refuse_living_quorum`] for the members of a backup, which may have joined after those that are `known`.
+pub fn refuse_later_members(
+    members: &store::Members,
+    known: &store::Members,
+    own: Option<u64>,
+    lost: &[String],
+) -> salvage::Result<()> {
+    if members.list == known.list {
+        return Ok(());
+    }
+    refuse_living_quorum(members, own, lost).map_err(|failure| failure.text.unwrap_or_default().into())
 }
 
 /// Returns the same cluster with all others removed.

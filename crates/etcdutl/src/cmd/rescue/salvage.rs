@@ -8,12 +8,15 @@ use cli::flag::flag;
 use cli::{Failure, Flags, Kind};
 use kubernetes::registry::{Place, Registry};
 use offline::cmd::restore::{FLAGS, execute_quietly, options};
-use salvage::{Evidence, Finding, Report, Verdict};
+use offline::settings::{MemberSettings, inherit_owner};
+use salvage::{Evidence, Finding, Input, Report, Verdict};
 use serde_json::json;
 
+use super::exchange::Exchange;
+use super::newest::{self, Newest};
 use super::{REVISION_BUMP, failure, others};
-use crate::cmd::backup::{wants_json, work};
-use crate::{Command, file};
+use crate::Command;
+use crate::cmd::backup::{CLOUD_METADATA, KEY_FILE, wants_json, work};
 
 /// Length of each list in the text.
 const LISTED_MAX: usize = 20;
@@ -22,15 +25,20 @@ pub static COMMAND: Command = Command {
     usage: "salvage <data dir or snapshot> --data-dir {output dir} [options]",
     about: "Builds a working data directory from a damaged one",
     details: "Builds a working data directory from a damaged one of Balsa or Go etcd, or from a damaged snapshot.\n\
-              The input is not changed. By default, the result is a cluster of one, with the name and the peer URLs\n\
-              of the old member.\n\n  \
-              etcdutl salvage /var/lib/etcd --data-dir /var/lib/etcd-new\n\n\
+              By default, the result is a cluster of one, with the name and the peer URLs of the old member.\n\
+              --in-place sets the old files aside in the directory. With --data-dir, they are not touched.\n\n  \
+              etcdutl salvage /var/lib/etcd --in-place\n\n\
               If writes may be missing, the command lists them and stops. With --accept-loss, it goes on and raises\n\
-              the revision.",
+              the revision. A dry run exits with 0 for every verdict. With -w json, the verdict is exact, complete\n\
+              or lossy, and keys are in base64.",
     flags: FLAGS,
     shared: &[
         flag("accept-loss", Kind::Bool, "false", "go on although writes may be missing"),
+        newest::BACKUP_URL,
+        CLOUD_METADATA,
         flag("dry-run", Kind::Bool, "false", "only report what can be salvaged; needs space in TMPDIR"),
+        flag("in-place", Kind::Bool, "false", "put the result in the place of the old files, which are kept"),
+        KEY_FILE,
         others::LOST,
         flag("old-wal-dir", Kind::Text, "", "the --wal-dir of the damaged member, if it has one"),
         flag("snapshot", Kind::Text, "", "an older snapshot of the same cluster, to fill what is lost"),
@@ -46,49 +54,71 @@ pub static COMMAND: Command = Command {
 };
 
 fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
-    let [old] = args else {
+    let (settings, mut flags) = (MemberSettings::read(flags)?, flags.clone());
+    settings.fill(&mut flags, "old-wal-dir", "wal-dir")?;
+    settings.fill_backup(&mut flags)?;
+    let flags = &flags;
+    let Some(old) = super::source(args, &settings) else {
         return Err(Failure::args("salvage requires the damaged data directory or snapshot"));
     };
-    let (old, is_json) = (file::path(old), wants_json(flags)?);
+    let is_json = wants_json(flags)?;
+    let has_target = flags.changed("data-dir") || flags.changed("wal-dir");
+    if flags.is_on("in-place") && has_target {
+        return Err(Failure::args(
+            "--in-place creates no directory; leave out --data-dir and --wal-dir, and name the log with --old-wal-dir",
+        ));
+    }
+    let is_in_place = flags.is_on("in-place") || args.is_empty() && !has_target;
+    let exchange = is_in_place.then(|| Exchange::open(&old, flags.text("old-wal-dir"))).transpose()?;
+    if let Some(exchange) = &exchange
+        && exchange.resume(flags.is_on("dry-run"))?
+    {
+        return Ok(());
+    }
     let ((mut input, _lock), mut options) =
         (super::open(&old, flags.text("old-wal-dir"))?, options(old.clone(), flags)?);
     if flags.is_on("mark-compacted") && options.revision_bump == 0 {
         return Err(Failure::args("--mark-compacted needs --bump-revision"));
     }
-    if flags.changed("old-wal-dir") && options.wal_dir.is_none() && !flags.is_on("dry-run") {
+    if flags.changed("old-wal-dir") && options.wal_dir.is_none() && !is_in_place && !flags.is_on("dry-run") {
         return Err(Failure::args(
             "the member must not start with its old log; add --wal-dir with a new directory",
         ));
     }
     input.snapshot = flags.changed("snapshot").then(|| flags.text("snapshot").into());
     input.drops_lost_auth = flags.is_on("without-auth");
-    let evidence = Evidence::read(input).map_err(failure)?;
+    let evidence = Evidence::read(input.clone()).map_err(failure)?;
+    let backup = Newest::find(flags, evidence.cluster_id())?;
+    backup.iter().for_each(|backup| eprintln!("The backup ends with {}.", backup.end()));
+    let copies = Copies { input, evidence: &evidence, backup: backup.as_ref() };
     if flags.is_on("dry-run") {
         let dir = work::temporary_dir(&std::env::temp_dir())?;
-        print(&evidence.salvage(&dir.path().join("db")).map_err(failure)?, is_json);
+        print(&copies.salvage(&dir.path().join("db"), |_| Ok(())).map_err(failure)?, is_json);
+        if old.is_dir() {
+            eprintln!(
+                "If no other copy is newer, run the command again with --in-place instead of --dry-run."
+            );
+        }
         return Ok(());
     }
-    let is_named = flags.changed("initial-cluster") || flags.changed("initial-advertise-peer-urls");
-    if let Some(member) = evidence
-        .member()
-        .filter(|member| !is_named && !member.name.is_empty() && !member.peer_urls.is_empty())
-        && let Ok(urls) = member.peer_urls.iter().map(|url| golang::Url::parse(url)).collect()
-    {
-        (options.members, options.name) = ([(member.name.clone(), urls)].into(), member.name);
+    choose_identity(&evidence, flags, settings.get("name"), is_in_place, &mut options)?;
+    let (members, own, lost) = (evidence.members(), evidence.member().map(|own| own.id), flags.list("lost"));
+    let is_guarded = is_in_place || options.identity.is_some();
+    if let Some(backup) = copies.newer_backup().filter(|_| is_guarded) {
+        backup.refuse_growth(flags, &settings)?;
     }
-    // The old members know this address, and might take the result for their own cluster.
-    let urls = options.local_member()?.peer_urls;
-    if let Ok(survivor) = evidence.survivor()
-        && survivor.members.list.len() > 1
-        && options.members.len() == 1
-        && survivor.member.peer_urls == urls
-        && (!flags.changed("initial-cluster-token") || options.local_member()?.id == survivor.member.id)
-    {
-        others::refuse_living_quorum(&survivor, &flags.list("lost"))?;
-        options.identity = Some(others::exclude(survivor));
+    let check_members = |later: &store::Members| match is_guarded {
+        true => others::refuse_later_members(later, &members, own, &lost),
+        false => Ok(()),
+    };
+    if options.identity.is_none() && members.list.len() > 1 && evidence.cluster_id().is_none() {
+        eprintln!(
+            "Warning: without the log, the other members cannot be removed. Keep them off, because a majority of them \
+             would go on as a second cluster."
+        );
     }
-    execute_quietly(&options, &mut |db: &Path, bump: &mut u64| {
-        let report = evidence.salvage(db).map_err(|error| error.to_string())?;
+    let mut build = |db: &Path, bump: &mut u64| {
+        let report = copies.salvage(db, check_members).map_err(|error| error.to_string())?;
         print(&report, is_json);
         if report.verdict == Verdict::Lossy && !flags.is_on("accept-loss") {
             return Err("nothing was written; to go on with this result, add --accept-loss".into());
@@ -97,13 +127,18 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
             *bump = REVISION_BUMP;
         }
         Ok("a salvage".into())
-    })?;
+    };
+    if let Some(exchange) = exchange {
+        exchange.run(options, &mut build)?;
+        eprintln!(
+            "Done. The old files are in {}. Start the member with its usual flags. Keep any other members off, and add them again.",
+            exchange.kept.display()
+        );
+        return Ok(());
+    }
+    execute_quietly(&options, &mut build)?;
     if let Ok(owner) = old.join("member").metadata() {
-        options
-            .wal_dir
-            .iter()
-            .chain([&options.data_dir])
-            .try_for_each(|dir| super::inherit_owner(dir, &owner))?;
+        options.wal_dir.iter().chain([&options.data_dir]).try_for_each(|dir| inherit_owner(dir, &owner))?;
     }
     let (member, dir) = (options.local_member()?, options.data_dir.display());
     let identity = format!("{} at {}", member.name, member.peer_urls.join(","));
@@ -118,7 +153,117 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
         );
     }
     if options.identity.is_some() {
-        eprintln!("The other members are removed. Keep them off, and add them again with empty directories.");
+        eprintln!(
+            "The other members are removed. Keep them off, move their data directories away, and add them again. Keep those files, which may have later writes."
+        );
+    }
+    Ok(())
+}
+
+/// The files of the member, and its backup.
+struct Copies<'a> {
+    input: Input,
+    evidence: &'a Evidence,
+    backup: Option<&'a Newest>,
+}
+
+impl Copies<'_> {
+    fn newer_backup(&self) -> Option<&Newest> {
+        self.backup.filter(|backup| backup.is_after(self.evidence.end()))
+    }
+
+    /// Writes the best possible database to `db`. `check_members` can refuse those of a newer backup.
+    fn salvage(
+        &self,
+        db: &Path,
+        check_members: impl FnOnce(&store::Members) -> salvage::Result<()>,
+    ) -> salvage::Result<Report> {
+        if let Some(backup) = self.newer_backup() {
+            return backup.write(db, |store| {
+                let own = self.evidence.members().list;
+                if !own.is_empty() && !own.keys().any(|id| store.members().is_known_id(*id)) {
+                    return Err(
+                        "the backup belongs to another cluster; to go on without it, add --backup-url="
+                            .into(),
+                    );
+                }
+                check_members(store.members())?;
+                Report::of_backup(store, backup.end(), self.evidence.end())
+            });
+        }
+        let alone = self.evidence.salvage(db);
+        let is_whole = alone.as_ref().is_ok_and(|report| report.verdict != Verdict::Lossy);
+        let Some(backup) = self.backup.filter(|_| !is_whole && self.input.snapshot.is_none()) else {
+            return alone;
+        };
+
+        self.fill_gaps(db, backup).or_else(|error| {
+            let _ = std::fs::remove_file(db);
+            let mut report = self.evidence.salvage(db)?;
+            report.doubts.push(format!("The backup could not fill the gaps: {error}."));
+            Ok(report)
+        })
+    }
+
+    /// Salvages the files with an older backup, which the log may bring up to date.
+    fn fill_gaps(&self, db: &Path, backup: &Newest) -> salvage::Result<Report> {
+        let older = db.with_extension("backup");
+        let report = backup.write(&older, |_| Ok(())).and_then(|()| {
+            let _ = std::fs::remove_file(db);
+            Evidence::read(Input { snapshot: Some(older.clone()), ..self.input.clone() })?.salvage(db)
+        });
+        let _ = std::fs::remove_file(older);
+        report
+    }
+}
+
+/// Gives the result the identity of the old member, unless the flags name another. Fails if it could become a second cluster.
+fn choose_identity(
+    evidence: &Evidence,
+    flags: &Flags,
+    name: Option<&str>,
+    is_in_place: bool,
+    options: &mut restore::Options,
+) -> Result<(), Failure> {
+    let (members, lost) = (evidence.members(), flags.list("lost"));
+    let is_named = flags.changed("initial-cluster") || flags.changed("initial-advertise-peer-urls");
+    let own = evidence
+        .member()
+        .or_else(|| members.list.values().find(|member| Some(member.name.as_str()) == name).cloned());
+    let own_id = own.as_ref().map(|own| own.id);
+    if let Some(member) =
+        own.filter(|member| !is_named && !member.name.is_empty() && !member.peer_urls.is_empty())
+        && let Ok(urls) = member.peer_urls.iter().map(|url| golang::Url::parse(url)).collect()
+    {
+        (options.members, options.name) = ([(member.name.clone(), urls)].into(), member.name);
+    }
+
+    // A snapshot, or a copy with a new address, is no concern of the old members.
+    let local = options.local_member()?;
+    let has_old_address = members.list.values().any(|member| member.peer_urls == local.peer_urls);
+    let is_of_member = options.snapshot.is_dir() || options.snapshot.ends_with("snap/db");
+    if is_in_place || has_old_address || is_of_member && !is_named {
+        if members.list.is_empty() && !evidence.is_only_voter() && lost.is_empty() {
+            return Err(failure(
+                "the files do not tell whether there are other members; if none runs, add --lost=all",
+            ));
+        }
+        others::refuse_living_quorum(&members, own_id, &lost)?;
+    }
+    if is_in_place && !is_named && own_id.is_none() {
+        return Err(failure(
+            "the files do not tell which member this is; add --name, --initial-cluster and --initial-advertise-peer-urls for it alone",
+        ));
+    }
+
+    // The old members know this address, and might take the result for their own cluster.
+    if let Ok(survivor) = evidence.survivor()
+        && survivor.members.list.len() > 1
+        && options.members.len() == 1
+        && survivor.member.peer_urls == local.peer_urls
+        && (!flags.changed("initial-cluster-token") || local.id == survivor.member.id)
+    {
+        options.identity = Some(others::exclude(survivor));
     }
     Ok(())
 }
@@ -130,12 +275,13 @@ fn object(key: &[u8]) -> Option<String> {
 }
 
 fn print(report: &Report, is_json: bool) {
-    let Report { verdict, keys, unchecked_values, revision, index, doubts, findings } = report;
+    let Report { verdict, keys, unchecked_values, revision, index, term, last_revision, doubts, findings } =
+        report;
     if is_json {
         let row = |(key, finding): (&Bytes, &Finding)| json!({"key": BASE64_STANDARD.encode(key), "key_text": String::from_utf8_lossy(key), "object": object(key), "finding": finding});
         let page = json!({
             "verdict": verdict, "keys": keys, "unchecked_values": unchecked_values, "revision": revision, "index": index,
-            "doubts": doubts, "findings": Vec::from_iter(findings.iter().map(row)),
+            "term": term, "last_revision": last_revision, "doubts": doubts, "findings": Vec::from_iter(findings.iter().map(row)),
         });
         return println!("{}", kubernetes::printable_line(page.to_string().as_bytes()));
     }
@@ -153,6 +299,7 @@ fn print(report: &Report, is_json: bool) {
         }
     }
     print_list(doubts.iter().cloned());
+    println!("The files end with term {term}, index {index}, revision {last_revision}.");
     let mut by_finding: BTreeMap<Finding, Vec<&Bytes>> = BTreeMap::new();
     findings.iter().for_each(|(key, finding)| by_finding.entry(*finding).or_default().push(key));
     for (finding, keys) in by_finding {

@@ -39,7 +39,7 @@ pub async fn show(source: &Source, past: &Past, request: Request) -> Result<Valu
             )
         }
         Decoded::Encrypted { .. } => (None, false),
-        Decoded::TooComplex => (None, true),
+        Decoded::TooComplex | Decoded::Unsupported(_) => (None, true),
         _ => (None, is_below_secrets || secrets::names_secret_kind(&kv.value)),
     };
     Ok(json!({

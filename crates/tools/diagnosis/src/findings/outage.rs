@@ -5,7 +5,8 @@ use super::Severity::{Critical, Warning};
 use super::{Finding, finding, quorum, responding};
 use crate::collect::{MemberResponses, Report};
 
-const SALVAGE: &str = "If no member has intact files, run `etcdutl salvage DATA-DIR --data-dir NEW-DIR`.";
+const SALVAGE: &str = "A member that does not start may still have the newest data: 'etcdutl salvage --dry-run' with its data \
+                       directory shows its term and index.";
 
 /// Returns the names of the members for which `holds` is true, if there are any.
 fn names(report: &Report, holds: impl Fn(&MemberResponses) -> bool) -> Option<String> {
@@ -14,10 +15,13 @@ fn names(report: &Report, holds: impl Fn(&MemberResponses) -> bool) -> Option<St
     Some(Vec::from_iter(found).join(", ")).filter(|names| !names.is_empty())
 }
 
-/// Returns the value of a flag on the command line of a member. It is empty for a flag without one.
+/// Returns the value of a flag of a member. Go etcd only tells its command line, where a value can be empty.
 fn flag(responses: &MemberResponses, name: &str) -> Option<String> {
     let page: Value =
         serde_json::from_str(&responses.pages.iter().find(|(name, _)| *name == "variables.json")?.1).ok()?;
+    if page["config"].is_object() {
+        return page["config"][name].as_str().filter(|value| !value.is_empty()).map(String::from);
+    }
     let mut words = page["cmdline"].as_array()?.iter().filter_map(Value::as_str);
     let word = words
         .find(|word| word.starts_with('-') && word.trim_start_matches('-').split('=').next() == Some(name))?;
@@ -30,11 +34,13 @@ fn flag(responses: &MemberResponses, name: &str) -> Option<String> {
     )
 }
 
-/// Like [`flag`], as a word for a shell. A member chooses the text, so it must have no special characters.
+/// Like [`flag`], as a word for a shell. A member chooses the text, so it must not end the quotes.
 fn word(responses: &MemberResponses, name: &str) -> Option<String> {
     flag(responses, name).map(|text| {
         if text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-:".contains(c)) {
             text
+        } else if text.chars().all(|c| c.is_alphanumeric() || "/._-: ?&=%+@,".contains(c)) {
+            format!("'{text}'")
         } else {
             name.to_uppercase()
         }
@@ -60,7 +66,7 @@ pub(super) fn no_response(report: &Report) -> Finding {
         format!(
             "Check that the members run, that --endpoints is right, and that this machine reaches them. A member that does not start \
              gives the reason in its last log line. Go etcd is also silent after a start without a quorum; if a majority is lost for \
-             good, stop it and run `etcdutl recover DATA-DIR`. {SALVAGE}"
+             good, stop it and see `etcdutl recover --help`. {SALVAGE}"
         )
     };
     finding(Critical, "No member responds.", advice)
@@ -101,6 +107,36 @@ pub(super) fn no_leader(report: &Report) -> String {
     )
 }
 
+/// Returns the arguments with which a rescue finds the files and the backup of a member.
+fn location(responses: &MemberResponses, wal_flag: &str) -> String {
+    if let Some(file) = word(responses, "config-file") {
+        return format!("--config-file={file}");
+    }
+    let mut arguments = word(responses, "data-dir").unwrap_or("DATA-DIR".into());
+    arguments += &option(responses, "wal-dir", wal_flag);
+    arguments += &option(responses, "backup-url", "backup-url");
+    arguments += &option(responses, "backup-key-file", "key-file");
+    arguments + &option(responses, "backup-cloud-metadata", "cloud-metadata")
+}
+
+/// Returns a setting of the member as the flag `as_name`, or nothing.
+fn option(responses: &MemberResponses, name: &str, as_name: &str) -> String {
+    word(responses, name)
+        .filter(|value| value != "false")
+        .map_or(String::new(), |value| format!(" --{as_name}={value}"))
+}
+
+/// Returns the advice for a cluster in which all members that respond are damaged.
+pub(super) fn salvage(report: &Report) -> String {
+    let command = |(member, responses): (&crate::collect::MemberReport, _)| {
+        format!("`etcdutl salvage {} --dry-run` for {}", location(responses, "old-wal-dir"), member.name)
+    };
+    format!(
+        "No member that responds is intact. Stop them, run {}, and go on with the newest result, or restore a backup. A restart may be refused.",
+        Vec::from_iter(responding(report).map(command)).join(" and ")
+    )
+}
+
 /// Compares the logs of the survivors and the backup.
 fn last_resort(report: &Report) -> String {
     let end = |MemberResponses { details, status, .. }: &MemberResponses| {
@@ -114,10 +150,15 @@ fn last_resort(report: &Report) -> String {
             .filter(|(_, responses)| !responses.status.errors.iter().any(|error| error == super::DAMAGED))
     };
     let Some((member, best)) = intact().max_by_key(|(_, responses)| end(responses)) else {
-        return SALVAGE.into();
+        return format!("{} {SALVAGE}", salvage(report));
     };
-    let mut ends = Vec::from_iter(intact().map(|(member, responses)| {
-        format!("{} has term {}, index {}", member.name, end(responses).0, end(responses).1)
+    let mut ends = Vec::from_iter(responding(report).map(|(member, responses)| {
+        let ((term, index), revision) =
+            (end(responses), responses.status.header.map(|header| header.revision));
+        let revision = revision.map_or(String::new(), |revision| format!(", revision {revision}"));
+        let damage =
+            if intact().any(|(other, _)| other.name == member.name) { "" } else { ", but needs salvage" };
+        format!("{} has term {term}, index {index}{revision}{damage}", member.name)
     }));
     let backup =
         responding(report).filter_map(|(_, responses)| responses.details["backup"]["index"].as_u64()).max();
@@ -125,43 +166,49 @@ fn last_resort(report: &Report) -> String {
         if index > 0 {
             format!("the backup has index {index}")
         } else {
-            "the backup was not read; see `etcdutl backup list`".into()
+            "the backup was not read; see 'etcdutl backup list'".into()
         }
     }));
-    let required = |name: &str| word(best, name).unwrap_or(name.to_uppercase());
-    let optional = |name: &str, as_name: &str| {
-        word(best, name).map_or(String::new(), |value| format!(" --{as_name}={value}"))
-    };
-    let (dir, wal_dir) = (required("data-dir"), optional("wal-dir", "wal-dir"));
-    let command =
-        if backup > Some(end(best).1) {
-            let (name, url) = (required("name"), required("initial-advertise-peer-urls"));
-            // The directories may be mount points. Nothing moves before the restore has succeeded.
-            let dirs = Vec::from_iter(
-                [("wal-dir", word(best, "wal-dir")), ("data-dir", Some(dir))]
-                    .into_iter()
-                    .filter_map(|(flag, dir)| Some((flag, dir?.trim_end_matches('/').to_owned()))),
-            );
-            let targets = String::from_iter(dirs.iter().map(|(flag, dir)| format!(" --{flag}={dir}/.new")));
-            let moves = String::from_iter(dirs.iter().map(|(flag, dir)| {
-let files = if *flag == "wal-dir" { "*.wal" } else { "member" };
-format!(" && mv {dir}/{files} $(mktemp -d {dir}/before-restore-XXXX) && mv {dir}/.new/{files} {dir}")
-}));
-            format!(
-                "etcdutl backup restore {}{}{targets} --name={name} --initial-cluster={name}={url} \
-             --initial-advertise-peer-urls={url} --initial-cluster-token=restored-{}{moves}",
-                required("backup-url"),
-                optional("backup-key-file", "key-file"),
-                end(best).1
-            )
-        } else {
-            format!("etcdutl recover {dir}{wal_dir}")
-        };
+    let trust = if backup > Some(end(best).1) { " --trust-backup" } else { "" };
+    let command = format!("etcdutl recover {}{trust}", location(best, "wal-dir"));
+    // A damaged member may have more than any intact one.
+    let ahead = responding(report).filter(|(_, responses)| end(responses) > end(best)).map(|(member, responses)| {
+        let location = location(responses, "old-wal-dir");
+        format!("{} has later entries than any intact member, so first see what 'etcdutl salvage {location} --dry-run' finds there. ", member.name)
+    });
     format!(
-        "If they are lost for good ({}), stop all members, run `{command}` on the machine of {}, and start that member.",
+        "{SALVAGE} {}If the others are lost for good, and not merely unreachable ({}), stop all members, run `{command}` on the machine of {}, and start that member.",
+        String::from_iter(ahead),
         ends.join("; "),
         member.name
     )
+}
+
+/// Finds members that doubt their own history, and endpoints that belong to no member.
+pub(super) fn strays(report: &Report) -> Vec<Finding> {
+    let mut found = Vec::new();
+    for (member, responses) in responding(report) {
+        let reason = responses.details["reason"].as_str().unwrap_or_default();
+        let text = ["CONFLICT: ", "LOST ENTRIES: "].iter().find_map(|prefix| reason.strip_prefix(prefix));
+        if let Some((problem, advice)) = text.and_then(|text| text.split_once(". ")) {
+            found.push(finding(Critical, format!("{} says: {problem}.", member.name), format!("{advice}.")));
+        }
+    }
+    for (endpoint, error) in &report.strays {
+        found.push(match error {
+            Some(error) => finding(
+                Warning,
+                format!("No response from {endpoint}, which is no known member: {error}."),
+                "Correct --endpoints. If a rescue has removed that member, keep its files until you know that they have no later writes.",
+            ),
+            None => finding(
+                Critical,
+                format!("{endpoint} responds, but belongs to another cluster."),
+                "Clients with these endpoints are split. Run this command for each side, and stop the one with the wrong data.",
+            ),
+        });
+    }
+    found
 }
 
 /// Finds flags that will cause an outage.

@@ -47,6 +47,7 @@ fn healthy_report() -> Report {
         time: SystemTime::UNIX_EPOCH,
         members,
         list_error: None,
+        strays: Vec::new(),
         login_error: None,
         hash_revision: 9,
         public: None,

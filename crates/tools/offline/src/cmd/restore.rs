@@ -1,5 +1,6 @@
 //! `etcdutl snapshot restore`: flags, output and signals around the crate `restore`.
 
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::thread::JoinHandle;
 
@@ -14,7 +15,7 @@ use signal_hook::iterator::Signals;
 use store::Member;
 
 use crate::progress::{self, Progress};
-use crate::{Command, file, log};
+use crate::{Command, file, log, settings};
 
 const CALLER: &str = "cmd/restore.rs";
 
@@ -29,6 +30,7 @@ pub static COMMAND: Command = Command {
 
 /// The flags that describe the new member.
 pub const FLAGS: &[Flag] = &[
+    settings::CONFIG_FILE,
     flag("data-dir", Kind::Text, "", "data directory to create (default NAME.etcd)"),
     flag("wal-dir", Kind::Text, "", "WAL directory to create (default: in the data directory)"),
     flag(
@@ -66,12 +68,38 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
     if (flags.uint("bump-revision") > 0) != flags.is_on("mark-compacted") {
         return Err(Failure::args("--mark-compacted required if --revision-bump > 0"));
     }
-    execute(&options(file::path(arg), flags)?, None)
+    let (flags, _) = settings::complete(flags)?;
+    execute(&options(file::path(arg), &flags)?, &flags, None)
 }
 
 /// Runs a restore that a signal cancels, and reports its progress.
-pub fn execute(options: &Options, build: Option<Build<'_>>) -> Result<(), Failure> {
-    execute_with(options, build, |_| true)
+pub fn execute(options: &Options, flags: &Flags, build: Option<Build<'_>>) -> Result<(), Failure> {
+    // A directory that was prepared for the member shows its user. So does the parent of the one that it is set up with.
+    let places = options.data_dir.ancestors().take(if flags.changed("config-file") { 2 } else { 1 });
+    let owner = places.flat_map(Path::metadata).next();
+    execute_with(options, build, |_| true)?;
+    if flags.changed("config-file") {
+        eprintln!(
+            "The new cluster is {}. Each member must be restored with this same list. The files of members that have joined \
+             later have other lists, so pass --initial-cluster in that case.",
+            flags.text("initial-cluster")
+        );
+    }
+    let is_root = rustix::process::geteuid().is_root();
+    if flags.changed("config-file") && is_root && owner.as_ref().is_none_or(|owner| owner.uid() == 0) {
+        eprintln!(
+            "Warning: root owns the new files. Unless the member runs as root, run: chown -R USER: {:?}",
+            options.data_dir
+        );
+    }
+    if let Some(owner) = owner {
+        options
+            .wal_dir
+            .iter()
+            .chain([&options.data_dir])
+            .try_for_each(|dir| settings::inherit_owner(dir, &owner))?;
+    }
+    Ok(())
 }
 
 /// Like [`execute`], without etcd's log lines.
@@ -173,19 +201,21 @@ fn report(event: Event<'_>, options: &Options, bar: &mut Option<Progress>) {
         Event::Copied { bytes } => bar.iter().for_each(|bar| bar.add(bytes)),
         Event::CheckStarted { total_bytes } => *bar = Some(file::scan("checking pages", total_bytes)),
         Event::CopyFinished | Event::CheckFinished => *bar = None,
-        Event::ApplyingLog { dir, entries, problem } => {
-            let dir = ("wal-dir", dir.display().to_string().into());
-            if entries > 0 {
-                log::info(
-                    CALLER,
-                    "applying the log beside the database",
-                    &[dir.clone(), ("entries", entries.into())],
-                );
-            }
-            if let Some(problem) = problem {
-                let text = "the restored data may lack the last writes; for Kubernetes, use --bump-revision and --mark-compacted";
-                log::warn(CALLER, text, &[dir, ("reason", problem.into())]);
-            }
+        Event::Doubt { text } => {
+            let warning = "the restored data may lack the last writes; for Kubernetes, use --bump-revision and --mark-compacted";
+            let dir = options.snapshot.parent().unwrap_or(&options.snapshot).with_file_name("wal");
+            log::warn(
+                CALLER,
+                warning,
+                &[("wal-dir", dir.display().to_string().into()), ("reason", text.into())],
+            );
+        }
+        Event::ApplyingLog { dir, entries } => {
+            let fields = [("wal-dir", dir.display().to_string().into()), ("entries", entries.into())];
+            log::info(CALLER, "applying the log beside the database", &fields);
+        }
+        Event::BetterSource { text } => {
+            log::warn(CALLER, "there is a better source", &[("reason", text.into())])
         }
         Event::RemovingMembers => {
             log::info(CALLER, "Trimming membership information from the backend...", &[])

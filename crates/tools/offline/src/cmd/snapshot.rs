@@ -64,6 +64,7 @@ fn status(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
 impl Status {
     fn of(path: &Path, flags: &Flags) -> Result<Status, Failure> {
         let tx = file::read_checked(path, flags)?.read();
+        file::mention_better_source(path);
         let version = tx.get(Bucket::Meta, schema::meta::STORAGE_VERSION)?.unwrap_or_default();
         let mut status = Status {
             hash: 0,

@@ -46,6 +46,14 @@ pub async fn run(plan: &mut Plan, past: &State, present: &State, options: &Optio
     if plan.writes().any(|step| step.action == Action::Delete && step.object.is_some()) {
         plan.warnings.push("objects are deleted without their finalizers; prefer `kubectl delete`".into());
     }
+    if plan.writes().any(|step| {
+        step.action != Action::Delete && step.object.as_ref().is_some_and(|facts| facts.has_node_port())
+    }) {
+        plan.warnings.push(
+        "for some minutes, the API server can give the node ports of reverted Services to others; restart one API server \
+             right afterwards, or create no Services for 5 minutes".into(),
+    );
+    }
     failed.into_iter().next().map_or(Ok(()), Err)
 }
 

@@ -86,6 +86,10 @@ pub struct Reference {
 }
 
 impl Object {
+    /// Node ports are the only allocations that are numbers.
+    pub(super) fn has_node_port(&self) -> bool {
+        self.allocations.iter().any(|text| text.parse::<u16>().is_ok())
+    }
     pub fn has_several_owners(&self) -> bool {
         self.owners.len() > 1
     }
@@ -102,7 +106,7 @@ impl Object {
             Decoded::Encrypted { provider, version, key_name } => {
                 return undecoded(Form::Encrypted, format!("{provider}:{version}:{key_name}"));
             }
-            Decoded::TooComplex => return undecoded(Form::Opaque, String::new()),
+            Decoded::TooComplex | Decoded::Unsupported(_) => return undecoded(Form::Opaque, String::new()),
             Decoded::Damaged(_) => return undecoded(Form::Damaged, String::new()),
             Decoded::Cbor | Decoded::Json(_) | Decoded::Plain(_) => return None,
         };

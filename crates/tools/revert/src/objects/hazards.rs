@@ -1,5 +1,5 @@
 //! The writes after which Kubernetes deletes something, runs it a second time, or gives it out twice, as far as the two
-//! values of the key tell. docs/revert.md has them as a table.
+//! values of the key tell. docs/revert.md lists the common cases.
 use kubernetes::registry::{CLAIMS, NODES, Place, SYSTEM_NAMESPACES, VOLUMES};
 use proto::mvccpb::KeyValue;
 

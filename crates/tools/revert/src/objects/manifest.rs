@@ -50,6 +50,7 @@ impl Plan {
                     each(format!("---\n{}", Decoded::Object(object)));
                     continue;
                 }
+                Decoded::Unsupported(_) => "an unsupported compression; revert it without -w yaml",
                 Decoded::TooComplex => "too many fields to decode; revert it without -w yaml",
                 _ => "encrypted, or no object of a known kind; revert it without -w yaml",
             };

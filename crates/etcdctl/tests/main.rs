@@ -1,0 +1,12 @@
+//! The program `etcdctl` against real members.
+
+mod clusters;
+mod compare;
+mod console;
+mod decode;
+mod diagnosis;
+mod discovery;
+mod guides;
+mod input;
+mod recovery;
+mod tls;

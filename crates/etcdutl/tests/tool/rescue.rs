@@ -1,0 +1,279 @@
+//! The commands that logs and `diagnostic` print, run as printed on supervised clusters that have lived.
+
+use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
+
+use cluster::lived::{Lived, PREFIX};
+use cluster::{Cluster, Setup, process};
+
+use super::fixture::{balsa, etcdctl, etcdutl};
+
+const SETUPS: [&str; 2] = ["supervised,aged,kubeadm", "supervised,aged,init,wal-dir,mounts"];
+
+struct Site {
+    cluster: Cluster,
+    dir: tempfile::TempDir,
+}
+
+fn until<T>(mut attempt: impl FnMut() -> Result<T, String>) -> T {
+    let start = std::time::Instant::now();
+    loop {
+        match attempt() {
+            Ok(found) => return found,
+            Err(error) => assert!(start.elapsed() < cluster::WAIT_MAX, "{error}"),
+        }
+        std::thread::sleep(std::time::Duration::from_millis(200));
+    }
+}
+
+impl Site {
+    fn start(traits: &str, has_backup: bool) -> Option<Site> {
+        let lived: Lived = traits.parse().unwrap();
+        if let Some((missing, reason)) = lived.impossible(&[balsa()]).pop() {
+            cluster::skip::not_permitted(format!("{missing} {reason}"));
+            return None;
+        }
+        let dir = tempfile::tempdir().unwrap();
+        let backup = format!(
+            "--backup-url=file://{}/backup --backup-unencrypted --backup-interval=1s",
+            dir.path().display()
+        );
+        let flags = backup.split(' ').filter(|_| has_backup).map(String::from).collect();
+        let cluster = Cluster::start(Setup { flags, ..Setup::lived(&balsa(), &lived, dir.path()) }).unwrap();
+        Some(Site { cluster, dir })
+    }
+
+    /// Runs a script, and answers its question.
+    fn sh(&self, script: &str) -> Result<String, String> {
+        let path = [etcdutl().with_file_name(""), etcdctl().with_file_name(""), PathBuf::from("/usr/bin")];
+        let mut command = process::command("sh");
+        command.args(["-c", script]).env("PATH", std::env::join_paths(path).unwrap()).current_dir(&self.dir);
+        command.env("XDG_STATE_HOME", self.dir.path());
+        process::run_with_input(command.envs(self.cluster.client_variables()), "y\n")
+    }
+
+    fn write_last(&self, at: usize) {
+        until(|| {
+            self.sh(&format!(
+                "ETCDCTL_ENDPOINTS={} etcdctl put last write",
+                self.cluster.members[at].client_url()
+            ))
+        });
+    }
+
+    /// Returns the command in the line of `diagnostic` that has `cause`.
+    fn advice(&self, cause: &str) -> String {
+        let line = until(|| self.sh(&format!("etcdctl diagnostic --command-timeout=2s | grep '{cause}'")));
+        line.split('`').nth(1).unwrap().into()
+    }
+
+    /// Returns the command in the log of a member that begins with `start`.
+    fn logged(&self, at: usize, start: &str) -> String {
+        until(|| {
+            let log = std::fs::read_to_string(&self.cluster.members[at].log).unwrap();
+            let command = log.find(start).and_then(|at| log[at..].split(['\'', '"']).next());
+            command.map(String::from).ok_or(format!("no advice in {log}"))
+        })
+    }
+
+    /// Zeroes the first `bytes` of the first member's database, leaves it to its supervisor, and returns the command in its log.
+    fn damage(&mut self, bytes: usize) -> String {
+        self.cluster.members.iter_mut().for_each(cluster::Member::kill);
+        let has_others = self.cluster.members.len() > 1;
+        let member = &mut self.cluster.members[0];
+        // A repair would look for the others for a minute.
+        member.flags.extend(has_others.then(|| "--auto-repair=false".into()));
+        let file = std::fs::File::options().write(true).open(member.data_dir.join("member/snap/db")).unwrap();
+        file.write_all_at(&vec![0; bytes.min(file.metadata().unwrap().len() as usize)], 0).unwrap();
+        self.cluster.spawn(0).unwrap();
+        self.logged(0, "etcdutl salvage /")
+    }
+
+    fn wait_backed_up(&self, at: usize) {
+        until(|| self.sh("etcdutl backup verify file://$PWD/backup"));
+        until(|| {
+            self.write_last(at);
+            self.sh("etcdutl backup log file://$PWD/backup | grep -w last")
+        });
+    }
+
+    /// Checks that each member in `all` has all data.
+    fn assert_served(&self, all: std::ops::Range<usize>) {
+        let expected =
+            String::from_iter(self.cluster.old_keys.iter().map(|(key, value)| format!("{key}\n{value}\n")));
+        for member in &self.cluster.members[all] {
+            let get = |what: &str| {
+                until(|| self.sh(&format!("ETCDCTL_ENDPOINTS={} etcdctl get {what}", member.client_url())))
+            };
+            assert_eq!(get("last").trim(), "last\nwrite");
+            assert!(get(&format!("--prefix {PREFIX}")).trim() == expected.trim());
+        }
+    }
+
+    /// Lets all machines boot. Only the first may serve, with all data.
+    fn assert_rescued(mut self) {
+        self.cluster.members[0].kill();
+        self.cluster.restart(0).unwrap();
+        for at in 1..self.cluster.members.len() {
+            self.cluster.spawn(at).unwrap();
+            let member = &mut self.cluster.members[at];
+            assert!(until(|| member.take_restarts().pop().ok_or("an old member runs".into())).success());
+            member.kill();
+        }
+        self.assert_served(0..1);
+    }
+}
+
+#[test]
+fn survivor_is_recovered_also_by_a_second_run() {
+    for mut site in SETUPS.iter().filter_map(|traits| Site::start(traits, false)) {
+        site.write_last(0);
+        site.cluster.members[1..].iter_mut().for_each(cluster::Member::kill);
+        let command = site.advice("quorum is lost");
+        site.cluster.members[0].kill();
+        // This directory stops the exchange after the new database is in place, and before the new log is.
+        let obstacle = site.cluster.members[0].wal_path().join("rescue.part");
+        std::fs::create_dir(&obstacle).unwrap();
+        assert!(site.sh(&command).unwrap_err().contains("run the command again"));
+        site.cluster.spawn(0).unwrap();
+        until(|| site.sh(&format!("grep 'if it was interrupted' {}", site.cluster.members[0].log.display())));
+        std::fs::remove_dir(obstacle).unwrap();
+        site.sh(&command).unwrap();
+        site.assert_rescued();
+    }
+}
+
+#[test]
+fn stale_survivor_gets_the_data_of_the_backup() {
+    for mut site in SETUPS.iter().filter_map(|traits| Site::start(traits, true)) {
+        until(|| site.sh("etcdutl backup verify file://$PWD/backup"));
+        site.cluster.members[0].kill();
+        until(|| {
+            site.write_last(1);
+            site.sh("etcdutl backup log file://$PWD/backup | grep -w last")
+        });
+        site.cluster.members.iter_mut().for_each(cluster::Member::kill);
+        site.cluster.spawn(0).unwrap();
+        let command = site.advice("the backup has index");
+        site.cluster.members[0].kill();
+        assert!(
+            site.sh(&command.replace("--trust-backup", "< /dev/null"))
+                .unwrap_err()
+                .contains("nothing was changed")
+        );
+        site.sh(&format!("{command} < /dev/null")).unwrap();
+        site.assert_rescued();
+    }
+}
+
+#[test]
+fn only_member_is_salvaged_while_its_supervisor_restarts_it() {
+    for mut site in SETUPS.iter().filter_map(|traits| Site::start(&format!("{traits},one"), false)) {
+        site.write_last(0);
+        let command = site.damage(8192);
+        if let Err(refusal) = site.sh(&command) {
+            // The entry that has turned authentication off may be purged.
+            assert!(refusal.contains("--accept-loss"), "{refusal}");
+            site.sh(&format!("{command} --without-auth")).unwrap();
+        }
+        site.assert_rescued();
+    }
+}
+
+#[test]
+fn damaged_member_is_salvaged_only_when_the_others_are_down() {
+    for mut site in SETUPS.iter().filter_map(|traits| Site::start(traits, false)) {
+        site.write_last(0);
+        let preview = site.damage(8192);
+        assert!(site.sh(&preview).unwrap().contains("The files end with term"));
+        let command = preview.replace("--dry-run", "--in-place --accept-loss");
+        let other = &site.cluster.members[1];
+        let living = std::net::TcpListener::bind((other.address, other.peer_port)).unwrap();
+        assert!(site.sh(&command).unwrap_err().contains("other members are running"));
+        drop(living);
+        site.sh(&command).unwrap();
+        site.assert_rescued();
+    }
+}
+
+#[test]
+fn only_member_gets_its_database_from_the_backup_and_its_last_writes_from_the_log() {
+    for mut site in SETUPS.iter().filter_map(|traits| Site::start(&format!("{traits},one"), true)) {
+        site.wait_backed_up(0);
+        site.sh("etcdctl put after backup").unwrap();
+        let command = site.damage(usize::MAX);
+        site.sh(&command).or_else(|_| site.sh(&format!("{command} --accept-loss --without-auth"))).unwrap();
+        // A second run must not prefer the backup to the result of the first.
+        site.cluster.members[0].kill();
+        site.sh(&format!("{command} --accept-loss --without-auth")).unwrap();
+        site.cluster.restart(0).unwrap();
+        assert_eq!(until(|| site.sh("etcdctl get after")).trim(), "after\nbackup");
+        site.assert_rescued();
+    }
+}
+
+#[test]
+fn salvage_takes_a_newer_backup_unless_it_still_grows() {
+    for mut site in SETUPS.iter().filter_map(|traits| Site::start(traits, true)) {
+        site.cluster.members[0].kill();
+        site.wait_backed_up(1);
+        let member = &site.cluster.members[0];
+        let preview = format!(
+            "etcdutl salvage {} --old-wal-dir={} --backup-url=file://$PWD/backup",
+            member.data_dir.display(),
+            member.wal_path().display()
+        );
+        // The others seem lost, and go on writing.
+        let names = Vec::from_iter(site.cluster.members[1..].iter().map(|member| member.name.as_str()));
+        let writer =
+            format!("ETCDCTL_ENDPOINTS={} etcdctl put last write", site.cluster.members[1].client_url());
+        let beside_writes = format!(
+            "while {writer} > /dev/null; do sleep 0.2; done & {preview} --in-place --accept-loss --lost={}; \
+             status=$?; kill $!; exit $status",
+            names.join(",")
+        );
+        assert!(site.sh(&beside_writes).unwrap_err().contains("the backup still grows"));
+
+        let command = site.damage(8192);
+        assert!(site.sh(&command).unwrap().contains("The data is that of the backup"));
+        site.sh(&command.replace("--dry-run", "--in-place --accept-loss")).unwrap();
+        site.assert_rescued();
+    }
+}
+
+#[test]
+fn member_without_its_files_is_replaced() {
+    let Some(mut site) = Site::start(SETUPS[1], false) else { return };
+    site.write_last(0);
+    site.cluster.members[2].erase().unwrap();
+    site.cluster.spawn(2).unwrap();
+    let command = site.logged(2, "etcdctl member replace");
+    until(|| site.sh(&command));
+    site.assert_served(0..3);
+}
+
+#[test]
+fn rebuilt_machines_get_the_data_of_the_backup() {
+    let Some(mut site) = Site::start(&format!("{},one", SETUPS[1]), true) else { return };
+    site.wait_backed_up(0);
+    site.cluster.members[0].erase().unwrap();
+    site.cluster.spawn(0).unwrap();
+    let command = site.logged(0, "etcdutl backup restore");
+    site.cluster.members[0].kill();
+    site.sh(&command).unwrap();
+    site.assert_rescued();
+}
+
+#[test]
+fn only_member_without_its_log_is_salvaged() {
+    for mut site in SETUPS.iter().filter_map(|traits| Site::start(&format!("{traits},one"), false)) {
+        site.write_last(0);
+        site.cluster.members[0].stop().unwrap();
+        site.sh(&format!("rm {}/*", site.cluster.members[0].wal_path().display())).unwrap();
+        site.cluster.spawn(0).unwrap();
+        let command = site.logged(0, "etcdutl salvage /");
+        assert!(site.sh(&command).unwrap_err().contains("--accept-loss"));
+        site.sh(&format!("{command} --accept-loss --without-auth")).unwrap();
+        site.assert_rescued();
+    }
+}

@@ -1,0 +1,140 @@
+//! Lets a tool work like the member that it serves: with the settings of its file, and with its owner.
+
+use std::os::unix::fs::{MetadataExt, lchown};
+use std::path::Path;
+use std::{fs, io};
+
+use cli::failure::Failure;
+use cli::flag::{Flag, flag};
+use cli::{Flags, Kind};
+use golang::yaml::{self, Node};
+
+/// The flag that [`complete`] reads.
+pub const CONFIG_FILE: Flag =
+    flag("config-file", Kind::Text, "", "configuration file of the member, for the flags that are not given");
+
+/// Keys of the file that have the name of their flag in a restore.
+pub const IDENTITY: [&str; 4] =
+    ["name", "initial-cluster", "initial-cluster-token", "initial-advertise-peer-urls"];
+
+/// The settings at the top level of `--config-file`. Empty without that flag.
+pub struct MemberSettings(Vec<(String, String)>);
+
+impl MemberSettings {
+    /// Reads the file.
+    pub fn read(flags: &Flags) -> Result<MemberSettings, Failure> {
+        let path = flags.text("config-file");
+        if path.is_empty() {
+            return Ok(MemberSettings(Vec::new()));
+        }
+        let invalid = |what: String| {
+            Failure::args(format!(
+                "{path}: {what}; name the --config-file of the member, as a user who may read it"
+            ))
+        };
+        let bytes = fs::read(path).map_err(|error| invalid(error.to_string()))?;
+        let document = yaml::decode(bytes).and_then(|text| yaml::parse(&text));
+        let Node::Map(entries) =
+            document.map_err(|error| invalid(format!("line {}: {}", error.line, error.reason)))?.root
+        else {
+            return Err(invalid(
+                "it has no settings; each needs a plain space after its colon, not a no-break space".into(),
+            ));
+        };
+        let pairs =
+            entries.into_iter().filter_map(|entry| Some((entry.key.to_lowercase(), text_of(entry.value)?)));
+        let settings = MemberSettings(pairs.collect());
+        settings
+            .get("data-dir")
+            .or(settings.get("name"))
+            .ok_or_else(|| invalid("it has neither data-dir nor name".into()))?;
+        Ok(settings)
+    }
+
+    /// Returns the value of a key. As in the server, the last one counts.
+    pub fn get(&self, key: &str) -> Option<&str> {
+        self.0
+            .iter()
+            .rfind(|(known, _)| known == key)
+            .map(|(_, value)| value.as_str())
+            .filter(|value| !value.is_empty())
+    }
+
+    /// Returns the data directory of the member.
+    pub fn data_dir(&self) -> Option<String> {
+        self.get("data-dir").map(str::to_owned).or_else(|| Some(format!("{}.etcd", self.get("name")?)))
+    }
+
+    /// Gives the flags for the backup their values, as [`MemberSettings::fill`] does.
+    pub fn fill_backup(&self, flags: &mut Flags) -> Result<(), Failure> {
+        self.fill(flags, "backup-url", "backup-url")?;
+        self.fill(flags, "key-file", "backup-key-file")?;
+        self.fill(flags, "cloud-metadata", "backup-cloud-metadata")
+    }
+
+    /// Gives the flag `name` the value of `key`, unless it is set or unknown.
+    pub fn fill(&self, flags: &mut Flags, name: &str, key: &str) -> Result<(), Failure> {
+        match (flags.by_name(name), self.get(key)) {
+            (Some(flag), Some(value)) if !flags.changed(name) => {
+                flags.set(flag, value).map_err(|error| Failure::args(format!("{key}: {error}")))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+fn text_of(node: Node) -> Option<String> {
+    match node {
+        Node::Text(text) => Some(text),
+        Node::Bool(value) => Some(value.to_string()),
+        Node::Int(value) => Some(value.to_string()),
+        Node::Float(value) => Some(value.to_string()),
+        Node::List(items) => Some(Vec::from_iter(items.into_iter().filter_map(text_of)).join(",")),
+        Node::Null | Node::Map(_) => None,
+    }
+}
+
+/// Returns the flags with all values that `--config-file` has for them.
+pub fn complete(flags: &Flags) -> Result<(Flags, MemberSettings), Failure> {
+    let (settings, mut flags) = (MemberSettings::read(flags)?, flags.clone());
+    for key in IDENTITY.into_iter().chain(["data-dir", "wal-dir"]) {
+        settings.fill(&mut flags, key, key)?;
+    }
+    settings.fill_backup(&mut flags)?;
+    // A file without a list describes a cluster of one.
+    if let Some(list) = flags
+        .by_name("initial-cluster")
+        .filter(|list| flags.changed("config-file") && !flags.changed(list.name))
+    {
+        let urls = flags.text("initial-advertise-peer-urls").split(',');
+        let alone = Vec::from_iter(urls.map(|url| format!("{}={url}", flags.text("name")))).join(",");
+        flags.set(list, &alone).map_err(Failure::args)?;
+    }
+    Ok((flags, settings))
+}
+
+/// Gives new files the owner of `old`, so that the member can open what root has written.
+pub fn inherit_owner(path: &Path, old: &fs::Metadata) -> io::Result<()> {
+    match change_owner(path, old) {
+        // Root in a container may lack the capability.
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+            let (user, group) = (old.uid(), old.gid());
+            eprintln!(
+                "Warning: root owns the new files. Unless the member runs as root, run: chown -R {user}:{group} {path:?}"
+            );
+            Ok(())
+        }
+        changed => changed,
+    }
+}
+
+fn change_owner(path: &Path, old: &fs::Metadata) -> io::Result<()> {
+    if old.uid() == 0 || !rustix::process::geteuid().is_root() || path.ends_with("lost+found") {
+        return Ok(());
+    }
+    let own = fs::symlink_metadata(path)?;
+    if own.is_dir() {
+        fs::read_dir(path)?.try_for_each(|entry| change_owner(&entry?.path(), old))?;
+    }
+    if own.uid() == 0 { lchown(path, Some(old.uid()), Some(old.gid())) } else { Ok(()) }
+}

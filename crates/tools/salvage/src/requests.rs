@@ -1,0 +1,108 @@
+//! What the entries of a log ask for. Whether they have succeeded is another question.
+use std::ops::Bound;
+
+use bytes::Bytes;
+use prost::Message;
+use proto::etcdserverpb::compare::{CompareResult, TargetUnion};
+use proto::etcdserverpb::request_op::Request;
+use proto::etcdserverpb::{self as pb, InternalRaftRequest};
+use raft::Entry;
+
+use crate::evidence::Tree;
+use crate::keys::{decode, hash};
+
+/// When an operation takes effect.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Condition {
+    Always,
+    /// If its key has this revision, or does not exist for 0.
+    Revision(i64),
+    Unknown,
+}
+
+/// Returns the puts and deletions of a request.
+pub fn operations(request: InternalRaftRequest) -> Vec<(Request, Condition)> {
+    let own = request.put.map(Request::RequestPut).or(request.delete_range.map(Request::RequestDeleteRange));
+    let (mut rest, mut found) = (
+        Vec::from_iter(own.or(request.txn.map(Request::RequestTxn)).map(|own| (own, Condition::Always))),
+        Vec::new(),
+    );
+    while let Some((operation, outer)) = rest.pop() {
+        let Request::RequestTxn(txn) = operation else {
+            found.push((operation, outer));
+            continue;
+        };
+        rest.extend(txn.failure.into_iter().filter_map(|op| Some((op.request?, Condition::Unknown))));
+        for operation in txn.success.into_iter().rev().filter_map(|op| op.request) {
+            let inner = if outer == Condition::Always {
+                condition(&txn.compare, &operation)
+            } else {
+                Condition::Unknown
+            };
+            rest.push((operation, inner));
+        }
+    }
+    found
+}
+
+/// Returns whether the log has the last puts of a tree, before the entry that the tree claims to have reached.
+pub fn leads_to(log: &wal::Wreck, tree: &Tree) -> bool {
+    const COMPARED_PUTS: usize = 4;
+    let mut last = Vec::new();
+    tree.file.walk(&tree.root, backend::Bucket::Key, &mut |record| {
+        last.extend(decode(&record).filter(|(_, kv)| kv.version > 0).map(|(_, kv)| hash(&kv.key, &kv.value)));
+        last.drain(..last.len().saturating_sub(COMPARED_PUTS));
+    });
+    let has_puts = !last.is_empty();
+    let entries = log.entries_after(0).take_while(|entry| entry.index.0 <= tree.index);
+    for (operation, _) in
+        entries.flat_map(|entry| InternalRaftRequest::decode(entry.data)).flat_map(operations)
+    {
+        if let Request::RequestPut(put) = operation
+            && last.first() == Some(&hash(&put.key, &put.value))
+        {
+            last.remove(0);
+        }
+    }
+    has_puts && last.is_empty()
+}
+
+fn condition(compares: &[pb::Compare], operation: &Request) -> Condition {
+    let key = match operation {
+        Request::RequestPut(put) => Some(&put.key),
+        Request::RequestDeleteRange(delete) if delete.range_end.is_empty() => Some(&delete.key),
+        _ => None,
+    };
+    match compares {
+        [] => Condition::Always,
+        [only]
+            if Some(&only.key) == key
+                && only.range_end.is_empty()
+                && only.result() == CompareResult::Equal =>
+        {
+            match only.target_union {
+                Some(TargetUnion::ModRevision(revision)) => Condition::Revision(revision),
+                Some(TargetUnion::CreateRevision(0) | TargetUnion::Version(0)) => Condition::Revision(0),
+                _ => Condition::Unknown,
+            }
+        }
+        _ => Condition::Unknown,
+    }
+}
+
+/// Returns the readable entries after `index` that are requests.
+pub fn after(log: &wal::Wreck, index: u64) -> impl Iterator<Item = (Entry, InternalRaftRequest)> {
+    let entries = log.entries_after(index).filter(|entry| !entry.changes_members());
+    entries
+        .filter_map(|entry| InternalRaftRequest::decode(&entry.data[..]).ok().map(|request| (entry, request)))
+}
+
+/// Returns the keys that a deletion covers.
+pub fn bounds(delete: &pb::DeleteRangeRequest) -> (Bound<Bytes>, Bound<Bytes>) {
+    let end = match delete.range_end[..] {
+        [] => Bound::Included(delete.key.clone()),
+        [0] => Bound::Unbounded,
+        _ => Bound::Excluded(delete.range_end.clone().max(delete.key.clone())),
+    };
+    (Bound::Included(delete.key.clone()), end)
+}
