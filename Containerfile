@@ -1,4 +1,4 @@
-# Builds the image from source: docker build -f Containerfile -t balsa:0.1.1 -t balsa:3.7.1-balsa.0.1.1 .
+# Builds the image from source: docker build -f Containerfile -t balsa:0.1.2 -t localhost/balsa/etcd:3.7.1-balsa.0.1.2 .
 # `cargo xtask dist` builds one with the same layout and settings, without Docker.
 FROM docker.io/library/rust:1-bookworm AS build
 WORKDIR /src
@@ -7,6 +7,8 @@ COPY . .
 RUN host=$(rustc --print=host-tuple) \
     && RUSTFLAGS=-Ctarget-feature=+crt-static cargo build --release --locked --target "$host" \
         --package balsa-server --package balsa-etcdctl --package balsa-etcdutl \
+    && install -D -m 644 -t /out/doc LICENSE \
+    && cargo xtask notices > /out/doc/THIRD-PARTY-NOTICES \
     && cd "target/$host/release" \
     && install -D -s -t /out/bin etcd etcdctl etcdutl \
     && mkdir /out/data
@@ -14,6 +16,7 @@ RUN host=$(rustc --print=host-tuple) \
 # The certificates of public CAs, without a shell.
 FROM gcr.io/distroless/static-debian12
 COPY --from=build /out/bin/ /usr/local/bin/
+COPY --from=build /out/doc/ /usr/share/doc/balsa/
 # The user is root, as kubeadm expects. A new volume at this place is also writable with `--user 65532`.
 COPY --from=build --chown=65532:65532 /out/data /var/lib/etcd
 WORKDIR /var/lib/etcd

@@ -29,7 +29,6 @@ DEPLOY = Path(__file__).resolve().parent
 RULES = DEPLOY / "prometheus/alerts.yml"
 RULE_TESTS = DEPLOY / "prometheus/alerts_test.yml"
 DASHBOARD = DEPLOY / "grafana/dashboard.json"
-GUIDE = DEPLOY.parent / "docs/monitoring.md"
 
 # Only a failing check waits this long.
 TIMEOUT_SECONDS = 60
@@ -236,8 +235,8 @@ def without_data(prometheus: Prometheus, queries: list[tuple[str, str, list[str]
 
 
 def check_coverage(rules: list[dict[str, Any]]) -> None:
-    """Checks that each alert has its annotations, both kinds of unit test, and a row in the guide."""
-    tests, guide = RULE_TESTS.read_text(), GUIDE.read_text()
+    """Checks that each alert has a severity, its annotations, and both kinds of unit test."""
+    tests = RULE_TESTS.read_text()
     problems = []
     for rule in rules:
         name = rule["name"]
@@ -246,7 +245,7 @@ def check_coverage(rules: list[dict[str, Any]]) -> None:
             "summary and description": rule["annotations"].keys() >= {"summary", "description"},
             "test in which it fires": re.search(test + "- ", tests),
             "test in which it is quiet": re.search(test + r"\[\]", tests),
-            f"row in {GUIDE.name}": f"| `{name}` | {rule['labels'].get('severity')} |" in guide,
+            "severity": rule["labels"].get("severity") in ("warning", "critical"),
         }
         problems += [f"alert {name}: no {what}" for what, is_met in requirements.items() if not is_met]
     if problems:

@@ -3,7 +3,7 @@
 name: balsa
 
 x-member: &member
-  image: ${BALSA_IMAGE:-balsa:0.1.1}
+  image: ${BALSA_IMAGE:-balsa:0.1.2}
   # This user owns /var/lib/etcd in the image, and therefore a new volume.
   user: "65532:65532"
   read_only: true
@@ -27,6 +27,8 @@ x-environment: &environment
   ETCD_LISTEN_CLIENT_URLS: http://0.0.0.0:2379
   ETCD_LISTEN_PEER_URLS: http://0.0.0.0:2380
   ETCD_INITIAL_CLUSTER: etcd-1=http://etcd-1:2380,etcd-2=http://etcd-2:2380,etcd-3=http://etcd-3:2380
+  # Members that have lost their volumes wait, instead of founding an empty cluster.
+  ETCD_AUTO_BOOTSTRAP: "true"
   ETCD_AUTO_COMPACTION_RETENTION: 1h
   ETCD_AUTO_REPAIR: "true"
   ETCD_PREFIX_QUOTA: /registry/**/=25%

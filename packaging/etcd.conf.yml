@@ -12,14 +12,15 @@ advertise-client-urls: http://127.0.0.1:2379
 listen-peer-urls: http://127.0.0.1:2380
 initial-advertise-peer-urls: http://127.0.0.1:2380
 
+# No empty cluster is founded beside the data of an earlier one.
+auto-bootstrap: true
 # A damaged database is replaced by a copy from another member, once there is one.
 auto-repair: true
 
 # Metrics and probes without certificates:
 #listen-metrics-urls: http://127.0.0.1:2381
 
-# These two are recommended. They are off here, so that an upgrade of the package deletes and refuses nothing.
-# History grows until it is compacted:
-#auto-compaction-retention: 1h
-# No namespace of Kubernetes can fill the database:
+# Earlier values of keys are kept for an hour. Without this, they fill the database.
+auto-compaction-retention: 1h
+# Recommended, so that no namespace of Kubernetes can fill the database:
 #prefix-quota: ["/registry/**/=25%"]

@@ -1,4 +1,4 @@
-# Alerts for clusters of Balsa and Go etcd. docs/monitoring.md explains them.
+# Alerts for clusters of Balsa and Go etcd. docs/monitoring.md says how to use them.
 # Each cluster must have its own job label, which contains "etcd", and be scraped at least once a minute.
 groups:
   - name: etcd-availability
@@ -90,7 +90,7 @@ groups:
         annotations:
           summary: "{{ $labels.job }}: the alarm CORRUPT is raised for member {{ $labels.server_id }}."
           description: >-
-            The data of the members differs, and requests fail. Follow docs/repair.md before you disarm the alarm.
+            The data of the members differs, and requests fail. Follow docs/recovery.md before you disarm the alarm.
 
       - alert: EtcdNoSpaceAlarm
         expr: count by (job) (etcd_debugging_server_alarms{alarm_type="NOSPACE"} > 0)
@@ -256,6 +256,14 @@ groups:
           summary: "{{ $labels.job }}: {{ $labels.instance }} has other data than its peers."
           description: Run etcdctl diagnostic. Restart a damaged member with --auto-repair, or replace it.
 
+      - alert: EtcdTwoHistories
+        expr: balsa_data_contradicted == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }}: {{ $labels.instance }} has another history than a cluster that lists it."
+          description: Run etcdctl diagnostic with all endpoints. Keep copies of all data directories.
+
       - alert: EtcdDataRepaired
         expr: time() - (balsa_data_last_repair_timestamp_seconds > 0) < 3600
         labels: {severity: warning}
@@ -291,6 +299,7 @@ groups:
         annotations:
           summary: "{{ $labels.job }}: {{ $labels.instance }} completes no new base of the backup."
           description: Restores get slower and nothing expires. Use a faster store, or raise --quota-backend-bytes.
+
       - alert: EtcdBackupLostHistory
         expr: increase(balsa_backup_losses_total[1h]) > 0
         labels: {severity: warning}

@@ -221,7 +221,7 @@ tests:
             exp_annotations:
               summary: "etcd-a: the alarm CORRUPT is raised for member c3."
               description: >-
-                The data of the members differs, and requests fail. Follow docs/repair.md before you disarm the alarm.
+                The data of the members differs, and requests fail. Follow docs/recovery.md before you disarm the alarm.
 
   - name: NOSPACE is reported once for all members, until it is disarmed
     interval: 1m
@@ -532,6 +532,8 @@ tests:
   - name: damage is reported until it is repaired, and the repair for an hour
     interval: 1m
     input_series:
+      - series: balsa_data_contradicted{job="etcd-a", instance="m2"}
+        values: 0 1x3 0x70
       - series: balsa_data_damaged{job="etcd-a", instance="m1"}
         values: 0 1x3 0x70
       - series: balsa_data_last_repair_timestamp_seconds{job="etcd-a", instance="m1"}
@@ -547,6 +549,14 @@ tests:
             exp_annotations:
               summary: "etcd-a: m1 has other data than its peers."
               description: Run etcdctl diagnostic. Restart a damaged member with --auto-repair, or replace it.
+      - {alertname: EtcdTwoHistories, eval_time: 1m, exp_alerts: []}
+      - alertname: EtcdTwoHistories
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: etcd-a, instance: m2}
+            exp_annotations:
+              summary: "etcd-a: m2 has another history than a cluster that lists it."
+              description: Run etcdctl diagnostic with all endpoints. Keep copies of all data directories.
       - {alertname: EtcdDataRepaired, eval_time: 70m, exp_alerts: []}
       - alertname: EtcdDataRepaired
         eval_time: 10m

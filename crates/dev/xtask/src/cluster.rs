@@ -23,15 +23,14 @@ pub fn run(mut args: impl Iterator<Item = String>) -> Result<(), Error> {
         None => 3,
         Some(count) => count.parse().map_err(|_| format!("invalid number of members: {count}"))?,
     };
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..").canonicalize()?;
-    build(&root)?;
-    let release = root.join("target/release");
+    let programs = crate::torture::build()?;
     let dir = std::env::temp_dir().join(format!("balsa-cluster-{}", std::process::id()));
-    let mut cluster = Cluster::start(Setup::new(&release.join("etcd"), count, &dir))?;
-    let etcdctl = release.join("etcdctl");
+    let mut cluster =
+        Cluster::start(Setup { has_links: true, ..Setup::new(&programs.join("etcd"), count, &dir) })?;
+    let etcdctl = programs.join("etcdctl");
     println!("{count} members are running; their data and logs are in {}", dir.display());
     for (at, member) in cluster.members.iter().enumerate() {
-        println!("  {}  clients http://{}  peers {}", at + 1, member.endpoint(), member.peer_url);
+        println!("  {}  clients http://{}  peers {}", at + 1, member.endpoint(), member.peer_url());
     }
     println!("\ntry, in another terminal:");
     println!("  export ETCDCTL_ENDPOINTS={}", cluster.endpoints());
@@ -56,14 +55,6 @@ pub fn run(mut args: impl Iterator<Item = String>) -> Result<(), Error> {
     Ok(())
 }
 
-fn build(root: &Path) -> Result<(), Error> {
-    let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    let mut build = Command::new(cargo);
-    build.args(["build", "--release", "-p", "balsa-server", "-p", "balsa-etcdctl"]);
-    let status = build.current_dir(root).status()?;
-    if status.success() { Ok(()) } else { Err(format!("the build failed: {status}").into()) }
-}
-
 fn execute(cluster: &mut Cluster, etcdctl: &Path, words: &[&str]) -> Result<(), String> {
     let count = cluster.members.len();
     let index = |word: &str| match word.parse::<usize>() {
@@ -76,20 +67,20 @@ fn execute(cluster: &mut Cluster, etcdctl: &Path, words: &[&str]) -> Result<(), 
             Command::new(etcdctl).args(args).status().map_err(|e| e.to_string())?;
         }
         ["kill", n] => cluster.members[index(n)?].kill(),
-        ["stop", n] => cluster.members[index(n)?].stop()?,
+        ["stop", n] => drop(cluster.members[index(n)?].stop()?),
         ["start", n] if cluster.members[index(n)?].pid().is_some() => {
             return Err("the member is already running".into());
         }
         ["start", n] => cluster.restart(index(n)?)?,
-        ["pause", n] => cluster.members[index(n)?].pause(),
-        ["resume", n] => cluster.members[index(n)?].resume(),
-        ["cut", a, b] => cluster.links.cut(index(a)?, index(b)?),
-        ["isolate", n] => cluster.links.isolate(index(n)?),
+        ["pause", n] => cluster.members[index(n)?].signal("STOP"),
+        ["resume", n] => cluster.members[index(n)?].signal("CONT"),
+        ["cut", a, b] => cluster.links().cut(index(a)?, index(b)?),
+        ["isolate", n] => cluster.links().isolate(index(n)?),
         ["delay", a, b, ms] => {
             let ms = ms.parse().map_err(|_| format!("invalid number of milliseconds: {ms}"))?;
-            cluster.links.delay(index(a)?, index(b)?, Duration::from_millis(ms));
+            cluster.links().delay(index(a)?, index(b)?, Duration::from_millis(ms));
         }
-        ["heal"] => cluster.links.heal(),
+        ["heal"] => cluster.links().heal(),
         _ => return Err(HELP.into()),
     }
     Ok(())

@@ -23,13 +23,15 @@ fn main() -> std::process::ExitCode {
         "cluster" => cluster::run(std::env::args().skip(2)),
         "dist" => dist::run(std::env::args().skip(2)),
         "drill" => torture::run(["--drill".to_owned()].into_iter().chain(std::env::args().skip(2))),
+        "notices" => dist::print_notices(),
 "pgo" => pgo::run(std::env::args().skip(2)),
+        "quick" => torture::build().map(|dir| println!("{}", dir.display())),
         "sim" => sim::run(std::env::args().skip(2), &["--seed"]),
         "soak" => sim::run(std::env::args().skip(2), &["--minutes"]),
         "tidy" => tidy::run(),
         "torture" => torture::run(std::env::args().skip(2)),
         _ => Err(
-            "tasks: bench, cluster, dist, drill, pgo, sim, soak, tidy, torture; cargo generate, cargo kubernetes-schema"
+            "tasks: bench, cluster, dist, drill, notices, pgo, quick, sim, soak, tidy, torture; cargo generate, cargo kubernetes-schema"
                 .into(),
         ),
     };

@@ -1,4 +1,5 @@
 //! `cargo xtask tidy`: checks project rules that the compiler and clippy do not cover. Also run as a test.
+mod manual;
 mod paths;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,6 +14,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("proto", &[]),
     ("raft", &[]),
     ("node", &["raft"]),
+    ("link", &["raft"]),
     ("disk", &[]),
     ("wal", &["disk", "raft", "proto"]),
     ("backend", &["disk"]),
@@ -26,7 +28,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("kubestore", &[]),
     ("cli", &["golang"]),
     ("initial", &["golang", "store", "wal", "raft"]),
-    ("restore", &["golang", "initial", "store", "mvcc", "backend", "wal", "disk", "raft"]),
+    ("restore", &["replica", "golang", "initial", "store", "mvcc", "backend", "wal", "disk", "raft"]),
     ("backup", &["replica", "store", "mvcc", "backend", "wal", "disk", "raft", "proto"]),
     ("objects", &["backup", "disk", "http1", "tls"]),
     ("logging", &["disk", "golang", "tls"]),
@@ -47,6 +49,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
             "load",
             "logging",
             "mvcc",
+            "link",
             "node",
             "proto",
             "raft",
@@ -98,7 +101,10 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("http2", &[]),
     ("json", &["proto"]),
     ("kubernetes", &["kubestore", "golang"]),
-    ("salvage", &["wal", "store", "restore", "raft", "proto", "mvcc", "kubernetes", "disk", "backend"]),
+    (
+        "salvage",
+        &["replica", "wal", "store", "restore", "raft", "proto", "mvcc", "kubernetes", "disk", "backend"],
+    ),
     ("diagnosis", &["client", "golang", "load", "proto", "tls"]),
     ("revert", &["client", "golang", "kubernetes", "restore", "store", "mvcc", "backend", "disk", "proto"]),
     (
@@ -160,7 +166,10 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("search", &["node", "raft"]),
     (
         "sim",
-        &["backup", "history", "replica", "node", "store", "mvcc", "backend", "wal", "disk", "raft", "proto"],
+        &[
+            "backup", "history", "replica", "link", "node", "store", "mvcc", "backend", "wal", "disk",
+            "raft", "proto",
+        ],
     ),
     (
         "bench",
@@ -183,12 +192,12 @@ const MEMBER_LAYERS: &[&[&str]] = &[
     &["task"],
     &["bootstrap", "handle", "listeners", "member"],
     &["peer"],
-    &["audit", "thread", "trace", "traffic"],
+    &["audit", "leases", "thread", "trace", "traffic"],
     &["copy", "gate", "quotas", "repetitions", "tokens", "transfers", "waiters"],
     &["resources"],
     &["applied"],
     &["feature", "stats"],
-    &["end", "host", "metrics", "status"],
+    &["end", "host", "limits", "metrics", "status"],
 ];
 
 /// Crates in which `async` is allowed.
@@ -274,7 +283,7 @@ const PROGRAMS: &[&str] =
     &["server", "cli", "etcdctl", "etcdutl", "offline", "bench", "cluster", "sim", "xtask"];
 
 /// Crates that the simulator runs in one thread.
-const SINGLE_THREADED: &[&str] = &["raft", "node", "replica", "backup"];
+const SINGLE_THREADED: &[&str] = &["raft", "link", "node", "replica", "backup"];
 
 /// The files in which `unsafe` is allowed: memory mappings and their users, the linkage, and the faults of `torture`.
 const UNSAFE: &[&str] = &[
@@ -284,7 +293,7 @@ const UNSAFE: &[&str] = &[
     "crates/core/backend/src/bolt/db.rs",
     "crates/net/tls/src/linkage.rs",
     "crates/dev/torture/src/seccomp.rs",
-    "crates/dev/torture/src/sweep/shaper.rs",
+    "crates/dev/torture/src/shaper.rs",
 ];
 
 /// Maximum number of lines of a source file.
@@ -314,6 +323,8 @@ pub fn run() -> Result<(), Box<dyn std::error::Error>> {
     let mut found = Vec::new();
     dependencies(&metadata, &mut found);
     licences(&metadata, &mut found);
+    test_programs(&metadata, &mut found);
+    manual::check_length(&root, &mut found)?;
     let mut files = Vec::new();
     sources(&root.join("crates"), &mut files)?;
     let mut member: BTreeMap<String, BTreeMap<_, _>> = BTreeMap::new();
@@ -321,6 +332,7 @@ pub fn run() -> Result<(), Box<dyn std::error::Error>> {
         let text = std::fs::read_to_string(&file)?;
         let name = file.strip_prefix(&root)?.display().to_string();
         let code = source(&name, &text, &mut found);
+        test_module(&root, &name, &text, &mut found);
         if let Some((krate, path)) =
             name.strip_prefix("crates/member/").and_then(|rest| rest.split_once("/src/"))
         {
@@ -365,6 +377,29 @@ fn dependencies(metadata: &serde_json::Value, found: &mut Vec<String>) {
                 found.push(format!("{krate}: dependency on {target} is not allowed"));
             }
         }
+    }
+}
+
+/// Checks that each crate links at most one program of integration tests.
+fn test_programs(metadata: &serde_json::Value, found: &mut Vec<String>) {
+    let own =
+        metadata["packages"].as_array().into_iter().flatten().filter(|package| package["source"].is_null());
+    for package in own {
+        let targets = package["targets"].as_array().into_iter().flatten();
+        if targets.filter(|target| target["kind"][0] == "test").count() > 1 {
+            found.push(format!("{}: make the test programs modules of tests/main.rs", package["name"]));
+        }
+    }
+}
+
+/// Checks that a file with tests is part of `tests/main.rs`, if its crate has that. Cargo would ignore it in silence.
+fn test_module(root: &Path, name: &str, text: &str, found: &mut Vec<String>) {
+    let Some((krate, path)) = name.split_once("/tests/") else { return };
+    let Ok(main) = std::fs::read_to_string(root.join(krate).join("tests/main.rs")) else { return };
+    let module = path.split(['/', '.']).next().unwrap_or_default();
+    let has_tests = text.contains("#[test]") || text.contains("#[tokio::test");
+    if has_tests && module != "main" && !main.contains(&format!("mod {module};")) {
+        found.push(format!("{name}: add `mod {module};` to tests/main.rs, or these tests do not run"));
     }
 }
 

@@ -1,17 +1,21 @@
-//! `cargo xtask torture`: builds what a run needs, and runs real members under faults.
+//! `cargo xtask quick`: builds optimized programs in `target/quick`. `cargo xtask torture`: runs real members of that
+//! build under faults.
+use std::path::PathBuf;
 use std::process::Command;
 
 use crate::bench::run_checked;
 
-/// Passes `args` to the program `torture`; see docs/torture.md.
-pub fn run(args: impl Iterator<Item = String>) -> Result<(), Box<dyn std::error::Error>> {
-    let args: Vec<String> = args.collect();
+/// Builds the programs with the profile `quick`, and returns their directory.
+pub fn build() -> Result<PathBuf, Box<dyn std::error::Error>> {
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    // With --workspace, dependencies have the same features as in the tests, and are not built again.
-    cargo.args(["build", "--workspace", "--bin", "torture"]);
-    if !args.iter().any(|arg| arg.starts_with("--etcd") || arg == "--help" || arg == "-h") {
-        cargo.args(["--bin", "etcd", "--bin", "etcdctl", "--bin", "etcdutl"]);
-    }
-    run_checked(&mut cargo)?;
-    run_checked(Command::new(std::env::current_exe()?.with_file_name("torture")).args(args))
+    // Always the same packages, so that their dependencies keep their features and are not built again.
+    let packages = ["server", "etcdctl", "etcdutl", "torture"].map(|name| format!("--package=balsa-{name}"));
+    run_checked(cargo.args(["build", "--profile=quick"]).args(packages))?;
+    let this = std::env::current_exe()?;
+    Ok(this.ancestors().nth(2).ok_or("this program is not in a target directory")?.join("quick"))
+}
+
+/// Passes `args` to the program `torture`; see docs/testing.md.
+pub fn run(args: impl Iterator<Item = String>) -> Result<(), Box<dyn std::error::Error>> {
+    run_checked(Command::new(build()?.join("torture")).args(args))
 }

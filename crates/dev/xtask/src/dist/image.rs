@@ -20,6 +20,11 @@ fn tags() -> [String; 2] {
     [VERSION.to_owned(), format!("{ETCD_VERSION}-balsa.{VERSION}")]
 }
 
+/// Returns the name for kubeadm, which appends `/etcd` to a repository. No registry can serve another image under it.
+fn kubeadm_name() -> String {
+    format!("localhost/balsa/etcd:{}", tags()[1])
+}
+
 /// Downloads packages from the mirror of this machine, and returns a root file system with what the programs need.
 pub fn base(build: &Build<'_>) -> Result<PathBuf> {
     let (apt, root) = (build.work.join("apt"), build.work.join("root"));
@@ -101,7 +106,8 @@ pub fn write_image(build: &Build<'_>, root: &Path) -> Result<()> {
     write(layout.join("oci-layout"), r#"{"imageLayoutVersion":"1.0.0"}"#)?;
     // `docker load` reads this file instead of the index.
     let path = |blob: &Value| blob_path(blob["digest"].as_str().unwrap_or_default());
-    let names = tags().map(|tag| format!("balsa:{tag}"));
+    let mut names = tags().map(|tag| format!("balsa:{tag}")).to_vec();
+    names.push(kubeadm_name());
     let docker = json!([{"Config": path(&config), "RepoTags": names, "Layers": [path(&layer)]}]);
     write(layout.join("manifest.json"), docker.to_string())?;
     run(build
@@ -111,13 +117,14 @@ pub fn write_image(build: &Build<'_>, root: &Path) -> Result<()> {
         .args(list(&layout)?))
 }
 
-/// Returns the index of the archive, which lists the manifest once for each tag.
+/// Returns the index of the archive, which lists the manifest once for each name.
 fn index(manifest: &Value) -> Value {
-    let manifests = tags().map(|tag| {
+    let [short, long] = tags().map(|tag| (format!("docker.io/library/balsa:{tag}"), tag));
+    let manifests = [short, long, (kubeadm_name(), kubeadm_name())].map(|(name, tag)| {
         let mut tagged = manifest.clone();
         tagged["annotations"] = json!({
             "org.opencontainers.image.ref.name": tag,
-            "io.containerd.image.name": format!("docker.io/library/balsa:{tag}"),
+            "io.containerd.image.name": name,
         });
         tagged
     });
@@ -168,6 +175,10 @@ mod tests {
         let index = index(&json!({}));
         let tag = index["manifests"][1]["annotations"]["org.opencontainers.image.ref.name"].as_str().unwrap();
         assert!(tag.starts_with(ETCD_VERSION), "{tag}");
+        assert_eq!(
+            index["manifests"][2]["annotations"]["io.containerd.image.name"],
+            format!("localhost/balsa/etcd:{tag}")
+        );
         assert!(include_str!("../../../../../docs/install.md").contains(&format!("version: {tag}\n")));
     }
 }

@@ -22,7 +22,10 @@ const USAGE: &str = "cargo xtask dist [amd64] [arm64] [--no-pgo]
 Writes archives, .deb and rpm packages, images, SBOMs and SHA256SUMS to target/dist, by default for both
 architectures. Needs Debian, from whose mirror the image gets its CA certificates. Missing tools are named at the start.
 
-The programs for this machine's architecture are optimized with a profile of the benchmark, unless --no-pgo is given.";
+The programs for this machine's architecture are optimized with a profile of the benchmark, unless --no-pgo is given.
+SHA256SUMS is signed with the private SSH key whose file BALSA_SIGNING_KEY names.";
+
+const SIGNING_KEY: &str = "BALSA_SIGNING_KEY";
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The oldest C library with which the programs of the packages run: that of RHEL 8.
@@ -110,6 +113,23 @@ struct Build<'a> {
     pgo: Option<&'a Pgo>,
 }
 
+/// Returns the root of the repository, and the output of `cargo metadata`.
+fn workspace() -> Result<(PathBuf, serde_json::Value)> {
+    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..").canonicalize()?;
+    let metadata =
+        output(cargo().args(["metadata", "--format-version=1", "--all-features"]).current_dir(&source))?;
+    Ok((source, serde_json::from_str(&metadata)?))
+}
+
+/// `cargo xtask notices`: prints the licences of the libraries in static programs that are built on this machine.
+pub fn print_notices() -> Result<()> {
+    let (source, metadata) = workspace()?;
+    let arch =
+        ARCHES.into_iter().find(|arch| arch.qemu().is_none()).ok_or("only amd64 and arm64 are supported")?;
+    print!("{}", sbom::describe(&source, arch, &metadata)?.1);
+    Ok(())
+}
+
 /// Builds everything for the architectures in `args`.
 pub fn run(args: impl Iterator<Item = String>) -> Result<()> {
     let (no_pgo, args): (Vec<String>, Vec<String>) = args.partition(|arg| arg == "--no-pgo");
@@ -123,10 +143,10 @@ pub fn run(args: impl Iterator<Item = String>) -> Result<()> {
     let is_wanted = |arch: &Arch| args.is_empty() || args.iter().any(|arg| arg == arch.name);
     let arches: Vec<Arch> = ARCHES.into_iter().filter(is_wanted).collect();
     tools::check(&arches)?;
-    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..").canonicalize()?;
-    let metadata =
-        output(cargo().args(["metadata", "--format-version=1", "--all-features"]).current_dir(&source))?;
-    let metadata: serde_json::Value = serde_json::from_str(&metadata)?;
+    let key = std::env::var_os(SIGNING_KEY).map(fs::canonicalize).transpose();
+    let key =
+        key.map_err(|error| format!("{SIGNING_KEY} must name the file of a private SSH key: {error}"))?;
+    let (source, metadata) = workspace()?;
     let target = Path::new(metadata["target_directory"].as_str().ok_or("cargo names no target directory")?);
     // A profile fits only the target on which it was recorded, and an emulator would distort the training.
     let is_trained = |arch: &Arch| no_pgo.is_empty() && arch.qemu().is_none();
@@ -151,8 +171,8 @@ pub fn run(args: impl Iterator<Item = String>) -> Result<()> {
         }
         .run(&metadata)?;
     }
-    let sums = output(Command::new("sha256sum").args(tools::list(&dist)?).current_dir(&dist))?;
-    write(dist.join("SHA256SUMS"), format!("{sums}\n"))?;
+    let mut sign = Command::new(source.join("crates/dev/xtask/src/dist/sign.sh"));
+    execute(sign.envs(key.map(|key| (SIGNING_KEY, key))).current_dir(&dist))?;
     tools::remove_dir(&target.join("dist"))?;
     fs::rename(&dist, target.join("dist"))?;
     tools::remove_dir(&work)?;

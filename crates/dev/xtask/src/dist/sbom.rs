@@ -5,24 +5,32 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use super::tools::{cargo, list, output, write};
-use super::{Build, Result, SELECTION, VERSION};
+use super::{Arch, Build, Result, SELECTION, VERSION};
 
 /// Name and version of a crate.
 type Crate<'a> = (&'a str, &'a str);
 
 /// Writes the SBOM, and adds `THIRD-PARTY-NOTICES` to the manual. `metadata` is the output of `cargo metadata`.
 pub fn write_all(build: &Build<'_>, metadata: &Value) -> Result<()> {
+    let (mut sbom, notices) = describe(build.source, build.arch, metadata)?;
+    sbom["metadata"]["timestamp"] = build.commit.timestamp.as_str().into();
+    write(build.dist.join(format!("{}.cdx.json", build.name())), format!("{sbom:#}\n"))?;
+    write(build.work.join("manual/THIRD-PARTY-NOTICES"), notices)
+}
+
+/// Returns the SBOM and the notices.
+pub fn describe(source: &Path, arch: Arch, metadata: &Value) -> Result<(Value, String)> {
     // Unlike `cargo metadata`, this leaves out what only tests, build scripts and other platforms use.
-    let tree = ["tree", "--edges=normal,no-proc-macro", "--prefix=depth", "--target", &build.arch.target()];
-    let tree = output(cargo().args(tree).args(SELECTION).current_dir(build.source))?;
+    let tree = ["tree", "--edges=normal,no-proc-macro", "--prefix=depth", "--target", &arch.target()];
+    let tree = output(cargo().args(tree).args(SELECTION).current_dir(source))?;
     let (roots, graph) = parse_tree(&tree);
-    let mut components = npm_components(build.source)?;
+    let mut components = npm_components(source)?;
     let mut notices: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for (name, dir) in [
         ("Kubernetes", "crates/tools/kubernetes/schema"),
         ("etcdctl console", "crates/tools/console/web/dist"),
     ] {
-        for text in licence_texts(&build.source.join(dir))? {
+        for text in licence_texts(&source.join(dir))? {
             notices.entry(text).or_default().push(name.to_owned());
         }
     }
@@ -56,32 +64,26 @@ pub fn write_all(build: &Build<'_>, metadata: &Value) -> Result<()> {
     let depends = |from: String, on: &BTreeSet<Crate<'_>>| json!({"ref": from, "dependsOn": on.iter().copied().map(reference).collect::<Vec<_>>()});
     let mut dependencies = vec![depends("balsa".into(), &roots)];
     dependencies.extend(graph.iter().map(|(from, on)| depends(reference(*from), on)));
-    let glibc = glibc_version(build)?;
+    let glibc = glibc_version(arch)?;
     components.push(json!({"type": "library", "name": "libc6", "version": glibc, "purl": format!("pkg:deb/debian/libc6@{glibc}")}));
     let sbom = json!({
         "bomFormat": "CycloneDX",
         "specVersion": "1.5",
         "version": 1,
         "metadata": {
-            "timestamp": build.commit.timestamp,
             "component": {"type": "application", "bom-ref": "balsa", "name": "balsa", "version": VERSION},
         },
         "components": components,
         "dependencies": dependencies,
     });
-    write(build.dist.join(format!("{}.cdx.json", build.name())), format!("{sbom:#}\n"))?;
     let notices =
         notices.iter().map(|(text, crates)| format!("==== {}\n\n{text}\n\n", crates.join("\n==== ")));
-    write(
-        build.work.join("manual/THIRD-PARTY-NOTICES"),
-        notices.chain([glibc_notice(&glibc)?]).collect::<String>(),
-    )
+    Ok((sbom, notices.chain([glibc_notice(&glibc)?]).collect()))
 }
 
 /// Returns the version of the C library in the static programs.
-fn glibc_version(build: &Build<'_>) -> Result<String> {
-    let package =
-        build.arch.qemu().map_or("libc6-dev".into(), |_| format!("libc6-dev-{}-cross", build.arch.name));
+fn glibc_version(arch: Arch) -> Result<String> {
+    let package = arch.qemu().map_or("libc6-dev".into(), |_| format!("libc6-dev-{}-cross", arch.name));
     output(std::process::Command::new("dpkg-query").args(["--show", "--showformat=${Version}", &package]))
 }
 
