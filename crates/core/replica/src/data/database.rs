@@ -1,0 +1,104 @@
+//! The database file of a member.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use backend::Backend;
+use disk::Disk;
+use raft::Index;
+
+use crate::Mutation;
+use crate::data::standing::SharedStanding;
+use crate::mutation::InjectedMutation;
+
+/// See [`Database::rival_urls`].
+const RIVAL_FILE: &str = "rival-urls";
+/// Permissions of the directory.
+const DIR_PERMISSIONS: u32 = 0o700;
+
+/// Location, options and [`crate::Standing`] of the database. Clones share the standing.
+#[derive(Clone)]
+pub struct Database {
+    pub(crate) disk: Arc<dyn Disk>,
+    /// Directory of the database and the `.snap` files.
+    pub(crate) dir: PathBuf,
+    pub(crate) options: backend::Options,
+    pub(crate) standing: Arc<SharedStanding>,
+    pub(crate) mutation: InjectedMutation,
+}
+
+impl Database {
+    /// Describes the database in `dir`. Does not access the disk.
+    pub fn new(disk: Arc<dyn Disk>, dir: PathBuf, options: backend::Options) -> Database {
+        Database { disk, dir, options, standing: Arc::default(), mutation: InjectedMutation::default() }
+    }
+
+    /// Injects a bug. Has no effect without the feature `mutations`.
+    pub fn inject(&mut self, mutation: Option<Mutation>) {
+        self.mutation = InjectedMutation::new(mutation);
+    }
+
+    /// Returns the path of the file.
+    pub fn path(&self) -> PathBuf {
+        self.dir.join("db")
+    }
+
+    /// Returns the peer URLs of the cluster to which this member has last yielded. They forbid nothing, and only let the
+    /// next start ask before it serves.
+    pub fn rival_urls(&self) -> io::Result<Vec<String>> {
+        let file = self.disk.open(&self.dir.with_file_name(RIVAL_FILE), disk::Open::read())?;
+        let bytes = disk::read_what_is_left(&*file, 0, file.len()?.min(1 << 16) as usize);
+        Ok(String::from_utf8_lossy(&bytes).lines().map(String::from).collect())
+    }
+
+    /// Sets the [`Database::rival_urls`].
+    pub fn set_rival_urls(&self, urls: &[String]) -> io::Result<()> {
+        let path = self.dir.with_file_name(RIVAL_FILE);
+        if urls.is_empty() {
+            return self.disk.remove(&path);
+        }
+        self.disk.open(&path, disk::Open::truncate(0o600))?.write_at(urls.join("\n").as_bytes(), 0)
+    }
+
+    /// Creates the directory.
+    pub fn create_dir(&self) -> io::Result<()> {
+        if self.mutation.is(Mutation::DirectoriesUnsynced) {
+            return self.disk.create_dir_all(&self.dir, DIR_PERMISSIONS);
+        }
+        disk::create_dir_synced(self.disk.as_ref(), &self.dir, DIR_PERMISSIONS)
+    }
+
+    /// Opens or creates the file. If it is known to be damaged, all its pages are checked.
+    pub fn open(&self) -> Result<Backend, backend::Error> {
+        if self.is_marked() {
+            return self.open_at(&self.path());
+        }
+        Backend::open(self.disk.clone(), &self.path(), self.options.clone())
+    }
+
+    /// Opens a file with the options of the database, but without its outline.
+    pub(crate) fn open_at(&self, path: &Path) -> Result<Backend, backend::Error> {
+        Backend::open(self.disk.clone(), path, backend::Options { outline: None, ..self.options.clone() })
+    }
+
+    /// Returns false if the file is missing or empty, so that opening it would create a database.
+    pub(crate) fn has_content(&self, path: &Path) -> bool {
+        let len = || self.disk.open(path, disk::Open::read())?.len();
+        self.disk.exists(path) && !len().is_ok_and(|len| len == 0)
+    }
+
+    /// Returns the path of the database received with the snapshot at `index`.
+    pub(crate) fn received_path(&self, index: Index) -> PathBuf {
+        self.dir.join(wal::snap::received_db_name(index))
+    }
+
+    /// Replaces the database with the one received with the snapshot at `index`. Afterwards, the previous [`Backend`]
+    /// must not be used for writing. Open a new one with [`Database::open`].
+    pub(crate) fn adopt_received(&self, index: Index) -> io::Result<()> {
+        self.replace_with_copy(|| {
+            self.disk.rename(&self.received_path(index), &self.path())?;
+            self.disk.sync_dir(&self.dir)
+        })
+    }
+}

@@ -1,0 +1,15 @@
+//! Comparisons with Go etcd: requests, commands, files and responses.
+
+#[path = "../../../proto/tests/mutate/mod.rs"]
+mod mutate;
+
+mod client;
+mod data_dir;
+mod etcdctl;
+mod foreign_entries;
+mod foreign_requests;
+mod http;
+mod kubernetes;
+mod metrics;
+mod permissions;
+mod start_combinations;

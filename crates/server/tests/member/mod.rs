@@ -1,0 +1,21 @@
+//! Tests with a single member: flags, log, start and stop, authentication, limits.
+
+mod audit;
+mod auth_jwt;
+mod auth_stream;
+mod certificates;
+mod container;
+mod crash;
+mod exposure;
+mod flags;
+mod http;
+mod inherited;
+mod lifecycle;
+mod limits;
+mod log_lines;
+mod log_outputs;
+mod profiles;
+mod retention;
+mod socket_files;
+mod tls;
+mod traces;
