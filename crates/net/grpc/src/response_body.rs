@@ -144,6 +144,18 @@ pub struct Batch {
     open: BytesMut,
 }
 
+/// See [`Batch::hold`].
+struct Held<T> {
+    piece: Bytes,
+    _owner: T,
+}
+
+impl<T> AsRef<[u8]> for Held<T> {
+    fn as_ref(&self) -> &[u8] {
+        &self.piece
+    }
+}
+
 impl Batch {
     /// Creates an empty batch with a buffer of `bytes` for the parts that are copied.
     pub fn with_capacity(bytes: usize) -> Batch {
@@ -170,6 +182,15 @@ impl Batch {
                 self.pieces.push(piece.clone());
             }
         }
+    }
+
+    /// Keeps `owner` alive until the messages that were added so far have been sent.
+    pub fn hold(&mut self, owner: impl Send + 'static) {
+        let last = match self.pieces.pop_if(|_| self.open.is_empty()) {
+            Some(piece) => piece,
+            None => self.open.split().freeze(),
+        };
+        self.pieces.push(Bytes::from_owner(Held { piece: last, _owner: owner }));
     }
 
     /// Returns the number of messages.
@@ -732,6 +753,23 @@ mod tests {
             all.extend_from_slice(&bytes);
         }
         (all, longest)
+    }
+
+    #[test]
+    fn batch_holds_an_owner_until_its_last_piece_is_sent() {
+        for len in [10, 100_000] {
+            let owner = Arc::new(());
+            let mut batch = Batch::default();
+            batch.add(0, |_| (), &[vec![7; len].into()]);
+            batch.hold(owner.clone());
+            let mut body = Body::unary(Message::Batch(batch));
+            let mut sent = 0;
+            while let Some(piece) = body.next_chunk() {
+                assert_eq!(Arc::strong_count(&owner), 2);
+                sent += piece.len();
+            }
+            assert_eq!((sent, Arc::strong_count(&owner)), (FRAME_HEADER_BYTES + len, 1));
+        }
     }
 
     #[test]

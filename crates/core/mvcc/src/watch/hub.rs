@@ -29,13 +29,12 @@ use crate::{Error, Event, EventBatch, KvReader};
 const OUTBOXES_BYTES: usize = 1 << 30;
 const OUTBOX_MIN_BYTES: usize = 64 << 10;
 /// See [`WatchHub::with_bursts`].
-const BURST_FACTOR_MAX: usize = 16;
-const BURSTS_PER_BUDGET: usize = 8;
+const BURST_FACTOR: usize = 16;
 /// Maximum number of hits (pairs of an event and a watcher of its key) in a batch. With more hits, each watcher
 /// searches the events instead.
 const HITS_MAX: usize = 512 * 1024;
 /// A longer list of events counts against the budget of all streams until it is read.
-const LONG_LIST_BYTES: usize = 1 << 20;
+pub const LONG_LIST_BYTES: usize = 1 << 20;
 /// The buffer for hits is only kept for reuse if it has at most this many elements.
 const HITS_KEPT_MAX: usize = 64 * 1024;
 
@@ -67,9 +66,11 @@ pub struct WatchHub {
     pub(super) prefix_reads: BTreeSet<(i64, bytes::Bytes)>,
     /// Current limit for the outbox of each stream.
     pub(super) outbox_max: OutboxMax,
-    /// The limit while there are few streams, and by how much it grows if they are very few.
+    /// The limit while there are few streams.
     usual_max: OutboxMax,
-    burst_factor: usize,
+    /// The limit for synced watchers, while all streams together have borrowed little.
+    burst_max: Option<OutboxMax>,
+    borrowed_bytes: usize,
     /// Limit for the outboxes of all streams together.
     outboxes_bytes: usize,
     /// A lagging watcher waits for memory before it gets a longer response.
@@ -111,11 +112,13 @@ impl WatchHub {
         WatchHub { outboxes_bytes, ..self }
     }
 
-    /// Lets the outboxes grow into a part of their common limit. A watcher then stays synced in the burst after a stall, and
-    /// need not read the revisions of all other keys too.
+    /// Lets the outboxes borrow half of their common limit. A watcher then stays synced in a burst, however many streams
+    /// are idle. It need not read the revisions of all other keys, and no compaction can cancel it.
     #[must_use]
     pub fn with_bursts(self) -> WatchHub {
-        WatchHub { burst_factor: BURST_FACTOR_MAX, ..self }
+        let OutboxMax { responses, bytes } = self.usual_max;
+        let burst = OutboxMax { responses: BURST_FACTOR * responses, bytes: BURST_FACTOR * bytes };
+        WatchHub { burst_max: Some(burst), ..self }
     }
 
     /// Like [`WatchHub::new`], with another limit for the outbox of each stream.
@@ -135,7 +138,8 @@ impl WatchHub {
             prefix_reads: BTreeSet::new(),
             outbox_max,
             usual_max: outbox_max,
-            burst_factor: 1,
+            burst_max: None,
+            borrowed_bytes: 0,
             outboxes_bytes: OUTBOXES_BYTES,
             unreserved_bytes: usize::MAX,
             memory_requests: Vec::new(),
@@ -290,6 +294,7 @@ impl WatchHub {
     /// Removes a stream and all its watchers.
     pub fn drop_stream(&mut self, stream: StreamId) {
         let Some(slot) = self.streams.remove(&stream) else { return };
+        self.borrowed_bytes -= slot.borrowed_bytes;
         for serial in slot.watchers.values() {
             if let Some(watcher) = self.watchers.remove(serial) {
                 self.ranges.remove(&watcher.range, *serial);
@@ -311,12 +316,7 @@ impl WatchHub {
     /// Divides `outboxes_bytes` among the streams if there are many.
     fn share_outboxes(&mut self) {
         let share = self.outboxes_bytes / self.streams.len().max(1);
-        let OutboxMax { responses, bytes } = self.usual_max;
-        let factor = (share / BURSTS_PER_BUDGET / bytes.max(1)).clamp(1, self.burst_factor);
-        self.outbox_max = OutboxMax {
-            responses: factor * responses,
-            bytes: (factor * bytes).min(share.max(OUTBOX_MIN_BYTES)),
-        };
+        self.outbox_max.bytes = self.usual_max.bytes.min(share.max(OUTBOX_MIN_BYTES));
     }
 
     pub(super) fn remove(&mut self, serial: Serial) -> Option<Watcher> {
@@ -424,9 +424,11 @@ impl WatchHub {
             return Ok(());
         }
         let Some(stream) = self.streams.get_mut(&watcher.stream) else { return Ok(()) };
+        let may_borrow = self.borrowed_bytes < self.outboxes_bytes / 2;
+        let max = self.burst_max.filter(|_| may_borrow).unwrap_or(self.outbox_max);
         let events = match shared.list(watcher, positions) {
             Ok(None) => return Ok(()),
-            Ok(Some(events)) if stream.admits(revision, self.outbox_max) => events,
+            Ok(Some(events)) if stream.admits(revision, max) => events,
             Ok(Some(_)) | Err(Error::TooLong) => {
                 watcher.state = State::Lagging { next: revision };
                 self.ranges.remove(&watcher.range, serial);
@@ -442,6 +444,9 @@ impl WatchHub {
         watcher.known_revision = revision;
         if stream.push_events(watcher.id, revision, &events, watcher.options.fragment) {
             self.ready.push(watcher.stream);
+        }
+        if let Some(burst) = self.burst_max {
+            stream.count_borrowed(self.outbox_max, burst, &mut self.borrowed_bytes);
         }
         Ok(())
     }
@@ -541,6 +546,9 @@ impl WatchHub {
     pub fn poll(&mut self, stream: StreamId, max_bytes: usize) -> Vec<WatchOutput> {
         let Some(slot) = self.streams.get_mut(&stream) else { return Vec::new() };
         let taken = slot.take(max_bytes);
+        if let Some(burst) = self.burst_max {
+            slot.count_borrowed(self.outbox_max, burst, &mut self.borrowed_bytes);
+        }
         if !slot.is_full(self.outbox_max) {
             if !slot.lagging.is_empty() {
                 self.catch_up_streams.insert(stream);

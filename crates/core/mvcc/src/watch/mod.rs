@@ -13,7 +13,7 @@ mod stream;
 mod watcher;
 
 pub use catch_up::CatchUp;
-pub use hub::{HubStats, TOO_LONG, WatchHub};
+pub use hub::{HubStats, LONG_LIST_BYTES, TOO_LONG, WatchHub};
 pub use response::{EventList, Kind, Refusal, WatchOutput, encode, merge, split};
 pub use stream::OutboxMax;
 pub use watcher::{StreamId, WatchId, WatchSpec};

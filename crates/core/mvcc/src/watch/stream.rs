@@ -38,6 +38,8 @@ pub(super) struct Stream {
     /// Number and approximate size of the responses in the outbox.
     responses: usize,
     outbox_bytes: usize,
+    /// What the outbox takes beyond its share.
+    pub borrowed_bytes: usize,
     /// The newest revision that synced watchers have received.
     newest: RevisionLoad,
     /// One revision that fills the outbox by itself. It does not count for the following ones, because even the fastest
@@ -94,6 +96,14 @@ impl Stream {
             self.newest = RevisionLoad { revision, ..RevisionLoad::default() };
         }
         has_space
+    }
+
+    /// Updates [`Stream::borrowed_bytes`], and `total` with it.
+    #[inline]
+    pub fn count_borrowed(&mut self, share: OutboxMax, burst: OutboxMax, total: &mut usize) {
+        *total -= self.borrowed_bytes;
+        self.borrowed_bytes = self.outbox_bytes.min(burst.bytes).saturating_sub(share.bytes);
+        *total += self.borrowed_bytes;
     }
 
     pub fn waiting(&self) -> usize {

@@ -266,9 +266,15 @@ fn encode(header: pb::ResponseHeader, output: WatchOutput, limit_bytes: usize, b
             let longest = response.encoded_len() + WATCH_ID_BYTES_MAX + events.encoded_len();
             let ids = std::iter::once(watch_id).chain(others);
             if fragment && longest >= limit_bytes {
-                return ids.for_each(|id| encode_split(&header, id, &events, limit_bytes, batch));
+                ids.for_each(|id| encode_split(&header, id, &events, limit_bytes, batch));
+            } else {
+                encode_shared(&header, ids, events.encoded(), batch);
             }
-            return encode_shared(&header, ids, events.encoded(), batch);
+            // No connection counts bytes that it shares with another. The hub counts them while the list lives.
+            if longest > mvcc::watch::LONG_LIST_BYTES && Arc::strong_count(&events) > 1 {
+                batch.hold(events);
+            }
+            return;
         }
         Kind::Created => response.created = true,
         Kind::Refused(refusal) => {

@@ -102,3 +102,20 @@ fn unread_previous_values_make_the_next_large_revision_reserve_its_memory() {
     assert_eq!(event_counts(&w.poll()), [0_usize; 0]);
     assert!(matches!(w.hub.take_memory_requests()[..], [(STREAM, 3_000_000..3_100_000)]));
 }
+
+#[test]
+fn bursts_outlast_a_compaction_beside_idle_streams_as_far_as_the_budget_goes() {
+    let mut w = WatchedStore::new();
+    w.hub = WatchHub::new(1).with_outboxes_bytes(8 << 20).with_bursts();
+    for idle in 1000..2000 {
+        w.hub.add(StreamId(idle), WatchSpec { key: "x".into(), end: "y".into(), ..all() }, 1).unwrap();
+    }
+    w.add(all()).unwrap();
+    for round in 1..=3 {
+        (0..60).for_each(|_| w.put("k", &"v".repeat(50_000)));
+        w.store.compact(1 + 60 * round);
+        assert_eq!(event_counts(&w.poll()), [1; 60]);
+    }
+    (0..100).for_each(|_| w.put("k", &"v".repeat(50_000)));
+    assert_eq!(w.hub.stats().lagging, 1);
+}
