@@ -49,7 +49,7 @@ statuses! {
     COMPACTED = OutOfRange "etcdserver: mvcc: required revision has been compacted";
     FUTURE_REV = OutOfRange "etcdserver: mvcc: required revision is a future revision";
     LEASE_TTL_TOO_LARGE = OutOfRange "etcdserver: too large lease TTL";
-    RESPONSE_TOO_LONG = ResourceExhausted "etcdserver: response of the txn is too long: read in smaller ranges, or raise the memory limit of the member. Any writes of the txn were applied";
+    RESPONSE_TOO_LONG = ResourceExhausted "etcdserver: response of the txn is too long: read in smaller ranges, or raise the memory limit of the member. If the txn has writes, they were applied";
     RESPONSE_WOULD_BE_TOO_LONG = ResourceExhausted "etcdserver: the response would be too long, so nothing was written: use smaller ranges or no prev_kv, or raise the memory limit of the member";
     NO_SPACE = ResourceExhausted "etcdserver: mvcc: database space exceeded";
     LEASE_NOT_FOUND = NotFound "etcdserver: requested lease not found";

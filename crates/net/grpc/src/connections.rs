@@ -25,7 +25,7 @@ const ADMIT_TIMEOUT: Duration = Duration::from_millis(20);
 /// the minimum, and so does the pause that a transfer can earn. A queue of stuck clients therefore does not hold up a
 /// healthy one for the sum of their timeouts.
 const STALL_TIMEOUT: Duration = Duration::from_secs(4);
-const STALL_TIMEOUT_MIN: Duration = Duration::from_millis(250);
+pub(crate) const STALL_TIMEOUT_MIN: Duration = Duration::from_millis(250);
 const STALL_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// Value of [`State::idle_since_ms`] during a request.
 const BUSY: u64 = u64::MAX;
@@ -198,9 +198,12 @@ impl ConnectionTracker {
             }
             self.memory
                 .set_earned_pause_max(EARNED_PAUSE_MAX.mul_f32(timeout.div_duration_f32(STALL_TIMEOUT)));
-            if self.close_stalled(if self.memory.is_critical() { STALL_TIMEOUT_MIN } else { timeout }) {
-                timeout = STALL_TIMEOUT_MIN.max(timeout / 2);
-                closed_at = Instant::now();
+            if self.close_stalled(timeout) {
+                // Streams that have stalled side by side are no queue, and count as one closure.
+                if closed_at.elapsed() >= timeout {
+                    timeout = STALL_TIMEOUT_MIN.max(timeout / 2);
+                    closed_at = Instant::now();
+                }
             }
         }
     }
@@ -209,6 +212,8 @@ impl ConnectionTracker {
     pub(crate) fn close_stalled(&self, timeout: Duration) -> bool {
         let mut has_closed = false;
         for state in self.open.lock().by_id.values() {
+            let timeout =
+                if state.memory.endangers_process() { timeout.min(STALL_TIMEOUT_MIN) } else { timeout };
             if state.notice.load(Relaxed) != Notice::ForceClose as u8 && state.memory.stalled_for() >= timeout
             {
                 state.notify(Notice::ForceClose);
@@ -380,6 +385,17 @@ mod tests {
         drop(unused);
         tracker.close_idle();
         assert_eq!(notice(&used), Notice::CloseIfIdle);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn critical_shortage_hurries_only_the_connections_that_hold_much() {
+        let tracker = ConnectionTracker::new(2, 1 << 20, Default::default());
+        let [small, large] = [tracker.admit().await, tracker.admit().await];
+        small.set_memory_bytes(400 << 10);
+        large.set_memory_bytes(8 << 20);
+        tokio::time::advance(Duration::from_secs(1)).await;
+        tracker.close_stalled(STALL_TIMEOUT);
+        assert_eq!([notice(&small), notice(&large)], [Notice::None, Notice::ForceClose]);
     }
 
     impl ConnectionHandle {

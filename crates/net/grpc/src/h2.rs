@@ -19,7 +19,7 @@ use http2::{Connection, Event, OUTPUT_MAX, Reason, StreamId, StreamMap};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::time::{Instant, Sleep};
 
-use super::connections::{ConnectionHandle, Limits, Notice};
+use super::connections::{ConnectionHandle, Limits, Notice, STALL_TIMEOUT_MIN};
 use super::keepalive::{Action, Keepalive};
 use super::listener::Client;
 use super::refusals::{self, Limit};
@@ -93,6 +93,8 @@ struct OpenStream {
     blocked_body: Option<Box<Body>>,
     /// Memory that the current message of the blocked body takes.
     unread_bytes: usize,
+    /// When the body was last blocked.
+    blocked_at: Option<Instant>,
 }
 
 /// Serves a connection until it is closed or, after a shutdown was requested, its last stream has ended.
@@ -427,6 +429,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
         }
         open.unread_bytes = last_len + body.buffered_bytes();
         self.unread_bytes += open.unread_bytes;
+        open.blocked_at = Some(Instant::now());
         open.blocked_body = Some(Box::new(body));
     }
 
@@ -438,6 +441,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
             open.slot = None;
             open.unread_bytes = body.buffered_bytes();
             self.unread_bytes += open.unread_bytes;
+            open.blocked_at = Some(Instant::now());
             open.blocked_body = Some(Box::new(Body::Stream(body)));
         }
     }
@@ -524,15 +528,19 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
         }
     }
 
-    /// Ends the stream with the longest unread response, if the client still reads its connection and has other calls,
+    /// Ends the stream with the longest stalled response, if the client still reads its connection and has other calls,
     /// such as the renewals of a lease. Returns false if the whole connection must end.
     fn reset_unread_stream(&mut self) -> bool {
+        let advances = |open: &OpenStream| open.blocked_at.is_some_and(|at| at.elapsed() < STALL_TIMEOUT_MIN);
         let has_other_calls = self.streams.values().any(|open| open.unread_bytes == 0);
-        if !has_other_calls || self.connection.output_len() > 0 || self.handle.memory().is_budget_critical() {
+        let is_waiting = has_other_calls && self.connection.output_len() == 0;
+        let is_in_use = is_waiting || self.streams.values().any(advances);
+        if !is_in_use || self.handle.memory().is_budget_critical() {
             return false;
         }
-        let unread = self.streams.iter().map(|(stream, open)| (open.unread_bytes, *stream));
-        let Some((1.., stream)) = unread.max() else { return false };
+        let unread = self.streams.iter().filter(|(_, open)| open.unread_bytes > 0);
+        let worst = unread.max_by_key(|(_, open)| (!advances(open), open.unread_bytes));
+        let Some((&stream, _)) = worst else { return false };
         // After this reason, clients resume a watch, and do not repeat a write.
         self.connection.reset(stream, Reason::Internal);
         self.remove_stream(stream);

@@ -218,6 +218,7 @@ impl Budget {
     fn now_ms(&self) -> u64 {
         self.start.elapsed().as_millis() as u64
     }
+
     fn pool_of(&self, stage: Stage, bytes: usize) -> usize {
         let size = if bytes <= SHORT_BYTES_MAX { 0 } else { 1 + usize::from(bytes > self.max_bytes / 2) };
         SIZES * stage as usize + size
@@ -289,6 +290,11 @@ impl Account {
     /// Returns whether so much memory is in use that no further request may wait with its first bytes.
     pub(crate) fn is_budget_critical(&self) -> bool {
         self.0.budget.is_critical()
+    }
+
+    /// Returns whether the memory is critical, and this connection has more of it than a few slow uploads take.
+    pub(crate) fn endangers_process(&self) -> bool {
+        self.is_budget_critical() && self.0.unreserved_bytes.load(Relaxed) > 2 * ALLOWANCE_BYTES
     }
 
     /// Counts bytes that the socket has read or written.
@@ -407,7 +413,7 @@ impl Reservation {
     }
 
     /// Counts bytes of the message that the transport has taken or delivered.
-    pub(crate) fn count_moved(&self, bytes: usize) {
+    pub fn count_moved(&self, bytes: usize) {
         if let Some(share) = self.share() {
             share.progress.add(bytes, &self.account.0.budget);
         }

@@ -388,16 +388,14 @@ async fn large_requests_that_wait_for_a_quorum_are_limited_to_a_gibibyte() {
             etcd_client::Client::connect([format!("127.0.0.1:{port}")], None).await.expect("an endpoint");
         puts.push(tokio::spawn(async move { client.put("a", vec![0; LEN], None).await }));
     }
-    let mut peak = 0_f64;
     for put in puts {
         let error = put.await.expect("a response").expect_err("there is no quorum").to_string();
         assert!(!error.contains("too many requests"), "{error}");
-        let resident = metrics()
-            .lines()
-            .find_map(|line| line.strip_prefix("process_resident_memory_bytes ")?.parse().ok());
-        peak = peak.max(resident.expect("the metric"));
     }
-    assert!(peak < f64::from(1 << 30), "{peak} bytes");
+    let status =
+        std::fs::read_to_string(format!("/proc/{}/status", cluster.members[0].pid().unwrap())).unwrap();
+    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB")).unwrap();
+    assert!(peak.trim().parse::<u64>().unwrap() < 1 << 20, "{peak} KiB");
 }
 
 /// Small requests with responses of 50 MB that the client does not read.

@@ -18,7 +18,8 @@ async fn flood_over_many_connections_is_refused_and_overtaken_by_another_prefix(
     // Larger writes would wait in their clients. The limit leaves room for 35 running and 419 waiting ones.
     const BYTES: u64 = 60_000;
     const PER_CONNECTION: u64 = 15;
-    let cluster = Cluster::start_balsa(2, &["--election-timeout=5000", "--memory-limit-bytes=268435456"]);
+    // The leader must not step down before a busy machine has sent the flood.
+    let cluster = Cluster::start_balsa(2, &["--election-timeout=15000", "--memory-limit-bytes=268435456"]);
     let (ports, follower) = (cluster.members[cluster.leader()].ports, cluster.follower());
     cluster.signal(follower, "STOP");
     let mut puts = Vec::new();

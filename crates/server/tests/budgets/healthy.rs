@@ -6,7 +6,7 @@ use etcd_client::{
 };
 use futures_util::future::join_all;
 
-use crate::harness::server::Server;
+use crate::harness::server::{Server, eventually_async};
 
 const SMALL: (&str, &str) = ("memory-limit-bytes", "268435456");
 const MIB: usize = 1 << 20;
@@ -81,10 +81,12 @@ async fn slow_requests_are_logged_with_their_keys_and_without_values() {
 
     // Without a quorum, this put lasts until its client gives up.
     client.member_add([format!("http://127.0.0.1:{}", cluster::free_port())], None).await.unwrap();
-    while !server.log().contains(r#""request content":"key:\"abandoned\""#) {
+    eventually_async("the abandoned put is logged", async || {
         let put = client.put("abandoned", "hush-hush", None);
-        assert!(tokio::time::timeout(std::time::Duration::from_millis(100), put).await.is_err());
-    }
+        assert!(!matches!(tokio::time::timeout(std::time::Duration::from_millis(100), put).await, Ok(Ok(_))));
+        server.log().contains(r#""request content":"key:\"abandoned\""#)
+    })
+    .await;
     assert!(!server.log().contains("hush"));
 }
 

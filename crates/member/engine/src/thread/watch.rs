@@ -414,11 +414,15 @@ struct StreamOutput {
 
 impl StreamOutput {
     /// Adds the memory that belongs to these outputs. Further memory is only requested in a later batch.
-    fn pack(&mut self, outputs: Vec<WatchOutput>) -> Responses {
-        let Some((_, ahead)) = &mut self.reserved else {
+    fn pack(&mut self, outputs: Vec<WatchOutput>, batch_bytes: usize) -> Responses {
+        let Some((memory, ahead)) = &mut self.reserved else {
             return Responses { outputs, memory: None, needed_bytes: self.needed_bytes.take() };
         };
         *ahead = ahead.saturating_sub(outputs.iter().map(WatchOutput::response_count).sum());
+        if *ahead > 0 {
+            // A client that reads the responses ahead has not stalled.
+            memory.count_moved(batch_bytes);
+        }
         let memory = self.reserved.take_if(|(_, ahead)| *ahead == 0 || outputs.is_empty());
         Responses { outputs, memory: memory.map(|(memory, _)| memory), needed_bytes: None }
     }
@@ -606,7 +610,7 @@ impl WatchThread {
                 }
                 Err(mpsc::error::TrySendError::Closed(_)) => return,
             };
-            let responses = output.pack(self.hub.poll(stream, batch_bytes));
+            let responses = output.pack(self.hub.poll(stream, batch_bytes), batch_bytes);
             self.outgoing[output.at].push((permit, responses));
             if output.backpressure.full.load(Ordering::Acquire) && !self.hub.is_full(stream) {
                 output.backpressure.full.store(false, Ordering::Release);

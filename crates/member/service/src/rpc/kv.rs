@@ -75,7 +75,7 @@ pub async fn range(call: Call, request: pb::RangeRequest) -> Result<Message, Sta
     call.member.fill_header(&mut header);
     let (head, records, tail) = encode_parts(header, found);
     let len = list_len(&head, &records, &tail);
-    check_len(len)?;
+    check_len(len).inspect_err(|_| call.meter.report(engine::limits::RESPONSE_SIZE))?;
     if let Some(turn) = call.meter.turn_to_respond(len, memory_bytes(&records, len)) {
         turn.await;
     }
@@ -144,6 +144,13 @@ async fn read_range(call: &Call, mut query: RangeQuery) -> Result<RangeOutput, S
                 drop(found);
                 memory = call.reserve(bytes).await;
                 continue;
+            }
+        }
+        // The selection can take much more than its result, and others must not wait for that while the client reads.
+        if let Some(large) = memory.as_mut().filter(|memory| memory.bytes() > 2 * bytes) {
+            match call.meter.memory().try_reserve(Stage::Response, bytes) {
+                Some(small) => *large = small,
+                None => large.shrink(bytes),
             }
         }
         call.meter.count_keys(found.count.unsigned_abs().min(query.keys_visited() as u64));

@@ -635,6 +635,9 @@ where
 
 /// Logs a failure to read from a stream, unless the client has disconnected.
 fn log_receive_error(member: &Member, status: &Status, api: &str) {
+    if status.code == Code::ResourceExhausted {
+        member.stats().refusals.add(limits::REQUEST_SIZE, None);
+    }
     if !matches!(status.code, Code::Canceled | Code::DeadlineExceeded) {
         let what = api.replace('-', " ");
         logging::warning!(

@@ -422,6 +422,27 @@ async fn unread_responses_count_until_they_are_sent_or_reset() {
     assert_closes(&mut connection, &woken, &tracker).await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn abandoned_response_is_reset_instead_of_a_longer_one_that_advances() {
+    let handler: StreamHandler = Arc::new(|head, _, _| {
+        let len = if &head.path[..] == b"/a" { 2 << 20 } else { 10 << 20 };
+        Box::pin(async move { StreamResponse::Body(long_list(len)) })
+    });
+    let request = |stream, path| frame(1, 5, stream, &[0x83, 0x86, 0x04, 0x02, b'/', path]);
+    let (mut connection, written) = connect_and_request(b"", usize::MAX, handler);
+    let woken = Arc::<Woken>::default();
+    run(&mut connection, &woken, &written);
+    let no_window = frame(4, 0, 0, &[0, 4, 0, 0, 0, 0]);
+    connection.socket.input = Cursor::new([no_window, request(1, b'a'), request(3, b'b')].concat());
+    run(&mut connection, &woken, &written);
+
+    tokio::time::advance(Duration::from_secs(5)).await;
+    connection.socket.input = Cursor::new(frame(8, 0, 3, &(2_u32 << 20).to_be_bytes()));
+    run(&mut connection, &woken, &written);
+    assert!(connection.reset_unread_stream());
+    assert_eq!(Vec::from_iter(connection.streams.keys().copied()), [3]);
+}
+
 /// Lets a connection stall, and polls it until it ends.
 async fn assert_closes(
     connection: &mut Http2Connection<TestSocket>,

@@ -228,7 +228,12 @@ impl Connection {
         if !is_long || !is_short_of_window || stream.waits_for_grant {
             return;
         }
-        if self.budget.grant(id) {
+        if stream.unreleased < LONG_BODY_BYTES && stream.surplus == 0 {
+            // Only the narrow window holds this body up. It must not wait for one of the few large windows.
+            stream.surplus = LONG_BODY_BYTES;
+            stream.receive_window += i64::from(LONG_BODY_BYTES);
+            self.output.put(|out| frame::put_window_update(out, id, LONG_BODY_BYTES));
+        } else if self.budget.grant(id) {
             self.put_grant(id);
         } else {
             stream.waits_for_grant = true;

@@ -21,6 +21,21 @@ fn window_is_only_extended_on_request() {
     assert_eq!(updates, [(WINDOW_UPDATE, 1, MB)]);
 }
 
+#[test]
+fn short_bodies_do_not_wait_for_each_other_while_the_windows_are_narrow() {
+    let mut client = Client::new(LIMITS);
+    client.server.set_short_of_memory(true);
+    let streams = Vec::from_iter((0..300).map(|nth| 1 + 2 * nth));
+    for &stream in &streams {
+        client.send(&request_head(stream));
+        client.send(&frame(DATA, 0, stream, &[0; 1024]));
+    }
+    client.frames();
+    streams.iter().for_each(|stream| client.server.extend_window(*stream));
+    let updates = Vec::from_iter(client.frames().iter().map(|frame| (frame.stream, frame.number(0))));
+    assert_eq!(updates, Vec::from_iter(streams.iter().map(|stream| (*stream, 8192))));
+}
+
 /// The start of an incomplete body keeps only its own bytes in memory, not the whole input buffer.
 #[test]
 fn incomplete_bodies_do_not_hold_the_input_buffer() {

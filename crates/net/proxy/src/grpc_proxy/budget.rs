@@ -3,6 +3,12 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
+use grpc::refusals::Refusals;
+
+grpc::limits! {
+    EXHAUSTED = "proxy-budget" "the proxy has refused a call or a watcher; see balsa_proxy_budget_used_bytes, and spread the clients over more proxies";
+}
+
 /// The budgets of a proxy. Each purpose has its own, so that one kind of load cannot exclude the others.
 pub struct Budgets {
     /// Forwarded calls with their metadata and requests.
@@ -15,16 +21,21 @@ pub struct Budgets {
     pub watchers: Budget,
     /// Responses of watches that wait for their clients.
     pub events: Budget,
+    /// What these budgets and the limits of the connections have refused.
+    pub refusals: Arc<Refusals>,
 }
 
 impl Default for Budgets {
     fn default() -> Budgets {
+        let refusals = Arc::<Refusals>::default();
+        let budget = |max_bytes| Budget { refusals: refusals.clone(), ..Budget::new(max_bytes) };
         Budgets {
-            calls: Budget::new(1 << 30),
-            responses: Budget::new(1 << 30),
-            windows: Budget::new(1 << 30),
-            watchers: Budget::new(512 << 20),
-            events: Budget::new(512 << 20),
+            calls: budget(1 << 30),
+            responses: budget(1 << 30),
+            windows: budget(1 << 30),
+            watchers: budget(512 << 20),
+            events: budget(512 << 20),
+            refusals,
         }
     }
 }
@@ -34,6 +45,7 @@ impl Default for Budgets {
 pub struct Budget {
     used_bytes: Arc<AtomicUsize>,
     max_bytes: usize,
+    pub refusals: Arc<Refusals>,
 }
 
 /// Bytes that count towards a budget until this is dropped.
@@ -44,7 +56,7 @@ pub struct Charge {
 
 impl Budget {
     pub fn new(max_bytes: usize) -> Budget {
-        Budget { used_bytes: Arc::default(), max_bytes }
+        Budget { used_bytes: Arc::default(), max_bytes, refusals: Arc::default() }
     }
 
     pub fn used_bytes(&self) -> usize {
@@ -64,7 +76,10 @@ impl Budget {
     /// Returns `None` if the budget is exhausted. The last charge may exceed the budget.
     pub fn try_charge(&self, bytes: usize) -> Option<Charge> {
         let add = |used: usize| (used < self.max_bytes).then_some(used + bytes);
-        self.used_bytes.fetch_update(Relaxed, Relaxed, add).ok()?;
+        self.used_bytes
+            .fetch_update(Relaxed, Relaxed, add)
+            .inspect_err(|_| self.refusals.add(EXHAUSTED, None))
+            .ok()?;
         Some(Charge { used_bytes: self.used_bytes.clone(), bytes })
     }
 }
@@ -87,5 +102,6 @@ mod tests {
         drop(first);
         assert!(budget.try_charge(1).is_some());
         assert_eq!(budget.used_bytes(), 5);
+        assert_eq!(budget.refusals.counts(), [("proxy-budget", 1)]);
     }
 }

@@ -84,6 +84,7 @@ pub async fn server_stream(call: Call, messages: Messages) -> StreamResponse {
         let turn = match call.method {
             Method::MaintenanceSnapshot | Method::KvRangeStream => {
                 let turn = timeout(DOWNLOAD_WAIT_MAX, proxy.downloads.clone().acquire_owned()).await;
+                let turn = turn.inspect_err(|_| proxy.budgets.refusals.add(super::budget::EXHAUSTED, None));
                 Some(turn.ok().and_then(Result::ok).ok_or(TOO_MANY_CALLS)?)
             }
             _ => None,

@@ -83,6 +83,14 @@ pub fn page(proxy: &Proxy) -> String {
     ];
     let used = used.map(|(name, budget)| (format!("{{budget=\"{name}\"}}"), budget.used_bytes() as u64));
     family("balsa_proxy_budget_used_bytes", "gauge", "Memory that counts towards a budget.", used.into());
+    let reached =
+        budgets.refusals.counts().into_iter().map(|(name, count)| (format!("{{limit=\"{name}\"}}"), count));
+    family(
+        "balsa_limit_reached_total",
+        "counter",
+        "Requests refused and connections closed.",
+        reached.collect(),
+    );
     page.extend(process_families());
     page
 }

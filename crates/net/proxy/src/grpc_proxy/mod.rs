@@ -93,7 +93,7 @@ pub async fn serve(flags: &Flags, on_ready: impl FnOnce()) -> Result<(), String>
 
     let (_stop, stopped) = tokio::sync::watch::channel(false);
     let loops = std::thread::available_parallelism().map_or(1, usize::from).min(EVENT_LOOPS_MAX);
-    let server = Server::start("proxy", loops, limits, Arc::default(), stopped, |_| ());
+    let server = Server::start("proxy", loops, limits, proxy.budgets.refusals.clone(), stopped, |_| ());
     let server = server.map_err(|error| format!("cannot start the event loops: {error}"))?;
     logging::info!("listening for gRPC proxy client requests", "address" = &address, "tls" = files.is_some());
     server.listen(listener, service(&proxy, client_security, true));

@@ -51,6 +51,7 @@ async fn fill(
     while let Some(response) = responses.next().await? {
         // An empty queue always has space, so clients that read make progress whatever the others do.
         if own.is_exhausted() || own.used_bytes() > 0 && shared.is_exhausted() {
+            shared.refusals.add(grpc::refusals::STALLED_CLIENT, None);
             return Err(UNREAD);
         }
         let charges = [&own, shared].map(|budget| budget.charge(ENTRY_BYTES + response.len()));

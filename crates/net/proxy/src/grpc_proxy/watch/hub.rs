@@ -152,6 +152,7 @@ impl Hub {
             if stream.outbox.check_stalled() {
                 stream.outbox.clear();
                 stalled.push(*id);
+                self.budgets.refusals.add(grpc::refusals::STALLED_CLIENT, None);
             }
         }
         stalled.into_iter().for_each(|id| self.end_stream(id, STALLED));
