@@ -40,12 +40,19 @@ impl LeasedKeys for store::StoreReader {
 pub(crate) struct ExpiryQueue {
     /// TTL, number of keys and id. The lease with the shortest TTL is first, because a delay matters most to its owner.
     waiting: BTreeSet<(i64, usize, i64)>,
+    /// Those whose renewal waits for the revocation, and holds up the other renewals of its stream.
+    awaited: BTreeSet<i64>,
     next_round_ms: u64,
     /// [`LeasedKeys::attachments`] at the last round, while leases wait.
     attachments: Option<u64>,
 }
 
 impl ExpiryQueue {
+    /// Lets an expired lease skip the queue in the next pass.
+    pub fn hasten(&mut self, lease: i64) {
+        self.awaited.insert(lease);
+    }
+
     /// Takes newly expired leases, and returns those to revoke now.
     pub fn pass(&mut self, mut expired: Vec<i64>, keys: &impl LeasedKeys, now_ms: u64) -> Vec<i64> {
         expired.retain(|&id| {
@@ -53,6 +60,12 @@ impl ExpiryQueue {
             self.waiting.extend((count > FEW_KEYS).then(|| (keys.ttl(id), count, id)));
             count <= FEW_KEYS
         });
+        let awaited = std::mem::take(&mut self.awaited);
+        if !awaited.is_empty() {
+            expired.extend(self.waiting.iter().map(|(_, _, id)| *id).filter(|id| awaited.contains(id)));
+            self.waiting.retain(|(_, _, id)| !awaited.contains(id));
+            self.attachments = self.attachments.filter(|_| !self.waiting.is_empty());
+        }
         if self.wait_ms(now_ms) != Some(0) {
             return expired;
         }
@@ -97,6 +110,14 @@ pub(crate) mod tests {
         fn attachments(&self) -> u64 {
             self.0
         }
+    }
+
+    #[test]
+    fn lease_for_which_a_renewal_waits_skips_the_queue() {
+        let mut queue = ExpiryQueue::default();
+        assert_eq!(queue.pass((1000..1006).collect(), &Attached(0), 0), [1000]);
+        queue.hasten(1005);
+        assert_eq!(queue.pass(vec![], &Attached(0), 5), [1005]);
     }
 
     #[test]

@@ -135,6 +135,9 @@ impl Lessor {
     /// [`Confirmation::Applied`]. Other keep-alives do not wait for a slow disk.
     pub fn renew(&mut self, now_ms: u64, id: i64, confirmation: Confirmation) -> Option<Renewal> {
         let renewal = self.clock.renew(now_ms, id);
+        if renewal == Renewal::Expired {
+            self.expired.hasten(id);
+        }
         let Confirmation::Quorum(term) = confirmation else { return Some(renewal) };
         let is_certain = match renewal {
             Renewal::Renewed { .. } => {
