@@ -44,9 +44,10 @@ impl Sizes {
     }
 
     /// Returns the newest entry that does not fit into `bytes` together with all later ones.
-    fn last_beyond(&self, bytes: usize) -> Option<Index> {
+    /// Looks only at the entries after `oldest`.
+    fn last_beyond(&self, bytes: usize, oldest: Index) -> Option<Index> {
         let mut total = 0;
-        let beyond = self.kept.iter().rfind(|(_, size)| {
+        let beyond = self.kept.iter().rev().take_while(|(index, _)| *index > oldest).find(|(_, size)| {
             total += size + ENTRY_BYTES;
             total > bytes
         });
@@ -123,7 +124,8 @@ impl Compaction {
         let (first, applied) = (raft.first_index(), raft.applied_index());
         let bytes_max = self.held_bytes_max.min(self.sizes.bytes_max);
         if self.sizes.memory_bytes() > bytes_max
-            && let Some(middle) = self.sizes.last_beyond(bytes_max / 2)
+            && let Some(oldest) = self.needs(raft).map(|(_, after)| after).min()
+            && let Some(middle) = self.sizes.last_beyond(bytes_max / 2, oldest)
         {
             // A follower that lacks half of these bytes would soon lack entries that have left memory.
             for (peer, after) in self.needs(raft).filter(|(_, after)| *after < middle) {
