@@ -220,6 +220,28 @@ mod tests {
     }
 
     #[test]
+    fn proposal_after_a_silence_takes_a_new_connection_or_else_the_stream() {
+        for can_connect in [true, false] {
+            let mut link = Link::<()>::default();
+            let stream = link.attach(Kind::Message, true, NOW);
+            link.contact.stream_opened("1", NOW);
+            let later = 2 * LONG_SILENCE;
+            let proposal = Message { kind: MessageKind::Prop, ..Message::default() };
+            assert_eq!(link.send(proposal, later), Route::Request(Lane::Proposals));
+            assert!(matches!(link.next_request(Lane::Proposals, later), Some(Request::Reconnect)));
+
+            link.reconnected(can_connect, later);
+            assert_eq!(
+                matches!(link.next_request(Lane::Proposals, later), Some(Request::Post(_))),
+                can_connect
+            );
+            let mut streamed = Vec::new();
+            link.take(Kind::Message, stream, &mut streamed);
+            assert_eq!(streamed.len(), usize::from(!can_connect));
+        }
+    }
+
+    #[test]
     fn unwritten_proposal_of_the_last_stream_is_posted_once() {
         let mut link = Link::<()>::default();
         let stream = link.attach(Kind::Message, true, NOW);

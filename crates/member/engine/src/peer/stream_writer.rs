@@ -61,6 +61,8 @@ pub async fn run(peers: Peers, request: StreamRequest, head: Response<()>, socke
     let StreamRequest { peer, kind, host } = request;
     let is_from_peer_host = peer.host() == Some(host);
     let stream = peer.link.lock().attach(kind, is_from_peer_host, peer.now());
+    // Waiting proposals can take this stream, although an earlier request still hangs.
+    peer.lanes[link::Lane::Proposals as usize].notify_one();
     log::info!(
         "set message encoder",
         "from" = peers.identity().id.to_string(),
@@ -211,8 +213,8 @@ impl Sink for Mutex<Writer> {
 impl Drop for Writer {
     fn drop(&mut self) {
         let detached = self.peer.link.lock().detach(self.kind, self.stream);
+        self.peer.lanes[link::Lane::Proposals as usize].notify_one();
         if let Some(lost) = detached {
-            self.peer.lanes[link::Lane::Proposals as usize].notify_one();
             if lost || !self.output.is_empty() {
                 self.peers.report_unreachable(self.peer.id);
             }
