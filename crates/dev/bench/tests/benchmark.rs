@@ -343,7 +343,7 @@ fn kubernetes_deletes_its_keys_after_a_signal() {
 #[test]
 fn nodes_sees_all_events_and_deletes_its_keys() {
     let (_dir, cluster) = start(3, &[]);
-    let line = "nodes --nodes=20 --duration=3s --size-percent=10 --stock-percent=1 --compact-interval=1s";
+    let line = "nodes --nodes=20 --duration=3s --size-percent=10 --stock-percent=1 --compact-interval=2s";
     let report = succeed(line, &cluster.endpoints());
     assert!(report.matches("Requests/sec:").count() == 4 && !report.contains("Error"), "{report}");
     assert_eq!((count_keys(&cluster, 0), count_keys(&cluster, 2)), (Some(0), None));

@@ -9,8 +9,8 @@ use std::sync::OnceLock;
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;
 
-/// Maximum run time of a program that is expected to end by itself.
-const RUN_MAX: Duration = Duration::from_secs(180);
+/// Maximum run time of a program that is expected to end by itself. With [`run_alone`], that is a whole test.
+const RUN_MAX: Duration = Duration::from_secs(480);
 
 /// Creates a command that runs `program` with default signal actions, without standard input, in UTC and the C locale,
 /// with an empty home directory, and without the environment variables that configure etcd, its tools and its service

@@ -22,8 +22,8 @@ const PATIENCE: Duration = Duration::from_secs(10);
 /// Time for the remaining responses and events after the last request was due.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// A prime, with which consecutive requests hit distant objects.
-const STRIDE: usize = 7919;
+/// A prime above any stock, with which consecutive requests hit distant objects.
+const STRIDE: usize = 2_147_483_647;
 
 #[derive(Clone, Copy)]
 enum Call {

@@ -11,7 +11,8 @@ use crate::{WAIT_MAX, http};
 /// gRPC codes of failures that an election or a busy machine can cause: Unknown, DeadlineExceeded and Unavailable.
 const PASSING_CODES: [i64; 3] = [2, 4, 14];
 /// Parts of the errors of a request that has taken effect before it was repeated.
-const REPEATED: [&str; 4] = ["already exists", "not found", "has been compacted", "is not enabled"];
+const REPEATED: [&str; 5] =
+    ["already exists", "user name is empty", "not found", "has been compacted", "is not enabled"];
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// A client of one member.

@@ -77,11 +77,11 @@ impl Outcome {
 
     /// Returns whether the tested server has a lasting loss that confirmed renewals do not explain.
     pub fn fails(&self, verdict: Verdict) -> bool {
-        // A member that stays stuck once is not chance, and the other server is no excuse.
+        // A stuck member or a lease that ends early is not chance even once, and the other server is no excuse.
         let mut figures =
             self.runs.iter().flat_map(|run| run.tested.values.keys().map(|key| (key, run.tested.get(key))));
-        let is_unhealed = figures.any(|(key, value)| key.measure == Measure::Unhealed && value > 0);
-        is_unhealed
+        let is_unsafe = figures.any(|(key, value)| is_safety_or_recovery(key) && value > 0);
+        is_unsafe
             || verdict != Verdict::NotRun
                 && self.lasting_losses(Side::Tested).iter().any(|key| !self.is_price(key))
     }

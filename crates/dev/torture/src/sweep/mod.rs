@@ -118,14 +118,18 @@ impl Sweep<'_> {
                 );
                 let dir = self.out.join(outcome.cell.to_string());
                 std::fs::write(dir.join("figures.md"), map::all_figures(&outcome))?;
-                if verdict != Verdict::Equal || !outcome.errors.is_empty() {
+                if verdict != Verdict::Equal || outcome.fails(verdict) || !outcome.errors.is_empty() {
                     details += &map::details(&outcome, verdict);
                 } else if !self.settings.keeps_all_logs {
                     std::fs::remove_dir_all(dir.join("1"))?;
                 }
                 std::fs::write(
                     self.out.join("report.md"),
-                    self.heading() + &map::draw(&verdicts) + &details,
+                    format!(
+                        "{}{}\nCells that fail: {faults:?}\n{details}",
+                        self.heading(),
+                        map::draw(&verdicts)
+                    ),
                 )?;
             }
             Ok((verdicts, faults))
