@@ -41,8 +41,8 @@ fn first_member_with_an_empty_disk_yields_only_while_its_cluster_has_a_leader() 
     assert_ends(&mut cluster, 0, "has begun a second cluster");
     assert_ends(&mut cluster, 0, "has begun a second cluster");
     cluster.kill(2);
-    cluster.restart(0);
-    cluster.ctl(0, &["put", "key", "value"]);
+    cluster.spawn(0);
+    eventually("it serves", || cluster.ctl_of(&[0], &["put", "key", "value"]).code == Some(0));
 
     // A person who forces a cluster has chosen its data.
     cluster.stop(0);
@@ -93,7 +93,7 @@ fn joined_member_without_its_log_keeps_its_database() {
 
 #[test]
 fn member_with_an_older_disk_ends_and_catches_up_under_the_next_leader() {
-    let mut cluster = Cluster::start_balsa(3, &["--auto-repair"]);
+    let mut cluster = Cluster::start_balsa(3, &["--auto-repair", "--election-timeout=2500"]);
     cluster.move_leader(0);
     cluster.stop(2);
     let (dir, old) = (cluster.members[2].data_dir.clone(), cluster.dir.path().join("old"));
@@ -224,4 +224,31 @@ fn emptied_founder_keeps_waiting_after_its_removal() {
     cluster.ctl(1, &["member", "add", "new", &format!("--peer-urls={}", cluster.members[0].peer_url())]);
     cluster.wait(0);
     assert_eq!(cluster.ctl(0, &["get", "key"]), "key\nvalue\n");
+}
+
+#[test]
+fn snapshot_of_a_cluster_with_the_same_ids_does_not_replace_the_only_copy() {
+    let mut cluster = Cluster::start_balsa(3, &["--snapshot-count=10", "--snapshot-catchup-entries=10"]);
+    cluster.ctl(2, &["put", "key", "only copy"]);
+    cluster.stop(2);
+    for at in [0, 1] {
+        cluster.kill(at);
+        cluster.members[at].erase().unwrap();
+    }
+    // The restarts leave them a higher term, and nothing but a snapshot to send.
+    for _ in 0..3 {
+        [0, 1].into_iter().for_each(|at| cluster.spawn(at));
+        [0, 1].into_iter().for_each(|at| cluster.wait(at));
+        cluster.put_many(0, "new", 100);
+        [0, 1].into_iter().for_each(|at| _ = cluster.stop(at));
+    }
+    (0..3).for_each(|at| cluster.spawn(at));
+    cluster.wait_log(2, "refused a member of another history");
+    cluster.wait(0);
+    assert_eq!(cluster.ctl(0, &["get", "key"]), "");
+
+    (0..3).for_each(|at| cluster.kill(at));
+    cluster.members[2].flags.push("--force-new-cluster".into());
+    cluster.restart(2);
+    assert_eq!(cluster.ctl(2, &["get", "key"]), "key\nonly copy\n");
 }

@@ -18,8 +18,10 @@ pub enum Answer {
         /// Whether the answering member has founded it without data.
         began_empty: bool,
     },
-    /// It was not reached, or knows a reason against a new cluster.
+    /// It knows a reason against a new cluster.
     Objects(String),
+    /// It was not reached, so it may have data.
+    Silent(String),
 }
 
 /// What a member without data does.
@@ -42,12 +44,13 @@ pub fn decide(own: &Member, new_cluster: u64, objection: Option<&str>, answers: 
             Answer::Runs { members, .. } => {
                 members.iter().any(|member| member.id == id && !member.client_urls.is_empty())
             }
-            Answer::Empty(_) | Answer::Objects(_) => false,
+            Answer::Empty(_) | Answer::Objects(_) | Answer::Silent(_) => false,
         })
     };
     let name = &own.name;
     let mut refusal = None;
-    let are_all_heard = answers.iter().all(|(_, answer)| !matches!(answer, Answer::Objects(_)));
+    let are_all_heard =
+        answers.iter().all(|(_, answer)| matches!(answer, Answer::Empty(_) | Answer::Runs { .. }));
     for (other, answer) in answers {
         let Answer::Runs { cluster, members, began_empty } = answer else { continue };
         refusal = Some(
@@ -57,15 +60,11 @@ pub fn decide(own: &Member, new_cluster: u64, objection: Option<&str>, answers: 
                     own.peer_urls.join(",")
                 ),
                 Some(listed) if has_run(listed.id) => format!(
-                    "this member has run before in the cluster of {other}; mount the volume with its data, or if that is lost, \
-                 run there: etcdctl member replace {name}"
+                    "this member has run before in the cluster of {other}; mount the volume with its data, or if that is lost \
+                     and 'etcdctl diagnostic' finds a quorum, run there: etcdctl member replace {name}"
                 ),
                 // A member that has never seen a quorum does not know what the silent ones have done.
-                Some(_)
-                    if objection.is_some()
-                        && !are_all_heard
-                        && !members.iter().any(|member| has_run(member.id)) =>
-                {
+                Some(_) if !are_all_heard && !members.iter().any(|member| has_run(member.id)) => {
                     continue;
                 }
                 Some(listed) if *began_empty && (*cluster, listed.id) == (new_cluster, own.id) => {
@@ -82,12 +81,21 @@ pub fn decide(own: &Member, new_cluster: u64, objection: Option<&str>, answers: 
         Answer::Empty(cluster) if *cluster != new_cluster => Some(format!(
             "{other} has another initial-cluster or token; give all members the folders of one 'etcdutl init'"
         )),
-        Answer::Objects(reason) => {
+        Answer::Objects(reason) | Answer::Silent(reason) => {
             Some(format!("a new cluster needs all its members, and {other} is not ready: {reason}"))
         }
         Answer::Empty(_) | Answer::Runs { .. } => None,
     });
-    refusal.or(objection.map(str::to_owned)).or_else(|| objections.next()).map_or(Step::Found, Step::Wait)
+    // The advice in the objection must not replace a better copy.
+    let silent = answers.iter().find(|(_, answer)| matches!(answer, Answer::Silent(_)));
+    let objection = objection.map(|objection| match silent {
+        Some((other, _)) => format!(
+            "{other} does not answer. If it still has data, that may be the best copy: start it, and run 'etcdctl diagnostic'. \
+             Otherwise: {objection}"
+        ),
+        None => objection.to_owned(),
+    });
+    refusal.or(objection).or_else(|| objections.next()).map_or(Step::Found, Step::Wait)
 }
 
 #[cfg(test)]
@@ -105,15 +113,17 @@ mod tests {
 
     #[test]
     fn cluster_is_founded_only_if_nobody_knows_of_another() {
-        let silent = || Answer::Objects("down".into());
+        let silent = || Answer::Silent("down".into());
         let foreign = Answer::Runs { cluster: 8, members: Vec::new(), began_empty: true };
         for (objection, answers, expected) in [
             (None, [Answer::Empty(7), Answer::Empty(7)], "Found"),
             (Some("backup"), [Answer::Empty(7), Answer::Empty(7)], "backup"),
+            (Some("backup"), [Answer::Empty(7), silent()], "may be the best copy"),
             (None, [Answer::Empty(7), silent()], "is not ready"),
             (None, [Answer::Empty(7), Answer::Empty(8)], "another initial-cluster"),
             (None, [Answer::Empty(7), foreign], "member add"),
-            (None, [runs(1, false, true), silent()], "Found"),
+            (None, [runs(1, false, true), Answer::Empty(7)], "Found"),
+            (None, [runs(1, false, true), silent()], "is not ready"),
             (Some("backup"), [runs(1, false, true), silent()], "backup"),
             (None, [runs(1, false, false), Answer::Empty(7)], "Join(Ids { member: 1,"),
             (None, [runs(1, false, true), runs(1, true, true)], "member replace"),

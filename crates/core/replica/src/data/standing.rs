@@ -131,6 +131,7 @@ impl Standing {
             self.condition = Condition::Unreadable;
         }
     }
+
     /// Returns whether the member must give no copy to anybody, and should not lead.
     pub fn is_suspect(&self) -> bool {
         self.is_damaged() || self.is_disputed()
@@ -139,6 +140,14 @@ impl Standing {
     /// Returns whether the member differs from another, and either may be right.
     pub fn is_disputed(&self) -> bool {
         !self.is_damaged() && !self.opponents.is_empty()
+    }
+
+    /// Fails if another member's [`Standing::history`] is known to differ from this one.
+    pub fn admit_history(&self, other: Option<u64>) -> Result<(), Finding> {
+        match self.history.zip(other) {
+            Some((own, other)) if own != other => Err(Finding::OtherBeginning),
+            _ => Ok(()),
+        }
     }
 
     /// Returns whether a snapshot may replace the database. A disputed one may be the last good copy.

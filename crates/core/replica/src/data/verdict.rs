@@ -49,6 +49,12 @@ pub enum Finding {
         "another cluster that has a leader lists this member too, so clients may be split between two histories"
     )]
     Conflict,
+
+    // A quarrel that needs no leader, because nobody has to yield.
+    #[error(
+        "two clusters were created or restored with the same names and token, and their members refuse each other"
+    )]
+    OtherBeginning,
 }
 
 /// What is to be done with a data directory.
@@ -114,7 +120,8 @@ impl Finding {
             | Finding::OldClusterRuns
             | Finding::OtherHistory
             | Finding::SecondCluster => return Stop,
-            Finding::Conflict        => return Warn,
+            Finding::Conflict
+            | Finding::OtherBeginning => return Warn,
         };
         row[purpose as usize]
     }
@@ -142,7 +149,7 @@ impl Finding {
             Finding::OldClusterRuns => {
                 "Stop all its members and restore them too, or run 'etcdctl member replace' to join it"
             }
-            Finding::OtherHistory | Finding::SecondCluster | Finding::Conflict => {
+            Finding::OtherHistory | Finding::SecondCluster | Finding::Conflict | Finding::OtherBeginning => {
                 "Keep a copy of this data directory. If the others have the right data, stop this member, move the directory \
                  away and run 'etcdctl member replace' on their endpoints. If this member has it, stop the others, or run \
                  'etcdctl member remove' there if they only remember its address"

@@ -128,7 +128,7 @@ async fn ask_until_decided(
             for ((name, urls), (_, answer)) in callers.into_iter().zip(&mut answers) {
                 match answer {
                     Answer::Runs { .. } if clusters.len() < CALLERS_MAX => _ = clusters.insert(name, urls),
-                    Answer::Objects(reason) if clusters.contains_key(&name) => {
+                    Answer::Objects(reason) | Answer::Silent(reason) if clusters.contains_key(&name) => {
                         reason.push_str("; if its cluster is gone for good, restart this member");
                     }
                     _ => {}
@@ -166,9 +166,13 @@ async fn ask_until_decided(
 /// Returns this member's reason against a new cluster.
 async fn find_objection(config: &Settings, initial: &[Member], backup: &BackupProbe) -> Option<String> {
     if config.initial_cluster_state != ClusterState::New {
-        return Some(
-            "initial-cluster-state is 'existing', and no cluster answers; start the other members".into(),
-        );
+        let last_resort = match config.backup.url.is_empty() {
+            true => String::new(),
+            false => format!(". If none of them has data, {}", restore_advice(config)),
+        };
+        return Some(format!(
+            "initial-cluster-state is 'existing', and no cluster answers; start the other members{last_resort}"
+        ));
     }
     if database_has_entries(config) {
         return Some(format!(
@@ -178,7 +182,7 @@ async fn find_objection(config: &Settings, initial: &[Member], backup: &BackupPr
             super::data_dir(&(Arc::new(disk::OsDisk) as _), config).salvage_command()
         ));
     }
-    if let Some(other) = other_data_dir(Path::new(&config.data_dir), initial) {
+    if let Some(other) = other_data_dir(Path::new(&config.data_dir), &config.name, initial) {
         return Some(format!(
             "{} is empty, but {} has the data of a member; set data-dir to that, or move it out of {} to begin anew",
             config.data_dir,
@@ -190,16 +194,10 @@ async fn find_objection(config: &Settings, initial: &[Member], backup: &BackupPr
     let content = tls::blocking::run(move || backup_probe()).await;
     match content.unwrap_or_else(|| BackupContent::Denied("no thread is available".into())) {
         BackupContent::Empty => None,
-        BackupContent::History => {
-            let settings = match config.redacted_flags.get("config-file").filter(|file| !file.is_empty()) {
-                Some(file) => format!("--config-file={file}"),
-                None => "--help".into(),
-            };
-            Some(format!(
-                "the backup has the history of a cluster; stop all members and run 'etcdutl backup restore {settings}' on \
-                 each, or set another backup-url to begin anew"
-            ))
-        }
+        BackupContent::History => Some(format!(
+            "the backup has the history of a cluster; {}, or set another backup-url to begin anew",
+            restore_advice(config)
+        )),
         BackupContent::Denied(error) => Some(format!(
             "the backup may have the history of a cluster, but cannot be read: {error}. To begin without it, remove backup-url"
         )),
@@ -214,6 +212,12 @@ async fn find_objection(config: &Settings, initial: &[Member], backup: &BackupPr
     }
 }
 
+fn restore_advice(config: &Settings) -> String {
+    let file = config.redacted_flags.get("config-file").filter(|file| !file.is_empty());
+    let settings = file.map_or("--help".into(), |file| format!("--config-file={file}"));
+    format!("stop all members and run 'etcdutl backup restore {settings}' on each")
+}
+
 /// An interrupted first start leaves a database without entries.
 fn database_has_entries(config: &Settings) -> bool {
     let options = backend::Options { read_only: true, map_min_bytes: 0, ..backend::Options::default() };
@@ -224,8 +228,8 @@ fn database_has_entries(config: &Settings) -> bool {
     }
 }
 
-/// Returns a data directory beside or above `own`, as a change of the settings leaves it.
-fn other_data_dir(own: &Path, initial: &[Member]) -> Option<PathBuf> {
+/// Returns a data directory beside, above or below `own`, as a change of the settings leaves it.
+fn other_data_dir(own: &Path, name: &str, initial: &[Member]) -> Option<PathBuf> {
     let parent = disk::parent(own);
     let siblings = std::fs::read_dir(parent).ok()?.flatten().map(|entry| entry.path());
     // One that cannot be read counts if it has a name that the package or `init` gives.
@@ -233,10 +237,10 @@ fn other_data_dir(own: &Path, initial: &[Member]) -> Option<PathBuf> {
         |dir: &Path| dir.ends_with("default") || initial.iter().any(|member| dir.ends_with(&member.name));
     // Several members can share a machine, each in a directory of its name.
     let is_of_peer =
-        |dir: &Path| initial.len() > 1 && initial.iter().any(|member| dir.ends_with(&member.name));
+        |dir: &Path| !dir.ends_with(name) && initial.iter().any(|member| dir.ends_with(&member.name));
     siblings
         .filter(|dir| dir.file_name() != own.file_name() && !is_of_peer(dir))
-        .chain([parent.to_owned()])
+        .chain([parent.to_owned(), own.join(name), own.join("default")])
         .find(|dir| dir.join("member/snap/db").try_exists().unwrap_or_else(|_| has_usual_name(dir)))
 }
 
@@ -248,7 +252,7 @@ async fn ask(dialer: &Dialer, urls: &[String]) -> Answer {
             Err(error) => problem = error.to_string(),
         }
     }
-    Answer::Objects(problem)
+    Answer::Silent(problem)
 }
 
 async fn ask_at(dialer: &Dialer, url: &str) -> Result<Answer, StartError> {
@@ -256,7 +260,7 @@ async fn ask_at(dialer: &Dialer, url: &str) -> Result<Answer, StartError> {
     let response = dialer.request(url, request, ANSWER_BYTES_MAX, TIMEOUT).await?;
     if response.status() != StatusCode::OK {
         let text = String::from_utf8_lossy(response.body());
-        let cluster = text.strip_prefix(EMPTY).ok_or(&*text)?;
+        let Some(cluster) = text.strip_prefix(EMPTY) else { return Ok(Answer::Objects(text.into_owned())) };
         return Ok(Answer::Empty(u64::from_str_radix(cluster, 16)?));
     }
     let members: Option<Vec<Member>> = serde_json::from_slice(response.body())?;
@@ -265,4 +269,22 @@ async fn ask_at(dialer: &Dialer, url: &str) -> Result<Answer, StartError> {
         members: members.filter(|members| !members.is_empty()).ok_or("it is still starting")?,
         began_empty: header_str(response.headers(), identity::ORIGIN) == wal::origin::EMPTY,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn former_directory_of_the_member_is_found_and_that_of_a_peer_is_not() {
+        let root = tempfile::tempdir().unwrap();
+        let parent = root.path().join("etcd");
+        std::fs::create_dir_all(parent.join("m1/member/snap")).unwrap();
+        std::fs::write(parent.join("m1/member/snap/db"), "").unwrap();
+        let initial = ["m1", "m2"].map(|name| Member { name: name.into(), ..Member::default() });
+        for own in [parent.join("data"), parent.clone()] {
+            assert_eq!(other_data_dir(&own, "m1", &initial), Some(parent.join("m1")));
+            assert_eq!(other_data_dir(&own, "m2", &initial), None);
+        }
+    }
 }

@@ -33,6 +33,8 @@ pub const RAFT_TO: &str = "x-raft-to";
 pub const INCARNATION: &str = "x-balsa-incarnation";
 /// Header with the [`wal::origin`] of a restored sender.
 pub const ORIGIN: &str = "x-balsa-restored";
+/// Header of Raft's requests with the [`replica::Standing::history`] of its sender.
+pub const HISTORY: &str = "x-balsa-history";
 
 /// Identity of this member, as it is sent to other members.
 #[derive(Clone, Debug)]
@@ -80,6 +82,16 @@ impl Identity {
         }
     }
 
+    /// Limits the rate of the lines about a member of another origin or history, which calls again and again.
+    fn may_log_origin(&self) -> bool {
+        let mut logged = self.origin_logged.lock();
+        let is_due = logged.is_none_or(|time| time.elapsed() >= ORIGIN_LOG_INTERVAL);
+        if is_due {
+            *logged = Some(Instant::now());
+        }
+        is_due
+    }
+
     /// Checks that the sender of a request has the same cluster id and origin, and a compatible version.
     pub fn check(&self, headers: &HeaderMap) -> Result<(), Incompatible> {
         let theirs = header_str(headers, SERVER_VERSION);
@@ -112,15 +124,13 @@ impl Identity {
         if let Some(own) =
             self.origin.as_ref().filter(|own| wal::origin::differ(own, header_str(headers, ORIGIN)))
         {
-            let mut logged = self.origin_logged.lock();
-            if logged.is_some_and(|time| time.elapsed() < ORIGIN_LOG_INTERVAL) {
+            if !self.may_log_origin() {
                 return Err(Incompatible::Origin);
             }
-            *logged = Some(Instant::now());
             log::error!(
                 "refused a member that was restored to a different state; restore one of the two again, with the \
                  source and the flags that this line shows for the other. If only one of them was restored, restore all members, \
-                 or replace that one with 'etcdctl member replace'",
+                 or replace that one with 'etcdctl member replace'. Keep the files of the other, which may have later writes",
                 "local-member-id" = self.id.to_string(),
                 "local-member-restored" = own.clone(),
                 "remote-peer-id" = header_str(headers, SERVER_FROM).to_owned(),
@@ -153,6 +163,29 @@ pub fn callable(own: &[String], claimed: Vec<String>) -> Vec<String> {
 }
 
 impl Peers {
+    /// Adds the headers of a request for a stream, or with a message or a snapshot.
+    pub(super) fn add_raft_headers(&self, headers: &mut HeaderMap) {
+        self.identity().add_headers(headers);
+        if let Some(history) = self.0.deps.files.database.standing().history {
+            headers.insert(HISTORY, history.into());
+        }
+    }
+
+    /// Refuses such a request from a cluster that only has the same ids. Raft would take its snapshot, and would join the
+    /// two logs wherever their terms happen to be equal.
+    pub fn check_history(&self, headers: &HeaderMap) -> Result<(), replica::Finding> {
+        let theirs = header_str(headers, HISTORY).parse().ok();
+        self.0.deps.files.database.standing().admit_history(theirs).inspect_err(|finding| {
+            if self.identity().may_log_origin() {
+                log::error!(
+                    "refused a member of another history",
+                    "remote-peer-id" = header_str(headers, SERVER_FROM).to_owned(),
+                    "reason" = finding.explain()
+                );
+            }
+        })
+    }
+
     /// Adds the sender of a request as a remote peer, so that this member can respond to its messages.
     pub fn add_sender(&self, headers: &HeaderMap) {
         if let Some((from, urls)) = sender_of(headers) {

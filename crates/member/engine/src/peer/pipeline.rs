@@ -79,7 +79,7 @@ pub(super) fn request<B>(peers: &Peers, path: &'static str, mime_type: &'static 
     *request.method_mut() = Method::POST;
     *request.uri_mut() = http::Uri::from_static(path);
     request.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(mime_type));
-    peers.identity().add_headers(request.headers_mut());
+    peers.add_raft_headers(request.headers_mut());
     request
 }
 

@@ -49,6 +49,8 @@ impl Error {
                 Problem::Refused
             }
             _ if ["tls:", "x509:"].iter().any(|word| self.to_string().contains(word)) => Problem::Certificate,
+            // A member that waits without data is no more use than one that is down.
+            Error::Status(StatusCode::SERVICE_UNAVAILABLE) => Problem::Unreachable,
             Error::Refused(_)
             | Error::Status(_)
             | Error::Version
@@ -137,7 +139,7 @@ async fn dial(peers: &Peers, peer: &Peer, kind: Kind, url: &str) -> Result<Incom
     let mut request = Request::new(Body::Empty);
     *request.uri_mut() =
         format!("/raft/stream/{}/{}", kind.path(), own.id).parse().map_err(|_| Error::Ended)?;
-    own.add_headers(request.headers_mut());
+    peers.add_raft_headers(request.headers_mut());
     if let Ok(to) = HeaderValue::from_str(&remote.to_string()) {
         request.headers_mut().insert(identity::RAFT_TO, to);
     }

@@ -80,6 +80,9 @@ async fn receive_message(
     if let Err(reason) = peers.identity().check(request.headers()) {
         return error_response(StatusCode::PRECONDITION_FAILED, reason);
     }
+    if let Err(reason) = peers.check_history(request.headers()) {
+        return error_response(StatusCode::PRECONDITION_FAILED, reason);
+    }
     peers.add_sender(request.headers());
     let length_max = usize::try_from(MESSAGE_BYTES_MAX).unwrap_or(usize::MAX);
     let announced = request.body().size_hint().lower().min(MESSAGE_BYTES_MAX) as usize;
@@ -113,6 +116,9 @@ async fn receive_snapshot(member: &Arc<Member>, request: Request<Incoming>) -> R
     }
     let peers = member.peers();
     if let Err(reason) = peers.identity().check(request.headers()) {
+        return error_response(StatusCode::PRECONDITION_FAILED, reason);
+    }
+    if let Err(reason) = peers.check_history(request.headers()) {
         return error_response(StatusCode::PRECONDITION_FAILED, reason);
     }
     peers.add_sender(request.headers());
@@ -190,6 +196,10 @@ async fn open_stream(
             "cluster-id" = format!("{:x}", member.cluster_id())
         );
         return error_response(StatusCode::PRECONDITION_FAILED, "to field mismatch");
+    }
+    // This comes last, because members that a rescue has removed must hear of that.
+    if let Err(reason) = peers.check_history(headers) {
+        return error_response(StatusCode::PRECONDITION_FAILED, reason);
     }
     peers.follow(&peer, headers);
     let mut head = with_stream_headers(member, Response::new(Body::Empty)).map(drop);
