@@ -21,6 +21,7 @@ auto-repair: true
 #listen-metrics-urls: http://127.0.0.1:2381
 
 # Earlier values of keys are kept for an hour. Without this, they fill the database.
+auto-compaction-mode: periodic
 auto-compaction-retention: 1h
 # Recommended, so that no namespace of Kubernetes can fill the database:
 #prefix-quota: ["/registry/**/=25%"]

@@ -48,6 +48,7 @@ peer-transport-security:
 # A damaged database is replaced by a copy from another member.
 auto-repair: true
 # Earlier values of keys are kept for an hour.
+auto-compaction-mode: periodic
 auto-compaction-retention: 1h
 # No namespace of Kubernetes can fill the database.
 prefix-quota: ["/registry/**/=25%"]
