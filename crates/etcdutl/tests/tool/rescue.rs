@@ -34,8 +34,9 @@ impl Site {
             return None;
         }
         let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join("key"), format!("{}=\n", "A".repeat(43))).unwrap();
         let backup = format!(
-            "--backup-url=file://{}/backup --backup-unencrypted --backup-interval=1s",
+            "--backup-url=file://{0}/backup --backup-key-file={0}/key --backup-interval=1s",
             dir.path().display()
         );
         let flags = backup.split(' ').filter(|_| has_backup).map(String::from).collect();
@@ -90,10 +91,10 @@ impl Site {
     }
 
     fn wait_backed_up(&self, at: usize) {
-        until(|| self.sh("etcdutl backup verify file://$PWD/backup"));
+        until(|| self.sh("etcdutl backup verify file://$PWD/backup --key-file=key"));
         until(|| {
             self.write_last(at);
-            self.sh("etcdutl backup log file://$PWD/backup | grep -w last")
+            self.sh("etcdutl backup log file://$PWD/backup --key-file=key | grep -w last")
         });
     }
 
@@ -138,6 +139,10 @@ fn survivor_is_recovered_also_by_a_second_run() {
         site.cluster.spawn(0).unwrap();
         until(|| site.sh(&format!("grep 'if it was interrupted' {}", site.cluster.members[0].log.display())));
         std::fs::remove_dir(obstacle).unwrap();
+        let other = &site.cluster.members[1];
+        let returned = std::net::TcpListener::bind((other.address, other.peer_port)).unwrap();
+        assert!(site.sh(&command).unwrap_err().contains("other members are running"));
+        drop(returned);
         site.sh(&command).unwrap();
         site.assert_rescued();
     }
@@ -146,11 +151,11 @@ fn survivor_is_recovered_also_by_a_second_run() {
 #[test]
 fn stale_survivor_gets_the_data_of_the_backup() {
     for mut site in SETUPS.iter().filter_map(|traits| Site::start(traits, true)) {
-        until(|| site.sh("etcdutl backup verify file://$PWD/backup"));
+        until(|| site.sh("etcdutl backup verify file://$PWD/backup --key-file=key"));
         site.cluster.members[0].kill();
         until(|| {
             site.write_last(1);
-            site.sh("etcdutl backup log file://$PWD/backup | grep -w last")
+            site.sh("etcdutl backup log file://$PWD/backup --key-file=key | grep -w last")
         });
         site.cluster.members.iter_mut().for_each(cluster::Member::kill);
         site.cluster.spawn(0).unwrap();
@@ -192,6 +197,9 @@ fn damaged_member_is_salvaged_only_when_the_others_are_down() {
         assert!(site.sh(&command).unwrap_err().contains("other members are running"));
         drop(living);
         site.sh(&command).unwrap();
+        // A second run must not forget who was removed.
+        site.cluster.members[0].kill();
+        site.sh(&command).unwrap();
         site.assert_rescued();
     }
 }
@@ -200,7 +208,7 @@ fn damaged_member_is_salvaged_only_when_the_others_are_down() {
 fn only_member_gets_its_database_from_the_backup_and_its_last_writes_from_the_log() {
     for mut site in SETUPS.iter().filter_map(|traits| Site::start(&format!("{traits},one"), true)) {
         site.wait_backed_up(0);
-        site.sh("etcdctl put after backup").unwrap();
+        until(|| site.sh("etcdctl put after backup"));
         let command = site.damage(usize::MAX);
         site.sh(&command).or_else(|_| site.sh(&format!("{command} --accept-loss --without-auth"))).unwrap();
         // A second run must not prefer the backup to the result of the first.
@@ -219,7 +227,7 @@ fn salvage_takes_a_newer_backup_unless_it_still_grows() {
         site.wait_backed_up(1);
         let member = &site.cluster.members[0];
         let preview = format!(
-            "etcdutl salvage {} --old-wal-dir={} --backup-url=file://$PWD/backup",
+            "etcdutl salvage {} --old-wal-dir={} --backup-url=file://$PWD/backup --key-file=key",
             member.data_dir.display(),
             member.wal_path().display()
         );
@@ -228,7 +236,7 @@ fn salvage_takes_a_newer_backup_unless_it_still_grows() {
         let writer =
             format!("ETCDCTL_ENDPOINTS={} etcdctl put last write", site.cluster.members[1].client_url());
         let beside_writes = format!(
-            "while {writer} > /dev/null; do sleep 0.2; done & {preview} --in-place --accept-loss --lost={}; \
+            "while :; do {writer} > /dev/null 2>&1; sleep 0.2; done & {preview} --in-place --accept-loss --lost={}; \
              status=$?; kill $!; exit $status",
             names.join(",")
         );
@@ -237,6 +245,21 @@ fn salvage_takes_a_newer_backup_unless_it_still_grows() {
         let command = site.damage(8192);
         assert!(site.sh(&command).unwrap().contains("The data is that of the backup"));
         site.sh(&command.replace("--dry-run", "--in-place --accept-loss")).unwrap();
+        site.assert_rescued();
+    }
+}
+
+#[test]
+fn only_member_that_knows_of_its_damage_is_salvaged_as_diagnostic_says() {
+    for mut site in SETUPS.iter().filter_map(|traits| Site::start(&format!("{traits},one"), false)) {
+        site.write_last(0);
+        site.cluster.members[0].kill();
+        std::fs::write(site.cluster.members[0].data_dir.join("member/snap/db.needs-repair"), "").unwrap();
+        site.cluster.spawn(0).unwrap();
+        let preview = site.advice("No member that responds is intact");
+        site.cluster.members[0].kill();
+        assert!(site.sh(&preview).unwrap().contains("The files end with term"));
+        site.sh(&preview.replace("--dry-run", "--in-place --accept-loss")).unwrap();
         site.assert_rescued();
     }
 }
@@ -254,14 +277,26 @@ fn member_without_its_files_is_replaced() {
 
 #[test]
 fn rebuilt_machines_get_the_data_of_the_backup() {
-    let Some(mut site) = Site::start(&format!("{},one", SETUPS[1]), true) else { return };
-    site.wait_backed_up(0);
-    site.cluster.members[0].erase().unwrap();
-    site.cluster.spawn(0).unwrap();
-    let command = site.logged(0, "etcdutl backup restore");
-    site.cluster.members[0].kill();
-    site.sh(&command).unwrap();
-    site.assert_rescued();
+    for size in [",one", ""] {
+        let Some(mut site) = Site::start(&format!("{}{size}", SETUPS[1]), true) else { return };
+        let all = 0..site.cluster.members.len();
+        site.wait_backed_up(0);
+        site.cluster.members.iter_mut().for_each(|member| member.erase().unwrap());
+        all.clone().for_each(|at| site.cluster.spawn(at).unwrap());
+        let commands = Vec::from_iter(all.clone().map(|at| site.logged(at, "etcdutl backup restore")));
+        site.cluster.members.iter_mut().for_each(cluster::Member::kill);
+        if all.len() > 1 {
+            // The file of a first member lists only that one.
+            let (tool, file) = commands[0].split_once('=').unwrap();
+            let outdated = format!("grep -v '^initial-cluster:' {file} > first.yml && {tool}=first.yml");
+            assert!(site.sh(&outdated).unwrap_err().contains(&site.cluster.initial()));
+        }
+        for command in commands {
+            site.sh(&command).unwrap();
+        }
+        site.cluster.start_all().unwrap();
+        site.assert_served(all);
+    }
 }
 
 #[test]
@@ -276,4 +311,20 @@ fn only_member_without_its_log_is_salvaged() {
         site.sh(&format!("{command} --accept-loss --without-auth")).unwrap();
         site.assert_rescued();
     }
+}
+
+#[test]
+fn survivor_beside_rebuilt_machines_is_recovered() {
+    let Some(mut site) = Site::start(SETUPS[1], false) else { return };
+    site.write_last(0);
+    for at in [1, 2] {
+        site.cluster.members[at].erase().unwrap();
+        site.cluster.spawn(at).unwrap();
+        site.logged(at, "etcdctl member replace");
+    }
+    let command = site.advice("quorum is lost");
+    site.cluster.members.iter_mut().for_each(cluster::Member::kill);
+    site.sh(&command).unwrap();
+    site.cluster.restart(0).unwrap();
+    site.assert_served(0..1);
 }

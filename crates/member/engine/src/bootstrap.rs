@@ -104,6 +104,7 @@ pub fn data_dir(disk: &Arc<dyn Disk>, config: &Settings) -> DataDir {
     let mut flags = Vec::new();
     if !backup.url.is_empty() {
         flags.push(format!("--backup-url={}", backup.url));
+        flags.push(format!("--backup-interval={}", golang::duration(backup.interval)));
         flags.extend((!backup.key_file.is_empty()).then(|| format!("--key-file={}", backup.key_file)));
         flags.extend(backup.cloud_metadata.then(|| "--cloud-metadata".into()));
     }

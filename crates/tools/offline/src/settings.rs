@@ -68,19 +68,24 @@ impl MemberSettings {
     /// Gives the flags for the backup their values, as [`MemberSettings::fill`] does.
     pub fn fill_backup(&self, flags: &mut Flags) -> Result<(), Failure> {
         self.fill(flags, "backup-url", "backup-url")?;
+        // A duration without a unit is in nanoseconds.
+        match self.get("backup-interval").filter(|text| text.parse::<u64>().is_ok()) {
+            Some(count) => set_default(flags, "backup-interval", &format!("{count}ns"))?,
+            None => self.fill(flags, "backup-interval", "backup-interval")?,
+        }
         self.fill(flags, "key-file", "backup-key-file")?;
         self.fill(flags, "cloud-metadata", "backup-cloud-metadata")
     }
 
     /// Gives the flag `name` the value of `key`, unless it is set or unknown.
     pub fn fill(&self, flags: &mut Flags, name: &str, key: &str) -> Result<(), Failure> {
-        match (flags.by_name(name), self.get(key)) {
-            (Some(flag), Some(value)) if !flags.changed(name) => {
-                flags.set(flag, value).map_err(|error| Failure::args(format!("{key}: {error}")))
-            }
-            _ => Ok(()),
-        }
+        self.get(key).map_or(Ok(()), |value| set_default(flags, name, value))
     }
+}
+
+fn set_default(flags: &mut Flags, name: &str, value: &str) -> Result<(), Failure> {
+    let Some(flag) = flags.by_name(name).filter(|_| !flags.changed(name)) else { return Ok(()) };
+    flags.set(flag, value).map_err(|error| Failure::args(format!("{name} in --config-file: {error}")))
 }
 
 fn text_of(node: Node) -> Option<String> {
@@ -92,6 +97,11 @@ fn text_of(node: Node) -> Option<String> {
         Node::List(items) => Some(Vec::from_iter(items.into_iter().filter_map(text_of)).join(",")),
         Node::Null | Node::Map(_) => None,
     }
+}
+
+/// Returns whether [`complete`] takes the list of members from the file.
+pub fn lists_members(flags: &Flags) -> bool {
+    flags.changed("config-file") && !flags.changed("initial-cluster")
 }
 
 /// Returns the flags with all values that `--config-file` has for them.

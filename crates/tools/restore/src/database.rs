@@ -1,5 +1,6 @@
 //! The bolt file of the restored member: a copy of the snapshot with the members of the new cluster.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
@@ -44,6 +45,27 @@ pub fn copy(
     if options.skip_hash_check { Ok(()) } else { source.check(hash) }
 }
 
+/// Each member's file lists the cluster as it was when that member joined. Different lists would give different clusters.
+fn refuse_outdated_members(listed: &[Member], old: &[Member]) -> Result<(), Error> {
+    let urls = |members: &[Member]| {
+        let started = members.iter().filter(|member| !member.name.is_empty());
+        BTreeSet::from_iter(
+            started.flat_map(|member| member.peer_urls.iter().map(|url| format!("{}={url}", member.name))),
+        )
+    };
+    let listed = urls(listed);
+    let old = urls(old);
+    // Files that share no member with the source describe a new cluster.
+    if listed == old || listed.is_disjoint(&old) {
+        return Ok(());
+    }
+    Err(Error::Target(format!(
+        "the members have changed since the --config-file was written; give the same list on each machine, such as \
+         --initial-cluster={}",
+        Vec::from_iter(old).join(",").escape_debug()
+    )))
+}
+
 /// Applies `log`, replaces the members of the old cluster and the position in its log, and checks the result as a start
 /// would. Returns the result of [`identify`]. Unless `db` `is_copy` of the source, its builder has judged that source.
 pub fn edit(
@@ -67,6 +89,11 @@ pub fn edit(
     observer(Event::CheckFinished);
     if is_copy {
         backend = crate::replay::apply(backend, &options.snapshot, log, observer, cancel)?;
+    }
+    if options.has_stored_members {
+        let records = backend.range(Bucket::Members, &[], None).flatten();
+        let old = Vec::from_iter(records.filter_map(|(_, value)| serde_json::from_slice(&value).ok()));
+        refuse_outdated_members(members, &old)?;
     }
     observer(Event::RemovingMembers);
     for bucket in [Bucket::Members, Bucket::MembersRemoved] {

@@ -60,6 +60,10 @@ pub fn restore_with(
     cancel: &Cancel,
 ) -> Result<(), Error> {
     let (members, local) = (options.initial_members()?, MemberId(options.local_member()?.id));
+    if let Some(wal_dir) = &options.wal_dir {
+        // The next step reports a log that is still in the way.
+        let _ = target::withdraw_log(&options.data_dir, wal_dir);
+    }
     let target = Target::new(&options.data_dir, options.wal_dir.as_deref())?;
     cancel.with_temporary_dirs(&target, || {
         observer(Event::Started { wal_dir: &target.wal_dir });

@@ -30,6 +30,8 @@ pub struct Options {
     pub skip_hash_check: bool,
     /// Initial size of the memory mapping of the database.
     pub map_min_bytes: u64,
+    /// Whether `members` come from a file of the member, and may be older than the source.
+    pub has_stored_members: bool,
     /// Replaces the members and the token.
     pub identity: Option<Identity>,
 }

@@ -11,6 +11,8 @@ use crate::Error;
 
 /// Suffix of temporary names.
 const TEMPORARY: &str = ".restoring";
+/// The file in the temporary `member` that identifies the files of a separate log, once they get their final names.
+const LOG_FILES: &str = "log-files";
 /// The directory in the root of a new ext4 file system.
 const LOST_AND_FOUND: &str = "lost+found";
 
@@ -121,6 +123,10 @@ impl Target {
         } else {
             vec![(wal, self.wal_dir.clone())]
         };
+        let list = self.temporary_member().join(LOG_FILES);
+        let listed = identify_files(&self.temporary_wal())
+            .and_then(|files| fs::write(&list, String::from_iter(files.into_iter().map(|(_, line)| line))));
+        listed.map_err(|error| Error::file("write", &list, error))?;
         let moved = moves.iter().try_for_each(|(from, to)| rename(from, to));
         let renamed = moved.and_then(|()| rename(&self.temporary_member(), &member));
         if renamed.is_err() && OsDisk.exists(&self.temporary_member()) {
@@ -130,8 +136,34 @@ impl Target {
             }
         }
         let _ = OsDisk.remove_dir_all(&self.temporary_wal_parent());
+        let _ = fs::remove_file(member.join(LOG_FILES));
         renamed
     }
+}
+
+/// Removes the separate log of a restore that was killed between its renames, unless anything has changed that log.
+pub fn withdraw_log(data_dir: &Path, wal_dir: &Path) -> std::io::Result<()> {
+    let temporary = temporary_path(&member_dir(data_dir));
+    let listed = fs::read_to_string(temporary.join(LOG_FILES))?;
+    let lock = fs::File::open(&temporary)?;
+    lock.try_lock()?;
+    let files = identify_files(wal_dir)?;
+    if files.iter().all(|(_, line)| listed.contains(line)) {
+        files.iter().try_for_each(|(path, _)| fs::remove_file(path))?;
+        // This fails for a mount point, which may exist.
+        fs::remove_dir(wal_dir)?;
+    }
+    Ok(())
+}
+
+/// Returns each file of a directory with a line that a write changes, and a rename does not.
+fn identify_files(dir: &Path) -> std::io::Result<Vec<(PathBuf, String)>> {
+    let paths = OsDisk.list(dir)?.into_iter().map(|name| dir.join(name)).filter(|path| path.is_file());
+    let identify = |path: PathBuf| {
+        let file = fs::metadata(&path)?;
+        Ok((path, format!("inode {} written {}.{:09}\n", file.ino(), file.mtime(), file.mtime_nsec())))
+    };
+    paths.map(identify).collect()
 }
 
 fn rename(from: &Path, to: &Path) -> Result<(), Error> {
@@ -179,4 +211,29 @@ fn temporary_path(path: &Path) -> PathBuf {
     let mut name = OsString::from(path);
     name.push(TEMPORARY);
     name.into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn log_of_a_killed_restore_is_withdrawn_and_no_other() {
+        for is_own in [true, false] {
+            let dir = tempfile::tempdir().unwrap();
+            let (data, wal) = (dir.path().join("data"), dir.path().join("wal"));
+            let target = Target::new(&data, Some(&wal)).unwrap();
+            fs::create_dir_all(target.temporary_member()).unwrap();
+            fs::create_dir(&wal).unwrap();
+            fs::write(wal.join("0.wal"), "restored").unwrap();
+            fs::write(target.temporary_member().join(LOG_FILES), &identify_files(&wal).unwrap()[0].1)
+                .unwrap();
+            if !is_own {
+                fs::write(wal.join("1.wal"), "of a member").unwrap();
+            }
+            withdraw_log(&data, &wal).unwrap();
+            assert_eq!(Target::new(&data, Some(&wal)).is_ok(), is_own);
+            assert_eq!(wal.join("0.wal").exists(), !is_own);
+        }
+    }
 }

@@ -19,6 +19,7 @@ fn restore_that_is_canceled_at_any_event_leaves_nothing_and_can_be_repeated() {
     std::fs::write(&snapshot, [&content[..], &Sha256::digest(&content)].concat()).unwrap();
     let options = Options {
         identity: None,
+        has_stored_members: false,
         snapshot,
         data_dir: dir.join("new/data"),
         wal_dir: Some(dir.join("new/log")),

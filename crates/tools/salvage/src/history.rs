@@ -41,7 +41,9 @@ impl Trail {
         let (value, revision) = stored.map_or((None, 0), |stored| (stored.value, stored.revision.main));
         let exists = self.newer.map_or(value, |newer| newer.value).is_some();
         if let Condition::Revision(named @ 1..) = condition {
-            if named <= self.named {
+            // The earlier transaction may have failed, so this one can still be the origin of the record.
+            let is_origin = write.value == value && !self.is_past_record;
+            if named <= self.named && !is_origin {
                 return;
             }
             self.named = named;
@@ -91,6 +93,11 @@ pub fn follow(evidence: &Evidence, tables: &Store, keys: &mut Keys<'_>, report: 
     let has_end = !log.has_damaged_end && log.last().0.0 >= evidence.last_index();
     let final_after = if has_end { last_gap(evidence) } else { u64::MAX };
     let leases = BTreeSet::from_iter(tables.reader().leases().iter().map(|lease| lease.id));
+    let grants = requests::after(log, keys.whole_index)
+        .filter_map(|(entry, request)| Some((request.lease_grant?.id, entry.index.0)));
+    let granted_at = BTreeMap::from_iter(grants);
+    let has_lease =
+        |id: i64, index: u64| leases.contains(&id) && granted_at.get(&id).is_none_or(|at| *at < index);
     let mut gate = Gate::new(evidence, tables)?;
     let mut trails = BTreeMap::from_iter(keys.newest.keys().map(|key| (key.clone(), Trail::default())));
     // For each lease that is gone, whether its revocation may have been denied.
@@ -106,7 +113,7 @@ pub fn follow(evidence: &Evidence, tables: &Store, keys: &mut Keys<'_>, report: 
         // A put fails its whole transaction if its lease, or the value that it keeps, does not exist.
         let may_fail = operations.iter().any(|(operation, _)| match operation {
             Request::RequestPut(put) => {
-                put.ignore_value || put.ignore_lease || put.lease != 0 && !leases.contains(&put.lease)
+                put.ignore_value || put.ignore_lease || put.lease != 0 && !has_lease(put.lease, index)
             }
             _ => false,
         });
@@ -207,5 +214,23 @@ pub fn confirm(evidence: &Evidence, keys: &mut Keys<'_>, report: &mut Report) {
                 .into_iter()
                 .for_each(|doubt| report.add(key, doubt));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failed_transaction_does_not_let_an_older_put_overrule_the_record() {
+        let revision = mvcc::Revision::new(3, 0);
+        let stored = Version { revision, value: Some(3), lease: 0, place: Place::Log(3), doubt: None };
+        let mut trail = Trail::default();
+        for (index, condition) in
+            (1..).zip([Condition::Always, Condition::Revision(99), Condition::Revision(2)])
+        {
+            trail.follow(Write { index, value: Some(index), lease: 0 }, condition, Some(&stored), true);
+        }
+        assert!(trail.newer.is_none() && !trail.is_doubtful);
     }
 }

@@ -82,6 +82,7 @@ impl Evidence {
         {
             return Ok(Report { keys, revision, index, ..report }.conclude(Verdict::Exact));
         }
+        report.is_pieced_together = !is_current;
         let doubts = report.doubts.len();
         let tables = tables::gather(self, replayed.as_ref().filter(|_| is_current), &mut report)?;
         let has_same_tables = doubts == report.doubts.len();

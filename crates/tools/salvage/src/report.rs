@@ -74,6 +74,8 @@ impl std::fmt::Display for Position {
 pub struct Report {
     /// How good it is.
     pub verdict: Verdict,
+    /// Whether no replay has reached the end, so that the index says nothing about older keys.
+    pub is_pieced_together: bool,
     /// Number of keys.
     pub keys: usize,
     /// Number of values that no checksum confirms.

@@ -26,6 +26,7 @@ pub static COMMAND: Command = Command {
 };
 
 fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
+    let has_stored_members = offline::settings::lists_members(flags);
     let (flags, settings) = &offline::settings::complete(flags)?;
     let url = &match (args, settings.get("backup-url")) {
         ([url], _) => url.clone(),
@@ -34,6 +35,7 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
     };
     let (is_json, target) = (wants_json(flags)?, moment::target(flags)?);
     let mut options = options(file::path(url), flags)?;
+    options.has_stored_members = has_stored_members;
     if options.skip_hash_check {
         return Err(Failure::args("a backup is always checked; remove --skip-hash-check"));
     }

@@ -13,11 +13,14 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use cli::Failure;
+use cli::{Failure, Flags};
 use disk::{Disk, OsDisk};
 use offline::settings::inherit_owner;
 
-use super::failure;
+use super::{failure, others};
+
+/// The file in `rescue.tmp` with the members that must still be down when a run is resumed.
+const OTHERS: &str = "others.json";
 
 /// The directories of a member, which no other rescue may change meanwhile.
 pub struct Exchange {
@@ -50,7 +53,7 @@ impl Exchange {
     }
 
     /// Finishes the work of a run that was killed. Returns false if there is none.
-    pub fn resume(&self, is_dry_run: bool) -> Result<bool, Failure> {
+    pub fn resume(&self, flags: &Flags) -> Result<bool, Failure> {
         if !self.wal_dir.join(wal::FENCE).exists() {
             // Only an interrupted run takes the old files there, so its fence is in another directory.
             return match self.staging.join("old/member").exists() {
@@ -60,11 +63,12 @@ impl Exchange {
                 false => Ok(false),
             };
         }
-        if is_dry_run {
+        if flags.is_on("dry-run") {
             return Err(failure(
                 "an earlier run was interrupted; run the command without --dry-run to finish it",
             ));
         }
+        self.refuse_returned_members(&flags.list("lost"))?;
         let database = self.unused_database()?;
         self.finish(database)?;
         println!(
@@ -73,13 +77,38 @@ impl Exchange {
         Ok(true)
     }
 
+    fn refuse_returned_members(&self, lost: &[String]) -> Result<(), Failure> {
+        let list = match fs::read(self.staging.join(OTHERS)) {
+            // All files are exchanged already.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            read => serde_json::from_slice(&read?).map_err(failure)?,
+        };
+        others::refuse_living_quorum(&store::Members { list, ..Default::default() }, None, lost).inspect_err(|_| {
+            eprintln!(
+                "This member cannot start, because its rescue was interrupted. Stop the others to finish it, or keep them and run \
+                 'etcdctl member replace'."
+            );
+        })
+    }
+
     /// Builds a data directory, and exchanges the files.
-    pub fn run(&self, options: restore::Options, build: restore::Build<'_>) -> Result<(), Failure> {
+    pub fn run(
+        &self,
+        options: restore::Options,
+        members: &store::Members,
+        own: Option<u64>,
+        build: restore::Build<'_>,
+    ) -> Result<(), Failure> {
         if self.staging.exists() {
             fs::remove_dir_all(&self.staging)?;
         }
         let options = restore::Options { data_dir: self.staging.clone(), wal_dir: None, ..options };
         offline::cmd::restore::execute_quietly(&options, build)?;
+        let mut others = members.list.clone();
+        others.retain(|id, _| Some(*id) != own);
+        let file = File::create(self.staging.join(OTHERS))?;
+        serde_json::to_writer(&file, &others).map_err(failure)?;
+        file.sync_all()?;
         create_dir(&self.staging.join("old"))?;
 
         let database = self.unused_database().inspect_err(|_| _ = fs::remove_dir_all(&self.staging))?;
@@ -119,6 +148,15 @@ impl Exchange {
         Ok(())
     }
 
+    /// Keeps a file of the old log on its own file system, because a bad sector prevents any copy.
+    fn keep_beside_log(&self, file: &str, cause: &io::Error) -> io::Result<()> {
+        let dir = self.wal_dir.join(self.kept.file_name().unwrap_or_default());
+        create_dir(&dir)?;
+        link_or_copy(&self.wal_dir.join(file), &dir.join(file))?;
+        eprintln!("Warning: {file:?} cannot be copied ({cause}), and is kept in {}.", dir.display());
+        Ok(())
+    }
+
     /// Each step can be repeated.
     fn move_files(&self) -> io::Result<()> {
         let owner = self.dir.join("member").metadata()?;
@@ -132,7 +170,10 @@ impl Exchange {
             for (place, name) in &places {
                 create_dir(&old.join(name))?;
                 for file in files_in(place)? {
-                    link_or_copy(&place.join(&file), &old.join(name).join(&file))?;
+                    match link_or_copy(&place.join(&file), &old.join(name).join(&file)) {
+                        Err(error) if *place == self.wal_dir => self.keep_beside_log(&file, &error)?,
+                        kept => kept?,
+                    }
                     // Go etcd would create a missing database, and keep it open.
                     if file != "db" {
                         fs::remove_file(place.join(&file))?;

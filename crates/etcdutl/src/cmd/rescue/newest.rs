@@ -5,7 +5,6 @@ use std::time::Duration;
 use backup::{Mark, Replay, Span, Target};
 use cli::flag::{Flag, flag};
 use cli::{Failure, Flags, Kind};
-use offline::settings::MemberSettings;
 use salvage::Position;
 
 use super::{REVISION_BUMP, failure};
@@ -17,8 +16,12 @@ pub const BACKUP_URL: Flag = flag(
     "",
     "continuous backup, whose data is taken if it is newer than the member",
 );
-/// The default of the server's `--backup-interval`.
-const INTERVAL: Duration = Duration::from_secs(10);
+pub const BACKUP_INTERVAL: Flag = flag(
+    "backup-interval",
+    Kind::Duration,
+    "10s",
+    "that of the members; a newer backup must not grow for twice as long",
+);
 
 /// The latest state of a cluster in its backup.
 pub struct Newest {
@@ -57,11 +60,10 @@ impl Newest {
     }
 
     /// Fails if the backup still grows. That reveals a majority which this machine cannot reach.
-    pub fn refuse_growth(&self, flags: &Flags, settings: &MemberSettings) -> Result<(), Failure> {
+    pub fn refuse_growth(&self, flags: &Flags) -> Result<(), Failure> {
         let span = self.span();
-        let interval = settings.get("backup-interval").and_then(|text| golang::parse_duration(text).ok());
         let age_ms = chrono::Utc::now().timestamp_millis().unsigned_abs().saturating_sub(span.last.time_ms);
-        let quiet = 2 * interval.unwrap_or(INTERVAL);
+        let quiet = 2 * flags.duration("backup-interval");
         let progress = cli::progress::spinner("checking that nobody writes to the backup");
         std::thread::sleep(quiet.saturating_sub(Duration::from_millis(age_ms)));
         drop(progress);

@@ -3,7 +3,7 @@ use std::net::TcpStream;
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
-use cli::flag::{Flag, flag};
+use cli::flag::{Flag, flag, short};
 use cli::{Failure, Kind};
 use salvage::Survivor;
 use store::Member;
@@ -16,6 +16,7 @@ pub const LOST: Flag = flag(
     "",
     "names or ids of members that are lost, although their peer URLs accept connections or cannot be resolved",
 );
+pub const YES: Flag = short('y', flag("yes", Kind::Bool, "false", "do not ask"));
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub fn others(survivor: &Survivor) -> impl Iterator<Item = &Member> {
@@ -76,9 +77,19 @@ pub fn refuse_living_quorum(
         false => "Stop them, and recover the one with the highest term and index",
     };
     Err(failure(format!(
-        "other members are running: {}. {advice}. If only a proxy answers there, add --lost=NAME",
+        "other members are running: {}. {advice}. Stop those that only wait without data. If only a proxy answers there, add --lost=NAME",
         living.join(", ")
     )))
+}
+
+/// Asks the operator what no call can tell, and then calls the others again.
+pub fn confirm_loss(members: &store::Members, own: Option<u64>, lost: &[String]) -> Result<(), Failure> {
+    cli::output::check()?;
+    eprint!("Are the others lost for good, and not merely unreachable? [y/N] ");
+    if !["y", "yes"].contains(&&*cli::prompt::word().unwrap_or_default().0.to_lowercase()) {
+        return Err(failure("nothing was changed; answer y, or add --yes"));
+    }
+    refuse_living_quorum(members, own, lost)
 }
 
 /// Repeats [`refuse_living_quorum`] for the members of a backup, which may have joined after those that are `known`.

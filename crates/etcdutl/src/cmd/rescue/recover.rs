@@ -3,7 +3,7 @@ use std::io::IsTerminal as _;
 use std::path::Path;
 
 use bytes::Bytes;
-use cli::flag::{flag, short};
+use cli::flag::flag;
 use cli::{Failure, Flags, Kind};
 use offline::settings;
 use salvage::{Evidence, Survivor};
@@ -24,6 +24,7 @@ pub static COMMAND: Command = Command {
               'etcdctl diagnostic' names that member.",
     shared: ACCESS_FLAGS,
     flags: &[
+        newest::BACKUP_INTERVAL,
         newest::BACKUP_URL,
         settings::CONFIG_FILE,
         flag("dry-run", Kind::Bool, "false", "only show the plan"),
@@ -35,7 +36,7 @@ pub static COMMAND: Command = Command {
             "without a terminal, do not ask if the backup is newer than the member and has stopped growing",
         ),
         flag("wal-dir", Kind::Text, "", "the --wal-dir of the member, if it has one"),
-        short('y', flag("yes", Kind::Bool, "false", "do not ask")),
+        others::YES,
     ],
     run: Some(run),
     ..Command::DEFAULTS
@@ -50,7 +51,7 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
         return Err(Failure::args("recover only prints text; leave out -w"));
     }
     let exchange = Exchange::open(&dir, flags.text("wal-dir"))?;
-    if exchange.resume(flags.is_on("dry-run"))? {
+    if exchange.resume(flags)? {
         return Ok(());
     }
     let (input, _lock) = super::open(&dir, flags.text("wal-dir"))?;
@@ -70,25 +71,20 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
     print_plan(&survivor, newer.is_some(), &exchange.kept);
     let (own, members, lost) = (Some(survivor.member.id), survivor.members.clone(), flags.list("lost"));
     refuse_living_quorum(&members, own, &lost)?;
-    newer.iter().try_for_each(|backup| backup.refuse_growth(flags, settings))?;
+    newer.iter().try_for_each(|backup| backup.refuse_growth(flags))?;
     if flags.is_on("dry-run") {
         return Ok(());
     }
     // Where nobody can answer, a backup that the others have written and then left can speak for them.
     let is_vouched = flags.is_on("trust-backup") && newer.is_some() && !std::io::stdin().is_terminal();
     if !flags.is_on("yes") && !is_vouched {
-        cli::output::check()?;
-        eprint!("Are the others lost for good, and not merely unreachable? [y/N] ");
-        if !["y", "yes"].contains(&&*cli::prompt::word().unwrap_or_default().0.to_lowercase()) {
-            return Err(failure("nothing was changed; answer y, or add --yes"));
-        }
-        refuse_living_quorum(&members, own, &lost)?;
+        others::confirm_loss(&members, own, &lost)?;
     }
     let build = |db: &Path| -> salvage::Result<()> {
         let Some(backup) = &newer else { return evidence.apply_tail(db).map(drop) };
         backup.write(db, |store| others::refuse_later_members(store.members(), &members, own, &lost))
     };
-    exchange.run(options(survivor, &dir), &mut |db: &Path, _: &mut u64| {
+    exchange.run(options(survivor, &dir), &members, own, &mut |db: &Path, _: &mut u64| {
         build(db).map(|()| String::new()).map_err(|error| error.to_string())
     })?;
     let kept = &exchange.kept;
@@ -104,7 +100,11 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
         dir.join("member").display()
     );
     if flags.changed("wal-dir") {
-        println!("The old log is in {}.", restore::wal_dir(kept).display());
+        println!(
+            "The old log is in {}. To go back, also replace the files in {} with those.",
+            restore::wal_dir(kept).display(),
+            flags.text("wal-dir")
+        );
     }
     Ok(())
 }
@@ -142,6 +142,7 @@ fn options(survivor: Survivor, dir: &Path) -> restore::Options {
         revision_bump: REVISION_BUMP,
         skip_hash_check: false,
         map_min_bytes: 0,
+        has_stored_members: false,
         identity: Some(others::exclude(survivor)),
     }
 }

@@ -1,5 +1,6 @@
 //! `etcdutl salvage`
 use std::collections::BTreeMap;
+use std::io::IsTerminal as _;
 use std::path::Path;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -34,6 +35,7 @@ pub static COMMAND: Command = Command {
     flags: FLAGS,
     shared: &[
         flag("accept-loss", Kind::Bool, "false", "go on although writes may be missing"),
+        newest::BACKUP_INTERVAL,
         newest::BACKUP_URL,
         CLOUD_METADATA,
         flag("dry-run", Kind::Bool, "false", "only report what can be salvaged; needs space in TMPDIR"),
@@ -48,6 +50,7 @@ pub static COMMAND: Command = Command {
             "false",
             "accept a result without authentication, although it may have been on",
         ),
+        others::YES,
     ],
     run: Some(run),
     ..Command::DEFAULTS
@@ -71,7 +74,7 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
     let is_in_place = flags.is_on("in-place") || args.is_empty() && !has_target;
     let exchange = is_in_place.then(|| Exchange::open(&old, flags.text("old-wal-dir"))).transpose()?;
     if let Some(exchange) = &exchange
-        && exchange.resume(flags.is_on("dry-run"))?
+        && exchange.resume(flags)?
     {
         return Ok(());
     }
@@ -96,7 +99,7 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
         print(&copies.salvage(&dir.path().join("db"), |_| Ok(())).map_err(failure)?, is_json);
         if old.is_dir() {
             eprintln!(
-                "If no other copy is newer, run the command again with --in-place instead of --dry-run."
+                "If no other copy is newer or has more keys, run the command again with --in-place instead of --dry-run."
             );
         }
         return Ok(());
@@ -105,7 +108,15 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
     let (members, own, lost) = (evidence.members(), evidence.member().map(|own| own.id), flags.list("lost"));
     let is_guarded = is_in_place || options.identity.is_some();
     if let Some(backup) = copies.newer_backup().filter(|_| is_guarded) {
-        backup.refuse_growth(flags, &settings)?;
+        backup.refuse_growth(flags)?;
+    }
+    if is_guarded && members.list.len() > 1 {
+        // A script has to answer with --accept-loss, which such a result always needs.
+        eprintln!("If the other members are merely unreachable, the result becomes a second cluster.");
+        if is_in_place && flags.is_on("accept-loss") && !flags.is_on("yes") && std::io::stdin().is_terminal()
+        {
+            others::confirm_loss(&members, own, &lost)?;
+        }
     }
     let check_members = |later: &store::Members| match is_guarded {
         true => others::refuse_later_members(later, &members, own, &lost),
@@ -129,7 +140,7 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
         Ok("a salvage".into())
     };
     if let Some(exchange) = exchange {
-        exchange.run(options, &mut build)?;
+        exchange.run(options, &members, own, &mut build)?;
         eprintln!(
             "Done. The old files are in {}. Start the member with its usual flags. Keep any other members off, and add them again.",
             exchange.kept.display()
@@ -258,7 +269,7 @@ fn choose_identity(
 
     // The old members know this address, and might take the result for their own cluster.
     if let Ok(survivor) = evidence.survivor()
-        && survivor.members.list.len() > 1
+        && (survivor.members.list.len() > 1 || !survivor.members.removed.is_empty())
         && options.members.len() == 1
         && survivor.member.peer_urls == local.peer_urls
         && (!flags.changed("initial-cluster-token") || local.id == survivor.member.id)
@@ -275,13 +286,23 @@ fn object(key: &[u8]) -> Option<String> {
 }
 
 fn print(report: &Report, is_json: bool) {
-    let Report { verdict, keys, unchecked_values, revision, index, term, last_revision, doubts, findings } =
-        report;
+    let Report {
+        verdict,
+        keys,
+        unchecked_values,
+        revision,
+        index,
+        term,
+        last_revision,
+        doubts,
+        findings,
+        is_pieced_together,
+    } = report;
     if is_json {
         let row = |(key, finding): (&Bytes, &Finding)| json!({"key": BASE64_STANDARD.encode(key), "key_text": String::from_utf8_lossy(key), "object": object(key), "finding": finding});
         let page = json!({
             "verdict": verdict, "keys": keys, "unchecked_values": unchecked_values, "revision": revision, "index": index,
-            "term": term, "last_revision": last_revision, "doubts": doubts, "findings": Vec::from_iter(findings.iter().map(row)),
+            "pieced_together": is_pieced_together, "term": term, "last_revision": last_revision, "doubts": doubts, "findings": Vec::from_iter(findings.iter().map(row)),
         });
         return println!("{}", kubernetes::printable_line(page.to_string().as_bytes()));
     }
@@ -300,6 +321,11 @@ fn print(report: &Report, is_json: bool) {
     }
     print_list(doubts.iter().cloned());
     println!("The files end with term {term}, index {index}, revision {last_revision}.");
+    if *is_pieced_together {
+        println!(
+            "Older keys may be missing, whatever the index. If another member is intact, add a copy of its member/snap/db as --snapshot."
+        );
+    }
     let mut by_finding: BTreeMap<Finding, Vec<&Bytes>> = BTreeMap::new();
     findings.iter().for_each(|(key, finding)| by_finding.entry(*finding).or_default().push(key));
     for (finding, keys) in by_finding {

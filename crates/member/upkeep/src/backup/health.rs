@@ -12,6 +12,7 @@ struct Restorable {
     time: String,
     revision: i64,
     index: u64,
+    term: u64,
 }
 
 #[derive(Serialize)]
@@ -29,10 +30,11 @@ pub struct Health {
 pub fn of(backup: &Backup) -> Health {
     let Status { timeline, index, base_ms, is_shipping, restorable, problem } = *backup.state.status.lock();
     Health {
-        restorable: restorable.map(|Mark { time_ms, revision, index, .. }| Restorable {
+        restorable: restorable.map(|Mark { time_ms, revision, index, term, .. }| Restorable {
             time: golang::timestamp(UNIX_EPOCH + Duration::from_millis(time_ms)),
             revision,
             index,
+            term,
         }),
         problem: problem.map(|problem| problem.to_string()),
         lag_seconds: backup.state.lag_seconds(),

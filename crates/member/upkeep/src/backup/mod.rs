@@ -143,6 +143,7 @@ impl Feature for Backup {
             {
                 let mut status = backup.state.status.lock();
                 (status.timeline, status.index) = (span.timeline, span.last.index);
+                status.restorable = Some(span.last);
             }
         });
     }

@@ -104,7 +104,11 @@ impl Repairer {
             let Some(error) = error.map(|error| error.to_string()) else { break };
             match self.step {
                 RecoveryStep::Repair(_) => {
-                    log::warning!("failed to fetch a copy of the database; retrying", "error" = error)
+                    log::warning!(
+                        "failed to fetch a copy of the database; retrying",
+                        "error" = error,
+                        "damage" = &self.damage
+                    )
                 }
                 RecoveryStep::Start => {
                     log::error!("cannot repair the database yet; the member goes on", "error" = error)
@@ -144,8 +148,11 @@ async fn replace_database(mut config: Settings) -> Result<(), (Obstacle, StartEr
         origin_logged: Arc::default(),
     };
     let initial = bootstrap::initial_members(&config).unwrap_or_default();
-    let initial = initial.into_iter().filter(|member| member.name != config.name);
-    let members: Vec<_> = repair.members().list.into_values().chain(initial).collect();
+    let logged = repair.members();
+    // After a rescue, the settings still name the members that it has removed.
+    let is_alone = logged.list.keys().eq([&repair.ids.member]);
+    let initial = initial.into_iter().filter(|member| member.name != config.name && !is_alone);
+    let members: Vec<_> = logged.list.into_values().chain(initial).collect();
     if members.iter().all(|member| member.id == repair.ids.member) {
         return Err((
             Obstacle::Hopeless,

@@ -115,6 +115,9 @@ fn location(responses: &MemberResponses, wal_flag: &str) -> String {
     let mut arguments = word(responses, "data-dir").unwrap_or("DATA-DIR".into());
     arguments += &option(responses, "wal-dir", wal_flag);
     arguments += &option(responses, "backup-url", "backup-url");
+    if flag(responses, "backup-url").is_some() {
+        arguments += &option(responses, "backup-interval", "backup-interval");
+    }
     arguments += &option(responses, "backup-key-file", "key-file");
     arguments + &option(responses, "backup-cloud-metadata", "cloud-metadata")
 }
@@ -135,6 +138,17 @@ pub(super) fn salvage(report: &Report) -> String {
         "No member that responds is intact. Stop them, run {}, and go on with the newest result, or restore a backup. A restart may be refused.",
         Vec::from_iter(responding(report).map(command)).join(" and ")
     )
+}
+
+fn describe_backup(backup: &Value) -> String {
+    let Some(index @ 1..) = backup["index"].as_u64() else {
+        return "the backup was not read; see 'etcdutl backup list'".into();
+    };
+    let end = &backup["restorable"];
+    match end["term"].as_u64().zip(end["revision"].as_u64()).filter(|_| end["index"] == index) {
+        Some((term, revision)) => format!("the backup has index {index}, term {term}, revision {revision}"),
+        None => format!("the backup has index {index}"),
+    }
 }
 
 /// Compares the logs of the survivors and the backup.
@@ -160,15 +174,10 @@ fn last_resort(report: &Report) -> String {
             if intact().any(|(other, _)| other.name == member.name) { "" } else { ", but needs salvage" };
         format!("{} has term {term}, index {index}{revision}{damage}", member.name)
     }));
-    let backup =
-        responding(report).filter_map(|(_, responses)| responses.details["backup"]["index"].as_u64()).max();
-    ends.extend(backup.map(|index| {
-        if index > 0 {
-            format!("the backup has index {index}")
-        } else {
-            "the backup was not read; see 'etcdutl backup list'".into()
-        }
-    }));
+    let backups = responding(report).map(|(_, responses)| &responses.details["backup"]);
+    let newest = backups.filter(|backup| backup.is_object()).max_by_key(|backup| backup["index"].as_u64());
+    ends.extend(newest.map(describe_backup));
+    let backup = newest.and_then(|backup| backup["index"].as_u64());
     let trust = if backup > Some(end(best).1) { " --trust-backup" } else { "" };
     let command = format!("etcdutl recover {}{trust}", location(best, "wal-dir"));
     // A damaged member may have more than any intact one.

@@ -68,8 +68,9 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
     if (flags.uint("bump-revision") > 0) != flags.is_on("mark-compacted") {
         return Err(Failure::args("--mark-compacted required if --revision-bump > 0"));
     }
+    let has_stored_members = settings::lists_members(flags);
     let (flags, _) = settings::complete(flags)?;
-    execute(&options(file::path(arg), &flags)?, &flags, None)
+    execute(&Options { has_stored_members, ..options(file::path(arg), &flags)? }, &flags, None)
 }
 
 /// Runs a restore that a signal cancels, and reports its progress.
@@ -80,8 +81,7 @@ pub fn execute(options: &Options, flags: &Flags, build: Option<Build<'_>>) -> Re
     execute_with(options, build, |_| true)?;
     if flags.changed("config-file") {
         eprintln!(
-            "The new cluster is {}. Each member must be restored with this same list. The files of members that have joined \
-             later have other lists, so pass --initial-cluster in that case.",
+            "The new cluster is {}. Each member must be restored with this same list.",
             flags.text("initial-cluster")
         );
     }
@@ -162,6 +162,7 @@ pub fn options(snapshot: PathBuf, flags: &Flags) -> Result<Options, Failure> {
         token: flags.text("initial-cluster-token").to_owned(),
         revision_bump: flags.uint("bump-revision"),
         identity: None,
+        has_stored_members: false,
         skip_hash_check: flags.is_on("skip-hash-check"),
         map_min_bytes: flags.uint("initial-memory-map-size"),
     };
