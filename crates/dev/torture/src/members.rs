@@ -213,7 +213,10 @@ impl<'a> Members<'a> {
         let log = member.log_tail();
         let has_cause =
             state.is_terminating || state.had_full_disk || state.membership == Membership::Joining;
-        if has_cause && !log.contains("panicked at") {
+        // As in Go etcd, the initial check ends a member if other faults keep a quorum from deciding who has the flipped bit.
+        let has_met_flip = record.damaged.is_some()
+            && log.lines().last().is_some_and(|line| line.contains("found data inconsistency"));
+        if (has_cause || has_met_flip) && !log.contains("panicked at") {
             return Ok(());
         }
         let last = log.lines().last().unwrap_or_default();

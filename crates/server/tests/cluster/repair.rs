@@ -87,6 +87,16 @@ fn compact(cluster: &Cluster, at: usize) {
 }
 
 #[test]
+fn member_that_fails_the_initial_check_of_kubeadm_is_repaired() {
+    let mut cluster = start(&[FLAGS[0], FLAGS[1], "--feature-gates=InitialCorruptCheck=true"]);
+    restart_with_flip(&mut cluster, 2, 1, b"precious");
+    cluster.wait_log(2, "found different hash values");
+    cluster.wait_log(2, "repaired the database");
+    cluster.wait(2);
+    assert_eq!(cluster.ctl(2, &["get", "fixed", "--consistency=s"]), "fixed\nprecious\n");
+}
+
+#[test]
 fn damage_is_reported_by_default_and_nothing_is_changed() {
     let mut cluster = start(&[]);
     restart_with_flip(&mut cluster, 2, 1, b"precious");
@@ -290,6 +300,12 @@ fn two_members_that_started_empty_do_not_outvote_the_one_with_the_data() {
         cluster.put_many(1, "other", 150);
         term(&cluster, 1) == old_term
     });
+    // A member that came from Go etcd does not know how its cluster began, and so cannot refuse the others.
+    for file in std::fs::read_dir(cluster.members[0].data_dir.join("member")).unwrap().flatten() {
+        if file.file_name().to_string_lossy().starts_with("data.history.") {
+            std::fs::remove_file(file.path()).unwrap();
+        }
+    }
     cluster.spawn(0);
     (0..3).for_each(|at| wait_state(&cluster, at, "disputed"));
     assert_eq!(cluster.ctl(0, &["get", "fixed"]), "fixed\nprecious\n");

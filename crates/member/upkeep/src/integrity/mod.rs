@@ -231,6 +231,10 @@ impl Feature for Integrity {
                 return Ok(());
             }
             let checked = corruption::initial_check(&self.engine).await;
+            // An exit would repeat at each start, and no repair could ever begin.
+            if checked.is_err() && self.engine.config().auto_repair && task::settle_difference(self).await {
+                return Ok(());
+            }
             checked.inspect_err(|reason| logging::error!("checkInitialHashKV failed", "error" = reason))
         })
     }

@@ -112,6 +112,21 @@ async fn follow_until_repair(integrity: &Integrity, mut schedule: Schedule) {
     }
 }
 
+/// Compares the data before the member serves. Returns whether it now knows that it is intact, or that it must serve no keys.
+pub(super) async fn settle_difference(integrity: &Integrity) -> bool {
+    // The member may have to catch up first.
+    const ATTEMPTS: usize = 3;
+    let engine = &integrity.engine;
+    for _ in 0..ATTEMPTS {
+        let verdict = compare(integrity, false).await.verdict(engine.id());
+        if verdict == Verdict::Intact || engine.database().is_wrong() {
+            return true;
+        }
+        sleep(POLL).await;
+    }
+    false
+}
+
 async fn compare(integrity: &Integrity, must_read: bool) -> Comparison {
     let engine = &integrity.engine;
     let (survey, database) = (survey(integrity).await, engine.database().clone());
