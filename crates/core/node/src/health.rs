@@ -77,6 +77,8 @@ pub(crate) struct Health {
     probe: Option<Probe>,
     /// Tick at which the last probe ended. A member that is still catching up after its start is not judged.
     probed_at: Option<u64>,
+    /// Its link is judged earlier, because clients can arrive, and the quorum can go, before the first probe ends.
+    has_known_leader: bool,
     /// Whether probes are running, and are quick.
     is_quick: bool,
     /// Why the last probe took longer than any client waits.
@@ -134,6 +136,7 @@ impl Health {
 
     /// Sends the request of the probe, if it is due.
     pub(crate) fn flush(&mut self, raft: &mut Raft) {
+        self.has_known_leader |= !raft.soft_state().leader.is_none();
         self.reads.flush(raft, self.now);
     }
 
@@ -180,7 +183,9 @@ impl Health {
     /// Returns why this member makes no progress, or too little for any client. Slow is not stuck.
     fn find_ailment(&self, config: &Config, raft: &Raft) -> Option<Ailment> {
         let (Limits { quick, timeout, lasting, .. }, halt) = (self.limits, self.progress.ticks);
-        let overdue = self.probe.filter(|_| self.probed_at.is_some()).and_then(|probe| {
+        let is_judged =
+            |probe: &Probe| self.probed_at.is_some() || probe.index.is_none() && self.has_known_leader;
+        let overdue = self.probe.filter(is_judged).and_then(|probe| {
             let Some(index) = probe.index else {
                 let is_cut = raft.silent_ticks() >= timeout && halt >= quick;
                 return (is_cut || probe.ticks >= lasting).then_some(Ailment::Link);
