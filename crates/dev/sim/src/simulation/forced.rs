@@ -54,7 +54,11 @@ impl Run<'_> {
         if self.ledger.latest_model().removed.contains(&id) {
             return self.check_refusal(&before.restored, "was removed").map(|()| false);
         }
-        self.commit_before_force = Some(commit);
+        // The only voter may have acknowledged all its entries, also those after a change of the members.
+        let voters = self.ledger.latest_model().members.iter().filter(|(_, is_learner)| !**is_learner);
+        let is_only_voter = voters.map(|(id, _)| *id).eq([id]);
+        let own_end = before.restored.entries.last().filter(|_| is_only_voter);
+        self.commit_before_force = Some(own_end.map_or(commit, |last| last.index));
         self.run_all_lifetimes()?;
         let (members, only_voter) = (&self.ledger.latest_model().members, BTreeMap::from([(id, false)]));
         if *members != only_voter {
