@@ -207,6 +207,29 @@ fn no_damage_passes_for_exact() {
         let (report, contents, _) = run(files).unwrap();
         assert!(report.verdict == verdict && contents == files.contents, "{report:?}");
     }
+    // The end of a value is lost with its sector, and is too short to fill a sector of the copy.
+    let mut files = originals[1].clone();
+    let mut lost = Vec::new();
+    for (key, value) in &files.contents {
+        let tail = &value[value.len().saturating_sub(8)..];
+        let places = |file: &[u8]| {
+            Vec::from_iter((0..file.len()).filter(|at| file[*at] == tail[0] && file[*at..].starts_with(tail)))
+        };
+        if value.len() == 6000 && places(&files.wal).is_empty() {
+            let sectors = places(&files.db).into_iter().map(|at| (at + 8, (at + 7) / 512 * 512));
+            let unshared = Vec::from_iter(
+                sectors.filter(|(end, at)| files.db[*end..at + 512].iter().all(|byte| *byte == 0)),
+            );
+            unshared.into_iter().for_each(|(end, at)| files.db[at..end].fill(0));
+            lost.push(key.clone());
+        }
+    }
+    let (report, contents, _) = run(&files).unwrap();
+    assert!(!lost.is_empty());
+    for key in lost {
+        assert!(contents.get(&key) == files.contents.get(&key) || report.findings.contains_key(&key[..]));
+    }
+
     for seed in 0..if std::env::var_os("BALSA_LONG").is_some() { 2000 } else { 200 } {
         let (mut files, mut rng) =
             (originals[seed % originals.len()].clone(), StdRng::seed_from_u64(seed as u64));

@@ -72,6 +72,13 @@ pub fn decode(record: &Record<'_>) -> Option<(RecordKey, KeyValue)> {
     is_valid.then_some((key, kv))
 }
 
+/// Returns whether a part of the record seems lost. Objects of Kubernetes end with a zero, which can begin an empty sector.
+pub fn is_suspect(record: &Record<'_>) -> bool {
+    const OBJECT_END: &[u8] = b"\x1a\0\x22\0";
+    let has_blank = || record.value.chunks_exact(256).any(|part| part.iter().all(|byte| *byte == part[0]));
+    record.is_suspect && (!record.value.ends_with(OBJECT_END) || has_blank())
+}
+
 /// Returns whether a value would break the lists of its kind in Kubernetes.
 fn is_unreadable(kv: &KeyValue) -> bool {
     let is_object = kubernetes::may_be_object(&kv.value) && kv.key.starts_with(b"/registry/");
@@ -93,8 +100,11 @@ impl<'a> Keys<'a> {
         if let Some(tree) = tree {
             let (advance, mut spoiled) =
                 ((evidence.input.progress)("reading the keys", tree.file.size_bytes()), Vec::new());
-            holes = tree.file.walk(&tree.root, Bucket::Key, &mut |record| {
+            holes = tree.file.walk(&tree.root, Bucket::Key, &mut |mut record| {
                 advance(record.value.len() as u64);
+                if let Some(replayed) = replayed.filter(|_| newest.is_none()) {
+                    record.is_suspect = replayed.suspects.contains(record.key);
+                }
                 match keys.add(&tree.file, &record, None) {
                     Some(revision) if !record.is_suspect => _ = seen.insert(revision),
                     Some(_) => {}

@@ -1,4 +1,5 @@
 //! Copies a whole tree, and applies the entries that follow it without a gap.
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -25,6 +26,8 @@ pub struct Replayed {
     pub is_auth_prepared: bool,
     /// Whether checksums cover all that has gone into it.
     pub is_proven: bool,
+    /// The records that lay in a lost sector. In the copy, they no longer begin or end with that sector.
+    pub suspects: BTreeSet<Vec<u8>>,
 }
 
 pub fn open(disk: Arc<dyn Disk>, path: &Path) -> Result<Backend> {
@@ -69,11 +72,15 @@ pub fn run(evidence: &Evidence, tree: Option<&Tree>, out: &Path) -> Result<Optio
     }
     disk.open(out, Open::truncate(0o600))?;
     let (mut backend, mut written) = (open(disk.clone(), out)?, Ok(()));
+    let mut suspects = BTreeSet::new();
     if let Some(tree) = tree {
         let advance = progress("copying the tree", tree.file.size_bytes());
         for bucket in Bucket::ALL {
             tree.file.walk(&tree.root, bucket, &mut |record| {
                 advance(record.value.len() as u64);
+                if bucket == Bucket::Key && keys::is_suspect(&record) {
+                    suspects.insert(record.key.to_vec());
+                }
                 if written.is_ok() {
                     written = put(&mut backend, bucket, record.key, record.value);
                 }
@@ -113,6 +120,7 @@ pub fn run(evidence: &Evidence, tree: Option<&Tree>, out: &Path) -> Result<Optio
         keys,
         is_auth_prepared,
         is_proven,
+        suspects,
     }))
 }
 
