@@ -89,6 +89,7 @@ pub struct Consensus {
     synced: SyncedIndex,
     /// Latest value of [`Work::Sickness`].
     sickness: Option<Sickness>,
+    origin: crate::Origin,
     /// Latest value of [`Work::Loss`].
     loss: Option<Loss>,
     /// The commit index when the lost entries were back in memory.
@@ -101,13 +102,15 @@ pub struct Consensus {
 }
 
 impl Consensus {
-    /// Creates the stage for a new node.
-    pub fn new(node: Node) -> Consensus {
+    /// Creates the stage for a new node, whose log has this past.
+    pub fn new(mut node: Node, past: crate::data::standing::Past) -> Consensus {
+        node.restore_loss(past.loss);
         let synced = SyncedIndex::default();
         synced.advance(node.raft().committed());
         Consensus {
             loss: node.raft().loss(),
             regained: None,
+            origin: past.origin,
             node,
             synced,
             sickness: None,
@@ -205,11 +208,13 @@ impl Consensus {
         }
     }
 
-    /// Returns whether the log ends with a restore. The first election has the term 2, and only a restore takes a snapshot
-    /// before it.
+    /// Returns whether the log ends with a restore. The first election has the term 2, and only a restore or a founder
+    /// takes a snapshot before it.
     fn is_just_restored(&self) -> bool {
         let raft = self.node.raft();
-        raft.first_index() > Index(1) && raft.term_at(raft.last_index()) == Some(raft::Term(1))
+        self.origin == crate::Origin::Other
+            && raft.first_index() > Index(1)
+            && raft.term_at(raft.last_index()) == Some(raft::Term(1))
     }
 
     #[cold]

@@ -28,7 +28,7 @@ impl Member {
             ..RestoredState::default()
         };
         let node = Node::new(Config::new(ID, 1), restored).expect("restored state is consistent");
-        let mut member = Member { consensus: Consensus::new(node), local_reads: None };
+        let mut member = Member { consensus: Consensus::new(node, Default::default()), local_reads: None };
         let committed = member.step(Input::Tick);
         member.conf_change_applied(&committed);
         member

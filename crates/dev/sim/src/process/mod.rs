@@ -343,10 +343,10 @@ impl Process {
             *rng.pick(&[RetainedRevisions::Period(RETAINED_MS), RetainedRevisions::Count(RETAINED_COUNT)]);
         let compaction = AutoCompaction::new(retain, now_ms, store.revision());
         let applied = restored.applied;
-        let mut node =
+        let node =
             Node::new(config, restored).map_err(|error| format!("the node does not start: {error}"))?;
-        node.restore_loss(boot::database(disk).load_standing().ok().and_then(|own| own.past.loss));
-        let mut consensus = Consensus::new(node);
+        let past = boot::database(disk).load_standing().unwrap_or_default().past;
+        let mut consensus = Consensus::new(node, past);
         consensus.inject(mutation);
         let mut applier =
             Applier::new(store, boot::database(disk), limits, applied, consensus.synced().clone());

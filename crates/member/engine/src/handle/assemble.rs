@@ -134,14 +134,13 @@ impl Threads {
 pub fn assemble(parts: Parts, restored: RestoredMember) -> Result<(Arc<Engine>, Threads), StartError> {
     let RestoredMember { member_id, cluster_id, wal: log_file, store, initial_ticks, .. } = restored;
     let (applied, snapshot_index) = (restored.restored.applied, restored.restored.snapshot_index);
-    let mut node = Node::new(node_config(&parts.config, member_id, snapshot_index), restored.restored)
+    let node = Node::new(node_config(&parts.config, member_id, snapshot_index), restored.restored)
         .map_err(|error| replica::DataDirError::DamagedLog(error.to_string()))?;
     let ((raft, raft_jobs), (wal, wal_jobs), (snap, snap_jobs)) = (mailbox(), mailbox(), mailbox());
     let ((apply, apply_jobs), (commit, commit_jobs)) = (mailbox(), mailbox());
     let mut threads = Threads { handles: HashMap::new(), raft, wal, snap, apply, commit };
 
-    node.restore_loss(parts.database.standing().past.loss);
-    let consensus = Consensus::new(node);
+    let consensus = Consensus::new(node, parts.database.standing().past);
     let synced = consensus.synced().clone();
     let ids = Ids { member: member_id, cluster: cluster_id };
     let engine = Arc::new(new_engine(&parts, ids, &store, applied, &synced, &mut threads)?);
