@@ -27,7 +27,7 @@ const STRICT_FLAGS: &str = "--listen-client-urls=https://127.0.0.1:CLIENT,http:/
     --client-cert-auth --client-crl-file=live.crl --auto-tls --initial-cluster=m=https://127.0.0.1:PEER \
     --listen-peer-urls=https://127.0.0.1:PEER,http://127.0.0.1:OTHER --initial-advertise-peer-urls=https://127.0.0.1:PEER \
     --peer-cert-file=member.pem --peer-key-file=member.key --peer-trusted-ca-file=ca.pem --peer-client-cert-auth \
-    --peer-crl-file=crl.der --peer-auto-tls";
+    --peer-crl-file=crl.der --peer-auto-tls --bcrypt-cost=4";
 const LISTED_FLAGS: &str = "--listen-client-urls=https://127.0.0.1:CLIENT --advertise-client-urls=https://127.0.0.1:CLIENT \
     --listen-client-http-urls=https://127.0.0.1:PAGES,http://127.0.0.1:OPEN --listen-metrics-urls=https://127.0.0.1:METRICS \
     --cert-file=member.pem --key-file=member.key --trusted-ca-file=ca.pem --client-cert-allowed-hostname=alice.invalid \
