@@ -235,7 +235,7 @@ impl DataDir {
     /// Fails if that database has applied more entries than the new log begins with. It then belongs to another log,
     /// which may contain writes that are missing in the database.
     fn create(&self, env: &impl StartEnv, ids: Ids, members: &[Member]) -> Result<StartedMember> {
-        let mut backend = env.open_backend(&self.database)?;
+        let mut backend = self.open_without_log(env)?;
         let applied = consistent_index(&backend)?;
         if applied > Index(members.len() as u64) {
             return Err(self.missing_log(applied));
@@ -254,6 +254,18 @@ impl DataDir {
         Ok(log.into_started(ids, store))
     }
 
+    /// Opens the database for a first start. A rescue may have held its lock, and put new files in place meanwhile.
+    fn open_without_log(&self, env: &impl StartEnv) -> Result<Backend> {
+        let backend = env.open_backend(&self.database)?;
+        if self.is_initialized() {
+            let dir = self.log.dir.display();
+            return Err(DataDirError::Damaged(format!(
+                "a log has appeared in {dir} during the start; start the member again"
+            )));
+        }
+        Ok(backend)
+    }
+
     fn missing_log(&self, applied: Index) -> DataDirError {
         DataDirError::Damaged(format!(
             "the database {} contains entries up to index {applied}, but there is no log in {}: mount its volume, or start \
@@ -268,7 +280,7 @@ impl DataDir {
     /// Starts a member that joins a running cluster. Its log and database are empty, because the leader replicates all
     /// data. The database of an earlier member is renamed and kept.
     fn join(&self, env: &impl StartEnv, ids: Ids) -> Result<StartedMember> {
-        let mut backend = env.open_backend(&self.database)?;
+        let mut backend = self.open_without_log(env)?;
         let applied = consistent_index(&backend)?;
         if backend.get(Bucket::Members, format!("{:x}", ids.member).as_bytes())?.is_some() {
             return Err(self.missing_log(applied));
@@ -488,6 +500,18 @@ mod tests {
 
     pub fn restart(disk: &MemDisk) -> Result<StartedMember> {
         data_dir(disk).restart(&Env, RestartOptions::default())
+    }
+
+    #[test]
+    fn first_start_changes_nothing_if_a_log_has_appeared() {
+        let disk = MemDisk::new(0);
+        let ids = Ids { member: 1, cluster: 1 };
+        drop(data_dir(&disk).join(&Env, ids).unwrap());
+        for start in [FirstStart::Create(ids, vec![Member::default()]), FirstStart::Join(ids)] {
+            let error = data_dir(&disk).first_start(&Env, start).err().unwrap();
+            assert!(error.to_string().contains("start the member again"), "{error}");
+        }
+        assert_eq!(data_dir(&disk).database.load_standing().unwrap(), Standing::default());
     }
 
     #[test]
