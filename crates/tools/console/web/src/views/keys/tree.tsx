@@ -190,6 +190,10 @@ function Row({
     if (inside) setOpen(true);
     if (isSelected) ref.current?.scrollIntoView({ block: "nearest" });
   }, [inside, isSelected]);
+  // On a slow cluster, only a later page shows that the folder is alone.
+  useLayoutEffect(() => {
+    if (isFolder && isAlone) setOpen(true);
+  }, [isFolder, isAlone]);
   const href = link("keys", {
     ...sameTree(tree.params),
     ...(isFolder ? { folder: entry.key } : { key: entry.key, tab }),
