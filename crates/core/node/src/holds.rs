@@ -29,6 +29,35 @@ struct Hold {
     after: Index,
     /// Tick at which the hold ends.
     until: u64,
+    /// Whether a read of the WAL for this follower is unanswered.
+    awaits_read: bool,
+    /// Set while the follower waits for a read at each tick, so that the leader's disk limits it.
+    chase: Option<Chase>,
+}
+
+/// A period in which a follower must get closer to the end of the log.
+#[derive(Clone, Copy, Hash, Debug)]
+struct Chase {
+    /// The number of entries that it lacked at the start.
+    lag: u64,
+    until: u64,
+}
+
+impl Hold {
+    fn new(after: Index, until: u64) -> Hold {
+        Hold { after, until, awaits_read: false, chase: None }
+    }
+
+    /// Returns whether the log has grown at least as fast as it was read, for a whole [`Chase`].
+    fn is_outrun(&mut self, next: Chase, now: u64) -> bool {
+        if !self.awaits_read {
+            self.chase = None;
+            return false;
+        }
+        let ended = self.chase.take_if(|chase| chase.until <= now);
+        self.chase.get_or_insert(next);
+        ended.is_some_and(|chase| next.lag >= chase.lag)
+    }
 }
 
 /// The followers that are far behind, receive a snapshot, or catch up.
@@ -69,13 +98,14 @@ impl Holds {
         for message in snapshots {
             let after = message.snapshot.as_ref().map_or(Index(0), |snapshot| snapshot.index);
             // The transport ends a transfer that stalls.
-            self.peers.insert(message.to, Hold { after, until: u64::MAX });
+            let hold = self.peers.entry(message.to).or_insert(Hold::new(after, u64::MAX));
+            (hold.after, hold.until, hold.chase) = (after, u64::MAX, None);
             self.is_report_due = true;
         }
         // The entries of one follower may have left memory during the hold of another.
         for read in reads {
             let until = self.deadline(now);
-            self.peers.entry(read.peer).or_insert(Hold { after: read.first.prev(), until });
+            self.peers.entry(read.peer).or_insert(Hold::new(read.first.prev(), until)).awaits_read = true;
         }
     }
 
@@ -83,7 +113,7 @@ impl Holds {
     pub(crate) fn wait_for(&mut self, peer: MemberId, after: Index, now: u64) {
         let until = self.deadline(now).saturating_add(self.absent_ticks);
         self.is_report_due |= !self.peers.contains_key(&peer);
-        let hold = self.peers.entry(peer).or_insert(Hold { after, until });
+        let hold = self.peers.entry(peer).or_insert(Hold::new(after, until));
         hold.until = hold.until.max(until);
     }
 
@@ -92,14 +122,19 @@ impl Holds {
         self.peers.entry(peer).and_modify(|hold| hold.until = until);
     }
 
+    pub(crate) fn on_log_read(&mut self, peer: MemberId) {
+        self.peers.entry(peer).and_modify(|hold| hold.awaits_read = false);
+    }
+
     /// Extends the holds of followers that are behind and make progress, and ends the expired ones.
-    pub(crate) fn tick(&mut self, raft: &Raft, now: u64) {
+    pub(crate) fn tick(&mut self, raft: &mut Raft, now: u64) {
         if self.is_empty() {
             return;
         }
         let deadline = self.deadline(now);
         let by_count = Index(raft.applied_index().0.saturating_sub(self.catch_up_entries));
         let caught_up = by_count.max(raft.first_index().prev());
+        let mut is_disk_too_slow = false;
         self.peers.retain(|id, hold| {
             let Some(peer) = raft.progress().find(|peer| peer.id == *id) else { return false };
             if hold.after < peer.matched && peer.matched < caught_up {
@@ -108,8 +143,14 @@ impl Holds {
                 hold.until = hold.until.min(deadline);
             }
             hold.after = hold.after.max(peer.matched);
+            let lag = raft.last_index().0.saturating_sub(hold.after.0);
+            is_disk_too_slow |= hold.is_outrun(Chase { lag, until: deadline }, now);
             hold.until > now
         });
+        if is_disk_too_slow {
+            // Only a snapshot lets a follower catch up.
+            raft.release_spilled(Index::MAX);
+        }
         // An unchanged hold is repeated too, so that the free disk space is checked.
         self.is_report_due |= self.is_empty() || now.is_multiple_of(self.report_ticks);
     }

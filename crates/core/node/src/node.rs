@@ -167,7 +167,10 @@ impl Node {
                 self.compaction.holds.on_snapshot_sent(peer, ok, self.now);
                 self.raft.report_snapshot(peer, ok);
             }
-            Input::LogRead { read, entries } => self.raft.on_log_read(read, entries),
+            Input::LogRead { read, entries } => {
+self.compaction.holds.on_log_read(read.peer);
+self.raft.on_log_read(read, entries);
+}
             Input::Stop => {
                 self.stopping = true;
                 self.raft.flush_commit();
@@ -223,7 +226,7 @@ impl Node {
     fn tick(&mut self) {
         self.now += 1;
         self.tick_policy();
-        self.compaction.holds.tick(&self.raft, self.now);
+        self.compaction.holds.tick(&mut self.raft, self.now);
         self.message_filter.tick(&self.raft, self.now);
         self.raft.flush_commit();
         self.proposals.expire(self.now);

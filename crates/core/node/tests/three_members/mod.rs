@@ -349,6 +349,44 @@ fn slow_join_under_writes_needs_one_snapshot_and_bounded_memory_unless_the_wal_i
 }
 
 #[test]
+#[cfg_attr(miri, ignore = "takes minutes")]
+fn follower_gets_a_snapshot_if_the_log_grows_faster_than_the_leader_reads_it() {
+    for (writes_per_read, is_outrun) in [(1, false), (60, true)] {
+        let mut cluster = Cluster::with_config(|config| Config {
+            catch_up_entries: 10,
+            keeps_missing_entries: true,
+            held_bytes_max: 3000,
+            held_ticks: 5,
+            absent_ticks: 100,
+            message_bytes_max: 100,
+            ..config
+        });
+        cluster.elect(1);
+        let write = |cluster: &mut Cluster, count| {
+            for id in 0..count {
+                cluster.feed(1, [proposal(id)]);
+                cluster.settle();
+            }
+            cluster.tick(1, 1);
+        };
+        cluster.isolated = Some(3);
+        write(&mut cluster, 500);
+        cluster.isolated = None;
+        for _ in 0..12 {
+            let outputs = cluster.out.get_mut(&1).unwrap();
+            if let Some(read) = outputs.iter_mut().rev().find_map(|output| output.read_log.pop()) {
+                let wal = outputs.iter().flat_map(|output| &output.apply);
+                let entries =
+                    wal.filter(|entry| (read.first..=read.last).contains(&entry.index)).cloned().collect();
+                cluster.feed(1, [Input::LogRead { read, entries }]);
+            }
+            write(&mut cluster, writes_per_read);
+        }
+        assert_eq!(cluster.out[&1].iter().any(|output| !output.send_snapshot.is_empty()), is_outrun);
+    }
+}
+
+#[test]
 fn conf_change_older_than_a_received_snapshot_does_not_change_membership() {
     let initial_members = ConfState { voters: vec![MemberId(1), MemberId(2)], ..ConfState::default() };
     let restored = RestoredState { conf_state: initial_members, ..RestoredState::default() };
