@@ -144,7 +144,13 @@ fn change_owner(path: &Path, old: &fs::Metadata) -> io::Result<()> {
     }
     let own = fs::symlink_metadata(path)?;
     if own.is_dir() {
-        fs::read_dir(path)?.try_for_each(|entry| change_owner(&entry?.path(), old))?;
+        for entry in fs::read_dir(path)? {
+            match change_owner(&entry?.path(), old) {
+                // A supervised member that tries to start has temporary files.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                changed => changed?,
+            }
+        }
     }
     if own.uid() == 0 { lchown(path, Some(old.uid()), Some(old.gid())) } else { Ok(()) }
 }

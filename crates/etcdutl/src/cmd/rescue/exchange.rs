@@ -211,9 +211,11 @@ fn create_dir(dir: &Path) -> io::Result<()> {
     disk::create_dir_synced(&OsDisk, dir, 0o700)
 }
 
+/// Lists the files of a member. A supervisor may start it meanwhile, and both Balsa and Go etcd then create and remove a
+/// probe in each directory before they look at the fence.
 fn files_in(dir: &Path) -> io::Result<Vec<String>> {
     let names = if dir.try_exists()? { OsDisk.list(dir)? } else { Vec::new() };
-    Ok(names.into_iter().filter(|name| dir.join(name).is_file()).collect())
+    Ok(names.into_iter().filter(|name| !name.starts_with(".touch") && dir.join(name).is_file()).collect())
 }
 
 /// Makes a file appear at `to` atomically and durably, also on another file system.
@@ -244,7 +246,9 @@ fn waiting_process(file: &fs::Metadata) -> Option<u32> {
     // `/proc` may belong to another namespace than this process.
     let own: u32 = fs::read_link("/proc/self").ok()?.to_str()?.parse().ok()?;
     pids.filter(|pid| *pid != own).filter(has_open).find(|pid| {
-        std::thread::sleep(Duration::from_millis(150));
-        has_open(pid)
+        (0..10).all(|_| {
+            std::thread::sleep(Duration::from_millis(37));
+            has_open(pid)
+        })
     })
 }
