@@ -63,6 +63,8 @@ impl Evidence {
     /// Returns the contradiction once it is proved. An unapplied entry may still remove the leader.
     pub(crate) fn take_proof(&mut self, raft: &Raft, election_ticks: u32) -> Option<Contradiction> {
         let needed_ticks = match self.0?.contradiction {
+            // A new term of the old cluster would overwrite the restored data.
+            Contradiction::LostEntries if raft.is_just_restored() => 0,
             // A leader that needs this member steps down sooner, and its next term brings the entries back.
             Contradiction::LostEntries => 3 * election_ticks,
             Contradiction::OtherHistory => election_ticks,

@@ -29,8 +29,8 @@ struct Hold {
     after: Index,
     /// Tick at which the hold ends.
     until: u64,
-    /// Whether a read of the WAL for this follower is unanswered.
-    awaits_read: bool,
+    /// The last entry of the unanswered read of the WAL for this follower.
+    read: Option<Index>,
     /// Set while the follower waits for a read at each tick, so that the leader's disk limits it.
     chase: Option<Chase>,
 }
@@ -45,12 +45,12 @@ struct Chase {
 
 impl Hold {
     fn new(after: Index, until: u64) -> Hold {
-        Hold { after, until, awaits_read: false, chase: None }
+        Hold { after, until, read: None, chase: None }
     }
 
     /// Returns whether the log has grown at least as fast as it was read, for a whole [`Chase`].
     fn is_outrun(&mut self, next: Chase, now: u64) -> bool {
-        if !self.awaits_read {
+        if self.read.is_none() {
             self.chase = None;
             return false;
         }
@@ -105,7 +105,7 @@ impl Holds {
         // The entries of one follower may have left memory during the hold of another.
         for read in reads {
             let until = self.deadline(now);
-            self.peers.entry(read.peer).or_insert(Hold::new(read.first.prev(), until)).awaits_read = true;
+            self.peers.entry(read.peer).or_insert(Hold::new(read.first.prev(), until)).read = Some(read.last);
         }
     }
 
@@ -123,7 +123,7 @@ impl Holds {
     }
 
     pub(crate) fn on_log_read(&mut self, peer: MemberId) {
-        self.peers.entry(peer).and_modify(|hold| hold.awaits_read = false);
+        self.peers.entry(peer).and_modify(|hold| hold.read = None);
     }
 
     /// Extends the holds of followers that are behind and make progress, and ends the expired ones.
@@ -134,7 +134,7 @@ impl Holds {
         let deadline = self.deadline(now);
         let by_count = Index(raft.applied_index().0.saturating_sub(self.catch_up_entries));
         let caught_up = by_count.max(raft.first_index().prev());
-        let mut is_disk_too_slow = false;
+        let mut given_up = None;
         self.peers.retain(|id, hold| {
             let Some(peer) = raft.progress().find(|peer| peer.id == *id) else { return false };
             if hold.after < peer.matched && peer.matched < caught_up {
@@ -144,12 +144,14 @@ impl Holds {
             }
             hold.after = hold.after.max(peer.matched);
             let lag = raft.last_index().0.saturating_sub(hold.after.0);
-            is_disk_too_slow |= hold.is_outrun(Chase { lag, until: deadline }, now);
+            if hold.is_outrun(Chase { lag, until: deadline }, now) {
+                given_up = given_up.max(hold.read);
+            }
             hold.until > now
         });
-        if is_disk_too_slow {
+        if let Some(last) = given_up {
             // Only a snapshot lets a follower catch up.
-            raft.release_spilled(Index::MAX);
+            raft.release_spilled(last);
         }
         // An unchanged hold is repeated too, so that the free disk space is checked.
         self.is_report_due |= self.is_empty() || now.is_multiple_of(self.report_ticks);

@@ -168,9 +168,9 @@ impl Node {
                 self.raft.report_snapshot(peer, ok);
             }
             Input::LogRead { read, entries } => {
-self.compaction.holds.on_log_read(read.peer);
-self.raft.on_log_read(read, entries);
-}
+                self.compaction.holds.on_log_read(read.peer);
+                self.raft.on_log_read(read, entries);
+            }
             Input::Stop => {
                 self.stopping = true;
                 self.raft.flush_commit();
@@ -181,6 +181,11 @@ self.raft.on_log_read(read, entries);
     /// See [`Raft::restore_loss`].
     pub fn restore_loss(&mut self, loss: Option<raft::Loss>) {
         self.raft.restore_loss(loss);
+    }
+
+    /// See [`Raft::mark_restored`].
+    pub fn mark_restored(&mut self) {
+        self.raft.mark_restored();
     }
 
     fn receive(&mut self, message: Message) {

@@ -75,6 +75,8 @@ pub struct Raft {
 
     /// See [`Raft::loss`].
     pub(crate) loss: Option<Loss>,
+    /// The last entry at the time of [`Raft::mark_restored`].
+    pub(crate) restore: Option<(Index, Term)>,
     /// Term and index of the latest response that accepted an append.
     pub(crate) acknowledged: (Term, Index),
     /// Ticks since a message raised the term by more than [`TERM_INCREMENT_MAX`].
@@ -125,6 +127,7 @@ impl Raft {
             uncommitted_bytes: 0,
             append_due: false,
             loss: None,
+            restore: None,
             acknowledged: Default::default(),
             ticks_since_term_jump: config.election_ticks,
             election_elapsed: 0,
@@ -259,7 +262,8 @@ impl Raft {
         let covers_loss = self.loss.is_none_or(|loss| {
             // An entry of a later leader follows all that were committed before. Term 0 stands for an unknown one.
             let has_later_entry = loss.term > Term(0) && request.log_term > loss.term;
-            has_later_entry || request.from == loss.leader && request.index >= loss.index
+            let is_restored_alike = self.restore == Some((request.index, request.log_term));
+            has_later_entry || is_restored_alike || request.from == loss.leader && request.index >= loss.index
         });
         let grant = can_vote && is_up_to_date && covers_loss;
         if !grant {
@@ -311,7 +315,7 @@ impl Raft {
     /// Returns whether this member may become a candidate: a voter with no pending snapshot and no lost entries.
     pub(crate) fn is_promotable(&self) -> bool {
         !self.log.unstable.has_pending_snapshot()
-            && self.loss.is_none()
+            && (self.loss.is_none() || self.is_just_restored())
             && self.tracker.membership.voters.contains(self.id)
     }
 
@@ -324,6 +328,21 @@ impl Raft {
     /// Sets the stored [`Raft::loss`]. Must be called before the first step.
     pub fn restore_loss(&mut self, loss: Option<Loss>) {
         self.loss = loss;
+    }
+
+    /// Declares that the log has nothing but a restore from a backup. Members with such a log elect each other despite a
+    /// [`Raft::loss`]: a quorum of them is what a restore of the whole cluster leaves. Must follow [`Raft::restore_loss`].
+    pub fn mark_restored(&mut self) {
+        // The entries of their cluster must count as later than the loss.
+        if let Some(loss) = self.loss.filter(|loss| loss.term > self.term) {
+            self.reset(loss.term);
+        }
+        self.restore = Some((self.log.last_index(), self.log.last_term()));
+    }
+
+    /// Returns whether the log has not grown since [`Raft::mark_restored`].
+    pub fn is_just_restored(&self) -> bool {
+        self.restore.is_some_and(|(index, _)| index == self.log.last_index())
     }
 
     /// Returns whether a message from the leader arrived within the election timeout.

@@ -89,7 +89,6 @@ pub struct Consensus {
     synced: SyncedIndex,
     /// Latest value of [`Work::Sickness`].
     sickness: Option<Sickness>,
-    origin: crate::Origin,
     /// Latest value of [`Work::Loss`].
     loss: Option<Loss>,
     /// The commit index when the lost entries were back in memory.
@@ -105,12 +104,19 @@ impl Consensus {
     /// Creates the stage for a new node, whose log has this past.
     pub fn new(mut node: Node, past: crate::data::standing::Past) -> Consensus {
         node.restore_loss(past.loss);
+        // The first election has the term 2, and only a restore or a founder takes a snapshot before it.
+        let raft = node.raft();
+        if past.origin == crate::Origin::Other
+            && raft.first_index() > Index(1)
+            && raft.term_at(raft.last_index()) == Some(raft::Term(1))
+        {
+            node.mark_restored();
+        }
         let synced = SyncedIndex::default();
         synced.advance(node.raft().committed());
         Consensus {
             loss: node.raft().loss(),
             regained: None,
-            origin: past.origin,
             node,
             synced,
             sickness: None,
@@ -208,15 +214,6 @@ impl Consensus {
         }
     }
 
-    /// Returns whether the log ends with a restore. The first election has the term 2, and only a restore or a founder
-    /// takes a snapshot before it.
-    fn is_just_restored(&self) -> bool {
-        let raft = self.node.raft();
-        self.origin == crate::Origin::Other
-            && raft.first_index() > Index(1)
-            && raft.term_at(raft.last_index()) == Some(raft::Term(1))
-    }
-
     #[cold]
     fn follow_loss(&mut self) -> Option<Work> {
         let raft = self.node.raft();
@@ -224,13 +221,7 @@ impl Consensus {
             return None;
         }
         (self.loss, self.regained) = (raft.loss(), None);
-        // A restored member has promised nothing to the old cluster, and must be free to vote in the new one.
-        let meets_old_cluster = self.loss.is_some() && self.is_just_restored();
-        Some(if meets_old_cluster {
-            Work::Contradicted(Finding::OldClusterRuns)
-        } else {
-            Work::Loss(self.loss)
-        })
+        Some(Work::Loss(self.loss))
     }
 
     /// Returns the next work item of the current output.
@@ -245,7 +236,7 @@ impl Consensus {
         }
         if let Some(contradiction) = self.output.contradiction.take() {
             return Some(Work::Contradicted(match contradiction {
-                _ if self.is_just_restored() => Finding::OldClusterRuns,
+                _ if self.node.raft().is_just_restored() => Finding::OldClusterRuns,
                 node::Contradiction::LostEntries => Finding::LeaderExpectsEntries,
                 node::Contradiction::OtherHistory => Finding::OtherHistory,
             }));

@@ -15,6 +15,8 @@ impl Raft {
         self.reset(self.term);
         self.role = Role::Leader;
         self.leader = self.id;
+        // Only a quorum of restored members elects one with a loss, and they begin anew.
+        self.loss = None;
         self.events.push(Event::Became(self.role, self.term));
         if let Some(own) = self.tracker.progress.get_mut(&self.id) {
             own.recent_active = true;

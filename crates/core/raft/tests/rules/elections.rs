@@ -59,6 +59,23 @@ fn member_that_has_lost_entries_votes_only_for_one_that_still_has_them() {
 }
 
 #[test]
+fn member_that_was_restored_again_elects_only_with_others_that_were() {
+    let mut raft = follower(config());
+    raft.restore_loss(Some(raft::Loss { term: Term(9), leader: raft::MemberId(2), index: Index(20) }));
+    raft.mark_restored();
+    raft.forget_leader();
+    let index = raft.last_index();
+    let alike = Message { index, log_term: raft.term_at(index).unwrap(), ..request(Vote, 9) };
+    assert!(answers(&mut raft.clone(), request(Vote, 9))[0].reject);
+    assert!(!answers(&mut raft.clone(), alike)[0].reject);
+
+    raft.campaign();
+    let term = raft.soft_state().term;
+    answers(&mut raft, Message { term, ..message(MessageKind::VoteResp, 3) });
+    assert_eq!((raft.soft_state().role, term, raft.loss()), (Role::Leader, Term(10), None));
+}
+
+#[test]
 fn acknowledgement_beyond_the_log_is_challenged_until_it_is_withdrawn() {
     let mut raft = leader(3, config());
     let term = raft.soft_state().term;
