@@ -16,7 +16,7 @@ use crate::revision_set::RevisionSet;
 use crate::{Error, Revision, record};
 
 /// Maximum budget of a step, in keys or records.
-const STEP_MAX: usize = 1000;
+pub const STEP_MAX: usize = 1000;
 /// A step ends after reading this many bytes of records, because each has to be read from the file and hashed.
 const STEP_BYTES_MAX: usize = 1 << 20;
 
@@ -170,6 +170,11 @@ impl Kv {
     /// Whether a compaction is in progress.
     pub fn is_compacting(&self) -> bool {
         !self.compactions.is_empty()
+    }
+
+    /// Whether a compaction waits for an earlier one.
+    pub fn is_compaction_overdue(&self) -> bool {
+        self.compactions.len() > 1
     }
 
     /// Lets another thread do the reading of the next step. Once called, it must return [`NextStep::Ready`] before that step.

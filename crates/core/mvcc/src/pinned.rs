@@ -31,16 +31,19 @@ impl PinnedKeys {
     /// # Errors
     /// [`Error::Damaged`] if one of these records is missing or malformed, [`Error::Backend`].
     pub fn hash(&self, is_canceled: &dyn Fn() -> bool) -> Result<Option<u32>, Error> {
+        const RECORDS_PER_CHECK: usize = 64;
         let compacted = self.compact_revision;
         let kept = self.reader.revisions_to_keep(compacted, compacted).revisions;
         if self.reader.shared.compacted() != compacted {
             return Ok(None);
         }
         let (mut crc, mut sequence, mut found) = (0, Sequence::after(compacted), 0);
+        let mut records = 0_usize;
         let scanned = self.tx.for_each(Bucket::Key, &[], None, |key, value| {
-            if is_canceled() {
+            if records.is_multiple_of(RECORDS_PER_CHECK) && is_canceled() {
                 return Err(Stop::Canceled);
             }
+            records += 1;
             let revision = record::decode_key(key)?.revision;
             if revision.main <= self.revision && (revision.main > compacted || kept.contains(revision)) {
                 record::fields(value, revision)?;

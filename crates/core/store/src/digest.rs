@@ -64,27 +64,19 @@ pub struct PinnedState {
     index: u64,
     term: u64,
     keys: PinnedKeys,
-    leases: u32,
     auth: Arc<AuthState>,
     members: Arc<Members>,
     alarms: Arc<Alarms>,
 }
 
 impl Store {
-    /// Pins the current state. Visits all leases, but does not read the database.
+    /// Pins the current state. Does not read the database.
     #[must_use]
     pub fn pin(&self) -> PinnedState {
-        let leases = self
-            .shared
-            .leases
-            .lock()
-            .iter()
-            .fold(Crc(0), |crc, lease| crc.number(lease.id).number(lease.ttl.max(COMPARED_TTL_MIN)));
         PinnedState {
             index: self.position.index,
             term: self.position.term,
             keys: self.kv.reader(&self.backend).pin_keys(),
-            leases: leases.0,
             auth: self.auth.clone(),
             members: self.members.clone(),
             alarms: self.alarms.clone(),
@@ -109,7 +101,7 @@ impl PinnedState {
             voters: self.members.voters().collect(),
             // Go etcd can lose a compaction of revision 0 in a restart.
             keys: Crc(records).number(self.keys.revision).number(self.keys.compact_revision.max(0)).0,
-            leases: self.leases,
+            leases: self.hash_leases()?,
             auth: hash_auth(&self.auth),
             passwords: Some(passwords.fold(Crc(0), Crc::bytes).0),
             members: hash_members(&self.members),
@@ -123,11 +115,23 @@ impl PinnedState {
         let problem = tx.check().into_iter().next();
         tx.advise_dont_need();
         problem.map_or(Ok(()), Err)?;
-        tx.check_buckets()?;
-        tx.for_each(Bucket::Lease, b"", None, |key, value| match leasepb::Lease::decode(value) {
-            Ok(lease) if lease.id.to_be_bytes() == key => Ok(()),
-            _ => Err(damaged(Bucket::Lease, key, "not the record of this lease")),
-        })
+        Ok(tx.check_buckets()?)
+    }
+
+    fn hash_leases(&self) -> Result<u32, Error> {
+        let mut leases = Vec::new();
+        self.keys.tx.for_each(Bucket::Lease, b"", None, |key, value| {
+            match leasepb::Lease::decode(value) {
+                Ok(lease) if lease.id.to_be_bytes() == key => {
+                    leases.push((lease.id, lease.ttl.max(COMPARED_TTL_MIN)));
+                    Ok(())
+                }
+                _ => Err(damaged(Bucket::Lease, key, "not the record of this lease")),
+            }
+        })?;
+        // Members hash negative ids first, and the bucket has them last.
+        leases.sort_unstable();
+        Ok(leases.into_iter().fold(Crc(0), |crc, (id, ttl)| crc.number(id).number(ttl)).0)
     }
 }
 

@@ -256,6 +256,12 @@ impl Store {
         self.kv.is_compacting()
     }
 
+    /// See [`Kv::is_compaction_overdue`].
+    #[must_use]
+    pub fn is_maintenance_overdue(&self) -> bool {
+        self.kv.is_compaction_overdue()
+    }
+
     /// See [`Kv::prepare_compact_step`].
     pub fn prepare_maintenance(&mut self, budget: usize) -> mvcc::NextStep {
         self.kv.prepare_compact_step(&self.backend, budget)

@@ -109,9 +109,10 @@ pub fn run(apply: Arc<Mutex<Apply>>, work: Receiver<jobs::Apply>) {
     loop {
         let mut locked = apply.lock();
         let must_stop = locked.unless_failed(|apply| {
+            let start = Instant::now();
             let must_stop = apply.round(jobs.drain(..))?;
             if !must_stop {
-                apply.compact_step()?;
+                apply.compact(start.elapsed())?;
             }
             Ok(must_stop)
         });
@@ -269,10 +270,28 @@ impl Apply {
         self.state.compaction_log = CompactionLog::open(&self.applier.store().reader());
     }
 
+    /// Advances a compaction after a round. A member that catches up has few and long rounds. With one step for each, its
+    /// file would grow by all that it has missed, so overdue compactions get as much time as the entries.
+    fn compact(&mut self, round: Duration) -> Result<(), Fatal> {
+        const READ_POLL: Duration = Duration::from_micros(100);
+        let end = Instant::now() + round;
+        loop {
+            let progress = self.compact_step()?;
+            if !self.applier.store().is_maintenance_overdue() || Instant::now() + READ_POLL >= end {
+                return Ok(());
+            }
+            match progress {
+                Some(Compaction::Unfinished) => {}
+                Some(Compaction::Reading) => std::thread::sleep(READ_POLL),
+                _ => return Ok(()),
+            }
+        }
+    }
+
     /// Executes a step of a compaction, if one is due.
-    fn compact_step(&mut self) -> Result<(), Fatal> {
+    fn compact_step(&mut self) -> Result<Option<Compaction>, Fatal> {
         if self.state.next_step.is_none_or(|at| Instant::now() < at) {
-            return Ok(());
+            return Ok(None);
         }
         let (budget, pause) = self.compaction;
         let start = Instant::now();
@@ -296,12 +315,12 @@ impl Apply {
                     log::warning!("postponed a compaction, because the disk is full; free some space");
                 }
                 self.state.next_step = Some(start + Duration::from_secs(1));
-                return Ok(());
+                return Ok(Some(progress));
             }
-            Compaction::Delayed | Compaction::Reading => return Ok(()),
+            Compaction::Delayed | Compaction::Reading => return Ok(Some(progress)),
             Compaction::Canceled => {
                 self.state.next_step = None;
-                return Ok(());
+                return Ok(Some(progress));
             }
             Compaction::Unfinished => false,
             Compaction::Finished => true,
@@ -311,8 +330,11 @@ impl Apply {
         if is_finished {
             self.state.compaction_begun = None;
         }
+        // The pause is that of a whole batch, which may take several steps.
+        let pause = pause.div_f64(budget.div_ceil(mvcc::COMPACTION_STEP_MAX).max(1) as f64);
         self.state.next_step = (!is_finished).then(|| Instant::now() + pause);
-        self.dispatch_buffer()
+        self.dispatch_buffer()?;
+        Ok(Some(progress))
     }
 
     /// Passes on the results of all jobs since the last call.
