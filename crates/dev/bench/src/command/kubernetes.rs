@@ -108,16 +108,22 @@ fn run_nodes(job: &Job<'_>) -> Result<Vec<Section>> {
     });
     run_guarded(job, &prefix, |must_stop| {
         let measured = nodes.fill(&job.targets[0], &Recorders::new(must_stop)).and_then(|()| {
-            let _progress = cli::progress::spinner("nodes");
+            let progress = cli::progress::spinner("nodes");
             let mut recorders =
                 Recorders { lists: Recorder::new("kubernetes-get"), ..Recorders::new(must_stop) };
-            nodes.run(&job.targets, duration, compaction_interval, &mut recorders)?;
-            Ok(vec![
+            let ended = nodes.run(&job.targets, duration, compaction_interval, &mut recorders);
+            drop(progress);
+            let sections = vec![
                 Section::new("\nNode lease renewals summary:\n", recorders.renewals.finish()),
                 Section::new("\nOther writes summary:\n", recorders.writes.finish()),
                 Section::new("\nGet summary:\n", recorders.lists.finish()),
                 Section::new("\nWatch events summary:\n", recorders.events.finish()),
-            ])
+            ];
+            // The figures of a load that was too much are a result too.
+            if ended.is_err() {
+                super::print(job.flags, &sections)?;
+            }
+            ended.map(|()| sections)
         });
         // Otherwise the events are deleted with the prefix, and their leases expire.
         let _ = nodes.revoke_leases(&job.targets[0]);
@@ -199,7 +205,11 @@ fn check_sizes(targets: &[Target], bytes_max: i64) -> Result<()> {
         let limit = if bytes_max > 0 { bytes_max } else { quota / 4 * 3 };
         if status.db_size > limit {
             let (address, limit) = (&target.address, golang::size(limit as u64));
-            return Err(format!("the database of {address} is larger than {limit} (--db-size-max)").into());
+            return Err(format!(
+                "the database of {address} is larger than {limit} (--db-size-max); compact and \
+                 defragment it, and then add --compact-interval or raise its --quota-backend-bytes"
+            )
+            .into());
         }
     }
     Ok(())
