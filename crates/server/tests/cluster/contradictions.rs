@@ -185,6 +185,40 @@ fn member_that_was_left_out_of_a_restore_does_no_harm() {
 }
 
 #[test]
+fn member_that_is_restored_again_remembers_its_loss_until_a_quorum_is_restored() {
+    let mut cluster = Cluster::start_balsa(3, &["--election-timeout=5000", "--slow-disk-handover=0"]);
+    let snapshot = cluster.dir.path().join("snapshot").display().to_string();
+    cluster.ctl(0, &["put", "key", "saved"]);
+    cluster.ctl(0, &["snapshot", "save", &snapshot]);
+    let restore = |cluster: &mut Cluster, at: usize| {
+        cluster.kill(at);
+        let node = &cluster.members[at];
+        std::fs::remove_dir_all(&node.data_dir).unwrap();
+        let flags = node.restore_flags(&cluster.initial());
+        let args = ["snapshot", "restore", &snapshot].into_iter().chain(flags.iter().map(String::as_str));
+        cluster.ctl(at, &Vec::from_iter(args));
+    };
+    (0..3).for_each(|at| restore(&mut cluster, at));
+    (0..3).for_each(|at| cluster.spawn(at));
+    (0..3).for_each(|at| cluster.wait(at));
+    cluster.move_leader(0);
+    cluster.ctl(2, &["put", "key", "later"]);
+    // Without the third member, a write needs the acknowledgement of this one.
+    cluster.stop(1);
+    cluster.ctl(0, &["put", "key", "acknowledged"]);
+    cluster.restart(1);
+    restore(&mut cluster, 2);
+    assert_ends(&mut cluster, 2, "the old cluster with the same ids still runs");
+
+    cluster.kill(0);
+    restore(&mut cluster, 1);
+    cluster.spawn(2);
+    cluster.wait_log(2, "starting with doubtful data");
+    cluster.restart(1);
+    assert_eq!(cluster.ctl(2, &["get", "key"]), "key\nsaved\n");
+}
+
+#[test]
 fn forgotten_machine_that_remembers_a_removal_does_not_end_a_new_cluster() {
     let mut cluster = Cluster::start_balsa(3, &["--strict-reconfig-check=false"]);
     let id = cluster.member_id_of_url(1);
@@ -224,6 +258,21 @@ fn emptied_founder_keeps_waiting_after_its_removal() {
     cluster.ctl(1, &["member", "add", "new", &format!("--peer-urls={}", cluster.members[0].peer_url())]);
     cluster.wait(0);
     assert_eq!(cluster.ctl(0, &["get", "key"]), "key\nvalue\n");
+}
+
+#[test]
+fn emptied_founder_of_a_grown_cluster_waits_while_the_others_are_down() {
+    let mut cluster = Cluster::start_balsa(1, &["--strict-reconfig-check=false", "--auto-bootstrap"]);
+    let alone = format!("--initial-cluster={}", cluster.initial());
+    cluster.members[0].flags.extend([alone, "--initial-cluster-state=existing".into()]);
+    join(&mut cluster, &balsa(), &[]);
+    cluster.stop(1);
+    cluster.kill(0);
+    cluster.members[0].erase().unwrap();
+    cluster.spawn(0);
+    cluster.wait_log(0, "no cluster answers");
+    cluster.spawn(1);
+    cluster.wait_log(0, "this member has run before");
 }
 
 #[test]

@@ -92,6 +92,11 @@ openssl verify -x509_strict -attime $(date -d '300 days' +%s) -CAfile pki/m1/ca.
 sha256sum --check sums
 rm pki/admin/root.*
 refused
+etcdutl init grown m1=one.example
+[ "$(grep -c '^initial-cluster-state' grown/m1/etcd.conf.yml)" = 0 ]
+etcdutl init grown m2=two.example | grep 'grown/m1: etcd.conf.yml'
+etcdutl init grown m3=three.example
+[ "$(grep '^initial-cluster-state' grown/m1/etcd.conf.yml)" = 'initial-cluster-state: existing' ]
 etcdutl init pki --forget=root
 rm pki/ca/peer-ca.key
 refused --renew"#;

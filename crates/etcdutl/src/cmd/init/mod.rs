@@ -127,6 +127,7 @@ fn init(flags: &Flags, dir: &Path, members: &[Bytes]) -> Result<()> {
             folder.key(&format!("{name}/backup.key"), true, || Ok(key.clone()))?;
             config += &texts::missing_backup_lines(&config, url);
         }
+        config += texts::missing_growth_lines(&config, &plan);
         folder.set(&path, config)?;
     }
     let users =

@@ -56,15 +56,28 @@ prefix-quota: ["/registry/**/=25%"]
     )
 }
 
+fn has_key(config: &str, key: &str) -> bool {
+    config
+        .lines()
+        .any(|line| line.split(':').next().is_some_and(|name| name.trim_matches([' ', '"', '\'']) == key))
+}
+
+/// A member that has begun alone lists nobody to ask, so its settings must say when the cluster has grown.
+pub fn missing_growth_lines(config: &str, plan: &Plan) -> &'static str {
+    let founders = plan.members.iter().filter(|member| !member.joins).count();
+    let has_grown = founders == 1 && plan.members.len() > 1;
+    if has_grown && has_key(config, "auto-bootstrap") && !has_key(config, "initial-cluster-state") {
+        "\n# The cluster has grown, so this member must not found it again after the loss of its disk.\n\
+         initial-cluster-state: existing\n"
+    } else {
+        ""
+    }
+}
+
 pub fn missing_backup_lines(config: &str, url: &str) -> String {
-    let has = |key: &str| {
-        config
-            .lines()
-            .any(|line| line.split(':').next().is_some_and(|name| name.trim_matches([' ', '"', '\'']) == key))
-    };
     let lines = [("backup-url", url), ("backup-key-file", "/etc/etcd/backup.key")]
         .into_iter()
-        .filter(|(key, _)| !has(key));
+        .filter(|(key, _)| !has_key(config, key));
     lines.map(|(key, value)| format!("\n{key}: {}\n", serde_json::Value::from(value))).collect()
 }
 
@@ -104,6 +117,14 @@ pub fn report(dir: &Path, changed: &[String], before: &Plan, plan: &Plan) -> Str
         lines.push(format!(
             "\nBefore you start {name}, add it to the running cluster. Afterwards run 'etcdctl member promote' with its id.\n  \
              etcdctl member add {name} --learner --peer-urls='{url}'"
+        ));
+    }
+    if let [Member { name, .. }] = &before.members[..]
+        && !new.is_empty()
+    {
+        lines.push(format!(
+            "\nFrom now on {name} needs 'initial-cluster-state: existing', so that it cannot begin anew after the loss of its disk.\n\
+             If {name} has never run, name all members in one run with a new directory instead."
         ));
     }
     if let Some(Member { name, .. }) = new.first() {

@@ -148,7 +148,11 @@ async fn ask_until_decided(
                      earlier Balsa, start once without --auto-bootstrap".into()
                 }
                 // Nobody can change this outcome but the operator.
-                Step::Wait(reason) if answers.is_empty() => return Err(Error::Config(reason)),
+                Step::Wait(reason)
+                    if answers.is_empty() && config.initial_cluster_state == ClusterState::New =>
+                {
+                    return Err(Error::Config(reason));
+                }
                 Step::Wait(reason) => reason,
             };
             if reason != logged {
@@ -170,8 +174,14 @@ async fn find_objection(config: &Settings, initial: &[Member], backup: &BackupPr
             true => String::new(),
             false => format!(". If none of them has data, {}", restore_advice(config)),
         };
+        let first_start = match initial {
+            [_] => {
+                ". If they have removed this one, add it again. If the cluster has never run, start once with 'new'"
+            }
+            _ => "",
+        };
         return Some(format!(
-            "initial-cluster-state is 'existing', and no cluster answers; start the other members{last_resort}"
+            "initial-cluster-state is 'existing', and no cluster answers; start the other members{first_start}{last_resort}"
         ));
     }
     if database_has_entries(config) {
