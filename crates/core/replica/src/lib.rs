@@ -55,6 +55,7 @@ pub use apply::{
 };
 pub use batch::{BatchEntry, EntryBatch};
 pub use consensus::{Consensus, Work};
+pub use data::advice::{replace_command, shell_word};
 pub use data::cause::{Cause, Classify};
 pub use data::database::Database;
 pub use data::reading::{Doubt, Findings, Reading};

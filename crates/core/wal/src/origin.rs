@@ -12,6 +12,9 @@ use prost::Message;
 /// The origin of the first members of a cluster that has begun without data.
 pub const EMPTY: &str = "0 never: the member has begun its cluster without data";
 
+/// The origin of a member that a tool of Go etcd has restored. It has no hash, so it differs only from [`EMPTY`].
+pub const UNRECORDED: &str = "by-another-tool";
+
 #[derive(Message)]
 struct Metadata {
     #[prost(string, optional, tag = "1000")]
@@ -30,5 +33,6 @@ pub fn read(disk: &dyn Disk, dir: &Path) -> Option<String> {
 
 /// Returns whether two texts describe different states. An empty text describes none.
 pub fn differ(one: &str, other: &str) -> bool {
-    one.split_once(' ').zip(other.split_once(' ')).is_some_and(|(one, other)| one.0 != other.0)
+    matches!((one, other), (EMPTY, UNRECORDED) | (UNRECORDED, EMPTY))
+        || one.split_once(' ').zip(other.split_once(' ')).is_some_and(|(one, other)| one.0 != other.0)
 }

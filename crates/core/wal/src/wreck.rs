@@ -159,6 +159,11 @@ impl Wreck {
         self.entries.get(&index).map(|place| place.term)
     }
 
+    /// Returns whether the entry at `index` has another term than a database says. Old databases say 0.
+    pub fn contradicts(&self, index: u64, term: u64) -> bool {
+        term > 0 && self.term_at(index).is_some_and(|own| own.0 != term)
+    }
+
     /// Returns the ranges of indexes that are missing after `index`.
     pub fn gaps_after(&self, index: u64) -> Vec<RangeInclusive<u64>> {
         let mut next = index.saturating_add(1);

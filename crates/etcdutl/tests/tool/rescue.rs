@@ -44,8 +44,18 @@ impl Site {
         Some(Site { cluster, dir })
     }
 
-    /// Runs a script, and answers its question.
+    /// Runs a script, and answers its question. A supervised member has its database open during each attempt to start,
+    /// so a rescue that has refused for this reason is repeated.
     fn sh(&self, script: &str) -> Result<String, String> {
+        until(|| match self.sh_once(script) {
+            Err(text) if text.contains("is in use; stop") || text.contains("waits for the old database") => {
+                Err(text)
+            }
+            result => Ok(result),
+        })
+    }
+
+    fn sh_once(&self, script: &str) -> Result<String, String> {
         let path = [etcdutl().with_file_name(""), etcdctl().with_file_name(""), PathBuf::from("/usr/bin")];
         let mut command = process::command("sh");
         command.args(["-c", script]).env("PATH", std::env::join_paths(path).unwrap()).current_dir(&self.dir);
@@ -62,6 +72,13 @@ impl Site {
         });
     }
 
+    /// A follower answers before its own log has the write. A stop saves it.
+    fn save_last(&mut self, at: usize) {
+        self.write_last(at);
+        self.cluster.members[at].stop().unwrap();
+        self.cluster.restart(at).unwrap();
+    }
+
     /// Returns the command in the line of `diagnostic` that has `cause`.
     fn advice(&self, cause: &str) -> String {
         let line = until(|| self.sh(&format!("etcdctl diagnostic --command-timeout=2s | grep '{cause}'")));
@@ -72,8 +89,8 @@ impl Site {
     fn logged(&self, at: usize, start: &str) -> String {
         until(|| {
             let log = std::fs::read_to_string(&self.cluster.members[at].log).unwrap();
-            let command = log.find(start).and_then(|at| log[at..].split(['\'', '"']).next());
-            command.map(String::from).ok_or(format!("no advice in {log}"))
+            let command = log.find(start).and_then(|at| log[at..].split_once(['\'', '"']));
+            command.map(|(command, _)| command.into()).ok_or(format!("no advice in {log}"))
         })
     }
 
@@ -98,13 +115,40 @@ impl Site {
         });
     }
 
+    /// Runs a printed `member replace`, and starts the member without files and with the settings that it prints.
+    fn replace(&mut self, at: usize, command: &str) {
+        self.cluster.members[at].erase().unwrap();
+        let settings = until(|| self.sh(&format!("{command} --no-wait")));
+        let list =
+            settings.split("ETCD_INITIAL_CLUSTER=\"").nth(1).expect(&settings).split('"').next().unwrap();
+        let flags = [format!("--initial-cluster={list}"), "--initial-cluster-state=existing".into()];
+        self.cluster.members[at].flags.extend(flags);
+        self.cluster.spawn(at).unwrap();
+        until(|| self.sh(command));
+        self.assert_served(0..3);
+    }
+
+    /// Stops a member, and starts it with a marker in its directory `member`. It does not repair itself.
+    fn mark(&mut self, at: usize, marker: &str) {
+        let member = &mut self.cluster.members[at];
+        member.kill();
+        member.flags.push("--auto-repair=false".into());
+        std::fs::write(member.data_dir.join("member").join(marker), "").unwrap();
+        self.cluster.spawn(at).unwrap();
+    }
+
     /// Checks that each member in `all` has all data.
     fn assert_served(&self, all: std::ops::Range<usize>) {
         let expected =
             String::from_iter(self.cluster.old_keys.iter().map(|(key, value)| format!("{key}\n{value}\n")));
         for member in &self.cluster.members[all] {
             let get = |what: &str| {
-                until(|| self.sh(&format!("ETCDCTL_ENDPOINTS={} etcdctl get {what}", member.client_url())))
+                until(|| {
+                    self.sh(&format!(
+                        "ETCDCTL_ENDPOINTS={} etcdctl get {what} 2> /dev/null",
+                        member.client_url()
+                    ))
+                })
             };
             assert_eq!(get("last").trim(), "last\nwrite");
             assert!(get(&format!("--prefix {PREFIX}")).trim() == expected.trim());
@@ -128,7 +172,7 @@ impl Site {
 #[test]
 fn survivor_is_recovered_also_by_a_second_run() {
     for mut site in SETUPS.iter().filter_map(|traits| Site::start(traits, false)) {
-        site.write_last(0);
+        site.save_last(0);
         site.cluster.members[1..].iter_mut().for_each(cluster::Member::kill);
         let command = site.advice("quorum is lost");
         site.cluster.members[0].kill();
@@ -143,7 +187,7 @@ fn survivor_is_recovered_also_by_a_second_run() {
         let returned = std::net::TcpListener::bind((other.address, other.peer_port)).unwrap();
         assert!(site.sh(&command).unwrap_err().contains("other members are running"));
         drop(returned);
-        site.sh(&command).unwrap();
+        until(|| site.sh(&command));
         site.assert_rescued();
     }
 }
@@ -188,7 +232,7 @@ fn only_member_is_salvaged_while_its_supervisor_restarts_it() {
 #[test]
 fn damaged_member_is_salvaged_only_when_the_others_are_down() {
     for mut site in SETUPS.iter().filter_map(|traits| Site::start(traits, false)) {
-        site.write_last(0);
+        site.save_last(0);
         let preview = site.damage(8192);
         assert!(site.sh(&preview).unwrap().contains("The files end with term"));
         let command = preview.replace("--dry-run", "--in-place --accept-loss");
@@ -196,7 +240,7 @@ fn damaged_member_is_salvaged_only_when_the_others_are_down() {
         let living = std::net::TcpListener::bind((other.address, other.peer_port)).unwrap();
         assert!(site.sh(&command).unwrap_err().contains("other members are running"));
         drop(living);
-        site.sh(&command).unwrap();
+        until(|| site.sh(&command));
         // A second run must not forget who was removed.
         site.cluster.members[0].kill();
         site.sh(&command).unwrap();
@@ -215,7 +259,7 @@ fn only_member_gets_its_database_from_the_backup_and_its_last_writes_from_the_lo
         site.cluster.members[0].kill();
         site.sh(&format!("{command} --accept-loss --without-auth")).unwrap();
         site.cluster.restart(0).unwrap();
-        assert_eq!(until(|| site.sh("etcdctl get after")).trim(), "after\nbackup");
+        assert_eq!(until(|| site.sh("etcdctl get after 2> /dev/null")).trim(), "after\nbackup");
         site.assert_rescued();
     }
 }
@@ -316,7 +360,7 @@ fn only_member_without_its_log_is_salvaged() {
 #[test]
 fn survivor_beside_rebuilt_machines_is_recovered() {
     let Some(mut site) = Site::start(SETUPS[1], false) else { return };
-    site.write_last(0);
+    site.save_last(0);
     for at in [1, 2] {
         site.cluster.members[at].erase().unwrap();
         site.cluster.spawn(at).unwrap();
@@ -327,4 +371,108 @@ fn survivor_beside_rebuilt_machines_is_recovered() {
     site.sh(&command).unwrap();
     site.cluster.restart(0).unwrap();
     site.assert_served(0..1);
+}
+
+#[test]
+fn probes_of_a_starting_member_do_not_disturb_the_exchange() {
+    let Some(mut site) = Site::start(&format!("{},one", SETUPS[1]), false) else { return };
+    site.write_last(0);
+    let command = site.damage(8192) + " --accept-loss --without-auth";
+    let member = &site.cluster.members[0];
+    let dirs = [member.data_dir.join("member"), member.data_dir.join("member/snap"), member.wal_path()];
+    let probes = dirs.map(|dir| dir.join(".touch"));
+    let (running, ended) = std::sync::mpsc::channel::<()>();
+    let prober = std::thread::spawn(move || {
+        while ended.try_recv() == Err(std::sync::mpsc::TryRecvError::Empty) {
+            probes.iter().for_each(|probe| _ = std::fs::write(probe, ""));
+            std::thread::sleep(std::time::Duration::from_micros(100));
+            probes.iter().for_each(|probe| _ = std::fs::remove_file(probe));
+            std::thread::sleep(std::time::Duration::from_micros(100));
+        }
+    });
+    site.sh(&command).unwrap();
+    drop(running);
+    prober.join().unwrap();
+    site.assert_rescued();
+}
+
+#[test]
+fn doubtful_members_are_replaced_as_their_logs_and_diagnostic_say() {
+    for mut site in SETUPS.iter().filter_map(|traits| Site::start(traits, false)) {
+        site.write_last(0);
+        site.mark(0, "data.banned.false-members");
+        site.replace(0, &site.logged(0, "etcdctl member replace"));
+
+        // A comparison with the others would clear the marker, because the data is right.
+        site.cluster.members.iter_mut().for_each(cluster::Member::kill);
+        site.mark(1, "snap/db.needs-repair");
+        let command = site.advice("Restart it with --auto-repair");
+        site.cluster.members[1].kill();
+        [0, 2].into_iter().for_each(|at| site.cluster.spawn(at).unwrap());
+        site.replace(1, &command);
+    }
+}
+
+#[test]
+fn member_with_false_members_is_forced_as_its_log_says() {
+    for mut site in SETUPS.iter().filter_map(|traits| Site::start(traits, false)) {
+        site.write_last(0);
+        site.cluster.members[0].stop().unwrap();
+        site.cluster.members.iter_mut().for_each(cluster::Member::kill);
+        site.mark(0, "data.banned.false-members");
+        let advice = site.logged(0, "start this one with ");
+        site.cluster.members[0].kill();
+        site.cluster.members[0].flags.extend(advice.split(' ').next_back().map(String::from));
+        site.cluster.restart(0).unwrap();
+        site.assert_served(0..1);
+    }
+}
+
+#[test]
+fn damaged_survivor_with_later_entries_is_preferred_to_an_intact_one() {
+    for mut site in SETUPS.iter().filter_map(|traits| Site::start(&format!("{traits},five"), false)) {
+        site.cluster.members[1].kill();
+        site.write_last(0);
+        site.cluster.members[0].stop().unwrap();
+        site.cluster.members.iter_mut().for_each(cluster::Member::kill);
+        site.mark(0, "snap/db.needs-repair");
+        site.cluster.spawn(1).unwrap();
+        let line =
+            until(|| site.sh("etcdctl diagnostic --command-timeout=2s | grep -o 'so first see what.*'"));
+        let preview = line.split('\'').nth(1).unwrap();
+        site.cluster.members.iter_mut().for_each(cluster::Member::kill);
+        assert!(site.sh(preview).unwrap().contains("The files end with term"));
+        site.sh(&preview.replace("--dry-run", "--in-place --accept-loss")).unwrap();
+        site.assert_rescued();
+    }
+}
+
+#[test]
+fn member_that_cannot_be_forced_is_salvaged() {
+    for mut site in SETUPS.iter().filter_map(|traits| Site::start(traits, false)) {
+        site.write_last(0);
+        site.cluster.members[0].stop().unwrap();
+        site.cluster.members.iter_mut().for_each(cluster::Member::kill);
+        // The member was interrupted after it had recorded a snapshot from the leader.
+        let dir = site.cluster.members[0].wal_path();
+        let newest = wal::recent_snapshot_records(&disk::OsDisk, &dir).unwrap().pop().unwrap();
+        let (log, replay) =
+            wal::Unopened::read(std::sync::Arc::new(disk::OsDisk), &dir, &newest, true).unwrap();
+        let record = wal::SnapshotRecord { index: raft::Index(newest.index.0 + 100_000), ..newest };
+        let mut log = log.open(wal::Options::default()).unwrap();
+        log.save_snapshot(&record).unwrap();
+        log.append(Some(&replay.hard_state), &[]).unwrap();
+        log.sync().unwrap();
+        drop(log);
+
+        site.cluster.members[0].flags.push("--force-new-cluster".into());
+        site.cluster.spawn(0).unwrap();
+        site.logged(0, "cannot force a new cluster");
+        let preview = site.logged(0, "etcdutl salvage /");
+        site.cluster.members[0].kill();
+        site.cluster.members[0].flags.pop();
+        assert!(site.sh(&preview).unwrap().contains("The files end with term"));
+        site.sh(&preview.replace("--dry-run", "--in-place --accept-loss")).unwrap();
+        site.assert_rescued();
+    }
 }

@@ -339,7 +339,7 @@ pub fn database(disk: &Arc<dyn Disk>, config: &Config) -> Database {
         outline: Some(backend::OutlineOptions { unsafe_no_sync: config.unsafe_no_fsync, ..outline }),
         ..backend::Options::default()
     };
-    Database::new(disk.clone(), config.snap_path(), options)
+    Database::new(disk.clone(), config.snap_path(), options).of_member(&config.name)
 }
 
 /// Returns the members of a new cluster, and the id of this member. Fails unless this member is among them with the

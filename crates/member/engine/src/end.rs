@@ -101,7 +101,7 @@ impl Failure {
     pub fn contradict(&self, finding: replica::Finding) {
         self.set_fatal(Fatal::new(
             "the cluster contradicts the data directory of this member",
-            finding.explain(),
+            finding.explain(self.0.database.as_ref().map_or("NAME", replica::Database::member_name)),
             Cause::DamagedLog,
         ));
     }

@@ -357,12 +357,12 @@ impl Engine {
     }
 
     /// Returns what the operator can do if the database of this member is damaged.
-    pub fn remedy_for_damage(&self) -> &'static str {
+    pub fn remedy_for_damage(&self) -> String {
         match self.store.members().voters().eq([self.id]) {
             true => {
-                "there is no other voter, so run 'etcdctl diagnostic' for the command that salvages it, or restore a backup. A restart may be refused"
+                "there is no other voter, so run 'etcdctl diagnostic' for the command that salvages it, or restore a backup. A restart may be refused".into()
             }
-            false => "--auto-repair or 'etcdctl member replace' restores it",
+            false => format!("--auto-repair or '{}' restores it", replica::replace_command(&self.config.name)),
         }
     }
 

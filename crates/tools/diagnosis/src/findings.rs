@@ -282,34 +282,37 @@ let (effect, advice) = match AlarmType::try_from(alarm) {
 
 /// Reports the results of the comparisons that members of Balsa run themselves.
 fn damage(report: &Report) -> Vec<Finding> {
-    let rules = [
-        (
-            "balsa_data_damaged",
-            Critical,
-            "has found that its data is damaged, and may have served wrong data",
-            match report.members.len() {
-                1 if report.list_error.is_none() => &outage::salvage(report),
-                _ => {
-                    "Restart it with --auto-repair, or run `etcdctl member replace`. Then restart clients that cache data."
-                }
-            },
-        ),
-        (
-            "balsa_data_disputed",
-            Critical,
-            "has other data than another member, and no quorum agrees",
-            SETTLE_DISPUTE,
-        ),
-        (
-            "balsa_data_last_repair_timestamp_seconds",
-            Note,
-            "has repaired its database",
-            "Check its disk and memory. Then delete member/snap/db.damaged.* in its data directory.",
-        ),
-    ];
+    let salvage = outage::salvage(report);
     let mut found = Vec::new();
     for (member, responses) in responding(report) {
         let Ok(metrics) = &responses.metrics else { continue };
+        let repair = format!(
+            "Restart it with --auto-repair, or stop it and run `etcdctl member replace {:x}`. Then restart clients that cache data.",
+            member.member.id
+        );
+        let rules = [
+            (
+                "balsa_data_damaged",
+                Critical,
+                "has found that its data is damaged, and may have served wrong data",
+                match report.members.len() {
+                    1 if report.list_error.is_none() => salvage.as_str(),
+                    _ => &repair,
+                },
+            ),
+            (
+                "balsa_data_disputed",
+                Critical,
+                "has other data than another member, and no quorum agrees",
+                SETTLE_DISPUTE,
+            ),
+            (
+                "balsa_data_last_repair_timestamp_seconds",
+                Note,
+                "has repaired its database",
+                "Check its disk and memory. Then delete member/snap/db.damaged.* in its data directory.",
+            ),
+        ];
         for (metric, severity, problem, advice) in rules {
             if metrics.sum(metric) > Some(0.0) {
                 found.push(finding(severity, format!("{} {problem}.", member.name), advice));

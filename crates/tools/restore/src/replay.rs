@@ -7,7 +7,7 @@ use backend::Backend;
 use disk::{Disk, OsDisk};
 use replica::{Finding, Purpose, Reading, replay};
 use store::Inspection;
-use wal::{Wal, Wreck};
+use wal::Wal;
 
 use crate::{Cancel, Error, Event, Observer};
 
@@ -30,7 +30,7 @@ pub fn better_source(disk: &dyn Disk, file: &Path, uses_log: bool, index: u64) -
     if !uses_log && Wal::exists(disk, &dir.with_file_name("wal")) {
         return Some(format!(
             "The log beside this file may have later writes. 'etcdutl salvage {} --dry-run' reads both.",
-            dir.parent()?.parent()?.display()
+            replica::shell_word(&dir.parent()?.parent()?.to_string_lossy())
         ));
     }
     let names = disk.list(dir).ok()?;
@@ -59,26 +59,6 @@ fn stored_index(disk: &dyn Disk, path: &Path) -> u64 {
     index
 }
 
-/// Returns the last entry that the member would apply at its next start, and why there may have been more.
-fn last_to_apply(log: &Wreck, database: &Inspection) -> (u64, Option<String>) {
-    let (applied, member) = (database.index, log.ids.map_or(0, |(id, _)| id.0));
-    let is_foreign = log.term_at(applied).is_some_and(|term| database.term > 0 && term.0 != database.term)
-        || (applied > 0 && !database.members.is_known_id(member));
-    if is_foreign {
-        return (applied, Some("the log does not belong to the database".into()));
-    }
-
-    let mut members = database.members.clone();
-    for (_, change) in log.changes_after(applied).flat_map(|entry| wal::codec::conf_change_of(&entry)) {
-        members.replay(&change);
-    }
-    // The only voter commits all that it has saved.
-    let wanted = if members.voters().eq([member]) { log.known_index } else { log.commit };
-    let reached = log.reach(applied);
-    let problem = (reached < wanted).then(|| format!("the log lacks some of the entries up to {wanted}"));
-    (reached.min(wanted).max(applied), problem)
-}
-
 /// Judges the directory of the original database `source`, and applies the entries in `dir` that its member would apply at
 /// the next start.
 pub fn apply(
@@ -89,15 +69,16 @@ pub fn apply(
     cancel: &Cancel,
 ) -> Result<Backend, Error> {
     let failed = |error: store::Error| Error::content(source, error);
-    let Reading { log, mut findings } = Reading::of(Arc::new(OsDisk), source, dir).unwrap_or_else(|error| {
+    let mut reading = Reading::of(Arc::new(OsDisk), source, dir).unwrap_or_else(|error| {
         let mut reading = Reading::of(Arc::new(OsDisk), source, None).unwrap_or_default();
         reading.findings.add(Finding::DamagedLog, error.to_string());
         reading
     });
+    let log = &reading.log;
     let (mut applied, mut last) = (0, 0);
     if log.ids.is_some() || log.last().0.0 > 0 {
         let database = Inspection::of(&backend).map_err(failed)?;
-        let (end, problem) = last_to_apply(&log, &database);
+        let (end, problem) = reading.last_to_apply(&database);
         if database.index == 0
             && log.commit > 0
             && (problem.is_some() || log.has_damaged_end || log.is_restored)
@@ -107,11 +88,12 @@ pub fn apply(
                 "the database is empty, and the log beside it cannot rebuild it; use a backup",
             ));
         }
-        problem.into_iter().for_each(|text| findings.add(Finding::DamagedLog, text));
+        problem.into_iter().for_each(|text| reading.findings.add(Finding::DamagedLog, text));
         (applied, last) = (database.index, end);
     }
 
-    let warnings = findings.admit(Purpose::Restore).map_err(|doubt| Error::content(source, doubt.text))?;
+    let warnings =
+        reading.findings.admit(Purpose::Restore).map_err(|doubt| Error::content(source, doubt.text))?;
     if !warnings.is_empty() {
         let text = Vec::from_iter(warnings.into_iter().map(|doubt| doubt.text)).join("; ");
         observer(Event::Doubt { text: &text });

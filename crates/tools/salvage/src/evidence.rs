@@ -249,9 +249,7 @@ impl Evidence {
 
     /// Returns the trees to which the log may be applied, the best first. `None` is the empty one.
     pub(crate) fn starts(&self) -> Vec<Option<&Tree>> {
-        let is_of_log = |tree: &Tree| {
-            tree.term == 0 || self.log.term_at(tree.index).is_none_or(|term| term.0 == tree.term)
-        };
+        let is_of_log = |tree: &Tree| !self.log.contradicts(tree.index, tree.term);
         let usable = self
             .trees
             .iter()

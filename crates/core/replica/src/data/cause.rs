@@ -1,5 +1,5 @@
 //! Classifies the errors that end a member or its start. The matches have no wildcard, so a new error must be placed.
-use crate::DataDirError;
+use crate::{Action, DataDirError, Finding, Purpose};
 
 /// The kind of a fatal error. It decides whether a repair is attempted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -17,12 +17,18 @@ pub enum Cause {
 }
 
 impl Cause {
+    /// Returns the row of the table for an error that the files have caused.
+    pub fn finding(self) -> Option<Finding> {
+        match self {
+            Cause::DamagedDatabase | Cause::UnsupportedVersion => Some(Finding::DamagedDatabase),
+            Cause::DamagedLog => Some(Finding::DamagedLog),
+            Cause::Disk | Cause::Other => None,
+        }
+    }
+
     /// Returns whether a copy of another member's database may remove the cause.
     pub fn is_repairable(self) -> bool {
-        match self {
-            Cause::DamagedDatabase | Cause::UnsupportedVersion => true,
-            Cause::DamagedLog | Cause::Disk | Cause::Other => false,
-        }
+        self.finding().is_some_and(|finding| finding.action(Purpose::Repair) == Action::Go)
     }
 }
 

@@ -24,6 +24,7 @@ pub struct Database {
     /// Directory of the database and the `.snap` files.
     pub(crate) dir: PathBuf,
     pub(crate) options: backend::Options,
+    member_name: Arc<str>,
     pub(crate) standing: Arc<SharedStanding>,
     pub(crate) mutation: InjectedMutation,
 }
@@ -31,7 +32,25 @@ pub struct Database {
 impl Database {
     /// Describes the database in `dir`. Does not access the disk.
     pub fn new(disk: Arc<dyn Disk>, dir: PathBuf, options: backend::Options) -> Database {
-        Database { disk, dir, options, standing: Arc::default(), mutation: InjectedMutation::default() }
+        Database {
+            disk,
+            dir,
+            options,
+            member_name: "NAME".into(),
+            standing: Arc::default(),
+            mutation: InjectedMutation::default(),
+        }
+    }
+
+    /// Sets the name of the member for the commands in advice.
+    #[must_use]
+    pub fn of_member(self, name: &str) -> Database {
+        Database { member_name: name.into(), ..self }
+    }
+
+    /// Returns the name from [`Database::of_member`], or a placeholder.
+    pub fn member_name(&self) -> &str {
+        &self.member_name
     }
 
     /// Injects a bug. Has no effect without the feature `mutations`.

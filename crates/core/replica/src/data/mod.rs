@@ -5,6 +5,7 @@
 //! run, and tools bring a database up to date with [`replay`]. A member without files follows [`founding`].
 
 pub mod admission;
+pub mod advice;
 pub mod cause;
 pub mod database;
 pub mod founding;

@@ -5,9 +5,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use disk::Disk;
+use store::Inspection;
 use wal::Wreck;
 
-use crate::{Action, Database, Finding, Purpose};
+use crate::{Action, DataDir, Database, Finding, Purpose};
 
 /// A finding about one directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,12 +49,13 @@ impl Findings {
     }
 }
 
-/// A data directory as a tool sees it. Unlike a start, it reads on past any damage.
+/// A data directory as a rescue sees it: what a start finds in the markers and the log, and what lies behind the damage at
+/// which a start ends. The database is left to the caller, because a start maps it, and a bad sector would end the process.
 #[derive(Default)]
 pub struct Reading {
     /// All that is left of the log.
     pub log: Wreck,
-    /// The stored findings, and the damage at the end of the log.
+    /// The stored findings, and the damage of the log.
     pub findings: Findings,
 }
 
@@ -65,9 +67,14 @@ impl Reading {
 
         let mut findings = Findings::default();
         let db = std::path::absolute(db)?;
+        let database = Database::new(disk, disk::parent(&db).into(), backend::Options::default());
         if db.ends_with("snap/db") {
-            let database = Database::new(disk, disk::parent(&db).into(), backend::Options::default());
             findings = Findings::stored(&database)?;
+        }
+        if let Some(dir) = wal_dir
+            && let Err(error) = DataDir::new(database, dir.into(), wal::Options::default()).judge_log()
+        {
+            findings.add(Finding::DamagedLog, error.to_string());
         }
         if log.has_damaged_end {
             findings.add(Finding::DamagedLog, format!("the log is unreadable after entry {}", log.last().0));
@@ -76,5 +83,26 @@ impl Reading {
             findings.add(Finding::DamagedLog, "an earlier start has cut committed entries off the log");
         }
         Ok(Reading { log, findings })
+    }
+
+    /// Returns the last entry that the member would apply at its next start, and why there may have been more.
+    pub fn last_to_apply(&self, database: &Inspection) -> (u64, Option<String>) {
+        let log = &self.log;
+        let (applied, member) = (database.index, log.ids.map_or(0, |(id, _)| id.0));
+        let is_foreign =
+            log.contradicts(applied, database.term) || (applied > 0 && !database.members.is_known_id(member));
+        if is_foreign {
+            return (applied, Some("the log does not belong to the database".into()));
+        }
+
+        let mut members = database.members.clone();
+        for (_, change) in log.changes_after(applied).flat_map(|entry| wal::codec::conf_change_of(&entry)) {
+            members.replay(&change);
+        }
+        // The only voter commits all that it has saved.
+        let wanted = if members.voters().eq([member]) { log.known_index } else { log.commit };
+        let reached = log.reach(applied);
+        let problem = (reached < wanted).then(|| format!("the log lacks some of the entries up to {wanted}"));
+        (reached.min(wanted).max(applied), problem)
     }
 }

@@ -113,11 +113,9 @@ pub enum DataDirError {
     /// `--force-new-cluster` cannot make this member a voter.
     #[error(
         "cannot force a new cluster with member {member_id:x}, because {reason}: use the data directory of another \
-         member, or restore this database with 'etcdutl snapshot restore {} --skip-hash-check' and the flags \
-         --data-dir, --name, --initial-cluster and --initial-advertise-peer-urls of the new member",
-        database.display()
+         member. If there is none, run '{salvage} --dry-run' to see what these files have"
     )]
-    CannotForce { member_id: u64, reason: String, database: PathBuf },
+    CannotForce { member_id: u64, reason: String, salvage: String },
 }
 
 type Result<T, E = DataDirError> = std::result::Result<T, E>;
@@ -269,10 +267,11 @@ impl DataDir {
     fn missing_log(&self, applied: Index) -> DataDirError {
         DataDirError::Damaged(format!(
             "the database {} contains entries up to index {applied}, but there is no log in {}: mount its volume, or start \
-             with the --wal-dir that contains the log. If it is lost, run 'etcdctl member replace', or for the only member \
+             with the --wal-dir that contains the log. If it is lost, run '{}', or for the only member \
              '{} --in-place'",
             self.database.path().display(),
             self.log.dir.display(),
+            crate::replace_command(self.database.member_name()),
             self.salvage_command()
         ))
     }
@@ -315,25 +314,30 @@ impl DataDir {
     pub fn inspect(&self, env: &impl StartEnv) -> io::Result<Findings> {
         let mut findings = Findings::stored(&self.database)?;
         if let Err(error) = self.judge(env, RestartOptions::default()) {
-            let finding =
-                if error.classify().is_repairable() { Finding::DamagedDatabase } else { Finding::DamagedLog };
+            let finding = error.classify().finding().unwrap_or(Finding::DamagedLog);
             findings.add(finding, self.with_advice(error).to_string());
         }
         Ok(findings)
     }
 
-    /// Fails if a stored finding forbids `purpose`. Returns those that call for a warning.
-    fn admit(&self, purpose: Purpose) -> Result<Vec<Finding>> {
+    /// Fails while a rescue exchanges the files.
+    fn check_fence(&self) -> Result<()> {
         if self.log.disk.exists(&self.log.dir.join(wal::FENCE)) {
             return Err(DataDirError::Damaged(
                 "'etcdutl recover' or 'salvage' is exchanging the files; if it was interrupted, run it again"
                     .into(),
             ));
         }
+        Ok(())
+    }
+
+    /// Fails if a stored finding forbids `purpose`. Returns those that call for a warning.
+    fn admit(&self, purpose: Purpose) -> Result<Vec<Finding>> {
+        self.check_fence()?;
         let findings = Findings::stored(&self.database).map_err(|error| self.database.disk_error(error))?;
         match findings.admit(purpose) {
             Ok(warnings) => Ok(warnings.into_iter().map(|doubt| doubt.finding).collect()),
-            Err(doubt) => Err(DataDirError::DamagedLog(doubt.finding.explain())),
+            Err(doubt) => Err(DataDirError::DamagedLog(doubt.finding.explain(self.database.member_name()))),
         }
     }
 

@@ -126,42 +126,6 @@ impl Finding {
         row[purpose as usize]
     }
 
-    /// Returns what the operator of the member can do.
-    pub fn advice(self) -> &'static str {
-        match self {
-            Finding::DamagedDatabase
-            | Finding::DamagedLog
-            | Finding::Unreadable
-            | Finding::Wrong
-            | Finding::Disputed => "Run 'etcdctl diagnostic'",
-            Finding::LostEntries => {
-                "Until it has caught up, it votes only for the leader that has noticed the loss. If no leader can be elected, \
-                 run 'etcdctl diagnostic'. To accept the loss, stop the member and remove its file member/data.*lost-entries*"
-            }
-            Finding::FalseMembers => {
-                "If the other members have the right data, move this data directory away and run 'etcdctl member replace' on \
-                 their endpoints. Otherwise stop them for good, and start this one with --force-new-cluster"
-            }
-            Finding::LeaderExpectsEntries => {
-                "Check that the right volumes are mounted. The member catches up under the next leader: run 'etcdctl \
-                 move-leader', or 'etcdctl member replace'"
-            }
-            Finding::OldClusterRuns => {
-                "Stop all its members and restore them too, or run 'etcdctl member replace' to join it"
-            }
-            Finding::OtherHistory | Finding::SecondCluster | Finding::Conflict | Finding::OtherBeginning => {
-                "Keep a copy of this data directory. If the others have the right data, stop this member, move the directory \
-                 away and run 'etcdctl member replace' on their endpoints. If this member has it, stop the others, or run \
-                 'etcdctl member remove' there if they only remember its address"
-            }
-        }
-    }
-
-    /// Returns the finding with its advice.
-    pub fn explain(self) -> String {
-        format!("{self}. {}", self.advice())
-    }
-
     /// Judges a member whom the cluster of `caller` [lists](Rival::lists). `own` must be read linearizably after `rival`.
     pub fn of_rival(
         rival: &Rival,

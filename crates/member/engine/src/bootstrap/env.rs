@@ -89,7 +89,7 @@ impl StartEnv for Env<'_> {
     fn report(&self, event: StartEvent<'_>) {
         match event {
             StartEvent::Doubt(finding) => {
-                log::warning!("starting with doubtful data", "reason" = finding.explain())
+                log::warning!("starting with doubtful data", "reason" = finding.explain(&self.config.name))
             }
             StartEvent::RenamingDatabase { from, to } => log::warning!(
                 "renamed the existing database, because a joining member must start with an empty one",

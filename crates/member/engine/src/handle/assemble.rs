@@ -12,7 +12,7 @@ use node::{Input, Node};
 use parking_lot::Mutex;
 use replica::{
     Applier, BufferLimits, Consensus, ControlJob, FileJob, Ids, LogJob, LogWriter, Retention, SnapshotFiles,
-    Stage, SyncedIndex,
+    Stage,
 };
 use settings::Settings;
 use store::lease::ClockOptions;
@@ -143,7 +143,7 @@ pub fn assemble(parts: Parts, restored: RestoredMember) -> Result<(Arc<Engine>, 
     let consensus = Consensus::new(node, parts.database.standing().past);
     let synced = consensus.synced().clone();
     let ids = Ids { member: member_id, cluster: cluster_id };
-    let engine = Arc::new(new_engine(&parts, ids, &store, applied, &synced, &mut threads)?);
+    let engine = Arc::new(new_engine(&parts, ids, &store, applied, &consensus, &mut threads)?);
     for remote in restored.remotes.iter().filter(|remote| remote.id != member_id) {
         engine.peers.add_remote(MemberId(remote.id), &remote.peer_urls);
     }
@@ -208,7 +208,7 @@ fn new_engine(
     ids: Ids,
     store: &Store,
     applied: Index,
-    synced: &SyncedIndex,
+    consensus: &Consensus,
     threads: &mut Threads,
 ) -> Result<Engine, StartError> {
     let (config, stats, reader) = (parts.config.clone(), parts.stats.clone(), store.reader());
@@ -230,7 +230,7 @@ fn new_engine(
         version: bootstrap::announced_version(&config),
         host: parts.host.clone(),
         peers: Peers::start(
-            peer_dependencies(parts, ids, &raft, &reader, &leadership, &hub),
+            peer_dependencies(parts, ids, consensus, &raft, &reader, &leadership, &hub),
             store.members(),
         ),
         raft,
@@ -238,7 +238,7 @@ fn new_engine(
         waiters: Arc::new(Waiters::new(loops)),
         ids: RequestIds::new(ids.member, unix_ms()),
         applied: Arc::new(AppliedState::new(applied.0)),
-        synced: synced.clone(),
+        synced: consensus.synced().clone(),
         leadership,
         store: reader,
         hub,
@@ -263,19 +263,23 @@ fn new_engine(
 fn peer_dependencies(
     parts: &Parts,
     ids: Ids,
+    consensus: &Consensus,
     raft: &Arc<raft::RaftHandle>,
     store: &StoreReader,
     leadership: &Arc<Leadership>,
     hub: &Hub,
 ) -> Dependencies {
     let (config, removed) = (&parts.config, parts.removed.clone());
+    // A rescue records no origin either, because the members that it has removed must get through to hear of that.
+    let is_restored = consensus.node().raft().is_just_restored() && store.members().removed.is_empty();
+    let unrecorded = is_restored.then(|| ::wal::origin::UNRECORDED.into());
     Dependencies {
         identity: Identity {
             id: MemberId(ids.member),
             cluster_id: ids.cluster,
             version: bootstrap::announced_version(config),
             urls: config.advertise_peer_urls.iter().map(ToString::to_string).collect(),
-            origin: parts.database.origin(&config.wal_path()),
+            origin: parts.database.origin(&config.wal_path()).or(unrecorded),
             origin_logged: Arc::default(),
         },
         dialer: parts.dialer.clone(),

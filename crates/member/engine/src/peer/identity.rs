@@ -180,7 +180,7 @@ impl Peers {
                 log::error!(
                     "refused a member of another history",
                     "remote-peer-id" = header_str(headers, SERVER_FROM).to_owned(),
-                    "reason" = finding.explain()
+                    "reason" = finding.explain(self.0.deps.files.database.member_name())
                 );
             }
         })
@@ -246,6 +246,17 @@ mod tests {
             let mut headers = headers_of(&own);
             headers.insert(name, HeaderValue::from_static(value));
             assert_eq!(own.check(&headers), Err(Incompatible::Version), "{name}: {value}");
+        }
+    }
+
+    #[test]
+    fn member_that_go_has_restored_refuses_only_one_that_was_never_restored() {
+        use wal::origin::{EMPTY, UNRECORDED};
+        let with = |origin: Option<&str>| Identity { origin: origin.map(Into::into), ..identity("3.7.1") };
+        for origin in [None, Some(UNRECORDED), Some("12ab a snapshot"), Some(EMPTY)] {
+            let (own, other) = (with(Some(UNRECORDED)), with(origin));
+            assert_eq!(own.check(&headers_of(&other)).is_err(), origin == Some(EMPTY));
+            assert_eq!(other.check(&headers_of(&own)).is_err(), origin == Some(EMPTY));
         }
     }
 

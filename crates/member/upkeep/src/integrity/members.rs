@@ -32,7 +32,7 @@ pub async fn ask_last_rival(engine: &Engine) -> Result<(), String> {
     if engine.database().standing().past.origin == Origin::Founder {
         let answers = join_all(urls.chunks(1).map(|url| rival_at(engine, url))).await;
         if answers.iter().flatten().any(|rival| rival.has_leader) {
-            return Err(Finding::SecondCluster.explain());
+            return Err(Finding::SecondCluster.explain(engine.database().member_name()));
         }
     }
     // If the file stays, the next start asks again.
@@ -54,7 +54,11 @@ async fn watch_strangers(integrity: &Integrity) -> Finding {
                 .flat_map(|member| member.peer_urls)
                 .filter(|url| !own_urls.contains(url));
             let others = identity::callable(own_urls, urls.iter().take(1).cloned().chain(others).collect());
-            log::error!("found a second cluster", "reason" = finding.explain(), "remote-peer-urls" = &urls);
+            log::error!(
+                "found a second cluster",
+                "reason" = finding.explain(engine.database().member_name()),
+                "remote-peer-urls" = &urls
+            );
             if finding.action(Purpose::Serve) == Action::Stop {
                 // Without the file, the next run waits to be called.
                 let _ = engine.database().set_rival_urls(&others);

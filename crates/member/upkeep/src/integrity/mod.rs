@@ -181,9 +181,9 @@ impl Integrity {
     /// Hashes the state of [`Integrity::pin_for`]. Returns `None` if it is unavailable, and an error if it is damaged.
     async fn digest_for(&self, member: u64, index: Index) -> Option<Result<Digest, String>> {
         let pinned = self.take(member, index, |pin| pin.copy.is_some())?.pinned;
-        let engine = self.engine.clone();
+        let must_end = self.digest_limit();
         let hashed = self.engine.background().run_for(None, &self.digests, move |caller| {
-            pinned.state.digest(&|| caller.is_canceled() || engine.is_stopping())
+            pinned.state.digest(&|| caller.is_canceled() || must_end())
         });
         let digest = hashed.await?;
         *self.digested.lock() = matches!(digest, Ok(Some(_))).then_some(index);
@@ -193,12 +193,24 @@ impl Integrity {
         digest.map_err(|error| error.to_string()).transpose()
     }
 
+    /// Returns the test whether a digest must end. No page is reused while it reads, so it gives up when the database has
+    /// grown half the way to its quota.
+    fn digest_limit(&self) -> impl Fn() -> bool + Send + use<> {
+        const GROWTH_MIN_BYTES: u64 = 16 << 20;
+        let (engine, held_bytes) = (self.engine.clone(), self.engine.store().size_held_bytes());
+        let room_bytes = engine.store().quota_bytes().unwrap_or(u64::MAX).saturating_sub(held_bytes);
+        let bytes_max = held_bytes + (room_bytes / 2).max(GROWTH_MIN_BYTES);
+        move || engine.is_stopping() || engine.store().size_held_bytes() > bytes_max
+    }
+
     /// Checks and hashes the current state, without other members.
     async fn digest_alone(&self) -> Option<Result<Digest, String>> {
-        let (state, engine) = (self.engine.with_store(|store| store.pin()).await.ok()?, self.engine.clone());
-        let hashed = self.engine.background().run_for(None, &self.digests, move |caller| {
-            state.digest(&|| caller.is_canceled() || engine.is_stopping())
-        });
+        let (state, must_end) =
+            (self.engine.with_store(|store| store.pin()).await.ok()?, self.digest_limit());
+        let hashed = self
+            .engine
+            .background()
+            .run_for(None, &self.digests, move |caller| state.digest(&|| caller.is_canceled() || must_end()));
         hashed.await?.map_err(|error| error.to_string()).transpose()
     }
 
@@ -258,12 +270,13 @@ impl Feature for Integrity {
 
     fn problem(&self) -> Option<String> {
         let past = self.engine.database().standing().past;
+        let name = self.engine.database().member_name();
         if past.loss.is_some() {
-            return Some(format!("LOST ENTRIES: {}", replica::Finding::LostEntries.explain()));
+            return Some(format!("LOST ENTRIES: {}", replica::Finding::LostEntries.explain(name)));
         }
         self.has_conflict
             .load(Ordering::Relaxed)
-            .then(|| format!("CONFLICT: {}", replica::Finding::Conflict.explain()))
+            .then(|| format!("CONFLICT: {}", replica::Finding::Conflict.explain(name)))
     }
 
     fn health(&self) -> Option<String> {

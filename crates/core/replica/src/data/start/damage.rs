@@ -5,6 +5,7 @@ use store::{Inspection, Members, Store};
 use super::log::ReadLog;
 use super::{DataDirError, Result};
 use crate::data::admission::conf_changes;
+use crate::data::advice::{replace_command, shell_word};
 use crate::{Cause, Classify};
 
 /// A database that is further ahead of the WAL has a damaged index. If it is less far ahead, the WAL may have lost
@@ -21,14 +22,15 @@ impl super::DataDir {
                 NoConfState { .. } | NotFound { .. } | SnapshotMismatch { .. } | SnapshotNotFound { .. }
             )
         );
+        let replace = replace_command(self.database.member_name());
         let (kind, with_others): (fn(String) -> DataDirError, _) = match error.classify() {
             Cause::DamagedDatabase => (
                 DataDirError::DamagedDatabase,
-                "start this one with --auto-repair or run 'etcdctl member replace'",
+                format!("start this one with --auto-repair or run '{replace}'"),
             ),
             cause if cause == Cause::DamagedLog || is_incomplete => (
                 DataDirError::DamagedLog,
-                "run 'etcdctl member replace', because a member cannot keep its id without an intact log",
+                format!("run '{replace}', because a member cannot keep its id without an intact log"),
             ),
             _ => return error,
         };
@@ -54,12 +56,6 @@ impl super::DataDir {
         let words = Vec::from_iter(words.iter().chain(&self.backup_flags).map(|word| shell_word(word)));
         format!("etcdutl salvage {}", words.join(" "))
     }
-}
-
-fn shell_word(word: &str) -> String {
-    let escape =
-        |c: char| if c.is_alphanumeric() || "/._-:=".contains(c) { c.to_string() } else { format!("\\{c}") };
-    word.chars().map(escape).collect()
 }
 
 /// Fails if the WAL may have lost entries that the database has. A repair must not hide that, whatever else is damaged.

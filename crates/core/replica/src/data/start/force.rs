@@ -43,7 +43,8 @@ pub(super) fn plan<W>(
     member_id: u64,
 ) -> Result<Vec<Entry>> {
     let (database, Log { hard_state, .. }) = (&dir.database, log);
-    let refusal = |reason: String| DataDirError::CannotForce { member_id, reason, database: database.path() };
+    let refusal =
+        |reason: String| DataDirError::CannotForce { member_id, reason, salvage: dir.salvage_command() };
     // The WAL must not have an uncommitted snapshot. Once the new cluster has reached the index of such a snapshot, a
     // restart would install the data of the old cluster.
     if wal::highest_snapshot_index(database.disk.as_ref(), &dir.log.dir)? > hard_state.commit {

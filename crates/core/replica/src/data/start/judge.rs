@@ -2,7 +2,7 @@
 //! a refused start leaves every way back open.
 
 use raft::{Index, Snapshot};
-use store::{Inspection, Members, Store};
+use store::{Inspection, Member, Members, Store};
 
 use super::log::ReadLog;
 use super::{
@@ -25,9 +25,11 @@ pub(super) struct Judged {
 
 impl DataDir {
     pub(super) fn judge(&self, env: &impl StartEnv, options: RestartOptions<'_>) -> Result<Judged> {
-        let (database, ids) = (&self.database, self.log.ids()?);
-        let backend =
-            database.has_content(&database.path()).then(|| env.open_backend(database)).transpose()?;
+        let database = &self.database;
+        let backend = database.has_content(&database.path()).then(|| env.open_backend(database)).transpose();
+        // A rescue may have held the lock of the database, so nothing is read before.
+        self.check_fence()?;
+        let (ids, backend) = (self.log.ids()?, backend?);
         let applied = backend.as_ref().map_or(Ok(Index(0)), consistent_index)?;
         let load = || backend.map(|backend| env.open_store(backend, ids)).transpose();
         let (log, store) = env.run_both(|| self.log.read(!database.options.read_only), load);
@@ -59,13 +61,27 @@ impl DataDir {
         };
         let mut judged = Judged { ids, log, store, outdated, had_false_members: false, has_v2_keys: false };
         judged.compare(&snapshot, options)?;
-        let (members, applied) = judged.members();
-        damage::check_log(&judged.log)?;
-        // Without syncs, holes are what the operator has agreed to.
-        if !database.options.unsafe_no_sync {
-            damage::check_remains(&judged.log, members, applied, ids.member)?;
-        }
+        self.check_end(&judged.log, judged.members(), ids)?;
         Ok(judged)
+    }
+
+    /// Judges the log as [`DataDir::judge`] does, for a tool that cannot rely on the database.
+    pub(crate) fn judge_log(&self) -> Result<()> {
+        let (ids, log) = (self.log.ids()?, self.log.read(false)?);
+        let snapshot = self.newest_snapshot(&log);
+        let voters =
+            snapshot.conf_state.voters.iter().map(|id| (id.0, Member { id: id.0, ..Member::default() }));
+        self.check_end(&log, (Members { list: voters.collect(), ..Members::default() }, snapshot.index), ids)
+    }
+
+    /// Checks that the log has lost no committed entry. `members` are those at the entry `applied`.
+    fn check_end(&self, log: &ReadLog, (members, applied): (Members, Index), ids: Ids) -> Result<()> {
+        damage::check_log(log)?;
+        // Without syncs, holes are what the operator has agreed to.
+        if !self.database.options.unsafe_no_sync {
+            damage::check_remains(log, members, applied, ids.member)?;
+        }
+        Ok(())
     }
 
     /// Returns the newest snapshot of the log. It has no data if its file is lost.

@@ -75,6 +75,29 @@ fn assert_refused(disk: &MemDisk, reason: &str) {
 }
 
 #[test]
+fn rescue_doubts_each_log_that_a_start_refuses() {
+    let doubts = |disk: &MemDisk| {
+        let reading =
+            crate::Reading::of(std::sync::Arc::new(disk.clone()), DB.as_ref(), Some("/wal".as_ref()));
+        reading.unwrap().findings.admit(crate::Purpose::Recover).unwrap()
+    };
+    assert_eq!(doubts(&member(1, 10, 0)), []);
+    let mut refused = 0;
+    for offset in (0..3072).step_by(128) {
+        for damage in [&[0; 512][..], b"noise"] {
+            let disk = member(1, 10, 0);
+            write(&disk, WAL, offset, damage);
+            let found = doubts(&disk);
+            if let Err(error) = restart(&disk) {
+                assert!(!found.is_empty(), "{offset}: {error}");
+                refused += 1;
+            }
+        }
+    }
+    assert!(refused > 20, "{refused}");
+}
+
+#[test]
 fn records_that_cannot_be_true_are_refused() {
     type Change = fn(&mut Backend);
     let changes: [(&str, Change); 6] = [
