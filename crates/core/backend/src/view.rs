@@ -230,6 +230,15 @@ impl ReadTx {
         self.view.committed.txid()
     }
 
+    /// Returns a transaction that no later write changes, for all buckets but `key`. Copies their part of the active write
+    /// buffer.
+    #[must_use]
+    pub fn freeze_without_keys(&self) -> ReadTx {
+        let View { committed, sealed, active } = &*self.view;
+        let active = Arc::new(active.copy_without_keys());
+        ReadTx { view: Arc::new(View { committed: committed.clone(), sealed: sealed.clone(), active }) }
+    }
+
     /// Returns the committed state as the content of a bolt file. Does not include the write buffers, so commit first.
     pub fn snapshot_source(&self) -> SnapshotSource {
         SnapshotSource::new(self.view.committed.clone())

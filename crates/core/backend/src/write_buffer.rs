@@ -190,6 +190,13 @@ impl Revisions {
 }
 
 impl WriteBuffer {
+    /// Copies the changes of all buckets but `key`.
+    pub(crate) fn copy_without_keys(&self) -> WriteBuffer {
+        let others = self.others.read().clone();
+        let ops = AtomicUsize::new(others.iter().map(BTreeMap::len).sum());
+        WriteBuffer { others: RwLock::new(others), ops, ..WriteBuffer::default() }
+    }
+
     pub(crate) fn put(&self, bucket: Bucket, key: Bytes, value: Bytes) {
         self.ops.fetch_add(1, Ordering::Relaxed);
         self.bytes.fetch_add(key.len() + value.len(), Ordering::Relaxed);

@@ -64,6 +64,7 @@ pub struct PinnedState {
     index: u64,
     term: u64,
     keys: PinnedKeys,
+    leases: backend::ReadTx,
     auth: Arc<AuthState>,
     members: Arc<Members>,
     alarms: Arc<Alarms>,
@@ -77,6 +78,7 @@ impl Store {
             index: self.position.index,
             term: self.position.term,
             keys: self.kv.reader(&self.backend).pin_keys(),
+            leases: self.backend.read().freeze_without_keys(),
             auth: self.auth.clone(),
             members: self.members.clone(),
             alarms: self.alarms.clone(),
@@ -120,14 +122,12 @@ impl PinnedState {
 
     fn hash_leases(&self) -> Result<u32, Error> {
         let mut leases = Vec::new();
-        self.keys.tx.for_each(Bucket::Lease, b"", None, |key, value| {
-            match leasepb::Lease::decode(value) {
-                Ok(lease) if lease.id.to_be_bytes() == key => {
-                    leases.push((lease.id, lease.ttl.max(COMPARED_TTL_MIN)));
-                    Ok(())
-                }
-                _ => Err(damaged(Bucket::Lease, key, "not the record of this lease")),
+        self.leases.for_each(Bucket::Lease, b"", None, |key, value| match leasepb::Lease::decode(value) {
+            Ok(lease) if lease.id.to_be_bytes() == key => {
+                leases.push((lease.id, lease.ttl.max(COMPARED_TTL_MIN)));
+                Ok(())
             }
+            _ => Err(damaged(Bucket::Lease, key, "not the record of this lease")),
         })?;
         // Members hash negative ids first, and the bucket has them last.
         leases.sort_unstable();
