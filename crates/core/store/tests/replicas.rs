@@ -383,3 +383,19 @@ fn writes_to_a_lease_with_many_keys_are_checked_quickly() {
     let is_long = std::env::var_os("BALSA_LONG").is_some();
     assert!(!is_long || start.elapsed().as_secs() < 2, "{:?}", start.elapsed());
 }
+
+#[test]
+fn digest_has_the_leases_at_the_time_of_the_pin() {
+    let grant = |id| pb::InternalRaftRequest {
+        header: Some(Default::default()),
+        lease_grant: Some(pb::LeaseGrantRequest { id, ttl: 100 }),
+        ..Default::default()
+    };
+    let mut machine = Machine::new(options());
+    machine.request(&grant(1)).result.unwrap();
+    let pinned = machine.store().pin();
+    let before = pinned.digest(&|| false).unwrap().unwrap();
+    machine.request(&grant(2)).result.unwrap();
+    assert_eq!(pinned.digest(&|| false).unwrap().unwrap().leases, before.leases);
+    assert_ne!(machine.store().pin().digest(&|| false).unwrap().unwrap().leases, before.leases);
+}

@@ -86,7 +86,7 @@ impl Exchange {
         others::refuse_living_quorum(&store::Members { list, ..Default::default() }, None, lost).inspect_err(|_| {
             eprintln!(
                 "This member cannot start, because its rescue was interrupted. Stop the others to finish it, or keep them and run \
-                 'etcdctl member replace'."
+                 'etcdctl member replace' with the name of this one."
             );
         })
     }

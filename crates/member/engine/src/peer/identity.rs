@@ -130,7 +130,7 @@ impl Identity {
             log::error!(
                 "refused a member that was restored to a different state; restore one of the two again, with the \
                  source and the flags that this line shows for the other. If only one of them was restored, restore all members, \
-                 or replace that one with 'etcdctl member replace'. Keep the files of the other, which may have later writes",
+                 or replace that one by giving its name to 'etcdctl member replace'. Keep the files of the other, which may have later writes",
                 "local-member-id" = self.id.to_string(),
                 "local-member-restored" = own.clone(),
                 "remote-peer-id" = header_str(headers, SERVER_FROM).to_owned(),

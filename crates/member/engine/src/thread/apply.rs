@@ -274,7 +274,9 @@ impl Apply {
     /// file would grow by all that it has missed, so overdue compactions get as much time as the entries.
     fn compact(&mut self, round: Duration) -> Result<(), Fatal> {
         const READ_POLL: Duration = Duration::from_micros(100);
-        let end = Instant::now() + round;
+        /// A round may also have been long because it has stalled.
+        const TURN_MAX: Duration = Duration::from_millis(200);
+        let end = Instant::now() + round.min(TURN_MAX);
         loop {
             let progress = self.compact_step()?;
             if !self.applier.store().is_maintenance_overdue() || Instant::now() + READ_POLL >= end {

@@ -200,7 +200,15 @@ impl Integrity {
         let (engine, held_bytes) = (self.engine.clone(), self.engine.store().size_held_bytes());
         let room_bytes = engine.store().quota_bytes().unwrap_or(u64::MAX).saturating_sub(held_bytes);
         let bytes_max = held_bytes + (room_bytes / 2).max(GROWTH_MIN_BYTES);
-        move || engine.is_stopping() || engine.store().size_held_bytes() > bytes_max
+        move || {
+            let has_grown = engine.store().size_held_bytes() > bytes_max;
+            if has_grown {
+                logging::warning!(
+                    "gave up a comparison, because the database grows toward its quota meanwhile; raise --quota-backend-bytes"
+                );
+            }
+            has_grown || engine.is_stopping()
+        }
     }
 
     /// Checks and hashes the current state, without other members.
