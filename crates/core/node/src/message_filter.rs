@@ -28,6 +28,8 @@ pub(crate) struct MessageFilter {
     election_ticks: u64,
     /// Until this tick, only voters of the configuration are accepted as leaders and candidates.
     voters_only_until: u64,
+    /// Whether one of these voters has led since the start.
+    has_had_leader: bool,
     /// Until this tick, no further message is reported.
     next_report: u64,
     report: Option<SuspiciousMessage>,
@@ -37,7 +39,13 @@ impl MessageFilter {
     pub(crate) fn new(election_ticks: u32) -> MessageFilter {
         let election_ticks = u64::from(election_ticks);
         let voters_only_until = NON_MEMBER_TIMEOUTS * election_ticks;
-        MessageFilter { election_ticks, voters_only_until, next_report: 0, report: None }
+        MessageFilter {
+            election_ticks,
+            voters_only_until,
+            has_had_leader: false,
+            next_report: 0,
+            report: None,
+        }
     }
 
     /// Extends the period in which only voters are accepted as leaders and candidates, as long as there is a legitimate
@@ -45,6 +53,7 @@ impl MessageFilter {
     pub(crate) fn tick(&mut self, raft: &Raft, now: u64) {
         let soft = raft.soft_state();
         if soft.role == Role::Leader || (raft.has_active_leader() && raft.may_be_voter(soft.leader)) {
+            self.has_had_leader = true;
             self.voters_only_until = now + NON_MEMBER_TIMEOUTS * self.election_ticks;
         }
     }
@@ -92,6 +101,12 @@ impl MessageFilter {
                 && !soft.leader.is_none()
                 && (soft.role == Role::Leader || raft.may_be_voter(soft.leader));
             return conflicts.then_some("another member is the leader of this term");
+        }
+        // A member that has lost its disk may have forgotten its leader too. It must hear of the loss before it elects
+        // another among the members that it remembers.
+        let proves_loss = message.kind == Heartbeat && message.commit > raft.last_index();
+        if proves_loss && !self.has_had_leader && soft.leader.is_none() {
+            return None;
         }
         if soft.role == Role::Leader || now < self.voters_only_until {
             return Some("the sender is not a voter of this cluster");
