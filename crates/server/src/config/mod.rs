@@ -195,6 +195,13 @@ impl Parsed {
             self.log_lines.push(log::line!(Warn, logger: "",
                 "ignored flags of the command line because a configuration file is used", "flags" = ignored));
         }
+        let emulates =
+            |(name, value): &(String, String)| name == "ETCD_EMULATED_VERSION" && !value.is_empty();
+        if env.iter().any(emulates) && self.draft.config.emulated_version == Default::default() {
+            self.log_lines.push(log::line!(Warn, logger: "",
+                "ignored ETCD_EMULATED_VERSION because a configuration file is used; set emulated-version there, or the way \
+                 back to an older etcd needs a downgrade"));
+        }
         Ok(Some(file))
     }
 }

@@ -650,3 +650,15 @@ fn file_keys_accept_the_same_values_as_in_etcd() {
     }
     assert!(wrong.is_empty(), "{} differ\n{}", wrong.len(), wrong.join("\n"));
 }
+
+#[test]
+fn emulated_version_that_a_file_overrides_gets_a_warning() {
+    for (text, warns) in [("name: a", true), ("emulated-version: \"3.6\"", false)] {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, text).unwrap();
+        let config =
+            load_with(&["--config-file", file.path().to_str().unwrap()], &[("ETCD_EMULATED_VERSION", "3.6")])
+                .unwrap();
+        assert_eq!(warnings(&config).concat().contains("ETCD_EMULATED_VERSION"), warns);
+    }
+}
