@@ -125,14 +125,18 @@ pub fn connect_to(address: SocketAddr, timeout: Duration) -> io::Result<TcpStrea
 }
 
 /// Sends a GET request on loopback and returns the body, or `None` if the server closes the connection without a
-/// response, or does not respond within two seconds.
+/// response, or does not respond within ten seconds.
 pub fn http_get(port: u16, path: &str) -> Option<String> {
-    get_at(([127, 0, 0, 1], port).into(), path)
+    get_within(([127, 0, 0, 1], port).into(), path, Duration::from_secs(10))
 }
 
-/// Like [`http_get`], for any address.
+/// Like [`http_get`], for any address, and within two seconds.
 pub fn get_at(address: SocketAddr, path: &str) -> Option<String> {
-    let socket = connect_to(address, Duration::from_secs(2)).ok()?;
+    get_within(address, path, Duration::from_secs(2))
+}
+
+fn get_within(address: SocketAddr, path: &str, timeout: Duration) -> Option<String> {
+    let socket = connect_to(address, timeout).ok()?;
     String::from_utf8(Request::new("GET", path).close().send_on(socket, b"").ok()?.body).ok()
 }
 

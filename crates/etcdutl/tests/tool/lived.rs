@@ -38,7 +38,9 @@ fn start(traits: &str) -> Option<(TempDir, Cluster)> {
 fn ctl(cluster: &Cluster, member: &Member, line: &str) -> String {
     let mut command = process::command(etcdctl());
     command.envs(cluster.client_variables()).env("ETCDCTL_ENDPOINTS", member.client_url());
-    process::run(command.args(line.split(' ')).arg("--command-timeout=60s")).unwrap()
+    let output = process::output(command.args(line.split(' ')).arg("--command-timeout=60s"), "").unwrap();
+    assert!(output.status.success(), "{line}: {output:?}");
+    String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
 /// Returns a file of the member's process, such as `cmdline`.

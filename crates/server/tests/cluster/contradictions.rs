@@ -17,7 +17,12 @@ fn join(cluster: &mut Cluster, binary: &Path, flags: &[&str]) -> usize {
     cluster.ctl(0, &["member", "add", &cluster.members[at].name, "--learner", &url]);
     let id = cluster.member_id_of_url(at);
     cluster.spawn(at);
-    eventually("the promotion", || cluster.ctl_of(&[0], &["member", "promote", &id]).code == Some(0));
+    eventually("the promotion", || {
+        // A call that has timed out may still take effect.
+        cluster.ctl_of(&[0], &["member", "promote", &id]);
+        let list = cluster.ctl_of(&[0], &["member", "list"]).out;
+        String::from_utf8_lossy(&list).lines().any(|line| line.starts_with(&id) && line.ends_with("false"))
+    });
     cluster.wait(at);
     at
 }
@@ -93,7 +98,8 @@ fn joined_member_without_its_log_keeps_its_database() {
 
 #[test]
 fn member_with_an_older_disk_ends_and_catches_up_under_the_next_leader() {
-    let mut cluster = Cluster::start_balsa(3, &["--auto-repair", "--election-timeout=2500"]);
+    let mut cluster =
+        Cluster::start_balsa(3, &["--auto-repair", "--election-timeout=4000", "--slow-disk-handover=0"]);
     cluster.move_leader(0);
     cluster.stop(2);
     let (dir, old) = (cluster.members[2].data_dir.clone(), cluster.dir.path().join("old"));
@@ -105,7 +111,7 @@ fn member_with_an_older_disk_ends_and_catches_up_under_the_next_leader() {
     std::fs::remove_dir_all(&dir).unwrap();
     std::fs::rename(old, dir).unwrap();
     assert_ends(&mut cluster, 2, "has lost log entries that it had acknowledged");
-    cluster.move_leader(1);
+    cluster.move_leader(1 - cluster.leader());
     cluster.restart(2);
     cluster.wait_log(2, "starting with doubtful data");
     cluster.wait_converged();
@@ -114,7 +120,7 @@ fn member_with_an_older_disk_ends_and_catches_up_under_the_next_leader() {
 #[test]
 fn voters_stay_voters_in_a_database_from_etcd_3_5_1() {
     let Some(go) = wheel_or_skip() else { return };
-    let flags = ["--strict-reconfig-check=false", "--snapshot-count=20"];
+    let flags = ["--strict-reconfig-check=false", "--snapshot-count=20", "--election-timeout=3000"];
     let mut cluster = Cluster::start(&[&go.etcd], &flags);
     join(&mut cluster, &go.etcd, &flags);
     cluster.put_many(0, "early", 50);
@@ -122,7 +128,7 @@ fn voters_stay_voters_in_a_database_from_etcd_3_5_1() {
     [0, 1].into_iter().for_each(|at| _ = cluster.stop(at));
     [0, 1].into_iter().for_each(|at| cluster.spawn(at));
     [0, 1].into_iter().for_each(|at| cluster.wait(at));
-    let new = join(&mut cluster, &balsa(), &["--emulated-version=3.5", flags[1]]);
+    let new = join(&mut cluster, &balsa(), &["--emulated-version=3.5", flags[1], flags[2]]);
     cluster.wait_log(new, "received and saved database snapshot");
     for _ in 0..2 {
         cluster.put_many(new, "late", 50);
@@ -250,8 +256,13 @@ fn emptied_founder_keeps_waiting_after_its_removal() {
     cluster.move_leader(1);
     cluster.kill(0);
     cluster.members[0].erase().unwrap();
-    cluster.spawn(0);
-    cluster.wait_log(0, "etcdctl member replace");
+    // Until it is called, the member ends because of the data directories beside its own.
+    eventually("its cluster has called", || {
+        if !cluster.is_running(0) {
+            cluster.spawn(0);
+        }
+        cluster.log(0).contains("etcdctl member replace")
+    });
     cluster.ctl(1, &["member", "remove", &id]);
     // Nobody calls it for several rounds.
     std::thread::sleep(std::time::Duration::from_secs(2));

@@ -283,10 +283,17 @@ fn two_members_that_started_empty_do_not_outvote_the_one_with_the_data() {
             serde_json::from_str(&cluster.ctl(at, &["put", "key", "", "-w", "json"])).unwrap();
         response["header"]["raft_term"].as_u64().unwrap()
     };
-    let mut cluster = start(&["--auto-repair"]);
-    let old_term = term(&cluster, 0);
+    // Raft joins the two logs only if they have the same term at each index, so both need that of the first election.
+    let old_term = 2;
+    let mut cluster = (0..8)
+        .map(|_| start(&["--auto-repair"]))
+        .find(|cluster| {
+            // This commits the database, so that the next start does not see the first request again.
+            cluster.ctl(0, &["defrag"]);
+            term(cluster, 0) == old_term
+        })
+        .expect("a cluster in its first term");
     cluster.kill(0);
-    // Raft joins the two logs only if they have the same term.
     eventually("a new cluster in the old term", || {
         for at in [1, 2] {
             cluster.kill(at);
@@ -294,9 +301,6 @@ fn two_members_that_started_empty_do_not_outvote_the_one_with_the_data() {
         }
         [1, 2].into_iter().for_each(|at| cluster.spawn(at));
         [1, 2].into_iter().for_each(|at| cluster.wait(at));
-        while term(&cluster, 1) < old_term {
-            cluster.move_leader(3 - cluster.leader());
-        }
         cluster.put_many(1, "other", 150);
         term(&cluster, 1) == old_term
     });

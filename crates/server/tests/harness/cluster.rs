@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use cluster::{Member, Setup, skip};
 
 use super::small_disk::SmallDisk;
-use super::{CommandOutput, PATIENT, balsa, etcdctl, http_get, or_fail, run};
+use super::{CommandOutput, PATIENT, balsa, etcdctl, or_fail, run};
 
 /// A cluster in a temporary directory. All members are killed when it is dropped.
 pub struct Cluster {
@@ -137,7 +137,9 @@ impl Cluster {
     /// Waits until there is a leader, and returns its number.
     pub fn leader(&self) -> usize {
         let leads = |member: &Member| {
-            let page = member.pid().and_then(|_| http_get(member.ports.client, "/metrics"));
+            // A member may be paused.
+            let address = ([127, 0, 0, 1], member.ports.client).into();
+            let page = member.pid().and_then(|_| cluster::http::get_at(address, "/metrics"));
             page.is_some_and(|page| page.contains("\netcd_server_is_leader 1\n"))
         };
         let start = Instant::now();

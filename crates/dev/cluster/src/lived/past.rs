@@ -51,7 +51,9 @@ pub(crate) fn play_past(cluster: &mut Cluster) -> Result<(), String> {
         for dir in [member.data_dir.join("member"), member.wal_path()] {
             cluster.give_to_members(&dir)?;
             // The past is over, so no power cut may undo it.
-            process::run(process::command("sync").arg("--file-system").arg(dir))?;
+            // A sync of the whole file system would stall the members of other tests.
+            process::run(process::command("find").arg(&dir).args(["-exec", "sync", "{}", "+"]))?;
+            process::run(process::command("sync").args(dir.ancestors().take(4).filter(|dir| dir.exists())))?;
         }
     }
     Ok(())
