@@ -167,6 +167,7 @@ impl World {
                 self.end_process(id);
                 let member = self.members.get_mut(&id).ok_or("no such member")?;
                 (member.disk, member.is_betrayed, member.starts_ms) = (disk, true, 0);
+                member.lost_log = std::mem::take(&mut member.log_model);
                 member.log_model.reset(&restored);
                 victims.push((id, self.matched(leader, id)));
             }

@@ -31,6 +31,8 @@ pub(super) struct Member {
     pub has_disk_fault: bool,
     /// The disk has lost entries that the member has acknowledged.
     pub is_betrayed: bool,
+    /// The log that it had until then. Acknowledgements of it may still be on their way.
+    pub lost_log: LogModel,
     /// The delay of each [`File`].
     pub delays: [Delay; File::ALL.len()],
     /// The disk stays nearly full until this time, also if the process ends.
@@ -52,6 +54,7 @@ impl Member {
             next_tick_ms: 0,
             has_disk_fault: false,
             is_betrayed: false,
+            lost_log: LogModel::default(),
             delays: Default::default(),
             full_until_ms: None,
             departure: None,

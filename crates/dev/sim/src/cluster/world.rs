@@ -294,8 +294,11 @@ impl World {
                 "leader {leader} commits entry {index} of the older term {term} by counting replicas"
             ));
         }
-        let has_entry =
-            |id: &&MemberId| self.members.get(&id.0).is_some_and(|m| m.log_model.is_persisted(index, term));
+        let has_entry = |id: &&MemberId| {
+            self.members.get(&id.0).is_some_and(|m| {
+                m.log_model.is_persisted(index, term) || m.lost_log.is_persisted(index, term)
+            })
+        };
         let has_quorum = |voters: &[MemberId]| voters.iter().filter(has_entry).count() > voters.len() / 2;
         // If the step applied a conf change, the leader may have counted before or after it.
         if !has_quorum(&before.voters) && !has_quorum(&after.voters) {
