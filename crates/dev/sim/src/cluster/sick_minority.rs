@@ -94,12 +94,23 @@ impl World {
             let link = (id, process.node().raft().soft_state().leader.0);
             if healthy.contains(&id)
                 && !self.network.loses_large.contains(&link)
+                && !self.waits_for_sick_disk(link, healthy)
                 && self.sends_clients_away(id)
             {
                 return Err(format!("the healthy member {id} sends its clients away"));
             }
         }
         Ok(())
+    }
+
+    /// Returns whether the next entry of a follower has left the memory of a sick leader. Until it gets that entry or a
+    /// snapshot, the follower is truly behind. The requests of its clients are checked all the same.
+    fn waits_for_sick_disk(&self, (follower, leader): (u64, u64), healthy: &[u64]) -> bool {
+        let process = self.members.get(&leader).and_then(|member| member.process.as_ref());
+        process.filter(|_| !healthy.contains(&leader)).is_some_and(|process| {
+            let raft = process.node().raft();
+            raft.matched(raft::MemberId(follower)).is_some_and(|matched| matched.next() < raft.first_index())
+        })
     }
 
     /// Cuts the link between the leader and one follower. Both have clients, and the other voters must serve theirs.
