@@ -35,6 +35,8 @@ pub enum Ailment {
     Apply,
     /// A commit of the database does not end.
     Commit,
+    /// A read of the WAL for a follower does not end.
+    LogRead,
     /// Entries that the leader has committed do not arrive in time.
     Behind,
     /// No leader with a quorum answers.

@@ -168,6 +168,7 @@ impl Node {
                 self.raft.report_snapshot(peer, ok);
             }
             Input::LogRead { read, entries } => {
+                self.health.stalls.reads_ended += 1;
                 self.compaction.holds.on_log_read(read.peer);
                 self.raft.on_log_read(read, entries);
             }
@@ -324,6 +325,7 @@ impl Node {
             send_snapshot.extend(send.extract_if(.., |message| message.kind == MessageKind::Snap));
         }
         let read_log = self.raft.take_log_reads();
+        self.health.stalls.reads_begun += read_log.len() as u64;
         self.compaction.holds.observe(&send_snapshot, &read_log, self.now);
         self.health.forwarded.observe(&self.raft, &send, &ready.apply);
         send.extend(ready.persist.as_ref().and_then(|_| backlog::due_receipt(&self.raft)));

@@ -12,16 +12,20 @@ pub enum Stall {
     Apply,
     /// Commits of the database.
     Commit,
+    /// Reads of the WAL for followers that catch up.
+    LogRead,
 }
 
 impl Stall {
+    pub(crate) const ALL: [Stall; 4] = [Stall::Log, Stall::Apply, Stall::Commit, Stall::LogRead];
+
     /// Returns the multiple of [`crate::Config::stall_ticks`] that the stage may take. One entry can delete a million
-    /// keys, and no client waits for a commit.
+    /// keys, no client waits for a commit, and a new leader would have to send a snapshot instead of its log.
     pub fn patience(self) -> u64 {
         match self {
             Stall::Log => 1,
             Stall::Apply => 2,
-            Stall::Commit => 10,
+            Stall::Commit | Stall::LogRead => 10,
         }
     }
 }
@@ -49,6 +53,9 @@ pub(crate) struct Stalls {
     /// Runs until any entry is applied.
     pub(crate) apply_halt: Timer,
     commit: Timer,
+    log_read: Timer,
+    pub(crate) reads_begun: u64,
+    pub(crate) reads_ended: u64,
     /// Runs while the log has uncommitted entries, until any is committed.
     pub(crate) quorum: Timer,
     /// See [`crate::Input::Committing`].
@@ -63,6 +70,7 @@ impl Stalls {
         self.apply_halt.tick((applied < due).then_some(applied));
         self.quorum.tick((raft.committed() < raft.last_index()).then_some(raft.committed().0));
         self.commit.tick(self.running_commit);
+        self.log_read.tick((self.reads_ended < self.reads_begun).then_some(self.reads_ended));
     }
 
     /// Returns the number of ticks for which the stage has been busy with the same work.
@@ -71,13 +79,12 @@ impl Stalls {
             Stall::Log => self.log.ticks,
             Stall::Apply => self.apply.ticks,
             Stall::Commit => self.commit.ticks,
+            Stall::LogRead => self.log_read.ticks,
         }
     }
 
     /// Returns the first stage that has stalled for its multiple of `ticks`. Returns `None` if `ticks` is 0.
     pub(crate) fn exceeding(&self, ticks: u64) -> Option<Stall> {
-        [Stall::Log, Stall::Apply, Stall::Commit]
-            .into_iter()
-            .find(|stall| ticks > 0 && self.ticks(*stall) / stall.patience() >= ticks)
+        Stall::ALL.into_iter().find(|stall| ticks > 0 && self.ticks(*stall) / stall.patience() >= ticks)
     }
 }

@@ -107,7 +107,7 @@ mod tests {
     #[test]
     fn only_wrong_data_is_refused_and_only_clients_that_repeat_are_moved() {
         use Ailment::*;
-        for ailment in [Starting, WrongData, Log, Apply, Commit, Behind, Link, LargePackets] {
+        for ailment in [Starting, WrongData, Log, Apply, Commit, LogRead, Behind, Link, LargePackets] {
             for (call, others_serve) in calls().flat_map(|call| [(call, false), (call, true)]) {
                 let action = |client| decide(Sickness { ailment, others_serve }, client, call);
                 for client in [Client::Go, Client::Java, Client::WithAlternative, Client::Other] {

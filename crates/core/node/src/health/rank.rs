@@ -50,8 +50,7 @@ impl Health {
 
     /// Returns for how long the stage with this ailment has made no progress.
     pub(crate) fn stalled_ticks(&self, ailment: Ailment) -> u64 {
-        let stages = [Stall::Log, Stall::Apply, Stall::Commit];
-        stages
+        Stall::ALL
             .into_iter()
             .find(|stage| ailment_of(*stage) == ailment)
             .map_or(0, |stage| self.stalls.ticks(stage))
@@ -91,6 +90,7 @@ impl Health {
 fn ailment_of(stage: Stall) -> Ailment {
     match stage {
         Stall::Log => Ailment::Log,
+        Stall::LogRead => Ailment::LogRead,
         Stall::Apply => Ailment::Apply,
         Stall::Commit => Ailment::Commit,
     }

@@ -965,3 +965,25 @@ fn member_hears_of_its_loss_from_a_leader_that_it_has_forgotten() {
         assert_eq!(cluster.nodes[&2].raft().loss().is_none(), has_leader);
     }
 }
+
+#[test]
+#[cfg_attr(miri, ignore = "takes minutes")]
+fn leader_hands_over_if_a_read_of_its_log_hangs() {
+    let mut cluster = Cluster::with_config(|config| Config {
+        catch_up_entries: 10,
+        keeps_missing_entries: true,
+        held_bytes_max: 3000,
+        ..config
+    });
+    cluster.elect(1);
+    cluster.isolated = Some(3);
+    for id in 0..100 {
+        cluster.feed(1, [proposal(id)]);
+        cluster.settle();
+    }
+    cluster.isolated = None;
+    for (ticks, leader) in [(50, 1), (100, 2)] {
+        cluster.tick_all(ticks);
+        assert_eq!(cluster.nodes[&2].raft().soft_state().leader, MemberId(leader));
+    }
+}

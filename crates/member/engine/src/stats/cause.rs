@@ -83,7 +83,7 @@ impl Cause {
 impl From<Ailment> for Cause {
     fn from(ailment: Ailment) -> Cause {
         match ailment {
-            Ailment::Log | Ailment::Commit => Cause::HungDisk,
+            Ailment::Log | Ailment::Commit | Ailment::LogRead => Cause::HungDisk,
             Ailment::Apply | Ailment::WrongData => Cause::SlowApply,
             Ailment::Behind => Cause::MissingEntries,
             Ailment::Link | Ailment::Starting => Cause::NoQuorum,

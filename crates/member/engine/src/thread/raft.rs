@@ -305,6 +305,7 @@ impl Raft {
         let what = match (ailment, rank) {
             (Some(Ailment::Log), _) => "WAL fsync stalled",
             (Some(Ailment::Commit), _) => "backend commit stalled",
+            (Some(Ailment::LogRead), _) => "WAL read stalled",
             (Some(Ailment::LargePackets), _) => "heartbeats reach a quorum but appends do not",
             (Some(_), _) => "apply stalled",
             (None, Rank::Suspect) => "data is damaged or disputed",
