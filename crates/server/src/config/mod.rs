@@ -197,7 +197,7 @@ impl Parsed {
         }
         let emulates =
             |(name, value): &(String, String)| name == "ETCD_EMULATED_VERSION" && !value.is_empty();
-        if env.iter().any(emulates) && self.draft.config.emulated_version == Default::default() {
+        if env.iter().any(emulates) && self.draft.emulated_version.is_none() {
             self.log_lines.push(log::line!(Warn, logger: "",
                 "ignored ETCD_EMULATED_VERSION because a configuration file is used; set emulated-version there, or the way \
                  back to an older etcd needs a downgrade"));

@@ -284,7 +284,7 @@ fn force_new_cluster_promotes_a_learner_and_refuses_a_removed_member() {
             let forced = Member::start(&disk, &Config { force_new_cluster: true, ..config.clone() });
             let error = forced.err().unwrap().to_string();
             assert!(error.contains("it was removed from its cluster"), "{error}");
-            assert!(error.contains("restore /var/lib/etcd/member/snap/db --skip-hash-check"), "{error}");
+            assert!(error.contains("etcdutl salvage /var/lib/etcd --dry-run"), "{error}");
             continue;
         }
         for force_new_cluster in [true, false] {
