@@ -476,3 +476,27 @@ fn member_that_cannot_be_forced_is_salvaged() {
         site.assert_rescued();
     }
 }
+
+#[test]
+fn removed_member_is_not_taken_for_the_one_that_remains() {
+    let dir = tempfile::tempdir().unwrap();
+    let flags = vec!["--strict-reconfig-check=false".into()];
+    let cluster = Cluster::start(Setup { flags, ..Setup::new(&balsa(), 2, dir.path()) }).unwrap();
+    let mut site = Site { cluster, dir };
+    let name = &site.cluster.members[0].name;
+    let id = until(|| {
+        site.sh(&format!("etcdctl member list 2> /dev/null | grep ', {name},' | cut -d, -f1 | grep ."))
+    });
+    // Of two members, both have saved the removal. Its response may be lost.
+    until(|| site.sh(&format!("etcdctl member remove {} 2>&1 | grep 'removed from\\|not found'", id.trim())));
+    site.cluster.members[0].kill();
+    let command = format!("etcdutl salvage {}", site.cluster.members[0].data_dir.display());
+    assert!(
+        site.sh(&format!("{command} --dry-run")).unwrap().contains("Other members may have later writes")
+    );
+    assert!(
+        site.sh(&format!("{command} --in-place --accept-loss"))
+            .unwrap_err()
+            .contains("other members are running")
+    );
+}

@@ -232,7 +232,15 @@ impl Evidence {
     /// Returns whether the log shows that the member is the only voter.
     pub fn is_only_voter(&self) -> bool {
         // etcd 3.5 can store voters as learners.
-        self.log.voter_count().unwrap_or_else(|| self.members().list.len()) == 1
+        self.log.voter_count().unwrap_or_else(|| self.members().list.len()) == 1 && !self.was_removed()
+    }
+
+    /// Returns whether the member has left its cluster, so that all members in its files are others.
+    fn was_removed(&self) -> bool {
+        let members = self.members();
+        self.log
+            .ids
+            .is_some_and(|(id, _)| members.removed.contains(&id.0) && !members.list.contains_key(&id.0))
     }
 
     /// Returns the members in the newest readable `.snap` file, and its index.
@@ -286,6 +294,9 @@ impl Evidence {
 
     /// Returns the member that has written the files.
     pub fn member(&self) -> Option<Member> {
+        if self.was_removed() {
+            return None;
+        }
         let mut list = self.members().list;
         if list.len() == 1 { list.into_values().next() } else { list.remove(&self.log.ids?.0.0) }
     }
@@ -327,7 +338,7 @@ impl Evidence {
         doubts.extend(
             log.has_dropped_commits.then(|| "An earlier start has cut committed entries off the log.".into()),
         );
-        if log.voter_count().unwrap_or_else(|| self.members().list.len()) > 1 {
+        if log.voter_count().unwrap_or_else(|| self.members().list.len()) > 1 || self.was_removed() {
             doubts.push("Other members may have later writes. If a quorum of them is intact, run 'etcdctl member replace' instead.".into());
         }
         let is_proven = replayed.is_some_and(|replayed| replayed.is_proven);
