@@ -185,8 +185,10 @@ impl Health {
     /// Returns why this member makes no progress, or too little for any client. Slow is not stuck.
     fn find_ailment(&self, config: &Config, raft: &Raft) -> Option<Ailment> {
         let (Limits { quick, timeout, lasting, .. }, halt) = (self.limits, self.progress.ticks);
+        // Nobody catches up without a leader.
+        let catches_up = |probe: &Probe| probe.index.is_some() && !raft.soft_state().leader.is_none();
         let is_judged =
-            |probe: &Probe| self.probed_at.is_some() || probe.index.is_none() && self.has_known_leader;
+            |probe: &Probe| self.probed_at.is_some() || self.has_known_leader && !catches_up(probe);
         let overdue = self.probe.filter(is_judged).and_then(|probe| {
             let Some(index) = probe.index else {
                 let is_cut = raft.silent_ticks() >= timeout && halt >= quick;

@@ -2,6 +2,8 @@
 
 mod cluster;
 
+mod start;
+
 use std::collections::VecDeque;
 
 use bytes::Bytes;
@@ -949,20 +951,6 @@ fn without_the_policy_no_fault_moves_clients_or_a_leader_that_serves() {
         cluster.feed(3, [proposal(1)]);
         cluster.tick_all(100);
         assert_eq!((leaders(&cluster)[0], cluster.nodes[&3].sickness()), ((1, 1), None));
-    }
-}
-
-#[test]
-fn member_hears_of_its_loss_from_a_leader_that_it_has_forgotten() {
-    for has_leader in [false, true] {
-        let mut cluster = Cluster::new();
-        if has_leader {
-            cluster.elect(1);
-        }
-        let (kind, from, to) = (MessageKind::Heartbeat, MemberId(4), MemberId(2));
-        let heartbeat = Message { kind, from, to, term: Term(8), commit: Index(72), ..Message::default() };
-        cluster.feed(2, [Input::Message(heartbeat)]);
-        assert_eq!(cluster.nodes[&2].raft().loss().is_none(), has_leader);
     }
 }
 
