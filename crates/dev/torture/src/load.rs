@@ -62,15 +62,18 @@ pub fn start<'a>(
         repeat(7000, Worker::compact);
         repeat(5000, Worker::flood);
     }
-    scope.spawn(move || {
-        let mut before = now_ms();
-        while !is_done.load(Relaxed) {
-            sleep(Duration::from_millis(100));
-            let now = now_ms();
-            record.lock().stalls.extend((now - before > STALL_MS).then_some(before..now));
-            before = now;
-        }
-    });
+    scope.spawn(move || watch_stalls(record, is_done));
+}
+
+/// Records the times in which the machine does not run this program, until `is_done` is set.
+pub fn watch_stalls(record: &Mutex<Record>, is_done: &AtomicBool) {
+    let mut before = now_ms();
+    while !is_done.load(Relaxed) {
+        sleep(Duration::from_millis(100));
+        let now = now_ms();
+        record.lock().stalls.extend((now - before > STALL_MS).then_some(before..now));
+        before = now;
+    }
 }
 
 /// A client. Its steps return `None` if a failed request ends them early.

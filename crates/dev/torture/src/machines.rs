@@ -1,4 +1,6 @@
 //! The machines of a round or a trial: each member has a host and a disk that can get faults.
+use std::path::Path;
+
 use cluster::lived::Trait;
 use cluster::{Cluster, Setup};
 
@@ -35,4 +37,17 @@ impl Machines {
         cluster.live()?;
         Ok(Machines { cluster, disks, shaper: Shaper::new(&lived)? })
     }
+}
+
+/// Returns a cluster on plain directories, whose past is over. Its members are stopped, and log to `out`.
+pub fn without_disk_faults(mut setup: Setup, out: &Path) -> Result<Cluster> {
+    let lived = setup.lived.clone();
+    setup.hosts = network::create(setup.programs.len())?;
+    let mut cluster = Cluster::prepare(setup)?;
+    for member in &mut cluster.members {
+        member.log = out.join(&member.name).with_extension("log");
+    }
+    cluster.live()?;
+    Shaper::new(&lived)?;
+    Ok(cluster)
 }

@@ -24,6 +24,7 @@ mod seccomp;
 mod shaper;
 mod sweep;
 mod table;
+mod upgrade;
 
 use std::process::ExitCode;
 use std::time::Instant;
@@ -55,7 +56,10 @@ fn run() -> Result<bool> {
         None => Ok(true),
         Some(ref options @ Options { sweep: Some(ref settings), .. }) => sweep::run(options, settings),
         Some(ref options @ Options { incidents: Some(ref names), .. }) => drill::run(options, names),
-        Some(options) if options.chains > 0 => careless::run(&options),
+        Some(ref options @ Options { careless: Some(ref settings), .. }) => careless::run(options, settings),
+        Some(ref options @ Options { upgrade_from: Some(ref old), .. }) if sandbox::is_inside() => {
+            upgrade::run(options, old)
+        }
         Some(options) if sandbox::is_inside() => round::run(&options),
         Some(options) if !options.rows.is_empty() => table::run(&options),
         Some(options) => run_rounds(options),

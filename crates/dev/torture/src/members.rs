@@ -307,7 +307,7 @@ impl<'a> Members<'a> {
 }
 
 /// Returns the resident memory of a process without mapped files.
-fn anonymous_bytes(pid: u32) -> Option<u64> {
+pub fn anonymous_bytes(pid: u32) -> Option<u64> {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
     let kilobytes: u64 = status.split_once("RssAnon:")?.1.split_whitespace().next()?.parse().ok()?;
     Some(kilobytes * 1024)

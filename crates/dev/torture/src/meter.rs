@@ -20,7 +20,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// Minimum time between attempts to return to an endpoint, like the first backoff of gRPC.
 const REDIAL_MS: u64 = 1000;
 /// Stands for the member in the requests of the client with all endpoints.
-const ALL: u64 = 0;
+pub const ALL: u64 = 0;
 
 /// A client with all endpoints that prefers one of them.
 ///

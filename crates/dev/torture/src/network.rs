@@ -35,6 +35,20 @@ fn create_host(member: usize) -> Result<Host> {
     Ok(Host { namespace: format!("/run/netns/{name}").into(), address })
 }
 
+/// Returns the number of TCP connections that the host of a member has opened. Refused attempts do not count.
+pub fn opened_connections(member: usize) -> Result<u64> {
+    let namespace = format!("--net=/run/netns/m{}", member + 1);
+    let table = sandbox::output(process::command("nsenter").args([&namespace, "cat", "/proc/net/snmp"]), "")?;
+    let counter = |wanted: &str| -> Option<u64> {
+        let mut rows = table.lines().filter(|line| line.starts_with("Tcp:")).map(str::split_whitespace);
+        let column = rows.next()?.position(|name| name == wanted)?;
+        rows.next()?.nth(column)?.parse().ok()
+    };
+    let (attempts, failures) =
+        counter("ActiveOpens").zip(counter("AttemptFails")).ok_or("/proc/net/snmp has no TCP counters")?;
+    Ok(attempts.saturating_sub(failures))
+}
+
 /// Replaces the faults of all links.
 pub fn apply(faults: &[Fault]) -> Result {
     let mut script = String::from(

@@ -11,6 +11,7 @@ use cluster::lived::{TRAITS, Trait};
 use cluster::reference::Reference;
 
 use crate::Result;
+use crate::careless;
 use crate::drive::{FILE_SYSTEMS, FileSystem};
 use crate::plan::{KINDS, Kind};
 use crate::program::{self, Program};
@@ -18,7 +19,7 @@ use crate::shaper;
 use crate::sweep::{self, grid};
 use crate::table::{ROWS, Row};
 
-static FLAGS: [Flag; 23] = [
+static FLAGS: [Flag; 25] = [
     flag("minutes", Uint, "0", "start new rounds for this long (default: one round)"),
     flag("seed", Uint, "0", "seed of the first round; later rounds count up (default: the time)"),
     flag("members", Uint, "3", "1, 3 or 5 (default: drawn in random rounds, otherwise 3)"),
@@ -40,6 +41,8 @@ static FLAGS: [Flag; 23] = [
     flag("seconds", Uint, "90", "time with faults in each round, up to 300 (default: 90)"),
     flag("faults", Text, "", "kinds of faults, separated by commas (default: all)"),
     flag("careless", Uint, "0", "run this many chains of an operator's mistakes"),
+    flag("mistakes", Text, "", "with --careless: these mistakes in order, and a disaster (default: drawn)"),
+    flag("upgrade", Text, "", "roll from the server at this path to the one of --etcd, and back"),
     flag("drill", Bool, "false", "stage incidents under Kubernetes, whose programs must be in PATH"),
     flag("incidents", Text, "", "with --drill: only these, such as runaway,bad-apply+lost-share"),
     flag("tour", Bool, "false", "inject each kind but vanish once, instead of a random plan"),
@@ -48,7 +51,7 @@ static FLAGS: [Flag; 23] = [
     flag("sweep", Bool, "false", "run a sample of a grid of faults beside Go etcd, and print a map"),
     flag("cells", Uint, "200", "size of the sample (default: 200)"),
     flag("cell", Text, "", "sweep only the cells with these names, separated by commas"),
-    flag("jobs", Uint, "5", "cells that run side by side (default: 5)"),
+    flag("jobs", Uint, "5", "cells or chains that run side by side (default: 5)"),
     flag("runs", Uint, "4", "runs in which a figure must differ to count, for better or worse (default: 4)"),
     flag("other", Text, "", "path of a second server for the table or the sweep (default: ETCD_GO)"),
     flag("out", Text, "target/torture", "directory for timelines and logs (default: target/torture)"),
@@ -71,7 +74,9 @@ pub struct Options {
     pub seconds: u64,
     pub kinds: Vec<Kind>,
     pub is_tour: bool,
-    pub chains: u64,
+    pub careless: Option<careless::Settings>,
+    /// The server with which an upgrade begins and ends.
+    pub upgrade_from: Option<Program>,
     /// Present for a drill. Empty for all of its incidents.
     pub incidents: Option<Vec<String>>,
     /// Empty unless the table is asked for.
@@ -104,17 +109,20 @@ impl Options {
             return Err(format!("unknown fault {name:?}; choose from {}", known.join(", ")).into());
         }
         let kinds = KINDS.iter().filter(|(_, name, _)| names.is_empty() || names.iter().any(|n| n == name));
+        let careless = select_careless(&flags)?;
+        let upgrade_from = select_upgrade(&flags)?;
+        let kinds = kinds.filter(|_| upgrade_from.is_none()).map(|(kind, ..)| *kind).collect();
         let rows = select_rows(&flags)?;
         if !rows.is_empty() && flags.changed("mix") {
             return Err("the table needs members that run the same server".into());
         }
-        let fs = select_file_system(&flags, !rows.is_empty())?;
+        let fs = select_file_system(&flags, !rows.is_empty() || upgrade_from.is_some())?;
         let lived: Option<Lived> = match flags.text("lived") {
             // The lines of the table must be comparable.
             "" => (!rows.is_empty()).then(|| "tls".parse()).transpose()?,
             text => Some(text.parse()?),
         };
-        let is_random = !flags.is_on("tour") && names.is_empty();
+        let is_random = !flags.is_on("tour") && names.is_empty() && upgrade_from.is_none();
         let members = match &lived {
             _ if flags.changed("members") => Some(flags.uint("members").try_into()?),
             Some(lived) => Some(lived.members()),
@@ -138,9 +146,10 @@ impl Options {
             member_flags: flags.list("flags"),
             fs,
             seconds: flags.uint("seconds"),
-            kinds: kinds.map(|(kind, ..)| *kind).collect(),
+            kinds,
             is_tour: flags.is_on("tour"),
-            chains: flags.uint("careless"),
+            careless,
+            upgrade_from,
             incidents: flags.is_on("drill").then(|| flags.list("incidents")),
             rows,
             sweep,
@@ -165,6 +174,9 @@ impl Options {
         if self.row().is_some() && self.members() == 1 {
             return Err("the table needs 3 or 5 members".into());
         }
+        if self.upgrade_from.is_some() && self.members() == 1 {
+            return Err("an upgrade needs 3 or 5 members".into());
+        }
         match self.lived.iter().flat_map(|lived| self.impossible(lived)).next() {
             Some((wanted, reason)) => Err(format!("the trait {wanted} {reason}").into()),
             None => Ok(()),
@@ -172,10 +184,19 @@ impl Options {
     }
 
     fn impossible(&self, lived: &Lived) -> Vec<(Trait, String)> {
-        let programs = self.programs.iter().chain(&self.other).map(|program| program.path.clone());
+        let programs = self
+            .programs
+            .iter()
+            .chain(&self.other)
+            .chain(&self.upgrade_from)
+            .map(|program| program.path.clone());
         let mut impossible = lived.impossible(&Vec::from_iter(programs));
         if lived.has(Trait::Distant) && !Path::new(shaper::TUN).exists() {
             impossible.push((Trait::Distant, format!("needs {}", shaper::TUN)));
+        }
+        if lived.has(Trait::Distant) && self.upgrade_from.is_some() {
+            // Go etcd forwards the renewals of a stream one by one.
+            impossible.push((Trait::Distant, "leaves older members too little time for all renewals".into()));
         }
         impossible
     }
@@ -205,6 +226,11 @@ impl Options {
         if self.sweep.is_some() {
             // The roles are those of three members, and an exit is a figure.
             lived.set_members(3);
+            lived.remove(Trait::Supervised);
+        }
+        if self.upgrade_from.is_some() {
+            // TLS makes connections expensive, and a supervisor would hide an exit.
+            lived.insert(Trait::Tls);
             lived.remove(Trait::Supervised);
         }
         lived
@@ -256,10 +282,11 @@ impl Options {
         let mut args = vec![
             format!("--seed={}", self.seed),
             format!("--lived={}", self.lived()),
-            match row {
-                Some(row) => format!("--rows={}", row.name),
-                None if self.is_tour => "--tour".into(),
-                None => format!("--seconds={}", self.seconds),
+            match (row, &self.upgrade_from) {
+                (Some(row), _) => format!("--rows={}", row.name),
+                (_, Some(old)) => format!("--upgrade={}", old.path.display()),
+                _ if self.is_tour => "--tour".into(),
+                _ => format!("--seconds={}", self.seconds),
             },
             format!("--etcd={}", self.programs[0].path.display()),
             format!("--fs={}", self.fs.map_or("tmpfs", |fs| fs.name)),
@@ -268,7 +295,7 @@ impl Options {
         for (name, list) in [("mix", &mix), ("flags", &self.member_flags)] {
             args.extend((!list.is_empty()).then(|| format!("--{name}={}", list.join(","))));
         }
-        if self.kinds.len() < KINDS.len() {
+        if (1..KINDS.len()).contains(&self.kinds.len()) {
             let names: Vec<&str> = self.kinds.iter().map(|kind| kind.name()).collect();
             args.push(format!("--faults={}", names.join(",")));
         }
@@ -296,9 +323,9 @@ fn identify(path: &Path, flag: &str) -> Result<Program> {
     Program::identify(path)
 }
 
-fn select_file_system(flags: &Flags, is_table: bool) -> Result<Option<&'static FileSystem>> {
-    // The latency of FUSE would distort the table.
-    if flags.text("fs") == "tmpfs" || is_table && !flags.changed("fs") {
+fn select_file_system(flags: &Flags, measures_latency: bool) -> Result<Option<&'static FileSystem>> {
+    // The latency of FUSE would distort the figures.
+    if flags.text("fs") == "tmpfs" || measures_latency && !flags.changed("fs") {
         return Ok(None);
     }
     let fs = FILE_SYSTEMS.iter().find(|fs| fs.name == flags.text("fs"));
@@ -318,11 +345,37 @@ fn select_rows(flags: &Flags) -> Result<Vec<&'static Row>> {
     names.iter().map(find).collect()
 }
 
+fn select_careless(flags: &Flags) -> Result<Option<careless::Settings>> {
+    match (flags.uint("careless"), flags.uint("jobs")) {
+        (0, _) if flags.changed("mistakes") => Err("--mistakes needs --careless".into()),
+        (0, _) => Ok(None),
+        (_, 0) => Err("--jobs must be at least 1".into()),
+        (chains, jobs) => careless::Settings::new(chains, jobs, &flags.list("mistakes")).map(Some),
+    }
+}
+
+fn select_upgrade(flags: &Flags) -> Result<Option<Program>> {
+    if !flags.changed("upgrade") {
+        return Ok(None);
+    }
+    let others = ["mix", "seconds", "faults", "tour", "table", "rows", "sweep", "cell", "careless", "drill"];
+    if let Some(name) = others.iter().find(|name| flags.changed(name)) {
+        return Err(format!("--{name} does not apply to an upgrade").into());
+    }
+    if flags.changed("fs") && flags.text("fs") != "tmpfs" {
+        return Err("an upgrade runs on tmpfs; leave out --fs".into());
+    }
+    identify(Path::new(flags.text("upgrade")), "upgrade").map(Some)
+}
+
 fn select_sweep(flags: &Flags, seed: u64) -> Result<Option<sweep::Settings>> {
     let names = flags.list("cell");
     let first_changed = |names: &[&'static str]| names.iter().copied().find(|name| flags.changed(name));
     if names.is_empty() && !flags.is_on("sweep") {
-        return first_changed(&["cells", "cell", "jobs", "runs"])
+        if flags.changed("jobs") && !flags.changed("careless") {
+            return Err("--jobs needs --sweep or --careless".into());
+        }
+        return first_changed(&["cells", "cell", "runs"])
             .map_or(Ok(None), |name| Err(format!("--{name} needs --sweep").into()));
     }
     if let Some(name) =
@@ -365,6 +418,8 @@ fn print_help() {
     for (_, name, text) in TRAITS.iter().flat_map(|group| group.traits) {
         println!("  {name:18}{text}");
     }
+    println!("\nMistakes of a chain:\n  {}", careless::MISTAKES.map(|(name, _)| name).join(", "));
+    println!("\nDisasters that end a chain:\n  {}", careless::DISASTERS.map(|(name, _)| name).join(", "));
     println!("\nRows of the table:");
     for row in &ROWS {
         println!("  {:13}{}", row.name, row.text);

@@ -7,8 +7,10 @@ use std::time::Instant;
 use history::linearizability::{self, Verdict};
 use history::liveness::{self, Period, Request};
 use history::locks::{self, Lease};
+use proto::mvccpb::KeyValue;
 
 use crate::plan::Fault;
+use crate::{Result, load};
 
 /// Time for which a healthy majority may fail requests or keep an expired lease.
 const GRACE_MS: u64 = 18_000;
@@ -66,6 +68,22 @@ impl Record {
         self.violations.extend(locks::check(&leases).err());
         self.violations.extend(liveness::check_requests(&periods, GRACE_MS, &requests).err());
         self.violations.extend(liveness::check_leases(&periods, GRACE_MS, &leases).err());
+    }
+
+    /// Checks that `kvs`, all keys of the member `at`, have each acknowledged write exactly once.
+    pub fn check_values(&self, at: usize, kvs: &[KeyValue]) -> Result {
+        if let Some(kv) = kvs.iter().find(|kv| kv.key.starts_with(load::LEDGER.as_bytes()) && kv.version != 1)
+        {
+            let key = String::from_utf8_lossy(&kv.key);
+            return Err(format!("m{} has applied the put of {key} {} times", at + 1, kv.version).into());
+        }
+        let stored: BTreeMap<&[u8], &[u8]> = kvs.iter().map(|kv| (&kv.key[..], &kv.value[..])).collect();
+        for (key, value) in &self.acknowledged {
+            if stored.get(key.as_bytes()) != Some(&value.as_bytes()) {
+                return Err(format!("m{} lacks the acknowledged value {value} of {key}", at + 1).into());
+            }
+        }
+        Ok(())
     }
 
     fn periods_between_stalls(&self) -> Vec<Period> {

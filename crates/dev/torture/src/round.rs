@@ -1,5 +1,4 @@
 //! One round: a new cluster under load, episodes of faults, and the checks at the end.
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -202,18 +201,7 @@ impl<'a> Round<'a> {
         for at in 0..clients.count() {
             let kvs =
                 self.eventually("the last read failed", |_| clients.call(at, |c| c.range(prefix(""))))?.kvs;
-            if let Some(kv) =
-                kvs.iter().find(|kv| kv.key.starts_with(load::LEDGER.as_bytes()) && kv.version != 1)
-            {
-                let key = String::from_utf8_lossy(&kv.key);
-                return Err(format!("m{} has applied the put of {key} {} times", at + 1, kv.version).into());
-            }
-            let stored: BTreeMap<&[u8], &[u8]> = kvs.iter().map(|kv| (&kv.key[..], &kv.value[..])).collect();
-            for (key, value) in &self.record.lock().acknowledged {
-                if stored.get(key.as_bytes()) != Some(&value.as_bytes()) {
-                    return Err(format!("m{} lacks the acknowledged value {value} of {key}", at + 1).into());
-                }
-            }
+            self.record.lock().check_values(at, &kvs)?;
         }
         Ok(())
     }

@@ -10,9 +10,15 @@ fn wrong_flags_are_refused_with_the_valid_values() {
         ("--faults=fire", "hung-wal"),
         ("--cell=fire", "unknown cell"),
         ("--jobs=4", "--sweep"),
+        ("--mistakes=wipe", "--careless"),
+        ("--careless=1 --mistakes=fire", "unknown mistake"),
+        ("--upgrade=missing", "name a server with --upgrade"),
+        ("--upgrade=missing --tour", "does not apply"),
         ("--fast", "--help"),
     ] {
-        let output = process::output(process::command(env!("CARGO_BIN_EXE_torture")).arg(flag), "").unwrap();
+        let output =
+            process::output(process::command(env!("CARGO_BIN_EXE_torture")).args(flag.split(' ')), "")
+                .unwrap();
         let error = String::from_utf8_lossy(&output.stderr);
         assert!(!output.status.success() && error.contains(advice), "{flag}: {error}");
     }

@@ -2,25 +2,31 @@
 use cluster::process;
 use cluster::reference::Release;
 
+use super::rescue::{self, BestCopy};
 use super::site::{SNAPSHOT, Site};
+use super::{backup, disasters, restore_drill};
 use crate::{Result, sandbox};
 
 /// Returns false if it is not possible now.
-type Mistake = fn(&mut Site, usize) -> Result<bool>;
+pub type Mistake = fn(&mut Site, usize) -> Result<bool>;
 
-pub const MISTAKES: [(&str, Mistake); 12] = [
+pub const MISTAKES: [(&str, Mistake); 16] = [
     ("wipe", wipe),
-    ("roll back", roll_back),
+    ("roll-back", roll_back),
     ("forget", forget),
-    ("mount late on", |site, at| mount_late(site, at, false)),
-    ("mount the log late on", |site, at| mount_late(site, at, true)),
-    ("restore only", |site, at| restore(site, &[at])),
-    ("restore all but", |site, at| restore(site, &site.others(at))),
-    ("restore all with", |site, _| restore(site, &Vec::from_iter(0..site.machines.len()))),
+    ("late-disk", |site, at| mount_late(site, at, false)),
+    ("late-log", |site, at| mount_late(site, at, true)),
+    ("restore-only", |site, at| restore(site, &[at])),
+    ("restore-all-but", |site, at| restore(site, &site.others(at))),
+    ("restore-all", |site, _| restore(site, &site.all())),
     ("force", force),
-    ("create anew without", create_anew),
+    ("recreate-without", create_anew),
     ("replace", replace),
     ("switch", switch),
+    ("late-share", mount_share_late),
+    ("drill", drill),
+    ("undo-rescue", undo_rescue),
+    ("restore-backup", restore_backup),
 ];
 
 fn wipe(site: &mut Site, at: usize) -> Result<bool> {
@@ -155,5 +161,52 @@ fn switch(site: &mut Site, at: usize) -> Result<bool> {
     member.stop()?;
     member.program = if member.program == site.balsa { go.etcd } else { site.balsa.clone() };
     site.start_members(&[at])?;
+    Ok(true)
+}
+
+/// Reboots the intact machines. Their members have data, so they must serve before the share is mounted.
+fn mount_share_late(site: &mut Site, at: usize) -> Result<bool> {
+    let Some(hosts) = site.serving_quorum_with(at) else { return Ok(false) };
+    site.with_only(&hosts, |site| {
+        site.keep_running(&[])?;
+        backup::without_share(|| {
+            site.keep_running(&hosts)?;
+            hosts.iter().try_for_each(|host| site.write(*host))
+        })?;
+        backup::await_upload(site, &site.cluster.members[at]).map(drop)
+    })?;
+    Ok(true)
+}
+
+fn drill(site: &mut Site, at: usize) -> Result<bool> {
+    if site.serving_quorum_with(at).is_none() {
+        return Ok(false);
+    }
+    restore_drill::run(site, at)?;
+    Ok(true)
+}
+
+/// Recovers one member, because the others seem lost. They turn up again, and the operator goes back.
+fn undo_rescue(site: &mut Site, at: usize) -> Result<bool> {
+    let Some(hosts) = site.serving_quorum_with(at).filter(|hosts| hosts.len() > 1) else { return Ok(false) };
+    let best = BestCopy::on_member(site, at)?;
+    site.with_only(&[at], |site| {
+        let output = rescue::recover(site, &best)?;
+        backup::await_upload(site, &site.cluster.members[at])?;
+        site.cluster.members[at].stop()?;
+        rescue::undo(site, &output)?;
+        site.keep_running(&hosts)?;
+        best.check_kept(site, &site.cluster.members[at], "going back from recover")
+    })?;
+    Ok(true)
+}
+
+fn restore_backup(site: &mut Site, at: usize) -> Result<bool> {
+    if site.serving_quorum_with(at).is_none() {
+        return Ok(false);
+    }
+    disasters::lose_all(site, &[at])?;
+    let history = site.machines[at];
+    site.machines.fill(history);
     Ok(true)
 }

@@ -1,24 +1,55 @@
-//! A careless operator chains mistakes on a supervised cluster, and then removes their cause (docs/testing.md).
+//! A careless operator chains mistakes on a supervised cluster, and removes their cause. A disaster and its rescue
+//! follow (docs/testing.md).
+mod backup;
+mod disasters;
 mod mistakes;
+mod rescue;
+mod restore_drill;
 mod site;
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Instant;
 
 use cluster::reference::Release;
 use parking_lot::Mutex;
 
-use self::mistakes::MISTAKES;
+pub use self::disasters::DISASTERS;
+use self::disasters::Disaster;
+pub use self::mistakes::MISTAKES;
+use self::mistakes::Mistake;
 use self::site::Site;
 use crate::options::Options;
 use crate::{Result, sandbox};
 
-/// Chains mostly wait, so several run at a time.
-const JOBS: usize = 3;
+#[derive(Clone)]
+pub struct Settings {
+    chains: u64,
+    /// Chains mostly wait, so several run at a time.
+    jobs: u64,
+    /// `None` if the seed decides.
+    mistakes: Option<Vec<(&'static str, Mistake)>>,
+    /// `None` if the seed decides.
+    disaster: Option<(&'static str, Disaster)>,
+}
+
+impl Settings {
+    /// `names` are those of mistakes. The last one may be that of a disaster.
+    pub fn new(chains: u64, jobs: u64, names: &[String]) -> Result<Settings> {
+        let disaster =
+            DISASTERS.into_iter().find(|(known, _)| names.last().is_some_and(|name| name == known));
+        let mut mistakes = Vec::new();
+        for name in &names[..names.len() - usize::from(disaster.is_some())] {
+            let mistake = MISTAKES.into_iter().find(|(known, _)| known == name);
+            mistakes.push(mistake.ok_or_else(|| format!("unknown mistake {name:?}; see --help"))?);
+        }
+        Ok(Settings { chains, jobs, mistakes: (!names.is_empty()).then_some(mistakes), disaster })
+    }
+}
 
 /// Returns whether all chains have passed.
-pub fn run(options: &Options) -> Result<bool> {
+pub fn run(options: &Options, settings: &Settings) -> Result<bool> {
     if sandbox::is_inside() {
-        return run_chain(options);
+        return run_chain(options, settings);
     }
     sandbox::check_requirements()?;
     options.report_omitted_traits();
@@ -28,7 +59,7 @@ pub fn run(options: &Options) -> Result<bool> {
     let (next, failed) = (AtomicU64::new(0), Mutex::new(Vec::new()));
     let work = || {
         for number in std::iter::repeat_with(|| next.fetch_add(1, Relaxed))
-            .take_while(|number| *number < options.chains)
+            .take_while(|number| *number < settings.chains)
         {
             let seed = options.seed.wrapping_add(number);
             let status = sandbox::command().and_then(|mut command| {
@@ -38,33 +69,48 @@ pub fn run(options: &Options) -> Result<bool> {
             failed.lock().extend((!status.is_ok_and(|status| status.success())).then_some(seed));
         }
     };
-    std::thread::scope(|scope| (0..JOBS).for_each(|_| drop(scope.spawn(work))));
+    std::thread::scope(|scope| (0..settings.jobs).for_each(|_| drop(scope.spawn(work))));
     let failed = failed.into_inner();
-    println!("chains passed: {}; seeds that failed: {failed:?}", options.chains - failed.len() as u64);
+    println!("chains passed: {}; seeds that failed: {failed:?}", settings.chains - failed.len() as u64);
     Ok(failed.is_empty())
 }
 
-fn run_chain(options: &Options) -> Result<bool> {
+fn run_chain(options: &Options, settings: &Settings) -> Result<bool> {
+    let start = Instant::now();
     let mut site = Site::start(options)?;
     let mut story = Vec::new();
-    let mut play = || {
-        for _ in 0..site.rng.usize(2..=4) {
-            let (name, mistake) = MISTAKES[site.rng.usize(..MISTAKES.len())];
-            let at = site.rng.usize(..site.machines.len());
-            story.push(format!("{name} m{}", at + 1));
-            if !mistake(&mut site, at)? {
-                story.pop();
-            }
-            site.check_one_history()?;
-        }
-        site.check_quorum_serves()
-    };
-    let outcome = play();
+    let outcome = play(&mut site, settings, &mut story);
     let verdict = match &outcome {
         Ok(true) => "passed".into(),
         Ok(false) => "passed; no quorum was left intact".into(),
         Err(problem) => format!("FAILED: {problem}; logs: {}", site.out.display()),
     };
-    println!("seed {} ({}): {}: {verdict}", options.seed, options.lived(), story.join(", "));
+    let seconds = start.elapsed().as_secs();
+    println!("seed {} ({}), {seconds} s: {}: {verdict}", options.seed, options.lived(), story.join(", "));
     Ok(outcome.is_ok())
+}
+
+/// Adds each step to `story`. Returns false if the mistakes leave no intact quorum.
+fn play(site: &mut Site, settings: &Settings, story: &mut Vec<String>) -> Result<bool> {
+    // The plan has its own generator, because timing decides how many numbers a mistake draws.
+    let mut rng = site.rng.fork();
+    let drawn = Vec::from_iter((0..rng.usize(2..=4)).map(|_| MISTAKES[rng.usize(..MISTAKES.len())]));
+    for (name, mistake) in settings.mistakes.as_ref().unwrap_or(&drawn) {
+        let at = rng.usize(..site.machines.len());
+        story.push(format!("{name} m{}", at + 1));
+        if !mistake(site, at)? {
+            story.pop();
+        }
+        site.check_one_history()?;
+    }
+    let Some(mut hosts) = site.check_quorum_serves()? else { return Ok(false) };
+
+    let (name, disaster) = settings.disaster.unwrap_or(DISASTERS[rng.usize(..DISASTERS.len())]);
+    story.push(name.into());
+    rng.shuffle(&mut hosts);
+    site.switch_to_balsa(&hosts)?;
+    site.write(hosts[0])?;
+    disaster(site, &hosts)?;
+    site.check_no_panic()?;
+    Ok(true)
 }

@@ -1,15 +1,19 @@
-//! The machines of a chain, what is known about their files, and the three checks.
+//! The machines of a chain, what is known about their files, and the checks after each mistake.
+use std::fs::File;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use cluster::lived::Trait;
 use cluster::{Cluster, Member, Setup, process};
 
+use super::backup;
 use crate::options::Options;
 use crate::sandbox::{self, DIR};
-use crate::shaper::Shaper;
-use crate::{Result, network, round};
+use crate::{Result, machines, round};
 
+/// Prefix of the keys that must not get lost.
+pub const PREFIX: &str = "/careless/";
 pub const SNAPSHOT: &str = "/run/snapshot.db";
 /// Time for which the operator looks away after a start.
 const PAUSE: Duration = Duration::from_secs(5);
@@ -32,23 +36,16 @@ impl Site {
         let (balsa, mut lived) = (options.programs[0].path.clone(), options.lived());
         lived.insert(Trait::Supervised);
         let (out, count) = (round::create_out_dir(options)?, lived.members());
-        let setup = Setup {
-            flags: options.member_flags.clone(),
-            hosts: network::create(count)?,
-            ..Setup::lived(&balsa, &lived, Path::new(DIR))
-        };
-        let mut cluster = Cluster::prepare(setup)?;
-        for member in &mut cluster.members {
-            member.log = out.join(&member.name).with_extension("log");
-        }
-        cluster.live()?;
-        Shaper::new(&lived)?;
-        cluster.start_all()?;
+        let setup =
+            Setup { flags: options.member_flags.clone(), ..Setup::lived(&balsa, &lived, Path::new(DIR)) };
+        let cluster = machines::without_disk_faults(setup, &out)?;
 
         // The traits were drawn from the seed itself.
         let rng = fastrand::Rng::with_seed(!options.seed);
         let mut site =
             Site { cluster, machines: vec![Some(0); count], histories: Vec::new(), balsa, rng, out };
+        backup::configure(&mut site)?;
+        site.cluster.start_all()?;
         site.begin_history(&["/careless/saved"]);
         site.until(0, "put /careless/saved 1")?;
         site.until(0, &format!("snapshot save {SNAPSHOT}"))?;
@@ -56,6 +53,15 @@ impl Site {
         site.cluster.start_all()?;
         site.check_one_history()?;
         Ok(site)
+    }
+
+    pub fn all(&self) -> Vec<usize> {
+        (0..self.machines.len()).collect()
+    }
+
+    /// Returns the machines that are on. Their members may be between an exit and the next start.
+    pub fn running(&self) -> Vec<usize> {
+        (0..self.machines.len()).filter(|at| self.cluster.members[*at].pid().is_some()).collect()
     }
 
     pub fn others(&self, at: usize) -> Vec<usize> {
@@ -68,18 +74,108 @@ impl Site {
     }
 
     pub fn ctl(&self, at: usize, line: &str) -> Result<String> {
-        let mut command = process::command(self.balsa.with_file_name("etcdctl"));
-        command
-            .envs(self.cluster.client_variables())
-            .env("ETCDCTL_ENDPOINTS", self.cluster.members[at].client_url());
+        self.ctl_on(&self.cluster.members[at], line)
+    }
+
+    /// Runs `etcdctl` on the host of a member, with only that endpoint.
+    pub fn ctl_on(&self, member: &Member, line: &str) -> Result<String> {
+        let mut command = process::command(&member.wrapper[0]);
+        command.args(&member.wrapper[1..]).arg(self.balsa.with_file_name("etcdctl"));
+        command.envs(self.cluster.client_variables()).env("ETCDCTL_ENDPOINTS", member.client_url());
         sandbox::output(command.args(["--dial-timeout=1s", "--command-timeout=1s"]).args(line.split(' ')), "")
     }
 
     pub fn until(&self, at: usize, line: &str) -> Result<String> {
+        self.until_on(&self.cluster.members[at], line)
+    }
+
+    pub fn until_on(&self, member: &Member, line: &str) -> Result<String> {
         patiently(|| {
-            self.ctl(at, &format!("{line} --command-timeout=10s"))
-                .map_err(|error| format!("m{}: {error}", at + 1).into())
+            self.ctl_on(member, &format!("{line} --command-timeout=10s"))
+                .map_err(|error| format!("{}: {error}", member.name).into())
         })
+    }
+
+    /// Runs a line in the operator's shell, and adds it to the transcript with its output.
+    pub fn shell(&self, line: &str) -> Result<String> {
+        let path = format!("{}:{}", self.balsa.with_file_name("").display(), std::env::var("PATH")?);
+        let mut command = process::command("sh");
+        command.args(["-c", line]).current_dir(DIR).env("PATH", path).env("TMPDIR", "/run");
+        let result = sandbox::output(command.envs(self.cluster.client_variables()), "");
+
+        let mut transcript = File::options().append(true).create(true).open(self.out.join("operator.txt"))?;
+        writeln!(
+            transcript,
+            "$ {line}\n{}",
+            result.as_ref().map_or_else(ToString::to_string, String::clone)
+        )?;
+        result
+    }
+
+    /// Returns the report of `diagnostic`, whatever it finds.
+    pub fn diagnose(&self) -> Result<String> {
+        self.shell("etcdctl diagnostic --dial-timeout=1s --command-timeout=3s || true")
+    }
+
+    /// Writes a new key through a member that must serve.
+    pub fn write(&mut self, at: usize) -> Result {
+        let key = format!("{PREFIX}{}", self.rng.u64(..));
+        self.until(at, &format!("put {key} 1"))?;
+        if let Some(history) = self.machines[at] {
+            self.histories[history].push(key);
+        }
+        Ok(())
+    }
+
+    /// Switches these machines on, and all others off.
+    pub fn keep_running(&mut self, hosts: &[usize]) -> Result {
+        for at in self.all().into_iter().filter(|at| !hosts.contains(at)) {
+            self.cluster.members[at].kill();
+        }
+        for &at in hosts {
+            if !self.cluster.members[at].is_running() {
+                self.cluster.spawn(at)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Switches all other machines off for the time of `action`.
+    pub fn with_only(&mut self, hosts: &[usize], action: impl FnOnce(&mut Site) -> Result) -> Result {
+        let running = self.running();
+        self.keep_running(hosts)?;
+        action(self)?;
+        self.keep_running(&running)
+    }
+
+    /// Replaces Go etcd, which has no backup and prints no remedies.
+    pub fn switch_to_balsa(&mut self, hosts: &[usize]) -> Result {
+        for &at in hosts {
+            let member = &mut self.cluster.members[at];
+            if member.program != self.balsa {
+                member.stop()?;
+                member.program.clone_from(&self.balsa);
+                self.cluster.restart(at)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the intact members that serve, if they are a quorum and `at` is a Balsa member among them.
+    pub fn serving_quorum_with(&self, at: usize) -> Option<Vec<usize>> {
+        let (_, mut hosts) = self.intact_quorum()?;
+        hosts.retain(|host| self.ctl(*host, "get /").is_ok());
+        let is_quorum = 2 * hosts.len() > self.machines.len();
+        (is_quorum && hosts.contains(&at) && self.cluster.members[at].program == self.balsa).then_some(hosts)
+    }
+
+    /// Returns the history of which a quorum has intact files, and those machines.
+    fn intact_quorum(&self) -> Option<(usize, Vec<usize>)> {
+        let count = self.machines.len();
+        let hosts_of = |history| Vec::from_iter((0..count).filter(|at| self.machines[*at] == Some(history)));
+        (0..self.histories.len())
+            .map(|history| (history, hosts_of(history)))
+            .find(|(_, hosts)| 2 * hosts.len() > count)
     }
 
     /// Returns the place of a copy of a machine's files. It has the layout of a data directory.
@@ -132,7 +228,13 @@ impl Site {
             if let Some((path, ..)) = old.iter().find(|file| is_refused && !is_kept(file)) {
                 return Err(format!("a refused start has removed or shortened {}", path.display()).into());
             }
-            if log.contains("panicked at") {
+        }
+        self.check_no_panic()
+    }
+
+    pub fn check_no_panic(&self) -> Result {
+        for member in &self.cluster.members {
+            if String::from_utf8_lossy(&std::fs::read(&member.log)?).contains("panicked at") {
                 return Err(format!("{} has panicked", member.name).into());
             }
         }
@@ -143,7 +245,7 @@ impl Site {
     pub fn check_one_history(&mut self) -> Result {
         let mut written = Vec::new();
         for at in 0..self.machines.len() {
-            let key = format!("/careless/{}", self.rng.u64(..));
+            let key = format!("{PREFIX}{}", self.rng.u64(..));
             if self.cluster.members[at].is_running() && self.ctl(at, &format!("put {key} 1")).is_ok() {
                 self.machines[at].iter().for_each(|history| self.histories[*history].push(key.clone()));
                 written.push((at, key));
@@ -169,34 +271,22 @@ impl Site {
         Ok(())
     }
 
-    /// Lets only the machines of an intact quorum run, which must serve all its keys. Returns false if there is none.
-    pub fn check_quorum_serves(&mut self) -> Result<bool> {
-        let count = self.machines.len();
-        let hosts_of = |history| Vec::from_iter((0..count).filter(|at| self.machines[*at] == Some(history)));
-        let Some(history) = (0..self.histories.len()).find(|history| 2 * hosts_of(*history).len() > count)
-        else {
-            return Ok(false);
-        };
-        let hosts = hosts_of(history);
-        for at in 0..count {
-            if !hosts.contains(&at) {
-                self.cluster.members[at].kill();
-            } else if !self.cluster.members[at].is_running() {
-                self.cluster.members[at].kill();
-                self.cluster.spawn(at)?;
-            }
-        }
-        for at in hosts {
-            let keys = self.until(at, "get --prefix --keys-only /careless/")?;
+    /// Lets only the machines of an intact quorum run, which must serve all its keys. Returns them, if there is one.
+    pub fn check_quorum_serves(&mut self) -> Result<Option<Vec<usize>>> {
+        let Some((history, hosts)) = self.intact_quorum() else { return Ok(None) };
+        self.keep_running(&hosts)?;
+        for &at in &hosts {
+            let keys = self.until(at, &format!("get --prefix --keys-only {PREFIX}"))?;
             if let Some(key) = self.histories[history].iter().find(|key| !keys.contains(*key)) {
                 return Err(format!("m{} of the intact quorum lacks {key}", at + 1).into());
             }
         }
-        Ok(true)
+        Ok(Some(hosts))
     }
 }
 
-fn patiently<T>(attempt: impl Fn() -> Result<T>) -> Result<T> {
+/// Repeats an attempt until it succeeds, or the operator gives up.
+pub fn patiently<T>(attempt: impl Fn() -> Result<T>) -> Result<T> {
     let start = Instant::now();
     loop {
         match attempt() {

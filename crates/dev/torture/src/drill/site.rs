@@ -10,8 +10,7 @@ use parking_lot::Mutex;
 
 use crate::options::Options;
 use crate::sandbox::{self, DIR};
-use crate::shaper::Shaper;
-use crate::{Result, network, round};
+use crate::{Result, machines, round};
 
 const FUNCTIONS: &str = include_str!("functions.sh");
 const PATIENCE: Duration = Duration::from_secs(150);
@@ -40,13 +39,8 @@ impl Site {
              --backup-url=file://{DIR}/share/etcd --backup-key-file={DIR}/backup.key --backup-interval=1s"
         );
         let flags = settings.split(' ').map(String::from).chain(options.member_flags.clone()).collect();
-        let setup = Setup { flags, hosts: network::create(3)?, ..Setup::lived(etcd, &lived, Path::new(DIR)) };
-        let mut cluster = Cluster::prepare(setup)?;
-        for member in &mut cluster.members {
-            member.log = out.join(&member.name).with_extension("log");
-        }
-        cluster.live()?;
-        Shaper::new(&lived)?;
+        let setup = Setup { flags, ..Setup::lived(etcd, &lived, Path::new(DIR)) };
+        let cluster = machines::without_disk_faults(setup, &out)?;
 
         let site = Site {
             cluster: cluster.into(),
