@@ -14,8 +14,8 @@ use crate::clients::{Clients, put};
 use crate::load::LEDGER;
 use crate::record::{Record, now_ms};
 
-/// Time between the requests of one client. Writes and linearizable reads alternate.
-const INTERVAL: Duration = Duration::from_millis(25);
+/// Time between the requests of one client for the table.
+pub const TABLE_INTERVAL: Duration = Duration::from_millis(25);
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Minimum time between attempts to return to an endpoint, like the first backoff of gRPC.
 const REDIAL_MS: u64 = 1000;
@@ -43,12 +43,18 @@ impl Turn {
     }
 }
 
-/// Sends requests to each member, and round robin to all, until `is_done` is set.
-pub async fn run(clients: &Clients, record: &Mutex<Record>, is_done: &AtomicBool) -> Result {
+/// Sends requests to each member, and round robin to all, until `is_done` is set. Writes and linearizable reads
+/// alternate.
+pub async fn run(
+    clients: &Clients,
+    interval: Duration,
+    record: &Mutex<Record>,
+    is_done: &AtomicBool,
+) -> Result {
     let mut turns = (0..clients.count()).map(|at| Turn::new(clients, at)).collect::<Result<Vec<_>>>()?;
     let singles =
         Vec::from_iter(clients.options.endpoints.iter().map(|url| turns[0].client.for_endpoint(url)));
-    let (mut interval, mut calls) = (tokio::time::interval(INTERVAL), JoinSet::new());
+    let (mut interval, mut calls) = (tokio::time::interval(interval), JoinSet::new());
     for step in (0..usize::MAX).take_while(|_| !is_done.load(Relaxed)) {
         interval.tick().await;
         let at = step % turns.len();

@@ -80,7 +80,7 @@ impl Record {
         let stored: BTreeMap<&[u8], &[u8]> = kvs.iter().map(|kv| (&kv.key[..], &kv.value[..])).collect();
         for (key, value) in &self.acknowledged {
             if stored.get(key.as_bytes()) != Some(&value.as_bytes()) {
-                return Err(format!("m{} lacks the acknowledged value {value} of {key}", at + 1).into());
+                return Err(format!("m{} lacks the acknowledged value {value:?} of {key}", at + 1).into());
             }
         }
         Ok(())

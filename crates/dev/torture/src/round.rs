@@ -132,7 +132,9 @@ impl<'a> Round<'a> {
         let (clients, record, is_done) = (self.clients, self.record, AtomicBool::new(false));
         let (leader, start) = std::thread::scope(|scope| {
             load::start(scope, clients, record, &is_done, MEASURED_LARGE_BYTES, rng);
-            let meter = scope.spawn(|| clients.runtime.block_on(meter::run(clients, record, &is_done)));
+            let meter = scope.spawn(|| {
+                clients.runtime.block_on(meter::run(clients, meter::TABLE_INTERVAL, record, &is_done))
+            });
             let result = self.calm().and_then(|()| {
                 let (leader, start) = (self.members.leader, now_ms());
                 self.episode(row.episode())?;

@@ -23,7 +23,7 @@ const IDS: std::ops::Range<i64> = 1000..3000;
 const TTL_MS: u64 = 21_000;
 pub const INTERVAL_MS: u64 = TTL_MS / 3;
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
-const CONCURRENT_GRANTS: usize = 100;
+const CONCURRENT_GRANTS: usize = 20;
 const METHOD: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 
 /// Grants all leases, with a key each.

@@ -21,6 +21,8 @@ use crate::{Result, load, machines, members, meter, network, report, round};
 
 /// Time between two members. Each lease is renewed in it, and the leader could raise the cluster version.
 const PAUSE: Duration = Duration::from_millis(leases::INTERVAL_MS + 3000);
+/// Time between the requests of one client. The load is light, so that it causes no waits by itself.
+const REQUEST_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Runs an upgrade and its rollback inside the sandbox, and returns whether they passed.
 pub fn run(options: &Options, old: &Program) -> Result<bool> {
@@ -72,10 +74,15 @@ impl Rollout<'_> {
             for at in 0..clients.count() {
                 scope.spawn(move || leases::keep_alive(clients, renewals, at, record, is_done));
             }
-            let meter = scope.spawn(|| clients.runtime.block_on(meter::run(clients, record, is_done)));
             // On a slow machine, the first leases need a renewal before the last is granted.
-            let granted = clients.runtime.block_on(leases::grant(clients, record));
-            let result = granted.and_then(|()| self.roll(true)).and_then(|()| self.roll(false));
+            clients
+                .runtime
+                .block_on(leases::grant(clients, record))
+                .inspect_err(|_| is_done.store(true, Relaxed))?;
+
+            let meter = scope
+                .spawn(|| clients.runtime.block_on(meter::run(clients, REQUEST_INTERVAL, record, is_done)));
+            let result = self.roll(true).and_then(|()| self.roll(false));
             is_done.store(true, Relaxed);
             meter.join().map_err(|_| "a thread panicked")?.and(result)
         })?;
