@@ -19,6 +19,7 @@
 //! | [`ReadQueue`] | decides when linearizable reads may be served |
 //! | [`Lessor`] | decides which leases to renew and to revoke |
 //! | [`AutoCompaction`] | decides when to compact old revisions |
+//! | [`CompactionPace`] | decides when the steps of a compaction run between entries |
 //! | [`SpaceKeeper`] | decides when to defragment, and when to clear the NOSPACE alarm |
 //! | [`Pace`] | decides how fast a database is sent to another member |
 //! | [`ReceivedDatabase`] | saves the database that a leader sends with a snapshot |
@@ -85,6 +86,7 @@ pub use results::{
 pub use stage::Stage;
 pub use synced::SyncedIndex;
 pub use upkeep::compaction::{AutoCompaction, RetainedRevisions};
+pub use upkeep::compaction_pace::CompactionPace;
 pub use upkeep::comparison::{Agreement, Comparison, PinRequest, Pinned, Rendezvous, Roll, Verdict};
 pub use upkeep::own_alarm::{OriginFile, OwnAlarm};
 pub use upkeep::recovery::{Obstacle, Recovery, RecoveryStep};

@@ -13,8 +13,8 @@ use logging as log;
 use node::Input;
 use parking_lot::Mutex;
 use replica::{
-    Applier, ApplyJob, ApplyResult, ApplyResults, Compaction, ControlJob, EntryBatch, EntryOutcome, Fatal,
-    FileJob,
+    Applier, ApplyJob, ApplyResult, ApplyResults, Compaction, CompactionPace, ControlJob, EntryBatch,
+    EntryOutcome, Fatal, FileJob,
 };
 use store::{ApplyError, ConfChangeOutcome};
 
@@ -65,8 +65,10 @@ pub struct Apply {
     pub removed: Box<dyn Fn() + Send>,
     /// Entries that take longer are logged.
     pub warn_after: Duration,
-    /// Number of records per step of a compaction, and the pause between two steps, which may be zero.
-    pub compaction: (usize, Duration),
+    /// Schedules the steps of compactions.
+    pub pace: CompactionPace,
+    /// The moment from which the times of `pace` count.
+    pub epoch: Instant,
     /// The metrics of the member.
     pub stats: Arc<Stats>,
     /// Ends the member.
@@ -91,10 +93,6 @@ pub struct State {
     results: ApplyResults<Arc<Waiter>>,
     /// Reusable buffers for responses.
     buffers: Buffers,
-    /// Time of the next step of a compaction.
-    next_step: Option<Instant>,
-    /// Whether that step also waits for a commit or a read, whose report wakes the thread.
-    is_step_delayed: bool,
     /// Start of the current compaction.
     compaction_begun: Option<Instant>,
     compaction_log: CompactionLog,
@@ -119,7 +117,7 @@ pub fn run(apply: Arc<Mutex<Apply>>, work: Receiver<jobs::Apply>) {
         if must_stop.unwrap_or(true) {
             return;
         }
-        let next_step = locked.state.next_step.filter(|_| !locked.state.is_step_delayed);
+        let next_step = locked.pace.wake_at().map(|at| locked.epoch + at);
         drop(locked);
         if next_step.is_some_and(|at| at <= Instant::now()) {
             turns.give_way();
@@ -144,9 +142,9 @@ impl Apply {
 
     /// Executes a job on the caller's thread while the apply thread sleeps. `jobs` is the queue of the apply thread.
     pub fn apply_on_caller(&mut self, job: ApplyJob, jobs: &Sender<jobs::Apply>) {
-        let before = self.state.next_step;
+        let before = self.pace.next_step();
         self.unless_failed(|apply| apply.round([jobs::Apply::Step(job)]));
-        if self.state.next_step != before {
+        if self.pace.next_step() != before {
             let _ = jobs.push(jobs::Apply::Compact);
         }
     }
@@ -270,32 +268,24 @@ impl Apply {
         self.state.compaction_log = CompactionLog::open(&self.applier.store().reader());
     }
 
-    /// Advances a compaction after a round. A member that catches up has few and long rounds. With one step for each, its
-    /// file would grow by all that it has missed, so overdue compactions get as much time as the entries.
+    /// Gives compactions their turn after a round of this length.
     fn compact(&mut self, round: Duration) -> Result<(), Fatal> {
-        const READ_POLL: Duration = Duration::from_micros(100);
-        /// A round may also have been long because it has stalled.
-        const TURN_MAX: Duration = Duration::from_millis(200);
-        let end = Instant::now() + round.min(TURN_MAX);
-        loop {
-            let progress = self.compact_step()?;
-            if !self.applier.store().is_maintenance_overdue() || Instant::now() + READ_POLL >= end {
-                return Ok(());
-            }
-            match progress {
-                Some(Compaction::Unfinished) => {}
-                Some(Compaction::Reading) => std::thread::sleep(READ_POLL),
-                _ => return Ok(()),
+        if self.pace.next_step().is_none() {
+            return Ok(());
+        }
+        self.pace.begin_turn(round, self.epoch.elapsed());
+        while let Some(budget) = self.pace.due_budget(self.epoch.elapsed()) {
+            let progress = self.compact_step(budget)?;
+            match self.pace.wait_in_turn(progress, self.applier.store(), self.epoch.elapsed()) {
+                Some(Duration::ZERO) => {}
+                Some(wait) => std::thread::sleep(wait),
+                None => break,
             }
         }
+        Ok(())
     }
 
-    /// Executes a step of a compaction, if one is due.
-    fn compact_step(&mut self) -> Result<Option<Compaction>, Fatal> {
-        if self.state.next_step.is_none_or(|at| Instant::now() < at) {
-            return Ok(None);
-        }
-        let (budget, pause) = self.compaction;
+    fn compact_step(&mut self, budget: usize) -> Result<Compaction, Fatal> {
         let start = Instant::now();
         let store = self.applier.store().reader();
         self.state.compaction_log.before_step(&store);
@@ -308,35 +298,25 @@ impl Apply {
             });
         })?;
         self.state.compaction_log.after_step(&store);
-        self.state.is_step_delayed = matches!(progress, Compaction::Delayed | Compaction::Reading);
-        let was_postponed =
-            self.stats.is_compaction_postponed.swap(progress == Compaction::Postponed, Relaxed);
-        let is_finished = match progress {
-            Compaction::Postponed => {
-                if !was_postponed {
-                    log::warning!("postponed a compaction, because the disk is full; free some space");
-                }
-                self.state.next_step = Some(start + Duration::from_secs(1));
-                return Ok(Some(progress));
-            }
-            Compaction::Delayed | Compaction::Reading => return Ok(Some(progress)),
-            Compaction::Canceled => {
-                self.state.next_step = None;
-                return Ok(Some(progress));
-            }
-            Compaction::Unfinished => false,
-            Compaction::Finished => true,
-        };
+        self.pace.record_step(progress, start.duration_since(self.epoch), self.epoch.elapsed());
+
+        let is_postponed = progress == Compaction::Postponed;
+        let was_postponed = self.stats.is_compaction_postponed.swap(is_postponed, Relaxed);
+        if is_postponed && !was_postponed {
+            log::warning!("postponed a compaction, because the disk is full; free some space");
+        }
+        if !matches!(progress, Compaction::Unfinished | Compaction::Finished) {
+            return Ok(progress);
+        }
+
+        let is_finished = progress == Compaction::Finished;
         let begun = *self.state.compaction_begun.get_or_insert(start);
         self.stats.observe_compaction_step(start.elapsed(), begun, is_finished);
         if is_finished {
             self.state.compaction_begun = None;
         }
-        // The pause is that of a whole batch, which may take several steps.
-        let pause = pause.div_f64(budget.div_ceil(mvcc::COMPACTION_STEP_MAX).max(1) as f64);
-        self.state.next_step = (!is_finished).then(|| Instant::now() + pause);
         self.dispatch_buffer()?;
-        Ok(Some(progress))
+        Ok(progress)
     }
 
     /// Passes on the results of all jobs since the last call.
@@ -398,7 +378,7 @@ impl Apply {
             let _ = self.commit.push(jobs::Commit::Defragment);
         }
         if output.starts_compaction {
-            self.state.next_step = Some(Instant::now());
+            self.pace.start(self.epoch.elapsed());
         }
         for snapshot in output.snapshots {
             let _ = self.snap.push(FileJob::Save(snapshot));
