@@ -68,6 +68,8 @@ impl KeyRange {
 #[derive(Debug, Default)]
 pub(crate) struct Index {
     slots: Slots,
+    /// Number of blocks that were split.
+    pub splits: u64,
 }
 
 /// A block and a position in it. The position after the last key of a block is equivalent to the start of the next one.
@@ -80,7 +82,7 @@ impl Index {
         for block in blocks.into_iter().filter(|block| block.len() > 0) {
             slots.insert(slots.len(), Slot::new(block));
         }
-        Index { slots }
+        Index { slots, splits: 0 }
     }
 
     /// Passes each existing key that has a lease to `each`, in order.
@@ -386,6 +388,7 @@ impl Index {
         self.slots[number] = Slot::new(left);
         self.slots.first_key_changed(number);
         self.slots.insert(number + 1, Slot::new(right));
+        self.splits += 1;
     }
 }
 

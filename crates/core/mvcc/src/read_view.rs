@@ -33,6 +33,12 @@ impl KvReader {
         KvReader { shared, backend }
     }
 
+    /// Returns how many blocks of the key index were split since it was loaded. Tests check their coverage with it.
+    #[must_use]
+    pub fn index_splits(&self) -> u64 {
+        self.shared.index.read().splits
+    }
+
     /// Opens the store in a file that is not being written, for tools.
     ///
     /// # Errors

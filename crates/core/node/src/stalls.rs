@@ -70,7 +70,9 @@ impl Stalls {
         self.apply_halt.tick((applied < due).then_some(applied));
         self.quorum.tick((raft.committed() < raft.last_index()).then_some(raft.committed().0));
         self.commit.tick(self.running_commit);
-        self.log_read.tick((self.reads_ended < self.reads_begun).then_some(self.reads_ended));
+        let is_reading =
+            self.reads_ended < self.reads_begun && !raft.has_mutation(raft::Mutation::HungLogReadIgnored);
+        self.log_read.tick(is_reading.then_some(self.reads_ended));
     }
 
     /// Returns the number of ticks for which the stage has been busy with the same work.

@@ -47,6 +47,8 @@ pub enum Mutation {
     ElectionTimerRuns,
     /// Each short stall moves the leadership.
     PauseIgnored,
+    /// A read of the WAL that hangs does not count as a stall.
+    HungLogReadIgnored,
     /// A member that cannot serve never says so.
     SicknessUnreported,
     /// A member tells others that it serves without having checked it.

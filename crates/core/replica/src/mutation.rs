@@ -27,6 +27,10 @@ pub enum Mutation {
     RepeatedAfterSnapshot,
     /// A proposal is repeated although its leader does not bind proposals.
     UnboundProposalRepeated,
+    /// A read of the WAL that hangs does not count as a stall.
+    HungLogReadIgnored,
+    /// A new stream to a peer copies the proposals that wait for an old one.
+    ProposalsCopiedToNewStream,
     /// A member that cannot serve never says so.
     SicknessUnreported,
     /// A member tells others that it serves without having checked it.
@@ -212,6 +216,8 @@ impl Mutation {
         Mutation::RevokedLeaseRenewed,
         Mutation::UnappliedLeaseNotFound,
         Mutation::StalledLeaderStays,
+        Mutation::HungLogReadIgnored,
+        Mutation::ProposalsCopiedToNewStream,
         Mutation::BacklogUnbounded,
         Mutation::FalseEvidenceTrusted,
         Mutation::CatchUpSkipsRevision,

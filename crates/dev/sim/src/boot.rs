@@ -34,6 +34,8 @@ pub(crate) struct Identity {
     pub initial_members: u64,
     /// The member runs with `--unsafe-no-fsync`: acknowledged writes survive a process exit, but not a power loss.
     pub no_fsync: bool,
+    /// The feature gate `LeaseCheckpoint`, which is equal on all members.
+    pub has_lease_checkpoints: bool,
 }
 
 /// Describes the state of a member after its start.

@@ -35,6 +35,8 @@ pub(crate) struct Ledger {
     pub replies: u64,
     /// Leader of each term.
     leader_by_term: BTreeMap<Term, u64>,
+    /// Whether a leader has resigned only because it was slow. Further such handovers then pause.
+    pub has_precaution: bool,
     /// Hashes of the key space found on members, by revision and compact revision.
     hashes: BTreeMap<(i64, i64), u32>,
     /// Checks the guarantees of leases, and holds the simulated time.
@@ -65,6 +67,7 @@ impl Ledger {
             acknowledged: 0,
             replies: 0,
             leader_by_term: BTreeMap::new(),
+            has_precaution: false,
             hashes: BTreeMap::new(),
             leases: LeaseChecker::default(),
             canceled: BTreeSet::new(),
@@ -91,6 +94,10 @@ impl Ledger {
     /// Returns the number of committed entries.
     pub fn committed_count(&self) -> u64 {
         self.committed.len() as u64
+    }
+
+    pub fn is_committed(&self, request: &bytes::Bytes) -> bool {
+        self.requests.contains(request)
     }
 
     /// Returns the expected state after all committed entries.

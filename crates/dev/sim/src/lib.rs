@@ -10,8 +10,10 @@
 //!   the process must exit; disks that fill, also by overwriting; syncs and writes that are slow or hang, for each file
 //!   by itself.
 //! - *Process:* killed between two steps, stopped gracefully, paused for seconds.
-//! - *Network:* lost, delayed, reordered and duplicated messages (except proposals, because a stream between members
-//!   never duplicates them); partitions in one or both directions; links that lose only large messages; lost snapshots.
+//! - *Connections:* each message but a snapshot passes the server's [`link::Link`]. Its streams stall, break and are
+//!   opened twice, and their two ends learn of that at different times. Requests that have failed may arrive late.
+//! - *Network:* partitions in one or both directions; links that lose only large messages; lost snapshots. Messages that
+//!   leave a connection are also lost, delayed, reordered and duplicated (except proposals), which Raft must tolerate.
 //! - *Time:* ticks of uneven length, different on every member, and clocks that jump ahead or stand still.
 //! - *Membership:* learners are added and promoted; voters are removed, or replaced after losing their disk.
 //! - *Overload:* in some processes, the limits of write buffers, of messages in flight and of unapplied entries are so
@@ -21,6 +23,8 @@
 //!   changed copies, and power losses during the repair; changed values that snapshots spread while members are replaced.
 //! - *Betrayal*, with [`Cluster::with_betrayal`]: lost writes of pages, holes in the log, and directories that come back
 //!   empty or older.
+//!
+//! Members have the server's defaults at a smaller scale, and other flags in a minority of starts (`process/settings.rs`).
 //!
 //! # Not simulated
 //! | code | reason | tests |
@@ -58,7 +62,6 @@ mod failure;
 mod faults;
 mod lease_checker;
 mod ledger;
-mod links;
 mod log_model;
 mod model;
 mod process;
@@ -70,7 +73,6 @@ mod workload;
 
 pub use cluster::{Cluster, Summary};
 pub use failure::Failure;
-pub use links::Links;
 pub use replica::Mutation;
 pub use simulation::{Report, Simulation};
 pub use steady::Steady;

@@ -1,4 +1,4 @@
-//! Random client requests. They use few keys and leases, so that requests often conflict.
+//! Random client requests. Most use few keys and leases, so that requests often conflict.
 
 use bytes::Bytes;
 use prost::Message;
@@ -12,13 +12,31 @@ use crate::rng::Rng;
 
 const KEYS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
 const LEASES: i64 = 4;
+/// Number of further keys with [`Keys::Many`]. A block of the key index holds 128.
+const MANY_KEYS: u64 = 250;
+
+/// The keys that a run writes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Keys {
+    Few,
+    /// Enough to split blocks of the key index. Such runs are slower.
+    Many,
+}
+
+impl Keys {
+    pub fn of_seed(seed: u64) -> Keys {
+        if seed % 15 == 2 { Keys::Many } else { Keys::Few }
+    }
+}
 
 /// Returns a random request, encoded as the server proposes it. `revision` is close to the current revision of the
 /// store; leases get a TTL below `ttl_max` seconds.
-pub(crate) fn request(rng: &mut Rng, id: u64, revision: i64, ttl_max: u64) -> Bytes {
+pub(crate) fn request(rng: &mut Rng, keys: Keys, id: u64, revision: i64, ttl_max: u64) -> Bytes {
     let header = Some(pb::RequestHeader { id, ..Default::default() });
     let mut r = pb::InternalRaftRequest { header, ..Default::default() };
     match rng.below(41) {
+        0..=9 if keys == Keys::Many => r.txn = Some(put_many(rng)),
+        16..=18 if keys == Keys::Many => r.delete_range = Some(delete_many(rng)),
         0..=15 => r.put = Some(put(rng, id)),
         16..=20 => r.delete_range = Some(delete(rng)),
         21..=27 => r.txn = Some(txn(rng, id)),
@@ -73,6 +91,28 @@ fn put(rng: &mut Rng, id: u64) -> pb::PutRequest {
 fn delete(rng: &mut Rng) -> pb::DeleteRangeRequest {
     let range_end = if rng.once_in(3) { "d".into() } else { Bytes::new() };
     pb::DeleteRangeRequest { key: key(rng), range_end, prev_kv: false }
+}
+
+fn numbered_key(number: u64) -> Bytes {
+    format!("d/{number:03}").into()
+}
+
+/// Returns a transaction that puts every second or third numbered key, so that new keys fall between existing ones.
+fn put_many(rng: &mut Rng) -> pb::TxnRequest {
+    let lease = if rng.once_in(4) { lease(rng) } else { 0 };
+    let stride = 2 + rng.below(2);
+    let puts = (rng.below(stride)..MANY_KEYS).step_by(stride as usize).map(|number| {
+        let put = pb::PutRequest { key: numbered_key(number), lease, ..Default::default() };
+        pb::RequestOp { request: Some(Op::RequestPut(put)) }
+    });
+    pb::TxnRequest { success: puts.collect(), ..Default::default() }
+}
+
+/// Returns a delete that can span blocks of the key index, which a compaction then merges or removes.
+fn delete_many(rng: &mut Rng) -> pb::DeleteRangeRequest {
+    let first = rng.below(MANY_KEYS / 2);
+    let end = first + rng.below(MANY_KEYS);
+    pb::DeleteRangeRequest { key: numbered_key(first), range_end: numbered_key(end), prev_kv: false }
 }
 
 /// Returns a transaction with one compare. Each branch puts some keys and deletes others.

@@ -48,6 +48,10 @@ fn covers_all_events(sum: &Summary) -> bool {
         && sum.alarms_cleared > 3
         && sum.restores > 0
         && sum.log_reads > 20
+        && sum.index_splits > 1
+        && sum.extended_compaction_turns > 20
+        && sum.stream_faults > 100
+        && sum.writes_after_recovery > 50
         && sum.leases_expired > 0
         && sum.forced_clusters > 5
 }

@@ -200,3 +200,8 @@ fn repetition_after_snapshot_is_detected() {
 fn repetition_of_unbound_proposal_is_detected() {
     assert_detected_as(Mutation::UnboundProposalRepeated, "applied twice");
 }
+
+#[test]
+fn proposal_that_a_new_stream_copies_is_detected() {
+    assert_detected_as(Mutation::ProposalsCopiedToNewStream, "applied twice");
+}

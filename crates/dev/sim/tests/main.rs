@@ -7,9 +7,6 @@ mod cluster_mutations;
 mod damage;
 #[cfg(feature = "mutations")]
 mod damage_mutations;
-mod links;
-#[cfg(feature = "mutations")]
-mod links_mutations;
 #[cfg(feature = "mutations")]
 mod sick_mutations;
 mod single_member;

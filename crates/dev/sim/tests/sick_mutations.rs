@@ -25,6 +25,11 @@ fn hung_leader_that_stays_is_detected() {
 }
 
 #[test]
+fn leader_that_ignores_a_hung_read_of_its_log_is_detected() {
+    assert_detected_as(Mutation::HungLogReadIgnored, "the healthy member");
+}
+
+#[test]
 fn unbounded_backlog_is_detected() {
     assert_detected_as(Mutation::BacklogUnbounded, "bytes of entries in memory");
 }

@@ -2,13 +2,12 @@
 //! for some time. `--mutation NAME` injects a bug (see `Mutation`). `--damage` flips bits in databases.
 //! `--backup` writes and restores a continuous backup. `--sick` checks that a healthy majority serves its clients.
 //! `--betray` lets disks lose synced data. `--minutes` without one of these four takes turns among them.
-//! With `--minutes`, each seed also runs the simulation of links.
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "only developers use this program")]
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use sim::{Cluster, Links, Mutation, Summary};
+use sim::{Cluster, Mutation, Summary};
 
 const USAGE: &str = "usage: sim (--seed N [--count N] | --minutes N) [--damage] [--backup] [--sick] [--betray] [--mutation NAME]";
 
@@ -74,14 +73,6 @@ fn main() -> ExitCode {
                 }
                 return ExitCode::FAILURE;
             }
-        }
-        if args.minutes.is_some()
-            && let Err(what) = Links::new(seed, |_| {}).and_then(Links::execute)
-        {
-            println!(
-                "the simulation of links has failed: {what}\nrepeat it with: sim --seed {seed} --minutes 1"
-            );
-            return ExitCode::FAILURE;
         }
         runs += 1;
         if reported.elapsed() >= PROGRESS_INTERVAL {

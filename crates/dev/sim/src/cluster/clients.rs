@@ -42,6 +42,7 @@ pub(super) enum Request {
 
 /// All clients and the history of what they observed.
 pub(super) struct Clients {
+    keys: workload::Keys,
     waiting: Vec<Option<PendingRequest>>,
     pub next_id: u64,
     time: u64,
@@ -57,8 +58,9 @@ pub(super) struct Clients {
 }
 
 impl Clients {
-    pub fn new() -> Clients {
+    pub fn new(keys: workload::Keys) -> Clients {
         Clients {
+            keys,
             waiting: (0..CLIENTS).map(|_| None).collect(),
             next_id: 0,
             time: 0,
@@ -101,7 +103,7 @@ impl Clients {
         }
         let id = self.id();
         let (register, request) = if rng.once_in(3) {
-            (None, Request::Propose(workload::request(rng, id, revision, TTL_MAX_S)))
+            (None, Request::Propose(workload::request(rng, self.keys, id, revision, TTL_MAX_S)))
         } else {
             let key = rng.below(REGISTERS.len() as u64) as usize;
             let (op, request) = self.register_request(id, key, rng);

@@ -19,11 +19,12 @@ impl World {
     /// Stops all faults, checks that the cluster converges, and returns the statistics of the run.
     pub fn settle(&mut self, has_sick_minority: bool) -> Result<Summary, String> {
         self.stop_faults();
-        if self.converge("after the faults", |_| true)? {
+        if self.converge("after the faults", |_| true)? && self.check_links_recover()? {
             if has_sick_minority {
                 self.run_with_sick_minority()?;
                 self.stop_faults();
                 self.converge("after a minority was sick", |_| true)?;
+                self.check_links_recover()?;
             }
             self.check_members_equal()?;
             self.advance_time(LEASE_EXPIRY_MS);
@@ -43,7 +44,8 @@ impl World {
     fn stop_faults(&mut self) {
         self.trace(0, || "=== faults stop".into());
         self.faults_enabled = false;
-        self.network.stop_faults();
+        self.network.stop_faults(self.now_ms());
+        self.transport.stop_faults(self.now_ms());
         let ids: Vec<u64> = self.members.keys().copied().collect();
         for id in ids {
             let must_restart = self.members.get(&id).is_some_and(|m| m.has_disk_fault || m.process.is_none());
@@ -58,7 +60,7 @@ impl World {
 
     /// Runs until a probe was answered, all members have applied all committed entries, watchers have received all
     /// events, and `is_done` returns true. Returns false if the cluster has lost its quorum for good.
-    fn converge(&mut self, when: &str, is_done: fn(&World) -> bool) -> Result<bool, String> {
+    pub fn converge(&mut self, when: &str, is_done: impl Fn(&World) -> bool) -> Result<bool, String> {
         self.probe = None;
         let mut next_probe_ms = self.now_ms();
         for _ in 0..ROUNDS_MAX {
@@ -149,7 +151,7 @@ impl World {
     }
 
     /// Returns the members that must converge.
-    fn remaining_members(&self) -> Vec<u64> {
+    pub fn remaining_members(&self) -> Vec<u64> {
         let members = &self.ledger.latest_model().members;
         let stays = |id: &&u64| self.members.get(id).is_none_or(|member| member.departure.is_none());
         members.keys().filter(stays).copied().collect()

@@ -12,12 +12,16 @@ mod evidence;
 mod faults;
 mod full_disk;
 mod integrity;
+mod link_recovery;
 mod locks;
 mod member;
 mod membership;
+mod messages;
 mod network;
 mod quota;
 mod sick_minority;
+mod transport;
+mod wire;
 mod world;
 
 use crate::Mutation;
@@ -49,6 +53,10 @@ pub struct Summary {
     pub other_exits: u64,
     /// Network partitions.
     pub partitions: u64,
+    /// Streams between members that were stalled, broken or opened twice.
+    pub stream_faults: u64,
+    /// Writes that were committed at the first attempt after the links had recovered.
+    pub writes_after_recovery: u64,
     /// Times that a file became slow or hung.
     pub delayed_files: u64,
     /// Phases with a healthy majority and a sick minority.
@@ -75,6 +83,12 @@ pub struct Summary {
     pub restores: u64,
     /// Batches of entries that a leader has read from its WAL for a follower.
     pub log_reads: u64,
+    /// Blocks of the key index that were split.
+    pub index_splits: u64,
+    /// Steps after which an overdue compaction kept the apply thread.
+    pub extended_compaction_turns: u64,
+    /// Times that the apply thread returned to entries although a compaction was overdue.
+    pub overdue_compactions: u64,
     /// Times that a comparison confirmed an intact member.
     pub confirmations: u64,
     /// Times that a comparison found a damaged member.
@@ -223,6 +237,11 @@ impl std::ops::AddAssign for Summary {
         self.snapshots += other.snapshots;
         self.restores += other.restores;
         self.log_reads += other.log_reads;
+        self.stream_faults += other.stream_faults;
+        self.writes_after_recovery += other.writes_after_recovery;
+        self.index_splits += other.index_splits;
+        self.extended_compaction_turns += other.extended_compaction_turns;
+        self.overdue_compactions += other.overdue_compactions;
         self.confirmations += other.confirmations;
         self.found_by_comparison += other.found_by_comparison;
         self.found_by_error += other.found_by_error;

@@ -10,6 +10,8 @@ use crate::rng::Rng;
 
 /// Size of the entries from which a message is large.
 const LARGE_BYTES: usize = 1200;
+/// Round trip of a probe on a rerouted link.
+const DETOUR_MS: u64 = 200;
 
 /// A message in flight.
 #[derive(Clone)]
@@ -36,6 +38,8 @@ pub(super) struct Network {
     in_flight: Vec<Envelope>,
     cut: BTreeSet<(u64, u64)>,
     pub loses_large: BTreeSet<(u64, u64)>,
+    /// Links that have stopped losing large messages because they take a slower route.
+    rerouted: BTreeSet<(u64, u64)>,
     pub conditions: Conditions,
 }
 
@@ -50,7 +54,8 @@ impl Network {
     }
 
     /// Stops all faults.
-    pub fn stop_faults(&mut self) {
+    pub fn stop_faults(&mut self, now_ms: u64) {
+        self.in_flight.iter_mut().for_each(|envelope| envelope.due_ms = envelope.due_ms.min(now_ms));
         self.conditions = Conditions { lose_one_in: 0, duplicate_one_in: 0, delay_ms: 2 };
         self.reconnect();
     }
@@ -78,7 +83,7 @@ impl Network {
     /// Ends the partition.
     pub fn reconnect(&mut self) -> String {
         self.cut.clear();
-        self.loses_large.clear();
+        self.rerouted.append(&mut self.loses_large);
         "partition ends".into()
     }
 
@@ -88,23 +93,36 @@ impl Network {
 
     pub fn lose_large(&mut self, from: u64, to: u64) {
         self.loses_large.insert((from, to));
+        self.rerouted.remove(&(from, to));
     }
 
     pub fn is_cut(&self, from: u64, to: u64) -> bool {
         self.cut.contains(&(from, to))
     }
 
+    /// Returns the time that a small probe takes.
+    pub fn round_trip_ms(&self, from: u64, to: u64) -> u64 {
+        if self.rerouted.contains(&(from, to)) { DETOUR_MS } else { self.conditions.delay_ms }
+    }
+
+    /// Returns whether a message is too large for its link.
+    pub fn blocks(&self, message: &Message) -> bool {
+        let bytes = || message.entries.iter().map(raft::Entry::size).sum::<usize>();
+        self.loses_large.contains(&(message.from.0, message.to.0))
+            && (message.kind == MessageKind::Snap || bytes() > LARGE_BYTES)
+    }
+
+    /// Draws whether a message or a response is lost.
+    pub fn loses(&self, rng: &mut Rng) -> bool {
+        self.conditions.lose_one_in > 0 && rng.once_in(self.conditions.lose_one_in)
+    }
+
     /// Sends a message. Returns false if it is lost.
     pub fn send(&mut self, message: Message, db: Option<Bytes>, now_ms: u64, rng: &mut Rng) -> bool {
-        let Conditions { lose_one_in, duplicate_one_in, delay_ms } = self.conditions;
-        if lose_one_in > 0 && rng.once_in(lose_one_in) {
+        if self.loses(rng) || self.blocks(&message) {
             return false;
         }
-        let is_large =
-            db.is_some() || message.entries.iter().map(raft::Entry::size).sum::<usize>() > LARGE_BYTES;
-        if is_large && self.loses_large.contains(&(message.from.0, message.to.0)) {
-            return false;
-        }
+        let Conditions { duplicate_one_in, delay_ms, .. } = self.conditions;
         let slowdown = if rng.once_in(10) { 4 } else { 1 };
         let envelope = Envelope { due_ms: now_ms + rng.below(1 + slowdown * delay_ms), message, db };
         // Proposals travel on a stream, which never duplicates messages. A duplicated proposal would be executed twice.

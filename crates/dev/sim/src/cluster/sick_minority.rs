@@ -8,8 +8,8 @@ use history::liveness::{self, Period};
 use proto::etcdserverpb as pb;
 use raft::{Index, Role};
 
-use super::world::World;
-use crate::process::{BACKLOG_BYTES_MAX, File};
+use super::world::{TICK_MS, World};
+use crate::process::{BACKLOG_BYTES_MAX, ELECTION_TICKS, File};
 
 const PHASE_MS: u64 = 24_000;
 const ROUND_MS: u64 = 20;
@@ -21,6 +21,12 @@ const GRACE_MS: u64 = 10_000;
 const VALUE_BYTES: usize = 2000;
 /// Time between two restarts of a proxy.
 const PROXY_MS: u64 = 1000;
+/// Time after which a read of the WAL makes its leader slow.
+const SLOW_READ_MS: u64 = 10 * ELECTION_TICKS as u64 * TICK_MS;
+/// Time for a handover, and for a follower to catch up with the new leader.
+const HANDOVER_MS: u64 = 2000;
+/// Downtime after which the next entry of a follower has left the leader's memory.
+const ABSENCE_MS: u64 = 1500;
 
 impl World {
     /// Runs the phase in a cluster that has converged.
@@ -48,6 +54,9 @@ impl World {
         }
         if self.rng.once_in(6) {
             return self.cut_one_link(&healthy, leader);
+        }
+        if self.rng.once_in(6) {
+            return self.hang_log_reads(&healthy, leader);
         }
         let voters = healthy.clone();
         while healthy.len() > quorum {
@@ -103,14 +112,40 @@ impl World {
         Ok(())
     }
 
-    /// Returns whether the next entry of a follower has left the memory of a sick leader. Until it gets that entry or a
-    /// snapshot, the follower is truly behind. The requests of its clients are checked all the same.
+    /// Returns whether a follower waits for a read of the WAL of a sick leader that may still lead. The follower is then
+    /// truly behind. The requests of its clients are checked all the same.
     fn waits_for_sick_disk(&self, (follower, leader): (u64, u64), healthy: &[u64]) -> bool {
         let process = self.members.get(&leader).and_then(|member| member.process.as_ref());
-        process.filter(|_| !healthy.contains(&leader)).is_some_and(|process| {
-            let raft = process.node().raft();
-            raft.matched(raft::MemberId(follower)).is_some_and(|matched| matched.next() < raft.first_index())
-        })
+        let Some(process) = process.filter(|_| !healthy.contains(&leader)) else { return false };
+        let Some(since_ms) = process.pending_log_reads.get(&follower) else { return false };
+
+        let raft = process.node().raft();
+        let has_left_memory =
+            raft.matched(raft::MemberId(follower)).is_some_and(|matched| matched.next() < raft.first_index());
+        has_left_memory && self.now_ms() < since_ms + self.log_read_ms_max()
+    }
+
+    /// Returns for how long a follower may wait for one read. After a precaution, a leader stays until it is stuck.
+    fn log_read_ms_max(&self) -> u64 {
+        let factor = if self.ledger.has_precaution { node::LASTING_TIMEOUTS.into() } else { 1 };
+        factor * SLOW_READ_MS + HANDOVER_MS
+    }
+
+    /// Lets a follower return to a leader that cannot read its WAL. The follower must catch up in another way.
+    fn hang_log_reads(&mut self, voters: &[u64], leader: u64) -> Result<(), String> {
+        let healthy: Vec<u64> = voters.iter().copied().filter(|id| *id != leader).collect();
+        let follower = *self.rng.pick(&healthy);
+        self.trace(follower, || "is cut off from the leader for a while".into());
+        self.network.cut_link(leader, follower);
+        self.serve_clients(&[leader], ABSENCE_MS)?;
+
+        let due = Index(self.ledger.committed_count());
+        self.delay(leader, File::Snapshots, PHASE_MS, PHASE_MS);
+        // The stalled streams would otherwise deliver the missing entries.
+        self.transport.break_streams(leader, follower);
+        self.network.reconnect();
+        self.serve_clients(&healthy, self.log_read_ms_max() + PROXY_MS)?;
+        self.check_sickness(voters, &healthy, due)
     }
 
     /// Cuts the link between the leader and one follower. Both have clients, and the other voters must serve theirs.

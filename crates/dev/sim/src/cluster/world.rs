@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use node::{Input, Role};
-use raft::{Index, MemberId, MessageKind};
+use raft::{Index, MemberId};
 use replica::Classify as _;
 
 use super::Summary;
@@ -13,34 +13,30 @@ use super::damage::Damage;
 use super::evidence::Report;
 use super::locks::Locks;
 use super::member::{Departure, Member};
-use super::network::{Envelope, Network};
+use super::messages::Transfer;
+use super::network::Network;
 use super::quota::NoSpace;
+use super::transport::Transport;
 use crate::Mutation;
 use crate::boot::{self, Identity};
 use crate::ledger::Ledger;
-use crate::process::{Action, Env, Halt, Outgoing, Process, Reply};
+use crate::process::{Action, Env, Halt, Process, Reply};
 use crate::rng::Rng;
 use crate::watchers::Watchers;
+use crate::workload::Keys;
 
-/// Time after which a snapshot that did not arrive is reported to its sender.
-const TRANSFER_MS: u64 = 2000;
 /// Average length of a tick.
 pub(super) const TICK_MS: u64 = 100;
-
-/// A snapshot in flight.
-pub(super) struct Transfer {
-    from: u64,
-    to: u64,
-    until_ms: u64,
-}
 
 pub(super) struct World {
     pub mutation: Option<Mutation>,
     pub rng: Rng,
     pub initial_members: u64,
+    has_lease_checkpoints: bool,
     pub no_space: NoSpace,
     pub members: BTreeMap<u64, Member>,
     pub network: Network,
+    pub transport: Transport,
     pub clients: Clients,
     pub locks: Locks,
     pub ledger: Ledger,
@@ -66,13 +62,15 @@ impl World {
     pub fn new(seed: u64, mutation: Option<Mutation>, traced: bool) -> Result<World, String> {
         let mut rng = Rng::new(seed);
         let initial_members = *rng.pick(&[3, 3, 3, 2, 4, 5, 1]);
+        let has_lease_checkpoints = rng.once_in(3);
         let member = |id| {
-            let identity = Identity { member: id, initial_members, no_fsync: false };
+            let identity = Identity { member: id, initial_members, no_fsync: false, has_lease_checkpoints };
             (id, Member::new(identity, seed.wrapping_mul(31) ^ id, 0))
         };
         Ok(World {
             mutation,
             initial_members,
+            has_lease_checkpoints,
             members: (1..=initial_members).map(member).collect(),
             no_space: match seed % 8 {
                 3 => NoSpace::Filled,
@@ -80,7 +78,8 @@ impl World {
                 _ => NoSpace::Never,
             },
             network: Network::default(),
-            clients: Clients::new(),
+            transport: Transport::new(mutation),
+            clients: Clients::new(Keys::of_seed(seed)),
             locks: Locks::default(),
             ledger: Ledger::new()?,
             watchers: Watchers::new(),
@@ -123,12 +122,16 @@ impl World {
     pub fn run_with_faults(&mut self, steps: u64) -> Result<(), String> {
         // Average number of steps between two faults. Some runs have faults all the time, others hardly any.
         let fault_interval = *self.rng.pick(&[100, 300, 1000, 1000, 3000]);
+        let stream_fault_interval = *self.rng.pick(&[200, 1000, 10_000, 10_000]);
         for step in 0..steps {
             let ms = self.rng.below(3);
             self.advance_time(ms);
             self.run_timers()?;
             if self.rng.once_in(fault_interval) {
                 self.inject_fault()?;
+            }
+            if self.rng.once_in(stream_fault_interval) {
+                self.inject_stream_fault();
             }
             match self.rng.below(100) {
                 0..=37 => self.deliver(),
@@ -167,15 +170,8 @@ impl World {
         self.deliver_reports();
         self.step_damage()?;
         self.step_backup()?;
-        self.transfers.retain(|transfer| {
-            if transfer.until_ms > now_ms {
-                return true;
-            }
-            if let Some(process) = self.members.get_mut(&transfer.from).and_then(|m| m.process.as_mut()) {
-                process.input(Input::SnapshotSent { peer: MemberId(transfer.to), ok: false });
-            }
-            false
-        });
+        self.expire_transfers();
+        self.step_transport();
         Ok(())
     }
 
@@ -213,6 +209,7 @@ impl World {
                 .map_err(with_member)?,
         );
         member.process.iter_mut().for_each(|process| process.is_damaged = is_damaged);
+        self.transport.start(id);
         Ok(())
     }
 
@@ -310,86 +307,6 @@ impl World {
         Ok(())
     }
 
-    fn send(&mut self, from: u64, outgoing: Outgoing) {
-        let now_ms = self.now_ms();
-        match outgoing {
-            Outgoing::Message(message) => {
-                if !self.network.send(message.clone(), None, now_ms, &mut self.rng) {
-                    self.maybe_report_lost(message.from.0, message.to.0);
-                }
-            }
-            Outgoing::Snapshot(message, db) => {
-                let to = message.to.0;
-                let index = message.snapshot.as_ref().map(|snapshot| snapshot.index).unwrap_or_default();
-                self.trace(from, || format!("sends m{to} a snapshot at {index}"));
-                self.transfers.push(Transfer { from, to, until_ms: now_ms + TRANSFER_MS });
-                self.network.send(message, Some(db), now_ms, &mut self.rng);
-            }
-            Outgoing::LinkCheck(to) => {
-                let process = self.members.get_mut(&from).and_then(|member| member.process.as_mut());
-                let is_cut = self.network.is_cut(from, to) || self.network.is_cut(to, from);
-                let loses_large = !is_cut && self.network.loses_large.contains(&(from, to));
-                if let Some(process) = process {
-                    process.input(Input::LinkChecked { peer: MemberId(to), loses_large });
-                }
-            }
-            Outgoing::Received { from: sender, ok } => {
-                let is_received = |t: &Transfer| (t.from, t.to) == (sender, from);
-                let Some(at) = self.transfers.iter().position(is_received) else { return };
-                if self.network.is_cut(from, sender) {
-                    return;
-                }
-                self.transfers.remove(at);
-                if let Some(process) = self.members.get_mut(&sender).and_then(|m| m.process.as_mut()) {
-                    process.input(Input::SnapshotSent { peer: MemberId(from), ok });
-                }
-            }
-        }
-    }
-
-    /// Sometimes reports a lost message to its sender, as a transport does.
-    fn maybe_report_lost(&mut self, from: u64, to: u64) {
-        if self.rng.once_in(3)
-            && let Some(process) = self.members.get_mut(&from).and_then(|m| m.process.as_mut())
-        {
-            process.input(Input::Unreachable { peer: MemberId(to) });
-        }
-    }
-
-    /// Delivers a message that is due.
-    pub fn deliver(&mut self) {
-        let Some(envelope) = self.network.take(self.now_ms(), &mut self.rng) else { return };
-        let Envelope { message, db, .. } = envelope;
-        let (from, to) = (message.from.0, message.to.0);
-        if self.network.is_cut(from, to) {
-            return self.maybe_report_lost(from, to);
-        }
-        let Some(process) = self.members.get_mut(&to).and_then(|member| member.process.as_mut()) else {
-            return self.maybe_report_lost(from, to);
-        };
-        if process.store().members().removed.contains(&from) {
-            return;
-        }
-        let is_heartbeat = matches!(message.kind, MessageKind::Heartbeat | MessageKind::HeartbeatResp);
-        let line = format!(
-            "<- m{from} {:?} term {} index {}/{} entries {} commit {}{}",
-            message.kind,
-            message.term,
-            message.index,
-            message.log_term,
-            message.entries.len(),
-            message.commit,
-            if message.reject { " rejected" } else { "" }
-        );
-        match db {
-            Some(db) => process.receive_snapshot(message, db),
-            None => process.input(Input::Message(message)),
-        }
-        if !is_heartbeat {
-            self.trace(to, || line);
-        }
-    }
-
     /// Returns a random member whose process runs.
     pub fn random_running_member(&mut self) -> Option<u64> {
         let runs = |m: &&Member| m.process.is_some();
@@ -463,7 +380,12 @@ impl World {
         let initial_members = self.initial_members;
         for added in self.ledger.latest_model().members.keys() {
             if !self.members.contains_key(added) {
-                let identity = Identity { member: *added, initial_members, no_fsync: false };
+                let identity = Identity {
+                    member: *added,
+                    initial_members,
+                    no_fsync: false,
+                    has_lease_checkpoints: self.has_lease_checkpoints,
+                };
                 self.members.insert(*added, Member::new(identity, self.rng.next(), starts_ms));
             }
         }
@@ -483,6 +405,7 @@ impl World {
 
     /// Ends a process that will not restart.
     pub fn remove_process(&mut self, id: u64, reason: Departure) {
+        self.close_connections(id);
         self.watchers.disconnect_all(id);
         if let Some(member) = self.members.get_mut(&id) {
             member.departure = Some(reason);
@@ -535,6 +458,7 @@ impl World {
 
     /// Ends the process and schedules its restart.
     pub fn end_process(&mut self, id: u64) {
+        self.close_connections(id);
         self.damage.iter_mut().for_each(|damage| damage.process_ended(id));
         self.backup.iter_mut().for_each(|backup| backup.process_ended(id));
         self.watchers.disconnect_all(id);
@@ -545,6 +469,9 @@ impl World {
                 self.summary.snapshots += process.snapshots_saved;
                 self.summary.restores += process.restores;
                 self.summary.log_reads += process.log_reads;
+                self.summary.index_splits += process.store().reader().kv().index_splits();
+                self.summary.extended_compaction_turns += process.compactor.extended_turns;
+                self.summary.overdue_compactions += process.compactor.overdue_turns;
                 self.summary.early_elections += process.early_elections;
             }
             member.starts_ms = starts_ms;

@@ -3,9 +3,7 @@
 use mvcc::watch::StreamId;
 use node::Input;
 use raft::Index;
-use replica::{
-    ApplyJob, ApplyResponse, ApplyResult, Compaction, ControlJob, EntryBatch, FileJob, LeaseUpdate,
-};
+use replica::{ApplyJob, ApplyResponse, ApplyResult, ControlJob, EntryBatch, FileJob, LeaseUpdate};
 use store::Response;
 
 use super::{ActionResult, Env, Halt, Outgoing, Process, Reply, exit_with_context};
@@ -25,7 +23,12 @@ pub(super) struct Client {
 }
 
 impl Process {
-    /// Processes some of the queued jobs.
+    pub(super) fn can_apply(&self) -> bool {
+        !self.compactor.has_turn
+            && self.to_apply.front().is_some_and(|job| self.applier.sync_before(job).is_none())
+    }
+
+    /// A round of the apply thread: processes some of the queued jobs.
     pub(super) fn apply(&mut self, env: &mut Env<'_>) -> ActionResult {
         let count = (1 + env.rng.below(JOBS_MAX as u64) as usize).min(self.to_apply.len());
         let jobs = self.to_apply.drain(..count).collect();
@@ -35,7 +38,10 @@ impl Process {
         {
             batch.decode();
         }
-        self.apply_jobs(jobs, env)
+        let before = self.applier.index();
+        let line = self.apply_jobs(jobs, env)?;
+        self.compactor.end_round(self.applier.index().0 - before.0);
+        Ok(line)
     }
 
     /// Processes jobs, then passes on all results. The thread that steps the node may do this, too.
@@ -202,7 +208,9 @@ impl Process {
         let output = self.applier.take_output().map_err(exit_with_context("commit"))?;
         self.to_commit.extend(output.sealed);
         self.is_interval_running |= output.starts_interval;
-        self.is_compaction_scheduled |= output.starts_compaction;
+        if output.starts_compaction {
+            self.compactor.start();
+        }
         self.is_defragmentation_scheduled |= output.starts_defragmentation;
         output.snapshots.into_iter().for_each(|snapshot| self.files.push(FileJob::Save(snapshot)));
         let flushed = self.flushes.drain(..output.flushed).max();
@@ -233,23 +241,6 @@ impl Process {
         }
         self.is_defragmentation_scheduled = self.committer.is_defragmenting();
         Ok("defragment".into())
-    }
-
-    /// A step of a compaction, on the apply thread or in the background.
-    pub(super) fn compact(&mut self, env: &mut Env<'_>) -> ActionResult {
-        if !env.rng.once_in(4)
-            && let Some(read) = self.compaction_reads.pop()
-        {
-            read.run();
-            return Ok("read records for a compaction".into());
-        }
-        let budget = 1 + env.rng.below(12) as usize;
-        let done = self
-            .applier
-            .compact(budget, |read| self.compaction_reads.push(read))
-            .map_err(exit_with_context("compact"))?;
-        self.is_compaction_scheduled = !matches!(done, Compaction::Finished | Compaction::Canceled);
-        Ok(format!("compact {budget} records: {done:?}{}", self.dispatch_buffer()?))
     }
 
     /// The watch thread: distributes the queued events. Watchers get dropped events from the store.

@@ -40,6 +40,7 @@ impl Process {
         let mut queued = Vec::new();
         self.to_node.take(&mut queued);
         if std::mem::take(&mut self.tick_due) {
+            self.consensus.step(Input::DatabaseSize { bytes: self.store().reader().size_bytes() });
             self.consensus.step(Input::Committing {
                 commit: self
                     .to_commit
@@ -167,12 +168,19 @@ impl Process {
                     self.to_log.push_back(job);
                 }
                 Work::Files(job) => {
-                    if let FileJob::HoldForFollowers(hold) = &job {
-                        self.held = hold.first;
+                    match &job {
+                        FileJob::HoldForFollowers(hold) => self.held = hold.first,
+                        FileJob::Read(read) => {
+                            self.pending_log_reads.entry(read.peer.0).or_insert(env.ledger.leases.now_ms);
+                        }
+                        _ => {}
                     }
                     self.files.push(job);
                 }
-                Work::Log { .. } | Work::Resigning(_) | Work::AccessChange(_) | Work::Sickness(_) => {}
+                Work::Resigning(resignation) => {
+                    env.ledger.has_precaution |= resignation.rank == node::Rank::Slow
+                }
+                Work::Log { .. } | Work::AccessChange(_) | Work::Sickness(_) => {}
                 Work::Leadership(state) => {
                     if state.role == Role::Leader {
                         let raft = self.consensus.node().raft();
@@ -231,7 +239,7 @@ impl Process {
                 )));
             }
         }
-        let is_free = self.to_node.is_empty() && self.to_apply.is_empty();
+        let is_free = self.to_node.is_empty() && self.to_apply.is_empty() && !self.compactor.has_turn;
         if inline && self.consensus.may_apply_inline(&mut job, &self.applier, || is_free) {
             self.apply_jobs(vec![job], env)?;
         } else {

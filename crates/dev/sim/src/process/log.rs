@@ -77,6 +77,7 @@ impl Process {
                 }
                 let line = format!("files: {step:?}, removed {:?}", output.removed);
                 if let Some(result) = output.read {
+                    self.pending_log_reads.remove(&result.read.peer.0);
                     self.log_reads +=
                         u64::from(result.entries.as_ref().is_ok_and(|entries| !entries.is_empty()));
                     self.push(result.into());

@@ -2,11 +2,13 @@
 //! take the place of the channels between the threads.
 
 mod apply;
+mod compaction;
 mod consensus;
 mod files;
 mod leases;
 mod log;
 mod reads;
+mod settings;
 pub(crate) mod space;
 mod stop;
 
@@ -20,16 +22,16 @@ use leases::KeepAlive;
 use log::PendingInstall;
 use mvcc::EventBatch;
 use mvcc::watch::WatchHub;
-use node::{Config, Input, Node, Precondition, Proposal};
+use node::{Input, Node, Precondition, Proposal};
 use proto::etcdserverpb as pb;
 use proto::mvccpb::KeyValue;
-use raft::{ConfChange, Index, MemberId, Message, Role};
+use raft::{ConfChange, Index, Message, Role};
 use reads::{Read, Round};
 use replica::{
-    Applier, ApplyJob, ApplyResults, AutoCompaction, BufferLimits, Consensus, ControlJob, EventQueue,
-    FileJob, Inbox, Lessor, LogJob, LogWriter, ReadQueue, RetainedRevisions, Retention, SnapshotFiles,
-    StartedMember,
+    Applier, ApplyJob, ApplyResults, AutoCompaction, Consensus, ControlJob, EventQueue, FileJob, Inbox,
+    Lessor, LogJob, LogWriter, ReadQueue, RetainedRevisions, Retention, SnapshotFiles, StartedMember,
 };
+pub(crate) use settings::{BACKLOG_BYTES_MAX, ELECTION_TICKS};
 use store::lease::ClockOptions;
 use store::{ApplyError, Response, Store};
 
@@ -41,18 +43,6 @@ use crate::log_model::LogModel;
 use crate::rng::Rng;
 use crate::watchers::Watchers;
 
-/// Entries between snapshots.
-const SNAPSHOT_COUNT: u64 = 15;
-/// Applied entries kept in memory for slow followers.
-const CATCH_UP_ENTRIES: u64 = 5;
-/// Number of entries by which the log in memory is compacted at a time.
-const COMPACTION_STEP: u64 = 5;
-/// Ticks for which the log is retained while a snapshot is in flight.
-const HELD_TICKS: u64 = 10;
-/// Election timeout. Short, so that a run has many elections.
-pub(crate) const ELECTION_TICKS: u32 = 5;
-/// Limit on the committed entries that a follower has not applied.
-pub(crate) const BACKLOG_BYTES_MAX: usize = 32 << 10;
 /// Average number of ticks between purges of old files.
 const PURGE_TICKS: u64 = 20;
 /// Time by which a new leader extends every lease.
@@ -185,6 +175,8 @@ pub(crate) struct Process {
     files: SnapshotFiles,
     /// The first entry that the node wants to keep in the WAL.
     held: Option<Index>,
+    /// The followers that wait for a read of the WAL, each with the time of the request.
+    pub pending_log_reads: BTreeMap<u64, u64>,
     pub applier: Applier,
     hub: WatchHub,
     /// Queue of the raft thread.
@@ -207,10 +199,7 @@ pub(crate) struct Process {
     flushes: Vec<Index>,
     /// The commit interval is running. It may end at any step.
     is_interval_running: bool,
-    /// The timer for steps of a compaction is running.
-    is_compaction_scheduled: bool,
-    /// Work for the background threads.
-    compaction_reads: Vec<mvcc::CompactionRead>,
+    pub compactor: compaction::Compactor,
     /// The timer for steps of a defragmentation is running.
     is_defragmentation_scheduled: bool,
     /// Results of the applier that were not passed on yet.
@@ -281,40 +270,11 @@ impl Process {
             (0..started.initial_ticks(ELECTION_TICKS)).map(|_| Input::Tick).collect();
         calls.extend(started.needs_snapshot().then_some(Input::ForceSnapshot));
         let StartedMember { wal, store, restored, .. } = started;
-        let mut config = Config::new(MemberId(identity.member), seed);
-        (config.election_ticks, config.stall_ticks) = (ELECTION_TICKS, ELECTION_TICKS.into());
-        config.snapshot_index = restored.snapshot_index;
-        config.snapshot_count = SNAPSHOT_COUNT;
-        config.catch_up_entries = CATCH_UP_ENTRIES;
-        config.compaction_step = COMPACTION_STEP;
-        (config.held_ticks, config.absent_ticks) = (HELD_TICKS, 2 * HELD_TICKS);
-        config.held_bytes_max = [0, 300, 2000][seed as usize % 3];
-        (config.backlog_bytes_max, config.uncommitted_bytes_max) = (BACKLOG_BYTES_MAX, 2 * BACKLOG_BYTES_MAX);
-        match mutation {
-            Some(Mutation::StalledLeaderStays) => config.stall_ticks = 0,
-            Some(Mutation::BacklogUnbounded) => config.backlog_bytes_max = usize::MAX,
-            Some(Mutation::FalseEvidenceTrusted) => config.distrust_ticks = 0,
-            _ => {}
-        }
-        // Some processes get limits so small that the few clients of a run reach them, as on a server under load.
         let mut rng = Rng::new(seed);
-        if rng.once_in(3) {
-            config.applying_bytes_max = *rng.pick(&[1, 200]);
-        }
-        if rng.once_in(3) {
-            config.message_bytes_max = 200;
-            config.inflight_count_max = 4;
-        }
-        config.ahead_bytes_max = *rng.pick(&[200, BACKLOG_BYTES_MAX, BACKLOG_BYTES_MAX]);
-        config.avoids_leadership = rng.once_in(8);
-        if rng.once_in(4) {
-            config.keeps_missing_entries = true;
-            config.log_bytes_max = Some(4 << 10);
-        }
-        #[cfg(feature = "mutations")]
-        {
-            config.mutation = mutation.and_then(to_raft_mutation);
-        }
+        let limits = settings::buffer_limits(&mut rng);
+        let mut config = settings::node_config(identity.member, seed, limits, &mut rng);
+        config.snapshot_index = restored.snapshot_index;
+        settings::inject(&mut config, mutation);
         #[cfg_attr(not(feature = "mutations"), allow(unused_mut))]
         let mut hub = WatchHub::new(store.revision()).with_bursts();
         #[cfg(feature = "mutations")]
@@ -333,11 +293,6 @@ impl Process {
         let needed = restored.snapshot_index;
         let mut files = SnapshotFiles::new(shared, WAL_DIR.into(), SNAP_DIR.into(), keep, needed);
         files.inject(mutation);
-        let limits = BufferLimits {
-            ops: *rng.pick(&[1, 5, 20, 50]),
-            bytes: *rng.pick(&[1 << 10, 16 << 10]),
-            intervals: [1, 3, 50][seed as usize % 3],
-        };
         let conf_index = Index(store.consistent_index());
         let retain =
             *rng.pick(&[RetainedRevisions::Period(RETAINED_MS), RetainedRevisions::Count(RETAINED_COUNT)]);
@@ -354,11 +309,16 @@ impl Process {
         let is_suspect = applier.database().load_standing().is_ok_and(|own| own.is_suspect());
         calls.extend(is_suspect.then_some(Input::Suspect { is_suspect }));
         let first = applier.take_output().map_err(|error| error.to_string())?;
+        let mut compactor = compaction::Compactor::new(settings::compaction_pace(&mut rng), &mut rng);
+        if first.starts_compaction {
+            compactor.start();
+        }
         let mut to_node = Inbox::new();
         to_node.inject(mutation);
         let mut reads = ReadQueue::new();
         reads.inject(mutation);
-        let options = ClockOptions { checkpoint_ms: Some(CHECKPOINT_MS), ..ClockOptions::default() };
+        let checkpoint_ms = identity.has_lease_checkpoints.then_some(CHECKPOINT_MS);
+        let options = ClockOptions { checkpoint_ms, ..ClockOptions::default() };
         let mut lessor = Lessor::new(options, LEASE_EXTEND_MS);
         lessor.inject(mutation);
         Ok(Process {
@@ -368,6 +328,7 @@ impl Process {
             log,
             files,
             held: None,
+            pending_log_reads: BTreeMap::new(),
             hub,
             to_node,
             tick_due: false,
@@ -380,8 +341,7 @@ impl Process {
             to_commit: first.sealed.into_iter().collect(),
             flushes: Vec::new(),
             is_interval_running: first.starts_interval,
-            is_compaction_scheduled: first.starts_compaction,
-            compaction_reads: Vec::new(),
+            compactor,
             is_defragmentation_scheduled: first.starts_defragmentation,
             results: ApplyResults::default(),
             published: applier.index(),
@@ -479,11 +439,11 @@ impl Process {
             Action::Log => self.can_log(),
             Action::Snap => self.files.next_step().is_some(),
             Action::Receive => self.can_receive(),
-            Action::Apply => self.to_apply.front().is_some_and(|job| self.applier.sync_before(job).is_none()),
+            Action::Apply => self.can_apply(),
             Action::Interval => self.is_interval_running,
             Action::Commit => self.to_commit.front().is_some_and(|buffer| self.is_synced(buffer.index)),
             Action::Defragment => self.is_defragmentation_scheduled,
-            Action::Compact => self.is_compaction_scheduled || !self.compaction_reads.is_empty(),
+            Action::Compact => self.can_compact(),
             Action::Distribute => self.watch_is_woken,
             Action::CatchUp => self.hub.has_lagging(),
             Action::Deliver => watchers.streams().any(|stream| self.hub.outbox_len(stream) > 0),
@@ -616,23 +576,6 @@ impl Process {
             Action::Read => self.serve_reads(env).map_err(Halt::Violation),
             Action::Expire => Ok(self.expire(env)),
         }
-    }
-}
-
-/// Returns the mutation to enable in raft.
-#[cfg(feature = "mutations")]
-fn to_raft_mutation(mutation: Mutation) -> Option<raft::Mutation> {
-    match mutation {
-        Mutation::OldTermCommitted => Some(raft::Mutation::OldTermCommitted),
-        Mutation::ReadBeforeOwnTerm => Some(raft::Mutation::ReadBeforeOwnTerm),
-        Mutation::LostLeaderCountedAsVote => Some(raft::Mutation::LostLeaderCountedAsVote),
-        Mutation::ReceiptCountedAsSync => Some(raft::Mutation::ReceiptCountedAsSync),
-        Mutation::BoundTermIgnored => Some(raft::Mutation::BoundTermIgnored),
-        Mutation::RepeatedAfterSnapshot => Some(raft::Mutation::RepeatedAfterSnapshot),
-        Mutation::UnboundProposalRepeated => Some(raft::Mutation::UnboundProposalRepeated),
-        Mutation::SicknessUnreported => Some(raft::Mutation::SicknessUnreported),
-        Mutation::HealthUnchecked => Some(raft::Mutation::HealthUnchecked),
-        _ => None,
     }
 }
 

@@ -170,7 +170,7 @@ impl Run<'_> {
         let no_fsync = plan.random_faults && plan.mutation.is_none() && plan.seed % 8 == 7;
         Ok(Run {
             plan,
-            identity: Identity { member: MEMBER, initial_members: 1, no_fsync },
+            identity: Identity { member: MEMBER, initial_members: 1, no_fsync, has_lease_checkpoints: false },
             commit_before_force: None,
             rng: Rng::new(plan.seed),
             disk: MemDisk::new(plan.seed),
@@ -367,8 +367,13 @@ impl Run<'_> {
 
     fn propose(&mut self, process: &mut Process) {
         self.requests += 1;
-        let data =
-            workload::request(&mut self.rng, self.requests, self.ledger.latest_model().revision, TTL_MAX_S);
+        let data = workload::request(
+            &mut self.rng,
+            workload::Keys::of_seed(self.plan.seed),
+            self.requests,
+            self.ledger.latest_model().revision,
+            TTL_MAX_S,
+        );
         let id = self.requests;
         self.trace(|| format!("client proposes {id}: {}", workload::describe(&data)));
         process.propose(id, data);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use node::{Config, Input, Node, Output, Proposal, Waiting};
 use raft::{ConfState, Index, MemberId, Message, MessageKind, RestoredState, Term};
 
-pub(crate) struct Member {
+pub(super) struct Member {
     pub node: Node,
     /// Whether it stands for Go etcd: it has no policy, and neither sends nor reads hints.
     pub is_foreign: bool,

@@ -4,7 +4,7 @@
 //! Disks, links and the store are reduced to their delays, which makes such long runs cheap.
 
 mod fault;
-pub(crate) mod member;
+mod member;
 
 use std::collections::{BTreeMap, BTreeSet};
 
