@@ -35,8 +35,8 @@ pub(crate) struct Ledger {
     pub replies: u64,
     /// Leader of each term.
     leader_by_term: BTreeMap<Term, u64>,
-    /// Whether a leader has resigned only because it was slow. Further such handovers then pause.
-    pub has_precaution: bool,
+    /// When a leader first resigned only because it was slow. Further such handovers then pause.
+    pub precaution_ms: Option<u64>,
     /// Hashes of the key space found on members, by revision and compact revision.
     hashes: BTreeMap<(i64, i64), u32>,
     /// Checks the guarantees of leases, and holds the simulated time.
@@ -67,7 +67,7 @@ impl Ledger {
             acknowledged: 0,
             replies: 0,
             leader_by_term: BTreeMap::new(),
-            has_precaution: false,
+            precaution_ms: None,
             hashes: BTreeMap::new(),
             leases: LeaseChecker::default(),
             canceled: BTreeSet::new(),

@@ -48,9 +48,6 @@ fn acknowledged_writes_survive_random_faults() {
 
 #[test]
 fn acknowledged_writes_survive_power_loss_at_every_disk_operation() {
-    if number("BALSA_SEED").is_some() {
-        return;
-    }
     let run = |seed| Simulation::crash_at_every_op(seed, 60).unwrap_or_else(|failure| panic!("{failure}"));
     println!("{:?}", run_seeds(1000, 2, run, |sum| sum.crashes > 100));
 }

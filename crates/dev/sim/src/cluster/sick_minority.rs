@@ -122,12 +122,14 @@ impl World {
         let raft = process.node().raft();
         let has_left_memory =
             raft.matched(raft::MemberId(follower)).is_some_and(|matched| matched.next() < raft.first_index());
-        has_left_memory && self.now_ms() < since_ms + self.log_read_ms_max()
+        has_left_memory && self.now_ms() < since_ms + self.log_read_ms_max(*since_ms)
     }
 
-    /// Returns for how long a follower may wait for one read. After a precaution, a leader stays until it is stuck.
-    fn log_read_ms_max(&self) -> u64 {
-        let factor = if self.ledger.has_precaution { node::LASTING_TIMEOUTS.into() } else { 1 };
+    /// Returns for how long a follower may wait for a read that began at `since_ms`. After an earlier precaution, a
+    /// leader stays until it is stuck.
+    fn log_read_ms_max(&self, since_ms: u64) -> u64 {
+        let is_paused = self.ledger.precaution_ms.is_some_and(|at_ms| at_ms <= since_ms);
+        let factor = if is_paused { node::LASTING_TIMEOUTS.into() } else { 1 };
         factor * SLOW_READ_MS + HANDOVER_MS
     }
 
@@ -144,7 +146,7 @@ impl World {
         // The stalled streams would otherwise deliver the missing entries.
         self.transport.break_streams(leader, follower);
         self.network.reconnect();
-        self.serve_clients(&healthy, self.log_read_ms_max() + PROXY_MS)?;
+        self.serve_clients(&healthy, self.log_read_ms_max(self.now_ms()) + PROXY_MS)?;
         self.check_sickness(voters, &healthy, due)
     }
 

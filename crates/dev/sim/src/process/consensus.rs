@@ -178,7 +178,9 @@ impl Process {
                     self.files.push(job);
                 }
                 Work::Resigning(resignation) => {
-                    env.ledger.has_precaution |= resignation.rank == node::Rank::Slow
+                    if resignation.rank == node::Rank::Slow {
+                        env.ledger.precaution_ms.get_or_insert(env.ledger.leases.now_ms);
+                    }
                 }
                 Work::Log { .. } | Work::AccessChange(_) | Work::Sickness(_) => {}
                 Work::Leadership(state) => {
