@@ -34,7 +34,7 @@ impl BestCopy {
     /// Runs a command, answers its questions, and returns its output.
     pub fn rescue(&self, site: &Site, command: &str) -> Result<String> {
         match site.shell(&format!("echo y | {command}")) {
-            Err(error) if error.to_string().contains("--timeline") => {
+            Err(error) if error.to_string().contains("with --timeline") => {
                 site.shell(&format!("echo y | {command} --timeline={}", self.timeline))
             }
             result => result,

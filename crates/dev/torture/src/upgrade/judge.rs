@@ -83,9 +83,12 @@ impl Step {
 
 /// Reports the leases that have expired, or that a client would have given up after a TTL without a response.
 pub fn lost_leases(record: &Record) -> Option<String> {
+    let end_ms = record.requests.iter().map(|(request, _)| request.called).max();
     let is_lost = |lease: &&Lease| {
         let has_expired = lease.calls.iter().any(|call| call.op == Op::NotFound);
-        has_expired || lease.calls.windows(2).any(|pair| pair[1].returned - pair[0].returned > lease.ttl)
+        let mut times = Vec::from_iter(lease.calls.iter().map(|call| call.returned));
+        times.extend(end_ms.filter(|end_ms| times.last().is_some_and(|last| last < end_ms)));
+        has_expired || times.windows(2).any(|pair| running_ms(record, pair[0]..pair[1]) > lease.ttl)
     };
     let lost = Vec::from_iter(record.leases.values().filter(is_lost));
     let first = lost.first()?;
