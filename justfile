@@ -26,14 +26,14 @@ fix:
     cargo fmt --all
     cargo clippy --workspace --all-targets --fix --allow-dirty
 
+# run all tests but the nightly ones (needs root, and the programs that .ci/run installs)
 test:
-    cargo nextest run --workspace
+    cargo nextest run --workspace --run-ignored all
     cargo test --workspace --doc
 
-# run the randomized tests longer, and the tests that need much memory
+# run the randomized tests longer, the limits on latencies, and the nightly tests (needs etcd 3.7 in ETCD_GO)
 long:
-    cargo test --workspace --test integration budgets:: -- --ignored
-    BALSA_LONG=1 RUST_TEST_THREADS=2 cargo test --workspace --no-fail-fast
+    BALSA_LONG=1 RUST_TEST_THREADS=2 cargo test --workspace --all-targets --no-fail-fast -- --include-ignored
 
 # run the tests of the memory mappings, the only unsafe code, and of the crates without I/O in Miri (needs a nightly
 # toolchain with miri); takes about ten minutes. `audit` is left out, because Miri cannot run the C code of its hash

@@ -62,7 +62,7 @@ fn restart_often() {
         let start = Instant::now();
         while resources() != before {
             let left: Vec<_> = resources().difference(&before).cloned().collect();
-            assert!(start.elapsed() < Duration::from_secs(30), "round {round} has left {left:#?}");
+            assert!(start.elapsed() < cluster::WAIT_MAX, "round {round} has left {left:#?}");
             std::thread::sleep(Duration::from_millis(1));
         }
     }

@@ -155,6 +155,7 @@ async fn fault(endpoints: &[&str], tls: Option<ClientFiles>) -> String {
 }
 
 #[tokio::test]
+#[ignore = "external: openssl"]
 async fn requests_succeed_over_tls_with_and_without_client_certificate() {
     let authority = TestCa::new();
     let (cert_file, key_file) = authority.issue("alice", |_| {});
@@ -170,6 +171,7 @@ async fn requests_succeed_over_tls_with_and_without_client_certificate() {
 }
 
 #[tokio::test]
+#[ignore = "external: openssl"]
 async fn scheme_http_disables_tls_in_spite_of_tls_settings() {
     let authority = TestCa::new();
     let address = format!("http://{}", serve(None).await);
@@ -177,6 +179,7 @@ async fn scheme_http_disables_tls_in_spite_of_tls_settings() {
 }
 
 #[tokio::test]
+#[ignore = "external: openssl"]
 async fn unix_socket_uses_tls_and_its_file_name_is_verified() {
     let authority = TestCa::new();
     let path = authority.dir.path().join("x.sock");
@@ -194,6 +197,7 @@ async fn unix_socket_uses_tls_and_its_file_name_is_verified() {
 }
 
 #[tokio::test]
+#[ignore = "external: openssl"]
 async fn untrusted_server_is_reported_at_once() {
     let (authority, other) = (TestCa::new(), TestCa::new());
     let address = serve(Some(authority.server())).await;
@@ -208,6 +212,7 @@ async fn untrusted_server_is_reported_at_once() {
 }
 
 #[tokio::test]
+#[ignore = "external: openssl"]
 async fn expired_certificate_and_other_host_are_reported_at_once() {
     let authority = TestCa::new();
     let expired = authority.server_with(|params| params.not_after = rcgen::date_time_ymd(2020, 1, 1));
@@ -223,6 +228,7 @@ async fn expired_certificate_and_other_host_are_reported_at_once() {
 }
 
 #[tokio::test]
+#[ignore = "external: openssl"]
 async fn missing_client_certificate_is_reported_at_once() {
     let authority = TestCa::new();
     for max_version in ["TLS1.2", "TLS1.3"] {
@@ -234,6 +240,7 @@ async fn missing_client_certificate_is_reported_at_once() {
 }
 
 #[tokio::test]
+#[ignore = "external: openssl"]
 async fn refused_client_certificate_is_reported_at_once() {
     let (authority, other) = (TestCa::new(), TestCa::new());
     let address = serve(Some(authority.mtls_server())).await;
@@ -245,6 +252,7 @@ async fn refused_client_certificate_is_reported_at_once() {
 }
 
 #[tokio::test]
+#[ignore = "external: openssl"]
 async fn wrong_scheme_is_reported_at_once() {
     let authority = TestCa::new();
     let plain = serve(None).await;
@@ -345,6 +353,7 @@ async fn serve_after_closing(authority: &TestCa, count: usize) -> String {
 }
 
 #[tokio::test]
+#[ignore = "external: openssl"]
 async fn write_is_sent_on_a_new_connection_if_the_first_is_closed_before_the_server_responds() {
     let authority = TestCa::new();
     let closes_once = serve_after_closing(&authority, 1).await;
@@ -354,6 +363,7 @@ async fn write_is_sent_on_a_new_connection_if_the_first_is_closed_before_the_ser
 }
 
 #[tokio::test]
+#[ignore = "external: openssl"]
 async fn other_endpoints_are_tried_before_a_fault_is_reported() {
     let (authority, other) = (TestCa::new(), TestCa::new());
     let good = serve(Some(authority.server())).await;
@@ -368,6 +378,7 @@ async fn other_endpoints_are_tried_before_a_fault_is_reported() {
 }
 
 #[tokio::test]
+#[ignore = "external: openssl"]
 async fn fault_is_reported_after_the_timeout_if_another_endpoint_may_come_back() {
     let (authority, other) = (TestCa::new(), TestCa::new());
     let bad = serve(Some(other.server())).await;
@@ -381,6 +392,7 @@ async fn fault_is_reported_after_the_timeout_if_another_endpoint_may_come_back()
 }
 
 #[tokio::test]
+#[ignore = "external: openssl"]
 async fn client_that_was_connected_retries_until_the_certificate_is_valid_again() {
     let (authority, other) = (TestCa::new(), TestCa::new());
     let (good, bad) = (authority.server(), other.server());

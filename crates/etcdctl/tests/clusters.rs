@@ -49,7 +49,7 @@ fn start_mirror(source: &Cluster, destination: &Cluster, flags: &str) -> Process
 }
 
 fn wait_for(cluster: &Cluster, expected: &str) {
-    let deadline = Instant::now() + Duration::from_secs(30);
+    let deadline = Instant::now() + cluster::WAIT_MAX;
     while content(cluster) != expected {
         assert!(Instant::now() < deadline, "{} instead of {expected}", content(cluster));
         std::thread::sleep(Duration::from_millis(50));
@@ -144,7 +144,7 @@ fn mirror_continues_after_a_compaction_if_only_other_keys_have_changed() {
     wait_for(&destination, "/a/1 x");
     ctl(&source, "put /b/1 x");
     ctl(&source, "put /b/1 y");
-    let (before, deadline) = (watch_responses(&source), Instant::now() + Duration::from_secs(30));
+    let (before, deadline) = (watch_responses(&source), Instant::now() + cluster::WAIT_MAX);
     // The first response may only confirm the watch. The mirror has received the second when the third is sent.
     while watch_responses(&source) < before + 3 {
         assert!(Instant::now() < deadline, "the mirror sends no progress requests");
@@ -229,10 +229,8 @@ fn commands_do_their_work_although_their_output_cannot_be_written() {
 }
 
 #[test]
+#[ignore = "external: script"]
 fn download_of_a_snapshot_shows_its_progress_in_a_terminal_only() {
-    if cluster::skip::is_missing("script", "bsdutils") {
-        return;
-    }
     let dir = tempfile::tempdir().unwrap();
     let cluster = start(&dir.path().join("member"));
     let line = format!(
@@ -321,12 +319,20 @@ fn lock_and_watch_continue_after_a_restart_of_a_member_with_authentication() {
     let endpoints = cluster.endpoints();
     let run = |line: &str| {
         let mut command = process::command(etcdctl());
-        command.args(["--user=root:pw", "--endpoints", &endpoints]).args(line.split(' '));
+        command
+            .args([
+                "--user=root:pw",
+                "--dial-timeout=60s",
+                "--command-timeout=60s",
+                "--endpoints",
+                &endpoints,
+            ])
+            .args(line.split(' '));
         let mut process = Process::spawn(command.stdout(Stdio::piped())).unwrap();
         let lines = BufReader::new(process.child.stdout.take().unwrap()).lines().map(Result::unwrap);
         (process, lines)
     };
-    let (_watch, mut events) = run("watch a");
+    let (_watch, mut events) = run("watch a --rev=1");
     let (first, mut locked) = run("lock --ttl=10 m");
     assert!(locked.next().unwrap().starts_with("m/"), "the first client holds the lock");
     let (mut second, mut locked) = run("lock --ttl=30 m -- echo locked");

@@ -4,8 +4,8 @@
 //!
 //! The commands in `common.txt` are also compared with the etcdctl of the Go etcd that other tests use, usually 3.5.1.
 //!
-//! To verify or update (`ETCDCTL_RECORD=1`) the recording, set the paths of etcd 3.7.1's programs:
-//! `ETCDCTL_GO=… ETCD_GO=… [ETCDCTL_RECORD=1] cargo test -p balsa-etcdctl compare:: -- --ignored`
+//! To verify or update (`ETCDCTL_RECORD=1`) the recording, set the path of etcd 3.7:
+//! `ETCD_GO=… [ETCDCTL_RECORD=1] cargo test -p balsa-etcdctl compare::nightly -- --ignored`
 use std::fs::File;
 use std::net::{SocketAddrV4, TcpStream};
 use std::path::{Path, PathBuf};
@@ -58,7 +58,10 @@ struct Server {
 
 impl Server {
     fn start(etcd: &Path) -> Server {
-        let lock = File::create(std::env::temp_dir().join("etcdctl-compare.lock")).expect("a lock file");
+        // The file may be left from a run of another user.
+        let path = std::env::temp_dir().join("etcdctl-compare.lock");
+        let lock = File::open(&path).or_else(|_| File::create(&path)).expect("a lock file");
+        let _ = lock.set_permissions(std::os::unix::fs::PermissionsExt::from_mode(0o644));
         lock.lock().expect("the lock");
         let dir = tempfile::tempdir().expect("a scratch directory");
         let address: SocketAddrV4 = CLIENT.parse().expect("an address");
@@ -177,8 +180,9 @@ fn output_matches_recording() {
 }
 
 #[test]
+#[ignore = "external: Go etcd"]
 fn common_commands_match_go_etcdctl() {
-    let Some(go) = Reference::find_or_skip(env!("CARGO_TARGET_TMPDIR")) else { return };
+    let go = Reference::find(env!("CARGO_TARGET_TMPDIR"));
     let is_old = go.version() == "3.5";
     let etcdctl = Path::new(env!("CARGO_BIN_EXE_etcdctl"));
     let run = |program: &Path| {
@@ -197,10 +201,9 @@ fn common_commands_match_go_etcdctl() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.7.1: ETCDCTL_GO and ETCD_GO"]
-fn go_programs_match_recording() {
-    let program = |name| PathBuf::from(std::env::var_os(name).unwrap_or_else(|| panic!("{name} is not set")));
-    let (etcdctl, etcd) = (program("ETCDCTL_GO"), program("ETCD_GO"));
+#[ignore = "nightly: Go etcd 3.7"]
+fn nightly_go_programs_match_recording() {
+    let Reference { etcdctl, etcd, .. } = Reference::etcd_3_7().clone();
     if std::env::var_os("ETCDCTL_RECORD").is_some() {
         let server = Server::start(&etcd);
         let results = lines(SCRIPT).map(|line| format!("$ {line}\n{}\n", server.run(line, &etcdctl, "1.5")));

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 
 use cluster::reference::{Reference, balsa};
-use cluster::{Cluster, Setup, free_port, process, skip};
+use cluster::{Cluster, Setup, free_port, process};
 
 const ETCDCTL: &str = env!("CARGO_BIN_EXE_etcdctl");
 const WEB: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tools/console/web");
@@ -18,12 +18,8 @@ fn succeed(command: &mut Command) {
 
 /// Runs each file of tests against a new cluster of three members.
 fn click_through(etcd: &Path, product: &str) {
-    if skip::is_missing("node", "nodejs") || skip::is_missing("chromium", "chromium") {
-        return;
-    }
-    if !Path::new(WEB).join("node_modules").exists() {
-        return skip::missing("the packages of the console (npm ci --prefix crates/tools/console/web)");
-    }
+    cluster::external::require_program("chromium");
+    assert!(Path::new(WEB).join("node_modules").exists(), "run npm ci --prefix crates/tools/console/web");
     for file in ["keys", "views", "safety", "overview"] {
         let dir = tempfile::tempdir().unwrap();
         let mut setup = Setup::new(etcd, 3, &dir.path().join("cluster"));
@@ -45,15 +41,16 @@ fn click_through(etcd: &Path, product: &str) {
 }
 
 #[test]
+#[ignore = "external: chromium, node"]
 fn every_view_works_with_balsa() {
     click_through(&balsa(Path::new(ETCDCTL)), "Balsa");
 }
 
 #[test]
+#[ignore = "external: Go etcd, chromium, node"]
 fn every_view_works_with_go_etcd() {
-    if let Some(go) = Reference::find_or_skip(env!("CARGO_TARGET_TMPDIR")) {
-        click_through(&go.etcd, "Go etcd");
-    }
+    let go = Reference::find(env!("CARGO_TARGET_TMPDIR"));
+    click_through(&go.etcd, "Go etcd");
 }
 
 #[test]

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::io::Read;
 use std::path::Path;
 use std::process::Output;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use cluster::reference::balsa;
 use cluster::{Cluster, Member, Ports, Setup, WAIT_MAX, free_port, process};
@@ -56,7 +56,7 @@ fn stopped_member_is_part_of_the_report() {
     let endpoint = cluster.members[0].endpoint();
     ctl(&endpoint, "put a 1");
     cluster.members[2].kill();
-    let deadline = Instant::now() + Duration::from_secs(60);
+    let deadline = Instant::now() + WAIT_MAX;
     while execute(&endpoint, "diagnostic --skip-hash --fail-on-critical").status.success() {
         assert!(Instant::now() < deadline, "the others still report a connection");
     }
@@ -122,7 +122,7 @@ fn alarm_is_reported_and_files_are_not_replaced_by_mistake() {
     let cluster = Cluster::start(setup).unwrap();
     let endpoint = cluster.endpoints();
     let value = "x".repeat(60_000);
-    let deadline = Instant::now() + Duration::from_secs(30);
+    let deadline = Instant::now() + WAIT_MAX;
     while execute(&endpoint, &format!("put a {value}")).status.success() {
         assert!(Instant::now() < deadline, "the quota has no effect");
     }

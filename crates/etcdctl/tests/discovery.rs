@@ -9,12 +9,12 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use cluster::namespace::Namespace;
-use cluster::{Cluster, Setup, process, reference, skip};
+use cluster::{Cluster, Setup, process, reference};
 use name_server::{NameServer, host, srv};
 
 /// Starts a DNS server for a member with this client port, and a namespace in which programs use it. The server uses
-/// port 53, because `resolv.conf` cannot contain a port. Returns an error if the system does not permit this.
-fn serve(port: u16, dir: &Path) -> Result<(NameServer, Namespace), String> {
+/// port 53, because `resolv.conf` cannot contain a port.
+fn serve(port: u16, dir: &Path) -> (NameServer, Namespace) {
     let zone = vec![
         srv("etcd-client", 0, "m1.example.com.", port),
         srv("etcd-client-blue", 0, "nowhere.example.com.", port),
@@ -23,22 +23,20 @@ fn serve(port: u16, dir: &Path) -> Result<(NameServer, Namespace), String> {
     // The address depends on the process id, because other tests may run at the same time.
     let [.., high, low] = std::process::id().to_be_bytes();
     let address = SocketAddr::from(([127, 54, high, low.clamp(1, 254)], 53));
-    let server = NameServer::start(address, zone).map_err(|error| format!("{address}: {error}"))?;
+    let server = NameServer::start(address, zone).expect("port 53, which needs root");
     let resolv_conf = dir.join("resolv.conf");
     std::fs::write(&resolv_conf, format!("nameserver {}\n", address.ip())).unwrap();
-    Ok((server, Namespace::unprivileged("mount --bind \"$1\" /etc/resolv.conf", &resolv_conf)?))
+    (server, Namespace::unprivileged("mount --bind \"$1\" /etc/resolv.conf", &resolv_conf))
 }
 
 #[test]
+#[ignore = "external: root"]
 fn endpoints_are_found_in_dns() {
     let etcdctl = Path::new(env!("CARGO_BIN_EXE_etcdctl"));
     let dir = tempfile::tempdir().unwrap();
     let cluster = Cluster::start(Setup::new(&reference::balsa(etcdctl), 1, dir.path())).unwrap();
     let port = cluster.endpoints().rsplit(':').next().unwrap().parse().unwrap();
-    let (_server, namespace) = match serve(port, dir.path()) {
-        Ok(started) => started,
-        Err(reason) => return skip::not_permitted(format!("no name server for etcdctl: {reason}")),
-    };
+    let (_server, namespace) = serve(port, dir.path());
     let run_for = |timeout: &str, line: &str| {
         let mut command = namespace.enter(etcdctl);
         // The discovered endpoints have precedence over this one.

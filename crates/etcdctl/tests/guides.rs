@@ -2,33 +2,35 @@
 
 use std::path::Path;
 
-use cluster::{guide, reference, skip};
+use cluster::{guide, reference};
 
 fn check(document: &str) {
-    if skip::is_missing("jq", "jq") {
-        return;
-    }
+    cluster::external::require_program("jq");
     let etcdctl = Path::new(env!("CARGO_BIN_EXE_etcdctl"));
     let dir = tempfile::tempdir().expect("a directory");
     guide::check(document, &[("etcd", &reference::balsa(etcdctl)), ("etcdctl", etcdctl)], dir.path());
 }
 
 #[test]
+#[ignore = "external: jq, user namespaces"]
 fn commands_of_the_operations_guide_work_as_written() {
     check(include_str!("../../../docs/operations.md"));
 }
 
 #[test]
+#[ignore = "external: jq, user namespaces"]
 fn commands_of_an_operator_work_during_outages() {
     check(include_str!("outages.md"));
 }
 
 #[test]
+#[ignore = "external: jq, user namespaces"]
 fn commands_of_the_migration_guide_work_as_written() {
     check(include_str!("../../../docs/switching.md"));
 }
 
 #[test]
+#[ignore = "external: jq, user namespaces"]
 fn commands_of_the_tutorial_work_as_written() {
     check(include_str!("../../../docs/tutorial.md"));
 }

@@ -89,10 +89,8 @@ fn password_of_the_user_has_its_place_among_the_other_input() {
 }
 
 #[test]
+#[ignore = "external: script"]
 fn terminal_keeps_passwords_that_are_typed_ahead() {
-    if cluster::skip::is_missing("script", "bsdutils") {
-        return;
-    }
     for fixture in fixtures() {
         let line = "$CTL --user root user add a && $CTL --user root user add b --interactive=false";
         // `script` runs a command in a terminal.

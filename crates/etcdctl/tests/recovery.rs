@@ -18,9 +18,8 @@ fn balsa() -> PathBuf {
 }
 
 fn with_go(test: fn(&Path)) {
-    if let Some(go) = Reference::find_or_skip(env!("CARGO_TARGET_TMPDIR")) {
-        test(&go.etcd);
-    }
+    let go = Reference::find(env!("CARGO_TARGET_TMPDIR"));
+    test(&go.etcd);
 }
 
 /// Runs etcdctl with a state directory of its own.
@@ -129,6 +128,7 @@ fn interrupted_replacement_continues_and_is_not_repeated() {
 }
 
 #[test]
+#[ignore = "external: Go etcd"]
 fn interrupted_replacement_continues_and_is_not_repeated_with_go_etcd() {
     with_go(replace_with_interruptions);
 }
@@ -194,6 +194,7 @@ fn flipped_bit_is_found_in_the_keys_and_in_the_history() {
 }
 
 #[test]
+#[ignore = "external: Go etcd"]
 fn flipped_bit_is_found_in_the_keys_and_in_the_history_of_go_etcd() {
     with_go(explain_flipped_bit);
 }

@@ -229,8 +229,9 @@ fn check_copy(bin: &Path, file: &Path, dir: &Path, expected: (u64, u64)) {
 }
 
 #[test]
+#[ignore = "external: Go etcd"]
 fn file_is_compatible_with_go_etcd() {
-    let Some(go) = Reference::find_or_skip(env!("CARGO_TARGET_TMPDIR")) else { return };
+    let go = Reference::find(env!("CARGO_TARGET_TMPDIR"));
     let data = std::env::temp_dir().join(format!("balsa-backend-{}", std::process::id()));
     exchange(go.etcd.parent().unwrap(), &data);
     std::fs::remove_dir_all(&data).unwrap();

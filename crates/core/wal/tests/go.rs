@@ -93,8 +93,9 @@ fn rewrite(disk: &Arc<dyn Disk>, dir: &Path, snapshots: &[SnapshotRecord]) {
 }
 
 #[test]
+#[ignore = "external: Go etcd"]
 fn wal_is_compatible_with_go_etcd() {
-    let Some(go) = Reference::find_or_skip(env!("CARGO_TARGET_TMPDIR")) else { return };
+    let go = Reference::find(env!("CARGO_TARGET_TMPDIR"));
     let temp = tempfile::tempdir().unwrap();
     let data = temp.path().join("data");
     let (dir, snap_dir) = (data.join("member/wal"), data.join("member/snap"));

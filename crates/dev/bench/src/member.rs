@@ -172,7 +172,7 @@ impl Member {
             self.server.spawn()?;
         }
         // Scenarios measure how long a start takes.
-        self.process()?.poll_interval = Duration::from_millis(2);
+        self.process()?.poll_interval = Some(Duration::from_millis(2));
         Ok(())
     }
 

@@ -16,9 +16,6 @@ use proto::etcdserverpb::{
 
 const BENCHMARK: &str = env!("CARGO_BIN_EXE_benchmark");
 
-/// The loads repeat no request, so a busy machine must not change the leader.
-const STEADY: [&str; 2] = ["--election-timeout=5000", "--slow-disk-handover=0"];
-
 fn start(members: usize, flags: &[String]) -> (tempfile::TempDir, Cluster) {
     let dir = tempfile::tempdir().unwrap();
     let setup = Setup::new(&reference::balsa(Path::new(BENCHMARK)), members, dir.path());
@@ -308,7 +305,7 @@ fn count_keys(cluster: &Cluster, revision: i64) -> Option<i64> {
 
 #[test]
 fn kubernetes_keeps_other_keys_and_compacts_only_on_request() {
-    let (_dir, cluster) = start(3, &STEADY.map(String::from));
+    let (_dir, cluster) = start(3, &[]);
     tokio::runtime::Runtime::new().unwrap().block_on(async {
         let options = client::Options::new([cluster.members[0].endpoint()]);
         let put = PutRequest { key: "/benchmark/other".into(), ..Default::default() };
@@ -345,7 +342,7 @@ fn kubernetes_deletes_its_keys_after_a_signal() {
 
 #[test]
 fn nodes_sees_all_events_and_deletes_its_keys() {
-    let (_dir, cluster) = start(3, &STEADY.map(String::from));
+    let (_dir, cluster) = start(3, &[]);
     let line = "nodes --nodes=20 --duration=5s --size-percent=10 --stock-percent=1 --compact-interval=2s";
     let report = succeed(line, &cluster.endpoints());
     assert!(report.matches("Requests/sec:").count() == 4 && !report.contains("Error"), "{report}");

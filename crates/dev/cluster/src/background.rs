@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::{WAIT_MAX, http, process};
+use crate::{WAIT_MAX, http, pause_since, process};
 
 /// A process that is killed when this is dropped. Errors contain its command line and the end of its log.
 pub struct Process {
@@ -13,8 +13,8 @@ pub struct Process {
     pub child: Child,
     /// The file that receives standard error, if any.
     pub log: Option<PathBuf>,
-    /// Time between two checks of a wait.
-    pub poll_interval: Duration,
+    /// Time between two checks of a wait that is measured. By default, it grows with the wait.
+    pub poll_interval: Option<Duration>,
     command_line: String,
 }
 
@@ -24,7 +24,7 @@ impl Process {
         let words = std::iter::once(command.get_program()).chain(command.get_args());
         let command_line = Vec::from_iter(words.map(|word| word.to_string_lossy())).join(" ");
         let child = command.spawn().map_err(|e| format!("start {command_line}: {e}"))?;
-        Ok(Process { child, log: None, poll_interval: Duration::from_millis(10), command_line })
+        Ok(Process { child, log: None, poll_interval: None, command_line })
     }
 
     /// Starts a command, appends its standard error to `log`, and discards its standard output.
@@ -65,7 +65,7 @@ impl Process {
                 (_, true) => return Ok(()),
                 (Some(status), _) => break format!("ended with {status}"),
                 _ if start.elapsed() > timeout => break format!("timed out after {timeout:?}"),
-                _ => std::thread::sleep(self.poll_interval),
+                _ => std::thread::sleep(self.poll_interval.unwrap_or_else(|| pause_since(start))),
             }
         };
         Err(format!("waiting for {what}: {problem}\n{}\n{}", self.command_line, self.log_tail()))

@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use crate::lived::{self, Mount, ROUND_TRIP, Trait};
-use crate::{Host, Links, Lived, Member, Ports, free_port, http};
+use crate::{Host, Links, Lived, Member, Ports, free_port, http, timers};
 
 /// Configuration of a cluster.
 #[derive(Clone, Debug)]
@@ -101,6 +101,7 @@ impl Cluster {
     fn new_member(&self, program: &Path) -> Member {
         let name = format!("m{}", self.members.len() + 1);
         let mut member = Member::new(program, &self.setup.dir.join(&name), Ports::free());
+        member.is_calm = timers::are_calm();
         member.lived = self.setup.lived.clone();
         if member.lived.has(Trait::WalDir) {
             member.wal_dir = Some(member.data_dir.with_extension("volume").join("wal"));

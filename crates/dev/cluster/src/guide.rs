@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Output;
 
-use crate::{process, skip};
+use crate::{external, process, timers};
 
 /// Returns the blocks of shell commands in a Markdown document.
 pub fn blocks(document: &str) -> impl Iterator<Item = &str> {
@@ -28,7 +28,7 @@ pub fn check(document: &str, tools: &[(&str, &Path)], dir: &Path) {
     // Separates the output of the blocks.
     let script: String = blocks(document).map(|commands| format!("{commands}printf '\\0'\n")).collect();
     assert!(!script.is_empty(), "the document has no commands");
-    let Some(output) = run(&script, tools, dir) else { return };
+    let output = run(&script, tools, dir);
     let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert!(output.status.success(), "{out}\n{err}");
     for ((commands, expected), printed) in steps(document).zip(out.split_inclusive('\0')) {
@@ -59,15 +59,11 @@ pub fn matches_pattern(text: &str, pattern: &str) -> bool {
 /// own loopback network, so all ports are free, and it may mount file systems and create networks. Everything that it
 /// starts ends with it.
 ///
-/// Returns `None`, with a message, if the system does not allow user namespaces.
-///
 /// # Panics
-/// The tools cannot be linked. In CI, also if `ip` or `unshare` is missing.
+/// The tools cannot be linked, `ip` or `unshare` is missing, or the system does not allow user namespaces.
 #[must_use]
-pub fn run(script: &str, tools: &[(&str, &Path)], dir: &Path) -> Option<Output> {
-    if skip::is_missing("ip", "iproute2") || skip::is_missing("unshare", "util-linux") {
-        return None;
-    }
+pub fn run(script: &str, tools: &[(&str, &Path)], dir: &Path) -> Output {
+    external::require_program("ip");
     let links = dir.join("tools");
     std::fs::create_dir(&links).expect("a new directory");
     for (name, tool) in tools {
@@ -75,6 +71,7 @@ pub fn run(script: &str, tools: &[(&str, &Path)], dir: &Path) -> Option<Output> 
         std::os::unix::fs::symlink(tool, links.join(name)).expect("a link to a tool");
     }
     let path = format!("{}:{}", links.display(), std::env::var("PATH").unwrap_or_default());
+    let starts_a_cluster = ["initial-cluster", "kubectl"].iter().any(|word| script.contains(word));
     let isolated = |script: &str| {
         let mut command = process::command("unshare");
         command.args([
@@ -88,14 +85,12 @@ pub fn run(script: &str, tools: &[(&str, &Path)], dir: &Path) -> Option<Output> 
             "-ec",
         ]);
         command.arg(format!("ip link set lo up; {script}")).env("PATH", &path).current_dir(dir);
+        command.envs(timers::variables().filter(|_| starts_a_cluster));
         process::output(&mut command, "").expect("unshare")
     };
     let probe = isolated("true");
-    if !probe.status.success() {
-        skip::not_permitted(format!("no user namespaces: {}", String::from_utf8_lossy(&probe.stderr)));
-        return None;
-    }
-    Some(isolated(script))
+    assert!(probe.status.success(), "no user namespaces: {}", String::from_utf8_lossy(&probe.stderr));
+    isolated(script)
 }
 
 #[cfg(test)]

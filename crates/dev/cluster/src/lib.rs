@@ -9,6 +9,7 @@
 
 mod background;
 mod cluster;
+pub mod external;
 pub mod guide;
 pub mod http;
 mod links;
@@ -20,8 +21,8 @@ mod ports;
 pub mod process;
 pub mod reference;
 mod settings;
-pub mod skip;
 mod supervisor;
+pub mod timers;
 mod wait;
 
 pub use background::{Process, log_tail};
@@ -31,4 +32,4 @@ pub use links::Links;
 pub use lived::Lived;
 pub use member::{Host, Member, start_single};
 pub use ports::{Ports, free_port};
-pub use wait::{WAIT_MAX, eventually};
+pub use wait::{WAIT_MAX, eventually, pause_since};

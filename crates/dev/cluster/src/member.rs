@@ -57,6 +57,8 @@ pub struct Member {
     /// Further flags, which override the settings that follow from the other fields. A member that is set up by
     /// variables or a file needs them as `--name=value` or `--name`.
     pub flags: Vec<String>,
+    /// Whether the member has [calm timers](crate::timers), as in the [`crate::Cluster`] of a test.
+    pub is_calm: bool,
     /// Flags for certificates, which stay when `flags` is replaced.
     pub tls_flags: Vec<String>,
     /// Environment variables.
@@ -94,6 +96,7 @@ impl Member {
             config_dir: data_dir.with_extension("etc"),
             log: data_dir.with_extension("log"),
             flags: Vec::new(),
+            is_calm: false,
             tls_flags: Vec::new(),
             variables: Vec::new(),
             inherits_environment: false,
@@ -253,7 +256,7 @@ impl Member {
     /// Sends SIGTERM and waits for the process to end. The member stays down.
     ///
     /// # Errors
-    /// The member was not started, or is still running after a minute. It is then killed.
+    /// The member was not started, or is still running after [`WAIT_MAX`]. It is then killed.
     pub fn stop(&mut self) -> Result<ExitStatus, String> {
         self.end(|process| process.stop(WAIT_MAX))
     }
@@ -310,7 +313,7 @@ impl Member {
     /// Waits until `/health` reports that the member is healthy.
     ///
     /// # Errors
-    /// As [`Member::wait_until`], after a minute.
+    /// As [`Member::wait_until`], after [`WAIT_MAX`].
     pub fn wait_healthy(&mut self) -> Result<(), String> {
         let address = self.metrics_address();
         self.wait_until("health", WAIT_MAX, || http::is_healthy_at(address))

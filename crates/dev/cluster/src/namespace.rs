@@ -16,29 +16,24 @@ pub struct Namespace {
 
 impl Namespace {
     /// Creates a namespace in which `script` mounts something, with `path` as `$1`. Uses a user namespace, so it does
-    /// not need privileges. Returns an error if the system does not permit this.
-    pub fn unprivileged(script: &str, path: &Path) -> Result<Namespace, String> {
+    /// not need privileges. Panics if the system does not permit this.
+    pub fn unprivileged(script: &str, path: &Path) -> Namespace {
         let kinds = &["--user", "--mount", "--preserve-credentials"];
         Namespace::new(script, path, &["--map-root-user", "--mount"], kinds)
     }
 
     /// Like [`Namespace::unprivileged`], with root privileges, for file systems that a user namespace cannot mount.
-    pub fn privileged(script: &str, path: &Path) -> Result<Namespace, String> {
+    pub fn privileged(script: &str, path: &Path) -> Namespace {
         Namespace::new(script, path, &["--mount"], &["--mount"])
     }
 
     /// Like [`Namespace::unprivileged`], with a network that has no connection to any other.
-    pub fn with_network(script: &str, path: &Path) -> Result<Namespace, String> {
+    pub fn with_network(script: &str, path: &Path) -> Namespace {
         let kinds = &["--user", "--mount", "--net", "--preserve-credentials"];
         Namespace::new(script, path, &["--map-root-user", "--mount", "--net"], kinds)
     }
 
-    fn new(
-        script: &str,
-        path: &Path,
-        unshare: &[&str],
-        kinds: &'static [&'static str],
-    ) -> Result<Namespace, String> {
+    fn new(script: &str, path: &Path, unshare: &[&str], kinds: &'static [&'static str]) -> Namespace {
         let mut command = process::command("unshare");
         command
             .args(unshare)
@@ -47,14 +42,14 @@ impl Namespace {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped());
-        let mut holder = Process::spawn(&mut command)?;
+        let mut holder = Process::spawn(&mut command).unwrap_or_else(|error| panic!("{error}"));
         let mut line = String::new();
         let _ = BufReader::new(holder.child.stdout.take().expect("piped")).read_line(&mut line);
         if line != "there\n" {
             let error = std::io::read_to_string(holder.child.stderr.take().expect("piped"));
-            return Err(error.unwrap_or_default().trim().to_owned());
+            panic!("no namespace for `{script}`; run this test as root: {}", error.unwrap_or_default());
         }
-        Ok(Namespace { holder, kinds })
+        Namespace { holder, kinds }
     }
 
     /// Returns a command that runs `program` in the namespace.

@@ -9,14 +9,20 @@ use std::sync::OnceLock;
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;
 
+use crate::external;
+
 /// Maximum run time of a program that is expected to end by itself. With [`run_alone`], that is a whole test.
 const RUN_MAX: Duration = Duration::from_secs(480);
 
 /// Creates a command that runs `program` with default signal actions, without standard input, in UTC and the C locale,
 /// with an empty home directory, and without the environment variables that configure etcd, its tools and its service
 /// manager.
+///
+/// # Panics
+/// As [`external::require_program`].
 #[must_use]
 pub fn command(program: impl AsRef<OsStr>) -> Command {
+    external::require_program(&program.as_ref().to_string_lossy());
     // A shell starts background jobs with SIGINT and SIGQUIT ignored, nohup ignores SIGHUP, and children inherit that.
     // `env` resets the signal actions and then executes the program under the same process ID.
     let mut command = Command::new("env");
@@ -29,6 +35,17 @@ pub fn command(program: impl AsRef<OsStr>) -> Command {
         command.env_remove(name);
     }
     command
+}
+
+/// Returns the name of this program, if cargo has built it to run tests.
+pub(crate) fn test_program() -> Option<&'static str> {
+    static NAME: OnceLock<Option<String>> = OnceLock::new();
+    let name = NAME.get_or_init(|| {
+        let path = std::env::current_exe().ok()?;
+        let (name, _hash) = path.file_name()?.to_str()?.rsplit_once('-')?;
+        path.parent()?.ends_with("deps").then(|| name.to_owned())
+    });
+    name.as_deref()
 }
 
 /// Returns whether a program is installed.
@@ -71,8 +88,8 @@ pub fn run_with_input(command: &mut Command, input: &str) -> Result<String, Stri
     if output.status.success() { Ok(text) } else { Err(format!("`{words}` failed: {}", text.trim())) }
 }
 
-/// Runs `body` as the only test of a new process. `test` is the full name of the calling test. If permitted,
-/// the process has its own mount namespace, so that its mounts end with it.
+/// Runs `body` as the only test of a new process. `test` is the full name of the calling test. An external
+/// test gets its own mount namespace if that is permitted, so that its mounts end with it.
 ///
 /// # Panics
 /// The test fails.
@@ -81,8 +98,10 @@ pub fn run_alone(test: &str, body: impl FnOnce()) {
     if std::env::var_os(MARKER).is_some() {
         return body();
     }
-    let mut again = command(if may_mount() { "unshare" } else { "env" });
-    again.args(may_mount().then_some("--mount")).arg(std::env::current_exe().expect("the path of this test"));
+    let mounts = external::is_selected() && may_mount();
+    let mut again = command(if mounts { "unshare" } else { "env" });
+    again.args(mounts.then_some("--mount")).arg(std::env::current_exe().expect("the path of this test"));
+    again.args(external::is_selected().then_some("--include-ignored"));
     let printed =
         run(again.args(["--exact", test]).env(MARKER, "1")).unwrap_or_else(|error| panic!("{error}"));
     assert!(printed.contains(" 1 passed"), "no test is named {test}: {printed}");
@@ -119,7 +138,7 @@ pub fn finish(child: Child) -> std::io::Result<Output> {
     let watchdog = std::thread::spawn(move || {
         if wait.recv_timeout(RUN_MAX) == Err(RecvTimeoutError::Timeout) {
             eprintln!("killing process group {group}, which is still running after {RUN_MAX:?}");
-            let _ = Command::new("kill").args(["-KILL", "--", &group]).status();
+            kill(&group, "KILL");
         }
     });
     let output = child.wait_with_output();
@@ -130,7 +149,12 @@ pub fn finish(child: Child) -> std::io::Result<Output> {
 
 /// Sends a signal, for example `TERM`.
 pub fn signal(pid: u32, name: &str) {
-    let _ = Command::new("kill").args([&format!("-{name}"), &pid.to_string()]).status();
+    kill(&pid.to_string(), name);
+}
+
+/// Uses the shell's own `kill`, because a minimal system has no program of that name.
+fn kill(target: &str, signal: &str) {
+    let _ = Command::new("sh").args(["-c", "kill -s \"$0\" -- \"$1\"", signal, target]).status();
 }
 
 #[cfg(test)]
@@ -141,17 +165,17 @@ mod tests {
 
     #[test]
     fn programs_can_be_interrupted_if_the_test_is_a_background_job() {
-        // Runs this test binary again, with signals ignored as under `nohup cargo test &`.
-        let job =
-            "trap '' INT QUIT HUP; exec \"$0\" --ignored --exact process::tests::interrupt_ends_a_program";
+        if std::env::var_os("IS_JOB").is_some() {
+            return interrupt_ends_a_program();
+        }
+        // Runs this test again, with signals ignored as under `nohup cargo test &`.
+        let job = "trap '' INT QUIT HUP; IS_JOB=1 exec \"$0\" process::tests::programs_can_be_interrupted";
         let test = std::env::current_exe().expect("the path of this test");
         let output = output(command("sh").args(["-c", job]).arg(test), "").expect("a shell");
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
         assert!(String::from_utf8_lossy(&output.stdout).contains("1 passed"), "the inner test has run");
     }
 
-    #[test]
-    #[ignore = "run by programs_can_be_interrupted_if_the_test_is_a_background_job"]
     fn interrupt_ends_a_program() {
         for (name, number) in [("INT", 2), ("QUIT", 3), ("HUP", 1)] {
             let child = capture_in_process_group(command("sleep").arg("20")).spawn().expect("sleep");

@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 
 use crate::lived::{MEMORY_LIMIT_BYTES, SERVICE_USER, Trait};
 use crate::reference::Version;
-use crate::{Member, process};
+use crate::{Member, process, timers};
 
 /// The name of the configuration file in [`Member::config_dir`].
 pub(crate) const CONFIG_FILE: &str = "etcd.conf.yml";
@@ -79,7 +79,7 @@ pub(crate) fn command(member: &Member, members: &str) -> Result<Command, String>
         command.arg("--config-file").arg(path);
     } else if member.lived.has(Trait::Variables) {
         for (name, value) in by_name(&flags)? {
-            command.env(format!("ETCD_{}", name.to_uppercase().replace('-', "_")), value);
+            command.env(variable(name), value);
         }
     } else {
         command.args(flags);
@@ -91,6 +91,10 @@ pub(crate) fn command(member: &Member, members: &str) -> Result<Command, String>
 fn flags(member: &Member, members: &str) -> Result<Vec<String>, String> {
     // On a busy machine, a password hash of the default cost can outlast the timeout of a login.
     let mut flags = vec![String::from("--bcrypt-cost=4")];
+    if member.is_calm {
+        let is_balsa = Version::of(&member.program)?.is_balsa;
+        flags.extend(timers::calm_flags(is_balsa).iter().map(ToString::to_string));
+    }
     if member.lived.has(Trait::Kubeadm) {
         let of_version = match Version::of(&member.program)?.minor {
             ..=5 => {
@@ -119,6 +123,11 @@ fn flags_in_variables(member: &Member) -> Vec<String> {
         Some(format!("--{}={value}", name.strip_prefix("ETCD_")?.to_lowercase().replace('_', "-")))
     };
     member.variables.iter().filter_map(flag).collect()
+}
+
+/// Returns the name of the variable for a flag.
+pub(crate) fn variable(flag: &str) -> String {
+    format!("ETCD_{}", flag.to_uppercase().replace('-', "_"))
 }
 
 fn to_flag((name, value): (&str, String)) -> String {
@@ -168,10 +177,10 @@ mod tests {
 
     #[test]
     fn a_member_with_variables_gets_no_flag() {
-        let mut member = Member::new(Path::new("etcd"), Path::new("data"), Ports { client: 1, peer: 2 });
+        let mut member = Member::new(Path::new("./etcd"), Path::new("data"), Ports { client: 1, peer: 2 });
         member.lived = "variables".parse().unwrap();
         let command = member.command().unwrap();
-        assert_eq!(command.get_args().last().unwrap(), "etcd");
+        assert_eq!(command.get_args().last().unwrap(), "./etcd");
         let urls = command.get_envs().find(|(name, _)| *name == "ETCD_LISTEN_PEER_URLS");
         assert_eq!(urls.unwrap().1.unwrap(), "http://127.0.0.1:2");
     }

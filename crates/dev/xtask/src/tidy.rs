@@ -380,13 +380,13 @@ fn dependencies(metadata: &serde_json::Value, found: &mut Vec<String>) {
     }
 }
 
-/// Checks that each crate links at most one program of integration tests.
+/// Checks that each crate links at most one program of integration tests, besides that of `cluster::timers`.
 fn test_programs(metadata: &serde_json::Value, found: &mut Vec<String>) {
     let own =
         metadata["packages"].as_array().into_iter().flatten().filter(|package| package["source"].is_null());
     for package in own {
         let targets = package["targets"].as_array().into_iter().flatten();
-        if targets.filter(|target| target["kind"][0] == "test").count() > 1 {
+        if targets.filter(|target| target["kind"][0] == "test" && target["name"] != "timed").count() > 1 {
             found.push(format!("{}: make the test programs modules of tests/main.rs", package["name"]));
         }
     }
@@ -395,11 +395,15 @@ fn test_programs(metadata: &serde_json::Value, found: &mut Vec<String>) {
 /// Checks that a file with tests is part of `tests/main.rs`, if its crate has that. Cargo would ignore it in silence.
 fn test_module(root: &Path, name: &str, text: &str, found: &mut Vec<String>) {
     let Some((krate, path)) = name.split_once("/tests/") else { return };
-    let Ok(main) = std::fs::read_to_string(root.join(krate).join("tests/main.rs")) else { return };
+    let (program, path) = match path.strip_prefix("timed/") {
+        Some(path) => ("tests/timed/main.rs", path),
+        None => ("tests/main.rs", path),
+    };
+    let Ok(main) = std::fs::read_to_string(root.join(krate).join(program)) else { return };
     let module = path.split(['/', '.']).next().unwrap_or_default();
     let has_tests = text.contains("#[test]") || text.contains("#[tokio::test");
     if has_tests && module != "main" && !main.contains(&format!("mod {module};")) {
-        found.push(format!("{name}: add `mod {module};` to tests/main.rs, or these tests do not run"));
+        found.push(format!("{name}: add `mod {module};` to {program}, or these tests do not run"));
     }
 }
 

@@ -5,7 +5,7 @@ use std::process::Stdio;
 use base64::prelude::*;
 use cluster::http::Request;
 use cluster::reference::{Reference, balsa};
-use cluster::{Cluster, Process, Setup, eventually, free_port, process, skip};
+use cluster::{Cluster, Process, Setup, eventually, free_port, process};
 use serde_json::{Value, json};
 
 use super::{archive, ctl, etcdctl, execute};
@@ -117,10 +117,8 @@ fn only_root_sees_the_users() {
 }
 
 #[test]
+#[ignore = "external: openssl"]
 fn certificate_names_a_client() {
-    if skip::is_missing("openssl", "openssl") {
-        return;
-    }
     let dir = tempfile::tempdir().unwrap();
     let new = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes";
     let signed = "-CA ca -CAkey ca.key -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:127.0.0.1";
@@ -149,8 +147,9 @@ fn certificate_names_a_client() {
 }
 
 #[test]
+#[ignore = "external: Go etcd"]
 fn go_etcd_is_watched() {
-    let Some(go) = Reference::find_or_skip(env!("CARGO_TARGET_TMPDIR")) else { return };
+    let go = Reference::find(env!("CARGO_TARGET_TMPDIR"));
     let dir = tempfile::tempdir().unwrap();
     let (_server, port) =
         cluster::start_single(&go.etcd, &dir.path().join("go"), &["--bcrypt-cost=4"]).unwrap();

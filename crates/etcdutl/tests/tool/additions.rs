@@ -115,10 +115,8 @@ fn migrated_member_starts_with_all_data() {
 }
 
 #[test]
+#[ignore = "external: script"]
 fn long_tasks_show_their_progress_in_a_terminal_only() {
-    if cluster::skip::is_missing("script", "bsdutils") {
-        return;
-    }
     let scratch = tempfile::tempdir().unwrap();
     let dir = scratch.path();
     let snap = dir.join("m1/member/snap");

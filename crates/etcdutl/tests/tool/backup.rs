@@ -5,7 +5,7 @@ use std::path::Path;
 use cluster::{Cluster, Setup, eventually, http_get};
 use serde_json::Value;
 
-use super::fixture::{balsa, ctl, etcdutl, fill, hashes, reference_or_skip, run, try_run};
+use super::fixture::{balsa, ctl, etcdutl, fill, go_etcd, hashes, run, try_run};
 
 pub fn url(dir: &Path) -> String {
     format!("file://{}/backup", dir.display())
@@ -91,8 +91,9 @@ fn backup_has_no_gap_after_crashes_and_equals_the_cluster() {
 }
 
 #[test]
+#[ignore = "external: Go etcd"]
 fn follower_ships_under_a_go_leader_and_go_restores_the_export() {
-    let Some(go) = reference_or_skip() else { return };
+    let go = go_etcd();
     let scratch = tempfile::tempdir().unwrap();
     let dir = scratch.path();
     let setup = Setup { programs: vec![go.etcd.clone(), balsa()], ..Setup::new(&go.etcd, 2, dir) };

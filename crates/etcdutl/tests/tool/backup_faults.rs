@@ -7,7 +7,7 @@ use cluster::eventually;
 use cluster::{Cluster, Setup};
 
 use super::backup::{health, prepare, start, timelines, tool, try_tool, url, wait_shipped};
-use super::fixture::{balsa, ctl, run, try_run};
+use super::fixture::{balsa, ctl, run};
 
 fn wait_logged(cluster: &Cluster, member: usize, text: &str) {
     eventually(text, || fs::read_to_string(&cluster.members[member].log).unwrap().contains(text));
@@ -73,12 +73,11 @@ fn store_that_was_emptied_during_a_stop_is_reported() {
 }
 
 #[test]
+#[ignore = "external: user namespaces"]
 fn disk_below_a_missing_mount_gets_no_backup() {
     let scratch = tempfile::tempdir().unwrap();
     let dir = scratch.path();
-    if try_run(Path::new("sh"), &["-c", "unshare -rm true"], dir).2 != 0 {
-        return cluster::skip::not_permitted("no user namespaces");
-    }
+    cluster::external::require_program("unshare");
     let (etcd, shown) = (balsa(), dir.display());
     let script = format!(
         "#!/bin/sh\nexec unshare -rm sh -c 'mount --bind {shown}/share {shown}/backup && exec \"$@\"' sh {} \"$@\"",

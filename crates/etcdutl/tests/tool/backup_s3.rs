@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Stdio;
 
 use backup::Objects;
-use cluster::{Process, eventually, free_port, process, skip};
+use cluster::{Process, eventually, free_port, process};
 use objects::{Environment, Remote};
 
 use super::backup::{health, start, wait_shipped};
@@ -17,11 +17,7 @@ const ID: &str = "test-access-id";
 const SECRET: &str = "test-secret-key";
 
 /// Starts MinIO with TLS and one bucket. Its certificate is `dir/public.crt`.
-fn minio(dir: &Path, address: &str) -> Option<Process> {
-    if !process::is_installed("minio") || !process::is_installed("openssl") {
-        skip::missing("openssl or minio is not installed (micromamba install -c conda-forge minio-server)");
-        return None;
-    }
+fn minio(dir: &Path, address: &str) -> Process {
     let request = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=minio \
                    -addext subjectAltName=IP:127.0.0.1 -keyout private.key -out public.crt";
     run(Path::new("openssl"), &Vec::from_iter(request.split(' ')), dir);
@@ -30,7 +26,7 @@ fn minio(dir: &Path, address: &str) -> Option<Process> {
     command.args(["server", "--quiet", "--certs-dir=.", "--address", address, "minio"]).current_dir(dir);
     command.envs([("MINIO_ROOT_USER", ID), ("MINIO_ROOT_PASSWORD", SECRET)]).env("HOME", dir);
     command.envs(["MINIO_UPDATE", "MINIO_BROWSER", "MINIO_CALLHOME_ENABLE"].map(|name| (name, "off")));
-    Some(Process::spawn(command.stdout(Stdio::null())).unwrap())
+    Process::spawn(command.stdout(Stdio::null())).unwrap()
 }
 
 fn variables(endpoint: &str) -> Vec<(&str, &str)> {
@@ -48,10 +44,11 @@ fn remote(variables: &[(&str, &str)]) -> Remote {
 }
 
 #[test]
+#[ignore = "external: minio, openssl"]
 fn minio_holds_a_backup_and_its_outage_blocks_neither_writes_nor_a_stop() {
     let (scratch, address) = (tempfile::tempdir().unwrap(), format!("127.0.0.1:{}", free_port()));
     let dir = scratch.path();
-    let Some(minio) = minio(dir, &address) else { return };
+    let minio = minio(dir, &address);
     let (endpoint, ca_file) = (format!("https://{address}"), dir.join("public.crt"));
     let variables = [variables(&endpoint), vec![("AWS_CA_BUNDLE", ca_file.to_str().unwrap())]].concat();
     check_requests(&remote(&variables));

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use cluster::process;
 
-use super::fixture::{etcdutl, fill, reference_or_skip, save, start};
+use super::fixture::{etcdutl, fill, go_etcd, save, start};
 
 /// Shell command lines. `$U` is the tool. Those in [`NEW_LINES`] need etcd 3.6 or newer.
 const LINES: &[&str] = &[
@@ -159,8 +159,9 @@ fn without_times(fields: &str) -> String {
 }
 
 #[test]
+#[ignore = "external: Go etcd"]
 fn output_and_exit_codes_match_go_etcdutl() {
-    let Some(go) = reference_or_skip() else { return };
+    let go = go_etcd();
     let is_new = go.version() != "3.5";
     let scratch = tempfile::tempdir().unwrap();
     let (ours, theirs) = (scratch.path().join("a"), scratch.path().join("b"));

@@ -6,9 +6,7 @@ use std::path::Path;
 use cluster::{Cluster, Member, Setup, process};
 use serde_json::Value;
 
-use super::fixture::{
-    balsa, ctl, etcdctl, etcdutl, fill, hashes, reference_or_skip, run, save, start, try_run,
-};
+use super::fixture::{balsa, ctl, etcdctl, etcdutl, fill, go_etcd, hashes, run, save, start, try_run};
 
 /// Restores a snapshot to a new cluster and starts it.
 fn restore(tool: &Path, snapshot: &Path, setup: Setup) -> Cluster {
@@ -29,8 +27,9 @@ fn restore_member(tool: &Path, snapshot: &Path, member: &Member, initial: &str, 
 }
 
 #[test]
+#[ignore = "external: Go etcd"]
 fn snapshots_are_restored_by_each_tool_for_each_server() {
-    let Some(go) = reference_or_skip() else { return };
+    let go = go_etcd();
     let balsa = balsa();
     let scratch = tempfile::tempdir().unwrap();
     let flags = |server: &Path| if server == balsa { go.emulation_flags() } else { Vec::new() };
@@ -79,64 +78,59 @@ fn snapshots_are_restored_by_each_tool_for_each_server() {
 
 #[test]
 fn watchers_see_no_revision_twice_after_a_restore_with_a_higher_revision() {
+    watch_across_a_restore(&balsa());
+}
+
+#[test]
+#[ignore = "external: Go etcd"]
+fn watchers_of_go_etcd_see_no_revision_twice_after_a_restore_with_a_higher_revision() {
+    watch_across_a_restore(&go_etcd().etcd);
+}
+
+fn watch_across_a_restore(server: &Path) {
     let scratch = tempfile::tempdir().unwrap();
     let etcdctl = etcdctl();
-    for server in [balsa()].into_iter().chain(reference_or_skip().map(|go| go.etcd.clone())) {
-        let dir = scratch.path().join("cluster");
-        let mut cluster = start(&server, 1, &dir, &[]);
-        fill(&cluster);
-        let snapshot = dir.join("snapshot.db");
-        save(&cluster, &snapshot);
-        let seen = dir.join("events");
-        let mut watch = process::command(&etcdctl);
-        let args = ["--endpoints", &cluster.endpoints(), "watch", "late", "-w", "json"];
-        let output = File::create(&seen).unwrap();
-        let watcher = process::capture_in_process_group(watch.args(args)).stdout(output).spawn().unwrap();
-        // These revisions are lost by the restore.
-        let seen = || revisions(&std::fs::read_to_string(&seen).unwrap());
-        while seen().len() < 10 {
-            ctl(&cluster, &["put", "late", "x"]);
-        }
-
-        let member = &mut cluster.members[0];
-        member.stop().unwrap();
-        std::fs::remove_dir_all(&member.data_dir).unwrap();
-        restore_member(
-            etcdutl(),
-            &snapshot,
-            &cluster.members[0],
-            &cluster.initial(),
-            &["--bump-revision", "1000", "--mark-compacted"],
-        );
-        cluster.restart(0).unwrap();
-
-        let error = String::from_utf8(process::finish(watcher).unwrap().stderr).unwrap();
-        assert!(error.contains("required revision has been compacted"), "{}: {error}", server.display());
-        // The watcher must read all keys again, and continue after the revision of the response.
-        let keys: Value =
-            serde_json::from_str(&ctl(&cluster, &["get", "", "--prefix", "-w", "json"])).unwrap();
-        let next = (keys["header"]["revision"].as_i64().unwrap() + 1).to_string();
-        ctl(&cluster, &["put", "late", "y"]);
-        // `false` ends the command after the first event.
-        let args = [
-            "watch",
-            "late",
-            "-w",
-            "json",
-            "--rev",
-            &next,
-            "--endpoints",
-            &cluster.endpoints(),
-            "--",
-            "false",
-        ];
-        let (new, _, _) = try_run(&etcdctl, &args, &dir);
-        let revisions = [seen(), revisions(&new)].concat();
-        assert!(revisions.len() > 10 && revisions.is_sorted_by(|a, b| a < b), "{revisions:?}");
-        assert_eq!(ctl(&cluster, &["get", "leased", "--print-value-only"]).trim(), "x");
-        drop(cluster);
-        std::fs::remove_dir_all(&dir).unwrap();
+    let dir = scratch.path().join("cluster");
+    let mut cluster = start(server, 1, &dir, &[]);
+    fill(&cluster);
+    let snapshot = dir.join("snapshot.db");
+    save(&cluster, &snapshot);
+    let seen = dir.join("events");
+    let mut watch = process::command(&etcdctl);
+    let args = ["--endpoints", &cluster.endpoints(), "watch", "late", "-w", "json"];
+    let output = File::create(&seen).unwrap();
+    let watcher = process::capture_in_process_group(watch.args(args)).stdout(output).spawn().unwrap();
+    // These revisions are lost by the restore.
+    let seen = || revisions(&std::fs::read_to_string(&seen).unwrap());
+    while seen().len() < 10 {
+        ctl(&cluster, &["put", "late", "x"]);
     }
+
+    let member = &mut cluster.members[0];
+    member.stop().unwrap();
+    std::fs::remove_dir_all(&member.data_dir).unwrap();
+    restore_member(
+        etcdutl(),
+        &snapshot,
+        &cluster.members[0],
+        &cluster.initial(),
+        &["--bump-revision", "1000", "--mark-compacted"],
+    );
+    cluster.restart(0).unwrap();
+
+    let error = String::from_utf8(process::finish(watcher).unwrap().stderr).unwrap();
+    assert!(error.contains("required revision has been compacted"), "{}: {error}", server.display());
+    // The watcher must read all keys again, and continue after the revision of the response.
+    let keys: Value = serde_json::from_str(&ctl(&cluster, &["get", "", "--prefix", "-w", "json"])).unwrap();
+    let next = (keys["header"]["revision"].as_i64().unwrap() + 1).to_string();
+    ctl(&cluster, &["put", "late", "y"]);
+    // `false` ends the command after the first event.
+    let args =
+        ["watch", "late", "-w", "json", "--rev", &next, "--endpoints", &cluster.endpoints(), "--", "false"];
+    let (new, _, _) = try_run(&etcdctl, &args, &dir);
+    let revisions = [seen(), revisions(&new)].concat();
+    assert!(revisions.len() > 10 && revisions.is_sorted_by(|a, b| a < b), "{revisions:?}");
+    assert_eq!(ctl(&cluster, &["get", "leased", "--print-value-only"]).trim(), "x");
 }
 
 /// Returns the revisions of the events that `watch -w json` has printed.

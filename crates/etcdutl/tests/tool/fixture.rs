@@ -10,9 +10,9 @@ pub fn etcdutl() -> &'static Path {
     Path::new(env!("CARGO_BIN_EXE_etcdutl"))
 }
 
-/// Returns the Go etcd to compare with. If there is none, reports that the comparison is skipped.
-pub fn reference_or_skip() -> Option<&'static Reference> {
-    Reference::find_or_skip(env!("CARGO_TARGET_TMPDIR"))
+/// Returns the Go etcd to compare with.
+pub fn go_etcd() -> &'static Reference {
+    Reference::find(env!("CARGO_TARGET_TMPDIR"))
 }
 
 /// Balsa's server.
@@ -48,7 +48,8 @@ pub fn start(program: &Path, count: usize, dir: &Path, flags: &[String]) -> Clus
 /// Runs etcdctl with the endpoints of the cluster.
 pub fn ctl(cluster: &Cluster, args: &[&str]) -> String {
     let endpoints = cluster.endpoints();
-    let args: Vec<&str> = ["--endpoints", &endpoints].iter().chain(args).copied().collect();
+    let args: Vec<&str> =
+        ["--command-timeout=60s", "--endpoints", &endpoints].iter().chain(args).copied().collect();
     run(&etcdctl(), &args, Path::new("."))
 }
 

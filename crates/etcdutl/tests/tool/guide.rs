@@ -11,13 +11,14 @@ pub fn check(document: &str) {
 }
 
 #[test]
+#[ignore = "external: user namespaces"]
 fn commands_of_the_backup_guide_work_as_written() {
     check(include_str!("../../../../docs/backup.md"));
 }
 
 #[test]
+#[ignore = "external: openssl, user namespaces"]
 fn commands_of_the_recovery_guide_work_as_written() {
-    if !cluster::skip::is_missing("openssl", "openssl") {
-        check(include_str!("../../../../docs/recovery.md"));
-    }
+    cluster::external::require_program("openssl");
+    check(include_str!("../../../../docs/recovery.md"));
 }

@@ -3,21 +3,15 @@ use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use cluster::lived::{PREFIX, ROUND_TRIP, SERVICE_USER, Trait};
-use cluster::{Cluster, Lived, Member, Setup, eventually, http, process, skip};
+use cluster::lived::{PREFIX, ROUND_TRIP, SERVICE_USER};
+use cluster::{Cluster, Lived, Member, Setup, eventually, http, process};
 use tempfile::TempDir;
 
 use crate::fixture::{balsa, etcdctl};
 
-/// Starts a cluster and checks the old keys of each member. Returns `None` if this machine cannot have the cluster.
-fn start(traits: &str) -> Option<(TempDir, Cluster)> {
+/// Starts a cluster and checks the old keys of each member.
+fn start(traits: &str) -> (TempDir, Cluster) {
     let (lived, dir): (Lived, _) = (traits.parse().unwrap(), tempfile::tempdir().unwrap());
-    if let Some((lacking, reason)) = lived.impossible(&[balsa()]).first() {
-        let report =
-            if matches!(lacking, Trait::Init | Trait::Mounts) { skip::not_permitted } else { skip::missing };
-        report(format!("{lacking} {reason}"));
-        return None;
-    }
     let cluster =
         Cluster::start(Setup::lived(&balsa(), &lived, dir.path())).unwrap_or_else(|e| panic!("{e}"));
     for member in &cluster.members {
@@ -32,7 +26,7 @@ fn start(traits: &str) -> Option<(TempDir, Cluster)> {
             cluster.old_keys.len()
         );
     }
-    Some((dir, cluster))
+    (dir, cluster)
 }
 
 fn ctl(cluster: &Cluster, member: &Member, line: &str) -> String {
@@ -63,17 +57,13 @@ fn assert_aged(cluster: &Cluster) {
 }
 
 #[test]
+#[ignore = "external: root"]
 fn aged_cluster_from_init_runs_as_a_service_on_mount_points() {
-    if !process::may_mount() {
-        return skip::not_permitted("mount points need root");
-    }
     process::run_alone("lived::aged_cluster_from_init_runs_as_a_service_on_mount_points", check_service);
 }
 
 fn check_service() {
-    let Some((_dir, mut cluster)) = start("aged,init,wal-dir,mounts,supervised,512mb,32-cores") else {
-        return;
-    };
+    let (_dir, mut cluster) = start("aged,init,wal-dir,mounts,supervised,512mb,32-cores");
     assert_aged(&cluster);
     assert!(cluster.members[2].joins, "the last member was replaced");
 
@@ -99,8 +89,9 @@ fn check_service() {
 }
 
 #[test]
+#[ignore = "external: Go etcd, openssl"]
 fn aged_cluster_of_go_etcd_keeps_the_settings_of_kubeadm() {
-    let Some((_dir, cluster)) = start("aged,written-by-3.5,kubeadm") else { return };
+    let (_dir, cluster) = start("aged,written-by-3.5,kubeadm");
     assert_aged(&cluster);
     let [first, second] = [0, 1].map(|at| proc_file(&cluster.members[at], "cmdline"));
     assert!(first.contains(&format!(" --initial-cluster={} ", cluster.members[0].entry())), "{first}");
@@ -110,8 +101,9 @@ fn aged_cluster_of_go_etcd_keeps_the_settings_of_kubeadm() {
 }
 
 #[test]
+#[ignore = "external: Go etcd"]
 fn aged_member_is_restored_by_the_tool_of_go_etcd_and_set_up_by_variables() {
-    let Some((_dir, cluster)) = start("one,aged,restored-by-3.5,variables,wal-dir") else { return };
+    let (_dir, cluster) = start("one,aged,restored-by-3.5,variables,wal-dir");
     let member = &cluster.members[0];
     assert_eq!(ctl(&cluster, member, "user list"), "reader\nroot\n");
     assert_eq!(Path::new(proc_file(member, "cmdline").trim()), balsa());
@@ -122,8 +114,9 @@ fn aged_member_is_restored_by_the_tool_of_go_etcd_and_set_up_by_variables() {
 }
 
 #[test]
+#[ignore = "external: openssl"]
 fn five_distant_members_with_tls_need_a_round_trip_for_a_write() {
-    let Some((_dir, cluster)) = start("five,distant,tls") else { return };
+    let (_dir, cluster) = start("five,distant,tls");
     let member = &cluster.members[0];
     assert_eq!(ctl(&cluster, member, "member list").matches(" https://").count(), 10);
     assert!(http::http_get(member.ports.client, "/version").is_none_or(|body| !body.contains("etcdserver")));

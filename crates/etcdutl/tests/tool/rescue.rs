@@ -22,17 +22,13 @@ fn until<T>(mut attempt: impl FnMut() -> Result<T, String>) -> T {
             Ok(found) => return found,
             Err(error) => assert!(start.elapsed() < cluster::WAIT_MAX, "{error}"),
         }
-        std::thread::sleep(std::time::Duration::from_millis(200));
+        std::thread::sleep(cluster::pause_since(start));
     }
 }
 
 impl Site {
-    fn start(traits: &str, has_backup: bool) -> Option<Site> {
+    fn start(traits: &str, has_backup: bool) -> Site {
         let lived: Lived = traits.parse().unwrap();
-        if let Some((missing, reason)) = lived.impossible(&[balsa()]).pop() {
-            cluster::skip::not_permitted(format!("{missing} {reason}"));
-            return None;
-        }
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("key"), format!("{}=\n", "A".repeat(43))).unwrap();
         let backup = format!(
@@ -41,7 +37,7 @@ impl Site {
         );
         let flags = backup.split(' ').filter(|_| has_backup).map(String::from).collect();
         let cluster = Cluster::start(Setup { flags, ..Setup::lived(&balsa(), &lived, dir.path()) }).unwrap();
-        Some(Site { cluster, dir })
+        Site { cluster, dir }
     }
 
     /// Runs a script, and answers its question. A supervised member has its database open during each attempt to start,
@@ -170,8 +166,9 @@ impl Site {
 }
 
 #[test]
+#[ignore = "external: root"]
 fn survivor_is_recovered_also_by_a_second_run() {
-    for mut site in SETUPS.iter().filter_map(|traits| Site::start(traits, false)) {
+    for mut site in SETUPS.iter().map(|traits| Site::start(traits, false)) {
         site.save_last(0);
         site.cluster.members[1..].iter_mut().for_each(cluster::Member::kill);
         let command = site.advice("quorum is lost");
@@ -193,8 +190,9 @@ fn survivor_is_recovered_also_by_a_second_run() {
 }
 
 #[test]
+#[ignore = "external: root"]
 fn stale_survivor_gets_the_data_of_the_backup() {
-    for mut site in SETUPS.iter().filter_map(|traits| Site::start(traits, true)) {
+    for mut site in SETUPS.iter().map(|traits| Site::start(traits, true)) {
         until(|| site.sh("etcdutl backup verify file://$PWD/backup --key-file=key"));
         site.cluster.members[0].kill();
         until(|| {
@@ -216,8 +214,9 @@ fn stale_survivor_gets_the_data_of_the_backup() {
 }
 
 #[test]
+#[ignore = "external: root"]
 fn only_member_is_salvaged_while_its_supervisor_restarts_it() {
-    for mut site in SETUPS.iter().filter_map(|traits| Site::start(&format!("{traits},one"), false)) {
+    for mut site in SETUPS.iter().map(|traits| Site::start(&format!("{traits},one"), false)) {
         site.write_last(0);
         let command = site.damage(8192);
         if let Err(refusal) = site.sh(&command) {
@@ -230,8 +229,9 @@ fn only_member_is_salvaged_while_its_supervisor_restarts_it() {
 }
 
 #[test]
+#[ignore = "external: root"]
 fn damaged_member_is_salvaged_only_when_the_others_are_down() {
-    for mut site in SETUPS.iter().filter_map(|traits| Site::start(traits, false)) {
+    for mut site in SETUPS.iter().map(|traits| Site::start(traits, false)) {
         site.save_last(0);
         let preview = site.damage(8192);
         assert!(site.sh(&preview).unwrap().contains("The files end with term"));
@@ -249,8 +249,9 @@ fn damaged_member_is_salvaged_only_when_the_others_are_down() {
 }
 
 #[test]
+#[ignore = "external: root"]
 fn only_member_gets_its_database_from_the_backup_and_its_last_writes_from_the_log() {
-    for mut site in SETUPS.iter().filter_map(|traits| Site::start(&format!("{traits},one"), true)) {
+    for mut site in SETUPS.iter().map(|traits| Site::start(&format!("{traits},one"), true)) {
         site.wait_backed_up(0);
         until(|| site.sh("etcdctl put after backup"));
         let command = site.damage(usize::MAX);
@@ -265,8 +266,9 @@ fn only_member_gets_its_database_from_the_backup_and_its_last_writes_from_the_lo
 }
 
 #[test]
+#[ignore = "external: root"]
 fn salvage_takes_a_newer_backup_unless_it_still_grows() {
-    for mut site in SETUPS.iter().filter_map(|traits| Site::start(traits, true)) {
+    for mut site in SETUPS.iter().map(|traits| Site::start(traits, true)) {
         site.cluster.members[0].kill();
         site.wait_backed_up(1);
         let member = &site.cluster.members[0];
@@ -294,8 +296,9 @@ fn salvage_takes_a_newer_backup_unless_it_still_grows() {
 }
 
 #[test]
+#[ignore = "external: root"]
 fn only_member_that_knows_of_its_damage_is_salvaged_as_diagnostic_says() {
-    for mut site in SETUPS.iter().filter_map(|traits| Site::start(&format!("{traits},one"), false)) {
+    for mut site in SETUPS.iter().map(|traits| Site::start(&format!("{traits},one"), false)) {
         site.write_last(0);
         site.cluster.members[0].kill();
         std::fs::write(site.cluster.members[0].data_dir.join("member/snap/db.needs-repair"), "").unwrap();
@@ -309,8 +312,9 @@ fn only_member_that_knows_of_its_damage_is_salvaged_as_diagnostic_says() {
 }
 
 #[test]
+#[ignore = "external: root"]
 fn member_without_its_files_is_replaced() {
-    let Some(mut site) = Site::start(SETUPS[1], false) else { return };
+    let mut site = Site::start(SETUPS[1], false);
     site.write_last(0);
     site.cluster.members[2].erase().unwrap();
     site.cluster.spawn(2).unwrap();
@@ -320,9 +324,10 @@ fn member_without_its_files_is_replaced() {
 }
 
 #[test]
+#[ignore = "external: root"]
 fn rebuilt_machines_get_the_data_of_the_backup() {
     for size in [",one", ""] {
-        let Some(mut site) = Site::start(&format!("{}{size}", SETUPS[1]), true) else { return };
+        let mut site = Site::start(&format!("{}{size}", SETUPS[1]), true);
         let all = 0..site.cluster.members.len();
         site.wait_backed_up(0);
         site.cluster.members.iter_mut().for_each(|member| member.erase().unwrap());
@@ -344,8 +349,9 @@ fn rebuilt_machines_get_the_data_of_the_backup() {
 }
 
 #[test]
+#[ignore = "external: root"]
 fn only_member_without_its_log_is_salvaged() {
-    for mut site in SETUPS.iter().filter_map(|traits| Site::start(&format!("{traits},one"), false)) {
+    for mut site in SETUPS.iter().map(|traits| Site::start(&format!("{traits},one"), false)) {
         site.write_last(0);
         site.cluster.members[0].stop().unwrap();
         site.sh(&format!("rm {}/*", site.cluster.members[0].wal_path().display())).unwrap();
@@ -358,8 +364,9 @@ fn only_member_without_its_log_is_salvaged() {
 }
 
 #[test]
+#[ignore = "external: root"]
 fn survivor_beside_rebuilt_machines_is_recovered() {
-    let Some(mut site) = Site::start(SETUPS[1], false) else { return };
+    let mut site = Site::start(SETUPS[1], false);
     site.save_last(0);
     for at in [1, 2] {
         site.cluster.members[at].erase().unwrap();
@@ -374,8 +381,9 @@ fn survivor_beside_rebuilt_machines_is_recovered() {
 }
 
 #[test]
+#[ignore = "external: root"]
 fn probes_of_a_starting_member_do_not_disturb_the_exchange() {
-    let Some(mut site) = Site::start(&format!("{},one", SETUPS[1]), false) else { return };
+    let mut site = Site::start(&format!("{},one", SETUPS[1]), false);
     site.write_last(0);
     let command = site.damage(8192) + " --accept-loss --without-auth";
     let member = &site.cluster.members[0];
@@ -397,8 +405,9 @@ fn probes_of_a_starting_member_do_not_disturb_the_exchange() {
 }
 
 #[test]
+#[ignore = "external: root"]
 fn doubtful_members_are_replaced_as_their_logs_and_diagnostic_say() {
-    for mut site in SETUPS.iter().filter_map(|traits| Site::start(traits, false)) {
+    for mut site in SETUPS.iter().map(|traits| Site::start(traits, false)) {
         site.write_last(0);
         site.mark(0, "data.banned.false-members");
         site.replace(0, &site.logged(0, "etcdctl member replace"));
@@ -414,8 +423,9 @@ fn doubtful_members_are_replaced_as_their_logs_and_diagnostic_say() {
 }
 
 #[test]
+#[ignore = "external: root"]
 fn member_with_false_members_is_forced_as_its_log_says() {
-    for mut site in SETUPS.iter().filter_map(|traits| Site::start(traits, false)) {
+    for mut site in SETUPS.iter().map(|traits| Site::start(traits, false)) {
         site.write_last(0);
         site.cluster.members[0].stop().unwrap();
         site.cluster.members.iter_mut().for_each(cluster::Member::kill);
@@ -429,8 +439,9 @@ fn member_with_false_members_is_forced_as_its_log_says() {
 }
 
 #[test]
+#[ignore = "external: root"]
 fn damaged_survivor_with_later_entries_is_preferred_to_an_intact_one() {
-    for mut site in SETUPS.iter().filter_map(|traits| Site::start(&format!("{traits},five"), false)) {
+    for mut site in SETUPS.iter().map(|traits| Site::start(&format!("{traits},five"), false)) {
         site.cluster.members[1].kill();
         site.write_last(0);
         site.cluster.members[0].stop().unwrap();
@@ -448,8 +459,9 @@ fn damaged_survivor_with_later_entries_is_preferred_to_an_intact_one() {
 }
 
 #[test]
+#[ignore = "external: root"]
 fn member_that_cannot_be_forced_is_salvaged() {
-    for mut site in SETUPS.iter().filter_map(|traits| Site::start(traits, false)) {
+    for mut site in SETUPS.iter().map(|traits| Site::start(traits, false)) {
         site.write_last(0);
         site.cluster.members[0].stop().unwrap();
         site.cluster.members.iter_mut().for_each(cluster::Member::kill);

@@ -9,7 +9,7 @@ use cluster::{Cluster, process};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use super::fixture::{balsa, etcdctl, reference_or_skip, start};
+use super::fixture::{balsa, etcdctl, go_etcd, start};
 
 const BACKUP: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/backup-v1");
 
@@ -107,7 +107,7 @@ impl Shell {
 
 fn with_both(test: impl Fn(Shell)) {
     test(Shell::new(&balsa()));
-    reference_or_skip().into_iter().for_each(|go| test(Shell::new(&go.etcd)));
+    test(Shell::new(&go_etcd().etcd));
 }
 
 fn last_command(output: &str) -> String {
@@ -115,6 +115,7 @@ fn last_command(output: &str) -> String {
 }
 
 #[test]
+#[ignore = "external: Go etcd"]
 fn only_missing_keys_are_written_unless_flags_ask_for_more_and_the_undo_spares_later_writes() {
     with_both(|sh| {
         sh.run(
@@ -151,6 +152,7 @@ fn only_missing_keys_are_written_unless_flags_ask_for_more_and_the_undo_spares_l
 }
 
 #[test]
+#[ignore = "external: Go etcd"]
 fn changes_after_the_preview_win_and_a_compaction_does_no_harm() {
     with_both(|sh| {
         sh.run("etcdctl lease grant 999 | cut -d' ' -f2 > id; etcdctl put e old --lease=$(cat id)");
@@ -169,6 +171,7 @@ fn changes_after_the_preview_win_and_a_compaction_does_no_harm() {
 }
 
 #[test]
+#[ignore = "external: Go etcd"]
 fn snapshot_brings_back_many_keys_and_large_values_within_the_limits_of_the_cluster() {
     with_both(|sh| {
         sh.run("for n in 1 2 3 4 5; do (echo; seq -f \"put k$n-%g v\" 20; echo; echo) | etcdctl txn; seq 40000 | etcdctl put l$n; done");
@@ -200,6 +203,7 @@ fn keys_keep_a_live_lease_but_locks_stay_released() {
 }
 
 #[test]
+#[ignore = "external: Go etcd"]
 fn user_needs_only_the_chosen_keys_and_printed_commands_are_quoted_without_the_password() {
     with_both(|sh| {
         sh.run(

@@ -13,7 +13,7 @@ use rand::prelude::*;
 use salvage::{Evidence, Input, Report, Verdict};
 use serde_json::{Value, json};
 
-use super::fixture::{balsa, reference_or_skip};
+use super::fixture::{balsa, go_etcd};
 
 type Contents = BTreeMap<Vec<u8>, Vec<u8>>;
 
@@ -199,8 +199,9 @@ fn run(files: &Files) -> salvage::Result<(Report, Contents, bool)> {
 }
 
 #[test]
+#[ignore = "external: Go etcd"]
 fn no_damage_passes_for_exact() {
-    let programs = [balsa()].into_iter().chain(reference_or_skip().map(|go| go.etcd.clone()));
+    let programs = [balsa(), go_etcd().etcd.clone()].into_iter();
     let (originals, mut shares) =
         (Vec::from_iter(programs.flat_map(|etcd| record(&etcd))), BTreeMap::<_, [usize; 4]>::new());
     for (files, verdict) in originals.iter().zip([Verdict::Exact, Verdict::Complete].repeat(2)) {
@@ -283,6 +284,7 @@ fn lost_users_never_turn_authentication_off() {
 }
 
 #[test]
+#[ignore = "external: user namespaces"]
 fn snapshot_counts_only_if_the_log_leads_to_it() {
     let script = r#"```sh
 start() { etcd --data-dir=$1 2> log & until etcdctl get x 2> /dev/null; do :; done; }

@@ -152,7 +152,7 @@ fn start_fails_if_the_limit_on_open_files_leaves_none_for_connections() {
     let text = "file descriptor limit of etcd process is too low; please set higher";
     let start = Instant::now();
     while !member.log_tail().contains(text) {
-        assert!(start.elapsed() < Duration::from_secs(30), "{}", member.log_tail());
+        assert!(start.elapsed() < cluster::WAIT_MAX, "{}", member.log_tail());
         std::thread::sleep(Duration::from_millis(20));
     }
 }
@@ -167,7 +167,7 @@ fn idle_connection_to_the_peer_port_is_closed_after_the_read_timeout() {
         socket
     });
     for mut socket in sockets {
-        socket.set_read_timeout(Some(Duration::from_secs(60))).expect("a timeout");
+        socket.set_read_timeout(Some(cluster::WAIT_MAX)).expect("a timeout");
         // The connection may also be reset.
         assert!(
             !matches!(socket.read_to_end(&mut Vec::new()), Err(e) if e.kind() == std::io::ErrorKind::WouldBlock)
@@ -190,7 +190,7 @@ fn connection_with_a_stalled_tls_handshake_is_closed() {
         }
     }
     for mut socket in open {
-        socket.set_read_timeout(Some(Duration::from_secs(30))).expect("a timeout");
+        socket.set_read_timeout(Some(cluster::WAIT_MAX)).expect("a timeout");
         let ended = socket.read_to_end(&mut Vec::new());
         assert!(
             !matches!(ended, Err(e) if e.kind() == std::io::ErrorKind::WouldBlock),
@@ -306,7 +306,7 @@ async fn long_running_calls_do_not_keep_their_requests_in_memory() {
     };
     let start = Instant::now();
     while watchers() < 2 * COUNT - 1 {
-        assert!(start.elapsed() < Duration::from_secs(60), "{} watchers", watchers());
+        assert!(start.elapsed() < cluster::WAIT_MAX, "{} watchers", watchers());
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     let grown = memory_mb(&member).saturating_sub(before);
@@ -337,7 +337,7 @@ impl Uploads {
             responses.push(response);
         }
         for response in responses {
-            let response = tokio::time::timeout(Duration::from_secs(60), response).await.expect("in time");
+            let response = tokio::time::timeout(cluster::WAIT_MAX, response).await.expect("in time");
             let response = response.expect("a response");
             statuses.push(String::from_utf8_lossy(response.headers()["grpc-status"].as_bytes()).into_owned());
         }
@@ -371,11 +371,11 @@ async fn incomplete_puts_use_little_memory_and_can_be_completed() {
 }
 
 #[tokio::test]
-#[ignore = "needs 2 GB of memory; run by `just long`"]
-async fn large_requests_that_wait_for_a_quorum_are_limited_to_a_gibibyte() {
+#[ignore = "nightly: 2 GB of memory"]
+async fn nightly_large_requests_that_wait_for_a_quorum_are_limited_to_a_gibibyte() {
     const LEN: usize = 64 << 20;
     const REQUESTS: usize = 20;
-    let mut cluster = Cluster::start_balsa(2, &["--election-timeout=5000", "--max-request-bytes=100000000"]);
+    let mut cluster = Cluster::start_balsa(2, &["--max-request-bytes=100000000"]);
     cluster.kill(1);
     let Ports { client: port, .. } = cluster.members[0].ports;
     let metrics = || http_get(port, "/metrics").unwrap_or_default();
@@ -421,7 +421,7 @@ async fn unread_responses_are_limited_to_half_a_gibibyte() {
         let open: Vec<_> = (0..CONNECTIONS).map(|_| RawConnection::open(port, &bytes.concat())).collect();
         let start = Instant::now();
         while open.iter().filter(|raw| raw.is_closed()).count() < CONNECTIONS / 2 {
-            assert!(start.elapsed() < Duration::from_secs(60), "the connections stay open");
+            assert!(start.elapsed() < cluster::WAIT_MAX, "the connections stay open");
             tokio::time::sleep(Duration::from_millis(20)).await;
             peak = memory_mb(&member).max(peak);
         }

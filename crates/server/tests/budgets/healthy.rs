@@ -9,13 +9,13 @@ use futures_util::future::join_all;
 use crate::harness::server::{Server, eventually_async};
 
 const SMALL: (&str, &str) = ("memory-limit-bytes", "268435456");
-/// Lengthens the timeout of requests, for bursts on a disk that other tests share.
-const PATIENT: (&str, &str) = ("election-timeout", "10000");
 const MIB: usize = 1 << 20;
 
 async fn start(flags: &[(&'static str, &str)]) -> (tempfile::TempDir, Server, Client) {
     let dir = tempfile::tempdir().expect("a directory");
-    let server = Server::start(&dir.path().join("data"), flags);
+    // This lengthens the timeout of requests, for bursts on a disk that other tests share.
+    let calm = Vec::from_iter(cluster::timers::settings());
+    let server = Server::start(&dir.path().join("data"), &[flags, &calm].concat());
     let client = Client::connect([server.ports.endpoint()], None).await.expect("an endpoint");
     (dir, server, client)
 }
@@ -29,7 +29,7 @@ async fn put_at_once(client: &Client, count: usize, len: usize) {
 
 #[tokio::test]
 async fn answers_that_exceed_the_budget_of_all_connections_arrive() {
-    let (_dir, server, client) = start(&[SMALL, PATIENT]).await;
+    let (_dir, server, client) = start(&[SMALL]).await;
     put_at_once(&client, 40, MIB).await;
     let kv = || client.kv_client().max_decoding_message_size(usize::MAX);
     let read = |_| async {
@@ -54,7 +54,7 @@ async fn answers_that_exceed_the_budget_of_all_connections_arrive() {
 
 #[tokio::test]
 async fn burst_of_large_writes_waits_and_a_delete_whose_answer_cannot_fit_deletes_nothing() {
-    let (_dir, server, mut client) = start(&[SMALL, PATIENT]).await;
+    let (_dir, server, mut client) = start(&[SMALL]).await;
     put_at_once(&client, 900, 70_000).await;
 
     let all = Some(DeleteOptions::new().with_prefix().with_prev_key());

@@ -1,6 +1,5 @@
 //! Limits on the resources of clients. Each test checks that other clients are still served.
 
 mod connections;
-mod fairness;
 mod healthy;
 mod reads;

@@ -2,8 +2,6 @@
 
 use std::path::Path;
 
-use cluster::skip;
-
 use crate::cluster::tls::peer_flags;
 use crate::harness::cluster::Cluster;
 use crate::harness::namespace::Namespace;
@@ -49,10 +47,8 @@ impl Listener {
 }
 
 #[test]
+#[ignore = "external: openssl"]
 fn any_server_name_and_all_curves_of_go_are_accepted() {
-    if skip::is_missing("openssl", "openssl") {
-        return;
-    }
     let long = "a".repeat(70);
     let names = [
         "etcd:2379",
@@ -92,10 +88,8 @@ fn any_server_name_and_all_curves_of_go_are_accepted() {
 }
 
 #[test]
+#[ignore = "external: openssl"]
 fn cipher_suites_of_hardening_guides_are_accepted() {
-    if skip::is_missing("openssl", "openssl") {
-        return;
-    }
     let suites = [
         "TLS_AES_128_GCM_SHA256",
         "TLS_AES_256_GCM_SHA384",
@@ -123,10 +117,8 @@ fn cipher_suites_of_hardening_guides_are_accepted() {
 }
 
 #[test]
+#[ignore = "external: openssl, user namespaces"]
 fn members_with_unusual_names_need_no_name_server() {
-    if skip::is_missing("openssl", "openssl") {
-        return;
-    }
     let hosts = ["etcd_0.my_net", "etcd.1a", "M2.etcd.test"];
     for binary in servers_3_7() {
         let mut cluster = Cluster::unstarted(&[binary.as_path(); 3], &[]);
@@ -135,10 +127,7 @@ fn members_with_unusual_names_need_no_name_server() {
             [b"# caf\xe9\n127.0.0.1 localhost ", hosts.join(" ").to_lowercase().as_bytes(), b"\n"].concat();
         std::fs::write(dir.join("hosts"), text).expect("a file");
         let script = r#"mount --bind "$1/hosts" /etc/hosts && mount --bind /dev/null /etc/resolv.conf"#;
-        let namespace = match Namespace::unprivileged(script, &dir) {
-            Ok(namespace) => namespace,
-            Err(reason) => return skip::not_permitted(format!("no hosts file for the members: {reason}")),
-        };
+        let namespace = Namespace::unprivileged(script, &dir);
         let authority = TestCa::new(&dir, "authority");
         let urls = [0, 1, 2].map(|at| format!("https://{}:{}", hosts[at], cluster.members[at].peer_port));
         for (at, node) in cluster.members.iter_mut().enumerate() {

@@ -7,7 +7,7 @@ use cluster::http::Request;
 
 use crate::harness::cluster::Cluster;
 use crate::harness::server::eventually;
-use crate::harness::{balsa, run, wheel_or_skip};
+use crate::harness::{balsa, go_etcd_3_5_1, run};
 
 /// Adds a voter as kubeadm does.
 fn join(cluster: &mut Cluster, binary: &Path, flags: &[&str]) -> usize {
@@ -98,8 +98,7 @@ fn joined_member_without_its_log_keeps_its_database() {
 
 #[test]
 fn member_with_an_older_disk_ends_and_catches_up_under_the_next_leader() {
-    let mut cluster =
-        Cluster::start_balsa(3, &["--auto-repair", "--election-timeout=4000", "--slow-disk-handover=0"]);
+    let mut cluster = Cluster::start_balsa(3, &["--auto-repair"]);
     cluster.move_leader(0);
     cluster.stop(2);
     let (dir, old) = (cluster.members[2].data_dir.clone(), cluster.dir.path().join("old"));
@@ -118,9 +117,10 @@ fn member_with_an_older_disk_ends_and_catches_up_under_the_next_leader() {
 }
 
 #[test]
+#[ignore = "external: Go etcd"]
 fn voters_stay_voters_in_a_database_from_etcd_3_5_1() {
-    let Some(go) = wheel_or_skip() else { return };
-    let flags = ["--strict-reconfig-check=false", "--snapshot-count=20", "--election-timeout=3000"];
+    let go = go_etcd_3_5_1();
+    let flags = ["--strict-reconfig-check=false", "--snapshot-count=20"];
     let mut cluster = Cluster::start(&[&go.etcd], &flags);
     join(&mut cluster, &go.etcd, &flags);
     cluster.put_many(0, "early", 50);
@@ -128,7 +128,7 @@ fn voters_stay_voters_in_a_database_from_etcd_3_5_1() {
     [0, 1].into_iter().for_each(|at| _ = cluster.stop(at));
     [0, 1].into_iter().for_each(|at| cluster.spawn(at));
     [0, 1].into_iter().for_each(|at| cluster.wait(at));
-    let new = join(&mut cluster, &balsa(), &["--emulated-version=3.5", flags[1], flags[2]]);
+    let new = join(&mut cluster, &balsa(), &["--emulated-version=3.5", flags[1]]);
     cluster.wait_log(new, "received and saved database snapshot");
     for _ in 0..2 {
         cluster.put_many(new, "late", 50);
@@ -192,7 +192,7 @@ fn member_that_was_left_out_of_a_restore_does_no_harm() {
 
 #[test]
 fn member_that_is_restored_again_remembers_its_loss_until_a_quorum_is_restored() {
-    let mut cluster = Cluster::start_balsa(3, &["--election-timeout=5000", "--slow-disk-handover=0"]);
+    let mut cluster = Cluster::start_balsa(3, &[]);
     let snapshot = cluster.dir.path().join("snapshot").display().to_string();
     cluster.ctl(0, &["put", "key", "saved"]);
     cluster.ctl(0, &["snapshot", "save", &snapshot]);

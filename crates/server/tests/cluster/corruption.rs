@@ -79,7 +79,7 @@ fn check_alarm(mut cluster: Cluster, at: usize) {
         alarms.contains(&format!("memberID:{id} ")) && alarms.contains("alarm:CORRUPT")
     });
     for other in (0..3).filter(|other| *other != at) {
-        let refused = cluster.ctl_of(&[other], &["put", "k", "x"]);
+        let refused = cluster.ctl_of(&[other], &[crate::harness::PATIENT, "put", "k", "x"]);
         assert!(refused.err.contains("etcdserver: corrupt cluster"), "{refused:?}");
     }
     alter_stopped(&mut cluster, at);

@@ -10,8 +10,7 @@ use crate::harness::name_server::{NameServer, host, srv};
 use crate::harness::namespace::Namespace;
 use crate::harness::pki::{TestCa, Usage};
 use crate::harness::server::eventually;
-use crate::harness::{Member, Ports, balsa, etcdctl, free_port, reference_or_skip, run};
-use cluster::skip;
+use crate::harness::{Member, Ports, balsa, etcdctl, free_port, go_etcd, run};
 use hickory_resolver::proto::rr::Record;
 
 const TOKEN: &str = "6c007a14875d53d9bf0ef5a6fc0257c8";
@@ -147,8 +146,9 @@ fn three_members_bootstrap_with_balsa_as_discovery_service_and_a_fourth_is_refus
 }
 
 #[test]
+#[ignore = "external: Go etcd"]
 fn three_members_bootstrap_with_go_etcd_as_discovery_service() {
-    let Some(go) = reference_or_skip() else { return };
+    let go = go_etcd();
     let ours = balsa();
     // Go etcd supports this kind of discovery since version 3.6.
     let first = if go.version() == "3.5" { &ours } else { &go.etcd };
@@ -194,10 +194,8 @@ fn passwords_in_discovery_endpoints_are_not_logged() {
 }
 
 #[test]
+#[ignore = "external: openssl"]
 fn members_register_over_tls_and_show_certificates() {
-    if cluster::skip::is_missing("openssl", "openssl") {
-        return;
-    }
     let ours = balsa();
     let mut registry = Registry::of_size(&ours, "2");
     registry.kill_member();
@@ -302,8 +300,8 @@ struct Dns {
 }
 
 impl Dns {
-    /// Uses port 53, because `resolv.conf` cannot contain a port. Returns an error if the system does not permit this.
-    fn of(cluster: &Cluster, service: &str) -> Result<Dns, String> {
+    /// Uses port 53, because `resolv.conf` cannot contain a port.
+    fn of(cluster: &Cluster, service: &str) -> Dns {
         let mut zone = hosts(cluster);
         zone.push(srv("etcd-server", 0, "nowhere.example.com.", 1));
         for node in &cluster.members {
@@ -312,11 +310,11 @@ impl Dns {
         }
         // Random, because other tests may run at the same time.
         let address = SocketAddr::from(([127, 53, rand::random(), rand::random_range(1..255)], 53));
-        let server = NameServer::start(address, zone).map_err(|error| format!("{address}: {error}"))?;
+        let server = NameServer::start(address, zone).expect("port 53, which needs root");
         let resolv_conf = cluster.dir.path().join("resolv.conf");
         std::fs::write(&resolv_conf, format!("nameserver {}\n", address.ip())).expect("a file");
-        let namespace = Namespace::unprivileged("mount --bind \"$1\" /etc/resolv.conf", &resolv_conf)?;
-        Ok(Dns { server, namespace: Arc::new(namespace) })
+        let namespace = Namespace::unprivileged("mount --bind \"$1\" /etc/resolv.conf", &resolv_conf);
+        Dns { server, namespace: Arc::new(namespace) }
     }
 }
 
@@ -331,10 +329,7 @@ fn hosts(cluster: &Cluster) -> Vec<Record> {
 /// Members find each other by SRV records. Afterwards, these are no longer needed.
 fn check_dns_discovery(binaries: &[&Path], service: &str, flags: &[&str]) {
     let mut cluster = Cluster::unstarted(binaries, &[flags, &["--discovery-srv=example.com"]].concat());
-    let dns = match Dns::of(&cluster, service) {
-        Ok(dns) => dns,
-        Err(reason) => return skip::not_permitted(format!("no name server for the members: {reason}")),
-    };
+    let dns = Dns::of(&cluster, service);
     for node in &mut cluster.members {
         node.wrapper = dns.namespace.wrapper();
     }
@@ -361,13 +356,15 @@ fn check_dns_discovery(binaries: &[&Path], service: &str, flags: &[&str]) {
 }
 
 #[test]
+#[ignore = "external: Go etcd, root"]
 fn members_of_balsa_and_go_etcd_bootstrap_with_dns() {
-    let Some(go) = reference_or_skip() else { return };
+    let go = go_etcd();
     let ours = balsa();
     check_dns_discovery(&[&go.etcd, &ours, &ours], "etcd-server", &[]);
 }
 
 #[test]
+#[ignore = "external: root"]
 fn discovery_srv_name_selects_the_records() {
     let ours = balsa();
     check_dns_discovery(&[ours.as_path(); 2], "etcd-server-blue", &["--discovery-srv-name=blue"]);

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use crate::harness::cluster::Cluster;
 use crate::harness::load::Load;
 use crate::harness::replace::{assert_hashes_equal, replace_all};
-use crate::harness::{WAIT_MAX, balsa, http_get, long_tests_enabled, wheel_or_skip};
+use crate::harness::{WAIT_MAX, balsa, go_etcd_3_5_1, http_get, long_tests_enabled};
 use DowngradeOptions::{Cancel, Enable, Validate};
 use etcd_client::{Client, DowngradeOptions};
 
@@ -69,6 +69,7 @@ fn downgrade_all(cluster: &mut Cluster, load: &Load, from: &str, to: &str) {
 }
 
 #[test]
+#[ignore = "external: Go etcd"]
 fn cluster_is_downgraded_to_go_etcd_3_5_and_upgraded_again() {
     let mut cluster = Cluster::start_balsa(3, &[CHECK_TIME_FLAG]);
     let load = Load::paced(&cluster.endpoints(), Duration::from_millis(20));
@@ -84,9 +85,7 @@ fn cluster_is_downgraded_to_go_etcd_3_5_and_upgraded_again() {
 
     downgrade_all(&mut cluster, &load, "3.7", "3.6");
     downgrade_all(&mut cluster, &load, "3.6", "3.5");
-    if let Some(go) = wheel_or_skip() {
-        replace_all(&mut cluster, &load, &go.etcd, &[]);
-    }
+    replace_all(&mut cluster, &load, &go_etcd_3_5_1().etcd, &[]);
     if long_tests_enabled() {
         replace_all(&mut cluster, &load, &balsa(), &["--emulated-version=3.5".into()]);
     }

@@ -31,20 +31,19 @@ fn commands(prefix: &str) -> &'static str {
 }
 
 /// Runs `script` with the three programs, and returns the output.
-fn run_script(script: &str) -> Option<String> {
-    if cluster::skip::is_missing("openssl", "openssl") || cluster::skip::is_missing("curl", "curl") {
-        return None;
-    }
+fn run_script(script: &str) -> String {
+    cluster::external::require_program("curl");
     let dir = tempfile::tempdir().expect("a directory");
     let tools =
         [("etcd", &*balsa()), ("etcdctl", etcdctl()), ("etcdutl", &cluster::reference::etcdutl(etcdctl()))];
-    let output = guide::run(script, &tools, dir.path())?;
+    let output = guide::run(script, &tools, dir.path());
     let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert!(output.status.success(), "{out}\n{err}");
-    Some(out.into_owned())
+    out.into_owned()
 }
 
 #[test]
+#[ignore = "external: curl, openssl, user namespaces"]
 fn cluster_of_the_installation_guide_refuses_clients_on_the_peer_port() {
     let init = commands_in(INSTALL, "etcdutl init").replace("/mnt/backup", "$PWD/backup");
     let connect = commands_in(INSTALL, ". cluster/admin/env");
@@ -74,6 +73,7 @@ until etcdutl backup verify file://$PWD/backup --key-file=cluster/admin/backup.k
 }
 
 #[test]
+#[ignore = "external: curl, openssl, user namespaces"]
 fn init_renews_expired_certificates_and_replaces_no_key() {
     let script = r#"
 refused() { if etcdutl init pki "$@"; then exit 1; fi; }
@@ -104,6 +104,7 @@ refused --renew"#;
 }
 
 #[test]
+#[ignore = "external: curl, openssl, user namespaces"]
 fn changes_of_users_do_not_fail_the_writes_of_other_certificates() {
     let script = r#"
 etcdutl init pki m1=127.0.0.1
@@ -115,11 +116,12 @@ etcdctl user add root --no-password; etcdctl user grant-role root root; etcdctl 
 (while :; do etcdctl user add tenant --no-password; etcdctl user delete tenant; done > /dev/null) &
 # etcdctl repeats such a write, but warns.
 seq 200 | xargs -P 8 -n 1 etcdctl put key 2>&1"#;
-    let Some(output) = run_script(script) else { return };
+    let output = run_script(script);
     assert!(output.ends_with(&"OK\n".repeat(200)), "{output}");
 }
 
 #[test]
+#[ignore = "external: curl, openssl, user namespaces"]
 fn member_warns_if_clients_can_use_the_peer_port() {
     let script = r#"
 etcdutl init pki m1=127.0.0.1 > /dev/null
@@ -145,7 +147,7 @@ try bundle https ca both
 try parent https intermediate peer-ca
 try open https ca ''
 try plain http ca peer-ca"#;
-    let Some(warnings) = run_script(script) else { return };
+    let warnings = run_script(script);
     let expected = [
         "same trusts the CA of client certificates",
         "bundle trusts the CA of client certificates",
@@ -167,10 +169,9 @@ fn no_guide_creates_a_ca_without_init() {
 }
 
 #[test]
+#[ignore = "external: curl, openssl, user namespaces"]
 fn commands_of_the_security_guide_work_as_written() {
-    if cluster::skip::is_missing("openssl", "openssl") || cluster::skip::is_missing("curl", "curl") {
-        return;
-    }
+    cluster::external::require_program("curl");
     let dir = tempfile::tempdir().expect("a directory");
     let create_crl = commands("touch pki/index.txt");
     let (start_with_flags, write_config_files) =
@@ -208,7 +209,7 @@ if alice get /config/color; then echo "the revoked certificate is accepted after
     );
     let tools =
         [("etcd", &*balsa()), ("etcdctl", etcdctl()), ("etcdutl", &cluster::reference::etcdutl(etcdctl()))];
-    let Some(output) = guide::run(&script, &tools, dir.path()) else { return };
+    let output = guide::run(&script, &tools, dir.path());
     let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     let logs =
         (1..4).map(|n| std::fs::read_to_string(dir.path().join(format!("m{n}.log"))).unwrap_or_default());

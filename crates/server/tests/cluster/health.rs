@@ -1,68 +1,12 @@
 //! `/health?detailed=true`, on healthy members and on members in trouble.
 
-use std::net::TcpStream;
-
-use cluster::http::Request;
-use cluster::skip;
 use serde_json::{Value, json};
 
 use crate::harness::cluster::Cluster;
+use crate::harness::health::{details, details_at, get, number, peer};
 use crate::harness::pki::{TestCa, Usage};
 use crate::harness::server::eventually;
-use crate::harness::small_disk::SmallDisk;
 use crate::harness::{balsa, free_port, http_get};
-
-/// Returns the head and the body of a response.
-fn get(port: u16, path: &str) -> (String, String) {
-    let response = Request::new("GET", path).send(port, b"").expect("a response");
-    (response.head.clone(), response.text())
-}
-
-/// Returns the detailed page, and checks that its status code and text agree with its field `health`.
-fn details_at(port: u16, parameters: &str) -> Value {
-    let (head, body) = get(port, &format!("/health?detailed=true{parameters}"));
-    let page: Value = serde_json::from_str(&body).expect("JSON");
-    let is_healthy = page["health"] == "true";
-    assert!(head.starts_with(if is_healthy { "HTTP/1.1 200 " } else { "HTTP/1.1 503 " }), "{head}\n{body}");
-    assert!(head.to_ascii_lowercase().contains("content-type: application/json"), "{head}");
-    assert!(body.contains(&format!(r#""health":"{is_healthy}""#)), "{body}");
-    page
-}
-
-/// Returns the page of a member, without a check that needs other members.
-fn details(cluster: &Cluster, at: usize) -> Value {
-    details_at(cluster.members[at].ports.client, "&serializable=true")
-}
-
-fn number(value: &Value) -> f64 {
-    value.as_f64().unwrap_or_else(|| panic!("not a number: {value}"))
-}
-
-/// Returns the entry of a member in `peers`.
-fn peer(page: &Value, id: &str) -> Value {
-    let mut peers = page["peers"].as_array().expect("a list").iter();
-    peers.find(|peer| peer["member_id"] == id).unwrap_or_else(|| panic!("no peer {id}: {page}")).clone()
-}
-
-/// Starts a cluster whose first member has a disk that can be frozen, if the system permits that.
-fn start_freezable(members: usize) -> Option<Cluster> {
-    let binary = balsa();
-    let mut cluster = Cluster::unstarted(&vec![binary.as_path(); members], &[]);
-    match SmallDisk::freezable(&cluster.members[0].data_dir) {
-        Ok(disk) => cluster.attach(disk),
-        Err(reason) => {
-            skip::not_permitted(format!("no file system that can be frozen: {reason}"));
-            return None;
-        }
-    }
-    (0..members).for_each(|at| cluster.spawn(at));
-    (0..members).for_each(|at| cluster.wait(at));
-    Some(cluster)
-}
-
-fn has_hanging_sync(page: &Value) -> bool {
-    page["syncs"]["wal"]["running_ms"].as_f64().is_some_and(|ms| ms > 200.0)
-}
 
 #[test]
 fn single_member_shows_its_state_on_client_and_metrics_listeners() {
@@ -106,7 +50,9 @@ fn single_member_shows_its_state_on_client_and_metrics_listeners() {
     }
 
     let value = "x".repeat(100_000);
-    eventually("the quota is reached", || cluster.ctl_of(&[0], &["put", "big", &value]).code != Some(0));
+    eventually("the quota is reached", || {
+        cluster.ctl_of(&[0], &["put", "big", &value]).err.contains("database space exceeded")
+    });
     let alarms = json!([{"alarm": "NOSPACE", "member_id": id}]);
     for (parameters, reason) in [("", "ALARM NOSPACE"), ("&exclude=NOSPACE", "")] {
         let page = details_at(metrics, parameters);
@@ -117,10 +63,8 @@ fn single_member_shows_its_state_on_client_and_metrics_listeners() {
 }
 
 #[test]
+#[ignore = "external: openssl"]
 fn each_certificate_file_is_listed_once_with_its_days_left() {
-    if skip::is_missing("openssl", "openssl") {
-        return;
-    }
     let dir = tempfile::tempdir().expect("a directory");
     let authority = TestCa::new(dir.path(), "authority");
     let valid = authority.issue("valid", Usage::Both);
@@ -183,70 +127,4 @@ fn cluster_shows_roles_the_lag_of_peers_and_the_loss_of_its_leader() {
     assert_eq!(page.get("leader_id"), Some(&Value::Null));
     assert_eq!(peer(&page, &ids[leader])["connected"], false);
     assert_eq!(details(&cluster, follower)["health"], "true", "with serializable=true");
-}
-
-#[test]
-fn follower_with_a_stalled_disk_shows_the_hanging_sync_and_its_lag() {
-    let Some(cluster) = start_freezable(3) else { return };
-    let (id, disk) = (cluster.member_id(0), cluster.disk());
-    cluster.move_leader(1);
-    disk.freeze();
-    cluster.put_many(1, "key", 20);
-    eventually("the follower names its disk", || {
-        let page = details(&cluster, 0);
-        has_hanging_sync(&page)
-            && page["reason"] == "DEGRADED: the disk hangs"
-            && page["faults"][0]["cause"] == "hung_disk"
-    });
-    eventually("the follower is ready", || get(cluster.members[0].ports.client, "/readyz").1 == "ok\n");
-    cluster.wait_log(0, "the disk hangs");
-    assert!(number(&peer(&details(&cluster, 1), &id)["lag_entries"]) >= 20.0);
-    disk.thaw();
-    eventually("the follower has caught up", || {
-        let page = details(&cluster, 0);
-        page["syncs"]["wal"]["running_ms"].is_null() && peer(&details(&cluster, 1), &id)["lag_entries"] == 0
-    });
-    assert!(number(&details(&cluster, 0)["syncs"]["wal"]["last_minute"]["max_ms"]) > 200.0);
-}
-
-#[test]
-fn single_member_with_a_stalled_disk_shows_the_hanging_sync() {
-    let Some(cluster) = start_freezable(1) else { return };
-    let disk = cluster.disk();
-    // An event loop with only one connection would sync the put itself.
-    let loops = std::thread::available_parallelism().map_or(1, usize::from);
-    let connect = |_| TcpStream::connect(cluster.members[0].ports.endpoint()).expect("a connection");
-    let _idle: Vec<TcpStream> = (0..2 * loops).map(connect).collect();
-    disk.freeze();
-    std::thread::scope(|scope| {
-        scope.spawn(|| cluster.ctl_of(&[0], &["put", "key", "value"]));
-        eventually("the sync hangs", || has_hanging_sync(&details(&cluster, 0)));
-        disk.thaw();
-    });
-}
-
-#[test]
-fn member_without_a_link_to_the_leader_is_alive_but_not_ready() {
-    // Without a handover, the leader stays where it is.
-    let cluster = Cluster::start_with_links(3, &["--slow-disk-handover=0"]);
-    let (leader, sick) = (cluster.leader(), cluster.follower());
-    let port = cluster.members[sick].ports.client;
-    eventually("the member is not ready", || {
-        // On a busy machine, the cut may have preceded an election, or the member's first probe of itself.
-        cluster.links().heal();
-        cluster.move_leader(leader);
-        cluster.wait_converged();
-        cluster.links().cut(leader, sick);
-        cluster.links().cut(sick, leader);
-        get(port, "/readyz").1.contains("this member cannot serve, but others can")
-    });
-    eventually("the cause is named", || get(port, "/health").1.contains("SICK: no leader with a quorum"));
-    eventually("the metric is set", || get(port, "/metrics").1.contains("\nbalsa_member_sick 1"));
-    for path in ["/livez", "/health?serializable=true"] {
-        assert!(get(port, path).0.starts_with("HTTP/1.1 200 "), "{path}");
-    }
-    cluster.wait_log(sick, "member cannot serve: ");
-    cluster.links().heal();
-    cluster.wait_log(sick, "member serves again");
-    eventually("the member is ready", || get(port, "/readyz").1 == "ok\n");
 }

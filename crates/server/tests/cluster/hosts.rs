@@ -3,11 +3,11 @@
 use std::fs;
 use std::path::Path;
 
-use cluster::{process, skip};
+use cluster::process;
 
 use crate::harness::namespace::Namespace;
 use crate::harness::server::eventually;
-use crate::harness::{Member, Ports, balsa, etcdctl, reference_or_skip, servers_3_7};
+use crate::harness::{Member, Ports, balsa, etcdctl, go_etcd, servers_3_7};
 
 /// A link whose other end is silent. It has the gateway and the name server.
 const LINK: &str = "ip link add d0 type veth peer name d1 && ip link set d0 up && ip link set d1 up \
@@ -22,10 +22,8 @@ struct Host {
 }
 
 impl Host {
-    fn new(hosts: &str, script: &str) -> Option<Host> {
-        if skip::is_missing("ip", "iproute2") || skip::is_missing("curl", "curl") {
-            return None;
-        }
+    fn new(hosts: &str, script: &str) -> Host {
+        cluster::external::require_program("curl");
         let dir = tempfile::tempdir().expect("a directory");
         fs::write(dir.path().join("hosts"), hosts).expect("a file");
         fs::write(dir.path().join("resolv.conf"), "nameserver 192.0.2.1\noptions timeout:30\n")
@@ -36,15 +34,14 @@ impl Host {
              && (mount --bind /dev/null /etc/host.conf; ip link set lo up) && {script}"
         );
         let namespace = Namespace::with_network(&script, dir.path());
-        let namespace = namespace.map_err(|reason| skip::not_permitted(format!("no own network: {reason}")));
-        Some(Host { namespace: namespace.ok()?, dir })
+        Host { namespace, dir }
     }
 
     fn spawn(&self, binary: &Path, name: &str, flags: &str) -> Member {
         let data_dir = self.dir.path().join(format!("{name}.etcd"));
         fs::write(data_dir.with_extension("log"), "").expect("an empty log");
         let mut command = self.namespace.enter(binary);
-        command.args(["--name", name, "--heartbeat-interval=30", "--election-timeout=300", "--data-dir"]);
+        command.envs(cluster::timers::variables()).args(["--name", name, "--data-dir"]);
         command.arg(&data_dir).args(flags.split_whitespace()).env("RUST_MIN_STACK", STACK_BYTES.to_string());
         Member::run(&mut command, &data_dir, Ports { client: 0, peer: 0 })
     }
@@ -71,10 +68,11 @@ impl Host {
 }
 
 #[test]
+#[ignore = "external: Go etcd, curl, ip, user namespaces"]
 fn go_cluster_with_only_ipv6_is_switched_to_balsa_and_back() {
-    let Some(go) = reference_or_skip() else { return };
+    let go = go_etcd();
     let script = "for n in 1 2 3; do ip addr add fd00::$n dev lo nodad; done";
-    let Some(host) = Host::new("::1 localhost\nfd00::1 m1\nfd00::2 m2\nfd00::3 m3\n", script) else { return };
+    let host = Host::new("::1 localhost\nfd00::1 m1\nfd00::2 m2\nfd00::3 m3\n", script);
     let start = |n: usize, binary: &Path, more: &str| {
         let flags = format!(
             "--listen-client-urls=http://0.0.0.0:{n}379 --advertise-client-urls=http://m{n}:{n}379 \
@@ -103,8 +101,9 @@ fn go_cluster_with_only_ipv6_is_switched_to_balsa_and_back() {
 }
 
 #[test]
+#[ignore = "external: curl, ip, user namespaces"]
 fn wildcards_take_both_families_despite_bindv6only() {
-    let Some(host) = Host::new("", "echo 1 > /proc/sys/net/ipv6/bindv6only") else { return };
+    let host = Host::new("", "echo 1 > /proc/sys/net/ipv6/bindv6only");
     let flags = "--listen-client-urls=http://0.0.0.0:2379 --advertise-client-urls=http://m:2379 \
         --listen-peer-urls=http://[::]:2380 --listen-metrics-urls=http://0.0.0.0:2381";
     for (at, binary) in servers_3_7().iter().enumerate() {
@@ -117,6 +116,7 @@ fn wildcards_take_both_families_despite_bindv6only() {
 }
 
 #[test]
+#[ignore = "external: curl, ip, user namespaces"]
 fn address_of_the_default_route_is_advertised() {
     let flags = "--listen-client-urls=http://0.0.0.0:1 --advertise-client-urls=http://localhost:2379 \
         --listen-peer-urls=http://0.0.0.0:2";
@@ -126,10 +126,7 @@ fn address_of_the_default_route_is_advertised() {
         ("default via 192.0.2.1 table 7", "http://localhost:2380, http://localhost:2379"),
     ] {
         for binary in servers_3_7() {
-            let Some(host) = Host::new("127.0.0.1 localhost\n", &format!("{LINK} && ip route add {route}"))
-            else {
-                return;
-            };
+            let host = Host::new("127.0.0.1 localhost\n", &format!("{LINK} && ip route add {route}"));
             let _member = host.spawn(&binary, "m", flags);
             let list = host.ctl("--endpoints=127.0.0.1:1 member list");
             assert!(list.contains(expected), "{route}: {list}");
@@ -138,16 +135,18 @@ fn address_of_the_default_route_is_advertised() {
 }
 
 #[test]
+#[ignore = "external: curl, ip, user namespaces"]
 fn all_lines_of_the_hosts_file_count() {
     let hosts = "::1 localhost\n127.0.0.1 localhost\n127.0.0.9 m\n127.0.0.1 m\n";
-    let Some(host) = Host::new(hosts, "true") else { return };
+    let host = Host::new(hosts, "true");
     let _member = host.spawn(&balsa(), "m", "--initial-cluster=m=http://m:2380");
     host.ctl("--endpoints=m:2379 put k v");
 }
 
 #[test]
+#[ignore = "external: curl, ip, user namespaces"]
 fn start_without_enough_threads_fails_without_a_panic() {
-    let Some(host) = Host::new("", "true") else { return };
+    let host = Host::new("", "true");
     // With such stacks, each step of the limit permits one more thread.
     let stack_bytes = 8 * STACK_BYTES;
     for threads in 2..5 {
@@ -166,8 +165,9 @@ fn start_without_enough_threads_fails_without_a_panic() {
 }
 
 #[test]
+#[ignore = "external: curl, ip, user namespaces"]
 fn lookups_take_no_threads_and_a_member_serves_without_new_threads() {
-    let Some(host) = Host::new("", LINK) else { return };
+    let host = Host::new("", LINK);
     let flags = "--listen-client-urls=http://127.0.0.1:2379,https://127.0.0.1:1 --auto-tls \
         --advertise-client-urls=http://127.0.0.1:2379";
     let mut member = host.spawn(&balsa(), "m", flags);

@@ -42,10 +42,8 @@ fn whole_cluster_with_a_learner_is_defragmented() {
 }
 
 #[test]
+#[ignore = "external: openssl"]
 fn user_known_by_certificate_promotes_a_learner_through_a_follower() {
-    if cluster::skip::is_missing("openssl", "openssl") {
-        return;
-    }
     let binary = balsa();
     let mut cluster = Cluster::unstarted(&[binary.as_path(); 2], &["--strict-reconfig-check=false"]);
     let authority = TestCa::new(cluster.dir.path(), "authority");

@@ -79,11 +79,11 @@ async fn lease_has_its_time_during_changes_of_the_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "external: Go etcd"]
 async fn follower_answers_many_renewals_in_order_with_either_leader() {
-    let Some(go) = crate::harness::wheel_or_skip() else { return };
+    let go = crate::harness::go_etcd_3_5_1();
     let balsa = crate::harness::balsa();
-    // Go etcd needs a connection for each renewal. A busy machine must open them all within the request timeout.
-    let mut cluster = Cluster::unstarted(&[&balsa, &balsa, &go.etcd], &["--election-timeout=8000"]);
+    let mut cluster = Cluster::unstarted(&[&balsa, &balsa, &go.etcd], &[]);
     (0..2).for_each(|at| cluster.members[at].flags.push("--emulated-version=3.5".into()));
     (0..3).for_each(|at| cluster.spawn(at));
     (0..3).for_each(|at| cluster.wait(at));

@@ -4,8 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use cluster::skip;
-
 use crate::harness::cluster::Cluster;
 use crate::harness::namespace::Namespace;
 use crate::harness::{WAIT_MAX, balsa, server, servers_3_7};
@@ -15,11 +13,11 @@ use crate::harness::{WAIT_MAX, balsa, server, servers_3_7};
 fn eventually(cluster: &Cluster, at: usize, args: &[&str]) -> String {
     let start = Instant::now();
     loop {
-        let printed = cluster.ctl_of(&[at], args);
+        let printed = cluster.ctl_of(&[at], &[&[crate::harness::PATIENT], args].concat());
         if printed.code == Some(0) {
             return String::from_utf8_lossy(&printed.out).into_owned();
         }
-        assert!(start.elapsed() < Duration::from_secs(30), "{args:?}: {}\n{}", printed.err, cluster.logs());
+        assert!(start.elapsed() < WAIT_MAX, "{args:?}: {}\n{}", printed.err, cluster.logs());
         std::thread::sleep(Duration::from_millis(200));
     }
 }
@@ -113,16 +111,14 @@ fn log_shows_whether_a_restarted_member_still_belongs_to_the_cluster() {
 }
 
 #[test]
+#[ignore = "external: user namespaces"]
 fn first_start_waits_until_its_name_can_be_resolved() {
     let mut cluster = Cluster::unstarted(&[&balsa()], &[]);
     let (hosts, port) = (cluster.dir.path().join("hosts"), cluster.members[0].peer_port);
     std::fs::write(&hosts, "").expect("a file");
     std::fs::write(cluster.dir.path().join("nsswitch.conf"), "hosts: files\n").expect("a file");
     let mount = r#"mount --bind "$1/hosts" /etc/hosts && mount --bind "$1/nsswitch.conf" /etc/nsswitch.conf"#;
-    let namespace = match Namespace::unprivileged(mount, cluster.dir.path()) {
-        Ok(namespace) => namespace,
-        Err(reason) => return skip::not_permitted(format!("no hosts file for the member: {reason}")),
-    };
+    let namespace = Namespace::unprivileged(mount, cluster.dir.path());
     cluster.members[0].wrapper = namespace.wrapper();
     cluster.members[0].flags = vec![format!("--initial-cluster=m1=http://m1.example.com:{port}")];
     cluster.spawn(0);
@@ -133,16 +129,14 @@ fn first_start_waits_until_its_name_can_be_resolved() {
 }
 
 #[test]
+#[ignore = "external: user namespaces"]
 fn data_and_wal_directories_may_be_mount_points_in_a_read_only_directory() {
     let mut cluster = Cluster::unstarted(&[&balsa()], &[]);
     let root = cluster.dir.path().join("root");
     let mount = r#"mkdir "$1" && mount -t tmpfs none "$1" && cd "$1" && mkdir data wal &&
         mount -t tmpfs none data && mount -t tmpfs none wal && mkdir data/lost+found wal/lost+found &&
         mount -o remount,bind,ro "$1""#;
-    let namespace = match Namespace::unprivileged(mount, &root) {
-        Ok(namespace) => namespace,
-        Err(reason) => return skip::not_permitted(format!("no mount points for the member: {reason}")),
-    };
+    let namespace = Namespace::unprivileged(mount, &root);
     cluster.members[0].wrapper = namespace.wrapper();
     cluster.members[0].flags =
         ["data", "wal"].map(|dir| format!("--{dir}-dir={}", root.join(dir).display())).into();
@@ -170,7 +164,8 @@ fn followers_forward_lease_requests_to_the_leader() {
 
     let start = Instant::now();
     let short = grant("3");
-    let put = cluster.ctl_of(&[follower], &["put", "leased", "x", &format!("--lease={short}")]);
+    let put = cluster
+        .ctl_of(&[follower], &[crate::harness::PATIENT, "put", "leased", "x", &format!("--lease={short}")]);
     // On a slow machine, the lease may expire before the put.
     assert!(put.code == Some(0) || put.err.contains("requested lease not found"), "{put:?}");
     while !cluster.ctl(follower, &["get", "leased"]).is_empty() {

@@ -4,12 +4,13 @@ use crate::harness::cluster::Cluster;
 use crate::harness::grpc::Connection;
 use crate::harness::load::Load;
 use crate::harness::replace::replace_all;
-use crate::harness::{balsa, reference_or_skip};
+use crate::harness::{balsa, go_etcd};
 use proto::etcdserverpb as pb;
 
 #[test]
+#[ignore = "external: Go etcd"]
 fn members_of_a_go_cluster_are_replaced_by_balsa_and_back() {
-    let Some(go) = reference_or_skip() else { return };
+    let go = go_etcd();
     let (ours, theirs) = (balsa(), go.etcd.clone());
     let mut cluster = Cluster::start(&[theirs.as_path(); 3], &[]);
     let load = Load::start(&cluster.endpoints());
@@ -22,8 +23,9 @@ fn members_of_a_go_cluster_are_replaced_by_balsa_and_back() {
 }
 
 #[test]
+#[ignore = "external: Go etcd"]
 fn simple_tokens_are_accepted_by_members_of_both_implementations() {
-    let Some(go) = reference_or_skip() else { return };
+    let go = go_etcd();
     let cluster = Cluster::start(&[&go.etcd, &balsa()], &["--bcrypt-cost=4"]);
     cluster.ctl(0, &["user", "add", "root:p"]);
     cluster.ctl(0, &["user", "grant-role", "root", "root"]);

@@ -1,4 +1,4 @@
-//! Tests with clusters of several members: faults, failover, membership changes, and clusters with members of Go etcd.
+//! Tests with clusters of several members: replication, repairs, membership changes, and clusters with members of Go etcd.
 
 mod connections;
 mod contradictions;
@@ -6,14 +6,11 @@ mod corruption;
 mod discovery;
 mod disk;
 mod downgrade;
-mod failover;
-mod faults;
 mod guide;
 mod health;
 mod hosts;
 mod learners;
 mod leases;
-mod links;
 mod members;
 mod mixed;
 mod peer_http;
@@ -23,7 +20,5 @@ mod repair;
 mod replication;
 mod revocation;
 mod space;
-mod stalls;
 mod statefulset;
-mod steering;
 mod tls;

@@ -98,7 +98,7 @@ fn stalled_message_is_aborted_and_slow_one_is_not() {
     // the time from the last byte to the response.
     let send = |pieces: usize| {
         let mut stream = TcpStream::connect(("127.0.0.1", server.ports.peer)).expect("the peer port");
-        stream.set_read_timeout(Some(Duration::from_secs(60))).expect("a timeout");
+        stream.set_read_timeout(Some(WAIT_MAX)).expect("a timeout");
         let request = http::Request::new("POST", "/raft").headers(&peer_headers(&cluster));
         stream.write_all(request.head(Some(BODY_BYTES)).as_bytes()).expect("request sent");
         let mut sent = Instant::now();
@@ -370,7 +370,7 @@ fn stream_without_keep_alives_is_closed_after_raft_read_timeout() {
         });
         let (mut stream, _) = accepted.expect("a connection");
         stream.set_nonblocking(false).unwrap();
-        stream.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+        stream.set_read_timeout(Some(WAIT_MAX)).unwrap();
         let mut request = [0; 4096];
         let len = stream.read(&mut request).unwrap_or(0);
         if !request[..len].starts_with(b"GET /raft/stream/message/") {

@@ -94,7 +94,7 @@ fn messages_of_unknown_members_are_ignored_and_terms_are_limited() {
         let (kind, from, term) = (MessageKind::Heartbeat, parse_id(follower), Term(u64::MAX));
         target.send(Message { kind, from, term, ..Message::default() });
     }
-    cluster.ctl(leader, &["--command-timeout=20s", "put", "a", "2"]);
+    cluster.ctl(leader, &["put", "a", "2"]);
     let after = term(&cluster, cluster.leader());
     assert!(after > before && after < 1 << 40, "{after}");
 }

@@ -89,7 +89,8 @@ fn full_prefix_refuses_growth_and_permits_deletion() {
     for command in ["user add root:p", "user grant-role root root", "user add guest:p", "auth enable"] {
         cluster.ctl(0, &command.split(' ').collect::<Vec<_>>());
     }
-    let denied = cluster.ctl_of(&[0], &["--user=guest:p", "put", "/t/a/new", "x"]).err;
+    let denied =
+        cluster.ctl_of(&[0], &[crate::harness::PATIENT, "--user=guest:p", "put", "/t/a/new", "x"]).err;
     assert!(denied.contains("permission denied"), "{denied}");
 }
 

@@ -13,7 +13,7 @@ use serde_json::Value;
 use crate::harness::cluster::Cluster;
 use crate::harness::load::Load;
 use crate::harness::server::eventually;
-use crate::harness::{WAIT_MAX, balsa, http_get, long_tests_enabled, reference_or_skip};
+use crate::harness::{WAIT_MAX, balsa, go_etcd, http_get, long_tests_enabled};
 
 /// With snapshots, a member cannot rebuild its database from the WAL.
 const FLAGS: [&str; 2] = ["--auto-repair", "--snapshot-count=50"];
@@ -110,7 +110,10 @@ fn damage_is_reported_by_default_and_nothing_is_changed() {
         assert!(refused.out.is_empty() && refused.err.contains("its data is damaged"), "{}", refused.err);
         let refused = cluster.ctl_of(&[2], &["put", "fixed", "new", "--command-timeout=2s"]);
         assert!(refused.out.is_empty() && refused.err.contains("its data is damaged"), "{}", refused.err);
-        assert_eq!(cluster.ctl_of(&[2, 0], &["get", "fixed"]).out, b"fixed\nprecious\n");
+        assert_eq!(
+            cluster.ctl_of(&[2, 0], &[crate::harness::PATIENT, "get", "fixed"]).out,
+            b"fixed\nprecious\n"
+        );
         cluster.stop(2);
         cluster.spawn(2);
         wait_state(&cluster, 2, "damaged");
@@ -330,8 +333,9 @@ fn damaged_member_votes_until_a_quorum_can_give_a_copy() {
 }
 
 #[test]
+#[ignore = "external: Go etcd"]
 fn missing_database_is_repaired_and_go_etcd_starts_on_the_result() {
-    let Some(reference) = reference_or_skip() else { return };
+    let reference = go_etcd();
     let mut cluster = start(&[FLAGS[0], FLAGS[1], &format!("--emulated-version={}", reference.version())]);
     cluster.stop(2);
     std::fs::remove_file(database(&cluster, 2)).unwrap();

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::harness::cluster::Cluster;
 use crate::harness::server::eventually;
-use crate::harness::{balsa, reference_or_skip};
+use crate::harness::{balsa, go_etcd};
 
 /// Keeps the log so short that a stopped member needs a snapshot.
 const SHORT_LOG: [&str; 2] = ["--snapshot-count=100", "--snapshot-catchup-entries=50"];
@@ -30,7 +30,7 @@ fn restarted_member_catches_up_from_the_log_beyond_5000_entries() {
 
 #[test]
 fn slow_network_to_the_leader_delays_linearizable_reads_but_does_not_fail_them() {
-    let cluster = Cluster::start_with_links(3, &["--election-timeout=3000"]);
+    let cluster = Cluster::start_with_links(3, &[]);
     cluster.ctl(0, &["put", "a", "1"]);
     let (leader, follower) = (cluster.leader(), cluster.follower());
     for (from, to) in [(leader, follower), (follower, leader)] {
@@ -67,7 +67,7 @@ fn new_leader_is_elected_when_the_leader_is_killed() {
 #[test]
 fn rebooted_follower_gets_what_has_left_the_leaders_memory_from_its_wal() {
     // The limit leaves 4 MiB for the entries. A new leader would not hold them.
-    let flags = ["--memory-limit-bytes=268435456", "--slow-disk-handover=0", "--election-timeout=3000"];
+    let flags = ["--memory-limit-bytes=268435456"];
     let mut cluster = Cluster::start_balsa(3, &flags);
     let (leader, follower) = (cluster.leader(), cluster.follower());
     cluster.kill(follower);
@@ -102,7 +102,7 @@ fn member_that_is_far_behind_receives_a_snapshot() {
 #[test]
 fn entries_after_a_snapshot_come_from_the_wal_if_they_exceed_their_memory() {
     // The limit leaves 4 MiB for the entries. A new leader would not hold them.
-    let flags = ["--memory-limit-bytes=268435456", "--slow-disk-handover=0", "--election-timeout=3000"];
+    let flags = ["--memory-limit-bytes=268435456"];
     let mut cluster = Cluster::start_balsa(3, &[&SHORT_LOG[..], &flags].concat());
     let (leader, follower) = (cluster.leader(), cluster.follower());
     cluster.kill(follower);
@@ -176,7 +176,7 @@ fn watch_revisions(endpoint: &str, count: usize) -> Vec<i64> {
         let mut stream = client.watch("", Some(options)).await.expect("a watch");
         let mut revisions = Vec::new();
         while revisions.len() < count {
-            let response = tokio::time::timeout(Duration::from_secs(30), stream.message()).await;
+            let response = tokio::time::timeout(cluster::WAIT_MAX, stream.message()).await;
             let response =
                 response.expect("watch timed out").expect("watch failed").expect("watch stream ended");
             revisions.extend(response.events().iter().filter_map(|event| Some(event.kv()?.mod_revision())));
@@ -200,8 +200,9 @@ fn member_removed_while_stopped_exits_on_restart() {
 }
 
 #[test]
+#[ignore = "external: Go etcd"]
 fn balsa_and_go_etcd_exchange_snapshots_and_entries() {
-    let Some(reference) = reference_or_skip() else { return };
+    let reference = go_etcd();
     let (ours, theirs) = (balsa(), reference.etcd.clone());
     let mut cluster = Cluster::unstarted(&[&theirs, &ours, &ours], &["--snapshot-count=100"]);
     for node in &mut cluster.members[1..] {

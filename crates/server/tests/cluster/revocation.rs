@@ -1,7 +1,6 @@
 //! Certificates that are revoked while their connections are open.
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use cluster::http::Request;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -24,10 +23,8 @@ fn revoke(authority: &TestCa, revoked: &Identity, dir: &Path) -> PathBuf {
 }
 
 #[test]
+#[ignore = "external: openssl"]
 fn revoked_member_neither_receives_nor_writes() {
-    if cluster::skip::is_missing("openssl", "openssl") {
-        return;
-    }
     let binary = balsa();
     let mut cluster = Cluster::unstarted(&[binary.as_path(); 3], &[]);
     let dir = cluster.dir.path().to_owned();
@@ -85,10 +82,8 @@ async fn exchange(stream: &mut Stream, request: &[u8]) {
 }
 
 #[tokio::test]
+#[ignore = "external: openssl"]
 async fn open_connections_of_a_revoked_certificate_are_closed_on_every_port() {
-    if cluster::skip::is_missing("openssl", "openssl") {
-        return;
-    }
     let dir = tempfile::tempdir().expect("a directory");
     let authority = TestCa::new(dir.path(), "authority");
     let [own, good, bad, former] =
@@ -131,7 +126,7 @@ async fn open_connections_of_a_revoked_certificate_are_closed_on_every_port() {
     eventually("a log line for each connection", || log().matches(CLOSED).count() == revoked.len());
     for (at, mut stream) in revoked.into_iter().enumerate() {
         // The limit is below `--raft-read-timeout`, which would also end the stream.
-        let ended = tokio::time::timeout(Duration::from_secs(30), stream.read_to_end(&mut Vec::new())).await;
+        let ended = tokio::time::timeout(cluster::WAIT_MAX, stream.read_to_end(&mut Vec::new())).await;
         assert!(ended.is_ok(), "connection {at} is still open");
     }
     exchange(&mut healthy, get).await;

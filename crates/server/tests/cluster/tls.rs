@@ -9,7 +9,7 @@ use crate::harness::cluster::Cluster;
 use crate::harness::load::Load;
 use crate::harness::pki::{Identity, TestCa, Usage};
 use crate::harness::replace::replace_all;
-use crate::harness::{CommandOutput, balsa, etcdctl, reference_or_skip, run};
+use crate::harness::{CommandOutput, balsa, etcdctl, go_etcd, run};
 
 /// Returns the flags for TLS with client certificates between members.
 pub fn peer_flags(authority: &TestCa, member: &Identity) -> Vec<String> {
@@ -68,11 +68,9 @@ fn expect_stdout(printed: &CommandOutput) -> String {
 }
 
 #[test]
+#[ignore = "external: Go etcd, openssl"]
 fn members_of_a_go_cluster_with_tls_are_replaced_by_balsa_and_back() {
-    if cluster::skip::is_missing("openssl", "openssl") {
-        return;
-    }
-    let Some(go) = reference_or_skip() else { return };
+    let go = go_etcd();
     let (ours, theirs) = (balsa(), go.etcd.clone());
     let (mut cluster, authority, member) = tls_cluster(&theirs);
     for node in &mut cluster.members {
@@ -89,10 +87,8 @@ fn members_of_a_go_cluster_with_tls_are_replaced_by_balsa_and_back() {
 }
 
 #[test]
+#[ignore = "external: openssl"]
 fn plain_cluster_becomes_one_with_tls_member_by_member() {
-    if cluster::skip::is_missing("openssl", "openssl") {
-        return;
-    }
     let binary = balsa();
     let mut cluster = Cluster::start(&[binary.as_path(); 3], &[]);
     let authority = TestCa::new(cluster.dir.path(), "authority");
@@ -150,10 +146,8 @@ fn renew(old: &Identity, new: &Identity) {
 }
 
 #[test]
+#[ignore = "external: openssl"]
 fn certificates_authority_and_revocations_are_renewed_under_load() {
-    if cluster::skip::is_missing("openssl", "openssl") {
-        return;
-    }
     let binary = balsa();
     let (mut cluster, old, member) = tls_cluster(&binary);
     let dir = cluster.dir.path().to_owned();
@@ -194,7 +188,7 @@ fn certificates_authority_and_revocations_are_renewed_under_load() {
         let start = std::time::Instant::now();
         while done.load(Ordering::Relaxed) < before + 30 {
             assert!(
-                start.elapsed() < Duration::from_secs(60),
+                start.elapsed() < cluster::WAIT_MAX,
                 "no request succeeds after {what}\n{}",
                 cluster.logs()
             );
@@ -242,10 +236,8 @@ fn replace(path: &Path, text: &str) {
 /// A cluster with configuration files like those of users: a listener with TLS, one without TLS on another address, and
 /// invalid or outdated settings that etcd ignores.
 #[test]
+#[ignore = "external: openssl"]
 fn cluster_of_configuration_files_serves_clients_with_certificates() {
-    if cluster::skip::is_missing("openssl", "openssl") {
-        return;
-    }
     let binary = balsa();
     let (mut cluster, authority, member) = tls_cluster(&binary);
     let initial = cluster.initial();
@@ -254,9 +246,11 @@ fn cluster_of_configuration_files_serves_clients_with_certificates() {
         let (name, dir) = (&node.name, node.data_dir.display());
         let (client, peer) = (node.ports.client, node.ports.peer);
         let (cert, key, ca) = (&member.cert, &member.key, authority.file());
+        let timers =
+            String::from_iter(cluster::timers::settings().map(|(key, value)| format!("{key}: {value}\n")));
         let text = format!(
-            "name: {name}\ndata-dir: {dir}\nwal-dir: {dir}/wal\nsnapshot-count: 5000\nheartbeat-interval: 100\n\
-             election-timeout: 1000\nquota-backend-bytes: 0\nlisten-peer-urls: https://127.0.0.1:{peer}\n\
+            "name: {name}\ndata-dir: {dir}\nwal-dir: {dir}/wal\nsnapshot-count: 5000\n{timers}\
+             quota-backend-bytes: 0\nlisten-peer-urls: https://127.0.0.1:{peer}\n\
              listen-client-urls: https://127.0.0.1:{client},http://127.0.0.1:{plain}\nmax-snapshots: 3\nmax-wals: 5\ncors:\n\
              initial-advertise-peer-urls: https://127.0.0.1:{peer}\nadvertise-client-urls: https://127.0.0.1:{client}\n\
              discovery:\ndiscovery-fallback: 'proxy'\ndiscovery-proxy:\ndiscovery-srv:\ninitial-cluster: '{initial}'\n\
@@ -279,7 +273,7 @@ fn cluster_of_configuration_files_serves_clients_with_certificates() {
     let healthy = || ctl(&cluster, &authority, Some(&caller), &["endpoint", "health", "--cluster"]);
     let start = std::time::Instant::now();
     while healthy().code != Some(0) {
-        assert!(start.elapsed() < Duration::from_secs(30), "{}\n{}", healthy().err, cluster.logs());
+        assert!(start.elapsed() < cluster::WAIT_MAX, "{}\n{}", healthy().err, cluster.logs());
     }
     assert_eq!(expect_stdout(&ctl(&cluster, &authority, Some(&caller), &["put", "a", "b"])), "OK\n");
     assert_eq!(expect_stdout(&ctl(&cluster, &authority, Some(&caller), &["get", "a"])), "a\nb\n");

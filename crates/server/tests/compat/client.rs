@@ -1,7 +1,7 @@
 //! Runs the same calls of the crate `etcd-client` with Balsa and Go etcd, and compares the results: KV, watch, lease,
 //! lock, election, maintenance and auth. Both servers use the same ports.
 use crate::harness::server::eventually_async;
-use crate::harness::{Member, Ports, WAIT_MAX, balsa, reference_or_skip};
+use crate::harness::{Member, Ports, WAIT_MAX, balsa, go_etcd};
 use etcd_client::*;
 use std::fmt::Debug;
 use std::path::Path;
@@ -495,8 +495,9 @@ fn without_hash_revision(text: &str) -> String {
 }
 
 #[test]
+#[ignore = "external: Go etcd"]
 fn etcd_client_gets_the_same_responses_as_from_go_etcd() {
-    let Some(reference) = reference_or_skip() else { return };
+    let reference = go_etcd();
     let ports = Ports::free();
     let is_3_7 = reference.version() == "3.7";
     let expected = transcript(&reference.etcd, ports, &[], is_3_7);

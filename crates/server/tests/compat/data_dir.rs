@@ -1,7 +1,7 @@
 //! Moves a data directory from Go etcd to Balsa and back. Each server is killed while it writes, and no data may be
 //! lost or changed.
 use crate::harness::server::eventually_async;
-use crate::harness::{Member, Ports, Reference, balsa, reference_or_skip, run, wheel_or_skip};
+use crate::harness::{Member, Ports, Reference, balsa, go_etcd, go_etcd_3_5_1, run};
 use etcd_client::{
     Client, CompactionOptions, DeleteOptions, GetOptions, LeaseGrantOptions, PutOptions, Txn, TxnOp,
 };
@@ -200,8 +200,9 @@ fn block_on<F: Future>(future: F) -> F::Output {
 }
 
 #[test]
+#[ignore = "external: Go etcd"]
 fn data_directory_is_moved_from_go_etcd_to_balsa_and_back() {
-    let Some(go) = reference_or_skip() else { return };
+    let go = go_etcd();
     let flags = go.emulation_flags();
     let directory = new_directory();
     let (dir, ports, ours) = (directory.data.as_path(), directory.ports, balsa());
@@ -226,9 +227,10 @@ fn data_directory_is_moved_from_go_etcd_to_balsa_and_back() {
 
 /// Go etcd does not support a direct upgrade from 3.5 to 3.7 while the log contains requests of 3.5.
 #[test]
+#[ignore = "external: Go etcd"]
 fn data_directory_is_moved_from_go_3_5_through_balsa_to_the_newest_go() {
-    let Some(old) = wheel_or_skip() else { return };
-    let Some(new) = reference_or_skip() else { return };
+    let old = go_etcd_3_5_1();
+    let new = go_etcd();
     let directory = new_directory();
     let (dir, ports, ours) = (directory.data.as_path(), directory.ports, balsa());
     block_on(async {
@@ -259,8 +261,9 @@ async fn wait_for_storage_version(endpoint: &str, version: &str) {
 }
 
 #[test]
+#[ignore = "external: Go etcd"]
 fn snapshot_of_balsa_is_verified_and_restored_by_go_etcdutl() {
-    let Some(go) = reference_or_skip() else { return };
+    let go = go_etcd();
     let directory = new_directory();
     let (dir, ports) = (directory.data.as_path(), directory.ports);
     let member = Member::start(&balsa(), dir, ports, &go.emulation_flags());
@@ -293,10 +296,11 @@ fn snapshot_of_balsa_is_verified_and_restored_by_go_etcdutl() {
 }
 
 #[test]
+#[ignore = "external: Go etcd"]
 fn large_database_starts_from_its_outline_unless_go_etcd_has_run() {
     use std::os::unix::fs::PermissionsExt;
 
-    let Some(go) = reference_or_skip() else { return };
+    let go = go_etcd();
     let directory = new_directory();
     let (dir, ports) = (directory.data.as_path(), directory.ports);
     // Also returns whether the log mentions the outline. Snapshots keep the replay short.

@@ -2,7 +2,7 @@
 //!
 //! Runs the same commands with both servers, on the same ports, so that member and cluster ids are equal. Other
 //! differences, such as times, lease ids, versions and file sizes, are masked.
-use crate::harness::{CommandOutput, Member, Ports, Reference, balsa, reference_or_skip, run, run_until};
+use crate::harness::{CommandOutput, Member, Ports, Reference, balsa, go_etcd, run, run_until};
 use std::path::Path;
 
 /// A command.
@@ -349,8 +349,9 @@ fn compare(reference: &Reference, balsa_flags: &[String]) {
 }
 
 #[test]
+#[ignore = "external: Go etcd"]
 fn output_of_etcdctl_is_the_same_as_with_go_etcd() {
-    let Some(reference) = reference_or_skip() else { return };
+    let reference = go_etcd();
     compare(reference, &reference.emulation_flags());
 }
 
@@ -387,8 +388,9 @@ fn perf(server: &Path, tools: &Reference, more: &[String]) -> Vec<(String, Strin
 
 /// Only compares the results for throughput, because latency depends on the machine.
 #[test]
+#[ignore = "external: Go etcd"]
 fn check_perf_has_the_same_result_for_throughput_as_with_go_etcd() {
-    let Some(reference) = reference_or_skip() else { return };
+    let reference = go_etcd();
     let (go, ours) = std::thread::scope(|scope| {
         let go = scope.spawn(|| perf(&reference.etcd, reference, &[]));
         let ours = perf(&balsa(), reference, &reference.emulation_flags());

@@ -3,7 +3,7 @@
 use crate::compat::mutate::{Change, groups, mutate_message, nested_txn};
 use crate::harness::cluster::Cluster;
 use crate::harness::grpc::{CallResult, Connection};
-use crate::harness::{Member, Ports, Reference, balsa, long_tests_enabled, reference_or_skip};
+use crate::harness::{Member, Ports, Reference, balsa, go_etcd, long_tests_enabled};
 use prost::Message as _;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::compare::TargetUnion;
@@ -226,8 +226,9 @@ fn run<T>(work: impl Future<Output = T>) -> T {
 }
 
 #[test]
+#[ignore = "external: Go etcd"]
 fn random_requests_have_the_same_results_as_in_go_etcd() {
-    let Some(reference) = reference_or_skip() else { return };
+    let reference = go_etcd();
     let (start, mut seed) =
         (Instant::now(), std::env::var("SEED").map_or(1, |seed| seed.parse().expect("a seed")));
     let mut compared = run(compare_run(reference, seed, 300));
@@ -240,8 +241,9 @@ fn random_requests_have_the_same_results_as_in_go_etcd() {
 }
 
 #[test]
+#[ignore = "external: Go etcd"]
 fn nested_txns_have_the_same_results_as_in_go_etcd() {
-    let Some(reference) = reference_or_skip() else { return };
+    let reference = go_etcd();
     // Uses the same ports for both servers, so that the ids in responses have the same length.
     let ports = Ports::free();
     let transcript = |binary: &Path, more: &[String]| {
@@ -332,8 +334,9 @@ fn three_members_stay_consistent_with_random_requests() {
 }
 
 #[test]
+#[ignore = "external: Go etcd"]
 fn member_in_a_go_cluster_stays_consistent_with_random_requests() {
-    let Some(reference) = reference_or_skip() else { return };
+    let reference = go_etcd();
     let (go, ours) = (reference.etcd.as_path(), balsa());
     let mut cluster = Cluster::unstarted(&[&ours, go, go], &["--bcrypt-cost=4"]);
     cluster.members[0].flags.extend(reference.emulation_flags());

@@ -3,9 +3,7 @@
 //!
 //! Both servers use the same ports, so that member and cluster ids are equal.
 use crate::harness::server::eventually;
-use crate::harness::{
-    Member, Ports, WAIT_MAX, balsa, etcdctl, reference_or_skip, run, run_until, servers_3_7,
-};
+use crate::harness::{Member, Ports, WAIT_MAX, balsa, etcdctl, go_etcd, run, run_until, servers_3_7};
 use etcd_client::{AlarmAction, AlarmType, Client, ConnectOptions};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
@@ -212,8 +210,9 @@ fn wait_cluster_version(port: u16, old: bool) {
 }
 
 #[test]
+#[ignore = "external: Go etcd"]
 fn http_responses_are_the_same_as_in_go_etcd() {
-    let Some(reference) = reference_or_skip() else { return };
+    let reference = go_etcd();
     let ports = Ports::free();
     let dir = tempfile::tempdir().expect("temporary directory");
     let old = reference.version() == "3.5";
@@ -240,8 +239,9 @@ fn differs_only_in_3_5_1(request: &str) -> bool {
 }
 
 #[test]
+#[ignore = "external: Go etcd"]
 fn debug_vars_has_the_entries_of_go() {
-    let Some(reference) = reference_or_skip() else { return };
+    let reference = go_etcd();
     let ports = Ports::free();
     let dir = tempfile::tempdir().expect("temporary directory");
     let keys = |binary: &Path, name: &str| {

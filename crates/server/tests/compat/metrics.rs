@@ -86,10 +86,8 @@ async fn operations_are_counted_like_in_go_etcd() {
 }
 
 #[test]
+#[ignore = "external: curl"]
 fn metrics_are_compressed_if_the_client_prefers_gzip() {
-    if cluster::skip::is_missing("curl", "curl") {
-        return;
-    }
     let cases = [
         ("gzip", true),
         ("deflate, gzip;q=0.5, br", true),

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use crate::harness::cluster::Cluster;
 use crate::harness::grpc::{CallStatus, Connection, Transport};
-use crate::harness::{Member, Ports, balsa, long_tests_enabled, reference_or_skip, servers_3_7};
+use crate::harness::{Member, Ports, balsa, go_etcd, long_tests_enabled, servers_3_7};
 use futures_util::future::join_all;
 use prost::Message;
 use proto::authpb::{Permission, UserAddOptions};
@@ -536,9 +536,10 @@ fn permissions_through_the_gateway_match_the_table() {
 }
 
 #[test]
+#[ignore = "external: Go etcd"]
 fn permissions_of_go_etcd_match_the_table() {
     let dir = tempfile::tempdir().expect("a directory");
-    let Some(go) = reference_or_skip() else { return };
+    let go = go_etcd();
     let is_old = go.version() != "3.7";
     let members = if is_old { 1 } else { 3 };
     compare(&go.etcd, members, &signed_token_flag(&dir), is_old, Transport::Grpc);

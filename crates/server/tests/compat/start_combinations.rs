@@ -1,7 +1,7 @@
 //! Starts with combinations of databases, logs and snapshot files that result from backups, restores and moved
 //! directories. Balsa must start if Go etcd does, and otherwise refuse with an error. With `BALSA_LONG=1`, the results
 //! are compared with Go etcd.
-use crate::harness::{Member, Ports, Reference, WAIT_MAX, balsa, long_tests_enabled, reference_or_skip, run};
+use crate::harness::{Member, Ports, Reference, WAIT_MAX, balsa, go_etcd, long_tests_enabled, run};
 use etcd_client::{Client, GetOptions};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -211,8 +211,9 @@ async fn keys_served(endpoint: String) -> Option<i64> {
 }
 
 #[tokio::test]
+#[ignore = "external: Go etcd"]
 async fn combinations_of_files_are_accepted_if_go_etcd_accepts_them() {
-    let Some(go) = reference_or_skip() else { return };
+    let go = go_etcd();
     let fixture = Fixture::new(go).await;
     let mut binaries = vec![(balsa(), go.emulation_flags())];
     if long_tests_enabled() {
@@ -239,11 +240,7 @@ async fn combinations_of_files_are_accepted_if_go_etcd_accepts_them() {
                     assert_eq!(served, Some(keys), "{name}, Go: {is_go}\n{log}");
                     member.kill();
                     let mut member = Member::spawn(binary, &dir, fixture.ports, &flags);
-                    assert!(
-                        becomes_healthy(&mut member, Duration::from_secs(60)),
-                        "{name}, again\n{}",
-                        member.log_tail()
-                    );
+                    assert!(becomes_healthy(&mut member, WAIT_MAX), "{name}, again\n{}", member.log_tail());
                 }
                 Refuses(reason) => {
                     assert_eq!(served, None, "{name}, Go: {is_go}\n{log}");

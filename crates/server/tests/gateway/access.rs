@@ -54,6 +54,7 @@ async fn http2_without_tls_is_only_for_grpc() {
 }
 
 #[tokio::test]
+#[ignore = "external: openssl"]
 async fn unlisted_host_is_refused_without_tls() {
     for gateway in gateways(&[Tls], &["--host-whitelist=127.0.0.1,etcd.test"]) {
         let plain = Endpoint::plain(gateway.member.ports.client);
@@ -76,6 +77,7 @@ async fn unlisted_host_is_refused_without_tls() {
 }
 
 #[tokio::test]
+#[ignore = "external: openssl"]
 async fn common_name_of_a_certificate_does_not_log_in() {
     for mut gateway in gateways(&[Tls, Http2], &["--client-cert-auth"]) {
         let ca = gateway.ca.as_ref().expect("TLS");

@@ -1,6 +1,6 @@
 //! Real clients of the gateway: curl with the commands of docs/http.md, and the Python library etcd3gw.
 
-use cluster::{guide, process, reference, skip};
+use cluster::{guide, process, reference};
 
 use crate::gateway::fixture::{Listener, gateways};
 use crate::harness::balsa;
@@ -20,22 +20,20 @@ const ETCD3GW: &[&str] = &[
 ];
 
 #[test]
+#[ignore = "external: curl, jq, user namespaces"]
 fn commands_of_the_http_guide_work_as_written() {
-    if skip::is_missing("curl", "curl") || skip::is_missing("jq", "jq") {
-        return;
-    }
+    cluster::external::require_program("curl");
+    cluster::external::require_program("jq");
     let dir = tempfile::tempdir().expect("a directory");
     guide::check(include_str!("../../../../docs/http.md"), &[("etcd", &balsa())], dir.path());
 }
 
 #[test]
+#[ignore = "external: openssl, python3"]
 fn etcd3gw_works() {
     let installed =
         reference::python_packages(env!("CARGO_TARGET_TMPDIR"), &ETCD3GW[0].replace("==", "-"), ETCD3GW);
-    let packages = match installed {
-        Ok(packages) => packages,
-        Err(error) => return skip::missing(format!("etcd3gw needs python3 with pip ({error})")),
-    };
+    let packages = installed.expect("python3 with pip");
     for gateway in gateways(&[Listener::Plain, Listener::Tls], &[]) {
         let mut command = process::command("python3");
         command.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/gateway/etcd3gw_calls.py"));

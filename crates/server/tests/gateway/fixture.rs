@@ -42,17 +42,13 @@ pub struct Gateway {
 /// Starts Balsa, and then Go etcd 3.7 if there is one, with each of the listeners in turn.
 pub fn gateways(listeners: &[Listener], flags: &[&str]) -> impl Iterator<Item = Gateway> {
     servers_3_7().into_iter().flat_map(move |binary| {
-        listeners.iter().filter_map(move |listener| Gateway::start(&binary, *listener, flags))
+        listeners.iter().map(move |listener| Gateway::start(&binary, *listener, flags))
     })
 }
 
 impl Gateway {
-    /// Returns `None` if the listener needs certificates, and `openssl` is missing.
-    pub fn start(binary: &Path, listener: Listener, more: &[&str]) -> Option<Gateway> {
+    pub fn start(binary: &Path, listener: Listener, more: &[&str]) -> Gateway {
         let has_tls = !matches!(listener, Listener::Plain | Listener::HttpOnly);
-        if has_tls && cluster::skip::is_missing("openssl", "openssl") {
-            return None;
-        }
         println!("{} with {listener:?} {more:?}", binary.display());
         let (dir, ports) = (tempfile::tempdir().expect("a directory"), Ports::free());
         let mut flags = vec!["--unsafe-no-fsync".to_owned(), "--bcrypt-cost=4".to_owned()];
@@ -83,7 +79,7 @@ impl Gateway {
             let versions = http_get(ports.client, "/version").unwrap_or_default();
             !versions.contains("not_decided") && !versions.contains("unknown")
         });
-        Some(Gateway { member, endpoint, is_go: binary != balsa(), ca, grpc_port, _dir: dir })
+        Gateway { member, endpoint, is_go: binary != balsa(), ca, grpc_port, _dir: dir }
     }
 
     pub async fn post(&self, path: &str, body: impl ToString) -> Exchange {

@@ -10,6 +10,7 @@ use crate::harness::grpc::Connection;
 use crate::harness::{balsa, http_get};
 
 #[tokio::test]
+#[ignore = "external: openssl"]
 async fn all_clients_share_max_concurrent_streams() {
     for gateway in gateways(BOTH_VERSIONS, &["--max-concurrent-streams=2"]) {
         let first = open_watch(&gateway, "a").await;
@@ -27,9 +28,10 @@ async fn all_clients_share_max_concurrent_streams() {
 }
 
 #[tokio::test]
+#[ignore = "external: openssl"]
 async fn large_requests_beyond_the_budget_wait_their_turn() {
     let flags = ["--max-concurrent-streams=1", "--memory-limit-bytes=67108864"];
-    let Some(gateway) = Gateway::start(&balsa(), BOTH_VERSIONS[0], &flags) else { return };
+    let gateway = Gateway::start(&balsa(), BOTH_VERSIONS[0], &flags);
     let only_stream = open_watch(&gateway, "a").await;
     let body = format!(r#"{{"key":"aw==","padding":"{}"}}"#, "x".repeat(3 << 20));
     let put = |_| async { gateway.post("/v3/kv/put", &body).await.head().await.status };
@@ -41,6 +43,7 @@ async fn large_requests_beyond_the_budget_wait_their_turn() {
 }
 
 #[tokio::test]
+#[ignore = "external: openssl"]
 async fn large_request_is_refused() {
     const MESSAGE_BYTES_MAX: usize = 1024 + 512 * 1024;
     for gateway in gateways(BOTH_VERSIONS, &["--max-request-bytes=1024"]) {
@@ -66,6 +69,7 @@ async fn large_request_is_refused() {
 }
 
 #[tokio::test]
+#[ignore = "external: openssl"]
 async fn deep_request_is_refused() {
     for gateway in gateways(BOTH_VERSIONS, &[]) {
         let lists = |depth| format!(r#"{{"key":"aw==","x":{}{}}}"#, "[".repeat(depth), "]".repeat(depth));
@@ -85,9 +89,9 @@ async fn deep_request_is_refused() {
 
 /// Go etcd waits for ever.
 #[tokio::test]
+#[ignore = "external: openssl"]
 async fn stalled_body_is_refused_but_an_idle_stream_stays() {
-    let flags = ["--heartbeat-interval=10", "--election-timeout=100"];
-    let start = |listener: &_| Gateway::start(&balsa(), *listener, &flags);
+    let start = |listener: &_| Gateway::start(&balsa(), *listener, &[]);
     let stall = async |gateway: Gateway| {
         let mut idle = gateway.endpoint.begin("/v3/lease/keepalive").await;
         idle.write(r#"{"ID":7}"#).await;
@@ -108,15 +112,16 @@ async fn stalled_body_is_refused_but_an_idle_stream_stays() {
         idle.write(r#"{"ID":8}"#).await;
         assert_eq!(gateway.result(&mut idle).await, json!({"ID": "8"}));
     };
-    join_all(BOTH_VERSIONS.iter().filter_map(start).map(stall)).await;
+    join_all(BOTH_VERSIONS.iter().map(start).map(stall)).await;
 }
 
 /// Go etcd builds the whole response in memory.
 #[tokio::test]
+#[ignore = "external: openssl"]
 async fn large_range_is_streamed() {
     const KEYS: usize = 120;
     const VALUE_BYTES: usize = 99_000;
-    for gateway in BOTH_VERSIONS.iter().filter_map(|listener| Gateway::start(&balsa(), *listener, &[])) {
+    for gateway in BOTH_VERSIONS.iter().map(|listener| Gateway::start(&balsa(), *listener, &[])) {
         let connection = Connection::open(gateway.grpc_port).await;
         for n in 0..KEYS {
             let (key, value) = (format!("k{n:03}").into(), vec![0; VALUE_BYTES].into());

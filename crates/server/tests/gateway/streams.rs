@@ -21,6 +21,7 @@ fn is_full_duplex(gateway: &Gateway) -> bool {
 }
 
 #[tokio::test]
+#[ignore = "external: openssl"]
 async fn each_watch_response_is_one_chunk_whatever_its_size() {
     for gateway in gateways(&[Listener::Plain, Listener::Tls, Listener::Http2], &[]) {
         let mut stream = open_watch(&gateway, "k").await;
@@ -45,6 +46,7 @@ async fn each_watch_response_is_one_chunk_whatever_its_size() {
 }
 
 #[tokio::test]
+#[ignore = "external: openssl"]
 async fn all_requests_of_a_body_are_served() {
     for gateway in gateways(BOTH_VERSIONS, &[]).filter(is_full_duplex) {
         let mut stream = gateway.post("/v3/watch", watch("k").repeat(400)).await;
@@ -59,6 +61,7 @@ async fn all_requests_of_a_body_are_served() {
 }
 
 #[tokio::test]
+#[ignore = "external: openssl"]
 async fn later_requests_of_a_stream_are_answered_at_once() {
     for gateway in gateways(BOTH_VERSIONS, &[]).filter(is_full_duplex) {
         let mut stream = gateway.endpoint.begin("/v3/watch").await;
@@ -92,6 +95,7 @@ async fn later_requests_of_a_stream_are_answered_at_once() {
 }
 
 #[tokio::test]
+#[ignore = "external: openssl"]
 async fn snapshot_ends_with_its_checksum() {
     for gateway in gateways(BOTH_VERSIONS, &[]) {
         gateway.put("k", &"v".repeat(100_000)).await;
@@ -115,6 +119,7 @@ async fn snapshot_ends_with_its_checksum() {
 }
 
 #[tokio::test]
+#[ignore = "external: openssl"]
 async fn observer_is_silent_until_there_is_a_leader() {
     for gateway in gateways(BOTH_VERSIONS, &[]) {
         let mut stream = gateway.post("/v3/election/observe", json!({"name": base64("e")})).await;
@@ -128,6 +133,7 @@ async fn observer_is_silent_until_there_is_a_leader() {
 }
 
 #[tokio::test]
+#[ignore = "external: openssl"]
 async fn watcher_of_a_client_that_leaves_is_removed() {
     for gateway in gateways(BOTH_VERSIONS, &[]) {
         let mut streams = vec![open_watch(&gateway, "k").await];
@@ -145,6 +151,7 @@ async fn watcher_of_a_client_that_leaves_is_removed() {
 }
 
 #[tokio::test]
+#[ignore = "external: openssl"]
 async fn client_that_leaves_is_noticed_although_bytes_follow_its_request() {
     use tokio::io::AsyncWriteExt as _;
     for gateway in gateways(&[Listener::Plain, Listener::Tls], &[]) {
@@ -159,6 +166,7 @@ async fn client_that_leaves_is_noticed_although_bytes_follow_its_request() {
 }
 
 #[tokio::test]
+#[ignore = "external: openssl"]
 async fn lock_goes_to_the_next_client_that_still_waits() {
     for gateway in gateways(BOTH_VERSIONS, &[]) {
         let wait_for_keys = async |count: &str| {
@@ -181,6 +189,7 @@ async fn lock_goes_to_the_next_client_that_still_waits() {
 }
 
 #[tokio::test]
+#[ignore = "external: openssl"]
 async fn stream_ends_with_an_error_when_the_member_stops() {
     for gateway in gateways(BOTH_VERSIONS, &[]) {
         let mut stream = open_watch(&gateway, "k").await;
@@ -193,6 +202,7 @@ async fn stream_ends_with_an_error_when_the_member_stops() {
 }
 
 #[tokio::test]
+#[ignore = "external: openssl"]
 async fn watch_that_a_change_of_auth_cancels_ends_with_an_error() {
     for gateway in gateways(BOTH_VERSIONS, &[]).filter(|gateway| !gateway.is_go) {
         let mut stream = open_watch(&gateway, "k").await;
@@ -205,6 +215,7 @@ async fn watch_that_a_change_of_auth_cancels_ends_with_an_error() {
 }
 
 #[tokio::test]
+#[ignore = "external: openssl"]
 async fn client_that_closes_its_sending_side_gets_its_response() {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     for gateway in gateways(&[Listener::Plain, Listener::Tls], &[]).filter(|gateway| !gateway.is_go) {

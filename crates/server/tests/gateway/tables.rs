@@ -164,21 +164,25 @@ async fn run(table: &str) {
 }
 
 #[tokio::test]
+#[ignore = "external: openssl"]
 async fn routes_and_their_errors_match_the_table() {
     run("routes").await;
 }
 
 #[tokio::test]
+#[ignore = "external: openssl"]
 async fn rules_for_json_match_the_table() {
     run("json").await;
 }
 
 #[tokio::test]
+#[ignore = "external: openssl"]
 async fn paths_methods_and_headers_match_the_table() {
     run("http").await;
 }
 
 #[tokio::test]
+#[ignore = "external: openssl"]
 async fn requests_of_real_clients_match_the_table() {
     run("clients").await;
 }

@@ -27,7 +27,7 @@ async fn open(gateway: &Gateway, path: &str, headers: &[(&'static str, &str)]) -
 }
 
 async fn receive(socket: &mut WebSocket) -> Value {
-    let next = tokio::time::timeout(std::time::Duration::from_secs(60), socket.next()).await;
+    let next = tokio::time::timeout(cluster::WAIT_MAX, socket.next()).await;
     let Ok(Some(Ok(Message::Text(text)))) = next else { panic!("no text message: {next:?}") };
     assert!(!text.ends_with('\n'), "{text}");
     serde_json::from_str(&text).expect("one JSON object")
@@ -40,6 +40,7 @@ async fn ask(socket: &mut WebSocket, request: impl Into<Message>) -> Value {
 }
 
 #[tokio::test]
+#[ignore = "external: openssl"]
 async fn watch_and_keepalive_work_in_both_directions() {
     for gateway in gateways(&[Plain, Tls, HttpOnly], &[]) {
         let mut socket = open(&gateway, "/v3/watch", &[]).await.expect("an upgrade");

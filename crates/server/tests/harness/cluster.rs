@@ -1,9 +1,9 @@
 //! What tests ask of a cluster. The methods panic instead of failing.
 use std::ops::{Deref, DerefMut};
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use cluster::{Member, Setup, skip};
+use cluster::{Member, Setup};
 
 use super::small_disk::SmallDisk;
 use super::{CommandOutput, PATIENT, balsa, etcdctl, or_fail, run};
@@ -64,14 +64,14 @@ impl Cluster {
         Cluster { small_disk: None, paused: None, inner: or_fail(cluster::Cluster::prepare(setup)), dir }
     }
 
-    /// Starts a cluster of Balsa with links that can be disconnected. If possible, the first member has a small disk.
+    /// Returns a cluster of Balsa with links that can be disconnected, which has not been started.
+    pub fn unstarted_with_links(count: usize, flags: &[&str]) -> Cluster {
+        Cluster::prepare(&vec![balsa().as_path(); count], flags, true)
+    }
+
+    /// Starts a cluster of Balsa with links that can be disconnected.
     pub fn start_with_links(count: usize, flags: &[&str]) -> Cluster {
-        let binary = balsa();
-        let mut cluster = Cluster::prepare(&vec![binary.as_path(); count], flags, true);
-        match SmallDisk::in_memory(&cluster.members[0].data_dir) {
-            Ok(disk) => cluster.attach(disk),
-            Err(reason) => skip::not_permitted(format!("faults of a small disk: {reason}")),
-        }
+        let mut cluster = Cluster::unstarted_with_links(count, flags);
         or_fail(cluster.start_all());
         cluster
     }
@@ -147,8 +147,8 @@ impl Cluster {
             if let Some(at) = self.members.iter().position(leads) {
                 return at;
             }
-            assert!(start.elapsed() < Duration::from_secs(30), "no leader after 30 s\n{}", self.logs());
-            std::thread::sleep(Duration::from_millis(50));
+            assert!(start.elapsed() < cluster::WAIT_MAX, "no leader\n{}", self.logs());
+            std::thread::sleep(cluster::pause_since(start));
         }
     }
 
@@ -162,7 +162,7 @@ impl Cluster {
             }
             // The leader may have changed, or the member may be behind.
             let moved = self.ctl_of(&[leader], &["move-leader", &self.member_id(at)]);
-            assert!(start.elapsed() < Duration::from_secs(30), "member {at} does not lead: {}", moved.err);
+            assert!(start.elapsed() < cluster::WAIT_MAX, "member {at} does not lead: {}", moved.err);
         }
     }
 
@@ -259,12 +259,8 @@ impl Cluster {
             {
                 return first.0;
             }
-            assert!(
-                start.elapsed() < Duration::from_secs(30),
-                "not equal after 30 s: {hashes:?}\n{}",
-                self.logs()
-            );
-            std::thread::sleep(Duration::from_millis(100));
+            assert!(start.elapsed() < cluster::WAIT_MAX, "not equal: {hashes:?}\n{}", self.logs());
+            std::thread::sleep(cluster::pause_since(start));
         }
     }
 

@@ -11,7 +11,7 @@ use proto::methods::Method;
 use super::gateway;
 
 /// Timeout for responses.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+const RESPONSE_TIMEOUT: Duration = cluster::WAIT_MAX;
 
 /// Result of a call: gRPC code and message.
 #[derive(Clone, Debug, PartialEq, Eq)]

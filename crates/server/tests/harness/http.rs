@@ -7,7 +7,7 @@ use http::{HeaderMap, HeaderName, Request};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 /// Timeout for each part of a response.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+const RESPONSE_TIMEOUT: Duration = cluster::WAIT_MAX;
 
 /// A connection, with or without TLS.
 pub trait Socket: AsyncRead + AsyncWrite + Unpin + Send {}

@@ -1,7 +1,10 @@
 //! Helpers for tests with real processes: paths of programs, starting and killing members, running etcdctl.
+#![allow(dead_code, reason = "each of the two test programs uses a part")]
+
 pub mod cluster;
 mod gateway;
 pub mod grpc;
+pub mod health;
 pub mod history;
 pub mod http;
 pub mod latency_probe;
@@ -21,17 +24,27 @@ use std::time::{Duration, Instant};
 use ::cluster::process;
 
 /// The flag for a command that must succeed, also on a busy machine.
-const PATIENT: &str = "--command-timeout=60s";
+pub const PATIENT: &str = "--command-timeout=60s";
 
 /// Like `unwrap`, but keeps the lines of the log in the error readable.
 pub fn or_fail<T>(result: Result<T, String>) -> T {
     result.unwrap_or_else(|error| panic!("{error}"))
 }
 
+/// Returns the runtime for clients whose server is killed.
+///
+/// It has one thread. With more, hyper can queue a request while another thread ends the task of its connection. That
+/// request gets no result until the next call replaces the connection, so a client without a deadline waits for ever.
+pub fn client_runtime() -> tokio::runtime::Runtime {
+    tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime")
+}
+
 /// Returns the path of Balsa's server. The variable `BALSA_ETCD` selects another build, for example a release build.
 pub fn balsa() -> PathBuf {
     // Builds the client now if it is missing. Later, the build would exceed the timeouts of a running test.
     etcdctl();
+    // Under `cargo test`, tests with hundreds of connections share one process.
+    cli::file_limit::raise();
     std::env::var_os("BALSA_ETCD").map_or_else(|| PathBuf::from(env!("CARGO_BIN_EXE_etcd")), PathBuf::from)
 }
 
@@ -49,10 +62,9 @@ pub fn long_tests_enabled() -> bool {
 pub use ::cluster::reference::Reference;
 pub use ::cluster::{Ports, WAIT_MAX, free_port, http_get, namespace, pki};
 
-/// Returns the Go etcd to compare with: the one that `ETCD_GO` names, or 3.5.1. If there is none, reports that the
-/// comparison is skipped.
-pub fn reference_or_skip() -> Option<&'static Reference> {
-    Reference::find_or_skip(env!("CARGO_TARGET_TMPDIR"))
+/// Returns the Go etcd to compare with: the one that `ETCD_GO` names, or 3.5.1.
+pub fn go_etcd() -> &'static Reference {
+    Reference::find(env!("CARGO_TARGET_TMPDIR"))
 }
 
 /// Returns the servers on which a test checks recorded results of etcd 3.7: Balsa, and the Go etcd that `ETCD_GO` names
@@ -62,10 +74,9 @@ pub fn servers_3_7() -> Vec<PathBuf> {
     std::iter::once(balsa()).chain(reference.map(|reference| reference.etcd.clone())).collect()
 }
 
-/// Returns Go etcd 3.5.1, which is downloaded once into `target/reference`. If this fails, reports that the comparison
-/// is skipped.
-pub fn wheel_or_skip() -> Option<&'static Reference> {
-    Reference::wheel_or_skip(env!("CARGO_TARGET_TMPDIR"))
+/// Returns Go etcd 3.5.1, which is downloaded once into `target/reference`.
+pub fn go_etcd_3_5_1() -> &'static Reference {
+    Reference::etcd_3_5_1(env!("CARGO_TARGET_TMPDIR"))
 }
 
 /// A running member whose methods panic instead of failing.
@@ -158,7 +169,7 @@ pub fn run(tool: &Path, args: &[&str], input: &str) -> CommandOutput {
 }
 
 /// Runs a command that does not end by itself. Stops it with SIGINT once it has printed `min_lines` lines and then
-/// pauses, or after ten seconds.
+/// pauses, or has printed for ten more seconds.
 pub fn run_until(tool: &Path, args: &[&str], min_lines: usize) -> CommandOutput {
     let mut child = process::capture_in_process_group(process::command(tool).args(args))
         .spawn()
@@ -177,13 +188,14 @@ pub fn run_until(tool: &Path, args: &[&str], min_lines: usize) -> CommandOutput 
         }
         all
     });
-    let deadline = Instant::now() + Duration::from_secs(10);
+    let deadline = Instant::now() + WAIT_MAX;
     while let Ok(lines) = receiver.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
         if lines >= min_lines {
             break;
         }
     }
     // More lines of the same response may follow.
+    let deadline = Instant::now() + Duration::from_secs(10);
     while Instant::now() < deadline && receiver.recv_timeout(Duration::from_millis(300)).is_ok() {}
     process::signal(child.id(), "INT");
     let output = process::finish(child).expect("the output");

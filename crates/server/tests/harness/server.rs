@@ -5,7 +5,7 @@ use std::ops::Deref;
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 pub use cluster::eventually;
 use cluster::{Process, process};
@@ -140,7 +140,7 @@ pub(super) fn wait_for_log(text: &str, read: impl Fn() -> String) -> String {
             return log;
         }
         assert!(start.elapsed() < WAIT_MAX, "not logged within {WAIT_MAX:?}: {text}\n{log}");
-        std::thread::sleep(Duration::from_millis(20));
+        std::thread::sleep(cluster::pause_since(start));
     }
 }
 
@@ -149,6 +149,6 @@ pub async fn eventually_async(what: &str, mut condition: impl AsyncFnMut() -> bo
     let start = Instant::now();
     while !condition().await {
         assert!(start.elapsed() < WAIT_MAX, "not within {WAIT_MAX:?}: {what}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
+        tokio::time::sleep(cluster::pause_since(start)).await;
     }
 }

@@ -17,21 +17,20 @@ pub struct SmallDisk {
 }
 
 impl SmallDisk {
-    /// Mounts a `tmpfs` in `dir`. This needs user namespaces, but no privileges. Returns an error if the system does
-    /// not permit it.
-    pub fn in_memory(dir: &Path) -> Result<SmallDisk, String> {
-        fs::create_dir_all(dir).map_err(|error| error.to_string())?;
+    /// Mounts a `tmpfs` in `dir`. This needs user namespaces, but no privileges.
+    pub fn in_memory(dir: &Path) -> SmallDisk {
+        fs::create_dir_all(dir).expect("a writable directory");
         let mount = format!("mount -t tmpfs -o size={SIZE_MIB}m,mode=0700 none \"$1\"");
-        Ok(SmallDisk { namespace: Namespace::unprivileged(&mount, dir)?, dir: dir.to_owned() })
+        SmallDisk { namespace: Namespace::unprivileged(&mount, dir), dir: dir.to_owned() }
     }
 
     /// Mounts a file system that can be frozen. This needs root privileges and loop devices.
-    pub fn freezable(dir: &Path) -> Result<SmallDisk, String> {
-        fs::create_dir_all(dir).map_err(|error| error.to_string())?;
-        let image = File::create(dir.with_extension("image")).map_err(|error| error.to_string())?;
-        image.set_len(SIZE_MIB << 20).map_err(|error| error.to_string())?;
+    pub fn freezable(dir: &Path) -> SmallDisk {
+        fs::create_dir_all(dir).expect("a writable directory");
+        let image = File::create(dir.with_extension("image")).expect("a writable directory");
+        image.set_len(SIZE_MIB << 20).expect("a writable directory");
         let mount = "mkfs.ext4 -q \"$1.image\" && mount -o loop \"$1.image\" \"$1\" && chmod 0700 \"$1\"";
-        Ok(SmallDisk { namespace: Namespace::privileged(mount, dir)?, dir: dir.to_owned() })
+        SmallDisk { namespace: Namespace::privileged(mount, dir), dir: dir.to_owned() }
     }
 
     /// Returns the path of the file that fills the disk.

@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use crate::harness::server::Server;
-use crate::harness::{Member, Ports, balsa, etcdctl, reference_or_skip, run};
+use crate::harness::{Member, Ports, balsa, etcdctl, go_etcd, run};
 use aws_lc_rs::encoding::{AsDer, Pkcs8V1Der, PublicKeyX509Der};
 use aws_lc_rs::rsa::KeySize;
 use aws_lc_rs::signature::{KeyPair, RsaKeyPair};
@@ -73,8 +73,9 @@ const INVALID: [&str; 3] = ["etcdserver: invalid auth token"; 3];
 const OLD: [&str; 3] = ["etcdserver: revision of auth store is old"; 3];
 
 #[tokio::test]
+#[ignore = "external: Go etcd"]
 async fn balsa_and_go_etcd_accept_and_refuse_the_same_tokens() {
-    let Some(go) = reference_or_skip() else { return };
+    let go = go_etcd();
     let dir = tempfile::tempdir().expect("a directory");
     make_keys(dir.path());
     let signing = flags(dir.path(), "private", "");

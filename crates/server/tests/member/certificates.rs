@@ -1,7 +1,7 @@
 //! Client certificates: the user of a certificate, and revoked certificates.
 
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -42,15 +42,13 @@ fn ctl(ports: Ports, authority: &TestCa, caller: &Identity, args: &[&str]) -> Co
 fn wait_until_ready(member: &Member, authority: &TestCa, caller: &Identity) {
     let start = Instant::now();
     while ctl(member.ports, authority, caller, &["endpoint", "status"]).code != Some(0) {
-        assert!(start.elapsed() < Duration::from_secs(30), "{}", member.log_tail());
+        assert!(start.elapsed() < cluster::WAIT_MAX, "{}", member.log_tail());
     }
 }
 
 #[test]
+#[ignore = "external: openssl"]
 fn common_name_of_a_certificate_is_the_user_if_client_cert_auth_is_set() {
-    if cluster::skip::is_missing("openssl", "openssl") {
-        return;
-    }
     let dir = tempfile::tempdir().expect("a directory");
     let authority = TestCa::new(dir.path(), "authority");
     let [root, alice, stranger] =
@@ -94,7 +92,7 @@ fn common_name_of_a_certificate_is_the_user_if_client_cert_auth_is_set() {
     let start = Instant::now();
     while !ctl_as(&alice, &["get", "k"]).err.contains("user name is empty") {
         assert!(
-            start.elapsed() < Duration::from_secs(30),
+            start.elapsed() < cluster::WAIT_MAX,
             "{:?}\n{}",
             ctl_as(&alice, &["get", "k"]),
             member.log_tail()
@@ -125,10 +123,8 @@ async fn get(port: u16, path: &str, authority: &TestCa, caller: &Identity) -> St
 
 /// etcd ignored the revocation list for gRPC on a separate listener (CVE-2026-59818).
 #[test]
+#[ignore = "external: openssl"]
 fn revoked_certificate_is_refused_by_every_listener() {
-    if cluster::skip::is_missing("openssl", "openssl") {
-        return;
-    }
     let dir = tempfile::tempdir().expect("a directory");
     let authority = TestCa::new(dir.path(), "authority");
     let [good, revoked] = ["good", "revoked"].map(|name| authority.issue(name, Usage::Client));

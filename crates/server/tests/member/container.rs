@@ -1,6 +1,6 @@
 //! A member in a container: limits of CPU and memory, a read-only root, process 1.
 
-use cluster::{guide, skip};
+use cluster::guide;
 
 use crate::harness::server::{Invocation, Server, location_flags};
 use crate::harness::{Ports, balsa, etcdctl, run};
@@ -41,10 +41,8 @@ fn memory_limit_shrinks_the_budgets() {
 
 /// Runs a script with the function `one COMMAND…`, which starts process 1 of a new namespace and sets `$pid` to its id
 /// outside. That process has no name, and can write only to the directory `volume`.
-fn run_in_container(script: &str) -> Option<String> {
-    if skip::is_missing("pgrep", "procps") {
-        return None;
-    }
+fn run_in_container(script: &str) -> String {
+    cluster::external::require_program("pgrep");
     let dir = tempfile::tempdir().expect("a directory");
     let prelude = r#"
         mount -t proc proc /proc
@@ -57,31 +55,34 @@ fn run_in_container(script: &str) -> Option<String> {
         stop() { kill "$pid"; status=0; wait $! || status=$?; echo "status $status"; }
     "#;
     let tools = [("etcd", &*balsa()), ("etcdctl", etcdctl())];
-    let output = guide::run(&format!("{prelude}{script}"), &tools, dir.path())?;
+    let output = guide::run(&format!("{prelude}{script}"), &tools, dir.path());
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    Some(String::from_utf8_lossy(&output.stdout).into_owned())
+    String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
 #[test]
+#[ignore = "external: pgrep, user namespaces"]
 fn process_one_serves_and_stops() {
     let script = "one etcd --data-dir volume/data
         until etcdctl put key value 2> /dev/null; do sleep 0.02; done
         stop; grep -c 'closed etcd server' volume/log";
-    let Some(output) = run_in_container(script) else { return };
+    let output = run_in_container(script);
     assert_eq!(output, "OK\nstatus 0\n1\n");
 }
 
 #[test]
+#[ignore = "external: pgrep, user namespaces"]
 fn process_one_can_be_stopped_while_it_waits_for_discovery() {
     let script =
         "one etcd --data-dir volume/data --discovery-token t --discovery-endpoints http://127.0.0.1:1
         until grep -q 'configuring client listeners' volume/log; do sleep 0.02; done
         stop";
-    let Some(output) = run_in_container(script) else { return };
+    let output = run_in_container(script);
     assert_eq!(output, "status 0\n");
 }
 
 #[test]
+#[ignore = "external: pgrep, user namespaces"]
 fn tool_as_process_one_ends_at_a_signal_or_cleans_up_first() {
     let script = "etcd --data-dir volume/data 2> /dev/null &
         until etcdctl put key value > /dev/null 2>&1; do sleep 0.02; done
@@ -90,12 +91,13 @@ fn tool_as_process_one_ends_at_a_signal_or_cleans_up_first() {
         one etcdctl lock mine > volume/out
         until grep -q mine volume/out; do sleep 0.02; done; stop
         etcdctl lease list";
-    let Some(output) = run_in_container(script) else { return };
+    let output = run_in_container(script);
     assert_eq!(output, "status 143\nstatus 0\nfound 0 leases\n");
 }
 
 #[test]
+#[ignore = "external: pgrep, user namespaces"]
 fn data_directory_on_a_read_only_root_is_refused_with_advice() {
-    let Some(output) = run_in_container("! etcd 2>&1") else { return };
+    let output = run_in_container("! etcd 2>&1");
     assert!(output.contains("mount a volume"), "{output}");
 }

@@ -1,7 +1,7 @@
 //! Kills a member repeatedly under load. It must not lose acknowledged writes, its revision must not decrease, and a
 //! watcher must receive each event once.
 use crate::harness::server::eventually_async;
-use crate::harness::{Member, Ports, WAIT_MAX, balsa};
+use crate::harness::{Member, Ports, WAIT_MAX, balsa, client_runtime};
 use etcd_client::{Client, EventType, GetOptions, WatchOptions};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -115,7 +115,7 @@ fn acknowledged_writes_survive_repeated_kills() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let data = dir.path().join("data");
     let ports = Ports::free();
-    let runtime = tokio::runtime::Runtime::new().expect("runtime");
+    let runtime = client_runtime();
     let known = Arc::new(Mutex::new(vec![KeyState::default(); WRITERS]));
     let seen: ReceivedEvents = Arc::default();
     let mut highest = 0;
@@ -162,7 +162,7 @@ fn acknowledged_writes_survive_repeated_kills() {
 fn writes_without_fsync_survive_a_crash_of_the_process() {
     let (dir, ports) = (tempfile::tempdir().expect("a directory"), Ports::free());
     let start = || Member::start(&balsa(), &dir.path().join("data"), ports, &["--unsafe-no-fsync"]);
-    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    let runtime = client_runtime();
     let member = start();
     runtime.block_on(async {
         let mut client = connect(&ports.endpoint()).await;

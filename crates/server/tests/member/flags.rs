@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::harness::server::{Invocation, Server, eventually, location_flags};
 use crate::harness::{Member, Ports, balsa, http_get, run};
 use cluster::http::Request;
-use cluster::{process, skip};
+use cluster::process;
 
 /// Returns flags with unusual values, and their type in the configuration file.
 fn unusual_flags(dir: &Path, metrics: u16) -> Vec<(&'static str, String, Kind)> {
@@ -532,12 +532,11 @@ fn empty_initial_cluster_is_refused_at_the_first_start_only() {
 }
 
 #[test]
+#[ignore = "external: root"]
 fn memory_mlock_locks_the_database_as_it_grows() {
     const VALUE_KIB: usize = 1000;
     let limit = rustix::process::getrlimit(rustix::process::Resource::Memlock).current;
-    if limit.is_some_and(|bytes| bytes < 4 << 20) {
-        return skip::not_permitted(format!("only {limit:?} bytes of memory can be locked"));
-    }
+    assert!(limit.is_none_or(|bytes| bytes >= 4 << 20), "raise `ulimit -l` to 4096");
     let dir = tempfile::tempdir().expect("a directory");
     let (data, ports) = (dir.path().join("data"), Ports::free());
     let locked_kib = |member: &Member| -> usize {

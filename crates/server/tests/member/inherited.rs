@@ -97,6 +97,7 @@ fn signals_limits_and_the_time_zone_work_as_in_go() {
 
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 #[test]
+#[ignore = "external: python3"]
 fn system_call_that_seccomp_refuses_is_avoided_or_explained() {
     const FALLOCATE: &str = "285";
     const FLOCK: &str = "73";
@@ -109,9 +110,6 @@ code = ctypes.create_string_buffer(b''.join(struct.pack('HBBI', *rule) for rule 
 prctl = ctypes.CDLL(None).prctl
 assert prctl(NO_NEW_PRIVS, 1, 0, 0, 0) == prctl(SECCOMP, 2, struct.pack('HP', 4, ctypes.addressof(code))) == 0
 os.execv(sys.argv[2], sys.argv[2:])";
-    if cluster::skip::is_missing("python3", "python3") {
-        return;
-    }
     let dir = tempfile::tempdir().unwrap();
     let refusing = |call| spawn_through(process::command("python3").args(["-c", REFUSE, call]), dir.path());
     refusing(FALLOCATE).wait_healthy();

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::harness::server::{Invocation, Server, eventually, location_flags};
 use crate::harness::{Ports, WAIT_MAX};
-use cluster::{process, skip};
+use cluster::process;
 
 /// Returns the messages of all log lines, which must be JSON with level, ts, caller and msg.
 fn messages(log: &str) -> Vec<String> {
@@ -189,13 +189,11 @@ impl Drop for SmallDisk<'_> {
 }
 
 #[test]
+#[ignore = "external: root"]
 fn member_with_a_full_disk_ends_with_an_error_and_keeps_its_data() {
     let dir = tempfile::tempdir().expect("a directory");
     let mount = dir.path().join("small");
-    let Some(_disk) = SmallDisk::mount(&mount) else {
-        skip::not_permitted("this process may not mount a tmpfs");
-        return;
-    };
+    let _disk = SmallDisk::mount(&mount).expect("the right to mount a tmpfs");
     // Only the data directory is on the small disk. Standard error goes to a file outside of it.
     let (data, ports, filler) = (dir.path().join("data"), Ports::free(), mount.join("filler"));
     std::os::unix::fs::symlink(&mount, &data).expect("a link");

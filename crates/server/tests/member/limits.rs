@@ -744,7 +744,7 @@ async fn header_list_above_the_limit_is_refused() {
     // Go etcd also accepts headers of this size.
     assert_eq!(call(port, PUT, put("a", 1), &[("x-big", &big)]).await, ended(200, "0", ""));
     let mut socket = TcpStream::connect(("127.0.0.1", port)).expect("connect");
-    socket.set_read_timeout(Some(Duration::from_secs(5))).expect("timeout");
+    socket.set_read_timeout(Some(cluster::WAIT_MAX)).expect("timeout");
     let _ = socket.write_all(b"GET /health HTTP/1.1\r\nHost: x\r\n");
     let line = format!("X-Big: {big}\r\n");
     for _ in 0..400 {

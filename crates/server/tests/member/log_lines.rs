@@ -2,7 +2,7 @@
 //! fields. They are listed in `testdata/surface/log-lines.tsv`. If `ETCD_GO` names a Go etcd 3.7, it is compared with
 //! the same table.
 use crate::harness::server::{Server, eventually};
-use crate::harness::{Member, Ports, etcdctl, http_get, run, servers_3_7, wheel_or_skip};
+use crate::harness::{Member, Ports, etcdctl, go_etcd_3_5_1, http_get, run, servers_3_7};
 use serde_json::Value;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
@@ -139,8 +139,9 @@ fn start_logs_a_repaired_wal_and_the_end_of_an_interrupted_compaction() {
 }
 
 #[test]
+#[ignore = "external: Go etcd"]
 fn keys_of_the_v2_api_in_the_log_or_in_a_snapshot_cause_a_warning() {
-    let Some(go) = wheel_or_skip() else { return };
+    let go = go_etcd_3_5_1();
     for (snapshot_count, writes_key) in [(1000, true), (1, true), (1, false)] {
         let dir = tempfile::tempdir().expect("temporary directory");
         let (data, ports) = (dir.path().join("data"), Ports::free());

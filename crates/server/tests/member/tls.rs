@@ -137,9 +137,7 @@ impl Server {
     fn wait(&mut self, what: &str, predicate: impl Fn(&Value) -> bool) -> Value {
         let find =
             |log: String| log.lines().filter_map(|line| serde_json::from_str(line).ok()).find(&predicate);
-        or_fail(
-            self.process.wait_until(what, Duration::from_secs(20), |process| find(process.log()).is_some()),
-        );
+        or_fail(self.process.wait_until(what, WAIT_MAX, |process| find(process.log()).is_some()));
         find(self.text()).expect("the line")
     }
 
@@ -257,10 +255,8 @@ fn with_each(test: impl Fn(&Path) + Sync) {
 }
 
 #[test]
+#[ignore = "external: openssl"]
 fn listeners_with_client_certificates_have_the_same_errors_as_in_etcd() {
-    if cluster::skip::is_missing("openssl", "openssl") {
-        return;
-    }
     with_each(|etcd| {
         let server = Server::start(etcd, STRICT_FLAGS);
         check_warnings(&server);
@@ -355,10 +351,8 @@ fn check_users(server: &Server) {
 }
 
 #[test]
+#[ignore = "external: openssl"]
 fn allow_lists_and_cas_of_the_system_restrict_clients() {
-    if cluster::skip::is_missing("openssl", "openssl") {
-        return;
-    }
     with_each(|etcd| {
         let server = Server::start(etcd, LISTED_FLAGS);
         server.check("listed");
@@ -372,10 +366,8 @@ fn allow_lists_and_cas_of_the_system_restrict_clients() {
 }
 
 #[test]
+#[ignore = "external: openssl"]
 fn generated_certificates_are_reused_and_all_clients_are_accepted() {
-    if cluster::skip::is_missing("openssl", "openssl") {
-        return;
-    }
     with_each(|etcd| {
         let mut server = Server::start(etcd, GENERATED_FLAGS);
         server.check("generated");
@@ -398,10 +390,8 @@ fn generated_certificates_are_reused_and_all_clients_are_accepted() {
 }
 
 #[test]
+#[ignore = "external: openssl"]
 fn invalid_settings_prevent_the_start() {
-    if cluster::skip::is_missing("openssl", "openssl") {
-        return;
-    }
     with_each(|etcd| rows(START_CASES, |row| check_start(etcd, row)));
     // Etcd ignores these settings, and accepts all clients.
     let flags = "--auto-tls --client-cert-auth --trusted-ca-file=ca.pem";
@@ -415,9 +405,9 @@ fn invalid_settings_prevent_the_start() {
 fn check_start(etcd: &Path, [flags, messages, error]: [&str; 3]) {
     let good = "--listen-client-urls=http://127.0.0.1:0 --advertise-client-urls=http://127.0.0.1:1 \
         --listen-peer-urls=http://127.0.0.1:0 --initial-advertise-peer-urls=http://127.0.0.1:1 \
-        --initial-cluster=m=http://127.0.0.1:1 --heartbeat-interval=20 --election-timeout=100";
+        --initial-cluster=m=http://127.0.0.1:1";
     let mut server = Server::spawn(etcd, &format!("{good} {flags}"));
-    let status = or_fail(server.process.wait_exit(Duration::from_secs(20))).code();
+    let status = or_fail(server.process.wait_exit(WAIT_MAX)).code();
     let (log, error) = (server.log(), with_ports(error, server.ports));
     let mut found = log.iter().filter(|line| line["error"] == error).filter_map(|line| line["msg"].as_str());
     let is_logged = messages.split(", ").all(|message| found.any(|found| found == message));
@@ -430,10 +420,8 @@ fn check_start(etcd: &Path, [flags, messages, error]: [&str; 3]) {
 }
 
 #[test]
+#[ignore = "external: openssl"]
 fn failed_connections_between_members_are_logged_with_the_reason() {
-    if cluster::skip::is_missing("openssl", "openssl") {
-        return;
-    }
     // The member's own listeners and `openssl s_server` stand for members with wrong settings.
     const FLAGS: &str = "--listen-client-urls=http://127.0.0.1:OPEN --advertise-client-urls=http://127.0.0.1:OPEN \
         --cert-file=none.pem --listen-peer-urls=https://127.0.0.1:PEER,http://127.0.0.1:OTHER \

@@ -2,7 +2,6 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use cluster::process;
 use futures_util::{Stream, stream};
@@ -329,10 +328,8 @@ async fn sampling_rate_applies_to_calls_without_a_trace_context() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "external: curl"]
 async fn gateway_passes_the_trace_context_only_as_metadata() {
-    if cluster::skip::is_missing("curl", "curl") {
-        return;
-    }
     for binary in servers_3_7() {
         let port = free_port();
         let collector = Collector::start(port);
@@ -377,7 +374,7 @@ async fn stalled_collector_holds_up_neither_calls_nor_the_stop() {
         }
         connection
     };
-    let _connection = tokio::time::timeout(Duration::from_secs(30), calls).await.expect("responses");
+    let _connection = tokio::time::timeout(cluster::WAIT_MAX, calls).await.expect("responses");
     assert_eq!(traced.member.stop(), None);
 }
 

@@ -12,7 +12,7 @@ use crate::harness::server::Server;
 use crate::harness::{balsa, free_port, http_get, or_fail};
 
 /// Time after which a step that should succeed fails the test.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const PATIENCE: Duration = cluster::WAIT_MAX;
 
 /// A running proxy. It is killed when this is dropped.
 pub struct Proxy {

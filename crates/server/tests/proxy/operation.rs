@@ -132,6 +132,7 @@ async fn member_without_a_leader_refuses_only_calls_that_require_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "external: openssl"]
 async fn both_sides_use_tls_with_client_certificates() {
     let dir = TempDir::new().unwrap();
     let ca = TestCa::new(dir.path(), "ca");

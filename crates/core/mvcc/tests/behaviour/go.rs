@@ -8,7 +8,7 @@ use backend::{Backend, Options};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use cluster::http::Request;
 use cluster::reference::Reference;
-use cluster::{Process, WAIT_MAX, process, skip};
+use cluster::{Process, WAIT_MAX, process};
 use fastrand::Rng;
 use mvcc::Kv;
 use prost::Message;
@@ -78,11 +78,9 @@ fn compare_hashes(etcd: &Etcd, store: &Store, round: i64, reason: &str) {
 }
 
 #[test]
+#[ignore = "external: Go etcd, curl"]
 fn hashes_of_a_random_history_match_go_etcd() {
-    let Some(go) = Reference::find_or_skip(env!("CARGO_TARGET_TMPDIR")) else { return };
-    if skip::is_missing("curl", "curl") {
-        return;
-    }
+    let go = Reference::find(env!("CARGO_TARGET_TMPDIR"));
     let etcd = Etcd::start(go);
     let mut store = Store::new();
     let mut rng = Rng::with_seed(7);

@@ -1,6 +1,6 @@
 //! The earlier life of a cluster. Real members run on its directories and peer addresses, and stop again.
 //!
-//! They take requests without TLS, and have short timers and small thresholds, so that years pass in seconds.
+//! They take requests without TLS, and have small thresholds, so that years pass in seconds.
 
 use std::fs;
 use std::path::Path;
@@ -15,8 +15,6 @@ use super::machines::{failed, tls_flags};
 use crate::reference::{Release, Version};
 use crate::{Cluster, Lived, Member, WAIT_MAX, free_port, process};
 
-const FLAGS: [&str; 3] =
-    ["--heartbeat-interval=50", "--election-timeout=500", "--strict-reconfig-check=false"];
 const FIRST_SEGMENT: &str = "0000000000000000-0000000000000000.wal";
 
 /// The members of a cluster as they were in its past.
@@ -78,7 +76,8 @@ impl Past {
             earlier.address = member.address;
             earlier.peer_port = member.peer_port;
             earlier.peer_scheme = member.peer_scheme;
-            earlier.flags = FLAGS.map(String::from).into();
+            earlier.is_calm = member.is_calm;
+            earlier.flags = vec!["--strict-reconfig-check=false".into()];
             if lived.has_tls() {
                 earlier.tls_flags = tls_flags(&member.config_dir);
                 earlier.tls_flags.retain(|flag| flag.starts_with("--peer-"));

@@ -1,7 +1,7 @@
 //! Azure Blob Storage: Azurite, and a mock of Microsoft Entra ID.
 
 use backup::{Error, Objects};
-use cluster::{free_port, process, skip};
+use cluster::{free_port, process};
 use tempfile::tempdir;
 
 use crate::mock::{Mock, error, ok};
@@ -13,13 +13,8 @@ const SAS: &str =
     "sv=2019-12-12&ss=b&srt=sco&sp=rwdlc&se=2100-01-01&sig=2OKlHbG1EcnwPdctbrBp62RK1X5ujmMb9m5p7%2FOaS3U%3D";
 
 #[test]
+#[ignore = "external: azurite-blob, curl"]
 fn azurite_holds_objects_with_key_sas_and_connection_string() {
-    if skip::is_missing("curl", "curl") {
-        return;
-    }
-    if !process::is_installed("azurite-blob") {
-        return skip::missing("azurite-blob is not installed (npm install --global azurite)");
-    }
     let (dir, port) = (tempdir().unwrap(), free_port().to_string());
     let (url, server) = ("az://container/a prefix", format!("http://127.0.0.1:{port}"));
     let endpoint = format!("{server}/devstoreaccount1/");

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use backup::Objects;
-use cluster::skip;
 use parking_lot::Mutex;
 use percent_encoding::percent_decode_str;
 use serde_json::json;
@@ -58,10 +57,8 @@ fn emulator_holds_objects() {
 }
 
 #[test]
+#[ignore = "external: openssl"]
 fn service_account_signs_its_token() {
-    if skip::is_missing("openssl", "openssl") {
-        return;
-    }
     let (dir, mock) = (tempdir().unwrap(), Mock::start(|_| ok("")));
     let key = run(&dir, "openssl genpkey -algorithm RSA");
     let key = json!({"type": "service_account", "private_key": key, "private_key_id": "1", "client_email": "a@b.test"});

@@ -1,7 +1,7 @@
 //! S3: MinIO, and mocks for headers, profiles and STS.
 
 use backup::{Error, Objects};
-use cluster::{free_port, process, skip};
+use cluster::{free_port, process};
 use objects::Remote;
 use tempfile::tempdir;
 
@@ -16,13 +16,8 @@ fn with_config(mock: &Mock, config: impl AsRef<[u8]>, variables: Variables<'_>) 
 }
 
 #[test]
+#[ignore = "external: curl, minio, openssl"]
 fn minio_works_through_a_proxy_with_virtual_host_kms_and_object_lock() {
-    if skip::is_missing("openssl", "openssl") || skip::is_missing("curl", "curl") {
-        return;
-    }
-    if !process::is_installed("minio") {
-        return skip::missing("minio is not installed (micromamba install -c conda-forge minio-server)");
-    }
     let (dir, address) = (tempdir().unwrap(), format!("127.0.0.1:{}", free_port()));
     let certificate = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=minio \
                        -addext subjectAltName=DNS:bucket.s3.test,IP:127.0.0.1 -keyout private.key -out public.crt";

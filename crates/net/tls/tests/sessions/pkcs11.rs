@@ -10,15 +10,19 @@ use crate::harness::*;
 const MODULE: &str = "/usr/lib/softhsm/libsofthsm2.so";
 const PIN: &str = "12345678";
 
-/// Runs the test below in another process, because SoftHSM is configured by an environment variable.
-#[test]
-fn keys_in_a_token_sign_for_both_sides() {
+/// Runs itself in another process, because SoftHSM is configured by an environment variable.
+#[tokio::test]
+#[ignore = "external: softhsm2"]
+async fn keys_in_a_token_sign_for_both_sides() {
+    if std::env::var_os("HAS_TOKEN_DIR").is_some() {
+        return in_a_process_with_a_token().await;
+    }
     let pki = TestPki::new();
     std::fs::create_dir(pki.path("tokens")).unwrap();
     let settings = format!("directories.tokendir = {}\nobjectstore.backend = file\n", pki.path("tokens"));
     let mut test = command(std::env::current_exe().unwrap());
-    test.args(["--exact", "pkcs11::in_a_process_with_a_token", "--ignored", "--nocapture"]);
-    test.env("SOFTHSM2_CONF", pki.write("softhsm2.conf", settings));
+    test.args(["--exact", "pkcs11::keys_in_a_token_sign_for_both_sides", "--ignored", "--nocapture"]);
+    test.env("SOFTHSM2_CONF", pki.write("softhsm2.conf", settings)).env("HAS_TOKEN_DIR", "1");
     let result = output(&mut test, "").unwrap();
     let printed = String::from_utf8_lossy(&[result.stdout, result.stderr].concat()).into_owned();
     assert!(result.status.success() && printed.contains("1 passed"), "{printed}");
@@ -29,8 +33,6 @@ fn softhsm(args: &[&str]) {
     assert!(result.status.success(), "{result:?}");
 }
 
-#[tokio::test]
-#[ignore = "started by keys_in_a_token_sign_for_both_sides"]
 async fn in_a_process_with_a_token() {
     let pki = TestPki::new();
     softhsm(&["--init-token", "--free", "--label", "balsa", "--so-pin", PIN, "--pin", PIN]);

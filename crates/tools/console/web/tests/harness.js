@@ -10,7 +10,7 @@ import { chromium } from "playwright-core";
 /** Only a hang takes this long. */
 const TIMEOUT_MS = 45_000;
 
-assert(process.env.CONSOLE_TEST, "run: cargo test -p balsa-etcdctl console::");
+assert(process.env.CONSOLE_TEST, "run: cargo test -p balsa-etcdctl console:: -- --ignored");
 export const settings = JSON.parse(process.env.CONSOLE_TEST);
 export const CLUSTER = [`--endpoints=${settings.endpoint}`, "--command-timeout=30s", "--dial-timeout=30s"];
 

@@ -10,7 +10,6 @@ mod go;
 use std::sync::Arc;
 
 use cluster::reference::Reference;
-use cluster::skip;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
@@ -29,10 +28,8 @@ const ACCEPTED: &str = "accepted";
 const REFUSED: &str = "refused";
 
 #[tokio::test]
+#[ignore = "external: openssl"]
 async fn chains_get_the_verdicts_of_etcd() {
-    if skip::is_missing("openssl", "openssl") {
-        return;
-    }
     let pki = TestPki::new();
     let server = pki.server();
     let mut rows = Vec::new();
@@ -63,10 +60,9 @@ async fn chains_get_the_verdicts_of_etcd() {
 }
 
 #[tokio::test]
-async fn recording_has_the_verdicts_of_etcd() {
-    let Some(reference) = Reference::from_env().filter(|reference| reference.version() == "3.7") else {
-        return skip::not_permitted("ETCD_GO does not name etcd 3.7");
-    };
+#[ignore = "nightly: Go etcd 3.7"]
+async fn nightly_recording_has_the_verdicts_of_etcd() {
+    let reference = Reference::etcd_3_7();
     let pki = TestPki::new();
     let mut rows = Vec::new();
     // A server sends the names of all its CAs in one message, whose length is limited.

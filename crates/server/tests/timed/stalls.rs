@@ -8,6 +8,7 @@ use crate::harness::{http_get, run};
 
 #[test]
 fn paused_leader_reports_late_heartbeats() {
+    let _alone = cluster::timers::alone();
     let cluster = Cluster::start_balsa(2, &[]);
     let leader = cluster.leader();
     cluster.signal(leader, "STOP");
@@ -20,10 +21,9 @@ fn paused_leader_reports_late_heartbeats() {
 }
 
 #[test]
+#[ignore = "external: curl"]
 fn member_without_a_quorum_reports_unanswered_reads() {
-    if cluster::skip::is_missing("curl", "curl") {
-        return;
-    }
+    let _alone = cluster::timers::alone();
     let mut cluster = Cluster::start_balsa(2, &[]);
     cluster.kill(1);
     let port = cluster.members[0].ports.client;
@@ -38,6 +38,7 @@ fn member_without_a_quorum_reports_unanswered_reads() {
 
 #[test]
 fn follower_loses_no_write_in_a_stream_that_the_leader_has_closed_during_its_pause() {
+    let _alone = cluster::timers::alone();
     let cluster = Cluster::start_balsa(3, &[]);
     let follower = cluster.follower();
     cluster.signal(follower, "STOP");

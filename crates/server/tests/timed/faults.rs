@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 
 use crate::harness::cluster::Cluster;
 use crate::harness::load::Load;
-use crate::harness::{WAIT_MAX, long_tests_enabled};
+use crate::harness::small_disk::SmallDisk;
+use crate::harness::{WAIT_MAX, long_tests_enabled, or_fail};
 
 /// Number of the member with a small disk.
 const SMALL_DISK_MEMBER: usize = 0;
@@ -169,16 +170,19 @@ fn table(gaps: &Gaps) -> String {
 }
 
 #[test]
+#[ignore = "external: user namespaces"]
 fn cluster_is_linearizable_under_faults() {
-    let mut cluster = Cluster::start_with_links(3, &FLAGS);
+    let _alone = cluster::timers::alone();
+    let mut cluster = Cluster::unstarted_with_links(3, &FLAGS);
+    cluster.attach(SmallDisk::in_memory(&cluster.members[SMALL_DISK_MEMBER].data_dir));
+    or_fail(cluster.start_all());
     let pause = if long_tests_enabled() { Duration::from_millis(10) } else { Duration::ZERO };
     let load = Load::paced(&cluster.endpoints(), pause);
-    let disk_faults = if cluster.small_disk.is_some() { DISK_FAULTS } else { &[] };
-    let mut gaps: Gaps = FAULTS.iter().chain(disk_faults).map(|(what, ..)| (*what, Vec::new())).collect();
+    let mut gaps: Gaps = FAULTS.iter().chain(DISK_FAULTS).map(|(what, ..)| (*what, Vec::new())).collect();
     let start = Instant::now();
     let is_over = || long_tests_enabled() && start.elapsed() > Duration::from_secs(3600);
     for round in 0.. {
-        let faults = FAULTS.iter().chain(disk_faults).zip(&mut gaps);
+        let faults = FAULTS.iter().chain(DISK_FAULTS).zip(&mut gaps);
         for ((what, begin, end), (_, gaps)) in faults.take_while(|_| !is_over()) {
             let from = Instant::now();
             begin(&mut cluster);

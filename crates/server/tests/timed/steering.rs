@@ -67,6 +67,7 @@ async fn watch_like_go(port: u16, watch: &pb::WatchRequest) -> h2::RecvStream {
 
 #[tokio::test]
 async fn clients_leave_a_member_that_is_cut_from_the_leader_and_come_back() {
+    let _alone = cluster::timers::alone();
     let cluster = Cluster::start_with_links(3, &FLAGS);
     let leader = cluster.leader();
     let (sick, other) = ((leader + 1) % 3, (leader + 2) % 3);
@@ -134,6 +135,7 @@ async fn clients_leave_a_member_that_is_cut_from_the_leader_and_come_back() {
 
 #[tokio::test]
 async fn isolated_member_admits_calls_that_come_back() {
+    let _alone = cluster::timers::alone();
     let cluster = Cluster::start_with_links(3, &FLAGS);
     let sick = cluster.follower();
     let port = cluster.members[sick].ports.client;
@@ -156,6 +158,7 @@ async fn isolated_member_admits_calls_that_come_back() {
 
 #[tokio::test]
 async fn go_client_keeps_its_connection_while_the_quorum_stays_lost() {
+    let _alone = cluster::timers::alone();
     let mut cluster = Cluster::start_balsa(3, &FLAGS);
     [1, 2].into_iter().for_each(|at| cluster.kill(at));
     let port = cluster.members[0].ports.client;

@@ -9,6 +9,7 @@ use crate::harness::server::eventually;
 
 #[test]
 fn others_replace_a_leader_whose_links_are_full_of_long_proposals() {
+    let _alone = cluster::timers::alone();
     let cluster = Cluster::start_with_links(3, &[]);
     cluster.move_leader(0);
     for at in [1, 2] {
@@ -22,6 +23,7 @@ fn others_replace_a_leader_whose_links_are_full_of_long_proposals() {
 
 #[test]
 fn proposal_stays_in_a_doubted_stream_if_a_proxy_drops_new_connections() {
+    let _alone = cluster::timers::alone();
     let cluster = Cluster::start_with_links(3, &["--raft-read-timeout=60s"]);
     cluster.move_leader(0);
     cluster.links().drain(0);

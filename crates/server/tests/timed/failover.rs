@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use crate::harness::cluster::Cluster;
 use crate::harness::load::Load;
 use crate::harness::server::eventually;
-use crate::harness::{WAIT_MAX, balsa, long_tests_enabled, reference_or_skip};
+use crate::harness::{WAIT_MAX, balsa, go_etcd, long_tests_enabled};
 use etcd_client::{Client, ConnectOptions};
 use tokio::sync::mpsc;
 
@@ -63,8 +63,10 @@ fn percentiles(mut durations: Vec<Duration>) -> [f64; 3] {
 }
 
 #[test]
+#[ignore = "external: Go etcd"]
 fn failover_takes_seconds_and_not_longer_than_in_go_etcd() {
-    let Some(go) = reference_or_skip() else { return };
+    let _alone = cluster::timers::alone();
+    let go = go_etcd();
     let (ours, theirs) = (balsa(), go.etcd.clone());
     let mut clusters = [ours, theirs].map(|binary| Cluster::start(&[binary.as_path(); 3], &[]));
     let mut durations = [Vec::new(), Vec::new()];
@@ -89,6 +91,7 @@ const EVIDENCE: &str = "the leader refuses connections";
 
 #[test]
 fn followers_notice_a_killed_leader_and_no_write_is_lost() {
+    let _alone = cluster::timers::alone();
     let mut cluster = Cluster::start_balsa(3, &[]);
     let load = Load::paced(&cluster.endpoints(), Duration::from_millis(10));
     for _ in 0..3 {
@@ -105,6 +108,7 @@ fn followers_notice_a_killed_leader_and_no_write_is_lost() {
 
 #[test]
 fn election_waits_for_the_timeout_if_the_leader_is_paused_or_the_flag_is_off() {
+    let _alone = cluster::timers::alone();
     for (signal, flag) in [("STOP", "--fast-failover=true"), ("KILL", "--fast-failover=false")] {
         let cluster = Cluster::start_balsa(3, &[flag]);
         let (leader, follower) = (cluster.leader(), cluster.follower());
@@ -117,6 +121,7 @@ fn election_waits_for_the_timeout_if_the_leader_is_paused_or_the_flag_is_off() {
 
 #[test]
 fn writes_forwarded_to_a_silent_leader_succeed_exactly_once() {
+    let _alone = cluster::timers::alone();
     let cluster = Cluster::start_with_links(3, &[]);
     let (leader, follower) = (cluster.leader(), cluster.follower());
     // The paused leader finds the proposals in its socket when it continues.
@@ -134,6 +139,7 @@ fn writes_forwarded_to_a_silent_leader_succeed_exactly_once() {
 
 #[test]
 fn watcher_that_requires_a_leader_waits_for_an_early_election() {
+    let _alone = cluster::timers::alone();
     let mut cluster = Cluster::start_balsa(3, &[]);
     let (leader, follower) = (cluster.leader(), cluster.follower());
     // The follower does not give up on the election during the test.
@@ -162,6 +168,7 @@ fn watcher_that_requires_a_leader_waits_for_an_early_election() {
 
 #[test]
 fn arbiter_hands_the_leadership_back_and_completes_a_quorum() {
+    let _alone = cluster::timers::alone();
     let mut cluster = Cluster::unstarted(&[balsa().as_path(); 3], &[]);
     cluster.members[2].flags.push("--avoid-leadership".into());
     (0..3).for_each(|at| cluster.spawn(at));
