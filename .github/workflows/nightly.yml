@@ -23,12 +23,30 @@ jobs:
       fail-fast: false
       matrix:
         include:
+          - name: long
+            run: |
+              source .ci/external
+              export BALSA_LONG=1 ETCD_GO=$ETCD_RELEASES/3.7/etcd RUST_TEST_THREADS=2
+              cargo test --workspace --all-targets --no-fail-fast -- --include-ignored
+          # A chance failure under production's timers is often a real bug, which calm ones hide.
+          - name: timers
+            run: |
+              source .ci/external
+              export BALSA_TIMERS=production ETCD_GO=$ETCD_RELEASES/3.7/etcd
+              cargo nextest run --workspace --run-ignored all --ignore-default-filter
           - name: sweep
             run: cargo xtask torture --sweep --other "$ETCD_RELEASES/3.7/etcd"
           - name: drill
             run: |
               from_conda kube-apiserver kubernetes=1.34
               cargo xtask drill
+          - name: upgrade
+            run: |
+              failed=0
+              for old in balsa 3.7 3.6 3.5; do cargo xtask torture --upgrade "$ETCD_RELEASES/$old/etcd" || failed=1; done
+              exit "$failed"
+          - name: careless
+            run: cargo xtask torture --careless 100
           - name: mixed
             run: cargo xtask torture --minutes 60 --mix "$ETCD_RELEASES/3.7/etcd,$ETCD_RELEASES/balsa/etcd"
     uses: ./.github/workflows/ci.yml
