@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use cluster::http::Request;
-use cluster::reference::{Reference, balsa};
+use cluster::reference::{Reference, balsa, with_recorded_version};
 use cluster::{Member, Ports, WAIT_MAX, process};
 
 const SCRIPT: &str = include_str!("script.txt");
@@ -123,7 +123,7 @@ fn normalize(text: &str) -> String {
             columns[at - 2..=at].fill("*");
         }
     }
-    let text = &columns.join(", ");
+    let text = &with_recorded_version(&columns.join(", "));
     const DELIMITERS: [char; 6] = [' ', '\n', ',', '"', '/', '('];
     let mut normalized = String::new();
     for word in text.split_inclusive(DELIMITERS) {

@@ -134,7 +134,7 @@ fn normalized_output(line: &str, tool: &Path, dir: &Path, is_new: bool) -> Strin
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
     let (before, after) = stderr.split_once("Usage:").unwrap_or((&stderr, ""));
     let last = after.lines().last().filter(|line| line.starts_with("Error:"));
-    let mut result = stdout.to_owned();
+    let mut result = cluster::reference::with_recorded_version(stdout);
     for line in before.lines().chain(last) {
         let columns: Vec<&str> = line.split('\t').collect();
         let normalized = match columns[..] {
