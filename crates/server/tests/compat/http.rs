@@ -223,6 +223,7 @@ fn http_responses_are_the_same_as_in_go_etcd() {
     let mut differing = Vec::new();
     for (request, theirs) in &go_responses {
         let ours = &ours[request];
+        let theirs = &cluster::reference::with_recorded_version(theirs);
         if ours != theirs && !(old && differs_only_in_3_5_1(request)) {
             differing.push(format!("== {request}\n-- Go\n{theirs}\n-- Balsa\n{ours}"));
         }

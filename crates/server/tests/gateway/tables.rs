@@ -122,7 +122,7 @@ async fn compare(
         }
         is_equal &= stays_open || gateway.message(&mut exchange).await.is_none();
     } else {
-        text = exchange.text().await;
+        text = cluster::reference::with_recorded_version(&exchange.text().await);
         is_equal &= match &patterns[..] {
             [] => matches_pattern(text.trim(), body),
             [pattern] => serde_json::from_str(&text).is_ok_and(|value| matches(&value, pattern, variables)),
