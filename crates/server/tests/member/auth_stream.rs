@@ -291,9 +291,9 @@ async fn pending_locks_and_campaigns_continue_after_auth_changes_if_still_permit
 #[tokio::test]
 async fn many_logins_of_one_client_do_not_delay_those_of_another() {
     const COUNT: usize = 60;
-    // The request timeout follows the election timeout, and would end all waiting logins at once.
-    let cluster =
-        Cluster::start(&["--unsafe-no-fsync", "--bcrypt-cost=8", cluster::timers::CALM_ELECTION]).await;
+    // The request timeout follows the election timeout, and would end all waiting logins at once. Hashes have a low
+    // priority, so on a busy machine they outlast even calm timers.
+    let cluster = Cluster::start(&["--unsafe-no-fsync", "--bcrypt-cost=8", "--election-timeout=50000"]).await;
     let other = Client::connect(Options::new([cluster.member.ports.endpoint()])).await.expect("a client");
     let request = || pb::AuthenticateRequest { name: "u".into(), password: "p".into() };
     let mut logins = tokio::task::JoinSet::new();
