@@ -30,6 +30,12 @@ pub enum Call {
     Watch { has_token: bool },
     /// The renewal of a lease.
     Renewal { has_token: bool },
+    /// A renewal that waits for the leader's answer. If the member `was_well`, it has fallen sick during the wait.
+    WaitingRenewal { has_token: bool, was_well: bool },
+    /// Another request that was admitted and waits. If it `has_steps`, such as a lock, one may have had an effect.
+    Waiting { has_steps: bool },
+    /// A request with which an operator examines a member that is starting.
+    Inspection,
 }
 
 /// What a member does with a call.
@@ -37,7 +43,7 @@ pub enum Call {
 pub enum Action {
     /// Handle it as usual, so that it waits or fails as with Go etcd.
     Keep,
-    /// Let it in although there is no leader. It may have been moved here, and ends as any open stream.
+    /// Let it in although there is no leader. A stream may have been moved here, and ends as any open one.
     Admit,
     /// Send it away. If it comes back, the client has no other endpoint, so keep it.
     Move,
@@ -54,18 +60,22 @@ pub enum Action {
 pub fn decide(sickness: Sickness, client: Client, call: Call) -> Action {
     use Action::{Admit, Keep, Move, MoveInParts, Refuse};
     use Ailment::{LargePackets, Link, Starting, WrongData};
-    use Call::{Leaderless, LeaderlessStream, Renewal, Request, Watch};
+    use Call::{Inspection, Leaderless, LeaderlessStream, Renewal, Request, Waiting, WaitingRenewal, Watch};
     use Client::{Go, Java, Other};
 
     match (call, client, sickness.ailment, sickness.others_serve) {
         (_,                                    _,         WrongData,    _)     => Refuse,
+        (Inspection,                           _,         _,            _)     => Admit,
         (_,                                    Other,     _,            _)     => Keep,
+        (Waiting { has_steps: true },          _,         _,            _)     => Keep,
         (_,                                    Go,        Starting,     _)     => MoveInParts,
         (_,                                    _,         Starting,     _)     => Move,
 
         (Request { is_small: true, .. },       _,         LargePackets, _)     => Keep,
         (Request { is_unary: true, .. },       Go,        _,            true)  => MoveInParts,
         (Request { .. },                       _,         _,            _)     => Move,
+        (Waiting { .. },                       _,         _,            true)  => Move,
+        (Waiting { .. },                       _,         _,            false) => Keep,
 
         (Leaderless,                           _,         _,            true)  => Move,
         (LeaderlessStream { .. },              _,         _,            true)  => Admit,
@@ -84,6 +94,40 @@ pub fn decide(sickness: Sickness, client: Client, call: Call) -> Action {
         // A renewal needs only the link to the leader.
         (Renewal { .. },                       _,         Link,         _)     => Move,
         (Renewal { .. },                       _,         _,            _)     => Keep,
+
+        // On a slow link, the lease can end before the others have answered. So it also moves when the sickness begins.
+        (WaitingRenewal { was_well: false, .. }, _,       _,            false) => Keep,
+        (WaitingRenewal { has_token, .. },     _,         _,            _)     => decide(sickness, client, Renewal { has_token }),
+    }
+}
+
+/// Returns whether a call moves if its member is cut off while others serve. If not, no later sickness moves it.
+#[must_use]
+pub fn can_move(client: Client, call: Call) -> bool {
+    decide(Sickness { ailment: Ailment::Link, others_serve: true }, client, call) == Action::Move
+}
+
+/// What a client that is sent away should do with its connection.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Connection {
+    /// Give it up, and avoid this member.
+    Leave,
+    /// Open another one, so that a load balancer chooses again.
+    Reopen,
+    /// Keep it, because a load balancer may have no ready member.
+    Keep,
+}
+
+/// Returns what becomes of the connection of a call that moves. While the fault `is_recent`, load balancers have not
+/// noticed it.
+#[must_use]
+pub fn connection(sickness: Sickness, client: Client, call: Call, is_recent: bool) -> Connection {
+    match (call, client, sickness.ailment) {
+        _ if sickness.others_serve => Connection::Leave,
+        // Only a failed connection makes gRPC for Java skip a member.
+        (Call::Leaderless, Client::Java, Ailment::Starting) => Connection::Leave,
+        (Call::Request { .. }, _, _) if is_recent => Connection::Reopen,
+        _ => Connection::Keep,
     }
 }
 
@@ -100,8 +144,20 @@ mod tests {
                 Call::LeaderlessStream { is_watch: flag },
                 Call::Watch { has_token: flag },
                 Call::Renewal { has_token: flag },
+                Call::WaitingRenewal { has_token: false, was_well: flag },
+                Call::Waiting { has_steps: flag },
             ]
         })
+    }
+
+    #[test]
+    fn waiting_calls_move_only_if_that_is_safe_and_may_help() {
+        assert!(can_move(Client::Java, Call::Waiting { has_steps: false }));
+        assert!(!can_move(Client::Go, Call::Waiting { has_steps: true }));
+        for (was_well, action) in [(true, Action::Move), (false, Action::Keep)] {
+            let call = Call::WaitingRenewal { has_token: false, was_well };
+            assert_eq!(decide(Sickness::alone(Ailment::Link), Client::Go, call), action);
+        }
     }
 
     #[test]

@@ -110,6 +110,7 @@ fn take_arrived(first: Received, messages: &mut Messages, cx: &mut Context<'_>) 
 
 /// Renews the leases up to the first request that ends the stream.
 async fn renew_all(call: Call, requests: Vec<Received>) -> Renewed {
+    let arrival = Instant::now();
     let has_request = matches!(requests.first(), Some(Ok(Some(_))));
     let confirmation = if has_request { call.member.ask_quorum().await } else { Ok(None) };
 
@@ -120,11 +121,12 @@ async fn renew_all(call: Call, requests: Vec<Received>) -> Renewed {
     };
     let (mut leases, _spans): (Vec<KeepAlive>, Vec<Span>) = permitted.into_iter().unzip();
 
+    let renewal = steer::Renewal { lease: leases.first().map(|lease| lease.id), arrival };
     let header = call.member.header();
     let result = tokio::select! {
         biased;
-        result = async { renew(&call, &mut leases, confirmation?).await } => result,
-        status = steer::renewal_moves(&call) => Err(status),
+        result = async { renew(&call, renewal, &mut leases, confirmation?).await } => result,
+        status = steer::renewal_moves(&call, renewal) => Err(status),
     };
     if let Some(failed) = leases.iter().position(|lease| lease.ttl.is_none()) {
         leases.truncate(failed);
@@ -161,6 +163,7 @@ async fn check(
 /// Renews leases on the leader, wherever that is.
 async fn renew(
     call: &Call,
+    renewal: steer::Renewal,
     leases: &mut [KeepAlive],
     mut confirmation: Option<Confirmation>,
 ) -> Result<(), Status> {
@@ -175,6 +178,6 @@ async fn renew(
             return Ok(());
         }
         lease::wait_for_retry(member, deadline).await?;
-        steer::refuse_renewal(call).map_or(Ok(()), Err)?;
+        steer::refuse_renewal(call, renewal).map_or(Ok(()), Err)?;
     }
 }

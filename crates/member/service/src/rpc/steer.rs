@@ -10,7 +10,7 @@ use futures_util::future::{BoxFuture, FutureExt as _};
 use grpc::response_body::StreamResponse;
 use grpc::status::Referral;
 use http2::Head;
-use node::steering::{Action, Call as Asked, Client as Library, decide};
+use node::steering::{Action, Call as Asked, Client as Library, Connection, can_move, connection, decide};
 use node::{Ailment, Sickness};
 use proto::etcdserverpb as pb;
 use proto::methods::{Kind, Method};
@@ -42,6 +42,11 @@ const GO_REFUSALS_MAX: u8 = 8;
 const STREAM_TIMEOUTS: u32 = node::LASTING_TIMEOUTS - 1;
 /// gRPC may not have kept a longer request for a repetition.
 const REPEATED_BYTES_MAX: usize = 128 << 10;
+/// Go's client repeats a single renewal at once and without limit, perhaps at other sick members first. It reopens its
+/// stream of periodic renewals only after 500 ms.
+const RENEWAL_PAUSE_MAX: Duration = Duration::from_millis(400);
+/// Like [`RENEWAL_PAUSE_MAX`], if the lease is not known, so that different renewals look alike.
+const UNREAD_RENEWAL_PAUSE_MAX: Duration = Duration::from_millis(50);
 
 fn library_of(head: &Head, uses_gateway: bool) -> Library {
     let agent = head.fields.get(http::header::USER_AGENT).and_then(|agent| agent.to_str().ok());
@@ -61,10 +66,20 @@ fn action(member: &Member, library: Library, asked: Asked) -> Action {
     member.leadership().sickness().map_or(Action::Keep, |sickness| decide(sickness, library, asked))
 }
 
-/// Returns whether a call that already waits may still be refused. Locks and campaigns have several steps.
+/// Returns the error that moves a call.
+fn referral(member: &Member, sickness: Sickness, library: Library, asked: Asked) -> Status {
+    let fault_time = election_timeout(member) * node::LASTING_TIMEOUTS + member.leadership().sickness_age();
+    match connection(sickness, library, asked, fault_time < BALANCER_TIME) {
+        Connection::Leave => status::SICK,
+        Connection::Reopen => CUT_OFF,
+        Connection::Keep => STILL_CUT_OFF,
+    }
+}
+
+/// Returns whether a call that already waits may still be refused.
 pub fn is_movable(method: Method, head: &Head, uses_gateway: bool) -> bool {
-    library_of(head, uses_gateway) != Library::Other
-        && !matches!(method, Method::Lock | Method::ElectionCampaign)
+    let has_steps = matches!(method, Method::Lock | Method::ElectionCampaign);
+    can_move(library_of(head, uses_gateway), Asked::Waiting { has_steps })
 }
 
 /// Returns a future that fails if another member should serve the request. Must be called before it has any effect.
@@ -91,14 +106,7 @@ fn refuse(call: &Call, sickness: Sickness, request: &[u8]) -> Option<BoxFuture<'
     if action != Action::Keep
         && may_have_other_endpoint(&member, &call.head, (library, call.remote), call.deadline, request)
     {
-        let fault_time =
-            election_timeout(&member) * node::LASTING_TIMEOUTS + member.leadership().sickness_age();
-        let status = match sickness.others_serve {
-            true => status::SICK,
-            false if fault_time < BALANCER_TIME => CUT_OFF,
-            false => STILL_CUT_OFF,
-        };
-        return Some(ready(Err(status)).boxed());
+        return Some(ready(Err(referral(&member, sickness, library, asked))).boxed());
     }
     // Its attempts must last until its deadline.
     let time_left =
@@ -119,19 +127,25 @@ pub async fn wait_started(
     deadline: Option<Instant>,
 ) -> Result<(), Status> {
     use Method::{ClusterMemberList, MaintenanceHashKv, MaintenanceSnapshot, MaintenanceStatus};
-    let is_served = matches!(
-        Method::of_path(path_of(head)),
-        Some(ClusterMemberList | MaintenanceHashKv | MaintenanceSnapshot | MaintenanceStatus)
-    );
-    if is_served || !member.leadership().is_starting() {
+    if !member.leadership().is_starting() {
         return Ok(());
     }
+    let asked = match Method::of_path(path_of(head)) {
+        Some(ClusterMemberList | MaintenanceHashKv | MaintenanceSnapshot | MaintenanceStatus) => {
+            Asked::Inspection
+        }
+        _ => Asked::Leaderless,
+    };
     let library = library_of(head, client.uses_gateway);
-    let action = decide(Sickness::alone(Ailment::Starting), library, Asked::Leaderless);
+    let sickness = Sickness::alone(Ailment::Starting);
+    let action = decide(sickness, library, asked);
+    if action == Action::Admit {
+        return Ok(());
+    }
     if action != Action::Keep
         && may_have_other_endpoint(member, head, (library, client.remote), deadline, &[])
     {
-        return Err(if library == Library::Java { status::SICK } else { STILL_CUT_OFF });
+        return Err(referral(member, sickness, library, asked));
     }
     let time_left = deadline.map(|at| at.saturating_duration_since(Instant::now()));
     let (time, status) = match action {
@@ -171,6 +185,15 @@ pub fn not_admitted(
         (Action::Admit, _) => Ok(()),
         (Action::Refuse, _) if member.store().alarms().is_active(pb::AlarmType::Corrupt) => {
             Err(status::CORRUPT)
+        }
+        (Action::Refuse, Asked::LeaderlessStream { is_watch: false }) if library == Library::Go => {
+            let is_overdue = member.repetitions.is_overdue(
+                client.remote.ip(),
+                Instant::now(),
+                UNREAD_RENEWAL_PAUSE_MAX,
+                member.request_timeout(),
+            );
+            Err(if is_overdue { status::TIMEOUT } else { status::WRONG_DATA })
         }
         (Action::Refuse, _) => Err(status::WRONG_DATA),
         (Action::Move, Asked::Leaderless)
@@ -277,9 +300,8 @@ pub fn refuses_watch(call: &Call) -> bool {
 pub fn watch_moves(call: &Call, stream: WatchSender) -> Option<watch::Receiver<bool>> {
     let (library, asked) =
         (library_of(&call.head, call.uses_gateway), Asked::Watch { has_token: call.token().is_some() });
-    let worst = Sickness { ailment: Ailment::Link, others_serve: true };
-    let can_move = decide(worst, library, asked) == Action::Move;
-    let (member, (moves, receiver)) = can_move.then(|| (call.member.clone(), watch::channel(false)))?;
+    let (member, (moves, receiver)) =
+        can_move(library, asked).then(|| (call.member.clone(), watch::channel(false)))?;
     tokio::spawn(async move {
         let follow = async {
             loop {
@@ -304,31 +326,50 @@ pub fn watch_moves(call: &Call, stream: WatchSender) -> Option<watch::Receiver<b
     Some(receiver)
 }
 
+/// An attempt to renew leases.
+#[derive(Clone, Copy)]
+pub struct Renewal {
+    /// The first of the leases, by which a repetition is recognized.
+    pub lease: Option<i64>,
+    pub arrival: Instant,
+}
+
 /// Waits until a renewal should go to another member. It needs only the link to the leader.
-pub async fn renewal_moves(call: &Call) -> Status {
+pub async fn renewal_moves(call: &Call, renewal: Renewal) -> Status {
     let mut changes = call.member.leadership().subscribe_sickness();
-    // On a slow link, the lease can end before the others have answered. So a renewal also moves when the sickness begins.
     let ailment = changes.borrow().map(|sickness| sickness.ailment);
-    let was_well = ailment.is_none();
     if ailment == Some(Ailment::Link) {
         // The client may have come back, and a request can reach a known leader although the streams are stuck.
         tokio::time::sleep(election_timeout(&call.member) * STREAM_TIMEOUTS).await;
     }
-    let moves = |sickness: Sickness| sickness.ailment == Ailment::Link && (sickness.others_serve || was_well);
+    let moves = |sickness: Sickness| {
+        let asked = Asked::WaitingRenewal { has_token: call.token().is_some(), was_well: ailment.is_none() };
+        decide(sickness, library_of(&call.head, call.uses_gateway), asked) == Action::Move
+    };
     // The member owns the sender, so the wait cannot fail.
     let _ = changes.wait_for(|now| now.is_some_and(moves)).await;
-    match refuse_renewal(call) {
+    match refuse_renewal(call, renewal) {
         Some(status) => status,
         None => std::future::pending().await,
     }
 }
 
-/// Returns the error that moves a renewal, if the link to the leader is down and the client can move.
-pub fn refuse_renewal(call: &Call) -> Option<Status> {
-    let (sickness, library) =
-        (call.member.leadership().sickness()?, library_of(&call.head, call.uses_gateway));
-    let action = decide(sickness, library, Asked::Renewal { has_token: call.token().is_some() });
-    (action == Action::Move).then_some(if sickness.others_serve { status::SICK } else { STILL_CUT_OFF })
+/// Returns the error that moves a renewal, if the link to the leader is down and the client can move. A renewal that
+/// keeps coming back gets the error of Go etcd, after the same time. Go's client passes that on to its caller.
+pub fn refuse_renewal(call: &Call, renewal: Renewal) -> Option<Status> {
+    let member = &call.member;
+    let sickness = member.leadership().sickness()?;
+    let library = library_of(&call.head, call.uses_gateway);
+    let asked = Asked::Renewal { has_token: call.token().is_some() };
+    if decide(sickness, library, asked) != Action::Move {
+        return None;
+    }
+
+    let key = (call.remote.ip(), renewal.lease);
+    if member.repetitions.is_overdue(key, renewal.arrival, RENEWAL_PAUSE_MAX, member.request_timeout()) {
+        return Some(if member.leadership().has_leader() { status::TIMEOUT } else { status::NO_LEADER });
+    }
+    Some(referral(member, sickness, library, asked))
 }
 
 /// Returns a channel with the error for a stream of a member whose data is wrong. It is cheaper to poll with each message
