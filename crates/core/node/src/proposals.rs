@@ -2,7 +2,9 @@
 
 use std::collections::VecDeque;
 
-use raft::{ConfChange, Entry, EntryKind, MemberId, Message, Mutation, ProposeError, Raft, Role, Term};
+use raft::{
+    ConfChange, Entry, EntryKind, Index, MemberId, Message, Mutation, ProposeError, Raft, Role, Term,
+};
 
 use crate::inflight::Inflight;
 use crate::{Proposal, ProposalError};
@@ -54,6 +56,9 @@ impl Proposals {
         }
         // Raft would drop a proposal that has to wait, and its client would wait until the timeout.
         if !self.must_wait(raft) {
+            for entry in message.entries.extract_if(.., |entry| waits_for_apply(raft, entry)) {
+                self.push(Pending { id: None, entry, term, deadline });
+            }
             return raft.step(message);
         }
         message.entries.into_iter().for_each(|entry| self.push(Pending { id: None, entry, term, deadline }));
@@ -83,7 +88,7 @@ impl Proposals {
             });
             self.pending = small;
             self.flush(raft);
-            self.pending = large;
+            self.pending.extend(large);
         }
     }
 
@@ -155,9 +160,12 @@ impl Proposals {
         let mut conf_change_pending = leads && raft.conf_change_pending();
         let (mut ids, mut batch, mut batch_bytes) =
             (Vec::with_capacity(self.pending.len()), Vec::with_capacity(self.pending.len()), 0);
-        while let Some(Pending { id, entry, term, .. }) = self.pending.pop_front() {
-            // Raft would replace the conf change with an empty entry, and the client would wait until its timeout.
-            if entry.changes_members() && std::mem::replace(&mut conf_change_pending, leads) {
+        let mut waiting = Vec::new();
+        while let Some(Pending { id, entry, term, deadline }) = self.pending.pop_front() {
+            if waits_for_apply(raft, &entry) {
+                waiting.push(Pending { id, entry, term, deadline });
+            } else if entry.changes_members() && std::mem::replace(&mut conf_change_pending, leads) {
+                // Raft would replace the conf change with an empty entry, and the client would wait until its timeout.
                 self.fail_if_local(id, ProposalError::ConfChangePending);
             } else if may_append(raft, term) {
                 batch_bytes += entry.data.len();
@@ -170,6 +178,7 @@ impl Proposals {
                 batch_bytes = 0;
             }
         }
+        self.pending.extend(waiting);
     }
 
     fn propose(&mut self, raft: &mut Raft, ids: &[u64], batch: Vec<Entry>) {
@@ -181,6 +190,18 @@ impl Proposals {
         };
         self.failed.extend(ids.iter().map(|id| (*id, reason)));
     }
+}
+
+/// Returns whether `entry` is a conf change that Raft only takes once this leader has applied more of its log. A follower
+/// may have applied the previous change already, and confirmed it to the client.
+///
+/// Nothing waits for an uncommitted change. The two are concurrent, so nobody has checked that a quorum survives both.
+fn waits_for_apply(raft: &Raft, entry: &Entry) -> bool {
+    if !entry.changes_members() || raft.soft_state().role != Role::Leader || !raft.conf_change_pending() {
+        return false;
+    }
+    (raft.committed().next().0..=raft.last_index().0)
+        .all(|index| raft.entry(Index(index)).is_some_and(|entry| !entry.changes_members()))
 }
 
 /// Returns whether a proposal is unbound, or bound to the term in which this member leads.

@@ -2,6 +2,7 @@
 
 mod cluster;
 
+mod conf_changes;
 mod start;
 
 use std::collections::VecDeque;
