@@ -6,6 +6,7 @@
 //! A large range is converted while the client reads it. If it fails on the way, its JSON is incomplete, and a line
 //! with the error follows.
 
+mod errors;
 mod metadata;
 mod requests;
 mod responses;
@@ -26,10 +27,10 @@ use proto::methods::{Kind, Method};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::typed_response;
 use crate::member::Member;
 use crate::rpc;
 use crate::traffic::Caller;
+use errors::ErrorFormat;
 use requests::{Input, Requests};
 use responses::Responses;
 pub use websocket::Upgrade;
@@ -44,9 +45,6 @@ const HEAD_DELAY_MAX: Duration = Duration::from_secs(1);
 /// Time for which an endless stream goes on after its client has closed the sending side, for the first messages.
 const HALF_CLOSED_STREAM_TIME: Duration = Duration::from_millis(250);
 
-const NOT_FOUND: Status = Status::from_static(Code::NotFound, "Not Found");
-const METHOD_NOT_ALLOWED: Status = Status::from_static(Code::Unimplemented, "Method Not Allowed");
-
 /// Handles a request whose `path` begins with [`PREFIX`]. `upgrade` is set if the connection can change its protocol.
 pub async fn serve(
     member: &Arc<Member>,
@@ -56,23 +54,24 @@ pub async fn serve(
     upgrade: Option<Upgrade>,
     input_end: InputEnd,
 ) -> Response<Body> {
+    let errors = ErrorFormat::of(member);
     let (head, body) = request.into_parts();
     let Some(method) = Method::of_route(path) else {
         requests::discard(body).await;
-        return error_response(&NOT_FOUND, false);
+        return errors.no_route(StatusCode::NOT_FOUND, Code::NotFound);
     };
     if let Some(upgrade) = upgrade.filter(|_| websocket::is_requested(&head.headers)) {
         return websocket::accept(member, method, &head, upgrade);
     }
     if !metadata::is_post(&head) {
         requests::discard(body).await;
-        return error_response(&METHOD_NOT_ALLOWED, false);
+        return errors.no_route(StatusCode::METHOD_NOT_ALLOWED, Code::Unimplemented);
     }
     let mut ignored = Ignored::default();
     let call = start_call(member, method, &head.headers, body, client, input_end, &mut ignored);
     let mut response = match call.await {
-        Ok(responses) => respond(responses, &ignored).await,
-        Err(status) => error_response(&status, false),
+        Ok(responses) => respond(responses, &ignored, errors).await,
+        Err(status) => errors.response(&status, false),
     };
     if !ignored.is_empty()
         && let Ok(names) = HeaderValue::try_from(ignored.to_string())
@@ -158,54 +157,21 @@ async fn interruption(
 }
 
 /// Returns the HTTP response. Its status depends on the first message, or on the error in its place.
-async fn respond(mut responses: Responses, ignored: &Ignored) -> Response<Body> {
+async fn respond(mut responses: Responses, ignored: &Ignored, errors: ErrorFormat) -> Response<Body> {
     let is_stream = responses.is_stream();
     let first = match is_stream && !ignored.is_empty() {
         true => tokio::time::timeout(HEAD_DELAY_MAX, responses.next()).await.ok(),
         false => Some(responses.next().await),
     };
     let body = match first {
-        Some(Some(Err(status))) => return error_response(&status, is_stream),
+        Some(Some(Err(status))) => return errors.response(&status, is_stream),
         Some(None) => return Response::new(Body::Empty),
         Some(Some(Ok(all))) if responses.has_ended() => Body::from_bytes(all),
-        Some(Some(Ok(first))) => responses.into_body(Some(first)),
-        None => responses.into_body(None),
+        Some(Some(Ok(first))) => responses.into_body(Some(first), errors),
+        None => responses.into_body(None, errors),
     };
     let mut response = Response::new(body);
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(JSON));
     response.headers_mut().insert("grpc-metadata-content-type", HeaderValue::from_static("application/grpc"));
     response
-}
-
-/// Returns the response for an error, in the form of a stream or of a unary call.
-fn error_response(status: &Status, is_stream: bool) -> Response<Body> {
-    let code = http_status(status.code);
-    if is_stream {
-        return typed_response(code, JSON, responses::error_line(status));
-    }
-    let mut response = typed_response(code, JSON, responses::error_object(status));
-    if status.code == Code::Unauthenticated
-        && let Ok(reason) = HeaderValue::from_str(&status.message)
-    {
-        response.headers_mut().insert(header::WWW_AUTHENTICATE, reason);
-    }
-    response
-}
-
-fn http_status(code: Code) -> StatusCode {
-    match code {
-        Code::Ok => StatusCode::OK,
-        // nginx's status for a client that has left.
-        Code::Canceled => StatusCode::from_u16(499).unwrap_or(StatusCode::BAD_REQUEST),
-        Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange => StatusCode::BAD_REQUEST,
-        Code::Unauthenticated => StatusCode::UNAUTHORIZED,
-        Code::PermissionDenied => StatusCode::FORBIDDEN,
-        Code::NotFound => StatusCode::NOT_FOUND,
-        Code::AlreadyExists | Code::Aborted => StatusCode::CONFLICT,
-        Code::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
-        Code::Unknown | Code::Internal | Code::DataLoss => StatusCode::INTERNAL_SERVER_ERROR,
-        Code::Unimplemented => StatusCode::NOT_IMPLEMENTED,
-        Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
-        Code::DeadlineExceeded => StatusCode::GATEWAY_TIMEOUT,
-    }
 }

@@ -14,6 +14,8 @@ use json::Progress;
 use proto::methods::Method;
 use tokio::sync::OwnedSemaphorePermit;
 
+use super::errors::ErrorFormat;
+
 /// Length of a chunk of a unary response, and of the part of a message of a stream that is converted without yielding.
 const STEP_BYTES: usize = 128 * 1024;
 
@@ -73,8 +75,8 @@ impl Responses {
     }
 
     /// Returns a body that consists of `first` and all further chunks.
-    pub fn into_body(self, first: Option<Bytes>) -> Body {
-        Body::Stream(Box::new(JsonBody { first, responses: self, last_chunk_bytes: 0 }))
+    pub fn into_body(self, first: Option<Bytes>, errors: ErrorFormat) -> Body {
+        Body::Stream(Box::new(JsonBody { first, responses: self, errors, last_chunk_bytes: 0 }))
     }
 
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Status>>> {
@@ -148,6 +150,7 @@ impl Responses {
 struct JsonBody {
     first: Option<Bytes>,
     responses: Responses,
+    errors: ErrorFormat,
     last_chunk_bytes: usize,
 }
 
@@ -160,7 +163,7 @@ impl Chunks for JsonBody {
         };
         let Some(next) = next else { return Poll::Ready(Chunk::End) };
         let separator = if self.responses.is_stream() { "" } else { "\n" };
-        let bytes = next.unwrap_or_else(|status| format!("{separator}{}", error_line(&status)).into());
+        let bytes = next.unwrap_or_else(|status| format!("{separator}{}", self.errors.line(&status)).into());
         self.last_chunk_bytes = bytes.len();
         Poll::Ready(Chunk::Data(bytes))
     }
@@ -171,18 +174,4 @@ impl Chunks for JsonBody {
             if let Ok(Some(Body::Stream(stream))) = grpc { stream.buffered_bytes() } else { *unary_bytes };
         self.last_chunk_bytes + out.len() + converter.input_len() + grpc_bytes
     }
-}
-
-/// Returns the JSON of the error of a unary call.
-pub fn error_object(status: &Status) -> String {
-    format!(
-        r#"{{"code":{},"message":{}}}"#,
-        status.code as u8,
-        serde_json::Value::from(status.message.as_ref())
-    )
-}
-
-/// Returns the line with the error of a stream.
-pub fn error_line(status: &Status) -> String {
-    format!("{{\"error\":{}}}\n", error_object(status))
 }

@@ -23,7 +23,8 @@ use tokio_tungstenite::tungstenite::protocol::frame::coding::{Data, OpCode};
 use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 use tokio_tungstenite::tungstenite::{Error, Message};
 
-use super::{error_response, responses, start_call};
+use super::errors::ErrorFormat;
+use super::start_call;
 use crate::member::Member;
 
 /// Maximum length of a message from the client. A longer request can be sent in several messages.
@@ -63,14 +64,14 @@ fn items(headers: &HeaderMap, name: HeaderName, separator: char) -> impl Iterato
 /// Returns the response to the handshake. The call runs after it.
 pub fn accept(member: &Arc<Member>, method: Method, head: &Parts, upgrade: Upgrade) -> Response<Body> {
     if method.info().kind != Kind::BidiStream {
-        return error_response(&NOT_SERVED, false);
+        return ErrorFormat::of(member).response(&NOT_SERVED, false);
     }
     let headers = &head.headers;
     let is_valid = head.method == http::Method::GET
         && items(headers, header::SEC_WEBSOCKET_VERSION, ',').any(|version| version == "13");
     let key = headers.get(header::SEC_WEBSOCKET_KEY).filter(|_| is_valid);
     let Some(Ok(proof)) = key.map(|key| HeaderValue::try_from(derive_accept_key(key.as_bytes()))) else {
-        return error_response(&BAD_HANDSHAKE, false);
+        return ErrorFormat::of(member).response(&BAD_HANDSHAKE, false);
     };
     let mut response = Response::new(Body::Empty);
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
@@ -153,7 +154,7 @@ async fn run(member: Arc<Member>, method: Method, headers: HeaderMap, upgrade: U
     let close = async {
         let mut sink = sink.lock().await;
         if let Some(status) = error.filter(|_| !is_within_message) {
-            send(&mut *sink, responses::error_line(&status).into()).await?;
+            send(&mut *sink, ErrorFormat::of(&member).line(&status).into()).await?;
         }
         sink.close().await
     };
