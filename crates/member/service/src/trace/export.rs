@@ -1,4 +1,4 @@
-//! Sends spans to the collector, with OTLP over gRPC without TLS.
+//! Sends spans to the collector, with OTLP over gRPC.
 //!
 //! The SDK queues ended spans, drops them if its queue is full, and exports batches on a thread of its own. It also
 //! reads the variables `OTEL_BSP_*` and `OTEL_EXPORTER_OTLP_*`.
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use logging as log;
 use opentelemetry::KeyValue;
-use opentelemetry_otlp::{ExporterBuildError, RetryPolicy, WithExportConfig, WithTonicConfig};
+use opentelemetry_otlp::{RetryPolicy, WithExportConfig, WithTonicConfig};
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::error::OTelSdkResult;
 use opentelemetry_sdk::resource::EnvResourceDetector;
@@ -31,7 +31,7 @@ pub fn start(config: &Tracing) -> Result<SdkTracerProvider, Box<dyn Error>> {
         Err(error) => {
             // Dropping a runtime blocks, which the caller must not.
             runtime.shutdown_background();
-            return Err(error.into());
+            return Err(error);
         }
     };
     let instance = Some(config.instance_id.clone()).filter(|id| !id.is_empty());
@@ -68,13 +68,13 @@ fn url_of(target: &str) -> String {
     }
 }
 
-fn client(runtime: &Runtime, target: &str) -> Result<opentelemetry_otlp::SpanExporter, ExporterBuildError> {
+fn client(runtime: &Runtime, target: &str) -> Result<opentelemetry_otlp::SpanExporter, Box<dyn Error>> {
     let _context = runtime.enter();
     let url = url_of(target);
     let builder = opentelemetry_otlp::SpanExporter::builder().with_tonic().with_endpoint(&url);
-    let builder = super::channel::configure(builder, &url);
+    let builder = super::channel::configure(builder, &url)?;
     // With retries, a collector that is not running would delay the stop.
-    builder.with_retry_policy(RetryPolicy::disabled()).build()
+    Ok(builder.with_retry_policy(RetryPolicy::disabled()).build()?)
 }
 
 /// Runs the OTLP client for the SDK, whose thread has no tokio runtime, and logs when exports begin and cease to fail.

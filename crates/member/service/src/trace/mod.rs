@@ -6,6 +6,7 @@
 mod channel;
 mod export;
 mod requests;
+mod security;
 mod watches;
 
 use std::sync::Arc;
