@@ -17,10 +17,16 @@ use wal::{Wal, codec};
 /// Parses `name=url,name=url`. Returns the members with their sorted peer URLs. Spaces are part of the name.
 ///
 /// # Errors
-/// Returns etcd's error message if a URL is invalid.
+/// A name contains a comma, or a URL is invalid. The latter has etcd's message.
 pub fn parse(cluster: &str) -> Result<BTreeMap<&str, Vec<Url>>, String> {
     let mut members: BTreeMap<&str, Vec<Url>> = BTreeMap::new();
-    for pair in cluster.split(',').filter(|pair| !pair.is_empty()) {
+    let mut pairs = cluster.split(',').filter(|pair| !pair.is_empty()).peekable();
+    while let Some(pair) = pairs.next() {
+        if !pair.contains('=') && !pair.contains("://") && pairs.peek().is_some() {
+            return Err(format!(
+                "{pair:?} has no peer URL; write each member as NAME=URL, with a name that contains no comma"
+            ));
+        }
         let (name, url) = pair.split_once('=').unwrap_or((pair, ""));
         members.entry(name).or_default().push(Url::parse(url)?);
     }

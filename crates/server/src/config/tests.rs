@@ -122,6 +122,13 @@ fn flags_may_have_one_or_two_dashes_and_an_equals_sign() {
 }
 
 #[test]
+fn name_with_a_comma_is_refused_with_its_cause() {
+    let mut config = load_valid(&[]);
+    config.initial_cluster = "a,b=http://a:1".into();
+    assert!(config.initial_members().unwrap_err().ends_with("a name that contains no comma"));
+}
+
+#[test]
 fn default_initial_cluster_is_derived_from_name_and_peer_urls() {
     let config = load_valid(&["--name=a", "--initial-advertise-peer-urls=http://b:1,http://a:1"]);
     assert_eq!(config.initial_cluster, "a=http://a:1,a=http://b:1");
