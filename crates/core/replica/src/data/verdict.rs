@@ -61,6 +61,7 @@ pub enum Finding {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[allow(missing_docs, reason = "these are the columns of the table")]
 pub enum Purpose {
+    /// Run as a member. Which calls it then answers is decided in `node::steering`.
     Serve,
     Force,
     Repair,
@@ -108,18 +109,28 @@ impl Finding {
         use Action::{Go, Stop, Warn};
         let row = match self {
             //                           Serve Force Repair Backup Check Restore Recover Salvage
+            // Nothing can use the database as it is. A repair replaces it, and a salvage reads what is left.
             Finding::DamagedDatabase => [Stop, Stop, Go,    Stop,  Stop, Stop,   Stop,   Go  ],
+            // The member may have forgotten votes and entries, which a new database does not bring back. Tools take
+            // the intact part.
             Finding::DamagedLog      => [Stop, Stop, Stop,  Stop,  Stop, Warn,   Warn,   Warn],
+            // A read of a damaged part fails, so no answer is wrong. A copy would be incomplete.
             Finding::Unreadable      => [Warn, Warn, Go,    Stop,  Stop, Warn,   Stop,   Go  ],
+            // The member runs, so that it can be repaired, but refuses all requests for keys (`node::steering`).
+            // Its data must not spread unnoticed.
             Finding::Wrong           => [Warn, Warn, Go,    Stop,  Stop, Warn,   Stop,   Warn],
+            // This may be the right copy, so it stays usable. Only the backup has no operator who could judge.
             Finding::Disputed        => [Warn, Warn, Go,    Stop,  Warn, Warn,   Warn,   Warn],
+            // The data is right, but old. The member catches up, and restricts its vote until then.
             Finding::LostEntries     => [Warn, Warn, Go,    Go,    Stop, Warn,   Warn,   Warn],
+            // Serving could cause a split brain. A new cluster gets a new membership.
             Finding::FalseMembers    => [Stop, Warn, Stop,  Stop,  Stop, Warn,   Warn,   Warn],
-            // Only a running member has quarrels.
+            // Only a running member has quarrels. In these, the cluster that has a leader wins.
             Finding::LeaderExpectsEntries
             | Finding::OldClusterRuns
             | Finding::OtherHistory
             | Finding::SecondCluster => return Stop,
+            // Neither side is known to be wrong, so an operator must choose.
             Finding::Conflict
             | Finding::OtherBeginning => return Warn,
         };
