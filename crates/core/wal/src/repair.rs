@@ -30,6 +30,9 @@ pub(crate) fn clear_after(disk: &dyn Disk, segment: &Segment, end: &End, is_torn
         file.set_len(end.offset).map_err(Error::io("truncate", path))?;
         file.sync().map_err(Error::io("sync", path))?;
         segment.preallocate(disk, end.offset, len)?;
+        if file.len().map_err(Error::io("read", path))? < len {
+            segment.mark_end(end.offset);
+        }
     }
     // The records that were read are treated as durable, but the previous process may have been killed before it
     // synced them.

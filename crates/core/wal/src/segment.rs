@@ -135,6 +135,12 @@ impl Segment {
         };
         allocated.map_err(Error::io("allocate", &self.path))
     }
+
+    /// Appends an empty length field to a file that ends with its last record, at `len`. Without zeros after that
+    /// record, [`crate::Wreck`] must assume that the file was cut off. The log is valid either way, so errors are ignored.
+    pub(crate) fn mark_end(&self, len: u64) {
+        let _ = self.file.set_len(len + crate::record::HEADER_LEN);
+    }
 }
 
 pub(crate) fn open_all(

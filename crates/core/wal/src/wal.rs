@@ -32,6 +32,8 @@ pub struct Wal {
     encoder: Encoder,
     /// File offset at which the buffered records will be written.
     offset: u64,
+    /// Length of the last segment after the first write to it. Spares later writes a system call.
+    allocated_bytes: Option<u64>,
     repaired: Option<(PathBuf, u64)>,
     state: HardState,
     /// Commit index of the last hard state that was synced, or written by [`Wal::write`] if syncs are disabled.
@@ -90,6 +92,7 @@ impl Unopened {
             segments: segments.into(),
             encoder: Encoder::new(end.chain),
             offset: end.offset,
+            allocated_bytes: None,
             repaired: None,
             state,
             durable_commit: state.commit,
@@ -140,6 +143,7 @@ impl Wal {
             segments: VecDeque::from([segment]),
             encoder: Encoder::new(0),
             offset: 0,
+            allocated_bytes: None,
             state: HardState::default(),
             durable_commit: Index(0),
             last_index: 0,
@@ -336,6 +340,12 @@ impl Wal {
         self.offset += self.encoder.out.len() as u64;
         self.encoder.out.clear();
         self.encoder.out.shrink_to(4 * BUFFER_BYTES);
+
+        // A segment that a full disk could not preallocate grows with each write.
+        self.allocated_bytes = self.allocated_bytes.or_else(|| self.tail().file.len().ok());
+        if self.allocated_bytes.is_some_and(|len| (len..self.options.segment_bytes).contains(&self.offset)) {
+            self.tail().mark_end(self.offset);
+        }
         Ok(())
     }
 
@@ -356,6 +366,7 @@ impl Wal {
         let name = Name { seq: tail.name.seq + 1, index: self.last_index + 1 };
         self.segments.push_back(Segment::create(&*self.disk, &self.dir, name, self.options.segment_bytes)?);
         self.offset = 0;
+        self.allocated_bytes = None;
         self.encoder.put_crc();
         self.encoder.put_metadata(&self.metadata);
         if self.state != HardState::default() {

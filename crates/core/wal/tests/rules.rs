@@ -208,6 +208,23 @@ fn full_segment_is_truncated_and_the_next_begins_with_head_and_state() {
 }
 
 #[test]
+fn log_has_an_intact_end_after_a_start_on_a_full_disk() {
+    let (disk, mem, mut wal) = create_wal(SMALL_SEGMENTS);
+    wal.append(Some(&state(1, 1)), &[entry(1, 1, vec![7; 30])]).unwrap();
+    wal.close().unwrap();
+    let is_damaged = || wal::Wreck::read(&*disk, dir()).unwrap().has_damaged_end;
+
+    mem.leave_free(0);
+    let (mut wal, _) = Wal::open(disk.clone(), dir(), &Default::default(), SMALL_SEGMENTS).unwrap();
+    assert!(!is_damaged());
+    for index in 2..5 {
+        wal.append(None, &[entry(index, 1, vec![7; 30])]).unwrap();
+        wal.sync().unwrap();
+        assert!(!is_damaged());
+    }
+}
+
+#[test]
 fn next_segment_is_named_after_a_snapshot_beyond_the_entries() {
     let (disk, _, mut wal) = create_wal(SMALL_SEGMENTS);
     wal.append(Some(&state(1, 900)), &[]).unwrap();
