@@ -19,7 +19,7 @@ pub enum Target {
 impl Span {
     /// Returns whether this span evidently follows another one: after a gap, or after a restore that has raised the
     /// revision. A member that has started empty by mistake does neither.
-    fn follows(&self, other: &Span) -> bool {
+    pub(crate) fn follows(&self, other: &Span) -> bool {
         let (first, last) = (self.first, other.last);
         // An entry creates at most one revision, and a restore begins a new log.
         let is_restored = first.revision.unsigned_abs() > first.index;
@@ -70,6 +70,20 @@ impl Catalog {
             lines.push(format!("For the first state after it, use instead: {}", flags(span, span.first)));
         }
         lines.join("\n")
+    }
+
+    /// Fails unless the changes from a Unix time on belong to one history, by the rule of [`Catalog::select`].
+    pub fn check_one_history(&self, since_ms: u64) -> Result<(), Error> {
+        let is_recent = |span: &Span| span.last.time_ms >= since_ms;
+        let Some(newest) = self.spans.iter().rfind(|span| is_recent(span)) else { return Ok(()) };
+        // An idle cluster has no recent changes, but has recorded that it runs beside the newest timeline.
+        let mut living =
+            self.spans.iter().filter(|span| is_recent(span) || span.clock.outlived >= newest.timeline);
+        if living.any(|other| other.timeline < newest.timeline && !newest.follows(other)) {
+            let text = "the backup has several histories in this period; choose one with --timeline";
+            return Err(Error::NotCovered(text.into()));
+        }
+        Ok(())
     }
 
     /// Returns the span that contains `target`. Never guesses between timelines, and never takes an earlier state for
