@@ -142,6 +142,16 @@ fn stop_ships_the_rest_and_a_clone_gets_its_own_timeline() {
     assert_eq!(timelines(dir), [1, 2]);
     assert!(try_tool(dir, "export", &["s.db", "--at-revision=2"]).1.contains("choose one with --timeline"));
     assert!(try_tool(dir, "log", &["--timeline=1"]).0.ends_with("revision 2 put \"original\"\n"));
+
+    // Cluster id, term and revision are equal, so only the entries tell which timeline is the original's.
+    let backup = format!("--backup-url={}", url(dir));
+    let salvage = ["salvage", data_dir.to_str().unwrap(), "--dry-run", backup.as_str(), "--key-file=key"];
+    let (_, err, code) = try_run(etcdutl(), &salvage, dir);
+    assert!(code == 1 && err.contains("timeline 1 of the backup fits this member"), "{err}");
+    for (timeline, is_replaced) in [("--timeline=1", false), ("--timeline=2", true)] {
+        let (out, err, code) = try_run(etcdutl(), &[&salvage[..], &[timeline]].concat(), dir);
+        assert_eq!((code, out.contains("The data is that of the backup")), (0, is_replaced), "{out}{err}");
+    }
     tool(dir, "verify", &[]);
 }
 

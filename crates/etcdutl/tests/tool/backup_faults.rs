@@ -136,6 +136,7 @@ fn drill_beside_an_idle_cluster_is_not_the_latest() {
     wait_logged(&drill, 0, "the backup has a base");
     wait_logged(&cluster, 0, "timeline 2 of the backup has another history");
     assert!(try_tool(dir, "export", &["s.db"]).1.contains("choose one with --timeline"));
+    assert!(try_tool(dir, "log", &["--one-history"]).1.contains("choose one with --timeline"));
     tool(dir, "verify", &[]);
 }
 

@@ -224,6 +224,23 @@ impl Evidence {
         Position { term: self.last_term(), index: self.last_index(), revision: self.revision }
     }
 
+    /// Returns the revision up to which the database is compacted. After a restore, no key may have such a high one.
+    pub fn compacted_revision(&self) -> i64 {
+        self.trees.first().filter(|tree| !tree.root.is_damaged).map_or(0, |tree| tree.compacted)
+    }
+
+    /// Returns the index up to which the entries of the log are known to be committed.
+    pub fn commit(&self) -> u64 {
+        let is_of_log = |tree: &&Tree| self.log.term_at(tree.index) == Some(raft::Term(tree.term));
+        let applied = self.trees.first().filter(is_of_log).map_or(0, |tree| tree.index);
+        self.log.commit.max(applied)
+    }
+
+    /// Returns an entry of the log, if it is readable.
+    pub fn entry(&self, index: u64) -> Option<raft::Entry> {
+        self.log.entries_after(index.checked_sub(1)?).next().filter(|entry| entry.index.0 == index)
+    }
+
     /// Returns the id of the cluster, which only the log has.
     pub fn cluster_id(&self) -> Option<u64> {
         self.log.ids.map(|(_, cluster_id)| cluster_id)

@@ -116,7 +116,7 @@ async fn read_backup(
     let prefix = String::from_iter(
         prefix.iter().take_while(|byte| byte.is_ascii_graphic()).map(|byte| char::from(*byte)),
     );
-    let mut words = vec![format!("--since={since}"), format!("--prefix={prefix}")];
+    let mut words = vec![format!("--since={since}"), format!("--prefix={prefix}"), "--one-history".into()];
     words.extend(flags.changed("timeline").then(|| format!("--timeline={}", flags.uint("timeline"))));
     backup
         .changes(&words, |change| groups.add(change))

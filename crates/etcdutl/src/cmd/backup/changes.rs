@@ -20,6 +20,12 @@ pub static COMMAND: Command = Command {
     usage: "log <url>",
     about: "Prints which keys changed when, without their values",
     flags: &[
+        flag(
+            "one-history",
+            Kind::Bool,
+            "false",
+            "ask for --timeline if the changes belong to several histories",
+        ),
         flag("prefix", Kind::Text, "", "only keys with this prefix"),
         flag(
             "since",
@@ -38,6 +44,9 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
     let (is_json, prefix) = (wants_json(flags)?, flags.text("prefix").as_bytes());
     let since_ms = if flags.changed("since") { moment::time_ms(flags, "since")? } else { 0 };
     let backup = Backup::open(flags, url)?.usable()?;
+    if flags.is_on("one-history") && !flags.changed("timeline") {
+        backup.catalog.check_one_history(since_ms).map_err(|error| backup.ask(error))?;
+    }
     let mut spans = backup.catalog.spans.clone();
     spans.retain(|span| !flags.changed("timeline") || span.timeline == flags.uint("timeline"));
     if spans.is_empty() {

@@ -10,8 +10,10 @@ mod verify;
 pub(super) mod work;
 
 use std::collections::BTreeSet;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 
-use backup::{Archive, Catalog, Keys, Span, Target};
+use backup::{Archive, Catalog, Error, Keys, Span, Target};
 use bytes::Bytes;
 use cli::failure::{Failure, code};
 use cli::flag::{Flag, flag};
@@ -41,7 +43,8 @@ pub(super) const KEY_FILE: Flag =
     flag("key-file", Kind::Text, "", "file with the keys of an encrypted backup");
 pub(super) const CLOUD_METADATA: Flag =
     flag("cloud-metadata", Kind::Bool, "false", "permit asking the cloud's metadata service for credentials");
-const TIMELINE: Flag = flag("timeline", Kind::Uint, "0", "number of the timeline, if the backup has several");
+pub(super) const TIMELINE: Flag =
+    flag("timeline", Kind::Uint, "0", "number of the timeline, if the backup has several");
 /// Number of problems that commands other than `verify` print.
 const WARNINGS_MAX: usize = 5;
 
@@ -53,12 +56,18 @@ pub(super) struct Backup {
 }
 
 impl Backup {
-    pub fn open(flags: &Flags, url: &Bytes) -> Result<Backup, Failure> {
+    pub fn open(flags: &Flags, url: &Bytes) -> Result<Backup, Error> {
+        let url = String::from_utf8_lossy(url);
         let keys = objects::read_keys(flags.text("key-file"))?;
         let environment = Environment::of_process(flags.is_on("cloud-metadata"));
-        let remote = Remote::open(&String::from_utf8_lossy(url), environment)?;
+        let remote = Remote::open(&url, environment)?;
         let _spinner = progress::spinner("listing");
-        let catalog = Catalog::read(Archive { objects: &remote, keys: &keys })?;
+        let catalog = Catalog::read(Archive { objects: &remote, keys: &keys }).map_err(|error| {
+            match (error, url.strip_prefix("file://")) {
+                (Error::Denied(_), Some(dir)) => Error::Denied(describe_denial(Path::new(dir))),
+                (error, _) => error,
+            }
+        })?;
         Ok(Backup { remote, keys, catalog })
     }
 
@@ -66,12 +75,28 @@ impl Backup {
         Archive { objects: &self.remote, keys: &self.keys }
     }
 
-    /// Warns about problems. Fails if nothing can be restored.
-    fn usable(self) -> Result<Backup, Failure> {
+    pub fn warn_of_problems(&self) {
         for problem in self.catalog.problems.iter().take(WARNINGS_MAX) {
             eprintln!("Warning: {}", printable(&problem.to_string()));
         }
         note_retired(&self.catalog.retired);
+    }
+
+    /// Returns a failure with the spans from which the operator can choose.
+    pub fn ask(&self, question: impl std::fmt::Display) -> Failure {
+        Failure::new(code::GENERAL, format!("{question}\n{}", list::columns(&self.catalog.spans).trim_end()))
+    }
+
+    /// Lists the spans if there are other timelines than that of `span`.
+    pub fn note_choice(&self, span: &Span) {
+        if self.catalog.spans.iter().any(|other| other.timeline != span.timeline) {
+            eprint!("Using timeline {} of these:\n{}", span.timeline, list::columns(&self.catalog.spans));
+        }
+    }
+
+    /// Warns about problems. Fails if nothing can be restored.
+    fn usable(self) -> Result<Backup, Failure> {
+        self.warn_of_problems();
         if self.catalog.spans.is_empty() {
             let text = "found no usable base; check the URL and --key-file (etcdctl: --backup-key-file), or wait for the first upload";
             return Err(Failure::new(code::GENERAL, text));
@@ -82,20 +107,30 @@ impl Backup {
     /// Returns the span with `target`. An error lists the spans.
     fn select(&self, flags: &Flags, target: Target) -> Result<&Span, Failure> {
         let timeline = flags.changed("timeline").then(|| flags.uint("timeline"));
-        let span = self.catalog.select(timeline, target).map_err(|error| {
-            Failure::new(code::GENERAL, format!("{error}\n{}", list::columns(&self.catalog.spans).trim_end()))
-        })?;
+        let span = self.catalog.select(timeline, target).map_err(|error| self.ask(error))?;
         let soon = chrono::Utc::now() + chrono::TimeDelta::minutes(1);
         if matches!(target, Target::TimeMs(_)) && span.last.time_ms > soon.timestamp_millis().unsigned_abs() {
             eprintln!(
                 "Warning: the backup ends in the future, so a clock is wrong; check with 'etcdutl backup log'"
             );
         }
-        if timeline.is_none() && self.catalog.spans.iter().any(|other| other.timeline != span.timeline) {
-            eprint!("Using timeline {} of these:\n{}", span.timeline, list::columns(&self.catalog.spans));
+        if timeline.is_none() {
+            self.note_choice(span);
         }
         Ok(span)
     }
+}
+
+/// Returns the error text for a directory that this user may not read, with the user who has written it.
+fn describe_denial(dir: &Path) -> String {
+    let written = dir.join("timelines").ancestors().find_map(|path| path.metadata().ok());
+    let owner = written.map(|found| found.uid()).filter(|uid| *uid != 0);
+    let user = owner.map_or("USER".into(), |uid| format!("'#{uid}'"));
+    format!(
+        "{}: permission denied; run this command as the member's user, by putting \"sudo -u {user}\" before it. \
+         On NFS, even root has no access by default (root_squash). If that fails too, check the permissions and the mount",
+        dir.display()
+    )
 }
 
 fn note_retired(timelines: &BTreeSet<u64>) {
@@ -113,5 +148,20 @@ pub(super) fn wants_json(flags: &Flags) -> Result<bool, Failure> {
         Format::Json => Ok(true),
         Format::Simple | Format::Table => Ok(false),
         _ => Err(Failure::new(code::BAD_FEATURE, "unsupported output format; use simple or json")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn denial_names_the_owner_of_the_backup() {
+        let dir = tempfile::tempdir().unwrap();
+        if dir.path().metadata().unwrap().uid() == 0 {
+            std::os::unix::fs::chown(dir.path(), Some(1234), None).unwrap();
+        }
+        let owner = dir.path().metadata().unwrap().uid();
+        assert!(describe_denial(dir.path()).contains(&format!("sudo -u '#{owner}'")));
     }
 }

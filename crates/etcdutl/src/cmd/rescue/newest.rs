@@ -2,12 +2,12 @@
 use std::path::Path;
 use std::time::Duration;
 
-use backup::{Mark, Replay, Span, Target};
+use backup::{Error, History, Mark, Relation, Replay, Span, Target};
 use cli::flag::{Flag, flag};
 use cli::{Failure, Flags, Kind};
-use salvage::Position;
+use salvage::{Evidence, Position};
 
-use super::{REVISION_BUMP, failure};
+use super::failure;
 use crate::cmd::backup::{Backup, work};
 
 pub const BACKUP_URL: Flag = flag(
@@ -23,45 +23,81 @@ pub const BACKUP_INTERVAL: Flag = flag(
     "that of the members; a newer backup must not grow for twice as long",
 );
 
-/// The latest state of a cluster in its backup.
+/// The latest state of a member's history in its backup, or that of `--timeline`.
 pub struct Newest {
     backup: Backup,
-    /// Position in the spans of the catalog.
-    span: usize,
+    span: Span,
+    pub relation: Relation,
 }
 
 impl Newest {
-    /// Returns `None` if the flags name no backup, or it has nothing of the cluster. Fails if it cannot be read.
-    pub fn find(flags: &Flags, cluster_id: Option<u64>) -> Result<Option<Newest>, Failure> {
-        let Some(backup) = open(flags)? else { return Ok(None) };
-        let spans = backup.catalog.spans.iter().enumerate();
-        let own = spans.filter(|(_, span)| cluster_id.is_none_or(|id| span.cluster_id == id));
-        let span = own.max_by_key(|(_, span)| (span.timeline, span.last.index)).map(|(at, _)| at);
-        Ok(span.map(|span| Newest { backup, span }))
-    }
+    /// Returns `None` if the flags name no backup, or it has nothing for the member. Fails if it cannot be read, or if
+    /// the operator must choose a timeline.
+    pub fn find(flags: &Flags, evidence: &Evidence) -> Result<Option<Newest>, Failure> {
+        let timeline = flags.changed("timeline").then(|| flags.uint("timeline"));
+        let Some(backup) = open(flags)? else {
+            return match timeline {
+                Some(_) => Err(Failure::args("--timeline needs --backup-url")),
+                None => Ok(None),
+            };
+        };
+        backup.warn_of_problems();
 
-    fn span(&self) -> &Span {
-        &self.backup.catalog.spans[self.span]
+        let end = evidence.end();
+        let entry = |index| evidence.entry(index);
+        let member = History {
+            cluster_id: evidence.cluster_id(),
+            term: end.term,
+            index: end.index,
+            revision: end.revision.max(evidence.compacted_revision()),
+            commit: evidence.commit(),
+            entry: &entry,
+        };
+        let (span, relation) = match backup.catalog.select_for(backup.archive(), timeline, &member) {
+            Ok(Some((span, relation))) => (span.clone(), relation),
+            Ok(None) => {
+                eprintln!(
+                    "The backup is left out, because it has only other histories; see 'etcdutl backup list'."
+                );
+                return Ok(None);
+            }
+            Err(Error::NotCovered(question)) => {
+                return Err(backup.ask(format!(
+                    "{question}\nThe member ends with {end}. A timeline of another history replaces its data."
+                )));
+            }
+            Err(error) => return Err(unreadable(&error)),
+        };
+
+        backup.note_choice(&span);
+        if relation == Relation::Foreign {
+            eprintln!(
+                "Warning: timeline {} has another history, which replaces the data of this member.",
+                span.timeline
+            );
+        }
+        Ok(Some(Newest { backup, span, relation }))
     }
 
     pub fn end(&self) -> Position {
-        let Mark { term, index, revision, .. } = self.span().last;
+        let Mark { term, index, revision, .. } = self.span.last;
         Position { term, index, revision }
     }
 
-    /// Returns whether a member that ends at `other` lacks entries of the backup.
-    pub fn is_after(&self, other: Position) -> bool {
-        let own = self.end();
-        // An earlier rescue has counted terms and entries anew, and has raised the revision. Without a database, that is unknown.
-        if other.revision > 0 && own.revision.abs_diff(other.revision) > REVISION_BUMP / 2 {
-            return own.revision > other.revision;
-        }
-        (own.term, own.index) > (other.term, other.index) && own.revision >= other.revision
+    /// Returns whether a rescue takes the data of the backup instead of the member's.
+    pub fn replaces_member(&self) -> bool {
+        self.relation != Relation::Older
+    }
+
+    /// Returns by how much the revision of the result may be below those that clients of the member have seen.
+    pub fn revisions_behind(&self, evidence: &Evidence) -> u64 {
+        let own = evidence.end().revision.max(evidence.compacted_revision());
+        u64::try_from(own.saturating_sub(self.span.last.revision)).unwrap_or(0)
     }
 
     /// Fails if the backup still grows. That reveals a majority which this machine cannot reach.
     pub fn refuse_growth(&self, flags: &Flags) -> Result<(), Failure> {
-        let span = self.span();
+        let span = &self.span;
         let age_ms = chrono::Utc::now().timestamp_millis().unsigned_abs().saturating_sub(span.last.time_ms);
         let quiet = 2 * flags.duration("backup-interval");
         let progress = cli::progress::spinner("checking that nobody writes to the backup");
@@ -84,7 +120,7 @@ impl Newest {
         check: impl FnOnce(&store::Store) -> salvage::Result<T>,
     ) -> salvage::Result<T> {
         let (archive, scratch) = (self.backup.archive(), work::scratch(db.into()));
-        let replay = Replay::to(archive, self.span(), Target::Latest, &scratch, &mut work::progress())?;
+        let replay = Replay::to(archive, &self.span, Target::Latest, &scratch, &mut work::progress())?;
         let checked = check(replay.store())?;
         replay.finish()?;
         Ok(checked)
@@ -96,17 +132,17 @@ fn open(flags: &Flags) -> Result<Option<Backup>, Failure> {
     if url.is_empty() {
         return Ok(None);
     }
-    let unreadable = |what: String| {
-        failure(format!(
-            "the backup may be newer, but cannot be read: {what}. To go on without it, add --backup-url="
-        ))
-    };
-    let backup = Backup::open(flags, &url.to_owned().into())
-        .map_err(|failure| unreadable(failure.text.unwrap_or_default()))?;
+    let backup = Backup::open(flags, &url.to_owned().into()).map_err(|error| unreadable(&error))?;
     if backup.catalog.spans.is_empty() {
-        return Err(unreadable(
-            backup.catalog.problems.first().map_or("it is empty".into(), ToString::to_string),
-        ));
+        let empty = Error::Failed("it is empty".into());
+        return Err(unreadable(backup.catalog.problems.first().unwrap_or(&empty)));
     }
     Ok(Some(backup))
+}
+
+fn unreadable(error: &Error) -> Failure {
+    // A backup that only refuses this user is there, and must not be given up.
+    let advice =
+        if matches!(error, Error::Denied(_)) { "" } else { ". To go on without it, add --backup-url=" };
+    failure(format!("the backup may be newer, but cannot be read: {error}{advice}"))
 }

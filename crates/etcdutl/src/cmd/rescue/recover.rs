@@ -2,6 +2,7 @@
 use std::io::IsTerminal as _;
 use std::path::Path;
 
+use backup::Relation;
 use bytes::Bytes;
 use cli::flag::flag;
 use cli::{Failure, Flags, Kind};
@@ -13,7 +14,7 @@ use super::newest::{self, Newest};
 use super::others::{self, describe, others, refuse_living_quorum};
 use super::{REVISION_BUMP, failure};
 use crate::Command;
-use crate::cmd::backup::ACCESS_FLAGS;
+use crate::cmd::backup::{ACCESS_FLAGS, TIMELINE};
 
 pub static COMMAND: Command = Command {
     usage: "recover <data dir>",
@@ -29,6 +30,7 @@ pub static COMMAND: Command = Command {
         settings::CONFIG_FILE,
         flag("dry-run", Kind::Bool, "false", "only show the plan"),
         others::LOST,
+        TIMELINE,
         flag(
             "trust-backup",
             Kind::Bool,
@@ -65,10 +67,12 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
             "this member is already the only voter; start it, or run 'etcdutl salvage' if it does not start",
         ));
     }
-    let backup = Newest::find(flags, Some(survivor.cluster_id))?;
+    let backup = Newest::find(flags, &evidence)?;
     backup.iter().for_each(|backup| println!("The backup ends with {}.", backup.end()));
-    let newer = backup.filter(|backup| backup.is_after(evidence.end()));
-    print_plan(&survivor, newer.is_some(), &exchange.kept);
+    let newer = backup.filter(Newest::replaces_member);
+    let relation = newer.as_ref().map_or(Relation::Older, |backup| backup.relation);
+    let bump = REVISION_BUMP + newer.as_ref().map_or(0, |backup| backup.revisions_behind(&evidence));
+    print_plan(&survivor, relation, bump, &exchange.kept);
     let (own, members, lost) = (Some(survivor.member.id), survivor.members.clone(), flags.list("lost"));
     refuse_living_quorum(&members, own, &lost)?;
     newer.iter().try_for_each(|backup| backup.refuse_growth(flags))?;
@@ -76,7 +80,8 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
         return Ok(());
     }
     // Where nobody can answer, a backup that the others have written and then left can speak for them.
-    let is_vouched = flags.is_on("trust-backup") && newer.is_some() && !std::io::stdin().is_terminal();
+    let is_vouched =
+        flags.is_on("trust-backup") && relation == Relation::Newer && !std::io::stdin().is_terminal();
     if !flags.is_on("yes") && !is_vouched {
         others::confirm_loss(&members, own, &lost)?;
     }
@@ -84,7 +89,7 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
         let Some(backup) = &newer else { return evidence.apply_tail(db).map(drop) };
         backup.write(db, |store| others::refuse_later_members(store.members(), &members, own, &lost))
     };
-    exchange.run(options(survivor, &dir), &members, own, &mut |db: &Path, _: &mut u64| {
+    exchange.run(options(survivor, &dir, bump), &members, own, &mut |db: &Path, _: &mut u64| {
         build(db).map(|()| String::new()).map_err(|error| error.to_string())
     })?;
     let kept = &exchange.kept;
@@ -109,7 +114,7 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
     Ok(())
 }
 
-fn print_plan(survivor: &Survivor, uses_backup: bool, kept: &Path) {
+fn print_plan(survivor: &Survivor, backup: Relation, bump: u64, kept: &Path) {
     let Survivor { member, cluster_id, index, term, revision, tail, .. } = survivor;
     println!(
         "The log of {} ends with term {term}, index {index}. The plan for cluster {cluster_id:x}:",
@@ -118,20 +123,24 @@ fn print_plan(survivor: &Survivor, uses_backup: bool, kept: &Path) {
     others(survivor).for_each(|other| {
         println!("  Remove {}. If it returns, it exits as soon as it reaches this member.", describe(other))
     });
-    if uses_backup {
-        println!("  Take the data of the backup, which is newer. Writes after it are lost.");
-    } else {
-        println!(
+    match backup {
+        Relation::Newer => {
+            println!("  Take the data of the backup, which is newer. Writes after it are lost.")
+        }
+        Relation::Foreign => {
+            println!("  Take the data of the chosen timeline. Writes that it lacks are lost.")
+        }
+        Relation::Older => println!(
             "  Keep all entries, including the last {tail}, which are not known to be committed. Writes that only the others have are lost."
-        );
+        ),
     }
     println!(
-        "  Raise the revision ({revision} in the database) by {REVISION_BUMP} and compact the history, so that clients read everything again."
+        "  Raise the revision ({revision} in the database) by {bump} and compact the history, so that clients read everything again."
     );
     println!("  Keep the present files in {}.", kept.display());
 }
 
-fn options(survivor: Survivor, dir: &Path) -> restore::Options {
+fn options(survivor: Survivor, dir: &Path, revision_bump: u64) -> restore::Options {
     restore::Options {
         snapshot: dir.into(),
         data_dir: dir.into(),
@@ -139,7 +148,7 @@ fn options(survivor: Survivor, dir: &Path) -> restore::Options {
         name: survivor.member.name.clone(),
         members: Default::default(),
         token: String::new(),
-        revision_bump: REVISION_BUMP,
+        revision_bump,
         skip_hash_check: false,
         map_min_bytes: 0,
         has_stored_members: false,

@@ -17,7 +17,7 @@ use super::exchange::Exchange;
 use super::newest::{self, Newest};
 use super::{REVISION_BUMP, failure, others};
 use crate::Command;
-use crate::cmd::backup::{CLOUD_METADATA, KEY_FILE, wants_json, work};
+use crate::cmd::backup::{CLOUD_METADATA, KEY_FILE, TIMELINE, wants_json, work};
 
 /// Length of each list in the text.
 const LISTED_MAX: usize = 20;
@@ -44,6 +44,7 @@ pub static COMMAND: Command = Command {
         others::LOST,
         flag("old-wal-dir", Kind::Text, "", "the --wal-dir of the damaged member, if it has one"),
         flag("snapshot", Kind::Text, "", "an older snapshot of the same cluster, to fill what is lost"),
+        TIMELINE,
         flag(
             "without-auth",
             Kind::Bool,
@@ -91,7 +92,7 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
     input.snapshot = flags.changed("snapshot").then(|| flags.text("snapshot").into());
     input.drops_lost_auth = flags.is_on("without-auth");
     let evidence = Evidence::read(input.clone()).map_err(failure)?;
-    let backup = Newest::find(flags, evidence.cluster_id())?;
+    let backup = Newest::find(flags, &evidence)?;
     backup.iter().for_each(|backup| eprintln!("The backup ends with {}.", backup.end()));
     let copies = Copies { input, evidence: &evidence, backup: backup.as_ref() };
     if flags.is_on("dry-run") {
@@ -135,7 +136,8 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
             return Err("nothing was written; to go on with this result, add --accept-loss".into());
         }
         if report.verdict != Verdict::Exact && *bump == 0 {
-            *bump = REVISION_BUMP;
+            *bump =
+                REVISION_BUMP + copies.newer_backup().map_or(0, |backup| backup.revisions_behind(&evidence));
         }
         Ok("a salvage".into())
     };
@@ -180,7 +182,7 @@ struct Copies<'a> {
 
 impl Copies<'_> {
     fn newer_backup(&self) -> Option<&Newest> {
-        self.backup.filter(|backup| backup.is_after(self.evidence.end()))
+        self.backup.filter(|backup| backup.replaces_member())
     }
 
     /// Writes the best possible database to `db`. `check_members` can refuse those of a newer backup.
