@@ -2,8 +2,9 @@
 //!
 //! A cluster forgets the name and the URLs of a removed member. They cannot be kept in a key, because a cluster with an
 //! alarm refuses writes.
-use std::fs::{self, File};
+use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
@@ -13,22 +14,42 @@ use super::plan::Replacement;
 pub struct Journal {
     dir: PathBuf,
     path: PathBuf,
+    /// The records in a state directory that is no longer writable.
+    earlier: Vec<Replacement>,
 }
 
 impl Journal {
-    /// Returns the journal of a cluster in `dir`, or in the user's state directory if `dir` is empty.
+    /// Returns the journal of a cluster in `dir`, or in a default directory if `dir` is empty.
     pub fn new(dir: &str, cluster_id: u64) -> Journal {
-        let dir = if dir.is_empty() { default_dir() } else { dir.into() };
-        Journal { path: dir.join(format!("replacements-{cluster_id:x}.jsonl")), dir }
+        if dir.is_empty() {
+            return Journal::with_fallback(default_dir(), &std::env::temp_dir(), cluster_id);
+        }
+        Journal::in_dir(dir.into(), cluster_id)
+    }
+
+    fn in_dir(dir: PathBuf, cluster_id: u64) -> Journal {
+        Journal { path: dir.join(format!("replacements-{cluster_id:x}.jsonl")), dir, earlier: Vec::new() }
+    }
+
+    /// Uses `temp_dir` if `dir` is not writable, as in a container with a read-only root.
+    fn with_fallback(dir: PathBuf, temp_dir: &Path, cluster_id: u64) -> Journal {
+        let preferred = Journal::in_dir(dir, cluster_id);
+        if try_write(&preferred.dir).is_ok() {
+            return preferred;
+        }
+        let Some(dir) = private_dir(temp_dir) else { return preferred };
+        Journal { earlier: preferred.read().unwrap_or_default(), ..Journal::in_dir(dir, cluster_id) }
     }
 
     /// Returns all complete records, oldest first.
     pub fn read(&self) -> Result<Vec<Replacement>, String> {
+        let mut records = self.earlier.clone();
         match fs::read(&self.path) {
-            Ok(bytes) => Ok(bytes.split(|byte| *byte == b'\n').filter_map(decode).collect()),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
-            Err(error) => Err(self.describe(&error)),
+            Ok(bytes) => records.extend(bytes.split(|byte| *byte == b'\n').filter_map(decode)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) => return Err(self.describe(&error)),
         }
+        Ok(records)
     }
 
     /// Appends and syncs a record, unless it is the last one already.
@@ -64,6 +85,28 @@ fn default_dir() -> PathBuf {
         .unwrap_or_else(|| ".".into())
 }
 
+/// Writes a file in `dir` and removes it. Returns the user id of its owner.
+fn try_write(dir: &Path) -> io::Result<u32> {
+    fs::create_dir_all(dir)?;
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
+    let path = dir.join(format!(".etcdctl-{}-{}", std::process::id(), now.as_nanos()));
+    let mut file = File::create_new(&path)?;
+    fs::remove_file(&path)?;
+    file.write_all(b"\n")?;
+    Ok(file.metadata()?.uid())
+}
+
+/// Returns this user's directory below `temp_dir`. Nobody else may write there, because a forged record would add a
+/// member with any URL.
+fn private_dir(temp_dir: &Path) -> Option<PathBuf> {
+    let user = try_write(temp_dir).ok()?;
+    let dir = temp_dir.join(format!("etcdctl-{user}"));
+    DirBuilder::new().recursive(true).mode(0o700).create(&dir).ok()?;
+    let metadata = fs::symlink_metadata(&dir).ok()?;
+    let is_private = metadata.is_dir() && metadata.uid() == user && metadata.mode() & 0o022 == 0;
+    is_private.then_some(dir)
+}
+
 fn encode(replacement: &Replacement) -> Value {
     let Replacement { old_id, old_name, name, peer_urls, is_done } = replacement;
     json!({ "old_id": old_id, "old_name": old_name, "name": name, "peer_urls": peer_urls, "done": is_done })
@@ -83,7 +126,22 @@ fn decode(line: &[u8]) -> Option<Replacement> {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
     use super::*;
+
+    #[test]
+    fn unwritable_home_falls_back_to_a_private_temporary_directory() {
+        let temp = tempfile::tempdir().unwrap();
+        let home = temp.path().join("file");
+        fs::write(&home, "").unwrap();
+        let open = || Journal::with_fallback(home.clone(), temp.path(), 1);
+        open().append(&Replacement::default()).unwrap();
+        assert_eq!(open().read().unwrap(), [Replacement::default()]);
+
+        fs::set_permissions(open().dir, fs::Permissions::from_mode(0o777)).unwrap();
+        assert!(open().read().unwrap_err().contains("set --state-dir"));
+    }
 
     #[test]
     fn record_after_an_incomplete_one_is_read() {

@@ -31,7 +31,12 @@ pub static COMMAND: Command = Command {
         flag("name", Kind::Text, "", "name of the new member (default: the old name)"),
         flag("no-wait", Kind::Bool, "false", "end after printing how to start the new member"),
         flag("peer-urls", Kind::Text, "", "new peer URLs, comma separated (default: the old URLs)"),
-        flag("state-dir", Kind::Text, "", "directory of the journal (default: ~/.local/state/etcdctl)"),
+        flag(
+            "state-dir",
+            Kind::Text,
+            "",
+            "directory of the journal (default: ~/.local/state/etcdctl, or else below $TMPDIR)",
+        ),
     ],
     run: Some(|call| Box::pin(run(call))),
     ..DEFAULTS
