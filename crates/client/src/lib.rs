@@ -9,6 +9,7 @@ mod error;
 mod events;
 mod fault;
 mod http;
+mod kind;
 mod kv;
 mod lease;
 mod load;
@@ -31,6 +32,7 @@ use std::time::{Duration, SystemTime};
 
 pub use error::{Error, code_name};
 pub use events::Events;
+pub use kind::ErrorKind;
 pub use kv::Kv;
 pub use lease::KeepAlive;
 pub use lock::LockGuard;

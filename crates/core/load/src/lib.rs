@@ -1,10 +1,12 @@
 //! Who causes load, and whose turn it is under overload (docs/decisions/0046). No I/O, clock or randomness.
 //!
 //! [`Table`] counts the heaviest clients, prefixes or methods for a [`Report`]. A [`Gate`] limits the work in progress,
-//! and shares it fairly between [`Flow`]s. [`Window`] finds that limit for writes.
+//! and shares it fairly between [`Flow`]s. [`Window`] finds that limit for writes. [`health`] has the other report
+//! that members and tools share.
 #![allow(missing_docs, reason = "internal crate")]
 
 mod gate;
+pub mod health;
 mod prefix;
 mod queue;
 mod report;

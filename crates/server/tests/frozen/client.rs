@@ -45,6 +45,9 @@ enums! {
     Error [Shared + Debug + std::error::Error + Display + From<tls::Error> + From<Status>] { NoEndpoints, Deadline,
         SessionExpired, Files(a: tls::Error), Tls(a: String), Server(a: Box<Status>), WatchRefused(a: String) }
     ConnectionEvent<'static> [Auto] { Connecting, Connected, Failed(a: &'static str), Lost }
+    client::ErrorKind [Data + Copy + Eq] { Timeout, Unreachable, Tls, Unavailable, TooManyRequests, NotLeader,
+        Unauthenticated, PermissionDenied, Compacted, FutureRevision, QuotaExceeded, MessageTooLarge, UnhealthyCluster,
+        MembershipConflict, Rejected, Other } [_]
 }
 
 functions! {
@@ -57,6 +60,7 @@ functions! {
     client::srv::service_name(service: &str, name: &str) -> String;
     client::srv::records(resolver: &TokioResolver, name: &str) -> impl Async<Result<Vec<SRV>, String>>;
     client::srv::lookup_error(name: &str, error: &NetError) -> String;
+    Error::kind(this: &Error) -> client::ErrorKind;
     client::code_name(code: Code) -> String;
     KeepAlive::next(this: &mut KeepAlive) -> impl Async<Result<Option<LeaseKeepAliveResponse>, Error>>;
     [S: Into<String>] Options::new<S>(endpoints: impl IntoIterator<Item = S>) -> Options;

@@ -2,14 +2,17 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant, SystemTime};
 
-use client::{Client, Error};
+use client::{Client, Error, ErrorKind};
 use futures_util::future::join_all;
+use load::health;
 use proto::etcdserverpb::MemberListRequest;
 use proto::etcdserverpb::{
     DeleteRangeRequest, HashKvRequest, HashKvResponse, Member, PutRequest, StatusRequest, StatusResponse,
 };
+use serde::Deserialize;
 use serde_json::Value;
 
+use crate::error::QueryError;
 use crate::members::{self, Target, reason};
 use crate::metrics::Metrics;
 use crate::secrets;
@@ -87,13 +90,13 @@ pub struct MemberReport {
     pub name: String,
     pub endpoint: String,
     /// The responses of the member, or why it does not respond.
-    pub responses: Result<MemberResponses, String>,
+    pub responses: Result<MemberResponses, QueryError>,
 }
 
 impl MemberReport {
     /// Returns whether the member runs, but rejects this user's requests.
     pub fn is_refused(&self) -> bool {
-        self.responses.as_ref().is_err_and(|error| error.starts_with("etcdserver: "))
+        self.responses.as_ref().is_err_and(QueryError::is_response)
     }
 }
 
@@ -117,6 +120,13 @@ pub struct MemberResponses {
     pub clock_ahead_s: Option<f64>,
     /// Where the member has certificates, each with the seconds until the first of them expires.
     pub certificates: Vec<(String, f64)>,
+}
+
+impl MemberResponses {
+    /// Returns the detailed health page, which is empty for Go etcd.
+    pub fn health(&self) -> health::Page {
+        health::Page::deserialize(&self.details).unwrap_or_default()
+    }
 }
 
 /// Durations of repeated requests, up to the first one that failed.
@@ -145,20 +155,21 @@ pub async fn collect(client: &Client, options: &Options, login_error: Option<Str
 }
 
 async fn collect_public(client: &Client, report: &Report) -> Option<Report> {
-    let id = |page: &Value| u64::from_str_radix(page["member_id"].as_str()?, 16).ok();
+    let id = |hex: &str| u64::from_str_radix(hex, 16).ok();
     let (mut found, mut members) = (BTreeMap::new(), Vec::new());
     for refusing in report.members.iter().filter(|member| member.is_refused()) {
         let client = client.for_endpoint(&refusing.endpoint);
-        let details = details(&client).await.filter(|page| page["leader_id"].is_null())?;
-        for peer in details["peers"].as_array()? {
-            found.entry(id(peer)?).or_insert(("", Err(String::new())));
+        let details = details(&client).await?;
+        let page = health::Page::deserialize(&details).ok().filter(|page| page.leader_id.is_none())?;
+        for peer in &page.peers {
+            found.entry(id(&peer.member_id)?).or_insert(("", Err(QueryError::from(""))));
         }
         let metrics = client
             .http_get("/metrics")
             .await
             .map(|page| Metrics::parse(page.body()))
             .map_err(|error| error.to_string());
-        let (id, (pages, clock_ahead_s)) = (id(&details)?, pages(&client).await);
+        let (id, (pages, clock_ahead_s)) = (id(&page.member_id)?, pages(&client).await);
         let (status, members, hash, reads, writes, load, certificates) = Default::default();
         let responses = MemberResponses {
             status,
@@ -236,8 +247,8 @@ async fn query_member(
     client: &Client,
     page: Result<String, String>,
     probes_writes: bool,
-) -> Result<MemberResponses, String> {
-    let status = client.status(StatusRequest {}).await.map_err(|error| reason(&error))?;
+) -> Result<MemberResponses, QueryError> {
+    let status = client.status(StatusRequest {}).await?;
     let listed = client.member_list(MemberListRequest { linearizable: false });
     // Learners refuse the call.
     let members = if status.is_learner { Vec::new() } else { listed.await.unwrap_or_default().members };
@@ -331,10 +342,7 @@ async fn probe<F: Future<Output = Result<(), Error>>>(request: impl Fn() -> F) -
 pub async fn read(client: &Client) -> Result<(), Error> {
     match client.range(client::range::key("health")).await {
         // These errors also prove that a quorum has responded.
-        Err(Error::Server(status))
-            if client::code_name(status.code()) == "PermissionDenied"
-                || status.message() == "etcdserver: user name is empty" =>
-        {
+        Err(error) if matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::Unauthenticated) => {
             Ok(())
         }
         result => result.map(drop),

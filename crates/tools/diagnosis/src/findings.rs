@@ -8,8 +8,8 @@ mod space;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use load::health::{SyncLatency, Syncs};
 use proto::etcdserverpb::AlarmType;
-use serde_json::Value;
 
 use crate::collect::{Latency, MemberReport, MemberResponses, Report};
 use crate::members;
@@ -26,7 +26,7 @@ const COMMIT_MAX_S: f64 = 0.025;
 const STALL_S: f64 = 0.256;
 /// Limit of the mean duration of the last minute's syncs, and the number of syncs from which it applies.
 const RECENT_MEAN_MAX_S: f64 = 0.050;
-const RECENT_SYNCS_MIN: u64 = 10;
+const RECENT_SYNCS_MIN: u32 = 10;
 const WAL_SYNCS: &str = "etcd_disk_wal_fsync_duration_seconds";
 const DISK_ADVICE: &str = "Use a fast SSD that etcd does not share with other programs. Slow disks delay writes and can \
     cost the leader its leadership.";
@@ -164,7 +164,7 @@ fn leader(report: &Report) -> Vec<Finding> {
             .as_deref()
             .into_iter()
             .flat_map(leader)
-            .chain([auth_required_finding(report)])
+            .chain([refusal_finding(report)])
             .collect();
     }
     if available == 0 {
@@ -186,9 +186,20 @@ fn leader(report: &Report) -> Vec<Finding> {
     )]
 }
 
-/// Returns the finding for members that reject requests because the user is not authenticated.
-fn auth_required_finding(report: &Report) -> Finding {
+/// Returns the finding for members that run, but reject requests.
+fn refusal_finding(report: &Report) -> Finding {
+    let errors =
+        report.members.iter().filter_map(|member| Some((&member.name, member.responses.as_ref().err()?)));
+    let unexpected: Vec<String> = errors
+        .filter(|(_, error)| error.is_response() && !error.is_denial())
+        .map(|(name, error)| format!("{name} ({error})"))
+        .collect();
     match &report.login_error {
+        None if !unexpected.is_empty() => finding(
+            Critical,
+            format!("Members run, but reject requests: {}.", unexpected.join(", ")),
+            "Read their logs, and run the command again.",
+        ),
         None => finding(
             Critical,
             "Authentication is enabled, and members reject requests.",
@@ -410,16 +421,16 @@ pub fn quota_share(responses: &MemberResponses) -> Option<f64> {
 }
 
 fn disk(report: &Report) -> Vec<Finding> {
-    let slow = |name: &'static str, file: &'static str, max: f64| {
+    let slow = |name: &'static str, file: fn(Syncs) -> SyncLatency, max: f64| {
         move |responses: &MemberResponses| {
-            let recent_ms = responses.details["syncs"][file]["last_minute"]["max_ms"].as_f64();
+            let recent_ms = file(responses.health().syncs).last_minute.max_ms;
             quantile_above(responses, name, max).filter(|_| recent_ms.is_none_or(|ms| ms / 1000.0 > max))
         }
     };
-    let syncs = list_matching_members(report, slow(WAL_SYNCS, "wal", SYNC_MAX_S));
+    let syncs = list_matching_members(report, slow(WAL_SYNCS, |syncs: Syncs| syncs.wal, SYNC_MAX_S));
     let commits = list_matching_members(
         report,
-        slow("etcd_disk_backend_commit_duration_seconds", "database", COMMIT_MAX_S),
+        slow("etcd_disk_backend_commit_duration_seconds", |syncs: Syncs| syncs.database, COMMIT_MAX_S),
     );
     let parts = [
         syncs.map(|list| format!("1 % of the syncs of the log take longer than 10 ms: {list}.")),
@@ -443,19 +454,19 @@ fn recent_syncs(report: &Report) -> Vec<Finding> {
 }
 
 fn slow_recent_syncs(responses: &MemberResponses) -> Option<String> {
-    let above = |ms: &Value, max_s| ms.as_f64().map(|ms| ms / 1000.0).filter(|s| *s > max_s).map(seconds);
+    let Syncs { wal, database } = responses.health().syncs;
+    let above = |ms: Option<f64>, max_s: f64| ms.map(|ms| ms / 1000.0).filter(|s| *s > max_s).map(seconds);
     // A commit of the database may write much, and requests do not wait for it.
-    [("wal", "log", 1.0), ("database", "database", 4.0)].into_iter().find_map(|(key, file, factor)| {
-        let syncs = &responses.details["syncs"][key];
-        let recent = &syncs["last_minute"];
-        if let Some(took) = above(&syncs["running_ms"], STALL_S * factor) {
+    [(wal, "log", 1.0), (database, "database", 4.0)].into_iter().find_map(|(syncs, file, factor)| {
+        let recent = &syncs.last_minute;
+        if let Some(took) = above(syncs.running_ms, STALL_S * factor) {
             return Some(format!("{file}: unfinished after {took}"));
         }
-        if let Some(took) = above(&recent["max_ms"], STALL_S * factor) {
+        if let Some(took) = above(recent.max_ms, STALL_S * factor) {
             return Some(format!("{file}: up to {took}"));
         }
-        let mean = above(&recent["mean_ms"], RECENT_MEAN_MAX_S * factor)?;
-        (recent["count"].as_u64()? >= RECENT_SYNCS_MIN).then(|| format!("{file}: {mean} on average"))
+        let mean = above(recent.mean_ms, RECENT_MEAN_MAX_S * factor)?;
+        (recent.count >= RECENT_SYNCS_MIN).then(|| format!("{file}: {mean} on average"))
     })
 }
 
@@ -523,9 +534,8 @@ fn lag(report: &Report) -> Vec<Finding> {
 
 fn lag_known_to_leader(report: &Report, member: &MemberReport) -> Option<u64> {
     let id = golang::hex(member.member.id);
-    let peers =
-        responding(report).filter_map(|(_, responses)| responses.details["peers"].as_array()).flatten();
-    peers.filter(|peer| peer["member_id"] == id).find_map(|peer| peer["lag_entries"].as_u64())
+    let peers = responding(report).flat_map(|(_, responses)| responses.health().peers);
+    peers.filter(|peer| peer.member_id == id).find_map(|peer| peer.lag_entries)
 }
 
 fn open_files(report: &Report) -> Vec<Finding> {

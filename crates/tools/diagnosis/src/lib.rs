@@ -9,6 +9,7 @@
 
 pub mod changes;
 pub mod collect;
+pub mod error;
 pub mod findings;
 pub mod load;
 pub mod members;

@@ -5,6 +5,7 @@ use client::{Client, Error};
 use futures_util::future::join_all;
 use proto::etcdserverpb::{AlarmMember, AlarmType, Member, MemberListRequest, StatusRequest, StatusResponse};
 
+use crate::error::QueryError;
 use crate::metrics::Metrics;
 
 /// A member and how to reach it.
@@ -14,7 +15,7 @@ pub struct Target {
     /// The endpoint at which the member responds, or else the first one that was tried.
     pub endpoint: String,
     /// Client for this member alone, or the reason why it cannot be reached.
-    pub client: Result<Client, String>,
+    pub client: Result<Client, QueryError>,
     endpoints: Vec<String>,
 }
 
@@ -152,7 +153,7 @@ pub(crate) async fn strays(client: &Client, targets: &[Target]) -> Vec<(String, 
         Ok(id) => targets.iter().all(|target| target.member.id != id).then(|| (endpoint.clone(), None)),
         // A member that does not respond has its own finding.
         Err(error) => {
-            targets.iter().all(|target| target.client.is_ok()).then(|| (endpoint.clone(), Some(error)))
+            targets.iter().all(|target| target.client.is_ok()).then(|| (endpoint.clone(), Some(error.text)))
         }
     };
     join_all(client.endpoints().iter().filter(|endpoint| !is_used(endpoint)).map(check))
@@ -163,19 +164,19 @@ pub(crate) async fn strays(client: &Client, targets: &[Target]) -> Vec<(String, 
 }
 
 /// An endpoint from the flags, with the id of its member.
-type ConfiguredEndpoint = (String, Result<(u64, Client), String>);
+type ConfiguredEndpoint = (String, Result<(u64, Client), QueryError>);
 
 async fn targets(client: &Client, mut members: Vec<Member>, given: &[ConfiguredEndpoint]) -> Vec<Target> {
     members.sort_by(|left, right| left.name.cmp(&right.name));
     let targets = members.into_iter().map(|member| async move {
-        let is_own = |connected: &Result<(u64, Client), String>| {
+        let is_own = |connected: &Result<(u64, Client), QueryError>| {
             connected.as_ref().is_ok_and(|(id, _)| *id == member.id)
         };
         // Advertised URLs may not be reachable from here, for example behind a forwarded port.
         let own = given.iter().filter(|(_, connected)| is_own(connected)).map(|(endpoint, _)| endpoint);
         let endpoints: Vec<String> = own.chain(&member.client_ur_ls).cloned().collect();
         let endpoint = endpoints.first().cloned().unwrap_or_default();
-        let mut target = Target { member, endpoint, client: Err(String::new()), endpoints };
+        let mut target = Target { member, endpoint, client: Err("".into()), endpoints };
         target.connect(client).await;
         target
     });
@@ -194,12 +195,14 @@ impl Target {
                     self.client = Ok(client);
                     return;
                 }
-                Ok(id) => format!("member {id:x} responds there; correct --advertise-client-urls"),
+                Ok(id) => {
+                    format!("member {id:x} responds there; correct --advertise-client-urls").as_str().into()
+                }
                 Err(error) => error,
             };
             failed.get_or_insert(error);
         }
-        self.client = Err(failed.unwrap_or_else(|| "it has not started yet".to_owned()));
+        self.client = Err(failed.unwrap_or_else(|| "it has not started yet".into()));
     }
 
     /// Returns the name of the member, or what else identifies it.
@@ -213,9 +216,9 @@ impl Target {
 }
 
 /// Returns the id of the member at the first endpoint of `client`.
-async fn identify(client: &Client) -> Result<u64, String> {
-    client.check_connection().await.map_err(|error| reason(&error))?;
-    let status = client.status(StatusRequest {}).await.map_err(|error| reason(&error))?;
+async fn identify(client: &Client) -> Result<u64, QueryError> {
+    client.check_connection().await?;
+    let status = client.status(StatusRequest {}).await?;
     Ok(status.header.unwrap_or_default().member_id)
 }
 
@@ -229,7 +232,9 @@ pub async fn metrics(client: &Client, targets: &[Target], urls: &[String]) -> Ve
         }
     };
     if urls.is_empty() {
-        let pages = targets.iter().map(|target| async move { fetch(target.client.clone()?).await });
+        let pages = targets
+            .iter()
+            .map(|target| async move { fetch(target.client.clone().map_err(|error| error.text)?).await });
         return join_all(pages).await;
     }
     let pages = join_all(urls.iter().map(|url| fetch(client.for_endpoint(url)))).await;

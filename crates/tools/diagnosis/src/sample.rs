@@ -9,7 +9,8 @@ use proto::etcdserverpb::{Member, MemberListRequest, StatusRequest, StatusRespon
 use serde_json::Value;
 
 use crate::changes::{Changes, PrefixShares};
-use crate::members::{self, Target, reason};
+use crate::error::QueryError;
+use crate::members::{self, Target};
 use crate::metrics::Metrics;
 
 /// The state of a cluster at one time.
@@ -93,13 +94,19 @@ impl Sampler {
         let time = Instant::now();
         let pages = members::metrics(&self.client, &self.targets, &self.metrics_urls).await;
         let statuses = self.targets.iter().map(|target| async move {
-            target.client.clone()?.status(StatusRequest {}).await.map_err(|error| reason(&error))
+            target.client.clone()?.status(StatusRequest {}).await.map_err(QueryError::from)
         });
         let variables = self.targets.iter().map(|target| async move {
             let page = target.client.as_ref().ok()?.http_get("/debug/vars").await.ok()?;
             Some(SlowRequest::parse(page.body()))
         });
         let (statuses, slow_requests) = tokio::join!(join_all(statuses), join_all(variables));
+        for (target, status) in self.targets.iter_mut().zip(&statuses) {
+            if let Err(error) = status {
+                // Connect again for the next sample.
+                target.client = Err(error.clone());
+            }
+        }
         let responses = statuses.into_iter().zip(slow_requests).zip(pages);
         let members = self.targets.iter().zip(responses).map(|(target, ((status, slow_requests), page))| {
             MemberSample {
@@ -107,18 +114,12 @@ impl Sampler {
                 name: target.name(),
                 endpoint: target.endpoint.clone(),
                 time,
-                status,
+                status: status.map_err(|error| error.text),
                 metrics: page.map(|page| Metrics::parse(&page)),
                 slow_requests: slow_requests.unwrap_or_default(),
             }
         });
         let members: Vec<MemberSample> = members.collect();
-        for (target, member) in self.targets.iter_mut().zip(&members) {
-            if let Err(error) = &member.status {
-                // Connect again for the next sample.
-                target.client = Err(error.clone());
-            }
-        }
         Sample { time: SystemTime::now(), members, changes: self.changes.as_mut().map(Changes::take) }
     }
 

@@ -15,6 +15,11 @@ pub enum Error {
     /// `etcdutl` has failed, and has printed the reason.
     #[error("etcdutl has failed")]
     Reported,
+    /// The keys would fill the database.
+    #[error(
+        "database space exceeded with these keys, so none was written; `etcdctl diagnostic` says how to make room"
+    )]
+    NoSpace,
     /// Any other error. The text says what to do.
     #[error("{0}")]
     Failed(String),
@@ -24,6 +29,15 @@ impl Error {
     /// Returns whether this is an error of etcd whose text contains `part`.
     pub fn has(&self, part: &str) -> bool {
         !matches!(self, Error::Failed(_)) && self.to_string().contains(part)
+    }
+
+    /// Returns whether the quota of the database or of a prefix has no room for the keys.
+    pub fn is_over_quota(&self) -> bool {
+        match self {
+            Error::NoSpace => true,
+            Error::Cluster(error) => error.kind() == client::ErrorKind::QuotaExceeded,
+            _ => false,
+        }
     }
 
     /// Returns whether the revision is too old.

@@ -40,16 +40,15 @@ pub async fn run(
             // A time such as "15m ago" is another moment in each run, and the process may be killed.
             eprintln!("If this is interrupted, finish it with:\n  {again}");
         }
-        result = apply(revert, &mut plan, &mut outcome, signals).await;
-    }
-    if let Err(Failure { text: Some(text), .. }) = &mut result
-        && (text.contains("quota exceeded") || text.contains("space exceeded"))
-    {
-        let cause = text.split("; ").next().unwrap_or_default();
-        *text = format!(
-            "{cause}. The history counts too, but it may be the only copy of these keys. Either raise the quota, or move the history to a snapshot as follows."
-        );
-        again = finish_after_compaction(revert, moment).await?;
+        result = match apply(revert, &mut plan, &mut outcome, signals).await {
+            Ok(Ending::Complete) => Ok(()),
+            Ok(Ending::Interrupted) => Err(Failure::new(code::INTERRUPTED, "interrupted")),
+            Err(error) if error.is_over_quota() => {
+                again = finish_after_compaction(revert, moment).await?;
+                Err(explain_quota(&error))
+            }
+            Err(error) => Err(explain(error)),
+        };
     }
     if let Some(reason) = plan.steps.iter().filter_map(|step| step.skip).find(|reason| reason.is_failure()) {
         result = result
@@ -71,6 +70,15 @@ pub async fn run(
     result.map_err(|Failure { code, text }| {
         Failure::new(code, format!("{}\nTo finish, run:\n  {again}", text.unwrap_or_default()))
     })
+}
+
+/// Replaces the advice of the error, because a plain compaction could destroy what is being restored.
+fn explain_quota(error: &revert::Error) -> Failure {
+    let text = error.to_string();
+    let cause = text.split("; ").next().unwrap_or_default();
+    let advice = "The history counts too, but it may be the only copy of these keys. Either raise the quota, or move the \
+                  history to a snapshot as follows.";
+    Failure::new(code::GENERAL, format!("{cause}. {advice}"))
 }
 
 fn source(Revert { flags, .. }: &Revert) -> String {
@@ -99,12 +107,17 @@ async fn finish_after_compaction(revert: &Revert, moment: &Moment) -> Result<Str
     Ok(format!("{} && {}", load::safe_compaction(&file, latest, &endpoint, &flags), revert.command(words)))
 }
 
+enum Ending {
+    Complete,
+    Interrupted,
+}
+
 async fn apply(
     revert: &Revert,
     plan: &mut Plan,
     outcome: &mut Outcome,
     signals: &mut Signals,
-) -> Result<(), Failure> {
+) -> Result<Ending, revert::Error> {
     let (bar, goes_on) = (cli::progress::steps("writing", plan.writes().count() as u64), Cell::new(true));
     let advance = |done: usize| {
         bar.add(done as u64);
@@ -116,10 +129,10 @@ async fn apply(
         tokio::time::sleep(GRACE).await;
     };
     tokio::select! {
-        result = plan.apply(&revert.client, outcome, advance) => result.map_err(explain)?,
+        result = plan.apply(&revert.client, outcome, advance) => result?,
         () = interruption => {}
     }
-    if goes_on.get() { Ok(()) } else { Err(Failure::new(code::INTERRUPTED, "interrupted")) }
+    Ok(if goes_on.get() { Ending::Complete } else { Ending::Interrupted })
 }
 
 async fn confirm(count: usize) -> Result<(), Failure> {

@@ -82,14 +82,12 @@ impl Feature for Faults {
     }
 
     fn health(&self) -> Option<String> {
-        let describe = |fault: &Fault| {
-            serde_json::json!({
-                "cause": fault.cause.name(),
-                "peer_id": fault.peer.map(|id| id.to_string()),
-                "is_sick": fault.is_sick,
-                "problem": fault.cause.problem(),
-                "advice": fault.cause.advice(),
-            })
+        let describe = |fault: &Fault| load::health::Fault {
+            cause: fault.cause.name().into(),
+            peer_id: fault.peer.map(|id| id.to_string()),
+            is_sick: fault.is_sick,
+            problem: fault.cause.problem().into(),
+            advice: fault.cause.advice().into(),
         };
         let faults: Vec<_> = self.current.lock().iter().map(describe).collect();
         (!faults.is_empty()).then(|| health_field("faults", faults))

@@ -22,6 +22,7 @@ use engine::feature::{Feature, Route, health_field};
 use engine::metrics::Row;
 use engine::thread::background::WorkLimit;
 use futures_util::future::BoxFuture;
+use load::health::{Data, DataState};
 use parking_lot::Mutex;
 use raft::Index;
 use replica::{PinRequest, Pinned};
@@ -237,12 +238,6 @@ impl Integrity {
     }
 }
 
-#[derive(serde::Serialize)]
-struct Health {
-    state: &'static str,
-    compared_index: Option<u64>,
-}
-
 impl Feature for Integrity {
     fn check(&self) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async {
@@ -290,11 +285,11 @@ impl Feature for Integrity {
     fn health(&self) -> Option<String> {
         let (index, is_intact) = (*self.compared.lock()).unzip();
         let state = match self.engine.database().standing() {
-            standing if standing.is_damaged() => "damaged",
-            standing if standing.is_disputed() => "disputed",
-            _ if is_intact == Some(true) => "intact",
-            _ => "unknown",
+            standing if standing.is_damaged() => DataState::Damaged,
+            standing if standing.is_disputed() => DataState::Disputed,
+            _ if is_intact == Some(true) => DataState::Intact,
+            _ => DataState::Unknown,
         };
-        Some(health_field("data", Health { state, compared_index: index.map(|index| index.0) }))
+        Some(health_field("data", Data { state, compared_index: index.map(|index| index.0) }))
     }
 }

@@ -1,25 +1,25 @@
 //! Turns the faults that members of Balsa currently observe into findings with the names of the members.
-use serde_json::Value;
+use load::health::Fault;
 
 use super::{Critical, Finding, Warning, finding, responding};
 use crate::collect::{MemberReport, MemberResponses, Report};
 
-fn faults(responses: &MemberResponses) -> impl Iterator<Item = &Value> {
-    responses.details["faults"].as_array().into_iter().flatten()
+fn faults(responses: &MemberResponses) -> impl Iterator<Item = Fault> {
+    responses.health().faults.into_iter()
 }
 
 pub(super) fn has_bad_disk(responses: &MemberResponses) -> bool {
-    faults(responses).any(|fault| fault["cause"] == "slow_disk" || fault["cause"] == "hung_disk")
+    faults(responses).any(|fault| fault.cause == "slow_disk" || fault.cause == "hung_disk")
 }
 
 pub(super) fn is_sick(responses: &MemberResponses) -> bool {
-    faults(responses).any(|fault| fault["is_sick"] == true)
+    faults(responses).any(|fault| fault.is_sick)
 }
 
 pub(super) fn find(report: &Report) -> Vec<Finding> {
     let mut found = Vec::new();
     for (member, responses) in responding(report) {
-        for new in faults(responses).filter_map(|fault| describe(report, member, fault)) {
+        for new in faults(responses).filter_map(|fault| describe(report, member, &fault)) {
             // Both ends report a bad link.
             if !found.contains(&new) {
                 found.push(new);
@@ -30,13 +30,13 @@ pub(super) fn find(report: &Report) -> Vec<Finding> {
 }
 
 /// Returns `None` if another finding explains the fault.
-fn describe(report: &Report, member: &MemberReport, fault: &Value) -> Option<Finding> {
-    let (name, text, is_sick) = (&member.name, fault["problem"].as_str()?, fault["is_sick"] == true);
-    let peer = report.members.iter().find(|peer| fault["peer_id"] == golang::hex(peer.member.id));
+fn describe(report: &Report, member: &MemberReport, fault: &Fault) -> Option<Finding> {
+    let (name, text, is_sick) = (&member.name, &fault.problem, fault.is_sick);
+    let peer = report.members.iter().find(|peer| fault.peer_id == Some(golang::hex(peer.member.id)));
     let link = |peer: &MemberReport| {
         format!("The link between {} and {}", name.min(&peer.name), name.max(&peer.name))
     };
-    let problem = match (fault["cause"].as_str()?, peer) {
+    let problem = match (fault.cause.as_str(), peer) {
         ("no_quorum", _) if member.responses.as_ref().ok()?.status.leader == 0 => return None,
         (_, Some(peer)) if is_sick => format!("{name} cannot serve: {text} ({}).", peer.name),
         _ if is_sick => format!("{name} cannot serve: {text}."),
@@ -47,5 +47,5 @@ fn describe(report: &Report, member: &MemberReport, fault: &Value) -> Option<Fin
         ("lagging_peer", Some(peer)) => format!("{} lags behind the leader {name}.", peer.name),
         _ => format!("{name} reports that {text}."),
     };
-    Some(finding(if is_sick { Critical } else { Warning }, problem, fault["advice"].as_str()?))
+    Some(finding(if is_sick { Critical } else { Warning }, problem, fault.advice.as_str()))
 }

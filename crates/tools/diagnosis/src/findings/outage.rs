@@ -5,6 +5,9 @@ use super::Severity::{Critical, Warning};
 use super::{Finding, finding, quorum, responding};
 use crate::collect::{MemberResponses, Report};
 
+const RENEWAL: &str = "Renew expired certificates with the tool that issued them, such as `etcdutl init DIR --renew`, which \
+                       also renews its CAs. Under kubeadm, `kubeadm certs check-expiration` shows what to renew; it \
+                       cannot renew an expired CA, which you must replace first.";
 const SALVAGE: &str = "A member that does not start may still have the newest data: 'etcdutl salvage --dry-run' with its data \
                        directory shows its term and index.";
 
@@ -48,20 +51,25 @@ fn word(responses: &MemberResponses, name: &str) -> Option<String> {
 }
 
 fn has_problem(responses: &MemberResponses, problem: &str) -> bool {
-    responses.details["peers"].as_array().into_iter().flatten().any(|peer| peer["problem"] == problem)
+    responses.health().peers.iter().any(|peer| peer.problem.as_deref() == Some(problem))
 }
 
 fn has_moved(responses: &MemberResponses) -> bool {
-    let flags = &responses.details["flags"];
-    flags["peer_urls_differ"] == true && flags["update_peer_urls"] == false
+    let flags = responses.health().flags;
+    flags.peer_urls_differ && !flags.update_peer_urls
 }
 
 pub(super) fn no_response(report: &Report) -> Finding {
     let has = |text: &str| {
-        report.members.iter().any(|member| member.responses.as_ref().is_err_and(|error| error.contains(text)))
+        report
+            .members
+            .iter()
+            .any(|member| member.responses.as_ref().is_err_and(|error| error.text.contains(text)))
     };
     let advice = if has("x509") || has("tls:") {
-        "A certificate is refused, as the errors below say. Check --cacert, --cert and --key, and renew expired ones (`kubeadm certs renew all`).".into()
+        format!(
+            "A certificate is refused, as the errors below say. Check --cacert, --cert and --key. {RENEWAL}"
+        )
     } else {
         format!(
             "Check that the members run, that --endpoints is right, and that this machine reaches them. A member that does not start \
@@ -76,7 +84,7 @@ pub(super) fn no_response(report: &Report) -> Finding {
 pub(super) fn no_leader(report: &Report) -> String {
     let (available, needed) = quorum(report);
     if let Some(names) = names(report, |responses| has_problem(responses, "certificate")) {
-        if responding(report).any(|(_, responses)| responses.details["flags"]["peer_urls_differ"] == true) {
+        if responding(report).any(|(_, responses)| responses.health().flags.peer_urls_differ) {
             return format!(
                 "The addresses have changed, and TLS with the peers fails at {names}. Issue certificates for the new addresses (remove the \
                  old ones, and run `kubeadm init phase certs etcd-peer`), and run all members with --update-peer-urls. No data is lost."
@@ -84,7 +92,7 @@ pub(super) fn no_leader(report: &Report) -> String {
         }
         return format!(
             "The peer certificates are expired or wrong: TLS with the peers fails at {names}. Replace the files of --peer-cert-file on all \
-             members (`kubeadm certs renew etcd-peer`). No data is lost, and no restart is needed."
+             members. {RENEWAL} No data is lost, and no restart is needed."
         );
     }
     if let Some(names) = names(report, has_moved) {
@@ -197,7 +205,7 @@ fn last_resort(report: &Report) -> String {
 pub(super) fn strays(report: &Report) -> Vec<Finding> {
     let mut found = Vec::new();
     for (member, responses) in responding(report) {
-        let reason = responses.details["reason"].as_str().unwrap_or_default();
+        let reason = responses.health().reason;
         let text = ["CONFLICT: ", "LOST ENTRIES: "].iter().find_map(|prefix| reason.strip_prefix(prefix));
         if let Some((problem, advice)) = text.and_then(|text| text.split_once(". ")) {
             found.push(finding(Critical, format!("{} says: {problem}.", member.name), format!("{advice}.")));
@@ -223,7 +231,7 @@ pub(super) fn strays(report: &Report) -> Vec<Finding> {
 /// Finds flags that will cause an outage.
 pub(super) fn flags(report: &Report) -> Vec<Finding> {
     let is_forced = |responses: &MemberResponses| {
-        responses.details["flags"]["force_new_cluster"] == true
+        responses.health().flags.force_new_cluster
             || flag(responses, "force-new-cluster").is_some_and(|value| value.is_empty() || value == "true")
     };
     let forced = names(report, is_forced).map(|names| {

@@ -2,8 +2,10 @@
 use std::time::SystemTime;
 
 use proto::etcdserverpb::{HashKvResponse, Member, ResponseHeader, StatusResponse};
+use serde_json::Value;
 
 use super::*;
+use crate::error::QueryError;
 use crate::metrics::Metrics;
 
 fn member(id: u64) -> MemberReport {
@@ -89,7 +91,7 @@ fn lagging_backup_is_found() {
 
 #[test]
 fn lost_members_and_leaders_are_found() {
-    let stop = |member: &mut MemberReport| member.responses = Err("connection refused".to_owned());
+    let stop = |member: &mut MemberReport| member.responses = Err("connection refused".into());
     let m3 = "Critical: m3 does not respond at http://m3:2379: connection refused.\n";
     assert_eq!(findings_after(|report| stop(&mut report.members[2])), m3);
     let found = findings_after(|report| {
@@ -111,7 +113,7 @@ fn lost_members_and_leaders_are_found() {
     );
     assert_eq!(
         findings_after(|report| {
-            report.members[2] = MemberReport { responses: Err(String::new()), ..member(3) };
+            report.members[2] = MemberReport { responses: Err("".into()), ..member(3) };
             report.members[2].member.client_ur_ls.clear();
             report.members[2].member.peer_ur_ls.push("http://m3:2380".to_owned());
         }),
@@ -122,14 +124,14 @@ fn lost_members_and_leaders_are_found() {
 #[test]
 fn members_that_reject_requests_are_not_lost() {
     let refuse = |report: &mut Report| {
-        let refused = || Err("etcdserver: user name is empty".to_owned());
+        let refused = || Err(QueryError { kind: client::ErrorKind::Unauthenticated, text: String::new() });
         report.members.iter_mut().for_each(|member| member.responses = refused());
     };
     assert_eq!(findings_after(refuse), "Critical: Authentication is enabled, and members reject requests.\n");
     let found = findings_after(|report| {
         refuse(report);
         report.login_error = Some("timeout".to_owned());
-        report.members[2].responses = Err("connection refused".to_owned());
+        report.members[2].responses = Err("connection refused".into());
     });
     let expected = "Critical: The cluster cannot check the password of --user: timeout.\n\
                     Critical: m3 does not respond at http://m3:2379: connection refused.\n";
@@ -350,4 +352,13 @@ fn different_lists_of_members_are_critical() {
             .contains("m3 takes itself for a learner")
     );
     assert_eq!(findings_after_response(|responses| responses.members.reverse()), "");
+}
+
+#[test]
+fn unknown_rejection_is_neither_a_lost_member_nor_a_missing_login() {
+    let error = QueryError { kind: client::ErrorKind::Rejected, text: "etcdserver: new".into() };
+    assert_eq!(
+        findings_after(|report| report.members[2].responses = Err(error.clone())),
+        "Critical: Members run, but reject requests: m3 (etcdserver: new).\n"
+    );
 }

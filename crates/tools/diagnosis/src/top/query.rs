@@ -87,7 +87,9 @@ impl Sampler {
         self.update_targets().await;
         let reports = self.targets.iter_mut().map(|target| async move {
             // After an error, the next sample connects again.
-            report(&target.client.clone()?).await.inspect_err(|error| target.client = Err(error.clone()))
+            report(&target.client.clone().map_err(|error| error.text)?)
+                .await
+                .inspect_err(|error| target.client = Err(error.as_str().into()))
         });
         join_all(reports).await
     }

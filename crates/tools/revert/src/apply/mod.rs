@@ -77,7 +77,7 @@ impl Plan {
             }
             tokio::time::sleep(PAUSE_BEFORE_ATTEMPT).await;
         }
-        Err(Error::Failed("database space exceeded with these keys, so none was written; `etcdctl diagnostic` says how to make room".into()))
+        Err(Error::NoSpace)
     }
 }
 

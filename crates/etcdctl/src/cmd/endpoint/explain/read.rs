@@ -2,7 +2,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use client::{Client, Error};
+use client::{Client, Error, ErrorKind};
 use diagnosis::members::reason;
 use futures_util::future::{join_all, try_join_all};
 use prost::Message;
@@ -25,35 +25,34 @@ pub enum Problem {
     Member {
         endpoint: String,
         reason: String,
+        kind: ErrorKind,
     },
 }
 
 impl Problem {
     fn new(endpoint: &str, error: &Error) -> Problem {
-        match reason(error) {
-            reason if reason.ends_with("has been compacted") => Problem::Compaction,
-            reason => Problem::Member { endpoint: endpoint.to_owned(), reason },
+        match error.kind() {
+            ErrorKind::Compacted => Problem::Compaction,
+            kind => Problem::Member { endpoint: endpoint.to_owned(), reason: reason(error), kind },
         }
     }
 
     fn is_page_too_large(&self) -> bool {
-        matches!(self, Problem::Member { reason, .. } if reason.contains("larger than max"))
+        matches!(self, Problem::Member { kind: ErrorKind::MessageTooLarge, .. })
     }
 }
 
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Problem::Member { endpoint, reason } = self else {
+        let Problem::Member { endpoint, reason, kind } = self else {
             return f.write_str(
                 "a member has compacted the history to compare; try again between compactions, without --rev",
             );
         };
-        let advice = match reason {
-            _ if reason == "timeout" => "raise --command-timeout",
-            _ if reason.ends_with("future revision") => "lower --rev",
-            _ if reason.ends_with("permission denied") || reason.ends_with("--user") => {
-                "the role root is required"
-            }
+        let advice = match kind {
+            ErrorKind::Timeout => "raise --command-timeout",
+            ErrorKind::FutureRevision => "lower --rev",
+            ErrorKind::PermissionDenied | ErrorKind::Unauthenticated => "the role root is required",
             _ => "check this member and its log, or leave it out of --endpoints",
         };
         write!(f, "{endpoint}: {reason}; {advice}")

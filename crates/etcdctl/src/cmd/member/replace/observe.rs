@@ -1,23 +1,13 @@
 //! Reads the state of the cluster on which the next step of a replacement depends.
 use std::collections::BTreeMap;
 
-use client::{Client, Error};
+use client::{Client, Error, ErrorKind};
 use diagnosis::members::{self, Target};
 use futures_util::future::join_all;
 use proto::etcdserverpb::{MemberListRequest, StatusRequest};
 use serde_json::Value;
 
 use super::plan::{Cluster, Obstacle};
-
-/// Errors of a change that comes too early, or that an earlier request has made already.
-const TEMPORARY_ERRORS: [&str; 6] = [
-    "can only promote a learner",
-    "member not found",
-    "already exist",
-    "too many learner",
-    "not leader",
-    "too many requests",
-];
 
 /// Returns the state of the cluster, and a client of its leader.
 pub async fn cluster(client: &Client) -> Result<(Cluster, Client), Obstacle> {
@@ -92,17 +82,19 @@ fn learners_max(variables: &str) -> Option<usize> {
 impl From<Error> for Obstacle {
     fn from(error: Error) -> Obstacle {
         let reason = members::reason(&error);
-        if reason.ends_with("unhealthy cluster") {
-            Obstacle::Temporary(
+        match error.kind() {
+            ErrorKind::UnhealthyCluster => Obstacle::Temporary(
                 "the members must have been connected to each other for five seconds".to_owned(),
-            )
-        } else if members::is_unavailable(&error) || TEMPORARY_ERRORS.iter().any(|text| reason.contains(text))
-        {
-            Obstacle::Temporary(reason)
-        } else if reason.ends_with("permission denied") {
-            Obstacle::Permanent(format!("{reason}; run the command as a user with the role root"))
-        } else {
-            Obstacle::Permanent(format!("{reason}; correct this, and run the command again"))
+            ),
+            // The change comes too early, or an earlier request has made it already.
+            ErrorKind::MembershipConflict | ErrorKind::NotLeader | ErrorKind::TooManyRequests => {
+                Obstacle::Temporary(reason)
+            }
+            ErrorKind::PermissionDenied => {
+                Obstacle::Permanent(format!("{reason}; run the command as a user with the role root"))
+            }
+            _ if members::is_unavailable(&error) => Obstacle::Temporary(reason),
+            _ => Obstacle::Permanent(format!("{reason}; correct this, and run the command again")),
         }
     }
 }

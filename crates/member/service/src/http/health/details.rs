@@ -10,84 +10,14 @@ use engine::feature::health_field;
 use engine::stats::sync_timer::SyncTimer;
 use engine::task::certificates;
 use golang::hex;
+use load::health::{Alarm, Certificate, Database, Flags, Peer, Raft, RecentSyncs, SyncLatency, Syncs};
 use proto::etcdserverpb::AlarmType;
 use raft::{MemberId, Role};
-use serde::Serialize;
 
 use crate::member::Member;
 
 /// Maximum wait for the raft thread. After it, the page lacks the values that only that thread knows.
 const RAFT_STATUS_TIMEOUT: Duration = Duration::from_secs(1);
-
-#[derive(Serialize)]
-struct Raft {
-    committed_index: u64,
-    applied_index: u64,
-    lag_entries: u64,
-    /// The end of the log, while there is no leader.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    last_index: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    last_term: Option<u64>,
-}
-
-#[derive(Serialize)]
-struct Peer {
-    member_id: String,
-    connected: bool,
-    /// Committed entries that the peer has not acknowledged. Only the leader knows this.
-    lag_entries: Option<u64>,
-    /// Why the peer is not reached, while there is no leader.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    problem: Option<&'static str>,
-}
-
-#[derive(Serialize)]
-struct Flags {
-    peer_urls_differ: bool,
-    update_peer_urls: bool,
-    force_new_cluster: bool,
-}
-
-#[derive(Serialize)]
-struct Alarm {
-    alarm: &'static str,
-    member_id: String,
-}
-
-#[derive(Serialize)]
-struct Database {
-    size_bytes: u64,
-    in_use_bytes: u64,
-    quota_bytes: Option<u64>,
-    quota_used_percent: Option<f64>,
-}
-
-#[derive(Serialize)]
-struct Syncs {
-    wal: SyncLatency,
-    database: SyncLatency,
-}
-
-#[derive(Serialize)]
-struct SyncLatency {
-    running_ms: Option<f64>,
-    last_ms: Option<f64>,
-    last_minute: RecentSyncs,
-}
-
-#[derive(Serialize)]
-struct RecentSyncs {
-    count: u32,
-    mean_ms: Option<f64>,
-    max_ms: Option<f64>,
-}
-
-#[derive(Serialize)]
-struct Certificate {
-    path: String,
-    days_left: i64,
-}
 
 /// Returns the page. `reason` says why the member is unhealthy, if it is.
 pub async fn page(member: &Member, reason: Option<&str>) -> String {
@@ -105,15 +35,15 @@ pub async fn page(member: &Member, reason: Option<&str>) -> String {
         health_field("member_id", hex(member.id())),
         health_field("role", role),
         health_field("leader_id", (!soft.leader.is_none()).then(|| hex(soft.leader.0))),
-        health_field("raft", Raft::new(member, status.as_ref())),
+        health_field("raft", raft_progress(member, status.as_ref())),
         health_field("peers", peers(member, status.as_ref())),
         health_field("alarms", alarms(member)),
-        health_field("database", Database::new(member)),
+        health_field("database", database_size(member)),
     ];
     fields.extend(member.features.iter().filter_map(|feature| feature.health()));
     let stats = member.stats();
-    let [wal, database] = [&stats.wal_syncs, &stats.backend_commits].map(SyncLatency::new);
-    let certificates: Vec<_> = stats.certificates.lock().iter().cloned().map(Certificate::new).collect();
+    let [wal, database] = [&stats.wal_syncs, &stats.backend_commits].map(sync_latency);
+    let certificates: Vec<_> = stats.certificates.lock().iter().cloned().map(certificate).collect();
     fields
         .extend([health_field("syncs", Syncs { wal, database }), health_field("certificates", certificates)]);
     let (update_peer_urls, force_new_cluster) =
@@ -135,24 +65,21 @@ async fn raft_status(member: &Member) -> Option<node::Status> {
     tokio::time::timeout(RAFT_STATUS_TIMEOUT, member.node_status()).await.ok()?.ok()
 }
 
-impl Raft {
-    fn new(member: &Member, status: Option<&node::Status>) -> Raft {
-        // The published commit index only covers persisted entries, so it would hide the lag of a stalled disk.
-        let committed =
-            status.map_or_else(|| member.leadership().commit_index(), |status| status.committed.0);
-        let applied_index = member.applied().index();
-        let committed_index = committed.max(applied_index);
-        let (last_index, last_term) = status
-            .filter(|_| !member.leadership().has_leader())
-            .map(|status| (status.last_index.0, status.last_term.0))
-            .unzip();
-        Raft {
-            last_index,
-            last_term,
-            committed_index,
-            applied_index,
-            lag_entries: committed_index - applied_index,
-        }
+fn raft_progress(member: &Member, status: Option<&node::Status>) -> Raft {
+    // The published commit index only covers persisted entries, so it would hide the lag of a stalled disk.
+    let committed = status.map_or_else(|| member.leadership().commit_index(), |status| status.committed.0);
+    let applied_index = member.applied().index();
+    let committed_index = committed.max(applied_index);
+    let (last_index, last_term) = status
+        .filter(|_| !member.leadership().has_leader())
+        .map(|status| (status.last_index.0, status.last_term.0))
+        .unzip();
+    Raft {
+        last_index,
+        last_term,
+        committed_index,
+        applied_index,
+        lag_entries: committed_index - applied_index,
     }
 }
 
@@ -170,6 +97,7 @@ fn peers(member: &Member, status: Option<&node::Status>) -> Vec<Peer> {
             .peers()
             .get(MemberId(id))
             .and_then(|peer| peer.problem())
+            .map(String::from)
             .filter(|_| !member.leadership().has_leader()),
     };
     member.store().members().list.keys().copied().filter(|id| *id != member.id()).map(peer).collect()
@@ -178,39 +106,33 @@ fn peers(member: &Member, status: Option<&node::Status>) -> Vec<Peer> {
 fn alarms(member: &Member) -> Vec<Alarm> {
     let active = member.store().alarms().list(AlarmType::None.into()).into_iter();
     active
-        .map(|alarm| Alarm { alarm: alarm.alarm().as_str_name(), member_id: hex(alarm.member_id) })
+        .map(|alarm| Alarm { alarm: alarm.alarm().as_str_name().into(), member_id: hex(alarm.member_id) })
         .collect()
 }
 
-impl Database {
-    fn new(member: &Member) -> Database {
-        let ((size_bytes, in_use_bytes), quota_bytes) =
-            (member.store().reported_sizes(), member.store().quota_bytes());
-        let percent_of = |quota| (size_bytes as f64 / quota as f64 * 1000.0).floor() / 10.0;
-        Database { size_bytes, in_use_bytes, quota_bytes, quota_used_percent: quota_bytes.map(percent_of) }
+fn database_size(member: &Member) -> Database {
+    let ((size_bytes, in_use_bytes), quota_bytes) =
+        (member.store().reported_sizes(), member.store().quota_bytes());
+    let percent_of = |quota| (size_bytes as f64 / quota as f64 * 1000.0).floor() / 10.0;
+    Database { size_bytes, in_use_bytes, quota_bytes, quota_used_percent: quota_bytes.map(percent_of) }
+}
+
+fn sync_latency(timer: &SyncTimer) -> SyncLatency {
+    let millis = |duration: Duration| duration.as_micros() as f64 / 1000.0;
+    let recent = timer.last_minute(Instant::now());
+    SyncLatency {
+        running_ms: timer.running().map(millis),
+        last_ms: timer.last().map(millis),
+        last_minute: RecentSyncs {
+            count: recent.count,
+            mean_ms: recent.total.checked_div(recent.count).map(millis),
+            max_ms: (recent.count > 0).then(|| millis(recent.max)),
+        },
     }
 }
 
-impl SyncLatency {
-    fn new(timer: &SyncTimer) -> SyncLatency {
-        let millis = |duration: Duration| duration.as_micros() as f64 / 1000.0;
-        let recent = timer.last_minute(Instant::now());
-        SyncLatency {
-            running_ms: timer.running().map(millis),
-            last_ms: timer.last().map(millis),
-            last_minute: RecentSyncs {
-                count: recent.count,
-                mean_ms: recent.total.checked_div(recent.count).map(millis),
-                max_ms: (recent.count > 0).then(|| millis(recent.max)),
-            },
-        }
-    }
-}
-
-impl Certificate {
-    fn new(expiry: tls::Expiry) -> Certificate {
-        let days = certificates::seconds_left(&expiry, SystemTime::now()) / certificates::DAY_S as f64;
-        // Rounds down, so that the number is negative as soon as the certificate has expired.
-        Certificate { path: expiry.path, days_left: days.floor() as i64 }
-    }
+fn certificate(expiry: tls::Expiry) -> Certificate {
+    let days = certificates::seconds_left(&expiry, SystemTime::now()) / certificates::DAY_S as f64;
+    // Rounds down, so that the number is negative as soon as the certificate has expired.
+    Certificate { path: expiry.path, days_left: days.floor() as i64 }
 }

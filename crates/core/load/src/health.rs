@@ -1,0 +1,127 @@
+//! The parts of `/health?detailed=true`, as members write them and tools read them.
+//!
+//! Fields may be added, but not renamed or removed. A field that an older member lacks has its default.
+use serde::{Deserialize, Serialize};
+
+/// The fields that tools read. The member writes them one by one, between those of its features.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Page {
+    pub reason: String,
+    pub member_id: String,
+    pub leader_id: Option<String>,
+    pub raft: Raft,
+    pub peers: Vec<Peer>,
+    pub data: Data,
+    pub faults: Vec<Fault>,
+    pub syncs: Syncs,
+    pub flags: Flags,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Raft {
+    pub committed_index: u64,
+    pub applied_index: u64,
+    pub lag_entries: u64,
+    /// The end of the log, while there is no leader.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_index: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_term: Option<u64>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Peer {
+    pub member_id: String,
+    pub connected: bool,
+    /// Committed entries that the peer has not acknowledged. Only the leader knows this.
+    pub lag_entries: Option<u64>,
+    /// Why the peer is not reached, while there is no leader.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub problem: Option<String>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Flags {
+    pub peer_urls_differ: bool,
+    pub update_peer_urls: bool,
+    pub force_new_cluster: bool,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Alarm {
+    pub alarm: String,
+    pub member_id: String,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Database {
+    pub size_bytes: u64,
+    pub in_use_bytes: u64,
+    pub quota_bytes: Option<u64>,
+    pub quota_used_percent: Option<f64>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Syncs {
+    pub wal: SyncLatency,
+    pub database: SyncLatency,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SyncLatency {
+    pub running_ms: Option<f64>,
+    pub last_ms: Option<f64>,
+    pub last_minute: RecentSyncs,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RecentSyncs {
+    pub count: u32,
+    pub mean_ms: Option<f64>,
+    pub max_ms: Option<f64>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Certificate {
+    pub path: String,
+    pub days_left: i64,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Fault {
+    pub advice: String,
+    pub cause: String,
+    pub is_sick: bool,
+    pub peer_id: Option<String>,
+    pub problem: String,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Data {
+    pub state: DataState,
+    pub compared_index: Option<u64>,
+}
+
+/// The result of the last comparison with other members.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum DataState {
+    Intact,
+    Damaged,
+    Disputed,
+    #[default]
+    #[serde(other)]
+    Unknown,
+}

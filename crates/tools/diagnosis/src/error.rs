@@ -1,0 +1,41 @@
+//! Why a member could not be queried.
+use std::fmt;
+
+use client::ErrorKind;
+
+#[derive(Clone, Debug)]
+pub struct QueryError {
+    pub kind: ErrorKind,
+    /// The reason for the operator.
+    pub text: String,
+}
+
+impl QueryError {
+    /// Returns whether the error comes from a running member. An unknown kind does, so that no member wrongly counts as lost.
+    pub fn is_response(&self) -> bool {
+        !matches!(self.kind, ErrorKind::Timeout | ErrorKind::Unreachable | ErrorKind::Tls | ErrorKind::Other)
+    }
+
+    /// Returns whether other credentials are needed.
+    pub fn is_denial(&self) -> bool {
+        matches!(self.kind, ErrorKind::Unauthenticated | ErrorKind::PermissionDenied)
+    }
+}
+
+impl From<client::Error> for QueryError {
+    fn from(error: client::Error) -> QueryError {
+        QueryError { kind: error.kind(), text: crate::members::reason(&error) }
+    }
+}
+
+impl From<&str> for QueryError {
+    fn from(text: &str) -> QueryError {
+        QueryError { kind: ErrorKind::Other, text: text.to_owned() }
+    }
+}
+
+impl fmt::Display for QueryError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
+    }
+}
