@@ -119,6 +119,27 @@ groups:
           summary: "{{ $labels.job }}: {{ $labels.instance }} will reach its quota within 4 hours."
           description: Check that the history is compacted. `etcdctl debug --changes` shows which keys are written.
 
+      # To receive a snapshot or to repair itself, a member needs room for a second copy of its database.
+      - alert: EtcdDiskAlmostFull
+        expr: |
+          min by (job, instance) (
+            balsa_disk_free_bytes < 256e6
+            or balsa_disk_free_bytes{dir="database"} < ignoring (dir) etcd_mvcc_db_total_size_in_bytes
+          )
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: the disk of {{ $labels.instance }} is almost full."
+          description: Enlarge the volume, or delete files of other programs. The member exits when a file cannot grow.
+
+      # The next segment of the WAL does not fit.
+      - alert: EtcdDiskFull
+        expr: min by (job, instance) (balsa_disk_free_bytes) < 64e6
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }}: the disk of {{ $labels.instance }} is full."
+          description: Enlarge the volume, or delete files of other programs. The member exits when a file cannot grow.
+
       - alert: EtcdPrefixQuotaAlmostFull
         expr: max by (job, pattern) (balsa_prefix_quota_used_bytes / balsa_prefix_quota_limit_bytes) > 0.8
         for: 5m

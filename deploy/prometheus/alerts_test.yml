@@ -657,3 +657,28 @@ tests:
             exp_annotations:
               summary: "etcd-a: a prefix /t/*/ is full, and writes to it fail."
               description: Run etcdctl diagnostic, which names the prefix, its hottest keys and the remedy.
+
+  - name: free disk space
+    interval: 1m
+    input_series:
+      - series: balsa_disk_free_bytes{job="etcd-a", instance="m1", dir="database"}
+        values: 2000000000x9 500000000x9 0x9
+      - series: etcd_mvcc_db_total_size_in_bytes{job="etcd-a", instance="m1"}
+        values: 1000000000x29
+    alert_rule_test:
+      - {alertname: EtcdDiskAlmostFull, eval_time: 9m, exp_alerts: []}
+      - alertname: EtcdDiskAlmostFull
+        eval_time: 18m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: etcd-a, instance: m1}
+            exp_annotations:
+              summary: "etcd-a: the disk of m1 is almost full."
+              description: Enlarge the volume, or delete files of other programs. The member exits when a file cannot grow.
+      - {alertname: EtcdDiskFull, eval_time: 18m, exp_alerts: []}
+      - alertname: EtcdDiskFull
+        eval_time: 22m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: etcd-a, instance: m1}
+            exp_annotations:
+              summary: "etcd-a: the disk of m1 is full."
+              description: Enlarge the volume, or delete files of other programs. The member exits when a file cannot grow.

@@ -1,5 +1,6 @@
 //! Rules that detect problems in the responses of the members.
 mod faults;
+mod free_space;
 mod lists;
 mod outage;
 mod shares;
@@ -78,7 +79,7 @@ use Severity::{Critical, Note, Warning};
 
 /// Returns all problems, most severe first.
 pub fn find(report: &Report) -> Vec<Finding> {
-    const RULES: [fn(&Report) -> Vec<Finding>; 28] = [
+    const RULES: &[fn(&Report) -> Vec<Finding>] = &[
         outage::strays,
         lists::find,
         leader,
@@ -91,6 +92,7 @@ pub fn find(report: &Report) -> Vec<Finding> {
         backup,
         hashes,
         certificates,
+        free_space::find,
         quota,
         shares::full_prefixes,
         shares::dominance,

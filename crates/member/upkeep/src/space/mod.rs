@@ -1,5 +1,6 @@
-//! The tasks that defragment, clear this member's NOSPACE alarm, and tell what fills the quota.
+//! The tasks that defragment, clear this member's NOSPACE alarm, measure free space, and tell what fills the quota.
 
+mod free;
 mod peer;
 
 use std::sync::Arc;
@@ -7,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use disk::OsDisk;
 use engine::feature::{Feature, Route};
+use engine::metrics::Row;
 use engine::{Engine, status};
 use futures_util::future::{BoxFuture, join_all};
 use logging as log;
@@ -26,11 +28,12 @@ pub struct Space {
     engine: Arc<Engine>,
     /// The answer for other members.
     turn: Mutex<Turn>,
+    metrics: free::Metrics,
 }
 
 impl Space {
     pub fn new(engine: Arc<Engine>) -> Space {
-        Space { engine, turn: Mutex::default() }
+        Space { engine, turn: Mutex::default(), metrics: free::Metrics::default() }
     }
 }
 
@@ -42,9 +45,14 @@ impl Feature for Space {
                 () = keep(engine, &self.turn), if engine.config().auto_defrag => {}
                 () = record_origin(engine) => {}
                 () = report(engine) => {}
+                () = free::measure(engine, &self.metrics) => {}
                 () = engine.wait_stopping() => {}
             }
         })
+    }
+
+    fn metrics(&self) -> Vec<Row<'_>> {
+        self.metrics.all()
     }
 
     fn finish(&self) {

@@ -362,3 +362,15 @@ fn unknown_rejection_is_neither_a_lost_member_nor_a_missing_login() {
         "Critical: Members run, but reject requests: m3 (etcdserver: new).\n"
     );
 }
+
+#[test]
+fn disk_needs_room_for_a_segment_and_a_copy_of_the_database() {
+    let free = |dir: &str, bytes: u64| metrics(&format!("balsa_disk_free_bytes{{dir=\"{dir}\"}} {bytes}"));
+    assert_eq!(free("database", 2_000_000_000), "");
+    assert_eq!(free("wal", 500_000_000), "");
+    assert!(free("database", 500_000_000).starts_with("Warning: The disk of m3 is almost full"));
+    assert_eq!(
+        free("wal", 0),
+        "Critical: The disk of m3 is full: its wal directory has 0 B of free space.\n"
+    );
+}
