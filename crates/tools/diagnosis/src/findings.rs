@@ -9,7 +9,7 @@ mod space;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use load::health::{SyncLatency, Syncs};
+use load::health::{DataState, SyncLatency, Syncs};
 use proto::etcdserverpb::AlarmType;
 
 use crate::collect::{Latency, MemberReport, MemberResponses, Report};
@@ -29,6 +29,7 @@ const STALL_S: f64 = 0.256;
 const RECENT_MEAN_MAX_S: f64 = 0.050;
 const RECENT_SYNCS_MIN: u32 = 10;
 const WAL_SYNCS: &str = "etcd_disk_wal_fsync_duration_seconds";
+const LAST_REPAIR: &str = "balsa_data_last_repair_timestamp_seconds";
 const DISK_ADVICE: &str = "Use a fast SSD that etcd does not share with other programs. Slow disks delay writes and can \
     cost the leader its leadership.";
 /// Above this round trip between members, etcd's default alerts fire.
@@ -273,6 +274,10 @@ fn alarms(report: &Report) -> Vec<Finding> {
         let names = Vec::from_iter(names).join(", ");
         let make_room = space::advice_for_database(report);
 let (effect, advice) = match AlarmType::try_from(alarm) {
+            Ok(AlarmType::Corrupt) if is_repair_confirmed(report) => (
+                "a member has repaired its database and all have the same data, but the alarm still blocks writes",
+                "Run `etcdctl alarm disarm`. No member needs to be replaced.",
+            ),
             Ok(AlarmType::Corrupt) if is_unknown => (
                 "the data of members differs, and it is not known whose is right",
                 "Remove no member yet. Run `etcdctl endpoint hashkv --cluster --explain` to find out which members are damaged.",
@@ -291,6 +296,30 @@ let (effect, advice) = match AlarmType::try_from(alarm) {
         finding(Critical, format!("Alarm {} of {names}: {effect}.", alarm_name(alarm)), advice)
     });
     raised.collect()
+}
+
+/// Returns whether a quorum has confirmed a repair. That may have been long ago, so all voters must also have the same
+/// revision and hash now.
+fn is_repair_confirmed(report: &Report) -> bool {
+    let mut has_repaired = false;
+    let mut states = BTreeSet::new();
+    for member in &report.members {
+        let Ok(responses) = &member.responses else { return false };
+        match responses.health().data.state {
+            DataState::Damaged | DataState::Disputed => return false,
+            DataState::Intact => {
+                has_repaired |=
+                    responses.metrics.as_ref().is_ok_and(|metrics| metrics.sum(LAST_REPAIR) > Some(0.0));
+            }
+            DataState::Unknown => {}
+        }
+        if !responses.status.is_learner {
+            let Some(Ok(hash)) = &responses.hash else { return false };
+            let revision = responses.status.header.unwrap_or_default().revision;
+            states.insert((revision, hash.compact_revision, hash.hash));
+        }
+    }
+    has_repaired && states.len() == 1 && report.list_error.is_none()
 }
 
 /// Reports the results of the comparisons that members of Balsa run themselves.
@@ -320,7 +349,7 @@ fn damage(report: &Report) -> Vec<Finding> {
                 SETTLE_DISPUTE,
             ),
             (
-                "balsa_data_last_repair_timestamp_seconds",
+                LAST_REPAIR,
                 Note,
                 "has repaired its database",
                 "Check its disk and memory. Then delete member/snap/db.damaged.* in its data directory.",

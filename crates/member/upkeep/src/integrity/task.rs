@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use engine::bootstrap::unix_seconds;
 use logging as log;
+use proto::etcdserverpb::AlarmType;
 use replica::{Comparison, Duty, Schedule, Verdict};
 use tokio::time::{Instant, sleep};
 
@@ -39,9 +40,24 @@ pub async fn run(integrity: &Integrity) {
     tokio::select! {
         () = follow_until_repair(integrity, schedule) => integrity.needs_repair.notify_one(),
         () = check_compactions(integrity) => {}
+        () = compare_after_alarms(integrity), if engine.config().auto_repair => {}
         () = poll => {}
         finding = super::members::watch(integrity) => engine.failure().contradict(finding),
         () = engine.wait_stopping() => {}
+    }
+}
+
+/// Requests a comparison for each new alarm CORRUPT. The id in the alarm is ignored, because a damaged leader names an
+/// intact member.
+async fn compare_after_alarms(integrity: &Integrity) {
+    let mut known = Vec::new();
+    loop {
+        sleep(POLL).await;
+        let raised = integrity.engine.store().alarms().list(AlarmType::Corrupt.into());
+        if raised.iter().any(|alarm| !known.contains(alarm)) {
+            integrity.request_comparison();
+        }
+        known = raised;
     }
 }
 

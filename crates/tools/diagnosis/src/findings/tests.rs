@@ -374,3 +374,20 @@ fn disk_needs_room_for_a_segment_and_a_copy_of_the_database() {
         "Critical: The disk of m3 is full: its wal directory has 0 B of free space.\n"
     );
 }
+
+#[test]
+fn alarm_corrupt_is_disarmed_only_after_a_confirmed_repair() {
+    let advises_to_disarm = |state: &str, hash: Option<u32>| {
+        let mut report = healthy_report();
+        let repaired = report.members[2].responses.as_mut().unwrap();
+        repaired.status.errors.push("memberID:3 alarm:CORRUPT".to_owned());
+        repaired.metrics = Ok(Metrics::parse(&format!("{LAST_REPAIR} 5")));
+        repaired.details = serde_json::json!({"data": {"state": state}});
+        repaired.hash = hash.map(|hash| Ok(HashKvResponse { hash, ..HashKvResponse::default() }));
+        find(&report)[0].advice.starts_with("Run `etcdctl alarm disarm`")
+    };
+    assert!(advises_to_disarm("intact", Some(7)));
+    assert!(!advises_to_disarm("intact", Some(8)));
+    assert!(!advises_to_disarm("intact", None));
+    assert!(!advises_to_disarm("unknown", Some(7)));
+}
