@@ -70,6 +70,12 @@ struct Pin {
     copy: Option<PinnedCopy>,
 }
 
+/// Returns whether a comparison must give way to a defragmentation that a client has requested, which cannot release
+/// pinned pages. The schedule repeats the comparison. One that leads to a copy for a repair goes on.
+fn must_yield(engine: &Engine, with_copy: bool) -> bool {
+    !with_copy && engine.is_defragmenting()
+}
+
 impl Integrity {
     pub fn new(engine: Arc<Engine>, repairer: &mut repair::Repairer) -> Integrity {
         let (repair_hold_ms, needs_repair) = repairer.started();
@@ -129,9 +135,11 @@ impl Integrity {
         self.pins.lock().remove(&member);
     }
 
-    /// Releases the states that were not used in time, so that their pages can be reused.
+    /// Releases the states that were not used in time or must yield, so that their pages can be reused.
     fn release_expired(&self) {
-        self.pins.lock().retain(|_, pin| pin.expires > Instant::now());
+        self.pins
+            .lock()
+            .retain(|_, pin| pin.expires > Instant::now() && !must_yield(&self.engine, pin.copy.is_some()));
     }
 
     fn update_metrics(&self) {
@@ -166,6 +174,7 @@ impl Integrity {
             () = timeout => None,
             () = self.engine.wait_stopping() => None,
         };
+        let pinned = pinned.filter(|_| !must_yield(&self.engine, with_copy));
         let is_pinned = pinned.is_some();
         if let Some(mut pinned) = pinned {
             let copy =
@@ -181,8 +190,9 @@ impl Integrity {
 
     /// Hashes the state of [`Integrity::pin_for`]. Returns `None` if it is unavailable, and an error if it is damaged.
     async fn digest_for(&self, member: u64, index: Index) -> Option<Result<Digest, String>> {
-        let pinned = self.take(member, index, |pin| pin.copy.is_some())?.pinned;
-        let must_end = self.digest_limit();
+        let (pinned, with_copy) =
+            self.take(member, index, |pin| pin.copy.is_some()).map(|pin| (pin.pinned, pin.copy.is_some()))?;
+        let must_end = self.digest_limit(with_copy);
         let hashed = self.engine.background().run_for(None, &self.digests, move |caller| {
             pinned.state.digest(&|| caller.is_canceled() || must_end())
         });
@@ -196,7 +206,7 @@ impl Integrity {
 
     /// Returns the test whether a digest must end. No page is reused while it reads, so it gives up when the database has
     /// grown half the way to its quota.
-    fn digest_limit(&self) -> impl Fn() -> bool + Send + use<> {
+    fn digest_limit(&self, with_copy: bool) -> impl Fn() -> bool + Send + use<> {
         const GROWTH_MIN_BYTES: u64 = 16 << 20;
         let (engine, held_bytes) = (self.engine.clone(), self.engine.store().size_held_bytes());
         let room_bytes = engine.store().quota_bytes().unwrap_or(u64::MAX).saturating_sub(held_bytes);
@@ -208,14 +218,17 @@ impl Integrity {
                     "gave up a comparison, because the database grows toward its quota meanwhile; raise --quota-backend-bytes"
                 );
             }
-            has_grown || engine.is_stopping()
+            has_grown || must_yield(&engine, with_copy) || engine.is_stopping()
         }
     }
 
     /// Checks and hashes the current state, without other members.
     async fn digest_alone(&self) -> Option<Result<Digest, String>> {
+        if must_yield(&self.engine, false) {
+            return None;
+        }
         let (state, must_end) =
-            (self.engine.with_store(|store| store.pin()).await.ok()?, self.digest_limit());
+            (self.engine.with_store(|store| store.pin()).await.ok()?, self.digest_limit(false));
         let hashed = self
             .engine
             .background()
