@@ -52,6 +52,8 @@ pub struct Report {
     pub public: Option<Box<Report>>,
     /// The flags that a printed command of `etcdctl` needs, quoted for a shell.
     pub connection: Vec<String>,
+    /// Whether a member of Go etcd permits calls that Balsa would refuse.
+    pub has_lax_permissions: bool,
 }
 
 impl Report {
@@ -151,7 +153,14 @@ pub async fn collect(client: &Client, options: &Options, login_error: Option<Str
     }
     let strays = members::strays(client, &targets).await;
     let report = collect_from(client, (targets, list_error), options).await;
-    Report { strays, login_error, public: collect_public(client, &report).await.map(Box::new), ..report }
+    let has_lax_permissions = crate::permissions::are_lax(client, &report).await;
+    Report {
+        strays,
+        login_error,
+        has_lax_permissions,
+        public: collect_public(client, &report).await.map(Box::new),
+        ..report
+    }
 }
 
 async fn collect_public(client: &Client, report: &Report) -> Option<Report> {
@@ -236,6 +245,7 @@ pub async fn collect_from(
         strays: Vec::new(),
         public: None,
         connection: Vec::new(),
+        has_lax_permissions: false,
     };
     if let Some(timeout) = options.hash_timeout {
         hash(&mut report, &targets, timeout).await;

@@ -3,6 +3,7 @@ mod faults;
 mod free_space;
 mod lists;
 mod outage;
+mod permissions;
 mod shares;
 mod space;
 
@@ -106,6 +107,7 @@ pub fn find(report: &Report) -> Vec<Finding> {
         open_files,
         clocks,
         not_started,
+        permissions::find,
         versions,
         unused_space,
         member_list_error,

@@ -14,6 +14,7 @@ pub mod findings;
 pub mod load;
 pub mod members;
 pub mod metrics;
+mod permissions;
 pub mod sample;
 mod secrets;
 pub mod text;

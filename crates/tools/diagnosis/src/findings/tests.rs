@@ -54,6 +54,7 @@ fn healthy_report() -> Report {
         hash_revision: 9,
         public: None,
         connection: Vec::new(),
+        has_lax_permissions: false,
     }
 }
 
