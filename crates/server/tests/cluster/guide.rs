@@ -159,6 +159,37 @@ try plain http ca peer-ca"#;
 }
 
 #[test]
+#[ignore = "external: curl, openssl, user namespaces"]
+fn new_ca_and_rebuilt_directory_keep_the_backup_key_and_lock_nobody_out() {
+    let script = r#"
+fails() { if "$@"; then exit 1; fi; }
+trusts() { openssl verify -CAfile $1/ca.pem $2/server.pem && openssl verify -CAfile $1/peer-ca.pem $2/peer.pem; }
+etcdutl init pki m1=one.example --client=alice --backup-url=s3://bucket
+cp -r pki/m1 first
+fails etcdutl init pki --new-ca=issue
+last=first
+for step in trust issue retire; do
+    etcdutl init pki --new-ca=$step
+    cp -r pki/m1 $step
+    trusts $last $step
+    trusts $step $last
+    last=$step
+done
+fails trusts retire first
+fails cmp first/peer.key retire/peer.key
+etcdutl init pki | grep 'Nothing has changed'
+
+etcdutl init rebuilt --adopt=retire m1=one.example
+trusts rebuilt/m1 retire
+etcdutl init rebuilt --new-ca=retire
+fails trusts rebuilt/m1 retire
+trusts rebuilt/m1 rebuilt/m1
+cmp first/etcd.conf.yml rebuilt/m1/etcd.conf.yml
+cmp first/backup.key rebuilt/admin/backup.key"#;
+    run_script(script);
+}
+
+#[test]
 fn no_guide_creates_a_ca_without_init() {
     let root = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
     let places = ["README.md", "docs", "deploy", "packaging"].map(|place| format!("{root}/{place}"));

@@ -11,22 +11,40 @@ use super::Result;
 pub struct Folder {
     root: PathBuf,
     changes: Vec<(String, String)>,
+    /// The only keys that may be overwritten.
+    replaced_keys: Vec<String>,
+    removals: Vec<String>,
 }
 
 impl Folder {
     pub fn new(root: &Path) -> Result<Folder> {
-        Ok(Folder { root: std::path::absolute(root)?, changes: Vec::new() })
+        Ok(Folder {
+            root: std::path::absolute(root)?,
+            changes: Vec::new(),
+            replaced_keys: Vec::new(),
+            removals: Vec::new(),
+        })
     }
 
     pub fn path(&self, name: &str) -> PathBuf {
         self.root.join(name)
     }
 
+    /// Returns a file with the changes of this run.
     pub fn read(&self, name: &str) -> Result<Option<String>> {
+        if let Some((_, content)) = self.changes.iter().find(|(changed, _)| changed == name) {
+            return Ok(Some(content.clone()));
+        }
         match fs::read_to_string(self.path(name)) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
             result => Ok(Some(result.map_err(|error| self.failed(name, &error))?)),
         }
+    }
+
+    pub fn require(&self, name: &str) -> Result<String> {
+        let missing =
+            || format!("{} is missing; put it there, and run the command again", self.path(name).display());
+        Ok(self.read(name)?.ok_or_else(missing)?)
     }
 
     /// Returns a key. Only a new owner gets a new one, and only if it has no certificate of another key.
@@ -57,21 +75,36 @@ impl Folder {
     }
 
     pub fn set(&mut self, name: &str, content: String) -> Result<()> {
+        if let Some((_, pending)) = self.changes.iter_mut().find(|(changed, _)| changed == name) {
+            *pending = content;
+            return Ok(());
+        }
         if self.read(name)?.as_ref() != Some(&content) {
             self.changes.push((name.to_owned(), content));
         }
         Ok(())
     }
 
+    /// Overwrites the key of a certificate.
+    pub fn replace_key(&mut self, name: &str, key: String) -> Result<()> {
+        self.replaced_keys.push(name.to_owned());
+        self.set(name, key)
+    }
+
+    /// Removes an existing file after all others are written.
+    pub fn remove(&mut self, name: String) {
+        self.removals.push(name);
+    }
+
     /// Writes the changes in order, each file atomically and only for its owner. Returns their names.
     pub fn write(self) -> Result<Vec<String>> {
-        let write = |path: &Path, content: &str| -> io::Result<()> {
+        let write = |path: &Path, content: &str, replaces_key: bool| -> io::Result<()> {
             let dir = disk::parent(path);
             DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
             let mut file = tempfile::NamedTempFile::new_in(dir)?;
             file.write_all(content.as_bytes())?;
             file.as_file().sync_all()?;
-            if path.extension() == Some("key".as_ref()) {
+            if path.extension() == Some("key".as_ref()) && !replaces_key {
                 file.persist_noclobber(path)
             } else {
                 file.persist(path)
@@ -79,7 +112,11 @@ impl Folder {
             OsDisk.sync_dir(dir)
         };
         for (name, content) in &self.changes {
-            write(&self.path(name), content).map_err(|error| self.failed(name, &error))?;
+            write(&self.path(name), content, self.replaced_keys.contains(name))
+                .map_err(|error| self.failed(name, &error))?;
+        }
+        for name in &self.removals {
+            fs::remove_file(self.path(name)).map_err(|error| self.failed(name, &error))?;
         }
         Ok(self.changes.into_iter().map(|(name, _)| name).collect())
     }

@@ -1,7 +1,9 @@
 //! `etcdutl init`: certificates and settings for the machines of a cluster.
+mod adoption;
 mod folder;
 mod pki;
 mod plan;
+mod rotation;
 mod texts;
 
 use std::path::Path;
@@ -14,6 +16,7 @@ use folder::Folder;
 use pki::{Authority, Subject, Validity};
 use plan::{Member, Plan};
 use rand::{Rng, TryRngCore};
+use rotation::Step;
 
 use crate::{Command, file};
 
@@ -29,6 +32,12 @@ pub static COMMAND: Command = Command {
               expired or will within 30 days. Keys, and your changes to etcd.conf.yml, are kept.\n\
               The CAs last ten years, and are renewed when they would expire before a new certificate.",
     flags: &[
+        flag(
+            "adopt",
+            Kind::Text,
+            "",
+            "rebuild a lost <dir> from this copy of a member's /etc/etcd, with new CAs and the same backup key",
+        ),
         flag(
             "backup-url",
             Kind::Text,
@@ -52,6 +61,12 @@ pub static COMMAND: Command = Command {
             Kind::List,
             "",
             "stop writing files for this member or client; its certificates stay valid",
+        ),
+        flag(
+            "new-ca",
+            Kind::Text,
+            "",
+            "replace the CAs and all TLS keys of a running cluster in three runs: trust, issue, retire",
         ),
         flag("renew", Kind::Bool, "false", "renew the certificates of all members and clients now"),
     ],
@@ -88,6 +103,15 @@ fn init(flags: &Flags, dir: &Path, members: &[Bytes]) -> Result<()> {
     if stored.is_none() && ["ca/ca.key", "admin/root.key"].iter().any(|key| dir.join(key).exists()) {
         return Err(format!("the directory has keys, but no {PLAN_FILE}; put it back, or name a new directory for a new cluster").into());
     }
+    let adopts = !flags.text("adopt").is_empty();
+    if adopts && stored.is_some() {
+        return Err(
+            "--adopt needs a new directory; to replace the CAs of this one, use --new-ca=trust".into()
+        );
+    }
+    if !flags.text("new-ca").is_empty() && stored.is_none() {
+        return Err("--new-ca needs the directory of the cluster; if that is lost, use --adopt".into());
+    }
     let mut before = stored.unwrap_or_else(Plan::new);
     let forgotten = flags.list("forget");
     forgotten.iter().filter(|name| *name != ADMIN).try_for_each(|name| before.forget(name, dir))?;
@@ -95,7 +119,15 @@ fn init(flags: &Flags, dir: &Path, members: &[Bytes]) -> Result<()> {
     if flags.changed("days") {
         plan.days = Some(flags.int("days"));
     }
-    let validity = Validity::new(plan.days.unwrap_or(flags.int("days")), flags.is_on("renew"))?;
+    let mut validity = Validity::new(plan.days.unwrap_or(flags.int("days")), flags.is_on("renew"))?;
+    if adopts {
+        adoption::adopt(&mut folder, &mut plan, Path::new(flags.text("adopt")))?;
+    }
+    let step = Step::parse(flags.text("new-ca"), before.rotation)?;
+    if let Some(step) = step {
+        validity.replaces_keys = step == Step::Issue && before.rotation == Some(Step::Trust);
+        rotation::begin(&mut folder, &mut plan, step)?;
+    }
     let members = members.iter().map(|arg| Member::parse(&String::from_utf8_lossy(arg)));
     plan.extend(members.collect::<Result<_>>()?, flags.list("client"), flags.text("backup-url"))?;
 
@@ -150,9 +182,15 @@ fn init(flags: &Flags, dir: &Path, members: &[Bytes]) -> Result<()> {
         }
         folder.set(&format!("{place}/env"), texts::env(&plan, &folder.path(&place), name))?;
     }
+    rotation::finish(&mut folder, &mut plan)?;
     // This file is the last, so that it lists nobody whose key is missing.
     folder.set(PLAN_FILE, serde_json::to_string_pretty(&plan)? + "\n")?;
     let changed = folder.write()?;
-    print!("{}", texts::report(dir, &changed, &before, &plan));
+    let report = match step {
+        Some(step) => texts::rotation_report(dir, step),
+        None if adopts => texts::adoption_report(dir, &plan),
+        None => texts::report(dir, &changed, &before, &plan),
+    };
+    print!("{report}");
     Ok(())
 }

@@ -21,12 +21,18 @@ pub struct Validity {
     pub days: u32,
     /// Whether a certificate is renewed although it is not due.
     pub renews: bool,
+    /// Whether each certificate is issued anew, for a new key.
+    pub replaces_keys: bool,
 }
 
 impl Validity {
     pub fn new(days: i64, renews: bool) -> Result<Validity> {
         let days = u32::try_from(days).ok().filter(|days| (1..=AUTHORITY_DAYS).contains(days));
-        Ok(Validity { days: days.ok_or(format!("--days must be from 1 to {AUTHORITY_DAYS}"))?, renews })
+        Ok(Validity {
+            days: days.ok_or(format!("--days must be from 1 to {AUTHORITY_DAYS}"))?,
+            renews,
+            replaces_keys: false,
+        })
     }
 }
 
@@ -53,11 +59,9 @@ impl Authority {
         is_new: bool,
         issued: Validity,
     ) -> Result<Authority> {
-        let (stem, common_name) = (format!("ca/{name}"), format!("etcd {name}"));
+        let (stem, common_name) = (format!("ca/{name}"), authority_name(name));
         let key = key(folder, &stem, is_new)?;
-        let mut params = params(Subject::Name(&common_name), Vec::new(), AUTHORITY_DAYS)?;
-        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+        let params = authority_params(name)?;
         let certificate = match lasting(folder, &stem, (Subject::Name(&common_name), &key), issued.days)? {
             Some(certificate) => certificate,
             None => params.self_signed(&key)?.pem(),
@@ -76,9 +80,15 @@ impl Authority {
         validity: Validity,
     ) -> Result<()> {
         let stem = format!("{dir}/{file}");
+        if validity.replaces_keys {
+            folder.replace_key(&format!("{stem}.key"), KeyPair::generate()?.serialize_pem())?;
+        }
         let key = key(folder, &stem, is_new)?;
         let (Subject::Name(name) | Subject::Unit(name)) = subject;
-        if lasting(folder, &stem, (subject, &key), RENEWAL_DAYS)?.is_none() || validity.renews {
+        if validity.replaces_keys
+            || lasting(folder, &stem, (subject, &key), RENEWAL_DAYS)?.is_none()
+            || validity.renews
+        {
             if let Some(old) = folder.read(&format!("{stem}.pem"))? {
                 folder.set(
                     &format!("{REPLACED}/{name}.{}.pem", chrono::Utc::now().format("%Y%m%d-%H%M%S%.3f")),
@@ -100,6 +110,33 @@ impl Authority {
             trusted => folder.set(&path, self.certificate.clone() + &trusted.unwrap_or_default()),
         }
     }
+}
+
+fn authority_name(name: &str) -> String {
+    format!("etcd {name}")
+}
+
+fn authority_params(name: &str) -> Result<CertificateParams> {
+    let mut params = params(Subject::Name(&authority_name(name)), Vec::new(), AUTHORITY_DAYS)?;
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    Ok(params)
+}
+
+/// Returns the key and the certificate of a new authority.
+pub fn new_authority(name: &str) -> Result<(String, String)> {
+    let key = KeyPair::generate()?;
+    let certificate = authority_params(name)?.self_signed(&key)?;
+    Ok((key.serialize_pem(), certificate.pem()))
+}
+
+/// Returns the public key in `certificate`, if `init` has made that for an authority called `name`.
+pub fn authority_key(name: &str, certificate: &str) -> Option<Vec<u8>> {
+    let (_, pem) = x509_parser::pem::parse_x509_pem(certificate.trim_start().as_bytes()).ok()?;
+    let parsed = pem.parse_x509().ok()?;
+    let is_own = parsed.subject().to_string() == format!("CN={}", authority_name(name));
+    let key = parsed.public_key().subject_public_key.data.to_vec();
+    is_own.then_some(key)
 }
 
 fn key(folder: &mut Folder, stem: &str, is_new: bool) -> Result<KeyPair> {

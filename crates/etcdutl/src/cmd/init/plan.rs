@@ -5,6 +5,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use super::Result;
+use super::rotation::Step;
 
 /// Leaves room for a suffix in a common name of 64 characters.
 const NAME_BYTES_MAX: usize = 57;
@@ -19,6 +20,9 @@ pub struct Plan {
     /// The last `--days`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub days: Option<i64>,
+    /// The last step of an unfinished move to new CAs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rotation: Option<Step>,
 }
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
@@ -96,6 +100,7 @@ impl Plan {
             clients: Vec::new(),
             backup_url: None,
             days: None,
+            rotation: None,
         }
     }
 

@@ -1,7 +1,7 @@
 //! The settings that `init` writes, and the next steps that it prints.
 use std::path::Path;
 
-use super::{Member, Plan};
+use super::{Member, Plan, Step};
 
 const CLIENT_PORT: u16 = 2379;
 const PEER_PORT: u16 = 2380;
@@ -97,6 +97,46 @@ pub fn env(plan: &Plan, dir: &Path, user: &str) -> String {
     )
 }
 
+const INSTALL_AUTHORITIES: &str = "Give each client the ca.pem of its folder. On each member, run in a copy of its folder:\n  \
+    sudo install -o etcd -m 600 ca.pem peer-ca.pem /etc/etcd/\n";
+const INSTALL_CERTIFICATES: &str = "Give each client its new certificates and keys. On each member, run in a copy of its folder:\n  \
+    sudo install -o etcd -m 600 server.pem server.key peer.pem peer.key /etc/etcd/\n";
+
+fn next_step(dir: &Path, step: &str) -> String {
+    format!(
+        "When all members and clients use these files, run:\n  etcdutl init {} --new-ca={step}\n",
+        shell_word(dir)
+    )
+}
+
+pub fn rotation_report(dir: &Path, step: Step) -> String {
+    match step {
+        Step::Trust => format!(
+            "The CA files list the old and the new CAs.\n{INSTALL_AUTHORITIES}{}",
+            next_step(dir, "issue")
+        ),
+        Step::Issue => format!(
+            "All certificates are from the new CAs.\n{INSTALL_CERTIFICATES}{}",
+            next_step(dir, "retire")
+        ),
+        Step::Retire => format!("The CA files no longer list the old CAs.\n{INSTALL_AUTHORITIES}"),
+    }
+}
+
+pub fn adoption_report(dir: &Path, plan: &Plan) -> String {
+    let mut text = format!(
+        "Rebuilt {} with new CAs. The members keep their etcd.conf.yml; copy yours over the generated ones.\n\
+         {INSTALL_AUTHORITIES}Go on only when all have these files.\n{INSTALL_CERTIFICATES}{}",
+        shell_word(dir),
+        next_step(dir, "retire")
+    );
+    if plan.backup_url.is_some() {
+        let key = shell_word(&dir.join(super::BACKUP_KEY));
+        text += &format!("Keep a copy of {key}: without it, no backup can be restored.\n");
+    }
+    text
+}
+
 pub fn report(dir: &Path, changed: &[String], before: &Plan, plan: &Plan) -> String {
     if changed.is_empty() {
         return "Nothing has changed. No certificate is due; --renew renews them anyway.\n".into();
@@ -151,6 +191,9 @@ pub fn report(dir: &Path, changed: &[String], before: &Plan, plan: &Plan) -> Str
         let share = plan.backup_url.as_ref().and_then(|url| url.strip_prefix("file://"));
         if share.is_some_and(|share| !share.starts_with("/mnt/")) {
             lines.push("The backup is not below /mnt, so add its parent to ReadWritePaths= with 'systemctl edit etcd'.".into());
+        }
+        if before.members.is_empty() {
+            lines.push("The new backup key opens no existing backup. For a cluster that has run, use --new-ca or --adopt instead.".into());
         }
         lines.push(format!(
             "Keep a copy of {}: without it, no backup can be restored.",
