@@ -11,6 +11,7 @@ pub mod gzip;
 mod h2;
 mod header_blocks;
 pub mod http1;
+pub mod interim;
 mod keepalive;
 mod linger;
 pub mod listener;

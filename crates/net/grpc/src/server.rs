@@ -57,6 +57,21 @@ pub struct Server {
     stop: watch::Receiver<bool>,
 }
 
+/// Passes sockets that were accepted elsewhere to a [`Server`].
+pub struct Intake {
+    loops: Arc<Vec<EventLoop>>,
+    tracker: Arc<ConnectionTracker>,
+    service: Service,
+}
+
+impl Intake {
+    /// Serves `socket`, as soon as the limit of connections permits.
+    pub async fn serve(&self, socket: AcceptedSocket) {
+        let handle = self.tracker.admit().await;
+        dispatch(&self.loops, socket, &self.service, handle).await;
+    }
+}
+
 impl Server {
     /// Starts `count` event loops on threads called `name-N`. Each thread calls `on_start` with N first, inside its
     /// runtime.
@@ -142,6 +157,11 @@ impl Server {
                 }
             }
         });
+    }
+
+    /// Returns an intake whose sockets get `service`.
+    pub fn intake(&self, service: Service) -> Intake {
+        Intake { loops: self.loops.clone(), tracker: self.tracker.clone(), service }
     }
 
     /// Waits until all event loops have ended.
