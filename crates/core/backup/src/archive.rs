@@ -120,6 +120,21 @@ impl Archive<'_> {
         Ok(self.stamps(name::TIMELINES, "")?.into_keys().map(Name::timeline).collect())
     }
 
+    /// Returns the number of the last timeline. Returns `None` only for a store without one that also accepts writes,
+    /// because the mount point of a share that is not mounted looks empty too.
+    pub fn last_timeline_or_probe(self) -> Result<Option<u64>, Error> {
+        if let Some(last) = self.timelines()?.pop() {
+            return Ok(Some(last));
+        }
+        // A lifecycle rule expires object 0 of a timeline first.
+        let last =
+            self.stamps("", "")?.into_keys().filter(|name| *name != Name::Probe).map(Name::timeline).max();
+        if last.is_none() {
+            self.check_conditional_writes()?;
+        }
+        Ok(last)
+    }
+
     pub(crate) fn logs_after(self, timeline: u64, number: u64) -> Result<BTreeMap<Name, u64>, Error> {
         let after = if number == 0 { String::new() } else { Name::Log { timeline, number }.to_string() };
         self.stamps(&name::dir(timeline, "log"), &after)

@@ -88,6 +88,17 @@ pub fn mount_point(dir: &Path) -> Option<PathBuf> {
         .max()
 }
 
+/// Returns the nearest ancestor of a missing `root`, if that is empty and has no file system mounted on it.
+pub fn bare_mount_point(root: &Path) -> io::Result<Option<PathBuf>> {
+    let Some(ancestor) = root.ancestors().find(|dir| dir.exists()).filter(|dir| *dir != root) else {
+        return Ok(None);
+    };
+    let ancestor = ancestor.canonicalize()?;
+    let is_empty = fs::read_dir(&ancestor)?.next().is_none();
+    let is_mounted = mount_point(&ancestor).as_ref() == Some(&ancestor);
+    Ok((is_empty && !is_mounted).then_some(ancestor))
+}
+
 pub fn delete(path: &Path) -> io::Result<()> {
     if_found(fs::remove_file(path)).map(drop)
 }
@@ -102,6 +113,16 @@ fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn missing_directory_below_an_empty_one_may_be_unmounted() {
+        let mount = tempfile::tempdir().unwrap();
+        let root = mount.path().join("etcd");
+        assert_eq!(bare_mount_point(&root).unwrap(), Some(mount.path().canonicalize().unwrap()));
+        fs::create_dir(&root).unwrap();
+        assert_eq!(bare_mount_point(&root).unwrap(), None);
+        assert_eq!(bare_mount_point(&mount.path().join("second")).unwrap(), None);
+    }
 
     #[test]
     fn objects_are_shared_with_those_who_may_write_the_backup() {

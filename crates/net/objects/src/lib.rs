@@ -86,6 +86,19 @@ impl Remote {
         self.run(self.access(root.clone(), |root| Ok(directory::mount_point(root))))
     }
 
+    /// Fails if a directory is missing below what looks like a mount point without its file system.
+    pub fn check_mounted(&self) -> Result<(), Error> {
+        let Place::Directory(root) = &self.place else { return Ok(()) };
+        let Some(bare) = self.run(self.access(root.clone(), directory::bare_mount_point))? else {
+            return Ok(());
+        };
+        Err(Error::Failed(format!(
+            "{} is empty, and nothing is mounted there; if that is intended, create {}",
+            bare.display(),
+            root.display()
+        )))
+    }
+
     /// Makes running and later calls fail at once.
     pub fn cancel(&self) {
         self.canceled.send_replace(true);

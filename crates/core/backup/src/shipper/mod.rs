@@ -8,6 +8,7 @@ mod chain;
 mod check;
 mod deputy;
 mod ends;
+mod others;
 mod retention;
 mod status;
 #[cfg(test)]
@@ -145,6 +146,10 @@ pub struct Shipper {
     /// The last object of its history that this member has seen, even before a restart. The store must not lose it.
     position: Option<Position>,
     ends: Ends,
+    /// The timelines in the last listing.
+    timelines: Vec<u64>,
+    /// The own timeline and the others, as of the last result of [`Shipper::find_other_histories`].
+    compared: (u64, Vec<u64>),
     /// The last objects of timelines with their stamps, if they are too large to be read in each check.
     large_ends: BTreeMap<u64, ((Name, u64), LogWithLink)>,
     is_deputy: bool,

@@ -136,6 +136,38 @@ fn stopping_follower_ships_the_remaining_entries() {
     assert_eq!(follower.status().index, 11);
 }
 
+#[test]
+fn store_is_empty_only_without_any_object_of_a_timeline() {
+    let memory = Memory::default();
+    let archive = Archive { objects: &memory, keys: &Keys::default() };
+    assert_eq!(archive.last_timeline_or_probe(), Ok(None));
+    assert!(memory.0.borrow().contains_key("probe"));
+    assert_eq!(archive.last_timeline_or_probe(), Ok(None));
+
+    follow(archive, 10);
+    assert_eq!(archive.last_timeline_or_probe(), Ok(Some(1)));
+    memory.0.borrow_mut().remove("timelines/000001");
+    assert_eq!(archive.last_timeline_or_probe(), Ok(Some(1)));
+}
+
+#[test]
+fn other_history_is_found_after_each_start_until_it_is_moved_away() {
+    let memory = Memory::default();
+    let archive = Archive { objects: &memory, keys: &Keys::default() };
+    let policy = follow(archive, 10).policy;
+    let start_empty = || {
+        let mut shipper = Shipper::new(policy, None);
+        let mut member = Member { index: 2, is_leader: true };
+        shipper.step(archive, &mut member).unwrap();
+        shipper.find_other_histories(archive, &mut member).unwrap()
+    };
+    assert_eq!(start_empty(), Some(vec![(1, mark(10))]));
+    assert_eq!(start_empty(), Some(vec![(1, mark(10))]));
+
+    memory.0.borrow_mut().retain(|name, _| !name.starts_with("000001/") && name != "timelines/000001");
+    assert_eq!(start_empty(), Some(Vec::new()));
+}
+
 /// Answers each upload with a conflict, and keeps nothing.
 struct Conflicting<'a>(&'a Memory);
 

@@ -21,7 +21,7 @@ pub(super) struct Found {
     other: Option<(i64, u64)>,
 }
 
-enum History {
+pub(super) enum History {
     Same,
     Other,
     /// The WAL no longer has the entries to compare.
@@ -43,6 +43,7 @@ impl Shipper {
             other: None,
             newer: None,
         };
+        self.timelines.clone_from(&timelines);
         self.ends.retain(&timelines);
         self.large_ends.retain(|timeline, _| timelines.iter().rev().take(2).any(|newest| newest == timeline));
         self.report_lost_position(source, |known| !timelines.contains(&known.timeline));
@@ -127,7 +128,7 @@ impl Shipper {
         }
     }
 
-    fn compare(&self, log: &Log, source: &mut dyn Source) -> Result<History, Error> {
+    pub(super) fn compare(&self, log: &Log, source: &mut dyn Source) -> Result<History, Error> {
         let Fingerprint { first_index, last_index, .. } = log.fingerprint;
         if log.cluster_id != self.policy.cluster_id {
             return Ok(History::Other);
