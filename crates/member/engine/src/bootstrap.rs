@@ -142,13 +142,14 @@ impl Files {
     }
 
     /// Like [`Files::first_start`], with `--auto-bootstrap`. Answers other members on `listeners` while it waits.
-    pub async fn auto_start(
+    pub(crate) async fn auto_start(
         &self,
         config: &Arc<Settings>,
         dialer: &Dialer,
         listeners: &[crate::listeners::BoundListener],
         limits: grpc::connections::Limits,
         backup: &BackupProbe,
+        probes: &crate::probes::Probes,
     ) -> Result<RestoredMember, StartError> {
         if discovery::uses_registry(config) {
             return Err("--auto-bootstrap needs a list of members, and cannot use a discovery service; remove one of the two".into());
@@ -159,9 +160,10 @@ impl Files {
             }
         };
         let plan = tokio::select! {
-            plan = founding::wait(config, dialer, listeners, limits, backup) => Some(plan?),
+            plan = founding::wait(config, dialer, listeners, limits, backup, probes) => Some(plan?),
             () = files_appear => None,
         };
+        probes.set_reason(crate::probes::OPENING);
         // A volume may have been mounted, or a backup restored.
         let Some((start, remotes)) = plan.filter(|_| !self.exist()) else {
             return Ok(self.restart(config, dialer).await?);

@@ -34,11 +34,10 @@ impl Upkeep {
     /// Returns the function for [`engine::Hooks::backup_has_history`].
     pub fn backup_probe(config: &Settings) -> engine::bootstrap::BackupProbe {
         let config = config.backup.clone();
-        Arc::new(move || match backup::has_history(&config) {
-            Ok(false) => BackupContent::Empty,
-            Ok(true) => BackupContent::History,
-            Err(::backup::Error::Failed(error)) => BackupContent::Unreachable(error),
-            Err(error) => BackupContent::Denied(error.to_string()),
+        Arc::new(move || match backup::last_timeline(&config) {
+            Ok(None) => BackupContent::Empty,
+            Ok(Some(last_timeline)) => BackupContent::History { last_timeline },
+            Err(error) => BackupContent::Unusable(error.to_string()),
         })
     }
 

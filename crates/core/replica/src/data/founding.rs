@@ -35,6 +35,29 @@ pub enum Step {
     Wait(String),
 }
 
+/// Returns the answers that count, each with its member, if `sender` has given `answer` at the address of `asked`.
+///
+/// An address can pass to another member while a name still resolves to it. Go etcd and Balsa 0.1.2 name no sender.
+pub fn attribute(asked: &str, sender: Option<&str>, answer: Answer) -> Vec<(String, Answer)> {
+    let silent = |reason: String| (asked.to_owned(), Answer::Silent(reason));
+    match sender {
+        Some(sender) if sender != asked => {
+            let mut answers =
+                vec![silent(format!("{sender} answers at its address; check DNS and initial-cluster"))];
+            // A running cluster matters wherever it is found.
+            if matches!(answer, Answer::Runs { .. }) {
+                answers.push((sender.to_owned(), answer));
+            }
+            answers
+        }
+        // Balsa 0.1.2 accepts the answer of this member, so it starts first.
+        None if matches!(answer, Answer::Empty(_)) => {
+            vec![silent("its answer names no member; if this lasts, see its log or upgrade it".into())]
+        }
+        Some(_) | None => vec![(asked.to_owned(), answer)],
+    }
+}
+
 /// Decides by the `answers` of all others, each with its name. `own` and `new_cluster` are what the settings would create.
 /// `objection` is this member's own reason against that.
 pub fn decide(own: &Member, new_cluster: u64, objection: Option<&str>, answers: &[(String, Answer)]) -> Step {
@@ -109,6 +132,21 @@ mod tests {
 
     fn runs(id: u64, has_run: bool, began_empty: bool) -> Answer {
         Answer::Runs { cluster: 7, members: vec![member(id, has_run)], began_empty }
+    }
+
+    #[test]
+    fn answer_counts_only_for_the_member_that_gave_it() {
+        for (sender, answer, expected) in [
+            (Some("m3"), Answer::Empty(7), "Found"),
+            (Some("m2"), Answer::Empty(7), "m3 is not ready: m2 answers at its address"),
+            (Some("m2"), runs(1, false, true), "m3 is not ready"),
+            (Some("m2"), runs(1, true, true), "has run before in the cluster of m2"),
+            (None, Answer::Empty(7), "names no member"),
+            (None, runs(1, false, true), "Found"),
+        ] {
+            let step = decide(&member(1, false), 7, None, &attribute("m3", sender, answer));
+            assert!(format!("{step:?}").contains(expected), "{step:?} lacks {expected}");
+        }
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! `--auto-bootstrap`: a member without data asks the others and answers them, until [`founding::decide`] lets it start.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -24,6 +25,7 @@ use crate::listeners::BoundListener;
 use crate::peer::client::Dialer;
 use crate::peer::identity::{self, header_str};
 use crate::peer::rpc_client::Cluster;
+use crate::probes::Probes;
 
 /// Pause before each round of questions. A cluster that lists this member calls it several times meanwhile.
 const ROUND_PAUSE: Duration = Duration::from_millis(500);
@@ -40,19 +42,34 @@ pub type BackupProbe = Arc<dyn Fn() -> BackupContent + Send + Sync>;
 
 /// What a member without data finds in its backup.
 pub enum BackupContent {
-    /// No cluster has written to it, or there is none.
+    /// It can be read and written, and no cluster has written to it. Or none is configured.
     Empty,
     /// A cluster has written to it.
-    History,
-    /// The store answers, but does not let this member read it.
-    Denied(String),
-    /// The store does not answer.
-    Unreachable(String),
+    History { last_timeline: u64 },
+    /// It cannot be read or written, for this reason.
+    Unusable(String),
+}
+
+/// This member's reason against a new cluster.
+#[derive(Clone)]
+enum Objection {
+    /// It can end without a change of this member's settings or files.
+    Temporary(String),
+    /// Only the operator or a running cluster can end it.
+    Lasting(String),
+}
+
+impl Objection {
+    fn text(&self) -> &str {
+        match self {
+            Objection::Temporary(text) | Objection::Lasting(text) => text,
+        }
+    }
 }
 
 /// What the peer port of a waiting member says and hears.
 struct Lobby {
-    answer: String,
+    objection: Option<Objection>,
     /// The members that have called since the last round, with their URLs.
     callers: BTreeMap<String, Vec<String>>,
 }
@@ -64,13 +81,19 @@ pub async fn wait(
     listeners: &[BoundListener],
     limits: Limits,
     backup: &BackupProbe,
+    probes: &Probes,
 ) -> Result<(FirstStart, Vec<Member>), StartError> {
-    let lobby =
-        Arc::new(Mutex::new(Lobby { answer: "it is checking its backup".into(), callers: BTreeMap::new() }));
+    let (initial, _) = new_cluster(config)?;
+    let cluster = initial::cluster_id(&initial);
+    let objection = Some(Objection::Temporary(
+        "it is checking its backup; if this lasts, check the store of backup-url".into(),
+    ));
+    let lobby = Arc::new(Mutex::new(Lobby { objection, callers: BTreeMap::new() }));
     let (stop, stopping) = watch::channel(false);
     let server = Server::start("lobby", 1, limits, Arc::default(), stopping, |_| ())?;
     for BoundListener { listener, security } in listeners {
         let lobby = lobby.clone();
+        let name = config.name.clone();
         let handler = move |request: Request<_>, _: &Arc<Http1Connection>| -> ResponseFuture {
             let mut lobby = lobby.lock();
             if let Some((id, urls)) = identity::sender_of(request.headers())
@@ -78,10 +101,13 @@ pub async fn wait(
             {
                 lobby.callers.insert(format!("member {id}"), urls);
             }
-            Box::pin(std::future::ready(grpc::page::text_response(
-                StatusCode::SERVICE_UNAVAILABLE,
-                lobby.answer.clone(),
-            )))
+            let answer = match &lobby.objection {
+                Some(objection) => objection.text().to_owned(),
+                None => format!("{EMPTY}{cluster:x}"),
+            };
+            let mut response = grpc::page::text_response(StatusCode::SERVICE_UNAVAILABLE, answer);
+            identity::add_member_name(response.headers_mut(), &name);
+            Box::pin(std::future::ready(response))
         };
         let service = Service {
             http1: Arc::new(handler),
@@ -91,7 +117,11 @@ pub async fn wait(
         };
         server.listen(listener.try_clone()?, service);
     }
-    let plan = ask_until_decided(config, dialer, &lobby, backup).await;
+    // A backup that hangs must not keep this member from joining a cluster.
+    let plan = tokio::select! {
+        plan = ask_until_decided(config, dialer, &lobby, probes) => plan,
+        never = update_objection(config, &initial, &lobby, backup) => match never {},
+    };
     stop.send_replace(true);
     Ok(plan?)
 }
@@ -100,31 +130,30 @@ async fn ask_until_decided(
     config: &Settings,
     dialer: &Dialer,
     lobby: &Mutex<Lobby>,
-    backup: &BackupProbe,
+    probes: &Probes,
 ) -> Result<(FirstStart, Vec<Member>), Error> {
     let (initial, member) = new_cluster(config)?;
     let (own, cluster) = (own_member(&initial, config)?, initial::cluster_id(&initial));
     // A cluster that has called once still exists when it stops calling, as it does between a removal and an addition.
     let mut clusters = BTreeMap::new();
     loop {
-        let objection = find_objection(config, &initial, backup).await;
-        lobby.lock().answer = objection.clone().unwrap_or_else(|| format!("{EMPTY}{cluster:x}"));
-        let (checked, mut logged) = (Instant::now(), String::new());
-        while checked.elapsed() < REPEAT_INTERVAL {
+        let begun = Instant::now();
+        let mut logged = String::new();
+        while begun.elapsed() < REPEAT_INTERVAL {
             tokio::time::sleep(ROUND_PAUSE).await;
             let listed = initial
                 .iter()
                 .filter(|other| other.id != member)
-                .map(|other| (other.name.clone(), other.peer_urls.clone()));
+                .map(|other| (other.name.trim().to_owned(), other.peer_urls.clone()));
             let mut callers = std::mem::take(&mut lobby.lock().callers);
             callers.extend(clusters.clone());
             let called = callers
                 .clone()
                 .into_iter()
                 .map(|(name, urls)| (name, identity::callable(&own.peer_urls, urls)));
-            let mut answers =
-                join_all(called.chain(listed).map(async |(name, urls)| (name, ask(dialer, &urls).await)))
-                    .await;
+            let called = join_all(called.map(async |(name, urls)| (name, ask(dialer, &urls).await.answer)));
+            let listed = join_all(listed.map(async |(name, urls)| (name, ask(dialer, &urls).await)));
+            let (mut answers, replies) = tokio::join!(called, listed);
             for ((name, urls), (_, answer)) in callers.into_iter().zip(&mut answers) {
                 match answer {
                     Answer::Runs { .. } if clusters.len() < CALLERS_MAX => _ = clusters.insert(name, urls),
@@ -134,8 +163,13 @@ async fn ask_until_decided(
                     _ => {}
                 }
             }
+            for (name, Reply { sender, answer }) in replies {
+                answers.extend(founding::attribute(&name, sender.as_deref(), answer));
+            }
 
-            let reason = match founding::decide(own, cluster, objection.as_deref(), &answers) {
+            let objection = lobby.lock().objection.clone();
+            let step = founding::decide(own, cluster, objection.as_ref().map(Objection::text), &answers);
+            let reason = match step {
                 Step::Found => return Ok((FirstStart::Create(Ids { member, cluster }, initial), Vec::new())),
                 Step::Join(ids, members) => {
                     let joined = Cluster { id: ids.cluster, members };
@@ -149,7 +183,7 @@ async fn ask_until_decided(
                 }
                 // Nobody can change this outcome but the operator.
                 Step::Wait(reason)
-                    if answers.is_empty() && config.initial_cluster_state == ClusterState::New =>
+                    if answers.is_empty() && matches!(objection, Some(Objection::Lasting(_))) =>
                 {
                     return Err(Error::Config(reason));
                 }
@@ -161,18 +195,37 @@ async fn ask_until_decided(
                     "data-dir" = &config.data_dir,
                     "reason" = &reason
                 );
+                probes.set_reason(&format!("this member has no data, and waits: {reason}"));
                 logged = reason;
             }
         }
     }
 }
 
-/// Returns this member's reason against a new cluster.
-async fn find_objection(config: &Settings, initial: &[Member], backup: &BackupProbe) -> Option<String> {
+/// Keeps the objection in `lobby` up to date.
+async fn update_objection(
+    config: &Settings,
+    initial: &[Member],
+    lobby: &Mutex<Lobby>,
+    backup: &BackupProbe,
+) -> Infallible {
+    loop {
+        let objection = find_objection(config, initial, backup).await;
+        lobby.lock().objection = objection;
+        tokio::time::sleep(REPEAT_INTERVAL).await;
+    }
+}
+
+async fn find_objection(config: &Settings, initial: &[Member], backup: &BackupProbe) -> Option<Objection> {
     if config.initial_cluster_state != ClusterState::New {
-        let last_resort = match config.backup.url.is_empty() {
-            true => String::new(),
-            false => format!(". If none of them has data, {}", restore_advice(config)),
+        let last_resort = match inspect_backup(backup).await {
+            BackupContent::Empty => String::new(),
+            BackupContent::History { last_timeline } => {
+                format!(". If none of them has data, {}", restore_advice(config, last_timeline))
+            }
+            BackupContent::Unusable(error) => {
+                format!(". If none of them has data, you need the backup, which cannot be used: {error}")
+            }
         };
         let first_start = match initial {
             [_] => {
@@ -180,52 +233,51 @@ async fn find_objection(config: &Settings, initial: &[Member], backup: &BackupPr
             }
             _ => "",
         };
-        return Some(format!(
+        return Some(Objection::Temporary(format!(
             "initial-cluster-state is 'existing', and no cluster answers; start the other members{first_start}{last_resort}"
-        ));
+        )));
     }
     if database_has_entries(config) {
-        return Some(format!(
+        return Some(Objection::Lasting(format!(
             "there is a database, but no log in {}; mount its volume. If the log is lost, and this was the only member, run \
              '{} --in-place'",
             config.wal_path().display(),
             super::data_dir(&(Arc::new(disk::OsDisk) as _), config).salvage_command()
-        ));
+        )));
     }
     if let Some(other) = other_data_dir(Path::new(&config.data_dir), &config.name, initial) {
-        return Some(format!(
+        return Some(Objection::Lasting(format!(
             "{} is empty, but {} has the data of a member; set data-dir to that, or move it out of {} to begin anew",
             config.data_dir,
             other.display(),
             disk::parent(Path::new(&config.data_dir)).display()
-        ));
+        )));
     }
-    let backup_probe = backup.clone();
-    let content = tls::blocking::run(move || backup_probe()).await;
-    match content.unwrap_or_else(|| BackupContent::Denied("no thread is available".into())) {
+    match inspect_backup(backup).await {
         BackupContent::Empty => None,
-        BackupContent::History => Some(format!(
+        BackupContent::History { last_timeline } => Some(Objection::Lasting(format!(
             "the backup has the history of a cluster; {}, or set another backup-url to begin anew",
-            restore_advice(config)
-        )),
-        BackupContent::Denied(error) => Some(format!(
-            "the backup may have the history of a cluster, but cannot be read: {error}. To begin without it, remove backup-url"
-        )),
-        // A new cluster must not depend on its backup. It begins a timeline of its own, and overwrites nothing.
-        BackupContent::Unreachable(error) => {
-            log::warning!(
-                "cannot check whether the backup has the history of an earlier cluster",
-                "error" = error
-            );
-            None
-        }
+            restore_advice(config, last_timeline)
+        ))),
+        BackupContent::Unusable(error) => Some(Objection::Temporary(format!(
+            "the backup may have the history of a cluster, but cannot be used: {error}. Mount its share or restore the \
+             access, and this member goes on. To begin without it, remove backup-url"
+        ))),
     }
 }
 
-fn restore_advice(config: &Settings) -> String {
+async fn inspect_backup(backup: &BackupProbe) -> BackupContent {
+    let backup = backup.clone();
+    let content = tls::blocking::run(move || backup()).await;
+    content.unwrap_or_else(|| BackupContent::Unusable("no thread is available".into()))
+}
+
+fn restore_advice(config: &Settings, last_timeline: u64) -> String {
     let file = config.redacted_flags.get("config-file").filter(|file| !file.is_empty());
     let settings = file.map_or("--help".into(), |file| format!("--config-file={file}"));
-    format!("stop all members and run 'etcdutl backup restore {settings}' on each")
+    // All members must print the same token. It is new, because each restored cluster begins a timeline.
+    let token = format!("--initial-cluster-token=restored-after-timeline-{last_timeline}");
+    format!("stop all members and run 'etcdutl backup restore {settings} {token}' on each")
 }
 
 /// An interrupted first start leaves a database without entries.
@@ -254,31 +306,42 @@ fn other_data_dir(own: &Path, name: &str, initial: &[Member]) -> Option<PathBuf>
         .find(|dir| dir.join("member/snap/db").try_exists().unwrap_or_else(|_| has_usual_name(dir)))
 }
 
-async fn ask(dialer: &Dialer, urls: &[String]) -> Answer {
+/// An answer, and the name of the member that has given it.
+struct Reply {
+    sender: Option<String>,
+    answer: Answer,
+}
+
+async fn ask(dialer: &Dialer, urls: &[String]) -> Reply {
     let mut problem = String::from("it has no usable peer URL");
     for url in urls {
         match ask_at(dialer, url).await {
-            Ok(answer) => return answer,
+            Ok(reply) => return reply,
             Err(error) => problem = error.to_string(),
         }
     }
-    Answer::Silent(problem)
+    Reply { sender: None, answer: Answer::Silent(problem) }
 }
 
-async fn ask_at(dialer: &Dialer, url: &str) -> Result<Answer, StartError> {
+async fn ask_at(dialer: &Dialer, url: &str) -> Result<Reply, StartError> {
     let request = Request::get("/members").body(Bytes::new())?;
     let response = dialer.request(url, request, ANSWER_BYTES_MAX, TIMEOUT).await?;
+    let sender = identity::member_name(response.headers()).map(str::to_owned);
     if response.status() != StatusCode::OK {
         let text = String::from_utf8_lossy(response.body());
-        let Some(cluster) = text.strip_prefix(EMPTY) else { return Ok(Answer::Objects(text.into_owned())) };
-        return Ok(Answer::Empty(u64::from_str_radix(cluster, 16)?));
+        let answer = match text.strip_prefix(EMPTY) {
+            Some(cluster) => Answer::Empty(u64::from_str_radix(cluster, 16)?),
+            None => Answer::Objects(text.to_string()),
+        };
+        return Ok(Reply { sender, answer });
     }
     let members: Option<Vec<Member>> = serde_json::from_slice(response.body())?;
-    Ok(Answer::Runs {
+    let answer = Answer::Runs {
         cluster: u64::from_str_radix(header_str(response.headers(), identity::CLUSTER_ID), 16)?,
         members: members.filter(|members| !members.is_empty()).ok_or("it is still starting")?,
         began_empty: header_str(response.headers(), identity::ORIGIN) == wal::origin::EMPTY,
-    })
+    };
+    Ok(Reply { sender, answer })
 }
 
 #[cfg(test)]

@@ -35,6 +35,8 @@ pub const INCARNATION: &str = "x-balsa-incarnation";
 pub const ORIGIN: &str = "x-balsa-restored";
 /// Header of Raft's requests with the [`replica::Standing::history`] of its sender.
 pub const HISTORY: &str = "x-balsa-history";
+/// Header of each response to `/members` with the name of the responding member.
+const MEMBER_NAME: &str = "x-balsa-member";
 
 /// Identity of this member, as it is sent to other members.
 #[derive(Clone, Debug)]
@@ -145,6 +147,18 @@ impl Identity {
 /// Returns the value of a header, or an empty string if the header is missing or not text.
 pub fn header_str<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
     headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or("")
+}
+
+/// Names the member that gives a response.
+pub fn add_member_name(headers: &mut HeaderMap, name: &str) {
+    if let Ok(name) = HeaderValue::from_bytes(name.as_bytes()) {
+        headers.insert(MEMBER_NAME, name);
+    }
+}
+
+/// Returns the name that [`add_member_name`] has added, which need not be ASCII.
+pub fn member_name(headers: &HeaderMap) -> Option<&str> {
+    std::str::from_utf8(headers.get(MEMBER_NAME)?.as_bytes()).ok()
 }
 
 /// Returns the id and the peer URLs that the sender of a request claims.

@@ -223,6 +223,7 @@ fn members(member: &Member, method: &Method) -> Response<Body> {
     }
     let list = store::members_to_json(member.store().members().list.values());
     let mut response = typed_response(StatusCode::OK, "application/json", list);
+    identity::add_member_name(response.headers_mut(), &member.config().name);
     if let Some(origin) = member.peers().identity().origin.as_ref().and_then(|origin| origin.parse().ok()) {
         response.headers_mut().insert(identity::ORIGIN, origin);
     }

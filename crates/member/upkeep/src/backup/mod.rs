@@ -74,14 +74,12 @@ pub fn open(config: &settings::Backup) -> Result<Option<Remote>, Error> {
     Ok(Some(remote))
 }
 
-/// Returns whether any cluster has written to the backup. Blocks.
-pub fn has_history(config: &settings::Backup) -> Result<bool, Error> {
-    let Some(remote) = open(config)? else { return Ok(false) };
-    let archive = ::backup::Archive { objects: &remote, keys: &read_keys(&config.key_file)? };
-    // Only the error for a single object tells whether a bucket has denied the access.
-    let timelines =
-        archive.timelines().or_else(|error| backup::Objects::get(&remote, "any").and(Err(error)))?;
-    Ok(!timelines.is_empty())
+/// Returns [`Archive::last_timeline_or_probe`], or `None` if no backup is configured. Blocks.
+pub fn last_timeline(config: &settings::Backup) -> Result<Option<u64>, Error> {
+    let Some(remote) = open(config)? else { return Ok(None) };
+    remote.check_mounted()?;
+    let keys = read_keys(&config.key_file)?;
+    Archive { objects: &remote, keys: &keys }.last_timeline_or_probe()
 }
 
 impl Backup {
@@ -220,7 +218,14 @@ fn ship(backup: &Backup, remote: &Remote, stopping: &mpsc::Receiver<()>) -> Resu
             note.check_mount(engine.config(), remote, archive)?;
             match is_stopping {
                 true => shipper.finish(archive, &mut source).map(|()| 0),
-                false => shipper.step(archive, &mut source),
+                false => {
+                    let pause_ms = shipper.step(archive, &mut source)?;
+                    // The backup works without this result, and the next step tries again.
+                    if let Ok(Some(others)) = shipper.find_other_histories(archive, &mut source) {
+                        *backup.state.other_histories.lock() = others;
+                    }
+                    Ok(pause_ms)
+                }
             }
         });
         backup.state.deputy.lock().take().into_iter().for_each(|deputy| shipper.relieve(deputy));

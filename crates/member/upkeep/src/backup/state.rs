@@ -15,6 +15,8 @@ pub struct BackupState {
     pub marks: Mutex<Marks>,
     pub status: Mutex<backup::Status>,
     pub position: Mutex<Option<Position>>,
+    /// See [`backup::Shipper::find_other_histories`].
+    pub other_histories: Mutex<Vec<(u64, Mark)>>,
     pub progress: Mutex<Progress>,
     /// Present during the upkeep in a step, and locked while it ships.
     pub deputy: Mutex<Option<backup::Deputy>>,
