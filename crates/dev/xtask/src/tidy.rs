@@ -190,7 +190,7 @@ const MEMBER_LAYERS: &[&[&str]] = &[
     &["http"],
     &["rpc"],
     &["task"],
-    &["bootstrap", "handle", "listeners", "member"],
+    &["bootstrap", "handle", "listeners", "member", "probes"],
     &["peer"],
     &["audit", "leases", "thread", "trace", "traffic"],
     &["copy", "gate", "quotas", "repetitions", "tokens", "transfers", "waiters"],

@@ -21,6 +21,7 @@ pub mod limits;
 pub mod listeners;
 pub mod metrics;
 pub mod peer;
+mod probes;
 pub mod resources;
 pub mod stats;
 pub mod status;

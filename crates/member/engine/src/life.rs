@@ -20,6 +20,7 @@ use crate::host::Host;
 use crate::lifecycle_log::{self, StartTimes};
 use crate::listeners::{self, BoundListener, Listeners};
 use crate::peer::client::Dialer;
+use crate::probes::Probes;
 use crate::resources::{self, Budgets, ConnectionLimits};
 use crate::stats::Stats;
 use crate::{task, waiters};
@@ -32,8 +33,10 @@ const CLIENT_HEAD_TIMEOUT: Duration = Duration::from_secs(300);
 /// Time within which the other members call one that has started.
 const CONNECT_TIME: Duration = Duration::from_millis(300);
 
-/// Time for which a removed member still runs, as in etcd, so that the client gets the response to the removal.
+/// Time for which a removed leader still runs, as in etcd, so that the others learn that the removal is committed.
 const REMOVED_PAUSE: Duration = Duration::from_secs(1);
+/// Time for which a removed follower still runs, so that the client gets the response to the removal.
+const REMOVED_FOLLOWER_PAUSE: Duration = Duration::from_millis(200);
 
 /// Time without a leader after which a restarted member answers operators. Until then, clients skip it as in etcd, because
 /// their connections never get ready.
@@ -43,6 +46,9 @@ const STRANDED_TIME: Duration = Duration::from_secs(5);
 pub struct Life {
     engine: Arc<Engine>,
     stop: watch::Sender<bool>,
+    /// Stops `client_server`, which a removed member does first.
+    stop_clients: watch::Sender<bool>,
+    probes: Probes,
     client_server: Server,
     peer_server: Server,
     /// Listeners that are bound but not served yet.
@@ -77,6 +83,7 @@ impl Life {
         store::report_stalls_to(|reason| log::error!("cannot apply an entry; retrying", "error" = reason));
         let (client_limits, peer_limits) = limits(&config, resources::connection_limits()?);
         let listeners = Listeners::bind(&config)?;
+        let probes = Probes::start(&listeners, client_limits)?;
         if config.enable_pprof {
             log::info!("pprof is enabled", "path" = "/debug/pprof");
         }
@@ -95,7 +102,14 @@ impl Life {
             true => files.restart(&config, &dialer).await.map_err(StartError::from),
             false if config.auto_bootstrap => {
                 files
-                    .auto_start(&config, &dialer, &listeners.peers, peer_limits, &hooks.backup_has_history)
+                    .auto_start(
+                        &config,
+                        &dialer,
+                        &listeners.peers,
+                        peer_limits,
+                        &hooks.backup_has_history,
+                        &probes,
+                    )
                     .await
             }
             false => files.first_start(&config, &dialer).await.map_err(StartError::from),
@@ -123,7 +137,7 @@ impl Life {
             hooks,
             stats,
             peer_runtime: peer_server.runtime().clone(),
-            stop: stopping.clone(),
+            stop: stopping,
             removed: removed.clone(),
             failure: failure.clone(),
         };
@@ -133,6 +147,7 @@ impl Life {
         let (engine, threads) = assemble(parts, restored)?;
         let (hub, waiters, on_loop) = (engine.hub().clone(), engine.waiters().clone(), failure.clone());
         let refusals = engine.stats().refusals.clone();
+        let (stop_clients, stopping) = watch::channel(false);
         let client_server =
             Server::start("client", waiters.loops(), client_limits, refusals, stopping, move |index| {
                 on_loop.spawn_task(hub.clone().deliver(index));
@@ -151,6 +166,8 @@ impl Life {
         Ok(Life {
             engine,
             stop,
+            stop_clients,
+            probes,
             client_server,
             peer_server,
             listeners,
@@ -180,6 +197,8 @@ impl Life {
         stop_requested: impl Future<Output = ()>,
     ) -> End {
         let (engine, removed, failure) = (self.engine.clone(), self.removed.clone(), self.failure.clone());
+        let stop_clients = self.stop_clients.clone();
+        let mut stop_requested = std::pin::pin!(stop_requested);
         let serving = async {
             if let Err(reason) = self.serve(services).await {
                 return End::Inconsistent(reason);
@@ -190,7 +209,7 @@ impl Life {
         let ending = async {
             let end = tokio::select! {
                 end = serving => end,
-                () = stop_requested => End::Stopped,
+                () = &mut stop_requested => End::Stopped,
                 // A member that was removed while it was down learns this from its peers, before it serves clients.
                 () = removed.notified() => {
                     lifecycle_log::removed(engine.store().members().removed.contains(&engine.id()));
@@ -198,7 +217,15 @@ impl Life {
                 }
             };
             if end == End::Removed {
-                tokio::time::sleep(REMOVED_PAUSE).await;
+                // Clients get a GOAWAY, and send their next calls to other members.
+                stop_clients.send_replace(true);
+                tokio::select! {
+                    () = pause_after_removal(&engine) => {}
+                    () = &mut stop_requested => {}
+                }
+                // No leader answers the remaining requests. The rounds of reads run on this thread, and must notice.
+                engine.waiters().close();
+                tokio::task::yield_now().await;
             }
             lifecycle_log::closing(engine.config());
             if end == End::Stopped {
@@ -219,9 +246,12 @@ impl Life {
     async fn serve(&mut self, services: Services) -> Result<(), String> {
         let Some(Listeners { clients, http, peers, metrics }) = self.listeners.take() else { return Ok(()) };
         let engine = &self.engine;
+        self.probes.set_reason("this member is comparing its data with the other members");
         for feature in &self.features {
             feature.check().await?;
         }
+        self.probes
+            .set_reason("this member waits for a quorum, or catches up with it; start the other members");
         self.serve_peers_and_metrics(&services, peers, metrics);
         self.failure.spawn_task(engine.waiters().clone().sweep(engine.request_timeout()));
         self.failure.spawn_task(ReadRounds::run(engine.clone()));
@@ -311,7 +341,11 @@ impl Life {
         }
         for BoundListener { listener, security } in metrics {
             log::info!("serving metrics", "address" = listener.address());
-            self.client_server.listen(listener, Service { security, ..services.metrics.clone() });
+            self.probes.hand_over(
+                listener,
+                &self.client_server,
+                Service { security, ..services.metrics.clone() },
+            );
         }
         log::info!(
             "now serving peer/client/metrics",
@@ -343,14 +377,16 @@ impl Life {
             if !matches!(security, Security::Plain) {
                 log::info!("serving client traffic securely", "traffic" = traffic, "address" = address);
             }
-            self.client_server.listen(listener, Service { security, ..service });
+            self.probes.hand_over(listener, &self.client_server, Service { security, ..service });
         }
     }
 
     /// Closes the listeners, ends requests and proposals, and commits all applied entries to the database, unless the
     /// member has failed. Returns `end`, or the failure that has happened since.
     pub fn stop(self, end: End) -> End {
-        let Life { engine, stop, client_server, peer_server, threads, features, failure, .. } = self;
+        let Life {
+            engine, stop, stop_clients, client_server, peer_server, threads, features, failure, ..
+        } = self;
         for monitor in ["cluster", "storage"] {
             log::info!(format!("server has stopped; stopping {monitor} version's monitor"));
         }
@@ -359,6 +395,7 @@ impl Life {
             log::info!("stopping serving peer traffic", "address" = url.host.as_str());
         }
         stop.send_replace(true);
+        stop_clients.send_replace(true);
         let mut threads = Some(threads);
         if let Some(threads) = threads.take_if(|_| failure.is_set()) {
             // The others must elect a leader now, and no request can complete.
@@ -381,6 +418,16 @@ impl Life {
         }
         failure.get().cloned().map_or(end, End::Failed)
     }
+}
+
+/// Returns when a removed member has nothing more to tell its peers and clients.
+async fn pause_after_removal(engine: &Engine) {
+    let is_follower = engine.leadership().has_leader() && !engine.leadership().is_leader();
+    if is_follower {
+        // A peer may have reported the removal while this member is still applying it.
+        let _ = tokio::time::timeout(REMOVED_PAUSE, engine.with_store(|_| ())).await;
+    }
+    tokio::time::sleep(if is_follower { REMOVED_FOLLOWER_PAUSE } else { REMOVED_PAUSE }).await;
 }
 
 /// Returns the limits for the connections of clients, and for those of peers.

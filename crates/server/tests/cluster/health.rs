@@ -100,7 +100,8 @@ fn cluster_shows_roles_the_lag_of_peers_and_the_loss_of_its_leader() {
     let ids: Vec<String> = (0..3).map(|at| cluster.member_id_of_url(at)).collect();
     cluster.spawn(learner);
     eventually("the learner serves", || {
-        http_get(cluster.members[learner].ports.client, "/version").is_some()
+        http_get(cluster.members[learner].ports.client, "/version")
+            .is_some_and(|page| page.contains("etcdserver"))
     });
     for (at, role) in [(leader, "leader"), (follower, "follower"), (learner, "learner")] {
         let lag = if at == leader { json!(0) } else { Value::Null };

@@ -80,7 +80,9 @@ fn start(dir: &Path, source: Source, metrics: u16) -> Server {
         }
     }
     let server = Server::run(&data, ports, &invocation);
-    eventually("the metrics listener responds", || http_get(metrics, "/health").is_some());
+    eventually("the metrics listener responds", || {
+        http_get(metrics, "/metrics").is_some_and(|page| page.contains("etcd_server_has_leader"))
+    });
     server
 }
 

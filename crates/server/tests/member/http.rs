@@ -3,13 +3,15 @@
 use crate::harness::Ports;
 use crate::harness::server::{Server, eventually};
 use cluster::http::Request;
-use std::net::TcpStream;
 use std::path::Path;
 
-/// Starts a member, and waits only until it listens.
+/// Starts a member, and waits only until it serves HTTP.
 fn start(dir: &Path) -> Server {
     let server = Server::spawn(&dir.join("data"), Ports::free(), &[]);
-    eventually("the member listens", || TcpStream::connect(server.ports.endpoint()).is_ok());
+    eventually("the member serves", || {
+        crate::harness::http_get(server.ports.client, "/version")
+            .is_some_and(|page| page.contains("etcdserver"))
+    });
     server
 }
 

@@ -121,11 +121,10 @@ fn second_process_with_the_same_directory_waits_for_the_first() {
         Ports { client: crate::harness::free_port(), ..first.ports },
         &[("listen-peer-urls", &format!("http://127.0.0.1:{}", crate::harness::free_port()))],
     );
-    std::thread::sleep(Duration::from_secs(1));
-    assert!(
-        crate::harness::http_get(second.ports.client, "/health").is_none(),
-        "the second process must not respond yet"
-    );
+    let page = |path| crate::harness::http_get(second.ports.client, path).unwrap_or_default();
+    crate::harness::server::eventually("the second process is alive", || page("/livez") == "ok\n");
+    assert!(page("/readyz").starts_with("not ready: this member is opening its data directory"));
+    assert!(page("/health").contains(r#""health":"false""#));
     assert_eq!(first.ctl_ok(&["get", "--print-value-only", "k"]), "v\n");
     first.signal("-TERM");
     first.end();

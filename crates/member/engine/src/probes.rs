@@ -1,0 +1,124 @@
+//! Answers HTTP requests on the ports for clients and metrics while the member starts: alive, not ready, and why.
+
+use std::future::ready;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use grpc::connections::Limits;
+use grpc::http1::HttpHandler;
+use grpc::interim::Interim;
+use grpc::listener::Listener;
+use grpc::page::{text_response, typed_response};
+use grpc::response_body::{Body, StreamResponse};
+use grpc::security::Security;
+use grpc::server::{Intake, Server, Service, StreamHandler};
+use http::{HeaderValue, Method, Response, StatusCode, header};
+use parking_lot::Mutex;
+use serde_json::json;
+use tokio::sync::{oneshot, watch};
+
+use crate::listeners::{BoundListener, Listeners};
+
+/// An ordinary start ends within this time. As in etcd, its first requests wait and then succeed.
+const DELAY: Duration = Duration::from_secs(3);
+/// The first reason why a member is not ready.
+pub const OPENING: &str = "this member is opening its data directory, or looking for its cluster";
+
+/// The server of a member that starts. It has its own thread, because opening the files blocks that of the member.
+pub struct Probes {
+    reason: Arc<Mutex<String>>,
+    /// The listeners that have not been handed over, by address. The thread ends after the last.
+    pending: Mutex<Vec<(String, oneshot::Sender<Intake>)>>,
+    stop: watch::Sender<bool>,
+    server: Option<Server>,
+}
+
+impl Probes {
+    pub fn start(listeners: &Listeners, limits: Limits) -> io::Result<Probes> {
+        let all = Vec::from_iter(listeners.metrics.iter().chain(&listeners.clients).chain(&listeners.http));
+        // The server and the held sockets of each listener share the file descriptors for clients.
+        let share = (limits.connections_max / (all.len() + 1)).max(1);
+        let limits = Limits { connections_max: share, ..limits };
+        let (stop, stopping) = watch::channel(false);
+        let server = Server::start("probes", 1, limits, Arc::default(), stopping, |_| ())?;
+        let reason = Arc::new(Mutex::new(OPENING.to_owned()));
+
+        let mut pending = Vec::new();
+        let mut tasks = Vec::new();
+        for BoundListener { listener, security } in all {
+            let _runtime = server.runtime().enter();
+            let http = server.intake(service(&reason, security.clone()));
+            let interim = Interim { listener: listener.try_clone()?, http, delay: DELAY, held_max: share };
+            let (sender, real) = oneshot::channel();
+            pending.push((listener.address(), sender));
+            tasks.push(interim.run(real));
+        }
+        let done = stop.clone();
+        server.runtime().spawn(async move {
+            join_all(tasks).await;
+            done.send_replace(true);
+        });
+        Ok(Probes { reason, pending: Mutex::new(pending), stop, server: Some(server) })
+    }
+
+    /// Sets why the member is not ready.
+    pub fn set_reason(&self, reason: &str) {
+        *self.reason.lock() = String::from(reason);
+    }
+
+    /// Lets `server` serve `listener`, including the gRPC clients that have connected so far.
+    pub fn hand_over(&self, listener: Listener, server: &Server, service: Service) {
+        let mut pending = self.pending.lock();
+        if let Some(at) = pending.iter().position(|(address, _)| *address == listener.address()) {
+            let (_, sender) = pending.remove(at);
+            let _ = sender.send(server.intake(service.clone()));
+        }
+        server.listen(listener, service);
+    }
+}
+
+impl Drop for Probes {
+    /// Waits until the sockets are closed, so that the next start can bind them.
+    fn drop(&mut self) {
+        self.stop.send_replace(true);
+        if let Some(server) = self.server.take() {
+            server.join();
+        }
+    }
+}
+
+fn service(reason: &Arc<Mutex<String>>, security: Security) -> Service {
+    let shared = reason.clone();
+    let http1: HttpHandler = Arc::new(move |request, _| {
+        let mut response = respond(request.uri().path(), &shared.lock());
+        // The next request may reach the real server.
+        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+        Box::pin(ready(response))
+    });
+    let shared = reason.clone();
+    let http2: StreamHandler = Arc::new(move |head, _, _| {
+        let uri = http::Uri::try_from(head.path.as_ref()).unwrap_or_default();
+        let response = respond(uri.path(), &shared.lock());
+        let response = response.map(|body| if head.method == Method::HEAD { Body::Empty } else { body });
+        Box::pin(ready(StreamResponse::Http(Box::new(response))))
+    });
+    Service { http1, http2: Some(http2), http2_requires_tls: true, security }
+}
+
+fn respond(path: &str, reason: &str) -> Response<Body> {
+    let unavailable = StatusCode::SERVICE_UNAVAILABLE;
+    match path {
+        "/livez" => text_response(StatusCode::OK, "ok\n"),
+        "/health" => {
+            text_response(unavailable, format!("{}\n", json!({"health": "false", "reason": reason})))
+        }
+        // The gateway's form of the gRPC code Unavailable. Clients of etcd 3.5 read `error`.
+        _ if path.starts_with("/v3") => {
+            let error = json!({"error": reason, "code": 14, "message": reason});
+            typed_response(unavailable, "application/json", error.to_string())
+        }
+        _ => text_response(unavailable, format!("not ready: {reason}\n")),
+    }
+}
