@@ -2,6 +2,7 @@
 mod faults;
 mod free_space;
 mod lists;
+mod other_history;
 mod outage;
 mod permissions;
 mod shares;
@@ -92,6 +93,7 @@ pub fn find(report: &Report) -> Vec<Finding> {
         alarms,
         damage,
         backup,
+        other_history::find,
         hashes,
         certificates,
         free_space::find,

@@ -81,6 +81,16 @@ fn nothing_is_found_in_a_healthy_cluster() {
 }
 
 #[test]
+fn backup_of_another_history_is_found() {
+    let page =
+        serde_json::json!({"backup": {"other_histories": [{"timeline": 1, "revision": 6, "time": "noon"}]}});
+    assert_eq!(
+        findings_after_response(|responses| responses.details = page.clone()),
+        "Warning: The backup has another history in timeline 1, with revision 6 of noon.\n"
+    );
+}
+
+#[test]
 fn lagging_backup_is_found() {
     assert_eq!(metrics("balsa_backup_lag_seconds 40"), "");
     assert!(metrics("balsa_backup_lag_seconds 0\nbalsa_backup_problem 1").contains("the backup fails"));
