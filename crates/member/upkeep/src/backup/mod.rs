@@ -127,16 +127,19 @@ impl Feature for Backup {
         let Ok(Some(remote)) = open(&self.engine.config().backup) else { return };
         let (key_file, cluster_id, backup) =
             (self.engine.config().backup.key_file.clone(), self.engine.cluster_id(), Arc::downgrade(&self));
+        let revision = self.engine.store().revision();
+        let index = self.engine.store().applied_index();
         // The thread holds nothing of the member, which therefore need not wait for it.
         let _ = engine::thread::spawn("backup", self.engine.failure(), move || {
-            let catalog = read_keys(&key_file)
-                .and_then(|keys| backup::Catalog::read(Archive { objects: &remote, keys: &keys }));
-            let spans = catalog
-                .iter()
-                .flat_map(|catalog| &catalog.spans)
-                .filter(|span| span.cluster_id == cluster_id);
-            if let Some((span, backup)) =
-                spans.max_by_key(|span| (span.timeline, span.last.index)).zip(backup.upgrade())
+            let Ok(keys) = read_keys(&key_file) else { return };
+            let archive = Archive { objects: &remote, keys: &keys };
+            let Ok(catalog) = backup::Catalog::read(archive) else { return };
+            // The result is only shown. A rescue chooses again, and then compares the entries too.
+            let entry = |_: u64| None;
+            let cluster_id = Some(cluster_id);
+            let member = backup::History { cluster_id, term: 0, index, revision, commit: 0, entry: &entry };
+            if let Ok(Some((span, _))) = catalog.select_for(archive, None, &member)
+                && let Some(backup) = backup.upgrade()
                 && backup.engine.leadership().is_starting()
             {
                 let mut status = backup.state.status.lock();
