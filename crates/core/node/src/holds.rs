@@ -13,6 +13,8 @@ const LOAD_BYTES: u64 = 1 << 30;
 /// clients write, and then less than one database is written during its snapshot. Under Kubernetes, a database has at least
 /// the writes of five minutes, so this also lasts for an absence of a quarter of an hour.
 const WAL_DATABASES: u64 = 3;
+/// The held WAL may have at least this size for a follower that no further snapshot would help.
+const WAL_BYTES_MIN: u64 = 4 << 30;
 
 /// The part of the WAL that followers need.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -33,6 +35,8 @@ struct Hold {
     read: Option<Index>,
     /// Set while the follower waits for a read at each tick, so that the leader's disk limits it.
     chase: Option<Chase>,
+    /// Whether the follower has not begun to catch up, so that a snapshot can still replace the log.
+    is_absent: bool,
 }
 
 /// A period in which a follower must get closer to the end of the log.
@@ -45,7 +49,7 @@ struct Chase {
 
 impl Hold {
     fn new(after: Index, until: u64) -> Hold {
-        Hold { after, until, read: None, chase: None }
+        Hold { after, until, read: None, chase: None, is_absent: true }
     }
 
     /// Returns whether the log has grown at least as fast as it was read, for a whole [`Chase`].
@@ -68,6 +72,8 @@ pub(crate) struct Holds {
     report_ticks: u64,
     catch_up_entries: u64,
     pub(crate) database_bytes: u64,
+    /// Whether this member sends no snapshots, because its data is in doubt.
+    pub(crate) withholds_snapshots: bool,
     peers: BTreeMap<MemberId, Hold>,
     /// Whether the next output must have a [`LogHold`].
     pub(crate) is_report_due: bool,
@@ -94,18 +100,23 @@ impl Holds {
     }
 
     /// Begins the holds that an output needs.
-    pub(crate) fn observe(&mut self, snapshots: &[Message], reads: &[LogRead], now: u64) {
+    pub(crate) fn observe(&mut self, raft: &Raft, snapshots: &[Message], reads: &[LogRead], now: u64) {
         for message in snapshots {
-            let after = message.snapshot.as_ref().map_or(Index(0), |snapshot| snapshot.index);
+            let index = message.snapshot.as_ref().map_or(Index(0), |snapshot| snapshot.index);
+            // The follower may refuse the snapshot, so an intact log stays.
+            let after = resume_point(raft, message.to).unwrap_or(index);
             // The transport ends a transfer that stalls.
             let hold = self.peers.entry(message.to).or_insert(Hold::new(after, u64::MAX));
             (hold.after, hold.until, hold.chase) = (after, u64::MAX, None);
+            hold.is_absent = false;
             self.is_report_due = true;
         }
         // The entries of one follower may have left memory during the hold of another.
         for read in reads {
             let until = self.deadline(now);
-            self.peers.entry(read.peer).or_insert(Hold::new(read.first.prev(), until)).read = Some(read.last);
+            let hold = self.peers.entry(read.peer).or_insert(Hold::new(read.first.prev(), until));
+            hold.read = Some(read.last);
+            hold.is_absent = false;
         }
     }
 
@@ -117,8 +128,8 @@ impl Holds {
         hold.until = hold.until.max(until);
     }
 
-    pub(crate) fn on_snapshot_sent(&mut self, peer: MemberId, ok: bool, now: u64) {
-        let until = if ok { self.deadline(now) } else { now };
+    pub(crate) fn on_snapshot_sent(&mut self, raft: &Raft, peer: MemberId, ok: bool, now: u64) {
+        let until = if ok || resume_point(raft, peer).is_some() { self.deadline(now) } else { now };
         self.peers.entry(peer).and_modify(|hold| hold.until = until);
     }
 
@@ -163,9 +174,16 @@ impl Holds {
         self.is_report_due = false;
         let after = self.peers.values().map(|hold| hold.after.min(keep_after)).min();
         raft.release_spilled(after.unwrap_or(Index::MAX));
+        let needs_log = self.withholds_snapshots || self.peers.values().any(|hold| !hold.is_absent);
+        let bytes_min = if needs_log { WAL_BYTES_MIN } else { 0 };
         LogHold {
             first: after.map(|after| after.next().max(raft.first_available_index())),
-            bytes_max: self.database_bytes.saturating_mul(WAL_DATABASES),
+            bytes_max: self.database_bytes.saturating_mul(WAL_DATABASES).max(bytes_min),
         }
     }
+}
+
+/// Returns the last entry of a follower, if the leader still has all later ones.
+fn resume_point(raft: &Raft, peer: MemberId) -> Option<Index> {
+    raft.matched(peer).filter(|matched| matched.next() >= raft.first_available_index())
 }

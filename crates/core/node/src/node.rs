@@ -141,9 +141,15 @@ impl Node {
                 self.resign();
             }
             Input::PeerSurvived => self.trust.refute(self.now, self.config.distrust_ticks),
-            Input::Suspect { is_suspect } => self.health.is_suspect = is_suspect,
+            Input::Suspect { is_suspect } => {
+                self.health.is_suspect = is_suspect;
+                self.compaction.holds.withholds_snapshots = is_suspect;
+            }
             Input::Committing { commit } => self.health.stalls.running_commit = commit,
-            Input::DatabaseSize { bytes } => self.compaction.holds.database_bytes = bytes,
+            Input::DatabaseSize { bytes } => {
+                self.compaction.holds.database_bytes = bytes;
+                self.raft.set_snapshot_bytes(bytes);
+            }
             Input::Persisted { seq } => self.raft.on_persisted(seq),
             Input::Applied { index } => {
                 self.applied = self.applied.max(index);
@@ -164,7 +170,7 @@ impl Node {
                 self.raft.report_unreachable(peer);
             }
             Input::SnapshotSent { peer, ok } => {
-                self.compaction.holds.on_snapshot_sent(peer, ok, self.now);
+                self.compaction.holds.on_snapshot_sent(&self.raft, peer, ok, self.now);
                 self.raft.report_snapshot(peer, ok);
             }
             Input::LogRead { read, entries } => {
@@ -326,7 +332,7 @@ impl Node {
         }
         let read_log = self.raft.take_log_reads();
         self.health.stalls.reads_begun += read_log.len() as u64;
-        self.compaction.holds.observe(&send_snapshot, &read_log, self.now);
+        self.compaction.holds.observe(&self.raft, &send_snapshot, &read_log, self.now);
         self.health.forwarded.observe(&self.raft, &send, &ready.apply);
         send.extend(ready.persist.as_ref().and_then(|_| backlog::due_receipt(&self.raft)));
         if !send.is_empty() || !self.health.messages.is_empty() {

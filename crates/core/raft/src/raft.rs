@@ -86,6 +86,8 @@ pub struct Raft {
     election_timeout: u32,
     /// See [`Raft::set_abstaining`].
     is_abstaining: bool,
+    /// See [`Raft::set_snapshot_bytes`].
+    pub(crate) snapshot_bytes: u64,
     random: fastrand::Rng,
 
     pub(crate) messages: Vec<Message>,
@@ -134,6 +136,7 @@ impl Raft {
             heartbeat_elapsed: 0,
             election_timeout: 0,
             is_abstaining: false,
+            snapshot_bytes: u64::MAX,
             random: fastrand::Rng::with_seed(config.seed),
             messages: Vec::new(),
             messages_after_persist: Vec::new(),

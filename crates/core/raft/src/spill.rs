@@ -88,6 +88,31 @@ impl Raft {
         self.log.spilled.0.front().map_or(self.log.first_index(), |batch| batch.prev.0.next())
     }
 
+    /// Sets the size of a snapshot. A follower that returns gets one if it lacks more bytes of entries.
+    pub fn set_snapshot_bytes(&mut self, bytes: u64) {
+        self.snapshot_bytes = bytes;
+    }
+
+    /// Returns whether a follower that lacks spilled entries should get a snapshot instead. The leader chooses once, when
+    /// the follower answers again. After a snapshot, also a refused one, the follower therefore gets the log.
+    fn choose_snapshot(&mut self, peer: MemberId) -> bool {
+        let Some(progress) = self.tracker.progress.get_mut(&peer) else { return false };
+        let is_answering = progress.state == ProgressState::Replicate && !progress.inflights.is_full();
+        if !is_answering || progress.has_chosen_source {
+            return false;
+        }
+        progress.has_chosen_source = true;
+        if progress.next != progress.matched.next() {
+            // Entries are on their way, so the follower is only slow.
+            return false;
+        }
+
+        let spilled = self.log.spilled.0.iter().filter(|batch| batch.last > progress.matched);
+        let in_memory = self.log.iter(self.log.first_index().prev(), self.log.applied);
+        let bytes: usize = spilled.map(|batch| batch.bytes).chain(in_memory.map(Entry::size)).sum();
+        bytes as u64 > self.snapshot_bytes
+    }
+
     /// Returns the new reads. A follower has at most one unanswered read.
     pub fn take_log_reads(&mut self) -> Vec<LogRead> {
         std::mem::take(&mut self.log_reads)
@@ -125,6 +150,9 @@ impl Raft {
     /// Like [`Raft::send_append`], if the next entry for `to` is not in memory. Probes carry no entries, so nothing is
     /// read for a follower that does not respond.
     pub(crate) fn send_spilled(&mut self, to: MemberId, even_if_empty: bool) -> bool {
+        if self.choose_snapshot(to) {
+            return self.send_snapshot(to);
+        }
         let Some(progress) = self.tracker.progress.get_mut(&to) else { return false };
         let Some((log_term, read)) = self.log.spilled.find(to, progress.next) else {
             return self.send_snapshot(to);

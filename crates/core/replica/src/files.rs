@@ -14,7 +14,7 @@ use wal::{SnapshotRecord, Tail, Wal};
 use crate::Mutation;
 use crate::mutation::InjectedMutation;
 
-/// Segments that [`FileJob::Hold`] adds at most to the number to keep. Followers get at least as many.
+/// Segments that [`FileJob::Hold`] adds at most to the number to keep.
 const HELD_SEGMENTS_MAX: usize = 64;
 /// With less free space, no segment is held.
 const HOLD_FREE_BYTES_MIN: u64 = 1 << 30;
@@ -235,9 +235,7 @@ impl SnapshotFiles {
         let (free_bytes, segment_bytes) =
             (self.disk.free_bytes(&self.wal_dir).unwrap_or(0), wal::Options::default().segment_bytes);
         // A follower may never return, so at least as much space stays free as it takes.
-        let worth = (self.followers.bytes_max / segment_bytes)
-            .max(HELD_SEGMENTS_MAX as u64)
-            .min(free_bytes / segment_bytes);
+        let worth = self.followers.bytes_max.div_ceil(segment_bytes).min(free_bytes / segment_bytes);
         let worth = usize::try_from(worth).unwrap_or(usize::MAX);
         let count = |first: Option<Index>, extra| match first
             .filter(|_| keep > 0 && free_bytes >= HOLD_FREE_BYTES_MIN)

@@ -70,8 +70,11 @@ fn rebooted_follower_gets_what_has_left_the_leaders_memory_from_its_wal() {
     let flags = ["--memory-limit-bytes=268435456"];
     let mut cluster = Cluster::start_balsa(3, &flags);
     let (leader, follower) = (cluster.leader(), cluster.follower());
+    // The database must be larger than what the follower misses.
+    cluster.put_long(leader, "stock", 300, 64 << 10);
+    cluster.wait_converged();
     cluster.kill(follower);
-    cluster.put_long(leader, "k", 600, 64 << 10);
+    cluster.put_long(leader, "k", 300, 64 << 10);
     cluster.restart(follower);
     cluster.wait_converged();
     cluster.wait_log(leader, "sending entries from the WAL");

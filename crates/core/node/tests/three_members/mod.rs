@@ -3,6 +3,7 @@
 mod cluster;
 
 mod conf_changes;
+mod returning;
 mod start;
 
 use std::collections::VecDeque;

@@ -94,6 +94,9 @@ impl Raft {
         if !progress.update(message.index) && !is_first_response {
             return;
         }
+        if progress.matched >= self.log.first_index() {
+            progress.has_chosen_source = false;
+        }
         match progress.state {
             ProgressState::Probe => progress.become_replicate(),
             // The log has the entries after `matched`, so replication continues even if the caller has not reported the

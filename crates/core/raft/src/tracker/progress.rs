@@ -31,6 +31,8 @@ pub(crate) struct Progress {
     pub(crate) is_learner: bool,
     /// A [`crate::LogRead`] is unanswered, possibly one of an earlier term.
     pub(crate) awaits_read: bool,
+    /// The leader has chosen between its WAL and a snapshot since the follower fell behind.
+    pub(crate) has_chosen_source: bool,
     /// The follower has denied an entry that it had acknowledged. Until it accepts an append, these have no entries.
     pub(crate) denies_matched: bool,
     /// The follower says that it has committed this entry, which the leader did not have.
@@ -53,6 +55,7 @@ impl Progress {
             recent_active: false,
             is_learner,
             awaits_read: false,
+            has_chosen_source: false,
             denies_matched: false,
             foreign_commit: None,
             has_probed: false,
@@ -67,6 +70,7 @@ impl Progress {
         self.received = Index(0);
         self.next = next;
         self.recent_active = false;
+        self.has_chosen_source = false;
         self.sent_commit = Index(0);
         self.set_state(ProgressState::Probe);
     }
@@ -107,6 +111,7 @@ impl Progress {
 
     pub(crate) fn become_snapshot(&mut self, index: Index) {
         self.set_state(ProgressState::Snapshot(index));
+        self.has_chosen_source = true;
         self.next = index.next();
         self.sent_commit = index;
     }

@@ -40,7 +40,9 @@ impl Process {
         let mut queued = Vec::new();
         self.to_node.take(&mut queued);
         if std::mem::take(&mut self.tick_due) {
-            self.consensus.step(Input::DatabaseSize { bytes: self.store().reader().size_bytes() });
+            // The log of a run is tiny. Some members scale their database down, so that a snapshot can be smaller.
+            let scale = if self.id().is_multiple_of(3) { 64 } else { 1 };
+            self.consensus.step(Input::DatabaseSize { bytes: self.store().reader().size_bytes() / scale });
             self.consensus.step(Input::Committing {
                 commit: self
                     .to_commit
@@ -167,9 +169,13 @@ impl Process {
                     }
                     self.to_log.push_back(job);
                 }
-                Work::Files(job) => {
-                    match &job {
-                        FileJob::HoldForFollowers(hold) => self.held = hold.first,
+                Work::Files(mut job) => {
+                    match &mut job {
+                        FileJob::HoldForFollowers(hold) => {
+                            self.held = hold.first;
+                            // The limit counts in the server's segments, and those of a run are tiny.
+                            hold.bytes_max = hold.bytes_max.max(64 * wal::Options::default().segment_bytes);
+                        }
                         FileJob::Read(read) => {
                             self.pending_log_reads.entry(read.peer.0).or_insert(env.ledger.leases.now_ms);
                         }

@@ -1,0 +1,49 @@
+//! What a follower gets when it returns.
+
+use super::*;
+
+/// Returns a cluster whose third member has missed about 500 small entries, and has answered again.
+fn after_an_absence(database_bytes: u64) -> Cluster {
+    let mut cluster = Cluster::with_config(|config| Config {
+        catch_up_entries: 10,
+        keeps_missing_entries: true,
+        held_bytes_max: 3000,
+        ..config
+    });
+    cluster.elect(1);
+    cluster.feed(1, [Input::DatabaseSize { bytes: database_bytes }]);
+    cluster.isolated = Some(3);
+    cluster.feed(1, [Input::Unreachable { peer: MemberId(3) }]);
+    for id in 0..500 {
+        cluster.feed(1, [proposal(id)]);
+        cluster.settle();
+    }
+    let held = cluster.out[&1].iter().rev().find_map(|output| output.hold_log).expect("a hold");
+    assert_eq!(held.bytes_max, 3 * database_bytes);
+
+    cluster.isolated = None;
+    cluster.tick(1, 3);
+    cluster
+}
+
+fn snapshots_and_reads(cluster: &Cluster) -> (usize, usize) {
+    let outputs = || cluster.out[&1].iter();
+    let snapshots = outputs().map(|output| output.send_snapshot.len()).sum();
+    (snapshots, outputs().map(|output| output.read_log.len()).sum())
+}
+
+#[test]
+#[cfg_attr(miri, ignore = "takes minutes")]
+fn follower_gets_the_smaller_of_log_and_database() {
+    assert_eq!(snapshots_and_reads(&after_an_absence(100)), (1, 0));
+    assert_eq!(snapshots_and_reads(&after_an_absence(1 << 20)), (0, 1));
+}
+
+#[test]
+#[cfg_attr(miri, ignore = "takes minutes")]
+fn follower_that_refuses_the_snapshot_gets_the_log() {
+    let mut cluster = after_an_absence(100);
+    cluster.feed(1, [Input::SnapshotSent { peer: MemberId(3), ok: false }]);
+    cluster.tick(1, 3);
+    assert_eq!(snapshots_and_reads(&cluster), (1, 1));
+}
