@@ -16,7 +16,7 @@ use crate::revision_set::RevisionSet;
 use crate::{Error, Revision, record};
 
 /// Maximum budget of a step, in keys or records.
-pub const STEP_MAX: usize = 1000;
+const STEP_MAX: usize = 1000;
 /// A step ends after reading this many bytes of records, because each has to be read from the file and hashed.
 const STEP_BYTES_MAX: usize = 1 << 20;
 
@@ -86,6 +86,8 @@ pub(crate) struct Compaction {
     phase: Phase,
     scan: Arc<Mutex<Scan>>,
     deleted: u64,
+    /// The records that the last step has visited.
+    step_records: usize,
 }
 
 #[derive(Debug)]
@@ -117,6 +119,8 @@ struct Scan {
 struct Found {
     pruning: Pruning,
     count: u64,
+    /// The records that it has visited.
+    visited: usize,
     /// For prefix quotas: the key, the length and the revision of each.
     freed: Vec<(Vec<u8>, usize, Revision)>,
     is_last: bool,
@@ -133,7 +137,13 @@ impl Compaction {
             has_ledger: false,
             found: None,
         };
-        Compaction { revision, phase: Phase::Index(None), scan: Arc::new(Mutex::new(scan)), deleted: 0 }
+        Compaction {
+            revision,
+            phase: Phase::Index(None),
+            scan: Arc::new(Mutex::new(scan)),
+            deleted: 0,
+            step_records: 0,
+        }
     }
 }
 
@@ -177,6 +187,11 @@ impl Kv {
         self.compactions.len() > 1
     }
 
+    /// Returns how many records the last step of the running compaction has visited.
+    pub fn compaction_step_records(&self) -> usize {
+        self.compactions.front().map_or(0, |job| job.step_records)
+    }
+
     /// Lets another thread do the reading of the next step. Once called, it must return [`NextStep::Ready`] before that step.
     pub fn prepare_compact_step(&mut self, backend: &Backend, budget: usize) -> NextStep {
         let Some(job) = self.compactions.front_mut() else { return NextStep::Ready };
@@ -216,7 +231,8 @@ impl Kv {
         let found = scan.found.take().unwrap_or_else(|| scan.read(&backend.read(), budget));
         drop(scan);
         job.phase = Phase::Records;
-        let Found { pruning, count, freed, is_last } = found?;
+        let Found { pruning, count, visited, freed, is_last } = found?;
+        job.step_records = visited;
         job.deleted += count;
         backend.prune(pruning);
         if let Some(ledger) = &self.shared.ledger {
@@ -272,6 +288,7 @@ impl Scan {
             }
             Ok(())
         });
+        found.visited = count;
         match read {
             Ok(()) => found.is_last = true,
             Err(Stop::Full(next)) => self.from = next,

@@ -42,7 +42,7 @@ pub mod watch;
 mod write_txn;
 
 pub use backend::ValueRef;
-pub use compact::{CompactProgress, CompactionRead, NextStep, STEP_MAX as COMPACTION_STEP_MAX};
+pub use compact::{CompactProgress, CompactionRead, NextStep};
 pub use error::Error;
 pub use event::{Event, EventBatch, EventKind};
 pub use hash::HashKv;

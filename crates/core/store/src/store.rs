@@ -262,6 +262,12 @@ impl Store {
         self.kv.is_compaction_overdue()
     }
 
+    /// See [`Kv::compaction_step_records`].
+    #[must_use]
+    pub fn maintenance_step_records(&self) -> usize {
+        self.kv.compaction_step_records()
+    }
+
     /// See [`Kv::prepare_compact_step`].
     pub fn prepare_maintenance(&mut self, budget: usize) -> mvcc::NextStep {
         self.kv.prepare_compact_step(&self.backend, budget)

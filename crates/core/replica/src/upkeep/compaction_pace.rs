@@ -21,7 +21,7 @@ const FULL_DISK_PAUSE: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub struct CompactionPace {
     batch: usize,
-    step_pause: Duration,
+    pause: Duration,
     next_step: Option<Duration>,
     /// Whether that step also waits for a commit or a read, whose report wakes the thread.
     is_step_delayed: bool,
@@ -31,14 +31,7 @@ pub struct CompactionPace {
 impl CompactionPace {
     /// Creates a schedule with a pause, which may be zero, after each `batch` of records.
     pub fn new(batch: usize, pause: Duration) -> CompactionPace {
-        let steps_per_batch = batch.div_ceil(mvcc::COMPACTION_STEP_MAX).max(1);
-        CompactionPace {
-            batch,
-            step_pause: pause.div_f64(steps_per_batch as f64),
-            next_step: None,
-            is_step_delayed: false,
-            turn_end: Duration::ZERO,
-        }
+        CompactionPace { batch, pause, next_step: None, is_step_delayed: false, turn_end: Duration::ZERO }
     }
 
     /// Schedules the first step. See [`crate::ApplyOutput::starts_compaction`].
@@ -66,13 +59,16 @@ impl CompactionPace {
         self.next_step.is_some_and(|at| at <= now).then_some(self.batch)
     }
 
-    /// Records the result of the step that began at `start`.
-    pub fn record_step(&mut self, progress: Compaction, start: Duration, now: Duration) {
+    /// Records the result of the step that began at `start`. It earns the share of the pause that its `records` have in
+    /// a batch.
+    pub fn record_step(&mut self, progress: Compaction, records: usize, start: Duration, now: Duration) {
         self.is_step_delayed = matches!(progress, Compaction::Delayed | Compaction::Reading);
         self.next_step = match progress {
             Compaction::Delayed | Compaction::Reading => self.next_step,
             Compaction::Postponed => Some(start + FULL_DISK_PAUSE),
-            Compaction::Unfinished => Some(now + self.step_pause),
+            Compaction::Unfinished => {
+                Some(now + self.pause.mul_f64(records as f64 / self.batch.max(1) as f64))
+            }
             Compaction::Finished | Compaction::Canceled => None,
         };
     }
@@ -87,5 +83,21 @@ impl CompactionPace {
             Compaction::Reading => Some(READ_POLL),
             _ => None,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pauses_add_up_to_one_for_each_batch_however_small_the_steps_are() {
+        let mut pace = CompactionPace::new(1000, Duration::from_millis(200));
+        let mut now = Duration::ZERO;
+        for records in [0; 5].into_iter().chain([50; 60]) {
+            pace.record_step(Compaction::Unfinished, records, now, now);
+            now = pace.next_step().unwrap();
+        }
+        assert_eq!(now, Duration::from_millis(600));
     }
 }

@@ -101,7 +101,7 @@ impl Process {
         if has_worked {
             *clock += STEP_COST;
         }
-        pace.record_step(progress, start, *clock);
+        pace.record_step(progress, self.applier.store().maintenance_step_records(), start, *clock);
         let sealed = if has_worked { self.dispatch_buffer()? } else { String::new() };
 
         let compactor = &mut self.compactor;

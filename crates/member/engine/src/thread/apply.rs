@@ -298,7 +298,8 @@ impl Apply {
             });
         })?;
         self.state.compaction_log.after_step(&store);
-        self.pace.record_step(progress, start.duration_since(self.epoch), self.epoch.elapsed());
+        let records = self.applier.store().maintenance_step_records();
+        self.pace.record_step(progress, records, start.duration_since(self.epoch), self.epoch.elapsed());
 
         let is_postponed = progress == Compaction::Postponed;
         let was_postponed = self.stats.is_compaction_postponed.swap(is_postponed, Relaxed);
