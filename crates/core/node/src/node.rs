@@ -51,6 +51,8 @@ pub struct Node {
     /// Applied index reported by the store. Can be ahead of Raft's while a conf change is pending.
     applied: Index,
     conf_state: Option<ConfState>,
+    /// See [`Node::last_missed`].
+    last_missed: Index,
     /// Ticks since start.
     now: u64,
     stopping: bool,
@@ -96,6 +98,7 @@ impl Node {
             applied: raft.applied_index(),
             conf_state: None,
 
+            last_missed: raft.committed(),
             now: 0,
             stopping: false,
             raft,
@@ -219,6 +222,9 @@ impl Node {
             self.election.observe(&self.raft, &message);
             self.leadership.observe(&message);
             self.proposals.inflight.observe(&message);
+            if message.kind == MessageKind::App && message.commit > self.raft.last_index() {
+                self.last_missed = message.commit;
+            }
             self.raft.step(message);
         }
     }
@@ -441,6 +447,12 @@ impl Node {
             transferee: self.raft.transferee(),
             snapshot_index: self.compaction.snapshot_index(),
         }
+    }
+
+    /// Returns the last entry that was committed before this process had it. Up to there, the member catches up.
+    #[must_use]
+    pub fn last_missed(&self) -> Index {
+        self.last_missed
     }
 
     /// Returns the underlying Raft state machine.

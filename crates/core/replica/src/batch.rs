@@ -1,6 +1,6 @@
 //! Committed entries, and the step that decodes their requests.
 
-use raft::Entry;
+use raft::{Entry, Index};
 use store::DecodedEntry;
 
 /// Maximum number of bytes of a batch that are decoded in advance. A decoded txn can need many times the memory of its
@@ -13,6 +13,8 @@ pub struct EntryBatch {
     entries: Vec<Entry>,
     /// The requests of the first entries, after [`EntryBatch::decode`].
     decoded: Vec<DecodedEntry>,
+    /// The last entry that was committed before this process had it.
+    last_missed: Index,
 }
 
 /// An entry of an [`EntryBatch`].
@@ -22,11 +24,18 @@ pub struct BatchEntry<'a> {
     pub entry: &'a Entry,
     /// Its request, if that was decoded in advance.
     pub(crate) decoded: Option<&'a DecodedEntry>,
+    /// Whether the entry was committed before this process had it.
+    pub(crate) is_missed: bool,
 }
 
 impl EntryBatch {
-    pub(crate) fn new(entries: Vec<Entry>) -> EntryBatch {
-        EntryBatch { entries, decoded: Vec::new() }
+    pub(crate) fn new(entries: Vec<Entry>, last_missed: Index) -> EntryBatch {
+        EntryBatch { entries, decoded: Vec::new(), last_missed }
+    }
+
+    /// Returns the entries from `position` on.
+    pub(crate) fn rest(&self, position: usize) -> EntryBatch {
+        EntryBatch::new(self.entries[position..].to_vec(), self.last_missed)
     }
 
     /// Returns the entries.
@@ -55,20 +64,24 @@ impl EntryBatch {
     /// Returns the entries in the form in which the [`Applier`](crate::Applier) takes them.
     pub fn iter(&self) -> impl Iterator<Item = BatchEntry<'_>> {
         let entries = self.entries.iter().enumerate();
-        entries.map(|(position, entry)| BatchEntry { entry, decoded: self.decoded.get(position) })
+        entries.map(|(position, entry)| BatchEntry {
+            entry,
+            decoded: self.decoded.get(position),
+            is_missed: entry.index <= self.last_missed,
+        })
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use raft::{EntryKind, Index, Term};
+    use raft::{EntryKind, Term};
 
     use super::*;
 
     fn decoded_count(entries: &[(EntryKind, usize)]) -> usize {
         let entry =
             |&(kind, bytes)| Entry { term: Term(1), index: Index(1), kind, data: vec![0; bytes].into() };
-        let mut batch = EntryBatch::new(entries.iter().map(entry).collect());
+        let mut batch = EntryBatch::new(entries.iter().map(entry).collect(), Index(0));
         // The second call must not exceed the limit.
         batch.decode();
         batch.decode();

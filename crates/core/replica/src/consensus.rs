@@ -318,9 +318,15 @@ impl Consensus {
             // Once per process: the thread that steps the node and the apply thread both apply these entries.
             self.mutation = InjectedMutation::default();
             self.writes_inline = true;
-            return Some((ApplyJob::Entries(EntryBatch::new(output.apply.clone())), true));
+            return Some((
+                ApplyJob::Entries(EntryBatch::new(output.apply.clone(), self.node.last_missed())),
+                true,
+            ));
         }
-        Some((ApplyJob::Entries(EntryBatch::new(std::mem::take(&mut output.apply))), inline))
+        Some((
+            ApplyJob::Entries(EntryBatch::new(std::mem::take(&mut output.apply), self.node.last_missed())),
+            inline,
+        ))
     }
 
     /// Returns whether the thread that steps the node may execute this job. This is the case if it takes less time than

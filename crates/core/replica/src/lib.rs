@@ -34,6 +34,7 @@
 mod access;
 mod apply;
 mod batch;
+mod catch_up;
 mod consensus;
 mod data;
 mod event_queue;
@@ -55,6 +56,7 @@ pub use apply::{
     conf_state,
 };
 pub use batch::{BatchEntry, EntryBatch};
+pub use catch_up::DeferredJobs;
 pub use consensus::{Consensus, Work};
 pub use data::advice::{replace_command, shell_word};
 pub use data::cause::{Cause, Classify};

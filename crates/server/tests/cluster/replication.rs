@@ -240,3 +240,27 @@ fn balsa_and_go_etcd_exchange_snapshots_and_entries() {
     cluster.put_many(1, "m", 100);
     cluster.wait_converged();
 }
+
+#[test]
+fn catching_up_from_the_log_grows_the_file_by_at_most_one_period_of_compaction() {
+    const PERIOD_BYTES: usize = 2 << 20;
+    // These entries stay in the leader's memory.
+    let mut cluster = Cluster::start_balsa(3, &["--snapshot-catchup-entries=100000"]);
+    let (leader, follower) = (cluster.leader(), cluster.follower());
+    cluster.kill(follower);
+    for period in 1..=20 {
+        cluster.put_long(leader, "k", 32, PERIOD_BYTES / 32);
+        cluster.ctl(leader, &["compaction", "--physical", &(32 * period).to_string()]);
+    }
+    cluster.restart(follower);
+    cluster.wait_converged();
+
+    let file_bytes = |at| {
+        let page = crate::harness::health::details(&cluster, at);
+        page["database"]["size_bytes"].as_u64().expect("a size") as usize
+    };
+    assert!(!cluster.log(follower).contains("applied snapshot"));
+    // A commit cannot reuse the pages that it frees, and the next one may already be sealed.
+    let limit = file_bytes(leader) + PERIOD_BYTES + (8 << 20);
+    assert!(file_bytes(follower) <= limit, "{} of {limit} bytes", file_bytes(follower));
+}

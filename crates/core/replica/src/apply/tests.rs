@@ -26,7 +26,8 @@ fn apply(applier: &mut Applier, request: pb::InternalRaftRequest) {
     let header = Some(pb::RequestHeader { id: 1, ..Default::default() });
     let data = pb::InternalRaftRequest { header, ..request }.encode_to_vec().into();
     let entry = Entry { term: Term(1), index: applier.index().next(), data, ..Entry::default() };
-    let _ = applier.apply(BatchEntry { entry: &entry, decoded: None }, |_| None::<()>).unwrap();
+    let _ =
+        applier.apply(BatchEntry { entry: &entry, decoded: None, is_missed: false }, |_| None::<()>).unwrap();
 }
 
 fn put_and_compact(applier: &mut Applier) {
@@ -164,4 +165,28 @@ fn compaction_waits_for_its_read_which_cannot_touch_a_later_database() {
     reads.into_iter().for_each(CompactionRead::run);
     while step(&mut applier) == Compaction::Unfinished {}
     assert_eq!(applier.store().reader().finished_compaction(3).unwrap().deleted, 1);
+}
+
+#[test]
+fn only_missed_entries_wait_for_an_overdue_compaction() {
+    use crate::{DeferredJobs, EntryBatch};
+
+    let mut applier = new_applier();
+    let entries = [5, 6].map(|index| Entry { index: Index(index), ..Entry::default() });
+    let batch = EntryBatch::new(entries.into(), Index(5));
+    let waits =
+        |store: &Store| Vec::from_iter(batch.iter().map(|next| DeferredJobs::must_defer(next, store)));
+    put_and_compact(&mut applier);
+    assert_eq!(waits(applier.store()), [false, false]);
+    put_and_compact(&mut applier);
+    assert_eq!(waits(applier.store()), [true, false]);
+
+    let mut deferred = DeferredJobs::default();
+    deferred.defer(&batch, 0);
+    assert!(deferred.admit(ControlJob::TakeSnapshot.into()).is_none());
+    assert!(deferred.admit(ControlJob::Committed(1).into()).is_some());
+    assert!(deferred.take_due(applier.store()).is_empty());
+    while step(&mut applier) == Compaction::Unfinished {}
+    let due = Vec::from(deferred.take_due(applier.store()));
+    assert!(matches!(due[..], [ApplyJob::Entries(_), ApplyJob::Control(ControlJob::TakeSnapshot)]));
 }

@@ -1,8 +1,8 @@
 //! Decides how the apply thread divides its time between entries and the steps of compactions.
 //!
 //! The thread alternates between a *round*, which executes the queued jobs, and a *turn* for compactions. A turn normally
-//! has one step. A member that catches up has few and long rounds. With one step for each, its file would grow by all that
-//! it has missed, so overdue compactions get as much time as the entries.
+//! has one step. A member under full load has few and long rounds, so overdue compactions get as much time as the
+//! entries. While entries are [deferred](crate::DeferredJobs), they get all of it.
 
 use std::time::Duration;
 
@@ -25,18 +25,33 @@ pub struct CompactionPace {
     next_step: Option<Duration>,
     /// Whether that step also waits for a commit or a read, whose report wakes the thread.
     is_step_delayed: bool,
+    is_pausing: bool,
     turn_end: Duration,
 }
 
 impl CompactionPace {
     /// Creates a schedule with a pause, which may be zero, after each `batch` of records.
     pub fn new(batch: usize, pause: Duration) -> CompactionPace {
-        CompactionPace { batch, pause, next_step: None, is_step_delayed: false, turn_end: Duration::ZERO }
+        CompactionPace {
+            batch,
+            pause,
+            next_step: None,
+            is_step_delayed: false,
+            is_pausing: false,
+            turn_end: Duration::ZERO,
+        }
     }
 
     /// Schedules the first step. See [`crate::ApplyOutput::starts_compaction`].
     pub fn start(&mut self, now: Duration) {
         self.next_step = Some(now);
+    }
+
+    /// Ends a pause between two batches, because entries wait for the compaction.
+    pub fn hurry(&mut self, now: Duration) {
+        if self.is_pausing {
+            self.next_step = Some(now);
+        }
     }
 
     /// Returns the earliest time of the next step, or `None` if no compaction runs.
@@ -63,6 +78,7 @@ impl CompactionPace {
     /// a batch.
     pub fn record_step(&mut self, progress: Compaction, records: usize, start: Duration, now: Duration) {
         self.is_step_delayed = matches!(progress, Compaction::Delayed | Compaction::Reading);
+        self.is_pausing = progress == Compaction::Unfinished;
         self.next_step = match progress {
             Compaction::Delayed | Compaction::Reading => self.next_step,
             Compaction::Postponed => Some(start + FULL_DISK_PAUSE),

@@ -87,8 +87,8 @@ pub struct Summary {
     pub index_splits: u64,
     /// Steps after which an overdue compaction kept the apply thread.
     pub extended_compaction_turns: u64,
-    /// Times that the apply thread returned to entries although a compaction was overdue.
-    pub overdue_compactions: u64,
+    /// Times that missed entries have waited for a compaction.
+    pub deferrals: u64,
     /// Times that a comparison confirmed an intact member.
     pub confirmations: u64,
     /// Times that a comparison found a damaged member.
@@ -241,7 +241,7 @@ impl std::ops::AddAssign for Summary {
         self.writes_after_recovery += other.writes_after_recovery;
         self.index_splits += other.index_splits;
         self.extended_compaction_turns += other.extended_compaction_turns;
-        self.overdue_compactions += other.overdue_compactions;
+        self.deferrals += other.deferrals;
         self.confirmations += other.confirmations;
         self.found_by_comparison += other.found_by_comparison;
         self.found_by_error += other.found_by_error;

@@ -471,7 +471,7 @@ impl World {
                 self.summary.log_reads += process.log_reads;
                 self.summary.index_splits += process.store().reader().kv().index_splits();
                 self.summary.extended_compaction_turns += process.compactor.extended_turns;
-                self.summary.overdue_compactions += process.compactor.overdue_turns;
+                self.summary.deferrals += process.compactor.deferrals;
                 self.summary.early_elections += process.early_elections;
             }
             member.starts_ms = starts_ms;

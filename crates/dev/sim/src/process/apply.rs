@@ -3,7 +3,9 @@
 use mvcc::watch::StreamId;
 use node::Input;
 use raft::Index;
-use replica::{ApplyJob, ApplyResponse, ApplyResult, ControlJob, EntryBatch, FileJob, LeaseUpdate};
+use replica::{
+    ApplyJob, ApplyResponse, ApplyResult, ControlJob, DeferredJobs, EntryBatch, FileJob, LeaseUpdate,
+};
 use store::Response;
 
 use super::{ActionResult, Env, Halt, Outgoing, Process, Reply, exit_with_context};
@@ -73,6 +75,7 @@ impl Process {
     }
 
     fn execute(&mut self, job: ApplyJob, env: &mut Env<'_>) -> Result<(), Halt> {
+        let Some(job) = self.compactor.deferred.admit(job) else { return Ok(()) };
         let applied = self.applier.index();
         if let ApplyJob::Control(ControlJob::Restore(snapshot)) = &job
             && snapshot.index <= applied
@@ -97,7 +100,12 @@ impl Process {
     /// Applies entries, and checks each of them.
     fn apply_entries(&mut self, batch: &EntryBatch, env: &mut Env<'_>) -> Result<(), Halt> {
         let term = self.node().raft().soft_state().term;
-        for next in batch.iter() {
+        for (position, next) in batch.iter().enumerate() {
+            if DeferredJobs::must_defer(next, self.applier.store()) {
+                self.compactor.deferred.defer(batch, position);
+                self.compactor.deferrals += 1;
+                break;
+            }
             let (index, expected) = (next.entry.index, Index(self.applier.index().0 + 1));
             if index != expected {
                 return Err(Halt::Violation(format!("entry {index} is applied instead of {expected}")));

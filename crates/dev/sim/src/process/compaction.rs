@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use replica::{Compaction, CompactionPace};
+use replica::{Compaction, CompactionPace, DeferredJobs};
 
 use super::{ActionResult, Env, Process, exit_with_context};
 use crate::rng::Rng;
@@ -24,8 +24,9 @@ pub(crate) struct Compactor {
     is_woken: bool,
     /// Steps after which the turn went on.
     pub extended_turns: u64,
-    /// Turns that have left a compaction overdue.
-    pub overdue_turns: u64,
+    pub(super) deferred: DeferredJobs,
+    /// Times that missed entries have waited for a compaction.
+    pub deferrals: u64,
 }
 
 impl Compactor {
@@ -38,7 +39,8 @@ impl Compactor {
             reads: Vec::new(),
             is_woken: false,
             extended_turns: 0,
-            overdue_turns: 0,
+            deferred: DeferredJobs::default(),
+            deferrals: 0,
         }
     }
 
@@ -106,11 +108,14 @@ impl Process {
 
         let compactor = &mut self.compactor;
         let store = self.applier.store();
+        if !compactor.deferred.is_empty() {
+            compactor.pace.hurry(compactor.clock);
+        }
         let wait = compactor.pace.wait_in_turn(progress, store, compactor.clock);
         compactor.clock += wait.unwrap_or_default();
         compactor.has_turn = wait.is_some() && compactor.pace.due_budget(compactor.clock).is_some();
         compactor.extended_turns += u64::from(compactor.has_turn);
-        compactor.overdue_turns += u64::from(!compactor.has_turn && store.is_maintenance_overdue());
+        compactor.deferred.take_due(store).into_iter().rev().for_each(|job| self.to_apply.push_front(job));
         Ok(format!("compact {budget} records: {progress:?}{sealed}"))
     }
 }

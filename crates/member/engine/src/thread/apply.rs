@@ -13,8 +13,8 @@ use logging as log;
 use node::Input;
 use parking_lot::Mutex;
 use replica::{
-    Applier, ApplyJob, ApplyResult, ApplyResults, Compaction, CompactionPace, ControlJob, EntryBatch,
-    EntryOutcome, Fatal, FileJob,
+    Applier, ApplyJob, ApplyResult, ApplyResults, Compaction, CompactionPace, ControlJob, DeferredJobs,
+    EntryBatch, EntryOutcome, Fatal, FileJob,
 };
 use store::{ApplyError, ConfChangeOutcome};
 
@@ -96,6 +96,7 @@ pub struct State {
     /// Start of the current compaction.
     compaction_begun: Option<Instant>,
     compaction_log: CompactionLog,
+    deferred: DeferredJobs,
     /// Callbacks of the flushes that are not complete, oldest first.
     flushes: Vec<jobs::FlushCallback>,
 }
@@ -108,7 +109,8 @@ pub fn run(apply: Arc<Mutex<Apply>>, work: Receiver<jobs::Apply>) {
         let mut locked = apply.lock();
         let must_stop = locked.unless_failed(|apply| {
             let start = Instant::now();
-            let must_stop = apply.round(jobs.drain(..))?;
+            let due = apply.state.deferred.take_due(apply.applier.store());
+            let must_stop = apply.round(due.into_iter().map(jobs::Apply::Step).chain(jobs.drain(..)))?;
             if !must_stop {
                 apply.compact(start.elapsed())?;
             }
@@ -118,8 +120,9 @@ pub fn run(apply: Arc<Mutex<Apply>>, work: Receiver<jobs::Apply>) {
             return;
         }
         let next_step = locked.pace.wake_at().map(|at| locked.epoch + at);
+        let has_due_jobs = locked.state.deferred.is_due(locked.applier.store());
         drop(locked);
-        if next_step.is_some_and(|at| at <= Instant::now()) {
+        if has_due_jobs || next_step.is_some_and(|at| at <= Instant::now()) {
             turns.give_way();
             work.take_now(&mut jobs);
         } else {
@@ -154,6 +157,11 @@ impl Apply {
         let mut stop = false;
         for job in jobs {
             stop |= matches!(job, jobs::Apply::Step(ApplyJob::Control(ControlJob::Stop)));
+            let job = match job {
+                jobs::Apply::Step(job) => self.state.deferred.admit(job).map(jobs::Apply::Step),
+                other => Some(other),
+            };
+            let Some(job) = job else { continue };
             if !self.wait_for_log(&job)? {
                 return Ok(true);
             }
@@ -210,7 +218,11 @@ impl Apply {
     fn apply_entries(&mut self, batch: &EntryBatch) -> Result<(), Fatal> {
         // The end of an entry is the start of the next one, so that the clock is read once per entry.
         let mut now = Instant::now();
-        for next in batch.iter() {
+        for (position, next) in batch.iter().enumerate() {
+            if DeferredJobs::must_defer(next, self.applier.store()) {
+                self.state.deferred.defer(batch, position);
+                break;
+            }
             let applied = self.applier.apply(next, |id| self.waiters.remove(id))?;
             let start = std::mem::replace(&mut now, Instant::now());
             self.observe(next.entry, applied.outcome(), now.duration_since(start));
@@ -300,6 +312,9 @@ impl Apply {
         self.state.compaction_log.after_step(&store);
         let records = self.applier.store().maintenance_step_records();
         self.pace.record_step(progress, records, start.duration_since(self.epoch), self.epoch.elapsed());
+        if !self.state.deferred.is_empty() {
+            self.pace.hurry(self.epoch.elapsed());
+        }
 
         let is_postponed = progress == Compaction::Postponed;
         let was_postponed = self.stats.is_compaction_postponed.swap(is_postponed, Relaxed);

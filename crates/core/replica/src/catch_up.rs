@@ -1,0 +1,60 @@
+//! Keeps a member that catches up from outrunning its compactions.
+//!
+//! Entries that the member has missed arrive much faster than clients wrote them. If it applied them at that speed, its
+//! file would grow by all of them, and its alarm NOSPACE would stop the cluster. A missed entry therefore waits while a
+//! compaction is overdue. Other entries are never the first to wait, because clients may be waiting for them.
+
+use std::collections::VecDeque;
+
+use store::Store;
+
+use crate::{ApplyJob, BatchEntry, ControlJob, EntryBatch};
+
+/// The jobs of the apply thread that wait for a compaction.
+#[derive(Default, Debug)]
+pub struct DeferredJobs(VecDeque<ApplyJob>);
+
+impl DeferredJobs {
+    /// Returns whether the caller must [defer](DeferredJobs::defer) this entry and the rest of its batch.
+    pub fn must_defer(next: BatchEntry<'_>, store: &Store) -> bool {
+        next.is_missed && store.is_maintenance_overdue()
+    }
+
+    /// Keeps the entries of a batch from `position` on.
+    pub fn defer(&mut self, batch: &EntryBatch, position: usize) {
+        self.0.push_back(ApplyJob::Entries(batch.rest(position)));
+    }
+
+    /// Returns the job if it can be executed now, and otherwise keeps it.
+    pub fn admit(&mut self, job: ApplyJob) -> Option<ApplyJob> {
+        match job {
+            _ if self.0.is_empty() => Some(job),
+            // The compaction needs these.
+            ApplyJob::Control(ControlJob::Committed(_) | ControlJob::IntervalPassed) => Some(job),
+            ApplyJob::Control(ControlJob::Stop) => {
+                // The next start finds the entries in the log.
+                self.0.clear();
+                Some(job)
+            }
+            _ => {
+                self.0.push_back(job);
+                None
+            }
+        }
+    }
+
+    /// Returns whether no job waits.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns whether [`DeferredJobs::take_due`] has jobs.
+    pub fn is_due(&self, store: &Store) -> bool {
+        !self.0.is_empty() && !store.is_maintenance_overdue()
+    }
+
+    /// Returns the jobs that need not wait any longer. They precede all that are still queued.
+    pub fn take_due(&mut self, store: &Store) -> VecDeque<ApplyJob> {
+        if self.is_due(store) { std::mem::take(&mut self.0) } else { VecDeque::new() }
+    }
+}
