@@ -13,6 +13,7 @@ use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
@@ -54,18 +55,45 @@ pub async fn send<B: Payload>(
     connection.sender.send_request(request).await
 }
 
+/// A new connection counts as being opened until its first response, but at most this long after its handshake.
+const FIRST_RESPONSE_TIME: Duration = Duration::from_millis(100);
+
 /// Idle connections, by the name of their server.
 #[derive(Debug)]
 pub struct Pool<B> {
     idle: Mutex<Vec<(String, Instant, Connection<B>)>>,
     idle_max: usize,
     idle_timeout: Duration,
+    /// Permits for connections that are being opened.
+    openings: Semaphore,
+    /// Requests wait here, in order, for a permit or a connection.
+    line: tokio::sync::Mutex<()>,
+    freed: Notify,
+}
+
+/// The way in which a request gets its connection.
+enum Turn<'a, B> {
+    Reuse(Connection<B>),
+    Open(SemaphorePermit<'a>),
 }
 
 impl<B: Payload> Pool<B> {
     /// Creates a pool that keeps `idle_max` connections to each server, and reuses them within `idle_timeout`.
     pub fn new(idle_max: usize, idle_timeout: Duration) -> Self {
-        Pool { idle: Mutex::default(), idle_max, idle_timeout }
+        Pool {
+            idle: Mutex::default(),
+            idle_max,
+            idle_timeout,
+            openings: Semaphore::new(Semaphore::MAX_PERMITS),
+            line: tokio::sync::Mutex::default(),
+            freed: Notify::new(),
+        }
+    }
+
+    /// Limits the connections that are opened at a time. Further requests take those that become free meanwhile.
+    #[must_use]
+    pub fn with_openings_max(self, openings_max: usize) -> Self {
+        Pool { openings: Semaphore::new(openings_max), ..self }
     }
 
     /// Sends a request over an idle connection. Awaits `dial` if there is none, or if the idle ones were closed before
@@ -76,15 +104,40 @@ impl<B: Payload> Pool<B> {
         mut request: Request<B>,
         dial: impl Future<Output = Result<Box<dyn Stream>, E>>,
     ) -> Result<(Response<Incoming>, Connection<B>), E> {
-        while let Some(mut connection) = self.take(server) {
+        let opening = loop {
+            let mut connection = match self.wait_for_turn(server).await {
+                Turn::Reuse(connection) => connection,
+                Turn::Open(opening) => break opening,
+            };
             match connection.sender.try_send_request(request).await {
                 Ok(response) => return Ok((response, connection)),
                 Err(mut failed) => request = failed.take_message().ok_or_else(|| failed.into_error())?,
             }
-        }
+        };
+
         let stream = dial.await?;
         let mut connection = Connection::open(stream).await?;
-        Ok((connection.sender.send_request(request).await?, connection))
+        let mut response = std::pin::pin!(connection.sender.send_request(request));
+        if let Ok(response) = timeout(FIRST_RESPONSE_TIME, &mut response).await {
+            return Ok((response?, connection));
+        }
+        drop(opening);
+        Ok((response.await?, connection))
+    }
+
+    async fn wait_for_turn(&self, server: &str) -> Turn<'_, B> {
+        // Event loops share a pool, so they only depend on each other if they must wait anyway.
+        let must_wait = self.openings.available_permits() == 0;
+        let _first_in_line = if must_wait { Some(self.line.lock().await) } else { None };
+        loop {
+            if let Some(connection) = self.take(server) {
+                return Turn::Reuse(connection);
+            }
+            tokio::select! {
+                Ok(opening) = self.openings.acquire() => return Turn::Open(opening),
+                () = self.freed.notified() => {}
+            }
+        }
     }
 
     /// Keeps a connection whose response has been read.
@@ -92,6 +145,7 @@ impl<B: Payload> Pool<B> {
         let mut idle = self.idle.lock();
         if idle.iter().filter(|(to, ..)| to == server).count() < self.idle_max {
             idle.push((server.into(), Instant::now(), connection));
+            self.freed.notify_one();
         }
     }
 

@@ -1,5 +1,6 @@
 //! Requests to other members. Connections are reused, except those of streams and snapshots.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -12,6 +13,7 @@ pub use http1::next_chunk;
 use http1::{BodyError, Payload, Pool, Stream};
 use hyper::body::Incoming;
 use logging as log;
+use parking_lot::Mutex;
 use settings::Config;
 use thiserror::Error;
 use tokio::net::{TcpStream, UnixStream};
@@ -63,6 +65,8 @@ pub struct Host(pub Option<IpAddr>);
 
 /// Limit on idle connections to one URL. A leader of Go etcd needs one for each concurrent renewal of a lease.
 const IDLE_MAX: usize = 1024;
+/// Limit on the concurrent handshakes of a burst of requests. Each costs the other member milliseconds of CPU.
+const BURST_OPENINGS_MAX: usize = 4;
 /// A firewall may have forgotten a connection that was idle for longer.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -76,6 +80,8 @@ pub struct Dialer {
     read_timeout: Duration,
     /// Idle connections, by URL.
     idle: Arc<Pool<Body>>,
+    /// The hosts, with their ports, to which the last attempt to connect has failed.
+    unreachable: Arc<Mutex<BTreeSet<String>>>,
 }
 
 /// TLS settings for connections to peers. Without certificate files, the certificate authorities of the system are
@@ -121,7 +127,20 @@ impl Dialer {
             timeout: Duration::from_millis(1000 + config.election_ms),
             read_timeout: config.raft_read_timeout,
             idle: Arc::new(Pool::new(IDLE_MAX, IDLE_TIMEOUT)),
+            unreachable: Arc::default(),
         })
+    }
+
+    /// Returns a dialer for requests that come by the thousand. It has connections of its own, and opens few at a time.
+    #[must_use]
+    pub fn for_bursts(&self) -> Dialer {
+        let pool = Pool::new(IDLE_MAX, IDLE_TIMEOUT).with_openings_max(BURST_OPENINGS_MAX);
+        Dialer { idle: Arc::new(pool), ..self.clone() }
+    }
+
+    /// Moves the URLs of a member that could not be reached to the end, so that a burst does not queue up for them.
+    pub fn prefer_reachable(&self, urls: &mut [String]) {
+        urls.sort_by_key(|url| Url::parse(url).is_ok_and(|url| self.unreachable.lock().contains(&url.host)));
     }
 
     /// Returns the time without any data after which a stream is considered lost.
@@ -144,6 +163,11 @@ impl Dialer {
         }
         let dialed =
             tokio::time::timeout(self.timeout, dial(&url.host, self.local_address, send_timeout)).await;
+        if matches!(dialed, Ok(Ok(_))) {
+            self.unreachable.lock().remove(&url.host);
+        } else {
+            self.unreachable.lock().insert(url.host.clone());
+        }
         let dial_failed = |error| Error::Dial("tcp", url.host.clone(), error);
         let socket = dialed.map_err(|_| Error::Timeout)?.map_err(dial_failed)?;
         let host = Host(Some(socket.peer_addr().map_err(dial_failed)?.ip().to_canonical()));
@@ -408,5 +432,31 @@ pub(super) mod tests {
         for url in ["", "127.0.0.1:1", "http://127.0.0.1"] {
             assert!(matches!(dialer.connect(url, None).await, Err(Error::Url(_))), "{url}");
         }
+    }
+
+    #[tokio::test]
+    async fn burst_of_requests_reuses_connections() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        tokio::spawn(async move {
+            while let Ok((mut socket, _)) = listener.accept().await {
+                tokio::spawn(async move {
+                    while socket.read(&mut [0; 4096]).await.is_ok_and(|len| len > 0) {
+                        socket.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok").await.unwrap();
+                    }
+                });
+            }
+        });
+        let dialer = Dialer::new(&Config { election_ms: 50_000, ..Config::default() }).unwrap().for_bursts();
+        let mut requests = tokio::task::JoinSet::new();
+        for _ in 0..400 {
+            let (dialer, url) = (dialer.clone(), url.clone());
+            requests.spawn(async move {
+                let request = Request::post("/leases").body(Bytes::new()).unwrap();
+                dialer.request(&url, request, 2, Duration::from_secs(120)).await.unwrap();
+            });
+        }
+        requests.join_all().await;
+        assert!(dialer.idle.open_count() < 150, "{} connections", dialer.idle.open_count());
     }
 }

@@ -20,9 +20,9 @@ pub struct ConnectionLimits {
 
 impl ConnectionLimits {
     /// Returns how many connections a follower may open to its leader. It takes the descriptors of its peer listeners,
-    /// which only a leader needs.
+    /// which only a leader needs. Two followers together stay below the limit of a leader with the same settings.
     pub fn to_leader(self) -> usize {
-        self.peers - self.peers / 8
+        (self.peers - self.peers / 8).div_ceil(2)
     }
 }
 

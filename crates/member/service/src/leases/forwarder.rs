@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use engine::Engine;
+use engine::peer::client::Dialer;
 use engine::peer::rpc_client;
 use futures_util::{StreamExt as _, stream};
 use parking_lot::Mutex;
@@ -33,6 +34,7 @@ struct Shared {
     /// Permits for requests about single leases, each of which needs a connection.
     singles: Arc<Semaphore>,
     singles_max: usize,
+    dialer: Dialer,
     /// The last term whose leader took no batches.
     unbatched_term: AtomicU64,
 }
@@ -48,6 +50,7 @@ impl Forwarder {
     pub fn new(engine: Arc<Engine>) -> Forwarder {
         let singles_max = engine::resources::connection_limits().map_or(1, |limits| limits.to_leader());
         Forwarder(Arc::new(Shared {
+            dialer: engine.peers().dialer().for_bursts(),
             engine,
             queue: Mutex::default(),
             singles: Arc::new(Semaphore::new(singles_max)),
@@ -83,12 +86,18 @@ impl Forwarder {
         // The request outlives its caller. Under overload, each would otherwise be canceled, and take its connection with it.
         let renewal = tokio::spawn(async move {
             let (_connection, engine) = (connection, &*forwarder.0.engine);
+            let dialer = forwarder.dialer();
             let ask = |urls: Vec<String>| async move {
-                rpc_client::renew(engine.peers().dialer(), &urls, id, engine.request_timeout()).await
+                rpc_client::renew(dialer, &urls, id, engine.request_timeout()).await
             };
             Some(forwarder.ask_now(ask).await?.ok()?.unwrap_or(0))
         });
         renewal.await.ok()?
+    }
+
+    /// Returns the dialer for requests about single leases.
+    pub fn dialer(&self) -> &Dialer {
+        &self.0.dialer
     }
 
     /// Sends a request for a single lease to the peer URLs of the leader. Returns `None` if the leader has changed.
@@ -102,7 +111,9 @@ impl Forwarder {
     async fn ask_now<F: Future>(&self, ask: impl FnOnce(Vec<String>) -> F) -> Option<F::Output> {
         let mut changes = self.0.engine.leadership().subscribe();
         let asked = changes.borrow().leader;
-        let response = Box::pin(ask(self.0.engine.leader_urls()?));
+        let mut urls = self.0.engine.leader_urls()?;
+        self.0.dialer.prefer_reachable(&mut urls);
+        let response = Box::pin(ask(urls));
         tokio::select! {
             response = response => Some(response),
             _ = changes.wait_for(|now| !now.leader.is_none() && now.leader != asked) => None,

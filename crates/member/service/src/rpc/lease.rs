@@ -99,7 +99,7 @@ pub async fn time_to_live(call: Call, request: pb::LeaseTimeToLiveRequest) -> Re
             }
         }
         let ask = |urls: Vec<String>| async move {
-            rpc_client::time_to_live(member.peers().dialer(), &urls, request, time_left(deadline)).await
+            rpc_client::time_to_live(member.forwarder.dialer(), &urls, request, time_left(deadline)).await
         };
         let forwarded = tokio::select! {
             forwarded = member.forwarder.ask(ask) => forwarded,
