@@ -8,36 +8,49 @@ use std::collections::VecDeque;
 
 use store::Store;
 
-use crate::{ApplyJob, BatchEntry, ControlJob, EntryBatch};
+use crate::{ApplyJob, BatchEntry, Compaction, ControlJob, EntryBatch};
 
 /// The jobs of the apply thread that wait for a compaction.
 #[derive(Default, Debug)]
-pub struct DeferredJobs(VecDeque<ApplyJob>);
+pub struct DeferredJobs {
+    jobs: VecDeque<ApplyJob>,
+    /// Whether the compaction lacks disk space. Nothing waits for it then, because it may never end.
+    is_postponed: bool,
+}
 
 impl DeferredJobs {
     /// Returns whether the caller must [defer](DeferredJobs::defer) this entry and the rest of its batch.
-    pub fn must_defer(next: BatchEntry<'_>, store: &Store) -> bool {
-        next.is_missed && store.is_maintenance_overdue()
+    pub fn must_defer(&self, next: BatchEntry<'_>, store: &Store) -> bool {
+        next.is_missed && self.must_wait(store)
+    }
+
+    fn must_wait(&self, store: &Store) -> bool {
+        !self.is_postponed && store.is_maintenance_overdue()
+    }
+
+    /// Records the result of a step of the compaction.
+    pub fn record_step(&mut self, progress: Compaction) {
+        self.is_postponed = progress == Compaction::Postponed;
     }
 
     /// Keeps the entries of a batch from `position` on.
     pub fn defer(&mut self, batch: &EntryBatch, position: usize) {
-        self.0.push_back(ApplyJob::Entries(batch.rest(position)));
+        self.jobs.push_back(ApplyJob::Entries(batch.rest(position)));
     }
 
     /// Returns the job if it can be executed now, and otherwise keeps it.
     pub fn admit(&mut self, job: ApplyJob) -> Option<ApplyJob> {
         match job {
-            _ if self.0.is_empty() => Some(job),
+            _ if self.jobs.is_empty() => Some(job),
             // The compaction needs these.
             ApplyJob::Control(ControlJob::Committed(_) | ControlJob::IntervalPassed) => Some(job),
             ApplyJob::Control(ControlJob::Stop) => {
                 // The next start finds the entries in the log.
-                self.0.clear();
+                self.jobs.clear();
                 Some(job)
             }
             _ => {
-                self.0.push_back(job);
+                self.jobs.push_back(job);
                 None
             }
         }
@@ -45,16 +58,16 @@ impl DeferredJobs {
 
     /// Returns whether no job waits.
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.jobs.is_empty()
     }
 
     /// Returns whether [`DeferredJobs::take_due`] has jobs.
     pub fn is_due(&self, store: &Store) -> bool {
-        !self.0.is_empty() && !store.is_maintenance_overdue()
+        !self.jobs.is_empty() && !self.must_wait(store)
     }
 
     /// Returns the jobs that need not wait any longer. They precede all that are still queued.
     pub fn take_due(&mut self, store: &Store) -> VecDeque<ApplyJob> {
-        if self.is_due(store) { std::mem::take(&mut self.0) } else { VecDeque::new() }
+        if self.is_due(store) { std::mem::take(&mut self.jobs) } else { VecDeque::new() }
     }
 }

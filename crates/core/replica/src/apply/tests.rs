@@ -174,8 +174,9 @@ fn only_missed_entries_wait_for_an_overdue_compaction() {
     let mut applier = new_applier();
     let entries = [5, 6].map(|index| Entry { index: Index(index), ..Entry::default() });
     let batch = EntryBatch::new(entries.into(), Index(5));
-    let waits =
-        |store: &Store| Vec::from_iter(batch.iter().map(|next| DeferredJobs::must_defer(next, store)));
+    let waits = |store: &Store| {
+        Vec::from_iter(batch.iter().map(|next| DeferredJobs::default().must_defer(next, store)))
+    };
     put_and_compact(&mut applier);
     assert_eq!(waits(applier.store()), [false, false]);
     put_and_compact(&mut applier);

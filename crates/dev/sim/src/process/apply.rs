@@ -3,9 +3,7 @@
 use mvcc::watch::StreamId;
 use node::Input;
 use raft::Index;
-use replica::{
-    ApplyJob, ApplyResponse, ApplyResult, ControlJob, DeferredJobs, EntryBatch, FileJob, LeaseUpdate,
-};
+use replica::{ApplyJob, ApplyResponse, ApplyResult, ControlJob, EntryBatch, FileJob, LeaseUpdate};
 use store::Response;
 
 use super::{ActionResult, Env, Halt, Outgoing, Process, Reply, exit_with_context};
@@ -101,7 +99,7 @@ impl Process {
     fn apply_entries(&mut self, batch: &EntryBatch, env: &mut Env<'_>) -> Result<(), Halt> {
         let term = self.node().raft().soft_state().term;
         for (position, next) in batch.iter().enumerate() {
-            if DeferredJobs::must_defer(next, self.applier.store()) {
+            if self.compactor.deferred.must_defer(next, self.applier.store()) {
                 self.compactor.deferred.defer(batch, position);
                 self.compactor.deferrals += 1;
                 break;

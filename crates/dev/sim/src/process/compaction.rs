@@ -108,6 +108,7 @@ impl Process {
 
         let compactor = &mut self.compactor;
         let store = self.applier.store();
+        compactor.deferred.record_step(progress);
         if !compactor.deferred.is_empty() {
             compactor.pace.hurry(compactor.clock);
         }

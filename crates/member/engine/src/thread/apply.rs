@@ -219,7 +219,7 @@ impl Apply {
         // The end of an entry is the start of the next one, so that the clock is read once per entry.
         let mut now = Instant::now();
         for (position, next) in batch.iter().enumerate() {
-            if DeferredJobs::must_defer(next, self.applier.store()) {
+            if self.state.deferred.must_defer(next, self.applier.store()) {
                 self.state.deferred.defer(batch, position);
                 break;
             }
@@ -312,6 +312,7 @@ impl Apply {
         self.state.compaction_log.after_step(&store);
         let records = self.applier.store().maintenance_step_records();
         self.pace.record_step(progress, records, start.duration_since(self.epoch), self.epoch.elapsed());
+        self.state.deferred.record_step(progress);
         if !self.state.deferred.is_empty() {
             self.pace.hurry(self.epoch.elapsed());
         }
