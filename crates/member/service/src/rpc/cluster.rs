@@ -26,6 +26,14 @@ const LEADER_RETRY: Duration = Duration::from_millis(50);
 /// Time in which a learner must complete a linearizable read, if a follower promotes it.
 const LEARNER_READ_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Returns the members after all entries that are known to be committed. The leader holds a change until it has applied
+/// the previous one, so a check of older members could permit the loss of the quorum.
+async fn committed_members(member: &Member) -> Result<Members, Status> {
+    let applied = member.applied().wait_for_index(member.leadership().commit_index());
+    tokio::time::timeout(member.request_timeout(), applied).await.map_err(|_| status::TIMEOUT)?;
+    Ok(Members::clone(&member.store().members()))
+}
+
 /// Cluster/MemberAdd.
 pub async fn add(call: Call, request: pb::MemberAddRequest) -> Result<pb::MemberAddResponse, Status> {
     let mut urls = normalized_urls(&request.peer_ur_ls).ok_or(status::MEMBER_BAD_URLS)?;
@@ -33,7 +41,7 @@ pub async fn add(call: Call, request: pb::MemberAddRequest) -> Result<pb::Member
     call.require_admin().await?;
     let member = &call.member;
     if member.config().strict_reconfig_check {
-        let members = member.store().members();
+        let members = committed_members(member).await?;
         if !request.is_learner && !may_add_voter(&members) {
             log::warning!(
                 "rejecting member add request; not enough healthy members",
@@ -72,7 +80,7 @@ pub async fn remove(
 ) -> Result<pb::MemberRemoveResponse, Status> {
     call.require_admin().await?;
     let member = &call.member;
-    let members = member.store().members();
+    let members = committed_members(member).await?;
     let is_voter = members.list.get(&request.id).is_none_or(|m| !m.is_learner);
     if member.config().strict_reconfig_check && is_voter {
         if !may_remove_voter(&members, request.id) {
