@@ -44,6 +44,8 @@ impl DeferredJobs {
             _ if self.jobs.is_empty() => Some(job),
             // The compaction needs these.
             ApplyJob::Control(ControlJob::Committed(_) | ControlJob::IntervalPassed) => Some(job),
+            // Its caller would take a defragmentation that has not begun for a finished one.
+            ApplyJob::Control(ControlJob::Defragment) => Some(job),
             ApplyJob::Control(ControlJob::Stop) => {
                 // The next start finds the entries in the log.
                 self.jobs.clear();
