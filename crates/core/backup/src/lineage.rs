@@ -122,8 +122,8 @@ fn competes(other: Candidate<'_>, chosen: Candidate<'_>, member: &History<'_>) -
     let has_lived_longer = other_span.last.time_ms > span.last.time_ms;
     // The history may have forked after the member's last entry.
     let is_also_newer = member.relation(other) == Relation::Newer;
-    // Without proof, the member's data is replaced only if nothing else fits.
-    let is_guess = found == Match::Plausible && member.relation(chosen) == Relation::Newer;
+    // Without proof, a span replaces the member's data or fills its gaps only if nothing else fits.
+    let is_guess = found == Match::Plausible;
     has_lived_longer || is_also_newer || (is_guess && other_match != Match::Foreign)
 }
 
