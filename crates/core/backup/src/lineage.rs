@@ -164,6 +164,11 @@ impl History<'_> {
     }
 
     fn compare(&self, archive: Archive<'_>, span: &Span) -> Result<Match, Error> {
+        // Within one history, an earlier entry cannot have a later term.
+        if span.last.index <= self.commit.min(self.index) && span.last.term > self.term {
+            return Ok(Match::Foreign);
+        }
+
         let is_same = match self.has_entries_of(archive, span) {
             // A later base can make the span usable without that object.
             Err(error) if error.is_of_one_object() => None,
