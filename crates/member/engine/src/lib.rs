@@ -33,5 +33,5 @@ mod waiters;
 pub use feature::Feature;
 pub use handle::{AuthInfo, Engine, Field, Hooks, Span, movable};
 pub use host::Host;
-pub use life::{Life, Services};
+pub use life::{Life, Services, Standby};
 pub use waiters::current_event_loop;

@@ -420,6 +420,25 @@ impl Life {
     }
 }
 
+/// Answers probes on the metrics ports of a stopped member, until it is dropped. Clients and peers find closed ports.
+pub struct Standby {
+    _probes: Probes,
+    _listeners: Listeners,
+}
+
+impl Standby {
+    /// Reports the member as alive, and as not ready for `reason`. Must be called inside a runtime.
+    pub fn start(mut config: Settings, reason: &str) -> Result<Standby, StartError> {
+        resources::resolve(&mut config);
+        listeners::generate_certificates(&mut config)?;
+        let (client_limits, _) = limits(&config, resources::connection_limits()?);
+        let listeners = Listeners::bind_metrics(&config)?;
+        let probes = Probes::start(&listeners, client_limits)?;
+        probes.set_reason(reason);
+        Ok(Standby { _probes: probes, _listeners: listeners })
+    }
+}
+
 /// Returns when a removed member has nothing more to tell its peers and clients.
 async fn pause_after_removal(engine: &Engine) {
     let is_follower = engine.leadership().has_leader() && !engine.leadership().is_leader();

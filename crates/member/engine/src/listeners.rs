@@ -83,6 +83,15 @@ impl Listeners {
             metrics: bind(&config.listen_metrics_urls, Role::Metrics)?,
         })
     }
+
+    /// Like [`Listeners::bind`], for `--listen-metrics-urls` alone.
+    pub(crate) fn bind_metrics(config: &Config) -> Result<Listeners, StartError> {
+        let urls = &config.listen_metrics_urls;
+        let is_secured = urls.iter().any(|url| url.scheme.is_secure());
+        let acceptor = is_secured.then(|| acceptor(config, Role::Metrics)).transpose()?;
+        let metrics = bind_all(urls, config.socket_reuse_port, acceptor.as_ref(), Role::Metrics)?;
+        Ok(Listeners { clients: Vec::new(), http: Vec::new(), peers: Vec::new(), metrics })
+    }
 }
 
 fn acceptor(config: &Config, role: Role) -> Result<Arc<Acceptor>, ClientTlsError> {

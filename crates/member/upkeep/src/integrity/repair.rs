@@ -1,7 +1,7 @@
 //! Fetches the database of a quorum while this member is stopped. [`Recovery`] decides, and [`Repair`] changes the
 //! files.
 //!
-//! The listeners are closed, so clients and Raft see a member that is down. Disk access blocks the thread of the
+//! Only the metrics ports are open, so clients and Raft see a member that is down. Disk access blocks the thread of the
 //! member, which has no other work.
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -12,7 +12,7 @@ use engine::copy::{CopyWriter, STALL_TIMEOUT};
 use engine::end::Fatal;
 use engine::peer::client::{self, Dialer};
 use engine::peer::identity::Identity;
-use engine::{listeners, resources};
+use engine::{Standby, listeners, resources};
 use logging as log;
 use raft::{Index, MemberId};
 use rand::seq::IndexedRandom as _;
@@ -94,9 +94,15 @@ impl Repairer {
 
     /// Runs the planned repair, if any. Returns when the member should start, on a copy or on its old file.
     pub async fn run(&mut self, config: &Settings) -> Result<(), StartError> {
-        if self.step != RecoveryStep::Start {
-            log::warning!("repairing the database with a copy from a quorum", "reason" = &self.damage);
+        if self.step == RecoveryStep::Start {
+            return Ok(());
         }
+        log::warning!("repairing the database with a copy from a quorum", "reason" = &self.damage);
+        // A failing liveness probe would end a long repair. The next start reports a port that cannot be used.
+        let _standby = match config.listen_metrics_urls.is_empty() {
+            true => None,
+            false => Standby::start(config.clone(), "this member is repairing its database").ok(),
+        };
         while let RecoveryStep::Repair(at_ms) = self.step {
             tokio::time::sleep(Duration::from_millis(at_ms.saturating_sub(self.now_ms()))).await;
             let (obstacle, error) = replace_database(config.clone()).await.err().unzip();
