@@ -99,6 +99,22 @@ pub fn bare_mount_point(root: &Path) -> io::Result<Option<PathBuf>> {
     Ok((is_empty && !is_mounted).then_some(ancestor))
 }
 
+/// Returns a mount point of `/etc/fstab` that should contain `root`, but has nothing mounted on it.
+pub fn missing_mount(root: &Path) -> Option<PathBuf> {
+    let fstab = fs::read("/etc/fstab").ok()?;
+    let dir = root.ancestors().find_map(|dir| dir.canonicalize().ok())?;
+    find_missing_mount(&String::from_utf8_lossy(&fstab), &dir, &mount_point(&dir)?)
+}
+
+/// Returns an entry of `fstab` that contains `dir`, and lies below the mount point that has `dir` now.
+fn find_missing_mount(fstab: &str, dir: &Path, mounted: &Path) -> Option<PathBuf> {
+    let entries = fstab.lines().filter(|line| !line.trim_start().starts_with('#'));
+    entries
+        .filter_map(|line| line.split_whitespace().nth(1))
+        .map(|point| PathBuf::from(point.replace("\\040", " ")))
+        .find(|point| dir.starts_with(point) && !mounted.starts_with(point))
+}
+
 pub fn delete(path: &Path) -> io::Result<()> {
     if_found(fs::remove_file(path)).map(drop)
 }
@@ -113,6 +129,16 @@ fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn share_in_fstab_must_be_mounted() {
+        let fstab = "/dev/sda1 / ext4 rw\n#nas:/old /srv nfs rw\nnas:/etcd\t/mnt/backup nfs nofail\n";
+        let find = |dir: &str, mounted: &str| find_missing_mount(fstab, Path::new(dir), Path::new(mounted));
+        assert_eq!(find("/mnt/backup", "/"), Some(PathBuf::from("/mnt/backup")));
+        assert_eq!(find("/mnt/backup/etcd", "/"), Some(PathBuf::from("/mnt/backup")));
+        assert_eq!(find("/mnt/backup/etcd", "/mnt/backup"), None);
+        assert_eq!(find("/srv/etcd", "/"), None);
+    }
 
     #[test]
     fn missing_directory_below_an_empty_one_may_be_unmounted() {

@@ -86,9 +86,12 @@ impl Remote {
         self.run(self.access(root.clone(), |root| Ok(directory::mount_point(root))))
     }
 
-    /// Fails if a directory is missing below what looks like a mount point without its file system.
+    /// Fails if a directory seems to belong to a file system that is not mounted.
     pub fn check_mounted(&self) -> Result<(), Error> {
         let Place::Directory(root) = &self.place else { return Ok(()) };
+        if let Some(point) = self.run(self.access(root.clone(), |root| Ok(directory::missing_mount(root))))? {
+            return Err(Error::Failed(format!("{} is in /etc/fstab, but is not mounted", point.display())));
+        }
         let Some(bare) = self.run(self.access(root.clone(), directory::bare_mount_point))? else {
             return Ok(());
         };
