@@ -352,9 +352,9 @@ async fn probe<F: Future<Output = Result<(), Error>>>(request: impl Fn() -> F) -
 pub async fn read(client: &Client) -> Result<(), Error> {
     match client.range(client::range::key("health")).await {
         // These errors also prove that a quorum has responded.
-        Err(error) if matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::Unauthenticated) => {
-            Ok(())
-        }
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(()),
+        // Other errors of the kind `Unauthenticated` can come from the login, before any read.
+        Err(Error::Server(status)) if status.message() == "etcdserver: user name is empty" => Ok(()),
         result => result.map(drop),
     }
 }
