@@ -113,7 +113,9 @@ impl From<client::Error> for Problem {
     fn from(error: client::Error) -> Problem {
         let reason = reason(&error);
         let advice = "The member at `--endpoints` may be down, or have no leader. The overview shows which.";
-        Problem::known(&reason).unwrap_or_else(|| match is_unavailable(&error) {
+        // A socket or a certificate file can also fail with "permission denied".
+        let is_local = matches!(error.kind(), client::ErrorKind::Unreachable | client::ErrorKind::Tls);
+        Problem::known(&reason).filter(|_| !is_local).unwrap_or_else(|| match is_unavailable(&error) {
             true => Problem::new(
                 StatusCode::GATEWAY_TIMEOUT,
                 format!("The cluster does not respond: {reason}."),
@@ -142,7 +144,12 @@ impl From<revert::Error> for Problem {
 
 impl From<mvcc::Error> for Problem {
     fn from(error: mvcc::Error) -> Problem {
-        Problem::known(&error.to_string()).unwrap_or_else(|| Problem::damaged(error))
+        let known = match error {
+            mvcc::Error::Compacted => Problem::known("has been compacted"),
+            mvcc::Error::FutureRevision => Problem::known("future revision"),
+            mvcc::Error::TooLong | mvcc::Error::Damaged(_) | mvcc::Error::Backend(_) => None,
+        };
+        known.unwrap_or_else(|| Problem::damaged(error))
     }
 }
 

@@ -28,7 +28,11 @@ pub enum Error {
 impl Error {
     /// Returns whether this is an error of etcd whose text contains `part`.
     pub fn has(&self, part: &str) -> bool {
-        !matches!(self, Error::Failed(_)) && self.to_string().contains(part)
+        matches!(self, Error::Cluster(error) if error.to_string().contains(part))
+    }
+
+    fn has_kind(&self, kind: client::ErrorKind) -> bool {
+        matches!(self, Error::Cluster(error) if error.kind() == kind)
     }
 
     /// Returns whether the quota of the database or of a prefix has no room for the keys.
@@ -42,12 +46,18 @@ impl Error {
 
     /// Returns whether the revision is too old.
     pub fn is_compacted(&self) -> bool {
-        self.has("has been compacted")
+        matches!(self, Error::File(mvcc::Error::Compacted)) || self.has_kind(client::ErrorKind::Compacted)
+    }
+
+    /// Returns whether the revision does not exist yet.
+    pub fn is_future_revision(&self) -> bool {
+        matches!(self, Error::File(mvcc::Error::FutureRevision))
+            || self.has_kind(client::ErrorKind::FutureRevision)
     }
 
     /// Returns whether the user lacks a permission.
     pub fn is_denied(&self) -> bool {
-        self.has("permission denied")
+        self.has_kind(client::ErrorKind::PermissionDenied)
     }
 
     /// Returns whether the same request may succeed later. A write may have taken effect nevertheless.

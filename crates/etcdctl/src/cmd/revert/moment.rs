@@ -78,7 +78,7 @@ async fn at(
             return Ok((Moment { name, revision, timeline: 0 }, state.at(revision)));
         }
         Err(error) if error.is_compacted() => "has been compacted",
-        Err(error) if error.has("future revision") => "is a future revision",
+        Err(error) if error.is_future_revision() => "is a future revision",
         Err(error) => return Err(explain(error)),
     };
     let (oldest, latest) = (state.oldest_revision(key).await?, state.latest_revision(key).await?);
