@@ -27,7 +27,7 @@ mod running;
 
 pub use builder::Builder;
 pub use client::{self, Client};
-pub use error::Error;
+pub use error::{Error, ErrorKind};
 pub use member::{End, Fatal};
 pub use proto;
 pub use running::Member;
