@@ -189,6 +189,23 @@ fn watch_revisions(endpoint: &str, count: usize) -> Vec<i64> {
 }
 
 #[test]
+fn removed_follower_swallows_no_writes_and_exits() {
+    let mut cluster = Cluster::start_balsa(3, &[]);
+    let (leader, follower) = (cluster.leader(), cluster.follower());
+    let id = cluster.member_id(follower);
+    eventually("the members have been connected for long enough", || {
+        cluster.ctl_of(&[leader], &["member", "remove", &id]);
+        !cluster.ctl(leader, &["member", "list"]).contains(&id)
+    });
+    cluster.wait_log(follower, "removed from the cluster");
+    for key in ["a", "b", "c", "d", "e", "f"] {
+        cluster.ctl_of(&[follower, leader], &["put", key, "1"]);
+        assert_eq!(cluster.ctl(leader, &["get", "--print-value-only", key]).trim(), "1");
+    }
+    assert_eq!(cluster.wait_exit(follower), Some(0));
+}
+
+#[test]
 fn member_removed_while_stopped_exits_on_restart() {
     let mut cluster = Cluster::start_balsa(3, &[]);
     cluster.ctl(0, &["put", "a", "1"]);
