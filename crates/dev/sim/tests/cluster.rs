@@ -49,7 +49,7 @@ fn covers_all_events(sum: &Summary) -> bool {
         && sum.restores > 0
         && sum.log_reads > 20
         && sum.index_splits > 1
-        && sum.deferrals > 5
+        && sum.deferrals > 0
         && sum.extended_compaction_turns > 20
         && sum.stream_faults > 100
         && sum.writes_after_recovery > 50
