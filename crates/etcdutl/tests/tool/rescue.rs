@@ -336,7 +336,10 @@ fn rebuilt_machines_get_the_data_of_the_backup() {
         site.cluster.members.iter_mut().for_each(cluster::Member::kill);
         if all.len() > 1 {
             // The file of a first member lists only that one.
-            let (tool, file) = commands[0].split_once('=').unwrap();
+            let (tool, rest) = commands[0].split_once('=').unwrap();
+            let (file, token) = rest.split_once(' ').unwrap();
+            assert!(token.starts_with("--initial-cluster-token=restored-after-timeline-"), "{token}");
+            assert!(commands.iter().all(|command| command.ends_with(token)), "{commands:?}");
             let outdated = format!("grep -v '^initial-cluster:' {file} > first.yml && {tool}=first.yml");
             assert!(site.sh(&outdated).unwrap_err().contains(&site.cluster.initial()));
         }
