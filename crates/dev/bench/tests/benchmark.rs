@@ -16,6 +16,10 @@ use proto::etcdserverpb::{
 
 const BENCHMARK: &str = env!("CARGO_BIN_EXE_benchmark");
 
+fn client_options(endpoint: String) -> client::Options {
+    client::Options { dial_timeout: cluster::WAIT_MAX, ..client::Options::new([endpoint]) }
+}
+
 fn start(members: usize, flags: &[String]) -> (tempfile::TempDir, Cluster) {
     let dir = tempfile::tempdir().unwrap();
     let setup = Setup::new(&reference::balsa(Path::new(BENCHMARK)), members, dir.path());
@@ -271,7 +275,7 @@ fn loads_run_over_tls_with_a_client_certificate() {
 fn users_are_authenticated() {
     let (_dir, cluster) = start(1, &[]);
     tokio::runtime::Runtime::new().unwrap().block_on(async {
-        let client = client::Client::connect(client::Options::new([cluster.endpoints()])).await.unwrap();
+        let client = client::Client::connect(client_options(cluster.endpoints())).await.unwrap();
         let (name, password) = ("root".to_owned(), "secret".to_owned());
         client.user_add(AuthUserAddRequest { name, password, ..Default::default() }).await.unwrap();
         client.role_add(AuthRoleAddRequest { name: "root".to_owned() }).await.unwrap();
@@ -297,7 +301,7 @@ fn output_that_cannot_be_written_is_a_failure() {
 /// Returns the number of keys at a revision, or `None` if the revision is compacted.
 fn count_keys(cluster: &Cluster, revision: i64) -> Option<i64> {
     tokio::runtime::Runtime::new().unwrap().block_on(async {
-        let options = client::Options::new([cluster.members[0].endpoint()]);
+        let options = client_options(cluster.members[0].endpoint());
         let all = RangeRequest { key: "\0".into(), range_end: "\0".into(), revision, ..Default::default() };
         client::Client::connect(options).await.unwrap().range(all).await.ok().map(|range| range.count)
     })
@@ -307,7 +311,7 @@ fn count_keys(cluster: &Cluster, revision: i64) -> Option<i64> {
 fn kubernetes_keeps_other_keys_and_compacts_only_on_request() {
     let (_dir, cluster) = start(3, &[]);
     tokio::runtime::Runtime::new().unwrap().block_on(async {
-        let options = client::Options::new([cluster.members[0].endpoint()]);
+        let options = client_options(cluster.members[0].endpoint());
         let put = PutRequest { key: "/benchmark/other".into(), ..Default::default() };
         client::Client::connect(options).await.unwrap().put(put).await.unwrap();
     });

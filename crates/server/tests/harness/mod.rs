@@ -31,6 +31,11 @@ pub fn or_fail<T>(result: Result<T, String>) -> T {
     result.unwrap_or_else(|error| panic!("{error}"))
 }
 
+/// Returns the options of a client whose calls must succeed. By default, each call would end after two seconds.
+pub fn client_options(endpoint: &str) -> client::Options {
+    client::Options { dial_timeout: WAIT_MAX, ..client::Options::new([endpoint]) }
+}
+
 /// Returns the runtime for clients whose server is killed.
 ///
 /// It has one thread. With more, hyper can queue a request while another thread ends the task of its connection. That

@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use crate::harness::server::Server;
-use crate::harness::{Member, Ports, balsa, etcdctl, go_etcd, run};
+use crate::harness::{Member, Ports, balsa, client_options, etcdctl, go_etcd, run};
 use aws_lc_rs::encoding::{AsDer, Pkcs8V1Der, PublicKeyX509Der};
 use aws_lc_rs::rsa::KeySize;
 use aws_lc_rs::signature::{KeyPair, RsaKeyPair};
@@ -50,14 +50,14 @@ fn enable_auth(member: &Member) {
 }
 
 async fn fetch_token(member: &Member, name: &str, password: &str) -> Result<String, Error> {
-    let client = Client::connect(Options::new([member.ports.endpoint()])).await.expect("a client");
+    let client = Client::connect(client_options(&member.ports.endpoint())).await.expect("a client");
     let request = pb::AuthenticateRequest { name: name.into(), password: password.into() };
     client.fetch_token(request).await.map(|response| response.token)
 }
 
 /// Returns the results of a put, a get, and a get without permission with this token.
 async fn use_token(member: &Member, token: &str) -> [String; 3] {
-    let options = Options { token: Some(token.into()), ..Options::new([member.ports.endpoint()]) };
+    let options = Options { token: Some(token.into()), ..client_options(&member.ports.endpoint()) };
     let client = Client::connect(options).await.expect("a client");
     let put = pb::PutRequest { key: "k".into(), value: "v".into(), ..Default::default() };
     let get = |key: &'static str| pb::RangeRequest { key: key.into(), ..Default::default() };

@@ -2,7 +2,7 @@
 //! with the auth error.
 
 use crate::harness::grpc::{CallStatus, Connection, ResponseStream};
-use crate::harness::{Member, Ports, balsa};
+use crate::harness::{Member, Ports, balsa, client_options};
 use client::{Client, Options};
 use proto::authpb::Permission;
 use proto::etcdserverpb as pb;
@@ -34,13 +34,14 @@ impl Cluster {
         let dir = tempfile::tempdir().expect("a directory");
         let member = Member::start(&balsa(), &dir.path().join("d"), Ports::free(), flags);
         let endpoint = member.ports.endpoint();
-        let root = Client::connect(Options::new([&endpoint])).await.expect("a client");
+        let root = Client::connect(client_options(&endpoint)).await.expect("a client");
         let connection = Connection::open(member.ports.client).await;
         let mut cluster = Cluster { member, root, connection, _dir: dir };
         cluster.ensure_users_and_roles().await;
         cluster.root.auth_enable(pb::AuthEnableRequest {}).await.expect("auth is on");
         let user = Some(("root".into(), "p".into()));
-        cluster.root = Client::connect(Options { user, ..Options::new([endpoint]) }).await.expect("a client");
+        cluster.root =
+            Client::connect(Options { user, ..client_options(&endpoint) }).await.expect("a client");
         cluster
     }
 
@@ -291,10 +292,10 @@ async fn pending_locks_and_campaigns_continue_after_auth_changes_if_still_permit
 #[tokio::test]
 async fn many_logins_of_one_client_do_not_delay_those_of_another() {
     const COUNT: usize = 60;
-    // The request timeout follows the election timeout, and would end all waiting logins at once. Hashes have a low
-    // priority, so on a busy machine they outlast even calm timers.
-    let cluster = Cluster::start(&["--unsafe-no-fsync", "--bcrypt-cost=8", "--election-timeout=50000"]).await;
-    let other = Client::connect(Options::new([cluster.member.ports.endpoint()])).await.expect("a client");
+    // The request timeout follows the election timeout, and would end all waiting logins at once.
+    let cluster =
+        Cluster::start(&["--unsafe-no-fsync", "--bcrypt-cost=8", cluster::timers::CALM_ELECTION]).await;
+    let other = Client::connect(client_options(&cluster.member.ports.endpoint())).await.expect("a client");
     let request = || pb::AuthenticateRequest { name: "u".into(), password: "p".into() };
     let mut logins = tokio::task::JoinSet::new();
     for _ in 0..COUNT {
@@ -320,7 +321,7 @@ async fn password_hash_with_an_extreme_cost_does_not_block_logins() {
     let request =
         pb::AuthUserChangePasswordRequest { name: "u".into(), hashed_password, ..Default::default() };
     cluster.root.user_change_password(request).await.expect("changed");
-    let client = Client::connect(Options::new([cluster.member.ports.endpoint()])).await.expect("a client");
+    let client = Client::connect(client_options(&cluster.member.ports.endpoint())).await.expect("a client");
     let log_in =
         |name: &str| client.fetch_token(pb::AuthenticateRequest { name: name.into(), password: "p".into() });
     for _ in 0..4 {

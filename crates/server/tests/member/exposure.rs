@@ -4,8 +4,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use crate::harness::server::Server;
-use crate::harness::{http_get, run};
-use client::{Client, Options};
+use crate::harness::{client_options, http_get, run};
+use client::Client;
 use proto::etcdserverpb::AuthenticateRequest;
 
 /// Contained in each password of these tests.
@@ -36,7 +36,7 @@ async fn secrets_are_not_in_log_and_pages_and_passwords_in_no_file() {
     server.ctl_ok(&[&format!("--user=root:new-{SECRET}"), "get", "k"]);
     let refused = server.ctl(&[&format!("--user=root:wrong-{SECRET}"), "get", "k"], "");
     assert_ne!(refused.code, Some(0));
-    let client = Client::connect(Options::new([server.ports.endpoint()])).await.expect("a client");
+    let client = Client::connect(client_options(&server.ports.endpoint())).await.expect("a client");
     let login = AuthenticateRequest { name: "root".into(), password: format!("new-{SECRET}") };
     let token = client.fetch_token(login).await.expect("a token").token;
     let mut public_text = server.log();
