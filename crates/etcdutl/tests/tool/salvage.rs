@@ -284,6 +284,44 @@ fn lost_users_never_turn_authentication_off() {
 }
 
 #[test]
+fn root_from_before_a_restore_is_no_trace_of_later_writes() {
+    let root = tempfile::tempdir().unwrap();
+    let [before, after] = ["before", "after"].map(|name| root.path().join(name));
+    let fill = |dir: &Path, count: usize| {
+        let (_member, port) = cluster::start_single(&balsa(), dir, &[]).unwrap();
+        write(port, count, &mut BTreeMap::new(), &mut StdRng::seed_from_u64(1));
+        call(port, "maintenance/defragment", json!({}));
+        let status = call(port, "maintenance/status", json!({}));
+        status["raftIndex"].as_str().unwrap().parse::<u64>().unwrap()
+    };
+    let old_index = fill(&before, 60);
+    let mut restore = process::command(env!("CARGO_BIN_EXE_etcdutl"));
+    restore.args(["snapshot", "restore", "--skip-hash-check"]).arg(before.join(DB));
+    assert!(process::output(restore.arg("--data-dir").arg(&after), "").unwrap().status.success());
+    let index = fill(&after, 2);
+
+    // Free pages keep the nodes of the old cluster until they are reused.
+    let used = |dir: &Path| {
+        let mut bytes = std::fs::read(dir.join(DB)).unwrap();
+        bytes.truncate(1 << 20);
+        bytes
+    };
+    let mut db = used(&after);
+    for page in used(&before).chunks_exact(4096).skip(2) {
+        db.extend((db.len() as u64 / 4096).to_le_bytes());
+        db.extend(&page[8..]);
+    }
+    for lost_meta_bytes in [0, 8192] {
+        db[..lost_meta_bytes].fill(0);
+        std::fs::write(after.join(DB), &db).unwrap();
+        let evidence = Evidence::read(Input::of_dir(Arc::new(disk::OsDisk), &after)).unwrap();
+        // The member may have set the cluster's version after the last write.
+        assert!((index..=index + 1).contains(&evidence.end().index), "{}, old: {old_index}", evidence.end());
+        assert!(evidence.survivor().is_ok());
+    }
+}
+
+#[test]
 #[ignore = "external: user namespaces"]
 fn snapshot_counts_only_if_the_log_leads_to_it() {
     let script = r#"```sh

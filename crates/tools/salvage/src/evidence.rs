@@ -187,7 +187,8 @@ impl Evidence {
             let roots =
                 file.scan(&mut |record| self.revision = self.revision.max(traces.add(&record)), &advance);
             traces.add_deletions(&self.log);
-            trees.extend(roots.into_iter().map(|id| Tree::new(&file, file.root(id), false)));
+            let found = roots.into_iter().map(|id| Tree::new(&file, file.root(id), false));
+            trees.extend(found.filter(|tree| !self.is_from_before_restore(tree, newest.as_ref())));
             trees.retain(|tree| {
                 newest
                     .as_ref()
@@ -207,6 +208,23 @@ impl Evidence {
         self.trees.append(&mut trees);
         self.files.push(file);
         Ok(())
+    }
+
+    /// Returns whether a tree on a free page counts the entries of an earlier cluster. If it has later writes after all,
+    /// their records still reveal them.
+    fn is_from_before_restore(&self, tree: &Tree, newest: Option<&Tree>) -> bool {
+        if self.log.is_restored && newest.is_some_and(|newest| tree.index > newest.index) {
+            return true;
+        }
+        let (last_index, last_term) = self.log.last();
+        if tree.index <= last_index.0 {
+            return self.log.is_restored && self.log.contradicts(tree.index, tree.term);
+        }
+        let members = members_of(tree);
+        let lacks_member =
+            !members.list.is_empty() && self.log.ids.is_some_and(|(id, _)| !members.is_known_id(id.0));
+        let may_continue_log = self.log.has_damaged_end && tree.term >= last_term.0;
+        lacks_member || self.log.is_restored && !may_continue_log
     }
 
     /// Returns the last entry of which there is a trace.

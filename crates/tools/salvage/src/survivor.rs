@@ -65,8 +65,8 @@ impl Evidence {
     /// Writes the database with all entries applied to `out`, and returns its revision.
     pub fn apply_tail(&self, out: &Path) -> Result<i64> {
         let mut starts = self.starts();
-        // The member would start with its newest tree.
-        starts.sort_by_key(|tree| std::cmp::Reverse(tree.map(|tree| tree.index)));
+        // The member would start with the newest tree that a meta page names.
+        starts.sort_by_key(|tree| std::cmp::Reverse(tree.map(|tree| (tree.root.is_stored, tree.index))));
         for tree in starts {
             // A power cut can leave single entries after a gap. They were never acknowledged.
             if let Some(replayed) = replay::run(self, tree, out)?
