@@ -99,20 +99,39 @@ pub fn bare_mount_point(root: &Path) -> io::Result<Option<PathBuf>> {
     Ok((is_empty && !is_mounted).then_some(ancestor))
 }
 
-/// Returns a mount point of `/etc/fstab` that should contain `root`, but has nothing mounted on it.
+/// Returns a mount point of `/etc/fstab` or systemd that should contain `root`, but has nothing mounted on it.
 pub fn missing_mount(root: &Path) -> Option<PathBuf> {
-    let fstab = fs::read("/etc/fstab").ok()?;
+    let mut points = points_of_fstab(&read_text(Path::new("/etc/fstab")));
+    for entry in fs::read_dir("/etc/systemd/system").into_iter().flatten().flatten() {
+        if entry.path().extension().is_some_and(|extension| extension == "mount") {
+            points.extend(point_of_unit(&read_text(&entry.path())));
+        }
+    }
     let dir = root.ancestors().find_map(|dir| dir.canonicalize().ok())?;
-    find_missing_mount(&String::from_utf8_lossy(&fstab), &dir, &mount_point(&dir)?)
+    find_missing_mount(points, &dir, &mount_point(&dir)?)
 }
 
-/// Returns an entry of `fstab` that contains `dir`, and lies below the mount point that has `dir` now.
-fn find_missing_mount(fstab: &str, dir: &Path, mounted: &Path) -> Option<PathBuf> {
+/// A file that cannot be read counts as empty.
+fn read_text(path: &Path) -> String {
+    String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned()
+}
+
+fn points_of_fstab(fstab: &str) -> Vec<PathBuf> {
     let entries = fstab.lines().filter(|line| !line.trim_start().starts_with('#'));
     entries
         .filter_map(|line| line.split_whitespace().nth(1))
         .map(|point| PathBuf::from(point.replace("\\040", " ")))
-        .find(|point| dir.starts_with(point) && !mounted.starts_with(point))
+        .collect()
+}
+
+fn point_of_unit(unit: &str) -> Option<PathBuf> {
+    let mut settings = unit.lines().filter_map(|line| line.split_once('='));
+    settings.find(|(key, _)| key.trim() == "Where").map(|(_, point)| PathBuf::from(point.trim()))
+}
+
+/// Returns one of `points` that contains `dir`, and lies below the mount point that has `dir` now.
+fn find_missing_mount(points: Vec<PathBuf>, dir: &Path, mounted: &Path) -> Option<PathBuf> {
+    points.into_iter().find(|point| dir.starts_with(point) && !mounted.starts_with(point))
 }
 
 pub fn delete(path: &Path) -> io::Result<()> {
@@ -133,7 +152,9 @@ mod tests {
     #[test]
     fn share_in_fstab_must_be_mounted() {
         let fstab = "/dev/sda1 / ext4 rw\n#nas:/old /srv nfs rw\nnas:/etcd\t/mnt/backup nfs nofail\n";
-        let find = |dir: &str, mounted: &str| find_missing_mount(fstab, Path::new(dir), Path::new(mounted));
+        let find = |dir: &str, mounted: &str| {
+            find_missing_mount(points_of_fstab(fstab), Path::new(dir), Path::new(mounted))
+        };
         assert_eq!(find("/mnt/backup", "/"), Some(PathBuf::from("/mnt/backup")));
         assert_eq!(find("/mnt/backup/etcd", "/"), Some(PathBuf::from("/mnt/backup")));
         assert_eq!(find("/mnt/backup/etcd", "/mnt/backup"), None);
@@ -166,5 +187,11 @@ mod tests {
                 modes
             );
         }
+    }
+
+    #[test]
+    fn mount_unit_names_its_point() {
+        let unit = "[Mount]\nWhat=nas:/etcd\n#Where=/old\nWhere = /mnt/backup\n";
+        assert_eq!(point_of_unit(unit), Some(PathBuf::from("/mnt/backup")));
     }
 }

@@ -90,7 +90,10 @@ impl Remote {
     pub fn check_mounted(&self) -> Result<(), Error> {
         let Place::Directory(root) = &self.place else { return Ok(()) };
         if let Some(point) = self.run(self.access(root.clone(), |root| Ok(directory::missing_mount(root))))? {
-            return Err(Error::Failed(format!("{} is in /etc/fstab, but is not mounted", point.display())));
+            return Err(Error::Failed(format!(
+                "{} is in /etc/fstab or a mount unit, but is not mounted",
+                point.display()
+            )));
         }
         let Some(bare) = self.run(self.access(root.clone(), directory::bare_mount_point))? else {
             return Ok(());
