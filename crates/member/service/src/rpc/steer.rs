@@ -157,7 +157,14 @@ pub async fn wait_started(
         }
         _ => (time_left.unwrap_or(Duration::MAX), status::DEADLINE),
     };
-    tokio::time::timeout(time, member.leadership().wait_started()).await.map_err(|_| status)
+    let is_endless = deadline.is_none() && path_of(head) == Method::LeaseKeepAlive.info().path;
+    match tokio::time::timeout(time, member.leadership().wait_started()).await {
+        Ok(()) => Ok(()),
+        Err(_) if is_endless && is_unread_renewal_overdue(member, client, time + RENEWAL_PAUSE_MAX) => {
+            Err(status::TIMEOUT)
+        }
+        Err(_) => Err(status),
+    }
 }
 
 /// Reconsiders a call that fails its conditions. A client tries its other endpoints before it hears of a missing leader.
@@ -187,12 +194,7 @@ pub fn not_admitted(
             Err(status::CORRUPT)
         }
         (Action::Refuse, Asked::LeaderlessStream { is_watch: false }) if library == Library::Go => {
-            let is_overdue = member.repetitions.is_overdue(
-                client.remote.ip(),
-                Instant::now(),
-                UNREAD_RENEWAL_PAUSE_MAX,
-                member.request_timeout(),
-            );
+            let is_overdue = is_unread_renewal_overdue(member, client, UNREAD_RENEWAL_PAUSE_MAX);
             Err(if is_overdue { status::TIMEOUT } else { status::WRONG_DATA })
         }
         (Action::Refuse, _) => Err(status::WRONG_DATA),
@@ -208,6 +210,11 @@ pub fn not_admitted(
         }
         _ => Err(status::NO_LEADER),
     }
+}
+
+/// Returns whether renewals of a client have been coming back for too long.
+fn is_unread_renewal_overdue(member: &Member, client: &Client, pause_max: Duration) -> bool {
+    member.repetitions.is_overdue(client.remote.ip(), Instant::now(), pause_max, member.request_timeout())
 }
 
 fn kind_of(head: &Head) -> Option<Kind> {
