@@ -49,7 +49,10 @@ fn damage_only_member(site: &mut Site, best: &BestCopy) -> Result {
     let command = rescue::logged_command(site, 0, "etcdutl salvage")?;
     match best.rescue(site, &command) {
         Err(error) if error.to_string().contains("--accept-loss") => {
-            best.rescue(site, &format!("{command} --accept-loss"))?
+            // An aged cluster has a user root, and its operator knows that authentication is off.
+            let is_asked = error.to_string().contains("If it was off, add --without-auth");
+            let answer = if is_asked { "--without-auth" } else { "--accept-loss" };
+            best.rescue(site, &format!("{command} {answer}"))?
         }
         result => result?,
     };
