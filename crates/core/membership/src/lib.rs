@@ -1,0 +1,23 @@
+//! Decides how a cluster follows its `--members-file` (docs/members.md).
+//!
+//! This crate is internal to Balsa. Its API may change in any release.
+//!
+//! Each member reads a [`List`], and gives a [`Report`] to whoever asks. From these, the leader's [`Keeper`] chooses one
+//! change at a time. A removed member comes back as [`rejoin`] says. Without a quorum, [`rescue`] only makes offers.
+
+pub mod checks;
+mod list;
+pub mod rejoin;
+mod report;
+pub mod rescue;
+mod table;
+#[cfg(test)]
+mod tests;
+mod view;
+mod wait;
+
+pub use self::list::{List, Listed};
+pub use self::report::{Answer, Answers, Data, Report, Running, State};
+pub use self::table::{HOLD_MS, Keeper, Removal, Step};
+pub use self::view::View;
+pub use self::wait::{Cause, Wait};

@@ -1,0 +1,87 @@
+//! A removed member that is listed again sets its files aside, and then answers "empty". Nothing is deleted.
+
+use std::io;
+use std::path::Path;
+
+use disk::Disk;
+
+use crate::{Answers, Data, List};
+
+/// Begins the name of the directory with the old files. The old id follows.
+const KEPT: &str = "removed-";
+/// Ends that name until all files are in place.
+const UNFINISHED: &str = ".tmp";
+
+/// Decides whether the member `name` may give up the files that it had as `id` in `cluster`.
+///
+/// # Errors
+/// It must wait, for this reason.
+pub fn check(name: &str, cluster: u64, id: u64, list: &List, answers: &Answers) -> Result<(), &'static str> {
+    if !list.has(name) {
+        return Err("the members file omits it; stop it, or list it again");
+    }
+    let own_cluster = || answers.running().filter(|(_, running)| running.cluster == cluster);
+    let leader =
+        own_cluster().find(|(_, running)| running.leader == running.id && running.removed.contains(&id));
+    let Some((report, _)) = leader else {
+        return Err("no leader with a members file confirms that; start the other members");
+    };
+    if own_cluster().any(|(_, running)| running.data == Data::Disputed) {
+        return Err("the data of its cluster is disputed; run 'etcdctl diagnostic'");
+    }
+    if report.list != Some(list.to_string()) {
+        return Err("the leader reports another list; give all members the same file");
+    }
+    Ok(())
+}
+
+/// Moves the files of the stopped member `id` to `removed-ID` in `data_dir`. A log outside of `member` stays on its own
+/// file system, in a directory of the same name. Returns that name.
+///
+/// # Errors
+/// The disk has failed. [`finish`] does the rest.
+pub fn set_aside(disk: &dyn Disk, data_dir: &Path, wal_dir: &Path, id: u64) -> io::Result<String> {
+    let mut name = format!("{KEPT}{id:x}");
+    while disk.exists(&data_dir.join(&name)) {
+        name.push('+');
+    }
+    disk.rename(&data_dir.join("member"), &data_dir.join(format!("{name}{UNFINISHED}")))?;
+    finish(disk, data_dir, wal_dir)?;
+    Ok(name)
+}
+
+/// Completes an interrupted [`set_aside`], if there is one. Must precede each start.
+///
+/// # Errors
+/// The disk has failed.
+pub fn finish(disk: &dyn Disk, data_dir: &Path, wal_dir: &Path) -> io::Result<()> {
+    // With a new database, the log is a new one too.
+    if !disk.exists(data_dir) || disk.exists(&data_dir.join("member/snap/db")) {
+        return Ok(());
+    }
+    for entry in disk.list(data_dir)? {
+        let Some(name) = entry.strip_suffix(UNFINISHED).filter(|name| name.starts_with(KEPT)) else {
+            continue;
+        };
+        disk.sync_dir(data_dir)?;
+        if disk.exists(wal_dir) {
+            move_log(disk, wal_dir, &wal_dir.join(name))?;
+        }
+        // The result is a data directory, which the tools can read.
+        let kept = data_dir.join(name);
+        disk::create_dir_synced(disk, &kept, 0o700)?;
+        disk.rename(&data_dir.join(&entry), &kept.join("member"))?;
+        disk.sync_dir(&kept)?;
+        disk.sync_dir(data_dir)?;
+    }
+    Ok(())
+}
+
+fn move_log(disk: &dyn Disk, from: &Path, to: &Path) -> io::Result<()> {
+    disk::create_dir_synced(disk, to, 0o700)?;
+    for file in disk.list(from)?.iter().filter(|file| !file.starts_with(KEPT) && *file != "lost+found") {
+        disk.rename(&from.join(file), &to.join(file))?;
+    }
+    disk.sync_dir(to)?;
+    disk.sync_dir(from)
+}

@@ -1,0 +1,230 @@
+use std::path::Path;
+
+use disk::{Disk, MemDisk, Open};
+use store::Member;
+
+use super::*;
+
+fn urls(id: u64) -> Vec<String> {
+    vec![format!("http://m{id}:2380")]
+}
+
+fn list(ids: &[u64]) -> List {
+    List::parse(Vec::from_iter(ids.iter().map(|id| format!("m{id}={}", urls(*id)[0]))).join("\n").into())
+        .unwrap()
+}
+
+/// Member 1 leads the healthy `voters`. All others of `listed` are empty.
+fn view(voters: &[u64], listed: &[u64]) -> View {
+    let answer = |&id: &u64| {
+        let running = Running { cluster: 9, id, leader: 1, applied: 5000, ..Running::default() };
+        let state = if voters.contains(&id) { State::Runs(running) } else { State::Empty };
+        (
+            urls(id),
+            Answer::Report(Report { name: format!("m{id}"), list: Some(list(listed).to_string()), state }),
+        )
+    };
+    let member = |&id: &u64| Member { id, name: format!("m{id}"), peer_urls: urls(id), ..Member::default() };
+    View {
+        own: 1,
+        cluster: 9,
+        term: 2,
+        commit: 5000,
+        learners_max: 1,
+        list: list(listed),
+        members: voters.iter().map(member).collect(),
+        connected: voters.iter().copied().collect(),
+        answers: Answers(voters.iter().chain(listed).map(answer).collect()),
+    }
+}
+
+impl View {
+    fn with(mut self, id: u64, change: impl FnOnce(&mut Report)) -> View {
+        let Some(Answer::Report(report)) = self.answers.0.get_mut(&urls(id)) else { panic!("no report") };
+        change(report);
+        self
+    }
+
+    fn with_running(self, id: u64, change: impl FnOnce(&mut Running)) -> View {
+        self.with(id, |report| match &mut report.state {
+            State::Runs(running) => change(running),
+            _ => panic!("it does not run"),
+        })
+    }
+
+    fn answering(mut self, id: u64, answer: Answer) -> View {
+        self.answers.0.insert(urls(id), answer);
+        self
+    }
+
+    fn silent(mut self, id: u64) -> View {
+        self.connected.remove(&id);
+        self.answering(id, Answer::Silent(String::new()))
+    }
+
+    fn wiped(mut self, id: u64) -> View {
+        self.connected.remove(&id);
+        self.with(id, |report| report.state = State::Empty)
+    }
+
+    fn learner(mut self, id: u64) -> View {
+        self.members.iter_mut().for_each(|member| member.is_learner |= member.id == id);
+        self
+    }
+}
+
+/// Returns the first change within 40 s and its second, or what the leader then waits for.
+fn run(keeper: &mut Keeper, start: u64, view: &View) -> Result<(u64, Step), Cause> {
+    for second in 0.. {
+        match keeper.decide((start + second) * 1000, view) {
+            Step::Wait(wait) if second == 40 => return Err(wait.cause),
+            Step::Wait(_) => {}
+            step => return Ok((second, step)),
+        }
+    }
+    unreachable!()
+}
+
+#[test]
+fn table_acts_only_on_evidence() {
+    let three = || view(&[1, 2, 3], &[1, 2, 3]);
+    let silent = || Err(Cause::Silent(String::new()));
+    let stale = |report: &mut Report| report.list = Some(list(&[7]).to_string());
+    let rows = [
+        (three(), Ok((0, Step::Rest))),
+        (view(&[1], &[1, 2, 3]), Ok((0, Step::Add(list(&[2]).entries()[0].clone())))),
+        (view(&[1], &[1, 2]).silent(2), silent()),
+        (view(&[1], &[1, 2]).with(2, stale), Err(Cause::OtherList)),
+        (view(&[1, 2], &[1, 2, 3]).learner(2).silent(2), silent()),
+        (three().learner(3), Ok((0, Step::Promote(3)))),
+        (three().learner(3).with_running(3, |running| running.applied = 1), Err(Cause::CatchingUp)),
+        (three().wiped(3), Ok((30, Step::Remove(3, Removal::Empty)))),
+        (three().silent(3), silent()),
+        (three().with(3, |report| report.state = State::Empty), Err(Cause::Empty)),
+        (three().wiped(3).with(3, |report| report.name = "m2".into()), Err(Cause::Stranger)),
+        (three().wiped(3).with(3, stale), Err(Cause::OtherList)),
+        (three().wiped(3).with(3, |report| report.state = State::Incomplete), Err(Cause::Incomplete)),
+        (three().wiped(3).silent(2), silent()),
+        (three().wiped(3).answering(2, Answer::Unsupported), Err(Cause::Unsupported)),
+        (three().wiped(3).with_running(2, |running| running.data = Data::Disputed), Err(Cause::Disputed)),
+        (view(&[1, 2, 3], &[1]).silent(3), Ok((30, Step::Remove(3, Removal::Omitted)))),
+        (view(&[1, 2, 3], &[1]).with(2, stale).with(3, stale), Err(Cause::OtherList)),
+        (view(&[1, 2, 3], &[1, 2]).with(2, stale), Err(Cause::OtherList)),
+        (view(&[1, 2, 3], &[1, 2]).silent(2), silent()),
+        (view(&[1, 2, 3], &[1, 2, 4]).silent(4), silent()),
+        (view(&[1, 2, 3], &[2, 3]), Ok((30, Step::HandOver(2)))),
+        (
+            view(&[1, 2], &[1]).with_running(1, |running| running.data = Data::Damaged),
+            Err(Cause::Needed(checks::Risk::LastGoodCopy)),
+        ),
+    ];
+    for (at, (view, expected)) in rows.into_iter().enumerate() {
+        assert_eq!(run(&mut Keeper::new(HOLD_MS), 0, &view), expected, "row {at}");
+    }
+}
+
+#[test]
+fn member_makes_way_for_its_namesake_only_when_it_is_down() {
+    let mut moved = view(&[1, 2, 3], &[1, 2, 4]);
+    moved.members[2].name = "m4".into();
+    assert_eq!(run(&mut Keeper::new(HOLD_MS), 0, &moved), Err(Cause::OtherUrls));
+    assert_eq!(
+        run(&mut Keeper::new(HOLD_MS), 0, &moved.silent(3)),
+        Ok((30, Step::Remove(3, Removal::Omitted)))
+    );
+}
+
+#[test]
+fn pause_of_the_leader_counts_as_no_evidence_and_replacements_are_rationed() {
+    let mut keeper = Keeper::new(HOLD_MS);
+    let mut view = view(&[1, 2, 3], &[1, 2, 3]).wiped(3);
+    keeper.decide(0, &view);
+    for id in 3..6 {
+        assert_eq!(run(&mut keeper, id * 100, &view), Ok((30, Step::Remove(id, Removal::Empty))));
+        view.members[2].id += 1;
+    }
+    assert_eq!(run(&mut keeper, 600, &view), Err(Cause::OftenReplaced));
+    assert!(run(&mut keeper, 4000, &view).is_ok());
+}
+
+#[test]
+fn file_may_be_saved_in_any_usual_way() {
+    let text = "\u{feff}# ours\r\n m2 = http://m2:2380, # new\r\n\r\nm1=http://m1:2380";
+    assert_eq!(List::parse(text.into()), Ok(list(&[1, 2])));
+    assert_eq!(List::parse(text.encode_utf16().flat_map(u16::to_le_bytes).collect()), Ok(list(&[1, 2])));
+    for (text, cause) in [
+        ("# nobody\n", "names no member"),
+        ("a=http://a:1\r\nhttp://b:1", "line 2"),
+        ("a=http://a:1 b=http://b:1", "NAME=URL"),
+        ("\"a=http://a:1\"", "NAME=URL"),
+        ("a=http://a", "line 1"),
+        ("a=http://a:1,b=http://a:1", "twice"),
+    ] {
+        let error = List::parse(text.into()).unwrap_err();
+        assert!(error.contains(cause), "{text}: {error}");
+    }
+}
+
+#[test]
+fn recovery_is_offered_to_the_best_survivor_and_for_one_incident() {
+    let all = [1, 2, 3, 4, 5];
+    let lost = |index: u64| {
+        view(&all, &all)
+            .with_running(1, |running| (running.leader, running.log_end) = (0, (2, index)))
+            .with_running(2, |running| (running.leader, running.log_end) = (0, (2, 10)))
+            .wiped(3)
+            .wiped(4)
+            .wiped(5)
+    };
+    let cause = |view: View| rescue::survivor(&view).map(|wait| wait.cause);
+    assert!(matches!(cause(lost(11)), Some(Cause::Survivor(_))));
+    assert_ne!(cause(lost(11)), cause(lost(12)));
+    assert_eq!(cause(lost(9)), Some(Cause::BetterSurvivor));
+    assert_eq!(cause(lost(11).silent(2)), Some(Cause::Silent(String::new())));
+    assert_eq!(cause(lost(11).silent(3)), None);
+    assert_eq!(cause(lost(11).with_running(2, |running| running.leader = 7)), None);
+}
+
+#[test]
+fn only_the_first_of_empty_members_restores() {
+    let restores = |name: &str, view: View| {
+        rescue::restorer(&view.list) == name && rescue::not_empty(name, &view.list, &view.answers).is_none()
+    };
+    assert!(restores("m1", view(&[], &[1, 2, 3])));
+    assert!(!restores("m2", view(&[], &[1, 2, 3])));
+    assert!(!restores("m1", view(&[3], &[1, 2, 3])));
+    assert!(!restores("m1", view(&[], &[1, 2, 3]).silent(3)));
+    assert!(rescue::Order::parse("restore-after-timeline-1 --data-dir=/".into()).is_err());
+}
+
+#[test]
+fn removed_member_needs_the_word_of_its_own_leader() {
+    let view = view(&[1, 2], &[1, 2, 3]).with_running(1, |running| running.removed = vec![3]);
+    let may_rejoin = |cluster, id, list: List| rejoin::check("m3", cluster, id, &list, &view.answers).is_ok();
+    assert!(may_rejoin(9, 3, list(&[1, 2, 3])));
+    assert!(!may_rejoin(8, 3, list(&[1, 2, 3])));
+    assert!(!may_rejoin(9, 4, list(&[1, 2, 3])));
+    assert!(!may_rejoin(9, 3, list(&[1, 2])));
+    assert!(!may_rejoin(9, 3, list(&[1, 3])));
+}
+
+#[test]
+fn crash_leaves_all_files_in_place_or_all_aside() {
+    let (data_dir, wal_dir) = (Path::new("/d"), Path::new("/w"));
+    let old = ["/d/member/snap/db", "/w/0.wal", "/w/1.wal"];
+    let kept = ["/d/removed-a/member/snap/db", "/w/removed-a/0.wal", "/w/removed-a/1.wal"];
+    for (op, seed) in (0..30).flat_map(|op| (0..8).map(move |seed| (op, seed))) {
+        let disk = MemDisk::new(0);
+        for path in old.map(Path::new) {
+            disk::create_dir_synced(&disk, disk::parent(path), 0o700).unwrap();
+            disk.open(path, Open::create(0o600)).unwrap();
+            disk.sync_dir(disk::parent(path)).unwrap();
+        }
+        disk.crash_at_op(disk.ops() + op);
+        let is_done = rejoin::set_aside(&disk, data_dir, wal_dir, 10).is_ok();
+        let disk = disk.crash(seed);
+        rejoin::finish(&disk, data_dir, wal_dir).unwrap();
+        let found = [old, kept].map(|paths| paths.iter().filter(|path| disk.exists(Path::new(path))).count());
+        assert!(found == [0, 3] || found == [3, 0] && !is_done, "operation {op}, seed {seed}: {found:?}");
+    }
+}
