@@ -2,10 +2,8 @@
 use std::collections::BTreeMap;
 
 use diagnosis::findings::{DAMAGED, DISPUTED, SETTLE_DISPUTE};
+use membership::checks::{self, Risk, Voter};
 use proto::etcdserverpb::{Member, StatusResponse};
-
-/// A learner is not promoted while it has more committed entries than this to apply.
-const LAG_ENTRIES_MAX: u64 = 1000;
 
 /// What the command line asks for.
 #[derive(Default)]
@@ -149,7 +147,7 @@ impl Request {
 impl Replacement {
     /// Returns whether `member` has the name or a peer URL of the new member.
     fn overlaps(&self, member: &Member) -> bool {
-        member.name == self.name || member.peer_ur_ls.iter().any(|url| self.peer_urls.contains(url))
+        checks::overlap((&self.name, &self.peer_urls), (&member.name, &member.peer_ur_ls))
     }
 }
 
@@ -189,30 +187,32 @@ impl Cluster {
                 "member {id:x} is connected to the leader; to replace it, stop it first"
             )));
         }
-        let others = self.members.iter().filter(|member| !member.is_learner && member.id != id);
-        let has_leader = |id: &u64| self.statuses.get(id).is_some_and(|status| status.leader != 0);
-        let (healthy, failed): (Vec<u64>, Vec<u64>) = others.map(|member| member.id).partition(has_leader);
-        if !healthy.is_empty() && healthy.iter().all(|id| self.reports(*id, DAMAGED)) {
-            return refuse(format!(
-                "all other voters that respond are damaged, so member {id:x} may have the only good data; start it \
-                 and repair the others, or restore a backup"
-            ));
-        }
-        let voters = healthy.len() + failed.len() + 1;
+        let voters =
+            Vec::from_iter(self.members.iter().filter(|member| !member.is_learner).map(|member| Voter {
+                id: member.id,
+                is_healthy: self.statuses.get(&member.id).is_some_and(|status| status.leader != 0),
+                is_damaged: self.reports(member.id, DAMAGED),
+            }));
+        let failed = voters.iter().filter(|voter| !voter.is_healthy && voter.id != id);
+        let failed = Vec::from_iter(failed.map(|voter| format!("{:x}", voter.id)));
         let needs_all =
             ["3.4.", "3.5.", "3.6."].iter().any(|version| self.leader.version.starts_with(version));
-        let risk = if healthy.len() <= voters / 2 {
-            "the quorum would be at risk"
-        } else if needs_all && !failed.is_empty() {
-            "etcd before 3.7 may refuse the new member"
-        } else {
-            return Ok(());
+        let risk = match checks::removal(&voters, id) {
+            Err(Risk::LastGoodCopy) => {
+                return refuse(format!(
+                    "all other voters that respond are damaged, so member {id:x} may have the only good data; start it \
+                     and repair the others, or restore a backup"
+                ));
+            }
+            Err(Risk::Quorum) => "the quorum would be at risk",
+            Ok(()) if needs_all && !failed.is_empty() => "etcd before 3.7 may refuse the new member",
+            Ok(()) => return Ok(()),
         };
-        let failed: Vec<_> = failed.iter().map(|id| format!("{id:x}")).collect();
         Err(Obstacle::Temporary(format!(
-            "{risk}: only {} of {voters} voting members respond and have a leader; first restore or remove \
+            "{risk}: only {} of {} voting members respond and have a leader; first restore or remove \
              the other failed members [{}]",
-            healthy.len(),
+            voters.len() - failed.len() - 1,
+            voters.len(),
             failed.join(", ")
         )))
     }
@@ -245,7 +245,7 @@ impl Cluster {
     pub fn check_caught_up(&self, id: u64) -> Result<(), Obstacle> {
         let committed = self.leader.raft_index;
         Err(Obstacle::Temporary(match self.statuses.get(&id).map(|status| status.raft_applied_index) {
-            Some(applied) if committed.saturating_sub(applied) <= LAG_ENTRIES_MAX => return Ok(()),
+            Some(applied) if checks::has_caught_up(applied, committed) => return Ok(()),
             Some(applied) => format!("the learner has applied {applied} of {committed} entries"),
             None if self.has_started(id) => format!(
                 "the learner has started, but reports no status yet. If it has caught up according to its \
