@@ -16,6 +16,14 @@ pub struct Page {
     pub faults: Vec<Fault>,
     pub syncs: Syncs,
     pub flags: Flags,
+    pub membership: Membership,
+}
+
+/// Only a member with `--members-file` has this.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Membership {
+    pub waits_for: Option<String>,
 }
 
 #[derive(Default, Serialize, Deserialize)]

@@ -6,6 +6,7 @@ mod dns;
 mod env;
 mod founding;
 pub mod join;
+mod listed;
 mod old_peers;
 pub mod registry;
 #[cfg(test)]
@@ -159,8 +160,21 @@ impl Files {
                 tokio::time::sleep(std::time::Duration::from_millis(200)).await;
             }
         };
+        let decided = async {
+            if config.members_file.is_empty() {
+                return founding::wait(config, None, dialer, listeners, limits, backup, probes).await;
+            }
+            loop {
+                let list = listed::wait_listed(config, probes).await;
+                let config = crate::members_file::implied(config, Some(&list));
+                tokio::select! {
+                    plan = founding::wait(&config, Some(&list), dialer, listeners, limits, backup, probes) => return plan,
+                    () = listed::wait_changed(&config, &list) => {}
+                }
+            }
+        };
         let plan = tokio::select! {
-            plan = founding::wait(config, dialer, listeners, limits, backup, probes) => Some(plan?),
+            plan = decided => Some(plan?),
             () = files_appear => None,
         };
         probes.set_reason(crate::probes::OPENING);

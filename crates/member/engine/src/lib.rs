@@ -19,6 +19,7 @@ mod life;
 pub mod lifecycle_log;
 pub mod limits;
 pub mod listeners;
+pub mod members_file;
 pub mod metrics;
 pub mod peer;
 mod probes;

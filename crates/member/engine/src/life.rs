@@ -422,7 +422,7 @@ impl Life {
 
 /// Answers probes on the metrics ports of a stopped member, until it is dropped. Clients and peers find closed ports.
 pub struct Standby {
-    _probes: Probes,
+    probes: Probes,
     _listeners: Listeners,
 }
 
@@ -435,7 +435,12 @@ impl Standby {
         let listeners = Listeners::bind_metrics(&config)?;
         let probes = Probes::start(&listeners, client_limits)?;
         probes.set_reason(reason);
-        Ok(Standby { _probes: probes, _listeners: listeners })
+        Ok(Standby { probes, _listeners: listeners })
+    }
+
+    /// Sets why the member is not ready.
+    pub fn set_reason(&self, reason: &str) {
+        self.probes.set_reason(reason);
     }
 }
 

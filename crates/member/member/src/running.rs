@@ -11,10 +11,10 @@ use engine::bootstrap::StartError;
 use engine::end::{End, Fatal};
 use engine::{Host, Life};
 use parking_lot::Mutex;
-use replica::Cause;
+use replica::{Cause, Ids};
 use settings::Settings;
 use tokio::sync::{Notify, oneshot, watch};
-use upkeep::Repairer;
+use upkeep::{Caretaker, Repairer};
 
 use crate::wiring;
 
@@ -125,7 +125,7 @@ impl Drop for RunningMember {
     }
 }
 
-/// Runs a member from its start to its end. For a repair, it stops and starts again.
+/// Runs a member from its start to its end. For a repair, a recovery or a return to its list, it stops and starts again.
 fn live(
     mut config: Settings,
     host: Host,
@@ -135,6 +135,7 @@ fn live(
 ) {
     let (mut opened, flush_audit_log) = (Some(opened), Arc::new(Mutex::new(None)));
     let (mut repairer, must_stop) = (Repairer::new(&config), Cell::new(false));
+    let caretaker = Caretaker::default();
     // The receivers are also gone if the caller has dropped the future of the start.
     let stop_requested = async || {
         tokio::select! {
@@ -148,7 +149,7 @@ fn live(
         let ended = with_runtime(|runtime| {
             let (mut life, member) = runtime.block_on(async {
                 tokio::select! {
-                    started = start_or_repair(&config, &host, &mut repairer, opened.is_none()) => started,
+                    started = start_or_repair(&config, &host, &mut repairer, &caretaker, opened.is_none()) => started,
                     () = stop_requested() => Err("the start was canceled".into()),
                 }
             })?;
@@ -162,6 +163,7 @@ fn live(
                 tokio::select! {
                     () = stop_requested() => {}
                     () = repairer.wait_needed() => needs_repair = true,
+                    () = caretaker.wait_needed() => {}
                 }
             }));
             let may_repair = config.auto_repair && !must_stop.get() && end != End::Removed;
@@ -170,6 +172,11 @@ fn live(
                 End::Stopped if needs_repair => {
                     repairer.found_damage();
                     true
+                }
+                End::Stopped => !must_stop.get(),
+                End::Removed => {
+                    let ids = Ids { member: member.id(), cluster: member.cluster_id() };
+                    !must_stop.get() && caretaker.removed(&config, ids)
                 }
                 End::Failed(fatal) => may_repair && repairer.member_failed(fatal),
                 _ => false,
@@ -207,11 +214,13 @@ async fn start_or_repair(
     config: &Settings,
     host: &Host,
     repairer: &mut Repairer,
+    caretaker: &Caretaker,
     is_restart: bool,
 ) -> Result<(Life, Arc<service::Member>), StartError> {
+    let config = &Box::pin(caretaker.run(config)).await?;
     loop {
         Box::pin(repairer.run(config)).await?;
-        match Box::pin(wiring::start(config.clone(), host.clone(), repairer)).await {
+        match Box::pin(wiring::start(config.clone(), host.clone(), repairer, caretaker)).await {
             Err(error) if is_restart && tls::blocking::is_lack_of_threads(&error.to_string()) => {
                 logging::warning!(
                     "failed to restart the member; retrying until the limit of processes (pids.max, ulimit -u) allows it",

@@ -104,6 +104,23 @@ fn check_bootstrap(c: &Settings, problems: &mut Vec<Problem>) {
     } else if c.discovery.endpoints.iter().any(|endpoint| endpoint.trim().is_empty()) {
         problems.push(flags("--discovery-endpoints must not contain empty endpoints"));
     }
+    problems.extend(check_members_file(c).err().map(flags));
+}
+
+fn check_members_file(c: &Settings) -> Result<(), &'static str> {
+    if c.members_file.is_empty() {
+        return if c.rescue_file.is_empty() { Ok(()) } else { Err("--rescue-file needs --members-file") };
+    }
+    if !c.discovery.endpoints.is_empty() || !c.discovery_srv.is_empty() {
+        return Err("--members-file takes the place of discovery; remove one of the two");
+    }
+    if c.force_new_cluster {
+        return Err(
+            "with --members-file, --force-new-cluster would make the other members give up their data at each start; run \
+             'etcdutl recover' instead",
+        );
+    }
+    Ok(())
 }
 
 fn check_timing(c: &Settings, problems: &mut Vec<Problem>) {

@@ -17,8 +17,12 @@ pub struct Settings {
     pub avoid_leadership: bool,
     /// Whether clients and the leadership move away from a member whose disk, links or process fail.
     pub avoid_sick_members: bool,
+    /// The file that lists the wanted members, or empty.
+    pub members_file: String,
     /// Limits on the space of prefixes, as lists of `PATTERN=LIMIT`.
     pub prefix_quota: Vec<String>,
+    /// The file in which a person accepts a rescue, or empty.
+    pub rescue_file: String,
     /// Whether members find each other at the peer URLs in their flags, and store those.
     pub update_peer_urls: bool,
 }
@@ -31,7 +35,9 @@ impl From<Config> for Settings {
             auto_bootstrap: false,
             avoid_leadership: false,
             avoid_sick_members: true,
+            members_file: String::new(),
             prefix_quota: Vec::new(),
+            rescue_file: String::new(),
             update_peer_urls: false,
         }
     }

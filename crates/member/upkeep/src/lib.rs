@@ -4,6 +4,7 @@
 mod backup;
 mod faults;
 mod integrity;
+mod members;
 mod sender;
 mod space;
 
@@ -18,6 +19,8 @@ use self::backup::Backup;
 use faults::Faults;
 use integrity::Integrity;
 pub use integrity::repair::Repairer;
+use members::Members;
+pub use members::stopped::Caretaker;
 use space::Space;
 
 /// What the features open before the engine starts, so that wrong settings leave no data directory behind.
@@ -47,9 +50,23 @@ impl Upkeep {
     }
 
     /// Returns all features, in the order of their fields on the health page.
-    pub fn features(self, engine: &Arc<Engine>, repairer: &mut Repairer) -> Vec<Arc<dyn Feature>> {
+    pub fn features(
+        self,
+        engine: &Arc<Engine>,
+        repairer: &mut Repairer,
+        caretaker: &Caretaker,
+    ) -> Vec<Arc<dyn Feature>> {
         let integrity = Arc::new(Integrity::new(engine.clone(), repairer));
         let backup = Arc::new(Backup::new(engine.clone(), integrity.clone(), self.backup_store));
-        vec![Arc::new(Space::new(engine.clone())), integrity, backup, Arc::new(Faults::new(engine.clone()))]
+        let mut features: Vec<Arc<dyn Feature>> = vec![
+            Arc::new(Space::new(engine.clone())),
+            integrity,
+            backup,
+            Arc::new(Faults::new(engine.clone())),
+        ];
+        if !engine.config().members_file.is_empty() {
+            features.push(Arc::new(Members::new(engine.clone(), caretaker.clone())));
+        }
+        features
     }
 }

@@ -481,8 +481,10 @@ fn flag_list_has_all_flags_of_etcd() {
             "emulated-version",
             "event-loops",
             "fast-failover",
+            "members-file",
             "memory-limit-bytes",
             "prefix-quota",
+            "rescue-file",
             "slow-disk-handover",
             "update-peer-urls"
         ]

@@ -13,6 +13,7 @@ use grpc::http1::{Http1Connection, ResponseFuture};
 use grpc::server::{Server, Service};
 use http::{Request, StatusCode};
 use logging as log;
+use membership::{List, Report, State};
 use parking_lot::Mutex;
 use replica::founding::{self, Answer, Step};
 use replica::{FirstStart, Ids};
@@ -20,8 +21,10 @@ use settings::{ClusterState, Settings};
 use store::Member;
 use tokio::sync::watch;
 
+use super::listed::Waiter;
 use super::{Error, StartError, join, new_cluster, old_peers, own_member};
 use crate::listeners::BoundListener;
+use crate::members_file;
 use crate::peer::client::Dialer;
 use crate::peer::identity::{self, header_str};
 use crate::peer::rpc_client::Cluster;
@@ -70,13 +73,19 @@ impl Objection {
 /// What the peer port of a waiting member says and hears.
 struct Lobby {
     objection: Option<Objection>,
+    /// Whether there is a database without a log.
+    has_database: bool,
+    /// The last timeline of the backup, if that is known to have one.
+    last_timeline: Option<u64>,
     /// The members that have called since the last round, with their URLs.
     callers: BTreeMap<String, Vec<String>>,
 }
 
-/// Waits until the member may start. Returns how, and the members of a cluster that it joins.
+/// Waits until the member may start. Returns how, and the members of a cluster that it joins. `list` is that of
+/// `--members-file`.
 pub async fn wait(
     config: &Settings,
+    list: Option<&List>,
     dialer: &Dialer,
     listeners: &[BoundListener],
     limits: Limits,
@@ -88,14 +97,27 @@ pub async fn wait(
     let objection = Some(Objection::Temporary(
         "it is checking its backup; if this lasts, check the store of backup-url".into(),
     ));
-    let lobby = Arc::new(Mutex::new(Lobby { objection, callers: BTreeMap::new() }));
+    let lobby = Arc::new(Mutex::new(Lobby {
+        objection,
+        has_database: database_has_entries(config),
+        last_timeline: None,
+        callers: BTreeMap::new(),
+    }));
     let (stop, stopping) = watch::channel(false);
     let server = Server::start("lobby", 1, limits, Arc::default(), stopping, |_| ())?;
     for BoundListener { listener, security } in listeners {
         let lobby = lobby.clone();
         let name = config.name.clone();
+        let list = list.map(List::to_string);
         let handler = move |request: Request<_>, _: &Arc<Http1Connection>| -> ResponseFuture {
             let mut lobby = lobby.lock();
+            if request.uri().path() == members_file::REPORT_PATH {
+                let state = if lobby.has_database { State::Incomplete } else { State::Empty };
+                return Box::pin(std::future::ready(match list.clone() {
+                    None => grpc::page::not_found(),
+                    list => members_file::respond(&Report { name: name.clone(), list, state }),
+                }));
+            }
             if let Some((id, urls)) = identity::sender_of(request.headers())
                 && lobby.callers.len() < CALLERS_MAX
             {
@@ -119,7 +141,7 @@ pub async fn wait(
     }
     // A backup that hangs must not keep this member from joining a cluster.
     let plan = tokio::select! {
-        plan = ask_until_decided(config, dialer, &lobby, probes) => plan,
+        plan = ask_until_decided(config, list, dialer, &lobby, probes) => plan,
         never = update_objection(config, &initial, &lobby, backup) => match never {},
     };
     stop.send_replace(true);
@@ -128,6 +150,7 @@ pub async fn wait(
 
 async fn ask_until_decided(
     config: &Settings,
+    list: Option<&List>,
     dialer: &Dialer,
     lobby: &Mutex<Lobby>,
     probes: &Probes,
@@ -136,6 +159,7 @@ async fn ask_until_decided(
     let (own, cluster) = (own_member(&initial, config)?, initial::cluster_id(&initial));
     // A cluster that has called once still exists when it stops calling, as it does between a removal and an addition.
     let mut clusters = BTreeMap::new();
+    let mut waiter = list.map(|list| Waiter::new(config, list));
     loop {
         let begun = Instant::now();
         let mut logged = String::new();
@@ -183,23 +207,37 @@ async fn ask_until_decided(
                 }
                 // Nobody can change this outcome but the operator.
                 Step::Wait(reason)
-                    if answers.is_empty() && matches!(objection, Some(Objection::Lasting(_))) =>
+                    if answers.is_empty()
+                        && list.is_none()
+                        && matches!(objection, Some(Objection::Lasting(_))) =>
                 {
                     return Err(Error::Config(reason));
                 }
-                Step::Wait(reason) => reason,
+                Step::Wait(reason) => {
+                    let has_cluster = answers.iter().any(|(_, answer)| matches!(answer, Answer::Runs { .. }));
+                    let restorable = lobby.lock().last_timeline.filter(|_| !has_cluster);
+                    match &mut waiter {
+                        Some(waiter) => waiter.round(dialer, restorable).await.unwrap_or(reason),
+                        None => reason,
+                    }
+                }
             };
             if reason != logged {
-                log::warning!(
-                    "this member has no data, and waits",
-                    "data-dir" = &config.data_dir,
-                    "reason" = &reason
-                );
-                probes.set_reason(&format!("this member has no data, and waits: {reason}"));
+                announce(config, probes, &reason);
                 logged = reason;
             }
         }
     }
+}
+
+/// Tells the log and the probes why the member waits.
+pub fn announce(config: &Settings, probes: &Probes, reason: &str) {
+    log::warning!(
+        "this member has no data, and waits",
+        "data-dir" = &config.data_dir,
+        "reason" = reason.to_owned()
+    );
+    probes.set_reason(&format!("this member has no data, and waits: {reason}"));
 }
 
 /// Keeps the objection in `lobby` up to date.
@@ -210,15 +248,30 @@ async fn update_objection(
     backup: &BackupProbe,
 ) -> Infallible {
     loop {
-        let objection = find_objection(config, initial, backup).await;
+        let has_database = database_has_entries(config);
+        lobby.lock().has_database = has_database;
+        let content = async {
+            let content = inspect_backup(backup).await;
+            lobby.lock().last_timeline = match content {
+                BackupContent::History { last_timeline } => Some(last_timeline),
+                BackupContent::Empty | BackupContent::Unusable(_) => None,
+            };
+            content
+        };
+        let objection = find_objection(config, initial, has_database, content).await;
         lobby.lock().objection = objection;
         tokio::time::sleep(REPEAT_INTERVAL).await;
     }
 }
 
-async fn find_objection(config: &Settings, initial: &[Member], backup: &BackupProbe) -> Option<Objection> {
+async fn find_objection(
+    config: &Settings,
+    initial: &[Member],
+    has_database: bool,
+    backup: impl Future<Output = BackupContent>,
+) -> Option<Objection> {
     if config.initial_cluster_state != ClusterState::New {
-        let last_resort = match inspect_backup(backup).await {
+        let last_resort = match backup.await {
             BackupContent::Empty => String::new(),
             BackupContent::History { last_timeline } => {
                 format!(". If none of them has data, {}", restore_advice(config, last_timeline))
@@ -237,7 +290,7 @@ async fn find_objection(config: &Settings, initial: &[Member], backup: &BackupPr
             "initial-cluster-state is 'existing', and no cluster answers; start the other members{first_start}{last_resort}"
         )));
     }
-    if database_has_entries(config) {
+    if has_database {
         return Some(Objection::Lasting(format!(
             "there is a database, but no log in {}; mount its volume. If the log is lost, and this was the only member, run \
              '{} --in-place'",
@@ -253,7 +306,7 @@ async fn find_objection(config: &Settings, initial: &[Member], backup: &BackupPr
             disk::parent(Path::new(&config.data_dir)).display()
         )));
     }
-    match inspect_backup(backup).await {
+    match backup.await {
         BackupContent::Empty => None,
         BackupContent::History { last_timeline } => Some(Objection::Lasting(format!(
             "the backup has the history of a cluster; {}, or set another backup-url to begin anew",
@@ -275,9 +328,13 @@ async fn inspect_backup(backup: &BackupProbe) -> BackupContent {
 fn restore_advice(config: &Settings, last_timeline: u64) -> String {
     let file = config.redacted_flags.get("config-file").filter(|file| !file.is_empty());
     let settings = file.map_or("--help".into(), |file| format!("--config-file={file}"));
-    // All members must print the same token. It is new, because each restored cluster begins a timeline.
-    let token = format!("--initial-cluster-token=restored-after-timeline-{last_timeline}");
+    let token = restore_token(last_timeline);
     format!("stop all members and run 'etcdutl backup restore {settings} {token}' on each")
+}
+
+/// All members must print the same token. It is new, because each restored cluster begins a timeline.
+pub fn restore_token(last_timeline: u64) -> String {
+    format!("--initial-cluster-token=restored-after-timeline-{last_timeline}")
 }
 
 /// An interrupted first start leaves a database without entries.

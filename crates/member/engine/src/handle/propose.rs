@@ -118,6 +118,21 @@ impl Engine {
         }
     }
 
+    /// Proposes a new member, and returns the members after it.
+    pub async fn propose_member(&self, member: store::Member) -> Result<Vec<store::Member>, Status> {
+        use ::raft::ConfChangeKind::{AddLearnerNode, AddNode};
+        let (kind, id) = (if member.is_learner { AddLearnerNode } else { AddNode }, member.id);
+        self.propose_conf_change(kind, id, store::ConfChangeContext { member, is_promote: false }.to_json())
+            .await
+    }
+
+    /// Proposes that a learner becomes a voter, and returns the members after it.
+    pub async fn propose_promotion(&self, id: u64) -> Result<Vec<store::Member>, Status> {
+        let member = store::Member { id, ..Default::default() };
+        let context = store::ConfChangeContext { member, is_promote: true }.to_json();
+        self.propose_conf_change(::raft::ConfChangeKind::AddNode, id, context).await
+    }
+
     /// Proposes a configuration change, and returns the members after it.
     pub async fn propose_conf_change(
         &self,

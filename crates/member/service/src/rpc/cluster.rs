@@ -10,7 +10,7 @@ use engine::status::{self, Status};
 use http::StatusCode;
 use logging as log;
 use proto::etcdserverpb as pb;
-use store::{ConfChangeContext, Members};
+use store::Members;
 use tokio::time::Instant;
 
 use super::Call;
@@ -63,9 +63,7 @@ pub async fn add(call: Call, request: pb::MemberAddRequest) -> Result<pb::Member
     }
     let id = initial::member_id(&urls, "", Some(bootstrap::unix_seconds()));
     let added = store::Member { id, peer_urls: urls, is_learner: request.is_learner, ..Default::default() };
-    let context = ConfChangeContext { member: added.clone(), is_promote: false }.to_json();
-    let kind = if request.is_learner { ConfChangeKind::AddLearnerNode } else { ConfChangeKind::AddNode };
-    let members = member.propose_conf_change(kind, id, context).await?;
+    let members = member.propose_member(added.clone()).await?;
     Ok(pb::MemberAddResponse {
         header: member.bare_header(),
         member: Some(to_proto(&added)),
@@ -203,9 +201,7 @@ async fn promote_learner(
     is_in_sync: impl Future<Output = Result<bool, Status>>,
 ) -> Result<Vec<store::Member>, Status> {
     check_learner_ready(member, id, is_in_sync).await?;
-    let promoted = store::Member { id, ..Default::default() };
-    let context = ConfChangeContext { member: promoted, is_promote: true }.to_json();
-    let members = member.propose_conf_change(ConfChangeKind::AddNode, id, context).await?;
+    let members = member.propose_promotion(id).await?;
     log::info!(
         "promote member",
         "cluster-id" = hex(member.cluster_id()),

@@ -1,0 +1,122 @@
+//! `--members-file` for a member without data: it follows the list while it waits, and restores the backup on an order.
+
+use std::time::Instant;
+
+use logging as log;
+use membership::rescue::{self, Order};
+use membership::{Answers, List};
+use settings::Settings;
+
+use crate::members_file::{self, INTERVAL, RESCUE_PAUSE};
+use crate::peer::client::Dialer;
+use crate::probes::Probes;
+
+/// Returns the list, as soon as it has this member.
+pub async fn wait_listed(config: &Settings, probes: &Probes) -> List {
+    let mut logged = String::new();
+    loop {
+        let reason = match members_file::read(config).await {
+            Ok(list) if list.has(&config.name) => return list,
+            Ok(_) => format!(
+                "{} does not list {}; add it on all members, or stop this one",
+                config.members_file, config.name
+            ),
+            Err(error) => format!("it cannot use {error}"),
+        };
+        if reason != logged {
+            super::founding::announce(config, probes, &reason);
+            logged = reason;
+        }
+        tokio::time::sleep(INTERVAL).await;
+    }
+}
+
+/// Returns when the file no longer has `list`.
+pub async fn wait_changed(config: &Settings, list: &List) {
+    while members_file::read(config).await.as_ref() == Ok(list) {
+        tokio::time::sleep(INTERVAL).await;
+    }
+    log::info!("the members file has changed", "path" = &config.members_file);
+}
+
+/// A member that can neither found a cluster nor join one.
+pub struct Waiter<'a> {
+    config: &'a Settings,
+    list: &'a List,
+    /// The last restore that has failed, with its time and its error.
+    failure: Option<(Order, Instant, String)>,
+}
+
+impl<'a> Waiter<'a> {
+    pub fn new(config: &'a Settings, list: &'a List) -> Waiter<'a> {
+        Waiter { config, list, failure: None }
+    }
+
+    /// Returns a better reason to wait than that of `--auto-bootstrap`, if there is one. `restorable` is the last
+    /// timeline of the backup, if no cluster is known to run.
+    pub async fn round(&mut self, dialer: &Dialer, restorable: Option<u64>) -> Option<String> {
+        let answers = members_file::ask_others(dialer, self.list, &self.config.name).await;
+        if let Some(reason) = explain_cluster(&answers) {
+            return Some(reason);
+        }
+        let timeline = restorable.filter(|_| !self.config.rescue_file.is_empty())?;
+        if let Some(other) = rescue::not_empty(&self.config.name, self.list, &answers) {
+            return Some(format!(
+                "the backup has the history of a cluster, but {} may have a better copy; start it with the same list",
+                other.name
+            ));
+        }
+        let code = rescue::restore_code(timeline);
+        Some(match members_file::read_order(self.config).await {
+            Ok(order) if order.code != code => format!(
+                "all members are empty, and the backup has the history of a cluster. Mount their volumes if you can. \
+                 Otherwise restore the backup, which loses the writes after it. {}",
+                rescue::offer(&code)
+            ),
+            Ok(_) if rescue::restorer(self.list) != self.config.name => {
+                format!("{} restores the backup; see its log", rescue::restorer(self.list))
+            }
+            Ok(order) => {
+                self.restore(order, timeline).await.err().unwrap_or("it has restored the backup".into())
+            }
+            Err(error) => format!("it cannot use {error}"),
+        })
+    }
+
+    async fn restore(&mut self, order: Order, timeline: u64) -> Result<(), String> {
+        if let Some((failed, at, error)) = &self.failure
+            && *failed == order
+            && at.elapsed() < RESCUE_PAUSE
+        {
+            return Err(error.clone());
+        }
+        let (config, urls) = (self.config, &self.list.entries()[0].peer_urls);
+        let alone = Vec::from_iter(urls.iter().map(|url| format!("{}={url}", config.name)));
+        let args = vec![
+            "backup".into(),
+            "restore".into(),
+            config.backup.url.clone(),
+            format!("--name={}", config.name),
+            format!("--data-dir={}", config.data_dir),
+            format!("--initial-advertise-peer-urls={}", urls.join(",")),
+            format!("--initial-cluster={}", alone.join(",")),
+            super::founding::restore_token(timeline),
+        ];
+        let result = members_file::run_etcdutl(config, args, &order).await;
+        self.failure = result.clone().err().map(|error| (order, Instant::now(), error));
+        result
+    }
+}
+
+fn explain_cluster(answers: &Answers) -> Option<String> {
+    let (report, running) = answers.running().max_by_key(|(_, running)| {
+        (running.leader == running.id, running.leader != 0, running.log_end, running.id)
+    })?;
+    let name = &report.name;
+    Some(match (running.leader, &running.waits_for) {
+        (0, Some(reason)) => format!("the cluster has no quorum: {reason}"),
+        (0, None) => format!("the cluster of {name} has no quorum; start the other members"),
+        (_, Some(reason)) => format!("the leader will add it, but for now {reason}"),
+        (_, None) => format!("the cluster of {name} will add it, once its members have the same list"),
+    })
+}
