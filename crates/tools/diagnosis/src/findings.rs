@@ -2,6 +2,7 @@
 mod faults;
 mod free_space;
 mod lists;
+mod members_file;
 mod other_history;
 mod outage;
 mod permissions;
@@ -87,6 +88,7 @@ pub fn find(report: &Report) -> Vec<Finding> {
         lists::find,
         leader,
         outage::flags,
+        members_file::find,
         unreachable,
         faults::find,
         failed_requests,
