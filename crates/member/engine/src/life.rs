@@ -91,6 +91,9 @@ impl Life {
         let disk: Arc<dyn Disk> = Arc::new(OsDisk);
         let files = Files::new(&disk, &config, host.waits_for_lock);
         let is_restart = files.exist();
+        if !is_restart {
+            task::root_user::check(&config)?;
+        }
         let config = if is_restart { config } else { bootstrap::discovery::prepare(&config).await? };
         on_bound();
         lifecycle_log::starting(&config, is_restart);
@@ -244,7 +247,9 @@ impl Life {
     /// # Errors
     /// The check of a feature has failed.
     async fn serve(&mut self, services: Services) -> Result<(), String> {
-        let Some(Listeners { clients, http, peers, metrics }) = self.listeners.take() else { return Ok(()) };
+        let Some(Listeners { clients, http, peers, mut metrics }) = self.listeners.take() else {
+            return Ok(());
+        };
         let engine = &self.engine;
         self.probes.set_reason("this member is comparing its data with the other members");
         for feature in &self.features {
@@ -252,6 +257,9 @@ impl Life {
         }
         self.probes
             .set_reason("this member waits for a quorum, or catches up with it; start the other members");
+        // The metrics ports would report readiness as soon as there is a leader.
+        let awaits_root = task::root_user::is_pending(engine);
+        let late_metrics = if awaits_root { std::mem::take(&mut metrics) } else { Vec::new() };
         self.serve_peers_and_metrics(&services, peers, metrics);
         self.failure.spawn_task(engine.waiters().clone().sweep(engine.request_timeout()));
         self.failure.spawn_task(ReadRounds::run(engine.clone()));
@@ -261,6 +269,13 @@ impl Life {
         self.features.iter().for_each(|feature| self.failure.spawn_task(feature.clone().run()));
         self.failure.spawn_task(task::purge(engine.clone(), self.threads.snap.clone()));
         self.failure.spawn_task(task::flags::run(engine.clone()));
+        if awaits_root {
+            self.probes.set_reason(
+                "this member waits for a quorum that enables authentication; start the other members, or read the leader's log",
+            );
+            task::root_user::run(engine).await;
+            self.serve_metrics(&services, late_metrics);
+        }
         let mut listeners = Some((clients, http));
         let mut open =
             || listeners.take().map(|(clients, http)| self.serve_clients(&services, clients, http));
@@ -277,6 +292,7 @@ impl Life {
             () = task::publish::run(engine.clone()) => {}
             () = open_early => {}
         }
+        task::root_user::log_state(engine);
         let _ = tokio::time::timeout(CONNECT_TIME, self.wait_connected()).await;
         self.features.iter().cloned().for_each(Feature::ready);
         engine.leadership().publish_start();
@@ -339,14 +355,7 @@ impl Life {
                 "cipher-suites" = &engine.config().cipher_suites
             );
         }
-        for BoundListener { listener, security } in metrics {
-            log::info!("serving metrics", "address" = listener.address());
-            self.probes.hand_over(
-                listener,
-                &self.client_server,
-                Service { security, ..services.metrics.clone() },
-            );
-        }
+        self.serve_metrics(services, metrics);
         log::info!(
             "now serving peer/client/metrics",
             "local-member-id" = hex(engine.id()),
@@ -356,6 +365,17 @@ impl Life {
             "listen-client-urls" = log::Value::list(&engine.config().listen_client_urls),
             "listen-metrics-urls" = log::Value::list(&engine.config().listen_metrics_urls)
         );
+    }
+
+    fn serve_metrics(&self, services: &Services, metrics: Vec<BoundListener>) {
+        for BoundListener { listener, security } in metrics {
+            log::info!("serving metrics", "address" = listener.address());
+            self.probes.hand_over(
+                listener,
+                &self.client_server,
+                Service { security, ..services.metrics.clone() },
+            );
+        }
     }
 
     fn serve_clients(&self, services: &Services, clients: Vec<BoundListener>, http_only: Vec<BoundListener>) {

@@ -23,6 +23,10 @@ pub struct Settings {
     pub prefix_quota: Vec<String>,
     /// The file in which a person accepts a rescue, or empty.
     pub rescue_file: String,
+    /// The password with which a new cluster creates the user root, or empty.
+    pub root_password: String,
+    /// The file that has this password, or empty. It takes precedence over `root_password`.
+    pub root_password_file: String,
     /// Whether members find each other at the peer URLs in their flags, and store those.
     pub update_peer_urls: bool,
 }
@@ -38,12 +42,19 @@ impl From<Config> for Settings {
             members_file: String::new(),
             prefix_quota: Vec::new(),
             rescue_file: String::new(),
+            root_password: String::new(),
+            root_password_file: String::new(),
             update_peer_urls: false,
         }
     }
 }
 
 impl Settings {
+    /// Returns whether a new cluster starts with authentication.
+    pub fn has_root_password(&self) -> bool {
+        !self.root_password.is_empty() || !self.root_password_file.is_empty()
+    }
+
     /// Returns whether the advertised peer URLs are set. A member that has data does not need them.
     pub fn has_own_peer_urls(&self) -> bool {
         self.advertise_peer_urls != Config::default().advertise_peer_urls

@@ -194,7 +194,7 @@ impl Flag {
 
     /// Whether the value must not be shown.
     pub fn is_secret(&self) -> bool {
-        matches!(self.name, "discovery-password" | "discovery-user" | "discovery-token")
+        matches!(self.name, "discovery-password" | "discovery-user" | "discovery-token" | "root-password")
     }
 
     pub const fn file_key(mut self, key: &'static str) -> Flag {

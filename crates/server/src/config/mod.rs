@@ -80,7 +80,15 @@ pub fn load(
     args: impl Iterator<Item = OsString>,
     env: impl Iterator<Item = (OsString, OsString)>,
 ) -> Result<Config, Exit> {
-    load_settings(args, env)?.into_exported().ok_or_else(|| {
+    let mut settings = load_settings(args, env)?;
+    // Charts set the variables of the root password by default, which must not stop such a program.
+    if settings.has_root_password() {
+        settings.root_password.clear();
+        settings.root_password_file.clear();
+        settings.log_lines.push(log::line!(Warn, logger: "",
+            "the root password has no effect in this program; run 'etcdctl user add root' and 'etcdctl auth enable'"));
+    }
+    settings.into_exported().ok_or_else(|| {
         Exit::invalid_config(
             "this program supports only the settings in `Config`; remove newer ones, or run etcd",
         )

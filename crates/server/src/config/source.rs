@@ -9,6 +9,9 @@ use super::flags::{Draft, Flag, Status};
 use super::{features, flags_list};
 use crate::log::{self, Line, REMOVED, without_passwords};
 
+/// The variables of the root password, which the scripts in Bitnami's image read too.
+const ROOT_PASSWORD_VARIABLES: [&str; 2] = ["ETCD_ROOT_PASSWORD", "ETCD_ROOT_PASSWORD_FILE"];
+
 /// The parsed values before they are validated.
 #[derive(Default)]
 pub(super) struct Parsed {
@@ -89,9 +92,19 @@ impl Parsed {
         }
         let by_argument = self.given.clone();
         let mut used = BTreeSet::from(["ETCD_VERSION".to_string()]);
+        // Bitnami's scripts, which export BITNAMI_ROOT_DIR, expect to create root themselves. Bitnami's chart sets these
+        // variables by default, so an argument overrides them without a conflict.
+        if value("BITNAMI_ROOT_DIR").is_some()
+            || by_argument.iter().any(|name| name.starts_with("root-password"))
+        {
+            used.extend(ROOT_PASSWORD_VARIABLES.map(String::from));
+        } else if env.iter().any(|(name, value)| name == "ETCD_ROOT_PASSWORD" && value.is_empty()) {
+            self.log_lines.push(log::line!(Warn, logger: "",
+                "ETCD_ROOT_PASSWORD is empty, so it does not enable authentication"));
+        }
         for flag in flags_list::sorted() {
             let name = flag.env();
-            let Some(value) = value(&name).filter(|_| flag.name != "version") else { continue };
+            let Some(value) = value(&name).filter(|_| !used.contains(&name)) else { continue };
             if by_argument.contains(flag.name) {
                 continue;
             }
@@ -134,10 +147,13 @@ impl Parsed {
         Ok(())
     }
 
-    /// Warns about the variables with which the scripts in Bitnami's image enable authentication.
+    /// Warns about the variables with which the scripts in Bitnami's image enable authentication, if they are ignored.
     pub fn warn_of_auth_variables(&mut self, env: &[(String, String)]) {
+        if self.draft.config.has_root_password() {
+            return;
+        }
         let asks_for_auth = |(name, value): &&(String, String)| match name.as_str() {
-            "ETCD_ROOT_PASSWORD" | "ETCD_ROOT_PASSWORD_FILE" => !value.is_empty(),
+            name if ROOT_PASSWORD_VARIABLES.contains(&name) => !value.is_empty(),
             "ALLOW_NONE_AUTHENTICATION" => matches!(value.as_str(), "no" | "false"),
             _ => false,
         };
@@ -222,8 +238,7 @@ pub(super) fn without_secrets(args: &[String]) -> Vec<String> {
     redacted.collect()
 }
 
-/// Returns the value of a variable without secrets. Some container images set variables of their own, such as
-/// `ETCD_ROOT_PASSWORD`.
+/// Returns the value of a variable without secrets. Some container images set secret variables of their own.
 fn redacted_value(name: &str, value: &str) -> String {
     const SECRET: [&str; 5] = ["PASS", "SECRET", "TOKEN", "CREDENTIAL", "PRIVATE"];
     match flags_list::sorted().iter().find(|flag| flag.env() == name) {
@@ -244,7 +259,7 @@ mod tests {
 
     #[test]
     fn values_of_variables_with_secret_names_are_removed() {
-        assert_eq!(redacted_value("ETCD_ROOT_PASSWORD", "s3cret"), REMOVED);
+        assert_eq!(redacted_value("ETCD_OTHER_PASSWORD", "s3cret"), REMOVED);
         assert_eq!(redacted_value("ETCD_DISCOVERY_PASSWORD", "s3cret"), REMOVED);
         assert_eq!(redacted_value("ETCD_AUTH_TOKEN", "simple"), "simple");
         assert_eq!(redacted_value("ETCD_FOO", "b"), "b");

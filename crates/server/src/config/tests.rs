@@ -485,6 +485,8 @@ fn flag_list_has_all_flags_of_etcd() {
             "memory-limit-bytes",
             "prefix-quota",
             "rescue-file",
+            "root-password",
+            "root-password-file",
             "slow-disk-handover",
             "update-peer-urls"
         ]

@@ -500,11 +500,12 @@ fn passwords_in_flags_and_variables_are_not_shown() {
     let ports = Ports::free();
     let mut flags = location_flags(&dir.path().join("d"), ports);
     flags.push(("discovery-password", "s3cret".into()));
+    flags.push(("root-password", "s3cret".into()));
     flags.push(("discovery-user", "name:s3cret".into()));
     flags.push(("discovery-key", "pkcs11:token=a?pin-value=s3cret".into()));
     let mut invocation = Invocation::flags(&flags);
     // Container images of etcd use such variables.
-    invocation.env.push(("ETCD_ROOT_PASSWORD".into(), "s3cret".into()));
+    invocation.env.push(("ETCD_OTHER_PASSWORD".into(), "s3cret".into()));
     invocation.env.push(("ETCD_MAX_TXN_OPS".into(), "99".into()));
     let server = Server::run(&dir.path().join("d"), ports, &invocation).wait_healthy();
     for path in ["/debug/vars", "/metrics", "/version", "/health"] {
@@ -515,8 +516,7 @@ fn passwords_in_flags_and_variables_are_not_shown() {
     assert!(vars.contains("--discovery-password=<value removed>"), "{vars}");
     assert!(vars.contains(r#""max-txn-ops":"99""#), "values of variables are shown: {vars}");
     let log = server.wait_log("ready to serve client requests");
-    assert!(log.contains("ETCD_ROOT_PASSWORD=<value removed>") && !log.contains("s3cret"), "{log}");
-    assert!(log.contains("ETCD_ROOT_PASSWORD has no effect: authentication stays off"), "{log}");
+    assert!(log.contains("ETCD_OTHER_PASSWORD=<value removed>") && !log.contains("s3cret"), "{log}");
 }
 
 #[test]

@@ -16,6 +16,7 @@ mod log_lines;
 mod log_outputs;
 mod profiles;
 mod retention;
+mod root_password;
 mod socket_files;
 mod tls;
 mod traces;

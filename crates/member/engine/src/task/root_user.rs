@@ -1,0 +1,152 @@
+//! Creates the user root and enables authentication on a new cluster (`--root-password-file`).
+//!
+//! The leader derives each step from the replicated state, so the next leader continues after a crash. Members publish
+//! their client URLs only afterwards. A cluster with published URLs has therefore been open to clients, and is left alone.
+
+use std::time::Duration;
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use logging as log;
+use node::Precondition;
+use proto::etcdserverpb as pb;
+use settings::Settings;
+use store::AuthState;
+use store::auth::ROOT;
+
+use crate::handle::{AuthInfo, Engine, Field};
+use crate::status::{self, Status};
+
+/// Maximum password length of bcrypt, in bytes.
+const PASSWORD_BYTES_MAX: usize = 72;
+/// Interval at which a follower checks the progress of the leader.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Pause before a failed step is retried.
+const RETRY: Duration = Duration::from_secs(1);
+
+enum Step {
+    AddUser,
+    GrantRole,
+    Enable,
+}
+
+/// Refuses a root password that cannot be used. Only a member without data must pass this check.
+pub(crate) fn check(config: &Settings) -> Result<(), String> {
+    if config.has_root_password() { read_password(config).map(drop) } else { Ok(()) }
+}
+
+/// Returns whether this member must wait for [`run`] before it publishes itself or reports that it is ready.
+pub(crate) fn is_pending(engine: &Engine) -> bool {
+    engine.config().has_root_password() && next_step(engine).is_some()
+}
+
+/// Returns when authentication is enabled, or when the cluster turns out to have been used.
+pub(crate) async fn run(engine: &Engine) {
+    while is_pending(engine) {
+        if !engine.leadership().is_leader() {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        } else if let Err(status) = take_step(engine).await {
+            log::warning!(
+                "failed to enable authentication on the new cluster; retrying",
+                "error" = status.message.to_string()
+            );
+            tokio::time::sleep(RETRY).await;
+        }
+    }
+}
+
+/// Logs whether a member that was given a root password requires authentication.
+pub(crate) fn log_state(engine: &Engine) {
+    if !engine.config().has_root_password() {
+        return;
+    }
+    if engine.store().auth().enabled {
+        log::info!("authentication is enabled; to change the root password, run 'etcdctl user passwd root'");
+    } else {
+        log::warning!(
+            "authentication stays off, because the root password applies only to a new cluster; run \
+             'etcdctl user add root' and 'etcdctl auth enable'"
+        );
+    }
+}
+
+fn next_step(engine: &Engine) -> Option<Step> {
+    let store = engine.store();
+    let has_served = store.members().list.values().any(|member| !member.client_urls.is_empty());
+    // A restore replaces the members, but keeps the revisions.
+    let has_history = store.kv().current_revision() > 1;
+    if has_served || has_history { None } else { step_after(&store.auth()) }
+}
+
+/// Returns the next step, or `None` if all are done or someone else has changed users. The auth revision starts at 1,
+/// and counts each change of users or roles and each `auth disable`.
+fn step_after(auth: &AuthState) -> Option<Step> {
+    match (auth.revision, auth.users.get(ROOT)) {
+        (1, None) => Some(Step::AddUser),
+        (2, Some(_)) => Some(Step::GrantRole),
+        (3, Some(root)) if root.is_root() && !auth.enabled => Some(Step::Enable),
+        _ => None,
+    }
+}
+
+async fn take_step(engine: &Engine) -> Result<(), Status> {
+    // A forwarded proposal could arrive late, and undo an `auth disable`.
+    let as_leader = Precondition::leader_in(engine.leadership().soft_state().term);
+    engine.linearize().await?;
+
+    let anonymous = AuthInfo::default();
+    match next_step(engine) {
+        Some(Step::AddUser) => {
+            let hashed_password = hash_password(engine).await?;
+            let request = pb::AuthUserAddRequest { name: ROOT.into(), hashed_password, ..Default::default() };
+            engine.propose_as_leader(as_leader, &(), &anonymous, Field::UserAdd, &request).await?;
+        }
+        Some(Step::GrantRole) => {
+            let request = pb::AuthUserGrantRoleRequest { user: ROOT.into(), role: ROOT.into() };
+            engine.propose_as_leader(as_leader, &(), &anonymous, Field::UserGrantRole, &request).await?;
+        }
+        Some(Step::Enable) => {
+            let request = pb::AuthEnableRequest {};
+            engine.propose_as_leader(as_leader, &(), &anonymous, Field::AuthEnable, &request).await?;
+            log::info!("created the user root and enabled authentication on the new cluster");
+        }
+        None => {}
+    }
+    Ok(())
+}
+
+/// Returns the bcrypt hash of the root password in base64, the format of the replicated request.
+async fn hash_password(engine: &Engine) -> Result<String, Status> {
+    let config = engine.config().clone();
+    let hash = move || -> Result<String, String> {
+        let password = read_password(&config)?;
+        let hashed =
+            bcrypt::hash_with_result(password, config.bcrypt_cost()).map_err(|error| error.to_string())?;
+        Ok(BASE64_STANDARD.encode(hashed.format_for_version(bcrypt::Version::TwoA)))
+    };
+    engine.background().run(hash).await.ok_or(status::STOPPED)?.map_err(Status::unknown)
+}
+
+fn read_password(config: &Settings) -> Result<String, String> {
+    let path = &config.root_password_file;
+    if path.is_empty() {
+        return parse_password(&config.root_password).map_err(|reason| format!("--root-password: {reason}"));
+    }
+    let text = std::fs::read_to_string(path)
+        .map_err(|error| format!("cannot read --root-password-file {path}: {error}"))?;
+    parse_password(&text).map_err(|reason| format!("--root-password-file {path}: {reason}"))
+}
+
+/// Removes the byte order mark and the line ends that editors add. Errors never contain the password.
+fn parse_password(text: &str) -> Result<String, String> {
+    let password = text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
+    if password.trim().is_empty() {
+        return Err("the password must not be empty".into());
+    }
+    if password.contains(['\r', '\n', '\0']) {
+        return Err("the password must be a single line of UTF-8 text".into());
+    }
+    if password.len() > PASSWORD_BYTES_MAX {
+        return Err(format!("the password must not be longer than {PASSWORD_BYTES_MAX} bytes"));
+    }
+    Ok(password.to_owned())
+}
