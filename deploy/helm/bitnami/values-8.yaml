@@ -1,0 +1,31 @@
+# Runs Balsa under version 8 of Bitnami's etcd chart. Read README.md before you use this on an existing cluster.
+
+image:
+  registry: registry.example.com
+  repository: balsa
+  tag: "0.1.2"
+  digest: ""
+
+# These are arguments, because a list in extraEnvVars would replace your own.
+command: [etcd]
+args:
+  # This must be the current version of your cluster, so that you can roll back.
+  - --emulated-version=3.5
+  - --auto-bootstrap
+  - --listen-metrics-urls=http://0.0.0.0:2381
+
+# The chart's probes run scripts, and Balsa's image has no shell. The metrics port needs no certificate.
+startupProbe:
+  enabled: false
+customLivenessProbe:
+  httpGet: {path: /livez, port: 2381}
+  periodSeconds: 30
+  timeoutSeconds: 5
+  failureThreshold: 5
+customReadinessProbe:
+  httpGet: {path: /readyz, port: 2381}
+  periodSeconds: 5
+  timeoutSeconds: 5
+
+# This drops the hook from new pods. Running pods still have it.
+removeMemberOnContainerTermination: false
