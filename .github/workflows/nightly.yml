@@ -16,6 +16,21 @@ jobs:
       name: slow
       run: bash .ci/slow
 
+  chart:
+    uses: ./.github/workflows/ci.yml
+    with:
+      name: chart
+      run: |
+        source .ci/common
+        apt-get install -y -qq --no-install-recommends busybox-static containerd containernetworking-plugins crun
+        from_conda coredns coredns=1.8.4
+        from_conda helm kubernetes-helm=4.2.0
+        from_conda kube-apiserver kubernetes-server=1.34.3
+        from_conda kubelet kubernetes-node=1.34.3
+        cargo xtask quick
+        # containerd cannot keep its layers in /tmp, which is an overlay file system here.
+        TMPDIR=$RUNNER_TEMP deploy/helm/events/run target/quick
+
   # Each night has a new seed, which draws how the clusters have lived.
   members:
     name: ${{ matrix.name }}
