@@ -1,0 +1,141 @@
+{{- define "balsa.container" -}}
+{{- $scheme := include "balsa.scheme" . }}
+{{- $url := printf "%s://$(POD_NAME).%s" $scheme (include "balsa.domain" .) -}}
+image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+command: [/usr/local/bin/etcd]
+args:
+  - --name=$(POD_NAME)
+  {{- /* The root of a volume belongs to another user and may contain lost+found. */}}
+  - --data-dir=/var/lib/etcd/data
+  - --members-file=/etc/etcd/members/members
+  - --rescue-file=/etc/etcd/members/rescue
+  - --listen-client-urls={{ $scheme }}://0.0.0.0:2379
+  - --listen-peer-urls={{ $scheme }}://0.0.0.0:2380
+  - --listen-metrics-urls=http://0.0.0.0:2381
+  - --advertise-client-urls={{ $url }}:2379
+  - --initial-advertise-peer-urls={{ $url }}:2380
+  - --initial-cluster-token={{ include "balsa.domain" . }}
+  - --quota-backend-bytes={{ int64 .Values.quotaBackendBytes }}
+  - --auto-compaction-mode={{ .Values.autoCompaction.mode }}
+  {{- /* Helm would print a large number with an exponent. */}}
+  - --auto-compaction-retention={{ toJson .Values.autoCompaction.retention | trimAll "\"" }}
+  - --auto-repair
+  - --feature-gates=InitialCorruptCheck=true,CompactHashCheck=true
+  {{- if .Values.tls.enabled }}
+  - --cert-file=/etc/etcd/server/tls.crt
+  - --key-file=/etc/etcd/server/tls.key
+  {{- if .Values.tls.clientCertAuth }}
+  - --trusted-ca-file=/etc/etcd/server/ca.crt
+  - --client-cert-auth
+  {{- end }}
+  - --peer-cert-file=/etc/etcd/peer/tls.crt
+  - --peer-key-file=/etc/etcd/peer/tls.key
+  - --peer-trusted-ca-file=/etc/etcd/peer/ca.crt
+  - --peer-client-cert-auth
+  {{- with .Values.tls.peerCommonName }}
+  - {{ print "--peer-cert-allowed-cn=" . | quote }}
+  {{- end }}
+  {{- end }}
+  {{- if .Values.auth.rootPasswordSecret }}
+  - --root-password-file=/etc/etcd/root/password
+  {{- end }}
+  {{- if .Values.backup.url }}
+  - {{ print "--backup-url=" .Values.backup.url | quote }}
+  {{- if .Values.backup.unencrypted }}
+  - --backup-unencrypted
+  {{- else }}
+  - --backup-key-file=/etc/etcd/backup/key
+  {{- end }}
+  {{- end }}
+  {{- range .Values.extraArgs }}
+  - {{ quote . }}
+  {{- end }}
+env:
+  - name: POD_NAME
+    valueFrom:
+      fieldRef:
+        fieldPath: metadata.name
+  - name: ETCD_INITIAL_CLUSTER_STATE
+    valueFrom:
+      configMapKeyRef:
+        name: {{ include "balsa.fullname" . }}-members
+        key: cluster-state
+  {{- /* The ETCDCTL_ variables are for `kubectl exec POD -- etcdctl`. */}}
+  {{- if .Values.tls.enabled }}
+  - {name: ETCDCTL_ENDPOINTS, value: "{{ $url }}:2379"}
+  - {name: ETCDCTL_CACERT, value: /etc/etcd/server/ca.crt}
+  {{- end }}
+  {{- if .Values.tls.clientCertAuth }}
+  - {name: ETCDCTL_CERT, value: /etc/etcd/server/tls.crt}
+  - {name: ETCDCTL_KEY, value: /etc/etcd/server/tls.key}
+  {{- end }}
+  {{- with .Values.auth.rootPasswordSecret }}
+  - {name: ETCDCTL_USER, value: root}
+  - name: ETCDCTL_PASSWORD
+    valueFrom:
+      secretKeyRef:
+        name: {{ quote . }}
+        key: password
+  {{- end }}
+  {{- with .Values.extraEnv }}
+  {{- toYaml . | nindent 2 }}
+  {{- end }}
+{{- with .Values.backup.credentialsSecret }}
+envFrom:
+  - secretRef:
+      name: {{ quote . }}
+{{- end }}
+ports:
+  - {name: client, containerPort: 2379}
+  - {name: peer, containerPort: 2380}
+  - {name: metrics, containerPort: 2381}
+{{- /* Opening a large database may take up to ten minutes. */}}
+startupProbe:
+  httpGet: {path: /livez, port: metrics}
+  periodSeconds: 2
+  timeoutSeconds: 2
+  failureThreshold: 300
+{{- /* /livez needs no quorum, so the failure of other members never restarts this one. */}}
+livenessProbe:
+  httpGet: {path: /livez, port: metrics}
+  periodSeconds: 10
+  timeoutSeconds: 10
+  failureThreshold: 6
+{{- /* An election is shorter than three probes. */}}
+readinessProbe:
+  httpGet: {path: /readyz, port: metrics}
+  periodSeconds: 5
+  timeoutSeconds: 4
+  failureThreshold: 3
+lifecycle:
+  {{- /* The member keeps serving until the nodes have removed it from the client Service. */}}
+  preStop:
+    sleep: {seconds: 5}
+resources:
+  {{- toYaml .Values.resources | nindent 2 }}
+securityContext:
+  {{- toYaml .Values.securityContext | nindent 2 }}
+terminationMessagePolicy: FallbackToLogsOnError
+{{- /* No mount has a subPath, because the kubelet would not update its files. */}}
+volumeMounts:
+  - {name: data, mountPath: /var/lib/etcd}
+  - {name: members, mountPath: /etc/etcd/members, readOnly: true}
+  - {name: tmp, mountPath: /tmp}
+  {{- if .Values.tls.enabled }}
+  - {name: server-tls, mountPath: /etc/etcd/server, readOnly: true}
+  - {name: peer-tls, mountPath: /etc/etcd/peer, readOnly: true}
+  {{- end }}
+  {{- if .Values.auth.rootPasswordSecret }}
+  - {name: root-password, mountPath: /etc/etcd/root, readOnly: true}
+  {{- end }}
+  {{- if .Values.backup.keySecret }}
+  - {name: backup-key, mountPath: /etc/etcd/backup, readOnly: true}
+  {{- end }}
+  {{- if .Values.backup.existingClaim }}
+  - {name: backup, mountPath: /backup}
+  {{- end }}
+  {{- with .Values.extraVolumeMounts }}
+  {{- toYaml . | nindent 2 }}
+  {{- end }}
+{{- end }}

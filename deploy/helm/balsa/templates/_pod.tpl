@@ -1,0 +1,96 @@
+{{/* The pod template. It must not depend on the size, clusterState or rescue, because each change restarts all pods. */}}
+{{- define "balsa.pod" -}}
+metadata:
+  labels:
+    {{- merge (include "balsa.selectorLabels" . | fromYaml) .Values.podLabels | toYaml | nindent 4 }}
+  {{- with .Values.podAnnotations }}
+  annotations:
+    {{- toYaml . | nindent 4 }}
+  {{- end }}
+spec:
+  automountServiceAccountToken: false
+  {{- /* The variables of a Service named etcd would begin with ETCD_, like those that set flags. */}}
+  enableServiceLinks: false
+  terminationGracePeriodSeconds: 60
+  {{- range $field := list "imagePullSecrets" "nodeSelector" "priorityClassName" "serviceAccountName" "tolerations" }}
+  {{- if get $.Values $field }}
+  {{- pick $.Values $field | toYaml | nindent 2 }}
+  {{- end }}
+  {{- end }}
+  affinity:
+    {{- if .Values.affinity }}
+    {{- toYaml .Values.affinity | nindent 4 }}
+    {{- else if eq .Values.podAntiAffinity "hard" }}
+    podAntiAffinity:
+      requiredDuringSchedulingIgnoredDuringExecution:
+        - topologyKey: kubernetes.io/hostname
+          labelSelector:
+            matchLabels:
+              {{- include "balsa.selectorLabels" . | nindent 14 }}
+    {{- else }}
+    podAntiAffinity:
+      preferredDuringSchedulingIgnoredDuringExecution:
+        - weight: 100
+          podAffinityTerm:
+            topologyKey: kubernetes.io/hostname
+            labelSelector:
+              matchLabels:
+                {{- include "balsa.selectorLabels" . | nindent 16 }}
+    {{- end }}
+  topologySpreadConstraints:
+    {{- if .Values.topologySpreadConstraints }}
+    {{- toYaml .Values.topologySpreadConstraints | nindent 4 }}
+    {{- else }}
+    - topologyKey: topology.kubernetes.io/zone
+      maxSkew: 1
+      whenUnsatisfiable: ScheduleAnyway
+      labelSelector:
+        matchLabels:
+          {{- include "balsa.selectorLabels" . | nindent 10 }}
+    {{- end }}
+  securityContext:
+    {{- toYaml .Values.podSecurityContext | nindent 4 }}
+  containers:
+    - name: etcd
+      {{- include "balsa.container" . | nindent 6 }}
+  volumes:
+    - name: members
+      configMap:
+        name: {{ include "balsa.fullname" . }}-members
+    - name: tmp
+      emptyDir: {}
+    {{- if not .Values.persistence.enabled }}
+    - name: data
+      emptyDir: {}
+    {{- end }}
+    {{- if .Values.tls.enabled }}
+    {{- range list "server" "peer" }}
+    - name: {{ . }}-tls
+      secret:
+        secretName: {{ include "balsa.tlsSecret" (list $ .) | quote }}
+        defaultMode: 0440
+    {{- end }}
+    {{- end }}
+    {{- with .Values.auth.rootPasswordSecret }}
+    - name: root-password
+      secret:
+        secretName: {{ quote . }}
+        items: [{key: password, path: password}]
+        defaultMode: 0440
+    {{- end }}
+    {{- with .Values.backup.keySecret }}
+    - name: backup-key
+      secret:
+        secretName: {{ quote . }}
+        items: [{key: key, path: key}]
+        defaultMode: 0440
+    {{- end }}
+    {{- with .Values.backup.existingClaim }}
+    - name: backup
+      persistentVolumeClaim:
+        claimName: {{ quote . }}
+    {{- end }}
+    {{- with .Values.extraVolumes }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
+{{- end }}

@@ -1,0 +1,15 @@
+{{- if .Values.podDisruptionBudget.enabled }}
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: {{ include "balsa.fullname" . }}
+  namespace: {{ .Release.Namespace | quote }}
+  labels:
+    {{- include "balsa.labels" . | nindent 4 }}
+spec:
+  # A drain may stop one member. maxUnavailable would count from the replicas, which can differ from the members.
+  minAvailable: {{ sub (include "balsa.memberCount" .) 1 | max 0 }}
+  selector:
+    matchLabels:
+      {{- include "balsa.selectorLabels" . | nindent 6 }}
+{{- end }}

@@ -1,0 +1,32 @@
+{{- if .Values.networkPolicy.enabled }}
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: {{ include "balsa.fullname" . }}
+  namespace: {{ .Release.Namespace | quote }}
+  labels:
+    {{- include "balsa.labels" . | nindent 4 }}
+spec:
+  podSelector:
+    matchLabels:
+      {{- include "balsa.selectorLabels" . | nindent 6 }}
+  policyTypes: [Ingress]
+  ingress:
+    # Only members use the peer port, because it permits writing any data.
+    - ports:
+        - {protocol: TCP, port: 2379}
+        - {protocol: TCP, port: 2380}
+      from:
+        - podSelector:
+            matchLabels:
+              {{- include "balsa.selectorLabels" . | nindent 14 }}
+    - ports:
+        - {protocol: TCP, port: 2379}
+      {{- with .Values.networkPolicy.clientsFrom }}
+      from:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
+    # The metrics port serves no keys or values.
+    - ports:
+        - {protocol: TCP, port: 2381}
+{{- end }}

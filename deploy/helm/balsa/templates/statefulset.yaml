@@ -1,0 +1,41 @@
+{{- include "balsa.checkValues" . }}
+{{- include "balsa.checkPeerUrls" . }}
+{{- include "balsa.checkQuorum" . -}}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ include "balsa.fullname" . }}
+  namespace: {{ .Release.Namespace | quote }}
+  labels:
+    {{- include "balsa.labels" . | nindent 4 }}
+  annotations:
+    # Tells the next upgrade whether it restarts the pods.
+    checksum/pod: {{ include "balsa.pod" . | sha256sum | quote }}
+spec:
+  replicas: {{ int .Values.replicaCount }}
+  serviceName: {{ include "balsa.fullname" . }}-headless
+  # The first pod cannot become ready alone, so all must start at once.
+  podManagementPolicy: Parallel
+  updateStrategy:
+    type: {{ .Values.updateStrategy.type }}
+  minReadySeconds: {{ int .Values.minReadySeconds }}
+  selector:
+    matchLabels:
+      {{- include "balsa.selectorLabels" . | nindent 6 }}
+  template:
+    {{- include "balsa.pod" . | nindent 4 }}
+  {{- if .Values.persistence.enabled }}
+  volumeClaimTemplates:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
+        name: data
+      spec:
+        accessModes: {{ toJson .Values.persistence.accessModes }}
+        {{- with .Values.persistence.storageClass }}
+        storageClassName: {{ eq . "-" | ternary "" . | quote }}
+        {{- end }}
+        resources:
+          requests:
+            storage: {{ .Values.persistence.size | quote }}
+  {{- end }}

@@ -1,0 +1,44 @@
+# Three members on three nodes, with TLS, authentication and a backup. README.md shows how to create the Secrets.
+replicaCount: 3
+podAntiAffinity: hard
+
+# Only the backup or this value keeps members that have lost all volumes from starting an empty cluster. Uncomment it
+# once the cluster runs. `helm upgrade` implies it, but Argo CD and `helm template` do not.
+# clusterState: existing
+
+persistence:
+  # A member that rejoins keeps its old files beside the new ones.
+  size: 20Gi
+
+resources:
+  requests:
+    cpu: "1"
+    memory: 4Gi
+  limits:
+    memory: 4Gi
+
+tls:
+  enabled: true
+  serverSecret: balsa-server-tls
+  peerSecret: balsa-peer-tls
+
+auth:
+  rootPasswordSecret: balsa-root
+
+backup:
+  # For a bucket, give its URL, and credentialsSecret instead of existingClaim.
+  url: file:///backup
+  existingClaim: balsa-backup
+  keySecret: balsa-backup-key
+
+networkPolicy:
+  clientsFrom:
+    - podSelector: {}
+    - namespaceSelector:
+        matchLabels:
+          etcd-client: "true"
+
+# Uncomment this if you run the Prometheus Operator.
+# metrics:
+#   podMonitor: {enabled: true}
+#   prometheusRule: {enabled: true}

@@ -1,0 +1,136 @@
+# These defaults run on a single node, without TLS, users or a backup. See values-production.yaml and README.md.
+
+# The number of pods, at most 7. Prefer an odd number. 0 pauses the cluster, and keeps its members and volumes.
+replicaCount: 3
+# Makes only the first pods members, to stage a shrink. 0 means all pods.
+memberCount: 0
+# "new" lets members that are all empty bootstrap a cluster, and "existing" forbids that. The default is "new" for an
+# installation and "existing" for an upgrade. With Argo CD or `helm template`, set "existing" once the cluster runs.
+clusterState: ""
+# The code for disaster recovery that the logs offer after the loss of most or all volumes.
+rescue: ""
+
+image:
+  repository: balsa
+  # The default is the appVersion of the chart.
+  tag: ""
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+
+# Kubernetes does not let these values change after the installation.
+persistence:
+  # Without persistence, a member loses its data with its pod.
+  enabled: true
+  # Choose a class of SSDs, because each write waits for an fsync. Empty means the default class, and "-" none.
+  storageClass: ""
+  accessModes: [ReadWriteOnce]
+  size: 10Gi
+
+# Set no CPU limit, because throttling delays heartbeats.
+resources:
+  requests:
+    cpu: 100m
+    memory: 128Mi
+
+# Raise the memory and the size of the volumes together with the quota.
+quotaBackendBytes: 2147483648
+autoCompaction:
+  mode: periodic
+  # Set "0" if the client compacts the history itself, as kube-apiserver does.
+  retention: 1h
+
+# Choose TLS before the first start.
+tls:
+  enabled: false
+  # Secrets with the keys tls.crt, tls.key and ca.crt. With cert-manager, the defaults are NAME-server-tls and NAME-peer-tls.
+  serverSecret: ""
+  peerSecret: ""
+  # Whether clients need a certificate (mutual TLS). Peers always do.
+  clientCertAuth: false
+  # The peer port accepts only this common name. Leave it empty only if the peers have a CA of their own.
+  peerCommonName: etcd-peer
+  certManager:
+    enabled: false
+    # An issuer that provides ca.crt, for example {name: my-ca, kind: ClusterIssuer}.
+    issuerRef: {}
+    # The issuer of the peer certificate. The default is issuerRef.
+    peerIssuerRef: {}
+
+auth:
+  # A Secret with the key "password". It enables authentication, but only at the first start of the cluster.
+  rootPasswordSecret: ""
+
+backup:
+  # s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or file:///backup. Each cluster needs its own URL.
+  url: ""
+  # A Secret with the key "key", from `etcdutl backup keygen`. Keep a copy outside of Kubernetes.
+  keySecret: ""
+  unencrypted: false
+  # A ReadWriteMany claim, which all pods mount at /backup.
+  existingClaim: ""
+  # A Secret whose keys become environment variables, such as AWS_ACCESS_KEY_ID.
+  credentialsSecret: ""
+
+updateStrategy:
+  # With OnDelete, a pod gets new settings only when you delete it.
+  type: RollingUpdate
+# A replaced pod has a new address. A rollout waits until the old one has expired from DNS caches.
+minReadySeconds: 30
+podDisruptionBudget:
+  enabled: true
+
+service:
+  type: ClusterIP
+  annotations: {}
+clusterDomain: cluster.local
+networkPolicy:
+  # Admits only members to the peer port, if the network plugin enforces policies.
+  enabled: true
+  # Who may use the client port, as in the field "from" of a NetworkPolicy. Empty admits all.
+  clientsFrom: []
+
+# Both need the Prometheus Operator.
+metrics:
+  podMonitor:
+    enabled: false
+    labels: {}
+  # The alerts cover all etcd clusters that a Prometheus scrapes, so enable them in only one release.
+  prometheusRule:
+    enabled: false
+    labels: {}
+
+# "soft" prefers a node for each member, and "hard" requires it. The value affinity replaces this rule.
+podAntiAffinity: soft
+affinity: {}
+# The default prefers a zone for each member.
+topologySpreadConstraints: []
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  # The default policy would make all files accessible to the group at each start.
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile:
+    type: RuntimeDefault
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities:
+    drop: [ALL]
+# An existing account, for example with a cloud identity for the backup. Members do not use the Kubernetes API.
+serviceAccountName: ""
+
+nameOverride: ""
+fullnameOverride: ""
+podLabels: {}
+podAnnotations: {}
+# Further flags of etcd, for example [--log-level=debug].
+extraArgs: []
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
