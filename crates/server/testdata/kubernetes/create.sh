@@ -14,7 +14,7 @@ is_refused() { # TEXT ARGUMENT...
 # Waits until a pod exits with a text in its log, and checks that it has not become a member.
 exits_with() { : > $1.log; eventually grep -q "$2" $1.log; [ ! -e pvc/data-$1/data/member/wal ]; }
 
-for n in 0 1 2; do echo 127.0.1.1$n etcd-$n.etcd-members.etcd.svc; done > hosts
+for n in 0 1 2 3; do echo 127.0.1.1$n etcd-$n.etcd-members.etcd.svc; done > hosts
 mount --bind hosts /etc/hosts
 manual 'cluster.sh create'
 eventually ctl etcd-0 put precious data

@@ -19,5 +19,11 @@ wait $!
 [ "$(sort evicted | xargs)" = "etcd-0 etcd-1 etcd-2" ]
 [ ! -e configmap/etcd-start ]
 
+# A voter without a pod stops the rollout, although all pods are ready.
+ctl etcd-0 member add etcd-3 --peer-urls=http://etcd-3.etcd-members.etcd.svc:2380
+kubectl apply -k deploy/kubernetes
+is_refused 'has 4 voters' roll
+deploy/kubernetes/cluster.sh remove etcd-3
+
 deploy/kubernetes/cluster.sh remove etcd-2
 [ "$(eventually ctl etcd-0 member list | cut -d, -f3 | sort | xargs)" = "etcd-0 etcd-1" ]

@@ -13,7 +13,12 @@ fn run(scenario: &str) {
     let scripts = source.join("testdata/kubernetes");
     std::os::unix::fs::symlink(source.join("../../deploy"), dir.path().join("deploy")).expect("a link");
     let read = |name| std::fs::read_to_string(scripts.join(name)).expect("a script");
-    let tools = [("etcd", &*balsa()), ("etcdctl", etcdctl()), ("kubectl", &scripts.join("kubectl"))];
+    let tools = [
+        ("etcd", &*balsa()),
+        ("etcdctl", etcdctl()),
+        ("etcdutl", &cluster::reference::etcdutl(etcdctl())),
+        ("kubectl", &scripts.join("kubectl")),
+    ];
     let output = guide::run(&(read("create.sh") + &read(scenario)), &tools, dir.path());
     let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert!(output.status.success(), "{out}\n{err}");
@@ -29,4 +34,10 @@ fn pods_with_lost_volumes_neither_start_a_second_cluster_nor_reuse_their_ids() {
 #[ignore = "external: curl, user namespaces"]
 fn rollout_waits_for_a_lost_member_until_it_is_replaced() {
     run("rollout.sh");
+}
+
+#[test]
+#[ignore = "external: curl, user namespaces"]
+fn pods_that_have_lost_all_volumes_wait_for_the_restore_of_their_backup() {
+    run("restore.sh");
 }
