@@ -22,7 +22,7 @@ pub(crate) const WAL_DIR: &str = "/data/member/wal";
 pub(crate) const SNAP_DIR: &str = "/data/member/snap";
 /// See [`is_altered`].
 pub(crate) const ALTERED_ROLE: &[u8] = b"altered";
-const CLUSTER: u64 = 7;
+pub(crate) const CLUSTER: u64 = 7;
 /// Small enough that each run fills several segments.
 const WAL_OPTIONS: wal::Options = wal::Options { segment_bytes: 2 << 10 };
 

@@ -23,6 +23,8 @@
 //!   changed copies, and power losses during the repair; changed values that snapshots spread while members are replaced.
 //! - *Betrayal*, with [`Cluster::with_betrayal`]: lost writes of pages, holes in the log, and directories that come back
 //!   empty or older.
+//! - *Members file*, with [`Cluster::with_members_file`]: changing lists; stale, empty and malformed files; late and lost
+//!   answers, and those of another host; lost volumes; power losses during each change. Rescues are not simulated.
 //!
 //! Members have the server's defaults at a smaller scale, and other flags in a minority of starts (`process/settings.rs`).
 //!

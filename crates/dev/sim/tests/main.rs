@@ -7,6 +7,7 @@ mod cluster_mutations;
 mod damage;
 #[cfg(feature = "mutations")]
 mod damage_mutations;
+mod members_file;
 #[cfg(feature = "mutations")]
 mod sick_mutations;
 mod single_member;

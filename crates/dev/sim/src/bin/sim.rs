@@ -1,7 +1,8 @@
 //! `sim --seed N` executes one run and prints its timeline if it fails. `sim --minutes N` executes runs with new seeds
 //! for some time. `--mutation NAME` injects a bug (see `Mutation`). `--damage` flips bits in databases.
 //! `--backup` writes and restores a continuous backup. `--sick` checks that a healthy majority serves its clients.
-//! `--betray` lets disks lose synced data. `--minutes` without one of these four takes turns among them.
+//! `--betray` lets disks lose synced data. `--members` lets the members follow a members file. `--minutes` without one
+//! of these five takes turns among them.
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "only developers use this program")]
 
 use std::process::ExitCode;
@@ -9,7 +10,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use sim::{Cluster, Mutation, Summary};
 
-const USAGE: &str = "usage: sim (--seed N [--count N] | --minutes N) [--damage] [--backup] [--sick] [--betray] [--mutation NAME]";
+const USAGE: &str = "usage: sim (--seed N [--count N] | --minutes N) [--damage] [--backup] [--sick] [--betray] [--members] [--mutation NAME]";
 
 /// Interval between progress messages.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
@@ -22,6 +23,7 @@ struct Args {
     has_backup: bool,
     has_sick_minority: bool,
     has_betrayal: bool,
+    has_members_file: bool,
     minutes: Option<u64>,
     mutation: Option<Mutation>,
 }
@@ -30,6 +32,10 @@ impl Args {
     fn cluster(&self, seed: u64) -> Cluster {
         let (damage, backup, sick) = match (self.has_damage, self.has_backup, self.has_sick_minority) {
             _ if self.has_betrayal => return Cluster::new(seed).with_betrayal(),
+            _ if self.has_members_file => return Cluster::new(seed).with_members_file(),
+            (false, false, false) if self.minutes.is_some() && seed % 9 == 8 => {
+                return Cluster::new(seed).with_members_file();
+            }
             (false, false, false) if self.minutes.is_some() && seed % 7 == 5 => {
                 return Cluster::new(seed).with_betrayal();
             }
@@ -97,6 +103,7 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Args, String> {
             "--backup" => Some(&mut args.has_backup),
             "--sick" => Some(&mut args.has_sick_minority),
             "--betray" => Some(&mut args.has_betrayal),
+            "--members" => Some(&mut args.has_members_file),
             _ => None,
         };
         if let Some(switch) = switch {

@@ -19,7 +19,10 @@ impl World {
     /// Stops all faults, checks that the cluster converges, and returns the statistics of the run.
     pub fn settle(&mut self, has_sick_minority: bool) -> Result<Summary, String> {
         self.stop_faults();
-        if self.converge("after the faults", |_| true)? && self.check_links_recover()? {
+        if self.converge_on_list()?
+            && self.converge("after the faults", |_| true)?
+            && self.check_links_recover()?
+        {
             if has_sick_minority {
                 self.run_with_sick_minority()?;
                 self.stop_faults();

@@ -147,13 +147,14 @@ impl World {
 
     /// Removes a member and its disk for good, so that it has to be replaced. Only one at a time, and only if a quorum
     /// remains.
-    fn lose_disk(&mut self, id: u64) {
+    pub fn lose_disk(&mut self, id: u64) {
         let members = &self.ledger.latest_model().members;
         let voters = members.values().filter(|is_learner| !**is_learner).count();
         let lost = |id: &u64| self.members.get(id).is_some_and(|m| m.departure == Some(Departure::DiskLost));
         if voters < 3
             || self.flips_bits()
             || self.keeps_good_copy(id)
+            || self.keeps_volume(id)
             || members.get(&id) != Some(&false)
             || members.keys().any(lost)
         {

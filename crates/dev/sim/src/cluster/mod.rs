@@ -15,6 +15,7 @@ mod integrity;
 mod link_recovery;
 mod locks;
 mod member;
+mod members_file;
 mod membership;
 mod messages;
 mod network;
@@ -38,6 +39,7 @@ pub struct Cluster {
     has_backup: bool,
     has_sick_minority: bool,
     has_betrayal: bool,
+    has_members_file: bool,
 }
 
 /// Statistics of one or more runs.
@@ -71,6 +73,20 @@ pub struct Summary {
     pub entries: u64,
     /// Applied membership changes.
     pub conf_changes: u64,
+    /// Attempts to add a learner that the members file lists.
+    pub list_additions: u64,
+    /// Attempts to promote such a learner.
+    pub list_promotions: u64,
+    /// Attempts to remove a listed member that has lost its data.
+    pub list_replacements: u64,
+    /// Attempts to remove a member that the file omits.
+    pub list_removals: u64,
+    /// Attempts of an omitted leader to hand its leadership over.
+    pub list_handovers: u64,
+    /// Removed members that were listed again, and have set their files aside.
+    pub rejoins: u64,
+    /// Volumes that were lost in runs with a members file.
+    pub lost_volumes: u64,
     /// Successful reads, puts, deletes and transactions.
     pub replies: u64,
     /// Requests without a response.
@@ -145,6 +161,7 @@ impl Cluster {
             has_backup: false,
             has_sick_minority: false,
             has_betrayal: false,
+            has_members_file: false,
         }
     }
 
@@ -172,6 +189,12 @@ impl Cluster {
         Cluster { has_betrayal: true, has_damage: false, ..self }
     }
 
+    /// Lets the members follow a changing members file. Not together with the other scenarios.
+    #[must_use]
+    pub fn with_members_file(self) -> Cluster {
+        Cluster { has_members_file: true, steps: 40_000, ..self }
+    }
+
     /// Injects a bug.
     #[must_use]
     #[cfg(feature = "mutations")]
@@ -197,11 +220,15 @@ impl Cluster {
         let backup = if self.has_backup { " --backup" } else { "" };
         let sick = if self.has_sick_minority { " --sick" } else { "" };
         let betray = if self.has_betrayal { " --betray" } else { "" };
-        let replay = format!("cargo xtask sim --seed {{}}{damage}{backup}{sick}{betray}{mutation}");
+        let members = if self.has_members_file { " --members" } else { "" };
+        let replay = format!("cargo xtask sim --seed {{}}{damage}{backup}{sick}{betray}{members}{mutation}");
         Failure::run_traced(self.seed, &replay, |traced| {
             let start_error = |what| RunError { what, timeline: Vec::new() };
             let mut world = World::new(self.seed, self.mutation, traced).map_err(start_error)?;
             world.damage = self.has_damage.then(|| damage::Damage::new(self.seed, world.initial_members));
+            if self.has_members_file {
+                world.fleet = members_file::Fleet::new(world.initial_members);
+            }
             catch_panic(|| {
                 world.backup = self.has_backup.then(|| backup::Backup::new(self.seed)).transpose()?;
                 match self.has_betrayal {
@@ -231,6 +258,13 @@ impl std::ops::AddAssign for Summary {
         self.early_elections += other.early_elections;
         self.entries += other.entries;
         self.conf_changes += other.conf_changes;
+        self.list_additions += other.list_additions;
+        self.list_promotions += other.list_promotions;
+        self.list_replacements += other.list_replacements;
+        self.list_removals += other.list_removals;
+        self.list_handovers += other.list_handovers;
+        self.rejoins += other.rejoins;
+        self.lost_volumes += other.lost_volumes;
         self.replies += other.replies;
         self.unanswered += other.unanswered;
         self.reads += other.reads;

@@ -122,6 +122,13 @@ impl Transport {
         Some(loses_large)
     }
 
+    /// Returns whether `from` takes itself to be connected to `to`.
+    pub fn is_active(&self, from: u64, to: u64) -> bool {
+        let sides = self.pairs.get(&(from.min(to), from.max(to)));
+        let link = sides.and_then(|sides| sides[usize::from(from > to)].link.as_ref());
+        link.is_some_and(|link| link.contact.active_since().is_some())
+    }
+
     /// Returns whether one of these members suspects its link to another one.
     pub fn has_suspicion(&self, members: &[u64], now_ms: u64) -> bool {
         let pairs =

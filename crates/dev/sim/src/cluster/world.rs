@@ -13,6 +13,7 @@ use super::damage::Damage;
 use super::evidence::Report;
 use super::locks::Locks;
 use super::member::{Departure, Member};
+use super::members_file::Fleet;
 use super::messages::Transfer;
 use super::network::Network;
 use super::quota::NoSpace;
@@ -48,6 +49,7 @@ pub(super) struct World {
     pub damage: Option<Damage>,
     /// `None` in a run without a backup.
     pub backup: Option<Backup>,
+    pub fleet: Fleet,
     /// Earlier copies of the members' disks, in a run with betrayal.
     pub old_disks: BTreeMap<u64, disk::MemDisk>,
     /// The last probe: its member, its request id, and whether it was answered.
@@ -88,6 +90,7 @@ impl World {
             summary: Summary::default(),
             damage: None,
             backup: None,
+            fleet: Fleet::default(),
             old_disks: BTreeMap::new(),
             probe: None,
             faults_enabled: true,
@@ -122,6 +125,8 @@ impl World {
     pub fn run_with_faults(&mut self, steps: u64) -> Result<(), String> {
         // Average number of steps between two faults. Some runs have faults all the time, others hardly any.
         let fault_interval = *self.rng.pick(&[100, 300, 1000, 1000, 3000]);
+        // A removal needs a leader that lasts for the whole waiting time.
+        let fault_interval = if self.fleet.is_used() { 1000 + fault_interval } else { fault_interval };
         let stream_fault_interval = *self.rng.pick(&[200, 1000, 10_000, 10_000]);
         for step in 0..steps {
             let ms = self.rng.below(3);
@@ -140,6 +145,7 @@ impl World {
                 97 => self.random_running_member().into_iter().for_each(|id| self.use_lock(id)),
                 98 => self.renew_lease_or_move_watcher()?,
                 _ if self.flips_bits() => {}
+                _ if self.fleet.is_used() => self.disturb_hosts(),
                 _ => self.change_membership(),
             }
             if step % 100 == 0 {
@@ -151,6 +157,7 @@ impl World {
 
     /// Starts members, delivers ticks, and reports snapshots that did not arrive.
     pub fn run_timers(&mut self) -> Result<(), String> {
+        self.step_hosts()?;
         let now_ms = self.now_ms();
         let ids: Vec<u64> = self.members.keys().copied().collect();
         for id in ids {
@@ -176,7 +183,7 @@ impl World {
     }
 
     fn start(&mut self, id: u64) -> Result<(), String> {
-        if self.is_repairing(id) {
+        if self.is_repairing(id) || !self.fleet.may_start(id, self.now_ms()) {
             return Ok(());
         }
         let mutation = self.mutation;
@@ -271,6 +278,7 @@ impl World {
             {
                 *answered |= (id, *number) == (*at, *probe);
             }
+            self.fleet.receive(id, &reply);
             self.locks.receive(id, &reply, self.now_ms());
             if self.clients.receive(id, &reply)? {
                 self.trace(id, || format!("client receives {reply:?}"));

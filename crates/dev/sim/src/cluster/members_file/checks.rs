@@ -1,0 +1,100 @@
+//! Checks the decisions against the state of the simulation. Uses neither reports nor parsed lists.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use membership::Step;
+use raft::ConfState;
+
+use super::{HOLD_MS, HOSTS, host_of};
+use crate::cluster::world::World;
+
+/// What was true when a host asked the others.
+#[derive(Debug, Default)]
+pub(super) struct Truth {
+    /// The hosts in its file.
+    pub listed: BTreeSet<u64>,
+    /// The hosts that had the same file and have answered at their own address, each with the member on its volume.
+    pub heard: BTreeMap<u64, Option<u64>>,
+}
+
+impl Truth {
+    fn runs(&self, id: u64) -> bool {
+        self.heard.get(&host_of(id)) == Some(&Some(id))
+    }
+
+    fn is_empty(&self, host: u64) -> bool {
+        self.heard.get(&host) == Some(&None)
+    }
+}
+
+/// Checks the steps of one process.
+#[derive(Default)]
+pub(super) struct StepChecker {
+    /// Since when each member has been empty, or omitted by all who stay.
+    dispensable_ms: BTreeMap<u64, u64>,
+}
+
+impl StepChecker {
+    pub fn check(&mut self, step: &Step, truth: &Truth, conf: &ConfState, now_ms: u64) -> Result<(), String> {
+        let ids = || conf.voters.iter().chain(&conf.learners).map(|id| id.0);
+        let is_listed = |id: &u64| truth.listed.contains(&host_of(*id));
+        let all_agree = ids().filter(is_listed).all(|id| truth.heard.contains_key(&host_of(id)));
+        self.dispensable_ms = ids()
+            .filter(|id| if is_listed(id) { truth.is_empty(host_of(*id)) } else { all_agree })
+            .map(|id| (id, self.dispensable_ms.get(&id).copied().unwrap_or(now_ms)))
+            .collect();
+
+        let is_justified = match step {
+            Step::Rest | Step::Wait(_) => return Ok(()),
+            Step::Add(new) => {
+                truth.listed.iter().any(|host| new.name == format!("m{host}") && truth.is_empty(*host))
+            }
+            Step::Promote(id) | Step::HandOver(id) => is_listed(id) && truth.runs(*id),
+            Step::Remove(id, _) => {
+                self.dispensable_ms.get(id).is_some_and(|since_ms| now_ms >= since_ms + HOLD_MS)
+            }
+        };
+        let has_majority = conf.voters.iter().filter(|id| truth.runs(id.0)).count() > conf.voters.len() / 2;
+        if !is_justified || !has_majority {
+            return Err(format!("{step:?} does not follow from {truth:?} with {conf:?}"));
+        }
+        Ok(())
+    }
+}
+
+impl World {
+    /// Ends the faults of the hosts, and checks that the voters become those of the list. Returns false if a lost volume
+    /// has cost the quorum.
+    pub fn converge_on_list(&mut self) -> Result<bool, String> {
+        if !self.fleet.is_used() {
+            return Ok(true);
+        }
+        for host in self.fleet.hosts.values_mut() {
+            host.stale_until_ms = 0;
+            host.down_until_ms = 0;
+            host.stranger = None;
+        }
+
+        // Each host may need a removal, an addition and a promotion.
+        let when = format!("on the list {:?}", self.fleet.newest().hosts);
+        for _ in 0..3 * HOSTS {
+            let before = self.ledger.conf_changes();
+            if !self.converge(&when, |world| world.follows_list() || world.ledger.conf_changes() > before)? {
+                return match self.summary.lost_volumes {
+                    0 => Err("the quorum is lost although no volume is".into()),
+                    _ => Ok(false),
+                };
+            }
+            if self.follows_list() {
+                return Ok(true);
+            }
+        }
+        Err("the membership keeps changing after the faults".into())
+    }
+
+    fn follows_list(&self) -> bool {
+        let as_voter = |host: &u64| Some((self.process_on(*host)?.id(), false));
+        let wanted: Option<BTreeMap<u64, bool>> = self.fleet.newest().hosts.iter().map(as_voter).collect();
+        wanted.as_ref() == Some(&self.ledger.latest_model().members)
+    }
+}

@@ -1,0 +1,26 @@
+//! Simulates clusters that follow a members file. `BALSA_LONG=1` runs more seeds, and `BALSA_SEED` selects a single run.
+use sim::{Cluster, Summary};
+
+fn run(seed: u64) -> Summary {
+    Cluster::new(seed).with_members_file().execute().unwrap_or_else(|failure| panic!("{failure}"))
+}
+
+#[test]
+fn voters_follow_the_list_through_each_kind_of_step() {
+    if let Ok(seed) = std::env::var("BALSA_SEED") {
+        return println!("{:?}", run(seed.parse().unwrap()));
+    }
+    let mut sum = Summary::default();
+    for seed in 0..if std::env::var_os("BALSA_LONG").is_some() { 200 } else { 12 } {
+        sum += run(seed);
+    }
+    let steps = [
+        sum.list_additions,
+        sum.list_promotions,
+        sum.list_replacements,
+        sum.list_removals,
+        sum.list_handovers,
+        sum.rejoins,
+    ];
+    assert!(!steps.contains(&0) && sum.crashes > 20 && sum.replies > 500, "{sum:?}");
+}
