@@ -24,7 +24,9 @@ pub fn check(name: &str, cluster: u64, id: u64, list: &List, answers: &Answers) 
     let leader =
         own_cluster().find(|(_, running)| running.leader == running.id && running.removed.contains(&id));
     let Some((report, _)) = leader else {
-        return Err("no leader with a members file confirms that; start the other members");
+        return Err(
+            "no leader with a members file confirms that; start the other members. If they were restored, give this one an empty data directory",
+        );
     };
     if own_cluster().any(|(_, running)| running.data == Data::Disputed) {
         return Err("the data of its cluster is disputed; run 'etcdctl diagnostic'");
@@ -48,6 +50,11 @@ pub fn set_aside(disk: &dyn Disk, data_dir: &Path, wal_dir: &Path, id: u64) -> i
     disk.rename(&data_dir.join("member"), &data_dir.join(format!("{name}{UNFINISHED}")))?;
     finish(disk, data_dir, wal_dir)?;
     Ok(name)
+}
+
+/// Returns whether `data_dir` has the files of a removed member, which prove that a cluster exists.
+pub fn has_kept_files(disk: &dyn Disk, data_dir: &Path) -> bool {
+    disk.list(data_dir).is_ok_and(|names| names.iter().any(|name| name.starts_with(KEPT)))
 }
 
 /// Completes an interrupted [`set_aside`], if there is one. Must precede each start.

@@ -44,7 +44,7 @@ pub struct Running {
     pub log_end: (u64, u64),
     /// What is known about its database.
     pub data: Data,
-    /// The ids that its cluster has removed. Only a leader tells.
+    /// The ids that its cluster has removed.
     pub removed: Vec<u64>,
     /// What keeps the cluster from its list, as far as this member knows.
     pub waits_for: Option<String>,

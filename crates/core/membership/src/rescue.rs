@@ -7,15 +7,16 @@ use crate::{Answers, Cause, Data, List, Listed, View, Wait, checks};
 
 const RECOVER: &str = "recover-";
 const RESTORE: &str = "restore-after-timeline-";
-/// The flags of `etcdutl` that may follow a code.
-const CHOICES: [&str; 5] = ["--timeline=", "--at-time=", "--at-revision=", "--at-index=", "--backup-url="];
+/// The flags of `etcdutl` that may follow each kind of code.
+const RECOVER_FLAGS: &[&str] = &["--timeline=", "--backup-url=", "--lost="];
+const RESTORE_FLAGS: &[&str] = &["--timeline=", "--at-time=", "--at-revision=", "--at-index="];
 
 /// The contents of a rescue file.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Order {
     /// Empty if nothing is ordered.
     pub code: String,
-    /// Flags for `etcdutl` that choose a state of the backup.
+    /// Flags for `etcdutl`.
     pub flags: Vec<String>,
 }
 
@@ -31,9 +32,10 @@ impl Order {
         if !(order.code.is_empty() || order.is_recovery() || order.code.starts_with(RESTORE)) {
             return Err(format!("{:?} is no code; one begins with {RECOVER} or {RESTORE}", order.code));
         }
-        match order.flags.iter().find(|flag| !CHOICES.iter().any(|choice| flag.starts_with(choice))) {
+        let choices = if order.is_recovery() { RECOVER_FLAGS } else { RESTORE_FLAGS };
+        match order.flags.iter().find(|flag| !choices.iter().any(|choice| flag.starts_with(choice))) {
             Some(flag) => {
-                Err(format!("{flag:?} cannot follow the code; only these can: {}", CHOICES.join(" ")))
+                Err(format!("{flag:?} cannot follow the code; only these can: {}", choices.join(" ")))
             }
             None => Ok(order),
         }
@@ -50,12 +52,15 @@ pub fn offer(code: &str) -> String {
     format!("To have that done, put this code into the --rescue-file (Helm: the value 'rescue'): {code}")
 }
 
-/// Decides for a member without a leader. Returns `None` unless so many voters are empty that no quorum can return.
+/// Decides for a member without a leader. A recovery is offered only if so many voters are empty that no quorum can return.
 pub fn survivor(view: &View) -> Option<Wait> {
     let remaining = view.voters().filter(|voter| !view.is_empty(voter)).count();
     let has_leader = view.answers.running().any(|(_, running)| running.leader != 0);
-    if has_leader || checks::is_majority(remaining, view.voters().count()) {
+    if has_leader {
         return None;
+    }
+    if checks::is_majority(remaining, view.voters().count()) {
+        return missing_voter(view);
     }
     // Whoever is not heard may have the best copy, or know of later members.
     let unheard =
@@ -67,14 +72,40 @@ pub fn survivor(view: &View) -> Option<Wait> {
             None => Wait::for_newcomer(listed, view.explain_address(&listed.name, &listed.peer_urls)),
         });
     }
-    let copies = view.answers.running().filter(|(_, running)| running.cluster == view.cluster);
+    // A recovery counts the entries anew, so a member that was removed before it can seem to be ahead.
+    let own_cluster = || view.answers.running().filter(|(_, running)| running.cluster == view.cluster);
+    let copies =
+        own_cluster().filter(|(_, copy)| !own_cluster().any(|(_, other)| other.removed.contains(&copy.id)));
     let (report, best) =
-        copies.max_by_key(|(_, running)| (running.log_end, running.data == Data::Sound, running.id))?;
+        copies.max_by_key(|(_, running)| (running.data != Data::Damaged, running.log_end, running.id))?;
     let cause = match best.id == view.own {
         true => Cause::Survivor(recovery_code(view, best.log_end)),
         false => Cause::BetterSurvivor,
     };
     Some(Wait { id: Some(best.id), name: report.name.clone(), cause })
+}
+
+/// Names a voter that could bring the quorum back.
+fn missing_voter(view: &View) -> Option<Wait> {
+    let (running, absent): (Vec<_>, Vec<_>) = view.voters().partition(|voter| view.running(voter).is_some());
+    if checks::is_majority(running.len(), view.voters().count()) {
+        return None;
+    }
+    let voter = absent.into_iter().find(|voter| !view.is_empty(voter))?;
+    let cause = match view.explain_member(voter) {
+        Cause::Silent(_) => Cause::NeededForQuorum,
+        cause => cause,
+    };
+    Some(Wait::for_member(voter, cause))
+}
+
+/// Returns the names and ids of those who have answered. `etcdutl recover` checks all others itself.
+pub fn heard(view: &View) -> Vec<String> {
+    let listed =
+        view.list.entries().iter().filter(|listed| view.answers.agreeing(listed, &view.list).is_some());
+    let members =
+        view.members.iter().filter(|member| view.is_empty(member) || view.running(member).is_some());
+    listed.map(|listed| listed.name.clone()).chain(members.map(|member| golang::hex(member.id))).collect()
 }
 
 /// The code changes with the next leader, who appends an entry. A recovery counts anew, but has other members.
@@ -85,8 +116,8 @@ fn recovery_code(view: &View, (term, index): (u64, u64)) -> String {
 }
 
 /// Returns the code that orders a restore. It expires when the restored cluster begins the next timeline.
-pub fn restore_code(last_timeline: u64) -> String {
-    format!("{RESTORE}{last_timeline}")
+pub fn restore_code(backup_url: &str, last_timeline: u64) -> String {
+    format!("{RESTORE}{last_timeline}-{:04x}", initial::member_id(&[], backup_url, None) >> 48)
 }
 
 /// Returns a member that keeps the empty member `own` from offering a restore, because it may have data.

@@ -181,7 +181,12 @@ fn recovery_is_offered_to_the_best_survivor_and_for_one_incident() {
     assert_ne!(cause(lost(11)), cause(lost(12)));
     assert_eq!(cause(lost(9)), Some(Cause::BetterSurvivor));
     assert_eq!(cause(lost(11).silent(2)), Some(Cause::Silent(String::new())));
-    assert_eq!(cause(lost(11).silent(3)), None);
+    assert_eq!(cause(lost(11).silent(3)), Some(Cause::NeededForQuorum));
+    let unfit = [
+        lost(9).with_running(1, |running| running.removed = vec![2]),
+        lost(9).with_running(2, |running| running.data = Data::Damaged),
+    ];
+    assert!(unfit.into_iter().all(|view| matches!(cause(view), Some(Cause::Survivor(_)))));
     assert_eq!(cause(lost(11).with_running(2, |running| running.leader = 7)), None);
 }
 

@@ -29,6 +29,8 @@ pub enum Cause {
     OftenReplaced,
     NoRoom,
     Needed(Risk),
+    NeededForQuorum,
+    FailedRecovery(String),
     BetterSurvivor,
     /// With the code that orders the recovery.
     Survivor(String),
@@ -76,6 +78,11 @@ impl Cause {
             Cause::Needed(Risk::LastGoodCopy) => {
                 "cannot be removed while all others are damaged; repair them"
             }
+            Cause::NeededForQuorum => {
+                "does not answer, and the quorum needs it, listed or not; start it again. If its data is lost, list it \
+                 and start it empty"
+            }
+            Cause::FailedRecovery(_) => "has failed to recover the cluster, and tries again each minute",
             Cause::BetterSurvivor => "has the best copy, and most voters have lost their data; see its log",
             Cause::Survivor(_) => {
                 "has the best copy, and most voters have lost their data. Mount their volumes if you can. Otherwise stop \
@@ -124,7 +131,10 @@ impl fmt::Display for Wait {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.about(&self.name))?;
         match &self.cause {
-            Cause::BadFile(detail) | Cause::BadOrder(detail) | Cause::Silent(detail) => {
+            Cause::BadFile(detail)
+            | Cause::BadOrder(detail)
+            | Cause::FailedRecovery(detail)
+            | Cause::Silent(detail) => {
                 write!(f, " ({detail})")
             }
             _ => Ok(()),

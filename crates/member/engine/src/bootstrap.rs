@@ -164,9 +164,11 @@ impl Files {
             if config.members_file.is_empty() {
                 return founding::wait(config, None, dialer, listeners, limits, backup, probes).await;
             }
+            let mut count_max = 0;
             loop {
                 let list = listed::wait_listed(config, probes).await;
-                let config = crate::members_file::implied(config, Some(&list));
+                count_max = count_max.max(list.entries().len());
+                let config = listed::settings(config, &list, count_max);
                 tokio::select! {
                     plan = founding::wait(&config, Some(&list), dialer, listeners, limits, backup, probes) => return plan,
                     () = listed::wait_changed(&config, &list) => {}

@@ -52,6 +52,11 @@ pub trait Feature: Send + Sync {
         None
     }
 
+    /// Returns whether [`Feature::problem`] also makes `/readyz` fail, so that no new clients come.
+    fn is_unready(&self) -> bool {
+        false
+    }
+
     /// Returns the feature's [`health_field`]. Must not block, or reveal keys, names or addresses.
     fn health(&self) -> Option<String> {
         None

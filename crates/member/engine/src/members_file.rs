@@ -2,7 +2,7 @@
 
 use std::io::{self, Read as _};
 use std::process::{Command, Stdio};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -20,7 +20,7 @@ pub const REPORT_PATH: &str = "/balsa/members/1/report";
 /// Interval at which the files are read, and the others are asked while something is amiss.
 pub const INTERVAL: Duration = Duration::from_secs(1);
 /// Pause before a rescue that has failed is tried again.
-pub const RESCUE_PAUSE: Duration = Duration::from_secs(60);
+const RESCUE_PAUSE: Duration = Duration::from_secs(60);
 const FILE_BYTES_MAX: u64 = 1 << 20;
 const TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -80,12 +80,19 @@ pub async fn ask_others(dialer: &Dialer, list: &List, own: &str) -> Answers {
     ask(dialer, others.map(|listed| listed.peer_urls.clone()).collect()).await
 }
 
+/// Returns a request whose connection is not kept. After a stale DNS answer, it would lead to the wrong member for ever.
+pub(crate) fn question(path: &'static str) -> Request<Bytes> {
+    let mut request = Request::new(Bytes::new());
+    *request.uri_mut() = http::Uri::from_static(path);
+    request.headers_mut().insert(http::header::CONNECTION, http::HeaderValue::from_static("close"));
+    request
+}
+
 async fn ask_member(dialer: &Dialer, urls: &[String]) -> Answer {
     let mut problem = String::from("it has no peer URL");
     for url in urls {
-        let mut request = Request::new(Bytes::new());
-        *request.uri_mut() = http::Uri::from_static(REPORT_PATH);
-        problem = match dialer.request(url, request, 2 * FILE_BYTES_MAX as usize, TIMEOUT).await {
+        problem = match dialer.request(url, question(REPORT_PATH), 2 * FILE_BYTES_MAX as usize, TIMEOUT).await
+        {
             Ok(response) if response.status() == StatusCode::OK => {
                 return serde_json::from_slice(response.body()).map_or(Answer::Unsupported, Answer::Report);
             }
@@ -95,6 +102,24 @@ async fn ask_member(dialer: &Dialer, urls: &[String]) -> Answer {
         };
     }
     Answer::Silent(problem)
+}
+
+/// Remembers the last rescue if it has failed, with its time and its error.
+#[derive(Default)]
+pub struct Attempts(Option<(Order, Instant, String)>);
+
+impl Attempts {
+    /// Fails with the last error, until the order has changed or it is time to try again.
+    pub fn admit(&self, order: &Order) -> Result<(), String> {
+        match &self.0 {
+            Some((failed, at, error)) if failed == order && at.elapsed() < RESCUE_PAUSE => Err(error.clone()),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    pub fn record(&mut self, order: Order, result: &Result<(), String>) {
+        self.0 = result.clone().err().map(|error| (order, Instant::now(), error));
+    }
 }
 
 /// Runs `etcdutl` for the stopped member, so that an ordered rescue has the guards of one by hand. Adds the flags that

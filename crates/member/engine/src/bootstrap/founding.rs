@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use futures_util::future::join_all;
 use grpc::connections::Limits;
 use grpc::http1::{Http1Connection, ResponseFuture};
@@ -381,7 +380,7 @@ async fn ask(dialer: &Dialer, urls: &[String]) -> Reply {
 }
 
 async fn ask_at(dialer: &Dialer, url: &str) -> Result<Reply, StartError> {
-    let request = Request::get("/members").body(Bytes::new())?;
+    let request = members_file::question("/members");
     let response = dialer.request(url, request, ANSWER_BYTES_MAX, TIMEOUT).await?;
     let sender = identity::member_name(response.headers()).map(str::to_owned);
     if response.status() != StatusCode::OK {

@@ -1,13 +1,11 @@
 //! `--members-file` for a member without data: it follows the list while it waits, and restores the backup on an order.
 
-use std::time::Instant;
-
 use logging as log;
 use membership::rescue::{self, Order};
 use membership::{Answers, List};
-use settings::Settings;
+use settings::{ClusterState, Settings};
 
-use crate::members_file::{self, INTERVAL, RESCUE_PAUSE};
+use crate::members_file::{self, Attempts, INTERVAL};
 use crate::peer::client::Dialer;
 use crate::probes::Probes;
 
@@ -31,6 +29,18 @@ pub async fn wait_listed(config: &Settings, probes: &Probes) -> List {
     }
 }
 
+/// Returns the settings for `list`. Earlier lists of this run had up to `count_max` entries.
+pub fn settings(config: &Settings, list: &List, count_max: usize) -> Settings {
+    let mut config = members_file::implied(config, Some(list));
+    if list.entries().len() < count_max {
+        log::warning!(
+            "the list has shrunk, and those who have left it may have data; this member founds no cluster until it is restarted"
+        );
+        config.initial_cluster_state = ClusterState::Existing;
+    }
+    config
+}
+
 /// Returns when the file no longer has `list`.
 pub async fn wait_changed(config: &Settings, list: &List) {
     while members_file::read(config).await.as_ref() == Ok(list) {
@@ -43,13 +53,12 @@ pub async fn wait_changed(config: &Settings, list: &List) {
 pub struct Waiter<'a> {
     config: &'a Settings,
     list: &'a List,
-    /// The last restore that has failed, with its time and its error.
-    failure: Option<(Order, Instant, String)>,
+    attempts: Attempts,
 }
 
 impl<'a> Waiter<'a> {
     pub fn new(config: &'a Settings, list: &'a List) -> Waiter<'a> {
-        Waiter { config, list, failure: None }
+        Waiter { config, list, attempts: Attempts::default() }
     }
 
     /// Returns a better reason to wait than that of `--auto-bootstrap`, if there is one. `restorable` is the last
@@ -66,11 +75,11 @@ impl<'a> Waiter<'a> {
                 other.name
             ));
         }
-        let code = rescue::restore_code(timeline);
+        let code = rescue::restore_code(&self.config.backup.url, timeline);
         Some(match members_file::read_order(self.config).await {
             Ok(order) if order.code != code => format!(
-                "all members are empty, and the backup has the history of a cluster. Mount their volumes if you can. \
-                 Otherwise restore the backup, which loses the writes after it. {}",
+                "all listed members are empty, and the backup has the history of a cluster. Mount their volumes, or list \
+                 members that have data. Otherwise restore the backup, which loses the writes after it. {}",
                 rescue::offer(&code)
             ),
             Ok(_) if rescue::restorer(self.list) != self.config.name => {
@@ -84,12 +93,7 @@ impl<'a> Waiter<'a> {
     }
 
     async fn restore(&mut self, order: Order, timeline: u64) -> Result<(), String> {
-        if let Some((failed, at, error)) = &self.failure
-            && *failed == order
-            && at.elapsed() < RESCUE_PAUSE
-        {
-            return Err(error.clone());
-        }
+        self.attempts.admit(&order)?;
         let (config, urls) = (self.config, &self.list.entries()[0].peer_urls);
         let alone = Vec::from_iter(urls.iter().map(|url| format!("{}={url}", config.name)));
         let args = vec![
@@ -103,7 +107,7 @@ impl<'a> Waiter<'a> {
             super::founding::restore_token(timeline),
         ];
         let result = members_file::run_etcdutl(config, args, &order).await;
-        self.failure = result.clone().err().map(|error| (order, Instant::now(), error));
+        self.attempts.record(order, &result);
         result
     }
 }

@@ -220,7 +220,10 @@ async fn check(member: &Arc<Member>, name: &str) -> Result<(), String> {
         "data_corruption" if member.store().alarms().is_active(AlarmType::Corrupt) => {
             Err("alarm activated: CORRUPT".into())
         }
-        "data_corruption" => check_data(member),
+        "data_corruption" => {
+            let unready = member.features.iter().find(|feature| feature.is_unready());
+            unready.and_then(|feature| feature.problem()).map_or_else(|| check_data(member), Err)
+        }
         "serializable_read" => read(member, false).await.map_err(|status| status.message.into()),
         "linearizable_read" => tokio::select! {
             biased;

@@ -284,6 +284,11 @@ impl Feature for Integrity {
         self.metrics.all()
     }
 
+    /// A list that has shrunk to this member lets it found or restore a cluster, beside the one that has the data.
+    fn is_unready(&self) -> bool {
+        !self.engine.config().members_file.is_empty() && self.has_conflict.load(Ordering::Relaxed)
+    }
+
     fn problem(&self) -> Option<String> {
         let past = self.engine.database().standing().past;
         let name = self.engine.database().member_name();

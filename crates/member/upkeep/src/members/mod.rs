@@ -165,8 +165,9 @@ impl Members {
         let Cause::Survivor(code) = &wait.cause else { return Some(wait) };
         match members_file::read_order(self.engine.config()).await {
             Ok(order) if order.code == *code => {
-                self.caretaker
-                    .request_recovery(order, view.members.iter().map(|member| hex(member.id)).collect());
+                if let Err(error) = self.caretaker.request_recovery(order, membership::rescue::heard(&view)) {
+                    return Some(self.own_problem(Cause::FailedRecovery(error)));
+                }
             }
             Ok(_) => {}
             Err(error) => return Some(self.own_problem(Cause::BadOrder(error))),
@@ -233,14 +234,7 @@ impl Members {
                 (false, true) => Data::Disputed,
                 (false, false) => Data::Sound,
             },
-            removed: engine
-                .store()
-                .members()
-                .removed
-                .iter()
-                .copied()
-                .filter(|_| leader == engine.id())
-                .collect(),
+            removed: engine.store().members().removed.iter().copied().collect(),
             waits_for: self.wait.lock().as_ref().map(|(wait, _)| wait.to_string()),
         };
         let list = self.list.lock().as_ref().map(List::to_string);

@@ -4,11 +4,10 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Instant;
 
 use disk::{Disk, Open, OsDisk};
 use engine::bootstrap::StartError;
-use engine::members_file::{self, INTERVAL, RESCUE_PAUSE};
+use engine::members_file::{self, Attempts, INTERVAL};
 use engine::peer::client::Dialer;
 use engine::{Standby, listeners};
 use logging as log;
@@ -16,7 +15,7 @@ use membership::rejoin;
 use membership::rescue::Order;
 use parking_lot::Mutex;
 use replica::Ids;
-use settings::Settings;
+use settings::{ClusterState, Settings};
 use tokio::sync::watch;
 
 /// Space for the first segments of a new log.
@@ -32,20 +31,15 @@ enum Task {
 #[derive(Clone, Default)]
 pub struct Caretaker {
     task: watch::Sender<Option<Task>>,
-    /// The last recovery that has failed.
-    failure: Arc<Mutex<Option<(Order, Instant)>>>,
+    attempts: Arc<Mutex<Attempts>>,
 }
 
 impl Caretaker {
-    pub(super) fn request_recovery(&self, order: Order, lost: Vec<String>) {
-        if self
-            .failure
-            .lock()
-            .as_ref()
-            .is_none_or(|(failed, at)| *failed != order || at.elapsed() >= RESCUE_PAUSE)
-        {
-            self.task.send_replace(Some(Task::Recover(order, lost)));
-        }
+    /// Fails with the error of the last attempt, until it is time for another.
+    pub(super) fn request_recovery(&self, order: Order, lost: Vec<String>) -> Result<(), String> {
+        self.attempts.lock().admit(&order)?;
+        self.task.send_replace(Some(Task::Recover(order, lost)));
+        Ok(())
     }
 
     /// Waits until the running member must stop for a task.
@@ -70,13 +64,17 @@ impl Caretaker {
         match self.task.send_replace(None).or(interrupted_recovery(config).await) {
             Some(Task::Rejoin(ids)) => wait_and_set_aside(config, ids).await?,
             Some(Task::Recover(order, lost)) => {
-                let has_failed = recover(config, &order, &lost).await.is_err();
-                *self.failure.lock() = has_failed.then(|| (order, Instant::now()));
+                let result = recover(config, &order, &lost).await;
+                self.attempts.lock().record(order, &result);
             }
             None => {}
         }
         // A member that has data starts whatever its file says.
-        Ok(members_file::implied(config, members_file::read(config).await.ok().as_ref()))
+        let mut config = members_file::implied(config, members_file::read(config).await.ok().as_ref());
+        if rejoin::has_kept_files(&OsDisk, Path::new(&config.data_dir)) {
+            config.initial_cluster_state = ClusterState::Existing;
+        }
+        Ok(config)
     }
 }
 
