@@ -12,6 +12,7 @@ mod hosts;
 mod learners;
 mod leases;
 mod members;
+mod members_file;
 mod mixed;
 mod peer_http;
 mod peers;

@@ -1,0 +1,143 @@
+//! Real members that follow a `--members-file`. deploy/helm/events has the same events under Kubernetes.
+
+use std::fs;
+use std::path::PathBuf;
+
+use cluster::http::Request;
+
+use crate::harness::balsa;
+use crate::harness::cluster::Cluster;
+use crate::harness::server::eventually;
+
+fn file(cluster: &Cluster, name: &str) -> PathBuf {
+    cluster.dir.path().join(name)
+}
+
+/// Starts three members, of which the file lists the first `listed`.
+fn start(listed: usize, has_backup: bool) -> Cluster {
+    let binary = balsa();
+    ::cluster::reference::etcdutl(&binary);
+    let mut cluster = Cluster::unstarted(&[binary.as_path(); 3], &[]);
+    let flag = |name: &str| format!("--{name}-file={}", file(&cluster, name).display());
+    let mut flags = vec![flag("members"), flag("rescue")];
+    if has_backup {
+        fs::create_dir(file(&cluster, "backup")).unwrap();
+        flags.push(format!("--backup-url=file://{}", file(&cluster, "backup").display()));
+        flags.extend(["--backup-unencrypted".into(), "--backup-interval=1s".into()]);
+    }
+    list(&cluster, listed);
+    for at in 0..3 {
+        // A founder refuses to start beside the data of a member that is not listed.
+        cluster.members[at].data_dir = file(&cluster, &format!("volume{at}/data"));
+        cluster.members[at].flags.extend(flags.clone());
+        cluster.spawn(at);
+    }
+    wait_voters(&cluster, listed);
+    cluster.ctl(0, &["put", "key", "value"]);
+    cluster
+}
+
+fn list(cluster: &Cluster, count: usize) {
+    let lines = cluster.members[..count].iter().map(|member| member.entry() + "\r\n");
+    fs::write(file(cluster, "members"), String::from_iter(lines)).unwrap();
+}
+
+fn wait_voters(cluster: &Cluster, count: usize) {
+    for at in 0..count {
+        eventually("all listed members vote", || {
+            let list = String::from_utf8(cluster.ctl_of(&[at], &["member", "list"]).out).unwrap();
+            list.lines().count() == count && list.lines().all(|line| line.ends_with("false"))
+        });
+    }
+}
+
+fn lose_volumes(cluster: &mut Cluster, members: &[usize]) {
+    members.iter().for_each(|at| cluster.kill(*at));
+    for at in members {
+        cluster.members[*at].erase().unwrap();
+        cluster.spawn(*at);
+    }
+}
+
+/// Waits until member `at` offers a rescue that the file does not order yet, and orders it.
+fn accept_offer(cluster: &Cluster, at: usize) {
+    let old = fs::read_to_string(file(cluster, "rescue")).unwrap_or_default();
+    let offered = || {
+        let log = cluster.log(at);
+        let code = log.rsplit_once("'rescue'): ")?.1.split_once('"')?.0;
+        (code != old).then(|| code.to_owned())
+    };
+    eventually("a new offer", || offered().is_some());
+    fs::write(file(cluster, "rescue"), offered().unwrap()).unwrap();
+    wait_voters(cluster, 3);
+    assert_eq!(cluster.ctl(2, &["get", "key"]), "key\nvalue\n");
+}
+
+#[test]
+fn cluster_grows_and_shrinks_and_takes_a_removed_member_back() {
+    let cluster = start(1, false);
+    cluster.wait_log(2, "does not list");
+    list(&cluster, 3);
+    wait_voters(&cluster, 3);
+    let old_id = cluster.member_id_of_url(2);
+
+    list(&cluster, 2);
+    let expected = format!("{} is not listed", cluster.members[2].name);
+    eventually("the diagnostic says why", || {
+        String::from_utf8_lossy(&cluster.ctl_of(&[0], &["diagnostic"]).out).contains(&expected)
+    });
+    cluster.wait_log(2, "was removed, and waits");
+    list(&cluster, 3);
+    wait_voters(&cluster, 3);
+    assert_eq!(cluster.ctl(2, &["get", "key"]), "key\nvalue\n");
+    assert!(cluster.members[2].data_dir.join(format!("removed-{old_id}/member/snap/db")).exists());
+}
+
+#[test]
+fn lost_volume_is_replaced_and_each_lost_quorum_needs_its_own_order() {
+    let mut cluster = start(3, false);
+    for _ in 0..2 {
+        lose_volumes(&mut cluster, &[1, 2]);
+        accept_offer(&cluster, 0);
+    }
+    let old_id = cluster.member_id_of_url(2);
+    lose_volumes(&mut cluster, &[2]);
+    wait_voters(&cluster, 3);
+    assert_ne!(cluster.member_id_of_url(2), old_id);
+    assert_eq!(cluster.ctl(2, &["get", "key"]), "key\nvalue\n");
+}
+
+#[test]
+fn each_loss_of_all_volumes_needs_its_own_order() {
+    let mut cluster = start(3, true);
+    let url = format!("file://{}", file(&cluster, "backup").display());
+    let etcdutl = ::cluster::reference::etcdutl(&balsa());
+    for marker in ["first-marker", "second-marker"] {
+        eventually("the backup has all writes", || {
+            cluster.ctl(0, &["put", marker, "x"]);
+            let log = crate::harness::run(&etcdutl, &["backup", "log", &url, "--since=5s"], "");
+            String::from_utf8_lossy(&log.out).contains(marker)
+        });
+        lose_volumes(&mut cluster, &[0, 1, 2]);
+        accept_offer(&cluster, 0);
+        assert_eq!(cluster.ctl(1, &["get", marker, "--print-value-only"]), "x\n");
+    }
+}
+
+#[test]
+fn founder_beside_the_rest_of_its_old_cluster_is_not_ready() {
+    let mut cluster = start(1, false);
+    list(&cluster, 2);
+    wait_voters(&cluster, 2);
+    cluster.stop(1);
+    list(&cluster, 1);
+    lose_volumes(&mut cluster, &[0]);
+    wait_voters(&cluster, 1);
+    cluster.ctl(0, &["put", "other", "history"]);
+    cluster.spawn(1);
+    eventually("the founder is not ready", || {
+        let ready =
+            Request::new("GET", "/readyz").close().send(cluster.members[0].ports.client, b"").unwrap();
+        ready.status == 503 && ready.text().contains("CONFLICT")
+    });
+}
