@@ -98,6 +98,8 @@ pub struct Raft {
     pub(crate) commit_sync: bool,
     /// Commit index in the last write that had to be synced.
     pub(crate) synced_commit: Index,
+    /// The write for which messages and committed entries wait. See [`Raft::has_committed_last_removal`].
+    pub(crate) barrier: Option<u64>,
     pub(crate) prev_hard_state: HardState,
     pub(crate) prev_soft_state: SoftState,
     pub(crate) events: Vec<Event>,
@@ -145,6 +147,7 @@ impl Raft {
             commit_flush: false,
             commit_sync: false,
             synced_commit: hard_state.commit,
+            barrier: None,
             prev_hard_state: hard_state,
             prev_soft_state: SoftState { term: hard_state.term, ..SoftState::default() },
             events: Vec::new(),

@@ -2,7 +2,8 @@
 
 use crate::raft::Raft;
 use crate::{
-    ConfState, Entry, HardState, Index, MemberId, Message, ReadState, Role, Snapshot, SoftState, Term,
+    ConfChange, ConfChangeKind, ConfState, Entry, EntryKind, HardState, Index, MemberId, Message, ReadState,
+    Role, Snapshot, SoftState, Term,
 };
 
 /// A write to the WAL. Writes must be done in the order of `seq` and acknowledged with [`Raft::on_persisted`].
@@ -61,6 +62,8 @@ impl Raft {
     pub fn ready(&mut self) -> Ready {
         self.assert_safe();
         self.send_due_appends();
+        let is_last_removal = self.has_committed_last_removal();
+        self.commit_sync |= is_last_removal;
         let mut ready = Ready {
             persist: self.next_persist(),
             restore: self.restored.take(),
@@ -68,15 +71,36 @@ impl Raft {
             events: std::mem::take(&mut self.events),
             ..Ready::default()
         };
-        ready.apply =
-            self.log.next_committed_entries(self.config.applying_bytes_max, self.config.ahead_bytes_max);
-        ready.messages = std::mem::take(&mut self.messages);
+        if is_last_removal {
+            self.barrier = ready.persist.as_ref().map(|persist| persist.seq);
+        }
+        if self.barrier.is_none() {
+            ready.apply =
+                self.log.next_committed_entries(self.config.applying_bytes_max, self.config.ahead_bytes_max);
+            ready.messages = std::mem::take(&mut self.messages);
+        }
         let soft_state = self.soft_state();
         if soft_state != self.prev_soft_state {
             self.prev_soft_state = soft_state;
             ready.soft_state = Some(soft_state);
         }
         ready
+    }
+
+    /// Returns whether this leader has just committed the removal of the only other voter. That one stops when it hears of
+    /// this. If the leader then forgot the commit in a crash, it would wait for that vote for ever.
+    fn has_committed_last_removal(&self) -> bool {
+        let mut others =
+            self.tracker.progress.iter().filter(|(id, progress)| **id != self.id && !progress.is_learner);
+        if self.role != Role::Leader || self.pending_conf_index <= self.synced_commit {
+            return false;
+        }
+        let (Some((other, _)), None) = (others.next(), others.next()) else { return false };
+        let entries = self.log.iter(self.synced_commit, self.log.committed);
+        entries
+            .filter(|entry| entry.kind == EntryKind::ConfChange)
+            .filter_map(|entry| ConfChange::decode(&entry.data))
+            .any(|change| change.kind == ConfChangeKind::RemoveNode && change.node_id == *other)
     }
 
     fn next_persist(&mut self) -> Option<Persist> {
@@ -125,6 +149,7 @@ impl Raft {
 
     /// Acknowledges that all writes up to `seq` are synced.
     pub fn on_persisted(&mut self, seq: u64) {
+        self.barrier.take_if(|barrier| *barrier <= seq);
         let finished = self.log.finish_writes(seq);
         if finished.restore.is_some() && !self.log.unstable.has_pending_snapshot() {
             self.restored = finished.restore;

@@ -36,6 +36,6 @@ impl Raft {
         (self.id, self.term, self.vote, self.role, self.leader, self.has_active_leader()).hash(state);
         (&self.log, &self.tracker, &self.reads, self.transferee, self.pending_conf_index).hash(state);
         (self.uncommitted_bytes, self.loss, self.restore, self.acknowledged).hash(state);
-        (self.synced_commit, self.prev_hard_state).hash(state);
+        (self.synced_commit, self.prev_hard_state, self.barrier.is_some()).hash(state);
     }
 }
