@@ -17,9 +17,9 @@ image:
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
-# Kubernetes does not let these values change after the installation.
+# Kubernetes does not let these values change after the installation. README.md shows how to grow the volumes.
 persistence:
-  # Without persistence, a member loses its data with its pod.
+  # Without persistence, a member loses its data with its pod, and the default of clusterState is always "new".
   enabled: true
   # Choose a class of SSDs, because each write waits for an fsync. Empty means the default class, and "-" none.
   storageClass: ""
@@ -108,6 +108,7 @@ nodeSelector: {}
 tolerations: []
 priorityClassName: ""
 
+# On OpenShift, which assigns its own ids, the chart omits those that are 65532.
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 65532

@@ -37,8 +37,9 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- get $root.Values.tls (print $port "Secret") | default (printf "%s-%s-tls" (include "balsa.fullname" $root) $port) }}
 {{- end }}
 
+{{/* Without persistence, there are no volumes to wait for. */}}
 {{- define "balsa.clusterState" -}}
-{{ .Values.clusterState | default (.Release.IsInstall | ternary "new" "existing") }}
+{{ .Values.clusterState | default (or .Release.IsInstall (not .Values.persistence.enabled) | ternary "new" "existing") }}
 {{- end }}
 
 {{/* The members file that Kubernetes has now. It is empty in an installation and in `helm template`. */}}

@@ -49,7 +49,16 @@ spec:
           {{- include "balsa.selectorLabels" . | nindent 10 }}
     {{- end }}
   securityContext:
-    {{- toYaml .Values.podSecurityContext | nindent 4 }}
+    {{- /* OpenShift assigns the ids, and rejects those of the image. */}}
+    {{- $context := .Values.podSecurityContext | default dict }}
+    {{- if .Capabilities.APIVersions.Has "security.openshift.io/v1" }}
+    {{- range $id := list "runAsUser" "runAsGroup" "fsGroup" }}
+    {{- if eq (get $context $id | int) 65532 }}
+    {{- $context = omit $context $id }}
+    {{- end }}
+    {{- end }}
+    {{- end }}
+    {{- toYaml $context | nindent 4 }}
   containers:
     - name: etcd
       {{- include "balsa.container" . | nindent 6 }}
