@@ -21,18 +21,18 @@ pub fn check(name: &str, cluster: u64, id: u64, list: &List, answers: &Answers) 
         return Err("the members file omits it; stop it, or list it again");
     }
     let own_cluster = || answers.running().filter(|(_, running)| running.cluster == cluster);
-    let leader =
-        own_cluster().find(|(_, running)| running.leader == running.id && running.removed.contains(&id));
-    let Some((report, _)) = leader else {
+    // The leader itself may not be listed.
+    let witness = own_cluster().find(|(_, running)| running.leader != 0 && running.removed.contains(&id));
+    let Some((report, _)) = witness else {
         return Err(
-            "no leader with a members file confirms that; start the other members. If they were restored, give this one an empty data directory",
+            "no listed member that has a leader confirms that; start the others. If they were restored, or are not listed, give this one an empty data directory",
         );
     };
     if own_cluster().any(|(_, running)| running.data == Data::Disputed) {
         return Err("the data of its cluster is disputed; run 'etcdctl diagnostic'");
     }
     if report.list != Some(list.to_string()) {
-        return Err("the leader reports another list; give all members the same file");
+        return Err("its cluster reports another list; give all members the same file");
     }
     Ok(())
 }

@@ -93,6 +93,7 @@ fn missing_voter(view: &View) -> Option<Wait> {
     }
     let voter = absent.into_iter().find(|voter| !view.is_empty(voter))?;
     let cause = match view.explain_member(voter) {
+        _ if view.newcomers().any(|listed| listed.overlaps(voter)) => Cause::OtherUrls,
         Cause::Silent(_) => Cause::NeededForQuorum,
         cause => cause,
     };

@@ -203,7 +203,7 @@ fn only_the_first_of_empty_members_restores() {
 }
 
 #[test]
-fn removed_member_needs_the_word_of_its_own_leader() {
+fn removed_member_needs_the_word_of_its_own_cluster() {
     let view = view(&[1, 2], &[1, 2, 3]).with_running(1, |running| running.removed = vec![3]);
     let may_rejoin = |cluster, id, list: List| rejoin::check("m3", cluster, id, &list, &view.answers).is_ok();
     assert!(may_rejoin(9, 3, list(&[1, 2, 3])));

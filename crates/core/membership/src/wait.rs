@@ -55,7 +55,7 @@ impl Cause {
             }
             Cause::OtherList => "reports another list; give all members the same file",
             Cause::OtherUrls => {
-                "is listed with other peer URLs than it has; correct the list, or run 'etcdctl member update'"
+                "is listed with other peer URLs than it has; correct the list, or start all members with --update-peer-urls"
             }
             Cause::Incomplete => {
                 "has a database, but no log; mount its volume, or move its data directory away"

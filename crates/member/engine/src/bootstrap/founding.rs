@@ -283,6 +283,9 @@ async fn find_objection(
             [_] => {
                 ". If they have removed this one, add it again. If the cluster has never run, start once with 'new'"
             }
+            _ if !config.members_file.is_empty() => {
+                ". If the cluster has never run, restart all members with 'new' (Helm: the value 'clusterState')"
+            }
             _ => "",
         };
         return Some(Objection::Temporary(format!(

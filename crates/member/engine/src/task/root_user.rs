@@ -145,6 +145,9 @@ fn parse_password(text: &str) -> Result<String, String> {
     if password.contains(['\r', '\n', '\0']) {
         return Err("the password must be a single line of UTF-8 text".into());
     }
+    if password.ends_with([' ', '\t']) {
+        log::warning!("the root password ends with white space, which is a part of it");
+    }
     if password.len() > PASSWORD_BYTES_MAX {
         return Err(format!("the password must not be longer than {PASSWORD_BYTES_MAX} bytes"));
     }

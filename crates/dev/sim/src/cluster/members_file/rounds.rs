@@ -113,6 +113,14 @@ impl World {
             return self.ask_as_empty(host);
         }
         if self.members[&id].departure == Some(Departure::Removed) {
+            let is_removed = |host: &u64| {
+                let other = &self.fleet.hosts[host];
+                other.has_data && self.members[&other.id].departure == Some(Departure::Removed)
+            };
+            if own.file.hosts.contains(&host) && own.file.hosts.iter().all(is_removed) {
+                // It knows nobody to ask, so a person empties it, as its log says.
+                return Ok(Phase::Rejoining);
+            }
             let (answers, _) = self.ask(host, &[]);
             let verdict = rejoin::check(&member_info(host).name, CLUSTER, id, &list, &answers);
             return Ok(verdict.map_or(Phase::Sleeping, |()| Phase::Rejoining));
@@ -200,8 +208,7 @@ impl World {
         let state = self.process_on(host).map_or(State::Empty, |process| {
             let id = process.id();
             let leader = process.node().raft().soft_state().leader.0;
-            let removed =
-                process.store().members().removed.iter().copied().filter(|_| leader == id).collect();
+            let removed = process.store().members().removed.iter().copied().collect();
             let applied = process.applier.index().0;
             State::Runs(Running { cluster: CLUSTER, id, leader, applied, removed, ..Running::default() })
         });
