@@ -121,7 +121,11 @@ impl Member {
         };
         let token = token.strip_prefix("Bearer ").unwrap_or(token);
         let revision = || self.store().auth().revision;
-        self.tokens.resolve(token, self.applied(), revision).await.ok_or(status::INVALID_AUTH_TOKEN)
+        let caught_up = async { Box::pin(self.linearize()).await.is_ok() };
+        self.tokens
+            .resolve(token, self.applied(), caught_up, revision)
+            .await
+            .ok_or(status::INVALID_AUTH_TOKEN)
     }
 
     /// Begins the span of a request that this member makes itself.

@@ -84,11 +84,12 @@ impl Tokens {
         &self,
         token: &str,
         applied: &AppliedState,
+        caught_up: impl Future<Output = bool>,
         revision: impl Fn() -> u64 + Send,
     ) -> Option<AuthInfo> {
         let found = match self {
             Tokens::None => None,
-            Tokens::Simple(simple) => simple.resolve(token, applied, revision).await,
+            Tokens::Simple(simple) => simple.resolve(token, applied, caught_up, revision).await,
             Tokens::Jwt(jwt) => jwt.verify(token, SystemTime::now()).inspect_err(jwt::Refusal::log).ok(),
         };
         if found.is_none() {

@@ -86,10 +86,14 @@ impl Simple {
 
     /// Returns the user whom a token authenticates. Waits until the entry that created the token is applied here. The
     /// suffix of the token is the index before that entry; in etcd 3.5.1, it is the index of the entry itself.
+    ///
+    /// A restore counts the entries anew, so the index of an older token may never come. The wait therefore also ends if
+    /// `caught_up` confirms that all committed entries are applied.
     pub async fn resolve(
         &self,
         token: &str,
         applied: &AppliedState,
+        caught_up: impl Future<Output = bool>,
         auth_revision: impl Fn() -> u64 + Send,
     ) -> Option<AuthInfo> {
         let (prefix, suffix) = token.split_once('.')?;
@@ -100,7 +104,11 @@ impl Simple {
                 applied.wait_for_index(index.saturating_add(1)).await;
             }
         };
-        tokio::time::timeout(APPLY_TIMEOUT, created).await.ok()?;
+        tokio::select! {
+            biased;
+            created = tokio::time::timeout(APPLY_TIMEOUT, created) => created.ok()?,
+            true = caught_up => {}
+        }
         // Read only now, because the applied entries may have changed the auth revision.
         let revision = auth_revision();
         let mut table = self.table.lock();
@@ -120,6 +128,8 @@ pub fn prefix() -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::future::{pending, ready};
+
     use futures_util::FutureExt;
 
     use super::*;
@@ -127,13 +137,14 @@ mod tests {
     #[tokio::test]
     async fn token_is_resolved_once_its_entry_is_applied() {
         let (tokens, applied) = (Simple::new(Duration::from_secs(60)), AppliedState::new(12));
-        let mut early = Box::pin(tokens.resolve("abc.12", &applied, || 1));
+        let mut early = Box::pin(tokens.resolve("abc.12", &applied, pending(), || 1));
         assert!((&mut early).now_or_never().is_none(), "entry 13 may create the token");
         tokens.grant("alice", "abc.12");
         applied.publish(13, 1);
         assert_eq!(early.await.unwrap().user, "alice");
 
-        let resolve = |token| tokens.resolve(token, &applied, || 1).now_or_never().expect("no wait");
+        let resolve =
+            |token| tokens.resolve(token, &applied, pending(), || 1).now_or_never().expect("no wait");
         assert!(resolve("abc.13").is_some(), "the form of etcd 3.5.1");
         assert!(resolve("xyz.12").is_none());
     }
@@ -150,6 +161,15 @@ mod tests {
     async fn token_without_a_random_part_is_not_valid() {
         let (tokens, applied) = (Simple::new(Duration::from_secs(60)), AppliedState::new(13));
         tokens.grant("root", ".12");
-        assert!(tokens.resolve(".12", &applied, || 1).await.is_none());
+        assert!(tokens.resolve(".12", &applied, pending(), || 1).await.is_none());
+    }
+
+    #[tokio::test]
+    async fn token_from_before_a_restore_is_refused_once_the_member_has_caught_up() {
+        let (tokens, applied) = (Simple::new(Duration::from_secs(60)), AppliedState::new(5));
+        let resolve =
+            |is_current| tokens.resolve("abc.900", &applied, ready(is_current), || 1).now_or_never();
+        assert!(resolve(true).expect("no wait").is_none());
+        assert!(resolve(false).is_none(), "the entry may still come");
     }
 }
