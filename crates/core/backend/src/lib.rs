@@ -4,7 +4,7 @@
 //! [`Backend`] is the only writer. [`Committer`] writes the buffered changes to the file, usually on a thread of its
 //! own. [`Reader`] and [`ReadTx`] can be used by any thread.
 //!
-//! The crate reads no clock, starts no threads and does not decode the stored records. It never overwrites pages that a
+//! The crate reads no clock, starts no threads and decodes no record but for its checksum. It never overwrites pages that a
 //! reader can access, and treats the content of the file as untrusted.
 //!
 //! Tests: `BALSA_LONG=1` runs more cases. `tests/go.rs` exchanges files with Go etcd. `cargo fuzz run bolt_page` in
@@ -23,7 +23,8 @@ mod yield_budget;
 
 pub use backend::{Backend, Committer, Options, Phase};
 pub use bolt::{
-    KEY_BYTES_MAX, Outline, OutlineOptions, OutlineUse, SnapshotSource, Summarize, Summary, ValueLocation,
+    KEY_BYTES_MAX, Outline, OutlineOptions, OutlineUse, Scanned, SnapshotSource, Stored, Summarize, Summary,
+    ValueLocation,
 };
 pub use error::{DefragmentError, Error};
 pub use progress::scanned_bytes;

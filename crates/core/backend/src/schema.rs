@@ -112,3 +112,24 @@ pub mod cluster {
     /// JSON `{"target-version":…,"enabled":…}`
     pub const DOWNGRADE: &[u8] = b"downgrade";
 }
+
+/// Returns where a record of the bucket `key` has the value of its client: field 5 of a `KeyValue`. Only the bytes before
+/// it decide. The checksums in existing files depend on this function.
+pub fn client_value(record: &[u8]) -> Option<std::ops::Range<usize>> {
+    const KEY: u8 = 1 << 3 | 2;
+    const NUMBERS: [u8; 3] = [2 << 3, 3 << 3, 4 << 3];
+    const VALUE: u8 = 5 << 3 | 2;
+    let mut rest = record;
+    loop {
+        let tag = *rest.split_off_first()?;
+        let digits = rest.split_off(..=rest.iter().take(10).position(|byte| *byte < 0x80)?)?;
+        let len = || digits.iter().rfold(0, |len, digit| len << 7 | usize::from(digit & 0x7f));
+        let start = record.len() - rest.len();
+        match tag {
+            KEY => rest = rest.get(len()..)?,
+            VALUE => return Some(start..start + rest.get(..len())?.len()),
+            _ if NUMBERS.contains(&tag) => {}
+            _ => return None,
+        }
+    }
+}

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use disk::Disk;
 use parking_lot::{Mutex, RwLock};
 
-use crate::bolt::{self, Pages, Readers, Snapshot, SnapshotSource, ValueLocation};
+use crate::bolt::{self, Pages, Readers, Scanned, Snapshot, SnapshotSource, Stored, ValueLocation};
 use crate::error::Error;
 use crate::revocable::Registry;
 use crate::schema::Bucket;
@@ -139,12 +139,18 @@ impl ReadTx {
         let buffers = std::iter::once(&self.view.active).chain(&self.view.sealed);
         let buffers = buffers.filter_map(|buffer| Some((&**buffer, buffer.lowest(bucket)?))).collect();
         let committed = &self.view.committed;
-        Lookup { buffers, bucket, pages: &committed.pages, committed: bolt::Seeker::new(committed, bucket) }
+        Lookup {
+            buffers,
+            bucket,
+            checks_values: true,
+            pages: &committed.pages,
+            committed: bolt::Seeker::new(committed, bucket),
+        }
     }
 
     /// Returns the value at a location returned by [`Committed::location`] in this transaction or a clone of it. A
     /// location from another transaction returns arbitrary bytes or `None`.
-    pub fn value_at(&self, location: ValueLocation) -> Option<&[u8]> {
+    pub fn value_at(&self, location: ValueLocation) -> Option<Stored<'_>> {
         self.view.committed.pages.value_at(location)
     }
 
@@ -183,13 +189,31 @@ impl ReadTx {
         to: Option<&[u8]>,
         mut each: impl FnMut(&[u8], &[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
+        self.scan(bucket, from, to, |scanned| {
+            let (key, stored) = scanned?;
+            each(key, stored.value()?)
+        })
+    }
+
+    /// Like [`ReadTx::for_each`], for a caller that needs no values, or that goes on after damage.
+    ///
+    /// # Errors
+    /// Returns [`Error::Damaged`] if the tree cannot be followed, and the errors of `each`.
+    pub fn scan<E: From<Error>>(
+        &self,
+        bucket: Bucket,
+        from: &[u8],
+        to: Option<&[u8]>,
+        mut each: impl FnMut(Scanned<'_>) -> Result<(), E>,
+    ) -> Result<(), E> {
         let mut pending = Pending::new(&self.view, bucket, (from, to), false);
-        self.view.committed.for_each(bucket, (from, to), |key, value| {
+        self.view.committed.scan(bucket, (from, to), |scanned| {
+            let Ok((key, _)) = scanned else { return each(scanned) };
             pending.visit_below(Some(key), &mut each)?;
             match pending.peek() {
                 // Replaced by the pending change.
                 Some((changed, _)) if changed[..] == *key => Ok(()),
-                _ => each(key, value),
+                _ => each(scanned),
             }
         })?;
         pending.visit_below(None, &mut each)
@@ -225,6 +249,12 @@ impl ReadTx {
         std::iter::once(&self.view.active).chain(&self.view.sealed).map(|buffer| buffer.bytes() as u64).sum()
     }
 
+    /// Returns the share of the used pages whose nodes have checksums, from 0 to 1. After a start from the outline, it is
+    /// unknown until the first [`ReadTx::check`].
+    pub fn covered_share(&self) -> Option<f64> {
+        self.view.committed.covered_share()
+    }
+
     /// Returns the id of the transaction that has written the committed state.
     pub fn txid(&self) -> u64 {
         self.view.committed.txid()
@@ -251,7 +281,8 @@ impl ReadTx {
     pub fn check_buckets(&self) -> Result<(), Error> {
         self.view.committed.check_buckets()?;
         let mut small = Bucket::ALL.into_iter().filter(|bucket| *bucket != Bucket::Key);
-        small.try_for_each(|bucket| self.view.committed.for_each(bucket, (&[], None), |_, _| Ok(())))
+        small
+            .try_for_each(|bucket| self.view.committed.scan(bucket, (&[], None), |scanned| scanned.map(drop)))
     }
 
     /// Checks the committed file, see [`crate::Backend::check`].
@@ -270,14 +301,14 @@ pub enum ValueRef<'a> {
 
 /// A committed value.
 pub struct Committed<'a> {
-    value: &'a [u8],
+    stored: Stored<'a>,
     pages: &'a Pages,
 }
 
 impl Committed<'_> {
     /// Returns the location for [`ReadTx::value_at`].
     pub fn location(&self) -> ValueLocation {
-        self.pages.location_of(self.value)
+        self.pages.location_of(self.stored)
     }
 }
 
@@ -286,7 +317,7 @@ impl Deref for ValueRef<'_> {
 
     fn deref(&self) -> &[u8] {
         match self {
-            ValueRef::Committed(committed) => committed.value,
+            ValueRef::Committed(committed) => committed.stored.unchecked_value(),
             ValueRef::Pending(value) => value,
         }
     }
@@ -295,7 +326,7 @@ impl Deref for ValueRef<'_> {
 impl From<ValueRef<'_>> for Bytes {
     fn from(stored: ValueRef<'_>) -> Bytes {
         match stored {
-            ValueRef::Committed(Committed { value, .. }) => Bytes::copy_from_slice(value),
+            ValueRef::Committed(Committed { stored, .. }) => Bytes::copy_from_slice(stored.unchecked_value()),
             ValueRef::Pending(value) => value,
         }
     }
@@ -306,14 +337,21 @@ pub struct Lookup<'a> {
     /// Write buffers with changes of this bucket, newest first, with the lowest changed key.
     buffers: Vec<(&'a WriteBuffer, Bytes)>,
     bucket: Bucket,
+    checks_values: bool,
     pages: &'a Pages,
     committed: bolt::Seeker<'a>,
 }
 
 impl<'a> Lookup<'a> {
+    /// Leaves the values unread and unchecked, for a caller that takes only their lengths or locations.
+    #[must_use]
+    pub fn without_values(self) -> Lookup<'a> {
+        Lookup { checks_values: false, ..self }
+    }
+
     /// Like [`ReadTx::get`] for many keys in ascending order. Calls `each` with the index of each key and its value,
-    /// without reading or copying the value. If a write buffer was empty when the lookup was created, its later changes
-    /// are not visible.
+    /// without copying the value. If a write buffer was empty when the lookup was created, its later changes
+    /// are not visible. In the bucket `key`, damage can hide a record, so ask only for those that must exist.
     ///
     /// # Errors
     /// Returns [`Error::Damaged`] if a page is invalid.
@@ -334,9 +372,15 @@ impl<'a> Lookup<'a> {
             // Newer changes hide older ones.
             let stored = match buffers.iter().find_map(in_buffer) {
                 Some(found) => found.map(ValueRef::Pending),
-                None => value.map(|value| ValueRef::Committed(Committed { value, pages })),
+                None => value.map(|stored| ValueRef::Committed(Committed { stored, pages })),
             };
+            if self.checks_values
+                && let Some(ValueRef::Committed(committed)) = &stored
+            {
+                committed.stored.value()?;
+            }
             each(index, stored);
+            Ok(())
         })
     }
 }
@@ -366,11 +410,11 @@ impl Pending {
     fn visit_below<E>(
         &mut self,
         to: Option<&[u8]>,
-        each: &mut impl FnMut(&[u8], &[u8]) -> Result<(), E>,
+        each: &mut impl FnMut(Scanned<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
         while self.peek().is_some_and(|(key, _)| to.is_none_or(|to| key[..] < *to)) {
             if let Some((key, Some(value))) = self.pop() {
-                each(&key, &value)?;
+                each(Ok((&key, Stored::pending(&value))))?;
             }
         }
         Ok(())

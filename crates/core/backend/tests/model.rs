@@ -205,7 +205,9 @@ impl Run {
                 let (expected, value) = present.next().unwrap();
                 assert_eq!((&keys[nth], &stored[..]), (expected, &value[..]), "{bucket:?}");
                 let again = match stored {
-                    ValueRef::Committed(committed) => copy.value_at(committed.location()).unwrap().to_vec(),
+                    ValueRef::Committed(committed) => {
+                        copy.value_at(committed.location()).unwrap().value().unwrap().to_vec()
+                    }
                     pending => pending.to_vec(),
                 };
                 assert_eq!(Bytes::from(again), value[..], "{bucket:?}");

@@ -2,6 +2,8 @@
 //!
 //! etcd's hash needs all records, also those that stay. Another thread can read them ([`CompactionRead`]), so that the writer
 //! only queues the deletes.
+//!
+//! Damage is reported, but stops no compaction. A damaged value is kept or deleted like any other. An unreadable node stays.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -37,7 +39,7 @@ pub enum CompactProgress {
         /// Number of deleted records.
         deleted: u64,
         /// The hash of the store at that revision; `None` if the previous compaction had not finished when this one was
-        /// accepted.
+        /// accepted, or if this one has met damage.
         hash: Option<HashKv>,
     },
 }
@@ -110,6 +112,9 @@ struct Scan {
     keep: RevisionSet,
     digest: Option<Digest>,
     has_ledger: bool,
+    /// Set after an unreadable node. It may have a key that would come back without its tombstone.
+    keeps_tombstones: bool,
+    damage: Option<backend::Error>,
     /// The result of a [`CompactionRead`].
     found: Option<Result<Found, Error>>,
 }
@@ -135,6 +140,8 @@ impl Compaction {
             keep: RevisionSet::default(),
             digest: stores_hash.then(|| Digest::new(revision, previous)),
             has_ledger: false,
+            keeps_tombstones: false,
+            damage: None,
             found: None,
         };
         Compaction {
@@ -229,6 +236,10 @@ impl Kv {
 
         assert_eq!(matches!(job.phase, Phase::Reading), scan.found.is_some(), "a step overtakes its read");
         let found = scan.found.take().unwrap_or_else(|| scan.read(&backend.read(), budget));
+        if let Some(error) = scan.damage.take() {
+            scan.digest = None;
+            self.shared.note(&error.into());
+        }
         drop(scan);
         job.phase = Phase::Records;
         let Found { pruning, count, visited, freed, is_last } = found?;
@@ -262,15 +273,24 @@ impl Scan {
     /// Finds the next records that are not kept.
     fn read(&mut self, tx: &ReadTx, budget: usize) -> Result<Found, Error> {
         let (mut found, mut count) = (Found::default(), 0);
-        let read = tx.for_each(Bucket::Key, &self.from, Some(&self.end), |key, value| {
+        let read = tx.scan(Bucket::Key, &self.from, Some(&self.end), |scanned| {
+            let Ok((key, record)) = scanned else {
+                self.keeps_tombstones = true;
+                self.damage = scanned.err();
+                return Ok(());
+            };
             if count == budget || found.pruning.scanned_bytes() >= STEP_BYTES_MAX {
                 return Err(Stop::Full(Bytes::copy_from_slice(key)));
             }
             count += 1;
+            let value = record.value().unwrap_or_else(|error| {
+                self.damage = Some(error);
+                record.unchecked_value()
+            });
             let stored = record::decode_key(key).map_err(Stop::Failed)?;
             // Dropping a large set at the end would delay entries.
             self.keep.prune_below(stored.revision);
-            let kept = self.keep.contains(stored.revision);
+            let kept = self.keep.contains(stored.revision) || self.keeps_tombstones && stored.tombstone;
             if let Some(digest) = &mut self.digest {
                 digest.record(stored, kept, key, value);
             }

@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 use std::ops::{ControlFlow, Deref};
 
-use backend::{Bucket, ReadTx, RevocableTx, ValueLocation, ValueRef, YieldBudget};
+use backend::{Bucket, Lookup, ReadTx, RevocableTx, ValueLocation, ValueRef, YieldBudget};
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::encoding::{decode_varint, encode_varint, encoded_len_varint};
 
@@ -231,7 +231,9 @@ impl LazyRange {
             }
             let record = match self.found.get(self.batch_pos) {
                 Some(LocatedRecord::Pending(record)) => &record[..],
-                Some(LocatedRecord::InFile(place)) => tx.value_at(*place).unwrap_or_default(),
+                Some(LocatedRecord::InFile(place)) => {
+                    read_part(tx, *place, self.record_offset, until - out.len())?
+                }
                 None => &[],
             };
             let header = Header::of(record.len());
@@ -267,7 +269,7 @@ impl LazyRange {
         found.clear();
         found.extend(self.batch.iter().map(|_| LocatedRecord::Pending(Bytes::new())));
         let missing = |revision| if revoked { Error::Compacted } else { Error::missing(revision) };
-        find(tx, &self.batch, missing, |nth, record| {
+        find(tx.lookup(Bucket::Key).without_values(), &self.batch, missing, |nth, record| {
             found[nth] = match record {
                 ValueRef::Pending(record) => LocatedRecord::Pending(record),
                 ValueRef::Committed(record) => LocatedRecord::InFile(record.location()),
@@ -283,6 +285,14 @@ impl LazyRange {
             tx.prefetch(*place);
         }
     }
+}
+
+/// Returns a record of which `sent` bytes have left, and up to `room` leave now. It is checked before its first part, and
+/// again before its last one, which a slow client may take much later.
+fn read_part(tx: &ReadTx, place: ValueLocation, sent: usize, room: usize) -> Result<&[u8], Error> {
+    let Some(stored) = tx.value_at(place) else { return Ok(&[]) };
+    let is_middle = sent > 0 && sent.saturating_add(room) < stored.unchecked_value().len();
+    Ok(if is_middle { stored.unchecked_value() } else { stored.value()? })
 }
 
 /// Tag and length that precede a record.
@@ -355,7 +365,9 @@ impl FirstPass<'_> {
     fn measure(&mut self) -> Result<(), Error> {
         let FirstPass { view, selection, unknown, .. } = self;
         let missing = |revision| view.missing(revision);
-        find(&view.tx, unknown, missing, |_, record| selection.encoded_len += encoded_len(record.len()))?;
+        find(view.tx.lookup(Bucket::Key).without_values(), unknown, missing, |_, record| {
+            selection.encoded_len += encoded_len(record.len())
+        })?;
         unknown.clear();
         Ok(())
     }
@@ -383,7 +395,7 @@ fn encoded_len(len: usize) -> usize {
 /// Looks up the records at `revisions` without copying them. Passes each with its position in `revisions` to `each`, in
 /// file order.
 pub(crate) fn find<'a>(
-    tx: &'a ReadTx,
+    mut lookup: Lookup<'a>,
     revisions: &[Revision],
     missing: impl Fn(Revision) -> Error,
     mut each: impl FnMut(usize, ValueRef<'a>),
@@ -393,7 +405,7 @@ pub(crate) fn find<'a>(
     sorted.sort_by_key(|(revision, _)| *revision);
     let keys: Vec<[u8; REVISION_LEN]> = sorted.iter().map(|(revision, _)| revision.to_bytes()).collect();
     let mut lost = None;
-    tx.lookup(Bucket::Key).find_all(&keys, |place, record| match (record, sorted[place]) {
+    lookup.find_all(&keys, |place, record| match (record, sorted[place]) {
         (Some(record), (_, nth)) => each(nth, record),
         (None, (revision, _)) => lost = Some(revision),
     })?;

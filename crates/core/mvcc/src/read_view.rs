@@ -177,8 +177,12 @@ impl View {
     pub(crate) fn record_len(&self, meta: &KeyMeta) -> usize {
         let mut len = meta.record_len as usize;
         if len == 0 {
-            let _ =
-                lazy_range::find(&self.tx, &[meta.modified], Error::missing, |_, record| len = record.len());
+            let _ = lazy_range::find(
+                self.tx.lookup(Bucket::Key).without_values(),
+                &[meta.modified],
+                Error::missing,
+                |_, record| len = record.len(),
+            );
         }
         len
     }

@@ -77,7 +77,11 @@ fn scan(tx: &ReadTx) -> Result<Vec<Run>, Error> {
     let read = |part: &[Vec<u8>]| {
         let mut run = Run::default();
         let [from, to] = part else { return Ok(run) };
-        tx.for_each(Bucket::Key, from, Some(to), |key, value| run.push(key, value))?;
+        // The index needs no value, so a damaged one fails only its own reads.
+        tx.scan(Bucket::Key, from, Some(to), |scanned| {
+            let (key, stored) = scanned?;
+            run.push(key, stored.unchecked_value())
+        })?;
         run.sort();
         tx.advise_dont_need();
         Ok(run)

@@ -4,7 +4,7 @@
 use std::cmp::Ordering;
 use std::ops::ControlFlow;
 
-use backend::{ReadTx, ValueRef, YieldBudget};
+use backend::{Bucket, ReadTx, ValueRef, YieldBudget};
 use bytes::Bytes;
 use parking_lot::RwLock;
 use proto::mvccpb::KeyValue;
@@ -93,7 +93,9 @@ impl<'a> Records<'a> {
     fn of(self, keys: &[SelectedKey]) -> Result<Vec<ValueRef<'a>>, Error> {
         let revisions = Vec::from_iter(keys.iter().map(|found| found.meta.modified));
         let mut records = Vec::from_iter(keys.iter().map(|_| ValueRef::Pending(Bytes::new())));
-        lazy_range::find(self.tx, &revisions, self.missing, |nth, record| records[nth] = record)?;
+        lazy_range::find(self.tx.lookup(Bucket::Key), &revisions, self.missing, |nth, record| {
+            records[nth] = record
+        })?;
         Ok(records)
     }
 }

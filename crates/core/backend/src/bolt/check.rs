@@ -1,5 +1,7 @@
 //! Traversal of the whole tree, to find the free pages when the file is opened, and to check a file in use.
 
+use super::checksum::Cover;
+use super::coverage::Coverage;
 use super::meta::Meta;
 use super::page::{BUCKET, BUCKET_HEADER, DEPTH_MAX, Page, PageId, bucket_header};
 use super::snapshot::{Pages, stored_freelist};
@@ -53,12 +55,18 @@ impl PageSet {
     }
 }
 
-/// Returns the pages that are part of the tree, including a stored freelist.
+/// Returns the pages that are part of the tree, including a stored freelist. Leaves of records are left to those who
+/// read them, and all other nodes are compared with their checksums.
 ///
 /// # Errors
 /// Returns the first problem: a page that is referenced twice, outside of the file or invalid, or, with `order`, keys
 /// that are not in order.
-pub(crate) fn used_pages(pages: &Pages, meta: &Meta, order: bool) -> Result<PageSet, Error> {
+pub(super) fn used_pages(
+    pages: &Pages,
+    meta: &Meta,
+    order: bool,
+    coverage: &Coverage,
+) -> Result<PageSet, Error> {
     let mut walk = Walk {
         pages,
         used: PageSet::new(meta.hwm),
@@ -67,16 +75,18 @@ pub(crate) fn used_pages(pages: &Pages, meta: &Meta, order: bool) -> Result<Page
         deferred: Vec::new(),
         visited: 0,
         scanned: ScanCounter::default(),
+        uncovered_pages: 0,
         findings: None,
     };
     walk.all(meta.root)?;
     walk.freelist(meta)?;
+    coverage.record(walk.uncovered_pages);
     Ok(walk.used)
 }
 
-/// Returns all problems in the tree, including the order of keys. `unused` is the number of pages that are not part of
-/// the tree.
-pub(crate) fn check(pages: &Pages, meta: &Meta, unused: u64) -> Vec<Error> {
+/// Returns all problems in the tree, including the order of keys and all checksums, and the number of pages without one.
+/// `unused` is the number of pages that are not part of the tree.
+pub(crate) fn check(pages: &Pages, meta: &Meta, unused: u64) -> (Vec<Error>, u64) {
     let mut walk = Walk {
         pages,
         used: PageSet::new(meta.hwm),
@@ -85,6 +95,7 @@ pub(crate) fn check(pages: &Pages, meta: &Meta, unused: u64) -> Vec<Error> {
         deferred: Vec::new(),
         visited: 0,
         scanned: ScanCounter::default(),
+        uncovered_pages: 0,
         findings: Some(Vec::new()),
     };
     let walked = walk.all(meta.root).and_then(|()| walk.freelist(meta));
@@ -93,7 +104,7 @@ pub(crate) fn check(pages: &Pages, meta: &Meta, unused: u64) -> Vec<Error> {
     if findings.is_empty() && walk.used.count() + unused + 2 != meta.hwm {
         findings.push(Error::damaged(meta.slot(), "pages are neither used nor free"));
     }
-    findings
+    (findings, walk.uncovered_pages)
 }
 
 fn inline_max(meta: &Meta) -> u64 {
@@ -120,6 +131,7 @@ struct Walk<'a> {
     /// Number of pages visited since memory was released.
     visited: u64,
     scanned: ScanCounter,
+    uncovered_pages: u64,
     /// Problems found so far. With `None`, the traversal ends at the first problem.
     findings: Option<Vec<Error>>,
 }
@@ -181,6 +193,10 @@ impl<'a> Walk<'a> {
             self.mark(id, count)?;
             self.visited += count;
             self.scanned.add(bytes);
+            self.uncovered_pages += if page.is_uncovered() { count } else { 0 };
+            if self.findings.is_some() || page.cover != Cover::Records {
+                page.check_with_values()?;
+            }
             Ok(page)
         });
         if self.visited > RELEASE_PAGES_MIN.max(self.pages.hwm / RELEASES_MAX) {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::checksum::Cover;
 use super::page::{BUCKET, DEPTH_MAX, Page, PageId};
 use super::snapshot::{Root, Snapshot};
 use crate::error::Error;
@@ -23,6 +24,7 @@ struct Leaf {
     id: PageId,
     bytes: Bytes,
     count: usize,
+    cover: Cover,
     next: usize,
 }
 
@@ -102,7 +104,7 @@ impl Range {
             Target::Last => page.count,
             Target::Key(key) => page.search(key)?.0,
         };
-        self.leaf = Some(Leaf { id: page.id, bytes, count: page.count, next });
+        self.leaf = Some(Leaf { id: page.id, bytes, count: page.count, cover: page.cover, next });
         Ok(())
     }
 
@@ -117,8 +119,8 @@ impl Range {
         match snapshot.root(bucket) {
             None => Ok(()),
             Some(Root::Page(id)) => self.descend(*id, &target),
-            Some(Root::Inline { container, image }) => {
-                self.enter(Page::inline(*container, image)?, image.clone(), &target)
+            Some(root @ Root::Inline { image, .. }) => {
+                self.enter(snapshot.pages.root_page(root)?, image.clone(), &target)
             }
         }
     }
@@ -153,7 +155,8 @@ impl Range {
                 return Ok(None);
             };
             leaf.next = if self.descending { at } else { at + 1 };
-            let page = Page { id: leaf.id, leaf: true, count: leaf.count, bytes: &leaf.bytes };
+            let page =
+                Page { id: leaf.id, leaf: true, count: leaf.count, cover: leaf.cover, bytes: &leaf.bytes };
             let element = page.leaf_element(at)?;
             let beyond = if self.descending {
                 element.key < self.from.as_ref()
@@ -166,7 +169,7 @@ impl Range {
             if element.flags & BUCKET == 0 {
                 return Ok(Some((
                     Bytes::copy_from_slice(element.key),
-                    Bytes::copy_from_slice(element.value),
+                    Bytes::copy_from_slice(element.stored.value()?),
                 )));
             }
         }

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use disk::{Disk, File, Lock, Map, Open, StableBorrows};
 
 use super::check::{PageSet, used_pages};
+use super::coverage::Coverage;
 use super::defragmentation::{DefragmentRequest, Defragmentation};
 use super::disk_space::{DiskSpace, WriteSize};
 use super::fingerprint;
@@ -113,9 +114,11 @@ impl Db {
         let had_fingerprints = fingerprint::verify(&*file, &meta, &pages)?;
         let mut outline = Keeper::new(disk.clone(), opts.outline.clone().filter(|_| !opts.read_only));
         let outlined = outline.load(&*file, &meta, &pages)?;
-        let used = outlined.map_or_else(|| used_pages(&pages, &meta, opts.check_order), Ok)?;
+        let coverage = Coverage::default();
+        let used = outlined.map_or_else(|| used_pages(&pages, &meta, opts.check_order, &coverage), Ok)?;
         let freelist = rebuild_freelist(&used, &meta)?;
-        let snapshot = Arc::new(Snapshot::new(pages, meta, file.clone(), freelist.unused_pages(), 0)?);
+        let snapshot =
+            Arc::new(Snapshot::new(pages, meta, file.clone(), freelist.unused_pages(), 0, coverage)?);
         outline.build(&snapshot);
         let mut db = Db {
             file,
@@ -249,7 +252,7 @@ impl Db {
     /// Plans to move no page unless there is space to move all. Half of the work would take space and release none.
     fn plan_defragmentation(&self) -> Defragmentation {
         let Meta { hwm, page_size, .. } = self.snapshot.meta;
-        let mut plan = Defragmentation::plan(hwm, &self.freelist);
+        let mut plan = Defragmentation::plan(hwm, &self.freelist, self.snapshot.coverage.uncovered_pages());
         let overwritten_bytes = plan.pages_to_move(&self.freelist) * u64::from(page_size);
         let needed_bytes = self.space.needed_bytes(WriteSize { added_bytes: 0, overwritten_bytes });
         if needed_bytes > self.space.free_bytes() {
@@ -307,7 +310,8 @@ impl Db {
         let pages = Pages::new(self.map.clone(), &meta, &self.readers);
         let changed = output.page_count() + self.freelist.pending_pages() - pending_before;
         let (turnover, unused) = (self.snapshot.turnover + changed, self.freelist.unused_pages());
-        let mut snapshot = Snapshot::new(pages, meta, self.file.clone(), unused, turnover)?;
+        let coverage = self.snapshot.coverage.after(&self.snapshot.pages, output);
+        let mut snapshot = Snapshot::new(pages, meta, self.file.clone(), unused, turnover, coverage)?;
         snapshot.pending = self.freelist.pending_pages();
         self.snapshot = Arc::new(snapshot);
         self.release_cycle.count(changed * u64::from(meta.page_size));
@@ -495,8 +499,9 @@ pub(crate) fn open_read_only(
     if check_order {
         fingerprint::verify(&*file, &meta, &pages)?;
     }
-    let freelist = rebuild_freelist(&used_pages(&pages, &meta, check_order)?, &meta)?;
-    Ok(Arc::new(Snapshot::new(pages, meta, file, freelist.unused_pages(), 0)?))
+    let coverage = Coverage::default();
+    let freelist = rebuild_freelist(&used_pages(&pages, &meta, check_order, &coverage)?, &meta)?;
+    Ok(Arc::new(Snapshot::new(pages, meta, file, freelist.unused_pages(), 0, coverage)?))
 }
 
 /// Creates the freelist from all pages that are not part of the tree.

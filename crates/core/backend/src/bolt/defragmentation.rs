@@ -2,7 +2,7 @@
 //! is truncated.
 //!
 //! 1. The *sweep* visits all buckets once, in key order. Leaves beyond the target length of the file are loaded
-//!    unchanged, so the commit writes them to the lowest free pages.
+//!    unchanged, so the commit writes them to the lowest free pages. So are leaves without a checksum, which then get one.
 //! 2. The *slide* closes gaps that were too small for these leaves. It rewrites the nodes after a gap in file order.
 //!    Their old pages join the gap, which grows and moves to the end of the file.
 //! 3. The *drain* waits for readers during some commits: the moved pages become free once no reader can access them,
@@ -86,13 +86,14 @@ enum Stage {
 }
 
 impl Defragmentation {
-    pub(super) fn plan(hwm: PageId, freelist: &Freelist) -> Defragmentation {
+    pub(super) fn plan(hwm: PageId, freelist: &Freelist, uncovered_pages: Option<u64>) -> Defragmentation {
         let used = hwm.saturating_sub(freelist.unused_pages());
-        let beyond = used + kept_free(used);
-        let (stage, steps_left) = if beyond >= hwm {
+        let beyond = hwm.min(used + kept_free(used));
+        let untouched = beyond.saturating_sub(uncovered_pages.unwrap_or(hwm));
+        let (stage, steps_left) = if untouched == hwm {
             (Stage::Drain, DRAIN_COMMITS)
         } else {
-            (Stage::Sweep { bucket: 0, from: Bytes::new(), beyond }, steps_max(hwm, beyond))
+            (Stage::Sweep { bucket: 0, from: Bytes::new(), beyond }, steps_max(hwm, untouched))
         };
         Defragmentation { stage, steps_left, initial_hwm: hwm, obstacle: None }
     }

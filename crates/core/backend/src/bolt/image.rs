@@ -2,7 +2,9 @@
 
 use bytes::Bytes;
 
+use super::checksum::{self, Cover};
 use super::page::{BRANCH, ELEMENT, HEADER, Header, LEAF, PageId};
+use crate::error::Error;
 
 /// Nodes with up to this number of items are never split.
 const SPLIT_MIN: usize = 4;
@@ -15,6 +17,15 @@ pub(crate) struct LeafItem {
     pub(crate) flags: u32,
     pub(crate) key: Bytes,
     pub(crate) value: Bytes,
+    /// The checksum that the record had in its last leaf.
+    pub(crate) checksum: Option<u32>,
+}
+
+impl LeafItem {
+    /// A record can only do without its checksum if this is true.
+    pub(super) fn is_intact(&self) -> bool {
+        self.checksum.is_none_or(|checksum| checksum == checksum::of_record(&self.key, &self.value))
+    }
 }
 
 /// A written page, as referenced by its parent.
@@ -75,10 +86,31 @@ fn image(flags: u16, count: usize, size: usize, page_size: Option<usize>) -> Vec
     image
 }
 
-pub(super) fn leaf_image(items: &[LeafItem], page_size: Option<usize>) -> Vec<u8> {
+/// Returns how many of the first items leave room for their checksums, or else 1.
+pub(super) fn covered_prefix(items: &[LeafItem], cover: Cover, page_size: usize) -> usize {
+    let mut size = HEADER + items.iter().map(leaf_size).sum::<usize>();
+    let mut count = items.len();
+    while count > 1 && !cover.fits(count, size, page_size) {
+        count -= 1;
+        size -= leaf_size(&items[count]);
+    }
+    count
+}
+
+/// Encodes a leaf, with the checksums of `cover` if they fit. It is inline without a `page_size`.
+pub(super) fn leaf_image(
+    items: &[LeafItem],
+    cover: Cover,
+    page_size: Option<usize>,
+) -> Result<Vec<u8>, Error> {
     let size = HEADER + items.iter().map(leaf_size).sum::<usize>();
+    let fits = page_size.is_some_and(|page_size| cover.fits(items.len(), size, page_size));
+    if !(fits && cover == Cover::Records || items.iter().all(LeafItem::is_intact)) {
+        return Err(checksum::wrong_record(0));
+    }
+    let gap = if fits { cover.bytes(items.len()) } else { 0 };
     let mut out = image(LEAF, items.len(), size, page_size);
-    let mut data = HEADER + items.len() * ELEMENT;
+    let mut data = HEADER + items.len() * ELEMENT + gap;
     for item in items {
         let (pos, key, value) = ((data - out.len()) as u32, item.key.len() as u32, item.value.len() as u32);
         for word in [item.flags, pos, key, value] {
@@ -86,27 +118,32 @@ pub(super) fn leaf_image(items: &[LeafItem], page_size: Option<usize>) -> Vec<u8
         }
         data += item.key.len() + item.value.len();
     }
+    out.resize(out.len() + gap, 0);
     for item in items {
         out.extend_from_slice(&item.key);
         out.extend_from_slice(&item.value);
     }
-    pad(out, page_size)
+    checksum::seal(&mut out, items.iter().map(|item| item.checksum))?;
+    Ok(pad(out, page_size))
 }
 
-pub(super) fn branch_image(children: &[WrittenPage], page_size: usize) -> Vec<u8> {
+pub(super) fn branch_image(children: &[WrittenPage], page_size: usize) -> Result<Vec<u8>, Error> {
     let size = HEADER + children.iter().map(|child| branch_size(&child.key)).sum::<usize>();
+    let gap = if Cover::Node.fits(children.len(), size, page_size) { checksum::NODE_BYTES } else { 0 };
     let mut out = image(BRANCH, children.len(), size, Some(page_size));
-    let mut data = HEADER + children.len() * ELEMENT;
+    let mut data = HEADER + children.len() * ELEMENT + gap;
     for child in children {
         out.extend_from_slice(&((data - out.len()) as u32).to_le_bytes());
         out.extend_from_slice(&(child.key.len() as u32).to_le_bytes());
         out.extend_from_slice(&child.page.to_le_bytes());
         data += child.key.len();
     }
+    out.resize(out.len() + gap, 0);
     for child in children {
         out.extend_from_slice(&child.key);
     }
-    pad(out, Some(page_size))
+    checksum::seal(&mut out, std::iter::empty())?;
+    Ok(pad(out, Some(page_size)))
 }
 
 fn pad(mut image: Vec<u8>, page_size: Option<usize>) -> Vec<u8> {
@@ -122,7 +159,10 @@ mod tests {
 
     #[test]
     fn empty_inline_page_has_only_a_header() {
-        assert_eq!(leaf_image(&[], None), [0, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0]);
+        assert_eq!(
+            leaf_image(&[], Cover::None, None).unwrap(),
+            [0, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0]
+        );
     }
 
     #[test]

@@ -5,6 +5,7 @@
 //!
 //! - [`page`], [`meta`]: parsing of pages
 //! - [`snapshot`]: a committed state, read with [`cursor`], [`scan`] and [`seek`] and verified with [`check`]
+//! - [`checksum`]: what reveals damage in a node; [`coverage`]: how many nodes have that; [`source`]: a checked copy
 //! - [`tx`]: a write transaction, with the changed [`node`]s, the [`image`]s of new pages and the [`freelist`]
 //! - [`packing`]: the sizes of leaves; [`max_tree`]: the search for free pages
 //! - [`db`]: the open file and its commits, which limit the [`residency`] of mapped pages
@@ -16,6 +17,8 @@
 //! cause errors, never panics or endless loops.
 
 mod check;
+mod checksum;
+mod coverage;
 mod cursor;
 mod db;
 mod defragmentation;
@@ -33,15 +36,19 @@ mod residency;
 mod scan;
 mod seek;
 mod snapshot;
+mod source;
 mod tx;
 pub mod wreck;
 
+pub use checksum::Stored;
 pub use cursor::Range;
 pub(crate) use db::open_read_only;
 pub use db::{Db, Options};
 pub use defragmentation::DefragmentRequest;
 pub use outline::{Outline, OutlineOptions, OutlineUse, Summarize, Summary};
+pub use scan::Scanned;
 pub(crate) use seek::Seeker;
 pub(crate) use snapshot::{Pages, Readers};
-pub use snapshot::{Snapshot, SnapshotSource, ValueLocation};
+pub use snapshot::{Snapshot, ValueLocation};
+pub use source::SnapshotSource;
 pub use tx::{KEY_BYTES_MAX, Phase};

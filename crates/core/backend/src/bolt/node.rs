@@ -6,10 +6,13 @@
 
 use bytes::Bytes;
 
+use super::checksum::{self, Cover};
 use super::freelist::Extent;
-use super::image::{LeafItem, WrittenPage, branch_image, branch_size, leaf_image, leaf_size, split};
+use super::image::{
+    LeafItem, WrittenPage, branch_image, branch_size, covered_prefix, leaf_image, leaf_size, split,
+};
 use super::packing::{Packer, is_wasteful};
-use super::page::{BUCKET, DEPTH_MAX, HEADER, Header, Page, PageId};
+use super::page::{BUCKET, DEPTH_MAX, HEADER, Page, PageId};
 use super::snapshot::{Pages, Root};
 use crate::error::Error;
 use crate::progress::ScanCounter;
@@ -103,6 +106,7 @@ impl Node {
     fn load(pages: &Pages, id: PageId) -> Result<Node, Error> {
         let (header, bytes) = pages.raw(id)?;
         let (page, owned) = (Page::new(header, bytes)?, pages.bytes(bytes));
+        page.check()?;
         let items = if page.leaf {
             Items::Leaf(leaf_items(page, &|slice| owned.slice_ref(slice))?)
         } else {
@@ -139,7 +143,7 @@ impl Node {
     fn is_underfull(&self, fill: Fill, page_size: usize) -> bool {
         let few = match &self.items {
             Items::Leaf(items) if fill == Fill::Packed => {
-                return is_wasteful(items.iter().map(leaf_size), page_size);
+                return is_wasteful(items, page_size);
             }
             Items::Leaf(items) => items.len() <= 1,
             Items::Branch(items) => items.len() <= 2,
@@ -165,7 +169,12 @@ impl Node {
 fn leaf_items(page: Page<'_>, bytes: &dyn Fn(&[u8]) -> Bytes) -> Result<Vec<LeafItem>, Error> {
     let item = |index| {
         let element = page.leaf_element(index)?;
-        Ok(LeafItem { flags: element.flags, key: bytes(element.key), value: bytes(element.value) })
+        Ok(LeafItem {
+            flags: element.flags,
+            key: bytes(element.key),
+            value: bytes(element.value),
+            checksum: element.stored.seal.checksum,
+        })
     };
     (0..page.count).map(item).collect()
 }
@@ -219,9 +228,9 @@ impl Tree {
         if let TreeRoot::Stored(root) = &self.root {
             let node = match root {
                 Root::Page(id) => Node::load(pages, *id)?,
-                Root::Inline { container, image } => {
+                Root::Inline { image, .. } => {
                     let slice = |s: &[u8]| if s.is_empty() { Bytes::new() } else { image.slice_ref(s) };
-                    let items = leaf_items(Page::inline(*container, image)?, &slice)?;
+                    let items = leaf_items(pages.root_page(root)?, &slice)?;
                     Node { origin: None, items: Items::Leaf(items), needs_rebalance: false }
                 }
             };
@@ -285,8 +294,9 @@ impl Tree {
     }
 
     fn contains(&self, pages: &Pages, key: &[u8]) -> Result<bool, Error> {
+        // The delete that follows a hit checks the nodes.
         let mut node = match &self.root {
-            TreeRoot::Stored(root) => return Ok(pages.find(root, key)?.is_some()),
+            TreeRoot::Stored(root) => return Ok(pages.find_revision(root, key)?.is_some()),
             TreeRoot::Node(node) => node,
         };
         loop {
@@ -296,7 +306,9 @@ impl Tree {
                 }
                 Items::Branch(items) => match items.get(child_for(items, key)).map(|item| &item.child) {
                     None => return Ok(false),
-                    Some(Child::Page(id)) => return Ok(pages.find(&Root::Page(*id), key)?.is_some()),
+                    Some(Child::Page(id)) => {
+                        return Ok(pages.find_revision(&Root::Page(*id), key)?.is_some());
+                    }
                     Some(Child::Loaded(child)) => node = child,
                 },
             }
@@ -316,8 +328,7 @@ impl Tree {
         match &self.root {
             TreeRoot::Stored(Root::Inline { .. }) => return Ok(None),
             TreeRoot::Stored(Root::Page(id)) => {
-                let (header, bytes) = pages.raw(*id)?;
-                if Page::new(header, bytes)?.leaf && !extends_to(beyond, *id, header) {
+                if stays(pages.page(*id)?, pages, beyond) {
                     return Ok(None);
                 }
             }
@@ -362,12 +373,12 @@ impl Tree {
         if let Items::Leaf(items) = &root.items
             && may_be_inline
             && root.size() <= page_size / 4
-            && items.iter().all(|item| item.flags & BUCKET == 0)
+            && items.iter().all(|item| item.flags & BUCKET == 0 && item.is_intact())
         {
             if let Some(origin) = root.origin {
                 store.free(origin);
             }
-            return Ok(Some(Spilled::Inline(leaf_image(items, None))));
+            return Ok(Some(Spilled::Inline(leaf_image(items, Cover::None, None)?)));
         }
         let mut spill = Spill { page_size, fill: self.fill, store };
         let mut written = spill.node(*root)?;
@@ -379,9 +390,9 @@ impl Tree {
     }
 }
 
-/// Returns whether a page or its overflow is at or after `beyond`.
-fn extends_to(beyond: PageId, id: PageId, header: Header) -> bool {
-    id + u64::from(header.overflow) >= beyond
+/// Returns whether a node is a leaf that has its checksums, and ends before page `beyond`.
+fn stays(page: Page<'_>, pages: &Pages, beyond: PageId) -> bool {
+    page.leaf && !page.is_uncovered() && page.id + (page.bytes.len() / pages.page_size()) as u64 <= beyond
 }
 
 fn relocate(
@@ -399,19 +410,20 @@ fn relocate(
             return Ok(Some(item.key.clone()));
         }
         if let Child::Page(id) = item.child {
-            let (header, bytes) = pages.raw(id)?;
-            let len = 1 + u64::from(header.overflow);
-            budget.scanned.add(bytes);
+            // A damaged node stays where it is. Reads and checks report it.
+            let Ok(page) = pages.unchecked_page(id) else { continue };
+            budget.scanned.add(page.bytes);
             if depth > DEPTH_MAX {
                 return Err(Error::damaged(id, "tree is too deep or has a cycle"));
             }
-            if Page::new(header, bytes)?.leaf && !extends_to(beyond, id, header) {
+            if stays(page, pages, beyond) {
                 budget.spend(1);
                 continue;
             }
-            budget.spend(RELOCATION_COST * len as usize);
+            budget.spend(RELOCATION_COST * page.bytes.len() / pages.page_size());
         }
-        if let Some(rest) = relocate(item.child.node(pages)?, pages, from, beyond, budget, depth + 1)? {
+        let Ok(child) = item.child.node(pages) else { continue };
+        if let Some(rest) = relocate(child, pages, from, beyond, budget, depth + 1)? {
             return Ok(Some(rest));
         }
     }
@@ -446,6 +458,9 @@ fn rebalance(node: &mut Node, pages: &Pages, fill: Fill, store: &mut dyn PageSto
             at += 1;
         } else if items.len() == 1 {
             break;
+        } else if fill == Fill::Packed && items[at.checked_sub(1).unwrap_or(1)].child.node(pages).is_err() {
+            // A compaction must get past a damaged neighbour.
+            at += 1;
         } else {
             let left = at.saturating_sub(1);
             let mut right = items.remove(left + 1);
@@ -514,29 +529,52 @@ impl Spill<'_> {
     }
 
     fn leaves(&mut self, items: &[LeafItem]) -> Result<Vec<WrittenPage>, Error> {
+        let mut written = Vec::new();
         if self.fill == Fill::Half {
-            let parts = split(items, self.page_size, self.fill.threshold(self.page_size), leaf_size);
-            return parts.map(|part| self.leaf(part)).collect();
+            for part in split(items, self.room(), self.fill.threshold(self.room()), leaf_size) {
+                self.leaf(part, Cover::Node, &mut written)?;
+            }
+            return Ok(written);
         }
-        let (mut packer, mut written) = (Packer::new(items, self.page_size), Vec::new());
+        let mut packer = Packer::new(items, self.page_size);
         while let Some(part) = packer.next_leaf(self.store.gap_to_fill()) {
-            written.push(self.leaf(part)?);
+            self.leaf(part, Cover::Records, &mut written)?;
         }
         Ok(written)
     }
 
-    fn leaf(&mut self, items: &[LeafItem]) -> Result<WrittenPage, Error> {
-        let key = items.first().map_or_else(Bytes::new, |item| item.key.clone());
-        Ok(WrittenPage { key, page: self.store.write(leaf_image(items, Some(self.page_size)))? })
+    /// Returns the size of a page without the checksum of its node.
+    fn room(&self) -> usize {
+        self.page_size - checksum::NODE_BYTES
+    }
+
+    /// Writes one leaf, or several if its checksums would not fit.
+    fn leaf(
+        &mut self,
+        mut items: &[LeafItem],
+        cover: Cover,
+        written: &mut Vec<WrittenPage>,
+    ) -> Result<(), Error> {
+        loop {
+            let (part, rest) = items.split_at(covered_prefix(items, cover, self.page_size));
+            let key = part.first().map_or_else(Bytes::new, |item| item.key.clone());
+            written.push(WrittenPage {
+                key,
+                page: self.store.write(leaf_image(part, cover, Some(self.page_size))?)?,
+            });
+            if rest.is_empty() {
+                return Ok(());
+            }
+            items = rest;
+        }
     }
 
     fn branches(&mut self, children: &[WrittenPage]) -> Result<Vec<WrittenPage>, Error> {
+        let (room, threshold) = (self.room(), self.fill.threshold(self.room()));
         let write = |part: &[WrittenPage]| {
             let key = part.first().map_or_else(Bytes::new, |child| child.key.clone());
-            Ok(WrittenPage { key, page: self.store.write(branch_image(part, self.page_size))? })
+            Ok(WrittenPage { key, page: self.store.write(branch_image(part, self.page_size)?)? })
         };
-        split(children, self.page_size, self.fill.threshold(self.page_size), |part| branch_size(&part.key))
-            .map(write)
-            .collect()
+        split(children, room, threshold, |part| branch_size(&part.key)).map(write).collect()
     }
 }

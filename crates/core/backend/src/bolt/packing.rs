@@ -2,8 +2,9 @@
 //!
 //! A leaf occupies whole pages. It therefore ends after a record that nearly fills its last page.
 
-use super::image::{LeafItem, leaf_size};
-use super::page::HEADER;
+use super::checksum::{CHECKSUM_BYTES, NODE_BYTES};
+use super::image::{self, LeafItem};
+use super::page;
 
 /// A leaf only has more pages if its first record needs them.
 const LEAF_PAGES_MAX: usize = 8;
@@ -12,14 +13,26 @@ const CONTENT_PER_PADDING: usize = 10;
 /// A leaf that has lost records is repacked with a neighbour if its ratio of content to padding is lower than this.
 const CONTENT_PER_PADDING_MIN: usize = 6;
 
+/// The size of a leaf without its records.
+const HEADER: usize = page::HEADER + NODE_BYTES;
+
+/// Returns the size of a record with its checksum.
+fn leaf_size(item: &LeafItem) -> usize {
+    image::leaf_size(item) + CHECKSUM_BYTES
+}
+
 fn padding(size: usize, page_size: usize) -> usize {
     size.next_multiple_of(page_size) - size
 }
 
-/// Returns whether a leaf with items of these sizes has too much padding.
-pub(super) fn is_wasteful(mut sizes: impl Iterator<Item = usize>, page_size: usize) -> bool {
+/// Returns whether a leaf with these items has too much padding.
+pub(super) fn is_wasteful(items: &[LeafItem], page_size: usize) -> bool {
     let add = |sum, size| Some(sum + size).filter(|sum| *sum < CONTENT_PER_PADDING_MIN * page_size);
-    sizes.try_fold(HEADER, add).is_some_and(|size| size < CONTENT_PER_PADDING_MIN * padding(size, page_size))
+    items
+        .iter()
+        .map(leaf_size)
+        .try_fold(HEADER, add)
+        .is_some_and(|size| size < CONTENT_PER_PADDING_MIN * padding(size, page_size))
 }
 
 /// Divides items into leaves. Returns one empty leaf if there are no items.
@@ -104,8 +117,12 @@ mod tests {
     }
 
     fn counts_in_gaps(sizes: &[usize], gap_pages: Option<usize>) -> Vec<usize> {
-        let item =
-            |size: &usize| LeafItem { flags: 0, key: "k".into(), value: vec![0; size - ELEMENT - 1].into() };
+        let item = |size: &usize| LeafItem {
+            flags: 0,
+            key: "k".into(),
+            value: vec![0; size - ELEMENT - CHECKSUM_BYTES - 1].into(),
+            checksum: None,
+        };
         let items: Vec<_> = sizes.iter().map(item).collect();
         let mut packer = Packer::new(&items, 4096);
         std::iter::from_fn(|| packer.next_leaf(gap_pages).map(<[_]>::len)).collect()

@@ -6,6 +6,7 @@
 use std::cmp::Ordering;
 use std::ops::Range;
 
+use super::checksum::{Cover, Stored};
 use crate::error::Error;
 
 /// Page number: the offset in the file divided by the page size.
@@ -71,6 +72,7 @@ pub(crate) struct Page<'a> {
     pub(crate) id: PageId,
     pub(crate) leaf: bool,
     pub(crate) count: usize,
+    pub(crate) cover: Cover,
     pub(crate) bytes: &'a [u8],
 }
 
@@ -78,7 +80,9 @@ pub(crate) struct Page<'a> {
 pub(crate) struct LeafElement<'a> {
     pub(crate) flags: u32,
     pub(crate) key: &'a [u8],
+    /// Not checked. [`Stored::value`] does that.
     pub(crate) value: &'a [u8],
+    pub(crate) stored: Stored<'a>,
 }
 
 /// An element of a branch.
@@ -88,7 +92,7 @@ pub(crate) struct BranchElement<'a> {
 }
 
 impl<'a> Page<'a> {
-    /// Creates a page from its header and its bytes, including overflow pages.
+    /// Creates a page from its header and its bytes, including overflow pages. Checks no checksum.
     pub(crate) fn new(header: Header, bytes: &'a [u8]) -> Result<Page<'a>, Error> {
         let leaf = match header.flags {
             LEAF => true,
@@ -102,7 +106,7 @@ impl<'a> Page<'a> {
         if !leaf && count == 0 {
             return Err(Error::damaged(header.id, "branch has no children"));
         }
-        Ok(Page { id: header.id, leaf, count, bytes })
+        Ok(Page { id: header.id, leaf, count, cover: Cover::of(bytes, leaf, count), bytes })
     }
 
     /// Parses the inline page in a bucket value of page `container`.
@@ -127,7 +131,7 @@ impl<'a> Page<'a> {
     }
 
     /// Returns flags, key range and value range of a leaf element.
-    fn leaf_ranges(&self, index: usize) -> Option<(u32, Range<usize>, Range<usize>)> {
+    pub(super) fn leaf_ranges(&self, index: usize) -> Option<(u32, Range<usize>, Range<usize>)> {
         let element = HEADER + index * ELEMENT;
         let field = |at| u32_at(self.bytes, element + at);
         let start = element.checked_add(field(4)? as usize)?;
@@ -139,9 +143,18 @@ impl<'a> Page<'a> {
     pub(crate) fn leaf_element(&self, index: usize) -> Result<LeafElement<'a>, Error> {
         let ranges = if self.leaf && index < self.count { self.leaf_ranges(index) } else { None };
         let (flags, key, value) = ranges.ok_or(self.damaged("element exceeds the page"))?;
+        let stored = self.stored(index, key.clone(), value);
         let key = self.key(Some(key))?;
-        let value = self.bytes.get(value).ok_or(self.damaged("value exceeds the page"))?;
-        Ok(LeafElement { flags, key, value })
+        let stored = stored.ok_or_else(|| self.damaged("value exceeds the page"))?;
+        Ok(LeafElement { flags, key, value: stored.unchecked_value(), stored })
+    }
+
+    /// Returns where the key of an element is, together with its value.
+    pub(super) fn extent(&self, index: usize) -> Option<Range<usize>> {
+        match self.leaf {
+            true => self.leaf_ranges(index).map(|(_, key, value)| key.start..value.end),
+            false => self.branch_range(index).map(|(key, _)| key),
+        }
     }
 
     fn branch_range(&self, index: usize) -> Option<(Range<usize>, PageId)> {
@@ -158,7 +171,11 @@ impl<'a> Page<'a> {
     }
 
     pub(crate) fn key_at(&self, index: usize) -> Result<&'a [u8], Error> {
-        if self.leaf { Ok(self.leaf_element(index)?.key) } else { Ok(self.branch_element(index)?.key) }
+        match self.leaf {
+            _ if index >= self.count => Err(self.damaged("element exceeds the page")),
+            true => self.key(self.leaf_ranges(index).map(|(_, key, _)| key)),
+            false => self.key(self.branch_range(index).map(|(key, _)| key)),
+        }
     }
 
     /// Returns the index of the first element whose key is not below `key`, and whether the keys are equal.

@@ -1,11 +1,15 @@
 //! Scan of many records of a bucket without copying them.
 
+use super::checksum::Stored;
 use super::page::{BUCKET, DEPTH_MAX, Page, PageId};
 use super::snapshot::{Root, Snapshot};
 use crate::error::Error;
 use crate::progress::ScanCounter;
 use crate::schema::Bucket;
 use crate::yield_budget::YieldBudget;
+
+/// A key and its record from a checked node, or the damage of a node whose records are left out.
+pub type Scanned<'a> = Result<(&'a [u8], Stored<'a>), Error>;
 
 impl Snapshot {
     /// Returns keys that divide the bucket into at most `parts` parts with similar numbers of pages.
@@ -68,18 +72,18 @@ impl Snapshot {
     }
 
     /// Calls `each` with the records with `from <= key < to` in ascending order.
-    pub(crate) fn for_each<E: From<Error>>(
+    pub(crate) fn scan<E: From<Error>>(
         &self,
         bucket: Bucket,
         (from, to): (&[u8], Option<&[u8]>),
-        mut each: impl FnMut(&[u8], &[u8]) -> Result<(), E>,
+        mut each: impl FnMut(Scanned<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
         let (yields, scanned) = (YieldBudget::default(), ScanCounter::default());
         let mut walk = Walk { snapshot: self, from, to, visited: 0, yields, scanned };
         match self.root(bucket) {
             None => Ok(()),
             Some(Root::Page(id)) => walk.tree(*id, 0, &mut each),
-            Some(Root::Inline { container, image }) => walk.leaf(Page::inline(*container, image)?, &mut each),
+            Some(inline) => walk.leaf(self.pages.root_page(inline)?, &mut each),
         }
     }
 }
@@ -102,13 +106,16 @@ impl Walk<'_> {
         &mut self,
         id: PageId,
         depth: usize,
-        each: &mut impl FnMut(&[u8], &[u8]) -> Result<(), E>,
+        each: &mut impl FnMut(Scanned<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
         self.visited += 1;
         if depth > DEPTH_MAX || self.visited > self.snapshot.meta.hwm {
             return Err(Error::damaged(id, "tree is too deep or has a cycle").into());
         }
-        let page = self.snapshot.pages.page(id)?;
+        let page = match self.snapshot.pages.page(id) {
+            Ok(page) => page,
+            Err(error) => return each(Err(error)),
+        };
         self.scanned.add(page.bytes);
         // Processing a record costs the caller more than reading it.
         self.yields.consume(1 + page.count / 4);
@@ -128,7 +135,7 @@ impl Walk<'_> {
     fn leaf<E: From<Error>>(
         &self,
         page: Page<'_>,
-        each: &mut impl FnMut(&[u8], &[u8]) -> Result<(), E>,
+        each: &mut impl FnMut(Scanned<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
         let end = self.to.map_or(Ok(page.count), |to| page.search(to).map(|(end, _)| end))?;
         for index in page.search(self.from)?.0..end {
@@ -136,7 +143,7 @@ impl Walk<'_> {
             if element.flags & BUCKET != 0 {
                 return Err(Error::damaged(page.id, "bucket found instead of a record").into());
             }
-            each(element.key, element.value)?;
+            each(Ok((element.key, element.stored)))?;
         }
         Ok(())
     }

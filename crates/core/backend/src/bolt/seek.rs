@@ -1,5 +1,6 @@
 //! Lookup of many records of a bucket. Reuses the path to the previous record.
 
+use super::checksum::Stored;
 use super::page::{BUCKET, DEPTH_MAX, Page, PageId, order};
 use super::snapshot::{Root, Snapshot};
 use crate::error::Error;
@@ -39,12 +40,12 @@ impl<'a> Subtree<'a> {
     }
 
     /// Returns the value of `key` in a leaf.
-    fn value_of(&mut self, key: &[u8]) -> Result<Option<&'a [u8]>, Error> {
+    fn value_of(&mut self, key: &[u8]) -> Result<Option<Stored<'a>>, Error> {
         if self.next < self.page.count {
             let element = self.page.leaf_element(self.next)?;
             if order(element.key, key).is_eq() {
                 self.next += 1;
-                return Ok((element.flags & BUCKET == 0).then_some(element.value));
+                return Ok((element.flags & BUCKET == 0).then_some(element.stored));
             }
         }
         let (index, exact) = self.page.search(key)?;
@@ -53,7 +54,7 @@ impl<'a> Subtree<'a> {
             return Ok(None);
         }
         let element = self.page.leaf_element(index)?;
-        Ok((element.flags & BUCKET == 0).then_some(element.value))
+        Ok((element.flags & BUCKET == 0).then_some(element.stored))
     }
 }
 
@@ -62,14 +63,21 @@ impl<'a> Seeker<'a> {
         Seeker { snapshot, bucket, path: Vec::new() }
     }
 
+    fn page(&self, id: PageId) -> Result<Page<'a>, Error> {
+        match self.bucket.is_append_only() {
+            true => self.snapshot.pages.page_towards_revision(id),
+            false => self.snapshot.pages.page(id),
+        }
+    }
+
     /// Returns the value of `key`.
-    pub(crate) fn find(&mut self, key: &[u8]) -> Result<Option<&'a [u8]>, Error> {
+    pub(crate) fn find(&mut self, key: &[u8]) -> Result<Option<Stored<'a>>, Error> {
         let root = match self.snapshot.root(self.bucket) {
             None => return Ok(None),
             Some(Root::Page(root)) => *root,
             Some(inline) => {
                 let found = self.snapshot.pages.find(inline, key)?;
-                return Ok(found.filter(|found| !found.bucket).map(|found| found.value));
+                return Ok(found.filter(|found| !found.bucket).map(|found| found.stored));
             }
         };
         self.unwind_path(root, key)?;
@@ -86,7 +94,7 @@ impl<'a> Seeker<'a> {
     fn unwind_path(&mut self, root: PageId, key: &[u8]) -> Result<(), Error> {
         while self.path.pop_if(|tree| tree.is_outside(key)).is_some() {}
         if self.path.is_empty() {
-            let page = self.snapshot.pages.page(root)?;
+            let page = self.page(root)?;
             self.path.push(Subtree { page, from: &[], to: None, next: 0 });
         }
         Ok(())
@@ -106,7 +114,7 @@ impl<'a> Seeker<'a> {
         // Keys below the first one also belong to the first child.
         let from = if index == 0 { from } else { element.key };
         let to = if index + 1 < page.count { Some(page.branch_element(index + 1)?.key) } else { to };
-        let page = self.snapshot.pages.page(element.child)?;
+        let page = self.page(element.child)?;
         self.path.push(Subtree { page, from, to, next: 0 });
         Ok(())
     }
@@ -116,23 +124,20 @@ impl<'a> Seeker<'a> {
     pub(crate) fn find_all<K: AsRef<[u8]>>(
         &mut self,
         keys: &[K],
-        mut found: impl FnMut(usize, Option<&'a [u8]>),
+        mut found: impl FnMut(usize, Option<Stored<'a>>) -> Result<(), Error>,
     ) -> Result<(), Error> {
         let Some(Root::Page(root)) = self.snapshot.root(self.bucket) else {
-            return keys.iter().enumerate().try_for_each(|(nth, key)| {
-                found(nth, self.find(key.as_ref())?);
-                Ok(())
-            });
+            return keys.iter().enumerate().try_for_each(|(nth, key)| found(nth, self.find(key.as_ref())?));
         };
         let leaf_ranges = self.leaf_ranges(*root, keys)?;
         self.snapshot
             .pages
             .prefetch_leaves(leaf_ranges.iter().map(|range| (range.leaf, range.end - range.begin)));
         for LeafRange { leaf, begin, end } in leaf_ranges {
-            let page = self.snapshot.pages.page(leaf)?;
+            let page = self.page(leaf)?;
             let mut leaf = Subtree { page, from: &[], to: None, next: 0 };
             for (nth, key) in keys.iter().enumerate().take(end).skip(begin) {
-                found(nth, leaf.value_of(key.as_ref())?);
+                found(nth, leaf.value_of(key.as_ref())?)?;
             }
         }
         Ok(())

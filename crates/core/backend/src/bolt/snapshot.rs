@@ -1,7 +1,6 @@
 //! A committed state of the file. Its pages are not overwritten while it exists.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -9,6 +8,8 @@ use disk::{File, Map};
 use parking_lot::Mutex;
 
 use super::check;
+use super::checksum::{Cover, Seal, Stored};
+use super::coverage::Coverage;
 use super::cursor::Range;
 use super::meta::{Meta, NO_FREELIST};
 use super::page::{
@@ -116,10 +117,26 @@ impl Pages {
         Ok((header, bytes.ok_or(Error::damaged(id, "page is beyond the end of the file"))?))
     }
 
-    /// Returns a leaf or branch page.
+    /// Returns a leaf or branch page, after [`Page::check`].
     pub(crate) fn page(&self, id: PageId) -> Result<Page<'_>, Error> {
+        let page = self.unchecked_page(id)?;
+        page.check().map(|()| page)
+    }
+
+    /// Returns a page from which nothing is passed on, or that the caller has just checked.
+    pub(super) fn unchecked_page(&self, id: PageId) -> Result<Page<'_>, Error> {
         let (header, bytes) = self.raw(id)?;
         Page::new(header, bytes)
+    }
+
+    /// Returns a page on the way to a record of the bucket `key`. Such a record never changes, and its checksum covers its
+    /// revision. So one that is found is right, however damaged the way was.
+    pub(super) fn page_towards_revision(&self, id: PageId) -> Result<Page<'_>, Error> {
+        let page = self.unchecked_page(id)?;
+        if page.leaf && page.cover != Cover::Records {
+            page.check()?;
+        }
+        Ok(page)
     }
 
     /// Converts a slice of these pages, usually a whole page, to `Bytes` that pin the pages. Only for internal use:
@@ -129,14 +146,14 @@ impl Pages {
         Bytes::from_owner(PinnedRange { pinned, offset, len: slice.len() })
     }
 
-    /// Returns the location of a value from these pages.
-    pub(crate) fn location_of(&self, value: &[u8]) -> ValueLocation {
-        ValueLocation { offset: self.map.offset_of(value), len: value.len() }
+    /// Returns the location of a record from these pages.
+    pub(crate) fn location_of(&self, Stored { bytes, seal }: Stored<'_>) -> ValueLocation {
+        ValueLocation { offset: self.map.offset_of(bytes), len: bytes.len(), seal }
     }
 
-    /// Returns the value at a location.
-    pub(crate) fn value_at(&self, location: ValueLocation) -> Option<&[u8]> {
-        self.map.get(location.offset, location.len)
+    /// Returns the record at a location.
+    pub(crate) fn value_at(&self, ValueLocation { offset, len, seal }: ValueLocation) -> Option<Stored<'_>> {
+        Some(Stored { bytes: self.map.get(offset, len)?, seal })
     }
 
     /// Prefetches a value.
@@ -173,7 +190,31 @@ impl Pages {
 
     /// Finds the element with `key` in the tree at `root`.
     pub(crate) fn find<'a>(&'a self, root: &'a Root, key: &[u8]) -> Result<Option<LeafEntry<'a>>, Error> {
-        let mut page = self.root_page(root)?;
+        self.descend(self.root_page(root)?, key, Pages::page)
+    }
+
+    /// Like [`Pages::find`] in the bucket `key`. Checks the nodes only if the record seems to be missing.
+    pub(crate) fn find_revision<'a>(
+        &'a self,
+        root: &'a Root,
+        key: &[u8],
+    ) -> Result<Option<LeafEntry<'a>>, Error> {
+        if let Root::Page(id) = root
+            && let Ok(page) = self.page_towards_revision(*id)
+            && let Ok(Some(found @ LeafEntry { bucket: false, .. })) =
+                self.descend(page, key, Pages::page_towards_revision)
+        {
+            return Ok(Some(found));
+        }
+        self.find(root, key)
+    }
+
+    fn descend<'a>(
+        &'a self,
+        mut page: Page<'a>,
+        key: &[u8],
+        load: impl Fn(&'a Pages, PageId) -> Result<Page<'a>, Error>,
+    ) -> Result<Option<LeafEntry<'a>>, Error> {
         for _ in 0..DEPTH_MAX {
             if page.leaf {
                 let (index, exact) = page.search(key)?;
@@ -182,36 +223,38 @@ impl Pages {
                 }
                 let element = page.leaf_element(index)?;
                 let found =
-                    LeafEntry { bucket: element.flags & BUCKET != 0, value: element.value, page: page.id };
+                    LeafEntry { bucket: element.flags & BUCKET != 0, stored: element.stored, page: page.id };
                 return Ok(Some(found));
             }
-            page = self.page(page.branch_element(page.child_for(key)?)?.child)?;
+            page = load(self, page.branch_element(page.child_for(key)?)?.child)?;
         }
         Err(Error::damaged(page.id, "tree is too deep or has a cycle"))
     }
 
+    /// Like [`Pages::page`]. The checksum of its container covers an inline page.
     pub(crate) fn root_page<'a>(&'a self, root: &'a Root) -> Result<Page<'a>, Error> {
         match root {
             Root::Page(id) => self.page(*id),
-            Root::Inline { container, image } => Page::inline(*container, image),
+            Root::Inline { container, image } => {
+                self.page(*container).and_then(|_| Page::inline(*container, image))
+            }
         }
     }
 }
 
-/// Location of a committed value in the file.
+/// Location of a committed record in the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ValueLocation {
-    /// Offset in the file.
-    pub offset: u64,
-    /// Length in bytes.
-    pub len: usize,
+    offset: u64,
+    len: usize,
+    seal: Seal,
 }
 
 /// An element of a leaf.
 pub(crate) struct LeafEntry<'a> {
     /// Whether the value is a nested bucket.
     pub(crate) bucket: bool,
-    pub(crate) value: &'a [u8],
+    pub(crate) stored: Stored<'a>,
     /// Page that contains the element.
     pub(crate) page: PageId,
 }
@@ -231,7 +274,8 @@ pub(crate) enum Root {
 pub struct Snapshot {
     pub(crate) pages: Pages,
     pub(crate) meta: Meta,
-    file: Arc<dyn File>,
+    pub(super) file: Arc<dyn File>,
+    pub(super) coverage: Coverage,
     roots: [Option<Root>; Bucket::ALL.len()],
     /// Number of pages that are not part of the tree.
     pub(crate) unused: u64,
@@ -246,24 +290,25 @@ impl Snapshot {
         self.meta.txid
     }
 
-    pub(crate) fn new(
+    pub(super) fn new(
         pages: Pages,
         meta: Meta,
         file: Arc<dyn File>,
         unused: u64,
         turnover: u64,
+        coverage: Coverage,
     ) -> Result<Snapshot, Error> {
         let mut roots = [const { None }; Bucket::ALL.len()];
         for bucket in Bucket::ALL {
             roots[bucket.slot()] = match pages.find(&Root::Page(meta.root), bucket.name().as_bytes())? {
                 None => None,
-                Some(LeafEntry { bucket: true, value, page }) => Some(pages.root_of(page, value)?),
+                Some(LeafEntry { bucket: true, stored, page }) => Some(pages.root_of(page, stored.value()?)?),
                 Some(LeafEntry { page, .. }) => {
                     return Err(Error::damaged(page, "record found instead of a bucket"));
                 }
             };
         }
-        Ok(Snapshot { pages, meta, file, roots, unused, pending: 0, turnover })
+        Ok(Snapshot { pages, meta, file, coverage, roots, unused, pending: 0, turnover })
     }
 
     pub(crate) fn root(&self, bucket: Bucket) -> Option<&Root> {
@@ -272,8 +317,14 @@ impl Snapshot {
 
     pub(crate) fn get(&self, bucket: Bucket, key: &[u8]) -> Result<Option<Bytes>, Error> {
         let Some(root) = self.root(bucket) else { return Ok(None) };
-        match self.pages.find(root, key)? {
-            Some(LeafEntry { bucket: false, value, .. }) => Ok(Some(Bytes::copy_from_slice(value))),
+        let found = match bucket.is_append_only() {
+            true => self.pages.find_revision(root, key)?,
+            false => self.pages.find(root, key)?,
+        };
+        match found {
+            Some(LeafEntry { bucket: false, stored, .. }) => {
+                Ok(Some(Bytes::copy_from_slice(stored.value()?)))
+            }
             _ => Ok(None),
         }
     }
@@ -309,65 +360,17 @@ impl Snapshot {
     }
 
     pub(crate) fn check(&self) -> Vec<Error> {
-        check::check(&self.pages, &self.meta, self.unused)
-    }
-}
-
-/// A committed state as the content of a bolt file: two meta pages for this state, followed by the other pages as they
-/// are in the file. The content of free pages is undefined.
-pub struct SnapshotSource {
-    snapshot: Arc<Snapshot>,
-    /// Meta pages of the copy.
-    head: Vec<u8>,
-}
-
-impl SnapshotSource {
-    pub(crate) fn new(snapshot: Arc<Snapshot>) -> SnapshotSource {
-        let meta = snapshot.meta;
-        let older = Meta { txid: meta.txid.saturating_sub(1), ..meta };
-        // As in bbolt, page 0 is always the newer one, even if the transaction number is odd.
-        let mut head = meta.page(0);
-        head.extend_from_slice(&older.page(1));
-        SnapshotSource { snapshot, head }
-    }
-
-    pub(crate) fn turnover_bytes(&self) -> u64 {
-        self.snapshot.turnover_bytes()
-    }
-
-    /// Returns the length in bytes: all pages up to the high-water mark.
-    pub fn len(&self) -> u64 {
-        self.snapshot.size()
-    }
-
-    /// Always false, as a file has at least four pages.
-    pub fn is_empty(&self) -> bool {
-        self.len() == 0
-    }
-
-    /// Fills `buf` from `offset`. Returns the number of bytes, which is lower than requested only at the end.
-    ///
-    /// # Errors
-    /// Returns errors of the file system.
-    pub fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
-        let wanted =
-            usize::try_from(self.len().saturating_sub(offset)).map_or(buf.len(), |left| left.min(buf.len()));
-        let buf = &mut buf[..wanted];
-        let head =
-            usize::try_from(offset).ok().and_then(|offset| self.head.get(offset..)).unwrap_or_default();
-        let from_head = head.len().min(wanted);
-        buf[..from_head].copy_from_slice(&head[..from_head]);
-        let mut at = from_head;
-        while at < wanted {
-            let n = self.snapshot.file.read_at(&mut buf[at..], offset + at as u64)?;
-            if n == 0 {
-                // The file was truncated in the meantime, so only free pages are missing.
-                buf[at..].fill(0);
-                break;
-            }
-            at += n;
+        let (findings, uncovered_pages) = check::check(&self.pages, &self.meta, self.unused);
+        if findings.is_empty() {
+            self.coverage.record(uncovered_pages);
         }
-        Ok(wanted)
+        findings
+    }
+
+    /// See [`crate::ReadTx::covered_share`].
+    pub(crate) fn covered_share(&self) -> Option<f64> {
+        let used_pages = self.meta.hwm.saturating_sub(self.unused + 2).max(1);
+        Some(used_pages.saturating_sub(self.coverage.uncovered_pages()?) as f64 / used_pages as f64)
     }
 }
 

@@ -121,7 +121,7 @@ impl<'a> Tx<'a> {
         }
         self.yields.consume(1);
         let base = self.base.clone();
-        self.bucket(bucket).put(&base.pages, LeafItem { flags: 0, key, value })
+        self.bucket(bucket).put(&base.pages, LeafItem { flags: 0, key, value, checksum: None })
     }
 
     pub(super) fn delete(&mut self, bucket: Bucket, key: &[u8]) -> Result<(), Error> {
@@ -141,7 +141,9 @@ impl<'a> Tx<'a> {
         let page_size = base.pages.page_size();
         let mut root = Tree::stored(Root::Page(base.meta.root), Fill::Half);
         if self.is_relocating {
-            root.load_path(&base.pages, &[])?;
+            for bucket in Bucket::BY_NAME {
+                root.load_path(&base.pages, bucket.name().as_bytes())?;
+            }
         }
         for bucket in Bucket::BY_NAME {
             if let Some(mut tree) = self.buckets[bucket.slot()].take() {
@@ -160,7 +162,7 @@ impl<'a> Tx<'a> {
             }
             let value = self.header(bucket, spilled)?;
             let key = Bytes::from_static(bucket.name().as_bytes());
-            root.put(&base.pages, LeafItem { flags: BUCKET, key, value })?;
+            root.put(&base.pages, LeafItem { flags: BUCKET, key, value, checksum: None })?;
         }
         let root = match root.spill(page_size, false, &mut self)? {
             Some(Spilled::Page(root)) => root,
@@ -181,7 +183,7 @@ impl<'a> Tx<'a> {
         let root = Root::Page(self.base.meta.root);
         let stored = self.base.pages.find(&root, bucket.name().as_bytes())?;
         let sequence = match stored {
-            Some(found) => bucket_header(found.page, found.value)?.1,
+            Some(found) => bucket_header(found.page, found.stored.value()?)?.1,
             None => 0,
         };
         let (root, image) = match spilled {

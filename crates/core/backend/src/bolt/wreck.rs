@@ -196,7 +196,7 @@ impl Wreck {
 
     /// Returns whether the leaf is whole: all its elements are readable, and follow each other without a gap.
     fn records(&self, page: Page<'_>, each: Visitor<'_>) -> bool {
-        let (mut end, mut is_whole) = (page::HEADER + page.count * page::ELEMENT, true);
+        let (mut end, mut is_whole) = (page.gap().end, true);
         let is_lost = |at: usize| {
             let sector = &page.bytes[at..page.bytes.len().min(at + SECTOR_BYTES)];
             sector == [0; SECTOR_BYTES]
@@ -204,7 +204,7 @@ impl Wreck {
                 || header_of(sector, page.id + at as u64 / self.page_bytes).is_some()
         };
         for element in (0..page.count).map(|at| page.leaf_element(at)) {
-            let Ok(page::LeafElement { flags, key, value }) = element else {
+            let Ok(page::LeafElement { flags, key, value, .. }) = element else {
                 is_whole = false;
                 continue;
             };

@@ -46,6 +46,7 @@ impl NodeRef {
         }
         let page =
             Page::new(Header::parse(image).ok_or(Error::damaged(self.id, "page has no header"))?, image)?;
+        page.check()?;
         let depth = self.depth.checked_add(1).ok_or(Error::damaged(self.id, "tree is too deep"))?;
         if page.leaf && self.owner == Owner::KeyBucket {
             return summarize_leaf(page, summarize, summaries);
