@@ -151,6 +151,8 @@ async fn damaged_member_repairs_itself_within_the_process() {
     while let Some(at) = bytes.windows(8).take(1 << 18).position(|text| text == b"precious") {
         bytes[at] ^= 1;
     }
+    // With valid checksums, the member starts, and must stop for the repair.
+    backend::bolt::reseal(&mut bytes);
     std::fs::write(path, bytes).unwrap();
 
     let member = builder.start().await.unwrap();

@@ -171,6 +171,7 @@ fn explain_flipped_bit(program: &Path) {
     while let Some(at) = db.windows(8).position(|bytes| bytes == b"secret-0") {
         db[at + 7] ^= 1;
     }
+    backend::bolt::reseal(&mut db);
     std::fs::write(path, db).unwrap();
     cluster.restart(2).unwrap();
     let text = ctl.check(&format!("{EXPLAIN} --cluster"), 1, r#""z\x1b[2J" differs in value"#);

@@ -33,23 +33,36 @@ fn database(cluster: &Cluster, at: usize) -> PathBuf {
     cluster.members[at].data_dir.join("member/snap/db")
 }
 
-/// Flips `bits` in the bytes of a database that `choose` returns.
-fn flip(cluster: &Cluster, at: usize, bits: u8, choose: impl FnOnce(&[u8]) -> Vec<usize>) {
+/// Changes a database in place. Writes only the bytes that differ, because the member may be running.
+fn edit(cluster: &Cluster, at: usize, change: impl FnOnce(&mut [u8])) {
     let file = std::fs::File::options().read(true).write(true).open(database(cluster, at)).expect("the file");
     let mut bytes = Vec::new();
     // The file ends with many megabytes of zeros.
     while (&file).take(1 << 16).read_to_end(&mut bytes).expect("a read") > 0
         && !bytes.ends_with(&[0; 1 << 14])
     {}
-    for offset in choose(&bytes) {
-        file.write_all_at(&[bytes[offset] ^ bits], offset as u64).expect("a write");
+    let mut changed = bytes.clone();
+    change(&mut changed);
+    for offset in (0..bytes.len()).filter(|offset| bytes[*offset] != changed[*offset]) {
+        file.write_all_at(&[changed[offset]], offset as u64).expect("a write");
     }
 }
 
-fn starts_of(text: &[u8]) -> impl FnOnce(&[u8]) -> Vec<usize> {
-    move |bytes| {
-        (0..bytes.len()).filter(|at| bytes[*at] == text[0] && bytes[*at..].starts_with(text)).collect()
+/// Flips `bits` in the first byte of each occurrence of `text`.
+fn flip(bytes: &mut [u8], bits: u8, text: &[u8]) {
+    for at in 0..bytes.len() {
+        if bytes[at..].starts_with(text) {
+            bytes[at] ^= bits;
+        }
     }
+}
+
+/// Gives a member different data with valid checksums, which only a comparison reveals.
+fn falsify(cluster: &Cluster, at: usize, bits: u8, text: &[u8]) {
+    edit(cluster, at, |bytes| {
+        flip(bytes, bits, text);
+        backend::bolt::reseal(bytes);
+    });
 }
 
 fn kept_files(cluster: &Cluster, at: usize) -> Vec<PathBuf> {
@@ -75,9 +88,9 @@ fn wait_state(cluster: &Cluster, at: usize, wanted: &str) {
     }
 }
 
-fn restart_with_flip(cluster: &mut Cluster, at: usize, bits: u8, text: &[u8]) {
+fn restart_falsified(cluster: &mut Cluster, at: usize, bits: u8, text: &[u8]) {
     cluster.stop(at);
-    flip(cluster, at, bits, starts_of(text));
+    falsify(cluster, at, bits, text);
     cluster.spawn(at);
 }
 
@@ -89,7 +102,7 @@ fn compact(cluster: &Cluster, at: usize) {
 #[test]
 fn member_that_fails_the_initial_check_of_kubeadm_is_repaired() {
     let mut cluster = start(&[FLAGS[0], FLAGS[1], "--feature-gates=InitialCorruptCheck=true"]);
-    restart_with_flip(&mut cluster, 2, 1, b"precious");
+    restart_falsified(&mut cluster, 2, 1, b"precious");
     cluster.wait_log(2, "found different hash values");
     cluster.wait_log(2, "repaired the database");
     cluster.wait(2);
@@ -99,7 +112,7 @@ fn member_that_fails_the_initial_check_of_kubeadm_is_repaired() {
 #[test]
 fn damage_is_reported_by_default_and_nothing_is_changed() {
     let mut cluster = start(&[]);
-    restart_with_flip(&mut cluster, 2, 1, b"precious");
+    restart_falsified(&mut cluster, 2, 1, b"precious");
     cluster.wait(2);
     compact(&cluster, 0);
     wait_state(&cluster, 2, "damaged");
@@ -141,11 +154,11 @@ fn leases_and_auth_are_repaired_but_only_twice_a_day() {
     let mut cluster = start(&FLAGS);
     // The first text is the TTL of the lease as a varint.
     for (text, part) in [(&b"\xc0\x84\x3d"[..], "in: leases"), (b"permitted", "in: auth")] {
-        restart_with_flip(&mut cluster, 2, 1, text);
+        restart_falsified(&mut cluster, 2, 1, text);
         wait_state(&cluster, 2, "intact");
         cluster.wait_log(2, part);
     }
-    restart_with_flip(&mut cluster, 2, 1, b"precious");
+    restart_falsified(&mut cluster, 2, 1, b"precious");
     cluster.wait_log(2, "repaired 2 times within a day");
     wait_state(&cluster, 2, "damaged");
     assert_eq!(kept_files(&cluster, 2).len(), 2);
@@ -181,7 +194,7 @@ fn running_leader_repairs_a_changed_value_and_an_unreadable_record() {
         wait_state(&cluster, leader, "intact");
         // Commits the write buffer.
         cluster.ctl(leader, &["compaction", "--physical", "1"]);
-        flip(&cluster, leader, 1, starts_of(text));
+        falsify(&cluster, leader, 1, text);
         compact(&cluster, (leader + 1) % 3);
         cluster.wait_log(leader, "repaired the database");
         wait_state(&cluster, leader, "intact");
@@ -190,11 +203,31 @@ fn running_leader_repairs_a_changed_value_and_an_unreadable_record() {
 }
 
 #[test]
+fn flipped_value_is_repaired_and_never_served() {
+    let cluster = start(&FLAGS);
+    (0..3).for_each(|at| wait_state(&cluster, at, "intact"));
+    // Commits the write buffer.
+    cluster.ctl(2, &["defrag"]);
+    assert_eq!(cluster.ctl(2, &["get", "fixed"]), "fixed\nprecious\n");
+    edit(&cluster, 2, |bytes| flip(bytes, 1, b"precious"));
+
+    eventually("the member serves the key again", || {
+        let printed = cluster.ctl_of(&[2], &["get", "fixed", "--consistency=s", "--command-timeout=2s"]);
+        let is_served = printed.code == Some(0);
+        assert_eq!(String::from_utf8_lossy(&printed.out), if is_served { "fixed\nprecious\n" } else { "" });
+        is_served
+    });
+    cluster.wait_log(2, "does not match its checksum");
+    wait_repaired(&cluster, 2);
+    assert_eq!([0, 1, 2].map(|at| kept_files(&cluster, at).len()), [0, 0, 1]);
+}
+
+#[test]
 fn without_an_agreeing_quorum_nothing_is_repaired() {
     let mut cluster = start(&FLAGS);
     for at in [1, 2] {
         cluster.stop(at);
-        flip(&cluster, at, at as u8, starts_of(b"precious"));
+        falsify(&cluster, at, at as u8, b"precious");
     }
     [1, 2].into_iter().for_each(|at| cluster.spawn(at));
     [1, 2].into_iter().for_each(|at| wait_state(&cluster, at, "disputed"));
@@ -227,7 +260,7 @@ fn with_lagging_member() -> Cluster {
 #[test]
 fn copy_of_unnoticed_damage_causes_a_dispute_that_the_operator_settles() {
     let mut cluster = with_lagging_member();
-    flip(&cluster, 0, 1, starts_of(b"precious"));
+    falsify(&cluster, 0, 1, b"precious");
     // Member 0 is the only one that can lead, and has nobody to compare with.
     cluster.stop(1);
     cluster.restart(2);
@@ -255,7 +288,7 @@ fn copy_of_unnoticed_damage_causes_a_dispute_that_the_operator_settles() {
 /// Lets member 2 return too far behind for the log, in a dispute with the leader that nobody else knows of.
 fn return_with_dispute(damaged: usize) -> Cluster {
     let mut cluster = with_lagging_member();
-    flip(&cluster, damaged, 1, starts_of(b"precious"));
+    falsify(&cluster, damaged, 1, b"precious");
     let dispute = format!("member/data.disputed.{}.0", cluster.member_id(0));
     std::fs::write(cluster.members[2].data_dir.join(dispute), "").expect("the file");
     cluster.spawn(2);
@@ -324,7 +357,7 @@ fn damaged_member_votes_until_a_quorum_can_give_a_copy() {
     cluster.stop(1);
     cluster.stop(2);
     mark_as_wrong(&cluster, 2);
-    flip(&cluster, 2, 1, starts_of(b"precious"));
+    falsify(&cluster, 2, 1, b"precious");
     cluster.spawn(2);
     wait_state(&cluster, 2, "damaged");
     cluster.put_many(0, "key", 1);
@@ -375,9 +408,8 @@ fn random_offset(bytes: &[u8], random: &mut StdRng) -> usize {
     let offsets = std::iter::repeat_with(|| random.random_range(0..bytes.len()));
     let before = |at: usize, len: usize| &bytes[at.saturating_sub(len)..=at];
     let follows = |at, text: &[u8]| before(at, 24).windows(text.len()).any(|window| window == text);
-    // With a changed URL, the member would connect to an address outside of the test. A slightly raised index looks
-    // like a damaged WAL, which is not repaired.
-    let mut permitted = offsets.filter(|at| !follows(*at, b"http") && !follows(*at, b"consistent_index"));
+    // With a changed URL, the member would connect to an address outside of the test.
+    let mut permitted = offsets.filter(|at| !follows(*at, b"http"));
     permitted.find(|at| before(*at, 7).iter().any(|byte| *byte != 0)).expect("an endless iterator")
 }
 
@@ -385,7 +417,7 @@ fn random_offset(bytes: &[u8], random: &mut StdRng) -> usize {
 fn random_flips_under_load_are_repaired_or_harmless() {
     let rounds = if long_tests_enabled() { 200 } else { 5 };
     let mut cluster = start(&FLAGS);
-    // The damaged member may serve wrong data until it is repaired, so the checked clients use the others.
+    // The damaged member may fail requests until it is repaired, so the checked clients use the others.
     let load = Load::paced(&cluster.endpoints()[..2], Duration::from_millis(50));
     let mut repairs = 0;
     for seed in 0..rounds {
@@ -396,7 +428,10 @@ fn random_flips_under_load_are_repaired_or_harmless() {
             _ = cluster.stop(2)
         }
         let bit = 1 << random.random_range(0..8_u8);
-        flip(&cluster, 2, bit, |bytes| vec![random_offset(bytes, &mut random)]);
+        edit(&cluster, 2, |bytes| {
+            let offset = random_offset(bytes, &mut random);
+            bytes[offset] ^= bit;
+        });
         cluster.spawn(2);
         wait_state(&cluster, 2, "intact");
         repairs += remove_kept_files(&cluster, 2);

@@ -178,12 +178,30 @@ fn small_database_and_small_values_get_no_outline() {
     }
 }
 
+/// Like [`filled`], but the leaves of the last commit, which a start reads, have none of the values of [`Store::work`].
+fn filled_earlier(seed: u64) -> MemDisk {
+    let disk = filled(seed);
+    let Store { mut backend, mut kv } = Store::open(&disk, true);
+    let empty_file = || FILES.into_iter().find(|path| read(&disk, path).is_empty());
+    for nth in 1..100 {
+        let was_empty = empty_file();
+        let mut txn = kv.begin(&mut backend);
+        txn.put("later".into(), vec![8; 10_000].into(), 0).unwrap();
+        let _ = txn.finish();
+        backend.commit().unwrap();
+        // A commit that copies entries from one file to the other lists their leaves, too.
+        if nth >= 3 && was_empty.is_some() && was_empty == empty_file() {
+            break;
+        }
+    }
+    disk
+}
+
 #[test]
 fn damaged_leaf_is_not_read_at_the_start_and_is_an_error_when_met() {
-    let disk = filled(6);
+    let disk = filled_earlier(6);
     let mut bytes = read(&disk, "/db");
     let has_values = |page: &&mut [u8]| page[8..10] == [2, 0] && page.ends_with(&[7; 100]);
-    // A start reads the leaves of the last commit.
     bytes.chunks_mut(1024).take(50).filter(has_values).for_each(|page| page[0] ^= 1);
     write(&disk, "/db", &bytes);
     let Store { backend, .. } = Store::open(&disk, true);
@@ -194,13 +212,16 @@ fn damaged_leaf_is_not_read_at_the_start_and_is_an_error_when_met() {
 
 #[test]
 fn damaged_size_of_a_leaf_does_not_free_the_pages_after_it() {
-    let disk = filled(7);
+    let disk = filled_earlier(7);
+    let records = Vec::from_iter(open_backend(&disk, true).range(backend::Bucket::Key, b"", None));
     let mut bytes = read(&disk, "/db");
     let has_values = |page: &&mut [u8]| page[8..10] == [2, 0] && page.ends_with(&[7; 100]);
     bytes.chunks_mut(1024).take(50).filter(has_values).for_each(|page| page[12] += 2);
+    // No checksum reveals this in a leaf that Go etcd has written.
+    backend::bolt::reseal(&mut bytes);
     write(&disk, "/db", &bytes);
     let mut backend = open_backend(&disk, true);
-    for record in backend.range(backend::Bucket::Key, b"", None) {
+    for record in records {
         backend.delete(backend::Bucket::Key, &record.unwrap().0);
     }
     assert!(matches!(backend.commit(), Err(backend::Error::Damaged { .. })));

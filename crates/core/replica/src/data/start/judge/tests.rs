@@ -130,6 +130,10 @@ fn damaged_tree_of_go_etcd_is_refused() {
         remove_fingerprints(&disk);
         let bytes = read(&disk, DB);
         (0..bytes.len()).filter(|at| bytes[*at..].starts_with(from)).for_each(|at| write(&disk, DB, at, to));
+        // No checksum reveals damage in a file of Go etcd.
+        let mut damaged = read(&disk, DB);
+        backend::bolt::reseal(&mut damaged);
+        write(&disk, DB, 0, &damaged);
         assert_refused(&disk, reason);
     }
 }
