@@ -268,11 +268,28 @@ pub(crate) fn check_snap_file(disk: &MemDisk) -> Result<(), BootError> {
 
 /// Returns the consistent index in the database file of a store. The write buffers do not count.
 pub(crate) fn committed_index(store: &Store) -> Result<Index, BootError> {
+    let disk = disk_with_database(&image(store)?)?;
+    Ok(Index(open_store(&database(&disk), 1)?.consistent_index()))
+}
+
+/// Returns the committed state of a store, as a snapshot sends it.
+pub(crate) fn image(store: &Store) -> std::io::Result<Vec<u8>> {
     let copy = store.backend().read().snapshot_source();
     let mut bytes = vec![0; copy.len() as usize];
     copy.read_at(&mut bytes, 0)?;
+    Ok(bytes)
+}
+
+/// Returns a new disk that has only this database.
+pub(crate) fn disk_with_database(image: &[u8]) -> Result<MemDisk, BootError> {
     let disk = MemDisk::new(0);
     disk.create_dir_all(Path::new(SNAP_DIR), 0o700)?;
-    disk.open(&database(&disk).path(), Open::truncate(0o600))?.write_at(&bytes, 0)?;
-    Ok(Index(open_store(&database(&disk), 1)?.consistent_index()))
+    disk.open(&database(&disk).path(), Open::truncate(0o600))?.write_at(image, 0)?;
+    Ok(disk)
+}
+
+/// Returns whether each node has a valid checksum. A record that just fills its pages leaves no room for one.
+pub(crate) fn is_covered(store: &Store) -> bool {
+    let tx = store.backend().read();
+    tx.check().is_empty() && tx.covered_share().is_some_and(|share| share >= 1.0)
 }

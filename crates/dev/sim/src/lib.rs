@@ -22,7 +22,7 @@
 //! - *Damage*, with [`Cluster::with_damage`]: flipped bits in the database of one member at a time, a missing database,
 //!   changed copies, and power losses during the repair; changed values that snapshots spread while members are replaced.
 //! - *Betrayal*, with [`Cluster::with_betrayal`]: lost writes of pages, holes in the log, and directories that come back
-//!   empty or older.
+//!   empty or older; flipped bits and zeroed sectors, which the checksums must reveal.
 //! - *Members file*, with [`Cluster::with_members_file`]: changing lists; stale, empty and malformed files; late and lost
 //!   answers, and those of another host; lost volumes; power losses during each change. Rescues are not simulated.
 //!

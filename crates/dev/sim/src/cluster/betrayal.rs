@@ -11,11 +11,12 @@ use raft::{Entry, Index, MemberId, Role};
 use replica::{Finding, Rival, StartedMember};
 use store::Store;
 
+use super::raw_damage;
 use super::world::World;
 use crate::boot::{self, BootError, Identity, SNAP_DIR, WAL_DIR};
 
 const STEPS_BETWEEN_TRIALS: u64 = 1000;
-const SECTOR_BYTES: usize = 512;
+pub(super) const SECTOR_BYTES: usize = 512;
 /// Time within which a leader must have contradicted a member that has lost entries.
 const NOTICE_MS: u64 = 10_000;
 
@@ -27,11 +28,13 @@ impl World {
         for _ in 0..steps / STEPS_BETWEEN_TRIALS {
             self.run_with_faults(STEPS_BETWEEN_TRIALS)?;
             let Some(id) = self.random_running_member() else { continue };
-            let (identity, disk) =
-                (self.members[&id].identity, self.members[&id].disk.copy_after_crash(self.rng.next()));
+            let seed = self.rng.next();
+            let identity = self.members[&id].identity;
+            let disk = self.members[&id].disk.copy_after_crash(seed);
             disk.set_capacity(None);
             self.lose_sector(&copy(&disk), identity)?;
             self.lose_pages(&copy(&disk), identity)?;
+            raw_damage::run_trials(&copy(&disk), identity, seed, &mut self.summary)?;
             self.old_disks.insert(id, disk);
         }
         Ok(())
@@ -65,6 +68,7 @@ impl World {
             images.push(read(disk, &path)?);
         }
         let (revision, newest) = (store.revision(), images.pop().unwrap_or_default());
+        let is_covered = boot::is_covered(&store);
         drop(store);
         for (id, page) in (0_u64..).zip(newest.chunks(page_bytes)) {
             let zeros = vec![0; page_bytes];
@@ -80,8 +84,10 @@ impl World {
             overwrite(&betrayed, &path, old, id as usize * page_bytes)?;
             let Some(started) = self.start_betrayed(&betrayed, identity)? else { continue };
             let Err(what) = self.ledger.check_harmless(&started.store) else { continue };
-            // Overflow pages hold values, and a leaf of an earlier commit may differ only in compacted revisions.
-            if (age == 0 && page.starts_with(&id.to_le_bytes())) || started.store.revision() != revision {
+            // A stale node has a valid checksum, and only the last commit has fingerprints. A stale overflow page does not
+            // match the checksum of its node.
+            let must_be_found = if page.starts_with(&id.to_le_bytes()) { age == 0 } else { is_covered };
+            if must_be_found || started.store.revision() != revision {
                 return Err(format!(
                     "member {} serves a file without the write of page {id}: {what}",
                     identity.member

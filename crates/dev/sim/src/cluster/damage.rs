@@ -276,9 +276,11 @@ fn change_values(disk: &MemDisk) -> Result<String, BootError> {
 /// Changes the peer URLs, which only a digest notices.
 pub(super) fn change_urls(bytes: &mut [u8]) {
     positions_after(bytes, b"http://").into_iter().for_each(|at| bytes[at] |= 2);
+    backend::bolt::reseal(bytes);
 }
 
-/// Flips some bits of the database, or removes the file.
+/// Flips some bits of the database, or removes the file. Most flips get valid checksums, as if they had happened in
+/// memory, so that they are left to the comparisons.
 fn flip_or_remove(disk: &MemDisk, rng: &mut Rng) -> std::io::Result<String> {
     let path = boot::database(disk).path();
     if rng.once_in(10) {
@@ -293,8 +295,15 @@ fn flip_or_remove(disk: &MemDisk, rng: &mut Rng) -> std::io::Result<String> {
     let is_used = |at: &usize| bytes[at.saturating_sub(7)..=*at].iter().any(|byte| ![0, b'.'].contains(byte));
     let targets: Vec<usize> = (0..bytes.len()).filter(|at| is_used(at) && !is_spared(at)).collect();
     let flips: Vec<_> = (0..=rng.below(2)).map(|_| (*rng.pick(&targets), 1_u8 << rng.below(8))).collect();
-    flips.iter().try_for_each(|&(at, bit)| file.write_at(&[bytes[at] ^ bit], at as u64))?;
-    file.sync().map(|()| format!("bits flipped: {flips:?}"))
+    for &(at, bit) in &flips {
+        bytes[at] ^= bit;
+    }
+    let is_resealed = !flips[0].0.is_multiple_of(4);
+    if is_resealed {
+        backend::bolt::reseal(&mut bytes);
+    }
+    file.write_at(&bytes, 0)?;
+    file.sync().map(|()| format!("bits flipped: {flips:?}, with valid checksums: {is_resealed}"))
 }
 
 fn positions_after(bytes: &[u8], text: &[u8]) -> Vec<usize> {

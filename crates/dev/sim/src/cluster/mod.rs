@@ -20,6 +20,7 @@ mod membership;
 mod messages;
 mod network;
 mod quota;
+mod raw_damage;
 mod sick_minority;
 mod transport;
 mod wire;
@@ -121,6 +122,12 @@ pub struct Summary {
     pub betrayals_found: u64,
     /// Losses of synced data that neither the files nor the leader reveal.
     pub betrayals_hidden: u64,
+    /// Reads that failed in a trial with raw damage.
+    pub refused_reads: u64,
+    /// Snapshots that failed in such a trial.
+    pub refused_copies: u64,
+    /// Entries that stopped the store in such a trial.
+    pub refused_entries: u64,
     /// Members that have ended because they came back without entries.
     pub bans: u64,
     /// Completed repairs.
@@ -284,6 +291,9 @@ impl std::ops::AddAssign for Summary {
         self.disputes += other.disputes;
         self.betrayals_found += other.betrayals_found;
         self.betrayals_hidden += other.betrayals_hidden;
+        self.refused_reads += other.refused_reads;
+        self.refused_copies += other.refused_copies;
+        self.refused_entries += other.refused_entries;
         self.bans += other.bans;
         self.repairs += other.repairs;
         self.interrupted_repairs += other.interrupted_repairs;

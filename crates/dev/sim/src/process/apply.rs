@@ -1,5 +1,7 @@
 //! Simulates the apply thread, the commit thread and the watch thread.
 
+use std::io::ErrorKind;
+
 use mvcc::watch::StreamId;
 use node::Input;
 use raft::Index;
@@ -179,8 +181,20 @@ impl Process {
                         return Err(Halt::Violation("the database was committed ahead of the log".into()));
                     }
                     let mut database = vec![0; source.len() as usize];
-                    source.read_at(&mut database, 0).map_err(exit_with_context("copy the database"))?;
-                    self.out.push(Outgoing::Snapshot(message, database.into()));
+                    match source.read_at(&mut database, 0) {
+                        Ok(_) => self.out.push(Outgoing::Snapshot(message, database.into())),
+                        Err(error) if error.kind() != ErrorKind::InvalidData => {
+                            return Err(exit_with_context("copy the database")(error));
+                        }
+                        Err(_) if self.is_damaged => {
+                            self.push(Input::SnapshotSent { peer: message.to, ok: false });
+                        }
+                        Err(error) => {
+                            return Err(Halt::Violation(format!(
+                                "an intact database is not copied: {error}"
+                            )));
+                        }
+                    }
                 }
             }
             ApplyResult::Applied(index) => _ = self.to_node.push_without_wake(Input::Applied { index }),
