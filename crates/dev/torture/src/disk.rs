@@ -105,28 +105,40 @@ impl Disk {
     }
 
     /// Flips a bit in the revision, the encoding, the key or the value of [`CANARY`]. The member must not run.
-    pub fn flip(&self, variant: u64) -> Result {
+    ///
+    /// Half of the variants get valid checksums, and are left to the comparisons. Returns whether a checksum is now wrong.
+    pub fn flip(&self, variant: u64) -> Result<bool> {
         if !self.is_full || self.drive.is_none() {
             return self.write_flipped_bit(variant);
         }
         // A copy-on-write file system needs free space to overwrite a byte.
         self.resize_filler(false)?;
-        self.write_flipped_bit(variant)?;
-        self.resize_filler(true)
+        let breaks_checksum = self.write_flipped_bit(variant)?;
+        self.resize_filler(true)?;
+        Ok(breaks_checksum)
     }
 
-    fn write_flipped_bit(&self, variant: u64) -> Result {
+    fn write_flipped_bit(&self, variant: u64) -> Result<bool> {
         // The key follows the revision, a tag and a length. Three numbers, a tag and a length precede the value.
         const BEFORE_KEY: usize = 17 + 2;
         const RECORD_BYTES: usize = BEFORE_KEY + CANARY.0.len() + 8 + CANARY.1.len();
         let path = self.dir.join("member/snap/db");
         let (bytes, file) = (std::fs::read(&path)?, File::options().write(true).open(&path)?);
+        let mut flipped = bytes.clone();
         // Free pages may hold old copies of the record.
         for key in memchr::memmem::find_iter(&bytes, CANARY.0) {
             let at = key - BEFORE_KEY + (variant / 8) as usize % RECORD_BYTES;
-            file.write_all_at(&[bytes[at] ^ (1 << (variant % 8))], at as u64)?;
+            flipped[at] ^= 1 << (variant % 8);
         }
-        Ok(file.sync_all()?)
+        let mut resealed = flipped.clone();
+        backend::bolt::reseal(&mut resealed);
+
+        let damaged = if variant > u64::MAX / 2 { &flipped } else { &resealed };
+        for at in (0..bytes.len()).filter(|at| damaged[*at] != bytes[*at]) {
+            file.write_all_at(&[damaged[at]], at as u64)?;
+        }
+        file.sync_all()?;
+        Ok(*damaged != resealed)
     }
 
     pub fn has_unconfirmed_copy(&self) -> bool {

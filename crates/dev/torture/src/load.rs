@@ -93,12 +93,12 @@ impl<'a> Worker<'a> {
     where
         F: Future<Output = Result<T, client::Error>>,
     {
-        let was_damaged = self.record.lock().damaged == Some(self.member);
+        let was_damaged = self.record.lock().has_hidden_damage(self.member);
         self.called = now_ms();
         let mut result = self.clients.call(self.member, send);
         self.returned = now_ms() + 1;
         let mut record = self.record.lock();
-        if result.is_ok() && (was_damaged || record.damaged == Some(self.member)) {
+        if result.is_ok() && (was_damaged || record.has_hidden_damage(self.member)) {
             result = Err("ignored response of a damaged member".into());
         }
         let error = result.as_ref().err().map(ToString::to_string).unwrap_or_default();

@@ -119,8 +119,11 @@ impl<'a> Members<'a> {
             (Kind::PowerCut | Kind::Blackout, _) => self.cut_power(fault)?,
             (Kind::Flip, _) => {
                 member.kill();
-                self.record.lock().damaged = Some(at);
-                self.disks[at].flip(fault.variant)?;
+                let breaks_checksum = self.disks[at].flip(fault.variant)?;
+                let mut record = self.record.lock();
+                record.damaged = Some(at);
+                // Another program may be a release that ignores checksums.
+                record.is_damage_evident = breaks_checksum && self.options.programs.len() == 1;
             }
             (Kind::Replace, _) => {
                 state.membership = Membership::Lost(state.id);

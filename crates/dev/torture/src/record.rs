@@ -37,8 +37,10 @@ pub struct Record {
     pub periods: Vec<Period>,
     /// Times in which the machine did not run this program, and probably not the members either.
     pub stalls: Vec<Range<u64>>,
-    /// The index of the member whose database is damaged. Its responses count as errors.
+    /// The index of the member whose database is damaged.
     pub damaged: Option<usize>,
+    /// Whether a checksum reveals that damage.
+    pub is_damage_evident: bool,
     /// The highest memory use of a member that runs Balsa.
     pub memory_max_bytes: u64,
     /// Registers whose history was too concurrent to check.
@@ -47,6 +49,11 @@ pub struct Record {
 }
 
 impl Record {
+    /// Returns whether a member has damage that it cannot notice alone. Its responses then count as errors.
+    pub fn has_hidden_damage(&self, member: usize) -> bool {
+        self.damaged == Some(member) && !self.is_damage_evident
+    }
+
     pub fn note(&mut self, member: usize, text: impl Into<String>) {
         self.events.push((now_ms(), member, text.into()));
     }

@@ -209,7 +209,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
         ],
     ),
     ("cluster", &[]),
-    ("torture", &["cli", "client", "cluster", "history", "proto", "tls"]),
+    ("torture", &["backend", "cli", "client", "cluster", "history", "proto", "tls"]),
     ("xtask", &["cluster"]),
 ];
 
