@@ -62,7 +62,8 @@ pub fn run_settings(config: Settings) -> Result<Option<i32>, StartError> {
 fn exit(fatal: &Fatal) {
     if fatal.is_damaged_database() {
         log::error!(
-            "the database is damaged; start this member with --auto-repair, or run 'etcdctl member replace' with its name"
+            "the database is damaged; start this member with --auto-repair, or run 'etcdctl member replace' with its name. \
+             If it is the only voter, run 'etcdutl salvage' with its data directory"
         );
     }
     log::fatal!(fatal.what, "error" = &fatal.error)

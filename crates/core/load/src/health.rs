@@ -120,6 +120,8 @@ pub struct Fault {
 pub struct Data {
     pub state: DataState,
     pub compared_index: Option<u64>,
+    /// The share of the used pages that have checksums, once it is known.
+    pub checksummed_percent: Option<f64>,
 }
 
 /// The result of the last comparison with other members.

@@ -2,6 +2,10 @@
 
 use crate::Revision;
 
+/// The advice for a client whose request has met damage.
+pub const DAMAGE_REMEDY: &str = "use another member and repair this one with --auto-repair, or run 'etcdutl salvage' if it \
+                                 is the only one; 'etcdctl diagnostic' prints the command";
+
 /// The errors of reads, writes, compaction and restore.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Error {
@@ -23,7 +27,9 @@ pub enum Error {
 }
 
 impl Error {
-    pub(crate) fn is_damage(&self) -> bool {
+    /// Returns whether a page or a record is unreadable.
+    #[must_use]
+    pub fn is_damage(&self) -> bool {
         matches!(self, Error::Damaged(_) | Error::Backend(backend::Error::Damaged { .. }))
     }
     /// The index refers to a record that the backend does not have.

@@ -108,7 +108,7 @@ impl KvReader {
             let result = self.hash_compacted(revision, compacted);
             // Retry if a compaction has changed the set of revisions to keep.
             if self.shared.compacted() == compacted {
-                return result;
+                return result.inspect_err(|error| self.shared.note(error));
             }
         }
     }
@@ -182,7 +182,8 @@ impl KvReader {
                     crc = crc32c::crc32c_append(crc32c::crc32c_append(crc, key), value);
                 }
                 Ok::<(), Error>(())
-            })?;
+            })
+            .inspect_err(|error| self.shared.note(error))?;
         }
         tx.advise_dont_need();
         Ok(crc)

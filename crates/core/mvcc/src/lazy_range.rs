@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::ops::{ControlFlow, Deref};
 
 use backend::{Bucket, Lookup, ReadTx, RevocableTx, ValueLocation, ValueRef, YieldBudget};
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::encoding::{decode_varint, encode_varint, encoded_len_varint};
 
 use crate::key_index::KeyMeta;
@@ -100,9 +100,24 @@ impl KvReader {
             match result {
                 // The revision was compacted during the read: retry, as in `view`.
                 Err(Error::Compacted) if query.revision <= 0 => {}
-                result => return result,
+                result => return result.inspect_err(|error| self.shared.note(error)),
             }
         }
+    }
+
+    /// Reads the records of a range without keeping them, and returns the first damage.
+    pub fn find_damage(&self, query: &RangeQuery) -> Option<Error> {
+        const PART_BYTES: usize = 64 << 10;
+        let read = self.maybe_lazy_range(query).and_then(|range| {
+            let MaybeLazyRange::Lazy(mut range) = range else { return Ok(()) };
+            let mut part = BytesMut::new();
+            while !range.is_empty() {
+                part.clear();
+                range.read(&mut part, PART_BYTES)?;
+            }
+            Ok(())
+        });
+        read.err().filter(Error::is_damage)
     }
 
     /// Reads a range like [`KvReader::range`], but lazily. The query must satisfy [`RangeQuery::wants_records`].
@@ -210,6 +225,24 @@ impl LazyRange {
             self.len = 0;
         }
         read
+    }
+
+    /// Reads all records into memory. No part of the range must have been read.
+    ///
+    /// # Errors
+    /// See [`LazyRange::read`].
+    pub fn read_all(&mut self) -> Result<RangeResult, Error> {
+        let mut kvs = Vec::with_capacity(self.len);
+        let mut fields = BytesMut::with_capacity(self.encoded_len);
+        self.read(&mut fields, usize::MAX)?;
+
+        let mut fields = fields.freeze();
+        while !fields.is_empty() {
+            fields.advance(size_of_val(&FIELD_TAG));
+            let len = decode_varint(&mut fields).expect("`read` has encoded this length");
+            kvs.push(fields.split_to(len as usize));
+        }
+        Ok(RangeResult { kvs, count: self.count, more: self.more, revision: self.revision })
     }
 
     fn read_from(

@@ -43,7 +43,7 @@ mod write_txn;
 
 pub use backend::ValueRef;
 pub use compact::{CompactProgress, CompactionRead, NextStep};
-pub use error::Error;
+pub use error::{DAMAGE_REMEDY, Error};
 pub use event::{Event, EventBatch, EventKind};
 pub use hash::HashKv;
 pub use key_set::KeySet;

@@ -92,6 +92,25 @@ pub fn keys_visited(r: &pb::TxnRequest) -> usize {
     compares.chain(ranges).fold(0, usize::saturating_add)
 }
 
+/// Returns the queries for all records that a txn may read, whichever branches it selects.
+#[must_use]
+pub fn possible_reads(r: &pb::TxnRequest) -> Vec<RangeQuery> {
+    let mut reads =
+        Vec::from_iter(r.compare.iter().filter(|compare| !is_indexed(compare)).map(compare_query));
+    for op in r.success.iter().chain(&r.failure) {
+        match &op.request {
+            Some(Op::RequestRange(range)) => reads.push(range::query(range)),
+            Some(Op::RequestPut(put)) if reads_previous(put) => reads.push(RangeQuery::key(put.key.clone())),
+            Some(Op::RequestDeleteRange(delete)) if delete.prev_kv => {
+                reads.push(RangeQuery::range(delete.key.clone(), delete.range_end.clone()));
+            }
+            Some(Op::RequestTxn(nested)) => reads.extend(possible_reads(nested)),
+            Some(Op::RequestPut(_) | Op::RequestDeleteRange(_)) | None => {}
+        }
+    }
+    reads
+}
+
 /// Returns whether the index contains the target of a compare, so that no record has to be read.
 pub(crate) fn is_indexed(compare: &pb::Compare) -> bool {
     use CompareTarget::{Create, Mod, Version};

@@ -79,6 +79,8 @@ struct Database {
     compact_revision: i64,
     /// Index of the last log entry whose changes are in the database.
     consistent_index: u64,
+    /// The share of the used pages that have checksums.
+    checksummed_percent: Option<f64>,
 }
 
 #[derive(Serialize)]
@@ -97,10 +99,15 @@ impl Report {
     }
 
     fn print(&self) {
-        if let Some(Database { file, revision, compact_revision, consistent_index }) = &self.database {
+        if let Some(Database { file, revision, compact_revision, consistent_index, checksummed_percent }) =
+            &self.database
+        {
             println!(
                 "database {file}: revision {revision}, compact revision {compact_revision}, consistent index {consistent_index}"
             );
+            if let Some(percent) = checksummed_percent {
+                println!("checksums cover {percent}% of the used pages");
+            }
         }
         if let Some(Log { dir, snapshot_index, commit_index, last_index, last_term }) = &self.log {
             println!(
@@ -172,6 +179,7 @@ impl Report {
                     revision: kv.current_revision(),
                     compact_revision: kv.compact_revision(),
                     consistent_index: consistent_index(&tx)?,
+                    checksummed_percent: tx.covered_share().map(|share| (share * 1000.0).floor() / 10.0),
                 });
             }
             Err(error) => self.problem(path, error),

@@ -99,7 +99,11 @@ impl PinnedCopy {
             return Err(CopyError::Suspect);
         }
         let mut chunk = vec![0; bytes];
-        match self.source.read_at(&mut chunk, offset)? {
+        let read = self.source.read_at(&mut chunk, offset);
+        if read.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::InvalidData) {
+            self.database.doubt();
+        }
+        match read? {
             0 => Err(io::Error::other("unexpected EOF").into()),
             len => Ok(Bytes::from(chunk).slice(..len)),
         }

@@ -356,9 +356,14 @@ impl Engine {
         self.snap.push(FileJob::Hold(index)).is_ok()
     }
 
+    /// Returns whether no other member votes.
+    pub fn is_only_voter(&self) -> bool {
+        self.store.members().voters().eq([self.id])
+    }
+
     /// Returns what the operator can do if the database of this member is damaged.
     pub fn remedy_for_damage(&self) -> String {
-        match self.store.members().voters().eq([self.id]) {
+        match self.is_only_voter() {
             true => {
                 "there is no other voter, so run 'etcdctl diagnostic' for the command that salvages it, or restore a backup. A restart may be refused".into()
             }

@@ -107,6 +107,11 @@ statuses! {
     UNSUPPORTED_PASSWORD = Unknown "auth: authentication failed, password was given for no password user";
 }
 
+/// Returns the status of a request that has met an unreadable page or record.
+pub fn unreadable(damage: impl std::fmt::Display) -> Status {
+    Status::unknown(format!("{damage}; {}", mvcc::DAMAGE_REMEDY))
+}
+
 /// An error of the store that a client receives.
 pub trait IntoStatus {
     /// Returns etcd's code and text.
@@ -170,6 +175,7 @@ impl IntoStatus for store::ApplyError {
             E::TooManyLearners => TOO_MANY_LEARNERS,
             E::MemberNotLearner => MEMBER_NOT_LEARNER,
             E::LastVoter => NOT_ENOUGH_STARTED,
+            E::Fatal(store::FatalKind::UnreadableRecord, damage) => unreadable(damage),
             other => Status::unknown(other.to_string()),
         }
     }
@@ -180,6 +186,7 @@ impl IntoStatus for mvcc::Error {
         match self {
             mvcc::Error::Compacted => COMPACTED,
             mvcc::Error::FutureRevision => FUTURE_REV,
+            damage if damage.is_damage() => unreadable(damage),
             other => Status::unknown(other.to_string()),
         }
     }

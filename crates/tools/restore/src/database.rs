@@ -91,8 +91,9 @@ pub fn edit(
         backend = crate::replay::apply(backend, &options.snapshot, log, observer, cancel)?;
     }
     if options.has_stored_members {
-        let records = backend.range(Bucket::Members, &[], None).flatten();
-        let old = Vec::from_iter(records.filter_map(|(_, value)| serde_json::from_slice(&value).ok()));
+        let records =
+            backend.range(Bucket::Members, &[], None).collect::<Result<Vec<_>, _>>().map_err(failed)?;
+        let old = Vec::from_iter(records.iter().filter_map(|(_, value)| serde_json::from_slice(value).ok()));
         refuse_outdated_members(members, &old)?;
     }
     observer(Event::RemovingMembers);

@@ -281,7 +281,7 @@ impl WatchHub {
     ) -> Result<(), Error> {
         let reason = match error {
             Error::TooLong => TOO_LONG.into(),
-            _ if error.is_damage() => error.to_string().into(),
+            _ if error.is_damage() => format!("{error}; {}", crate::DAMAGE_REMEDY).into(),
             _ => return Err(error),
         };
         store.note(&error);

@@ -104,6 +104,15 @@ impl Store {
         last
     }
 
+    /// Flips a bit wherever the file contains `text`.
+    pub fn damage(&self, text: &str) {
+        let file = disk::Disk::open(&self.disk, Path::new("/d/db"), disk::Open::write()).unwrap();
+        let bytes = disk::read_what_is_left(&*file, 0, file.len().unwrap() as usize);
+        for at in (0..bytes.len()).filter(|at| bytes[*at..].starts_with(text.as_bytes())) {
+            file.write_at(&[bytes[at] ^ 1], at as u64).unwrap();
+        }
+    }
+
     pub fn reader(&self) -> KvReader {
         self.kv.reader(&self.backend)
     }

@@ -3,6 +3,7 @@
 
 mod compaction;
 mod concurrent;
+mod damage;
 mod fixture;
 mod go;
 mod golden;

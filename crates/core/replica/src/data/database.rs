@@ -91,7 +91,13 @@ impl Database {
     /// Opens or creates the file. If it is known to be damaged, all its pages are checked.
     pub fn open(&self) -> Result<Backend, backend::Error> {
         if self.is_marked() {
-            return self.open_at(&self.path());
+            let is_unreadable =
+                self.stored_findings().is_ok_and(|found| found.contains(&crate::Finding::Unreadable));
+            match self.open_at(&self.path()).and_then(check_leaves) {
+                // The outline has the keys of a damaged leaf, so the member can serve the others as it did before.
+                Err(backend::Error::Damaged { .. }) if is_unreadable => {}
+                opened => return opened,
+            }
         }
         Backend::open(self.disk.clone(), &self.path(), self.options.clone())
     }
@@ -120,4 +126,10 @@ impl Database {
             self.disk.sync_dir(&self.dir)
         })
     }
+}
+
+/// Fails if the keys of a leaf are unreadable, which opening a file does not notice. Damaged values pass.
+fn check_leaves(backend: Backend) -> Result<Backend, backend::Error> {
+    backend.read().scan(backend::Bucket::Key, &[], None, |scanned| scanned.map(drop))?;
+    Ok(backend)
 }

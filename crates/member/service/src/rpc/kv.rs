@@ -168,7 +168,8 @@ async fn select(call: &Call, query: &RangeQuery) -> Result<RangeOutput, Status> 
         // Box the future of a long read, so that the future of a short read stays small.
         Box::pin(call.long_read(move |_| kv.maybe_lazy_range(&query))).await?
     };
-    Ok(RangeOutput::new(&call.member, found.or_status()?))
+    let found = call.check_list(found.or_status()?, query).await?;
+    Ok(RangeOutput::new(&call.member, found))
 }
 
 fn keys_have_leases(member: &Member) -> bool {
@@ -284,6 +285,10 @@ pub async fn put(call: Call, request: pb::PutRequest) -> Result<Message, Status>
         let returned = Returned::by_write(RangeQuery::key(request.key.clone()));
         memory = call.reserve_records(returned, &auth_info, |permission| permission.put(&request)).await?;
     }
+    if request.prev_kv || request.ignore_value || request.ignore_lease {
+        let reads = || vec![RangeQuery::key(request.key.clone())];
+        call.check_reads_of_write(reads, &auth_info, |permission| permission.put(&request)).await?;
+    }
     match call.write(&span, &auth_info, Field::Put, &request, 0).await? {
         Response::Put(mut response) => {
             call.meter.count_keys(1);
@@ -306,6 +311,8 @@ pub async fn delete_range(call: Call, request: pb::DeleteRangeRequest) -> Result
         let returned = Returned::by_write(RangeQuery::range(request.key.clone(), request.range_end.clone()));
         let check = |permission: &PermissionCheck<'_>| permission.delete_range(&request);
         memory = call.reserve_records(returned, &auth_info, check).await?;
+        let reads = || vec![RangeQuery::range(request.key.clone(), request.range_end.clone())];
+        call.check_reads_of_write(reads, &auth_info, check).await?;
     }
     let is_long = footprint::is_long(call.member.store().kv(), &request.key, &request.range_end);
     match call.write(&span, &auth_info, Field::DeleteRange, &request, is_long.into()).await? {
@@ -447,6 +454,8 @@ pub async fn run_txn(
     }
     check_quota(member, store::quota::txn_cost(request), auth_info, |permission| permission.txn(request))
         .await?;
+    let reads = || store::txn::possible_reads(request);
+    call.check_reads_of_write(reads, auth_info, |permission| permission.txn(request)).await?;
     let long_ranges = footprint::long_ranges(member.store().kv(), request);
     match call.write(span, auth_info, Field::Txn, request, long_ranges).await? {
         Response::Txn(mut response) => {

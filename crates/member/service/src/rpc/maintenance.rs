@@ -261,6 +261,9 @@ async fn send_database(
         let (piece, summed) = read.await.ok_or(status::STOPPED)?;
         let mut piece = piece.map_err(|error| match error {
             CopyError::Suspect => status::SNAPSHOT_OF_SUSPECT,
+            CopyError::Io(error) if error.kind() == std::io::ErrorKind::InvalidData => {
+                status::unreadable(error)
+            }
             error => Status::unknown(error.to_string()),
         })?;
         sum = summed;

@@ -7,6 +7,7 @@ mod auth;
 mod auth_log;
 mod claim;
 pub mod cluster;
+mod damage;
 mod election;
 mod fields;
 mod footprint;

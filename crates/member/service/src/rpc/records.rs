@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use engine::status::{self, Status};
+use engine::status::{self, IntoStatus, Status};
 use grpc::refusals::Refusals;
 use grpc::response_body::{LazyRecords, Records};
 use mvcc::LazyRange;
@@ -45,7 +45,7 @@ fn read_error(error: &mvcc::Error, refusals: &Refusals) -> Status {
                 "failed to read a record while streaming a range response",
                 "error" = error.to_string()
             );
-            Status::unknown(error.to_string())
+            error.clone().into_status()
         }
     }
 }

@@ -37,7 +37,20 @@ pub async fn initial_check(engine: &Arc<Engine>) -> Result<(), String> {
         "local-member-id" = local.clone(),
         "timeout" = hash_timeout(engine.request_timeout(), engine.store().size_in_use_bytes())
     );
-    let own = hash(engine, 0).await.map_err(|reason| format!("{local} failed to fetch hash ({reason})"))?;
+    let failed = |reason: &str| format!("{local} failed to fetch hash ({reason})");
+    let kv = engine.store().kv().clone();
+    let own = match engine.background().run(move || kv.hash_kv(0)).await {
+        Some(Ok(own)) => own,
+        // The hash has reported the damage. An exit would withhold the intact keys, or keep a repair from beginning.
+        Some(Err(error)) if error.is_damage() && (engine.is_only_voter() || engine.config().auto_repair) => {
+            return Ok(());
+        }
+        Some(Err(error)) if error.is_damage() => {
+            return Err(failed(&format!("{error}; {}", engine.remedy_for_damage())));
+        }
+        Some(Err(error)) => return Err(failed(&error.to_string())),
+        None => return Err(failed("the member is stopping")),
+    };
     let mut differ = false;
     for peer in peer_hashes(engine, own.hash_revision).await {
         let Some(theirs) = peer.hash.filter(|theirs| theirs.hash != own.hash) else { continue };

@@ -3,6 +3,8 @@
 use engine::metrics::Gauge;
 
 engine::define_metrics! {
+    balsa_data_checksummed_ratio: Gauge = "gauge" Gauge::default(),
+        "The share of the used pages of the database that have checksums, from 0 to 1, or -1 until it is known.";
     balsa_data_contradicted: Gauge = "gauge" Gauge::default(),
         "1 if a second cluster lists this member, or it has lost acknowledged entries, otherwise 0.";
     balsa_data_damaged: Gauge = "gauge" Gauge::default(),

@@ -142,6 +142,10 @@ impl Integrity {
             .retain(|_, pin| pin.expires > Instant::now() && !must_yield(&self.engine, pin.copy.is_some()));
     }
 
+    fn covered_share(&self) -> Option<f64> {
+        self.engine.store().backend().read().covered_share()
+    }
+
     fn update_metrics(&self) {
         let standing = self.engine.database().standing();
         let has_conflict = self.has_conflict.load(Ordering::Relaxed);
@@ -281,6 +285,7 @@ impl Feature for Integrity {
     }
 
     fn metrics(&self) -> Vec<Row<'_>> {
+        self.metrics.balsa_data_checksummed_ratio.set(self.covered_share().unwrap_or(-1.0));
         self.metrics.all()
     }
 
@@ -308,6 +313,10 @@ impl Feature for Integrity {
             _ if is_intact == Some(true) => DataState::Intact,
             _ => DataState::Unknown,
         };
-        Some(health_field("data", Data { state, compared_index: index.map(|index| index.0) }))
+        let checksummed_percent = self.covered_share().map(|share| (share * 1000.0).floor() / 10.0);
+        Some(health_field(
+            "data",
+            Data { state, compared_index: index.map(|index| index.0), checksummed_percent },
+        ))
     }
 }

@@ -204,7 +204,14 @@ async fn check_compactions(integrity: &Integrity) {
     loop {
         sleep(POLL).await;
         let before = std::mem::replace(&mut compacted, engine.store().compaction_done());
-        if compacted != before && !is_confirmed(integrity, compacted).await {
+        if compacted == before {
+            continue;
+        }
+        if engine.database().standing().condition == replica::Condition::Unreadable {
+            // The compaction may have deleted the damage. The check reads the file, so it must follow the commit.
+            let _ = engine.flush().await;
+            integrity.request_comparison();
+        } else if !is_confirmed(integrity, compacted).await {
             integrity.request_comparison();
         }
     }

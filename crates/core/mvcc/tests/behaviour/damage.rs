@@ -1,0 +1,55 @@
+//! A compaction gets past records and nodes that do not match their checksums.
+
+use mvcc::RangeQuery;
+
+use crate::fixture::Store;
+
+/// Returns a store with the keys `key-000` to `key-299` in many leaves.
+fn filled() -> Store {
+    let mut store = Store::new();
+    for n in 0..300 {
+        store.put(&format!("key-{n:03}"), &format!("value-{n:03}{}", ".".repeat(1000)));
+    }
+    store.backend.commit().unwrap();
+    store
+}
+
+fn is_damaged(store: &Store, key: &'static str) -> bool {
+    store.reader().find_damage(&RangeQuery::key(key)).is_some()
+}
+
+#[test]
+fn compaction_keeps_a_damaged_value_unreadable_until_it_is_replaced() {
+    let mut store = filled();
+    store.damage("value-150");
+    store.put("key-149", "new");
+    let revision = store.put("key-151", "new").revision;
+    assert!(store.compact(revision).is_none(), "damage gets no hash");
+    assert!(store.reader().take_damage().is_some());
+
+    store.reopen();
+    assert!(is_damaged(&store, "key-150"));
+    assert!(store.get("key-152").unwrap().value.starts_with(b"value-152"));
+
+    let revision = store.put("key-150", "new").revision;
+    store.compact(revision);
+    assert!(store.backend.check().is_empty());
+    assert_eq!(store.get("key-150").unwrap().value, "new");
+}
+
+#[test]
+fn compaction_deletes_records_behind_a_damaged_node_but_keeps_tombstones() {
+    let mut store = filled();
+    store.damage("key-150");
+    assert!(is_damaged(&store, "key-150"));
+    let deleted = store.delete("key-150").unwrap().revision;
+    let replaced = store.get("key-290").unwrap().mod_revision;
+    let revision = store.put("key-290", "new").revision;
+    assert!(store.compact(revision).is_none(), "damage gets no hash");
+
+    let is_stored = |key: &[u8]| store.backend.get(backend::Bucket::Key, key).unwrap().is_some();
+    assert!(!is_stored(&mvcc::Revision::new(replaced, 0).to_bytes()));
+    assert!(is_stored(&mvcc::Revision::new(deleted, 0).to_tombstone_bytes()));
+    assert!(store.get("key-000").unwrap().value.starts_with(b"value-000"));
+    assert!(!store.backend.check().is_empty());
+}
