@@ -15,6 +15,8 @@ use serde_json::{Value, json};
 
 use super::fixture::{balsa, go_etcd};
 
+mod checksums;
+
 type Contents = BTreeMap<Vec<u8>, Vec<u8>>;
 
 /// The files of a member that was killed, an earlier version of its database, and its keys.
@@ -175,15 +177,26 @@ fn damage(Files { db, older_db, wal, .. }: &mut Files, rng: &mut StdRng) -> bool
     [1, 2, 6, 7].contains(&kind)
 }
 
-fn run(files: &Files) -> salvage::Result<(Report, Contents, bool)> {
-    let (disk, out) = (Arc::new(MemDisk::new(0)), Path::new("/out"));
+/// Puts the files on a disk in memory.
+fn input(files: &Files) -> Input {
+    let disk = Arc::new(MemDisk::new(0));
     for (path, bytes) in [(DB, &files.db), (&files.wal_name, &files.wal)]
         .map(|(name, bytes)| (PathBuf::from("/d").join(name), bytes))
     {
         disk::create_dir_synced(&*disk, path.parent().unwrap(), 0o700).unwrap();
         disk.open(&path, Open::truncate(0o600)).unwrap().write_at(bytes, 0).unwrap();
     }
-    let report = Evidence::read(Input::of_dir(disk.clone(), Path::new("/d")))?.salvage(out)?;
+    Input::of_dir(disk, Path::new("/d"))
+}
+
+fn run(files: &Files) -> salvage::Result<(Report, Contents, bool)> {
+    run_on(input(files))
+}
+
+fn run_on(input: Input) -> salvage::Result<(Report, Contents, bool)> {
+    let disk = input.disk.clone();
+    let out = Path::new("/out");
+    let report = Evidence::read(input)?.salvage(out)?;
     let options = backend::Options { map_min_bytes: 0, ..Default::default() };
     let store = store::Store::open(backend::Backend::open(disk, out, options).unwrap(), Default::default())
         .unwrap()

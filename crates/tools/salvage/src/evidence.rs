@@ -55,13 +55,18 @@ impl Tree {
         tree
     }
 
-    /// Returns the records of a small bucket, and whether these are all.
+    /// Returns the undamaged records of a small bucket, and whether these are all.
     pub fn table(&self, bucket: Bucket) -> (Vec<(Bytes, Bytes)>, bool) {
         let mut records = Vec::new();
+        let mut is_intact = true;
         let holes = self.file.walk(&self.root, bucket, &mut |record| {
-            records.push((record.key.to_vec().into(), record.value.to_vec().into()))
+            if record.integrity.is_damaged() {
+                is_intact = false;
+            } else {
+                records.push((record.key.to_vec().into(), record.value.to_vec().into()));
+            }
         });
-        (records, holes.is_empty())
+        (records, is_intact && holes.is_empty())
     }
 }
 

@@ -5,6 +5,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
+use backend::bolt::wreck::Integrity;
 use bytes::Bytes;
 use proto::etcdserverpb::request_op::Request;
 use store::Store;
@@ -150,7 +151,14 @@ pub fn follow(evidence: &Evidence, tables: &Store, keys: &mut Keys<'_>, report: 
             let revision = mvcc::Revision::new(i64::MAX, index as i64);
             keys.newest.insert(
                 key.clone(),
-                Version { revision, value, lease, place: Place::Log(index), doubt: None },
+                Version {
+                    revision,
+                    value,
+                    lease,
+                    place: Place::Log(index),
+                    integrity: Integrity::Verified,
+                    doubt: None,
+                },
             );
             report.add(&key, if value.is_some() { Finding::FromLog } else { Finding::DeletedByLog });
         }
@@ -206,8 +214,9 @@ pub fn confirm(evidence: &Evidence, keys: &mut Keys<'_>, report: &mut Report) {
     }
     for (at, (key, version)) in versions.into_iter().enumerate() {
         if !is_logged(version) {
-            report.unchecked_values += 1;
-            let is_damaged = at < covered && !rewritten.contains(key);
+            let is_unchecked = version.integrity != Integrity::Verified;
+            report.unchecked_values += usize::from(is_unchecked);
+            let is_damaged = is_unchecked && at < covered && !rewritten.contains(key);
             is_damaged
                 .then_some(Finding::MayBeDamaged)
                 .or(version.doubt)
@@ -224,7 +233,14 @@ mod tests {
     #[test]
     fn failed_transaction_does_not_let_an_older_put_overrule_the_record() {
         let revision = mvcc::Revision::new(3, 0);
-        let stored = Version { revision, value: Some(3), lease: 0, place: Place::Log(3), doubt: None };
+        let stored = Version {
+            revision,
+            value: Some(3),
+            lease: 0,
+            place: Place::Log(3),
+            integrity: Integrity::Verified,
+            doubt: None,
+        };
         let mut trail = Trail::default();
         for (index, condition) in
             (1..).zip([Condition::Always, Condition::Revision(99), Condition::Revision(2)])

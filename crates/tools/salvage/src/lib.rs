@@ -4,11 +4,14 @@
 //!
 //! `evidence` reads what is left. `replay` applies the log to the most trustworthy tree. `traces` reveals trees that
 //! only look whole. If no replay reaches the end, `keys`, `tables` and `history` piece together the rest.
+//! `repairs` finds copies of records that fail their checksums, and `lost` deals with values that have no copy.
 
 mod evidence;
 mod history;
 mod keys;
+mod lost;
 mod patch;
+mod repairs;
 mod replay;
 mod report;
 mod requests;
@@ -23,6 +26,7 @@ use disk::{Disk, MemDisk, Open};
 
 pub use self::evidence::Evidence;
 use self::keys::Keys;
+use self::repairs::Repairs;
 use self::replay::Replayed;
 pub use self::report::{Finding, Position, Report, Verdict};
 pub use self::survivor::Survivor;
@@ -69,6 +73,17 @@ impl Input {
 impl Evidence {
     /// Writes the best possible database to `out`, for a restore. It is not synced.
     pub fn salvage(&self, out: &Path) -> Result<Report> {
+        let mut report = self.write_best(out)?;
+        // The result may have other sources than the member's tree. Keys that it has lost keep their worse finding.
+        if let Some(tree) = self.trees.iter().find(|tree| Arc::ptr_eq(&tree.file, &self.files[0])) {
+            for key in Repairs::of_tree(self, tree).damaged_keys(tree) {
+                report.add(&key, Finding::Repaired);
+            }
+        }
+        Ok(report)
+    }
+
+    fn write_best(&self, out: &Path) -> Result<Report> {
         let mut report = Report { term: self.last_term(), ..Report::default() };
         let replayed = self.replay_best(out, &mut report)?;
         report.last_revision = replayed.as_ref().map_or(0, |replayed| replayed.revision).max(self.revision);
@@ -90,6 +105,7 @@ impl Evidence {
         if !is_current {
             history::follow(self, &tables, &mut keys, &mut report)?;
         }
+        keys.drop_damaged(replayed.as_ref(), &mut report);
         history::confirm(self, &mut keys, &mut report);
         report.index = self.last_index();
         if let Some(replayed) = replayed.as_ref().filter(|_| {

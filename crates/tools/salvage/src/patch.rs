@@ -78,7 +78,7 @@ fn read(evidence: &Evidence, key: &Bytes, version: &Version<'_>, revision: Revis
         Place::Leaf(file, leaf) => {
             let (mut found, wanted) = (None, revision.to_bytes());
             file.leaf(*leaf, &mut |record| {
-                if record.key == wanted && found.is_none() {
+                if record.key == wanted && found.is_none() && !record.integrity.is_damaged() {
                     found = keys::decode(&record).map(|(_, kv)| kv).filter(|kv| kv.key == key);
                 }
             });

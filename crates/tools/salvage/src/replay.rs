@@ -1,20 +1,27 @@
 //! Copies a whole tree, and applies the entries that follow it without a gap.
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use backend::bolt::wreck::Wreck;
+use backend::bolt::wreck::{Integrity, Record, Wreck};
 use backend::schema::meta;
 use backend::{Backend, Bucket};
+use bytes::Bytes;
 use disk::{Disk, Open};
+use mvcc::{RecordKey, Revision};
 use proto::etcdserverpb::RangeRequest;
 use store::{Store, Version};
 
 use crate::evidence::Tree;
+use crate::lost::LostValues;
+use crate::repairs::Repairs;
 use crate::{Evidence, Result, keys};
 
 /// Size of the changes after which they are committed.
 const BUFFER_BYTES: usize = 16 << 20;
+
+pub const UNSTABLE: &str =
+    "two reads of the database differ; copy the files to another disk, and use the copy";
 
 /// The state after a replay.
 pub struct Replayed {
@@ -24,10 +31,51 @@ pub struct Replayed {
     pub keys: usize,
     /// Whether authentication is off, but has its user root.
     pub is_auth_prepared: bool,
-    /// Whether checksums cover all that has gone into it.
+    /// Whether a checksum covers the switch of authentication.
+    pub is_auth_verified: bool,
+    /// Whether all has come from the log, or from a file with a hash. The checksums of nodes do not reveal a stale page.
     pub is_proven: bool,
-    /// The records that lay in a lost sector. In the copy, they no longer begin or end with that sector.
-    pub suspects: BTreeSet<Vec<u8>>,
+    /// The keys that are left out, because their current value is damaged.
+    pub lost_keys: Vec<Bytes>,
+    unverified: BTreeMap<Revision, Integrity>,
+}
+
+impl Replayed {
+    /// Returns the integrity that a record of the result had in its source. Its new checksum says nothing about that.
+    pub fn integrity_of(&self, record: &Record<'_>) -> Integrity {
+        if record.integrity.is_damaged() {
+            return record.integrity;
+        }
+        let original = RecordKey::from_bytes(record.key).and_then(|key| self.unverified.get(&key.revision));
+        original.copied().unwrap_or(Integrity::Verified)
+    }
+}
+
+/// What the copy of a tree no longer shows.
+#[derive(Default)]
+struct Copied {
+    /// The records of the bucket `key` that had no checksum.
+    unverified: BTreeMap<Revision, Integrity>,
+    has_unverified_auth: bool,
+    lost: LostValues,
+}
+
+impl Copied {
+    fn add(&mut self, backend: &mut Backend, bucket: Bucket, record: &Record<'_>) -> Result<()> {
+        match record.integrity {
+            Integrity::Verified => {}
+            Integrity::Unchecked | Integrity::Suspect if bucket == Bucket::Key => {
+                let integrity =
+                    if keys::is_suspect(record) { Integrity::Suspect } else { Integrity::Unchecked };
+                self.unverified
+                    .extend(RecordKey::from_bytes(record.key).map(|key| (key.revision, integrity)));
+            }
+            Integrity::Unchecked | Integrity::Suspect => self.has_unverified_auth |= bucket == Bucket::Auth,
+            Integrity::DamagedValue => return put(backend, bucket, record.key, &self.lost.add(record)?),
+            Integrity::Damaged => return Err(UNSTABLE.into()),
+        }
+        put(backend, bucket, record.key, record.value)
+    }
 }
 
 pub fn open(disk: Arc<dyn Disk>, path: &Path) -> Result<Backend> {
@@ -67,24 +115,26 @@ pub fn finish(backend: &mut Backend, version: Option<Version>) -> Result<()> {
 /// Returns `None` if the tree turns out to be damaged, or not to be the start of this log.
 pub fn run(evidence: &Evidence, tree: Option<&Tree>, out: &Path) -> Result<Option<Replayed>> {
     let (disk, progress) = (&evidence.input.disk, evidence.input.progress);
-    if tree.is_some_and(|tree| !is_whole(tree, progress("checking a tree", tree.file.size_bytes()))) {
+    let repairs = tree.map(|tree| Repairs::of_tree(evidence, tree)).unwrap_or_default();
+    if tree.is_some_and(|tree| !is_whole(tree, &repairs, progress("checking a tree", tree.file.size_bytes())))
+    {
         return Ok(None);
     }
     disk.open(out, Open::truncate(0o600))?;
     let (mut backend, mut written) = (open(disk.clone(), out)?, Ok(()));
-    let mut suspects = BTreeSet::new();
+    let mut copied = Copied::default();
     if let Some(tree) = tree {
         let advance = progress("copying the tree", tree.file.size_bytes());
         for bucket in Bucket::ALL {
-            tree.file.walk(&tree.root, bucket, &mut |record| {
+            let holes = repairs.walk(tree, bucket, &mut |record| {
                 advance(record.value.len() as u64);
-                if bucket == Bucket::Key && keys::is_suspect(&record) {
-                    suspects.insert(record.key.to_vec());
-                }
                 if written.is_ok() {
-                    written = put(&mut backend, bucket, record.key, record.value);
+                    written = copied.add(&mut backend, bucket, &record);
                 }
             });
+            if !holes.is_empty() {
+                return Err(UNSTABLE.into());
+            }
         }
     }
     written?;
@@ -93,7 +143,7 @@ pub fn run(evidence: &Evidence, tree: Option<&Tree>, out: &Path) -> Result<Optio
     let Ok(mut store) = open_store(backend) else { return Ok(None) };
     let mut index = store.consistent_index();
     for entry in evidence.log.entries_after(index) {
-        if entry.index.0 != index + 1 {
+        if entry.index.0 != index + 1 || copied.lost.are_needed_by(&entry, &store)? {
             break;
         }
         match replica::replay::apply(&mut store, &entry) {
@@ -103,12 +153,14 @@ pub fn run(evidence: &Evidence, tree: Option<&Tree>, out: &Path) -> Result<Optio
         }
     }
     replica::replay::finish(&mut store)?;
-    let keys = count_keys(&store)?;
+    let lost_keys = copied.lost.current(&store)?;
+    let keys = count_keys(&store)? - lost_keys.len();
     let auth = store.reader().auth();
     let is_auth_prepared = !auth.enabled && auth.users.contains_key("root");
     let (revision, version, mut backend) =
         (store.revision(), store.members().cluster_version, store.into_backend());
     finish(&mut backend, version)?;
+    copied.lost.remove(&mut backend, revision)?;
     let (file, is_proven) =
         (Arc::new(Wreck::new(disk.open(out, Open::read())?)), tree.is_none_or(|tree| tree.is_proven));
     let result = Tree::new(&file, file.stored_roots().swap_remove(0), false);
@@ -119,18 +171,25 @@ pub fn run(evidence: &Evidence, tree: Option<&Tree>, out: &Path) -> Result<Optio
         revision,
         keys,
         is_auth_prepared,
-        is_proven,
-        suspects,
+        is_auth_verified: !copied.has_unverified_auth
+            && tree.is_none_or(|tree| tree.root.is_verified(Bucket::Auth)),
+        is_proven: is_proven && repairs.is_empty(),
+        lost_keys,
+        unverified: copied.unverified,
     }))
 }
 
-fn is_whole(tree: &Tree, advance: Box<dyn Fn(u64)>) -> bool {
+/// Returns whether the tree lacks nothing but clients' values.
+fn is_whole(tree: &Tree, repairs: &Repairs, advance: Box<dyn Fn(u64)>) -> bool {
     let mut is_valid = true;
     Bucket::ALL.into_iter().all(|bucket| {
-        let holes = tree.file.walk(&tree.root, bucket, &mut |record| {
+        let holes = repairs.walk(tree, bucket, &mut |record| {
             advance(record.value.len() as u64);
-            is_valid &= record.key.len() <= backend::bolt::KEY_BYTES_MAX
-                && (bucket != Bucket::Key || keys::decode(&record).is_some());
+            is_valid &= record.key.len() <= backend::bolt::KEY_BYTES_MAX;
+            is_valid &= match bucket {
+                Bucket::Key => keys::decode(&record).is_some(),
+                _ => !record.integrity.is_damaged(),
+            };
         });
         holes.is_empty() && is_valid
     })
@@ -140,7 +199,9 @@ fn is_whole(tree: &Tree, advance: Box<dyn Fn(u64)>) -> bool {
 fn has_same_history(tree: &Tree, result: &Backend) -> bool {
     let mut balance = 0_i64;
     tree.file.walk(&tree.root, Bucket::Key, &mut |record| {
-        if let Ok(Some(value)) = result.get(Bucket::Key, record.key) {
+        if !record.integrity.is_damaged()
+            && let Ok(Some(value)) = result.get(Bucket::Key, record.key)
+        {
             balance += if value == record.value { 1 } else { -1 };
         }
     });

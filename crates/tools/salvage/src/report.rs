@@ -8,9 +8,9 @@ use serde::Serialize;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
-    /// Checksums cover all data, up to a clean end of the log.
+    /// All data comes from the log, or from a snapshot with a hash, up to a clean end of the log.
     Exact,
-    /// A whole tree and the log after it pass all checks. As at any start, older data has no checksums.
+    /// A whole tree and the log after it pass all checks. As at any start, a stale page can go unnoticed.
     Complete,
     /// Writes may be missing or wrong.
     #[default]
@@ -22,6 +22,7 @@ pub enum Verdict {
 #[serde(rename_all = "snake_case")]
 #[allow(missing_docs, reason = "`explanation` describes each variant")]
 pub enum Finding {
+    Damaged,
     Missing,
     OwnerMissing,
     Outdated,
@@ -30,12 +31,16 @@ pub enum Finding {
     LeaseLost,
     FromLog,
     DeletedByLog,
+    Repaired,
 }
 
 impl Finding {
     /// Returns the finding in words.
     pub fn explanation(self) -> &'static str {
         match self {
+            Finding::Damaged => {
+                "left out, because the value is damaged and no copy was found; add a --snapshot or --backup-url that has it, or create them again"
+            }
             Finding::Missing => "missing, unless they were deleted or refused; create them again",
             Finding::OwnerMissing => {
                 "their owner or claim is missing, so Kubernetes will delete them; take care of them before the controller manager starts"
@@ -48,6 +53,7 @@ impl Finding {
                 "taken from the log, because the database has an older value or none; a transaction among them may have failed"
             }
             Finding::DeletedByLog => "left out, because the log deletes them",
+            Finding::Repaired => "had a damaged record, which an intact copy or a later write replaces",
         }
     }
 }

@@ -3,7 +3,7 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use prost::Message;
-use proto::etcdserverpb::compare::{CompareResult, TargetUnion};
+use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{self as pb, InternalRaftRequest};
 use raft::Entry;
@@ -97,12 +97,38 @@ pub fn after(log: &wal::Wreck, index: u64) -> impl Iterator<Item = (Entry, Inter
         .filter_map(|entry| InternalRaftRequest::decode(&entry.data[..]).ok().map(|request| (entry, request)))
 }
 
+/// A range of keys.
+pub type Bounds = (Bound<Bytes>, Bound<Bytes>);
+
+/// Returns the keys whose values a request compares or keeps.
+pub fn needed_values(request: InternalRaftRequest) -> Vec<Bounds> {
+    let mut rest =
+        Vec::from_iter(request.put.map(Request::RequestPut).or(request.txn.map(Request::RequestTxn)));
+    let mut needed = Vec::new();
+    while let Some(operation) = rest.pop() {
+        match operation {
+            Request::RequestPut(put) if put.ignore_value => needed.push(range(&put.key, &Bytes::new())),
+            Request::RequestTxn(txn) => {
+                let compares = txn.compare.iter().filter(|compare| compare.target() == CompareTarget::Value);
+                needed.extend(compares.map(|compare| range(&compare.key, &compare.range_end)));
+                rest.extend(txn.success.into_iter().chain(txn.failure).filter_map(|op| op.request));
+            }
+            _ => {}
+        }
+    }
+    needed
+}
+
 /// Returns the keys that a deletion covers.
-pub fn bounds(delete: &pb::DeleteRangeRequest) -> (Bound<Bytes>, Bound<Bytes>) {
-    let end = match delete.range_end[..] {
-        [] => Bound::Included(delete.key.clone()),
+pub fn bounds(delete: &pb::DeleteRangeRequest) -> Bounds {
+    range(&delete.key, &delete.range_end)
+}
+
+fn range(key: &Bytes, range_end: &Bytes) -> Bounds {
+    let end = match range_end[..] {
+        [] => Bound::Included(key.clone()),
         [0] => Bound::Unbounded,
-        _ => Bound::Excluded(delete.range_end.clone().max(delete.key.clone())),
+        _ => Bound::Excluded(range_end.clone().max(key.clone())),
     };
-    (Bound::Included(delete.key.clone()), end)
+    (Bound::Included(key.clone()), end)
 }

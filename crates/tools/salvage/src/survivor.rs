@@ -72,6 +72,10 @@ impl Evidence {
             if let Some(replayed) = replay::run(self, tree, out)?
                 .filter(|replayed| replayed.index >= self.log.commit && replayed.revision >= self.revision)
             {
+                if let Some(key) = replayed.lost_keys.first() {
+                    let key = kubernetes::printable_line(key);
+                    return Err(format!("the value of the key {key} is damaged; {DAMAGED}").into());
+                }
                 return Ok(replayed.revision);
             }
         }

@@ -93,8 +93,9 @@ pub fn gather(evidence: &Evidence, current: Option<&Replayed>, report: &mut Repo
         let disables = |entry: raft::Entry| {
             InternalRaftRequest::decode(entry.data).is_ok_and(|request| request.auth_disable.is_some())
         };
-        // The switch is one bit without a checksum.
+        // In the files of Go etcd, the switch is one bit without a checksum.
         if state.enabled
+            || current.is_auth_verified
             || !state.users.contains_key("root")
             || evidence.input.drops_lost_auth
             || evidence.log.entries_after(0).any(disables)

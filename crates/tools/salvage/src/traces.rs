@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use backend::Bucket;
-use backend::bolt::wreck::Record;
+use backend::bolt::wreck::{Integrity, Record};
 use bytes::Bytes;
 use mvcc::{RecordKey, Revision};
 use proto::etcdserverpb::request_op::Request;
@@ -25,6 +25,12 @@ struct Trace {
 impl Traces {
     /// Returns the revision of the record, or 0.
     pub fn add(&mut self, record: &Record<'_>) -> i64 {
+        if record.integrity == Integrity::Damaged {
+            // A put has its revision twice, so even a damaged one is a trace of a write.
+            return keys::decode_untrusted(record)
+                .filter(|(key, _)| !key.tombstone)
+                .map_or(0, |(_, kv)| kv.mod_revision);
+        }
         let Some((record, kv)) = keys::decode(record) else { return 0 };
         if !kv.key.is_empty()
             && self.0.get(&kv.key).is_none_or(|known| known.record.revision < record.revision)

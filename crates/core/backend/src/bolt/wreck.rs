@@ -6,10 +6,11 @@ use std::sync::Arc;
 use bytes::{Buf, Bytes};
 use disk::File;
 
+use super::checksum::{self, Cover, Stored};
 use super::fingerprint;
 use super::meta::Meta;
 use super::page::{self, BRANCH, BUCKET, BUCKET_HEADER, DEPTH_MAX, Header, LEAF, Page, PageId};
-use crate::Bucket;
+use crate::{Bucket, schema};
 
 const NODE_BYTES_MAX: u64 = 128 << 20;
 const SECTOR_BYTES: usize = 512;
@@ -29,9 +30,16 @@ pub struct Root {
     pub is_newest: bool,
     /// Whether a valid meta page names it.
     pub is_stored: bool,
-    /// Whether buckets are missing, or pages differ from their fingerprints.
+    /// Whether buckets are missing or damaged, or pages differ from their fingerprints.
     pub is_damaged: bool,
-    buckets: BTreeMap<Bucket, Bytes>,
+    buckets: BTreeMap<Bucket, (Bytes, Integrity)>,
+}
+
+impl Root {
+    /// Returns whether a checksum confirms the entry of a bucket, which includes the records of an inline one.
+    pub fn is_verified(&self, bucket: Bucket) -> bool {
+        matches!(self.buckets.get(&bucket), Some((_, Integrity::Verified)))
+    }
 }
 
 /// The highest node of a bucket.
@@ -44,7 +52,30 @@ pub struct Top {
     pub first: Vec<u8>,
 }
 
+/// How far a record can be trusted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Integrity {
+    /// It matches a checksum. Its page may still be stale.
+    Verified,
+    /// It has no checksum.
+    Unchecked,
+    /// It has no checksum, and covers a blank sector or the header of another page, as it does after a lost write.
+    Suspect,
+    /// It fails its checksum, but that of its node confirms all except the [`schema::client_value`].
+    DamagedValue,
+    /// Any part of it may be wrong.
+    Damaged,
+}
+
+impl Integrity {
+    /// Returns whether a checksum rejects the record.
+    pub fn is_damaged(self) -> bool {
+        matches!(self, Integrity::DamagedValue | Integrity::Damaged)
+    }
+}
+
 /// A key and its value.
+#[derive(Clone, Copy)]
 pub struct Record<'a> {
     /// The key.
     pub key: &'a [u8],
@@ -52,9 +83,23 @@ pub struct Record<'a> {
     pub value: &'a [u8],
     /// The page at which its leaf begins, or 0 in an inline bucket.
     pub leaf: u64,
-    /// Whether the value covers a blank sector or the header of another page, as it does after a lost write.
-    pub is_suspect: bool,
+    /// How far it can be trusted.
+    pub integrity: Integrity,
+    /// The checksum that its leaf stores for it.
+    pub checksum: Option<u32>,
     is_bucket: bool,
+}
+
+impl<'a> Record<'a> {
+    /// Returns a record outside of any leaf, which the caller has verified.
+    pub fn verified(key: &'a [u8], value: &'a [u8]) -> Record<'a> {
+        Record { key, value, leaf: 0, integrity: Integrity::Verified, checksum: None, is_bucket: false }
+    }
+}
+
+/// Returns the checksum that a leaf stores for a record with these contents.
+pub fn checksum_of(key: &[u8], value: &[u8]) -> u32 {
+    checksum::of_record(key, value)
 }
 
 /// The keys of an unreadable part of a tree: from the first on, and before the second.
@@ -125,7 +170,9 @@ impl Wreck {
             let bucket = Bucket::ALL
                 .into_iter()
                 .find(|bucket| record.is_bucket && bucket.name().as_bytes() == record.key);
-            buckets.extend(bucket.map(|bucket| (bucket, Bytes::copy_from_slice(record.value))));
+            buckets.extend(
+                bucket.map(|bucket| (bucket, (Bytes::copy_from_slice(record.value), record.integrity))),
+            );
         });
         Root {
             is_stored: false,
@@ -137,18 +184,19 @@ impl Wreck {
 
     /// Returns the highest node of a bucket, unless it is inline or unreadable.
     pub fn top(&self, root: &Root, bucket: Bucket) -> Option<Top> {
-        let (id, _) = page::bucket_header(0, root.buckets.get(&bucket)?).ok()?;
+        let (id, _) = page::bucket_header(0, &root.buckets.get(&bucket)?.0).ok()?;
         let (header, bytes) = self.node(id)?;
         let page = Page::new(header, &bytes).ok()?;
         Some(Top { page: id, is_branch: !page.leaf, first: page.key_at(0).unwrap_or_default().to_vec() })
     }
 
-    /// Passes on the readable records of a bucket in their order, and returns where others are missing.
+    /// Passes on the readable records of a bucket in their order, and returns where others may be missing.
+    /// Damaged records are passed on too, so the caller must look at [`Record::integrity`].
     pub fn walk(&self, root: &Root, bucket: Bucket, each: Visitor<'_>) -> Vec<Hole> {
-        let (value, mut holes) = (root.buckets.get(&bucket).cloned().unwrap_or_default(), Vec::new());
-        let is_whole = match page::bucket_header(0, &value) {
-            Ok((0, _)) => Page::inline(0, &value[BUCKET_HEADER..])
-                .is_ok_and(|page| is_within(page, &Hole::default()) && self.records(page, each)),
+        let Some((value, container)) = root.buckets.get(&bucket) else { return vec![Hole::default()] };
+        let mut holes = Vec::new();
+        let is_whole = match page::bucket_header(0, value) {
+            Ok((0, _)) => self.inline_records(&value[BUCKET_HEADER..], *container, each),
             Ok((id, _)) => {
                 self.descend(id, Hole::default(), 0, &mut BTreeSet::new(), &mut holes, each);
                 true
@@ -157,6 +205,16 @@ impl Wreck {
         };
         holes.extend((!is_whole).then(Hole::default));
         holes
+    }
+
+    /// Returns whether an inline bucket is whole. Its only checksum is that of the leaf around it.
+    fn inline_records(&self, bytes: &[u8], container: Integrity, each: Visitor<'_>) -> bool {
+        let Ok(page) = Page::inline(0, bytes) else { return false };
+        let mut inherit = |record: Record<'_>| match container {
+            Integrity::Unchecked | Integrity::Suspect => each(record),
+            integrity => each(Record { integrity, ..record }),
+        };
+        is_within(page, &Hole::default()) && self.records(page, &mut inherit) && !container.is_damaged()
     }
 
     fn descend(
@@ -176,6 +234,10 @@ impl Wreck {
         {
             Some(page) if page.leaf && self.records(page, each) => {}
             Some(page) if !page.leaf && branches.insert(id) => {
+                // A damaged branch still leads to most of its children, but may hide others.
+                if page.check().is_err() {
+                    holes.push(bounds.clone());
+                }
                 for (at, child) in (0..page.count).flat_map(|at| page.branch_element(at)).enumerate() {
                     let end = page.key_at(at + 1).ok().map(<[u8]>::to_vec).or(bounds.1.clone());
                     self.descend(child.child, (child.key.to_vec(), end), depth + 1, branches, holes, each);
@@ -194,9 +256,13 @@ impl Wreck {
         }
     }
 
-    /// Returns whether the leaf is whole: all its elements are readable, and follow each other without a gap.
+    /// Returns whether the leaf is whole: all its elements are readable, and follow each other without a gap. A leaf
+    /// that fails its checksum can only be whole if each record has its own.
     fn records(&self, page: Page<'_>, each: Visitor<'_>) -> bool {
-        let (mut end, mut is_whole) = (page.gap().end, true);
+        let is_valid = page.check().is_ok();
+        let mut is_whole = is_valid || page.cover == Cover::Records;
+        let page = if is_whole { page } else { with_hidden_checksums(page) };
+        let mut end = page.gap().end;
         let is_lost = |at: usize| {
             let sector = &page.bytes[at..page.bytes.len().min(at + SECTOR_BYTES)];
             sector == [0; SECTOR_BYTES]
@@ -204,16 +270,20 @@ impl Wreck {
                 || header_of(sector, page.id + at as u64 / self.page_bytes).is_some()
         };
         for element in (0..page.count).map(|at| page.leaf_element(at)) {
-            let Ok(page::LeafElement { flags, key, value, .. }) = element else {
+            let Ok(page::LeafElement { flags, key, value, stored }) = element else {
                 is_whole = false;
                 continue;
             };
             let start = key.as_ptr().addr() - page.bytes.as_ptr().addr();
             is_whole &= start == end;
             end = start + key.len() + value.len();
-            let is_suspect =
-                (start.max(1).next_multiple_of(SECTOR_BYTES)..end).step_by(SECTOR_BYTES).any(is_lost);
-            each(Record { key, value, leaf: page.id, is_suspect, is_bucket: flags & BUCKET != 0 });
+            let mut sectors = (start.max(1).next_multiple_of(SECTOR_BYTES)..end).step_by(SECTOR_BYTES);
+            let mut integrity = integrity_of(stored, page.cover, is_valid);
+            if integrity == Integrity::Unchecked && sectors.any(is_lost) {
+                integrity = Integrity::Suspect;
+            }
+            let checksum = stored.seal.checksum;
+            each(Record { key, value, leaf: page.id, integrity, checksum, is_bucket: flags & BUCKET != 0 });
         }
         is_whole
     }
@@ -249,9 +319,35 @@ fn header_of(bytes: &[u8], id: PageId) -> Option<Header> {
     Header::parse(bytes).filter(|header| header.id == id && [LEAF, BRANCH].contains(&header.flags))
 }
 
-/// Returns whether the keys of a node ascend from exactly the key that its parent has for it.
+fn integrity_of(record: Stored<'_>, cover: Cover, is_node_valid: bool) -> Integrity {
+    match cover {
+        // Damage to a node of Go etcd can look like a broken gap.
+        Cover::None | Cover::Broken => Integrity::Unchecked,
+        Cover::Records if record.value().is_ok() => Integrity::Verified,
+        Cover::Node | Cover::Records if !is_node_valid => Integrity::Damaged,
+        Cover::Records if schema::client_value(record.unchecked_value()).is_some() => Integrity::DamagedValue,
+        // The node's checksum covers the whole record.
+        Cover::Node | Cover::Records => Integrity::Verified,
+    }
+}
+
+/// Returns whether an element of a leaf with [`Cover::Records`] matches its checksum.
+fn matches_checksum(page: Page<'_>, index: usize) -> bool {
+    page.leaf_element(index).is_ok_and(|element| element.stored.value().is_ok())
+}
+
+/// Finds the checksums of a leaf whose first element is damaged, and thus gives a wrong size of the gap.
+fn with_hidden_checksums(page: Page<'_>) -> Page<'_> {
+    let covered = Page { cover: Cover::Records, ..page };
+    if (0..page.count).any(|at| matches_checksum(covered, at)) { covered } else { page }
+}
+
+/// Returns whether the keys of a node ascend from exactly the key that its parent has for it. After the first key, those
+/// that a checksum rejects do not count.
 fn is_within(page: Page<'_>, (from, to): &Hole) -> bool {
-    let Ok(keys) = (0..page.count).map(|at| page.key_at(at)).collect::<Result<Vec<_>, _>>() else {
+    let has_damaged_keys = page.cover == Cover::Records && page.check().is_err();
+    let counted = (0..page.count).filter(|at| *at == 0 || !has_damaged_keys || matches_checksum(page, *at));
+    let Ok(keys) = counted.map(|at| page.key_at(at)).collect::<Result<Vec<_>, _>>() else {
         return false;
     };
     (from.is_empty() || keys.first() == Some(&&from[..]))
