@@ -143,7 +143,7 @@ impl ReadTx {
             buffers,
             bucket,
             checks_values: true,
-            pages: &committed.pages,
+            snapshot: committed,
             committed: bolt::Seeker::new(committed, bucket),
         }
     }
@@ -338,7 +338,7 @@ pub struct Lookup<'a> {
     buffers: Vec<(&'a WriteBuffer, Bytes)>,
     bucket: Bucket,
     checks_values: bool,
-    pages: &'a Pages,
+    snapshot: &'a Snapshot,
     committed: bolt::Seeker<'a>,
 }
 
@@ -351,7 +351,7 @@ impl<'a> Lookup<'a> {
 
     /// Like [`ReadTx::get`] for many keys in ascending order. Calls `each` with the index of each key and its value,
     /// without copying the value. If a write buffer was empty when the lookup was created, its later changes
-    /// are not visible. In the bucket `key`, damage can hide a record, so ask only for those that must exist.
+    /// are not visible.
     ///
     /// # Errors
     /// Returns [`Error::Damaged`] if a page is invalid.
@@ -360,7 +360,7 @@ impl<'a> Lookup<'a> {
         keys: &[K],
         mut each: impl FnMut(usize, Option<ValueRef<'a>>),
     ) -> Result<(), Error> {
-        let (bucket, pages) = (self.bucket, self.pages);
+        let (bucket, pages) = (self.bucket, &self.snapshot.pages);
         let first_index_at_or_above = |lowest: &Bytes| keys.partition_point(|key| key.as_ref() < &lowest[..]);
         let buffers: Vec<_> =
             self.buffers.iter().map(|(buffer, lowest)| (*buffer, first_index_at_or_above(lowest))).collect();
@@ -372,6 +372,10 @@ impl<'a> Lookup<'a> {
             // Newer changes hide older ones.
             let stored = match buffers.iter().find_map(in_buffer) {
                 Some(found) => found.map(ValueRef::Pending),
+                // Damage on the unchecked way to a revision can hide it. A get checks that way.
+                None if value.is_none() => {
+                    self.snapshot.get(bucket, keys[index].as_ref())?.map(ValueRef::Pending)
+                }
                 None => value.map(|stored| ValueRef::Committed(Committed { stored, pages })),
             };
             if self.checks_values

@@ -122,6 +122,11 @@ impl<'a> Page<'a> {
         self.cover == Cover::None && self.count > 0
     }
 
+    /// Returns whether a leaf looks like those outside of the bucket `key`, to which a damaged branch can lead.
+    pub(super) fn may_be_foreign(&self) -> bool {
+        self.cover == Cover::Node
+    }
+
     /// Returns the record that begins with `key` and ends with `value`, the parts of the element `index`.
     pub(super) fn stored(&self, index: usize, key: Range<usize>, value: Range<usize>) -> Option<Stored<'a>> {
         let checksum = match self.cover {

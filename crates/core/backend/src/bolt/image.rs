@@ -97,19 +97,22 @@ pub(super) fn covered_prefix(items: &[LeafItem], cover: Cover, page_size: usize)
     count
 }
 
-/// Encodes a leaf, with the checksums of `cover` if they fit. It is inline without a `page_size`.
+/// Encodes a leaf, with those checksums of `cover` that fit. It is inline without a `page_size`.
 pub(super) fn leaf_image(
     items: &[LeafItem],
     cover: Cover,
     page_size: Option<usize>,
 ) -> Result<Vec<u8>, Error> {
     let size = HEADER + items.iter().map(leaf_size).sum::<usize>();
-    let fits = page_size.is_some_and(|page_size| cover.fits(items.len(), size, page_size));
-    if !(fits && cover == Cover::Records || items.iter().all(LeafItem::is_intact)) {
-        return Err(checksum::wrong_record(0));
-    }
-    let gap = if fits { cover.bytes(items.len()) } else { 0 };
-    let mut out = image(LEAF, items.len(), size, page_size);
+    let fits = |cover: &Cover| page_size.is_some_and(|page_size| cover.fits(items.len(), size, page_size));
+    let cover = match [cover, Cover::Node].into_iter().find(fits).unwrap_or(Cover::None) {
+        cover if cover == Cover::Records || items.iter().all(LeafItem::is_intact) => cover,
+        // A damaged record keeps its checksum even if that takes a page. An error would fail every compaction.
+        _ if page_size.is_some() => Cover::Records,
+        _ => return Err(checksum::wrong_record(0)),
+    };
+    let gap = cover.bytes(items.len());
+    let mut out = image(LEAF, items.len(), size + gap, page_size);
     let mut data = HEADER + items.len() * ELEMENT + gap;
     for item in items {
         let (pos, key, value) = ((data - out.len()) as u32, item.key.len() as u32, item.value.len() as u32);

@@ -32,6 +32,7 @@ mod node;
 mod outline;
 mod packing;
 mod page;
+mod reseal;
 mod residency;
 mod scan;
 mod seek;
@@ -46,6 +47,8 @@ pub(crate) use db::open_read_only;
 pub use db::{Db, Options};
 pub use defragmentation::DefragmentRequest;
 pub use outline::{Outline, OutlineOptions, OutlineUse, Summarize, Summary};
+#[doc(hidden)]
+pub use reseal::reseal;
 pub use scan::Scanned;
 pub(crate) use seek::Seeker;
 pub(crate) use snapshot::{Pages, Readers};

@@ -119,7 +119,9 @@ impl Node {
         let origin = Some(Extent { start: id, pages: 1 + u64::from(header.overflow) });
         let node = Node { origin, items, needs_rebalance: false };
         // With a damaged count, the pages of other nodes would be freed and overwritten.
-        if header.overflow > 0 && header.overflow as usize > node.size() / pages.page_size() {
+        if header.overflow > 0
+            && header.overflow as usize > (node.size() + page.gap().len()) / pages.page_size()
+        {
             return Err(Error::damaged(id, "node has more pages than its content needs"));
         }
         Ok(node)

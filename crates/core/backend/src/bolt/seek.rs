@@ -135,9 +135,11 @@ impl<'a> Seeker<'a> {
             .prefetch_leaves(leaf_ranges.iter().map(|range| (range.leaf, range.end - range.begin)));
         for LeafRange { leaf, begin, end } in leaf_ranges {
             let page = self.page(leaf)?;
+            // The caller repeats each miss with all checks.
+            let is_trusted = !(self.bucket.is_append_only() && page.may_be_foreign());
             let mut leaf = Subtree { page, from: &[], to: None, next: 0 };
             for (nth, key) in keys.iter().enumerate().take(end).skip(begin) {
-                found(nth, leaf.value_of(key.as_ref())?)?;
+                found(nth, leaf.value_of(key.as_ref())?.filter(|_| is_trusted))?;
             }
         }
         Ok(())

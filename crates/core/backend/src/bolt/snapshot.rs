@@ -130,7 +130,7 @@ impl Pages {
     }
 
     /// Returns a page on the way to a record of the bucket `key`. Such a record never changes, and its checksum covers its
-    /// revision. So one that is found is right, however damaged the way was.
+    /// revision. So one that is found is right, however damaged the way was, unless [`Page::may_be_foreign`].
     pub(super) fn page_towards_revision(&self, id: PageId) -> Result<Page<'_>, Error> {
         let page = self.unchecked_page(id)?;
         if page.leaf && page.cover != Cover::Records {
@@ -203,6 +203,7 @@ impl Pages {
             && let Ok(page) = self.page_towards_revision(*id)
             && let Ok(Some(found @ LeafEntry { bucket: false, .. })) =
                 self.descend(page, key, Pages::page_towards_revision)
+            && self.unchecked_page(found.page).is_ok_and(|leaf| !leaf.may_be_foreign())
         {
             return Ok(Some(found));
         }
