@@ -16,7 +16,10 @@ fn open(disk: &MemDisk) -> Result<Backend, Error> {
 }
 
 fn put(backend: &mut Backend, n: u64, len: usize) {
-    backend.put(Bucket::Key, Bytes::copy_from_slice(&n.to_be_bytes()), Bytes::from(vec![7; len]));
+    // The fields `key` and `value` of a `KeyValue`, which the checksums tell apart.
+    let mut record = vec![0x0a, 1, b'k', 0x2a, len as u8 | 0x80, (len >> 7) as u8];
+    record.resize(record.len() + len, 7);
+    backend.put(Bucket::Key, Bytes::copy_from_slice(&n.to_be_bytes()), record.into());
 }
 
 fn valid_image() -> &'static [u8] {
@@ -51,6 +54,9 @@ fn exercise(image: &[u8]) -> Result<(), Error> {
         let read = backend.read();
         let _ = read.range(bucket, b"", None).count() + read.range_rev(bucket, b"", None).count();
     }
+    let keys = Vec::from_iter((0..130).map(u64::to_be_bytes));
+    let _ = backend.read().lookup(Bucket::Key).find_all(&keys, |_, _| {});
+    let _ = backend.read().snapshot_source().read_at(&mut vec![0; image.len()], 0);
     for n in 0..60 {
         put(&mut backend, n * 3, 40);
         backend.delete(Bucket::Key, &(n * 2).to_be_bytes());
@@ -66,5 +72,8 @@ fuzz_target!(|changes: &[u8]| {
         let at = usize::from(u16::from_le_bytes([change[0], change[1]])) % image.len();
         image[at] = change[2];
     }
+    let _ = exercise(&image);
+    // With valid checksums, the changes reach the parsers.
+    backend::bolt::reseal(&mut image);
     let _ = exercise(&image);
 });

@@ -1,4 +1,4 @@
-//! Exchange of database files with Go etcd in both directions.
+//! Exchange of database files with Go etcd and the last release of Balsa, in both directions.
 #![allow(clippy::unwrap_used)]
 
 use std::net::TcpStream;
@@ -9,9 +9,11 @@ use backend::{Backend, Bucket, Options, ReadTx};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
 use cluster::http::{self, Request};
-use cluster::reference::Reference;
-use cluster::{Process, WAIT_MAX, eventually, process};
+use cluster::reference::{Reference, Release};
+use cluster::{Member, Ports, Process, WAIT_MAX, eventually, process};
 use disk::OsDisk;
+
+use crate::layout::{self, record, record_of_size};
 
 /// A running Go etcd; killed when dropped.
 struct Etcd {
@@ -98,31 +100,6 @@ fn hash(read: &ReadTx) -> (u64, u64) {
 
 fn open(file: &Path) -> Backend {
     Backend::open(Arc::new(OsDisk), file, Options::default()).unwrap()
-}
-
-fn varint(mut number: u64, out: &mut Vec<u8>) {
-    while number >= 0x80 {
-        out.push(number as u8 | 0x80);
-        number >>= 7;
-    }
-    out.push(number as u8);
-}
-
-/// Returns the key of a revision and its `mvccpb.KeyValue`.
-fn record(revision: u64, key: &str, value: &[u8]) -> (Bytes, Bytes) {
-    let mut bucket_key = revision.to_be_bytes().to_vec();
-    bucket_key.extend_from_slice(b"_\0\0\0\0\0\0\0\0");
-    let mut out = vec![0x0a];
-    varint(key.len() as u64, &mut out);
-    out.extend_from_slice(key.as_bytes());
-    for (tag, number) in [(0x10, revision), (0x18, revision), (0x20, 1)] {
-        out.push(tag);
-        varint(number, &mut out);
-    }
-    out.push(0x2a);
-    varint(value.len() as u64, &mut out);
-    out.extend_from_slice(value);
-    (Bytes::from(bucket_key), Bytes::from(out))
 }
 
 fn write_with_etcd(bin: &Path, data: &Path) {
@@ -235,4 +212,111 @@ fn file_is_compatible_with_go_etcd() {
     let data = std::env::temp_dir().join(format!("balsa-backend-{}", std::process::id()));
     exchange(go.etcd.parent().unwrap(), &data);
     std::fs::remove_dir_all(&data).unwrap();
+}
+
+type Records = Vec<(Bytes, Bytes)>;
+
+fn records(backend: &Backend, bucket: Bucket) -> Records {
+    backend.range(bucket, b"", None).map(Result::unwrap).collect()
+}
+
+fn change_page_size(file: &Path, page_size: usize) {
+    let old = open(file);
+    std::fs::remove_file(file).unwrap();
+    let options = Options { page_size: page_size as u32, ..Options::default() };
+    let mut new = Backend::open(Arc::new(OsDisk), file, options).unwrap();
+    for bucket in Bucket::ALL {
+        records(&old, bucket).into_iter().for_each(|(key, value)| new.put(bucket, key, value));
+    }
+    new.commit().unwrap();
+}
+
+/// Appends records whose leaves have just enough room for their checksums, or just too little.
+fn append_around_page_boundaries(backend: &mut Backend, page_size: usize) -> Records {
+    let last = records(backend, Bucket::Key).pop();
+    let first = last.map_or(2, |(key, _)| revision_of(&key) + 1);
+    let around = |pages: usize| [0, 1, 2, 7, 8, 11, 12, 13].map(|less| pages * page_size + 1 - 16 - less);
+    let sizes = [1, 2, 8].into_iter().flat_map(around).chain(80..180);
+    let added = Vec::from_iter((first..).zip(sizes).map(|(revision, size)| record_of_size(revision, size)));
+    added.iter().cloned().for_each(|(key, value)| backend.put(Bucket::Key, key, value));
+    backend.commit().unwrap();
+    added
+}
+
+fn revision_of(key: &[u8]) -> u64 {
+    u64::from_be_bytes(*key.first_chunk().unwrap())
+}
+
+/// Runs the member, which deletes and compacts these records of [`record_of_size`].
+fn delete_and_compact(member: &mut Member, records: &Records) {
+    member.start().unwrap();
+    let mut gateway = Gateway { socket: http::connect(member.ports.client, WAIT_MAX).unwrap() };
+    let name = |revision: u64| base64(format!("{revision:06}").as_bytes());
+    for revision in records.iter().map(|(key, _)| revision_of(key)) {
+        let range = format!(r#"{{"key":"{}","range_end":"{}"}}"#, name(revision), name(revision + 1));
+        assert_eq!(number(&gateway.call("kv/deleterange", &range), "deleted"), 1);
+    }
+    let put = gateway.call("kv/put", &format!(r#"{{"key":"{}"}}"#, base64(b"last")));
+    gateway
+        .call("kv/compaction", &format!(r#"{{"revision":"{}","physical":true}}"#, number(&put, "revision")));
+    drop(gateway);
+    member.stop().unwrap();
+}
+
+fn alternate(release: &Reference, page_size: usize) {
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = Member::new(&release.etcd, &dir.path().join("data"), Ports::free());
+    let file = member.data_dir.join("member/snap/db");
+    let snapshot = dir.path().join("snapshot.db");
+    delete_and_compact(&mut member, &Vec::new());
+    change_page_size(&file, page_size);
+
+    let mut live = Records::new();
+    for restores in [false, true] {
+        let mut backend = open(&file);
+        let added = append_around_page_boundaries(&mut backend, page_size);
+        backend.defragment().unwrap();
+        let image = layout::copy(&backend.read()).unwrap();
+        assert_eq!(layout::page_size(&image), page_size);
+        std::fs::write(&snapshot, image).unwrap();
+        assert_eq!(
+            number(&status(release.etcd.parent().unwrap(), &snapshot), "hash"),
+            hash(&backend.read()).0
+        );
+        drop(backend);
+
+        if restores {
+            std::fs::remove_dir_all(&member.data_dir).unwrap();
+            let mut command = process::command(&release.etcdutl);
+            command.args(["snapshot", "restore", "--skip-hash-check"]).arg(&snapshot);
+            process::run(command.args(member.restore_flags(&member.entry()))).unwrap();
+        }
+        // The release rewrites the leaf of each size in one of the two rounds.
+        let mut deleted = std::mem::take(&mut live);
+        deleted.extend(added.iter().step_by(2).cloned());
+        live.extend(added.into_iter().skip(1).step_by(2));
+        delete_and_compact(&mut member, &deleted);
+
+        let backend = open(&file);
+        assert_eq!(backend.check().len(), 0);
+        let mut found = records(&backend, Bucket::Key);
+        found.pop().expect("the key `last`");
+        assert!(found == live, "{} records instead of {}", found.len(), live.len());
+    }
+}
+
+#[test]
+#[ignore = "external: Go etcd, and the releases in ETCD_RELEASES"]
+fn releases_change_compact_and_restore_files_with_checksums() {
+    let others = [Release::Go(5), Release::Go(6), Release::Go(7), Release::Balsa];
+    let installed = others.into_iter().filter_map(|release| release.find().ok());
+    let mut releases = Vec::from_iter(installed.filter(|release| release.etcd.exists()));
+    let reference = Reference::find(env!("CARGO_TARGET_TMPDIR"));
+    releases.retain(|release| release.etcd != reference.etcd);
+    for release in releases.iter().chain([reference]) {
+        for page_size in [4096, 16_384, 65_536] {
+            println!("{} with pages of {page_size} bytes", release.etcd.display());
+            alternate(release, page_size);
+        }
+    }
 }

@@ -6,6 +6,7 @@ use crate::seeds;
 use std::path::Path;
 use std::sync::Arc;
 
+use backend::bolt::reseal;
 use backend::{Backend, Bucket, Error, Options, Reader};
 use bytes::Bytes;
 use disk::{Disk, MemDisk, Open};
@@ -100,6 +101,9 @@ fn damaged_bytes_never_cause_a_panic() {
             let values = [0, 1, 0xff, image[at] ^ (1 << random.u64(..8)), random.u8(..)];
             image[at] = values[random.usize(..5)];
         }
+        let _ = exercise(&image);
+        // With valid checksums, the damage reaches the parsers.
+        reseal(&mut image);
         errors += u64::from(exercise(&image).is_err());
     }
     assert!(errors > 0);
@@ -117,6 +121,7 @@ fn misplaced_pages_never_cause_a_panic() {
         if random.u64(..2) == 0 {
             image[to..to + 8].copy_from_slice(&(to as u64 / 1024).to_le_bytes());
         }
+        reseal(&mut image);
         let _ = exercise(&image);
     }
 }
@@ -242,6 +247,7 @@ fn keys_out_of_order_are_found_when_a_checked_file_is_opened() {
     let (first, second) = (at(&low), at(&high));
     image[first..first + low.len()].copy_from_slice(&high);
     image[second..second + low.len()].copy_from_slice(&low);
+    reseal(&mut image);
     let (disk, path) = (disk_with(&image), Path::new(FILE));
     assert!(Reader::open(&disk, path).is_ok());
     assert!(matches!(Reader::open_checked(&disk, path), Err(Error::Damaged { .. })));
