@@ -53,7 +53,7 @@ impl SnapshotSource {
     /// Fills `buf` from `offset`. Returns the number of bytes, which is lower than requested only at the end.
     ///
     /// # Errors
-    /// Returns errors of the file system, and [`io::ErrorKind::InvalidData`] if a node that begins in these bytes is damaged.
+    /// Returns errors of the file system, and [`io::ErrorKind::InvalidData`] if a node in these bytes is damaged.
     pub fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
         let wanted =
             usize::try_from(self.len().saturating_sub(offset)).map_or(buf.len(), |left| left.min(buf.len()));
@@ -79,17 +79,24 @@ impl SnapshotSource {
         }
     }
 
-    /// Checks the nodes that begin in `part`, which was read at `offset`.
+    /// Checks the nodes that begin or end in `part`, which was read at `offset`. A slow receiver can leave much time
+    /// between the two.
     fn check(&self, part: &[u8], offset: u64) -> Result<(), Error> {
         let nodes = self.nodes.get_or_init(|| find_nodes(&self.snapshot)).as_ref().map_err(Error::clone)?;
         let page_size = u64::from(self.snapshot.meta.page_size);
-        let pages = offset.div_ceil(page_size)..(offset + part.len() as u64).div_ceil(page_size);
-        for id in pages.filter(|id| nodes.contains(*id)) {
-            let rest = &part[(id * page_size - offset) as usize..];
+        let (first, end) =
+            (offset.div_ceil(page_size).min(self.snapshot.meta.hwm), offset + part.len() as u64);
+        let earlier =
+            (first.saturating_sub(COPIED_BYTES_MAX / page_size)..first).rfind(|id| nodes.contains(*id));
+        let within = (offset.div_ceil(page_size)..end.div_ceil(page_size)).filter(|id| nodes.contains(*id));
+        for id in earlier.into_iter().chain(within) {
+            let rest = (id * page_size).checked_sub(offset).map_or(&[][..], |at| &part[at as usize..]);
             let header = Header::parse(&self.complete(id, rest, 1)?).filter(|header| header.id == id);
             let header = header.ok_or(Error::damaged(id, "page header has another page number"))?;
-            Page::new(header, &self.complete(id, rest, 1 + u64::from(header.overflow))?)?
-                .check_with_values()?;
+            let count = 1 + u64::from(header.overflow);
+            if id >= first || (offset + 1..=end).contains(&((id + count) * page_size)) {
+                Page::new(header, &self.complete(id, rest, count)?)?.check_with_values()?;
+            }
         }
         Ok(())
     }
