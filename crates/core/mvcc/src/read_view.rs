@@ -58,6 +58,11 @@ impl KvReader {
         self.shared.compacted()
     }
 
+    /// Returns whether [`KvReader::take_damage`] has a result.
+    pub fn has_met_damage(&self) -> bool {
+        self.shared.damage.lock().is_some()
+    }
+
     /// Returns the first damage that a read has met since the last call.
     pub fn take_damage(&self) -> Option<Error> {
         self.shared.damage.lock().take()

@@ -47,7 +47,7 @@ pub(crate) fn open(backend: &ReadTx, outline: Option<Outline>, rules: &Rules) ->
     if resumes {
         compactions.push_back(Compaction::new(scheduled, finished, false));
     }
-    let index = Index::new(run::merge(&runs)?);
+    let index = Index::new(run::merge(&runs, finished.max(scheduled))?);
     let shared = Shared {
         ledger: Ledger::open(rules, &runs, &index),
         index: RwLock::new(index),

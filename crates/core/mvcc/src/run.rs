@@ -128,7 +128,7 @@ impl Run {
 }
 
 /// Merges sorted runs, the oldest first, into blocks in key order.
-pub(crate) fn merge(runs: &[Run]) -> Result<Vec<Block>, Error> {
+pub(crate) fn merge(runs: &[Run], compacted: i64) -> Result<Vec<Block>, Error> {
     let cuts = split_keys(runs);
     let positions: Vec<Vec<usize>> = runs
         .iter()
@@ -140,7 +140,7 @@ pub(crate) fn merge(runs: &[Run]) -> Result<Vec<Block>, Error> {
     let parts: Vec<usize> = (0..=cuts.len()).collect();
     let merged = in_parallel(&parts, |part| {
         let range = |positions: &Vec<usize>| positions[*part]..positions[part + 1];
-        merge_part(runs, positions.iter().map(range).collect())
+        merge_part(runs, positions.iter().map(range).collect(), compacted)
     })?;
     Ok(merged.into_iter().flatten().collect())
 }
@@ -160,7 +160,7 @@ fn split_keys(runs: &[Run]) -> Vec<&[u8]> {
 }
 
 /// Merges one range of each run.
-fn merge_part(runs: &[Run], mut ranges: Vec<Range<usize>>) -> Result<Vec<Block>, Error> {
+fn merge_part(runs: &[Run], mut ranges: Vec<Range<usize>>, compacted: i64) -> Result<Vec<Block>, Error> {
     let ends = runs.iter().zip(&ranges).filter(|(_, range)| !range.is_empty());
     let mut ends = ends.flat_map(|(run, range)| [run.key(range.start), run.key(range.end - 1)]);
     let Some(first) = ends.next() else { return Ok(Vec::new()) };
@@ -178,7 +178,7 @@ fn merge_part(runs: &[Run], mut ranges: Vec<Range<usize>>) -> Result<Vec<Block>,
         let (_, key, number) = least.0;
         let (run, range) = (&runs[number], &mut ranges[number]);
         let pos = run.order[range.start] as usize;
-        builder.add(key, &run.records[pos])?;
+        builder.add(key, &run.records[pos], compacted)?;
         range.start += 1;
         if range.start >= range.end {
             std::collections::binary_heap::PeekMut::pop(least);
@@ -203,18 +203,32 @@ struct BlockBuilder {
 
 impl BlockBuilder {
     /// Adds a record of the last key or of a greater one.
-    fn add(&mut self, key: &[u8], record: &Record) -> Result<(), Error> {
+    fn add(&mut self, key: &[u8], record: &Record, compacted: i64) -> Result<(), Error> {
         let revision = record.revision;
+        let meta = KeyMeta {
+            modified: revision,
+            create_revision: record.create_revision,
+            version: record.version,
+            record_len: record.len,
+        };
         match self.histories.last_mut() {
             Some(history) if self.keys.get(self.keys.len() - 1) == key => {
                 if history.newest() >= Some(revision) {
                     return Err(Error::Damaged(format!("a key has two records at revision {revision}")));
                 }
+                let mut skips_versions = false;
                 // A repeated tombstone changes nothing; etcd ignores it, too.
                 let _changed = match record.tombstone {
                     true => history.tombstone(revision),
-                    false => history.put(revision, |_, _| record.len),
+                    false => history.put(revision, |_, version| {
+                        skips_versions = version < record.version;
+                        record.len
+                    }),
                 };
+                // A compaction that has met an unreadable node has left earlier records behind.
+                if skips_versions && revision.main <= compacted {
+                    *history = History::from_put(meta);
+                }
             }
             _ => {
                 if self.keys.len() >= BLOCK_MAX || self.keys.bytes_len() + key.len() > BYTES_MAX {
@@ -223,12 +237,7 @@ impl BlockBuilder {
                 self.keys.push(&[], key);
                 self.histories.push(match record.tombstone {
                     true => History::from_tombstone(revision),
-                    false => History::from_put(KeyMeta {
-                        modified: revision,
-                        create_revision: record.create_revision,
-                        version: record.version,
-                        record_len: record.len,
-                    }),
+                    false => History::from_put(meta),
                 });
             }
         }
@@ -334,7 +343,7 @@ mod tests {
             };
             let runs: Vec<Run> = records.chunks(part_len).map(part).collect();
             assert_eq!(runs.last().map(Run::newest), Some(399));
-            let rebuilt = Index::new(merge(&runs).unwrap());
+            let rebuilt = Index::new(merge(&runs, 0).unwrap());
             assert_eq!(leased(&rebuilt), leased(&index));
             for at in 2..400 {
                 let all = |index: &Index| {
@@ -357,6 +366,16 @@ mod tests {
         runs[0].push(&revision.to_bytes(), &record_of("a", 7, 7, 1, 0)).unwrap();
         runs[1].push(&revision.to_tombstone_bytes(), &record_of("a", 0, 0, 0, 0)).unwrap();
         runs.iter_mut().for_each(Run::sort);
-        assert!(matches!(merge(&runs), Err(Error::Damaged(_))));
+        assert!(matches!(merge(&runs, 0), Err(Error::Damaged(_))));
+    }
+
+    #[test]
+    fn record_that_a_compaction_had_to_leave_does_not_change_later_versions() {
+        let mut run = Run::default();
+        run.push(&Revision::new(2, 0).to_bytes(), &record_of("a", 2, 2, 1, 0)).unwrap();
+        run.push(&Revision::new(11, 0).to_bytes(), &record_of("a", 2, 11, 10, 0)).unwrap();
+        run.sort();
+        let found = Index::new(merge(&[run], 11).unwrap()).get(b"a", 11).unwrap();
+        assert_eq!((found.create_revision, found.version), (2, 10));
     }
 }
