@@ -258,7 +258,12 @@ impl<'a> Keys<'a> {
     /// Drops and lists the keys whose last value is damaged, including those that the replay has left out.
     pub fn drop_damaged(&mut self, replayed: Option<&Replayed>, report: &mut Report) {
         let left_out = replayed.into_iter().flat_map(|replayed| &replayed.lost_keys);
-        for key in left_out.filter(|key| !self.newest.contains_key(*key)) {
+        // A free page can have a tombstone from before the lost value.
+        let is_later = |version: &Version<'_>| {
+            version.value.is_some()
+                || replayed.is_some_and(|replayed| version.revision.main > replayed.revision)
+        };
+        for key in left_out.filter(|key| !self.newest.get(*key).is_some_and(is_later)) {
             report.add(key, Finding::Damaged);
         }
         for (key, version) in &mut self.newest {

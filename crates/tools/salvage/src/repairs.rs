@@ -124,6 +124,15 @@ impl Repairs {
         if let Some(replacement) = self.replacements.get_mut(&signature) {
             replacement.get_or_insert_with(|| Contents::of(record));
         }
+        // If a verified copy of the same revision agrees with a record, only its checksum is damaged.
+        for Template { checksum, contents, .. } in self.templates.get(&kv.key).into_iter().flatten() {
+            if record.integrity == Integrity::Verified
+                && contents.key == record.key
+                && contents.value == record.value
+            {
+                self.replacements.insert((*checksum, record.value.len()), Some(Contents::of(record)));
+            }
+        }
         self.try_value(&kv.key, &kv.value);
     }
 
@@ -150,7 +159,12 @@ impl Repairs {
 
     fn replacement(&self, record: &Record<'_>) -> Option<&Contents> {
         let contents = self.replacements.get(&signature_if_damaged(record)?)?.as_ref()?;
-        (record.integrity == Integrity::Damaged || contents.key == record.key).then_some(contents)
+        // A stale sector has the checksums of other records. A put has its revision twice, which reveals that.
+        let is_other = keys::decode_untrusted(record).is_some_and(|(key, _)| {
+            !key.tombstone && !contents.key.starts_with(&key.revision.main.to_be_bytes())
+        });
+        (contents.key == record.key || record.integrity == Integrity::Damaged && !is_other)
+            .then_some(contents)
     }
 
     /// Returns the keys of the damaged records of a tree, as far as a checksum confirms their names.

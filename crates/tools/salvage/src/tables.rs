@@ -117,7 +117,12 @@ pub fn gather(evidence: &Evidence, current: Option<&Replayed>, report: &mut Repo
             Some(((bucket, records), Some(tree)))
                 .filter(|(table, _)| is_whole && is_named && load(std::slice::from_ref(table)).is_ok())
         });
-        found.unwrap_or(((bucket, Vec::new()), None))
+        // Leases are independent of each other, so a part of them is better than none.
+        let part = || {
+            let table = (bucket, evidence.trees.first().filter(|_| bucket == Bucket::Lease)?.table(bucket).0);
+            load(std::slice::from_ref(&table)).is_ok().then_some((table, None))
+        };
+        found.or_else(part).unwrap_or(((bucket, Vec::new()), None))
     });
     let index = |tree: Option<&Tree>| tree.map_or(0, |tree| tree.index);
     let auth_index = [switch.1, users.1, roles.1].map(index).into_iter().min().unwrap_or(0);

@@ -234,13 +234,20 @@ impl Wreck {
         {
             Some(page) if page.leaf && self.records(page, each) => {}
             Some(page) if !page.leaf && branches.insert(id) => {
-                // A damaged branch still leads to most of its children, but may hide others.
-                if page.check().is_err() {
-                    holes.push(bounds.clone());
-                }
+                let (is_damaged, before_branch) = (page.check().is_err(), holes.len());
                 for (at, child) in (0..page.count).flat_map(|at| page.branch_element(at)).enumerate() {
                     let end = page.key_at(at + 1).ok().map(<[u8]>::to_vec).or(bounds.1.clone());
+                    let before_child = holes.len();
                     self.descend(child.child, (child.key.to_vec(), end), depth + 1, branches, holes, each);
+                    // The child may begin before its damaged key.
+                    if is_damaged && let Some(hole) = holes.get_mut(before_child) {
+                        let previous = at.checked_sub(1).and_then(|at| page.key_at(at).ok());
+                        hole.0 = previous.unwrap_or(&bounds.0[..]).to_vec();
+                    }
+                }
+                // A wrong count hides children. So may damage that no child reveals.
+                if is_damaged && (page.cover != Cover::Node || holes.len() == before_branch) {
+                    holes.push(bounds);
                 }
             }
             _ => holes.push(bounds),
