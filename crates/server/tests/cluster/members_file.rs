@@ -16,12 +16,12 @@ fn file(cluster: &Cluster, name: &str) -> PathBuf {
 /// Starts three members, of which the file lists the first `listed`.
 fn start(listed: usize, has_backup: bool) -> Cluster {
     let binary = balsa();
-    ::cluster::reference::etcdutl(&binary);
+    assert!(::cluster::reference::etcdutl(&binary).exists(), "a rescue needs it");
     let mut cluster = Cluster::unstarted(&[binary.as_path(); 3], &[]);
     let flag = |name: &str| format!("--{name}-file={}", file(&cluster, name).display());
     let mut flags = vec![flag("members"), flag("rescue")];
     if has_backup {
-        fs::create_dir(file(&cluster, "backup")).unwrap();
+        fs::create_dir(file(&cluster, "backup")).expect("a directory");
         flags.push(format!("--backup-url=file://{}", file(&cluster, "backup").display()));
         flags.extend(["--backup-unencrypted".into(), "--backup-interval=1s".into()]);
     }
@@ -39,13 +39,13 @@ fn start(listed: usize, has_backup: bool) -> Cluster {
 
 fn list(cluster: &Cluster, count: usize) {
     let lines = cluster.members[..count].iter().map(|member| member.entry() + "\r\n");
-    fs::write(file(cluster, "members"), String::from_iter(lines)).unwrap();
+    fs::write(file(cluster, "members"), String::from_iter(lines)).expect("the list");
 }
 
 fn wait_voters(cluster: &Cluster, count: usize) {
     for at in 0..count {
         eventually("all listed members vote", || {
-            let list = String::from_utf8(cluster.ctl_of(&[at], &["member", "list"]).out).unwrap();
+            let list = String::from_utf8(cluster.ctl_of(&[at], &["member", "list"]).out).expect("text");
             list.lines().count() == count && list.lines().all(|line| line.ends_with("false"))
         });
     }
@@ -54,7 +54,7 @@ fn wait_voters(cluster: &Cluster, count: usize) {
 fn lose_volumes(cluster: &mut Cluster, members: &[usize]) {
     members.iter().for_each(|at| cluster.kill(*at));
     for at in members {
-        cluster.members[*at].erase().unwrap();
+        cluster.members[*at].erase().expect("an empty volume");
         cluster.spawn(*at);
     }
 }
@@ -68,7 +68,7 @@ fn accept_offer(cluster: &Cluster, at: usize) {
         (code != old).then(|| code.to_owned())
     };
     eventually("a new offer", || offered().is_some());
-    fs::write(file(cluster, "rescue"), offered().unwrap()).unwrap();
+    fs::write(file(cluster, "rescue"), offered().expect("a code")).expect("the order");
     wait_voters(cluster, 3);
     assert_eq!(cluster.ctl(2, &["get", "key"]), "key\nvalue\n");
 }

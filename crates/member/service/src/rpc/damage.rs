@@ -25,24 +25,29 @@ impl Call {
         if list.encoded_len() <= SHORT_LIST_BYTES_MAX {
             return list.read_all().map(MaybeLazyRange::InMemory).or_status();
         }
-        if self.member.database().standing().is_damaged() {
+        if self.knows_of_damage() {
             Box::pin(self.read_on_trial(vec![query.clone()])).await?;
         }
         Ok(MaybeLazyRange::Lazy(list))
     }
 
-    /// Refuses a write that may read a damaged record, if the only voter knows of damage. No repair could follow its stop.
+    /// Refuses a write that may read a damaged record, if this member knows of damage. Its stop may cost the quorum.
     pub(super) async fn check_reads_of_write(
         &self,
         reads: impl FnOnce() -> Vec<RangeQuery>,
         auth_info: &AuthInfo,
         check: impl FnOnce(&PermissionCheck<'_>) -> Result<(), ApplyError>,
     ) -> Result<(), Status> {
-        if !self.member.is_only_voter() || !self.member.database().standing().is_damaged() {
+        if !self.knows_of_damage() {
             return Ok(());
         }
         self.member.store().check(auth_info.identity(), check).or_status()?;
         Box::pin(self.read_on_trial(reads())).await
+    }
+
+    /// The standing follows a failed read only after up to a second.
+    fn knows_of_damage(&self) -> bool {
+        self.member.store().kv().has_met_damage() || self.member.database().standing().is_damaged()
     }
 
     async fn read_on_trial(&self, queries: Vec<RangeQuery>) -> Result<(), Status> {
