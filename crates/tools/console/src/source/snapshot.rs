@@ -38,9 +38,10 @@ impl Snapshot {
         let tx = self.file.tx.clone();
         blocking(move || {
             let mut revisions = Vec::new();
-            tx.for_each(Bucket::Key, &[], None, |record, value| -> Result<()> {
+            tx.scan(Bucket::Key, &[], None, |scanned| -> Result<()> {
+                let (record, stored) = scanned?;
                 if let Some(RecordKey { revision, tombstone: true }) = RecordKey::from_bytes(record)
-                    && KeyValue::decode(value)?.key == key
+                    && KeyValue::decode(stored.value()?)?.key == key
                 {
                     revisions.push(revision.main);
                 }
@@ -97,8 +98,9 @@ fn leases(tx: &ReadTx) -> Result<BTreeMap<i64, LeaseTimeToLiveResponse>> {
     })?);
     // Records are in the order of their revisions, and tombstones have no lease.
     let mut attached: BTreeMap<Bytes, i64> = BTreeMap::new();
-    tx.for_each(Bucket::Key, &[], None, |_, record| -> Result<()> {
-        match KeyValue::decode(record)? {
+    tx.scan(Bucket::Key, &[], None, |scanned| -> Result<()> {
+        // A damaged value must not keep the other keys from being shown.
+        match KeyValue::decode(scanned?.1.unchecked_value())? {
             KeyValue { key, lease: 0, .. } => attached.remove(&key),
             KeyValue { key, lease, .. } => attached.insert(key, lease),
         };
