@@ -11,6 +11,7 @@ mod old_peers;
 pub mod registry;
 #[cfg(test)]
 mod restarts;
+mod waiting;
 
 use std::io;
 use std::path::Path;

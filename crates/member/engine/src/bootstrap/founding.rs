@@ -11,7 +11,6 @@ use grpc::connections::Limits;
 use grpc::http1::{Http1Connection, ResponseFuture};
 use grpc::server::{Server, Service};
 use http::{Request, StatusCode};
-use logging as log;
 use membership::{List, Report, State};
 use parking_lot::Mutex;
 use replica::founding::{self, Answer, Step};
@@ -21,6 +20,7 @@ use store::Member;
 use tokio::sync::watch;
 
 use super::listed::Waiter;
+use super::waiting::{announce, restore_token};
 use super::{Error, StartError, join, new_cluster, old_peers, own_member};
 use crate::listeners::BoundListener;
 use crate::members_file;
@@ -229,16 +229,6 @@ async fn ask_until_decided(
     }
 }
 
-/// Tells the log and the probes why the member waits.
-pub fn announce(config: &Settings, probes: &Probes, reason: &str) {
-    log::warning!(
-        "this member has no data, and waits",
-        "data-dir" = &config.data_dir,
-        "reason" = reason.to_owned()
-    );
-    probes.set_reason(&format!("this member has no data, and waits: {reason}"));
-}
-
 /// Keeps the objection in `lobby` up to date.
 async fn update_objection(
     config: &Settings,
@@ -332,11 +322,6 @@ fn restore_advice(config: &Settings, last_timeline: u64) -> String {
     let settings = file.map_or("--help".into(), |file| format!("--config-file={file}"));
     let token = restore_token(last_timeline);
     format!("stop all members and run 'etcdutl backup restore {settings} {token}' on each")
-}
-
-/// All members must print the same token. It is new, because each restored cluster begins a timeline.
-pub fn restore_token(last_timeline: u64) -> String {
-    format!("--initial-cluster-token=restored-after-timeline-{last_timeline}")
 }
 
 /// An interrupted first start leaves a database without entries.

@@ -5,6 +5,7 @@ use membership::rescue::{self, Order};
 use membership::{Answers, List};
 use settings::{ClusterState, Settings};
 
+use super::waiting::{announce, restore_token};
 use crate::members_file::{self, Attempts, INTERVAL};
 use crate::peer::client::Dialer;
 use crate::probes::Probes;
@@ -22,7 +23,7 @@ pub async fn wait_listed(config: &Settings, probes: &Probes) -> List {
             Err(error) => format!("it cannot use {error}"),
         };
         if reason != logged {
-            super::founding::announce(config, probes, &reason);
+            announce(config, probes, &reason);
             logged = reason;
         }
         tokio::time::sleep(INTERVAL).await;
@@ -104,7 +105,7 @@ impl<'a> Waiter<'a> {
             format!("--data-dir={}", config.data_dir),
             format!("--initial-advertise-peer-urls={}", urls.join(",")),
             format!("--initial-cluster={}", alone.join(",")),
-            super::founding::restore_token(timeline),
+            restore_token(timeline),
         ];
         let result = members_file::run_etcdutl(config, args, &order).await;
         self.attempts.record(order, &result);
