@@ -1,3 +1,5 @@
+//! Tests of the decisions, on views that differ from a healthy cluster in one way.
+
 use std::path::Path;
 
 use disk::{Disk, MemDisk, Open};
@@ -232,4 +234,10 @@ fn crash_leaves_all_files_in_place_or_all_aside() {
         let found = [old, kept].map(|paths| paths.iter().filter(|path| disk.exists(Path::new(path))).count());
         assert!(found == [0, 3] || found == [3, 0] && !is_done, "operation {op}, seed {seed}: {found:?}");
     }
+}
+
+#[test]
+fn removed_member_returns_while_the_leader_is_not_listed() {
+    let view = view(&[1, 2], &[2, 3]).silent(1).with_running(2, |running| running.removed = vec![3]);
+    assert_eq!(rejoin::check("m3", 9, 3, &view.list, &view.answers), Ok(()));
 }

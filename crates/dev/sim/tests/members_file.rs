@@ -6,16 +6,6 @@ fn run(seed: u64) -> Summary {
 }
 
 #[test]
-fn removed_member_returns_while_the_leader_is_not_listed() {
-    assert!(run(32).rejoins > 0);
-}
-
-#[test]
-fn last_voter_survives_a_power_cut_after_the_removal_of_the_other() {
-    assert!(run(46).list_removals > 0);
-}
-
-#[test]
 fn voters_follow_the_list_through_each_kind_of_step() {
     if let Ok(seed) = std::env::var("BALSA_SEED") {
         return println!("{:?}", run(seed.parse().unwrap()));

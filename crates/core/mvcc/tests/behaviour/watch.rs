@@ -742,7 +742,10 @@ fn catch_up_cancels_the_watcher_instead_of_skipping_missing_revisions() {
         w.hub.catch_up_step(&w.store.reader(), 1000).unwrap();
     }
     assert!(!w.hub.has_lagging());
-    let canceled = "0@0:revoked: damaged key-value store: records are missing after revision 2";
+    let canceled = &format!(
+        "0@0:revoked: damaged key-value store: records are missing after revision 2; {}",
+        mvcc::DAMAGE_REMEDY
+    );
     assert_eq!(w.take_responses(), ["0@1000000001:created", canceled]);
 }
 

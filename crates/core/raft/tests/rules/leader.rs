@@ -155,3 +155,24 @@ fn snapshot_replaces_spilled_entries_that_cannot_be_read() {
         assert_eq!(state(&raft), ("replicate", 6));
     }
 }
+
+#[test]
+fn removal_of_the_only_other_voter_is_synced_before_anybody_learns_of_its_commit() {
+    for count in [2, 3] {
+        let mut raft = leader(count, config());
+        raft.propose(vec![removal(2)]).expect("a leader");
+        settle(&mut raft);
+        raft.step(ack(2, 2));
+        let mut ready = raft.ready();
+        assert_eq!(ready.persist.is_some(), count == 2);
+        if let Some(persist) = ready.persist {
+            assert!(persist.must_sync && persist.hard_state.is_some_and(|state| state.commit == Index(2)));
+            assert!(ready.messages.is_empty() && ready.apply.is_empty());
+            assert_eq!(tick(&mut raft, 1), []);
+            raft.on_persisted(persist.seq);
+            ready = raft.ready();
+        }
+        assert_eq!(ready.apply.len(), 1);
+        assert!(ready.messages.iter().any(|message| message.commit == Index(2)));
+    }
+}
