@@ -2,7 +2,7 @@
 //!
 //! A leaf occupies whole pages. It therefore ends after a record that nearly fills its last page.
 
-use super::checksum::{CHECKSUM_BYTES, NODE_BYTES};
+use super::checksum::{CHECKSUM_BYTES, Cover, NODE_BYTES};
 use super::image::{self, LeafItem};
 use super::page;
 
@@ -10,6 +10,8 @@ use super::page;
 const LEAF_PAGES_MAX: usize = 8;
 /// A leaf ends as soon as its content is this many times as large as its padding.
 const CONTENT_PER_PADDING: usize = 10;
+/// The same if only the checksums keep the next record out. A few bytes would otherwise cost a record on each page.
+const CONTENT_PER_PADDING_DISPLACED: usize = 50;
 /// A leaf that has lost records is repacked with a neighbour if its ratio of content to padding is lower than this.
 const CONTENT_PER_PADDING_MIN: usize = 6;
 
@@ -92,7 +94,9 @@ fn first_leaf(sizes: impl Iterator<Item = usize>, total: usize, page_size: usize
             let adds_page =
                 is_end_near && pages(leaf.size) + pages(HEADER + total - leaf.size) > pages(total);
             if leaf.items > 0 && !adds_page {
-                if leaf.size >= CONTENT_PER_PADDING * padding(leaf.size, page_size) {
+                let is_displaced = leaf.size + size <= capacity + Cover::Records.bytes(leaf.items + 1);
+                let ratio = if is_displaced { CONTENT_PER_PADDING_DISPLACED } else { CONTENT_PER_PADDING };
+                if leaf.size >= ratio * padding(leaf.size, page_size) {
                     return leaf;
                 }
                 best = std::cmp::max_by_key(best, leaf, |leaf| fill(*leaf));
@@ -146,5 +150,11 @@ mod tests {
     fn leaf_is_shortened_for_a_gap_that_can_hold_a_record() {
         assert_eq!(counts_in_gaps(&[4200; 4], Some(3)), [2, 2]);
         assert_eq!(counts_in_gaps(&[4200; 4], Some(1)), [4]);
+    }
+
+    #[test]
+    fn checksums_do_not_cost_a_record_on_each_page() {
+        // Without checksums, twelve of these fill a page.
+        assert_eq!(counts(&[342; 200])[..2], [47, 47]);
     }
 }
