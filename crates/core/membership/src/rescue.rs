@@ -116,7 +116,8 @@ fn recovery_code(view: &View, (term, index): (u64, u64)) -> String {
     format!("{RECOVER}{:08x}", hash >> 32)
 }
 
-/// Returns the code that orders a restore. It expires when the restored cluster begins the next timeline.
+/// Returns the code that orders a restore. It expires when the restored cluster begins the next timeline. That
+/// may take long, so a member must not obey a code that was in the file before it began to wait.
 pub fn restore_code(backup_url: &str, last_timeline: u64) -> String {
     format!("{RESTORE}{last_timeline}-{:04x}", initial::member_id(&[], backup_url, None) >> 48)
 }

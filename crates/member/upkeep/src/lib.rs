@@ -9,6 +9,7 @@ mod sender;
 mod space;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use engine::bootstrap::{BackupContent, StartError};
 use engine::{Engine, Feature};
@@ -37,9 +38,18 @@ impl Upkeep {
     /// Returns the function for [`engine::Hooks::backup_has_history`].
     pub fn backup_probe(config: &Settings) -> engine::bootstrap::BackupProbe {
         let config = config.backup.clone();
+        let has_seen_history = AtomicBool::new(false);
         Arc::new(move || match backup::last_timeline(&config) {
+            // A share that is no longer mounted looks like an empty backup.
+            Ok(None) if has_seen_history.load(Ordering::Relaxed) => BackupContent::Unusable(
+                "its history has disappeared; if you have deleted it to begin anew, restart this member"
+                    .into(),
+            ),
             Ok(None) => BackupContent::Empty,
-            Ok(Some(last_timeline)) => BackupContent::History { last_timeline },
+            Ok(Some(last_timeline)) => {
+                has_seen_history.store(true, Ordering::Relaxed);
+                BackupContent::History { last_timeline }
+            }
             Err(error) => BackupContent::Unusable(error.to_string()),
         })
     }

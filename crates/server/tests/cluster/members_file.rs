@@ -59,6 +59,17 @@ fn lose_volumes(cluster: &mut Cluster, members: &[usize]) {
     }
 }
 
+/// Writes the key `marker`, and waits until the backup has it.
+fn back_up(cluster: &Cluster, marker: &str) {
+    let url = format!("file://{}", file(cluster, "backup").display());
+    let etcdutl = ::cluster::reference::etcdutl(&balsa());
+    eventually("the backup has all writes", || {
+        cluster.ctl(0, &["put", marker, "x"]);
+        let log = crate::harness::run(&etcdutl, &["backup", "log", &url, "--since=5s"], "");
+        String::from_utf8_lossy(&log.out).contains(marker)
+    });
+}
+
 /// Waits until member `at` offers a rescue that the file does not order yet, and orders it.
 fn accept_offer(cluster: &Cluster, at: usize) {
     let old = fs::read_to_string(file(cluster, "rescue")).unwrap_or_default();
@@ -110,18 +121,57 @@ fn lost_volume_is_replaced_and_each_lost_quorum_needs_its_own_order() {
 #[test]
 fn each_loss_of_all_volumes_needs_its_own_order() {
     let mut cluster = start(3, true);
-    let url = format!("file://{}", file(&cluster, "backup").display());
-    let etcdutl = ::cluster::reference::etcdutl(&balsa());
     for marker in ["first-marker", "second-marker"] {
-        eventually("the backup has all writes", || {
-            cluster.ctl(0, &["put", marker, "x"]);
-            let log = crate::harness::run(&etcdutl, &["backup", "log", &url, "--since=5s"], "");
-            String::from_utf8_lossy(&log.out).contains(marker)
-        });
+        back_up(&cluster, marker);
         lose_volumes(&mut cluster, &[0, 1, 2]);
         accept_offer(&cluster, 0);
         assert_eq!(cluster.ctl(1, &["get", marker, "--print-value-only"]), "x\n");
     }
+}
+
+#[test]
+fn leftover_code_does_not_restore_again_before_the_next_timeline() {
+    const REFUSAL: &str = "may be left from an earlier restore";
+    let mut cluster = start(3, true);
+    back_up(&cluster, "first-marker");
+    lose_volumes(&mut cluster, &[0, 1, 2]);
+    accept_offer(&cluster, 0);
+    back_up(&cluster, "second-marker");
+
+    // The backup is left as if it had refused all writes of the restored cluster.
+    (0..3).for_each(|at| cluster.kill(at));
+    fs::remove_file(file(&cluster, "backup/timelines/000002")).unwrap();
+    fs::remove_dir_all(file(&cluster, "backup/000002")).unwrap();
+    for at in 0..3 {
+        cluster.members[at].erase().unwrap();
+        cluster.spawn(at);
+    }
+    cluster.wait_log(0, REFUSAL);
+    assert!(!cluster.members[0].data_dir.join("member/snap/db").exists());
+
+    fs::write(file(&cluster, "rescue"), "").unwrap();
+    eventually("the code is offered again", || {
+        cluster.log(0).rsplit_once(REFUSAL).is_some_and(|(_, later)| later.contains("put this code"))
+    });
+    accept_offer(&cluster, 0);
+}
+
+#[test]
+fn backup_that_disappears_while_a_member_waits_is_not_empty() {
+    let mut cluster = start(1, true);
+    back_up(&cluster, "marker");
+    lose_volumes(&mut cluster, &[0]);
+    cluster.wait_log(0, "put this code");
+
+    fs::rename(file(&cluster, "backup"), file(&cluster, "unmounted")).unwrap();
+    fs::create_dir_all(file(&cluster, "backup")).unwrap();
+    cluster.wait_log(0, "its history has disappeared");
+    assert!(!cluster.members[0].data_dir.join("member/snap/db").exists());
+
+    cluster.kill(0);
+    cluster.spawn(0);
+    wait_voters(&cluster, 1);
+    assert_eq!(cluster.ctl(0, &["get", "key"]), "");
 }
 
 #[test]

@@ -158,7 +158,10 @@ async fn ask_until_decided(
     let (own, cluster) = (own_member(&initial, config)?, initial::cluster_id(&initial));
     // A cluster that has called once still exists when it stops calling, as it does between a removal and an addition.
     let mut clusters = BTreeMap::new();
-    let mut waiter = list.map(|list| Waiter::new(config, list));
+    let mut waiter = match list {
+        Some(list) => Some(Waiter::new(config, list).await),
+        None => None,
+    };
     loop {
         let begun = Instant::now();
         let mut logged = String::new();

@@ -55,16 +55,31 @@ pub struct Waiter<'a> {
     config: &'a Settings,
     list: &'a List,
     attempts: Attempts,
+    /// The code that the rescue file had at its first reading, or an empty one once the file has had another. It may
+    /// have restored a cluster already, whose writes have not reached the backup.
+    leftover_code: Option<String>,
 }
 
 impl<'a> Waiter<'a> {
-    pub fn new(config: &'a Settings, list: &'a List) -> Waiter<'a> {
-        Waiter { config, list, attempts: Attempts::default() }
+    pub async fn new(config: &'a Settings, list: &'a List) -> Waiter<'a> {
+        let leftover_code = members_file::read_order(config).await.ok().map(|order| order.code);
+        Waiter { config, list, attempts: Attempts::default(), leftover_code }
+    }
+
+    /// Reads the rescue file, and notes whether the leftover code has been removed.
+    async fn read_order(&mut self) -> Result<Order, String> {
+        let order = members_file::read_order(self.config).await?;
+        let leftover_code = self.leftover_code.get_or_insert_with(|| order.code.clone());
+        if *leftover_code != order.code {
+            leftover_code.clear();
+        }
+        Ok(order)
     }
 
     /// Returns a better reason to wait than that of `--auto-bootstrap`, if there is one. `restorable` is the last
     /// timeline of the backup, if no cluster is known to run.
     pub async fn round(&mut self, dialer: &Dialer, restorable: Option<u64>) -> Option<String> {
+        let order = self.read_order().await;
         let answers = members_file::ask_others(dialer, self.list, &self.config.name).await;
         if let Some(reason) = explain_cluster(&answers) {
             return Some(reason);
@@ -77,7 +92,7 @@ impl<'a> Waiter<'a> {
             ));
         }
         let code = rescue::restore_code(&self.config.backup.url, timeline);
-        Some(match members_file::read_order(self.config).await {
+        Some(match order {
             Ok(order) if order.code != code => format!(
                 "all listed members are empty, and the backup has the history of a cluster. Mount their volumes, or list \
                  members that have data. Otherwise restore the backup, which loses the writes after it. {}",
@@ -86,6 +101,11 @@ impl<'a> Waiter<'a> {
             Ok(_) if rescue::restorer(self.list) != self.config.name => {
                 format!("{} restores the backup; see its log", rescue::restorer(self.list))
             }
+            Ok(_) if self.leftover_code.as_ref() == Some(&code) => format!(
+                "{code} may be left from an earlier restore, whose cluster can have writes that the backup lacks. Mount \
+                 its volumes, or list its members. To restore anyway, empty the --rescue-file (Helm: the value \
+                 'rescue'), and wait until this member offers the code again"
+            ),
             Ok(order) => {
                 self.restore(order, timeline).await.err().unwrap_or("it has restored the backup".into())
             }
