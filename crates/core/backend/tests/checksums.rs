@@ -23,20 +23,25 @@ struct Db {
 
 impl Db {
     fn new(page_size: usize) -> Db {
-        Db::open(tempfile::tempdir().unwrap(), page_size)
+        Db::open(tempfile::tempdir().unwrap(), page_size, u64::MAX)
     }
 
     fn from_image(image: &[u8]) -> Db {
-        let dir = tempfile::tempdir().unwrap();
-        std::fs::write(dir.path().join("db"), image).unwrap();
-        Db::open(dir, layout::page_size(image))
+        Db::with_quota(image, u64::MAX)
     }
 
-    fn open(dir: TempDir, page_size: usize) -> Db {
+    fn with_quota(image: &[u8], quota_bytes: u64) -> Db {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join("db"), image).unwrap();
+        Db::open(dir, layout::page_size(image), quota_bytes)
+    }
+
+    fn open(dir: TempDir, page_size: usize, quota_bytes: u64) -> Db {
         let path = dir.path().join("db");
         let options = Options {
             page_size: page_size as u32,
             growth_bytes: 0,
+            quota_bytes,
             unsafe_no_sync: true,
             ..Options::default()
         };
@@ -235,6 +240,67 @@ fn defragmentation_covers_a_full_file_that_has_no_checksums() {
             after <= before + before / 50 + 8 * 1024,
             "{count} records: {before} bytes have become {after}"
         );
+    }
+}
+
+/// Returns a file without checksums that had 4,000 records, of which the oldest are deleted. Twelve records fill a page
+/// exactly.
+fn uncovered_image(deleted: u64) -> Vec<u8> {
+    let mut db = Db::new(1024);
+    db.put(Bucket::Key, (2..4002).map(|n| record_of_size(n, 84)));
+    (2..2 + deleted).for_each(|n| db.backend.delete(Bucket::Key, &record(n, "", b"").0));
+    db.backend.commit().unwrap();
+    let mut image = db.image();
+    layout::remove_checksums(&mut image);
+    image
+}
+
+#[test]
+fn defragmentation_never_grows_a_full_file_past_its_quota() {
+    let image = uncovered_image(0);
+    let quota_bytes = image.len() as u64 + 1024;
+    let mut db = Db::with_quota(&image, quota_bytes);
+    db.backend.start_defragment();
+    while db.backend.is_defragmenting() {
+        db.backend.committer().commit_sealed().unwrap();
+        assert!(db.backend.size() < quota_bytes);
+    }
+    assert_eq!(db.backend.defragment_error(), None);
+}
+
+#[test]
+fn defragmentation_at_the_quota_frees_space_and_the_next_adds_checksums() {
+    let image = uncovered_image(3000);
+    let quota_bytes = image.len() as u64;
+    let mut db = Db::with_quota(&image, quota_bytes);
+    let contents = db.contents();
+
+    db.backend.defragment().unwrap();
+    assert!(db.backend.size() < quota_bytes / 3);
+    assert!(db.backend.read().covered_share() < Some(0.5));
+    assert!(db.contents() == contents && db.backend.check().is_empty());
+
+    db.backend.defragment().unwrap();
+    assert_eq!(db.backend.read().covered_share(), Some(1.0));
+    assert!(db.contents() == contents && db.backend.check().is_empty());
+}
+
+#[test]
+fn defragmentation_at_the_quota_keeps_checksums_and_covers_new_records() {
+    let mut db = Db::with_quota(&uncovered_image(3000), 0);
+    db.put(Bucket::Key, (5000..5100).map(|n| record_of_size(n, 84)));
+    db.backend.start_defragment();
+    db.put(Bucket::Key, (5100..5200).map(|n| record_of_size(n, 84)));
+    db.backend.defragment().unwrap();
+
+    let image = db.image();
+    for (key, value) in [5050, 5150].map(|n| record_of_size(n, 84)) {
+        // Free pages can hold earlier copies.
+        for (at, _) in image.windows(value.len()).enumerate().filter(|(_, bytes)| **bytes == value[..]) {
+            let last = at + value.len() - 1;
+            db.overwrite(last, &[image[last] ^ 1]);
+        }
+        assert!(matches!(db.backend.get(Bucket::Key, &key), Err(Error::Damaged { .. })));
     }
 }
 

@@ -33,6 +33,11 @@ impl Quota {
     }
 }
 
+/// Returns the limit for a value of `--quota-backend-bytes`, unless that disables the quota.
+pub fn limit_bytes(quota_bytes: i64) -> Option<u64> {
+    Quota::new(quota_bytes).limit()
+}
+
 /// Parses the values of `--prefix-quota` for a value of `--quota-backend-bytes`.
 ///
 /// # Errors

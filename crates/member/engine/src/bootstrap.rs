@@ -354,6 +354,7 @@ pub fn database(disk: &Arc<dyn Disk>, config: &Config) -> Database {
     let outline = backend::OutlineOptions::new(disk::parent(&config.snap_path()).into(), mvcc::summarize);
     let options = backend::Options {
         unsafe_no_sync: config.unsafe_no_fsync,
+        quota_bytes: store::quota::limit_bytes(config.quota_backend_bytes).unwrap_or(u64::MAX),
         lock_in_memory: config.memory_mlock,
         outline: Some(backend::OutlineOptions { unsafe_no_sync: config.unsafe_no_fsync, ..outline }),
         ..backend::Options::default()

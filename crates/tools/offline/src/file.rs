@@ -59,7 +59,9 @@ pub fn mention_better_source(path: &Path) {
 
 /// Opens a bolt file for writing. Waits up to `--timeout` for its lock.
 pub fn open(path: &Path, flags: &Flags) -> Result<Backend, Failure> {
-    open_with_retries(path, flags, || Backend::open(Arc::new(OsDisk), path, Options::default()))
+    // The member's quota is unknown, so a defragmentation must not spend space on checksums.
+    let options = Options { quota_bytes: 0, ..Options::default() };
+    open_with_retries(path, flags, || Backend::open(Arc::new(OsDisk), path, options.clone()))
         .map_err(|error| backend_failure(path, error))
 }
 

@@ -11,7 +11,7 @@ use disk::{Disk, File, Lock, Map, Open, StableBorrows};
 
 use super::check::{PageSet, used_pages};
 use super::coverage::Coverage;
-use super::defragmentation::{DefragmentRequest, Defragmentation};
+use super::defragmentation::{DefragmentRequest, Defragmentation, growth_by_checksums};
 use super::disk_space::{DiskSpace, WriteSize};
 use super::fingerprint;
 use super::freelist::{Extent, Freelist};
@@ -47,6 +47,8 @@ pub struct Options {
     pub growth_bytes: u64,
     /// Minimum size of the memory mapping, which doubles as the file grows. From 2^63 on, it has no effect.
     pub map_min_bytes: u64,
+    /// A defragmentation adds no checksums if they could make the file larger than this.
+    pub quota_bytes: u64,
     /// Disables all syncs (`--unsafe-no-fsync`).
     pub unsafe_no_sync: bool,
     /// Opens an existing file with a shared lock. Commits fail.
@@ -65,6 +67,7 @@ impl Default for Options {
             page_size: 4096,
             growth_bytes: 16 << 20,
             map_min_bytes: 256 << 20,
+            quota_bytes: u64::MAX,
             unsafe_no_sync: false,
             read_only: false,
             check_order: true,
@@ -250,11 +253,28 @@ impl Db {
     }
 
     /// Plans to move no page unless there is space to move all. Half of the work would take space and release none.
+    /// Checksums are added only if both the quota and the disk have space for them.
     fn plan_defragmentation(&self) -> Defragmentation {
-        let Meta { hwm, page_size, .. } = self.snapshot.meta;
-        let mut plan = Defragmentation::plan(hwm, &self.freelist, self.snapshot.coverage.uncovered_pages());
-        let overwritten_bytes = plan.pages_to_move(&self.freelist) * u64::from(page_size);
-        let needed_bytes = self.space.needed_bytes(WriteSize { added_bytes: 0, overwritten_bytes });
+        let hwm = self.snapshot.meta.hwm;
+        let page_size = u64::from(self.snapshot.meta.page_size);
+        let used = hwm.saturating_sub(self.freelist.unused_pages());
+        let uncovered = self.snapshot.coverage.uncovered_pages().unwrap_or(used);
+        let mut plan = Defragmentation::plan(hwm, &self.freelist);
+        let moved = plan.pages_to_move(&self.freelist);
+
+        let with_checksums = WriteSize {
+            added_bytes: growth_by_checksums(uncovered) * page_size,
+            overwritten_bytes: (moved + uncovered).min(hwm) * page_size,
+        };
+        let fits_quota =
+            uncovered == 0 || hwm * page_size + with_checksums.added_bytes < self.opts.quota_bytes;
+        if fits_quota && self.space.needed_bytes(with_checksums) <= self.space.free_bytes() {
+            plan.add_checksums(uncovered);
+            return plan;
+        }
+
+        let needed_bytes =
+            self.space.needed_bytes(WriteSize { added_bytes: 0, overwritten_bytes: moved * page_size });
         if needed_bytes > self.space.free_bytes() {
             plan.give_up(needed_bytes);
         }
@@ -271,6 +291,7 @@ impl Db {
         let Meta { hwm, page_size, .. } = self.snapshot.meta;
         let (page_size, pending_before) = (u64::from(page_size), self.freelist.pending_pages());
         let mut tx = Tx::new(self.snapshot.clone(), &mut self.freelist);
+        tx.adds_checksums = defragmentation.adds_checksums || defragmentation.is_draining();
         change.map(|change| change(&mut tx)).transpose()?;
         defragmentation.step(&mut tx)?;
         let truncated = Extent { start: tx.hwm, pages: hwm - tx.hwm };

@@ -2,7 +2,8 @@
 //! is truncated.
 //!
 //! 1. The *sweep* visits all buckets once, in key order. Leaves beyond the target length of the file are loaded
-//!    unchanged, so the commit writes them to the lowest free pages. So are leaves without a checksum, which then get one.
+//!    unchanged, so the commit writes them to the lowest free pages. So are leaves without checksums, if there is
+//!    space to add them.
 //! 2. The *slide* closes gaps that were too small for these leaves. It rewrites the nodes after a gap in file order.
 //!    Their old pages join the gap, which grows and moves to the end of the file.
 //! 3. The *drain* waits for readers during some commits: the moved pages become free once no reader can access them,
@@ -18,7 +19,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::freelist::{Freelist, slack};
-use super::node::{Budget, RELOCATION_COST};
+use super::node::{Budget, RELOCATION_COST, Selection};
 use super::page::{DEPTH_MAX, Page, PageId};
 use super::snapshot::{Root, Snapshot};
 use super::tx::Tx;
@@ -68,6 +69,8 @@ pub(super) struct Defragmentation {
     /// Number of steps after which the stage ends at the latest.
     steps_left: usize,
     initial_hwm: PageId,
+    /// See [`super::node::PageStore::adds_checksums`].
+    pub(super) adds_checksums: bool,
     obstacle: Option<DefragmentError>,
 }
 
@@ -86,19 +89,29 @@ enum Stage {
 }
 
 impl Defragmentation {
-    pub(super) fn plan(hwm: PageId, freelist: &Freelist, uncovered_pages: Option<u64>) -> Defragmentation {
+    /// Plans only to shrink the file.
+    pub(super) fn plan(hwm: PageId, freelist: &Freelist) -> Defragmentation {
         let used = hwm.saturating_sub(freelist.unused_pages());
-        let beyond = hwm.min(used + kept_free(used));
-        let untouched = beyond.saturating_sub(uncovered_pages.unwrap_or(hwm));
-        let (stage, steps_left) = if untouched == hwm {
+        let beyond = used + kept_free(used);
+        let (stage, steps_left) = if beyond >= hwm {
             (Stage::Drain, DRAIN_COMMITS)
         } else {
-            (Stage::Sweep { bucket: 0, from: Bytes::new(), beyond }, steps_max(hwm, untouched))
+            (Stage::Sweep { bucket: 0, from: Bytes::new(), beyond }, steps_max(hwm, beyond))
         };
-        Defragmentation { stage, steps_left, initial_hwm: hwm, obstacle: None }
+        Defragmentation { stage, steps_left, initial_hwm: hwm, adds_checksums: false, obstacle: None }
     }
 
-    /// Returns the number of pages that the planned sweep moves.
+    /// Extends the plan to all nodes without checksums.
+    pub(super) fn add_checksums(&mut self, uncovered_pages: u64) {
+        self.adds_checksums = true;
+        if uncovered_pages > 0 {
+            let beyond = if let Stage::Sweep { beyond, .. } = self.stage { beyond } else { self.initial_hwm };
+            self.stage = Stage::Sweep { bucket: 0, from: Bytes::new(), beyond };
+            self.steps_left = steps_max(self.initial_hwm, beyond.saturating_sub(uncovered_pages));
+        }
+    }
+
+    /// Returns the number of pages that the planned sweep moves to shrink the file.
     pub(super) fn pages_to_move(&self, freelist: &Freelist) -> u64 {
         let Stage::Sweep { beyond, .. } = self.stage else { return 0 };
         let free: u64 =
@@ -162,6 +175,15 @@ impl Defragmentation {
     }
 }
 
+/// Returns a high estimate of the pages by which the file grows while it gets checksums.
+pub(super) fn growth_by_checksums(uncovered_pages: u64) -> u64 {
+    // The smallest records grow by a tenth, and their new leaves can have as much padding.
+    let lasting = uncovered_pages / 4;
+    // Steps write new pages before the old ones are free.
+    let temporary = uncovered_pages.min(2 * GROWTH_PAGES_MAX);
+    lasting + temporary
+}
+
 /// Returns the free pages that a defragmentation leaves. In a tiny file, the whole slack could exceed the quota.
 fn kept_free(used: u64) -> u64 {
     slack(used).min(used)
@@ -174,8 +196,9 @@ fn steps_max(hwm: PageId, from: PageId) -> usize {
 
 fn sweep(tx: &mut Tx<'_>, first: usize, mut from: &[u8], beyond: PageId) -> Result<Stage, Error> {
     let (base, mut budget) = (tx.base.clone(), Budget::new(STEP_COST));
+    let selection = Selection { beyond, includes_uncovered: tx.adds_checksums };
     for (slot, bucket) in Bucket::ALL.into_iter().enumerate().skip(first) {
-        if let Some(rest) = tx.bucket(bucket).relocate(&base.pages, from, beyond, &mut budget)? {
+        if let Some(rest) = tx.bucket(bucket).relocate(&base.pages, from, selection, &mut budget)? {
             // Without a copy, the key would pin the pages that this step frees.
             return Ok(Stage::Sweep { bucket: slot, from: Bytes::copy_from_slice(&rest), beyond });
         }

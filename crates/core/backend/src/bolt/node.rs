@@ -98,6 +98,8 @@ pub(crate) trait PageStore {
     fn gap_to_fill(&self) -> Option<usize>;
     /// Returns whether a leaf with much padding is packed with its neighbour, which is then written too.
     fn repacks(&self) -> bool;
+    /// Returns whether records without checksums get them even if that takes more pages.
+    fn adds_checksums(&self) -> bool;
     /// Frees pages that are no longer part of the tree.
     fn free(&mut self, extent: Extent);
 }
@@ -317,26 +319,26 @@ impl Tree {
         }
     }
 
-    /// Loads leaves at or after page `beyond`, beginning with key `from`, and the branches above them, so that the
+    /// Loads the leaves of `selection`, beginning with key `from`, and the branches above them, so that the
     /// spill writes them closer to the beginning of the file. Stops when `budget` is used up. Returns the key to
     /// continue with, or `None` at the end of the tree.
     pub(crate) fn relocate(
         &mut self,
         pages: &Pages,
         from: &[u8],
-        beyond: PageId,
+        selection: Selection,
         budget: &mut Budget,
     ) -> Result<Option<Bytes>, Error> {
         match &self.root {
             TreeRoot::Stored(Root::Inline { .. }) => return Ok(None),
             TreeRoot::Stored(Root::Page(id)) => {
-                if stays(pages.page(*id)?, pages, beyond) {
+                if stays(pages.page(*id)?, pages, selection) {
                     return Ok(None);
                 }
             }
             TreeRoot::Node(_) => {}
         }
-        relocate(self.root(pages)?, pages, from, beyond, budget, 0)
+        relocate(self.root(pages)?, pages, from, selection, budget, 0)
     }
 
     /// Merges underfull nodes. Removes the root if it has a single child.
@@ -392,16 +394,27 @@ impl Tree {
     }
 }
 
-/// Returns whether a node is a leaf that has its checksums, and ends before page `beyond`.
-fn stays(page: Page<'_>, pages: &Pages, beyond: PageId) -> bool {
-    page.leaf && !page.is_uncovered() && page.id + (page.bytes.len() / pages.page_size()) as u64 <= beyond
+/// The leaves that a defragmentation rewrites.
+#[derive(Clone, Copy)]
+pub(crate) struct Selection {
+    /// All that reach this page or a later one.
+    pub(crate) beyond: PageId,
+    /// Whether those without checksums are rewritten wherever they are.
+    pub(crate) includes_uncovered: bool,
+}
+
+/// Returns whether a node is a leaf outside of `selection`.
+fn stays(page: Page<'_>, pages: &Pages, selection: Selection) -> bool {
+    let end = page.id + (page.bytes.len() / pages.page_size()) as u64;
+    let needs_checksums = selection.includes_uncovered && page.is_uncovered();
+    page.leaf && !needs_checksums && end <= selection.beyond
 }
 
 fn relocate(
     node: &mut Node,
     pages: &Pages,
     from: &[u8],
-    beyond: PageId,
+    selection: Selection,
     budget: &mut Budget,
     depth: usize,
 ) -> Result<Option<Bytes>, Error> {
@@ -418,14 +431,14 @@ fn relocate(
             if depth > DEPTH_MAX {
                 return Err(Error::damaged(id, "tree is too deep or has a cycle"));
             }
-            if stays(page, pages, beyond) {
+            if stays(page, pages, selection) {
                 budget.spend(1);
                 continue;
             }
             budget.spend(RELOCATION_COST * page.bytes.len() / pages.page_size());
         }
         let Ok(child) = item.child.node(pages) else { continue };
-        if let Some(rest) = relocate(child, pages, from, beyond, budget, depth + 1)? {
+        if let Some(rest) = relocate(child, pages, from, selection, budget, depth + 1)? {
             return Ok(Some(rest));
         }
     }
@@ -539,10 +552,17 @@ impl Spill<'_> {
             return Ok(written);
         }
         let mut packer = Packer::new(items, self.page_size);
-        while let Some(part) = packer.next_leaf(self.store.gap_to_fill()) {
-            self.leaf(part, Cover::Records, &mut written)?;
+        loop {
+            if !self.store.adds_checksums()
+                && let Some((part, cover)) = packer.next_uncovered_leaf()
+            {
+                self.leaf(part, cover, &mut written)?;
+            } else if let Some(part) = packer.next_leaf(self.store.gap_to_fill()) {
+                self.leaf(part, Cover::Records, &mut written)?;
+            } else {
+                return Ok(written);
+            }
         }
-        Ok(written)
     }
 
     /// Returns the size of a page without the checksum of its node.

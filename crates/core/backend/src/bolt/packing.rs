@@ -58,7 +58,7 @@ impl<'a> Packer<'a> {
     /// would stay free costs no space.
     pub(super) fn next_leaf(&mut self, gap_pages: Option<usize>) -> Option<&'a [LeafItem]> {
         let all = self.rest?;
-        let mut leaf = first_leaf(all.iter().map(leaf_size), self.rest_size, self.page_size);
+        let mut leaf = first_leaf(all.iter().map(leaf_size), self.rest_size, Cover::Records, self.page_size);
         if let Some(gap) = gap_pages.map(|pages| pages * self.page_size)
             && all.first().is_some_and(|first| HEADER + leaf_size(first) <= gap)
         {
@@ -72,6 +72,24 @@ impl<'a> Packer<'a> {
         self.rest = (!others.is_empty()).then_some(others);
         Some(part)
     }
+
+    /// Returns the next leaf without reserving space for checksums, and the cover that its padding permits. Returns `None`
+    /// if one of its records has a checksum, which must be kept.
+    pub(super) fn next_uncovered_leaf(&mut self) -> Option<(&'a [LeafItem], Cover)> {
+        let all = self.rest?;
+        let total = self.rest_size - Cover::Records.bytes(all.len());
+        let leaf = first_leaf(all.iter().map(image::leaf_size), total, Cover::None, self.page_size);
+        let (part, others) = all.split_at(leaf.items);
+        if part.iter().any(|item| item.checksum.is_some()) {
+            return None;
+        }
+        self.rest_size -= part.iter().map(leaf_size).sum::<usize>();
+        self.rest = (!others.is_empty()).then_some(others);
+
+        // A single record gets only those checksums that fit.
+        let is_free = leaf.items == 1 || Cover::Records.fits(leaf.items, leaf.size, self.page_size);
+        Some((part, if is_free { Cover::Records } else { Cover::None }))
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -83,18 +101,19 @@ struct Leaf {
 
 /// Returns the shortest leaf with little padding, or else the one with the lowest share of padding. `total` is the size
 /// of a leaf with all items.
-fn first_leaf(sizes: impl Iterator<Item = usize>, total: usize, page_size: usize) -> Leaf {
+fn first_leaf(sizes: impl Iterator<Item = usize>, total: usize, cover: Cover, page_size: usize) -> Leaf {
+    let header = page::HEADER + cover.bytes(0);
     let pages = |size: usize| size.div_ceil(page_size);
     let fill = |leaf: Leaf| leaf.size / pages(leaf.size);
     let is_end_near = pages(total) <= LEAF_PAGES_MAX;
-    let mut leaf = Leaf { items: 0, size: HEADER };
+    let mut leaf = Leaf { items: 0, size: header };
     let (mut best, mut capacity) = (leaf, 0);
     for size in sizes {
         if leaf.size + size > capacity {
             let adds_page =
-                is_end_near && pages(leaf.size) + pages(HEADER + total - leaf.size) > pages(total);
+                is_end_near && pages(leaf.size) + pages(header + total - leaf.size) > pages(total);
             if leaf.items > 0 && !adds_page {
-                let is_displaced = leaf.size + size <= capacity + Cover::Records.bytes(leaf.items + 1);
+                let is_displaced = leaf.size + size <= capacity + cover.bytes(leaf.items + 1);
                 let ratio = if is_displaced { CONTENT_PER_PADDING_DISPLACED } else { CONTENT_PER_PADDING };
                 if leaf.size >= ratio * padding(leaf.size, page_size) {
                     return leaf;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::checksum;
 use super::freelist::{Extent, Freelist, slack};
 use super::image::LeafItem;
 use super::meta::{Meta, NO_FREELIST};
@@ -28,6 +29,8 @@ pub(super) struct Tx<'a> {
     pub(super) is_relocating: bool,
     /// See [`PageStore::repacks`].
     pub(super) repacks: bool,
+    /// See [`PageStore::adds_checksums`].
+    pub(super) adds_checksums: bool,
     txid: u64,
     pub(super) hwm: PageId,
     out: Vec<NewPage>,
@@ -98,6 +101,7 @@ impl<'a> Tx<'a> {
             freelist,
             is_relocating: false,
             repacks: true,
+            adds_checksums: true,
             txid,
             hwm,
             out: Vec::new(),
@@ -121,7 +125,9 @@ impl<'a> Tx<'a> {
         }
         self.yields.consume(1);
         let base = self.base.clone();
-        self.bucket(bucket).put(&base.pages, LeafItem { flags: 0, key, value, checksum: None })
+        // A new record gets its checksum even if old ones do not.
+        let checksum = (!self.adds_checksums).then(|| checksum::of_record(&key, &value));
+        self.bucket(bucket).put(&base.pages, LeafItem { flags: 0, key, value, checksum })
     }
 
     pub(super) fn delete(&mut self, bucket: Bucket, key: &[u8]) -> Result<(), Error> {
@@ -217,6 +223,10 @@ impl PageStore for Tx<'_> {
         // A defragmentation closes the gaps without adding padding.
         let has_excess = !self.is_relocating && self.freelist.free_pages() > slack(self.hwm);
         has_excess.then(|| self.freelist.largest_extent() as usize)
+    }
+
+    fn adds_checksums(&self) -> bool {
+        self.adds_checksums
     }
 
     fn repacks(&self) -> bool {
