@@ -117,19 +117,35 @@ pub mod cluster {
 /// it decide. The checksums in existing files depend on this function.
 pub fn client_value(record: &[u8]) -> Option<std::ops::Range<usize>> {
     const KEY: u8 = 1 << 3 | 2;
-    const NUMBERS: [u8; 3] = [2 << 3, 3 << 3, 4 << 3];
+    const CREATE_REVISION: u8 = 2 << 3;
+    const MOD_REVISION: u8 = 3 << 3;
+    const VERSION: u8 = 4 << 3;
     const VALUE: u8 = 5 << 3 | 2;
     let mut rest = record;
     loop {
         let tag = *rest.split_off_first()?;
-        let digits = rest.split_off(..=rest.iter().take(10).position(|byte| *byte < 0x80)?)?;
-        let len = || digits.iter().rfold(0, |len, digit| len << 7 | usize::from(digit & 0x7f));
-        let start = record.len() - rest.len();
+        let number = take_varint(&mut rest)? as usize;
         match tag {
-            KEY => rest = rest.get(len()..)?,
-            VALUE => return Some(start..start + rest.get(..len())?.len()),
-            _ if NUMBERS.contains(&tag) => {}
+            KEY => rest = rest.get(number..)?,
+            CREATE_REVISION | MOD_REVISION | VERSION => {}
+            VALUE if number <= rest.len() => {
+                let start = record.len() - rest.len();
+                return Some(start..start + number);
+            }
             _ => return None,
         }
     }
+}
+
+/// Splits off a varint of at most ten bytes.
+fn take_varint(rest: &mut &[u8]) -> Option<u64> {
+    let mut number = 0;
+    for place in 0..10 {
+        let byte = *rest.split_off_first()?;
+        number |= u64::from(byte & 0x7f) << (7 * place);
+        if byte < 0x80 {
+            return Some(number);
+        }
+    }
+    None
 }

@@ -21,6 +21,8 @@ pub(super) const CHECKSUM_BYTES: usize = 4;
 pub(super) const NODE_BYTES: usize = TAG.len() + CHECKSUM_BYTES;
 /// The page number is not covered, because bbolt's tools copy pages. Readers compare it with the position.
 const COVERED_FROM: usize = size_of::<PageId>();
+/// Most records are shorter than this without the client's value.
+const COVERED_BYTES_TYPICAL: usize = 128;
 
 /// Which checksums a node has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -128,6 +130,7 @@ impl<'a> Page<'a> {
     }
 
     /// Returns the record that begins with `key` and ends with `value`, the parts of the element `index`.
+    #[inline]
     pub(super) fn stored(&self, index: usize, key: Range<usize>, value: Range<usize>) -> Option<Stored<'a>> {
         let checksum = match self.cover {
             Cover::Records => {
@@ -174,18 +177,24 @@ impl<'a> Page<'a> {
     /// Returns `None` if an element exceeds the node.
     fn checksum(&self) -> Option<u32> {
         let gap = self.gap();
-        let mut checksum = crc32c(self.bytes.get(COVERED_FROM..gap.start + TAG.len())?);
+        let head = crc32c(self.bytes.get(COVERED_FROM..gap.start + TAG.len())?);
+        let end = self.extent(self.count - 1)?.end;
+        if self.cover != Cover::Records {
+            return Some(crc32c_append(head, self.bytes.get(gap.end..end)?));
+        }
+
+        // Copying a short part costs less than a call of the CRC library.
+        let mut covered = Vec::with_capacity(self.count * COVERED_BYTES_TYPICAL);
         let mut from = gap.end;
-        if self.cover == Cover::Records {
-            for index in 0..self.count {
-                let (_, _, value) = self.leaf_ranges(index)?;
-                if let Some(skipped) = schema::client_value(self.bytes.get(value.clone())?) {
-                    checksum = crc32c_append(checksum, self.bytes.get(from..value.start + skipped.start)?);
-                    from = value.start + skipped.end;
-                }
+        for index in 0..self.count {
+            let (_, _, value) = self.leaf_ranges(index)?;
+            if let Some(skipped) = schema::client_value(self.bytes.get(value.clone())?) {
+                covered.extend_from_slice(self.bytes.get(from..value.start + skipped.start)?);
+                from = value.start + skipped.end;
             }
         }
-        Some(crc32c_append(checksum, self.bytes.get(from..self.extent(self.count - 1)?.end)?))
+        covered.extend_from_slice(self.bytes.get(from..end)?);
+        Some(crc32c_append(head, &covered))
     }
 }
 
@@ -204,7 +213,7 @@ pub(super) fn seal(image: &mut [u8], carried: impl Iterator<Item = Option<u32>>)
     contents.extend_from_slice(TAG);
     contents.resize(NODE_BYTES, 0);
     for (index, carried) in carried.enumerate().take_while(|_| page.cover == Cover::Records) {
-        let record = page.leaf_element(index)?.stored.bytes;
+        let record = page.extent(index).and_then(|extent| page.bytes.get(extent)).ok_or(Error::BadSize)?;
         contents.extend_from_slice(&carried.unwrap_or_else(|| crc32c(record)).to_le_bytes());
     }
     image[gap.clone()].copy_from_slice(&contents);

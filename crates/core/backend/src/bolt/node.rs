@@ -12,7 +12,7 @@ use super::image::{
     LeafItem, WrittenPage, branch_image, branch_size, covered_prefix, leaf_image, leaf_size, split,
 };
 use super::packing::{Packer, is_wasteful};
-use super::page::{BUCKET, DEPTH_MAX, HEADER, Page, PageId};
+use super::page::{BUCKET, DEPTH_MAX, HEADER, Page, PageId, order};
 use super::snapshot::{Pages, Root};
 use crate::error::Error;
 use crate::progress::ScanCounter;
@@ -197,7 +197,11 @@ impl Child {
 }
 
 fn child_for(items: &[BranchItem], key: &[u8]) -> usize {
-    items.partition_point(|item| item.key.as_ref() <= key).saturating_sub(1)
+    // Most writes append a revision.
+    if items.last().is_some_and(|last| order(&last.key, key).is_le()) {
+        return items.len() - 1;
+    }
+    items.partition_point(|item| order(&item.key, key).is_le()).saturating_sub(1)
 }
 
 /// Tree of a bucket in a write transaction.

@@ -131,15 +131,18 @@ impl<'a> Page<'a> {
     }
 
     /// Returns flags, key range and value range of a leaf element.
+    #[inline]
     pub(super) fn leaf_ranges(&self, index: usize) -> Option<(u32, Range<usize>, Range<usize>)> {
         let element = HEADER + index * ELEMENT;
-        let field = |at| u32_at(self.bytes, element + at);
+        let fields = self.bytes.get(element..)?.first_chunk::<ELEMENT>()?;
+        let field = |at| u32_at(fields, at);
         let start = element.checked_add(field(4)? as usize)?;
         let middle = start.checked_add(field(8)? as usize)?;
         let end = middle.checked_add(field(12)? as usize)?;
         Some((field(0)?, start..middle, middle..end))
     }
 
+    #[inline]
     pub(crate) fn leaf_element(&self, index: usize) -> Result<LeafElement<'a>, Error> {
         let ranges = if self.leaf && index < self.count { self.leaf_ranges(index) } else { None };
         let (flags, key, value) = ranges.ok_or(self.damaged("element exceeds the page"))?;
@@ -159,9 +162,10 @@ impl<'a> Page<'a> {
 
     fn branch_range(&self, index: usize) -> Option<(Range<usize>, PageId)> {
         let element = HEADER + index * ELEMENT;
-        let start = element.checked_add(u32_at(self.bytes, element)? as usize)?;
-        let end = start.checked_add(u32_at(self.bytes, element + 4)? as usize)?;
-        Some((start..end, u64_at(self.bytes, element + 8)?))
+        let fields = self.bytes.get(element..)?.first_chunk::<ELEMENT>()?;
+        let start = element.checked_add(u32_at(fields, 0)? as usize)?;
+        let end = start.checked_add(u32_at(fields, 4)? as usize)?;
+        Some((start..end, u64_at(fields, 8)?))
     }
 
     pub(crate) fn branch_element(&self, index: usize) -> Result<BranchElement<'a>, Error> {
@@ -170,6 +174,7 @@ impl<'a> Page<'a> {
         Ok(BranchElement { key: self.key(Some(key))?, child })
     }
 
+    #[inline]
     pub(crate) fn key_at(&self, index: usize) -> Result<&'a [u8], Error> {
         match self.leaf {
             _ if index >= self.count => Err(self.damaged("element exceeds the page")),

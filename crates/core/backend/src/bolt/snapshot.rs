@@ -108,6 +108,11 @@ impl Pages {
         if header.id != id {
             return Err(Error::damaged(id, "page header has another page number"));
         }
+        if header.overflow == 0
+            && let Some(bytes) = first
+        {
+            return Ok((header, bytes));
+        }
         let pages = 1 + u64::from(header.overflow);
         if pages > self.hwm - id {
             return Err(Error::damaged(id, "overflow is beyond the end of the file"));
@@ -201,9 +206,8 @@ impl Pages {
     ) -> Result<Option<LeafEntry<'a>>, Error> {
         if let Root::Page(id) = root
             && let Ok(page) = self.page_towards_revision(*id)
-            && let Ok(Some(found @ LeafEntry { bucket: false, .. })) =
+            && let Ok(Some(found @ LeafEntry { bucket: false, may_be_foreign: false, .. })) =
                 self.descend(page, key, Pages::page_towards_revision)
-            && self.unchecked_page(found.page).is_ok_and(|leaf| !leaf.may_be_foreign())
         {
             return Ok(Some(found));
         }
@@ -223,8 +227,12 @@ impl Pages {
                     return Ok(None);
                 }
                 let element = page.leaf_element(index)?;
-                let found =
-                    LeafEntry { bucket: element.flags & BUCKET != 0, stored: element.stored, page: page.id };
+                let found = LeafEntry {
+                    bucket: element.flags & BUCKET != 0,
+                    stored: element.stored,
+                    page: page.id,
+                    may_be_foreign: page.may_be_foreign(),
+                };
                 return Ok(Some(found));
             }
             page = load(self, page.branch_element(page.child_for(key)?)?.child)?;
@@ -258,6 +266,8 @@ pub(crate) struct LeafEntry<'a> {
     pub(crate) stored: Stored<'a>,
     /// Page that contains the element.
     pub(crate) page: PageId,
+    /// See [`Page::may_be_foreign`].
+    may_be_foreign: bool,
 }
 
 /// Root of a bucket's tree.
@@ -303,7 +313,9 @@ impl Snapshot {
         for bucket in Bucket::ALL {
             roots[bucket.slot()] = match pages.find(&Root::Page(meta.root), bucket.name().as_bytes())? {
                 None => None,
-                Some(LeafEntry { bucket: true, stored, page }) => Some(pages.root_of(page, stored.value()?)?),
+                Some(LeafEntry { bucket: true, stored, page, .. }) => {
+                    Some(pages.root_of(page, stored.value()?)?)
+                }
                 Some(LeafEntry { page, .. }) => {
                     return Err(Error::damaged(page, "record found instead of a bucket"));
                 }
