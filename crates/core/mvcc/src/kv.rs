@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use backend::Backend;
 use parking_lot::{Mutex, RwLock};
@@ -30,6 +30,8 @@ pub(crate) struct Shared {
     pub hashes: Mutex<StoredHashes>,
     /// The first damage that was met, until [`KvReader::take_damage`].
     pub damage: Mutex<Option<Error>>,
+    /// Whether `damage` is set, for each request. Changes only under the lock of `damage`.
+    pub has_damage: AtomicBool,
     /// `None` without prefix quotas.
     pub ledger: Option<Ledger>,
 }
@@ -39,9 +41,18 @@ impl Shared {
     #[cold]
     pub fn note(&self, error: &Error) {
         if error.is_damage() {
-            self.damage.lock().get_or_insert_with(|| error.clone());
+            let mut damage = self.damage.lock();
+            damage.get_or_insert_with(|| error.clone());
+            self.has_damage.store(true, Ordering::Release);
         }
     }
+
+    pub fn take_damage(&self) -> Option<Error> {
+        let mut damage = self.damage.lock();
+        self.has_damage.store(false, Ordering::Release);
+        damage.take()
+    }
+
     pub fn current(&self) -> i64 {
         self.current.load(Ordering::Acquire)
     }
@@ -129,7 +140,7 @@ impl Kv {
         }
         shared.finished.store(new.finished_compact_revision(), Ordering::Release);
         shared.current.store(new.current(), Ordering::Release);
-        *shared.damage.lock() = None;
+        shared.take_damage();
         self.compactions = other.compactions;
         self.stored_scheduled_revision = other.stored_scheduled_revision;
         self.stored_finished_revision = other.stored_finished_revision;

@@ -1,6 +1,7 @@
 //! Read access from any thread. Readers never wait for the writer, except for short index operations.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use backend::{Bucket, ReadTx};
 use bytes::Bytes;
@@ -60,12 +61,12 @@ impl KvReader {
 
     /// Returns whether [`KvReader::take_damage`] has a result.
     pub fn has_met_damage(&self) -> bool {
-        self.shared.damage.lock().is_some()
+        self.shared.has_damage.load(Ordering::Acquire)
     }
 
     /// Returns the first damage that a read has met since the last call.
     pub fn take_damage(&self) -> Option<Error> {
-        self.shared.damage.lock().take()
+        self.shared.take_damage()
     }
 
     /// Pins the store at `revision`, or at the current revision if it is 0 or less.

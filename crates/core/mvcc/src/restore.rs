@@ -55,6 +55,7 @@ pub(crate) fn open(backend: &ReadTx, outline: Option<Outline>, rules: &Rules) ->
         compacted: AtomicI64::new(if resumes { scheduled } else { finished }),
         finished: AtomicI64::new(finished),
         hashes: Mutex::new(StoredHashes::default()),
+        has_damage: gap.is_some().into(),
         damage: Mutex::new(gap),
     };
     Ok(Kv { shared: Arc::new(shared), compactions, stored_scheduled_revision, stored_finished_revision })

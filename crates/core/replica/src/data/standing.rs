@@ -165,6 +165,8 @@ pub(crate) struct SharedStanding {
     had_marker: Mutex<Option<bool>>,
     /// [`Standing::is_wrong`], for each request.
     is_wrong: AtomicBool,
+    /// [`Standing::is_damaged`], for each txn and list.
+    is_damaged: AtomicBool,
     /// See [`Database::doubt`].
     is_doubted: AtomicBool,
 }
@@ -183,6 +185,12 @@ impl Database {
     #[inline]
     pub fn is_wrong(&self) -> bool {
         self.standing.is_wrong.load(Ordering::Acquire)
+    }
+
+    /// Returns [`Standing::is_damaged`] without a lock.
+    #[inline]
+    pub fn is_damaged(&self) -> bool {
+        self.standing.is_damaged.load(Ordering::Acquire)
     }
 
     /// Asks for a comparison, because something has happened that damage would explain. Does not block.
@@ -275,6 +283,7 @@ impl Database {
         }
         change(&mut standing);
         lock(&self.standing.current).clone_from(&standing);
+        self.standing.is_damaged.store(standing.is_damaged(), Ordering::Release);
         self.standing.is_wrong.store(standing.is_wrong(), Ordering::Release);
         if self.mutation.is(Mutation::VerdictNotSaved) {
             standing = Standing { condition: Condition::Sound, opponents: BTreeMap::new(), ..standing };

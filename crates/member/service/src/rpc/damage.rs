@@ -47,7 +47,7 @@ impl Call {
 
     /// The standing follows a failed read only after up to a second.
     fn knows_of_damage(&self) -> bool {
-        self.member.store().kv().has_met_damage() || self.member.database().standing().is_damaged()
+        self.member.store().kv().has_met_damage() || self.member.database().is_damaged()
     }
 
     async fn read_on_trial(&self, queries: Vec<RangeQuery>) -> Result<(), Status> {
